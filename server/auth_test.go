@@ -39,12 +39,9 @@ func cheap(c *server.Config) { c.Auth.BcryptCost = 4 }
 // secure turns the need of users on. The user u may read and write [a, b), and read [c, d).
 func secure(t *testing.T, c *servertest.Cluster) *secured {
 	s := &secured{T: t, ctx: testContext(t), cluster: c}
-	for _, endpoint := range c.Endpoints() {
-		conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		s.members = append(s.members, dial(t, endpoint))
-		s.auths = append(s.auths, pb.NewAuthClient(conn))
+	s.members, s.auths = make([]api, len(c.Endpoints())), make([]pb.AuthClient, len(c.Endpoints()))
+	for i := range s.members {
+		s.dial(i)
 	}
 	a := s.auths[0]
 	_, err := a.UserAdd(s.ctx, &pb.AuthUserAddRequest{Name: "root", Password: rootPassword})
@@ -67,6 +64,16 @@ func secure(t *testing.T, c *servertest.Cluster) *secured {
 	require.NoError(t, err)
 	s.root, s.user = s.as(0, "root", rootPassword), s.as(0, "u", userPassword)
 	return s
+}
+
+// dial connects to member i, anew after it was started again.
+func (s *secured) dial(i int) {
+	s.Helper()
+	endpoint := s.cluster.Endpoints()[i]
+	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(s, err)
+	s.Cleanup(func() { _ = conn.Close() })
+	s.members[i], s.auths[i] = dial(s.T, endpoint), pb.NewAuthClient(conn)
 }
 
 // as returns a context with a token that member i gave.
@@ -298,6 +305,7 @@ func TestUsersOutliveAMember(t *testing.T) {
 	c.Restart(behind)
 	require.NotZero(t, c.Member(behind).InstalledCheckpoints(), "it caught up from the log: nothing was tested")
 	for range 2 {
+		s.dial(behind)
 		m := s.members[behind]
 		_, err := m.Range(s.ctx, get("a"))
 		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)

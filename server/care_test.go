@@ -142,6 +142,7 @@ func TestOperatorsAlarmStays(t *testing.T) {
 		require.NoError(t, err)
 		c.Kill(0)
 		c.Restart(0)
+		m = dial(t, c.Endpoints()[0])
 		_, err = m.Put(ctx, put("a", "b"))
 		requireStatus(t, alarm.want, err)
 		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a")})

@@ -458,7 +458,7 @@ func TestForceNewCluster(t *testing.T) {
 	c.Kill(0)
 	c.Restart(0)
 	c.Add(false)
-	_, err = m.Put(ctx, put("a", "b"))
+	_, err = dial(t, c.Endpoints()[0]).Put(ctx, put("a", "b"))
 	require.NoError(t, err)
 }
 

@@ -144,7 +144,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	c.Kill(0)
 	c.Restart(0)
-	again, _ := all(t, ctx, m)
+	again, _ := all(t, ctx, dial(t, c.Endpoints()[0]))
 	sameKeys(t, got, again)
 }
 

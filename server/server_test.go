@@ -31,6 +31,8 @@ type api struct {
 	health healthpb.HealthClient
 }
 
+// dial connects to a member. One that was started again needs a new connection: the old one may learn only from the next
+// request that it has ended.
 func dial(t *testing.T, endpoint string) api {
 	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -83,6 +85,7 @@ func TestOneMemberServesAndRemembers(t *testing.T) {
 	}{{"stop", c.Stop}, {"kill", c.Kill}} {
 		end.f(0)
 		c.Restart(0)
+		m = dial(t, c.Endpoints()[0])
 		got, err := m.Range(ctx, get("a"))
 		require.NoError(t, err, end.how)
 		require.Len(t, got.Kvs, 1)

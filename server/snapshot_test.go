@@ -55,7 +55,7 @@ func TestFollowerBehindTheLogGetsACheckpoint(t *testing.T) {
 	// The state that it got is a member's own: it restarts on it.
 	c.Kill(behind)
 	c.Restart(behind)
-	got, err = f.Range(ctx, &pb.RangeRequest{Key: []byte("big/"), RangeEnd: []byte("big0"), CountOnly: true, Serializable: true})
+	got, err = dial(t, c.Endpoints()[behind]).Range(ctx, &pb.RangeRequest{Key: []byte("big/"), RangeEnd: []byte("big0"), CountOnly: true, Serializable: true})
 	require.NoError(t, err)
 	require.EqualValues(t, writers*16, got.Count)
 }
