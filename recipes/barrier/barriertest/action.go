@@ -94,10 +94,12 @@ func testActionActorDies(t *testing.T, h *harness) {
 	require.ErrorIs(t, err, barrier.ErrLost)
 	_, err = second.trip.Txn().Then(client.OpPut("by-the-living", nil)).Commit(h.ctx)
 	require.NoError(t, err)
+	// Before the generation is complete: the dead one is in it, and would pass if it heard of
+	// that before it hears of its loss, which another watch tells.
+	require.ErrorIs(t, awaits[first.who].failure(), barrier.ErrLost)
 	close(proceed)
 	for i, a := range awaits {
 		if i == first.who {
-			require.ErrorIs(t, a.failure(), barrier.ErrLost)
 			continue
 		}
 		require.Equal(t, 3, a.success().Parties, "who was there when the action began has been there")
