@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/membership"
@@ -208,18 +209,18 @@ func testReleaseBeforeAcquire(t *testing.T, h *harness) {
 	slow.end()
 }
 
-// The server ends the lease of a member, as it does when it is cut off: the others
-// take over, and it takes part again with its next session.
+// A member is cut off until the server ends its lease: it has stopped when the others
+// take over, and takes part again with its next session.
 func testCrash(t *testing.T, h *harness) {
 	l := newLedger(t)
-	c := h.client(client.Config{SessionTTL: shortTTL})
+	link := clienttest.NewLink()
+	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
 	a := h.partake(h.join(c, "a"), items(12), l.serve("a"))
 	b := h.partake(h.join(h.client(client.Config{}), "b"), items(12), l.serve("b"))
 	l.await(h, by(12, "a", "b"))
-	s, err := c.Session(h.ctx)
-	require.NoError(t, err)
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
-	l.await(h, func(serves map[string]string) bool { return by(12, "b")(serves) })
+	restore := link.Down()
+	l.await(h, by(12, "b"))
+	restore()
 	l.await(h, by(12, "a", "b"))
 	a.end()
 	b.end()
