@@ -148,7 +148,7 @@ var Rules = map[string]Rule{
 	"recipes/discovery/discoverygrpc":   {Own: []string{"client", "recipes/discovery"}, External: []string{grpc}},
 	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "recipes/discovery", "recipes/discovery/discoverygrpc"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/membership":                {Own: []string{"client", "recipes/fence", "recipes/internal/presence", "recipes/internal/rendezvous", "recipes/internal/retry", "recipes/internal/view", "recipes/lock"}},
-	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "recipes/fence", "recipes/lock", "recipes/membership"}, External: []string{testify}},
+	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "recipes/fence", "recipes/internal/rendezvous", "recipes/lock", "recipes/membership"}, External: []string{testify}},
 	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/retry", "recipes/internal/sequence"}},
 	"recipes/pubsub/pubsubtest":         {Own: []string{"client", "client/clienttest", "recipes/pubsub"}, External: []string{etcdAPI, testify}},
 	"recipes/internal/sequence":         {Own: []string{"client", "recipes/internal/retry"}},

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/rendezvous"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/membership"
 )
@@ -84,12 +85,18 @@ func (l *ledger) await(h *harness, ok func(serves map[string]string) bool) map[s
 	}
 }
 
-// by says whether n items are served, by all of these members and nobody else.
+// by says whether n items are served, by all of these members and nobody else, and none
+// is yet to move.
 func by(n int, members ...string) func(map[string]string) bool {
 	return func(serves map[string]string) bool {
 		seen := make(map[string]bool)
-		for _, id := range serves {
+		for item, id := range serves {
 			seen[id] = true
+			for _, other := range members {
+				if rendezvous.Score(other, item, 1) > rendezvous.Score(id, item, 1) {
+					return false
+				}
+			}
 		}
 		for _, id := range members {
 			if !seen[id] {
