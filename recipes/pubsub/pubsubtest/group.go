@@ -131,6 +131,8 @@ func testGroupShares(t *testing.T, h *harness) {
 	all := newTally(3 * n)
 	running := make(map[string]bool)
 	var mu sync.Mutex
+	begun := make(chan struct{}) // by the member that is to leave
+	begin := sync.OnceFunc(func() { close(begun) })
 	handle := func(i int) func(context.Context, *pubsub.Msg[string]) error {
 		return func(_ context.Context, m *pubsub.Msg[string]) error {
 			mu.Lock()
@@ -141,6 +143,9 @@ func testGroupShares(t *testing.T, h *harness) {
 				return pubsub.Dead(errors.New("two at a time of one key"))
 			}
 			all.add(i, m)
+			if i == 0 {
+				begin()
+			}
 			mu.Lock()
 			running[m.Key] = false
 			mu.Unlock()
@@ -153,6 +158,7 @@ func testGroupShares(t *testing.T, h *harness) {
 	members = append(members, h.member("a", client.Config{}, handle(2)))
 	h.members(3, partitions)
 	h.keyed(topic, n, keys)
+	h.waitFor(begun, "the first member got nothing")
 	h.leave(members[0])
 	h.keyed(topic, n, keys)
 	h.waitFor(all.enough, "not all was handled")
