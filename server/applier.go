@@ -173,11 +173,15 @@ func few(w *replica.Apply) bool {
 // itself may have in all.
 const shortKeys = 128
 
+// shortOps is how many compares and operations their transactions may have in all,
+// with those nested in them.
+const shortOps = 512
+
 // short reports whether applying the commands is sure to take little time: each
 // touches single keys, or reads a range that has few. Any other may visit every
 // key there is. The caller holds busy.
 func (a *applier) short(entries [][]state.Command) bool {
-	keys := shortKeys
+	ops, keys := shortOps, shortKeys
 	for _, commands := range entries {
 		for _, c := range commands {
 			switch r := c.Request.(type) {
@@ -187,7 +191,7 @@ func (a *applier) short(entries [][]state.Command) bool {
 					return false
 				}
 			case *pb.TxnRequest:
-				if !a.shortTxn(r, &keys) {
+				if !a.shortTxn(r, &ops, &keys) {
 					return false
 				}
 			default:
@@ -198,9 +202,10 @@ func (a *applier) short(entries [][]state.Command) bool {
 	return true
 }
 
-// shortTxn takes the keys of r's ranges off those that are allowed.
-func (a *applier) shortTxn(r *pb.TxnRequest, keys *int) bool {
-	if len(r.GetCompare())+len(r.GetSuccess())+len(r.GetFailure()) > shortCommands {
+// shortTxn takes the operations of r, and the keys of its ranges, off those that are
+// allowed.
+func (a *applier) shortTxn(r *pb.TxnRequest, ops, keys *int) bool {
+	if *ops -= len(r.GetCompare()) + len(r.GetSuccess()) + len(r.GetFailure()); *ops < 0 {
 		return false
 	}
 	for _, c := range r.GetCompare() {
@@ -210,7 +215,10 @@ func (a *applier) shortTxn(r *pb.TxnRequest, keys *int) bool {
 	}
 	for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
 		for _, op := range branch {
-			if len(op.GetRequestDeleteRange().GetRangeEnd()) > 0 || op.GetRequestTxn() != nil || !a.shortRange(op.GetRequestRange(), keys) {
+			if len(op.GetRequestDeleteRange().GetRangeEnd()) > 0 || !a.shortRange(op.GetRequestRange(), keys) {
+				return false
+			}
+			if nested := op.GetRequestTxn(); nested != nil && !a.shortTxn(nested, ops, keys) {
 				return false
 			}
 		}
@@ -317,6 +325,7 @@ func decode(w *replica.Apply) ([][]state.Command, error) {
 			if err != nil {
 				return nil, fmt.Errorf("entry %d, command %d: %w", e.Index, k, err)
 			}
+			c.Unanswered = true
 			commands[k] = c
 		}
 		entries[i] = commands

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -29,6 +30,10 @@ func TestShortCommands(t *testing.T) {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 	}
 	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Failure: ops} }
+	nest := func(ops ...*pb.RequestOp) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn(ops...)}}
+	}
+	half := nest(slices.Repeat([]*pb.RequestOp{get("a", "", 0)}, shortOps/2)...)
 	for name, test := range map[string]struct {
 		request *pb.TxnRequest
 		want    bool
@@ -42,7 +47,9 @@ func TestShortCommands(t *testing.T) {
 		"most of them, twice":      {txn(get("many/001", "many0", 0), get("many/", "many/002", 0)), false},
 		"a range of the past":      {txn(get("few/", "few0", 2)), false},
 		"a compare of a range":     {&pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("b")}}}, false},
-		"a transaction inside one": {txn(&pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn()}}), false},
+		"a transaction inside one": {txn(nest(get("few/", "few0", 0))), true},
+		"many keys inside":         {txn(nest(get("many/", "many0", 0))), false},
+		"many operations inside":   {txn(half, half), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			commands := [][]state.Command{{{Kind: state.KindTxn, Request: test.request}}}

@@ -163,6 +163,7 @@ func (n *node) apply(e *replica.Entry) {
 		if commands[i], err = state.DecodeCommand(data); err != nil {
 			n.s.violate("log", "member %d can not decode entry %d: %v", n.id, e.Index, err)
 		}
+		commands[i].Unanswered = e.Proposals == nil
 	}
 	n.s.truth.applying(n, *e, commands)
 	results := n.mach.Apply(e.Index, e.Term, commands)

@@ -37,7 +37,10 @@ type Command struct {
 	Kind    Kind
 	Request any
 	Caller
-	encoded []byte // the encoding without the Caller, nil if it is not known
+	// Unanswered says that nobody at this member waits for the result, so that a transaction's has no Response. It is not
+	// encoded, and changes nothing about what is written.
+	Unanswered bool
+	encoded    []byte // the encoding without the Caller, nil if it is not known
 }
 
 // NewCommand returns the command that a client's request is. body is the request's encoding, which is only borrowed, and

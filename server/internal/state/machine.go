@@ -171,6 +171,9 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 		return m.deleteRange(r), nil
 	case *pb.TxnRequest:
 		m.counts.Txns++
+		if c.Unanswered {
+			return nil, m.txnWrites(r)
+		}
 		return result(m.txn(r))
 	case *pb.CompactionRequest:
 		return result(m.compactTo(r.GetRevision()))

@@ -163,11 +163,18 @@ func (w *world) apply() {
 		batch[i] = w.command()
 	}
 	w.index++
-	got, twin := w.m.Apply(w.index, 3, w.copies(batch)), w.twin.Apply(w.index, 3, w.copies(batch))
+	others := w.copies(batch) // every second entry is of another member than the twin
+	for i := range others {
+		others[i].Unanswered = w.index%2 == 0
+	}
+	got, twin := w.m.Apply(w.index, 3, w.copies(batch)), w.twin.Apply(w.index, 3, others)
 	require.Len(w, got, len(batch))
 	for i, c := range batch {
 		want, err := w.model.apply(c)
 		w.same(want, err, got[i].Response, got[i].Err, c)
+		if others[i].Unanswered && c.Kind == KindTxn {
+			want = nil
+		}
 		w.same(want, err, twin[i].Response, twin[i].Err, c)
 	}
 }

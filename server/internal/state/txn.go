@@ -52,12 +52,28 @@ func (m *Machine) txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return t.run(r)
 }
 
-func (t *txn) run(r *pb.TxnRequest) (*pb.TxnResponse, error) {
+// txnWrites is txn without an answer, and so without the reads: they may visit many keys, or the archive.
+func (m *Machine) txnWrites(r *pb.TxnRequest) error {
+	t := txn{read: m.reader(), m: m}
+	if err := t.prepare(r); err != nil {
+		return err
+	}
+	t.write(r)
+	return nil
+}
+
+// prepare makes the first two passes.
+func (t *txn) prepare(r *pb.TxnRequest) error {
 	t.decide(r)
-	if err := t.check(r); err != nil {
+	err := t.check(r)
+	t.next = 0
+	return err
+}
+
+func (t *txn) run(r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if err := t.prepare(r); err != nil {
 		return nil, err
 	}
-	t.next = 0
 	response := t.execute(r)
 	if t.err != nil {
 		return nil, t.err
@@ -133,6 +149,22 @@ func (t *txn) execute(r *pb.TxnRequest) *pb.TxnResponse {
 		t.executeOp(op, &slab[i])
 	}
 	return &a.response
+}
+
+// write is the third pass where nobody wants the answer.
+func (t *txn) write(r *pb.TxnRequest) {
+	ops := branch(r, t.taken[t.next])
+	t.next++
+	for _, op := range ops {
+		switch o := op.GetRequest().(type) {
+		case *pb.RequestOp_RequestPut:
+			t.m.putChecked(o.RequestPut)
+		case *pb.RequestOp_RequestDeleteRange:
+			t.m.deleteRange(o.RequestDeleteRange)
+		case *pb.RequestOp_RequestTxn:
+			t.write(o.RequestTxn)
+		}
+	}
 }
 
 // executeOp carries out one operation; one with nothing in it has an answer with nothing in it.
