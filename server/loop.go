@@ -52,9 +52,11 @@ type turns struct {
 	ticks     uint64
 	waits     deadlines
 	suspect   suspicion
-	gapMax    uint64 // applyGapMax
-	appending int    // appends that the appender has and has not handed back
-	applying  int    // applies that the applier has and has not handed back
+	flush     *time.Timer // for what the replica has deferred
+	flushing  bool        // it runs
+	gapMax    uint64      // applyGapMax
+	appending int         // appends that the appender has and has not handed back
+	applying  int         // applies that the applier has and has not handed back
 }
 
 // outputs is where Work goes.
@@ -64,6 +66,7 @@ type outputs struct {
 	store    *store
 	send     func([]*raftpb.Message)
 	changed  func(replica.Status) // leader, term or role changed
+	watched  func() bool          // somebody waits for this member's events
 }
 
 // input is one thing for the replica; one field is set.
@@ -92,12 +95,17 @@ func (l *loop) overloaded() bool { return l.r.Behind() > l.gapMax }
 // read before time goes on, or the member campaigns against a healthy leader.
 const ticksMax = 2
 
+// deferMax is how long a busy leader keeps back what a follower is not needed
+// for. It is busy when it appends at least twice in that time, on average.
+const deferMax = 8 * time.Millisecond
+
 func newLoop(r *replica.Replica, out outputs, tick time.Duration, log *slog.Logger) *loop {
 	l := &loop{
 		inbox: newMailbox[input](), out: out, tick: tick, log: log,
 		stop: make(chan struct{}), done: make(chan struct{}), slow: make(chan struct{}, 1),
 	}
 	l.r, l.later, l.gapMax = r, new(completions), applyGapMax
+	l.flush = time.NewTimer(deferMax)
 	return l
 }
 
@@ -196,6 +204,7 @@ func (l *loop) run() {
 	defer close(l.done)
 	ticker := time.NewTicker(l.tick)
 	defer ticker.Stop()
+	defer l.flush.Stop()
 	l.owner.Lock()
 	l.lastTick = time.Now()
 	l.work()
@@ -210,6 +219,8 @@ func (l *loop) run() {
 			l.owner.Unlock()
 			return
 		case <-l.inbox.wake:
+		case <-l.flush.C:
+			l.inbox.add(input{do: l.flushDeferred})
 		case now = <-ticker.C:
 		}
 		l.owner.Lock()
@@ -249,13 +260,23 @@ func (l *loop) turn() *completions {
 		l.feed(&inputs[i])
 	}
 	l.spare = inputs
+	l.r.SetWatched(l.out.watched())
 	l.work()
+	if !l.flushing && l.r.Deferred() {
+		l.flushing = true
+		l.flush.Reset(deferMax)
+	}
 	later := l.later
 	if len(later.list) == 0 {
 		return nil
 	}
 	l.later = spareCompletions.Get().(*completions)
 	return later
+}
+
+func (l *loop) flushDeferred(r *replica.Replica) {
+	l.flushing = false
+	r.Flush()
 }
 
 // advance gives the replica the ticks that are due.

@@ -226,6 +226,7 @@ func (s *Server) assemble(rec recovered) error {
 	s.loop = newLoop(r, outputs{
 		appender: s.appender, applier: s.applier, store: s.store,
 		send: s.peers.Send, changed: s.leaderChanged,
+		watched: func() bool { return s.hub.Stats().Watchers > 0 },
 	}, s.cfg.HeartbeatInterval/ticksPerHeartbeat, s.log)
 	s.loop.slowAfter = s.cfg.Checks.slowDisk
 	s.loop.patience = uint64(s.requestTimeout / s.loop.tick)
@@ -256,6 +257,7 @@ func (s *Server) newReplica(rec recovered) (*replica.Replica, error) {
 		Log:            rec.replica,
 		MaxLogBytes:    catchUpBytes,
 		PatienceTicks:  int(s.requestTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
+		BusyAppends:    max(2, int(2*s.cfg.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
 		Applied:        rec.applied,
 		Logger:         newRaftLogger(s.log),
 	})

@@ -50,6 +50,10 @@ type Config struct {
 	// PatienceTicks is how long the owner waits for a proposal. An older one does not go out any more: nobody expects it, and
 	// it could undo what was written since. 0: it goes out however old it is.
 	PatienceTicks int
+
+	// BusyAppends is how many appends in one tick make a leader busy: it then defers the messages that nobody waits for,
+	// until [Replica.Flush]. 0: it never is.
+	BusyAppends int
 }
 
 // Recovered is what storage gave back at the start.

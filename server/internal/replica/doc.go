@@ -25,6 +25,11 @@
 // behind that it was given a checkpoint instead of the log: what happened inside is not visible to it, and the
 // proposals concerned come back in [Work.Unknown].
 //
+// # Followers
+//
+// A busy leader sends entries at once to the followers that a commit needs and to those whose clients wait, and to the
+// others in batches. See pace.
+//
 // # Reads
 //
 // A linearizable read needs the commit index at a moment after the read began, confirmed by a quorum. Reads that

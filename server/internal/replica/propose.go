@@ -254,10 +254,11 @@ func (r *Replica) superseded(s *raftpb.Snapshot, w *Work) {
 	r.overtaken(term, w)
 }
 
-// gathering is why a leader lets proposals wait, and those of the others that do.
+// gathering is why a leader lets proposals wait, those of the others that do, and what waits for followers.
 type gathering struct {
 	flight flight
 	held   held
+	pace   pace
 }
 
 // held are other members' proposals that wait for the leader's next write.
@@ -285,12 +286,13 @@ func (h *held) put(m *raftpb.Message) bool {
 // acknowledgement in place of many, on each of the members. What waits goes once the last entries are committed, or
 // before that when they are written here and as much waits as is under way: so where a commit takes long because the
 // members are far apart, at most half of the proposals wait for a round that is not theirs. While the leader has still
-// to write it waits for the commit alone, which its slow disk does not hold up.
+// to write it waits for the commit alone, which its slow disk does not hold up; and so does a busy one, whose commits are
+// quick.
 func (r *Replica) holding(now view) bool {
 	if now.role != Leader || r.last <= now.commit {
 		return false
 	}
-	return r.appends.out != r.appends.back || r.queue.len()+r.held.commands < r.flight.commands
+	return r.pace.busy() || r.appends.out != r.appends.back || r.queue.len()+r.held.commands < r.flight.commands
 }
 
 // flight is how many commands a leader has appended and does not know to be committed.

@@ -121,6 +121,7 @@ func (r *Replica) Tick() {
 	r.ticks++
 	r.blocked = false
 	r.node.Tick()
+	r.tickPace()
 }
 
 // Step takes a message from another member. An error says that it was not used; nothing else follows from it. For a
@@ -130,6 +131,7 @@ func (r *Replica) Step(m *raftpb.Message) error {
 	if err := r.admit(m); err != nil {
 		return err
 	}
+	r.pace.heard(m, r.cfg.ElectionTicks)
 	switch {
 	case m.GetType() == raftpb.MsgReadIndex && r.vouched(m):
 		return nil
@@ -230,6 +232,10 @@ func (r *Replica) Work() (Work, bool) {
 	case r.node.HasReady():
 		r.take(r.node.Ready(), now, &w)
 	}
+	if w.Changed || now.transferee != 0 {
+		r.pace.stop()
+	}
+	w.Send = r.pace.filter(w.Send)
 	some := w.Changed || w.Append != nil || w.Apply != nil ||
 		len(w.Send) > 0 || len(w.Reads) > 0 || len(w.Retry) > 0 || len(w.Unknown) > 0
 	return w, some
@@ -284,6 +290,7 @@ func (r *Replica) newAppend(m *raftpb.Message, now view) *Append {
 		r.reads.appended(a.Entries, now)
 		r.flight.appended(a.Entries, now)
 		r.changes.appended(a.Entries)
+		r.pace.appended(a.Entries)
 	}
 	return a
 }

@@ -8,6 +8,7 @@ type Counts struct {
 	Entries, Commands, Acked, Uncertain       int
 	NotApplied, Retried, Repeated             int
 	Reads, LocalReads, OldReads               int
+	Deferrals                                 int // ticks at which a leader had messages kept back
 	Elections                                 int
 	Checkpoints, Snapshots, LogResets         int
 	Compactions, Renewals, Expiries           int
@@ -76,6 +77,7 @@ func (c *Counts) fields() []countField {
 		{"damaged logs refused", &c.RotRefused},
 		{"failed syncs", &c.SyncFailures},
 		{"restarts", &c.Restarts},
+		{"deferrals", &c.Deferrals},
 		{"partitions", &c.Partitions},
 		{"pauses", &c.Pauses},
 		{"stalls", &c.Stalls},

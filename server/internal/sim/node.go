@@ -128,7 +128,7 @@ func (n *node) start() {
 	n.rep, err = replica.New(replica.Config{
 		ID: n.id, Origin: s.rng.Uint64() | 1, ElectionTicks: electionTicks, HeartbeatTicks: heartbeatTicks,
 		Log: rec, Applied: n.store.index, MaxEntryBytes: s.EntryBytes, MaxBatchesInFlight: s.BatchesInFlight,
-		MaxLogBytes: s.LogBytes,
+		MaxLogBytes: s.LogBytes, BusyAppends: s.BusyAppends,
 	})
 	if err != nil {
 		s.violate("log", "member %d can not restart: %v", n.id, err)
@@ -203,6 +203,9 @@ func (n *node) stopped() {
 func (n *node) tickLater() {
 	n.s.afterOn(n, time.Duration(float64(tickEvery)/n.rate), func() {
 		n.tickLater()
+		if n.rep.Deferred() { // no timer flushes here, so that messages are as late as they can be
+			n.s.counts.Deferrals++
+		}
 		n.rep.Tick()
 		n.expire()
 		n.pump()

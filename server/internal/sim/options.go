@@ -80,6 +80,7 @@ type Tuning struct {
 	HistoryBytes    int
 	EntryBytes      int
 	BatchesInFlight int
+	BusyAppends     int
 }
 
 // Draw makes the options of a seed. Each seed has a subset of the faults, at rates of its own.
@@ -94,7 +95,7 @@ func Draw(seed uint64) Options {
 	o.Tuning = Tuning{
 		Sync: us(100 + rng.IntN(4000)), Checkpoints: ms(50 + rng.IntN(500)), SaveTime: ms(1 + rng.IntN(60)),
 		SegmentBytes: 1 << (13 + rng.IntN(6)), LogBytes: 1 << (9 + rng.IntN(9)), HistoryBytes: 1 << (12 + rng.IntN(8)),
-		EntryBytes: 1 << (8 + rng.IntN(12)), BatchesInFlight: 1 + rng.IntN(3),
+		EntryBytes: 1 << (8 + rng.IntN(12)), BatchesInFlight: 1 + rng.IntN(3), BusyAppends: int(seed % 3),
 	}
 	o.Delay, o.Outage, o.PowerCuts = us(100+rng.IntN(2000)), ms(400), rng.Float64()
 	if rng.IntN(3) == 0 {

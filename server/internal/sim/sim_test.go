@@ -80,6 +80,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"linearizable reads", sum.Reads, 100},
 		{"local reads", sum.LocalReads, 50},
 		{"reads of old revisions", sum.OldReads, 50},
+		{"deferrals", sum.Deferrals, 1},
 		{"elections", sum.Elections, 3},
 		{"crashes", sum.Crashes, 3},
 		{"power cuts", sum.PowerCuts, 1},
@@ -139,7 +140,7 @@ func TestRegressions(t *testing.T) {
 		{21, nil, "the same after a compaction"},
 	} {
 		o := Draw(c.seed)
-		o.Isolations, o.Rivals, o.Rot, o.Reconfigs, o.LateApplies = 0, 0, 0, 0, 0 // there were none yet
+		o.Isolations, o.Rivals, o.Rot, o.Reconfigs, o.LateApplies, o.BusyAppends = 0, 0, 0, 0, 0, 0 // there were none yet
 		if c.tune != nil {
 			c.tune(&o)
 		}

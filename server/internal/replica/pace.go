@@ -1,0 +1,189 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+)
+
+// maxDeferredBytes bounds the entries that wait for one follower. So many are worth a sync of their own.
+const maxDeferredBytes = 128 << 10
+
+// watchedMark is the Context of an acknowledgement whose sender has watches. Raft has no use for that field there.
+const watchedMark = "w"
+
+// pace spares the followers of a busy leader what nobody waits for. A commit needs the quickest followers that make a quorum
+// with the leader; for the others the entries of many commits are joined in one message, which is one wake-up and one sync.
+// The news of a commit goes with the next entries. A follower whose own clients wait, for a write, a read or events, gets
+// everything at once. (The idea is the thrift of Moraru et al., SOSP 2013; figures are in docs/decisions/0013.)
+//
+// Nothing here bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
+// continue each other say together what one would that raft made later. Nor on liveness: [Replica.Flush] and every tick send
+// all that waits, and a follower that then overtakes another one takes its place.
+type pace struct {
+	appends   int               // with entries, since the last tick
+	followers []*follower       // voters that keep up, who acknowledged most first; none unless this is a busy leader
+	needed    int               // of them, for a quorum
+	due       []*raftpb.Message // waited, and go with the next Work
+	watched   bool              // this member has watches
+}
+
+// follower is what pace knows of one.
+type follower struct {
+	id, match uint64
+	eager     int             // for so many ticks it gets everything at once
+	deferred  *raftpb.Message // nil when nothing waits
+	bytes     int             // of its entries
+}
+
+// Deferred reports whether messages wait for [Replica.Flush].
+func (r *Replica) Deferred() bool {
+	return slices.ContainsFunc(r.pace.followers, func(f *follower) bool { return f.deferred != nil })
+}
+
+// Flush has the next Work send what a busy leader has deferred. The owner calls it a moment after Deferred became true: so
+// long may a follower lag, and a commit wait for a member that has stopped.
+func (r *Replica) Flush() { r.pace.flush() }
+
+// SetWatched tells whether somebody waits for events at this member, so that its leader defers nothing.
+func (r *Replica) SetWatched(watched bool) { r.pace.watched = watched }
+
+// tickPace decides who is paced until the next tick.
+func (r *Replica) tickPace() {
+	p := &r.pace
+	before, busy := p.followers, r.cfg.BusyAppends > 0 && p.appends >= r.cfg.BusyAppends
+	p.stop()
+	if !busy || r.view.role != Leader {
+		return
+	}
+	p.needed = r.voters() / 2
+	var keepUp []uint64
+	r.node.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
+		if id != r.cfg.ID && typ == raft.ProgressTypePeer && pr.State == tracker.StateReplicate {
+			keepUp = append(keepUp, id)
+		}
+	})
+	p.followers = slices.DeleteFunc(before, func(f *follower) bool { return !slices.Contains(keepUp, f.id) })
+	for _, f := range p.followers {
+		f.eager = max(0, f.eager-1)
+	}
+	for _, id := range keepUp {
+		if p.rank(id) < 0 { // its first tick shows how quick it is, and whether its clients wait
+			p.followers = append(p.followers, &follower{id: id, eager: 1})
+		}
+	}
+}
+
+func (p *pace) busy() bool { return len(p.followers) > 0 }
+
+func (p *pace) rank(id uint64) int {
+	return slices.IndexFunc(p.followers, func(f *follower) bool { return f.id == id })
+}
+
+func (p *pace) flush() {
+	for _, f := range p.followers {
+		p.due = f.release(p.due)
+	}
+}
+
+// stop sends what waits, and defers nothing until the leader was busy for another tick.
+func (p *pace) stop() {
+	p.flush()
+	p.followers, p.appends = nil, 0
+}
+
+// appended counts an append. A change of members changes who is needed.
+func (p *pace) appended(entries []*raftpb.Entry) {
+	p.appends++
+	if slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal }) {
+		p.stop()
+	}
+}
+
+// heard notes what a message tells of its sender, who stays eager for so many ticks if it is.
+func (p *pace) heard(m *raftpb.Message, ticks int) {
+	i := p.rank(m.GetFrom())
+	if i < 0 {
+		return
+	}
+	f := p.followers[i]
+	switch m.GetType() {
+	case raftpb.MsgProp, raftpb.MsgReadIndex:
+		f.eager = ticks
+	case raftpb.MsgAppResp:
+		if m.GetReject() || string(m.GetContext()) == watchedMark {
+			f.eager = ticks
+		}
+		if !m.GetReject() {
+			f.match = max(f.match, m.GetIndex())
+		}
+		for ; i > 0 && p.followers[i-1].match < f.match; i-- {
+			p.followers[i-1], p.followers[i] = f, p.followers[i-1]
+		}
+	}
+}
+
+// filter returns what is to be sent now, of messages and of what waits.
+func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
+	out := messages[:0] // each adds one at most, so none is overwritten before it is read
+	for _, m := range messages {
+		if p.watched && m.GetType() == raftpb.MsgAppResp {
+			m.Context = []byte(watchedMark)
+		}
+		i := p.rank(m.GetTo())
+		if i < 0 || m.GetType() != raftpb.MsgApp {
+			out = append(out, m)
+			continue
+		}
+		f := p.followers[i]
+		if !f.continuedBy(m) {
+			out = f.release(out)
+		}
+		f.join(m)
+	}
+	for i, f := range p.followers {
+		if f.eager > 0 || f.bytes >= maxDeferredBytes || i < p.needed && len(f.deferred.GetEntries()) > 0 {
+			out = f.release(out)
+		}
+	}
+	if len(p.due) > 0 {
+		out, p.due = append(p.due, out...), nil
+	}
+	return out
+}
+
+// continuedBy reports whether m begins where the deferred message ends, and that has room.
+func (f *follower) continuedBy(m *raftpb.Message) bool {
+	d := f.deferred
+	return d != nil && f.bytes+dataBytes(m) <= maxAppendBytes &&
+		d.GetTerm() == m.GetTerm() && d.GetIndex()+uint64(len(d.GetEntries())) == m.GetIndex()
+}
+
+// join defers m, which continues what is deferred, if anything is.
+func (f *follower) join(m *raftpb.Message) {
+	f.bytes += dataBytes(m)
+	if len(f.deferred.GetEntries()) == 0 {
+		m.Entries = slices.Clip(m.Entries) // what is behind them is the log's
+		f.deferred = m
+		return
+	}
+	f.deferred.Entries, f.deferred.Commit = append(f.deferred.Entries, m.Entries...), m.Commit
+}
+
+// release appends what is deferred to out.
+func (f *follower) release(out []*raftpb.Message) []*raftpb.Message {
+	if f.deferred != nil {
+		out = append(out, f.deferred)
+	}
+	f.deferred, f.bytes = nil, 0
+	return out
+}
+
+func dataBytes(m *raftpb.Message) (n int) {
+	for _, e := range m.GetEntries() {
+		n += len(e.GetData())
+	}
+	return n
+}
