@@ -20,11 +20,15 @@ const (
 	// leaderSilence is how long a request at the leader may go without a word before the other members are asked whether
 	// they have elected another one.
 	leaderSilence = 150 * time.Millisecond
+	// A client is busy when it has written busyWrites times within busyTime.
+	busyWrites = 32
+	busyTime   = time.Second
 )
 
 // guide knows which endpoint is the leader's. Writes go there, if it is connected: another member would pass them on, which
 // is two messages more, and would have less to put into one batch. Reads and watches stay with the endpoint in use, so that
-// they are spread over the members.
+// they are spread over the members, unless the client is busy writing: such a one mostly waits for what others write, as in a
+// line for a lock. The leader knows of that first, and can spare followers at which nobody waits (docs/decisions/0013).
 //
 // It is a guess that costs nothing when it is wrong: every member takes writes.
 type guide struct {
@@ -35,6 +39,9 @@ type guide struct {
 	stray atomic.Int64             // writes that went elsewhere since the leader was last looked for
 	limit atomic.Int64             // of stray, when the leader is looked for
 	asks  atomic.Bool              // somebody asks the members
+
+	writes atomic.Int64 // that the leader has answered while another endpoint was in use
+	lap    atomic.Int64 // when they last were a multiple of busyWrites: monotonic nanoseconds of the client's clock
 
 	mu sync.Mutex // held while term and at change together
 }
@@ -79,8 +86,29 @@ func (g *guide) answered(ep *endpoint, m method, h *pb.ResponseHeader) {
 	if led := ep.led.Load(); led != 0 && led < term {
 		ep.led.CompareAndSwap(led, 0) // it lives, and has been told
 	}
-	if m.write && g.at.Load() != ep && g.stray.Add(1) >= g.limit.Load() {
+	switch {
+	case !m.write:
+	case g.at.Load() == ep:
+		g.followIfBusy(ep)
+	case g.stray.Add(1) >= g.limit.Load():
 		g.ask(func() { g.look(g.core.ctx) })
+	}
+}
+
+// followIfBusy counts a write at the leader, and makes that the endpoint in use if there are many. Only where there is a
+// pipe: etcd gains nothing by it, and lets a watch that has moved wait for its events.
+func (g *guide) followIfBusy(leader *endpoint) {
+	pool := g.core.pool
+	if pool.inUse() == leader || leader.pipe.Load() == nil || g.writes.Add(1)%busyWrites != 1 {
+		return
+	}
+	now := int64(g.core.clock.now().mono)
+	if last := g.lap.Swap(now); last == 0 || time.Duration(now-last) > busyTime {
+		return
+	}
+	pool.use(leader)
+	for _, h := range g.core.watches {
+		notify(h.moved)
 	}
 }
 

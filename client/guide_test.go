@@ -115,3 +115,27 @@ func TestLeaderIsElsewhere(t *testing.T) {
 		require.Equal(t, 4, fake.total("Status"))
 	})
 }
+
+// TestBusyWriterMovesToTheLeader: with its reads and its watches, which miss nothing. One that takes its time stays.
+func TestBusyWriterMovesToTheLeader(t *testing.T) {
+	guided(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
+		seen, stop := follow(ctx, c, "k")
+		for range 3 * busyWrites {
+			<-time.After(2 * busyTime / busyWrites)
+			write(ctx, t, c, 1)
+		}
+		require.Same(t, using, fake.using(c))
+		left := c.core.pool.inUse()
+		require.EqualValues(t, 1, left.streams.Load())
+
+		write(ctx, t, c, 2*busyWrites)
+		events := 0
+		for _, b := range seen() {
+			events += len(b.Events)
+		}
+		require.Equal(t, 5*busyWrites, events)
+		require.Same(t, leader, fake.using(c))
+		require.Zero(t, left.streams.Load())
+		require.ErrorIs(t, stop(), context.Canceled)
+	})
+}

@@ -130,6 +130,12 @@ func (p *pool) ready() *endpoint {
 	return p.switchFrom(at)
 }
 
+// inUse returns the current endpoint, connected or not.
+func (p *pool) inUse() *endpoint { return p.endpoints[p.current.Load()] }
+
+// use makes ep the current endpoint.
+func (p *pool) use(ep *endpoint) { p.current.Store(int32(slices.Index(p.endpoints, ep))) }
+
 // leave stops using an endpoint, if another is connected.
 func (p *pool) leave(ep *endpoint) {
 	p.core.guide.forget(ep)

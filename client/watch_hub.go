@@ -49,6 +49,7 @@ type watchHub struct {
 	leader bool          // the stream requires a leader
 	user   bool          // the stream has a user's token
 	wake   chan struct{} // capacity 1: there is something to send
+	moved  chan struct{} // capacity 1: the stream is to follow the endpoint in use
 	mute   atomic.Int32  // intervals that have ended since something was received
 
 	mu      sync.Mutex // protects what follows and the state of each watcher
@@ -92,7 +93,7 @@ func newWatcher(req watchRequest, ns string) *watcher {
 
 func newWatchHub(co *core, leader bool) *watchHub {
 	return &watchHub{
-		core: co, leader: leader, wake: make(chan struct{}, 1),
+		core: co, leader: leader, wake: make(chan struct{}, 1), moved: make(chan struct{}, 1),
 		all: make(map[*watcher]struct{}), byID: make(map[int64]*watcher), spares: make(map[spareKey]*watcher),
 	}
 }
@@ -201,7 +202,7 @@ func (h *watchHub) run() {
 			return
 		}
 		if err == nil {
-			continue // no watch is left
+			continue // no watch is left, or they move
 		}
 		if refusal := h.refused(ep, err); refusal != nil {
 			h.endAll(refusal)
@@ -249,7 +250,7 @@ func (h *watchHub) endAll(err error) {
 	h.dropSparesLocked()
 }
 
-// serve runs the watches on one stream until it fails, and returns why, or nil when no watch is left.
+// serve runs the watches on one stream until it fails, and returns why, or nil when no watch is left or they move.
 func (h *watchHub) serve(ctx context.Context, ep *endpoint) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -288,6 +289,10 @@ func (h *watchHub) serve(ctx context.Context, ep *endpoint) error {
 		}
 		select {
 		case <-h.wake:
+		case <-h.moved:
+			if h.core.pool.inUse() != ep {
+				return nil
+			}
 		case <-progress.C:
 			if h.mute.Add(1) >= mutePeriods {
 				return errMute
