@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
@@ -21,6 +23,8 @@ const (
 	// A batch has a shard more for each so many jobs, so that many workers get
 	// some of what is enqueued at once.
 	jobsPerShard = 8
+	// moment is for how long all producers choose the same shard, see spreadAt.
+	moment = 4 * time.Millisecond
 )
 
 // committer gathers calls into batches: what comes while others are under way is
@@ -244,7 +248,10 @@ func (m *committer) drafts(ctx context.Context, calls []*call, conf *config) (ou
 	for _, c := range calls {
 		c.ids = c.ids[:0]
 		for _, r := range c.reqs {
-			if n%jobsPerShard == 0 || c.alone && n == 0 {
+			switch {
+			case n == 0 && r.chunk == 0:
+				spread = spreadAt(time.Now())
+			case n%jobsPerShard == 0:
 				spread = r.spread
 			}
 			if !c.alone {
@@ -260,6 +267,14 @@ func (m *committer) drafts(ctx context.Context, calls []*call, conf *config) (ou
 		}
 	}
 	return out, nil
+}
+
+// spreadAt chooses the shard of the jobs that come one by one at a time. It looks
+// random, but is the same for all producers during a moment: what many of them enqueue
+// then is one event, one claim and one acknowledgement in place of one of each a job.
+// Jobs that come seldom, or from clocks that disagree, are spread as by chance.
+func spreadAt(t time.Time) int {
+	return int(rand.NewPCG(0, uint64(t.UnixNano()/int64(moment))).Uint64() % shardsMax)
 }
 
 func duplicate(drafts []*shard.Draft, taken []string) error {
