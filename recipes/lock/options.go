@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -79,10 +80,11 @@ func newOptions(opts []Option) options {
 	return o
 }
 
-func defaultOwner() string {
+// defaultOwner asks the system once: many programs make a Lock for each acquisition.
+var defaultOwner = sync.OnceValue(func() string {
 	host, _ := os.Hostname() // only for people to read
 	return fmt.Sprintf("%s/%d", host, os.Getpid())
-}
+})
 
 // cut shortens a text to at most n bytes of whole characters.
 func cut(s string, n int) string {

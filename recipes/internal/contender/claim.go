@@ -267,6 +267,7 @@ func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) 
 }
 
 func (c *Claim) run(ctx context.Context, enter func(context.Context) error, result chan<- error) {
+	growStack(0)
 	waiting, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.ctx, func() { cancel(context.Cause(c.ctx)) })
 	defer stop()
