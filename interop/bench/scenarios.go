@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
@@ -72,7 +73,8 @@ var groups = []group{
 		{name: "typed-put1", what: "put1, latchkey through package client, one for all", workers: 1, run: runPut, ours: runTypedPut},
 		{name: "typed-put64", what: "put64, as above", workers: 64, run: runPut, ours: runTypedPut, shared: true},
 		{name: "typed-put512", what: "put512, as above", workers: 512, run: runPut, ours: runTypedPut, shared: true},
-		{name: "typed-get64", what: "get64, as above", workers: 64, run: runGet(), ours: runTypedGet, shared: true},
+		{name: "typed-get64", what: "get64, as above", workers: 64, run: runGet(), ours: runTypedGet(), shared: true},
+		{name: "typed-sget64", what: "sget64, as above", workers: 64, run: runGet(clientv3.WithSerializable()), ours: runTypedGet(client.Serializable()), shared: true},
 		{name: "typed-cas64", what: "cas64, as above", workers: 64, run: runCompareAndSwap, ours: runTypedCompareAndSwap, shared: true},
 		{name: "typed-lease64", what: "lease64, as above", workers: 64, run: runLease, ours: runTypedLease, shared: true},
 		{name: "typed-fan1000", what: "fan1000, as above", workers: 1000, run: runFanOut, ours: runTypedFanOut, shared: true},

@@ -20,20 +20,22 @@ func runTypedPut(ctx context.Context, e *env) (*Run, error) {
 	})
 }
 
-func runTypedGet(ctx context.Context, e *env) (*Run, error) {
-	for first := 0; first < readKeys; first += preloadBatch {
-		txn := e.client(0).Txn()
-		for i := range preloadBatch {
-			txn.Then(client.OpPut(readKey(first+i), []byte(payload)))
+func runTypedGet(opts ...client.ReadOption) runner {
+	return func(ctx context.Context, e *env) (*Run, error) {
+		for first := 0; first < readKeys; first += preloadBatch {
+			txn := e.client(0).Txn()
+			for i := range preloadBatch {
+				txn.Then(client.OpPut(readKey(first+i), []byte(payload)))
+			}
+			if _, err := txn.Commit(ctx); err != nil {
+				return nil, fmt.Errorf("preload: %w", err)
+			}
 		}
-		if _, err := txn.Commit(ctx); err != nil {
-			return nil, fmt.Errorf("preload: %w", err)
-		}
+		return e.closedLoop(ctx, func(ctx context.Context, worker int) error {
+			_, err := e.client(worker).GetOne(ctx, readKey(rand.IntN(readKeys)), opts...)
+			return err
+		})
 	}
-	return e.closedLoop(ctx, func(ctx context.Context, worker int) error {
-		_, err := e.client(worker).GetOne(ctx, readKey(rand.IntN(readKeys)))
-		return err
-	})
 }
 
 func runTypedCompareAndSwap(ctx context.Context, e *env) (*Run, error) {
