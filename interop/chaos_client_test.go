@@ -31,6 +31,7 @@ const chaosEnv = "LATCHKEY_CHAOS_CLIENT"
 const (
 	chaosTTL     = 2 * time.Second
 	chaosParties = 5 // clients, and members of the barrier
+	chaosWired   = 3 // of the clients lose single requests and answers; the others use pipes, which a wire turns off
 	chaosPermits = 3 // of the semaphore
 	chaosCall    = 3 * time.Second
 )
@@ -89,7 +90,10 @@ func runChaosClient(args string) error {
 	defer cancel()
 	p := &chaosClient{id: id, seed: seed, stop: stop, out: json.NewEncoder(os.Stdout)}
 	wire, link := &clienttest.Wire{}, clienttest.NewLink()
-	cfg := wire.Config()
+	var cfg client.Config
+	if id < chaosWired {
+		cfg = wire.Config()
+	}
 	cfg.Endpoints, cfg.Namespace, cfg.SessionTTL, cfg.Dialer = fields[2:], chaosPrefix, chaosTTL, link.Dial
 	if p.c, err = client.New(cfg); err != nil {
 		return err

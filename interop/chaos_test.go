@@ -45,7 +45,7 @@ const (
 	chaosPatience = 3 * time.Minute // for what must have happened, where a machine has much else to do
 )
 
-// chaosLeast is what must have happened in 25 seconds, in proportion.
+// chaosLeast is what must have happened in 25 seconds, in proportion; lost requests and answers also in proportion to the clients on a wire.
 var chaosLeast = map[string]int{
 	"fault: member killed": 2, "fault: member stopped": 2, "fault: member cut off": 2, "fault: client stopped": 2, "fault: holder stopped for longer than its TTL": 2,
 	"fault: answer lost": 50, "fault: request lost": 30, "fault: link down": 15,
@@ -134,7 +134,11 @@ func (c *chaosCounts) missing() (what []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, least := range chaosLeast {
-		least = max(1, int(float64(least)*chaosFor.Seconds()/25))
+		share := chaosFor.Seconds() / 25
+		if strings.HasPrefix(name, "fault: answer lost") || name == "fault: request lost" {
+			share = share * chaosWired / chaosParties
+		}
+		least = max(1, int(float64(least)*share))
 		if c.of[name] < least {
 			what = append(what, fmt.Sprintf("%s: %d of %d", name, c.of[name], least))
 		}

@@ -79,7 +79,10 @@ func runFleetWorker(args string) error {
 	}
 	w := &fleetWorker{rng: rand.New(rand.NewPCG(seed, id)), out: json.NewEncoder(os.Stdout)}
 	wire := &clienttest.Wire{}
-	cfg := wire.Config()
+	var cfg client.Config
+	if id%3 != 0 { // every third one uses pipes, which a wire turns off
+		cfg = wire.Config()
+	}
 	cfg.Endpoints, cfg.Namespace, cfg.SessionTTL = fields[2:], fleetPrefix, fleetTTL
 	if w.c, err = client.New(cfg); err != nil {
 		return err

@@ -301,13 +301,19 @@ func (f *fleet) wire(stream uint64) *client.Client {
 	return c
 }
 
-// enqueue puts in jobs of all kinds until it is over.
+// enqueue puts in jobs of all kinds until it is over, by two clients: one loses answers, the other uses pipes.
 func (f *fleet) enqueue(over context.Context) {
 	q, err := openFleetQueue(f.ctx, f.wire(3001))
 	if err != nil {
 		f.t.Error(err)
 		return
 	}
+	piped, err := openFleetQueue(f.ctx, newOurClient(f.t, f.cluster).Namespace(fleetPrefix))
+	if err != nil {
+		f.t.Error(err)
+		return
+	}
+	by := []*queue.Queue[fleetJob]{q, piped, q}
 	p, err := q.Producer(queue.WithPack(16))
 	if err != nil {
 		f.t.Error(err)
@@ -315,7 +321,7 @@ func (f *fleet) enqueue(over context.Context) {
 	}
 	var calls sync.WaitGroup
 	for g := range fleetGroups {
-		calls.Go(func() { f.enqueueGroup(over, q, g) })
+		calls.Go(func() { f.enqueueGroup(over, by[g%len(by)], g) })
 	}
 	rest := time.Second / time.Duration(*fleetRate) * (fleetGroups + 4) / 4
 	kinds := []string{jobPlain, jobPacked, jobLong, jobPacked, jobDelayed, jobFails, jobPacked, jobDead, jobPlain, jobLong}
@@ -344,7 +350,7 @@ func (f *fleet) enqueue(over context.Context) {
 					_, err = d.Wait(f.ctx)
 				}
 			} else {
-				_, err = q.Enqueue(f.ctx, j, opts...)
+				_, err = by[n%len(by)].Enqueue(f.ctx, j, opts...)
 			}
 			f.told(j, err)
 		})
