@@ -96,7 +96,6 @@ type fleet struct {
 	procs   []*fleetProcess // owned by the goroutine of the faults
 	born    int
 	kills   []fleetKill
-	died    int64        // when it was last seen that a job had ended its worker
 	doubts  atomic.Int64 // messages that may come late
 
 	mu     sync.Mutex
@@ -107,9 +106,8 @@ type fleet struct {
 
 // fleetKill is the end of a worker, and the jobs that it was running.
 type fleetKill struct {
-	at    int64
-	open  map[string]bool
-	alone bool // no other worker has died within the TTL before and after
+	at   int64
+	open map[string]bool
 }
 
 func (f *fleet) count(what string, n int) {
@@ -201,9 +199,9 @@ func (p *fleetProcess) await(t *testing.T, ctx context.Context) {
 }
 
 // ended notes what a process that has died was running.
-func (f *fleet) ended(p *fleetProcess, at int64, alone bool) {
+func (f *fleet) ended(p *fleetProcess, at int64) {
 	<-p.done
-	f.kills = append(f.kills, fleetKill{at: at, open: p.open, alone: alone})
+	f.kills = append(f.kills, fleetKill{at: at, open: p.open})
 }
 
 // faults makes one fault after the other, so that it is known what each of them does, and replaces workers that have died.
@@ -219,7 +217,7 @@ func (f *fleet) faults(over context.Context) {
 			at := chaosNow()
 			require.NoError(f.t, p.cmd.Process.Kill())
 			f.count("fault: worker killed", 1)
-			f.ended(p, at, at-f.died > int64(fleetTTL+time.Second))
+			f.ended(p, at)
 			f.procs[i] = f.start()
 			f.wait(fleetTTL + time.Second) // with nothing else in the way
 		case 1:
@@ -272,9 +270,6 @@ func (f *fleet) replace() {
 		select {
 		case <-p.done:
 			f.count("worker ended by a job", 1)
-			if f.died = chaosNow(); len(f.kills) > 0 { // some time after it has
-				f.kills[len(f.kills)-1].alone = false
-			}
 			require.Equal(f.t, 3, p.cmd.ProcessState.ExitCode(), p.errs.String())
 			f.procs[i] = f.start()
 		default:
@@ -511,13 +506,14 @@ func (f *fleet) judge() {
 		require.Contains(f.t, in.LastError, "workers died", "%+v", in)
 	}
 	disorder := slices.Sorted(maps.Keys(f.keys("disorder/")))
-	early, again, late, later := f.redelivered()
+	early, alone, others := f.redelivered()
 	for _, what := range slices.Sorted(maps.Keys(f.counts)) {
 		f.t.Logf("%7d %s", f.counts[what], what)
 	}
 	f.t.Logf("%7d effects; %d lost, %d double, %d out of order, %d too early, %d killers among the dead letters", len(effects), lost, double, len(disorder), early, killers)
-	f.t.Logf("%7d jobs of dead workers were started again, at the latest %v after the kill (TTL %v), and %v where another worker died as well",
-		again, late.Round(time.Millisecond), fleetTTL, later.Round(time.Millisecond))
+	f.t.Logf("%7d jobs of workers that were killed alone were started again, at the latest %v after the kill (TTL %v)",
+		alone.jobs, alone.longest.Round(time.Millisecond), fleetTTL)
+	f.t.Logf("%7d where a job ended another worker at about that time, at the latest %v after the kill", others.jobs, others.longest.Round(time.Millisecond))
 	require.Zero(f.t, double)
 	for _, what := range disorder {
 		name, _, _ := strings.Cut(what, " ")
@@ -525,20 +521,42 @@ func (f *fleet) judge() {
 	}
 	require.Zero(f.t, early)
 	require.Equal(f.t, f.counts["put in: "+jobKills], killers)
-	require.LessOrEqual(f.t, late, fleetTTL+*fleetLate)
+	require.LessOrEqual(f.t, alone.longest, fleetTTL+*fleetLate)
 	// A job that kills workers takes so many of them, one after the other, and what they had taken over waits each time.
-	require.LessOrEqual(f.t, later, (fleetCrashes+1)*fleetTTL+*fleetLate)
-	f.enough(len(effects), again)
+	require.LessOrEqual(f.t, others.longest, (fleetCrashes+1)*fleetTTL+*fleetLate)
+	if *fleetFor >= 5*time.Minute { // in a shorter run, chance may leave none
+		require.GreaterOrEqual(f.t, alone.jobs, int(fleetFor.Minutes()), "jobs of workers that were killed alone")
+	}
+	f.enough(len(effects), alone.jobs+others.jobs)
+}
+
+// fleetDelays is how long jobs of killed workers have waited.
+type fleetDelays struct {
+	jobs    int
+	longest time.Duration
+}
+
+func (d *fleetDelays) add(took time.Duration) { d.jobs, d.longest = d.jobs+1, max(d.longest, took) }
+
+// alone says that no other worker has died so shortly before the kill that its session may have lasted, or within the time for the jobs to come again.
+func (k fleetKill) alone(deaths []int64) bool {
+	return !slices.ContainsFunc(deaths, func(at int64) bool {
+		return k.at-int64(fleetTTL+time.Second) <= at && at <= k.at+int64(fleetTTL+*fleetLate)
+	})
 }
 
 // redelivered tells how long it took until jobs of workers that had died were started again: alone,
 // and together with others.
-func (f *fleet) redelivered() (early, again int, late, later time.Duration) {
+func (f *fleet) redelivered() (early int, alone, others fleetDelays) {
+	var deaths []int64
 	starts := map[string][]int64{}
 	for _, e := range f.log {
 		switch e.What {
 		case "start":
 			starts[e.Name] = append(starts[e.Name], e.At)
+			if strings.HasPrefix(e.Name, jobKills) {
+				deaths = append(deaths, e.At)
+			}
 		case "early":
 			early++
 		}
@@ -549,17 +567,18 @@ func (f *fleet) redelivered() (early, again int, late, later time.Duration) {
 			if i < 0 {
 				continue // it had ended
 			}
-			again++
-			if took := time.Duration(starts[name][i] - k.at); k.alone {
-				if late = max(late, took); took > fleetTTL+*fleetLate {
-					f.t.Errorf("%s came again %v after its worker had been killed", name, took.Round(time.Millisecond))
-				}
-			} else {
-				later = max(later, took)
+			took := time.Duration(starts[name][i] - k.at)
+			if !k.alone(deaths) {
+				others.add(took)
+				continue
+			}
+			alone.add(took)
+			if took > fleetTTL+*fleetLate {
+				f.t.Errorf("%s came again %v after its worker had been killed", name, took.Round(time.Millisecond))
 			}
 		}
 	}
-	return early, again, late, later
+	return early, alone, others
 }
 
 // enough fails if too little has happened: a quiet run is no pass.
