@@ -65,6 +65,11 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+const (
+	stallKept    = 16 << 20 // bytes that the topic keeps
+	stallMessage = 256      // bytes
+)
+
 // stall is what was in memory at some time of a stall.
 type stall struct {
 	heap, server int64 // bytes; of the server's processes together
@@ -77,7 +82,7 @@ func TestStalled(t *testing.T) {
 	defer cancel()
 	cluster := startSide(t, *subjectKind, 3, "--auto-compaction-mode=periodic", "--auto-compaction-retention=10s").cluster
 	c := newOurClient(t, cluster)
-	topic, err := pubsub.Open[string](ctx, c, "load", pubsub.MaxBytes(16<<20))
+	topic, err := pubsub.Open[string](ctx, c, "load", pubsub.MaxBytes(stallKept))
 	require.NoError(t, err)
 	stalled, goOn, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	var first, last, got int64
@@ -121,7 +126,7 @@ func TestStalled(t *testing.T) {
 	}
 	t.Logf("%d messages were published, the subscriber has read %d that were left, of revisions %d to %d", published, got, first, last)
 	require.Greater(t, got, int64(1000))
-	flat(t, samples)
+	flat(t, samples, published)
 }
 
 // loadTopic publishes, with one more subscriber that is not slow, and looks at the memory now and then.
@@ -135,7 +140,7 @@ func loadTopic(t *testing.T, ctx context.Context, cluster *harness.Cluster, c *c
 		}
 	}()
 	p := topic.Publisher()
-	value := strings.Repeat("x", 256)
+	value := strings.Repeat("x", stallMessage)
 	look := time.NewTicker(max(*stallFor/60, 100*time.Millisecond))
 	defer look.Stop()
 	const batches = 50 // a second
@@ -169,7 +174,8 @@ func loadTopic(t *testing.T, ctx context.Context, cluster *harness.Cluster, c *c
 }
 
 // flat holds that the last third of the samples needs little more than the second third: the first one fills what is bounded.
-func flat(t *testing.T, samples []stall) {
+// What it may need more is fixed: it grows neither with what is in use nor with the length of the run.
+func flat(t *testing.T, samples []stall, published int) {
 	require.Greater(t, len(samples), 20)
 	median := func(of func(stall) int64, from, to int) int64 {
 		var all []int64
@@ -180,13 +186,26 @@ func flat(t *testing.T, samples []stall) {
 		return all[len(all)/2]
 	}
 	n := len(samples)
-	for name, of := range map[string]func(stall) int64{
-		"client's heap":   func(s stall) int64 { return s.heap },
-		"servers' memory": func(s stall) int64 { return s.server },
+	filled := published/3*stallMessage >= 2*stallKept
+	if !filled {
+		t.Log("too short a run to fill what is bounded: only steep growth is found")
+	}
+	for _, m := range []struct {
+		name string
+		of   func(stall) int64
+		more int64
+	}{
+		{"client's heap", func(s stall) int64 { return s.heap }, 2 << 20},
+		{"servers' memory", func(s stall) int64 { return s.server }, 3 * 8 << 20},
 	} {
-		a, b, c := median(of, 0, n/3), median(of, n/3, 2*n/3), median(of, 2*n/3, n)
-		t.Logf("%s: %d, %d, %d MB in the three thirds", name, a>>20, b>>20, c>>20)
-		require.Less(t, c, b+b/4+32<<20, name)
+		a, b, c := median(m.of, 0, n/3), median(m.of, n/3, 2*n/3), median(m.of, 2*n/3, n)
+		t.Logf("%s: %d, %d, %d MB in the three thirds", m.name, a>>20, b>>20, c>>20)
+		if !filled {
+			m.more = b/4 + 32<<20
+		}
+		if c-b >= m.more {
+			t.Errorf("%s has grown by %d KB, less than %d are allowed", m.name, (c-b)>>10, m.more>>10)
+		}
 	}
 	end := samples[n-1].buffered
 	t.Logf("%+v", end)
