@@ -1,0 +1,85 @@
+package queuetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// steady returns a client whose session outlasts the case, however slow the machine.
+func (h *harness) steady() *client.Client {
+	return h.client(client.Config{SessionTTL: 2 * caseTimeout})
+}
+
+// A job that is returned comes again, and has not used up an attempt.
+func testReturn(t *testing.T, h *harness) {
+	q := h.openWith(h.steady())
+	id := h.enqueue(q, "a")
+	returned := false
+	for d, err := range q.Jobs(h.ctx) {
+		require.NoError(t, err)
+		require.Equal(t, id, d.ID)
+		require.Equal(t, 1, d.Attempt)
+		if returned {
+			require.NoError(t, d.Ack(h.ctx))
+			break
+		}
+		require.NoError(t, d.Return(h.ctx))
+		require.ErrorIs(t, d.Ack(h.ctx), queue.ErrClosed)
+		returned = true
+	}
+	h.drained(q)
+}
+
+// A job that is not due before its TTL is over never runs.
+func testTTL(t *testing.T, h *harness) {
+	q := h.openWith(h.steady(), queue.WithShards(1))
+	h.enqueue(q, "stale", queue.TTL(time.Millisecond), queue.Delay(10*time.Millisecond))
+	h.enqueue(q, "fresh", queue.TTL(time.Hour), queue.Delay(20*time.Millisecond))
+	ran := newTally(1)
+	workers := h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error {
+		ran.add(j.Value)
+		return nil
+	})
+	ran.wait(h)
+	h.drained(q)
+	workers.end()
+	require.Equal(t, []string{"fresh"}, ran.wait(h))
+}
+
+// Hooks tell of a run that fails, and of one that is lost with its session.
+func testHooks(t *testing.T, h *harness) {
+	c := h.steady()
+	s, err := c.NewSession(h.ctx)
+	require.NoError(t, err)
+	q := h.openWith(c, queue.WithSession(s))
+	h.enqueue(q, "a")
+	told := newTally(4)
+	hooks := queue.Hooks{
+		Started: func(j *queue.RawJob, _ time.Duration) { told.add(fmt.Sprint("started ", j.Attempt)) },
+		Ended: func(j *queue.RawJob, _ time.Duration, err error) {
+			told.add(fmt.Sprintf("ended %d: %v", j.Attempt, err))
+		},
+		Lost: func(jobs int) { told.add(fmt.Sprint("lost ", jobs)) },
+	}
+	err = q.Run(h.ctx, func(_ context.Context, j *queue.Job[string]) error {
+		if j.Attempt == 1 {
+			return errors.New("not yet")
+		}
+		_ = s.Close(h.ctx) // it ends for this process, whatever the cluster answers
+		select {
+		case <-told.full:
+		case <-h.ctx.Done():
+		}
+		return nil
+	}, queue.WithHooks(hooks))
+	require.Error(t, err)
+	require.Equal(t, []string{"started 1", "ended 1: not yet", "started 2", "lost 1"}, told.wait(h)[:4])
+}
