@@ -1,0 +1,68 @@
+//go:build chaos
+
+package interop_test
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/interop/harness"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+const holderTTL = 3 * time.Second
+
+// TestHolderDies measures how long a waiter waits for a lock whose holder's process was killed: less than the TTL and half a second. The holder's lease
+// is new, which is the worst case. It depends on the machine, so it is not in CI:
+//
+//	go test -tags chaos -run TestHolderDies -v .
+func TestHolderDies(t *testing.T) {
+	cluster := startSide(t, *subjectKind, 3).cluster
+	for trial := range 5 {
+		took := killHolder(t, cluster, fmt.Sprint("lock", trial))
+		t.Logf("the waiter had the lock %v after the kill (TTL %v)", took.Round(time.Millisecond), holderTTL)
+		require.Less(t, took, holderTTL+500*time.Millisecond)
+	}
+}
+
+// killHolder returns the time from the kill of a process that holds the lock until its waiter has it.
+func killHolder(t *testing.T, cluster *harness.Cluster, name string) time.Duration {
+	ctx, c := testContext(t), newOurClient(t, cluster)
+	path, err := harness.Build(ctx, harness.ToolLatchkey)
+	require.NoError(t, err)
+	cmd := exec.CommandContext(ctx, path, "lock", name, "--ttl="+holderTTL.String(), "--endpoints="+strings.Join(cluster.Endpoints(), ","),
+		"--", "sh", "-c", "echo held; exec cat")
+	cmd.Stderr = os.Stderr
+	_, err = cmd.StdinPipe() // Wait closes it, which ends cat
+	require.NoError(t, err)
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Wait() }) // it is killed, with ctx at the latest
+	line, err := bufio.NewReader(out).ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "held\n", line)
+
+	acquired := make(chan error, 1)
+	go func() {
+		_, err := lock.New(c, name).Acquire(ctx) // held until the client is closed
+		acquired <- err
+	}()
+	for info, err := range lock.Watch(ctx, c, name) {
+		require.NoError(t, err)
+		if len(info.Waiters) == 1 {
+			break
+		}
+	}
+	killed := time.Now()
+	require.NoError(t, cmd.Process.Kill())
+	require.NoError(t, <-acquired)
+	return time.Since(killed)
+}
