@@ -1,4 +1,4 @@
-// Chat is services that talk over topics, on a member in this process: rooms are
+// Chat is services that talk over topics, on a cluster in this process: rooms are
 // topics, whoever comes late reads what was said, a moderator's verdict commits with
 // the message that it is about, and an archive handles each message once although
 // its process dies in the middle. It checks itself and fails if anything was not as
@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -18,8 +17,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/examples/internal/cluster"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
-	"github.com/latchkey-go/latchkey/server"
 )
 
 // runTimeout bounds the whole program.
@@ -39,10 +38,10 @@ type line struct{ From, Text string }
 
 // chat is the members of the play. It is used by one goroutine.
 type chat struct {
-	ctx      context.Context
-	out      io.Writer
-	endpoint string
-	clients  []*client.Client
+	ctx       context.Context
+	out       io.Writer
+	endpoints []string
+	clients   []*client.Client
 }
 
 func run(ctx context.Context, out io.Writer) (err error) {
@@ -53,20 +52,12 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	// A socket that is bound now tells the others where the member will be.
-	socket, err := net.Listen("tcp", "127.0.0.1:0")
+	members, err := cluster.Start(ctx, dir, "a", "b", "c")
 	if err != nil {
 		return err
 	}
-	endpoint := socket.Addr().String()
-	cfg := server.Config{DataDir: dir, ListenClientURLs: []string{"http://" + endpoint}, ListenPeerURLs: []string{"http://127.0.0.1:0"}}
-	cfg.Sockets.Client = socket
-	s, err := server.Start(ctx, cfg)
-	if err != nil {
-		return errors.Join(err, socket.Close())
-	}
-	defer func() { err = errors.Join(err, s.Stop(context.WithoutCancel(ctx))) }()
-	c := &chat{ctx: ctx, out: out, endpoint: endpoint}
+	defer func() { err = errors.Join(err, members.Stop()) }()
+	c := &chat{ctx: ctx, out: out, endpoints: members.Endpoints()}
 	defer func() {
 		for _, cl := range c.clients {
 			err = errors.Join(err, cl.Close())
@@ -85,7 +76,7 @@ func (c *chat) say(format string, args ...any) { fmt.Fprintf(c.out, format+"\n",
 
 // process returns a client of its own, as another process would have.
 func (c *chat) process() (*client.Client, error) {
-	cl, err := client.New(client.Config{Endpoints: []string{c.endpoint}})
+	cl, err := client.New(client.Config{Endpoints: c.endpoints})
 	if err == nil {
 		c.clients = append(c.clients, cl)
 	}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strings"
 	"sync"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/examples/internal/cluster"
 )
 
 // cable is the network of one process. Once it is cut, nothing gets through any
@@ -18,6 +21,11 @@ type cable struct {
 
 var errCut = errors.New("the cable is cut")
 
+// connect returns a client on this cable, with short sessions.
+func (c *cable) connect(members *cluster.Cluster) (*client.Client, error) {
+	return client.New(client.Config{Endpoints: members.Endpoints(), SessionTTL: 2 * time.Second, Dialer: c.dial})
+}
+
 // dial is a client.Config.Dialer.
 func (c *cable) dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	c.mu.Lock()
@@ -25,7 +33,7 @@ func (c *cable) dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	if c.cut {
 		return nil, errCut
 	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", strings.TrimPrefix(endpoint, "http://"))
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", endpoint)
 	if err == nil {
 		c.conns = append(c.conns, conn)
 	}

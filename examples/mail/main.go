@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/examples/internal/cluster"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -44,13 +45,13 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	m, err := startMember(ctx, dir)
+	members, err := cluster.Start(ctx, dir, "a", "b", "c")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, m.stop()) }()
+	defer func() { err = errors.Join(err, members.Stop()) }()
 	p := &postOffice{out: out, delivered: make(map[string]int), all: make(chan struct{})}
-	return p.day(ctx, m)
+	return p.day(ctx, members)
 }
 
 // postOffice is where mails go, and what it remembers of them.
@@ -64,8 +65,8 @@ type postOffice struct {
 }
 
 // day enqueues mails, lets a fleet deliver them, and kills one of it.
-func (p *postOffice) day(ctx context.Context, m *member) error {
-	c, err := m.connect(&cable{})
+func (p *postOffice) day(ctx context.Context, members *cluster.Cluster) error {
+	c, err := new(cable).connect(members)
 	if err != nil {
 		return err
 	}
@@ -78,7 +79,7 @@ func (p *postOffice) day(ctx context.Context, m *member) error {
 		return err
 	}
 
-	victim := newProcess(m)
+	victim := newProcess(members)
 	held := make(chan string, mails)
 	if err := victim.start(ctx, func(ctx context.Context, j *queue.Job[mail]) error {
 		held <- j.Value.To
@@ -99,7 +100,7 @@ func (p *postOffice) day(ctx context.Context, m *member) error {
 
 	var fleet []*process
 	for range workers {
-		w := newProcess(m)
+		w := newProcess(members)
 		if err := w.start(ctx, p.deliver); err != nil {
 			return err
 		}
@@ -180,20 +181,20 @@ func (p *postOffice) check(ctx context.Context, q *queue.Queue[mail], took time.
 
 // process stands for a process of its own: it has its own client and session.
 type process struct {
-	member *member
-	cable  *cable
-	client *client.Client
-	end    context.CancelFunc
-	done   chan error
+	members *cluster.Cluster
+	cable   *cable
+	client  *client.Client
+	end     context.CancelFunc
+	done    chan error
 }
 
-func newProcess(m *member) *process {
-	return &process{member: m, cable: &cable{}, done: make(chan error, 1)}
+func newProcess(members *cluster.Cluster) *process {
+	return &process{members: members, cable: &cable{}, done: make(chan error, 1)}
 }
 
 func (p *process) start(ctx context.Context, h queue.Handler[mail]) error {
 	var err error
-	if p.client, err = p.member.connect(p.cable); err != nil {
+	if p.client, err = p.cable.connect(p.members); err != nil {
 		return err
 	}
 	q, err := queue.Open[mail](ctx, p.client, "mail")

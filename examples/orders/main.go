@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/examples/internal/cluster"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -59,12 +60,12 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	m, err := startMember(ctx, dir)
+	members, err := cluster.Start(ctx, dir, "a", "b", "c")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, m.stop()) }()
-	c, err := m.connect()
+	defer func() { err = errors.Join(err, members.Stop()) }()
+	c, err := connect(members)
 	if err != nil {
 		return err
 	}
@@ -76,10 +77,14 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	if err := b.accept(ctx); err != nil {
 		return err
 	}
-	if err := b.pay(ctx, m); err != nil {
+	if err := b.pay(ctx, members); err != nil {
 		return err
 	}
 	return b.check(ctx)
+}
+
+func connect(members *cluster.Cluster) (*client.Client, error) {
+	return client.New(client.Config{Endpoints: members.Endpoints(), SessionTTL: 2 * time.Second})
 }
 
 func open(ctx context.Context, c *client.Client, out io.Writer) (*bank, error) {
@@ -121,13 +126,13 @@ func (b *bank) accept(ctx context.Context) error {
 }
 
 // pay lets workers pay, some of which crash: before they commit, and after.
-func (b *bank) pay(ctx context.Context, m *member) error {
+func (b *bank) pay(ctx context.Context, members *cluster.Cluster) error {
 	paid := make(chan struct{})
 	done := make(chan error, 2)
 	work, stop := context.WithCancel(ctx)
 	defer stop()
 	for range 2 {
-		go func() { done <- b.fleet(work, m) }()
+		go func() { done <- b.fleet(work, members) }()
 	}
 	go func() {
 		defer close(paid)
@@ -146,9 +151,9 @@ func (b *bank) pay(ctx context.Context, m *member) error {
 
 // fleet runs one worker after the other, until ctx ends: each of them lives until
 // its session is taken from it.
-func (b *bank) fleet(ctx context.Context, m *member) error {
+func (b *bank) fleet(ctx context.Context, members *cluster.Cluster) error {
 	for ctx.Err() == nil {
-		c, err := m.connect()
+		c, err := connect(members)
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/examples/internal/cluster"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -42,7 +43,7 @@ func main() {
 // tour is what the chapters share.
 type tour struct {
 	*narrator
-	cluster *cluster
+	cluster *cluster.Cluster
 	store   *store
 	held    *tenures
 	killed  int // the member that was killed
@@ -62,11 +63,11 @@ func run(ctx context.Context, out io.Writer) (err error) {
 
 	t := &tour{narrator: newNarrator(out), store: newStore(), held: &tenures{}}
 	t.chapter("Three members")
-	t.cluster, err = startCluster(ctx, dir, "red", "green", "blue")
+	t.cluster, err = cluster.Start(ctx, dir, "red", "green", "blue")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, t.cluster.stop()) }()
+	defer func() { err = errors.Join(err, t.cluster.Stop()) }()
 	t.say("red, green and blue are a cluster; each has its log on disk, below %s", dir)
 
 	working, home := context.WithCancel(ctx)
@@ -117,23 +118,23 @@ func (t *tour) contend(ctx context.Context) error {
 
 func (t *tour) loseLeader(ctx context.Context) error {
 	t.chapter("The leader dies")
-	leader, err := t.cluster.leader(ctx, 0)
+	leader, err := t.cluster.Leader(ctx, 0)
 	if err != nil {
 		return err
 	}
 	t.killed = leader
-	name := t.cluster.configs[leader].Name
+	name := t.cluster.Name(leader)
 	t.say("%s leads, and is killed: no goodbye, nothing flushed", name)
 	died := time.Now()
-	t.cluster.kill(leader)
+	t.cluster.Kill(leader)
 	if err := t.progress(ctx); err != nil {
 		return err
 	}
-	successor, err := t.cluster.leader(ctx, (leader+1)%len(t.cluster.members))
+	successor, err := t.cluster.Leader(ctx, (leader+1)%len(t.cluster.Endpoints()))
 	if err != nil {
 		return err
 	}
-	t.say("%s leads now; the longest wait for a write was %s", t.cluster.configs[successor].Name,
+	t.say("%s leads now; the longest wait for a write was %s", t.cluster.Name(successor),
 		t.longestGap(died).Round(time.Millisecond))
 	return nil
 }
@@ -198,13 +199,13 @@ func trustedUntil(h *lock.Held) time.Time {
 
 func (t *tour) comeBack(ctx context.Context) error {
 	t.chapter("The dead member returns")
-	if err := t.cluster.start(ctx, t.killed); err != nil {
+	if err := t.cluster.StartMember(ctx, t.killed); err != nil {
 		return err
 	}
-	if err := t.cluster.joined(ctx, t.killed); err != nil {
+	if err := t.cluster.Joined(ctx, t.killed); err != nil {
 		return err
 	}
-	t.say("%s has read its log and joined the others", t.cluster.configs[t.killed].Name)
+	t.say("%s has read its log and joined the others", t.cluster.Name(t.killed))
 	return t.progress(ctx)
 }
 
@@ -239,14 +240,14 @@ func (t *tour) verdict(ctx context.Context) error {
 func (t *tour) checkRecords(ctx context.Context, held []tenure) (check, error) {
 	result := check{name: "Every member has every record"}
 	var wanted int
-	for i, endpoint := range t.cluster.endpoints() {
+	for i, endpoint := range t.cluster.Endpoints() {
 		c, err := client.New(client.Config{Endpoints: []string{endpoint}})
 		if err != nil {
 			return result, err
 		}
 		res, err := c.Get(ctx, recordPrefix, client.Prefix())
 		if err = errors.Join(err, c.Close()); err != nil {
-			return result, fmt.Errorf("read the records of %s: %w", t.cluster.configs[i].Name, err)
+			return result, fmt.Errorf("read the records of %s: %w", t.cluster.Name(i), err)
 		}
 		found := make(map[string]string)
 		for _, kv := range res.KVs {
@@ -259,7 +260,7 @@ func (t *tour) checkRecords(ctx context.Context, held []tenure) (check, error) {
 			}
 			wanted++
 			if by := found[recordKey(one.token)]; by != one.worker {
-				result.faultf("%s has %q, not %q, under token %d", t.cluster.configs[i].Name, by, one.worker, one.token)
+				result.faultf("%s has %q, not %q, under token %d", t.cluster.Name(i), by, one.worker, one.token)
 			}
 		}
 	}

@@ -26,7 +26,7 @@ const (
 
 // worker takes the lock again and again until ctx ends.
 func (t *tour) worker(ctx context.Context, name string) error {
-	c, err := client.New(client.Config{Endpoints: t.cluster.endpoints()})
+	c, err := client.New(client.Config{Endpoints: t.cluster.Endpoints()})
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (t *tour) newSleeper(ctx context.Context, name string) (*sleeper, error) {
 	s := &sleeper{name: name, wire: newWire()}
 	var err error
 	s.c, err = client.New(client.Config{
-		Endpoints: t.cluster.endpoints(), SessionTTL: sleeperTTL, Dialer: s.wire.dial,
+		Endpoints: t.cluster.Endpoints(), SessionTTL: sleeperTTL, Dialer: s.wire.dial,
 	})
 	if err != nil {
 		return nil, err

@@ -1,4 +1,5 @@
-package main
+// Package cluster starts the members that examples run on, inside their process.
+package cluster
 
 import (
 	"context"
@@ -12,9 +13,9 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 )
 
-// cluster is a few members in this process, each with sockets and a disk
+// Cluster is a few members in this process, each with sockets and a disk
 // folder of its own. It is used by one goroutine.
-type cluster struct {
+type Cluster struct {
 	configs []server.Config
 	members []*server.Server // nil while a member is down
 }
@@ -22,10 +23,10 @@ type cluster struct {
 // startTimeout bounds how long a member may take to join.
 const startTimeout = 10 * time.Second
 
-// startCluster starts a member for each name, with its data below dir, and
+// Start starts a member for each name, with its data below dir, and
 // returns once all of them have joined.
-func startCluster(ctx context.Context, dir string, names ...string) (*cluster, error) {
-	c := &cluster{members: make([]*server.Server, len(names))}
+func Start(ctx context.Context, dir string, names ...string) (*Cluster, error) {
+	c := &Cluster{members: make([]*server.Server, len(names))}
 	var initial []string
 	for _, name := range names {
 		// A socket that is bound now keeps its port until the member has it:
@@ -44,20 +45,20 @@ func startCluster(ctx context.Context, dir string, names ...string) (*cluster, e
 	}
 	for i := range c.configs {
 		c.configs[i].InitialCluster = strings.Join(initial, ",")
-		if err := c.start(ctx, i); err != nil {
-			return nil, errors.Join(err, c.stop())
+		if err := c.StartMember(ctx, i); err != nil {
+			return nil, errors.Join(err, c.Stop())
 		}
 	}
 	for i := range c.members {
-		if err := c.joined(ctx, i); err != nil {
-			return nil, errors.Join(err, c.stop())
+		if err := c.Joined(ctx, i); err != nil {
+			return nil, errors.Join(err, c.Stop())
 		}
 	}
 	return c, nil
 }
 
-// start starts member i, on the addresses and the data that it had before.
-func (c *cluster) start(ctx context.Context, i int) error {
+// StartMember starts member i, on the addresses and the data that it had before.
+func (c *Cluster) StartMember(ctx context.Context, i int) error {
 	m, err := server.Start(ctx, c.configs[i])
 	if err != nil {
 		return fmt.Errorf("start member %s: %w", c.configs[i].Name, err)
@@ -67,8 +68,8 @@ func (c *cluster) start(ctx context.Context, i int) error {
 	return nil
 }
 
-// joined waits until member i has found its cluster.
-func (c *cluster) joined(ctx context.Context, i int) error {
+// Joined waits until member i has found its cluster.
+func (c *Cluster) Joined(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	m := c.members[i]
@@ -82,8 +83,8 @@ func (c *cluster) joined(ctx context.Context, i int) error {
 	}
 }
 
-// leader returns the number of the member that leads, as member i sees it.
-func (c *cluster) leader(ctx context.Context, i int) (int, error) {
+// Leader returns the number of the member that leads, as member i sees it.
+func (c *Cluster) Leader(ctx context.Context, i int) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	id, err := c.members[i].WaitLeader(ctx)
@@ -98,15 +99,15 @@ func (c *cluster) leader(ctx context.Context, i int) (int, error) {
 	return 0, fmt.Errorf("the leader %x is none of the members", id)
 }
 
-// kill ends member i as the end of its process would: nothing is handed over,
+// Kill ends member i as the end of its process would: nothing is handed over,
 // nothing is written, and nobody is told.
-func (c *cluster) kill(i int) {
+func (c *Cluster) Kill(i int) {
 	c.members[i].Kill()
 	c.members[i] = nil
 }
 
-// stop ends the members that run, in order, and returns when they are gone.
-func (c *cluster) stop() error {
+// Stop ends the members that run, in order, and returns when they are gone.
+func (c *Cluster) Stop() error {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	var errs []error
@@ -119,8 +120,11 @@ func (c *cluster) stop() error {
 	return errors.Join(errs...)
 }
 
-// endpoints are where clients connect, member by member.
-func (c *cluster) endpoints() []string {
+// Name returns that of member i.
+func (c *Cluster) Name(i int) string { return c.configs[i].Name }
+
+// Endpoints are where clients connect, member by member.
+func (c *Cluster) Endpoints() []string {
 	var endpoints []string
 	for _, cfg := range c.configs {
 		endpoints = append(endpoints, strings.TrimPrefix(cfg.ListenClientURLs[0], "http://"))
