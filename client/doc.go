@@ -80,7 +80,8 @@
 // # Failover
 //
 // The client keeps a connection to every endpoint and uses one of them until it fails. Only writes go to another one: to
-// the leader's, once there are enough of them to look for it. The client moves to the
+// the leader's, once there are enough of them to look for it. A client that writes 32 times within a second to a
+// Latchkey cluster uses the leader's for its reads and watches too from then on. The client moves to the
 // next at once when the connection breaks (no time is lost), when a member says that it has no leader, when data is not
 // acknowledged by the network for 2 s (where the system supports TCP_USER_TIMEOUT), or when a member with something in
 // flight says nothing for 1 s (2 s with streams only) and then does not answer a health check for 1 s. A leader that does

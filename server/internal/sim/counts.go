@@ -4,19 +4,22 @@ import "fmt"
 
 // Counts say how much happened in one run or, added up, in many.
 type Counts struct {
-	Runs, Events                              int
-	Entries, Commands, Acked, Uncertain       int
-	NotApplied, Retried, Repeated             int
-	Reads, LocalReads, OldReads               int
-	Deferrals                                 int // ticks at which a leader had messages kept back
-	Elections                                 int
-	Checkpoints, Snapshots, LogResets         int
-	Compactions, Renewals, Expiries           int
-	Locks, LocksLost, GuardedWrites, Watched  int
-	WatchesMoved, WatchesCompacted            int
-	Digests, Histories, HistoryOps, Undecided int
+	Runs, Events                             int
+	Entries, Commands, Acked, Uncertain      int
+	NotApplied, Retried, Repeated            int
+	Reads, LocalReads, OldReads              int
+	Deferrals                                int // ticks at which a leader had messages kept back
+	Elections                                int
+	Checkpoints, Snapshots, LogResets        int
+	Compactions, Renewals, Expiries          int
+	Locks, LocksLost, GuardedWrites, Watched int
+	WatchesMoved, WatchesCompacted           int
+	CheckCounts
 	FaultCounts
 }
+
+// CheckCounts say how much the oracles have compared.
+type CheckCounts struct{ Digests, Histories, HistoryOps, Undecided int }
 
 // FaultCounts say how many faults there were.
 type FaultCounts struct {

@@ -183,8 +183,8 @@ func TestScheduleKeepsOrder(t *testing.T) {
 
 func TestCountsAddAndPrint(t *testing.T) {
 	a := Counts{Runs: 1, Locks: 2}
-	a.Add(Counts{Runs: 1, Undecided: 3})
-	require.Equal(t, Counts{Runs: 2, Locks: 2, Undecided: 3}, a)
+	a.Add(Counts{Runs: 1, CheckCounts: CheckCounts{Undecided: 3}})
+	require.Equal(t, Counts{Runs: 2, Locks: 2, CheckCounts: CheckCounts{Undecided: 3}}, a)
 	require.Equal(t, "runs 2, locks 2, histories undecided 3", a.String())
 	require.Empty(t, Counts{}.String())
 }
