@@ -174,6 +174,9 @@ func (p *chaosClient) loseAnswers(rng *rand.Rand) func(context.Context, *clientt
 	return func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		kind := string(c.Req.(proto.Message).ProtoReflect().Descriptor().Name())
 		n := rng.IntN(100)
+		if kind == "LeaseGrantRequest" { // so seldom that a long run would lose too few
+			n /= 8
+		}
 		if !called[kind] {
 			called[kind], n = true, 0
 		}
