@@ -23,7 +23,7 @@ type rot struct {
 // is lost on more than a minority can not be had back.
 func (s *sim) rot() {
 	n := s.pick()
-	if !n.up || s.counts.Rotted > 0 {
+	if !n.up || s.counts.Rotted > 0 || s.removalUnheard() {
 		return
 	}
 	s.crash(n, s.Outage)
@@ -48,6 +48,19 @@ func (s *sim) rot() {
 	if err := n.disk.WriteFile(file, content); err != nil {
 		panic(err)
 	}
+}
+
+// removalUnheard reports whether some member still counts on a voter that was removed. To that member one more that is lost
+// is the second, which may be its quorum (seed 1624; docs/decisions/0007).
+func (s *sim) removalUnheard() bool {
+	members := s.current()
+	return slices.ContainsFunc(members, func(n *node) bool {
+		if !n.up {
+			return false
+		}
+		voters, _ := n.mach.Voters()
+		return slices.ContainsFunc(voters, func(id uint64) bool { return !slices.Contains(members, s.nodes[id-1]) })
+	})
 }
 
 // flip changes one bit in a sector that was written, and returns in which byte. It leaves no sector of zeros behind: that
