@@ -35,9 +35,7 @@ func FuzzGateway(f *testing.F) {
 	f.Fuzz(func(t *testing.T, path byte, body string) {
 		before := revision(t)
 		a := &asker{t: t, http: a.http, addr: a.addr}
-		// A server may end a connection whose last request it has answered early, while the client begins the next one: the
-		// header lets net/http send that again, as RFC 9112, 9.3.1 has it.
-		status, answer, _ := a.do("POST", paths[int(path)%len(paths)], body, "Idempotency-Key", "1")
+		status, answer, _ := a.do("POST", paths[int(path)%len(paths)], body)
 		require.Contains(t, []int{http.StatusOK, http.StatusBadRequest, http.StatusNotFound, http.StatusTooManyRequests}, status, answer)
 		if status != http.StatusOK {
 			require.Equal(t, before, revision(t))

@@ -117,7 +117,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if streaming[r.URL.Path] {
+	if streaming[r.URL.Path] && !g.short(r) {
 		g.stream(w, r)
 		return
 	}
@@ -128,7 +128,15 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
+	if streaming[r.URL.Path] {
+		r.Body = newDocuments(r.Body, g.limit)
+	}
 	g.mux.ServeHTTP(w, r)
+}
+
+// short says that a request of HTTP/1 has announced a body that can be read whole, which saves its connection: see stream.
+func (g *gateway) short(r *http.Request) bool {
+	return r.ProtoMajor == 1 && 0 <= r.ContentLength && r.ContentLength <= g.limit
 }
 
 func (g *gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
@@ -178,9 +186,13 @@ func (g *gateway) body(w http.ResponseWriter, r *http.Request) (b []byte, err er
 
 // stream serves a request whose body is a stream of documents, each bounded.
 func (g *gateway) stream(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor == 1 {
+		// The answer may end before the body does, and in full duplex net/http would take the rest for the next request.
+		w.Header().Set("Connection", "close")
+	}
 	rc := http.NewResponseController(w)
 	_ = rc.EnableFullDuplex()
-	body := &documents{r: r.Body, left: g.limit, limit: g.limit}
+	body := newDocuments(r.Body, g.limit)
 	r.Body = body
 	g.mux.ServeHTTP(w, r)
 	if !body.ended.Load() { // whoever still reads it is not waited for
@@ -193,6 +205,10 @@ type documents struct {
 	r           io.ReadCloser
 	left, limit int64
 	ended       atomic.Bool
+}
+
+func newDocuments(r io.ReadCloser, limit int64) *documents {
+	return &documents{r: r, left: limit, limit: limit}
 }
 
 func (d *documents) Close() error { return d.r.Close() }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -280,4 +281,52 @@ func TestDeepNesting(t *testing.T) {
 	}
 	status, _, _ := a.do("GET", "/health", "")
 	require.Equal(t, 200, status)
+}
+
+// TestRestOfBodyIsNoRequest ends a stream with a bad document while more of its body is on the way. In HTTP/1 that rest
+// stands where the next request would: whoever writes a body must not be able to write requests past a proxy.
+func TestRestOfBodyIsNoRequest(t *testing.T) {
+	const (
+		bad      = "nope "
+		smuggled = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 14\r\n\r\n" + `{"key":"YQ=="}`
+		large    = 64 << 20
+	)
+	for name, framing := range map[string]string{
+		"length":  fmt.Sprintf("Content-Length: %d\r\n\r\n", large),
+		"chunked": fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", len(bad), bad),
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAsker(t, false)
+			conn, err := net.Dial("tcp", a.addr)
+			require.NoError(t, err)
+			defer conn.Close()
+			require.NoError(t, conn.SetDeadline(time.Now().Add(testTimeout)))
+			_, err = io.WriteString(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\n"+framing+bad)
+			require.NoError(t, err)
+			in := bufio.NewReader(conn)
+			answer, err := http.ReadResponse(in, nil)
+			require.NoError(t, err)
+			require.NoError(t, answer.Body.Close())
+			require.True(t, answer.Close, "the client is told not to use the connection again")
+			_, _ = io.WriteString(conn, smuggled) // it may be closed by now
+			rest, _ := io.ReadAll(in)
+			require.Empty(t, string(rest))
+		})
+	}
+}
+
+// TestShortStreamKeepsConnection: clients that renew a lease with a request each do not pay a connection each, whatever
+// their bodies were.
+func TestShortStreamKeepsConnection(t *testing.T) {
+	a := newAsker(t, false)
+	var dials atomic.Int32
+	a.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	for _, body := range []string{`{"ID":"7"}`, "nope" + strings.Repeat("x", 20_000), `{"ID":"7"}`} {
+		status, answer, _ := a.do("POST", "/v3/lease/keepalive", body)
+		require.Equal(t, http.StatusOK, status, answer)
+	}
+	require.EqualValues(t, 1, dials.Load())
 }
