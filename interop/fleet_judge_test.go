@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 // keys returns the keys below a prefix, without it, with their versions.
@@ -30,31 +29,15 @@ func (f *fleet) keys(prefix string) map[string]int64 {
 	}
 }
 
-// buried returns the messages among the dead letters of the topic's group. A dead worker's partitions pass on at the same moment as the job that has
-// killed it, so the same message may be in the hands of one victim after the other. The group can not tell that from poison.
-func (f *fleet) buried() map[string]bool {
-	topic, err := openFleetTopic(f.ctx, f.plain)
-	require.NoError(f.t, err)
-	names := map[string]bool{}
-	for l, err := range topic.Group("g").Dead(f.ctx) {
-		require.NoError(f.t, err)
-		require.Equal(f.t, pubsub.ErrCrashed.Error(), l.Error)
-		names[l.Msg.Value.name()] = true
-	}
-	f.counts["messages among the dead letters, as workers died with them"] = len(names)
-	require.LessOrEqual(f.t, len(names), fleetKeys*f.counts["put in: "+jobKills], "more than the killing jobs explain")
-	return names
-}
-
 // judge holds what must be, and tells what has happened.
 func (f *fleet) judge() {
-	effects, buried := f.keys("effect/"), f.buried()
+	effects := f.keys("effect/")
 	lost, double := 0, len(f.keys("double/"))
 	for name := range f.known {
 		if strings.HasPrefix(name, jobKills) {
 			continue
 		}
-		if effects[name] == 0 && !buried[name] {
+		if effects[name] == 0 {
 			lost++
 			f.t.Errorf("%s is lost", name)
 		}

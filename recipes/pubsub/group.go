@@ -16,9 +16,7 @@ const (
 	defaultConcurrency  = 16
 	defaultAttempts     = 20
 	defaultDrainTimeout = 10 * time.Second
-	// crashesMax is how many processes may end with a message before it becomes a
-	// dead letter.
-	crashesMax = 3
+	defaultCrashes      = 3
 	// backoffFirst and backoffLast are the pauses before the second and before late
 	// attempts.
 	backoffFirst = 100 * time.Millisecond
@@ -61,6 +59,7 @@ type runConfig struct {
 	from        Start
 	concurrency int
 	maxAttempts int
+	maxCrashes  int
 	backoff     func(attempt int) time.Duration
 	session     *client.Session
 	drain       time.Duration
@@ -72,7 +71,7 @@ type runConfig struct {
 
 func newRunConfig(opts []RunOption) runConfig {
 	conf := runConfig{
-		from: Earliest(), concurrency: defaultConcurrency, maxAttempts: defaultAttempts,
+		from: Earliest(), concurrency: defaultConcurrency, maxAttempts: defaultAttempts, maxCrashes: defaultCrashes,
 		backoff: defaultBackoff, drain: defaultDrainTimeout,
 	}
 	for _, o := range opts {
@@ -90,6 +89,12 @@ func Concurrency(n int) RunOption { return func(c *runConfig) { c.concurrency = 
 // MaxAttempts is how often a message is tried before it becomes a dead letter.
 // Default 20.
 func MaxAttempts(n int) RunOption { return func(c *runConfig) { c.maxAttempts = max(n, 1) } }
+
+// MaxCrashes is how many members may die while they handle a message, after a first
+// death in its partition, before it becomes a dead letter with [ErrCrashed].
+// Default 3. A group can not know why they died: where something else may end
+// processes one after the other, such as a job of a queue, allow more than that.
+func MaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes = max(n, 1) } }
 
 // Backoff sets the pause after an attempt, counted from 1. Default 100 ms, doubled
 // each time up to 30 s, and up to a half of that less by chance.

@@ -309,7 +309,7 @@ func (w *worker) begin(d *delivery) bool {
 // beginCarefully handles a message alone, and stores before that it has begun: if
 // the process dies now, the next one knows with what.
 func (w *worker) beginCarefully(d *delivery) bool {
-	if d.crashes >= crashesMax {
+	if d.crashes >= w.member.conf.maxCrashes {
 		w.bury(d, ErrCrashed)
 		return w.reading.Err() == nil
 	}

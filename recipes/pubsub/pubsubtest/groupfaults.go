@@ -94,6 +94,7 @@ func testGroupPoison(t *testing.T, h *harness) {
 	var mu sync.Mutex
 	handled := make(map[string]bool)
 	behind := make(chan struct{}, 10)
+	const allowed = 5
 	crashes := 0
 	for over := false; !over; {
 		died := make(chan struct{}, 1)
@@ -110,7 +111,7 @@ func testGroupPoison(t *testing.T, h *harness) {
 				behind <- struct{}{}
 			}
 			return nil
-		})
+		}, pubsub.MaxCrashes(allowed))
 		select {
 		case <-died:
 			require.NoError(t, m.c.Close())
@@ -127,9 +128,7 @@ func testGroupPoison(t *testing.T, h *harness) {
 	require.Len(t, letters, 1)
 	require.Equal(t, "poison", letters[0].Msg.Value)
 	require.Equal(t, pubsub.ErrCrashed.Error(), letters[0].Error)
-	t.Logf("%d crashes", crashes)
-	require.Greater(t, crashes, 1)
-	require.LessOrEqual(t, crashes, 5)
+	require.Equal(t, 1+allowed, crashes, "the first, which nobody is blamed for, and those that are allowed")
 }
 
 // testGroupExactlyOnce: members that lose requests and answers, and die, consume,
