@@ -109,6 +109,9 @@ func TestCounterCommands(t *testing.T) {
 	require.Equal(t, "2\n3\n4\n", sh.must("", "counter", "next", "ids", "--count=3"))
 	require.Equal(t, map[string]any{"name": "ids", "first": 5.0, "last": 6.0},
 		jsonOf(t, sh.must("", "counter", "next", "ids", "--count=2", "--output=json")))
+	code, out, _ = sh.run("", "counter", "next", "ids", "--count=2", "--", "sh", "-c", "echo $LATCHKEY_COUNTER_FIRST $LATCHKEY_COUNTER_LAST; exit 7")
+	require.Equal(t, "7 8\n", out)
+	require.Equal(t, 7, code)
 	sh.must("", "put", "orders", "many")
 	code, _, errOut = sh.run("", "counter", "add", "orders")
 	require.Equal(t, exitError, code)

@@ -2,7 +2,9 @@ package latchkey
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -136,28 +138,52 @@ and nothing has changed.`,
 func newCounterNext(a *app) *cobra.Command {
 	n := int64(1)
 	c := &cobra.Command{
-		Use:   "next NAME",
+		Use:   "next NAME [flags] [-- COMMAND [ARGS]]",
 		Short: "print numbers that nobody else gets",
 		Long: `Print a number that nobody else gets, or several, one to a line. NAME is a sequence: programs that use one of that name
-get other numbers.`,
+get other numbers.
+
+With a command, that is run instead, with the first and the last number in LATCHKEY_COUNTER_FIRST and LATCHKEY_COUNTER_LAST,
+and its exit code is returned. Numbers that were handed out can not be lost, so nothing stops it.`,
 		Example: `  latchkey counter next invoice-ids
-  latchkey counter next invoice-ids --count=10`,
-		Args: exactly("NAME"),
+  latchkey counter next invoice-ids --count=10
+  latchkey counter next builds -- sh -c 'make release BUILD=$LATCHKEY_COUNTER_FIRST'`,
+		Args: func(c *cobra.Command, args []string) error {
+			if c.ArgsLenAtDash() < 1 {
+				return exactly("NAME")(c, args)
+			}
+			return commandBehindName("latchkey counter next NAME -- COMMAND [ARGS]")(c, args)
+		},
 		RunE: func(c *cobra.Command, args []string) error {
 			if n < 1 || n > counterNextMax {
 				return usageErrorf("--count %d: at least 1, at most %d", n, counterNextMax)
 			}
-			return a.withClient(func(cl *client.Client) error {
-				end, err := counter.NewInt64(cl, args[0]).Add(c.Context(), n)
-				if err != nil {
-					return err
-				}
-				return a.print(rangeAnswer(args[0], end-n+1, end))
+			var last int64
+			err := a.withClient(func(cl *client.Client) (err error) {
+				last, err = counter.NewInt64(cl, args[0]).Add(c.Context(), n)
+				return err
 			})
+			switch {
+			case err != nil:
+				return err
+			case len(args) > 1:
+				return a.runNumbered(c.Context(), args[1:], last-n+1, last)
+			}
+			return a.print(rangeAnswer(args[0], last-n+1, last))
 		},
 	}
 	c.Flags().Int64Var(&n, "count", 1, "how many numbers")
 	return a.addGlobals(c)
+}
+
+// runNumbered runs a command that has the numbers from first to last. It returns an exitCode for all but success.
+func (a *app) runNumbered(ctx context.Context, argv []string, first, last int64) error {
+	g := &guarded{argv: argv, in: a.in, out: a.out, errOut: a.errOut, grace: defaultLockGrace}
+	g.env = append(slices.Clip(a.environ), fmt.Sprint("LATCHKEY_COUNTER_FIRST=", first), fmt.Sprint("LATCHKEY_COUNTER_LAST=", last))
+	if code, err := g.run(ctx, context.Background()); code != exitOK || err != nil {
+		return exitCode{code, err}
+	}
+	return nil
 }
 
 // rangeAnswer prints the numbers from first to last.
