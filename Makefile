@@ -1,7 +1,7 @@
 # Everything here is a short name for a command that works without make.
 
 .DEFAULT_GOAL := help
-.PHONY: help build image test race sim fuzz lint fmt bench bench-scale pgo interop chaos fleet stall nats etcd-common tour generate ci
+.PHONY: help build image test race sim fuzz lint fmt bench bench-scale pgo interop regressions chaos fleet stall nats etcd-common tour generate ci
 
 SEEDS ?= 200
 FIRST ?= 1
@@ -51,6 +51,9 @@ pgo: ## profile the servers under a mixed load, for the compiler: cmd/latchkey/d
 
 interop: ## run the official etcd client and tools against latchkey
 	cd interop && go test ./...
+
+regressions: ## twenty bugs of other implementations, at full size, on Latchkey and on etcd; wants a quiet machine
+	cd interop && LATCHKEY_TEST_FULL=1 go test -tags chaos -run 'TestRegressions$$' -count=1 -v -timeout=0 .
 
 chaos: ## half an hour of faults for one of every recipe: make chaos CHAOS_FOR=5m SEED=17
 	cd interop && go test -tags chaos -run 'TestChaos$$' -count=1 -v -timeout=0 -artifacts -chaos.for=$(CHAOS_FOR) $(if $(SEED),-chaos.seed=$(SEED)) .

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/interop/harness"
+	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -32,13 +33,25 @@ func TestHolderDies(t *testing.T) {
 	}
 }
 
-// killHolder returns the time from the kill of a process that holds the lock until its waiter has it.
-func killHolder(t *testing.T, cluster *harness.Cluster, name string) time.Duration {
-	ctx, c := testContext(t), newOurClient(t, cluster)
+// killedLeader is the same for an election.
+func killedLeader(t *testing.T, cluster *harness.Cluster) {
+	e := election.New[string](newOurClient(t, cluster), "election")
+	require.NoError(t, startHolder(t, cluster, "elect", "election", "first").Kill())
+	killed := time.Now()
+	_, err := e.Campaign(testContext(t), "next")
+	require.NoError(t, err)
+	took := time.Since(killed)
+	t.Logf("the next one led %v after the kill (TTL %v)", took.Round(time.Millisecond), holderTTL)
+	require.Less(t, took, holderTTL+500*time.Millisecond)
+}
+
+// startHolder runs a command of latchkey, and returns when that holds what it is about.
+func startHolder(t *testing.T, cluster *harness.Cluster, command ...string) *os.Process {
+	ctx := testContext(t)
 	path, err := harness.Build(ctx, harness.ToolLatchkey)
 	require.NoError(t, err)
-	cmd := exec.CommandContext(ctx, path, "lock", name, "--ttl="+holderTTL.String(), "--endpoints="+strings.Join(cluster.Endpoints(), ","),
-		"--", "sh", "-c", "echo held; exec cat")
+	cmd := exec.CommandContext(ctx, path, append(command, "--ttl="+holderTTL.String(), "--endpoints="+strings.Join(cluster.Endpoints(), ","),
+		"--", "sh", "-c", "echo held; exec cat")...)
 	cmd.Stderr = os.Stderr
 	_, err = cmd.StdinPipe() // Wait closes it, which ends cat
 	require.NoError(t, err)
@@ -49,7 +62,13 @@ func killHolder(t *testing.T, cluster *harness.Cluster, name string) time.Durati
 	line, err := bufio.NewReader(out).ReadString('\n')
 	require.NoError(t, err)
 	require.Equal(t, "held\n", line)
+	return cmd.Process
+}
 
+// killHolder returns the time from the kill of a process that holds the lock until its waiter has it.
+func killHolder(t *testing.T, cluster *harness.Cluster, name string) time.Duration {
+	ctx, c := testContext(t), newOurClient(t, cluster)
+	holder := startHolder(t, cluster, "lock", name)
 	acquired := make(chan error, 1)
 	go func() {
 		_, err := lock.New(c, name).Acquire(ctx) // held until the client is closed
@@ -62,7 +81,7 @@ func killHolder(t *testing.T, cluster *harness.Cluster, name string) time.Durati
 		}
 	}
 	killed := time.Now()
-	require.NoError(t, cmd.Process.Kill())
+	require.NoError(t, holder.Kill())
 	require.NoError(t, <-acquired)
 	return time.Since(killed)
 }

@@ -21,15 +21,20 @@ var suites = []struct {
 	run  func(t *testing.T, endpoints []string)
 }{
 	{"client", clienttest.Run},
-	{"lock", locktest.Run},
-	{"election", electiontest.Run},
-	{"barrier", barriertest.Run},
-	{"counter", countertest.Run},
+	{"lock", whole(locktest.Run)},
+	{"election", whole(electiontest.Run)},
+	{"barrier", whole(barriertest.Run)},
+	{"counter", whole(countertest.Run)},
 	{"cache", cachetest.Run},
-	{"discovery", discoverytest.Run},
+	{"discovery", whole(discoverytest.Run)},
 	{"membership", membershiptest.Run},
 	{"pubsub", pubsubtest.Run},
 	{"queue", queuetest.Run},
+}
+
+// whole is all of a suite whose cases can be chosen.
+func whole(run func(*testing.T, []string, ...string)) func(*testing.T, []string) {
+	return func(t *testing.T, endpoints []string) { run(t, endpoints) }
 }
 
 // TestOurs holds that our client and recipes keep their promises on etcd as well as on Latchkey.

@@ -14,15 +14,19 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails. It is far more than the longest one takes,
 // which is some seconds, as the machine may be busy with other things.
-const caseTimeout = 2 * time.Minute
+var caseTimeout = suite.Size(2*time.Minute, 30*time.Minute)
 
 // Run runs all cases against the cluster at endpoints. Each case uses keys of its own,
 // named after it, and leaves other keys alone; history is compacted on the way.
-func Run(t *testing.T, endpoints []string) {
+//
+// With only, it runs the cases of these names and no others.
+func Run(t *testing.T, endpoints []string, only ...string) {
+	run := suite.Only(t, only)
 	for _, c := range []struct {
 		name string
 		run  func(t *testing.T, h *harness)
@@ -81,7 +85,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Terms/Invalid", testInvalid},
 		{"Record/Deleted", testRecordDeleted},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		run(c.name, func(t *testing.T) {
 			c.run(t, newHarness(t, endpoints))
 		})
 	}

@@ -11,14 +11,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 const (
-	chaosMembers     = 3
-	chaosGenerations = 60
+	chaosMembers = 3
 	// chaosKillPart is how many steps there are to one death, on average.
 	chaosKillPart = 12
 )
+
+var chaosGenerations = suite.Size(60, 1000)
 
 // ledger is what the members of a cyclic barrier have done, to be compared with what they
 // were told.

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
@@ -19,7 +20,10 @@ const caseTimeout = 2 * time.Minute
 
 // Run runs all cases against the cluster at endpoints. Each case uses keys of its own,
 // named after it, and leaves other keys alone; history is compacted on the way.
-func Run(t *testing.T, endpoints []string) {
+//
+// With only, it runs the cases of these names and no others.
+func Run(t *testing.T, endpoints []string, only ...string) {
+	run := suite.Only(t, only)
 	for _, c := range []struct {
 		name string
 		run  func(t *testing.T, h *harness)
@@ -43,7 +47,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Sequence/LostAnswers", testSequenceLostAnswers},
 		{"Sequence/Errors", testSequenceErrors},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		run(c.name, func(t *testing.T) {
 			c.run(t, newHarness(t, endpoints))
 		})
 	}

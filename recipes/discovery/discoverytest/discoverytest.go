@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
@@ -25,7 +26,10 @@ const shortTTL = 2 * time.Second
 // Run runs all cases against the cluster at endpoints. Each case uses keys of its
 // own, named after it, and leaves other keys alone; history is compacted on the
 // way. Those under Peers repeat what is wrong elsewhere.
-func Run(t *testing.T, endpoints []string) {
+//
+// With only, it runs the cases of these names and no others.
+func Run(t *testing.T, endpoints []string, only ...string) {
+	run := suite.Only(t, only)
 	for _, c := range []struct {
 		name string
 		run  func(t *testing.T, h *harness)
@@ -56,6 +60,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Watch/Cut", testWatchCut},
 		{"Watch/Ends", testWatchEnds},
 		{"Provider/Balances", testBalances},
+		{"Provider/ByKeyAndEjected", testByKey},
 		{"Provider/ClusterUnreachable", testUnreachable},
 		{"Provider/AllLost", testAllLost},
 		{"Provider/Closed", testProviderClosed},
@@ -73,7 +78,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Peers/CuratorUniqueIDUnenforced", testDuplicateSameSession},
 		{"Peers/ConsulNestedNames", testNestedNames},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		run(c.name, func(t *testing.T) {
 			c.run(t, newHarness(t, endpoints))
 		})
 	}

@@ -2,7 +2,10 @@ package discoverytest
 
 import (
 	"context"
+	"errors"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -114,4 +117,31 @@ func testProviderClosed(t *testing.T, h *harness) {
 	_, _, err := p.Pick(h.ctx)
 	require.ErrorIs(t, err, discovery.ErrClosed)
 	p.Close()
+}
+
+// A key stays with its instance until that has failed as often as was configured.
+func testByKey(t *testing.T, h *harness) {
+	const errorsMax = 5
+	p := discovery.NewProvider(h.c, "api", discovery.ConsistentHash[tags](),
+		discovery.WithEjection(discovery.Ejection{Errors: errorsMax, Window: time.Hour}))
+	defer p.Close()
+	h.register(h.c, at("a", "h:1"))
+	h.register(h.c, at("b", "h:2"))
+	h.awaitPickable(p, "a b", false)
+	pick := func(key string, outcome error) string {
+		in, done, err := p.PickKey(h.ctx, key)
+		require.NoError(t, err)
+		done(outcome)
+		return in.ID
+	}
+	keyOf := make(map[string]string)
+	for i := range 100 {
+		keyOf[pick(strconv.Itoa(i), nil)] = strconv.Itoa(i)
+	}
+	require.Len(t, keyOf, 2)
+	for range errorsMax {
+		require.Equal(t, "a", pick(keyOf["a"], errors.New("down")))
+	}
+	require.Equal(t, "b", pick(keyOf["a"], nil))
+	require.Equal(t, "b", pick(keyOf["b"], nil))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
@@ -21,7 +22,10 @@ const caseTimeout = 2 * time.Minute
 // Run runs all cases against the cluster at endpoints. Each case uses keys of
 // its own, named after it, and leaves other keys alone; history is compacted on
 // the way. A case that repeats a bug of another implementation has its name.
-func Run(t *testing.T, endpoints []string) {
+//
+// With only, it runs the cases of these names and no others.
+func Run(t *testing.T, endpoints []string, only ...string) {
+	run := suite.Only(t, only)
 	for _, c := range []struct {
 		name string
 		run  func(t *testing.T, h *harness)
@@ -87,7 +91,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Names/Nested", testNested},
 		{"Names/Conflicts", testConflicts},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.run(t, newHarness(t, endpoints)) })
+		run(c.name, func(t *testing.T) { c.run(t, newHarness(t, endpoints)) })
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -121,7 +122,8 @@ func testAllLost(t *testing.T, h *harness) {
 // the next; Curator's semaphore and multi-lock, which take one after the other,
 // stand still here.
 func testAllRandom(t *testing.T, h *harness) {
-	const clients, rounds, locks = 4, 30, 5
+	const clients, locks = 4, 5
+	rounds := suite.Size(240, 100_000) / (2 * clients)
 	names := []string{"k", "l", "m", "n", "o"}
 	witnesses := make([]witness, locks)
 	var wg sync.WaitGroup

@@ -13,6 +13,7 @@ type named struct {
 var cases = []named{
 	{"Exclusion/Clients", testExclusionOfClients, ""},
 	{"Exclusion/Goroutines", testExclusionOfGoroutines, "etcd 11360: goroutines that share a session all hold the lock"},
+	{"Exclusion/GoroutinesInOrder", testOrderOfGoroutines, ""},
 	{"Exclusion/Queue", testQueueOrder, ""},
 	{"Try/FreeAndHeld", testTry, ""},
 	{"Try/Contended", testTryContended, ""},

@@ -119,6 +119,35 @@ func testExclusionOfGoroutines(t *testing.T, h *harness) {
 	h.awaitKeys("job/", 0)
 }
 
+// telling is a context that tells when somebody begins to wait for it.
+type telling struct {
+	context.Context
+	waits func()
+}
+
+func (c telling) Done() <-chan struct{} {
+	c.waits()
+	return c.Context.Done()
+}
+
+// The goroutines of one session are served in the order of their calls.
+func testOrderOfGoroutines(t *testing.T, h *harness) {
+	l := lock.New(h.c, "job", lock.WithSession(h.session(h.c)))
+	held := h.acquire(l)
+	var attempts []*attempt
+	for range 100 {
+		queued, waits := context.WithCancel(h.ctx)
+		attempts = append(attempts, h.start(telling{h.ctx, waits}, l))
+		<-queued.Done()
+	}
+	for _, a := range attempts {
+		a.stillWaits()
+		h.release(held)
+		held = a.success()
+	}
+	h.release(held)
+}
+
 // The queue is served in the order in which the keys were created.
 func testQueueOrder(t *testing.T, h *harness) {
 	const waiters = 6

@@ -11,13 +11,14 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // The caller gives up while the create is under way: before it has reached the
 // server, and after it was executed but before the answer came. No key is left.
 func testCancelInFlight(t *testing.T, h *harness) {
-	const rounds = 200
+	rounds := suite.Size(200, 10_000)
 	var cancel context.CancelFunc
 	var w wire
 	round, created := 0, 0

@@ -13,18 +13,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
-const caseTimeout = 2 * time.Minute
+var caseTimeout = suite.Size(2*time.Minute, 3*time.Hour)
 
 // Run runs all cases against the cluster at endpoints. Each case uses keys of
 // its own, named after it, and leaves other keys alone; history is compacted on
 // the way.
-func Run(t *testing.T, endpoints []string) {
+//
+// With only, it runs the cases of these names and no others.
+func Run(t *testing.T, endpoints []string, only ...string) {
+	run := suite.Only(t, only)
 	for _, c := range slices.Concat(cases, featureCases, rwCases, semaphoreCases) {
-		t.Run(c.name, func(t *testing.T) {
+		run(c.name, func(t *testing.T) {
 			if c.repeats != "" {
 				t.Log("repeats ", c.repeats)
 			}

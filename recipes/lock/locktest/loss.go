@@ -9,12 +9,13 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // noticedWithin is how soon a loss that the server tells of must be known. It
 // leaves room for a busy machine; a quiet one needs a few milliseconds.
-const noticedWithin = 2 * time.Second
+var noticedWithin = suite.Size(2*time.Second, 100*time.Millisecond)
 
 // A key that somebody deletes ends the hold at once, not when the session does.
 func testKeyDeleted(t *testing.T, h *harness) {

@@ -1,0 +1,53 @@
+package client_test
+
+import (
+	"context"
+	"flag"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+var givenEndpoints = flag.String("endpoints", "", "the `cluster` for TestSuspendedHolder, in place of a member of its own")
+
+// TestSuspendedHolder: a holder's machine sleeps, and its monotonic clock with it, while the lease ends and the lock
+// passes on. It distrusts the lock from the moment it wakes, before anybody could tell it.
+func TestSuspendedHolder(t *testing.T) {
+	const ttl = time.Hour // only the jump of the clock can use it up
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	endpoints := strings.Split(*givenEndpoints, ",")
+	if *givenEndpoints == "" {
+		endpoints = servertest.One(t).Endpoints()
+	}
+	link := clienttest.NewLink()
+	sleeper, resume, err := client.NewSuspendable(client.Config{Endpoints: endpoints, Dialer: link.Dial, SessionTTL: ttl})
+	require.NoError(t, err)
+	defer sleeper.Close()
+	other, err := client.New(client.Config{Endpoints: endpoints})
+	require.NoError(t, err)
+	defer other.Close()
+	old, err := lock.New(sleeper, t.Name()).Acquire(ctx)
+	require.NoError(t, err)
+	session, err := sleeper.Session(ctx)
+	require.NoError(t, err)
+
+	reconnect := link.Down()
+	require.NoError(t, other.Revoke(ctx, session.ID()))
+	next, err := lock.New(other, t.Name()).Acquire(ctx)
+	require.NoError(t, err)
+	require.True(t, old.Valid(), "by its monotonic clock alone")
+	resume(ttl)
+	require.False(t, old.Valid())
+
+	reconnect()
+	require.ErrorIs(t, old.Check(ctx), lock.ErrLost)
+	require.NoError(t, next.Release(ctx))
+}
