@@ -19,32 +19,31 @@ type Compare struct {
 type Field[V any] struct {
 	keys   keyRange
 	target pb.Compare_CompareTarget
-	set    func(*Compare, V)
 }
 
 // ModRevision is the revision of a key's last change.
 func ModRevision(key string, over ...RangeOption) Field[Revision] {
-	return field(key, over, pb.Compare_MOD, func(c *Compare, v Revision) { c.number = int64(v) })
+	return field[Revision](key, over, pb.Compare_MOD)
 }
 
 // CreateRevision is the revision at which a key came into being.
 func CreateRevision(key string, over ...RangeOption) Field[Revision] {
-	return field(key, over, pb.Compare_CREATE, func(c *Compare, v Revision) { c.number = int64(v) })
+	return field[Revision](key, over, pb.Compare_CREATE)
 }
 
 // Version is the number of changes since a key came into being.
 func Version(key string, over ...RangeOption) Field[int64] {
-	return field(key, over, pb.Compare_VERSION, func(c *Compare, v int64) { c.number = v })
+	return field[int64](key, over, pb.Compare_VERSION)
 }
 
 // Lease is the lease that a key is attached to.
 func Lease(key string, over ...RangeOption) Field[LeaseID] {
-	return field(key, over, pb.Compare_LEASE, func(c *Compare, v LeaseID) { c.number = int64(v) })
+	return field[LeaseID](key, over, pb.Compare_LEASE)
 }
 
 // Value is a key's value, compared byte by byte.
 func Value(key string, over ...RangeOption) Field[[]byte] {
-	return field(key, over, pb.Compare_VALUE, func(c *Compare, v []byte) { c.value = v })
+	return field[[]byte](key, over, pb.Compare_VALUE)
 }
 
 // Exists holds when the key exists.
@@ -65,17 +64,26 @@ func (f Field[V]) Less(v V) Compare { return f.compare(pb.Compare_LESS, v) }
 // Greater holds when the field is greater than v.
 func (f Field[V]) Greater(v V) Compare { return f.compare(pb.Compare_GREATER, v) }
 
-func field[V any](key string, over []RangeOption, target pb.Compare_CompareTarget, set func(*Compare, V)) Field[V] {
+func field[V any](key string, over []RangeOption, target pb.Compare_CompareTarget) Field[V] {
 	keys := keyRange{key: key}
 	for _, o := range over {
 		keys = o.rangeFrom(key)
 	}
-	return Field[V]{keys: keys, target: target, set: set}
+	return Field[V]{keys: keys, target: target}
 }
 
 func (f Field[V]) compare(result pb.Compare_CompareResult, v V) Compare {
 	c := Compare{keys: f.keys, target: f.target, result: result}
-	f.set(&c, v)
+	switch v := any(v).(type) {
+	case Revision:
+		c.number = int64(v)
+	case LeaseID:
+		c.number = int64(v)
+	case int64:
+		c.number = v
+	case []byte:
+		c.value = v
+	}
 	return c
 }
 

@@ -14,7 +14,7 @@ type Op struct {
 
 // OpGet reads a key or a range inside a transaction, after the operations before it.
 func OpGet(key string, opts ...GetOption) Op {
-	r := &getRequest{pb: &pb.RangeRequest{}, keys: keyRange{key: key}}
+	r := &getRequest{keys: keyRange{key: key}}
 	for _, o := range opts {
 		o.applyGet(r)
 	}
@@ -23,16 +23,16 @@ func OpGet(key string, opts ...GetOption) Op {
 
 // OpPut writes a key inside a transaction. A transaction may write a key once only: [ErrDuplicateKey].
 func OpPut(key string, value []byte, opts ...PutOption) Op {
-	r := &putRequest{pb: &pb.PutRequest{Value: value}, key: key}
+	r := &putRequest{pb: pb.PutRequest{Value: value}, key: key}
 	for _, o := range opts {
-		o.applyPut(r.pb)
+		o.applyPut(&r.pb)
 	}
 	return Op{put: r}
 }
 
 // OpDelete deletes a key or a range inside a transaction. A transaction may not write what it deletes.
 func OpDelete(key string, opts ...DeleteOption) Op {
-	r := &deleteRequest{pb: &pb.DeleteRangeRequest{}, keys: keyRange{key: key}}
+	r := &deleteRequest{keys: keyRange{key: key}}
 	for _, o := range opts {
 		o.applyDelete(r)
 	}
@@ -83,7 +83,7 @@ func (r *getRequest) wire(ns string) (*pb.RangeRequest, error) {
 	if r.keys.single() && r.keys.key == "" {
 		return nil, ErrEmptyKey
 	}
-	keys, o := r.keys.in(ns), r.pb
+	keys, o := r.keys.in(ns), &r.pb
 	out := &pb.RangeRequest{
 		Key: []byte(keys.key), Limit: o.Limit, Revision: o.Revision, SortOrder: o.SortOrder, SortTarget: o.SortTarget,
 		Serializable: o.Serializable, KeysOnly: o.KeysOnly, CountOnly: o.CountOnly,

@@ -44,19 +44,19 @@ type (
 
 // getRequest is what the options of a Get make.
 type getRequest struct {
-	pb   *pb.RangeRequest
+	pb   pb.RangeRequest
 	keys keyRange
 }
 
 // putRequest is what the options of a Put make.
 type putRequest struct {
-	pb  *pb.PutRequest
+	pb  pb.PutRequest
 	key string
 }
 
 // deleteRequest is what the options of a Delete make.
 type deleteRequest struct {
-	pb   *pb.DeleteRangeRequest
+	pb   pb.DeleteRangeRequest
 	keys keyRange
 }
 
@@ -105,7 +105,7 @@ func FromKey() RangeOption {
 
 type getOption func(*pb.RangeRequest)
 
-func (o getOption) applyGet(r *getRequest) { o(r.pb) }
+func (o getOption) applyGet(r *getRequest) { o(&r.pb) }
 
 type readOption struct{ getOption }
 

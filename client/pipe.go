@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ const (
 	// pipeDirectCalls is how many calls may be under way for the same: when there are more of them, it is better to
 	// gather what they send at the same time.
 	pipeDirectCalls = 2
+	// pipeRingSlack keeps thousands of calls that wait from being looked at once for each of them.
+	pipeRingSlack = time.Millisecond
 )
 
 // pipe is one stream of latchkey.v1.Pipe. What waits while a message is sent is the next message, so nothing lingers for
@@ -48,7 +51,8 @@ type pipe struct {
 	core   *core
 	ep     *endpoint
 	stream grpc.ClientStream
-	spare  sync.Pool // of *pipeCall: of each pipe its own, as channels stay in the bubble of a test that made them
+	spare  sync.Pool   // of *pipeCall: of each pipe its own, as channels stay in the bubble of a test that made them
+	woken  []*pipeCall // have their answers and are to be told; owned by who receives
 
 	mu      sync.Mutex // protects the rest
 	max     int        // calls that the server takes; 0 until it has said so
@@ -62,6 +66,8 @@ type pipe struct {
 	sending bool        // somebody sends, or nobody ever will again
 	closing bool        // the server wants no more
 	err     error       // why it ended
+	bell    *time.Timer // calls ring; nil while nobody is to be reminded
+	rings   time.Time   // when it does
 }
 
 // pipeBatch is a message of requests.
@@ -72,22 +78,15 @@ type pipeBatch struct {
 
 // pipeCall is a request that was sent, or will be, and the caller who waits for its answer.
 type pipeCall struct {
-	done  chan struct{} // capacity 1
-	timer *time.Timer
-	end   uint64 // pipe.total with its request
+	done chan bool // capacity 2: a reminder, false, and the answer, true
+	due  time.Time // of the reminder; zero once it was given. pipe.mu protects
+	end  uint64    // pipe.total with its request
 
 	// Set before done.
 	body     []byte // of the answer
 	sent     bool
 	declined bool // the server has no such method on pipes
 	err      error
-}
-
-// newPipeCall makes one that is used again and again, which spares each request a channel and a timer.
-func newPipeCall() *pipeCall {
-	timer := time.NewTimer(time.Hour)
-	timer.Stop()
-	return &pipeCall{done: make(chan struct{}, 1), timer: timer}
 }
 
 // do sends a request and waits for its answer. taken is false if nothing was done, because the pipe does not take it.
@@ -102,7 +101,7 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 	}
 	call, _ := p.spare.Get().(*pipeCall)
 	if call == nil {
-		call = newPipeCall()
+		call = &pipeCall{done: make(chan bool, 2)}
 	}
 	id, direct, err := p.enqueue(call, r, number, size)
 	if id == 0 {
@@ -115,7 +114,8 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 		if p.withdraw(id) {
 			return true, true, status.FromContextError(err).Err() // call is not used again
 		}
-		<-call.done
+		for !<-call.done { // past a reminder
+		}
 	}
 	taken, sent, err = !call.declined, call.sent, call.err
 	if err == nil {
@@ -124,33 +124,66 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 			err = status.Errorf(codes.Internal, "decode the answer: %v", err)
 		}
 	}
-	*call = pipeCall{done: call.done, timer: call.timer}
+	*call = pipeCall{done: call.done}
 	p.spare.Put(call)
 	return taken, sent, err
 }
 
 // await waits for the answer, and returns why it waits no more if there is none.
 func (p *pipe) await(ctx context.Context, call *pipeCall, limit time.Duration) error {
-	defer call.timer.Stop()
 	for {
-		wait := leaderSilence
-		if limit > 0 {
-			wait = min(limit, leaderSilence)
-		}
-		call.timer.Reset(wait)
 		select {
-		case <-call.done:
-			return nil
+		case answered := <-call.done:
+			if answered {
+				return nil
+			}
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-call.timer.C:
 		}
 		if limit > 0 {
-			if limit -= wait; limit == 0 {
+			if limit -= leaderSilence; limit <= 0 {
 				return context.DeadlineExceeded
 			}
 		}
 		p.core.guide.doubt(p.ep)
+		p.mu.Lock()
+		p.remind(call, limit)
+		p.mu.Unlock()
+	}
+}
+
+// remind has a caller woken when it has waited for leaderSilence, or for its limit if it has one. Nearly all are answered
+// long before, so they share one timer that is rarely moved. mu is held.
+func (p *pipe) remind(call *pipeCall, limit time.Duration) {
+	call.due = time.Now().Add(min(cmp.Or(limit, leaderSilence), leaderSilence))
+	p.ringBy(call.due)
+}
+
+func (p *pipe) ringBy(due time.Time) {
+	switch {
+	case p.bell == nil:
+		p.bell, p.rings = time.AfterFunc(time.Until(due), p.ring), due
+	case due.Before(p.rings):
+		p.bell.Reset(time.Until(due))
+		p.rings = due
+	}
+}
+
+// ring wakes the callers who are due, or will be within pipeRingSlack.
+func (p *pipe) ring() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.bell = nil
+	soon := time.Now().Add(pipeRingSlack)
+	for _, call := range p.calls {
+		switch {
+		case call.due.IsZero():
+		case call.due.Before(soon):
+			call.due = time.Time{}
+			call.done <- false
+		default:
+			p.ringBy(call.due)
+		}
 	}
 }
 
@@ -182,6 +215,7 @@ func (p *pipe) enqueue(call *pipeCall, r request, number latchkeyv1.Method, size
 	p.count(added)
 	call.end = p.total
 	p.calls[p.lastID] = call
+	p.remind(call, r.limit)
 	return p.lastID, direct, nil
 }
 
@@ -277,6 +311,7 @@ func (p *pipe) receive() error {
 
 // received tells the callers what the server has answered.
 func (p *pipe) received(message []byte) error {
+	defer p.wake() // when mu is free again, which the callers want for their next requests
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	first := p.max == 0
@@ -335,8 +370,16 @@ func (p *pipe) answered(b []byte) error {
 	if code != 0 {
 		call.err = status.Error(codes.Code(code), string(text))
 	}
-	call.done <- struct{}{}
+	p.woken = append(p.woken, call)
 	return nil
+}
+
+func (p *pipe) wake() {
+	for _, call := range p.woken {
+		call.done <- true
+	}
+	clear(p.woken)
+	p.woken = p.woken[:0]
 }
 
 // fail ends the pipe and tells all who wait. Requests that were not given to the stream are certain not to have been
@@ -353,9 +396,12 @@ func (p *pipe) fail(err error) {
 	for id, call := range p.calls {
 		delete(p.calls, id)
 		call.err, call.sent = p.err, id <= p.sentID
-		call.done <- struct{}{}
+		call.done <- true
 	}
 	p.queue = nil
+	if p.bell != nil {
+		p.bell.Stop()
+	}
 }
 
 // appendPipeRequest appends a request to a message. size is that of its body.

@@ -565,7 +565,7 @@ func FuzzPipeResponses(f *testing.F) {
 		var want latchkeyv1.Responses
 		wantErr := proto.Unmarshal(data, &want)
 		for _, r := range want.GetResponses() {
-			p.calls[r.GetId()] = &pipeCall{done: make(chan struct{}, 1)}
+			p.calls[r.GetId()] = &pipeCall{done: make(chan bool, 2)}
 		}
 		calls := make(map[uint64]*pipeCall)
 		for id, call := range p.calls {

@@ -285,7 +285,7 @@ func (r *txRun) fetch(keys keyRange, limit int64) (*GetResult, error) {
 		return nil, r.err
 	}
 	res, err := r.client.get(r.ctx, &getRequest{
-		pb: &pb.RangeRequest{Revision: int64(r.rev), Limit: limit}, keys: keys,
+		pb: pb.RangeRequest{Revision: int64(r.rev), Limit: limit}, keys: keys,
 	})
 	if err != nil {
 		r.stale = errors.Is(err, ErrCompacted)
