@@ -42,6 +42,10 @@ type WatchBatch struct {
 	// Events are in order of revision; none in a batch that only reports Created or Progress. Other watches of the client
 	// may have got the same ones: they, and the values in them, must not be written to.
 	Events []Event
+	// Successor is for who waits in the line of a lock: it watches one key "<name>/...", with WithoutPuts. If it is not
+	// zero, then at some revision from the batch's on the oldest key below "<name>/" had this create revision, and was
+	// named after its lease. Zero says nothing; etcd never tells it.
+	Successor Revision
 	// Created marks the first batch: the watch is established on a server.
 	Created bool
 	// Progress marks a batch that only tells the revision. Only with WithProgress.

@@ -174,15 +174,17 @@ func (w *watcher) progressed(rev Revision) {
 
 // arrival is the events of a response as the watches of one namespace see them. Nobody writes to it.
 type arrival struct {
-	ns     string
-	events []Event
-	bytes  int
+	ns        string
+	events    []Event
+	bytes     int
+	successor Revision
 }
 
 // received queues the events of a response for the watches that it names: one, or all that want the same.
 func (h *watchHub) received(resp *pb.WatchResponse) error {
 	ids := []int64{resp.WatchId}
-	if unknown := resp.ProtoReflect().GetUnknown(); len(unknown) > 0 {
+	unknown := resp.ProtoReflect().GetUnknown()
+	if len(unknown) > 0 {
 		var err error
 		if ids, err = latchkeyv1.OtherWatches(ids, unknown); err != nil {
 			return fmt.Errorf("watches of a response: %w", err)
@@ -192,6 +194,7 @@ func (h *watchHub) received(resp *pb.WatchResponse) error {
 	for i := range arrivals { // without the lock
 		a := &arrivals[i]
 		a.events, a.bytes = watchEvents(resp.Events, a.ns)
+		a.successor = Revision(latchkeyv1.Successor(unknown))
 	}
 	// The loops are woken when the lock is free again: each begins by taking it.
 	for _, w := range h.hand(ids, arrivals) {
@@ -251,7 +254,7 @@ func (h *watchHub) queueLocked(w *watcher, a arrival) bool {
 		return false
 	}
 	w.next = events[len(events)-1].KV.ModRevision + 1
-	w.queue = append(w.queue, WatchBatch{Revision: w.next - 1, Events: events})
+	w.queue = append(w.queue, WatchBatch{Revision: w.next - 1, Events: events, Successor: a.successor})
 	w.bytes += a.bytes
 	return true
 }

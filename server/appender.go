@@ -92,7 +92,7 @@ func (a *appender) eager(w writes) bool {
 func checkpoints(w *replica.Append) bool { return w.Snapshot != nil }
 
 // lightBytes is how large entries may be that are written by a leader's reader.
-const lightBytes = 4 << 10
+const lightBytes = 32 << 10
 
 // light tells what is written in little more time than nothing.
 func light(w *replica.Append) bool {

@@ -152,9 +152,9 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	return true
 }
 
-// shortCommands is how many commands the loop may apply itself: some tens of
-// microseconds.
-const shortCommands = 32
+// shortCommands is how many commands the loop may apply itself: a fifth of a
+// millisecond.
+const shortCommands = 128
 
 // few reports whether w has few commands, and some: an election's empty entry
 // may start the leases' clock, which takes long.
@@ -209,7 +209,7 @@ func (a *applier) shortTxn(r *pb.TxnRequest, ops, keys *int) bool {
 		return false
 	}
 	for _, c := range r.GetCompare() {
-		if len(c.GetRangeEnd()) > 0 {
+		if !a.fewKeys(c.GetKey(), c.GetRangeEnd(), keys) {
 			return false
 		}
 	}
@@ -229,11 +229,12 @@ func (a *applier) shortTxn(r *pb.TxnRequest, ops, keys *int) bool {
 // shortRange takes the keys of r, which may be nil, off those that are allowed. What
 // is read of the past may be on the disk.
 func (a *applier) shortRange(r *pb.RangeRequest, keys *int) bool {
-	if r.GetRevision() > 0 {
-		return false
-	}
-	if len(r.GetRangeEnd()) > 0 {
-		a.store.with(func(m *state.Machine) { *keys -= m.CountTo(*keys, r.GetKey(), r.GetRangeEnd()) })
+	return r.GetRevision() <= 0 && a.fewKeys(r.GetKey(), r.GetRangeEnd(), keys)
+}
+
+func (a *applier) fewKeys(key, rangeEnd []byte, keys *int) bool {
+	if len(rangeEnd) > 0 {
+		a.store.with(func(m *state.Machine) { *keys -= m.CountTo(*keys, key, rangeEnd) })
 	}
 	return *keys > 0
 }

@@ -68,3 +68,33 @@ func TestClientWithPassword(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, <-done, client.ErrPermissionDenied)
 }
+
+// Who waits for the end of a key is told whose turn it is then, if he may read the line.
+func TestSuccessor(t *testing.T) {
+	c := servertest.Three(t, servertest.WithConfig(cheap))
+	ctx, s := testContext(t), secure(t, c)
+	as := func(name, password string) *client.Client {
+		cl, err := client.New(client.Config{Endpoints: c.Endpoints()[:1], Username: name, Password: password})
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = cl.Close() })
+		return cl
+	}
+	s.grant(s.as(0, "root", rootPassword), authpb.Permission_READ, "z/holder", "")
+	root := as("root", rootPassword)
+	session, err := root.Session(ctx)
+	require.NoError(t, err)
+	require.NoError(t, putWith(ctx, root, "z/holder", ""))
+	next, err := root.Put(ctx, "z/"+session.ID().String(), nil, client.WithLease(session.ID()))
+	require.NoError(t, err)
+	_, err = root.Delete(ctx, "z/holder")
+	require.NoError(t, err)
+	for cl, want := range map[*client.Client]client.Revision{root: next.Revision, as("u", userPassword): 0} {
+		for b, err := range cl.WatchBatches(ctx, "z/holder", client.FromRevision(next.Revision), client.WithoutPuts()) {
+			require.NoError(t, err)
+			if len(b.Events) > 0 {
+				require.Equal(t, want, b.Successor)
+				break
+			}
+		}
+	}
+}

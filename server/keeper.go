@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,7 @@ type keeper struct {
 	packing packing
 	request chan chan error
 	unsaved atomic.Int64  // bytes of the commands applied since the last checkpoint, about
+	jitter  atomic.Int64  // bytes, so that the members of a quorum do not all write at the same entry
 	full    chan struct{} // capacity 1: they are many
 
 	mu    sync.Mutex // held while the checkpoint file is written or replaced
@@ -41,14 +43,14 @@ type keeper struct {
 // makes a write durable (the log is); it bounds what a restart replays.
 const keepInterval = time.Second
 
-// keepBytes is how many bytes of commands may be applied before the next
-// checkpoint is written early. Until then their entries and events stay in memory,
-// which takes about three times as much.
-const keepBytes = 2 << 20
+// keepBytes is how many bytes of commands may be applied, on average, before the
+// next checkpoint is written early. Until then their entries and events stay in
+// memory, which takes about three times as much.
+const keepBytes = 1 << 20
 
 // note is told of each applied batch.
 func (k *keeper) note(bytes int64) {
-	if k.unsaved.Add(bytes) < keepBytes {
+	if k.unsaved.Add(bytes) < keepBytes+k.jitter.Load() {
 		return
 	}
 	select {
@@ -115,6 +117,7 @@ func (k *keeper) save() error {
 	var changes state.Changes
 	var conf *raftpb.ConfState // at the same index
 	k.unsaved.Store(0)
+	k.jitter.Store(rand.Int64N(keepBytes) - keepBytes/2)
 	k.s.store.with(func(m *state.Machine) { changes, conf = m.TakeChanges(), replica.ConfState(m.Voters()) })
 	// Below the checkpoint's index they are of a machine that a received one replaces;
 	// at that index they are what was swept since.

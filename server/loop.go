@@ -2,6 +2,7 @@ package server
 
 import (
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,11 +53,11 @@ type turns struct {
 	ticks     uint64
 	waits     deadlines
 	suspect   suspicion
-	flush     *time.Timer // for what the replica has deferred
-	flushing  bool        // it runs
-	gapMax    uint64      // applyGapMax
-	appending int         // appends that the appender has and has not handed back
-	applying  int         // applies that the applier has and has not handed back
+	flush     alarm  // for what the replica has deferred
+	hurry     alarm  // for whom it expects
+	gapMax    uint64 // applyGapMax
+	appending int    // appends that the appender has and has not handed back
+	applying  int    // applies that the applier has and has not handed back
 }
 
 // outputs is where Work goes.
@@ -66,6 +67,7 @@ type outputs struct {
 	store    *store
 	send     func([]*raftpb.Message)
 	changed  func(replica.Status) // leader, term or role changed
+	woke     func() bool          // streams were given events since the last call
 	watched  func() bool          // somebody waits for this member's events
 }
 
@@ -97,7 +99,32 @@ const ticksMax = 2
 
 // deferMax is how long a busy leader keeps back what a follower is not needed
 // for. It is busy when it appends at least twice in that time, on average.
-const deferMax = 8 * time.Millisecond
+const deferMax = 10 * time.Millisecond
+
+// expectMax is how long a busy leader lets proposals wait for callers whom it has
+// just answered.
+const expectMax = time.Millisecond
+
+// alarm is a timer that knows whether it runs.
+type alarm struct {
+	*time.Timer
+	running bool
+}
+
+// start starts it, unless it runs.
+func (a *alarm) start(d time.Duration) {
+	if !a.running {
+		a.running = true
+		a.Reset(d)
+	}
+}
+
+func (a *alarm) cancel() {
+	if a.running {
+		a.running = false
+		a.Stop()
+	}
+}
 
 func newLoop(r *replica.Replica, out outputs, tick time.Duration, log *slog.Logger) *loop {
 	l := &loop{
@@ -105,7 +132,7 @@ func newLoop(r *replica.Replica, out outputs, tick time.Duration, log *slog.Logg
 		stop: make(chan struct{}), done: make(chan struct{}), slow: make(chan struct{}, 1),
 	}
 	l.r, l.later, l.gapMax = r, new(completions), applyGapMax
-	l.flush = time.NewTimer(deferMax)
+	l.flush.Timer, l.hurry.Timer = time.NewTimer(deferMax), time.NewTimer(expectMax)
 	return l
 }
 
@@ -182,6 +209,9 @@ func (l *loop) takeTurn(write writes) {
 	if !eager {
 		l.out.appender.nudge()
 	}
+	if later != nil && l.out.woke() {
+		runtime.Gosched() // events first: a whole line may wait for one of them
+	}
 	later.done()
 	if eager {
 		l.out.appender.help()
@@ -205,6 +235,7 @@ func (l *loop) run() {
 	ticker := time.NewTicker(l.tick)
 	defer ticker.Stop()
 	defer l.flush.Stop()
+	defer l.hurry.Stop()
 	l.owner.Lock()
 	l.lastTick = time.Now()
 	l.work()
@@ -221,6 +252,8 @@ func (l *loop) run() {
 		case <-l.inbox.wake:
 		case <-l.flush.C:
 			l.inbox.add(input{do: l.flushDeferred})
+		case <-l.hurry.C:
+			l.inbox.add(input{do: l.expectNoMore})
 		case now = <-ticker.C:
 		}
 		l.owner.Lock()
@@ -262,9 +295,13 @@ func (l *loop) turn() *completions {
 	l.spare = inputs
 	l.r.SetWatched(l.out.watched())
 	l.work()
-	if !l.flushing && l.r.Deferred() {
-		l.flushing = true
-		l.flush.Reset(deferMax)
+	if l.r.Deferred() {
+		l.flush.start(deferMax)
+	}
+	if l.r.Expecting() {
+		l.hurry.start(expectMax)
+	} else {
+		l.hurry.cancel()
 	}
 	later := l.later
 	if len(later.list) == 0 {
@@ -275,8 +312,13 @@ func (l *loop) turn() *completions {
 }
 
 func (l *loop) flushDeferred(r *replica.Replica) {
-	l.flushing = false
+	l.flush.cancel()
 	r.Flush()
+}
+
+func (l *loop) expectNoMore(r *replica.Replica) {
+	l.hurry.cancel()
+	r.Hurry()
 }
 
 // advance gives the replica the ticks that are due.
@@ -291,6 +333,7 @@ func (l *loop) advance(now time.Time) {
 	}
 	for range due {
 		l.r.Tick()
+		l.flush.cancel() // a tick flushes
 	}
 	l.ticks += uint64(due)
 	l.waits.sweep(l.ticks, l.timeOut)

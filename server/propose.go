@@ -81,8 +81,22 @@ func (b backend) propose(c state.Command, to rpc.Completion) (*waiter, error) {
 		return nil, rpc.ErrRequestTooLarge
 	}
 	w := newWaiter(c, data, to)
-	w.proposal.Change = confChange(c)
+	w.proposal.Change, w.proposal.Patient = confChange(c), s.patient(c)
 	return w, s.loop.propose(w)
+}
+
+// patient reports whether c takes a place in a line behind a holder and at least
+// one more. Its turn comes after their releases, of which the first may be under
+// way already; committed by itself, it would hold up the next one
+// (docs/decisions/0014).
+func (s *Server) patient(c state.Command) bool {
+	txn, _ := c.Request.(*pb.TxnRequest)
+	line := state.JoinsLine(txn)
+	if line == nil || !s.store.mu.TryLock() { // a connection's reader does not wait for the applier
+		return false
+	}
+	defer s.store.mu.Unlock()
+	return s.store.machine.InLine(line) >= 2
 }
 
 // ReadTo implements rpc.Store.

@@ -226,7 +226,7 @@ func (s *Server) assemble(rec recovered) error {
 	s.loop = newLoop(r, outputs{
 		appender: s.appender, applier: s.applier, store: s.store,
 		send: s.peers.Send, changed: s.leaderChanged,
-		watched: func() bool { return s.hub.Stats().Watchers > 0 },
+		watched: func() bool { return s.hub.Stats().Watchers > 0 }, woke: func() bool { return s.hub.Woke() },
 	}, s.cfg.HeartbeatInterval/ticksPerHeartbeat, s.log)
 	s.loop.slowAfter = s.cfg.Checks.slowDisk
 	s.loop.patience = uint64(s.requestTimeout / s.loop.tick)

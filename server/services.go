@@ -65,7 +65,7 @@ func (s *Server) registerServices() error {
 
 	watching := rpc.WatchConfig{
 		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
-		Guard: s.front.guard,
+		Guard: s.front.guard, FirstInLine: s.store.firstInLine,
 	}
 	if s.front.audit != nil {
 		watching.Decided = s.front.audit.Watch

@@ -57,6 +57,12 @@ func (s *store) with(f func(m *state.Machine)) {
 	f(s.machine)
 }
 
+func (s *store) firstInLine(prefix string) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.machine.FirstInLine(prefix)
+}
+
 // advanced lets readers see what the machine has applied; the caller holds mu.
 // The stale view is dropped rather than kept for the next reader to replace:
 // nobody may come, and it would hold on to all that was written since.

@@ -7,8 +7,27 @@ import "google.golang.org/protobuf/encoding/protowire"
 // ignores the metadata, and answers each watch by itself.
 const SharedEvents = "latchkey-shared-events"
 
-// fieldOtherWatches of a WatchResponse: packed varints. etcd's own numbers are far below.
-const fieldOtherWatches protowire.Number = 1001
+// The fields that a WatchResponse may have on such a stream: see docs/pipe.md. etcd's own numbers are far below.
+const (
+	fieldOtherWatches protowire.Number = 1001 // packed varints
+	fieldSuccessor    protowire.Number = 1002 // a varint
+)
+
+// AppendSuccessor adds to an encoded WatchResponse the create revision of who is first in the line that its key has left.
+func AppendSuccessor(b []byte, revision int64) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(b, fieldSuccessor, protowire.VarintType), uint64(revision))
+}
+
+// Successor returns that revision from the unknown fields of a decoded WatchResponse, or 0.
+func Successor(unknown []byte) (revision int64) {
+	_ = Fields(unknown, func(number protowire.Number, v uint64, _ []byte) error { // OtherWatches tells of damage
+		if number == fieldSuccessor {
+			revision = int64(v)
+		}
+		return nil
+	})
+	return revision
+}
 
 // AppendOtherWatches adds the field with the ids to an encoded WatchResponse.
 func AppendOtherWatches(b []byte, ids []int64) []byte {

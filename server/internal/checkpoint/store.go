@@ -319,12 +319,16 @@ func (s *Store) removeTemps() error {
 // pages that are in use; bbolt rebuilds it by a walk over the file that Open has just verified. Neither Save nor Open of
 // 500,000 rows showed a difference to a stored list.
 func options() *bolt.Options {
-	o := &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType}
+	o := &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: pageBytes}
 	if is64bit {
 		o.InitialMmapSize = mapBytes
 	}
 	return o
 }
+
+// pageBytes is the size of a page in a new file; others keep theirs. bbolt makes a node and a system call for each page that
+// it writes, and a checkpoint writes hundreds of rows side by side.
+const pageBytes = 16 << 10
 
 // is64bit tells whether the address space has room for mapBytes.
 const is64bit = ^uint(0)>>63 == 1

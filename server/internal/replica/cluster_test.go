@@ -94,11 +94,14 @@ func (c *cluster) crash(m *member) { m.Replica = nil }
 func (c *cluster) at(id uint64) *member { return c.members[id-1] }
 
 // propose puts a numbered proposal of size bytes on a member.
-func (c *cluster) propose(m *member, size int) int {
+func (c *cluster) propose(m *member, size int) int { return c.proposeAs(m, size, Proposal{}) }
+
+func (c *cluster) proposeAs(m *member, size int, p Proposal) int {
 	c.next++
 	data := fmt.Appendf(nil, "%d ", c.next)
 	data = append(data, make([]byte, max(0, size-len(data)))...)
-	if m.Propose(&Proposal{Data: data, Value: c.next}) == nil {
+	p.Data, p.Value = data, c.next
+	if m.Propose(&p) == nil {
 		c.proposals[c.next] = &fate{origin: m.id, start: m.start}
 	}
 	return c.next

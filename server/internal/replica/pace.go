@@ -11,19 +11,22 @@ import (
 // maxDeferredBytes bounds the entries that wait for one follower. So many are worth a sync of their own.
 const maxDeferredBytes = 128 << 10
 
+// untoldEntries is of how many committed entries a follower is told at once, and so applies together, unless its clients wait.
+const untoldEntries = 8
+
 // watchedMark is the Context of an acknowledgement whose sender has watches. Raft has no use for that field there.
 const watchedMark = "w"
 
 // pace spares the followers of a busy leader what nobody waits for. A commit needs the quickest followers that make a quorum
 // with the leader; for the others the entries of many commits are joined in one message, which is one wake-up and one sync.
-// The news of a commit goes with the next entries. A follower whose own clients wait, for a write, a read or events, gets
+// The news of a commit goes with later entries. A follower whose own clients wait, for a write, a read or events, gets
 // everything at once. (The idea is the thrift of Moraru et al., SOSP 2013; figures are in docs/decisions/0013.)
 //
-// Nothing here bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
+// Nothing here but withholdCommit bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
 // continue each other say together what one would that raft made later. Nor on liveness: [Replica.Flush] and every tick send
 // all that waits, and a follower that then overtakes another one takes its place.
 type pace struct {
-	appends   int               // with entries, since the last tick
+	appends   int               // with entries, since the last tick, and some of the surplus before it
 	followers []*follower       // voters that keep up, who acknowledged most first; none unless this is a busy leader
 	needed    int               // of them, for a quorum
 	due       []*raftpb.Message // waited, and go with the next Work
@@ -33,19 +36,23 @@ type pace struct {
 // follower is what pace knows of one.
 type follower struct {
 	id, match uint64
+	told      uint64          // the commit index that it was sent last
 	eager     int             // for so many ticks it gets everything at once
 	deferred  *raftpb.Message // nil when nothing waits
 	bytes     int             // of its entries
 }
 
-// Deferred reports whether messages wait for [Replica.Flush].
+// Deferred reports whether messages or proposals wait for [Replica.Flush].
 func (r *Replica) Deferred() bool {
-	return slices.ContainsFunc(r.pace.followers, func(f *follower) bool { return f.deferred != nil })
+	return r.lingering() || slices.ContainsFunc(r.pace.followers, func(f *follower) bool { return f.deferred != nil })
 }
 
 // Flush has the next Work send what a busy leader has deferred. The owner calls it a moment after Deferred became true: so
 // long may a follower lag, and a commit wait for a member that has stopped.
-func (r *Replica) Flush() { r.pace.flush() }
+func (r *Replica) Flush() {
+	r.pace.flush()
+	r.queue.pressing = r.queue.len() > 0
+}
 
 // SetWatched tells whether somebody waits for events at this member, so that its leader defers nothing.
 func (r *Replica) SetWatched(watched bool) { r.pace.watched = watched }
@@ -53,11 +60,12 @@ func (r *Replica) SetWatched(watched bool) { r.pace.watched = watched }
 // tickPace decides who is paced until the next tick.
 func (r *Replica) tickPace() {
 	p := &r.pace
-	before, busy := p.followers, r.cfg.BusyAppends > 0 && p.appends >= r.cfg.BusyAppends
+	before, surplus := p.followers, p.appends-r.cfg.BusyAppends
 	p.stop()
-	if !busy || r.view.role != Leader {
+	if r.cfg.BusyAppends == 0 || surplus < 0 || r.view.role != Leader {
 		return
 	}
+	p.appends = min(surplus, 2*r.cfg.BusyAppends) // a stall, or two ticks at once, is not the end of the load
 	p.needed = r.voters() / 2
 	var keepUp []uint64
 	r.node.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
@@ -78,6 +86,11 @@ func (r *Replica) tickPace() {
 
 func (p *pace) busy() bool { return len(p.followers) > 0 }
 
+// anyEager reports whether clients wait at some follower.
+func (p *pace) anyEager() bool {
+	return slices.ContainsFunc(p.followers, func(f *follower) bool { return f.eager > 0 })
+}
+
 func (p *pace) rank(id uint64) int {
 	return slices.IndexFunc(p.followers, func(f *follower) bool { return f.id == id })
 }
@@ -97,7 +110,7 @@ func (p *pace) stop() {
 // appended counts an append. A change of members changes who is needed.
 func (p *pace) appended(entries []*raftpb.Entry) {
 	p.appends++
-	if slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal }) {
+	if changesMembers(entries) {
 		p.stop()
 	}
 }
@@ -145,6 +158,7 @@ func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
 	}
 	for i, f := range p.followers {
 		if f.eager > 0 || f.bytes >= maxDeferredBytes || i < p.needed && len(f.deferred.GetEntries()) > 0 {
+			f.withholdCommit()
 			out = f.release(out)
 		}
 	}
@@ -152,6 +166,19 @@ func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
 		out, p.due = append(p.due, out...), nil
 	}
 	return out
+}
+
+// withholdCommit takes the news of a few commits out of the deferred message, as the follower would apply them before it
+// writes. The next commit or heartbeat brings it again. To know less is safe, with one exception: who has a change of
+// members must know that the one before it is committed, or it could campaign with a quorum that is two changes old.
+func (f *follower) withholdCommit() {
+	if m := f.deferred; f.eager == 0 && m.GetCommit() < f.told+untoldEntries && !changesMembers(m.GetEntries()) {
+		m.Commit = new(min(f.told, m.GetCommit()))
+	}
+}
+
+func changesMembers(entries []*raftpb.Entry) bool {
+	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
 // continuedBy reports whether m begins where the deferred message ends, and that has room.
@@ -175,7 +202,7 @@ func (f *follower) join(m *raftpb.Message) {
 // release appends what is deferred to out.
 func (f *follower) release(out []*raftpb.Message) []*raftpb.Message {
 	if f.deferred != nil {
-		out = append(out, f.deferred)
+		out, f.told = append(out, f.deferred), f.deferred.GetCommit()
 	}
 	f.deferred, f.bytes = nil, 0
 	return out

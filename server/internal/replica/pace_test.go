@@ -87,3 +87,33 @@ func TestDeferredBytesAreBounded(t *testing.T) {
 		require.Len(t, c.at(3).log, len(leader.log)-lag)
 	}
 }
+
+func TestNeededFollowerAppliesInBatches(t *testing.T) {
+	c, leader := busyCluster(t, 3)
+	most := 0
+	for range 3 * untoldEntries {
+		c.commit(leader, 1)
+		most = max(most, len(leader.commands())-len(c.at(2).commands()))
+	}
+	require.Equal(t, untoldEntries, most)
+}
+
+func TestLoadOutlastsTwoEmptyTicks(t *testing.T) {
+	c, leader := busyCluster(t, 3)
+	c.commit(leader, 100)
+	c.tick(3)
+	require.True(t, leader.pace.busy())
+	c.tick(1)
+	require.False(t, leader.pace.busy())
+}
+
+// A follower that catches up may get a change of members long after the leader has appended it.
+func TestChangeOfMembersComesWithTheCommitIndex(t *testing.T) {
+	for typ, want := range map[raftpb.EntryType]uint64{raftpb.EntryNormal: 10, raftpb.EntryConfChange: 12} {
+		p := pace{needed: 1, followers: []*follower{{id: 2, told: 10}}}
+		sent := p.filter([]*raftpb.Message{{
+			Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), Commit: new(uint64(12)), Entries: []*raftpb.Entry{{Type: &typ}},
+		}})
+		require.Equal(t, want, sent[0].GetCommit(), typ)
+	}
+}

@@ -12,7 +12,8 @@ type queue struct {
 	proposals []*Proposal
 	head      int // proposals[:head] are packed
 	bytes     int
-	fenced    int // how many have a Term
+	fenced    int  // how many have a Term
+	pressing  bool // one of them is not patient, or no longer
 }
 
 func (q *queue) len() int { return len(q.proposals) - q.head }
@@ -20,6 +21,7 @@ func (q *queue) len() int { return len(q.proposals) - q.head }
 func (q *queue) push(p *Proposal) {
 	q.proposals = append(q.proposals, p)
 	q.bytes += len(p.Data)
+	q.pressing = q.pressing || !p.Patient
 	if p.Term != 0 {
 		q.fenced++
 	}
@@ -74,7 +76,7 @@ func (q *queue) drop(n int) {
 	}
 	q.head += n
 	if q.head == len(q.proposals) {
-		q.proposals, q.head = nil, 0
+		*q = queue{}
 	}
 }
 
@@ -256,9 +258,10 @@ func (r *Replica) superseded(s *raftpb.Snapshot, w *Work) {
 
 // gathering is why a leader lets proposals wait, those of the others that do, and what waits for followers.
 type gathering struct {
-	flight flight
-	held   held
-	pace   pace
+	flight  flight
+	held    held
+	pace    pace
+	company company
 }
 
 // held are other members' proposals that wait for the leader's next write.
@@ -287,12 +290,15 @@ func (h *held) put(m *raftpb.Message) bool {
 // before that when they are written here and as much waits as is under way: so where a commit takes long because the
 // members are far apart, at most half of the proposals wait for a round that is not theirs. While the leader has still
 // to write it waits for the commit alone, which its slow disk does not hold up; and so does a busy one, whose commits are
-// quick.
+// quick, and which may then wait a moment longer: see company.
 func (r *Replica) holding(now view) bool {
-	if now.role != Leader || r.last <= now.commit {
+	switch {
+	case now.role != Leader:
 		return false
+	case r.last <= now.commit:
+		return r.lingering() || r.Expecting()
 	}
-	return r.pace.busy() || r.appends.out != r.appends.back || r.queue.len()+r.held.commands < r.flight.commands
+	return r.pace.busy() || r.appends.out != r.appends.back || r.waiting() < r.flight.commands
 }
 
 // flight is how many commands a leader has appended and does not know to be committed.
@@ -321,13 +327,14 @@ func (f *flight) appended(entries []*raftpb.Entry, now view) {
 	f.commands += n
 }
 
-// committed forgets what is.
-func (f *flight) committed(index uint64) {
+// committed forgets what is, and returns how many commands that were.
+func (f *flight) committed(index uint64) (commands int) {
 	n := 0
 	for ; n < len(f.appends) && f.appends[n].index <= index; n++ {
-		f.commands -= f.appends[n].commands
+		commands += f.appends[n].commands
 	}
-	f.appends = slices.Delete(f.appends, 0, n)
+	f.appends, f.commands = slices.Delete(f.appends, 0, n), f.commands-commands
+	return commands
 }
 
 // release gives raft what was held, in order. If this member does not lead any more, it is refused like all that comes

@@ -121,6 +121,8 @@ func (r *Replica) Tick() {
 	r.ticks++
 	r.blocked = false
 	r.node.Tick()
+	r.company.expected = 0
+	r.Flush()
 	r.tickPace()
 }
 
@@ -137,7 +139,7 @@ func (r *Replica) Step(m *raftpb.Message) error {
 		return nil
 	case m.GetType() == raftpb.MsgSnap:
 		return r.stepSnapshot(m)
-	case m.GetType() == raftpb.MsgProp && r.holding(r.look()) && r.held.put(m):
+	case m.GetType() == raftpb.MsgProp && (r.pace.busy() || r.holding(r.look())) && r.held.put(m):
 		return nil
 	}
 	return r.stepNow(m)
@@ -216,9 +218,12 @@ func (r *Replica) Work() (Work, bool) {
 		r.blocked = false
 	}
 	r.view = now
-	r.flight.committed(now.commit)
+	if n := r.flight.committed(now.commit); n > 0 && !r.pace.anyEager() {
+		r.company.committed(n, r.waiting())
+	}
 	w.Retry = append(r.queue.expire(now.term, r.oldest()), r.changes.expire(now.term, r.oldest())...)
 	if !r.holding(now) {
+		r.company.leave(r.waiting())
 		r.release()
 		r.propose(now)
 	}

@@ -60,6 +60,8 @@ type WatchConfig struct {
 	Guard *Guard
 	// Decided, unless nil, is told whether a watch was let pass, or the error that refused it.
 	Decided func(ctx context.Context, r *pb.WatchCreateRequest, err error)
+	// FirstInLine, unless nil, is state.Machine.FirstInLine of a state that has all events that were published.
+	FirstInLine func(prefix string) int64
 	// Logger may be nil.
 	Logger *slog.Logger
 }
@@ -111,7 +113,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 		stream:  stream,
 		sink: watchSink{
 			rpc: rpc, holder: holderOf(rpc), backend: w.backend, rooms: w.rooms, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
-			shared: sharesEvents(ctx),
+			shared: sharesEvents(ctx), firstInLine: w.config.FirstInLine,
 		},
 	}
 	s.sink.rights = &s.rights

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -57,6 +58,7 @@ type watchSink struct {
 	backend       WatchBackend
 	fragmentBytes int
 	shared        bool // the client takes one response for several watches
+	firstInLine   func(prefix string) int64
 	rights        *watchRights
 	rooms         *sync.Pool   // of *watchRoom
 	room          *watchRoom   // while events are sent
@@ -126,6 +128,9 @@ func (s *watchSink) Events(b *watch.Batch) error {
 		s.room = nil
 	}()
 	header := s.header(b.Revision)
+	if next := s.successor(b.Awaited); next != 0 {
+		header = latchkeyv1.AppendSuccessor(header, next)
+	}
 	if !b.Fragment {
 		return s.sendAll(header, ids, b.Events, false)
 	}
@@ -137,6 +142,19 @@ func (s *watchSink) Events(b *watch.Batch) error {
 		events = events[n:]
 	}
 	return nil
+}
+
+// successor returns whose turn it is in the line that a key has left, for a client of ours that may read the line; or 0.
+func (s *watchSink) successor(key string) int64 {
+	slash := strings.LastIndexByte(key, '/')
+	if slash < 0 || !s.shared || s.firstInLine == nil {
+		return 0
+	}
+	line := watch.Range{Start: key[:slash+1], End: key[:slash] + "0"}
+	if g := s.rights.guard; g != nil && g.enabled() && s.rights.still(g.backend.Auth(), line) != nil {
+		return 0
+	}
+	return s.firstInLine(line.Start)
 }
 
 // header returns the field header of a response.

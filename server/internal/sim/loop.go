@@ -193,7 +193,7 @@ func (n *node) wake() {
 // propose puts a command into the log. done is called at most once: not at all if the node dies.
 func (n *node) propose(data []byte, term uint64, done func(outcome, *state.Result)) {
 	r := &request{data: data, term: term, done: done}
-	r.proposal = &replica.Proposal{Data: data, Value: r, Term: term}
+	r.proposal = &replica.Proposal{Data: data, Value: r, Term: term, Patient: len(data)%8 == 0} // any may be
 	if n.s.Mutant.is(AckEarly) && term == 0 {
 		early := r.done
 		early(applied, nil)

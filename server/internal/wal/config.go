@@ -13,7 +13,7 @@ import (
 // Limits. They are part of the format: a log that breaks one is not written and not read.
 const (
 	// DefaultSegmentBytes is Config.SegmentBytes when zero.
-	DefaultSegmentBytes = 64 << 20
+	DefaultSegmentBytes = 8 << 20
 	// MaxBatchBytes bounds one Append: entries, their headers and padding.
 	MaxBatchBytes = 128 << 20
 )

@@ -216,6 +216,11 @@ func (s *Stream) sendTo(sink Sink, sc *scratch, ids []int64, v variant, events [
 		sc.parts = append(sc.parts, p.encoded(v&wantPrev != 0))
 	}
 	sc.batch = Batch{IDs: ids, Revision: rev, Events: sc.parts, Fragment: v&fragment != 0}
+	if v&noPut != 0 {
+		if rng := s.watchers[ids[0]].group.rng; rng.End == "" {
+			sc.batch.Awaited = rng.Start
+		}
+	}
 	return sink.Events(&sc.batch)
 }
 

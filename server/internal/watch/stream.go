@@ -30,6 +30,8 @@ type Batch struct {
 	Events [][]byte
 	// Fragment tells that the watchers take the events of a batch in several responses.
 	Fragment bool
+	// Awaited is the key, if the watchers want nothing but the deletions of one.
+	Awaited string
 }
 
 // Sink is where a stream's responses go. Its methods are called from Step, one at a time; they may block, and an error
