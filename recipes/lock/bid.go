@@ -36,6 +36,9 @@ func newBid(c *client.Client, names []string, opts []Option) *bid {
 // title is what errors call the locks.
 func (b *bid) title() string { return strings.Join(b.names, ", ") }
 
+// plain says that to be the first in one line is all that it takes.
+func (b *bid) plain() bool { return len(b.names) == 1 && b.opts.delay == 0 }
+
 // open returns the session to use, which is live.
 func (b *bid) open(ctx context.Context) (*client.Session, error) {
 	if b.err != nil {

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"encoding/json"
+	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -40,7 +41,18 @@ type record struct {
 	Waits   bool     `json:"waits,omitempty"`   // for permits; it says so when it has seen that it has to
 }
 
+// plainRecord is the value of nearly all keys: that of a lock without options.
+var plainRecord = sync.OnceValue(func() []byte { return record{Owner: defaultOwner()}.marshal() })
+
+// encode returns the value, which must not be written to.
 func (r record) encode() []byte {
+	if r == (record{Owner: defaultOwner()}) {
+		return plainRecord()
+	}
+	return r.marshal()
+}
+
+func (r record) marshal() []byte {
 	b, err := json.Marshal(r)
 	if err != nil {
 		panic(err) // there is nothing in it that can not be encoded

@@ -31,10 +31,26 @@ const (
 type queue struct {
 	claim *contender.Claim
 	bid   *bid
+	met   bool // other keys were below a name
 }
 
-// wait creates the keys and waits for all locks.
-func (q *queue) wait(ctx context.Context) error { return q.claim.Queue(ctx, q) }
+// wait creates the keys and waits for all locks. One that is usually free is first
+// asked for without a look at its line.
+func (q *queue) wait(ctx context.Context) error {
+	if !q.bid.plain() {
+		return q.claim.Queue(ctx, q)
+	}
+	streak := streakOf(q.claim.Key(0))
+	if streak.long() {
+		if ours, err := q.claim.CreateAlone(ctx, q.bid.names[0]+"/"); ours || err != nil {
+			return err
+		}
+		q.met = true
+	}
+	err := q.claim.Queue(ctx, q)
+	streak.note(err == nil && !q.met)
+	return err
+}
 
 // Reads reads the newest keys below each name, before our own if that is known,
 // and then the marks of holders if they count.
@@ -50,12 +66,15 @@ func (q *queue) Reads(token client.Revision) []client.Op {
 // none, that of a mark.
 func (q *queue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
 	for i, name := range q.bid.names {
+		q.met = q.met || v.Results[i].Get.Count > 1
 		older, err := q.claim.Older(ctx, name+"/", v, v.Results[i].Get)
 		if err != nil {
 			return nil, conflict(name, err)
 		}
 		if older != nil {
-			return contender.End(older.Key), nil
+			w := contender.End(older.Key)
+			w.First = q.bid.plain()
+			return w, nil
 		}
 	}
 	left, err := q.bid.foreignMark(ctx, v.Results[len(q.bid.names):])

@@ -74,8 +74,8 @@ type Claim struct {
 	// ctx lives with the claim: it ends when the claim is lost, released or
 	// given up. Its values are those of the caller's context.
 	ctx  context.Context
-	end  context.CancelCauseFunc
-	stop func() bool // forgets the session
+	end  context.CancelCauseFunc // protected by mu
+	stop func() bool             // forgets the session
 
 	token atomic.Int64 // the keys' create revision; zero until it is known, then immutable
 	watch *time.Timer  // starts guard; set before token is
@@ -241,6 +241,20 @@ func (c *Claim) loss() (lost error, gone bool) {
 	return c.lost, c.gone
 }
 
+// endWith has cancel called when the claim ends, with the same cause.
+func (c *Claim) endWith(cancel context.CancelCauseFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	end := c.end
+	c.end = func(cause error) {
+		end(cause)
+		cancel(cause)
+	}
+	if c.ctx.Err() != nil {
+		cancel(context.Cause(c.ctx))
+	}
+}
+
 // release ends the claim because we want it to.
 func (c *Claim) release() {
 	c.mu.Lock()
@@ -269,9 +283,8 @@ func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) 
 func (c *Claim) run(ctx context.Context, enter func(context.Context) error, result chan<- error) {
 	growStack(0)
 	waiting, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.ctx, func() { cancel(context.Cause(c.ctx)) })
-	defer stop()
 	defer cancel(nil)
+	c.endWith(cancel)
 	err := enter(waiting)
 	if lost := context.Cause(c.ctx); lost != nil {
 		err = lost

@@ -43,21 +43,17 @@ func (e *ForeignError) Error() string {
 // Errors: those of ctx, the loss of the claim, [*ForeignError], and those of the
 // client that waiting does not cure.
 func (c *Claim) Create(ctx context.Context, e Entry) (view View, created bool, err error) {
-	var conditions []client.Compare
-	var puts, gets []client.Op
+	txn := c.spec.Client.Txn()
 	for _, k := range c.spec.Keys {
-		conditions = append(conditions, client.Missing(k.Name))
-		puts = append(puts, client.OpPut(k.Name, k.Value, client.WithLease(c.spec.Session.ID())))
-		gets = append(gets, client.OpGet(k.Name))
+		txn.If(client.Missing(k.Name))
+		txn.Then(client.OpPut(k.Name, k.Value, client.WithLease(c.spec.Session.ID())))
+		txn.Else(client.OpGet(k.Name))
 	}
+	txn.If(e.If...).Then(e.Then...).Else(e.Else...)
 	var res *client.TxnResult
 	err = c.attempt(ctx, func() error {
 		var err error
-		res, err = c.spec.Client.Txn().
-			If(conditions...).If(e.If...).
-			Then(puts...).Then(e.Then...).
-			Else(gets...).Else(e.Else...).
-			Commit(c.spec.Session.Context())
+		res, err = txn.Commit(c.spec.Session.Context())
 		return err
 	})
 	if err != nil {
@@ -70,6 +66,24 @@ func (c *Claim) Create(ctx context.Context, e Entry) (view View, created bool, e
 		return View{}, false, err
 	}
 	return View{Token: c.Token(), Revision: res.Revision, Results: res.Results[n:]}, res.Succeeded, nil
+}
+
+// CreateAlone is the cheapest Create, for a claim of one key: it puts that if there
+// is no key at all with its prefix. If it has not, Create must follow, which finds
+// out whether the key that is in the way is of an earlier attempt.
+func (c *Claim) CreateAlone(ctx context.Context, prefix string) (created bool, err error) {
+	k := c.spec.Keys[0]
+	txn := c.spec.Client.Txn().
+		If(client.Missing(prefix, client.Prefix())).
+		Then(client.OpPut(k.Name, k.Value, client.WithLease(c.spec.Session.ID())))
+	err = c.attempt(ctx, func() error {
+		res, err := txn.Commit(c.spec.Session.Context())
+		if created = err == nil && res.Succeeded; created {
+			c.begin(res.Revision)
+		}
+		return err
+	})
+	return created, err
 }
 
 // attempt calls request, which may create the keys, until its outcome is known

@@ -65,18 +65,18 @@ func (c *Claim) delete(clean bool) error {
 // deleteOnce returns whether it has deleted all keys, together. If one of them
 // is not ours any more, it deletes the others by themselves.
 func (c *Claim) deleteOnce(ctx context.Context, clean bool) (bool, error) {
-	all, each := make([]client.Op, 0, len(c.spec.Keys)), make([]client.Op, 0, len(c.spec.Keys))
+	txn := c.spec.Client.Txn()
 	for i, ours := range c.Guard() {
 		del := client.OpDelete(c.Key(i))
-		all = append(all, del)
+		txn.If(ours).Then(del)
 		if len(c.spec.Keys) > 1 {
-			each = append(each, client.OpTxn([]client.Compare{ours}, []client.Op{del}, nil))
+			txn.Else(client.OpTxn([]client.Compare{ours}, []client.Op{del}, nil))
 		}
 	}
 	if clean && c.spec.Farewell != nil {
-		all = append(all, c.spec.Farewell(c)...)
+		txn.Then(c.spec.Farewell(c)...)
 	}
-	res, err := c.spec.Client.Txn().If(c.Guard()...).Then(all...).Else(each...).Commit(ctx)
+	res, err := txn.Commit(ctx)
 	if err != nil {
 		return false, err
 	}

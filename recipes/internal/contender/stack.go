@@ -7,6 +7,9 @@ package contender
 //
 //go:noinline
 func growStack(i uint8) byte {
+	if i == 0 {
+		return 0 // the frame is there, and need not be cleared
+	}
 	var frame [8 << 10]byte
 	return frame[i]
 }

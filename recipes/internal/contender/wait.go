@@ -22,6 +22,9 @@ type Wait struct {
 	Options []client.WatchOption
 	// Ends says whether an event ends the wait. Nil: every one does.
 	Ends func(client.Event) bool
+	// First says that the claim has one key, in the same line as Key, and wants
+	// nothing but to be the first there. A server may tell that with the event.
+	First bool
 }
 
 // End is the wait for the deletion of a key.
@@ -60,8 +63,8 @@ func (c *Claim) Queue(ctx context.Context, r Rule) error {
 }
 
 // Await waits until the rule names nobody to wait for, beginning with view, or,
-// if that is nil, with a new one. When it returns nil, the keys existed at the
-// revision of the view that the rule judged last, with the session's lease.
+// if that is nil, with a new one. When it returns nil, the keys existed, with the
+// session's lease, at a revision at which there was nobody to wait for.
 func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
 	for seen := client.Revision(0); ; {
 		if view == nil {
@@ -79,8 +82,14 @@ func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
 		case w == nil:
 			return nil
 		default:
-			if seen, err = c.watchUntil(ctx, w, view.Revision); err != nil {
+			var successor client.Revision
+			if seen, successor, err = c.watchUntil(ctx, w, view.Revision); err != nil {
 				return err
+			}
+			// That is the very proof that confirm would ask for. But an event may have
+			// waited for a process that stood still, which its session shows.
+			if w.First && successor == c.Token() && c.spec.Session.State() == client.Active {
+				return nil
 			}
 		}
 		view = nil
@@ -90,29 +99,30 @@ func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
 // Watch returns when there was an event after rev that ends the wait, or when
 // that can only be found out by looking again.
 func (c *Claim) Watch(ctx context.Context, w *Wait, rev client.Revision) error {
-	_, err := c.watchUntil(ctx, w, rev)
+	_, _, err := c.watchUntil(ctx, w, rev)
 	return err
 }
 
-// watchUntil is Watch, and returns the revision of the event; 0 if there is
-// none.
-func (c *Claim) watchUntil(ctx context.Context, w *Wait, rev client.Revision) (client.Revision, error) {
+// watchUntil is Watch, and returns the revision of the event and the successor
+// that came with it; 0 if there is none.
+func (c *Claim) watchUntil(ctx context.Context, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
 	opts := append([]client.WatchOption{client.FromRevision(rev + 1)}, w.Options...)
-	for ev, err := range c.spec.Client.Watch(ctx, w.Key, opts...) {
+	for b, err := range c.spec.Client.WatchBatches(ctx, w.Key, opts...) {
 		switch {
-		case err == nil && w.Ends != nil && !w.Ends(ev):
-			continue
-		case err == nil:
-			return ev.KV.ModRevision, nil
 		case errors.Is(err, client.ErrCompacted):
-			return 0, nil
+			return 0, 0, nil
 		case ctx.Err() != nil:
-			return 0, c.ended(ctx)
-		default:
-			return 0, err
+			return 0, 0, c.ended(ctx)
+		case err != nil:
+			return 0, 0, err
+		}
+		for _, ev := range b.Events {
+			if w.Ends == nil || w.Ends(ev) {
+				return ev.KV.ModRevision, b.Successor, nil
+			}
 		}
 	}
-	return 0, nil
+	return 0, 0, nil
 }
 
 // Confirm proves in one step that the keys are still ours, the same ones and

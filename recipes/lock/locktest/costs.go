@@ -97,9 +97,9 @@ func testCostUncontended(t *testing.T, h *harness) {
 }
 
 // While it waits, a waiter sends nothing, whatever happens to other keys and
-// behind it. Its turn costs one call: the proof that it has come. It costs a
-// second one when the answer to the first is from before the event that told of
-// the turn: etcd tells of a change a moment before it shows it.
+// behind it. Its turn costs no call where the event brings the proof that it has
+// come, and one on etcd. It costs a second one when the answer to the first is from
+// before the event: etcd tells of a change a moment before it shows it.
 func testCostWaiting(t *testing.T, h *harness) {
 	var m meter
 	c := h.client(m.config())
@@ -126,7 +126,7 @@ func testCostWaiting(t *testing.T, h *harness) {
 	h.release(holder)
 	held := waiter.success()
 	turn := m.since(before).calls
-	require.Contains(t, []int{1, 2}, turn)
+	require.Contains(t, []int{0, 1, 2}, turn)
 	h.release(held)
 	require.Equal(t, 2+turn, m.since(start).calls)
 }
