@@ -31,9 +31,9 @@ func (c *faultCounts) check(t *testing.T, storms int) {
 }
 
 // Storm runs a small fleet on a bad network, once for each seed: transactions are
-// lost, late and doubled, workers lose their sessions and go on as zombies. Nothing
-// may be lost, happen twice, or be out of order in its group. between is called
-// between two seeds, to do something to the cluster.
+// lost, late and doubled, workers lose their sessions and go on as zombies, and one job
+// is poison. Nothing may be lost, happen twice, or be out of order in its group.
+// between is called between two seeds, to do something to the cluster.
 func Storm(t *testing.T, endpoints []string, seeds int, between func(seed int)) {
 	var seen faultCounts
 	for seed := range seeds {
@@ -50,7 +50,12 @@ func Storm(t *testing.T, endpoints []string, seeds int, between func(seed int)) 
 	seen.check(t, seeds)
 }
 
-const stormGroups = 3
+const (
+	stormGroups = 3
+	// stormPoison takes the session of each worker that runs it, stormCrashes times.
+	stormPoison  = "poison"
+	stormCrashes = 8
+)
 
 // storm is one of them.
 func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
@@ -67,6 +72,8 @@ func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
 	w := newWire(seed+1000, 0.12)
 	wires = append(wires, w)
 	q := h.openWith(h.client(w.config()))
+	_, err := q.Enqueue(h.ctx, stormPoison)
+	require.NoError(t, err)
 	h.flood(q, jobs)
 	h.drained(q)
 	stop()
@@ -138,13 +145,13 @@ func (h *harness) haunt(ctx context.Context, w *wire, seen *faultCounts) error {
 			return err
 		}
 		q, err := queue.Open[string](ctx, c, "jobs", queue.WithShards(4), queue.WithBackoff(soon), queue.WithSession(s),
-			queue.WithMaxAttempts(1000), queue.WithMaxCrashes(1000))
+			queue.WithMaxAttempts(1000), queue.WithMaxCrashes(stormCrashes))
 		if err == nil {
 			err = q.Run(ctx, func(_ context.Context, j *queue.Job[string]) error {
 				if j.Attempt > 1 {
 					seen.reruns.Add(1)
 				}
-				if n++; n%17 == 0 {
+				if n++; n%17 == 0 || j.Value == stormPoison {
 					seen.zombies.Add(1)
 					if err := h.c.Revoke(h.ctx, s.ID()); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
 						return err
@@ -204,5 +211,5 @@ func (h *harness) judge(q *queue.Queue[string], jobs int) {
 	}
 	st, err := q.Stats(h.ctx)
 	require.NoError(h.t, err)
-	require.Zero(h.t, st.Dead)
+	require.Equal(h.t, 1, st.Dead, "the poison, as all others are done")
 }
