@@ -433,12 +433,19 @@ func chaosContent(t *testing.T, ctx context.Context, c *client.Client) map[strin
 	return content
 }
 
-// checkChaosLeft holds that one TTL after the clients have ended nothing is left but what is meant to stay. What has a lease may stay longer, as its end has to
-// be noticed, on a machine that may have much else to do.
+// checkChaosLeft holds that one TTL after the clients have ended nothing is left but what is meant to stay. In the short run of CI what has a lease may stay
+// longer, as its end has to be noticed, on a machine that may have much else to do.
 func checkChaosLeft(t *testing.T, ctx context.Context, c *client.Client) {
 	select {
 	case <-time.After(chaosTTL):
 	case <-ctx.Done():
+	}
+	if *chaosFor >= 5*time.Minute {
+		res, err := c.Get(ctx, "", client.Prefix())
+		require.NoError(t, err)
+		left := slices.DeleteFunc(res.KVs, func(kv client.KV) bool { return chaosStays(kv, 0) })
+		t.Logf("%7d keys left after one TTL: %v", len(left), left)
+		require.False(t, slices.ContainsFunc(left, func(kv client.KV) bool { return kv.Lease != 0 }))
 	}
 	// All permits are free. The limit of a semaphore whose last holder was lost stays until the next release, which this is.
 	permit, err := lock.NewSemaphore(c, "semaphore", chaosPermits).TryAcquire(ctx, chaosPermits)
