@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -13,11 +14,27 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
+// withSmallPages closes s and opens a copy with pages of 4 KiB, as etcd's files and our older ones have: few rows make a
+// tree of those, and little of it is spare room in which damage does not matter.
+func withSmallPages(t *testing.T, s *Store) *Store {
+	require.NoError(t, s.Close())
+	from, err := bolt.Open(s.path, 0o600, &bolt.Options{ReadOnly: true})
+	require.NoError(t, err)
+	path, small := filepath.Join(t.TempDir(), "db"), options()
+	small.PageSize = 4096
+	to, err := bolt.Open(path, 0o600, small)
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(bolt.Compact(to, from, 0), to.Close(), from.Close()))
+	s, err = Open(path)
+	require.NoError(t, err)
+	return s
+}
+
 // sample is a checkpoint with enough rows for branch pages, closed, as bytes.
 func sample(t *testing.T) (data []byte, digest [32]byte) {
 	t.Helper()
 	h := newHistory(5)
-	s := create(t, 1)
+	s := withSmallPages(t, create(t, 1))
 	m := reload(t, s, 0)
 	for range 300 {
 		h.entry(m)
