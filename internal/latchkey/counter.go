@@ -143,8 +143,8 @@ func newCounterNext(a *app) *cobra.Command {
 		Long: `Print a number that nobody else gets, or several, one to a line. NAME is a sequence: programs that use one of that name
 get other numbers.
 
-With a command, that is run instead, with the first and the last number in LATCHKEY_COUNTER_FIRST and LATCHKEY_COUNTER_LAST,
-and its exit code is returned. Numbers that were handed out can not be lost, so nothing stops it.`,
+With a command, that is run instead, with the first and the last number in LATCHKEY_COUNTER_FIRST and
+LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers can not be lost, so nothing stops it.`,
 		Example: `  latchkey counter next invoice-ids
   latchkey counter next invoice-ids --count=10
   latchkey counter next builds -- sh -c 'make release BUILD=$LATCHKEY_COUNTER_FIRST'`,
