@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -136,7 +137,7 @@ func (s *Server) janitor() {
 	<-s.applier.done
 	s.workers.Wait()
 	if s.graceful.Load() {
-		if err := s.keeper.save(); err != nil {
+		if err := cmp.Or(s.keeper.save(), s.keeper.store.Unpack()); err != nil {
 			s.log.Error("last checkpoint", "err", err)
 		}
 	}

@@ -2,11 +2,13 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // A Scan reads this much in one transaction, so that a slow reader keeps no pages from being reused.
@@ -24,13 +26,13 @@ func (s *Store) Version(rev state.Revision) (*state.Version, error) {
 	}
 	var found *state.Version
 	err := s.view(func(tx *bolt.Tx) error {
-		want := appendRevision(nil, rev, false)
-		k, row := tx.Bucket(keyBucket).Cursor().Seek(want)
-		if !bytes.HasPrefix(k, want) {
-			return nil
-		}
-		found = &state.Version{}
-		return damagedRow(decodeVersion(found, k, row))
+		return eachVersion(tx, rev, func(k, row []byte) error {
+			if !bytes.HasPrefix(k, appendRevision(nil, rev, false)) {
+				return errEnough
+			}
+			found = &state.Version{}
+			return cmp.Or(damagedRow(decodeVersion(found, k, row)), errEnough)
+		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read revision %v from checkpoint %s: %w", rev, s.path, err)
@@ -75,23 +77,23 @@ func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 
 // scan reads a batch, at least one version if there is any, and tells whether there may be more.
 func scan(tx *bolt.Tx, next state.Revision, to int64) (batch []*state.Version, more bool, err error) {
-	cursor := tx.Bucket(keyBucket).Cursor()
 	total := 0
-	for k, row := cursor.Seek(appendRevision(nil, next, false)); k != nil; k, row = cursor.Next() {
-		if len(batch) == scanRowsMax || total >= scanBytesMax {
-			return batch, true, nil
+	err = eachVersion(tx, next, func(k, row []byte) error {
+		if more = len(batch) == scanRowsMax || total >= scanBytesMax; more {
+			return errEnough
 		}
 		v := &state.Version{}
 		if err := decodeVersion(v, k, row); err != nil {
-			return nil, false, damagedRow(err)
+			return damaged(err)
 		}
 		if v.Mod > to {
-			break
+			return errEnough
 		}
 		total += len(row)
 		batch = append(batch, v)
-	}
-	return batch, false, nil
+		return nil
+	})
+	return batch, more, err
 }
 
 func damagedRow(err error) error {

@@ -28,6 +28,9 @@
 //	latchkey         identity   format version, cluster id, member id, hash          4 * 8 bytes
 //	                 state      index, term, revision, compact, rows, sum, hash      7 * 8 bytes
 //
+// A busy member writes many successive rows of `key` as one, a run (run.go). etcd does not read those, so [Store.Unpack]
+// takes them apart for each snapshot and when a member is stopped.
+//
 // # Integrity
 //
 // bbolt has checksums on its two meta pages only; most flipped bits elsewhere would change data without anyone

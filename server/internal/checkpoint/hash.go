@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // KVHash is etcd's hash of the versions up to a revision.
@@ -44,7 +45,7 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 		if err != nil {
 			return err
 		}
-		h.Hash, err = hashRows(tx.Bucket(keyBucket), h, kept)
+		h.Hash, err = hashRows(tx, h, kept)
 		return err
 	})
 	if err != nil {
@@ -53,32 +54,32 @@ func (s *Store) HashKV(rev int64, open func(compact, rev int64) (Kept, error)) (
 	return h, nil
 }
 
-func hashRows(rows *bolt.Bucket, h KVHash, kept Kept) (uint32, error) {
+func hashRows(tx *bolt.Tx, h KVHash, kept Kept) (uint32, error) {
 	sum := crc32.Checksum(keyBucket, castagnoli)
 	var version state.Version
-	cursor := rows.Cursor()
-	for k, row := cursor.First(); k != nil; k, row = cursor.Next() {
+	err := eachVersion(tx, state.Revision{}, func(k, row []byte) error {
 		rev, deleted, err := parseRevision(k)
 		if err != nil {
-			return 0, damaged(err)
+			return damaged(err)
 		}
 		if rev.Main > h.Revision {
-			break
+			return errEnough
 		}
 		if rev.Main <= h.Compact {
 			if deleted {
-				continue // gone, or skipped by etcd where it is not
+				return nil // gone, or skipped by etcd where it is not
 			}
 			if err := decodeVersion(&version, k, row); err != nil {
-				return 0, damaged(err)
+				return damaged(err)
 			}
 			if !kept(version.Key, rev) {
-				continue
+				return nil
 			}
 		}
 		sum = crc32.Update(crc32.Update(sum, castagnoli, k), castagnoli, row)
-	}
-	return sum, nil
+		return nil
+	})
+	return sum, err
 }
 
 // Hash hashes all that the last Save holds and that members have in common, as etcd does for tests: the buckets in
@@ -90,12 +91,16 @@ func (s *Store) Hash() (sum uint32, err error) {
 				return nil
 			}
 			sum = crc32.Update(sum, castagnoli, name)
-			return b.ForEach(func(k, v []byte) error {
+			add := func(k, v []byte) error {
 				if !isProgress(name, k) {
 					sum = crc32.Update(crc32.Update(sum, castagnoli, k), castagnoli, v)
 				}
 				return nil
-			})
+			}
+			if bytes.Equal(name, keyBucket) {
+				return eachVersion(tx, state.Revision{}, add)
+			}
+			return b.ForEach(add)
 		})
 	})
 	if err != nil {

@@ -9,10 +9,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // A transaction of an import has this much, so that memory does not grow with the file.
@@ -152,7 +153,7 @@ func (m *importer) rollback() {
 func (m *importer) row(bucket, k, row []byte) error {
 	switch {
 	case string(bucket) == string(keyBucket):
-		if err := m.version(k, row); err != nil {
+		if err := expand(k, row, m.version); err != nil {
 			return err
 		}
 	case string(bucket) == string(leaseBucket):

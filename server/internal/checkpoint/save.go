@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // keyFill is how full bbolt makes the leaves of the key bucket, which grows at its end only.
@@ -27,6 +28,15 @@ func (s *Store) Save(ch state.Changes, conf *raftpb.ConfState) error {
 	}
 	s.writing.Lock()
 	defer s.writing.Unlock()
+	return s.update(conf, func(w *writer) {
+		if !ch.Empty() {
+			w.changes(ch)
+		}
+	})
+}
+
+// update makes what write writes durable, and the ConfState unless nil. writing is held.
+func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	if s.failed != nil {
 		return s.failed
 	}
@@ -41,9 +51,7 @@ func (s *Store) Save(ch state.Changes, conf *raftpb.ConfState) error {
 		return db.Update(func(tx *bolt.Tx) error {
 			p = old
 			w := writer{tx: tx, pos: &p, arena: &s.arena}
-			if !ch.Empty() {
-				w.changes(ch)
-			}
+			write(&w)
 			if conf != nil {
 				w.conf(conf)
 			}
@@ -53,7 +61,7 @@ func (s *Store) Save(ch state.Changes, conf *raftpb.ConfState) error {
 		})
 	})
 	if err != nil {
-		s.failed = fmt.Errorf("save checkpoint %s at index %d: %w", s.path, ch.Index, err)
+		s.failed = fmt.Errorf("save checkpoint %s after index %d: %w", s.path, old.index, err)
 		return s.failed
 	}
 	unmap(db, size)
@@ -80,11 +88,18 @@ type writer struct {
 	pos   *position
 	arena *arena // values, which bbolt needs until the commit
 	key   []byte
+	run   run
 	err   error
 }
 
 func (w *writer) table(name []byte) table {
 	return table{bucket: w.tx.Bucket(name), name: name, content: &w.pos.content}
+}
+
+func (w *writer) keys() table {
+	keys := w.table(keyBucket)
+	keys.bucket.FillPercent = keyFill
+	return keys
 }
 
 func (w *writer) fail(err error) {
@@ -127,8 +142,8 @@ func (w *writer) changes(ch state.Changes) {
 		return
 	}
 	slices.SortFunc(ch.Removed, state.Revision.Compare)
-	w.versions(ch.Versions, ch.Removed)
 	w.remove(ch.Removed)
+	w.versions(ch.Versions, ch.Removed)
 	for _, l := range ch.Leases {
 		w.set(leaseBucket, leaseKey(l.ID), encodeLease(l))
 	}
@@ -152,8 +167,7 @@ func (w *writer) changes(ch state.Changes) {
 
 // versions inserts versions, in revision order and all above what the file holds, except the removed ones.
 func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
-	keys := w.table(keyBucket)
-	keys.bucket.FillPercent = keyFill
+	keys, inRuns := w.keys(), worthRuns(versions)
 	last := state.Revision{Main: w.pos.revision, Sub: 1<<63 - 1}
 	for _, v := range versions {
 		if w.err != nil {
@@ -165,15 +179,18 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 			return
 		}
 		last = rev
-		for len(removed) > 0 && removed[0].Compare(rev) < 0 {
-			removed = removed[1:]
+		gone := false
+		switch removed, gone = passOver(removed, rev); {
+		case gone:
+		case inRuns && versionSize(v) <= runBytes/4:
+			w.addToRun(keys, v)
+		default:
+			w.endRun(keys)
+			w.key = appendRevision(w.key[:0], rev, v.Deleted)
+			w.fail(keys.insert(w.key, w.keep(v)))
 		}
-		if len(removed) > 0 && removed[0] == rev {
-			continue
-		}
-		w.key = appendRevision(w.key[:0], rev, v.Deleted)
-		w.err = keys.insert(w.key, w.keep(v))
 	}
+	w.endRun(keys)
 }
 
 // keep encodes v in the arena.
@@ -181,23 +198,22 @@ func (w *writer) keep(v *state.Version) []byte {
 	return appendVersion(w.arena.space(versionSize(v)), v)
 }
 
-// remove deletes versions, in revision order. Whether one is a tombstone is in its key, which is looked for.
+// remove deletes versions, in revision order. Whether one is a tombstone is in its key, which is looked for. What is left
+// of a run has outlived a compaction, and gets rows of its own.
 func (w *writer) remove(removed []state.Revision) {
-	if len(removed) == 0 || w.err != nil {
-		return
-	}
-	keys := w.table(keyBucket)
+	keys := w.keys()
 	cursor := keys.bucket.Cursor()
-	for _, rev := range removed {
-		w.key = appendRevision(w.key[:0], rev, false)
-		k, row := cursor.Seek(w.key)
-		if !bytes.HasPrefix(k, w.key) {
-			continue // written and removed since the last time
+	for len(removed) > 0 && removed[0].Main <= w.pos.revision && w.err == nil { // later ones were never written
+		w.key = appendRevision(w.key[:0], removed[0], false)
+		switch k, row := cursor.Seek(w.key); {
+		case isRun(k):
+			removed = w.dissolve(keys, k, row, removed)
+			continue
+		case bytes.HasPrefix(k, w.key):
+			keys.content.remove(keyBucket, k, row)
+			w.err = cursor.Delete()
 		}
-		keys.content.remove(keyBucket, k, row)
-		if w.err = cursor.Delete(); w.err != nil {
-			return
-		}
+		removed = removed[1:]
 	}
 }
 

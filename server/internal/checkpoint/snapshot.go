@@ -23,8 +23,13 @@ type Snapshot struct {
 	err   error // of closing
 }
 
-// Snapshot begins a copy of what the last Save made durable. The caller closes it.
+// Snapshot begins a copy of what the last Save made durable, after an Unpack. The caller closes it.
 func (s *Store) Snapshot() (*Snapshot, error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if err := s.unpack(); err != nil {
+		return nil, err
+	}
 	f, err := s.acquire()
 	if err != nil {
 		return nil, err

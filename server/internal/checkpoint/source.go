@@ -197,7 +197,7 @@ func (v *survey) row(bucket, k, row []byte) error {
 	case string(membersBucket):
 		v.about.Members++
 	case string(keyBucket):
-		return v.key(k, row)
+		return expand(k, row, v.key)
 	case string(leaseBucket):
 		lease, err := decodeLease(k, row)
 		if err != nil {

@@ -12,10 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 var (
@@ -208,7 +209,7 @@ func load(tx *bolt.Tx, c state.Config, p position) (*state.Machine, error) {
 	}
 	if err == nil {
 		var v state.Version // the loader copies it
-		err = tx.Bucket(keyBucket).ForEach(func(k, row []byte) error {
+		err = eachVersion(tx, state.Revision{}, func(k, row []byte) error {
 			if err := decodeVersion(&v, k, row); err != nil {
 				return err
 			}

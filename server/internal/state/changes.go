@@ -79,6 +79,10 @@ func (c *Changes) Merge(later Changes) {
 	c.Auth.merge(later.Auth)
 }
 
+// removedHeld is how many removals wait for the end of their sweep. It goes by keys and the checkpoint by revisions, so
+// each part of a sweep would have all of the old pages written anew.
+const removedHeld = 1 << 19
+
 // TakeChanges returns what changed since the last call; it is empty when nothing was applied or swept since. Changes
 // wait in memory until they are taken.
 func (m *Machine) TakeChanges() Changes {
@@ -110,6 +114,9 @@ func (m *Machine) TakeChanges() Changes {
 		}
 	}
 	*p = pending{leaseEvents: p.leaseEvents}
+	if m.sweep.active && c.SweptTo == 0 && len(c.Removed) < removedHeld {
+		c.Removed, p.removed = nil, c.Removed
+	}
 	return c
 }
 
