@@ -24,11 +24,11 @@ import (
 const (
 	// pipeRequestBytesMax is the largest request that a pipe takes: one that is larger would hold up the others.
 	pipeRequestBytesMax = 64 << 10
-	// pipeBatchBytes is how large a message of requests grows before the next one is begun. With one request more it is
-	// below what any server takes.
-	pipeBatchBytes = 128 << 10
-	// pipeBufferBytes is what a message begins with, one of the sizes that gRPC's pool has.
-	pipeBufferBytes = 4 << 10
+	// pipeBatchBytes bounds a message of several requests. It is the size of a frame of HTTP/2, so that the server need not
+	// put it together, and one that gRPC's pool has.
+	pipeBatchBytes = 16 << 10
+	// pipeFramingBytes is more than stands around a request's body and token, and in front of a message.
+	pipeFramingBytes = 48
 	// pipeQueueBytes is what may wait to be sent before requests become unary RPCs instead.
 	pipeQueueBytes = 4 << 20
 	// pipeDirectBytes is what the server may not be known to have read for a caller to send by itself. gRPC keeps 64 KiB
@@ -195,7 +195,7 @@ func (p *pipe) enqueue(call *pipeCall, r request, number latchkeyv1.Method, size
 	if p.err != nil || p.closing || len(p.calls) >= p.max || p.queued > pipeQueueBytes {
 		return 0, false, nil
 	}
-	batch := p.batch()
+	batch := p.batch(size + len(r.token))
 	before := len(batch.message)
 	if batch.message, err = appendPipeRequest(batch.message, p.lastID+1, r, number, size); err != nil {
 		batch.message = batch.message[:before]
@@ -228,11 +228,11 @@ func (p *pipe) count(bytes int) {
 // unread returns how many bytes the server is not known to have read. mu is held.
 func (p *pipe) unread() int { return int(p.total - p.read) }
 
-// batch returns the message that takes the next request.
-func (p *pipe) batch() *pipeBatch {
+// batch returns the message that takes the next request, of so many bytes.
+func (p *pipe) batch(size int) *pipeBatch {
 	n := len(p.queue)
-	if n == 0 || len(p.queue[n-1].message) >= pipeBatchBytes {
-		room := *mem.DefaultBufferPool().Get(pipeBufferBytes)
+	if n == 0 || len(p.queue[n-1].message)+size+pipeFramingBytes > pipeBatchBytes {
+		room := *mem.DefaultBufferPool().Get(pipeBatchBytes)
 		p.queue = append(p.queue, pipeBatch{room[:0], p.lastID})
 		n++
 	}
@@ -285,7 +285,7 @@ func (p *pipe) withdraw(id uint64) bool {
 	}
 	delete(p.calls, id)
 	if p.err == nil && !p.closing {
-		batch := p.batch()
+		batch := p.batch(0)
 		before := len(batch.message)
 		batch.message = protowire.AppendTag(batch.message, 2, protowire.VarintType)
 		batch.message = protowire.AppendVarint(batch.message, id)
