@@ -35,6 +35,7 @@ type applier struct {
 	// entries are applied in their order whoever does it.
 	busy     sync.Mutex
 	later    completions // owned by run
+	answers  []answer    // protected by busy: working space
 	sweeping bool        // protected by busy: a compaction has versions left to remove
 	failed   bool        // protected by busy: the member ends, and nothing more is applied
 
@@ -134,7 +135,9 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	if a.sweeping || a.failed || !a.inbox.empty() {
 		return false
 	}
-	commands, err := decode(w)
+	d := newDecoder()
+	defer d.done()
+	commands, err := d.decode(w)
 	if err == nil {
 		if !a.short(commands) {
 			return false
@@ -247,7 +250,9 @@ type answer struct {
 }
 
 func (a *applier) apply(w *replica.Apply) error {
-	commands, err := decode(w)
+	d := newDecoder()
+	defer d.done()
+	commands, err := d.decode(w)
 	if err != nil {
 		return err
 	}
@@ -260,7 +265,7 @@ func (a *applier) apply(w *replica.Apply) error {
 }
 
 func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, later *completions) error {
-	var answers []answer
+	answers := a.answers[:0]
 	var info batchInfo
 	s := a.store
 	began := time.Now()
@@ -306,32 +311,10 @@ func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, lat
 	for _, ans := range answers {
 		ans.to.finish(ans.response, ans.err, later)
 	}
-	return nil
-}
-
-// decode returns the commands of each entry. A member that proposed a command
-// has it decoded already; it is the same command, so the outcome is the same
-// everywhere.
-func decode(w *replica.Apply) ([][]state.Command, error) {
-	entries := make([][]state.Command, len(w.Entries))
-	for i := range w.Entries {
-		e := &w.Entries[i]
-		commands := make([]state.Command, len(e.Commands))
-		for k, data := range e.Commands {
-			if e.Proposals != nil {
-				commands[k] = e.Proposals[k].Value.(*waiter).command
-				continue
-			}
-			c, err := state.DecodeCommand(data)
-			if err != nil {
-				return nil, fmt.Errorf("entry %d, command %d: %w", e.Index, k, err)
-			}
-			c.Unanswered = true
-			commands[k] = c
-		}
-		entries[i] = commands
+	if clear(answers); cap(answers) <= commandsKept {
+		a.answers = answers
 	}
-	return entries, nil
+	return nil
 }
 
 // sweep removes one slice of what the last compaction left behind. It runs

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // idleLessor leads in term 5 with leases that have all ended. Its loop takes
@@ -17,11 +17,11 @@ func idleLessor(leases int) *lessor {
 	s := &Server{loop: newLoop(nil, outputs{}, time.Millisecond, slog.New(slog.DiscardHandler))}
 	l := newLessor(s, slog.New(slog.DiscardHandler))
 	l.lead(5)
-	var all []lease.Lease
+	began := time.Now().Add(-time.Second)
+	l.clock.Promote(state.New(state.Config{}).LeaseSet(), began)
 	for i := range leases {
-		all = append(all, lease.Lease{ID: int64(i + 1), TTL: time.Nanosecond})
+		l.clock.Grant(int64(i+1), time.Nanosecond, began)
 	}
-	l.clock.Promote(all, time.Now().Add(-time.Second))
 	l.ready = true
 	return l
 }

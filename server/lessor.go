@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -96,17 +95,13 @@ func (l *lessor) follow(b batchInfo) {
 	}
 }
 
-// promote starts the clock. The leases are listed before mu is taken: there
-// may be a million of them, and the loop must not wait for that.
+// promote starts the clock, in constant time.
 func (l *lessor) promote(term uint64) {
-	var leases []lease.Lease
+	var leases *state.LeaseSet
 	var seen uint64
 	l.s.store.with(func(m *state.Machine) {
 		seen, _ = m.Applied()
-		leases = make([]lease.Lease, 0, m.LeaseCount())
-		m.EachLease(func(l state.LeaseInfo) {
-			leases = append(leases, lease.Lease{ID: l.ID, TTL: seconds(l.TTL)})
-		})
+		leases = m.LeaseSet()
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -254,26 +249,29 @@ const leaderRetry = 20 * time.Millisecond
 
 // ask answers a question about leases: here if this member leads, else by the
 // leader, until the request timeout.
-func (s *Server) ask(ctx context.Context, method byte, arg int64) (uint64, error) {
+func (s *Server) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.requestTimeout, rpc.ErrTimeout)
 	defer cancel()
-	body := protowire.AppendVarint(nil, uint64(arg))
+	var body []byte
+	for _, id := range ids {
+		body = protowire.AppendVarint(body, uint64(id))
+	}
 	for {
 		answer, err := s.askOnce(ctx, method, body)
 		if err == nil {
-			if v, perr := parseVarints(answer, 1); perr == nil && len(v) == 1 {
-				return v[0], nil
+			if v, perr := parseVarints(answer, len(ids)); perr == nil && len(v) == len(ids) {
+				return v, nil
 			}
-			return 0, fmt.Errorf("malformed answer of the leader to call %d", method)
+			return nil, fmt.Errorf("malformed answer of the leader to call %d", method)
 		}
 		if errors.Is(err, rpc.ErrTooManyRequests) || errors.Is(err, rpc.ErrStopped) {
-			return 0, err
+			return nil, err
 		}
 		select {
 		case <-ctx.Done():
-			return 0, context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		case <-s.stopped.Done():
-			return 0, rpc.ErrStopped
+			return nil, rpc.ErrStopped
 		case <-time.After(leaderRetry):
 		}
 	}
@@ -290,16 +288,29 @@ func (s *Server) askOnce(ctx context.Context, method byte, body []byte) ([]byte,
 	}
 }
 
-// Renew implements rpc.Lessor.
-func (b backend) Renew(ctx context.Context, id int64) (int64, error) {
-	ttl, err := b.ask(ctx, callRenew, id)
+// RenewAll implements rpc.Lessor.
+func (b backend) RenewAll(ctx context.Context, ids []int64) ([]int64, error) {
+	answers, err := b.ask(ctx, callRenew, ids...)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	if ttl == 0 {
+	ttls := make([]int64, len(answers))
+	for i, ttl := range answers {
+		ttls[i] = int64(time.Duration(ttl) / time.Second)
+	}
+	return ttls, nil
+}
+
+// Renew implements contention.Renewer.
+func (b backend) Renew(ctx context.Context, id int64) (int64, error) {
+	ttls, err := b.RenewAll(ctx, []int64{id})
+	switch {
+	case err != nil:
+		return 0, err
+	case ttls[0] == 0:
 		return 0, state.ErrLeaseNotFound
 	}
-	return int64(time.Duration(ttl) / time.Second), nil
+	return ttls[0], nil
 }
 
 // TimeToLive implements rpc.Lessor.
@@ -322,23 +333,19 @@ func (b backend) TimeToLive(ctx context.Context, id int64, keys bool) (rpc.Lease
 		}
 		st.Granted = info.TTL
 	})
-	if left == 0 || !known {
+	if left[0] == 0 || !known {
 		return rpc.LeaseStatus{}, state.ErrLeaseNotFound
 	}
-	st.Remaining = int64(time.Duration(left-1) / time.Second)
+	st.Remaining = int64(time.Duration(left[0]-1) / time.Second)
 	return st, nil
 }
 
 // Leases implements rpc.Lessor. There may be a million, and heartbeats wait for the
-// machine: they are sorted afterwards.
+// machine: they are listed afterwards.
 func (b backend) Leases() []int64 {
-	var ids []int64
-	b.store.with(func(m *state.Machine) {
-		ids = make([]int64, 0, m.LeaseCount())
-		m.EachLease(func(l state.LeaseInfo) { ids = append(ids, l.ID) })
-	})
-	slices.Sort(ids)
-	return ids
+	var leases *state.LeaseSet
+	b.store.with(func(m *state.Machine) { leases = m.LeaseSet() })
+	return leases.IDs()
 }
 
 // Full implements rpc.Lessor. What is on its way through the log is not counted,

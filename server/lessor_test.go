@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -90,12 +89,8 @@ func grantMany(t *testing.T, ctx context.Context, m *Server, leases int, ttl int
 // pass makes it as late for the leases of a leader as if it had led for d longer. None
 // must have been granted or renewed since it leads.
 func (l *lessor) pass(d time.Duration) {
-	var leases []lease.Lease
-	l.s.store.with(func(m *state.Machine) {
-		for _, le := range m.Leases() {
-			leases = append(leases, lease.Lease{ID: le.ID, TTL: seconds(le.TTL)})
-		}
-	})
+	var leases *state.LeaseSet
+	l.s.store.with(func(m *state.Machine) { leases = m.LeaseSet() })
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.clock.Promote(leases, time.Now().Add(-d))

@@ -62,42 +62,49 @@ func writeRequestOp(b []byte, m *pb.RequestOp) []byte {
 	return b
 }
 
-// readRequestOp allocates an operation with all that belongs to it.
+// Operations with all that belongs to them.
+type (
+	rangeOp struct {
+		op   pb.RequestOp
+		kind pb.RequestOp_RequestRange
+		body pb.RangeRequest
+	}
+	putOp struct {
+		op   pb.RequestOp
+		kind pb.RequestOp_RequestPut
+		body pb.PutRequest
+	}
+	deleteOp struct {
+		op   pb.RequestOp
+		kind pb.RequestOp_RequestDeleteRange
+		body pb.DeleteRangeRequest
+	}
+	txnOp struct {
+		op   pb.RequestOp
+		kind pb.RequestOp_RequestTxn
+		body pb.TxnRequest
+	}
+)
+
 func readRequestOp(r reader) (*pb.RequestOp, bool) {
 	switch r.next() {
 	case tagOpRange:
-		o := new(struct {
-			op   pb.RequestOp
-			kind pb.RequestOp_RequestRange
-			body pb.RangeRequest
-		})
+		o := r.arena.rangeOp()
 		o.op.Request, o.kind.RequestRange = &o.kind, &o.body
 		r.expect(readRangeRequest(&o.body, r.nested()))
 		return &o.op, r.end()
 	case tagOpPut:
-		o := new(struct {
-			op   pb.RequestOp
-			kind pb.RequestOp_RequestPut
-			body pb.PutRequest
-		})
+		o := r.arena.putOp()
 		o.op.Request, o.kind.RequestPut = &o.kind, &o.body
 		r.expect(readPutRequest(&o.body, r.nested()))
 		return &o.op, r.end()
 	case tagOpDelete:
-		o := new(struct {
-			op   pb.RequestOp
-			kind pb.RequestOp_RequestDeleteRange
-			body pb.DeleteRangeRequest
-		})
+		o := r.arena.deleteOp()
 		o.op.Request, o.kind.RequestDeleteRange = &o.kind, &o.body
 		r.expect(readDeleteRangeRequest(&o.body, r.nested()))
 		return &o.op, r.end()
 	case tagOpTxn:
-		o := new(struct {
-			op   pb.RequestOp
-			kind pb.RequestOp_RequestTxn
-			body pb.TxnRequest
-		})
+		o := r.arena.txnOp()
 		o.op.Request, o.kind.RequestTxn = &o.kind, &o.body
 		r.expect(readTxnRequest(&o.body, r.nested()))
 		return &o.op, r.end()

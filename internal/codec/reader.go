@@ -16,8 +16,9 @@ const (
 // what it has returned means nothing.
 type reader struct {
 	b     []byte
-	owned bool // b is ours: fields may be slices of it
-	apart bool // but fields are not to be slices of anything that others are
+	arena *Arena // may be nil
+	owned bool   // b is ours: fields may be slices of it
+	apart bool   // but fields are not to be slices of anything that others are
 	odd   bool
 	last  byte // tag
 	depth byte
@@ -126,7 +127,9 @@ func (r *reader) anyBytes() []byte {
 	}
 	v := r.body()
 	if r.apart || !r.owned {
-		return append([]byte{}, v...)
+		own := make([]byte, len(v))
+		copy(own, v)
+		return own
 	}
 	return v
 }
@@ -146,7 +149,9 @@ func (r *reader) share() {
 }
 
 // nested consumes a message and returns a reader of it.
-func (r *reader) nested() reader { return reader{b: r.body(), owned: r.owned, depth: r.depth} }
+func (r *reader) nested() reader {
+	return reader{b: r.body(), arena: r.arena, owned: r.owned, depth: r.depth}
+}
 
 // end says whether all was as it should be.
 func (r *reader) end() bool { return !r.odd && len(r.b) == 0 }
@@ -160,8 +165,12 @@ func readMessage[T any](r *reader, read func(*T, reader) bool) *T {
 
 // readList consumes the elements of a list whose first tag is consumed.
 func readList[T any](r *reader, read func(*T, reader) bool) []*T {
+	return fillList(r, newList[T](r.count()), read)
+}
+
+// fillList is readList for who has the elements.
+func fillList[T any](r *reader, list []*T, read func(*T, reader) bool) []*T {
 	r.share()
-	list := newList[T](r.count())
 	for i, m := range list {
 		if i > 0 && len(r.b) > 0 {
 			r.b = r.b[1:] // the tag, as count has seen

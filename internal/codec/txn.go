@@ -34,11 +34,11 @@ func readTxnRequest(m *pb.TxnRequest, r reader) bool {
 	for {
 		switch r.next() {
 		case tagTxnCompare:
-			m.Compare = readList(&r, readCompare)
+			m.Compare = fillList(&r, r.arena.compareList(r.count()), readCompare)
 		case tagTxnSuccess:
-			m.Success = readOps(&r, readRequestOp)
+			m.Success = readOps(&r, r.arena.opList(r.count()), readRequestOp)
 		case tagTxnFailure:
-			m.Failure = readOps(&r, readRequestOp)
+			m.Failure = readOps(&r, r.arena.opList(r.count()), readRequestOp)
 		case 0:
 			return r.end()
 		default:
@@ -82,7 +82,7 @@ func readTxnResponse(m *pb.TxnResponse, r reader) bool {
 		case tagSucceeded:
 			m.Succeeded = r.bool()
 		case tagResponses:
-			m.Responses = readOps(&r, readResponseOp)
+			m.Responses = readOps(&r, make([]*pb.ResponseOp, r.count()), readResponseOp)
 		case 0:
 			return r.end()
 		default:
@@ -91,10 +91,9 @@ func readTxnResponse(m *pb.TxnResponse, r reader) bool {
 	}
 }
 
-// readOps is readList for operations, whose kinds are of different sizes.
-func readOps[T any](r *reader, read func(reader) (*T, bool)) []*T {
+// readOps is fillList for operations, whose kinds are of different sizes.
+func readOps[T any](r *reader, list []*T, read func(reader) (*T, bool)) []*T {
 	r.share()
-	list := make([]*T, r.count())
 	for i := range list {
 		if i > 0 && len(r.b) > 0 {
 			r.b = r.b[1:] // the tag, as count has seen

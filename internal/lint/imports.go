@@ -85,7 +85,7 @@ var Rules = map[string]Rule{
 	// The rest of the server.
 	"server/internal/socket": {},
 	"server/internal/peer":   {Own: []string{"server/internal/socket"}, External: []string{raft, protobuf, sys}},
-	"server/internal/lease":  {},
+	"server/internal/lease":  {External: []string{btree}},
 	"server/internal/watch":  {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
 	"server/internal/secure": {},
 	"server/internal/gate":   {Own: []string{"server/internal/socket"}},

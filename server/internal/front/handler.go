@@ -276,7 +276,13 @@ type Holder interface {
 	Flush()
 }
 
-var _ Holder = (*callStream)(nil)
+// HolderOf returns the Holder of the stream that ctx belongs to, below any interceptors; nil if it is served in process.
+func HolderOf(ctx context.Context) Holder {
+	if h, ok := grpc.ServerTransportStreamFromContext(ctx).(*callHeader); ok {
+		return &callStream{(*handler)(h)}
+	}
+	return nil
+}
 
 func (s *callStream) HoldMsg(m any) error { return s.h.send(m) }
 func (s *callStream) Flush()              { s.h.st.c.flush() }

@@ -3,201 +3,179 @@ package lease
 import (
 	"math"
 	"time"
+
+	"github.com/tidwall/btree"
 )
 
-// staleStepsMax bounds the early heap entries that one call of Due moves, at about 0.2 us each. After a promotion all
-// leases of one time to live stand at the same instant, and moving a million of them at once would hold up the caller
-// for a large part of a second.
-const staleStepsMax = 8192
+// stepsMax bounds the leases that one call of Due looks at, at about 0.3 us each. After a promotion, and one time to live
+// later, all of them want that at once, and a million would hold up the caller for a large part of a second.
+const stepsMax = 4096
 
-// Lease is a lease as the replicated machine knows it: its id and its time to live.
-type Lease struct {
-	ID  int64
-	TTL time.Duration
+// Inherited are the leases that existed when a leadership began, and that the clock has not taken over yet.
+type Inherited interface {
+	Len() int
+	// First returns the id of one of them.
+	First() (id int64, ok bool)
+	// Take removes one and returns its time to live in seconds.
+	Take(id int64) (seconds int64, ok bool)
 }
 
-// Clock tells which leases have run out. Its zero value is not usable; call New. It is not safe for concurrent use:
-// the goroutine that leads owns it.
+// Clock tells which leases have run out. It ignores everything until it is promoted. It is not safe for concurrent use.
 //
 // Invariants:
-//   - byID[r.id] is the slot of r for every running or expiring record, and for no other.
-//   - A running record has exactly one heap entry, and entry.at <= record.deadline.
-//   - An expiring record has no heap entry. A dead record has exactly one.
-//   - dead is the number of dead records; a slot in free has no heap entry and no id.
+//   - A lease is inherited, running or expiring, and never two of them.
+//   - An inherited lease has its time to live from base on.
+//   - A running lease stands in a slot of the wheel that begins no later than its deadline. Whatever else stands in the
+//     wheel is left over from revoked leases and means nothing.
 type Clock struct {
-	running bool      // between Promote and Demote
-	base    time.Time // deadlines are nanoseconds since base, which keeps its monotonic reading
-	byID    map[int64]uint32
-	records []record
-	free    []uint32 // slots of records to be used again
-	queue   []entry  // 4-ary min-heap by (at, id)
-	dead    int
+	base      time.Time // deadlines are nanoseconds since base, which keeps its monotonic reading
+	latest    int64     // of the times at which a lease was put into the wheel
+	inherited Inherited // nil unless promoted
+	running   btree.Map[int64, timer]
+	expiring  btree.Map[int64, timer]
+	wheel     wheel
 }
 
-type phase uint8
-
-const (
-	vacant phase = iota
-	live
-	expiring
-	dead
-)
-
-// record is 32 bytes, so that a million leases take 32 MB here, 24 MB in the heap and about 25 MB in the map.
-type record struct {
-	id       int64
-	ttl      int64 // nanoseconds
-	deadline int64 // nanoseconds since base
-	phase    phase
+type timer struct {
+	ttl      time.Duration
+	deadline int64
 }
 
-// New returns an empty clock that ignores everything until it is promoted.
-func New() *Clock {
-	return &Clock{}
-}
+// New returns an empty clock.
+func New() *Clock { return &Clock{} }
 
 // Promote begins a leadership at the time now: the clock holds exactly the given leases, and each gets its full time
-// to live from now on, because the renewals that the previous leader acknowledged are not known here. It is linear in
-// the number of leases. Ids must not repeat; the caller may change the slice afterwards.
-func (c *Clock) Promote(leases []Lease, now time.Time) {
-	*c = Clock{
-		running: true,
-		base:    now,
-		byID:    make(map[int64]uint32, len(leases)),
-		records: make([]record, 0, len(leases)),
-		queue:   make([]entry, 0, len(leases)),
-	}
-	for _, l := range leases {
-		at := later(0, l.TTL)
-		c.byID[l.ID] = uint32(len(c.records))
-		c.queue = append(c.queue, entry{at: at, id: l.ID, slot: uint32(len(c.records))})
-		c.records = append(c.records, record{id: l.ID, ttl: int64(l.TTL), deadline: at, phase: live})
-	}
-	c.heapify()
-}
+// to live from now on, because the renewals that the previous leader acknowledged are not known here. It takes constant
+// time: leases belongs to the clock, which takes one over when it is asked about it, and the others in calls of Due.
+func (c *Clock) Promote(leases Inherited, now time.Time) { *c = Clock{base: now, inherited: leases} }
 
 // Demote ends a leadership: the clock forgets all leases and ignores everything until the next Promote.
-func (c *Clock) Demote() {
-	*c = Clock{}
-}
+func (c *Clock) Demote() { *c = Clock{} }
 
-// Len returns the number of leases that are running or expiring.
+// Len returns the number of leases, those that are expiring included.
 func (c *Clock) Len() int {
-	return len(c.byID)
+	if c.inherited == nil {
+		return 0
+	}
+	return c.inherited.Len() + c.running.Len() + c.expiring.Len()
 }
 
 // Grant starts a lease at the time now. A lease of that id that exists already is replaced.
 func (c *Clock) Grant(id int64, ttl time.Duration, now time.Time) {
-	if !c.running {
+	if c.inherited == nil {
 		return
 	}
 	c.Revoke(id)
-	r := record{id: id, ttl: int64(ttl), deadline: later(c.since(now), ttl), phase: live}
-	slot := uint32(len(c.records))
-	if n := len(c.free); n > 0 {
-		slot = c.free[n-1]
-		c.free = c.free[:n-1]
-		c.records[slot] = r
-	} else {
-		c.records = append(c.records, r)
-	}
-	c.byID[id] = slot
-	c.push(entry{at: r.deadline, id: id, slot: slot})
+	c.latest = max(c.latest, c.since(now))
+	c.start(id, timer{ttl, later(c.since(now), ttl)})
+}
+
+func (c *Clock) start(id int64, t timer) {
+	c.running.Set(id, t)
+	c.wheel.add(id, t.deadline, c.latest)
 }
 
 // Revoke forgets a lease, because it was revoked or because its expiry was applied. Unknown ids are ignored.
 func (c *Clock) Revoke(id int64) {
-	slot, ok := c.byID[id]
-	if !ok {
+	if c.inherited == nil {
 		return
 	}
-	delete(c.byID, id)
-	r := &c.records[slot]
-	if r.phase == expiring {
-		c.release(slot)
-		return
+	c.inherited.Take(id)
+	c.expiring.Delete(id)
+	if _, ok := c.running.Delete(id); ok && c.wheel.size > 2*c.running.Len() {
+		c.rebuild()
 	}
-	r.phase = dead
-	c.dead++
-	if c.dead > len(c.queue)/2 {
-		c.sweep()
+}
+
+// rebuild makes a wheel without leftovers. It is linear and runs when they are more than half, so a revocation pays a
+// constant share of it.
+func (c *Clock) rebuild() {
+	c.wheel = wheel{}
+	c.running.Scan(func(id int64, t timer) bool {
+		c.wheel.add(id, t.deadline, c.latest)
+		return true
+	})
+}
+
+// find returns the timer of a lease that is not expiring. One that is inherited runs from then on.
+func (c *Clock) find(id int64) (timer, bool) {
+	t, ok := c.running.Get(id)
+	if ok || c.inherited == nil {
+		return t, ok
 	}
+	seconds, ok := c.inherited.Take(id)
+	if ok {
+		t.ttl = time.Duration(seconds) * time.Second
+		t.deadline = later(0, t.ttl)
+		c.start(id, t)
+	}
+	return t, ok
 }
 
 // Renew gives a lease its full time to live from now on and returns that time to live. It returns false when the
 // lease is unknown or was named by Due already: its end may be in the log, so the renewal must not be acknowledged.
 func (c *Clock) Renew(id int64, now time.Time) (ttl time.Duration, ok bool) {
-	slot, ok := c.byID[id]
-	if !ok {
-		return 0, false
+	t, ok := c.find(id)
+	if ok {
+		c.running.Set(id, timer{t.ttl, max(t.deadline, later(c.since(now), t.ttl))})
 	}
-	r := &c.records[slot]
-	if r.phase != live {
-		return 0, false
-	}
-	ttl = time.Duration(r.ttl)
-	r.deadline = max(r.deadline, later(c.since(now), ttl))
-	return ttl, true
+	return t.ttl, ok
 }
 
 // Remaining returns how long a lease has still to run at the time now: zero when its deadline has passed or its end
 // was named by Due. It returns false when the lease is unknown.
 func (c *Clock) Remaining(id int64, now time.Time) (time.Duration, bool) {
-	slot, ok := c.byID[id]
-	if !ok {
-		return 0, false
+	if t, ok := c.find(id); ok {
+		return time.Duration(max(0, t.deadline-c.since(now))), true
 	}
-	r := &c.records[slot]
-	if r.phase == expiring {
-		return 0, true
-	}
-	return time.Duration(max(0, r.deadline-c.since(now))), true
+	_, ok := c.expiring.Get(id)
+	return 0, ok
 }
 
-// Due returns at most limit ids of leases whose deadline is not after now, in the order of deadline, then id, and marks
-// them as expiring. It may return fewer than are due, to bound its work; then Next is not after now.
-func (c *Clock) Due(now time.Time, limit int) []int64 {
-	if len(c.queue) == 0 || limit <= 0 {
+// Due returns at most limit ids of leases whose deadline is not after now, and marks them as expiring. It may return
+// fewer than are due, to bound its work; then Next is not after now.
+func (c *Clock) Due(now time.Time, limit int) (ids []int64) {
+	if c.inherited == nil {
 		return nil
 	}
-	var ids []int64
 	at := c.since(now)
-	for steps := 0; len(c.queue) > 0 && len(ids) < limit && steps < staleStepsMax; {
-		top := c.queue[0]
-		if top.at > at {
+	c.latest = max(c.latest, at)
+	for steps := 0; steps < stepsMax && len(ids) < limit; steps++ {
+		if id, ok := c.wheel.take(at); ok {
+			if c.expire(id, at) {
+				ids = append(ids, id)
+			}
+		} else if id, ok := c.inherited.First(); ok {
+			c.find(id)
+		} else {
 			break
-		}
-		switch r := &c.records[top.slot]; {
-		case r.phase == dead:
-			c.pop()
-			c.dead--
-			c.release(top.slot)
-			steps++
-		case r.deadline > top.at:
-			// The lease was renewed since its entry was queued. It goes back even when the new deadline has passed
-			// as well, so that ids come out in the order of their deadlines.
-			c.queue[0].at = r.deadline
-			c.down(0)
-			steps++
-		default:
-			c.pop()
-			r.phase = expiring
-			ids = append(ids, top.id)
 		}
 	}
 	return ids
+}
+
+// expire deals with an id whose slot has begun, and reports whether its lease has run out.
+func (c *Clock) expire(id, now int64) bool {
+	t, ok := c.running.Get(id)
+	switch {
+	case !ok:
+		return false
+	case t.deadline > now: // it was renewed, or its slot is wide
+		c.wheel.add(id, t.deadline, now)
+		return false
+	}
+	c.running.Delete(id)
+	c.expiring.Set(id, t)
+	return true
 }
 
 // Restore makes leases run again that Due named, with the deadlines that they had, because the entry that named them
 // will never be applied. Due names them again at once unless they are renewed first. Other ids are ignored.
 func (c *Clock) Restore(ids []int64) {
 	for _, id := range ids {
-		slot, ok := c.byID[id]
-		if !ok || c.records[slot].phase != expiring {
-			continue
+		if t, ok := c.expiring.Delete(id); ok {
+			c.start(id, t)
 		}
-		c.records[slot].phase = live
-		c.push(entry{at: c.records[slot].deadline, id: id, slot: slot})
 	}
 }
 
@@ -206,20 +184,21 @@ func (c *Clock) Restore(ids []int64) {
 func (c *Clock) Expiring(ids []int64) []int64 {
 	var out []int64
 	for _, id := range ids {
-		if slot, ok := c.byID[id]; ok && c.records[slot].phase == expiring {
+		if _, ok := c.expiring.Get(id); ok {
 			out = append(out, id)
 		}
 	}
 	return out
 }
 
-// Next returns a time before which Due returns nothing; Due may return nothing at that time too, because renewals do
-// not move it. It returns false when no lease is running.
+// Next returns a time before which Due has nothing to do; Due may return nothing at that time too, because renewals do
+// not move it. It returns false when there is no such time.
 func (c *Clock) Next() (time.Time, bool) {
-	if len(c.queue) == 0 {
-		return time.Time{}, false
+	if c.inherited != nil && c.inherited.Len() > 0 {
+		return c.base, true
 	}
-	return c.base.Add(time.Duration(c.queue[0].at)), true
+	begin, ok := c.wheel.next()
+	return c.base.Add(time.Duration(begin)), ok
 }
 
 // since returns t in nanoseconds since the base. A time before the base counts as the base.
@@ -233,9 +212,4 @@ func later(at int64, ttl time.Duration) int64 {
 		return math.MaxInt64
 	}
 	return at + int64(ttl)
-}
-
-func (c *Clock) release(slot uint32) {
-	c.records[slot] = record{}
-	c.free = append(c.free, slot)
 }

@@ -1,15 +1,14 @@
 package lease
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"runtime"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/tidwall/btree"
 	"pgregory.net/rapid"
 )
 
@@ -52,12 +51,6 @@ func (m *model) due() []int64 {
 			ids = append(ids, id)
 		}
 	}
-	slices.SortFunc(ids, func(a, b int64) int {
-		if c := m.deadline[a].Compare(m.deadline[b]); c != 0 {
-			return c
-		}
-		return cmp.Compare(a, b)
-	})
 	return ids
 }
 
@@ -66,15 +59,9 @@ func (m *model) check(t require.TestingT, c *Clock) {
 	require.Equal(t, len(m.deadline), c.Len())
 	first := time.Time{}
 	for id, d := range m.deadline {
-		left, ok := c.Remaining(id, m.now)
-		require.True(t, ok)
-		want := max(0, d.Sub(m.now))
-		if m.expiring[id] {
-			want = 0
-		} else if first.IsZero() || d.Before(first) {
+		if !m.expiring[id] && (first.IsZero() || d.Before(first)) {
 			first = d
 		}
-		require.Equal(t, want, left)
 	}
 	next, ok := c.Next()
 	if !first.IsZero() {
@@ -86,36 +73,44 @@ func (m *model) check(t require.TestingT, c *Clock) {
 
 // check tells the first invariant of the type's comment that does not hold.
 func (c *Clock) check() error {
-	entries := make(map[uint32]int)
-	for i, e := range c.queue {
-		entries[e.slot]++
-		if i > 0 && e.before(c.queue[(i-1)/arity]) {
-			return fmt.Errorf("entry %d is before its parent", i)
+	first, size := make(map[int64]int64), 0
+	c.wheel.slots.Reverse(func(begin int64, ids []int64) bool {
+		for _, id := range ids {
+			first[id] = begin
 		}
-		if e.at > c.records[e.slot].deadline && c.records[e.slot].phase == live {
-			return fmt.Errorf("entry %d is later than the deadline of lease %d", i, e.id)
-		}
+		size += len(ids)
+		return true
+	})
+	if size != c.wheel.size {
+		return fmt.Errorf("%d ids in the wheel, counted %d", size, c.wheel.size)
 	}
-	var ids, deadRecords int
-	for slot, r := range c.records {
-		want := map[phase]int{live: 1, dead: 1}[r.phase]
-		if entries[uint32(slot)] != want {
-			return fmt.Errorf("slot %d in phase %d has %d entries", slot, r.phase, entries[uint32(slot)])
+	ids, timers := c.running.KeyValues()
+	for i, id := range ids {
+		if begin, ok := first[id]; !ok || begin > timers[i].deadline {
+			return fmt.Errorf("lease %d is in no slot before its deadline", id)
 		}
-		switch r.phase {
-		case live, expiring:
-			ids++
-			if s, ok := c.byID[r.id]; !ok || s != uint32(slot) {
-				return fmt.Errorf("lease %d is at slot %d and known at %d", r.id, slot, s)
-			}
-		case dead:
-			deadRecords++
-		}
-	}
-	if ids != len(c.byID) || deadRecords != c.dead {
-		return fmt.Errorf("%d leases, %d ids, %d dead, counted %d", ids, len(c.byID), deadRecords, c.dead)
 	}
 	return nil
+}
+
+// estate is Inherited: seconds by id.
+type estate struct{ btree.Map[int64, int64] }
+
+func (e *estate) Take(id int64) (int64, bool) { return e.Delete(id) }
+
+func (e *estate) First() (int64, bool) {
+	id, _, ok := e.Min()
+	return id, ok
+}
+
+// promoted returns a clock that has inherited the leases 1 to n.
+func promoted(n int, seconds int64) *Clock {
+	c, leases := New(), new(estate)
+	for id := range int64(n) {
+		leases.Set(id+1, seconds)
+	}
+	c.Promote(leases, start)
+	return c
 }
 
 // Any sequence of calls shows what a map of deadlines shows.
@@ -128,10 +123,11 @@ func TestClockIsAMapOfDeadlines(t *testing.T) {
 			"promote": func(t *rapid.T) {
 				m.running = true
 				m.clear()
-				var leases []Lease
+				leases := new(estate)
 				for _, id := range rapid.SliceOfNDistinct(id, 0, 12, rapid.ID).Draw(t, "ids") {
-					leases = append(leases, Lease{ID: id, TTL: ttl.Draw(t, "ttl")})
-					m.grant(id, leases[len(leases)-1].TTL)
+					seconds := ttl.Draw(t, "ttl") / time.Second
+					leases.Set(id, int64(seconds))
+					m.grant(id, seconds*time.Second)
 				}
 				c.Promote(leases, m.now)
 			},
@@ -169,12 +165,19 @@ func TestClockIsAMapOfDeadlines(t *testing.T) {
 			"due": func(t *rapid.T) {
 				limit := rapid.IntRange(0, 5).Draw(t, "limit")
 				want := m.due()
-				want = want[:min(limit, len(want))]
 				got := c.Due(m.now, limit)
-				require.Equal(t, append([]int64{}, want...), append([]int64{}, got...))
+				require.Len(t, got, min(limit, len(want)))
 				for _, id := range got {
+					require.Contains(t, m.due(), id)
 					m.expiring[id] = true
 				}
+			},
+			"remaining": func(t *rapid.T) { // not part of check, where it would take over all that is inherited
+				id := id.Draw(t, "id")
+				deadline, known := m.deadline[id]
+				left, ok := c.Remaining(id, m.now)
+				require.Equal(t, known, ok)
+				require.Equal(t, max(0, deadline.Sub(m.now)), left)
 			},
 			"restore": func(t *rapid.T) {
 				ids := rapid.SliceOfN(id, 0, 4).Draw(t, "ids")
@@ -200,8 +203,7 @@ func later64(a, b time.Time) time.Time {
 
 // A renewal that is handed an older time than an earlier one must not bring the end nearer.
 func TestRenewNeverShortens(t *testing.T) {
-	c := New()
-	c.Promote([]Lease{{ID: 1, TTL: time.Second}}, start)
+	c := promoted(1, 1)
 	c.Renew(1, start.Add(5*time.Second))
 	c.Renew(1, start.Add(time.Second))
 	require.Empty(t, c.Due(start.Add(6*time.Second-1), 10))
@@ -210,8 +212,8 @@ func TestRenewNeverShortens(t *testing.T) {
 
 // A time to live beyond what a deadline can hold is cut at the end of time, which is centuries away.
 func TestDeadlineDoesNotOverflow(t *testing.T) {
-	c := New()
-	c.Promote([]Lease{{ID: 1, TTL: math.MaxInt64}}, start)
+	c := promoted(0, 0)
+	c.Grant(1, math.MaxInt64, start)
 	c.Renew(1, start.Add(time.Hour))
 	require.Empty(t, c.Due(start.Add(1000*time.Hour), 10))
 }
@@ -219,8 +221,8 @@ func TestDeadlineDoesNotOverflow(t *testing.T) {
 // Between the proposal of an expiry and its end in the log, the lease may not be renewed and is not named again; it
 // runs on only when the proposal died.
 func TestExpiringLease(t *testing.T) {
-	c := New()
-	c.Promote([]Lease{{ID: 7, TTL: time.Second}}, start)
+	c := promoted(0, 0)
+	c.Grant(7, time.Second, start)
 	now := start.Add(time.Second)
 	require.Equal(t, []int64{7}, c.Due(now, 10))
 	require.Empty(t, c.Due(now, 10))
@@ -241,31 +243,24 @@ func TestExpiringLease(t *testing.T) {
 	require.Empty(t, c.Due(now.Add(time.Hour), 10))
 }
 
-// Leases that are granted and revoked at once must not leave their heap entries behind until they would have ended.
+// Leases that are granted and revoked at once must not leave their ids behind until they would have ended.
 func TestRevokedLeasesAreForgotten(t *testing.T) {
-	c := New()
-	c.Promote(nil, start)
+	c := promoted(0, 0)
 	for id := int64(1); id <= 10_000; id++ {
 		c.Grant(id, time.Hour, start)
 		c.Revoke(id)
 	}
-	require.Less(t, len(c.queue), 10)
-	require.Less(t, len(c.records), 10)
+	require.Less(t, c.wheel.size, 10)
 	require.NoError(t, c.check())
 }
 
 // After a promotion all leases surface at one instant. The call that meets them does a bounded part of the work, says
 // by Next that there is more, and later calls finish it.
 func TestMassRenewalIsMovedInBoundedSteps(t *testing.T) {
-	const n = 3*staleStepsMax + 17
-	leases := make([]Lease, n)
-	for i := range leases {
-		leases[i] = Lease{ID: int64(i + 1), TTL: time.Second}
-	}
-	c := New()
-	c.Promote(leases, start)
-	for i := range leases[:n-1] {
-		_, ok := c.Renew(leases[i].ID, start.Add(500*time.Millisecond))
+	const n = 3*stepsMax + 17
+	c := promoted(n, 1)
+	for id := range int64(n - 1) {
+		_, ok := c.Renew(id+1, start.Add(500*time.Millisecond))
 		require.True(t, ok)
 	}
 	now := start.Add(time.Second)
@@ -284,13 +279,36 @@ func TestMassRenewalIsMovedInBoundedSteps(t *testing.T) {
 	require.NoError(t, c.check())
 }
 
-func benchmarkClock(n int) *Clock {
-	leases := make([]Lease, n)
-	for i := range leases {
-		leases[i] = Lease{ID: int64(i)*0x5851f42d4c957f2d&math.MaxInt64 + 1, TTL: 10 * time.Second}
+// A promotion looks at no lease. They can be renewed at once all the same, and each look takes over a bounded part.
+func TestPromotionLeavesTheWorkForLater(t *testing.T) {
+	const n = 2*stepsMax + 1
+	c := promoted(n, 10)
+	require.Equal(t, n, c.inherited.Len())
+	_, ok := c.Renew(n, start)
+	require.True(t, ok)
+	for _, left := range []int{stepsMax, 0} {
+		next, _ := c.Next()
+		require.False(t, next.After(start))
+		require.Empty(t, c.Due(start, 1))
+		require.Equal(t, left, c.inherited.Len())
 	}
-	c := New()
-	c.Promote(leases, start)
+	require.Equal(t, n, c.Len())
+}
+
+func TestManyDeadlinesShareFewSlots(t *testing.T) {
+	c := promoted(0, 0)
+	for id := range int64(100_000) {
+		c.Grant(id, time.Duration(id)*time.Second, start)
+	}
+	require.Less(t, c.wheel.slots.Len(), 1000)
+	require.Len(t, c.Due(start.Add(3000*time.Second), stepsMax), 3001)
+}
+
+func benchmarkClock(n int) *Clock {
+	c := promoted(n, 10)
+	for c.inherited.Len() > 0 {
+		c.Due(start, 1)
+	}
 	return c
 }
 
@@ -308,12 +326,12 @@ func BenchmarkRenew(b *testing.B) {
 		for b.Loop() {
 			i = (i + 7919) % n
 			now = now.Add(time.Microsecond)
-			c.Renew(c.records[i].id, now)
+			c.Renew(int64(i+1), now)
 		}
 	})
 }
 
-// One turn of the clock under load: every lease renewed once in its time to live, and the heap kept up.
+// One turn of the clock under load: every lease renewed once in its time to live, and the wheel kept up.
 func BenchmarkRenewAndDue(b *testing.B) {
 	sizes(b, func(b *testing.B, n int) {
 		c := benchmarkClock(n)
@@ -323,23 +341,10 @@ func BenchmarkRenewAndDue(b *testing.B) {
 		for b.Loop() {
 			i = (i + 1) % n
 			now = now.Add(step)
-			c.Renew(c.records[i].id, now)
+			c.Renew(int64(i+1), now)
 			if i%1000 == 0 && len(c.Due(now.Add(-time.Second), 1000)) > 0 {
 				b.Fatal("a renewed lease ended")
 			}
-		}
-	})
-}
-
-func BenchmarkPromote(b *testing.B) {
-	sizes(b, func(b *testing.B, n int) {
-		leases := make([]Lease, n)
-		for i := range leases {
-			leases[i] = Lease{ID: int64(i)*0x5851f42d4c957f2d&math.MaxInt64 + 1, TTL: 10 * time.Second}
-		}
-		c := New()
-		for b.Loop() {
-			c.Promote(leases, start)
 		}
 	})
 }

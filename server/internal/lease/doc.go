@@ -18,14 +18,14 @@
 //
 // # Cost
 //
-// Deadlines stand in a 4-ary min-heap, but lazily: Renew writes the new deadline into the lease's record and leaves
-// the heap alone, so it is one map lookup and one store. A heap entry is therefore never later than its lease's
-// deadline; Due re-inserts those that turn out to be early. A lease pays for one re-insertion per time to live
-// however often it is renewed. A revoked lease leaves its entry behind until half of the heap is such leftovers.
+// Deadlines stand in a timing wheel, but lazily: Renew writes the new deadline into the lease's record and leaves the
+// wheel alone. A lease's slot is therefore never later than its deadline; Due moves those that turn out to be early. A
+// lease pays for one move per time to live however often it is renewed. A revoked lease leaves its id behind until half
+// of the wheel is such leftovers. A promotion costs nothing: the leases are taken over bit by bit afterwards.
 //
 // # Guarantees
 //
 // No lease is named before its deadline, which is the time of its grant, promotion or last renewal plus its time to
-// live. A deadline never moves backwards, whatever times Renew is handed. Leases are named in the order of deadline,
-// then id, so that equal histories give equal proposals.
+// live. A deadline never moves backwards, whatever times Renew is handed. Leases that are due together are named in
+// no particular order, but equal histories give equal proposals.
 package lease

@@ -52,10 +52,10 @@ type Completion interface {
 
 // Lessor answers for leases; what only the leader knows is asked of the leader.
 type Lessor interface {
-	// Renew gives the lease its full TTL again and returns it, in seconds.
-	// It succeeds only when the leader was confirmed to lead after the call
-	// began. state.ErrLeaseNotFound: the lease ended or its end is in the log.
-	Renew(ctx context.Context, id int64) (ttl int64, err error)
+	// RenewAll gives each lease its full TTL again and returns them, in seconds:
+	// 0 for a lease that ended or whose end is in the log. It succeeds only when
+	// the leader was confirmed to lead after the call began.
+	RenewAll(ctx context.Context, ids []int64) (ttls []int64, err error)
 	// TimeToLive returns the lease's remaining and granted TTL in seconds, and
 	// its keys in order when they are asked for.
 	TimeToLive(ctx context.Context, id int64, keys bool) (LeaseStatus, error)

@@ -3,12 +3,12 @@ package rpc
 import (
 	"context"
 	"errors"
-	"io"
+	"math"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -20,13 +20,16 @@ type Lease struct {
 	node   Node
 	guard  *Guard // nil for a member without users
 
+	lastID    atomic.Int64 // that this member has chosen
 	receivers sync.WaitGroup
 	pb.UnsafeLeaseServer
 }
 
 // NewLease returns the Lease service.
 func NewLease(store Store, lessor Lessor, node Node) *Lease {
-	return &Lease{store: store, lessor: lessor, node: node}
+	s := &Lease{store: store, lessor: lessor, node: node}
+	s.lastID.Store(rand.Int64())
+	return s
 }
 
 // Guarded has g decide who may know which keys a lease has.
@@ -52,6 +55,12 @@ func (s *Lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.Le
 	return propose[*pb.LeaseGrantResponse](ctx, s.store, state.Command{Kind: state.KindLeaseGrant, Request: grant})
 }
 
+// leaseIDStep is how far apart the ids are that a member chooses, at most. They ascend
+// from a random start, so that the grants of one checkpoint are on a few pages of its
+// file and not on all; and by random steps, so that two members' do not run into
+// each other should their stretches ever meet.
+const leaseIDStep = 1 << 24
+
 // complete fills in what is left to the member. It fails when there are too many
 // leases.
 func (s *Lease) complete(grant *pb.LeaseGrantRequest) error {
@@ -60,7 +69,7 @@ func (s *Lease) complete(grant *pb.LeaseGrantRequest) error {
 	}
 	grant.TTL = max(grant.TTL, s.lessor.MinTTL())
 	for grant.ID == 0 {
-		grant.ID = rand.Int64()
+		grant.ID = s.lastID.Add(1+rand.Int64N(leaseIDStep)) & math.MaxInt64
 	}
 	return nil
 }
@@ -68,75 +77,6 @@ func (s *Lease) complete(grant *pb.LeaseGrantRequest) error {
 // LeaseRevoke ends a lease and deletes its keys in one revision.
 func (s *Lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	return propose[*pb.LeaseRevokeResponse](ctx, s.store, state.Command{Kind: state.KindLeaseRevoke, Request: r})
-}
-
-// keepAliveStream is a call of LeaseKeepAlive.
-type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
-
-// LeaseKeepAlive renews the leases that the stream names, each answered in
-// turn. A lease that has ended is answered with a TTL of 0, not with an error.
-func (s *Lease) LeaseKeepAlive(stream keepAliveStream) error {
-	next := stream.Recv
-	if requiresLeader(stream.Context()) {
-		leaderless := s.node.Leaderless()
-		if !s.node.HasLeader() {
-			return wireError(ErrNoLeader)
-		}
-		next = s.nextUnless(stream, leaderless)
-	}
-	for {
-		r, err := next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		// The header is read before the renewal, so that its revision can not be
-		// later than a revocation that the renewal did not see.
-		resp := &pb.LeaseKeepAliveResponse{ID: r.ID, Header: &pb.ResponseHeader{}}
-		s.store.FillHeader(resp.Header)
-		resp.TTL, err = s.lessor.Renew(stream.Context(), r.ID)
-		if err != nil && !errors.Is(err, state.ErrLeaseNotFound) {
-			return wireError(err)
-		}
-		if err := stream.Send(resp); err != nil {
-			return err
-		}
-	}
-}
-
-// nextUnless returns a function that receives a stream's next request, and fails with ErrNoLeader once leaderless is
-// closed: a client that waits between two renewals is told, too.
-func (s *Lease) nextUnless(stream keepAliveStream, leaderless <-chan struct{}) func() (*pb.LeaseKeepAliveRequest, error) {
-	type received struct {
-		r   *pb.LeaseKeepAliveRequest
-		err error
-	}
-	requests := make(chan received)
-	s.receivers.Go(func() {
-		for {
-			r, err := stream.Recv()
-			select {
-			case requests <- received{r, err}:
-			case <-stream.Context().Done():
-				return
-			}
-			if err != nil {
-				return
-			}
-		}
-	})
-	return func() (*pb.LeaseKeepAliveRequest, error) {
-		select {
-		case got := <-requests:
-			return got.r, got.err
-		case <-leaderless:
-			return nil, wireError(ErrNoLeader)
-		case <-stream.Context().Done():
-			return nil, wireError(stream.Context().Err())
-		}
-	}
 }
 
 // LeaseTimeToLive tells what is left of a lease; -1 for one that is unknown.

@@ -112,7 +112,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 		rights:  watchRights{guard: w.config.Guard, stream: stream},
 		stream:  stream,
 		sink: watchSink{
-			rpc: rpc, holder: holderOf(rpc), backend: w.backend, rooms: w.rooms, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
+			rpc: rpc, holder: front.HolderOf(ctx), backend: w.backend, rooms: w.rooms, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
 			shared: sharesEvents(ctx), firstInLine: w.config.FirstInLine,
 		},
 	}

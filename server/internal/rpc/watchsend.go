@@ -88,12 +88,6 @@ func (s *watchSink) hold(m any) error {
 	return s.holder.HoldMsg(m)
 }
 
-// holderOf returns what can hold messages back, nil if nothing can.
-func holderOf(rpc pb.Watch_WatchServer) front.Holder {
-	holder, _ := below(rpc).(front.Holder)
-	return holder
-}
-
 // below looks below the typed stream of the generated code.
 func below(rpc pb.Watch_WatchServer) grpc.ServerStream {
 	if typed, ok := rpc.(*grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]); ok {

@@ -36,11 +36,7 @@ func (n *node) leadershipChanged() {
 		l.term = 0
 	case l.term != n.term:
 		l.term = n.term
-		var all []lease.Lease
-		for _, info := range n.mach.Leases() {
-			all = append(all, lease.Lease{ID: info.ID, TTL: time.Duration(info.TTL) * time.Second})
-		}
-		l.clock.Promote(all, n.local(n.s.now))
+		l.clock.Promote(n.mach.LeaseSet(), n.local(n.s.now))
 		n.s.Mutant.promoted(n)
 	}
 }

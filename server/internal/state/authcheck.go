@@ -223,16 +223,16 @@ func (m *Machine) permit(c *Command) error {
 
 // ScanLease implements Leases.
 func (m *Machine) ScanLease(id int64, fn func(key string) bool) {
-	if g := m.leases[id]; g != nil {
-		g.scan(fn)
+	if keys := m.leases.keys[id]; keys != nil {
+		keys.Scan(fn)
 	}
 }
 
 // ScanLeases implements Leases.
 func (m *Machine) ScanLeases(fn func(key string) bool) {
-	for _, g := range m.leases {
+	for _, keys := range m.leases.keys {
 		more := true
-		g.scan(func(key string) bool {
+		keys.Scan(func(key string) bool {
 			more = fn(key)
 			return more
 		})

@@ -37,8 +37,8 @@ type Command struct {
 	Kind    Kind
 	Request any
 	Caller
-	// Unanswered says that nobody at this member waits for the result, so that a transaction's has no Response. It is not
-	// encoded, and changes nothing about what is written.
+	// Unanswered says that nobody at this member waits for the result, so that a put's or a transaction's has no Response.
+	// It is not encoded, and changes nothing about what is written.
 	Unanswered bool
 	encoded    []byte // the encoding without the Caller, nil if it is not known
 }
@@ -124,7 +124,19 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 
 // DecodeCommand decodes what AppendTo appended. The command shares no memory with b. Bytes that are no command give an
 // error that wraps ErrCommand.
-func DecodeCommand(b []byte) (Command, error) {
+func DecodeCommand(b []byte) (Command, error) { return decodeCommand(b, nil) }
+
+// Decoder decodes commands that are applied and then forgotten, into memory that it uses again. Of a put or a
+// transaction the machine keeps only the keys and values that it stores, and those are copied.
+type Decoder struct{ arena codec.Arena }
+
+// Decode is DecodeCommand for a command that is valid until Reset. Nobody may write to b until then.
+func (d *Decoder) Decode(b []byte) (Command, error) { return decodeCommand(b, &d.arena) }
+
+// Reset ends all commands that were decoded.
+func (d *Decoder) Reset() { d.arena.Reset() }
+
+func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 	if len(b) == 0 {
 		return Command{}, fmt.Errorf("decode empty command: %w", ErrCommand)
 	}
@@ -135,6 +147,12 @@ func DecodeCommand(b []byte) (Command, error) {
 	kind, body := Kind(b[0]), b[1:]
 	var request any
 	switch kind {
+	case KindPut:
+		r := arena.Put()
+		request, err = r, arena.Unmarshal(body, r)
+	case KindTxn:
+		r := arena.Txn()
+		request, err = r, arena.Unmarshal(body, r)
 	case KindExpireLeases:
 		r := new(ExpireLeases)
 		request, err = r, r.decode(body)

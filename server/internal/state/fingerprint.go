@@ -37,7 +37,7 @@ func (v *Version) row() uint64 {
 	return mix(mix(uint64(v.Mod)<<20^uint64(v.Sub)) ^ uint64(v.sum))
 }
 
-func (g *grant) row() uint64 { return mix(mix(uint64(g.id)) ^ uint64(g.ttl)) }
+func (g grant) row(id int64) uint64 { return mix(mix(uint64(id)) ^ uint64(g.ttl)) }
 
 // replace follows a write: v takes the place of prev, which may be nil.
 func (p *prints) replace(v, prev *Version) {
@@ -85,7 +85,7 @@ func (m *Machine) Fingerprint(index uint64) (Fingerprint, bool) {
 func (m *Machine) fingerprint() [sha256.Size]byte {
 	d := digester{h: sha256.New()}
 	d.numbers(int64(m.clusterID), m.revision, m.compact, int64(m.prints.live), int64(m.prints.leases))
-	d.numbers(int64(m.size.Keys), m.size.Live, int64(len(m.leases)))
+	d.numbers(int64(m.size.Keys), m.size.Live, int64(m.LeaseCount()))
 	m.digestMembers(&d)
 	m.digestNotices(&d)
 	m.auth.state.digest(&d)
@@ -109,9 +109,10 @@ func (m *Machine) checkPrints() error {
 		want.replace(v, nil)
 		return true
 	})
-	for _, g := range m.leases {
-		want.leases += g.row()
-	}
+	m.leases.grants.Scan(func(id int64, g grant) bool {
+		want.leases += g.row(id)
+		return true
+	})
 	if want.live != m.prints.live || want.leases != m.prints.leases {
 		return broken("the sums are those of what is held", "%x, %x, not %x, %x",
 			m.prints.live, m.prints.leases, want.live, want.leases)

@@ -1,9 +1,6 @@
 package state
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/tidwall/btree"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -13,11 +10,53 @@ const MaxLeaseTTL = 9_000_000_000
 
 // grant is a lease: state knows that it exists, its TTL and its keys. When it ends is the leader's clock's business.
 type grant struct {
-	id, ttl int64
-	index   uint64 // of the entry that granted it
-	// keys are the live keys whose newest version has Lease == id; sorted, since they are deleted in order. Nil before
-	// there are any: a million leases may have none, and an empty set is most of a lease.
-	keys *btree.Set[string]
+	ttl   int64
+	index uint64 // of the entry that granted it
+}
+
+// leaseTable is all leases. A million may have no keys, so those are kept apart.
+type leaseTable struct {
+	grants *btree.Map[int64, grant]
+	// keys are the live keys whose newest version names the lease; sorted, since they are deleted in order. The map is
+	// never ranged over where the order could show.
+	keys map[int64]*btree.Set[string]
+}
+
+func newLeaseTable() leaseTable {
+	return leaseTable{btree.NewMap[int64, grant](treeDegree), make(map[int64]*btree.Set[string])}
+}
+
+func (t leaseTable) has(id int64) bool {
+	_, ok := t.grants.Get(id)
+	return ok
+}
+
+func (t leaseTable) info(id int64, g grant) LeaseInfo {
+	info := LeaseInfo{ID: id, TTL: g.ttl, Index: g.index}
+	if keys := t.keys[id]; keys != nil {
+		info.Keys = keys.Len()
+	}
+	return info
+}
+
+// attach attaches a key to a lease, and reports whether that exists.
+func (t leaseTable) attach(id int64, key string) bool {
+	keys := t.keys[id]
+	if keys == nil {
+		if !t.has(id) {
+			return false
+		}
+		keys = new(btree.Set[string])
+		t.keys[id] = keys
+	}
+	keys.Insert(key)
+	return true
+}
+
+func (t leaseTable) detach(id int64, key string) {
+	if keys := t.keys[id]; keys != nil {
+		keys.Delete(key)
+	}
 }
 
 // LeaseInfo describes a lease: its TTL in seconds as granted and the number of keys attached to it.
@@ -35,38 +74,58 @@ type LeaseEvent struct {
 
 // Lease returns the lease with the id.
 func (m *Machine) Lease(id int64) (LeaseInfo, bool) {
-	g := m.leases[id]
-	if g == nil {
+	g, ok := m.leases.grants.Get(id)
+	if !ok {
 		return LeaseInfo{}, false
 	}
-	return g.info(), true
+	return m.leases.info(id, g), true
 }
 
 // LeaseKeys returns the keys attached to a lease, sorted; none when it is unknown.
 func (m *Machine) LeaseKeys(id int64) []string {
-	g := m.leases[id]
-	if g == nil || g.attached() == 0 {
+	keys := m.leases.keys[id]
+	if keys == nil || keys.Len() == 0 {
 		return nil
 	}
-	return g.keys.Keys()
+	return keys.Keys()
 }
 
 // LeaseCount returns the number of leases.
-func (m *Machine) LeaseCount() int { return len(m.leases) }
-
-// EachLease calls fn for all leases, in no order.
-func (m *Machine) EachLease(fn func(LeaseInfo)) {
-	for _, g := range m.leases {
-		fn(g.info())
-	}
-}
+func (m *Machine) LeaseCount() int { return m.leases.grants.Len() }
 
 // Leases returns all leases, ascending by ID.
 func (m *Machine) Leases() []LeaseInfo {
-	infos := make([]LeaseInfo, 0, len(m.leases))
-	m.EachLease(func(l LeaseInfo) { infos = append(infos, l) })
-	slices.SortFunc(infos, func(a, b LeaseInfo) int { return cmp.Compare(a.ID, b.ID) })
+	infos := make([]LeaseInfo, 0, m.LeaseCount())
+	m.leases.grants.Scan(func(id int64, g grant) bool {
+		infos = append(infos, m.leases.info(id, g))
+		return true
+	})
 	return infos
+}
+
+// LeaseSet is the leases of one moment. It belongs to who took it: what is done to it and to the machine does not
+// concern the other.
+type LeaseSet struct{ grants *btree.Map[int64, grant] }
+
+// LeaseSet returns the leases that exist now. It is O(1), as a View is.
+func (m *Machine) LeaseSet() *LeaseSet { return &LeaseSet{m.leases.grants.Copy()} }
+
+// Len returns the number of leases in the set.
+func (s *LeaseSet) Len() int { return s.grants.Len() }
+
+// IDs returns their ids, ascending.
+func (s *LeaseSet) IDs() []int64 { return s.grants.Keys() }
+
+// First returns the lowest id.
+func (s *LeaseSet) First() (id int64, ok bool) {
+	id, _, ok = s.grants.Min()
+	return id, ok
+}
+
+// Take removes a lease from the set and returns its TTL.
+func (s *LeaseSet) Take(id int64) (seconds int64, ok bool) {
+	g, ok := s.grants.Delete(id)
+	return g.ttl, ok
 }
 
 // TakeLeaseEvents returns the grants and ends since the last call, in order. They wait in memory until they are taken.
@@ -76,34 +135,6 @@ func (m *Machine) TakeLeaseEvents() []LeaseEvent {
 	return events
 }
 
-func (g *grant) info() LeaseInfo {
-	return LeaseInfo{ID: g.id, TTL: g.ttl, Keys: g.attached(), Index: g.index}
-}
-
-// attached returns the number of keys attached to the lease.
-func (g *grant) attached() int {
-	if g.keys == nil {
-		return 0
-	}
-	return g.keys.Len()
-}
-
-// scan calls fn for the keys attached to the lease, in order, until it returns false.
-func (g *grant) scan(fn func(key string) bool) {
-	if g.keys != nil {
-		g.keys.Scan(fn)
-	}
-}
-
-func (g *grant) attach(key string) {
-	if g.keys == nil {
-		g.keys = new(btree.Set[string])
-	}
-	g.keys.Insert(key)
-}
-
-func (g *grant) detach(key string) { g.keys.Delete(key) }
-
 // grantLease grants a lease. Whoever proposed it has chosen an id and raised the TTL to the least one allowed; an id of
 // zero means no lease everywhere else, so it can not be granted.
 func (m *Machine) grantLease(id, ttl int64) (*pb.LeaseGrantResponse, error) {
@@ -112,23 +143,34 @@ func (m *Machine) grantLease(id, ttl int64) (*pb.LeaseGrantResponse, error) {
 		return nil, ErrLeaseNotFound
 	case ttl > MaxLeaseTTL:
 		return nil, ErrLeaseTTLTooLarge
-	case m.leases[id] != nil:
+	case m.leases.has(id):
 		return nil, ErrLeaseExists
 	}
 	ttl = max(ttl, 1)
-	g := &grant{id: id, ttl: ttl, index: m.index}
-	m.leases[id] = g
-	m.prints.leases += g.row()
+	m.addLease(id, grant{ttl: ttl, index: m.index})
 	m.noteLease(LeaseEvent{ID: id, TTL: ttl})
-	return &pb.LeaseGrantResponse{Header: m.header(), ID: id, TTL: ttl}, nil
+	a := new(grantResponse)
+	a.header.Revision = m.now()
+	a.response.Header, a.response.ID, a.response.TTL = &a.header, id, ttl
+	return &a.response, nil
+}
+
+// grantResponse is a response and its header in one allocation.
+type grantResponse struct {
+	response pb.LeaseGrantResponse
+	header   pb.ResponseHeader
+}
+
+func (m *Machine) addLease(id int64, g grant) {
+	m.leases.grants.Set(id, g)
+	m.prints.leases += g.row(id)
 }
 
 func (m *Machine) revokeLease(id int64) (*pb.LeaseRevokeResponse, error) {
-	g := m.leases[id]
-	if g == nil {
+	if !m.leases.has(id) {
 		return nil, ErrLeaseNotFound
 	}
-	m.endLease(g)
+	m.endLease(id)
 	return &pb.LeaseRevokeResponse{Header: m.header()}, nil
 }
 
@@ -136,8 +178,8 @@ func (m *Machine) revokeLease(id int64) (*pb.LeaseRevokeResponse, error) {
 // sees the keys of one lease go together, and those of another apart.
 func (m *Machine) expireLeases(r *ExpireLeases) *pb.LeaseRevokeResponse {
 	for _, id := range r.ids() {
-		if g := m.leases[id]; g != nil && (r.Seen == 0 || g.index <= r.Seen) {
-			m.endLease(g)
+		if g, ok := m.leases.grants.Get(id); ok && (r.Seen == 0 || g.index <= r.Seen) {
+			m.endLease(id)
 			if m.subs > 0 {
 				m.revision, m.subs = m.revision+1, 0
 			}
@@ -155,17 +197,19 @@ func (e *ExpireLeases) ids() []int64 {
 
 // endLease deletes the lease and its keys in sorted order (etcd #6558: an order that depends on the member tears the
 // members apart).
-func (m *Machine) endLease(g *grant) {
-	// The lease goes first: deleting a key then finds no lease to detach from, and g.keys stays as it is.
-	delete(m.leases, g.id)
-	m.prints.leases -= g.row()
-	g.scan(func(key string) bool {
-		if v, ok := m.live.Get(key); ok {
-			m.delete(v)
-		}
-		return true
-	})
-	m.noteLease(LeaseEvent{ID: g.id, TTL: g.ttl, Revoked: true})
+func (m *Machine) endLease(id int64) {
+	g, _ := m.leases.grants.Delete(id)
+	m.prints.leases -= g.row(id)
+	if keys := m.leases.keys[id]; keys != nil {
+		delete(m.leases.keys, id) // first: deleting a key then finds nothing to detach it from, and keys stays as it is
+		keys.Scan(func(key string) bool {
+			if v, ok := m.live.Get(key); ok {
+				m.delete(v)
+			}
+			return true
+		})
+	}
+	m.noteLease(LeaseEvent{ID: id, TTL: g.ttl, Revoked: true})
 }
 
 // moveLease attaches and detaches a key whose newest version becomes v in place of prev, nil when it did not exist.
@@ -177,12 +221,8 @@ func (m *Machine) moveLease(v, prev *Version) {
 	if old == v.Lease {
 		return
 	}
-	if g := m.leases[old]; g != nil {
-		g.detach(v.Key)
-	}
-	if g := m.leases[v.Lease]; g != nil {
-		g.attach(v.Key)
-	}
+	m.leases.detach(old, v.Key)
+	m.leases.attach(v.Lease, v.Key)
 }
 
 func (m *Machine) noteLease(e LeaseEvent) {

@@ -60,12 +60,10 @@ func (l *Loader) Version(v *Version) error {
 
 // Lease adds a lease; the keys attached to it are found in the versions.
 func (l *Loader) Lease(info LeaseInfo) error {
-	if info.ID == 0 || info.TTL <= 0 || info.TTL > MaxLeaseTTL || l.m.leases[info.ID] != nil {
+	if info.ID == 0 || info.TTL <= 0 || info.TTL > MaxLeaseTTL || l.m.leases.has(info.ID) {
 		return fmt.Errorf("load lease %x with TTL %d: %w", info.ID, info.TTL, errLoad)
 	}
-	g := &grant{id: info.ID, ttl: info.TTL, index: info.Index}
-	l.m.leases[info.ID] = g
-	l.m.prints.leases += g.row()
+	l.m.addLease(info.ID, grant{ttl: info.TTL, index: info.Index})
 	return nil
 }
 
@@ -96,16 +94,10 @@ func (l *Loader) Finish(index, term uint64, revision, compact int64) (*Machine, 
 	}
 	var err error
 	m.live.Scan(func(key string, v *Version) bool {
-		if v.Lease == 0 {
-			return true
-		}
-		g := m.leases[v.Lease]
-		if g == nil {
+		if v.Lease != 0 && !m.leases.attach(v.Lease, key) {
 			err = fmt.Errorf("load %q: attached to unknown lease %x: %w", key, v.Lease, errLoad)
-			return false
 		}
-		g.attach(key)
-		return true
+		return err == nil
 	})
 	if err == nil {
 		err = m.auth.state.checkLoaded()

@@ -83,7 +83,7 @@ type Machine struct {
 	live   *btree.Map[string, *Version] // the newest version of each key that exists
 	dead   *btree.Map[string, *Version] // the tombstone of each key that does not, until compaction removes it
 	window window
-	leases map[int64]*grant // never ranged over where the order could show
+	leases leaseTable
 	roster
 	auth authority
 
@@ -121,7 +121,7 @@ func New(c Config) *Machine {
 		live:      btree.NewMap[string, *Version](treeDegree),
 		dead:      btree.NewMap[string, *Version](treeDegree),
 		window:    window{first: firstRevision, limit: limit, archived: neverCompacted},
-		leases:    make(map[int64]*grant),
+		leases:    newLeaseTable(),
 		clusterID: c.ClusterID,
 		archive:   c.Archive,
 		revision:  firstRevision,
@@ -166,7 +166,7 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	}
 	switch r := c.Request.(type) {
 	case *pb.PutRequest:
-		return result(m.put(r))
+		return m.put(r, c.Unanswered)
 	case *pb.DeleteRangeRequest:
 		return m.deleteRange(r), nil
 	case *pb.TxnRequest:

@@ -172,7 +172,7 @@ func (w *world) apply() {
 	for i, c := range batch {
 		want, err := w.model.apply(c)
 		w.same(want, err, got[i].Response, got[i].Err, c)
-		if others[i].Unanswered && c.Kind == KindTxn {
+		if others[i].Unanswered && (c.Kind == KindTxn || c.Kind == KindPut) {
 			want = nil
 		}
 		w.same(want, err, twin[i].Response, twin[i].Err, c)

@@ -158,7 +158,7 @@ func (t *txn) write(r *pb.TxnRequest) {
 	for _, op := range ops {
 		switch o := op.GetRequest().(type) {
 		case *pb.RequestOp_RequestPut:
-			t.m.putChecked(o.RequestPut)
+			t.m.store(o.RequestPut)
 		case *pb.RequestOp_RequestDeleteRange:
 			t.m.deleteRange(o.RequestDeleteRange)
 		case *pb.RequestOp_RequestTxn:

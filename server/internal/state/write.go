@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // victimsKept bounds the working space that a range delete leaves for the next one, in keys.
@@ -21,9 +22,13 @@ type putResponse struct {
 }
 
 // put checks and carries out a put that is a command of its own.
-func (m *Machine) put(r *pb.PutRequest) (*pb.PutResponse, error) {
+func (m *Machine) put(r *pb.PutRequest, unanswered bool) (proto.Message, error) {
 	if err := m.checkPut(r); err != nil {
 		return nil, err
+	}
+	if unanswered {
+		m.store(r)
+		return nil, nil
 	}
 	return m.putChecked(r), nil
 }
@@ -31,7 +36,7 @@ func (m *Machine) put(r *pb.PutRequest) (*pb.PutResponse, error) {
 // checkPut tells whether the put is possible. The lease is looked up first, as in etcd, whose error a request with both
 // faults shows.
 func (m *Machine) checkPut(r *pb.PutRequest) error {
-	if id := r.GetLease(); id != 0 && m.leases[id] == nil {
+	if id := r.GetLease(); id != 0 && !m.leases.has(id) {
 		return ErrLeaseNotFound
 	}
 	if r.GetIgnoreValue() || r.GetIgnoreLease() {
@@ -42,22 +47,29 @@ func (m *Machine) checkPut(r *pb.PutRequest) error {
 	return nil
 }
 
-// putChecked carries out a put that was checked, alone or with its transaction. One descent of the tree both finds the version to supersede and puts the new one in its
-// place, so the new one is completed when it is in the tree already. Its key is the request's memory, as its value is:
-// the request was given to the machine.
+// putChecked carries out a put that was checked, alone or with its transaction.
 func (m *Machine) putChecked(r *pb.PutRequest) *pb.PutResponse {
+	prev := m.store(r)
+	a := new(putResponse)
+	a.response.Header, a.header.Revision = &a.header, m.now()
+	if prev != nil && r.GetPrevKv() {
+		a.response.PrevKv = prev.KeyValue()
+	}
+	return &a.response
+}
+
+// store is putChecked without an answer; it returns the live version that it supersedes, if any. One descent of the tree
+// both finds that and puts the new one in its place, so the new one is completed when it is in the tree already. Its key
+// is the request's memory, as its value is: they were given to the machine.
+func (m *Machine) store(r *pb.PutRequest) (prev *Version) {
 	v := &Version{Key: text(r.GetKey()), Value: r.GetValue(), Lease: r.GetLease(), Count: 1}
 	m.stamp(v)
 	m.counts.Puts++
 	m.counts.PutBytes += int64(len(v.Key) + len(v.Value))
-	a := new(putResponse)
-	a.response.Header, a.header.Revision = &a.header, v.Mod
-
-	prev, _ := m.live.Set(v.Key, v)
-	if prev == nil {
+	if prev, _ = m.live.Set(v.Key, v); prev == nil {
 		v.Create = v.Mod
 		m.write(v, m.buried(v.Key))
-		return &a.response
+		return nil
 	}
 	v.Create, v.Count = prev.Create, prev.Count+1
 	if r.GetIgnoreValue() {
@@ -66,11 +78,8 @@ func (m *Machine) putChecked(r *pb.PutRequest) *pb.PutResponse {
 	if r.GetIgnoreLease() {
 		v.Lease = prev.Lease
 	}
-	if r.GetPrevKv() {
-		a.response.PrevKv = prev.KeyValue()
-	}
 	m.write(v, prev)
-	return &a.response
+	return prev
 }
 
 // buried takes the tombstone of a key out of the dead tree, nil when nothing is known of the key.

@@ -1,0 +1,92 @@
+package rpc
+
+import (
+	"errors"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/front"
+)
+
+// renewalsMax is how many renewals of a stream are read ahead, and so how many are made together.
+const renewalsMax = 512
+
+// LeaseKeepAlive renews the leases that the stream names, and answers in their order. Those that have come meanwhile are
+// one question to the leader and one confirmation by a quorum. A lease that has ended is answered with a TTL of 0, not
+// with an error.
+func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	ctx := stream.Context()
+	var leaderless <-chan struct{} // a client that waits between two renewals is told, too
+	if requiresLeader(ctx) {
+		if leaderless = s.node.Leaderless(); !s.node.HasLeader() {
+			return wireError(ErrNoLeader)
+		}
+	}
+	asked := make(chan int64, renewalsMax)
+	var ended error // set before asked is closed
+	s.receivers.Go(func() {
+		defer close(asked)
+		ended = receiveRenewals(stream, asked)
+	})
+	for {
+		select {
+		case id, open := <-asked:
+			if !open {
+				return ended
+			}
+			ids := []int64{id}
+			for len(ids) < renewalsMax && len(asked) > 0 {
+				ids = append(ids, <-asked)
+			}
+			if err := s.renew(stream, ids); err != nil {
+				return err
+			}
+		case <-leaderless:
+			return wireError(ErrNoLeader)
+		case <-ctx.Done():
+			return wireError(ctx.Err())
+		}
+	}
+}
+
+// receiveRenewals passes on the ids that a client sends, until it has no more or the stream ends.
+func receiveRenewals(stream pb.Lease_LeaseKeepAliveServer, asked chan<- int64) error {
+	for {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case asked <- r.ID:
+		case <-stream.Context().Done():
+			return wireError(stream.Context().Err())
+		}
+	}
+}
+
+// renew renews leases and answers for them, in one write where the stream allows it.
+func (s *Lease) renew(stream pb.Lease_LeaseKeepAliveServer, ids []int64) error {
+	// The header is read before the renewal, so that its revision can not be
+	// later than a revocation that the renewal did not see.
+	header := &pb.ResponseHeader{}
+	s.store.FillHeader(header)
+	ttls, err := s.lessor.RenewAll(stream.Context(), ids)
+	if err != nil {
+		return wireError(err)
+	}
+	send := stream.SendMsg
+	if holder := front.HolderOf(stream.Context()); holder != nil {
+		send = holder.HoldMsg
+		defer holder.Flush()
+	}
+	for i, id := range ids {
+		if err := send(&pb.LeaseKeepAliveResponse{Header: header, ID: id, TTL: ttls[i]}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
