@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -91,4 +92,13 @@ func TestScenariosHaveNamesOfTheirOwn(t *testing.T) {
 	require.True(t, ours)
 	_, ours = findScenarios("put1")[0].on(harness.Latchkey)
 	require.False(t, ours, "the official client on both sides")
+}
+
+func TestCountersOfMembers(t *testing.T) {
+	const syncs = "etcd_disk_wal_fsync_duration_seconds_count 12\n"
+	var c Counters
+	require.ErrorContains(t, c.parse(strings.NewReader(syncs)), "go_memstats_mallocs_total")
+	require.NoError(t, c.parse(strings.NewReader(syncs+"go_memstats_mallocs_total 5\ngo_memstats_alloc_bytes_total 1.5e+03\n")))
+	require.Equal(t, Counters{Syncs: 13, MostSyncs: 10, Allocations: 9, Bytes: 3000},
+		counted([]Counters{{Syncs: 2}, {Syncs: 9, Allocations: 1}}, []Counters{c, c}))
 }

@@ -5,14 +5,15 @@
 //	go run ./bench -scenario recipes,typed          # the other groups of scenarios
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
+//	go run ./bench -scenario put512 -rate 7000      # latency at a fixed rate of arrivals
 //	go run ./bench -only etcd                       # one side alone
 //	go run ./bench -scenario failover -trials 20    # kill -9 of the leader
 //	go run ./bench -scenario hang,stop -trials 20   # SIGSTOP of the leader, and its planned stop
 //
 // # Scenarios
 //
-// Those of the group "official" use the same official etcd client on both sides.
-// Those of "typed" do the same work, on latchkey through this project's client, of
+// Those of "official" and "shapes" use the official etcd client on both sides.
+// Those of "typed" do the work of "official", on latchkey through this project's client, of
 // which a program has one for all its goroutines; the official ones are as many as
 // -conns says, on either side.
 // Those of "recipes" put this project's recipes, over its client on latchkey,
@@ -44,4 +45,8 @@
 // merged, never averaged. "CPU us/op" is the user and system time of the three
 // server processes in the window over the operations of the window: it is the
 // steadiest figure on a machine that other programs share.
+//
+// A second table has the time of each process, and what the members' own metrics
+// say: allocations, and syncs of the log. A batch is one sync of the member that
+// has most.
 package main

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,19 +23,21 @@ const (
 
 // Run is one measurement of one scenario on one cluster.
 type Run struct {
-	Scenario  string        `json:"scenario"`
-	Kind      harness.Kind  `json:"kind"`
-	Pair      int           `json:"pair"`
-	Ops       int64         `json:"ops"`
-	Window    time.Duration `json:"window_ns"`
-	P50       time.Duration `json:"p50_ns"`
-	P99       time.Duration `json:"p99_ns"`
-	ServerCPU time.Duration `json:"server_cpu_ns"` // all members, in the window
-	ClientCPU time.Duration `json:"client_cpu_ns"` // this process, in the window
-	Errors    int64         `json:"errors"`
-	Steal     float64       `json:"steal"` // share of the machine's time that its host took
-	Load      string        `json:"load"`
-	Note      string        `json:"note,omitempty"` // what else was seen
+	Scenario  string          `json:"scenario"`
+	Kind      harness.Kind    `json:"kind"`
+	Pair      int             `json:"pair"`
+	Ops       int64           `json:"ops"`
+	Window    time.Duration   `json:"window_ns"`
+	P50       time.Duration   `json:"p50_ns"`
+	P99       time.Duration   `json:"p99_ns"`
+	ServerCPU time.Duration   `json:"server_cpu_ns"` // all members, in the window
+	MemberCPU []time.Duration `json:"member_cpu_ns"` // the same of each, ascending
+	Counters  Counters        `json:"counters"`      // from just before the window to just after it
+	ClientCPU time.Duration   `json:"client_cpu_ns"` // this process, in the window
+	Errors    int64           `json:"errors"`
+	Steal     float64         `json:"steal"` // share of the machine's time that its host took
+	Load      string          `json:"load"`
+	Note      string          `json:"note,omitempty"` // what else was seen
 
 	latency *histogram
 }
@@ -64,6 +67,7 @@ type env struct {
 	clients  []*client.Client   // the same of this project's
 	workers  int
 	duration time.Duration
+	rate     int // operations a second that closedLoop starts; 0 for as many as are answered
 }
 
 // conn spreads the workers evenly over the connections.
@@ -128,13 +132,34 @@ type operation func(ctx context.Context, worker int) error
 
 // closedLoop runs op on every worker, each starting its next operation when
 // the previous one was answered, and measures the operations that end in the
-// window.
+// window. With a rate it is openLoop.
 func (e *env) closedLoop(ctx context.Context, op operation) (*Run, error) {
+	if e.rate > 0 {
+		return e.openLoop(ctx, op)
+	}
 	return e.loop(ctx, func(ctx context.Context, worker int, done count) error {
 		start := time.Now()
 		err := op(ctx, worker)
 		if err == nil {
 			done(time.Since(start))
+		}
+		return err
+	})
+}
+
+// openLoop starts operations by the clock. Latency counts from when one was due, so
+// that a stall is seen by all that it holds up, and not only by those under way.
+func (e *env) openLoop(ctx context.Context, op operation) (*Run, error) {
+	var started atomic.Int64
+	origin := time.Now()
+	return e.loop(ctx, func(ctx context.Context, worker int, done count) error {
+		due := origin.Add(time.Duration(started.Add(1)) * time.Second / time.Duration(e.rate))
+		if err := wait(ctx, time.Until(due)); err != nil {
+			return err
+		}
+		err := op(ctx, worker)
+		if err == nil {
+			done(time.Since(due))
 		}
 		return err
 	})
@@ -189,29 +214,9 @@ func (e *env) measure(ctx context.Context, work func(context.Context, *window), 
 	if err := wait(ctx, warmUp); err != nil {
 		return nil, err
 	}
-	r := &Run{Load: loadAverage()}
-	before, _, err := e.cluster.Usage()
+	r, err := e.observe(ctx, &w)
 	if err != nil {
 		return nil, err
-	}
-	own := ownCPU()
-	total, steal := cpuTimes()
-	start := time.Now()
-	w.open.Store(true)
-	err = wait(ctx, e.duration)
-	w.open.Store(false)
-	r.Window = time.Since(start)
-	if err != nil {
-		return nil, err
-	}
-	after, _, err := e.cluster.Usage()
-	if err != nil {
-		return nil, err
-	}
-	r.ClientCPU = ownCPU() - own
-	r.ServerCPU = after.CPU - before.CPU
-	if t, s := cpuTimes(); t > total {
-		r.Steal = float64(s-steal) / float64(t-total)
 	}
 	stop()
 	select {
@@ -227,6 +232,45 @@ func (e *env) measure(ctx context.Context, work func(context.Context, *window), 
 		return nil, fmt.Errorf("no operation succeeded: %w", *last)
 	}
 	return r, nil
+}
+
+// observe opens the window for its time, and returns what the processes spent in it.
+func (e *env) observe(ctx context.Context, w *window) (*Run, error) {
+	r := &Run{Load: loadAverage()}
+	counters, err := readCounters(ctx, e.cluster)
+	if err != nil {
+		return nil, err
+	}
+	_, before, err := e.cluster.Usage()
+	if err != nil {
+		return nil, err
+	}
+	own := ownCPU()
+	total, steal := cpuTimes()
+	start := time.Now()
+	w.open.Store(true)
+	err = wait(ctx, e.duration)
+	w.open.Store(false)
+	r.Window = time.Since(start)
+	if err != nil {
+		return nil, err
+	}
+	_, after, err := e.cluster.Usage()
+	if err != nil {
+		return nil, err
+	}
+	r.ClientCPU = ownCPU() - own
+	for i := range after {
+		r.MemberCPU = append(r.MemberCPU, after[i].CPU-before[i].CPU)
+		r.ServerCPU += r.MemberCPU[i]
+	}
+	slices.Sort(r.MemberCPU)
+	if t, s := cpuTimes(); t > total {
+		r.Steal = float64(s-steal) / float64(t-total)
+	}
+	later, err := readCounters(ctx, e.cluster)
+	r.Counters = counted(counters, later)
+	return r, err
 }
 
 func wait(ctx context.Context, d time.Duration) error {

@@ -33,6 +33,7 @@ type options struct {
 	duration  time.Duration
 	clients   int
 	conns     int
+	rate      int
 	members   int
 	scale     float64
 	flags     map[harness.Kind][]string
@@ -117,6 +118,7 @@ func parse(args []string) (*options, error) {
 	fs.DurationVar(&o.duration, "duration", 5*time.Second, "measured window of a run")
 	fs.IntVar(&o.clients, "clients", 0, "concurrent clients; 0 for each scenario's own number")
 	fs.IntVar(&o.conns, "conns", 16, "gRPC clients that the concurrent clients share")
+	fs.IntVar(&o.rate, "rate", 0, "start so many calls a second whatever the answers; 0 for each client's next after its last")
 	fs.IntVar(&o.members, "members", 3, "members of each cluster")
 	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale")
 	fs.StringVar(&o.jsonPath, "json", "", "write everything measured to this `file`")
@@ -153,7 +155,7 @@ func parse(args []string) (*options, error) {
 			return nil, fmt.Errorf("-scenario: no %q; there are %s", name, strings.Join(names, ", "))
 		}
 	}
-	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.scale <= 0 {
+	if o.pairs < 1 || o.trials < 1 || o.duration <= 0 || o.conns < 1 || o.members < 1 || o.clients < 0 || o.rate < 0 || o.scale <= 0 {
 		return nil, errors.New("counts and durations must be positive")
 	}
 	return o, nil
@@ -290,6 +292,7 @@ func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster)
 	if err != nil {
 		return nil, err
 	}
+	e.rate = o.rate
 	r, err := run(ctx, e)
 	if err = errors.Join(err, e.Close()); err != nil {
 		return nil, err

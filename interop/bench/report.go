@@ -99,6 +99,9 @@ func (r *Report) write(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
+	if err := r.writeCosts(w); err != nil {
+		return err
+	}
 	for _, run := range r.Runs {
 		if run.Note != "" {
 			fmt.Fprintf(w, "%s on %s, pair %d: %s\n", run.Scenario, run.Kind, run.Pair+1, run.Note)
@@ -135,7 +138,7 @@ func (r *Report) writeRow(w io.Writer, s scenario) {
 	cells = append(cells, latencyText(latchkey)...)
 	cells = append(cells, cpuText(etcd), cpuText(latchkey))
 	if c := ratios(latchkey, etcd, microsPerOp); len(c) > 0 {
-		cells = append(cells, fmt.Sprintf("%.2fx", median(c)))
+		cells = append(cells, fmt.Sprintf("%.3fx", median(c)))
 	} else {
 		cells = append(cells, "")
 	}

@@ -85,12 +85,13 @@ func (s *scaleRun) noteMemory(ctx context.Context, what string) error {
 	if err := wait(ctx, settleTime); err != nil {
 		return err
 	}
-	resident, peak, err := s.resident()
+	resident, largest, peak, err := s.resident()
 	if err != nil {
 		return err
 	}
 	s.note("resident "+what, "MB", float64(resident)/(1<<20))
-	s.note("  of that since the start", "MB", float64(resident-s.idle)/(1<<20))
+	s.note("  of the largest member", "MB", float64(largest)/(1<<20))
+	s.note("  since the start", "MB", float64(resident-s.idle)/(1<<20))
 	s.note("  most at any time", "MB", float64(peak)/(1<<20))
 	if s.profiles == "" || s.cluster.Kind != harness.Latchkey {
 		return nil
@@ -98,18 +99,19 @@ func (s *scaleRun) noteMemory(ctx context.Context, what string) error {
 	return memoryAll(ctx, s.cluster, s.profiles, s.result.Scenario)
 }
 
-// resident returns the resident bytes of a member, now and at most; the medians.
-func (s *scaleRun) resident() (now, most int64, err error) {
+// resident returns the resident bytes of a member: the median and the largest now,
+// and the median of their peaks.
+func (s *scaleRun) resident() (now, largest, most int64, err error) {
 	_, each, err := s.cluster.Usage()
 	if err != nil {
-		return 0, 0, err
+		return 0, 0, 0, err
 	}
 	var current, peak []float64
 	for _, u := range each {
 		current = append(current, float64(u.RSS))
 		peak = append(peak, float64(u.PeakRSS))
 	}
-	return int64(median(current)), int64(median(peak)), nil
+	return int64(median(current)), int64(slices.Max(current)), int64(median(peak)), nil
 }
 
 // measureScales measures every scenario of scale on fresh clusters, one at a
@@ -152,7 +154,7 @@ func measureScale(ctx context.Context, o *options, s scaleScenario, kind harness
 	}
 	defer func() { err = errors.Join(err, e.Close()) }()
 	run := &scaleRun{env: e, factor: o.scale, profiles: o.profiles, result: &Scale{Scenario: s.name, Kind: kind, Pair: pair}}
-	if run.idle, _, err = run.resident(); err != nil {
+	if run.idle, _, _, err = run.resident(); err != nil {
 		return nil, err
 	}
 	if run.usage, _, err = c.Usage(); err != nil {

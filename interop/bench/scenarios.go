@@ -69,6 +69,18 @@ var groups = []group{
 		{name: "hot16", what: "one concurrency.Mutex, 16 waiters: hand-offs", workers: 16, run: runHotMutex},
 		{name: "fan1000", what: "1000 watchers of one key: events delivered", workers: 1000, run: runFanOut},
 	}},
+	{"shapes", []scenario{
+		{name: "get1", what: "linearizable get, 1 client", workers: 1, run: runGet()},
+		{name: "txn8", what: "txn of 8 puts, 64 clients", workers: 64, run: runTxnPut},
+		{name: "mixed1to8", what: "a get for 8 puts, 64 clients", workers: 64, run: runMixed(1, 8)},
+		{name: "mixed1to1", what: "as many gets as puts", workers: 64, run: runMixed(1, 1)},
+		{name: "mixed8to1", what: "8 gets for a put", workers: 64, run: runMixed(8, 1)},
+		{name: "stm64", what: "concurrency.STM that reads and writes a key, 64 clients", workers: 64, run: runSTM},
+		{name: "renew", what: "4 streams that renew 250 leases each: renewals", workers: 4, run: runRenewals},
+		{name: "fan100", what: "100 watchers of one key: events delivered", workers: 100, run: runFanOut},
+		{name: "overload", what: "put, 4096 clients, beside a session of 2 s", workers: 4096, run: runOverload},
+		{name: "range10mb", what: "a range of 10 MB, 1 client", workers: 1, run: runLargeRange},
+	}},
 	{"typed", []scenario{
 		{name: "typed-put1", what: "put1, latchkey through package client, one for all", workers: 1, run: runPut, ours: runTypedPut},
 		{name: "typed-put64", what: "put64, as above", workers: 64, run: runPut, ours: runTypedPut, shared: true},

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/latchkey-go/latchkey/interop/harness"
+)
+
+// Counters are what the members of a cluster tell of their work, summed. Both
+// kinds have the same names for them.
+type Counters struct {
+	Syncs       float64 `json:"syncs"`       // of the log
+	MostSyncs   float64 `json:"most_syncs"`  // of one member, the leader as a rule: its batches
+	Allocations float64 `json:"allocations"` // objects
+	Bytes       float64 `json:"bytes"`       // allocated
+}
+
+// readCounters asks each member.
+func readCounters(ctx context.Context, c *harness.Cluster) ([]Counters, error) {
+	each := make([]Counters, len(c.Members))
+	for i, m := range c.Members {
+		if err := get(ctx, m.ClientURL+"/metrics", each[i].parse); err != nil {
+			return nil, err
+		}
+	}
+	return each, nil
+}
+
+func (c *Counters) parse(metrics io.Reader) (err error) {
+	wanted := map[string]*float64{
+		"etcd_disk_wal_fsync_duration_seconds_count": &c.Syncs,
+		"go_memstats_mallocs_total":                  &c.Allocations,
+		"go_memstats_alloc_bytes_total":              &c.Bytes,
+	}
+	for lines := bufio.NewScanner(metrics); lines.Scan() && err == nil; {
+		if name, value, _ := strings.Cut(lines.Text(), " "); wanted[name] != nil {
+			*wanted[name], err = strconv.ParseFloat(value, 64)
+			delete(wanted, name)
+		}
+	}
+	if err == nil && len(wanted) > 0 {
+		err = fmt.Errorf("metrics are missing: %v", slices.Sorted(maps.Keys(wanted)))
+	}
+	return err
+}
+
+// counted returns what was done between two readings.
+func counted(before, after []Counters) (sum Counters) {
+	for i, a := range after {
+		sum.Syncs += a.Syncs - before[i].Syncs
+		sum.MostSyncs = max(sum.MostSyncs, a.Syncs-before[i].Syncs)
+		sum.Allocations += a.Allocations - before[i].Allocations
+		sum.Bytes += a.Bytes - before[i].Bytes
+	}
+	return sum
+}
+
+// get hands the body at url to read.
+func get(ctx context.Context, url string, read func(io.Reader) error) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Accept-Encoding", "identity") // a compressor is a megabyte of the member's
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answers %s", url, resp.Status)
+	}
+	return read(resp.Body)
+}
+
+// writeCosts prints what an operation costs each side.
+func (r *Report) writeCosts(w io.Writer) error {
+	if len(r.Runs) == 0 {
+		return nil
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintln(t, "\nan operation of\ton\tmembers' CPU us\tclient's\tmembers' allocations\tbytes\toperations a batch\tsyncs a batch\t")
+	for _, s := range allScenarios() {
+		for _, kind := range []harness.Kind{harness.Etcd, harness.Latchkey} {
+			if runs := r.sideOf(s.name, kind); len(runs) > 0 && s.workers > 0 {
+				fmt.Fprintf(t, "%s\t%s\t%s\t\n", s.name, kind, runs.costs())
+			}
+		}
+	}
+	return t.Flush()
+}
+
+// costs returns the cells of one side, which has runs.
+func (s side) costs() string {
+	perOp := func(f func(*Run) float64) float64 {
+		return median(s.values(func(r *Run) float64 { return f(r) / float64(max(r.Ops, 1)) }))
+	}
+	var members []string
+	for i := range int(slices.Min(s.values(func(r *Run) float64 { return float64(len(r.MemberCPU)) }))) {
+		members = append(members, fmt.Sprintf("%.1f", perOp(func(r *Run) float64 { return r.MemberCPU[i].Seconds() * 1e6 })))
+	}
+	batches := "-\t-"
+	if most := perOp(func(r *Run) float64 { return r.Counters.MostSyncs }); most > 0 {
+		batches = fmt.Sprintf("%.1f\t%.1f", 1/most, perOp(func(r *Run) float64 { return r.Counters.Syncs })/most)
+	}
+	return fmt.Sprintf("%s\t%.1f\t%.1f\t%.0f\t%s", strings.Join(members, " + "),
+		perOp(func(r *Run) float64 { return r.ClientCPU.Seconds() * 1e6 }),
+		perOp(func(r *Run) float64 { return r.Counters.Allocations }),
+		perOp(func(r *Run) float64 { return r.Counters.Bytes }), batches)
+}
