@@ -50,7 +50,10 @@ func (r *Replica) Hurry() {
 	}
 }
 
+// patientMark is the Context of a follower's proposal whose commands are all patient. Raft has no use for that field there.
+const patientMark = "p"
+
 // lingering reports whether all that waits at a busy leader is patient. The order of its proposals stays as it is.
 func (r *Replica) lingering() bool {
-	return r.pace.busy() && r.queue.len() > 0 && !r.queue.pressing && len(r.held.messages) == 0 && len(r.changes.waiting) == 0
+	return r.pace.busy() && r.waiting() > 0 && !r.queue.pressing && !r.held.pressing && len(r.changes.waiting) == 0
 }

@@ -68,10 +68,14 @@ func (r *Replica) proposeChange(now view) {
 
 // propagate gives raft an entry to append or to pass on to the leader. False: it was dropped, or turned into nothing.
 func (r *Replica) propagate(typ raftpb.EntryType, data []byte, now view) bool {
-	m := &raftpb.Message{
+	m := r.proposal(typ, data)
+	return r.node.Step(m) == nil && r.changes.took(m, typ, now)
+}
+
+func (r *Replica) proposal(typ raftpb.EntryType, data []byte) *raftpb.Message {
+	return &raftpb.Message{
 		Type: raftpb.MsgProp.Enum(), From: new(r.cfg.ID), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}},
 	}
-	return r.node.Step(m) == nil && r.changes.took(m, typ, now)
 }
 
 // took notes that raft was given m, whose entry was of the type. On a leader it looks whether raft turned it down.

@@ -51,7 +51,7 @@ func (r *Replica) Deferred() bool {
 // long may a follower lag, and a commit wait for a member that has stopped.
 func (r *Replica) Flush() {
 	r.pace.flush()
-	r.queue.pressing = r.queue.len() > 0
+	r.queue.pressing, r.held.pressing = r.queue.len() > 0, len(r.held.messages) > 0
 }
 
 // SetWatched tells whether somebody waits for events at this member, so that its leader defers nothing.

@@ -88,6 +88,7 @@ type batch struct {
 	sent           uint64 // tick
 	hidden         bool   // an installed checkpoint may hold it
 	late           bool   // too old to be sent again
+	patient        bool   // the leader may keep it until another comes
 	change         bool   // of members; data is the configuration change
 }
 
@@ -131,6 +132,7 @@ func (r *Replica) propose(now view) {
 		case b.hidden, b.late:
 			unsettled = true
 		case b.change: // does not hold up others
+		case b.patient && r.queue.pressing: // waits for just that
 		default:
 			flying++
 		}
@@ -156,7 +158,11 @@ func (r *Replica) pack(now view) {
 	for _, p := range proposals {
 		data = appendCommand(data, p.Data)
 	}
-	if r.node.Propose(data) != nil {
+	m := r.proposal(raftpb.EntryNormal, data)
+	if b.patient = len(proposals) > 0 && !r.queue.pressing && now.role != Leader; b.patient {
+		m.Context = []byte(patientMark)
+	}
+	if r.node.Step(m) != nil {
 		r.blocked = true
 		return
 	}
@@ -269,6 +275,7 @@ type held struct {
 	messages []*raftpb.Message
 	commands int
 	bytes    int
+	pressing bool // one of them is not patient, or no longer
 }
 
 // maxHeldBytes bounds the proposals that wait for the next write; more are appended at once.
@@ -281,6 +288,7 @@ func (h *held) put(m *raftpb.Message) bool {
 		return false
 	}
 	h.messages, h.bytes = append(h.messages, m), h.bytes+n
+	h.pressing = h.pressing || string(m.GetContext()) != patientMark
 	h.commands += commandsIn(m.GetEntries()[0])
 	return true
 }
