@@ -11,7 +11,7 @@ type packing struct {
 
 const (
 	// packQuietBytes is what may be applied in a keepInterval in which there is little to do.
-	packQuietBytes = 64 << 10
+	packQuietBytes = 256 << 10
 	// packLeastBytes is what a load has to write at least.
 	packLeastBytes = 4 << 20
 	packKeys       = 256

@@ -24,6 +24,16 @@ const (
 	trimShare      = 8
 )
 
+const (
+	// A heap in which no more than snugLiveBytes live is collected in some milliseconds. It
+	// gets room for what is allocated between two looks, and at least roomLeastBytes.
+	snugLiveBytes  = 32 << 20
+	roomLeastBytes = 2 << 20
+	// percentStep keeps the collector's setting from changing at each look, which stops
+	// the world for a moment.
+	percentStep = 5
+)
+
 // heapState is what the runtime knows of the heap.
 type heapState struct {
 	taken uint64 // bytes that were ever allocated
@@ -39,6 +49,7 @@ type heapState struct {
 type trimmer struct {
 	last    uint64 // taken, at the last look
 	trimmed uint64 // taken, when it was last due
+	demand  uint64 // taken between two looks; it falls by half at most at each
 	quiet   int    // looks in a row at which little had been taken
 }
 
@@ -48,7 +59,7 @@ func (t *trimmer) due(h heapState) bool {
 	if h.taken-t.last >= trimQuietBytes {
 		t.quiet = 0
 	}
-	t.last = h.taken
+	t.demand, t.last = max(h.taken-t.last, t.demand/2), h.taken
 	least := max(trimLeastBytes, h.live/trimShare)
 	if t.quiet < trimQuietLooks || h.held < h.live+least || h.taken-t.trimmed < least {
 		return false
@@ -57,10 +68,22 @@ func (t *trimmer) due(h heapState) bool {
 	return true
 }
 
+// percent returns the collector's setting for the load that due has seen. A member
+// is seldom idle, and under a light load the room for a heavy one is most of a small
+// heap. The price is half a second of frequent collections when a heavy one begins.
+func (t *trimmer) percent(h heapState) int {
+	if h.live > snugLiveBytes {
+		return gcPercent
+	}
+	percent := 100 * max(t.demand, roomLeastBytes) / (h.live + ballastBytes)
+	return int(min(percent-percent%percentStep+percentStep, gcPercent))
+}
+
 // trim gives memory back until done is closed: pages of the program when there are
 // many, and what is free of the heap when there is little to do.
 func trim(done <-chan struct{}, log *slog.Logger) {
 	var t trimmer
+	percent := gcPercent
 	ticks := time.NewTicker(trimInterval)
 	defer ticks.Stop()
 	for look := 1; ; look++ {
@@ -69,7 +92,12 @@ func trim(done <-chan struct{}, log *slog.Logger) {
 			return
 		case <-ticks.C:
 		}
-		heap := t.due(readHeap())
+		h := readHeap()
+		heap := t.due(h)
+		if next := t.percent(h); next != percent && ballast.Load() != nil { // else GOGC is the user's
+			percent = next
+			debug.SetGCPercent(percent)
+		}
 		if heap {
 			runtime.GC() // a sync.Pool lets go of what it holds at the second collection
 			debug.FreeOSMemory()

@@ -69,3 +69,19 @@ func TestMemberStartsBesideAnother(t *testing.T) {
 	require.NotNil(t, first)
 	require.Same(t, first, ballast.Load())
 }
+
+func TestRoomOfASmallHeapFollowsTheLoad(t *testing.T) {
+	const mib = 1 << 20
+	var tr trimmer
+	h := heapState{live: 16 * mib}
+	look := func(taken uint64) int {
+		h.taken += taken
+		tr.due(h)
+		return tr.percent(h)
+	}
+	require.Equal(t, 10, look(0))
+	require.Equal(t, gcPercent, look(32*mib), "at once")
+	require.Equal(t, []int{gcPercent, 30, 15, 10}, []int{look(mib), look(mib), look(mib), look(mib)})
+	h.live = snugLiveBytes + 1
+	require.Equal(t, gcPercent, look(0), "a large heap is dear to collect")
+}

@@ -1,5 +1,7 @@
 package state
 
+import "slices"
+
 // sweep is the progress of physical compaction: passes over all keys, live and dead together, in order. One cursor for
 // both trees means that a key which changes trees during a pass is met neither twice nor never: behind the cursor it
 // was dealt with already, ahead of it it will be.
@@ -24,6 +26,8 @@ func (m *Machine) Sweep(limit int) (more bool) {
 			return false
 		}
 		*s = sweep{active: true, target: m.compact, done: s.done}
+		// A revision supersedes one version, as a rule.
+		m.pending.removed = slices.Grow(m.pending.removed, int(min(s.target-s.done, m.size.History/historyBytes(0, 0), removedHeld)))
 	}
 	type find struct {
 		v     *Version
