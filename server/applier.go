@@ -249,19 +249,34 @@ type answer struct {
 	err      error
 }
 
+// partCommands is how many commands are decoded and applied together, in whole
+// entries: they stay in the processor's cache, and readers get their turn.
+const partCommands = 256
+
 func (a *applier) apply(w *replica.Apply) error {
+	for rest := w.Entries; len(rest) > 0; {
+		n := 0
+		for commands := 0; n < len(rest) && commands < partCommands; n++ {
+			commands += len(rest[n].Commands)
+		}
+		if err := a.applyPart(&replica.Apply{Entries: rest[:n]}); err != nil {
+			return err
+		}
+		rest = rest[n:]
+	}
+	a.applied(w)
+	a.later.tell()
+	return nil
+}
+
+func (a *applier) applyPart(w *replica.Apply) error {
 	d := newDecoder()
 	defer d.done()
 	commands, err := d.decode(w)
 	if err != nil {
 		return err
 	}
-	if err := a.applyDecoded(w, commands, &a.later); err != nil {
-		return err
-	}
-	a.applied(w)
-	a.later.tell()
-	return nil
+	return a.applyDecoded(w, commands, &a.later)
 }
 
 func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, later *completions) error {

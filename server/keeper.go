@@ -122,7 +122,6 @@ func (k *keeper) save() error {
 	// Below the checkpoint's index they are of a machine that a received one replaces;
 	// at that index they are what was swept since.
 	if changes.Empty() || changes.Index < k.store.Meta().Index {
-		k.store.Rest()
 		return nil
 	}
 	began := time.Now()

@@ -288,6 +288,7 @@ func (l *loop) turn() *completions {
 	if l.closed {
 		return nil
 	}
+	l.waits.sweep(l.ticks, l.timeOut) // in each turn: the finished hold on to their requests
 	inputs := l.inbox.take(l.spare)
 	for i := range inputs {
 		l.feed(&inputs[i])
@@ -336,7 +337,6 @@ func (l *loop) advance(now time.Time) {
 		l.flush.cancel() // a tick flushes
 	}
 	l.ticks += uint64(due)
-	l.waits.sweep(l.ticks, l.timeOut)
 }
 
 // timeOut gives up on a request: what became of a write is then not known.

@@ -112,8 +112,8 @@ func (w *waiter) abandoned() bool {
 }
 
 // deadlines is the loop's list of those who wait, in the order in which they
-// came. Almost all finish in that order too, so looking at the front now and
-// then keeps it short.
+// came. Almost all finish in that order too, so looking at the front
+// keeps it short.
 type deadlines struct {
 	waits []deadline
 	head  int // waits[:head] are done with and empty

@@ -75,13 +75,6 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	return nil
 }
 
-// Rest lets go of the memory that the last Save leaves for the next one.
-func (s *Store) Rest() {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	s.arena = arena{}
-}
-
 // writer writes rows in a transaction. Its first error stays, and nothing is written after it.
 type writer struct {
 	tx    *bolt.Tx

@@ -79,8 +79,7 @@ func (r *Replica) vouched(m *raftpb.Message) bool {
 	if len(id) != readIDLen || binary.LittleEndian.Uint64(id[16:]) != now.term || now.role != Leader || !r.reads.ready(now) {
 		return false
 	}
-	voters := r.node.Status().Config.Voters
-	if _, ok := voters[0][m.GetFrom()]; !ok || len(voters[0]) > 3 || len(voters[1]) > 0 {
+	if r.voters() > 3 || !r.votes(m.GetFrom()) { // members change one at a time: no configuration is joint
 		return false
 	}
 	r.outbox = append(r.outbox, &raftpb.Message{

@@ -101,3 +101,11 @@ func (r *Replica) voters() int {
 	})
 	return n
 }
+
+// votes reports whether a member is a voter.
+func (r *Replica) votes(member uint64) (yes bool) {
+	r.node.WithProgress(func(id uint64, typ raft.ProgressType, _ tracker.Progress) {
+		yes = yes || id == member && typ == raft.ProgressTypePeer
+	})
+	return yes
+}
