@@ -25,10 +25,11 @@ const (
 )
 
 const (
-	// A heap in which no more than snugLiveBytes live is collected in some milliseconds. It
-	// gets room for what is allocated between two looks, and at least roomLeastBytes.
-	snugLiveBytes  = 32 << 20
+	// A heap in which no more than smallHeapBytes live is collected in some milliseconds,
+	// and has the room that its load needs: from roomLeastBytes to gcPercentMax.
+	smallHeapBytes = 48 << 20
 	roomLeastBytes = 2 << 20
+	gcPercentMax   = 150
 	// percentStep keeps the collector's setting from changing at each look, which stops
 	// the world for a moment.
 	percentStep = 5
@@ -68,15 +69,20 @@ func (t *trimmer) due(h heapState) bool {
 	return true
 }
 
-// percent returns the collector's setting for the load that due has seen. A member
-// is seldom idle, and under a light load the room for a heavy one is most of a small
-// heap. The price is half a second of frequent collections when a heavy one begins.
+// percent returns the collector's setting for the load that due has seen: gcPercent,
+// unless a small heap would then be collected less than once a second or more than
+// three times. A member is seldom idle, and under a light load the room for a heavy
+// one is most of its memory. The price is half a second of frequent collections when
+// a heavy one begins.
 func (t *trimmer) percent(h heapState) int {
-	if h.live > snugLiveBytes {
+	if h.live > smallHeapBytes {
 		return gcPercent
 	}
-	percent := 100 * max(t.demand, roomLeastBytes) / (h.live + ballastBytes)
-	return int(min(percent-percent%percentStep+percentStep, gcPercent))
+	percentFor := func(room uint64) int {
+		return (int(100*room/(h.live+ballastBytes))/percentStep + 1) * percentStep
+	}
+	aSecond := max(t.demand*uint64(time.Second/trimInterval), roomLeastBytes)
+	return min(max(gcPercent, percentFor(aSecond/3)), percentFor(aSecond), gcPercentMax)
 }
 
 // trim gives memory back until done is closed: pages of the program when there are

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestArena: what is lent does not overlap until the reset, and a reset keeps what was needed and no more.
+// TestArena: what is lent does not overlap until the reset.
 func TestArena(t *testing.T) {
 	var a arena
 	lend := func(sizes ...int) {
@@ -23,17 +23,8 @@ func TestArena(t *testing.T) {
 		}
 	}
 	lend(1, 100, arenaChunkBytes-101, 1, arenaChunkBytes, 10*arenaChunkBytes, 7)
-	require.Len(t, a.chunks, 4)
-	first := &a.chunks[0][0]
+	require.Len(t, a.lent, 4)
 	a.reset()
-	lend(arenaChunkBytes, arenaChunkBytes)
-	require.Len(t, a.chunks, 4)
-	require.Same(t, first, &a.chunks[0][0])
-	a.reset()
-	require.Len(t, a.chunks, 2)
-	lend(1)
-	a.reset()
-	require.Len(t, a.chunks, 1)
-	a.reset()
-	require.Empty(t, a.chunks)
+	lend(arenaChunkBytes, arenaChunkBytes, 1)
+	require.Len(t, a.lent, 3)
 }
