@@ -24,10 +24,17 @@ type Counters struct {
 	Bytes       float64 `json:"bytes"`       // allocated
 }
 
-// readCounters asks each member.
-func readCounters(ctx context.Context, c *harness.Cluster) ([]Counters, error) {
-	each := make([]Counters, len(c.Members))
-	for i, m := range c.Members {
+// countedPair is the one pair in which the members are asked: to answer takes them
+// megabytes, which would count as their memory a moment later.
+const countedPair = 0
+
+// readCounters asks each member, in that pair.
+func (e *env) readCounters(ctx context.Context) ([]Counters, error) {
+	if e.pair != countedPair {
+		return nil, nil
+	}
+	each := make([]Counters, len(e.cluster.Members))
+	for i, m := range e.cluster.Members {
 		if err := get(ctx, m.ClientURL+"/metrics", each[i].parse); err != nil {
 			return nil, err
 		}
@@ -91,29 +98,25 @@ func (r *Report) writeCosts(w io.Writer) error {
 	fmt.Fprintln(t, "\nan operation of\ton\tmembers' CPU us\tclient's\tmembers' allocations\tbytes\toperations a batch\tsyncs a batch\t")
 	for _, s := range allScenarios() {
 		for _, kind := range []harness.Kind{harness.Etcd, harness.Latchkey} {
-			if runs := r.sideOf(s.name, kind); len(runs) > 0 && s.workers > 0 {
-				fmt.Fprintf(t, "%s\t%s\t%s\t\n", s.name, kind, runs.costs())
+			if run := r.sideOf(s.name, kind)[countedPair]; run != nil && run.Ops > 0 {
+				fmt.Fprintf(t, "%s\t%s\t%s\t\n", s.name, kind, run.costs())
 			}
 		}
 	}
 	return t.Flush()
 }
 
-// costs returns the cells of one side, which has runs.
-func (s side) costs() string {
-	perOp := func(f func(*Run) float64) float64 {
-		return median(s.values(func(r *Run) float64 { return f(r) / float64(max(r.Ops, 1)) }))
-	}
+// costs returns the cells of a run.
+func (r *Run) costs() string {
+	ops, c := float64(r.Ops), r.Counters
 	var members []string
-	for i := range int(slices.Min(s.values(func(r *Run) float64 { return float64(len(r.MemberCPU)) }))) {
-		members = append(members, fmt.Sprintf("%.1f", perOp(func(r *Run) float64 { return r.MemberCPU[i].Seconds() * 1e6 })))
+	for _, cpu := range r.MemberCPU {
+		members = append(members, fmt.Sprintf("%.1f", cpu.Seconds()*1e6/ops))
 	}
 	batches := "-\t-"
-	if most := perOp(func(r *Run) float64 { return r.Counters.MostSyncs }); most > 0 {
-		batches = fmt.Sprintf("%.1f\t%.1f", 1/most, perOp(func(r *Run) float64 { return r.Counters.Syncs })/most)
+	if c.MostSyncs > 0 {
+		batches = fmt.Sprintf("%.1f\t%.1f", ops/c.MostSyncs, c.Syncs/c.MostSyncs)
 	}
-	return fmt.Sprintf("%s\t%.1f\t%.1f\t%.0f\t%s", strings.Join(members, " + "),
-		perOp(func(r *Run) float64 { return r.ClientCPU.Seconds() * 1e6 }),
-		perOp(func(r *Run) float64 { return r.Counters.Allocations }),
-		perOp(func(r *Run) float64 { return r.Counters.Bytes }), batches)
+	return fmt.Sprintf("%s\t%.1f\t%.1f\t%.0f\t%s",
+		strings.Join(members, " + "), r.ClientCPU.Seconds()*1e6/ops, c.Allocations/ops, c.Bytes/ops, batches)
 }

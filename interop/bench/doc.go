@@ -46,7 +46,7 @@
 // server processes in the window over the operations of the window: it is the
 // steadiest figure on a machine that other programs share.
 //
-// A second table has the time of each process, and what the members' own metrics
-// say: allocations, and syncs of the log. A batch is one sync of the member that
-// has most.
+// A second table, of the first pair, has the time of each process, and what the
+// members' own metrics say: allocations, and syncs of the log. A batch is one sync
+// of the member that has most.
 package main

@@ -65,6 +65,7 @@ type env struct {
 	cluster  *harness.Cluster
 	conns    []*clientv3.Client // one gRPC client each, over all members
 	clients  []*client.Client   // the same of this project's
+	pair     int
 	workers  int
 	duration time.Duration
 	rate     int // operations a second that closedLoop starts; 0 for as many as are answered
@@ -237,7 +238,7 @@ func (e *env) measure(ctx context.Context, work func(context.Context, *window), 
 // observe opens the window for its time, and returns what the processes spent in it.
 func (e *env) observe(ctx context.Context, w *window) (*Run, error) {
 	r := &Run{Load: loadAverage()}
-	counters, err := readCounters(ctx, e.cluster)
+	counters, err := e.readCounters(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -268,7 +269,7 @@ func (e *env) observe(ctx context.Context, w *window) (*Run, error) {
 	if t, s := cpuTimes(); t > total {
 		r.Steal = float64(s-steal) / float64(t-total)
 	}
-	later, err := readCounters(ctx, e.cluster)
+	later, err := e.readCounters(ctx)
 	r.Counters = counted(counters, later)
 	return r, err
 }

@@ -224,11 +224,10 @@ func measurePair(ctx context.Context, o *options, r *Report, pair int) (err erro
 			if run, _ := s.on(c.Kind); run == nil {
 				continue
 			}
-			run, err := measureOne(ctx, o, s, c)
+			run, err := measureOne(ctx, o, s, c, pair)
 			if err != nil {
 				return fmt.Errorf("%s on %s: %w", s.name, c.Kind, err)
 			}
-			run.Pair = pair
 			ops[c.Kind] += run.Ops
 			r.Runs = append(r.Runs, run)
 			progress("pair %d/%d  %-12s %-8s %9.0f/s  p50 %v  p99 %v  CPU %v/op, client's %v/op  load %s  errors %d", pair+1, o.pairs,
@@ -275,7 +274,7 @@ func measureMemory(ctx context.Context, o *options, r *Report, clusters []*harne
 	return nil
 }
 
-func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster) (*Run, error) {
+func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster, pair int) (*Run, error) {
 	workers := s.workers
 	if o.clients > 0 && workers > 0 {
 		workers = o.clients
@@ -292,12 +291,12 @@ func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	e.rate = o.rate
+	e.rate, e.pair = o.rate, pair
 	r, err := run(ctx, e)
 	if err = errors.Join(err, e.Close()); err != nil {
 		return nil, err
 	}
-	r.Scenario, r.Kind = s.name, c.Kind
+	r.Scenario, r.Kind, r.Pair = s.name, c.Kind, pair
 	return r, nil
 }
 
