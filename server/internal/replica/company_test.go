@@ -86,3 +86,30 @@ func TestPatientProposal(t *testing.T) {
 	c.proposeAs(leader, 10, Proposal{Patient: true})
 	require.Equal(t, 1, c.burst(leader, 0), "a leader with little to do keeps nothing")
 }
+
+// However many of a follower's proposals the leader keeps, the one that they wait for gets through.
+func TestPatientProposalsOfAFollower(t *testing.T) {
+	for name, event := range map[string]func(c *cluster){
+		"its own":      func(c *cluster) { c.propose(c.at(3), 10) },
+		"the leader's": func(c *cluster) { c.propose(c.at(1), 10) },
+		"a flush":      func(c *cluster) { c.at(1).Flush() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, leader := busyCluster(t, 3)
+			leader.syncs = 0
+			var kept []int
+			for range DefaultMaxBatchesInFlight {
+				kept = append(kept, c.proposeAs(c.at(3), 10, Proposal{Patient: true}))
+				c.settle()
+			}
+			require.Zero(t, leader.syncs)
+			require.True(t, leader.Deferred())
+			event(c)
+			c.settle()
+			for _, p := range kept {
+				require.Equal(t, 1, c.proposals[p].handed)
+			}
+			require.Equal(t, 1, leader.syncs)
+		})
+	}
+}

@@ -19,8 +19,9 @@ const watchedMark = "w"
 
 // pace spares the followers of a busy leader what nobody waits for. A commit needs the quickest followers that make a quorum
 // with the leader; for the others the entries of many commits are joined in one message, which is one wake-up and one sync.
-// The news of a commit goes with later entries. A follower whose own clients wait, for a write, a read or events, gets
-// everything at once. (The idea is the thrift of Moraru et al., SOSP 2013; figures are in docs/decisions/0013.)
+// The news of a commit goes with later entries. A follower whose own clients wait, for a read or events, gets everything
+// at once, and one that has proposed until that is committed.
+// (The idea is the thrift of Moraru et al., SOSP 2013; figures are in docs/decisions/0013.)
 //
 // Nothing here but withholdCommit bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
 // continue each other say together what one would that raft made later. Nor on liveness: [Replica.Flush] and every tick send
@@ -30,6 +31,7 @@ type pace struct {
 	followers []*follower       // voters that keep up, who acknowledged most first; none unless this is a busy leader
 	needed    int               // of them, for a quorum
 	due       []*raftpb.Message // waited, and go with the next Work
+	lone      bool              // the last append is one follower's proposal, and nothing waits behind it
 	watched   bool              // this member has watches
 }
 
@@ -38,6 +40,9 @@ type follower struct {
 	id, match uint64
 	told      uint64          // the commit index that it was sent last
 	eager     int             // for so many ticks it gets everything at once
+	writing   int             // for so many ticks it counts as one whose clients write
+	proposed  bool            // since the last append
+	awaits    uint64          // the last index of the append that has its newest proposal
 	deferred  *raftpb.Message // nil when nothing waits
 	bytes     int             // of its entries
 }
@@ -75,7 +80,7 @@ func (r *Replica) tickPace() {
 	})
 	p.followers = slices.DeleteFunc(before, func(f *follower) bool { return !slices.Contains(keepUp, f.id) })
 	for _, f := range p.followers {
-		f.eager = max(0, f.eager-1)
+		f.eager, f.writing = max(0, f.eager-1), max(0, f.writing-1)
 	}
 	for _, id := range keepUp {
 		if p.rank(id) < 0 { // its first tick shows how quick it is, and whether its clients wait
@@ -86,9 +91,9 @@ func (r *Replica) tickPace() {
 
 func (p *pace) busy() bool { return len(p.followers) > 0 }
 
-// anyEager reports whether clients wait at some follower.
+// anyEager reports whether clients have waited at some follower lately.
 func (p *pace) anyEager() bool {
-	return slices.ContainsFunc(p.followers, func(f *follower) bool { return f.eager > 0 })
+	return slices.ContainsFunc(p.followers, func(f *follower) bool { return f.eager > 0 || f.writing > 0 })
 }
 
 func (p *pace) rank(id uint64) int {
@@ -110,6 +115,12 @@ func (p *pace) stop() {
 // appended counts an append. A change of members changes who is needed.
 func (p *pace) appended(entries []*raftpb.Entry) {
 	p.appends++
+	p.lone = false
+	for _, f := range p.followers {
+		if f.proposed {
+			f.proposed, f.awaits, p.lone = false, entries[len(entries)-1].GetIndex(), len(entries) == 1
+		}
+	}
 	if changesMembers(entries) {
 		p.stop()
 	}
@@ -123,7 +134,9 @@ func (p *pace) heard(m *raftpb.Message, ticks int) {
 	}
 	f := p.followers[i]
 	switch m.GetType() {
-	case raftpb.MsgProp, raftpb.MsgReadIndex:
+	case raftpb.MsgProp:
+		f.proposed, f.writing = true, ticks
+	case raftpb.MsgReadIndex:
 		f.eager = ticks
 	case raftpb.MsgAppResp:
 		if m.GetReject() || string(m.GetContext()) == watchedMark {
@@ -156,8 +169,12 @@ func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
 		}
 		f.join(m)
 	}
+	needed := p.needed
+	if p.lone && slices.ContainsFunc(p.followers[min(needed, len(p.followers)):], (*follower).owed) {
+		needed-- // it has to write the entry before its clients are answered, and so stands in for a quicker one
+	}
 	for i, f := range p.followers {
-		if f.eager > 0 || f.bytes >= maxDeferredBytes || i < p.needed && len(f.deferred.GetEntries()) > 0 {
+		if f.waits() || f.bytes >= maxDeferredBytes || i < needed && f.lacksUncommitted() {
 			f.withholdCommit()
 			out = f.release(out)
 		}
@@ -168,11 +185,23 @@ func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
 	return out
 }
 
+// owed reports whether the follower has yet to be told that its proposal is committed.
+func (f *follower) owed() bool { return f.told < f.awaits }
+
+// waits reports whether clients of the follower wait for what it gets.
+func (f *follower) waits() bool { return f.eager > 0 || f.owed() }
+
+// lacksUncommitted reports whether entries wait for the follower that are not committed without it.
+func (f *follower) lacksUncommitted() bool {
+	n := uint64(len(f.deferred.GetEntries()))
+	return n > 0 && f.deferred.GetIndex()+n > f.deferred.GetCommit()
+}
+
 // withholdCommit takes the news of a few commits out of the deferred message, as the follower would apply them before it
 // writes. The next commit or heartbeat brings it again. To know less is safe, with one exception: who has a change of
 // members must know that the one before it is committed, or it could campaign with a quorum that is two changes old.
 func (f *follower) withholdCommit() {
-	if m := f.deferred; f.eager == 0 && m.GetCommit() < f.told+untoldEntries && !changesMembers(m.GetEntries()) {
+	if m := f.deferred; !f.waits() && m.GetCommit() < f.told+untoldEntries && !changesMembers(m.GetEntries()) {
 		m.Commit = new(min(f.told, m.GetCommit()))
 	}
 }

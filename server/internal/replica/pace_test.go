@@ -60,7 +60,6 @@ func TestSparedFollowerTakesOver(t *testing.T) {
 
 func TestWhatEndsTheSparing(t *testing.T) {
 	for name, event := range map[string]func(c *cluster){
-		"a write":      func(c *cluster) { c.commit(c.at(3), 1) },
 		"a read":       func(c *cluster) { require.NoError(c.t, c.at(3).Read("read")) },
 		"a watch":      func(c *cluster) { c.at(3).SetWatched(true); c.at(1).Flush() },
 		"little to do": func(c *cluster) { c.tick(2) },
@@ -77,6 +76,31 @@ func TestWhatEndsTheSparing(t *testing.T) {
 			require.Equal(t, first.commands(), c.at(3).commands())
 		})
 	}
+}
+
+// A client that goes round the members waits for no flush, and each write costs the syncs of a quorum.
+func TestProposerStandsInForTheQuorum(t *testing.T) {
+	for _, n := range []int{3, 5} {
+		c, _ := busyCluster(t, n)
+		for i := range 4 * n {
+			for _, m := range c.members {
+				m.syncs = 0
+			}
+			c.commit(c.members[i%n], 1)
+			syncs := 0
+			for _, m := range c.members {
+				syncs += m.syncs
+			}
+			require.Equal(t, n/2+1, syncs, "write %d with %d members", i, n)
+		}
+	}
+}
+
+func TestNobodyElseWaitsForASlowProposer(t *testing.T) {
+	c, leader := busyCluster(t, 3)
+	c.lose = func(m *raftpb.Message) bool { return m.GetTo() == 3 }
+	require.Zero(t, c.burst(c.at(3), 1))
+	require.Equal(t, 2, c.burst(leader, 1))
 }
 
 func TestDeferredBytesAreBounded(t *testing.T) {
@@ -112,7 +136,8 @@ func TestChangeOfMembersComesWithTheCommitIndex(t *testing.T) {
 	for typ, want := range map[raftpb.EntryType]uint64{raftpb.EntryNormal: 10, raftpb.EntryConfChange: 12} {
 		p := pace{needed: 1, followers: []*follower{{id: 2, told: 10}}}
 		sent := p.filter([]*raftpb.Message{{
-			Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), Commit: new(uint64(12)), Entries: []*raftpb.Entry{{Type: &typ}},
+			Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), Index: new(uint64(12)), Commit: new(uint64(12)),
+			Entries: []*raftpb.Entry{{Type: &typ}},
 		}})
 		require.Equal(t, want, sent[0].GetCommit(), typ)
 	}

@@ -240,6 +240,7 @@ func (r *Replica) Work() (Work, bool) {
 	if w.Changed || now.transferee != 0 {
 		r.pace.stop()
 	}
+	r.pace.lone = r.pace.lone && r.waiting() == 0
 	w.Send = r.pace.filter(w.Send)
 	some := w.Changed || w.Append != nil || w.Apply != nil ||
 		len(w.Send) > 0 || len(w.Reads) > 0 || len(w.Retry) > 0 || len(w.Unknown) > 0
