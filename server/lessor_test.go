@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -168,5 +171,33 @@ func requireFullTTL(t *testing.T, l *lessor, leases int, ttl time.Duration, leav
 		if !ok || left < ttl-now.Sub(leaving) || left > ttl {
 			t.Fatalf("lease %d has %s left (%v), %s after the old leader began to leave", id+1, left, ok, now.Sub(leaving))
 		}
+	}
+}
+
+// The renewals of a stream are made together, and each has its own answer, in order.
+func TestRenewalsOfAStream(t *testing.T) {
+	const leases, ttl = 1500, 600
+	members := threeMembers(t)
+	grantMany(t, t.Context(), members[0], leases, ttl)
+	for _, m := range members {
+		conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		require.NoError(t, err)
+		defer conn.Close()
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+		require.NoError(t, err)
+		var want, got [][2]int64
+		for id := int64(1); id <= leases; id++ {
+			want = append(want, [2]int64{id, ttl}, [2]int64{leases + id, 0})
+		}
+		for _, w := range want {
+			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: w[0]}))
+		}
+		require.NoError(t, stream.CloseSend())
+		r, err := stream.Recv()
+		for ; err == nil; r, err = stream.Recv() {
+			got = append(got, [2]int64{r.ID, r.TTL})
+		}
+		require.ErrorIs(t, err, io.EOF)
+		require.Equal(t, want, got)
 	}
 }

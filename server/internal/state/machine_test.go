@@ -166,3 +166,17 @@ func newest(m *Machine, key string) *Version {
 	}
 	return v
 }
+
+// The checkpoint gets the removals of a sweep together, however often it asks meanwhile.
+func TestRemovalsWaitForTheEndOfTheirSweep(t *testing.T) {
+	const keys = 10
+	m := New(Config{})
+	for i := range 2 * keys {
+		m.Apply(uint64(i+1), 1, []Command{putOf(benchKey(i%keys), nil)})
+	}
+	m.Apply(2*keys+1, 1, []Command{{Kind: KindCompact, Request: &pb.CompactionRequest{Revision: m.Revision()}}})
+	for m.Sweep(3) {
+		require.Empty(t, m.TakeChanges().Removed)
+	}
+	require.Len(t, m.TakeChanges().Removed, keys)
+}

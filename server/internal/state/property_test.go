@@ -163,9 +163,16 @@ func (w *world) apply() {
 		batch[i] = w.command()
 	}
 	w.index++
-	others := w.copies(batch) // every second entry is of another member than the twin
-	for i := range others {
-		others[i].Unanswered = w.index%2 == 0
+	var decoder Decoder // the twin must keep nothing of its memory, nor of the entry's
+	defer decoder.Reset()
+	others := make([]Command, len(batch))
+	for i, c := range batch {
+		b, err := c.AppendTo(nil)
+		require.NoError(w, err)
+		defer clear(b)
+		others[i], err = decoder.Decode(b)
+		require.NoError(w, err)
+		others[i].Unanswered = w.index%2 == 0 // every second entry is of another member than the twin
 	}
 	got, twin := w.m.Apply(w.index, 3, w.copies(batch)), w.twin.Apply(w.index, 3, others)
 	require.Len(w, got, len(batch))

@@ -1,0 +1,41 @@
+package server
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	bolt "go.etcd.io/bbolt"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// A busy member writes runs of versions, which etcd does not read. One that was
+// stopped leaves a row for each.
+func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
+	const keys, rounds = 500, 3
+	members := threeMembers(t)
+	for range rounds {
+		txn := &pb.TxnRequest{}
+		for i := range keys {
+			put := &pb.PutRequest{Key: fmt.Append(nil, i)}
+			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+		}
+		_, err := backend{members[0]}.Propose(t.Context(), state.Command{Kind: state.KindTxn, Request: txn})
+		require.NoError(t, err)
+	}
+	rows := func(m *Server) (n int) {
+		db, err := bolt.Open(layout{root: m.cfg.DataDir}.db(), 0, &bolt.Options{ReadOnly: true})
+		require.NoError(t, err)
+		defer db.Close()
+		require.NoError(t, db.View(func(tx *bolt.Tx) error { n = tx.Bucket([]byte("key")).Stats().KeyN; return nil }))
+		return n
+	}
+	require.NoError(t, members[1].confirm(t.Context()))
+	require.NoError(t, members[1].keeper.saveNow(t.Context()))
+	require.NoError(t, members[0].Stop(t.Context()))
+	members[1].Kill()
+	require.Equal(t, keys*rounds, rows(members[0]))
+	require.Less(t, rows(members[1]), keys*rounds)
+}
