@@ -114,7 +114,7 @@ func (r *Run) costs() string {
 		members = append(members, fmt.Sprintf("%.1f", cpu.Seconds()*1e6/ops))
 	}
 	batches := "-\t-"
-	if c.MostSyncs > 0 {
+	if c.MostSyncs > r.Window.Seconds() { // more than a cluster writes by itself
 		batches = fmt.Sprintf("%.1f\t%.1f", ops/c.MostSyncs, c.Syncs/c.MostSyncs)
 	}
 	return fmt.Sprintf("%s\t%.1f\t%.1f\t%.0f\t%s",

@@ -13,6 +13,8 @@ const (
 	keepOutBytes = 1 << 10
 	// bigOutBytes is the size of the pooled buffers that larger writes take.
 	bigOutBytes = 64 << 10
+	// bulkOutBytes is that of those in which long answers leave, one after the other.
+	bulkOutBytes = outSoftBytes + bigOutBytes
 	// backlogMax is what may wait for a socket that takes nothing before the connection's reader stops: bytes. Answers
 	// to control frames and refusals count here; what streams send stays with them beyond outSoftBytes.
 	backlogMax = 1 << 20
@@ -26,15 +28,21 @@ const (
 	stallTimeout = 20 * time.Second
 )
 
-var bigBuffers = sync.Pool{New: func() any { return new([bigOutBytes]byte) }}
+var (
+	bigBuffers  = sync.Pool{New: func() any { return new([bigOutBytes]byte) }}
+	bulkBuffers = sync.Pool{New: func() any { return new([bulkOutBytes]byte) }}
+)
 
-// reserve makes room for n bytes in out, from the pool if that is enough. mu is held.
+// reserve makes room for n bytes in out, from a pool if that is enough. mu is held.
 func (c *conn) reserve(n int) {
-	need := len(c.out) + n
-	if need <= cap(c.out) || need <= keepOutBytes || need > bigOutBytes {
-		return
+	switch need, old := len(c.out)+n, c.out; {
+	case need <= cap(old) || need <= keepOutBytes:
+	case need <= bigOutBytes:
+		c.out = append(bigBuffers.Get().(*[bigOutBytes]byte)[:0], old...)
+	case need <= bulkOutBytes:
+		c.out = append(bulkBuffers.Get().(*[bulkOutBytes]byte)[:0], old...)
+		c.keep(old)
 	}
-	c.out = append(bigBuffers.Get().(*[bigOutBytes]byte)[:0], c.out...)
 }
 
 // crowded reports whether so much waits for the client to read that its reader has to stop. It is never true for what
@@ -68,7 +76,7 @@ func (c *conn) flush() bool {
 			c.abort()
 			return false
 		case n < len(b) || !c.settled():
-			c.s.wg.Go(func() { c.drain(b[n:]) }) // which has the duty of writing from now on
+			c.s.wg.Go(func() { c.drain(b, n) }) // which has the duty of writing from now on
 			return c.crowded()
 		}
 		c.keep(b)
@@ -81,13 +89,15 @@ func (c *conn) flush() bool {
 	return false
 }
 
-// keep keeps a written buffer for the next one, if it is small. mu is held.
+// keep keeps a buffer that nobody uses any more for the next one, if it is small or pooled. mu is held.
 func (c *conn) keep(b []byte) {
 	switch {
 	case cap(b) <= keepOutBytes:
 		c.spare = b[:0]
 	case cap(b) == bigOutBytes:
 		bigBuffers.Put((*[bigOutBytes]byte)(b[:bigOutBytes]))
+	case cap(b) == bulkOutBytes:
+		bulkBuffers.Put((*[bulkOutBytes]byte)(b[:bulkOutBytes]))
 	}
 }
 
@@ -155,10 +165,10 @@ func (a *attempt) try(fd uintptr) bool {
 	return true
 }
 
-// drain writes b and all that is added meanwhile, and waits for the socket.
-func (c *conn) drain(b []byte) {
+// drain writes b from an offset on and all that is added meanwhile, and waits for the socket.
+func (c *conn) drain(b []byte, from int) {
 	for {
-		n, err := c.writeAll(b)
+		n, err := c.writeAll(b[from:])
 		c.s.traffic.sent.Add(uint64(n))
 		c.mu.Lock()
 		if err != nil || c.closed {
@@ -167,6 +177,7 @@ func (c *conn) drain(b []byte) {
 			c.mu.Unlock()
 			return
 		}
+		c.keep(b)
 		c.resume()
 		c.sealPipes()
 		if len(c.out) == 0 {
@@ -176,8 +187,7 @@ func (c *conn) drain(b []byte) {
 			c.mu.Unlock()
 			return
 		}
-		b = c.out
-		c.out = nil
+		b, from, c.out = c.out, 0, nil
 		signal(c.roomy) // or at least there is progress
 		c.mu.Unlock()
 	}

@@ -214,6 +214,7 @@ func (st *stream) pump() {
 			}
 			return
 		}
+		c.reserve(int(n) + answerOverheadBytes)
 		st.writeHead(nil)
 		c.out = appendFrameHeader(c.out, int(n), frameData, 0, st.id)
 		c.out = append(c.out, o.pending[:n]...)
