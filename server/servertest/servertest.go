@@ -13,6 +13,7 @@ package servertest
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -193,13 +194,15 @@ func (c *Cluster) Leader() int {
 		if m == nil {
 			continue
 		}
-		id, err := m.WaitLeader(ctx)
-		if err != nil {
-			continue
-		}
-		for j := range c.configs {
-			if other := c.Member(j); other != nil && other.ID() == id {
-				return j
+		for id, err := m.WaitLeader(ctx); err == nil && ctx.Err() == nil; id, err = m.WaitLeader(ctx) {
+			for j := range c.configs {
+				if other := c.Member(j); other != nil && other.ID() == id {
+					return j
+				}
+			}
+			// It still believes in one that is down. A read waits until it knows better.
+			if _, err := m.Client().Get(ctx, "leader"); errors.Is(err, client.ErrClosed) {
+				break
 			}
 		}
 	}
