@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 )
@@ -11,8 +12,9 @@ import (
 // of which may lead and would be refused for ever. Those it knows are asked, and
 // whom they name is let in until the log says who the members are.
 type acquaintance struct {
-	s    *Server
-	news chan uint64 // capacity 1: a stranger came
+	s      *Server
+	warned uint64      // the last stranger about whom nobody could be asked
+	news   chan uint64 // capacity 1: a stranger came
 }
 
 // acquaintPause is the least time between two rounds of questions.
@@ -58,13 +60,19 @@ func (a *acquaintance) ask(id uint64) {
 			urls = append(urls, m.PeerURLs...)
 		}
 	}
-	if len(urls) == 0 || known.knows(id) {
+	if known.knows(id) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.stopped, joinTimeout)
-	defer cancel()
-	f, err := s.inquireAll(ctx, urls)
-	if err != nil || f.cluster != s.identity.ClusterID {
+	f, ok := a.inquire(urls)
+	if !ok {
+		f, ok = a.inquire(a.named())
+	}
+	if !ok {
+		if a.warned != id {
+			a.warned = id
+			s.log.Warn("an unknown member calls, and none that this one knows answers: if they were all replaced, "+
+				"start this member again with the present ones in initial-cluster", "id", hex(id))
+		}
 		return
 	}
 	s.rosterMu.Lock()
@@ -78,4 +86,23 @@ func (a *acquaintance) ask(id uint64) {
 	}
 	s.roster = &next
 	s.connectMembers(&next)
+}
+
+// named returns the peer URLs of the others in Config.InitialCluster: the
+// operator's word, for a member that has outlived all that it knew.
+func (a *acquaintance) named() []string {
+	cluster, _ := parseCluster(a.s.cfg.InitialCluster) // none, if there is none
+	delete(cluster, a.s.cfg.Name)
+	return slices.Concat(slices.Collect(maps.Values(cluster))...)
+}
+
+// inquire returns the first answer from urls, and whether it is of this cluster.
+func (a *acquaintance) inquire(urls []string) (found, bool) {
+	if len(urls) == 0 {
+		return found{}, false
+	}
+	ctx, cancel := context.WithTimeout(a.s.stopped, joinTimeout)
+	defer cancel()
+	f, err := a.s.inquireAll(ctx, urls)
+	return f, err == nil && f.cluster == a.s.identity.ClusterID
 }

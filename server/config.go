@@ -32,8 +32,9 @@ type Config struct {
 
 	// InitialCluster lists the members of a new cluster as
 	// "name=peer-url,name=peer-url"; a member with two peer URLs is listed
-	// twice. Default: this member alone. It is read only when the data
-	// directory is empty, and must then be the same on every member.
+	// twice. Default: this member alone. When the data directory is empty
+	// it must be the same on every member. Later it only says whom to ask who
+	// the members are, should none answer that this one knows.
 	InitialCluster string
 	// InitialClusterState is "new" or "existing". Default "new".
 	InitialClusterState string

@@ -484,3 +484,23 @@ func TestMemberThatMissedAChange(t *testing.T) {
 	c.Restart(down)
 	require.Equal(t, i, c.Leader())
 }
+
+// TestMemberThatOutlivedAllItKnew has nobody left to vouch for the others, until
+// its operator names one of them.
+func TestMemberThatOutlivedAllItKnew(t *testing.T) {
+	ctx := testContext(t)
+	c := servertest.Three(t, loose)
+	c.Kill(0)
+	c.Leader()
+	c.Add(false)
+	heir := c.Add(false)
+	for _, gone := range []int{1, 2} {
+		_, err := c.Member(heir).Client().RemoveMember(ctx, c.Member(gone).ID())
+		require.NoError(t, err)
+		<-c.Member(gone).Done()
+	}
+	c.Config(0).InitialCluster = c.Config(heir).InitialCluster
+	c.Restart(0)
+	_, err := c.Member(0).Client().Put(ctx, "back", nil)
+	require.NoError(t, err)
+}

@@ -208,6 +208,9 @@ func (n *node) welcome(from uint64) bool {
 	if n.extra[from] || slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == from }) {
 		return true
 	}
+	if !slices.ContainsFunc(members, func(m state.Member) bool { return m.ID != n.id && !n.s.nodes[m.ID-1].gone }) {
+		members = n.s.truth.members // it has outlived all that it knew, says so, and its operator names the present ones
+	}
 	if len(members) > 0 {
 		other := n.s.nodes[members[n.s.rng.IntN(len(members))].ID-1]
 		n.s.net.call(n, other, func() {

@@ -35,6 +35,16 @@ func (w *network) heal() {
 	w.s.Loss, w.s.Duplicate, w.s.TailChance = 0, 0, 0
 }
 
+// calm returns when the links that keep the order have delivered what is on its way. Until then one late message holds up
+// all behind it, and the link is not healed.
+func (w *network) calm() time.Duration {
+	at := w.s.now
+	for _, link := range w.last {
+		at = max(at, link[0], link[1])
+	}
+	return at
+}
+
 func (w *network) delay() time.Duration {
 	d := w.s.Delay/4 + w.s.around(w.s.Delay)
 	if w.s.chance(w.s.TailChance) {

@@ -204,7 +204,7 @@ func (s *sim) checkLiveness() {
 		}
 		probe()
 	}
-	s.runUntil(s.now + 10*slowest)
+	s.runUntil(s.net.calm() + 10*slowest)
 	for i, n := range members {
 		if !slices.Contains(s.members(), n) {
 			continue // it was removed

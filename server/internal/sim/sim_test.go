@@ -136,6 +136,8 @@ func TestRegressions(t *testing.T) {
 	}{
 		{8, slowNetwork, "a follower asked for a read index again before the answer could come, for ever"},
 		{11, slowNetwork, "the same"},
+		{305, nil, "a member that had outlived all that it knew refused the others for ever"},
+		{928, nil, "a link counted as healed while a late message held it up"},
 		{5, nil, "the event window of the machine stayed over its limit"},
 		{21, nil, "the same after a compaction"},
 	} {
