@@ -147,7 +147,7 @@ func (st *stream) put(parts ...[]byte) {
 	for _, p := range parts {
 		size += len(p)
 	}
-	if size > bigOutBytes || !st.mayWrite(size) {
+	if !st.fits(size) {
 		for _, p := range parts {
 			st.out.pending = append(st.out.pending, p...)
 		}
@@ -159,27 +159,16 @@ func (st *stream) put(parts ...[]byte) {
 	c := st.c
 	c.reserve(size + answerOverheadBytes)
 	st.writeHead(nil)
-	room := 0 // in the last frame
+	c.out = appendFrameHeader(c.out, size, frameData, 0, st.id)
 	for _, p := range parts {
-		for len(p) > 0 {
-			if room == 0 {
-				room = min(size, c.maxFrame)
-				c.out = appendFrameHeader(c.out, room, frameData, 0, st.id)
-			}
-			n := min(len(p), room)
-			c.out = append(c.out, p[:n]...)
-			p, room, size = p[n:], room-n, size-n
-		}
+		c.out = append(c.out, p...)
 	}
 }
 
 // fits reports whether DATA of so many bytes may be written now, as one frame.
-func (st *stream) fits(size int) bool { return size <= st.c.maxFrame && st.mayWrite(size) }
-
-// mayWrite is fits for any number of frames.
-func (st *stream) mayWrite(size int) bool {
+func (st *stream) fits(size int) bool {
 	c := st.c
-	return len(st.out.pending) == 0 && int64(size) <= min(st.out.window, c.sendWindow) && len(c.out) < outSoftBytes
+	return len(st.out.pending) == 0 && size <= c.maxFrame && int64(size) <= min(st.out.window, c.sendWindow) && len(c.out) < outSoftBytes
 }
 
 // account takes DATA off the windows.

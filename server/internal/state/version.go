@@ -112,10 +112,7 @@ func (v *Version) discarded(rev int64) (older int, all bool) {
 // old one can be collected.
 func (v *Version) trimmed(n int) *Version {
 	c := *v
-	c.older = nil
-	if rest := v.older[n:]; len(rest) > 0 { // the key is still written to, and may well get as many again
-		c.older = append(make([]past, 0, 2*len(rest)), rest...)
-	}
+	c.older = append([]past(nil), v.older[n:]...)
 	return &c
 }
 
