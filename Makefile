@@ -39,7 +39,7 @@ fmt: ## format every Go file
 	gofmt -w $$(git ls-files '*.go')
 
 bench: ## measure against etcd on this machine (interop/bench)
-	cd interop && go run ./bench
+	cd interop && go run ./bench -pairs $(or $(PAIRS),3) -scenario typed,lock64,hotlock16,official,failover
 
 bench-scale: ## measure a million keys, leases and watches against etcd: make bench-scale SCALE=0.1
 	cd interop && go run ./bench -pairs 1 -scenario scale -scale $(or $(SCALE),1)

@@ -62,6 +62,8 @@ func requireSameDecoding(t testing.TB, b []byte, kind proto.Message) {
 	err := Unmarshal(mine, got)
 	clear(mine) // the message shares nothing with it
 	exact, ownedErr := UnmarshalOwned(slices.Clone(b), owned)
+	lent := fresh(kind)
+	require.Equal(t, wantErr == nil, new(Arena).Unmarshal(b, lent) == nil)
 	if wantErr != nil {
 		require.EqualError(t, err, wantErr.Error())
 		require.EqualError(t, ownedErr, wantErr.Error())
@@ -70,7 +72,7 @@ func requireSameDecoding(t testing.TB, b []byte, kind proto.Message) {
 	}
 	require.NoError(t, err)
 	require.NoError(t, ownedErr)
-	for _, m := range []proto.Message{got, owned} {
+	for _, m := range []proto.Message{got, owned, lent} {
 		require.True(t, proto.Equal(want, m), "%T of %q: want %v, got %v", want, b, want, m)
 		requireSameNils(t, want.ProtoReflect(), m.ProtoReflect())
 		requireCapped(t, m.ProtoReflect())

@@ -40,13 +40,14 @@ type heapState struct {
 	taken uint64 // bytes that were ever allocated
 	live  uint64 // that the last collection has found in use
 	held  uint64 // from the kernel, in use or not
+	free  uint64 // of that, whole pages that are not
 }
 
 // trimmer decides when memory is given back to the kernel. Go's runtime keeps what
 // the load of a while ago has needed: it collects garbage when as much was allocated
 // as lives, and returns what is free only above the goal of the last collection. A
 // member that was busy and is idle holds that for minutes. A collection costs what
-// lives, so there is one after a load and none while it lasts.
+// lives, so there is one when a load has ended or eased, and none while it lasts.
 type trimmer struct {
 	last    uint64 // taken, at the last look
 	trimmed uint64 // taken, when it was last due
@@ -81,8 +82,18 @@ func (t *trimmer) percent(h heapState) int {
 	percentFor := func(room uint64) int {
 		return (int(100*room/(h.live+ballastBytes))/percentStep + 1) * percentStep
 	}
-	aSecond := max(t.demand*uint64(time.Second/trimInterval), roomLeastBytes)
-	return min(max(gcPercent, percentFor(aSecond/3)), percentFor(aSecond), gcPercentMax)
+	return min(max(gcPercent, percentFor(t.aSecond()/3)), percentFor(t.aSecond()), gcPercentMax)
+}
+
+// aSecond returns the room for a second of the load.
+func (t *trimmer) aSecond() uint64 {
+	return max(t.demand*uint64(time.Second/trimInterval), roomLeastBytes)
+}
+
+// eased reports whether a small heap has more free pages than its load will need
+// again. The runtime would give them back with a hundredth of a processor.
+func (t *trimmer) eased(h heapState) bool {
+	return h.live <= smallHeapBytes && h.free > t.aSecond()+trimLeastBytes
 }
 
 // trim gives memory back until done is closed: pages of the program when there are
@@ -99,8 +110,9 @@ func trim(done <-chan struct{}, log *slog.Logger) {
 		case <-ticks.C:
 		}
 		h := readHeap()
-		heap := t.due(h)
-		if next := t.percent(h); next != percent && ballast.Load() != nil { // else GOGC is the user's
+		ours := ballast.Load() != nil // else GOGC is the user's
+		heap := t.due(h) || ours && t.eased(h)
+		if next := t.percent(h); ours && next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
@@ -134,7 +146,7 @@ func readHeap() heapState {
 		samples[i].Name = name
 	}
 	metrics.Read(samples[:])
-	h := heapState{taken: samples[0].Value.Uint64(), live: samples[1].Value.Uint64()}
+	h := heapState{taken: samples[0].Value.Uint64(), live: samples[1].Value.Uint64(), free: samples[4].Value.Uint64()}
 	for _, s := range samples[2:] {
 		h.held += s.Value.Uint64()
 	}
