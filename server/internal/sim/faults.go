@@ -87,11 +87,12 @@ func (s *sim) voted(n *node, m *raftpb.Message) {
 	}
 }
 
-// killLeader crashes a leader at a time when it has writes under way.
+// killLeader crashes a leader at a time when it has writes under way: of its own clients, or of a follower's.
 func (s *sim) killLeader(tries int) {
 	n := s.leader()
+	waits := func(m *node) bool { return m.up && m.lead == n.id && m.rep.Status().Pending > 0 }
 	switch {
-	case n != nil && n.rep.Status().Pending > 0:
+	case n != nil && slices.ContainsFunc(s.nodes, waits):
 		s.counts.LeaderKills++
 		s.crash(n, s.Outage)
 	case tries > 0:
