@@ -59,7 +59,7 @@ func TestRatiosPairRuns(t *testing.T) {
 func TestLongestGap(t *testing.T) {
 	start := time.Now()
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-	w := &writer{times: []time.Time{at(0), at(500), at(501), at(900), at(901)}}
+	w := &timeline{times: []time.Time{at(0), at(500), at(501), at(900), at(901)}}
 	require.Equal(t, 399*time.Millisecond, w.longestGap(at(600)))
 	require.Equal(t, time.Millisecond, w.longestGap(at(901)))
 }

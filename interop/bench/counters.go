@@ -42,13 +42,20 @@ func (e *env) readCounters(ctx context.Context) ([]Counters, error) {
 	return each, nil
 }
 
-func (c *Counters) parse(metrics io.Reader) (err error) {
-	wanted := map[string]*float64{
+func (c *Counters) parse(text io.Reader) error {
+	return metrics{
 		"etcd_disk_wal_fsync_duration_seconds_count": &c.Syncs,
 		"go_memstats_mallocs_total":                  &c.Allocations,
 		"go_memstats_alloc_bytes_total":              &c.Bytes,
-	}
-	for lines := bufio.NewScanner(metrics); lines.Scan() && err == nil; {
+	}.parse(text)
+}
+
+// metrics says where the values of some go, by their names.
+type metrics map[string]*float64
+
+func (m metrics) parse(text io.Reader) (err error) {
+	wanted := maps.Clone(m)
+	for lines := bufio.NewScanner(text); lines.Scan() && err == nil; {
 		if name, value, _ := strings.Cut(lines.Text(), " "); wanted[name] != nil {
 			*wanted[name], err = strconv.ParseFloat(value, 64)
 			delete(wanted, name)

@@ -9,6 +9,9 @@
 //	go run ./bench -only etcd                       # one side alone
 //	go run ./bench -scenario failover -trials 20    # kill -9 of the leader
 //	go run ./bench -scenario hang,stop -trials 20   # SIGSTOP of the leader, and its planned stop
+//	go run ./bench -scenario cut -trials 20         # the leader's packets to members are lost
+//	go run ./bench -scenario stress -pairs 1        # a sweep of rates, mass expiry, a follower's return
+//	go run ./bench -scenario h2load,soak -pairs 1   # a client in C; half an hour of load a side
 //
 // # Scenarios
 //
@@ -24,7 +27,11 @@
 // Those of "scale" have no rate: each fills a fresh cluster with one thing in
 // large numbers and notes what a member then holds, five seconds later, and how
 // long a member that was killed, or told to stop, is away. -scale 0.1 takes a
-// tenth of the numbers.
+// tenth of the numbers. Those of "stress", h2load and soak have fresh clusters too, and
+// heed -scale.
+//
+// A fault is seen by a client that writes 1,000 times a second, watches what it
+// writes, and holds a lock.
 //
 // # Method
 //

@@ -105,7 +105,7 @@ func parse(args []string) (*options, error) {
 	for _, f := range faults {
 		names = append(names, f.name)
 	}
-	names = append(names, scaleGroup)
+	names = append(names, scaleGroup, stressGroup)
 	for _, s := range scaleScenarios {
 		names = append(names, s.name)
 	}
@@ -181,7 +181,7 @@ func measureAll(ctx context.Context, o *options, r *Report) error {
 }
 
 // startAll starts one fresh cluster of each kind.
-func startAll(ctx context.Context, o *options) (clusters []*harness.Cluster, closeAll func() error, err error) {
+func startAll(ctx context.Context, o *options, network bool) (clusters []*harness.Cluster, closeAll func() error, err error) {
 	closeAll = func() error {
 		var errs []error
 		for _, c := range clusters {
@@ -190,7 +190,7 @@ func startAll(ctx context.Context, o *options) (clusters []*harness.Cluster, clo
 		return errors.Join(errs...)
 	}
 	for _, kind := range o.kinds {
-		c, err := harness.Start(ctx, harness.Config{Kind: kind, Members: o.members, Flags: o.flags[kind]})
+		c, err := harness.Start(ctx, harness.Config{Kind: kind, Members: o.members, Flags: o.flags[kind], Network: network})
 		if err != nil {
 			return nil, nil, errors.Join(err, closeAll())
 		}
@@ -200,7 +200,7 @@ func startAll(ctx context.Context, o *options) (clusters []*harness.Cluster, clo
 }
 
 func measurePair(ctx context.Context, o *options, r *Report, pair int) (err error) {
-	clusters, closeAll, err := startAll(ctx, o)
+	clusters, closeAll, err := startAll(ctx, o, false)
 	if err != nil {
 		return err
 	}
@@ -301,7 +301,7 @@ func measureOne(ctx context.Context, o *options, s scenario, c *harness.Cluster,
 }
 
 func measureFailovers(ctx context.Context, o *options, r *Report, of fault) (err error) {
-	clusters, closeAll, err := startAll(ctx, o)
+	clusters, closeAll, err := startAll(ctx, o, of.network)
 	if err != nil {
 		return err
 	}
@@ -309,19 +309,18 @@ func measureFailovers(ctx context.Context, o *options, r *Report, of fault) (err
 	for trial := range o.trials {
 		for i := range clusters {
 			c := clusters[(i+trial)%len(clusters)]
-			for _, p := range putters {
+			for _, p := range witnesses {
 				client, err := p.open(c)
 				if err != nil {
 					return err
 				}
-				f, err := failoverTrial(ctx, of, c, client)
-				if err = errors.Join(err, client.Close()); err != nil {
+				f := Failover{Fault: of.name, Kind: c.Kind, Client: p.name, Trial: trial}
+				if err := errors.Join(of.try(ctx, c, client, &f), client.Close()); err != nil {
 					return fmt.Errorf("%s of %s through the %s: %w", of.name, c.Kind, p.name, err)
 				}
-				f.Client, f.Trial = p.name, trial
 				r.Failovers = append(r.Failovers, f)
-				progress("%s %d/%d  %-8s %s: gap %v, %d succeeded, %d failed", of.name, trial+1, o.trials,
-					c.Kind, p.name, f.Gap.Round(time.Millisecond), f.Done, f.Failed)
+				progress("%s %d/%d  %-8s %s: gap %v, of events %v, %d failed", of.name, trial+1, o.trials,
+					c.Kind, p.name, f.Gap.Round(time.Millisecond), f.WatchGap.Round(time.Millisecond), f.Failed)
 			}
 		}
 	}

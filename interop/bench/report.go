@@ -111,7 +111,9 @@ func (r *Report) write(w io.Writer) error {
 	if err := r.writeScales(w); err != nil {
 		return err
 	}
-	r.writeFailovers(w)
+	if err := r.writeFailovers(w); err != nil {
+		return err
+	}
 	r.writeNoise(w)
 	return nil
 }
@@ -201,21 +203,6 @@ func (r *Report) writeMemory(w io.Writer) {
 		}
 	}
 	fmt.Fprintln(w)
-}
-
-func (r *Report) writeFailovers(w io.Writer) {
-	gaps := make(map[string][]float64)
-	failed := make(map[string]int64)
-	for _, f := range r.Failovers {
-		name := fmt.Sprintf("%s, longest gap of a 1 kHz writer, %s through the %s", f.Fault, f.Kind, f.Client)
-		gaps[name] = append(gaps[name], float64(f.Gap)/float64(time.Millisecond))
-		failed[name] += f.Failed
-	}
-	for _, name := range slices.Sorted(maps.Keys(gaps)) {
-		g := gaps[name]
-		fmt.Fprintf(w, "%s: median %.0f ms, least %.0f, most %.0f of %d (%d puts reported as failed)\n",
-			name, median(g), slices.Min(g), slices.Max(g), len(g), failed[name])
-	}
 }
 
 // writeNoise says what might make the figures worthless.

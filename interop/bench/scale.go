@@ -13,8 +13,11 @@ import (
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
-// scaleGroup names all scenarios of scale together.
-const scaleGroup = "scale"
+// Names for several scenarios of scale together.
+const (
+	scaleGroup  = "scale"
+	stressGroup = "stress"
+)
 
 // settleTime is between the end of the work and the look at the memory: what a
 // server gives back by itself, it gives back in that time.
@@ -23,28 +26,27 @@ const settleTime = 5 * time.Second
 // scaleScenario fills fresh clusters and says what that took, and what they hold
 // then. It is no rate: each figure is one number a cluster.
 type scaleScenario struct {
-	name string
-	what string
-	fill func(ctx context.Context, s *scaleRun) error
+	group string // or its own name
+	name  string
+	what  string
+	fill  func(ctx context.Context, s *scaleRun) error
 }
 
 var scaleScenarios = []scaleScenario{
-	{"keys1m", "1,000,000 keys of 256 bytes: resident memory, and restarts of a member", fillKeys},
-	{"leases1m", "1,000,000 idle leases: resident memory", fillLeases},
-	{"streams100k", "100,000 watch streams of one watch each: resident memory", fillStreams},
-	{"watches1m", "1,000,000 watches on 1,000 streams: resident memory", fillWatches},
+	{scaleGroup, "keys1m", "1,000,000 keys of 256 bytes: resident memory, and restarts of a member", fillKeys},
+	{scaleGroup, "leases1m", "1,000,000 idle leases: resident memory", fillLeases},
+	{scaleGroup, "streams100k", "100,000 watch streams of one watch each: resident memory", fillStreams},
+	{scaleGroup, "watches1m", "1,000,000 watches on 1,000 streams: resident memory", fillWatches},
+	{stressGroup, "sweep", "latency of puts at 10 to 90 % of each side's own most", sweepRates},
+	{stressGroup, "expiry100k", "100,000 leases with a key each that end together", expireLeases},
+	{stressGroup, "rejoin", "a follower catches up beside a writer, from the log and by a snapshot", rejoinFollower},
+	{"h2load", "h2load", "puts by a client in C", putByH2load},
+	{"soak", "soak", "half an hour of reads, writes and compactions", soak},
 }
 
-// findScale returns one scenario of scale by its name, or all.
+// findScale returns one scenario of scale by its name, or those of a group.
 func findScale(name string) []scaleScenario {
-	if name == scaleGroup {
-		return scaleScenarios
-	}
-	i := slices.IndexFunc(scaleScenarios, func(s scaleScenario) bool { return s.name == name })
-	if i < 0 {
-		return nil
-	}
-	return scaleScenarios[i : i+1]
+	return slices.DeleteFunc(slices.Clone(scaleScenarios), func(s scaleScenario) bool { return s.name != name && s.group != name })
 }
 
 // figure is one number of a scenario of scale.
@@ -148,7 +150,7 @@ func measureScale(ctx context.Context, o *options, s scaleScenario, kind harness
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	e, err := openEnv(c, scaleWorkers, o.conns, false, 0)
+	e, err := openEnv(c, scaleWorkers, o.conns, false, o.duration)
 	if err != nil {
 		return nil, err
 	}

@@ -76,7 +76,9 @@ func (s *scaleRun) noteCost(start time.Time, n int) error {
 	return nil
 }
 
-func scaleKey(i int) string { return fmt.Sprintf("bench/scale/%07d", i) }
+const scalePrefix = "bench/scale/"
+
+func scaleKey(i int) string { return fmt.Sprintf("%s%07d", scalePrefix, i) }
 
 // fillKeys puts the keys in transactions of preloadBatch, the fastest way on
 // both sides, and then restarts a member, killed and told.
@@ -112,33 +114,33 @@ func fillKeys(ctx context.Context, s *scaleRun) error {
 	return err
 }
 
-// restart notes how long a member is away: from its new start to the answer of a
-// linearizable read through it, and that nothing is missing.
+// restart notes how long a member is away, from its new start.
 func (s *scaleRun) restart(ctx context.Context, n int, how string, m *harness.Member, stop func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, restartDeadline)
-	defer cancel()
 	if err := stop(); err != nil {
 		return err
 	}
 	start := time.Now()
+	err := s.bringBack(ctx, m, n)
+	s.note("restart after "+how, "s", time.Since(start).Seconds())
+	return err
+}
+
+// bringBack starts a member, and returns when a linearizable read through it has counted n keys.
+func (s *scaleRun) bringBack(ctx context.Context, m *harness.Member, n int) error {
+	ctx, cancel := context.WithTimeout(ctx, restartDeadline)
+	defer cancel()
 	if err := m.Start(ctx); err != nil {
 		return err
 	}
-	s.note("restart after "+how+", until it says so", "s", time.Since(start).Seconds())
 	c, err := s.cluster.Client(m.ClientURL)
 	if err != nil {
 		return err
 	}
-	got, err := c.Get(ctx, scaleKey(0), clientv3.WithPrefix(), clientv3.WithCountOnly())
-	if err = errors.Join(err, c.Close()); err != nil {
-		return err
-	}
-	s.note("restart after "+how+", until a read is answered", "s", time.Since(start).Seconds())
-	all, err := s.conn(0).Get(ctx, strings.TrimSuffix(scaleKey(0), "0000000"), clientv3.WithPrefix(), clientv3.WithCountOnly())
-	if err == nil && (got.Count != 1 || all.Count != int64(n)) {
+	all, err := c.Get(ctx, scalePrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err == nil && all.Count != int64(n) {
 		err = fmt.Errorf("%d keys of %d after a restart", all.Count, n)
 	}
-	return err
+	return errors.Join(err, c.Close())
 }
 
 // fillLeases grants leases that nobody renews or uses.
