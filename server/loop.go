@@ -395,6 +395,9 @@ func (l *loop) work() {
 		if w.Changed {
 			l.out.changed(l.r.Status())
 		}
+		if l.suspect.outranks(w.Send) {
+			l.suspect.campaign(l.r)
+		}
 		if len(w.Send) > 0 {
 			l.out.send(w.Send)
 		}

@@ -79,7 +79,11 @@ func changesRoster(entries [][]state.Command) bool {
 func (s *Server) followMembers(r *roster) {
 	id := s.identity.MemberID
 	var elder []uint64
+	voters := 0
 	for _, m := range r.members {
+		if !m.Learner {
+			voters++
+		}
 		if !m.Learner && m.ID < id {
 			elder = append(elder, m.ID)
 		}
@@ -87,7 +91,7 @@ func (s *Server) followMembers(r *roster) {
 			s.learner.Store(m.Learner)
 		}
 	}
-	s.loop.do(func(*replica.Replica) { s.loop.suspect.elder = elder })
+	s.loop.do(func(*replica.Replica) { s.loop.suspect.elder, s.loop.suspect.voters = elder, voters })
 	s.rosterMu.Lock()
 	defer s.rosterMu.Unlock()
 	before := s.roster

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 )
 
@@ -21,6 +23,7 @@ type suspicion struct {
 	leader uint64   // suspected; 0 for none
 	ticks  int      // of suspicionTick since the connection broke
 	elder  []uint64 // the voters that campaign before this member
+	voters int
 	alive  func(id uint64) bool
 }
 
@@ -53,6 +56,21 @@ func (s *suspicion) campaignTick() int {
 	return forgetTicks + place*campaignTicks + 1
 }
 
+// outranks reports whether this member need not wait for its turn, given the messages
+// that it sends: it refuses the only other voter that is left, as it does one that a
+// busy leader has spared the last entries. Among more voters two might do so at once,
+// and split the vote.
+func (s *suspicion) outranks(sent []*raftpb.Message) bool {
+	return s.any() && s.ticks >= forgetTicks && s.voters == 3 && slices.ContainsFunc(sent, func(m *raftpb.Message) bool {
+		return m.GetType() == raftpb.MsgPreVoteResp && m.GetReject()
+	})
+}
+
+func (s *suspicion) campaign(r *replica.Replica) {
+	r.Campaign()
+	s.leader = 0
+}
+
 // any reports whether a leader is suspected.
 func (s *suspicion) any() bool { return s.leader != 0 }
 
@@ -68,7 +86,6 @@ func (s *suspicion) tick(r *replica.Replica) {
 	case leader != 0 || s.ticks > s.campaignTick():
 		s.leader = 0
 	case s.ticks == s.campaignTick():
-		r.Campaign()
-		s.leader = 0
+		s.campaign(r)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // TestWhoCampaignsFirst: whoever has led, one of the others campaigns at once, and no two at the same time.
@@ -18,5 +19,21 @@ func TestWhoCampaignsFirst(t *testing.T) {
 			}
 		}
 		require.Equal(t, []int{2, 5, 8, 11}, ticks, leader)
+	}
+}
+
+func TestWhoCampaignsOutOfTurn(t *testing.T) {
+	answer := func(reject bool) []*raftpb.Message {
+		return []*raftpb.Message{{Type: raftpb.MsgPreVoteResp.Enum(), Reject: &reject}}
+	}
+	second := suspicion{leader: 10, ticks: forgetTicks, voters: 3}
+	require.True(t, second.outranks(answer(true)))
+	require.False(t, second.outranks(answer(false)), "the other one wins")
+	for why, s := range map[string]suspicion{
+		"the leader is well":       {ticks: forgetTicks, voters: 3},
+		"it may still come back":   {leader: 10, voters: 3},
+		"others might do the same": {leader: 10, ticks: forgetTicks, voters: 5},
+	} {
+		require.False(t, s.outranks(answer(true)), why)
 	}
 }
