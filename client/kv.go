@@ -64,7 +64,11 @@ type DeleteResult struct {
 //
 // Errors: [ErrCompacted] and [ErrFutureRevision] for a read at a revision, and those of every call.
 func (c *Client) Get(ctx context.Context, key string, opts ...GetOption) (*GetResult, error) {
-	return c.get(ctx, OpGet(key, opts...).get)
+	resp, err := c.get(ctx, OpGet(key, opts...).get)
+	if err != nil {
+		return nil, err
+	}
+	return getResult(resp, c.ns), nil
 }
 
 // GetOne reads one key, or returns [ErrNotFound].
@@ -73,18 +77,19 @@ func (c *Client) GetOne(ctx context.Context, key string, opts ...ReadOption) (KV
 	for _, o := range opts {
 		o.applyGet(r)
 	}
-	res, err := c.get(ctx, r)
+	resp, err := c.get(ctx, r)
 	if err != nil {
 		return KV{}, err
 	}
-	if len(res.KVs) == 0 {
+	if len(resp.Kvs) == 0 {
 		return KV{}, fmt.Errorf("get %q: %w", key, ErrNotFound)
 	}
-	return res.KVs[0], nil
+	return keyValue(resp.Kvs[0], c.ns), nil
 }
 
-func (c *Client) get(ctx context.Context, r *getRequest) (*GetResult, error) {
-	req, err := r.wire(c.ns)
+// get uses r up.
+func (c *Client) get(ctx context.Context, r *getRequest) (*pb.RangeResponse, error) {
+	req, err := r.address(c.ns, &r.pb)
 	if err != nil {
 		return nil, &Error{Op: methodRange.name, Kind: err}
 	}
@@ -92,18 +97,16 @@ func (c *Client) get(ctx context.Context, r *getRequest) (*GetResult, error) {
 	if req.Serializable {
 		m = methodRangeLocal
 	}
-	var resp pb.RangeResponse
-	if err := c.core.call(ctx, m, req, &resp); err != nil {
-		return nil, err
-	}
-	return getResult(&resp, c.ns), nil
+	resp := new(pb.RangeResponse)
+	return resp, c.core.call(ctx, m, req, resp)
 }
 
 // Put writes a key. Without [WithLease] or [KeepLease], the key loses the lease that it had.
 //
 // Errors: [ErrLeaseNotFound], [ErrKeyNotFound] with KeepValue or KeepLease, [ErrUncertain], and those of every call.
 func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...PutOption) (*PutResult, error) {
-	req, err := OpPut(key, value, opts...).put.wire(c.ns)
+	r := OpPut(key, value, opts...).put
+	req, err := r.address(c.ns, &r.pb)
 	if err != nil {
 		return nil, &Error{Op: methodPut.name, Kind: err}
 	}

@@ -76,20 +76,26 @@ func (op Op) wire(ns string) (*pb.RequestOp, error) {
 	return nil, ErrInvalid // the zero Op
 }
 
-// The wire methods copy the message, as an Op may be used again and by clients with other namespaces. A single key must
-// not be empty: the server would say so, but with a namespace it can not know.
+// The wire methods copy the message, as an Op may be used again and by clients with other namespaces; address completes
+// one, which for a single call is the request's own. A single key must not be empty: the server would say so, but with a
+// namespace it can not know.
 
 func (r *getRequest) wire(ns string) (*pb.RangeRequest, error) {
-	if r.keys.single() && r.keys.key == "" {
-		return nil, ErrEmptyKey
-	}
-	keys, o := r.keys.in(ns), &r.pb
-	out := &pb.RangeRequest{
-		Key: []byte(keys.key), Limit: o.Limit, Revision: o.Revision, SortOrder: o.SortOrder, SortTarget: o.SortTarget,
+	o := &r.pb
+	return r.address(ns, &pb.RangeRequest{
+		Limit: o.Limit, Revision: o.Revision, SortOrder: o.SortOrder, SortTarget: o.SortTarget,
 		Serializable: o.Serializable, KeysOnly: o.KeysOnly, CountOnly: o.CountOnly,
 		MinModRevision: o.MinModRevision, MaxModRevision: o.MaxModRevision,
 		MinCreateRevision: o.MinCreateRevision, MaxCreateRevision: o.MaxCreateRevision,
+	})
+}
+
+func (r *getRequest) address(ns string, out *pb.RangeRequest) (*pb.RangeRequest, error) {
+	if r.keys.single() && r.keys.key == "" {
+		return nil, ErrEmptyKey
 	}
+	keys := r.keys.in(ns)
+	out.Key = []byte(keys.key)
 	if keys.end != "" {
 		out.RangeEnd = []byte(keys.end)
 	}
@@ -97,14 +103,19 @@ func (r *getRequest) wire(ns string) (*pb.RangeRequest, error) {
 }
 
 func (r *putRequest) wire(ns string) (*pb.PutRequest, error) {
+	// The value is shared, not copied: nothing writes to it.
+	return r.address(ns, &pb.PutRequest{
+		Value: r.pb.Value, Lease: r.pb.Lease,
+		PrevKv: r.pb.PrevKv, IgnoreValue: r.pb.IgnoreValue, IgnoreLease: r.pb.IgnoreLease,
+	})
+}
+
+func (r *putRequest) address(ns string, out *pb.PutRequest) (*pb.PutRequest, error) {
 	if r.key == "" {
 		return nil, ErrEmptyKey
 	}
-	// The value is shared, not copied: nothing writes to it.
-	return &pb.PutRequest{
-		Key: []byte(ns + r.key), Value: r.pb.Value, Lease: r.pb.Lease,
-		PrevKv: r.pb.PrevKv, IgnoreValue: r.pb.IgnoreValue, IgnoreLease: r.pb.IgnoreLease,
-	}, nil
+	out.Key = []byte(ns + r.key)
+	return out, nil
 }
 
 func (r *deleteRequest) wire(ns string) (*pb.DeleteRangeRequest, error) {

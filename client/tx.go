@@ -284,7 +284,7 @@ func (r *txRun) fetch(keys keyRange, limit int64) (*GetResult, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
-	res, err := r.client.get(r.ctx, &getRequest{
+	resp, err := r.client.get(r.ctx, &getRequest{
 		pb: pb.RangeRequest{Revision: int64(r.rev), Limit: limit}, keys: keys,
 	})
 	if err != nil {
@@ -292,6 +292,7 @@ func (r *txRun) fetch(keys keyRange, limit int64) (*GetResult, error) {
 		r.fail(err)
 		return nil, err
 	}
+	res := getResult(resp, r.client.ns)
 	if r.rev == 0 {
 		r.rev = res.Revision
 	}
