@@ -44,6 +44,9 @@ func (v *View) Get(key string) *Version {
 
 // AtMost reports whether a range has no more than n keys now. It visits n+1 keys at most.
 func (v *View) AtMost(n int, key, rangeEnd []byte) bool {
+	if len(rangeEnd) == 0 && n > 0 {
+		return true
+	}
 	v.reader.ascend(boundsOf(key, rangeEnd), func(*Version) bool {
 		n--
 		return n >= 0
