@@ -44,7 +44,7 @@ func (c *conn) changeWindows(change int64) error {
 		}
 	}
 	for _, st := range c.streams {
-		if change > 0 && len(st.out.pending) > 0 {
+		if change > 0 && st.out.pending.len() > 0 {
 			st.pump()
 		}
 	}
@@ -108,7 +108,7 @@ func (c *conn) windowUpdate(h frameHeader, b []byte) error {
 		c.resetStream(st, codeFlowControl)
 		return nil
 	}
-	if len(st.out.pending) > 0 {
+	if st.out.pending.len() > 0 {
 		st.pump()
 	}
 	return nil

@@ -408,8 +408,9 @@ func (c *conn) drop(st *stream) {
 	delete(c.streams, st.id)
 	st.ended()
 	c.held -= len(st.in.data)
-	c.unsent -= len(st.out.pending)
-	st.in.data, st.out.pending = nil, nil
+	c.unsent -= st.out.pending.len()
+	st.in.data = nil
+	st.out.pending.drop()
 	if st.pipe != nil {
 		st.pipe.abandon()
 	}

@@ -171,7 +171,7 @@ func (c *conn) pipeData(st *stream, b []byte) {
 				c.refuse(st, status.New(codes.ResourceExhausted, heldText))
 				return
 			}
-			if len(st.out.pending) <= pipeBacklogBytes {
+			if st.out.pending.len() <= pipeBacklogBytes {
 				p.resume()
 			}
 			p.heard = in.ended

@@ -392,7 +392,7 @@ func (st *stream) answer(m proto.Message) error {
 		case err != nil:
 			return status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
 		case !st.gone.Load() && st.out.status == nil:
-			st.out.pending = b
+			st.out.pending = backlogOf(b)
 			c.unsent += len(b)
 			st.end(statusOK, nil)
 		}

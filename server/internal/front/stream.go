@@ -57,7 +57,7 @@ type inbound struct {
 // outbound is what goes on a stream.
 type outbound struct {
 	window   int64
-	pending  []byte         // of DATA frames that are still to be made
+	pending  backlog        // of DATA frames that are still to be made
 	status   *status.Status // the call's end; nil until it has one
 	trailer  metadata.MD
 	headed   bool // the head was written
@@ -149,7 +149,7 @@ func (st *stream) put(parts ...[]byte) {
 	}
 	if !st.fits(size) {
 		for _, p := range parts {
-			st.out.pending = append(st.out.pending, p...)
+			st.out.pending.add(p)
 		}
 		st.c.unsent += size
 		st.pump()
@@ -168,7 +168,7 @@ func (st *stream) put(parts ...[]byte) {
 // fits reports whether DATA of so many bytes may be written now, as one frame.
 func (st *stream) fits(size int) bool {
 	c := st.c
-	return len(st.out.pending) == 0 && size <= c.maxFrame && int64(size) <= min(st.out.window, c.sendWindow) && len(c.out) < outSoftBytes
+	return st.out.pending.len() == 0 && size <= c.maxFrame && int64(size) <= min(st.out.window, c.sendWindow) && len(c.out) < outSoftBytes
 }
 
 // account takes DATA off the windows.
@@ -194,8 +194,8 @@ func (st *stream) pump() {
 	if o.finished || st.gone.Load() {
 		return
 	}
-	for len(o.pending) > 0 {
-		n := min(int64(len(o.pending)), o.window, c.sendWindow, int64(c.maxFrame))
+	for o.pending.len() > 0 {
+		n := min(int64(o.pending.len()), o.window, c.sendWindow, int64(c.maxFrame))
 		if n <= 0 || len(c.out) >= outSoftBytes {
 			if o.window > 0 && !o.queued { // who has no window of its own is resumed when that comes
 				o.queued = true
@@ -206,12 +206,11 @@ func (st *stream) pump() {
 		c.reserve(int(n) + answerOverheadBytes)
 		st.writeHead(nil)
 		c.out = appendFrameHeader(c.out, int(n), frameData, 0, st.id)
-		c.out = append(c.out, o.pending[:n]...)
-		o.pending = o.pending[n:]
+		c.out = append(c.out, o.pending.next(int(n))...)
 		c.unsent -= int(n)
 		st.account(int(n))
 	}
-	o.pending = nil
+	o.pending.drop()
 	if o.status != nil {
 		st.writeEnd()
 	} else if st.pipe != nil {

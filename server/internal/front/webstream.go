@@ -201,7 +201,7 @@ func (h *handler) sendBytes(p []byte) error {
 // HTTP that takes nothing for stallTimeout loses its stream, as it would its connection of HTTP/1.
 func (h *handler) awaitRoom() error {
 	st, c := h.st, h.st.c
-	for len(st.out.pending) > streamBacklogBytes && !st.gone.Load() {
+	for st.out.pending.len() > streamBacklogBytes && !st.gone.Load() {
 		c.mu.Unlock()
 		c.flush()
 		var stalled <-chan time.Time
