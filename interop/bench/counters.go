@@ -98,9 +98,6 @@ func get(ctx context.Context, url string, read func(io.Reader) error) error {
 
 // writeCosts prints what an operation costs each side.
 func (r *Report) writeCosts(w io.Writer) error {
-	if len(r.Runs) == 0 {
-		return nil
-	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "\nan operation of\ton\tmembers' CPU us\tclient's\tmembers' allocations\tbytes\toperations a batch\tsyncs a batch\t")
 	for _, s := range allScenarios() {

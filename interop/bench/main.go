@@ -250,6 +250,7 @@ func measureMemory(ctx context.Context, o *options, r *Report, clusters []*harne
 		m := Memory{Kind: c.Kind, Pair: pair, AfterOps: ops[c.Kind]}
 		for _, u := range each {
 			m.RSS = append(m.RSS, u.RSS)
+			m.FileRSS = append(m.FileRSS, u.FileRSS)
 			m.PeakRSS = append(m.PeakRSS, u.PeakRSS)
 		}
 		r.Memory = append(r.Memory, m)

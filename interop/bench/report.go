@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -17,6 +18,7 @@ type Memory struct {
 	Kind     harness.Kind `json:"kind"`
 	Pair     int          `json:"pair"`
 	RSS      []int64      `json:"rss"`      // a member each, bytes
+	FileRSS  []int64      `json:"file_rss"` // of that, pages of files
 	PeakRSS  []int64      `json:"peak_rss"` // a member each, bytes
 	Settled  []int64      `json:"settled"`  // the same as RSS, settleTime later
 	AfterOps int64        `json:"after_ops"`
@@ -88,6 +90,17 @@ func (r *Report) write(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])
 	}
+	if err := errors.Join(r.writeRates(w), r.writeScales(w), r.writeFailovers(w)); err != nil {
+		return err
+	}
+	r.writeNoise(w)
+	return nil
+}
+
+func (r *Report) writeRates(w io.Writer) error {
+	if len(r.Runs) == 0 {
+		return nil
+	}
 	fmt.Fprintf(w, "%d pairs, windows of %v, %d-byte values; ratios are latchkey/etcd, the median of the pairs [95 %% interval]\n\n",
 		r.Pairs, r.Window, valueBytes)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -108,13 +121,6 @@ func (r *Report) write(w io.Writer) error {
 		}
 	}
 	r.writeMemory(w)
-	if err := r.writeScales(w); err != nil {
-		return err
-	}
-	if err := r.writeFailovers(w); err != nil {
-		return err
-	}
-	r.writeNoise(w)
 	return nil
 }
 
@@ -186,20 +192,21 @@ func durationText(d time.Duration) string {
 
 func (r *Report) writeMemory(w io.Writer) {
 	for _, kind := range []harness.Kind{harness.Etcd, harness.Latchkey} {
-		var resident, peak, settled []float64
+		var resident, files, peak, settled []float64
 		for _, m := range r.Memory {
 			if m.Kind != kind {
 				continue
 			}
 			for i := range m.RSS {
 				resident = append(resident, float64(m.RSS[i])/(1<<20))
+				files = append(files, float64(m.FileRSS[i])/(1<<20))
 				peak = append(peak, float64(m.PeakRSS[i])/(1<<20))
 				settled = append(settled, float64(m.Settled[i])/(1<<20))
 			}
 		}
 		if len(resident) > 0 {
-			fmt.Fprintf(w, "\nresident memory of a %s member after all scenarios: median %.0f MB, most %.0f MB, peak %.0f MB; %v later %.0f MB",
-				kind, median(resident), slices.Max(resident), slices.Max(peak), settleTime, median(settled))
+			fmt.Fprintf(w, "\nresident memory of a %s member after all scenarios: median %.0f MB (%.0f of files), most %.0f MB, peak %.0f MB; %v later %.0f MB",
+				kind, median(resident), median(files), slices.Max(resident), slices.Max(peak), settleTime, median(settled))
 		}
 	}
 	fmt.Fprintln(w)

@@ -220,6 +220,7 @@ func (c *Cluster) Usage() (total Usage, each []Usage, err error) {
 		each = append(each, u)
 		total.CPU += u.CPU
 		total.RSS += u.RSS
+		total.FileRSS += u.FileRSS
 		total.PeakRSS += u.PeakRSS
 		total.ReadOps += u.ReadOps
 		total.WriteOps += u.WriteOps

@@ -12,6 +12,7 @@ import (
 type Usage struct {
 	CPU      time.Duration // user and system time, over all incarnations of the member
 	RSS      int64         // resident bytes now; 0 when the process has ended
+	FileRSS  int64         // of those, pages of files: the program foremost, which processes share
 	PeakRSS  int64         // the most resident bytes the current process ever had
 	ReadOps  int64         // read system calls of the current process
 	WriteOps int64         // write system calls of the current process
@@ -51,6 +52,7 @@ func processUsage(pid int) (Usage, error) {
 		return u, fmt.Errorf("usage of process %d: %w", pid, err)
 	}
 	u.RSS = labelled(status, "VmRSS:") << 10
+	u.FileRSS = labelled(status, "RssFile:") << 10
 	u.PeakRSS = labelled(status, "VmHWM:") << 10
 	if io, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid)); err == nil {
 		u.ReadOps = labelled(io, "syscr:")
