@@ -80,7 +80,7 @@ func (t *trimmer) percent(h heapState) int {
 		return gcPercent
 	}
 	percentFor := func(room uint64) int {
-		return (int(100*room/(h.live+ballastBytes))/percentStep + 1) * percentStep
+		return max(1, int(100*room/(h.live+ballastBytes))/percentStep) * percentStep
 	}
 	return min(max(gcPercent, percentFor(t.aSecond()/3)), percentFor(t.aSecond()), gcPercentMax)
 }

@@ -79,13 +79,13 @@ func TestRoomOfASmallHeapFollowsTheLoad(t *testing.T) {
 		tr.due(h)
 		return tr.percent(h)
 	}
-	require.Equal(t, 10, look(0))
+	require.Equal(t, 5, look(0))
 	require.Equal(t, gcPercent, look(16*mib), "at once")
 	h.free = 16 * mib
 	require.False(t, tr.eased(h))
-	require.Equal(t, []int{gcPercent, 30, 15, 10}, []int{look(mib), look(mib), look(mib), look(mib)})
+	require.Equal(t, []int{gcPercent, 25, 10, 5}, []int{look(mib), look(mib), look(mib), look(mib)})
 	require.True(t, tr.eased(h))
-	require.Equal(t, []int{105, gcPercentMax}, []int{look(48 * mib), look(500 * mib)})
+	require.Equal(t, []int{100, gcPercentMax}, []int{look(48 * mib), look(500 * mib)})
 	h.live = smallHeapBytes + 1
 	require.Equal(t, gcPercent, look(0), "a large heap is dear to collect")
 }

@@ -1,11 +1,13 @@
 package state
 
+import "slices"
+
 const (
 	// The blocks that pack fills: each fits a size of Go's allocator, and a block that is half dead holds little.
 	packBytes    = 32 << 10
 	packVersions = 72
 	packPasts    = 340
-	// A longer value, and a longer list, has memory of its own and stays where it is.
+	// A longer value stays where it is, and a longer list gets memory of its own.
 	packValueMax = packBytes / 8
 	packPastsMax = packPasts / 4
 )
@@ -66,16 +68,14 @@ type packer struct {
 	pasts    []past
 }
 
-// version returns a copy of v that shares no memory with it, but for what is long. Only the copy is appended from.
+// version returns a copy of v that shares no memory with it, but for a long value. Only the copy is appended from.
 func (p *packer) version(v *Version) *Version {
 	c := *v
 	c.Key = text(p.copy([]byte(v.Key)))
 	if len(v.Value) > 0 && len(v.Value) <= packValueMax {
 		c.Value = p.copy(v.Value)
 	}
-	if len(v.older) <= packPastsMax {
-		c.older = p.past(v.older)
-	}
+	c.older = p.past(v.older)
 	if len(p.versions) == cap(p.versions) {
 		p.versions = make([]Version, 0, packVersions)
 	}
@@ -100,6 +100,9 @@ func (p *packer) copy(b []byte) []byte {
 func (p *packer) past(list []past) []past {
 	if len(list) == 0 {
 		return nil
+	}
+	if len(list) > packPastsMax {
+		return slices.Clip(slices.Clone(list))
 	}
 	if cap(p.pasts)-len(p.pasts) < len(list) {
 		p.pasts = make([]past, 0, packPasts)
