@@ -70,6 +70,7 @@ func (k *keeper) run(stop <-chan struct{}) {
 			return
 		case <-ticker.C:
 			regular = true
+			k.s.hub.Age()
 		case <-k.full:
 		case asked = <-k.request:
 		}

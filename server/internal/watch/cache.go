@@ -73,6 +73,7 @@ type cache struct {
 	mu    sync.Mutex // protects writing of slots, and:
 	bytes int
 	hand  int
+	old   int64 // the current revision at the last call of age
 }
 
 func newCache(l limits) *cache {
@@ -126,4 +127,17 @@ func (c *cache) intern(e state.Event) *payload {
 		c.hand = (c.hand + 1) & (len(c.slots) - 1)
 	}
 	return p
+}
+
+// age gives up the events that had happened before the last call.
+func (c *cache) age(current int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := 0; i < len(c.slots) && c.bytes > 0; i++ {
+		if p := c.slots[i].Load(); p != nil && p.rev() <= c.old {
+			c.slots[i].Store(nil)
+			c.bytes -= p.cached()
+		}
+	}
+	c.old = current
 }

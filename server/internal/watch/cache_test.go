@@ -140,3 +140,15 @@ func TestPreviousVersionFromTheArchive(t *testing.T) {
 	w.archive.err = errBroken
 	require.ErrorIs(t, settle(s, &sink), errBroken)
 }
+
+func TestCacheKeepsAnEventForOneWholeAge(t *testing.T) {
+	c := newCache(defaultLimits())
+	for rev := int64(1); rev <= 3; rev++ {
+		p := c.intern(state.Event{Version: &state.Version{Key: "k", Mod: rev}})
+		c.age(rev)
+		require.Same(t, p, c.find(state.Revision{Main: rev}))
+		require.Nil(t, c.find(state.Revision{Main: rev - 1}))
+	}
+	c.age(3)
+	require.Zero(t, c.bytes)
+}

@@ -216,6 +216,10 @@ func (h *Hub) Refresh(history state.History) {
 	}
 }
 
+// Age lets go of the encoded events that were published before the last call; a stream that still wants them reads the
+// history. Without it they stay until newer ones take their place, however long nothing happens.
+func (h *Hub) Age() { h.cache.age(h.Revision()) }
+
 // Replace runs f, which puts another machine with another archive in place and publishes its history, while no stream
 // reads the archive. Otherwise a stream could miss what the new archive does not have, and not learn from the compact
 // revision that it did. Streams that need the archive wait for f.
