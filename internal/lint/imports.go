@@ -126,6 +126,8 @@ var Rules = map[string]Rule{
 	"client":                        {Own: []string{"api/latchkey/v1", "internal/codec", "internal/codec/codecgrpc"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
 	"client/clienttest":             {Own: []string{"client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 	"recipes/fence":                 {},
+	"recipes/names":                 {},
+	"recipes/internal/naming":       {},
 	"recipes/fence/fencegrpc":       {Own: []string{"recipes/fence"}, External: []string{grpc}},
 	"recipes/internal/contender":    {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/lock":                  {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry"}},

@@ -1,0 +1,46 @@
+package naming
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCheckStatesTheBrokenRule(t *testing.T) {
+	errName := errors.New("invalid name")
+	for _, c := range []struct {
+		rule          Rule
+		valid, broken string
+		says          string
+	}{
+		{NotEmpty, "/", "", `"" must not be empty`},
+		{Path, "/a/b", "", `"" must not be empty`},
+		{Path, "a.b", "a/", `"a/" must not end in "/"`},
+		{Path, "ä/漢", "a//b", `"a//b" must not contain "//"`},
+		{Relative, "a/b", "/a", `"/a" must not begin with "/"`},
+		{Segment, "d", "a/b", `"a/b" must not contain "/"`},
+		{Segment, "a", "", `"" must not be empty`},
+		{Unreserved, "read/a", "a/read", `"a/read" must not have the last segment "read", which is reserved for the keys of a read-write lock`},
+		{Unreserved, "dd", "d", `"d" must not have the last segment "d"`},
+		{Printable, "a b", "a\x1b", `"a\x1b" must not contain control characters`},
+		{Without(":*"), "a", "a*", `"a*" must not contain "*"`},
+		{MaxBytes(3), "abc", "abcd", `"abcd" is 4 bytes long; the limit is 3`},
+		{MaxBytes(3), "", strings.Repeat("a", 5000), `a..." is 5000 bytes long`},
+	} {
+		require.NoError(t, Check(errName, c.valid, c.rule))
+		err := Check(errName, c.broken, c.rule)
+		require.ErrorIs(t, err, errName)
+		require.ErrorContains(t, err, c.says)
+	}
+}
+
+func TestIsHelperKey(t *testing.T) {
+	for key, want := range map[string]bool{
+		"workers/db.limit": true, "start.gen": true, "e.prio/694d": true, "l.req/12": true, "ns/latchkey.tx/694d/1": true,
+		"g.shares/7/694d": true, "workers/a": false, "a.limit/694d": false, "host.example.com": false, "e.prio": false,
+	} {
+		require.Equal(t, want, IsHelperKey(key), key)
+	}
+}

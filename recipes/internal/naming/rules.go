@@ -1,0 +1,106 @@
+// Package naming has the rules that recipes apply to names, and recognizes the
+// helper keys that recipes store beside their names.
+package naming
+
+import (
+	"fmt"
+	"strings"
+)
+
+// quotedBytesMax is how much of an invalid name an error quotes.
+const quotedBytesMax = 256
+
+// Rule returns the requirement that a name breaks, such as `must not contain "/"`,
+// or "" if it breaks none.
+type Rule func(name string) (broken string)
+
+// Check returns nil if the name meets all rules. Otherwise it returns an error
+// that wraps errName, the recipe's ErrName, and states the name and the first rule
+// that it breaks.
+func Check(errName error, name string, rules ...Rule) error {
+	for _, rule := range rules {
+		broken := rule(name)
+		if broken == "" {
+			continue
+		}
+		if len(name) > quotedBytesMax {
+			name = name[:quotedBytesMax] + "..."
+		}
+		return fmt.Errorf("%w: %q %s (names.Join builds a valid name from any text)", errName, name, broken)
+	}
+	return nil
+}
+
+// NotEmpty refuses the empty name.
+func NotEmpty(name string) string {
+	if name == "" {
+		return "must not be empty"
+	}
+	return ""
+}
+
+// Path requires segments between slashes. Only the first segment may be empty:
+// any other would make the keys look like those of another name.
+func Path(name string) string {
+	switch {
+	case strings.HasSuffix(name, "/"):
+		return `must not end in "/"`
+	case strings.Contains(name, "//"):
+		return `must not contain "//"`
+	}
+	return NotEmpty(name)
+}
+
+// Relative refuses a leading slash.
+func Relative(name string) string {
+	if strings.HasPrefix(name, "/") {
+		return `must not begin with "/"`
+	}
+	return ""
+}
+
+// Segment requires a single segment that is not empty.
+func Segment(name string) string {
+	if strings.Contains(name, "/") {
+		return `must not contain "/"`
+	}
+	return NotEmpty(name)
+}
+
+// Unreserved refuses a last segment that a recipe uses below its own name, see
+// [ReservedBy].
+func Unreserved(name string) string {
+	last := name[strings.LastIndexByte(name, '/')+1:]
+	if recipe := ReservedBy(last); recipe != "" {
+		return fmt.Sprintf("must not have the last segment %q, which is reserved for the keys of a %s", last, recipe)
+	}
+	return ""
+}
+
+// Printable refuses ASCII control characters.
+func Printable(name string) string {
+	if strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return "must not contain control characters"
+	}
+	return ""
+}
+
+// Without refuses each of the ASCII characters.
+func Without(chars string) Rule {
+	return func(name string) string {
+		if i := strings.IndexAny(name, chars); i >= 0 {
+			return fmt.Sprintf("must not contain %q", name[i:i+1])
+		}
+		return ""
+	}
+}
+
+// MaxBytes limits the length.
+func MaxBytes(limit int) Rule {
+	return func(name string) string {
+		if len(name) > limit {
+			return fmt.Sprintf("is %d bytes long; the limit is %d", len(name), limit)
+		}
+		return ""
+	}
+}
