@@ -145,7 +145,7 @@ func newCore(cfg Config, tr transport, cl clock) (*core, error) {
 	case cfg.Token != nil:
 		tr = tokened{tr, cfg.Token}
 	}
-	co := &core{cfg: cfg, log: cfg.Logger, transport: tr, clock: cl, closed: make(chan struct{})}
+	co := &core{cfg: cfg, log: cfg.Logger, transport: reserving{tr}, clock: cl, closed: make(chan struct{})}
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
 	co.keeper = newKeeper(co)
 	co.guide = newGuide(co)

@@ -144,6 +144,7 @@ var Rules = map[string]Rule{
 
 	"recipes/internal/presence":         {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/internal/suite":            {},
+	"recipes/internal/space":            {Own: []string{"client"}},
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/internal/view":             {Own: []string{"client", "recipes/internal/retry"}},

@@ -1,0 +1,86 @@
+// Package space stops producers before the store is full, so that a backlog of jobs or messages never keeps locks,
+// sessions and consumers from writing.
+//
+// A producer calls [Guard.Admit] before each write of new data. Consumers do not; they use [client.WithReserve], which
+// lets them drain a Latchkey store that has become full all the same.
+package space
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+const (
+	// limitPercent is the share of the quota that producers may fill.
+	limitPercent = 90
+	// A measurement is used for maxAge, and for at most 1/budgetShare of the quota. The tenth that producers leave free
+	// therefore covers about a hundred of them that write at full speed.
+	maxAge      = time.Second
+	budgetShare = 1024
+	// unknownAge is the time until a server that does not report its usage is asked again.
+	unknownAge = time.Minute
+	// measureTimeout limits how long a member that does not respond delays a write.
+	measureTimeout = time.Second
+)
+
+// Store reports its usage. A [*client.Client] is one.
+type Store interface {
+	Usage(ctx context.Context) (client.Usage, error)
+}
+
+// Guard admits writes while the store has room. It starts no goroutine and is safe for concurrent use.
+type Guard struct {
+	store Store
+
+	lock    chan struct{} // capacity 1; protects the fields below and is held during a measurement
+	usage   client.Usage  // the last measurement
+	written int64         // bytes admitted since then
+	expires time.Time
+}
+
+// NewGuard returns a guard for the producers of one queue or topic.
+func NewGuard(s Store) *Guard { return &Guard{store: s, lock: make(chan struct{}, 1)} }
+
+// Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota.
+// A refusal always rests on a new measurement. Admit returns nil if the usage cannot be measured or ctx ends: the write
+// that follows reports the real problem.
+func (g *Guard) Admit(ctx context.Context, size int) error {
+	select {
+	case g.lock <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	}
+	defer func() { <-g.lock }()
+	n := int64(size)
+	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n)) {
+		g.measure(ctx)
+	}
+	if !g.fits(n) {
+		return fmt.Errorf("%w: %d of %d bytes are in use, and producers stop at %d %% of the quota",
+			client.ErrNoSpace, g.usage.Used, g.usage.Quota, limitPercent)
+	}
+	g.written += n
+	return nil
+}
+
+func (g *Guard) fits(n int64) bool {
+	return g.usage.Quota == 0 || g.usage.Used+g.written+n <= g.usage.Quota/100*limitPercent
+}
+
+func (g *Guard) measure(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	usage, err := g.store.Usage(limited)
+	age := maxAge
+	switch {
+	case err != nil && ctx.Err() != nil:
+		age = 0 // the caller gave up, which says nothing about the server
+	case errors.Is(err, client.ErrPermissionDenied), errors.Is(err, client.ErrNotSupported):
+		age = unknownAge
+	}
+	g.usage, g.written, g.expires = usage, 0, time.Now().Add(age)
+}

@@ -1,0 +1,97 @@
+package space
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+const quota = 100 << 20
+
+type fakeStore struct {
+	usage client.Usage
+	err   error
+	hangs bool
+	asked int
+}
+
+func (s *fakeStore) Usage(ctx context.Context) (client.Usage, error) {
+	s.asked++
+	switch {
+	case s.hangs:
+		<-ctx.Done()
+		return client.Usage{}, ctx.Err()
+	case s.err != nil:
+		return client.Usage{}, s.err
+	}
+	return s.usage, nil
+}
+
+func TestManyProducersStopBeforeTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 10
+		store := &fakeStore{usage: client.Usage{Quota: quota}}
+		guards := make([]*Guard, 64)
+		for i := range guards {
+			guards[i] = NewGuard(store)
+		}
+		for admitted := true; admitted; {
+			admitted = false
+			for _, g := range guards {
+				if g.Admit(t.Context(), size) == nil {
+					store.usage.Used += size
+					admitted = true
+				}
+			}
+			require.Less(t, store.usage.Used, int64(quota*97/100))
+		}
+		require.Greater(t, store.usage.Used, int64(quota*89/100))
+		require.ErrorIs(t, guards[0].Admit(t.Context(), size), client.ErrNoSpace)
+
+		store.usage.Used = 0
+		require.NoError(t, guards[0].Admit(t.Context(), size), "freed space is seen at once")
+	})
+}
+
+func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &fakeStore{usage: client.Usage{Quota: quota}}
+		g := NewGuard(store)
+		for range 100 {
+			require.NoError(t, g.Admit(t.Context(), 100))
+		}
+		require.Equal(t, 1, store.asked)
+		store.usage.Used = quota * 91 / 100
+		<-time.After(maxAge)
+		require.ErrorIs(t, g.Admit(t.Context(), 100), client.ErrNoSpace)
+	})
+}
+
+func TestUnknownUsageAdmitsEverything(t *testing.T) {
+	for name, c := range map[string]struct {
+		store fakeStore
+		asked int
+	}{
+		"no quota":          {fakeStore{usage: client.Usage{Used: quota}}, 10},
+		"permission denied": {fakeStore{err: client.ErrPermissionDenied}, 1},
+		"unavailable":       {fakeStore{err: client.ErrUnavailable}, 10},
+		"no response":       {fakeStore{hangs: true}, 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := NewGuard(&c.store)
+				for range 10 {
+					require.NoError(t, g.Admit(t.Context(), quota))
+					require.NoError(t, g.Admit(t.Context(), quota))
+					<-time.After(maxAge)
+				}
+				require.Equal(t, c.asked, c.store.asked)
+			})
+		})
+	}
+}
