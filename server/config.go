@@ -217,8 +217,8 @@ func (c Config) Validate() error {
 	if c.MaxRequestBytes > requestBytesMax {
 		return fmt.Errorf("max-request-bytes %d is above %d", c.MaxRequestBytes, requestBytesMax)
 	}
-	if c.Membership.MaxLearners < 0 {
-		return errors.New("max-learners must not be negative")
+	if c.Membership.MaxLearners < 0 || c.Membership.MaxClusterVersion < 0 {
+		return errors.New("max-learners and max-cluster-version must not be negative")
 	}
 	if err := errors.Join(c.Auth.validate(), c.Membership.validate(c.InitialCluster)); err != nil {
 		return err

@@ -37,7 +37,8 @@ const (
 
 // belonging is who belongs to the cluster, as far as this member knows, and how.
 type belonging struct {
-	learner  atomic.Bool // this member is one
+	learner  atomic.Bool   // this member is one
+	version  atomic.Uint32 // the cluster's; see clusterVersion
 	acquaint *acquaintance
 
 	expulsion context.Context // ends when a peer has said that this member was removed
@@ -53,6 +54,7 @@ type roster struct {
 	members []state.Member
 	removed []uint64
 	vouched []state.Member // that others know of; see acquaintance
+	version state.ClusterVersion
 }
 
 func (r *roster) all() []state.Member { return append(slices.Clone(r.members), r.vouched...) }
@@ -62,14 +64,14 @@ func (r *roster) knows(id uint64) bool {
 }
 
 func rosterOf(m *state.Machine) *roster {
-	return &roster{members: m.Members(), removed: m.RemovedMembers()}
+	return &roster{members: m.Members(), removed: m.RemovedMembers(), version: m.ClusterVersion()}
 }
 
 // changesRoster tells whether applying the commands may have changed the roster.
 func changesRoster(entries [][]state.Command) bool {
 	return slices.ContainsFunc(entries, func(commands []state.Command) bool {
 		return slices.ContainsFunc(commands, func(c state.Command) bool {
-			return c.Kind == state.KindMember || c.Kind.ChangesMembers()
+			return c.Kind == state.KindMember || c.Kind == state.KindClusterVersion || c.Kind.ChangesMembers()
 		})
 	})
 }
@@ -77,6 +79,9 @@ func changesRoster(entries [][]state.Command) bool {
 // followMembers brings everything that depends on the members in step with what
 // was applied; it is called for one roster after the other.
 func (s *Server) followMembers(r *roster) {
+	if before := s.version.Swap(uint32(r.version)); before != 0 && before != uint32(r.version) {
+		s.log.Info("cluster version raised", "from", before, "to", r.version)
+	}
 	id := s.identity.MemberID
 	var elder []uint64
 	voters := 0

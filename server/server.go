@@ -208,6 +208,7 @@ func (s *Server) assemble(rec recovered) error {
 		ID: rec.identity.MemberID, ClusterID: rec.identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
 		Standing: peer.Standing{Describe: s.describeMembers, Expelled: s.expelled, Stranger: s.acquaint.stranger},
+		Versions: offeredVersions(s.cfg.Membership.MaxClusterVersion, rec.machine.ClusterVersion()),
 	})
 	r, err := s.newReplica(rec)
 	if err != nil {
@@ -351,7 +352,7 @@ func (s *Server) fail(err error) {
 }
 
 // join publishes the member's name and addresses once there is a leader, and
-// then reports it ready.
+// then reports it ready. It goes on as the upgrader.
 func (s *Server) join() {
 	me := state.Member{
 		ID: s.identity.MemberID, Name: s.cfg.Name,
@@ -365,8 +366,11 @@ func (s *Server) join() {
 				s.fail(err)
 				return
 			}
+			upgrader := s.newUpgrader()
+			upgrader.raise(s.stopped)
 			close(s.ready)
 			s.answerAccusation()
+			upgrader.run(s.stopped)
 			return
 		case s.stopped.Err() != nil, errors.Is(err, state.ErrMemberNotFound): // it was removed, and ends soon
 			return

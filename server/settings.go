@@ -123,6 +123,10 @@ type Membership struct {
 	// ForceNewCluster makes this member the only one of its cluster, keeping
 	// its data: the last resort when a majority is lost for good.
 	ForceNewCluster bool
+	// MaxClusterVersion keeps the cluster's version from rising above it, so that
+	// members can still be rolled back to a build that supports no higher one.
+	// One member's setting is enough. Default: the highest that this build supports.
+	MaxClusterVersion int
 	// Discovery, or DNS, finds the members of a new cluster, instead of
 	// InitialCluster.
 	Discovery Discovery

@@ -243,6 +243,6 @@ func (m *importer) finish(c ImportConfig) error {
 		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: m.pos.compact}, false))
 	}
 	w.finish()
-	w.own(identityKey, identity{c.Meta.ClusterID, c.Meta.MemberID}.encode())
+	w.own(identityKey, identity{state.ClusterVersion1, c.Meta.ClusterID, c.Meta.MemberID}.encode())
 	return m.commit()
 }

@@ -113,6 +113,17 @@ func (w *writer) own(k, v []byte) {
 	}
 }
 
+// format raises the file's format, unless v is 0.
+func (w *writer) format(v state.ClusterVersion) {
+	if v == 0 {
+		return
+	}
+	id, err := decodeIdentity(w.tx.Bucket(ownBucket).Get(identityKey))
+	w.fail(err)
+	id.format = v
+	w.own(identityKey, id.encode())
+}
+
 func (w *writer) conf(c *raftpb.ConfState) {
 	row, err := encodeConfState(c)
 	w.fail(err)
@@ -149,6 +160,7 @@ func (w *writer) changes(ch state.Changes) {
 	w.removeMembers(ch.RemovedMembers)
 	w.auth(ch.Auth)
 	w.notices(ch.Notices)
+	w.format(ch.ClusterVersion)
 	if ch.Compact != w.pos.compact {
 		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: ch.Compact}, false))
 	}

@@ -45,7 +45,9 @@ var (
 const (
 	etcdVersion = "3.7.0" // whose schema this is; storageVersion and clusterVersion have major and minor only
 
-	formatVersion = 1
+	// A file's format is the version of the cluster at the file's index, so members that still have to exchange files with
+	// an older build write its format. formatVersion is the highest that this build reads.
+	formatVersion = uint64(state.LatestClusterVersion)
 	identityBytes = 4 * 8
 	stateBytes    = 7 * 8
 
@@ -222,25 +224,28 @@ func decodeConfState(row []byte) (*raftpb.ConfState, error) {
 	return c, nil
 }
 
-// identity is the row that says whose file this is.
-type identity struct{ cluster, member uint64 }
+// identity is the row that says whose file this is, and in which format.
+type identity struct {
+	format          state.ClusterVersion
+	cluster, member uint64
+}
 
 func (i identity) encode() []byte {
-	return encodeNumbers(identityKey, formatVersion, i.cluster, i.member)
+	return encodeNumbers(identityKey, uint64(i.format), i.cluster, i.member)
 }
 
 func decodeIdentity(row []byte) (identity, error) {
 	if len(row) < 8 {
 		return identity{}, fmt.Errorf("%s: %w", identityKey, errRow)
 	}
-	if v := binary.BigEndian.Uint64(row); v != formatVersion {
-		return identity{}, fmt.Errorf("format version %d, this program knows %d: %w", v, formatVersion, ErrForeign)
+	if v := binary.BigEndian.Uint64(row); v == 0 || v > formatVersion {
+		return identity{}, fmt.Errorf("format version %d, this program knows 1 to %d: %w", v, formatVersion, ErrForeign)
 	}
 	n, err := decodeNumbers(identityKey, row, identityBytes)
 	if err != nil {
 		return identity{}, err
 	}
-	return identity{cluster: n[1], member: n[2]}, nil
+	return identity{format: state.ClusterVersion(n[0]), cluster: n[1], member: n[2]}, nil
 }
 
 // position is the row that says at what point of the log the file is, and what it must contain.

@@ -125,7 +125,7 @@ func (s *Store) Install(temp string) error {
 	}
 	s.at("verified")
 	v.meta.MemberID = old.MemberID
-	db, err := s.adopt(temp, identity{old.ClusterID, old.MemberID})
+	db, err := s.adopt(temp, identity{v.identity.format, old.ClusterID, old.MemberID})
 	if err != nil {
 		return doing(err)
 	}

@@ -120,7 +120,7 @@ func write(path string, m Meta, members []state.Member) error {
 		w.set(metaBucket, storageVersionKey, []byte(etcdVersion))
 		w.set(clusterBucket, clusterVersionKey, []byte(etcdVersion))
 		w.finish()
-		w.own(identityKey, identity{m.ClusterID, m.MemberID}.encode())
+		w.own(identityKey, identity{state.ClusterVersion1, m.ClusterID, m.MemberID}.encode())
 		return w.err
 	})
 	return errors.Join(err, db.Close())
@@ -177,7 +177,7 @@ func (s *Store) Load(c state.Config) (*state.Machine, error) {
 			return err
 		}
 		c.Archive, c.ClusterID, c.Members = s, v.identity.cluster, nil
-		m, err = load(tx, c, v.position)
+		m, err = load(tx, c, v)
 		return err
 	})
 	if err != nil {
@@ -186,8 +186,9 @@ func (s *Store) Load(c state.Config) (*state.Machine, error) {
 	return m, nil
 }
 
-func load(tx *bolt.Tx, c state.Config, p position) (*state.Machine, error) {
-	l := state.NewLoader(c)
+func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
+	l, p := state.NewLoader(c), file.position
+	l.ClusterVersion(file.identity.format)
 	err := tx.Bucket(leaseBucket).ForEach(func(k, row []byte) error {
 		lease, err := decodeLease(k, row)
 		if err != nil {

@@ -178,6 +178,10 @@ func (in *inbound) question(ctx context.Context, t *Transport, body []byte) erro
 		return errFraming
 	}
 	id, method := binary.LittleEndian.Uint64(body), body[callIDBytes]
+	if method == methodVersions && t.versions != (Versions{}) {
+		in.say(answerFrame(id, t.versions.encode(), nil)) // the first frame of the connection: the write does not block
+		return nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	ok, err := in.serving.add(id, cancel)
 	if !ok {

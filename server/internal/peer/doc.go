@@ -74,4 +74,10 @@
 // one way and pulses the other; on control, messages, questions and cancels one way, pulses and answers the other; on a
 // snapshot's connection head, data and end one way, done or a refusal the other. An inquiry's hello has ids of 0, as one
 // who asks has none yet; the answer is a hello with the ids of cluster and member, then members, and the connection ends.
+//
+// # Versions
+//
+// The first frame on a control connection is a question of method 0. Its answer is the lowest and the highest version that
+// the accepting member supports, uint32 each; a member that answers with an error supports version 1 only. The session
+// has the highest version in both ranges ([Transport.Version]), and is not opened if there is none.
 package peer

@@ -44,6 +44,7 @@ type remote struct {
 	cancel  context.CancelFunc
 	done    chan struct{} // closed when run has returned
 	sending atomic.Bool   // a snapshot is under way
+	version atomic.Uint32 // negotiated for the last session
 
 	mu    sync.Mutex // protects since and up
 	since time.Time
@@ -135,6 +136,13 @@ func (r *remote) greet(ctx context.Context, raw net.Conn, a address, kind connec
 	}
 	if err := c.greet(hello{cluster: r.t.cluster, from: r.t.id, to: r.id, kind: kind}); err != nil {
 		return nil, err
+	}
+	if kind == kindControl && r.t.versions != (Versions{}) {
+		version, err := c.negotiate(r.t.versions)
+		if err != nil {
+			return nil, err
+		}
+		r.version.Store(version)
 	}
 	return c, nil
 }

@@ -67,6 +67,7 @@ type Config struct {
 	Logger        *slog.Logger // nil: discarded
 	Secure        Secure       // zero: connections are not encrypted
 	Standing      Standing
+	Versions      Versions // zero: none is negotiated
 }
 
 // Secure puts TLS over connections. Both functions do the whole handshake before they return, and end with ctx. What they
@@ -94,6 +95,7 @@ type Transport struct {
 	log          *slog.Logger
 	secure       Secure
 	standing     standing
+	versions     Versions
 	timing       timing
 
 	ctx    context.Context // ends at Close; the transport's own lifetime, not a caller's
@@ -148,6 +150,7 @@ func New(c Config) *Transport {
 		openSnapshot: c.OpenSnapshot,
 		log:          log.With("component", "peer", "node", formatID(c.ID)),
 		secure:       c.Secure,
+		versions:     c.Versions,
 		standing:     standing{Standing: c.Standing},
 		timing: timing{
 			pulse:   500 * time.Millisecond,

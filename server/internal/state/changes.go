@@ -22,6 +22,8 @@ type Changes struct {
 	RemovedMembers []uint64
 	Auth           AuthChanges
 	Notices        *Notices // all of them; nil when they did not change
+	// ClusterVersion is the version that the cluster was raised to; 0 when it did not change.
+	ClusterVersion ClusterVersion
 	// SweptTo is the compact revision whose physical removal was finished; 0 when none was.
 	SweptTo int64
 }
@@ -31,9 +33,10 @@ type pending struct {
 	touched     bool // something was applied or swept
 	versions    []*Version
 	removed     []Revision
-	leases      []int64  // granted or ended, in order, repeated
-	members     []uint64 // changed or removed, in order, repeated
-	notices     bool     // changed
+	leases      []int64        // granted or ended, in order, repeated
+	members     []uint64       // changed or removed, in order, repeated
+	notices     bool           // changed
+	version     ClusterVersion // raised to
 	sweptTo     int64
 	leaseEvents []LeaseEvent
 }
@@ -50,6 +53,7 @@ func (c *Changes) Merge(later Changes) {
 	c.Versions = append(c.Versions, later.Versions...)
 	c.Removed = append(c.Removed, later.Removed...)
 	c.SweptTo = max(c.SweptTo, later.SweptTo)
+	c.ClusterVersion = max(c.ClusterVersion, later.ClusterVersion)
 	if later.Notices != nil {
 		c.Notices = later.Notices
 	}
@@ -92,7 +96,7 @@ func (m *Machine) TakeChanges() Changes {
 	}
 	c := Changes{
 		Index: m.index, Term: m.term, Revision: m.revision, Compact: m.compact,
-		Versions: p.versions, Removed: p.removed, SweptTo: p.sweptTo, Auth: m.auth.take(),
+		Versions: p.versions, Removed: p.removed, SweptTo: p.sweptTo, Auth: m.auth.take(), ClusterVersion: p.version,
 	}
 	if p.notices {
 		c.Notices = new(m.notices.Notices)
@@ -126,7 +130,7 @@ func (m *Machine) Dump() Changes {
 	c := Changes{
 		Index: m.index, Term: m.term, Revision: m.revision, Compact: m.compact,
 		Leases: m.Leases(), Members: m.Members(), RemovedMembers: m.RemovedMembers(), SweptTo: max(m.compact, 0),
-		Auth: m.auth.dump(),
+		Auth: m.auth.dump(), ClusterVersion: m.version,
 	}
 	if len(m.notices.Alarms) > 0 || m.notices.Downgrade != "" {
 		c.Notices = new(m.notices.Notices)

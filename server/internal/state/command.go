@@ -101,6 +101,10 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 		if c.Kind == KindMember && r != nil {
 			return r.appendTo(append(out, byte(c.Kind))), nil
 		}
+	case ClusterVersion:
+		if c.Kind == KindClusterVersion {
+			return r.appendTo(append(b, byte(c.Kind))), nil
+		}
 	case *Divergence:
 		if c.Kind == KindDivergence && r != nil {
 			return r.appendTo(append(b, byte(c.Kind))), nil
@@ -162,6 +166,8 @@ func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 	case KindMemberAdd, KindMemberRemove, KindMemberPromote, KindMemberUpdate:
 		r := new(MemberChange)
 		request, err = r, r.decode(body)
+	case KindClusterVersion:
+		request, err = decodeClusterVersion(body)
 	case KindDivergence:
 		r := new(Divergence)
 		request, err = r, r.decode(body)

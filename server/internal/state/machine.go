@@ -187,6 +187,8 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 		return result(m.updateMember(r))
 	case *MemberChange:
 		return result(m.changeMembers(c.Kind, r))
+	case ClusterVersion:
+		return m.raiseClusterVersion(r), nil
 	case *pb.AlarmRequest:
 		return m.alarm(r, c.Kind == KindRaise), nil
 	case *Divergence:

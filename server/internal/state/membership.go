@@ -42,8 +42,9 @@ const (
 
 // roster is who the members are, and were.
 type roster struct {
-	members []Member // ascending by ID
-	removed []uint64 // ids of former members, ascending; replaced, never written to
+	members []Member       // ascending by ID
+	removed []uint64       // ids of former members, ascending; replaced, never written to
+	version ClusterVersion // 0 until it is first raised
 }
 
 // ChangesMembers tells whether a command of this kind is a MemberChange.

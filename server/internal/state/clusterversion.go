@@ -1,0 +1,69 @@
+package state
+
+import (
+	"fmt"
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// ClusterVersion numbers what members must agree on: the commands of the log, what applying them does, and the format of
+// the checkpoint. The cluster's version is replicated state. It is the lowest version among the members, and only rises.
+//
+// Whatever a member of the previous build would reject or apply differently needs a new version, and is used only once
+// Machine.ClusterVersion has reached it.
+type ClusterVersion uint32
+
+const (
+	// ClusterVersion1 is the version of every new cluster, and the only one of builds that do not negotiate.
+	ClusterVersion1 ClusterVersion = 1
+	// ClusterVersion2 adds KindClusterVersion.
+	ClusterVersion2 ClusterVersion = 2
+
+	// LatestClusterVersion is the highest version that this build supports.
+	LatestClusterVersion = ClusterVersion2
+)
+
+// KindClusterVersion raises the cluster's version. Its Request is a ClusterVersion. The leader proposes it when every
+// member supports that version.
+const KindClusterVersion Kind = 29
+
+const fieldClusterVersion = 1
+
+// ClusterVersion returns the version that all members support. It changes at the same log index on every member, so
+// Apply may depend on it.
+func (m *Machine) ClusterVersion() ClusterVersion { return max(m.version, ClusterVersion1) }
+
+func (m *Machine) raiseClusterVersion(v ClusterVersion) *pb.MemberUpdateResponse {
+	if v > m.ClusterVersion() {
+		m.version, m.pending.version = v, v
+	}
+	return &pb.MemberUpdateResponse{Header: m.header()}
+}
+
+// ClusterVersion sets the version of the loaded state.
+func (l *Loader) ClusterVersion(v ClusterVersion) {
+	if v > ClusterVersion1 {
+		l.m.version = v
+	}
+}
+
+func (v ClusterVersion) appendTo(b []byte) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(b, fieldClusterVersion, protowire.VarintType), uint64(v))
+}
+
+// decodeClusterVersion rejects a version that this build does not support: a member that went on would apply later
+// entries differently from the others.
+func decodeClusterVersion(b []byte) (v ClusterVersion, err error) {
+	err = fields(b, func(num protowire.Number, n uint64, _ []byte) error {
+		if num == fieldClusterVersion {
+			v = ClusterVersion(min(n, math.MaxUint32))
+		}
+		return nil
+	})
+	if err == nil && v > LatestClusterVersion {
+		err = fmt.Errorf("the cluster is at version %d and this build supports up to %d; upgrade this member", v, LatestClusterVersion)
+	}
+	return v, err
+}
