@@ -111,7 +111,7 @@ func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) 
 	if a.getenv("GOMAXPROCS") == "" {
 		go attentive(s.Done())
 	}
-	go trim(s.Done(), log)
+	go trim(s.Done())
 	log.LogAttrs(ctx, slog.LevelInfo, "member started", summary(o.config, s.ID())...)
 	select {
 	case <-s.Ready():

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"log/slog"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -11,8 +10,6 @@ import (
 const (
 	// trimInterval is the time between two looks at the heap.
 	trimInterval = 500 * time.Millisecond
-	// programInterval is how many looks there are between two at the program's pages.
-	programInterval = 4
 	// A member whose heap has taken less than trimQuietBytes between two looks, at
 	// trimQuietLooks in a row, has little to do: its last checkpoint is written as well.
 	// What its load has left behind is then given back, if that is at least
@@ -96,14 +93,14 @@ func (t *trimmer) eased(h heapState) bool {
 	return h.live <= smallHeapBytes && h.free > t.aSecond()+trimLeastBytes
 }
 
-// trim gives memory back until done is closed: pages of the program when there are
-// many, and what is free of the heap when there is little to do.
-func trim(done <-chan struct{}, log *slog.Logger) {
+// trim returns free heap memory to the kernel when the member has little to do, until
+// done is closed.
+func trim(done <-chan struct{}) {
 	var t trimmer
 	percent := gcPercent
 	ticks := time.NewTicker(trimInterval)
 	defer ticks.Stop()
-	for look := 1; ; look++ {
+	for {
 		select {
 		case <-done:
 			return
@@ -119,12 +116,6 @@ func trim(done <-chan struct{}, log *slog.Logger) {
 		if heap {
 			runtime.GC() // a sync.Pool lets go of what it holds at the second collection
 			debug.FreeOSMemory()
-		}
-		// The collections look at tables of the program that nothing else needs.
-		if heap || look%programInterval == 0 {
-			if err := giveBackProgram(); err != nil {
-				log.Debug("pages of the program stay resident", "err", err)
-			}
 		}
 	}
 }

@@ -1,5 +1,0 @@
-//go:build !linux
-
-package latchkey
-
-func giveBackProgram() error { return nil }
