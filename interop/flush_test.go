@@ -159,7 +159,6 @@ func (d *difference) compareEvents(t *testing.T, revision int64, unwanted pb.Wat
 		require.NoError(t, err, "reference: watcher %v", w)
 		w.heard = true
 		a, b := w.pair.sides[0].takeEvents(id), w.pair.sides[1].takeEvents(id)
-		d.forgetCompacted(a, b)
 		requireSameEvents(t, w.WatchCreateRequest, a, b)
 		d.events += len(a)
 	}

@@ -2,7 +2,9 @@ package interop_test
 
 import (
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -27,7 +29,6 @@ const (
 	tieOrder        reason = "the order of keys that are equal in what they are sorted by"
 	tieCut          reason = "which of such keys a limit cuts off"
 	keysOnlyLease   reason = "the lease of a key in an answer of keys only"
-	compactedPrev   reason = "a previous value that was compacted"
 	cancelledLast   reason = "how far a watcher is when it is cancelled, and the last previous values"
 	emptyRange      reason = "the right to read a range that ends before it begins"
 	rightsTaken     reason = "a watcher that its owner may not have any more"
@@ -49,13 +50,21 @@ var reasons = map[reason]string{
 	tieOrder:        "etcd's sort is not stable, so neither order is right",
 	tieCut:          "the same: the fields that they are sorted by are compared",
 	keysOnlyLease:   "etcd 3.7 takes keys without values from its index, which does not know leases",
-	compactedPrev:   "what was before an event at or below the compaction may be given, but need not",
 	cancelledLast:   "how much was read is a matter of time, and etcd forgets at once that it wanted the values; the rest is compared",
 	emptyRange:      "etcd's search goes astray by the shape of a tree, and denies; nothing is in the range",
 	rightsTaken:     "etcd lets it go on; ours ends it, with what etcd answers to a new watch of that range",
 	overrunCancel:   "etcd says a second time that it is cancelled; ours knows it no more",
 	overrunProgress: "etcd counts it with those that are behind, and never answers again; ours answers",
 	compactionHash:  "etcd gives the hash that it made before it compacted, even if nothing of that is readable; for 0 too",
+}
+
+// A difference that the differential test tolerates is one that the manual lists.
+func TestToleratedDifferencesAreInTheManual(t *testing.T) {
+	manual, err := os.ReadFile("../docs/operations.md")
+	require.NoError(t, err)
+	for r := range reasons {
+		require.True(t, strings.Contains(string(manual), "\n| "+string(r)+" |"), "no row for %q", r)
+	}
 }
 
 // masks counts the differences that were forgiven, by their reason.
@@ -129,7 +138,10 @@ func (m masks) maskOwn(a, b proto.Message) {
 		b := b.(*pb.StatusResponse)
 		m.count(ownFile, a.DbSize != b.DbSize || a.RaftIndex != b.RaftIndex)
 		for _, r := range []*pb.StatusResponse{a, b} { // ours counts a term more or less
-			r.DbSize, r.DbSizeInUse, r.RaftIndex, r.RaftAppliedIndex, r.RaftTerm, r.Leader = 0, 0, 0, 0, 0, 0
+			if 0 < r.DbSizeInUse && r.DbSizeInUse <= r.DbSize {
+				r.DbSize, r.DbSizeInUse = 1, 1
+			}
+			r.RaftIndex, r.RaftAppliedIndex, r.RaftTerm, r.Leader = 0, 0, 0, 0
 		}
 	case *pb.HashResponse:
 		b := b.(*pb.HashResponse)

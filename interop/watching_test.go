@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -218,16 +217,5 @@ func (d *difference) requireOverrun(t *testing.T, p *watchPair, id int64) {
 	d.overrun++
 	if d.gen.percent(40) {
 		d.cancelUnknown(t, p, &pb.WatchCancelRequest{WatchId: id})
-	}
-}
-
-// forgetCompacted takes away previous values that the subject knows and the
-// reference does not, of events at or before the last compaction.
-func (d *difference) forgetCompacted(reference, subject []*mvccpb.Event) {
-	for i := range min(len(reference), len(subject)) {
-		if reference[i].PrevKv == nil && reference[i].Kv.ModRevision <= d.gen.compact {
-			d.masks.count(compactedPrev, subject[i].PrevKv != nil)
-			subject[i].PrevKv = nil
-		}
 	}
 }

@@ -54,19 +54,24 @@ func NewMaintenance(store Store, node Node, custodian Custodian, mover Mover) *M
 	return &Maintenance{store: store, node: node, custodian: custodian, mover: mover, copies: make(chan struct{}, snapshotsMax)}
 }
 
+// emptyStoreBytes is the size in use of a store without keys. etcd's tools divide by
+// dbSizeInUse and by dbSize, and expect 0 < dbSizeInUse <= dbSize.
+const emptyStoreBytes = 512
+
 // Status tells what this member knows of itself and of the leader; it asks
 // nobody and always answers.
 func (s *Maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.node.Status()
+	inUse := st.LiveBytes + emptyStoreBytes
 	resp := &pb.StatusResponse{
 		Header:           &pb.ResponseHeader{},
 		Version:          st.EtcdVersion,
-		DbSize:           st.FileBytes,
+		DbSize:           max(st.FileBytes, inUse),
 		Leader:           st.Leader,
 		RaftIndex:        st.Commit,
 		RaftTerm:         st.Term,
 		RaftAppliedIndex: st.Applied,
-		DbSizeInUse:      st.LiveBytes,
+		DbSizeInUse:      inUse,
 		IsLearner:        st.Learner,
 		StorageVersion:   st.DataVersion,
 		DbSizeQuota:      st.QuotaBytes,

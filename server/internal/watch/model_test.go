@@ -73,6 +73,7 @@ func (m *model) complete(t require.TestingT, sh *shadow, to int64) {
 			require.Less(t, c.rev-1, m.machine.CompactRevision(), "the previous version may be missing only when compacted")
 			m.seen["previous version compacted"]++
 		default:
+			require.Greater(t, c.rev, m.hub.latest.Load().compact, "a compacted previous version was delivered")
 			require.True(t, proto.Equal(c.prev, got.PrevKv), "got %v, want %v", got.PrevKv, c.prev)
 		}
 	}

@@ -204,16 +204,20 @@ func (v variant) wants(puts, deletes bool) bool {
 // sendTo sends what the filters leave of the events to the watchers, which share the variant.
 func (s *Stream) sendTo(sink Sink, sc *scratch, ids []int64, v variant, events []*payload, rev int64) error {
 	sc.parts = sc.parts[:0]
+	compact := s.hub.latest.Load().compact
 	for _, p := range events {
 		if deleted := p.version.Deleted; (deleted && v&noDelete != 0) || (!deleted && v&noPut != 0) {
 			continue
 		}
-		if v&wantPrev != 0 {
+		// As in etcd, the previous version is a read at the revision before the event, so it is
+		// missing once that revision is compacted. Kubernetes relists when it sees that.
+		prev := v&wantPrev != 0 && p.rev() > compact
+		if prev {
 			if err := s.hub.fill(p); err != nil {
 				return err
 			}
 		}
-		sc.parts = append(sc.parts, p.encoded(v&wantPrev != 0))
+		sc.parts = append(sc.parts, p.encoded(prev))
 	}
 	sc.batch = Batch{IDs: ids, Revision: rev, Events: sc.parts, Fragment: v&fragment != 0}
 	if v&noPut != 0 {
