@@ -35,9 +35,11 @@ type Item struct {
 	Header    map[string]string
 	Chunk     int // number of messages; 0 for one that is no chunk
 	Payload   []byte
+	Tried     string // the workers that it failed on, see [Tried]
+	Timeout   int64  // ms that a run may take; 0 for what the worker says
 }
 
-// Tags of the fields in a value. They are written in this order, and a tag that
+// Tags of the fields in a value. The payload is written last, and a tag that
 // is not known is skipped.
 const (
 	tagJob = iota + 1
@@ -55,6 +57,8 @@ const (
 	tagHeader
 	tagChunk
 	tagPayload
+	tagTried
+	tagTimeout
 )
 
 type encoder []byte
@@ -98,6 +102,8 @@ func (it *Item) Encode() []byte {
 		e.bytes(tagHeader, k+"\x00"+it.Header[k])
 	}
 	e.number(tagChunk, int64(it.Chunk))
+	e.bytes(tagTried, it.Tried)
+	e.number(tagTimeout, it.Timeout)
 	e = append(e, tagPayload)
 	e = binary.AppendUvarint(e, uint64(len(it.Payload)))
 	return append(e, it.Payload...)
@@ -160,6 +166,10 @@ func (it *Item) set(tag byte, field []byte) {
 		it.Chunk = int(n)
 	case tagPayload:
 		it.Payload = field
+	case tagTried:
+		it.Tried = string(field)
+	case tagTimeout:
+		it.Timeout = int64(n)
 	}
 }
 

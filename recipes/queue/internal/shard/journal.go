@@ -15,6 +15,34 @@ type Entry struct {
 	Parked   bool  // not started since it was adopted: its worker's end does not count
 	Group    string
 	Done     []byte // a bit for each message of a chunk that has ended
+	Note
+}
+
+// Note is what a parked journal knows of a job beyond the counts of its entry.
+type Note struct {
+	NotBefore int64 // ms since 1970: the end of its backoff
+	Started   bool  // a run has started, so it does not expire
+	LastError string
+	Tried     string // as in an Item
+}
+
+// noteSuffix marks the entry that carries the Note of the entry before it, in the
+// place of Done. It names no item, so workers that know no notes drop it as a job
+// that has ended.
+const noteSuffix = "#"
+
+func (n Note) encode() []byte {
+	started := uint64(0)
+	if n.Started {
+		started = 1
+	}
+	b := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(max(0, n.NotBefore))), started)
+	return appendString(appendString(b, n.LastError), n.Tried)
+}
+
+func decodeNote(b []byte) Note {
+	r := reader{b: b}
+	return Note{NotBefore: r.number(), Started: r.number() == 1, LastError: r.string(), Tried: r.string()}
 }
 
 // EncodeJournal returns the value of a journal.
@@ -27,18 +55,25 @@ func EncodeJournal(entries []Entry) []byte {
 	})
 	b := []byte{formatVersion}
 	for _, e := range entries {
-		b = appendString(b, e.Key)
-		b = binary.AppendUvarint(b, uint64(e.Create))
-		b = binary.AppendUvarint(b, uint64(e.Failures))
-		parked := 0
-		if e.Parked {
-			parked = 1
+		b = appendEntry(b, e)
+		if e.Note != (Note{}) {
+			b = appendEntry(b, Entry{Key: e.Key + noteSuffix, Create: 1, Parked: true, Done: e.encode()})
 		}
-		b = binary.AppendUvarint(b, uint64(e.Crashes<<1|parked))
-		b = appendString(b, e.Group)
-		b = appendString(b, string(e.Done))
 	}
 	return b
+}
+
+func appendEntry(b []byte, e Entry) []byte {
+	b = appendString(b, e.Key)
+	b = binary.AppendUvarint(b, uint64(e.Create))
+	b = binary.AppendUvarint(b, uint64(e.Failures))
+	parked := 0
+	if e.Parked {
+		parked = 1
+	}
+	b = binary.AppendUvarint(b, uint64(e.Crashes<<1|parked))
+	b = appendString(b, e.Group)
+	return appendString(b, string(e.Done))
 }
 
 func appendString(b []byte, s string) []byte {
@@ -85,6 +120,10 @@ func DecodeJournal(value []byte) ([]Entry, error) {
 		e.Group, e.Done = r.string(), []byte(r.string())
 		if r.bad {
 			return out, ErrDamaged
+		}
+		if len(out) > 0 && strings.HasSuffix(e.Key, noteSuffix) {
+			out[len(out)-1].Note = decodeNote(e.Done)
+			continue
 		}
 		out = append(out, e)
 	}

@@ -12,6 +12,8 @@ const (
 	ConfigKey    = "m/config"
 	PauseKey     = "m/pause"
 	PurgeKey     = "m/purge"
+	RateKey      = "m/rate"
+	OfferPrefix  = "m/h/"
 	TokenPrefix  = "m/o/"
 	WorkerPrefix = "m/s/"
 	CancelPrefix = "m/x/"
@@ -39,6 +41,16 @@ func JournalsOf(n int) string { return ClaimPrefix + shardName(n) + "/" }
 
 // JournalKey has a worker's claims of a shard.
 func JournalKey(n int, worker string) string { return JournalsOf(n) + worker }
+
+// parkedMark begins the name of a parked journal. No worker has such a name.
+const parkedMark = "~"
+
+// IsParked says whether a journal is a parked one: it belongs to no worker, and
+// holds one job that was given back with state that its item does not have.
+func IsParked(journalKey string) bool { return strings.HasPrefix(Record(journalKey), parkedMark) }
+
+// OfferKey describes what waits in a shard whose token is flagged.
+func OfferKey(n int) string { return OfferPrefix + shardName(n) }
 
 // ItemsOf is the prefix of all items of a shard.
 func ItemsOf(n int) string { return ItemPrefix + shardName(n) + "/" }
@@ -79,10 +91,10 @@ func DueKey(n int, due int64, record string) string {
 // Record returns the last segment of an item's key.
 func Record(key string) string { return key[strings.LastIndexByte(key, '/')+1:] }
 
-// ShardOf returns the number that the keys of items, journals and tokens carry.
+// ShardOf returns the number that the keys of items, journals, tokens and offers carry.
 func ShardOf(key string) int {
 	at := 2
-	if strings.HasPrefix(key, TokenPrefix) {
+	if strings.HasPrefix(key, TokenPrefix) || strings.HasPrefix(key, OfferPrefix) {
 		at = len(TokenPrefix)
 	}
 	if len(key) < at+4 {
