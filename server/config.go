@@ -53,7 +53,7 @@ type Config struct {
 	// and the history that is not compacted. Beyond it a NOSPACE alarm is raised:
 	// writes are refused with "database space exceeded", deletes still pass,
 	// history is cut, and the alarm goes, after 5s at the earliest, once less
-	// than 80 % are in use. Default 2 GiB; negative: no bound.
+	// than 95 % are in use. Default 2 GiB; negative: no bound.
 	QuotaBytes int64
 	// MaxRequestBytes bounds one request. Default 1.5 MiB.
 	MaxRequestBytes int

@@ -150,7 +150,7 @@ func (k *keeper) proposeCompaction(now time.Time) {
 	})
 	revision, compacted := s.revision.Load(), s.compacted.Load()
 	target := k.compact.target(now, revision, compacted, s.historyBytes.Load())
-	if s.pressed() && s.crowded() {
+	if s.historyCrowds() || s.pressed() && s.crowded() {
 		target = max(target, halfway(compacted, revision))
 	}
 	// How much the last compaction leaves is known once it is swept.

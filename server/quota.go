@@ -15,8 +15,13 @@ import (
 const (
 	// quotaClearPercent of the quota is what the data must be below for a
 	// NOSPACE alarm that a member raised to go by itself. The gap keeps the
-	// alarm from coming and going with every delete.
-	quotaClearPercent = 80
+	// alarm from coming and going with every delete. It is above the 90 % at which
+	// the recipes' producers stop, so that a backlog alone cannot keep the alarm on.
+	quotaClearPercent = 95
+	// The reserve above the quota, for writes that free space, is this part of the
+	// quota, but no less than reserveFloorBytes.
+	reserveQuotaShare = 10
+	reserveFloorBytes = 4 << 20
 	// historyQuotaShare bounds the history to this part of the quota, if that is
 	// less than HistoryBytes, but to no less than historyFloorBytes.
 	historyQuotaShare = 4
@@ -40,17 +45,41 @@ const (
 // admit checks a command against the alarms and the quota. What passes may
 // still be refused when it is applied, since an alarm may be ahead of it in the
 // log: that alone is what all members agree on, this spares the log the rest.
+// A request to use the reserve is removed from the command unless it is granted.
 func (s *Server) admit(c *state.Command) (verdict, error) {
+	c.Reserve = c.Reserve && s.grantsReserve(state.Cost(c))
 	if err := barredBy(s.alarms(), c); err != nil {
 		s.meters.care.refusals.Add(1)
 		return admitted, err
 	}
 	cost := state.Cost(c)
-	if cost == 0 || s.cfg.QuotaBytes < 0 || s.usedBytes()+cost <= s.cfg.QuotaBytes {
+	if cost == 0 || c.Reserve || s.cfg.QuotaBytes < 0 || s.usedBytes()+cost <= s.cfg.QuotaBytes {
 		return admitted, nil
 	}
 	s.meters.care.refusals.Add(1)
 	return full, nil
+}
+
+// grantsReserve reports whether a command that adds cost bytes may pass the NOSPACE
+// alarm that is on. The reserve starts at the quota, or at the size that the data had
+// when the alarm came on if that is more, as after the quota was lowered. History does
+// not count, since it is compacted as needed.
+func (s *Server) grantsReserve(cost int64) bool {
+	if cost == 0 || s.clusterVersion() < state.ClusterVersion2 || !slices.ContainsFunc(s.alarms(), isNoSpace) {
+		return false
+	}
+	limit := max(s.cfg.QuotaBytes, s.liveAtAlarm.Load()) + max(s.cfg.QuotaBytes/reserveQuotaShare, reserveFloorBytes)
+	return s.liveBytes.Load()+cost <= limit
+}
+
+func isNoSpace(a state.Alarm) bool { return a.Type == pb.AlarmType_NOSPACE }
+
+// historyCrowds reports whether history takes more than half of the room that live
+// data leaves in a store that is more than half full. Compacting it then keeps history
+// from raising the alarm while the live data fits.
+func (s *Server) historyCrowds() bool {
+	quota, live := s.cfg.QuotaBytes, s.liveBytes.Load()
+	return quota > 0 && live > quota/2 && s.historyBytes.Load() > max(0, quota-live)/2
 }
 
 // usedBytes is what the quota counts: live keys and values, and the history
@@ -79,6 +108,9 @@ func (s *Server) followAlarms(b batchInfo) {
 		return
 	}
 	alarms := b.alarms
+	if !slices.ContainsFunc(s.alarms(), isNoSpace) {
+		s.liveAtAlarm.Store(b.live)
+	}
 	s.alarmsOn.Store(&alarms)
 	for _, a := range alarms {
 		s.log.Warn("alarm is on", "alarm", a.Type.String(), "about", hex(a.Member), "raised", a.Raised)

@@ -69,6 +69,7 @@ type gauges struct {
 	leader, term                        atomic.Uint64
 	revision, compacted                 atomic.Int64
 	liveBytes, historyBytes, leaseCount atomic.Int64
+	liveAtAlarm                         atomic.Int64 // liveBytes when the NOSPACE alarm came on
 	leadership                          leadership
 	installed                           atomic.Int64 // received checkpoints
 	belonging

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/codec"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/front"
@@ -87,6 +88,7 @@ func (d *direct) grant(c front.Call, body []byte, b *front.Batch) bool {
 // for one that is to be served, or refused, by one that may wait.
 func (d *direct) write(c front.Call, method string, command state.Command, r proto.Message, err error, b *front.Batch) bool {
 	p := &pendingWrite{call: c, d: d}
+	command.Reserve = c.Header(latchkeyv1.MetadataReserve) == "true"
 	if err == nil && d.guard.enabled() {
 		who, ok := d.guard.direct(c, method, r)
 		if !ok {

@@ -3,11 +3,14 @@ package rpc
 import (
 	"context"
 	"errors"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -153,6 +156,7 @@ func propose[R interface {
 	GetHeader() *pb.ResponseHeader
 }](ctx context.Context, store Store, c state.Command) (R, error) {
 	var none R
+	c.Reserve = slices.Contains(metadata.ValueFromIncomingContext(ctx, latchkeyv1.MetadataReserve), "true")
 	msg, err := store.Propose(ctx, c)
 	if err != nil {
 		return none, wireError(err)

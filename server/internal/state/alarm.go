@@ -117,7 +117,7 @@ func (n *notices) barred(c *Command) error {
 			return ErrCorrupt
 		}
 	}
-	if n.noSpace && Cost(c) > 0 {
+	if n.noSpace && !c.Reserve && Cost(c) > 0 {
 		return ErrNoSpace
 	}
 	return nil

@@ -30,6 +30,9 @@ const (
 	KindFingerprint Kind = 26 // *etcdserverpb.HashKVRequest, whose Revision is the FingerprintVersion
 	KindDowngrade   Kind = 27 // *etcdserverpb.DowngradeRequest
 	KindDivergence  Kind = 28 // *Divergence
+
+	// kindReserve is the first byte of a command that has Reserve set. Its Caller and its own kind follow.
+	kindReserve Kind = 51
 )
 
 // Command is one entry of a batch: a request of the kind. Whoever hands it to Machine.Apply gives the request away.
@@ -37,6 +40,9 @@ type Command struct {
 	Kind    Kind
 	Request any
 	Caller
+	// Reserve exempts the command from a NOSPACE alarm. The proposing member has checked that the reserve above the quota
+	// has room for it. It needs ClusterVersion2.
+	Reserve bool
 	// Unanswered says that nobody at this member waits for the result, so that a put's or a transaction's has no Response.
 	// It is not encoded, and changes nothing about what is written.
 	Unanswered bool
@@ -61,7 +67,7 @@ func NewCommand(kind Kind, r proto.Message, body []byte) (Command, error) {
 
 // Encode is AppendTo for a buffer of its own, which nobody may write to.
 func (c Command) Encode() ([]byte, error) {
-	if c.encoded != nil && c.Caller == (Caller{}) {
+	if c.encoded != nil && c.Caller == (Caller{}) && !c.Reserve {
 		return c.encoded, nil
 	}
 	return c.AppendTo(nil)
@@ -88,7 +94,11 @@ type Member struct {
 // AppendTo appends the encoding of c to b: its Caller, if it has one, a byte with the kind, then the request as protobuf. It fails with ErrCommand
 // when the request is not of the kind's type.
 func (c Command) AppendTo(b []byte) ([]byte, error) {
-	out := c.Caller.appendTo(b)
+	out := b
+	if c.Reserve {
+		out = append(out, byte(kindReserve))
+	}
+	out = c.Caller.appendTo(out)
 	if c.encoded != nil {
 		return append(out, c.encoded...), nil
 	}
@@ -144,6 +154,10 @@ func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 	if len(b) == 0 {
 		return Command{}, fmt.Errorf("decode empty command: %w", ErrCommand)
 	}
+	reserve := Kind(b[0]) == kindReserve
+	if reserve {
+		b = b[1:]
+	}
 	caller, b, err := cutCaller(b)
 	if err != nil || len(b) == 0 {
 		return Command{}, fmt.Errorf("decode command of %q: %w", caller.User, cmp.Or(err, ErrCommand))
@@ -181,7 +195,7 @@ func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 	if err != nil {
 		return Command{}, fmt.Errorf("decode command of kind %d: %w: %w", kind, ErrCommand, err)
 	}
-	return Command{Kind: kind, Request: request, Caller: caller}, nil
+	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve}, nil
 }
 
 // newRequest returns an empty request of the kinds that carry one of etcd's messages, nil for all others.

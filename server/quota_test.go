@@ -1,0 +1,98 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+const (
+	testQuota      = 4 << 20
+	testValueBytes = 64 << 10
+)
+
+// putUntilFull writes new keys below a prefix until the store refuses one, and returns how many bytes it wrote.
+func putUntilFull(ctx context.Context, t *testing.T, c *client.Client, prefix string) (written int) {
+	t.Helper()
+	for ; written < 4*testQuota; written += testValueBytes {
+		if _, err := c.Put(ctx, fmt.Sprint(prefix, written), make([]byte, testValueBytes)); err != nil {
+			require.ErrorIs(t, err, client.ErrNoSpace)
+			return written
+		}
+	}
+	t.Fatal("the store refuses nothing")
+	return written
+}
+
+func TestReserveIsBoundedAndOnlyForThoseWhoAsk(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	cluster := servertest.Three(t, servertest.WithConfig(func(cfg *server.Config) { cfg.QuotaBytes = testQuota }))
+	until(t, ctx, "the cluster version rises", func() bool {
+		return min(cluster.Member(0).ClusterVersion(), cluster.Member(1).ClusterVersion(), cluster.Member(2).ClusterVersion()) >= 2
+	})
+	c, reserve := cluster.Client(), client.WithReserve(ctx)
+	putUntilFull(ctx, t, c, "data/")
+
+	lease, err := c.Grant(reserve, time.Minute)
+	require.NoError(t, err)
+	res, err := c.Txn().Then(client.OpPut("claim", []byte("mine"), client.WithLease(lease.ID))).Commit(reserve)
+	require.NoError(t, err)
+	for _, plain := range []context.Context{ctx, client.WithoutReserve(reserve)} {
+		_, err = c.Put(plain, "other", nil)
+		require.ErrorIs(t, err, client.ErrNoSpace)
+		_, err = c.Grant(plain, time.Minute)
+		require.ErrorIs(t, err, client.ErrNoSpace)
+	}
+	for i := range 3 {
+		until(t, ctx, "every member applies the write", func() bool {
+			st, err := c.Status(ctx, cluster.Endpoints()[i])
+			return err == nil && st.Revision == res.Revision
+		})
+	}
+	require.InDelta(t, 4<<20, putUntilFull(reserve, t, c, "more/"), 4*testValueBytes)
+}
+
+// A member of the previous release cannot decode a command that uses the reserve.
+func TestReserveNeedsClusterVersion2(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) {
+		cfg.QuotaBytes, cfg.Membership.MaxClusterVersion = testQuota, 1
+	})).Client()
+	putUntilFull(ctx, t, c, "data/")
+	_, err := c.Put(client.WithReserve(ctx), "claim", nil)
+	require.ErrorIs(t, err, client.ErrNoSpace)
+}
+
+// With live data near the quota, history is compacted long before it reaches its usual limit.
+func TestHistoryYieldsToLiveData(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) { cfg.QuotaBytes = testQuota })).Client()
+	value := make([]byte, testValueBytes)
+	first, err := c.Put(ctx, "busy", value)
+	require.NoError(t, err)
+	for i := range testQuota * 85 / 100 / testValueBytes {
+		_, err := c.Put(ctx, fmt.Sprint("data/", i), value)
+		require.NoError(t, err)
+	}
+	for range 6 {
+		_, err := c.Put(ctx, "busy", value)
+		require.NoError(t, err)
+	}
+	until(t, ctx, "history is compacted", func() bool {
+		_, err := c.Get(ctx, "busy", client.AtRevision(first.Revision))
+		return err != nil
+	})
+	alarms, err := c.Alarms(ctx)
+	require.NoError(t, err)
+	require.Empty(t, alarms)
+}
