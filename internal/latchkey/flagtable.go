@@ -44,7 +44,7 @@ var memberFlags = []flagGroup{
 			into(parseInverted, func(c *server.Config) *bool { return &c.Membership.LooseReconfigCheck })},
 		{"max-learners", "N", "1", "most learners in the cluster",
 			into(parsePositive, func(c *server.Config) *int { return &c.Membership.MaxLearners })},
-		{"max-cluster-version", "N", "the latest", "keep the cluster's version at or below this, so that an upgrade can be rolled back",
+		{"max-cluster-version", "N", "the latest", "highest version that the cluster may reach: keeps a rollback possible",
 			into(parsePositive, func(c *server.Config) *int { return &c.Membership.MaxClusterVersion })},
 		{"force-new-cluster", "", "false", "make this member the only one, keeping its data: when a majority is lost for good",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.Membership.ForceNewCluster })},
