@@ -3,7 +3,7 @@
 //
 //   - imports.go: who may import whom. A package that the table does not name
 //     fails, so that a new package is always a decision.
-//   - style.go: limits on the length of functions, files, structs and
+//   - style.go: limits on the length of functions, files and
 //     interfaces, comments on exported names, no init functions, and no
 //     sleeping or polling in tests.
 //

@@ -19,8 +19,6 @@ type Exception struct {
 // its Size is larger than what it excuses.
 var Exceptions = []Exception{
 	{WideAPI, "server/internal/disk/disk.go", "FS", 7, "seven is what a file system takes: four for files, three for folders"},
-	{WideStruct, "server/config.go", "Config", 29, "one field for each setting of a member, which users read as one list"},
-	{WideStruct, "server/internal/sim/counts.go", "Counts", 28, "one counter for each thing that can happen in a run"},
 }
 
 // applyExceptions drops the faults that are excused and adds one sentence for

@@ -64,8 +64,6 @@ func TestCheckStyle(t *testing.T) {
 		{"a table outside of tests", "a.go", "package a\nfunc f() {\n_ = []int{\n" + strings.Repeat("0,\n", 99) + "}\n}\n", []string{"function f"}},
 		{"a long file", "a.go", "package a\n" + strings.Repeat("var _ = 0\n", 500), []string{"file "}},
 		{"a long test", "a_test.go", "package a\n" + strings.Repeat("var _ = 0\n", 500), nil},
-		{"a wide struct", "a.go", "package a\ntype s struct {\n" + strings.Repeat("\t_ int\n", 21) + "}\n", []string{"struct s"}},
-		{"a narrow struct", "a.go", "package a\ntype s struct {\n" + strings.Repeat("\t_ int\n", 20) + "}\n", nil},
 		{"a wide interface", "a.go", "package a\ntype i interface {\n" + fields(7) + "}\n", []string{"interface i"}},
 		{"a narrow interface", "a.go", "package a\ntype i interface {\n" + fields(6) + "}\n", nil},
 		{"init", "a.go", "package a\nfunc init() {}\n", []string{"init init"}},

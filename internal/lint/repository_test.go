@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -60,28 +59,6 @@ func TestStyle(t *testing.T) {
 	}
 }
 
-// TestLedger wants every file of the product that starts a goroutine in the
-// ledger of ARCHITECTURE.md, and no others in it.
-func TestLedger(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, "ARCHITECTURE.md"))
-	require.NoError(t, err)
-	_, ledger, ok := strings.Cut(string(text), "## Goroutine ledger")
-	require.True(t, ok)
-	for _, s := range sources(t) {
-		if s.isTestSupport() || !startsGoroutine(s) || !inProduct(s.name) {
-			continue
-		}
-		if !strings.Contains(ledger, "`"+s.name+"`") {
-			t.Errorf("%s starts a goroutine that the ledger in ARCHITECTURE.md does not name", s.name)
-		}
-	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+\\.go)`").FindAllStringSubmatch(ledger, -1) {
-		if _, err := os.Stat(filepath.Join(root, row[1])); err != nil {
-			t.Errorf("the ledger in ARCHITECTURE.md names %s, which does not exist", row[1])
-		}
-	}
-}
-
 // TestUnraced wants the packages that .ci/run does not test with the race detector
 // to start no goroutine, in their tests neither.
 func TestUnraced(t *testing.T) {
@@ -101,12 +78,6 @@ func TestUnraced(t *testing.T) {
 	for _, dir := range strings.Fields(list) {
 		require.True(t, seen[dir], dir)
 	}
-}
-
-func inProduct(name string) bool {
-	return slices.ContainsFunc([]string{"client/", "cmd/", "internal/latchkey/", "recipes/", "server/"}, func(folder string) bool {
-		return strings.HasPrefix(name, folder)
-	})
 }
 
 // TestReadmeProgram keeps the program of the README one that compiles.

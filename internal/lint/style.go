@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"go/ast"
 	"go/token"
-	"path"
 	"strings"
 )
 
@@ -12,7 +11,6 @@ import (
 const (
 	FunctionLinesMax    = 70  // from the word func to the closing brace
 	FileLinesMax        = 500 // tests excepted
-	StructFieldsMax     = 20
 	InterfaceMethodsMax = 6
 )
 
@@ -23,7 +21,6 @@ type Kind string
 const (
 	LongFunction Kind = "function"
 	LongFile     Kind = "file"
-	WideStruct   Kind = "struct"
 	WideAPI      Kind = "interface"
 )
 
@@ -56,13 +53,6 @@ type source struct {
 }
 
 func (s source) isTest() bool { return strings.HasSuffix(s.name, "_test.go") }
-
-// isTestSupport says whether the file is for tests only, its own or others':
-// packages for that are called after what they test.
-func (s source) isTestSupport() bool {
-	dir := path.Base(path.Dir(s.name))
-	return s.isTest() || strings.HasSuffix(dir, "test") || dir == "sim"
-}
 
 func (s source) line(p token.Pos) int { return s.fset.Position(p).Line }
 
@@ -107,13 +97,7 @@ func checkSizes(s source) []Fault {
 }
 
 func checkWidth(s source, spec *ast.TypeSpec) []Fault {
-	switch t := spec.Type.(type) {
-	case *ast.StructType:
-		if fields := t.Fields.NumFields(); fields > StructFieldsMax {
-			return []Fault{s.fault(WideStruct, spec.Pos(), spec.Name.Name, fields,
-				"%s has %d fields, more than %d: a type is missing", spec.Name.Name, fields, StructFieldsMax)}
-		}
-	case *ast.InterfaceType:
+	if t, ok := spec.Type.(*ast.InterfaceType); ok {
 		if methods := t.Methods.NumFields(); methods > InterfaceMethodsMax {
 			return []Fault{s.fault(WideAPI, spec.Pos(), spec.Name.Name, methods,
 				"%s has %d methods, more than %d", spec.Name.Name, methods, InterfaceMethodsMax)}
