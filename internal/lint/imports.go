@@ -124,7 +124,7 @@ var Rules = map[string]Rule{
 
 	// What users import: no server, no raft, no bbolt, no cobra.
 	"client":                        {Own: []string{"api/latchkey/v1", "internal/codec", "internal/codec/codecgrpc"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
-	"client/clienttest":             {Own: []string{"client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 	"recipes/fence":                 {},
 	"recipes/names":                 {},
 	"recipes/internal/naming":       {},
@@ -146,6 +146,8 @@ var Rules = map[string]Rule{
 	"recipes/internal/suite":            {},
 	"recipes/internal/space":            {Own: []string{"client"}},
 	"recipes/internal/rendezvous":       {},
+	"recipes/internal/callback":         {},
+	"recipes/internal/follow":           {Own: []string{"client"}},
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/internal/view":             {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/presence", "recipes/internal/rendezvous", "recipes/internal/retry", "recipes/internal/view"}},
@@ -169,6 +171,7 @@ var Rules = map[string]Rule{
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
 
+	"internal/backoff":  {},
 	"internal/certtest": {},
 	"internal/lint":     {},
 }
@@ -190,7 +193,7 @@ func CheckImports(p Package, rules map[string]Rule, isStandard func(path string)
 		case isStandard(imported):
 			allowed = !rule.Pure || !matchesPrefix(impure, imported)
 		case imported == Module || strings.HasPrefix(imported, Module+"/"):
-			allowed = matchesPattern(rule.Own, relative(imported))
+			allowed = matchesPattern(rule.Own, relative(imported)) || !rule.Pure && shared(path, relative(imported))
 		default:
 			allowed = matchesPrefix(rule.External, imported)
 		}
@@ -199,6 +202,13 @@ func CheckImports(p Package, rules map[string]Rule, isStandard func(path string)
 		}
 	}
 	return faults
+}
+
+// shared says that imported is one of the helpers that a package may use without
+// naming them in its rule.
+func shared(path, imported string) bool {
+	recipeHelpers := []string{"recipes/internal/callback", "recipes/internal/follow", "recipes/internal/retry"}
+	return imported == "internal/backoff" || strings.HasPrefix(path, "recipes/") && slices.Contains(recipeHelpers, imported)
 }
 
 // findRule prefers the exact path over a pattern.
