@@ -3,18 +3,17 @@ package client
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-const (
-	// The pause before a request goes round the endpoints once more: short, as an election takes but a few hundred
-	// milliseconds, and random, as all clients lose their member at the same time.
-	retryDelayMin = 2 * time.Millisecond
-	retryDelayMax = 100 * time.Millisecond
-)
+// retryDelays is the pause before a request goes round the endpoints once more: short, as an election takes but a few
+// hundred milliseconds.
+var retryDelays = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
 // bounded returns ctx with a deadline: its own, or RequestTimeout from now.
 func (co *core) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -77,8 +76,12 @@ func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.M
 		if err == nil {
 			return nil
 		}
+		previous := last
 		last = co.failed(ctx, m, ep, sent, err)
 		if !last.again {
+			if previous != nil && last.Code == codes.DeadlineExceeded && previous.Message != "" {
+				last.join(errors.New(previous.Message)) // the time was spent on that
+			}
 			return last
 		}
 		co.pool.leave(ep)
@@ -94,6 +97,9 @@ func (co *core) failed(ctx context.Context, m method, ep *endpoint, sent bool, e
 	if ctx.Err() != nil {
 		last.endedBy(ctx)
 		last.again = false
+		if why := co.monitor.why(); why != nil && last.Message == "" {
+			last.join(why)
+		}
 	}
 	return last
 }
@@ -116,7 +122,7 @@ func (co *core) attempt(ctx context.Context, ep *endpoint, m method, r request, 
 	sent, err = co.transport.unary(ctx, ep, r, resp)
 	if err == nil {
 		ep.heard(co.clock.now())
-		co.guide.answered(ep, m, co.saw(resp))
+		co.guide.answered(ep, m, co.saw(ep, resp))
 	}
 	return sent, err
 }
@@ -124,35 +130,19 @@ func (co *core) attempt(ctx context.Context, ep *endpoint, m method, r request, 
 // pause waits before the next attempt: not at all while there are endpoints that were not asked yet. It returns false
 // when ctx ends first.
 func (co *core) pause(ctx context.Context, attempt int) bool {
-	round := attempt + 1 - len(co.pool.endpoints)
+	round := attempt + 1 - len(co.pool.all())
 	if round < 0 {
 		return true
 	}
-	return co.sleep(ctx, backoffDelay(round, retryDelayMin, retryDelayMax))
+	return co.sleep(ctx, retryDelays.Delay(round))
 }
 
 // sleep waits. It returns false when ctx, or the client, ends first.
 func (co *core) sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	case <-co.ctx.Done():
-		return false
-	}
-}
-
-// backoffDelay returns the pause before attempt n (from 0): doubling from shortest to longest, and random between half
-// and all of that.
-func backoffDelay(n int, shortest, longest time.Duration) time.Duration {
-	delay := longest
-	if n < 16 { // so that the shift can not overflow
-		delay = min(longest, shortest<<n)
-	}
-	return delay/2 + rand.N(delay/2+1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(co.ctx, cancel)()
+	return backoff.Sleep(ctx, d)
 }
 
 // ctxError returns why ctx is done; both its error and its cause, when those differ.

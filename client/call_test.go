@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -133,7 +134,7 @@ func TestNoLeader(t *testing.T) {
 			_, err = c.Put(ctx, "a", []byte("2"))
 			require.NoError(t, err)
 		})
-		require.Less(t, waited, 300*time.Millisecond+retryDelayMax+time.Millisecond)
+		require.Less(t, waited, 300*time.Millisecond+retryDelays.Max+time.Millisecond)
 
 		for _, m := range fake.members {
 			m.set(func(m *fakeMember) { m.noLeader = true })
@@ -232,7 +233,7 @@ func TestDeadlineAfterSending(t *testing.T) {
 		_, err := c.Put(ctx, "a", nil)
 		require.ErrorIs(t, err, ErrUncertain)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.EqualError(t, err, "put at a: outcome is uncertain: context deadline exceeded")
+		require.EqualError(t, err, "put at a: outcome is uncertain: unavailable: context deadline exceeded")
 		_, err = c.Put(ctx, "a", nil)
 		require.NotErrorIs(t, err, ErrUncertain, "this one was not sent")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -288,8 +289,8 @@ func TestConfig(t *testing.T) {
 		want string
 	}{
 		{Config{}, "Config.Endpoints is empty"},
-		{Config{Endpoints: make([]string, endpointsMax+1)}, "at most 64"},
-		{Config{Endpoints: []string{""}}, "it is empty"},
+		{Config{Endpoints: []string{strings.Repeat("a:1,", endpointsMax+1)}}, "at most 64"},
+		{Config{Endpoints: []string{"", " , "}}, "Config.Endpoints is empty"},
 		{Config{Endpoints: []string{"ftp://a"}}, `scheme "ftp"`},
 		{Config{Endpoints: []string{"a:1"}, RequestTimeout: -1}, "Config.RequestTimeout is negative"},
 		{Config{Endpoints: []string{"a:1"}, SessionTTL: -1}, "Config.SessionTTL is negative"},

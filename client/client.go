@@ -27,7 +27,11 @@ const (
 type Config struct {
 	// Endpoints are the client addresses of the members: "host:port", "http://host:port", "https://host:port",
 	// "unix:///path", or "unixs:///path" for TLS on that. One is enough to work; all of them let the client survive the loss of a member. At most 64.
+	// An element may be a comma-separated list; spaces around an endpoint and empty entries are ignored.
 	Endpoints []string
+	// DisableFallback keeps the client to its Endpoints. By default it falls back on the URLs that the members advertise
+	// when all Endpoints fail, see "Failover" in the package's documentation. A client with a Dialer never does.
+	DisableFallback bool
 	// Namespace is put in front of every key, and taken off every key that comes back. See [Client.Namespace].
 	Namespace string
 	// Username and Password, if the first is not empty, are whose calls these are on a cluster that needs users. Where it
@@ -50,7 +54,7 @@ type Config struct {
 	// SessionTTL is the TTL of the client's sessions when none is asked for. Rounded up to whole seconds; the server
 	// may raise it. Default 10 s.
 	SessionTTL time.Duration
-	// Logger receives endpoint changes and session losses. Default: nothing is logged.
+	// Logger receives outages, endpoint changes and session losses, and what the recipes log. Default: nothing is logged.
 	Logger *slog.Logger
 	// Dialer replaces the network: it gets the endpoint as it stands in Endpoints. For in-process connections and tests.
 	Dialer func(ctx context.Context, endpoint string) (net.Conn, error)
@@ -61,11 +65,9 @@ type Config struct {
 
 // withDefaults checks the configuration and fills in what is not set.
 func (cfg Config) withDefaults() (Config, error) {
-	if len(cfg.Endpoints) == 0 {
-		return cfg, fmt.Errorf("client: Config.Endpoints is empty")
-	}
-	if len(cfg.Endpoints) > endpointsMax {
-		return cfg, fmt.Errorf("client: Config.Endpoints has %d elements, at most %d are allowed", len(cfg.Endpoints), endpointsMax)
+	var err error
+	if cfg.Endpoints, err = cleanEndpoints(cfg.Endpoints); err != nil {
+		return cfg, fmt.Errorf("client: Config.Endpoints %w", err)
 	}
 	if cfg.Token != nil && cfg.Username != "" {
 		return cfg, fmt.Errorf("client: Config.Token and Config.Username are both set")
@@ -106,6 +108,8 @@ type core struct {
 	log       *slog.Logger
 	pool      *pool
 	guide     *guide
+	monitor   *monitor
+	identity  *identity
 	transport transport
 	clock     clock
 	keeper    *keeper
@@ -145,7 +149,10 @@ func newCore(cfg Config, tr transport, cl clock) (*core, error) {
 	case cfg.Token != nil:
 		tr = tokened{tr, cfg.Token}
 	}
-	co := &core{cfg: cfg, log: cfg.Logger, transport: reserving{tr}, clock: cl, closed: make(chan struct{})}
+	co := &core{cfg: cfg, log: cfg.Logger, clock: cl, closed: make(chan struct{})}
+	co.identity = &identity{transport: tr, core: co}
+	co.transport = reserving{co.identity}
+	co.monitor = &monitor{core: co, wake: make(chan struct{}, 1)}
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
 	co.keeper = newKeeper(co)
 	co.guide = newGuide(co)
@@ -154,15 +161,12 @@ func newCore(cfg Config, tr transport, cl clock) (*core, error) {
 		h.user = cfg.Username != "" || cfg.Token != nil
 	}
 	co.own.init()
-	if co.pool, err = newPool(co); err != nil {
+	co.pool = &pool{core: co, piped: piped && len(cfg.DialOptions) == 0, changed: make(chan struct{})}
+	if err := co.pool.configure(cfg.Endpoints); err != nil {
+		co.cancel(err)
 		return nil, err
 	}
-	for _, ep := range co.pool.endpoints {
-		co.start(func() { co.pool.supervise(co.ctx, ep) })
-		if piped && len(cfg.DialOptions) == 0 {
-			co.start(func() { co.keepPipe(co.ctx, ep) })
-		}
-	}
+	co.start(co.monitor.run)
 	return co, nil
 }
 
@@ -203,7 +207,6 @@ func (c *Client) Close() error {
 	co.cancel(ErrClosed)
 	co.pool.close() // ends what is in flight
 	co.wg.Wait()
-	co.pool.close() // a connection that was made anew meanwhile
 	return nil
 }
 
@@ -215,4 +218,21 @@ func (c *Client) Namespace(prefix string) *Client { return &Client{core: c.core,
 func (c *Client) Prefix() string { return c.ns }
 
 // Endpoints returns the endpoints of the client, as configured.
-func (c *Client) Endpoints() []string { return append([]string(nil), c.core.cfg.Endpoints...) }
+func (c *Client) Endpoints() []string { return c.core.pool.names() }
+
+// SetEndpoints replaces the endpoints of the client and all its views; they are given as in Config.Endpoints. Sessions
+// and watches move to the new ones, and requests in flight at a removed one get a second to finish. After an error
+// nothing has changed.
+func (c *Client) SetEndpoints(endpoints ...string) error {
+	if c.core.ctx.Err() != nil {
+		return &Error{Op: "set endpoints", Kind: ErrClosed}
+	}
+	names, err := cleanEndpoints(endpoints)
+	if err != nil {
+		return fmt.Errorf("client: the list of endpoints %w", err)
+	}
+	return c.core.pool.configure(names)
+}
+
+// Logger returns Config.Logger, or one that discards everything if that was not set.
+func (c *Client) Logger() *slog.Logger { return c.core.log }

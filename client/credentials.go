@@ -125,6 +125,14 @@ func needsToken(message string) bool {
 	return false
 }
 
+// textNoToken begins the error of a Config.Token that failed.
+const textNoToken = "no token: "
+
+// tokenCanBeReplaced says that a request failed for a token that has expired or could not be had, not for the credentials.
+func tokenCanBeReplaced(message string) bool {
+	return strings.HasPrefix(message, textNoToken) || needsToken(message) && !strings.HasPrefix(message, textUserEmpty)
+}
+
 // rejected forgets the token if the message says that it is not accepted, and reports whether it does.
 func (a *authenticated) rejected(message, token string) bool {
 	if !needsToken(message) {
@@ -168,5 +176,5 @@ func (t tokened) ask(ctx context.Context) (string, error) {
 	case ctx.Err() != nil:
 		return "", status.FromContextError(ctx.Err()).Err()
 	}
-	return "", status.Errorf(codes.Unauthenticated, "no token: %v", err)
+	return "", status.Error(codes.Unauthenticated, textNoToken+err.Error())
 }

@@ -1,11 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
-	"net/url"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -41,6 +42,8 @@ const (
 	streamSilence  = 2 * time.Second
 	probeInterval  = time.Second
 	probeTimeout   = time.Second
+	// drainTimeout is how long requests in flight may go on at an endpoint that was removed.
+	drainTimeout = time.Second
 	// responseBytesMax bounds one answer of a server.
 	responseBytesMax = 1 << 30
 	// Fixed windows of flow control spare gRPC the pings with which it would measure what they should be.
@@ -51,34 +54,69 @@ const (
 // endpoint is one address of the cluster and its connection, which is kept up all the time: switching to another member
 // then costs nothing.
 type endpoint struct {
-	name string // as in Config.Endpoints
-	dial func() (*grpc.ClientConn, error)
+	name     string // as in Config.Endpoints, or as advertised
+	fallback bool   // advertised by a member, not configured
+	dial     func() (*grpc.ClientConn, error)
+	ctx      context.Context // of its goroutines; done when it is closed
+	cancel   context.CancelFunc
 
-	conn     atomic.Pointer[grpc.ClientConn]
-	requests atomic.Int64           // in flight
-	streams  atomic.Int64           // open
-	pipe     atomic.Pointer[pipe]   // nil while there is none
-	led      atomic.Uint64          // the guide's: the term in which it led, until it has told a newer one; or 0
-	heardAt  atomic.Int64           // monotonic nanoseconds of the client's clock
-	failure  atomic.Pointer[string] // why there is no connection; nil when there is
+	conn      atomic.Pointer[grpc.ClientConn]
+	retired   atomic.Bool            // removed from the pool, and about to be closed
+	requests  atomic.Int64           // in flight
+	streams   atomic.Int64           // open
+	snapshots atomic.Int64           // being received
+	pipe      atomic.Pointer[pipe]   // nil while there is none
+	led       atomic.Uint64          // the guide's: the term in which it led, until it has told a newer one; or 0
+	heardAt   atomic.Int64           // monotonic nanoseconds of the client's clock
+	failure   atomic.Pointer[string] // why there is no connection; nil when there is
+	turn      atomic.Uint32          // which address of the name is dialed next, see address.dial
+
+	// The connection may lead to another cluster than before while these differ, see identity.
+	dials, verifiedDials atomic.Uint64
+	verifying            chan struct{} // capacity 1: held by the caller that verifies
 }
 
 // newEndpoint parses the address and prepares the connection.
-func newEndpoint(cfg Config, name string) (*endpoint, error) {
-	address, creds, err := parseEndpoint(name, cfg.TLS)
+func newEndpoint(co *core, name string, fallback bool) (*endpoint, error) {
+	cfg := co.cfg
+	addr, err := parseEndpoint(name, cfg.TLS)
 	if err != nil {
 		return nil, fmt.Errorf("client: endpoint %q: %w", name, err)
 	}
+	ep := &endpoint{name: name, fallback: fallback, verifying: make(chan struct{}, 1)}
 	dialer := func(ctx context.Context, _ string) (net.Conn, error) {
+		if fallback || co.seen.Load() != 0 { // otherwise there is no history to compare with
+			ep.dials.Add(1)
+		}
 		if cfg.Dialer != nil {
 			return cfg.Dialer(ctx, name)
 		}
-		if path, ok := strings.CutPrefix(address, "unix:"); ok {
-			return (&net.Dialer{}).DialContext(ctx, "unix", path)
+		if ep.turn.Load() == 0 {
+			return addr.dial(ctx, 0)
 		}
-		return (&net.Dialer{}).DialContext(ctx, "tcp", address)
+		return addr.dial(ctx, ep.turn.Add(1)-1)
 	}
-	options := append([]grpc.DialOption{
+	target := "passthrough:///" + addr.target
+	if addr.network == "unix" {
+		target = "passthrough:///localhost"
+	}
+	options := dialOptions(cfg, addr, dialer)
+	ep.dial = func() (*grpc.ClientConn, error) { return grpc.NewClient(target, options...) }
+	conn, err := ep.dial()
+	if err != nil {
+		return nil, fmt.Errorf("client: endpoint %q: %w", name, err)
+	}
+	ep.conn.Store(conn)
+	ep.ctx, ep.cancel = context.WithCancel(co.ctx)
+	return ep, nil
+}
+
+func dialOptions(cfg Config, addr address, dialer func(context.Context, string) (net.Conn, error)) []grpc.DialOption {
+	creds := insecure.NewCredentials()
+	if addr.secure {
+		creds = credentials.NewTLS(cmp.Or(cfg.TLS, &tls.Config{MinVersion: tls.VersionTLS12}).Clone())
+	}
+	return append([]grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
 		grpc.WithContextDialer(dialer),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -96,64 +134,29 @@ func newEndpoint(cfg Config, name string) (*endpoint, error) {
 		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
 	}, cfg.DialOptions...)
-	target := "passthrough:///" + address
-	if strings.HasPrefix(address, "unix:") {
-		target = "passthrough:///localhost"
-	}
-	ep := &endpoint{name: name}
-	ep.dial = func() (*grpc.ClientConn, error) { return grpc.NewClient(target, options...) }
-	conn, err := ep.dial()
-	if err != nil {
-		return nil, fmt.Errorf("client: endpoint %q: %w", name, err)
-	}
-	ep.conn.Store(conn)
-	return ep, nil
 }
 
-// parseEndpoint returns what to dial ("host:port" or "unix:path") and with which credentials.
-func parseEndpoint(name string, conf *tls.Config) (string, credentials.TransportCredentials, error) {
-	secure := func() credentials.TransportCredentials {
-		if conf == nil {
-			conf = &tls.Config{MinVersion: tls.VersionTLS12}
-		}
-		return credentials.NewTLS(conf.Clone())
-	}
-	plain := insecure.NewCredentials()
-	if name == "" {
-		return "", nil, fmt.Errorf("it is empty")
-	}
-	if !strings.Contains(name, "://") {
-		if conf != nil {
-			return name, secure(), nil
-		}
-		return name, plain, nil
-	}
-	u, err := url.Parse(name)
-	if err != nil {
-		return "", nil, err
-	}
-	switch u.Scheme {
-	case "http":
-		if conf != nil {
-			return "", nil, fmt.Errorf("scheme is http, but Config.TLS is set")
-		}
-		return u.Host, plain, nil
-	case "https":
-		return u.Host, secure(), nil
-	case "unixs":
-		return "unix:" + u.Host + u.Path, secure(), nil
-	case "unix":
-		address := "unix:" + u.Host + u.Path
-		if conf != nil {
-			return address, secure(), nil
-		}
-		return address, plain, nil
-	}
-	return "", nil, fmt.Errorf("scheme %q is none of http, https, unix, unixs", u.Scheme)
+// close ends the endpoint's goroutines and its connection, with everything in flight on it.
+func (ep *endpoint) close() {
+	ep.cancel()
+	_ = ep.conn.Load().Close()
 }
 
-// ready says that the connection stands, as far as is known.
-func (ep *endpoint) ready() bool { return ep.conn.Load().GetState() == connectivity.Ready }
+// ready says that the endpoint may be used and its connection stands, as far as is known.
+func (ep *endpoint) ready() bool {
+	return !ep.retired.Load() && ep.conn.Load().GetState() == connectivity.Ready
+}
+
+// verified says that the connection is known to lead to the cluster that the client has been using.
+func (ep *endpoint) verified() bool { return ep.dials.Load() == ep.verifiedDials.Load() }
+
+// openTimeout limits the opening of a stream, which includes the check of a connection that is not verified.
+func (ep *endpoint) openTimeout() time.Duration {
+	if ep.verified() {
+		return linkOpenTimeout
+	}
+	return 2 * linkOpenTimeout
+}
 
 // heard notes a sign of life.
 func (ep *endpoint) heard(now instant) { ep.heardAt.Store(int64(now.mono)) }
@@ -168,6 +171,9 @@ func (ep *endpoint) explain(ctx context.Context) {
 	}
 }
 
+// prefaceHint explains a connection that was accepted by something other than a gRPC server.
+const prefaceHint = " (not a gRPC response: check that this is the client port, not the peer port, and that both sides agree on TLS)"
+
 // plainFailure takes what gRPC wraps around the reason off it.
 func plainFailure(message string) string {
 	if quoted, ok := strings.CutPrefix(message, "connection error: desc = "); ok {
@@ -176,6 +182,9 @@ func plainFailure(message string) string {
 		}
 	}
 	message = strings.TrimPrefix(message, "transport: ")
+	if strings.Contains(message, "server preface") {
+		message += prefaceHint
+	}
 	return strings.TrimPrefix(message, "Error while dialing: ")
 }
 
@@ -207,10 +216,22 @@ func (ep *endpoint) checkHealth(ctx context.Context) error {
 
 // reset gives up the connection, with everything in flight on it, and starts a new one.
 func (ep *endpoint) reset() {
+	ep.led.Store(0) // what is in flight is not in doubt any more
+	_ = ep.reconnect().Close()
+}
+
+// reconnect starts a new connection, to the next address of the name, and returns the old one for the caller to close.
+func (ep *endpoint) reconnect() io.Closer {
 	conn, err := ep.dial()
 	if err != nil {
-		return // can not be: the same call succeeded in newEndpoint. The old connection stays.
+		return io.NopCloser(nil) // cannot happen: the same call succeeded in newEndpoint. The old connection stays.
 	}
-	ep.led.Store(0) // what is in flight is not in doubt any more
-	_ = ep.conn.Swap(conn).Close()
+	ep.turn.CompareAndSwap(0, 1)
+	old := ep.conn.Swap(conn)
+	ep.pipe.Store(nil)
+	if ep.ctx.Err() != nil {
+		_ = conn.Close() // close may have missed it
+	}
+	conn.Connect()
+	return old
 }

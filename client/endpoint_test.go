@@ -2,6 +2,7 @@ package client
 
 import (
 	"crypto/tls"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,23 +29,22 @@ func TestParseEndpoint(t *testing.T) {
 		{"unixs:///tmp/s", conf, "unix:/tmp/s", "tls", ""},
 		{"ftp://host", nil, "", "", `scheme "ftp" is none of http, https, unix, unixs`},
 		{"http://a b", nil, "", "", "invalid character"},
-		{"", nil, "", "", "it is empty"},
 	} {
-		address, creds, err := parseEndpoint(c.name, c.tls)
+		addr, err := parseEndpoint(c.name, c.tls)
 		if c.failure != "" {
 			require.ErrorContains(t, err, c.failure, c.name)
 			continue
 		}
 		require.NoError(t, err, c.name)
-		require.Equal(t, c.address, address, c.name)
-		require.Equal(t, c.protocol, creds.Info().SecurityProtocol, c.name)
+		require.Equal(t, c.address, strings.TrimPrefix(addr.network+":"+addr.target, "tcp:"), c.name)
+		require.Equal(t, c.protocol == "tls", addr.secure, c.name)
 	}
 }
 
 func TestPlainFailure(t *testing.T) {
 	for message, want := range map[string]string{
 		`connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"`: "dial tcp 127.0.0.1:1: connect: connection refused",
-		`connection error: desc = "error reading server preface: EOF"`:                                                 "error reading server preface: EOF",
+		`connection error: desc = "error reading server preface: EOF"`:                                                 "error reading server preface: EOF" + prefaceHint,
 		"something else": "something else",
 	} {
 		require.Equal(t, want, plainFailure(message))

@@ -20,6 +20,10 @@ var (
 	// ErrClosed: the client was closed.
 	ErrClosed = errors.New("client is closed")
 
+	// ErrClusterChanged: the cluster was re-created or restored from a snapshot, so the revisions and leases that the
+	// client knew mean nothing any more. Sessions and watches end with it; the client itself goes on. Read again.
+	ErrClusterChanged = errors.New("cluster was re-created or restored")
+
 	// ErrLimit: a bound of the client itself is reached, such as the number of its watches.
 	ErrLimit = errors.New("limit of the client is reached")
 
@@ -158,19 +162,33 @@ func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 // SessionError is the cause with which a session's context ends.
 type SessionError struct {
 	ID LeaseID
-	// Reason is ErrSessionExpired, ErrSessionRevoked, ErrSessionClosed or ErrClosed.
+	// Reason is ErrSessionExpired, ErrSessionRevoked, ErrClusterChanged, ErrSessionClosed or ErrClosed.
 	Reason error
 	// Renewed is when the last renewal that was acknowledged had been sent.
 	Renewed time.Time
+
+	cause error // why renewals failed, or how the cluster changed; nil if that is not known
 }
 
-// Error tells the lease and the reason.
-func (e *SessionError) Error() string { return fmt.Sprintf("session %s: %v", e.ID, e.Reason) }
+// Error tells the lease, the reason, and what caused it.
+func (e *SessionError) Error() string {
+	if e.cause != nil {
+		return fmt.Sprintf("session %s: %v: %v", e.ID, e.Reason, e.cause)
+	}
+	return fmt.Sprintf("session %s: %v", e.ID, e.Reason)
+}
 
-// Is makes the error ErrSessionLost, unless the session was closed.
+// Is makes the error ErrSessionLost, unless the session was closed. It is also ErrUnauthenticated if that is why the
+// renewals failed.
 func (e *SessionError) Is(target error) bool {
-	lost := e.Reason == ErrSessionExpired || e.Reason == ErrSessionRevoked
-	return target == ErrSessionLost && lost
+	if target == ErrUnauthenticated {
+		return errors.Is(e.cause, target)
+	}
+	return target == ErrSessionLost && e.lost()
+}
+
+func (e *SessionError) lost() bool {
+	return errors.Is(e.Reason, ErrSessionExpired) || errors.Is(e.Reason, ErrSessionRevoked) || errors.Is(e.Reason, ErrClusterChanged)
 }
 
 // Unwrap returns the reason.

@@ -104,8 +104,7 @@ func (f *fakeCluster) compact(rev int64) {
 
 // using returns the member that the client uses now.
 func (f *fakeCluster) using(c *Client) *fakeMember {
-	p := c.core.pool
-	return f.members[p.endpoints[p.current.Load()].name]
+	return f.members[c.core.pool.inUse().name]
 }
 
 // total counts the calls of an RPC on all members.

@@ -77,7 +77,7 @@ func (ep *endpoint) depose() {
 // answered notes what the header of an answer to a request at ep tells.
 func (g *guide) answered(ep *endpoint, m method, h *pb.ResponseHeader) {
 	term := h.GetRaftTerm()
-	if term == 0 || len(g.core.pool.endpoints) == 1 {
+	if term == 0 || len(g.core.pool.all()) == 1 {
 		return
 	}
 	if term > g.term.Load() {
@@ -137,6 +137,16 @@ func (g *guide) found(ep *endpoint, term uint64) {
 	}
 }
 
+// restart forgets the leader and its term: those of a restored cluster start over.
+func (g *guide) restart() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.term.Store(0)
+	if old := g.at.Swap(nil); old != nil {
+		old.led.Store(0)
+	}
+}
+
 // ask runs f on a goroutine, unless one runs.
 func (g *guide) ask(f func()) {
 	if !g.asks.CompareAndSwap(false, true) {
@@ -151,7 +161,7 @@ func (g *guide) ask(f func()) {
 func (g *guide) look(ctx context.Context) {
 	members := make(map[uint64]*endpoint)
 	var leader, term uint64
-	for _, ep := range g.core.pool.endpoints {
+	for _, ep := range g.core.pool.all() {
 		s := g.status(ctx, ep)
 		members[s.GetHeader().GetMemberId()] = ep
 		if s.GetLeader() != 0 && s.GetRaftTerm() >= term {
@@ -190,7 +200,7 @@ func (g *guide) doubt(ep *endpoint) {
 	}
 	g.ask(func() {
 		ctx := g.core.ctx
-		for _, other := range g.core.pool.endpoints {
+		for _, other := range g.core.pool.all() {
 			if other == ep {
 				continue
 			}

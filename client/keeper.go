@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -44,6 +46,7 @@ type keeper struct {
 	closed   bool
 	link     *link         // the stream in use; nil between attempts
 	failures int           // of links since the last acknowledgement
+	failure  error         // of the last one that failed since then, if it is known
 	retryAt  time.Duration // monotonic: no new link before
 }
 
@@ -109,23 +112,47 @@ func (k *keeper) hurry(s *Session) {
 func (k *keeper) end(s *Session, reason error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.endLocked(s, reason)
+	k.endLocked(s, reason, nil)
 	k.poke()
 }
 
-func (k *keeper) endLocked(s *Session, reason error) {
+// endAll ends all sessions for the given reason.
+func (k *keeper) endAll(reason, cause error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, s := range k.sessions {
+		k.endLocked(s, reason, cause)
+	}
+	k.poke()
+}
+
+func (k *keeper) endLocked(s *Session, reason, cause error) {
 	if s.ctx.Err() != nil {
 		return
 	}
 	delete(k.sessions, s.id)
-	elapsed, _ := k.core.clock.now().since(s.trust.Load().sentAt)
-	err := &SessionError{ID: s.id, Reason: reason, Renewed: time.Now().Add(-elapsed)}
+	t := s.trust.Load()
+	elapsed, _ := k.core.clock.now().since(t.sentAt)
+	err := &SessionError{ID: s.id, Reason: reason, Renewed: time.Now().Add(-elapsed), cause: cause}
 	s.seen = Lost
 	s.cancel(err)
 	s.announce()
-	if reason == ErrSessionExpired || reason == ErrSessionRevoked {
-		k.core.log.Warn("session lost", "lease", s.id.String(), "reason", reason, "since_renewal", elapsed)
+	if !err.lost() {
+		return
 	}
+	k.core.log.Warn("session lost", "lease", s.id.String(), "reason", reason, "cause", cause, "since_renewal", elapsed)
+	if !errors.Is(reason, ErrSessionRevoked) {
+		// Holders were promised the rest of the TTL to stop in.
+		k.core.revokeLater(s.id, t.ttl-elapsed)
+	}
+}
+
+// whyLocked returns why renewals fail; nil if that is not known.
+func (k *keeper) whyLocked() error {
+	if errors.Is(k.failure, ErrUnauthenticated) {
+		return k.failure
+	}
+	return cmp.Or(k.core.monitor.why(), k.failure)
 }
 
 // closeAll ends all sessions, accepts no more, and returns the leases that are left to revoke.
@@ -136,7 +163,7 @@ func (k *keeper) closeAll() []LeaseID {
 	ids := make([]LeaseID, 0, len(k.sessions))
 	for id, s := range k.sessions {
 		ids = append(ids, id)
-		k.endLocked(s, ErrClosed)
+		k.endLocked(s, ErrClosed, nil)
 	}
 	k.poke()
 	return ids
@@ -206,7 +233,7 @@ func (k *keeper) judgeLocked(s *Session, now instant) {
 	}
 	switch {
 	case state == Lost:
-		k.endLocked(s, ErrSessionExpired)
+		k.endLocked(s, ErrSessionExpired, k.whyLocked())
 	case state != s.seen:
 		s.seen = state
 		s.announce()
@@ -298,9 +325,13 @@ func (k *keeper) dropLinkLocked(now instant) {
 
 // receive opens the stream at an endpoint and reads acknowledgements until it fails.
 func (k *keeper) receive(ctx context.Context, l *link) {
+	var failure error
 	defer func() {
 		k.mu.Lock()
 		l.failed = true
+		if failure != nil && ctx.Err() == nil {
+			k.failure = judge(methodKeepAlive, l.ep.name, true, failure)
+		}
 		k.mu.Unlock()
 		l.cancel()
 		k.poke()
@@ -311,7 +342,7 @@ func (k *keeper) receive(ctx context.Context, l *link) {
 	}
 	ep.streams.Add(1)
 	defer ep.streams.Add(-1)
-	giveUp := time.AfterFunc(linkOpenTimeout, l.cancel)
+	giveUp := time.AfterFunc(ep.openTimeout(), l.cancel)
 	stream, err := k.core.transport.stream(ctx, ep, streamKeepAlive, methodKeepAlive.full)
 	giveUp.Stop()
 	k.mu.Lock()
@@ -320,19 +351,19 @@ func (k *keeper) receive(ctx context.Context, l *link) {
 		l.stream = stream
 	}
 	k.mu.Unlock()
-	if err != nil {
+	if failure = err; failure != nil {
 		return
 	}
 	k.poke()
 	for {
 		var resp pb.LeaseKeepAliveResponse
-		if err := stream.RecvMsg(&resp); err != nil {
-			k.core.log.Debug("stream of renewals ended", "endpoint", ep.name, "error", err)
+		if failure = stream.RecvMsg(&resp); failure != nil {
+			k.core.log.Debug("stream of renewals ended", "endpoint", ep.name, "error", failure)
 			return
 		}
 		now := k.core.clock.now()
 		ep.heard(now)
-		k.core.saw(&resp)
+		k.core.saw(ep, &resp)
 		k.acknowledge(l, &resp, now)
 	}
 }
@@ -350,9 +381,9 @@ func (k *keeper) acknowledge(l *link, resp *pb.LeaseKeepAliveResponse, now insta
 		return
 	}
 	s.waiting = false
-	k.failures = 0
+	k.failures, k.failure = 0, nil
 	if resp.TTL <= 0 {
-		k.endLocked(s, ErrSessionRevoked)
+		k.endLocked(s, ErrSessionRevoked, nil)
 		return
 	}
 	t := &trust{sentAt: s.sentAt, ttl: seconds(resp.TTL)}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // LeaseInfo describes a lease.
@@ -105,6 +108,22 @@ func (co *core) revoke(ctx context.Context, id LeaseID) error {
 	var resp pb.LeaseRevokeResponse
 	return co.callRepeatable(ctx, methodRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}, &resp, ErrLeaseNotFound)
 }
+
+// revokeLater revokes, after delay and as soon as the cluster allows, the lease of a session that has ended. Each new
+// leader gives every lease its full TTL, so after an outage the keys would otherwise block others for that long.
+func (co *core) revokeLater(id LeaseID, delay time.Duration) {
+	co.start(func() {
+		for n := 0; backoff.Sleep(co.ctx, delay); n++ {
+			if err := co.revoke(co.ctx, id); !IsTransient(err) || errors.Is(err, ErrLeaseNotFound) {
+				return
+			}
+			delay = revokeDelays.Delay(n)
+		}
+	})
+}
+
+// revokeDelays is the pause between two attempts of revokeLater.
+var revokeDelays = backoff.Policy{Min: 10 * time.Millisecond, Max: time.Second}
 
 // keepAliveOnce renews a lease over a stream of its own.
 func (co *core) keepAliveOnce(ctx context.Context, id LeaseID) (granted, error) {

@@ -132,6 +132,8 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	}
 	ep.streams.Add(1)
 	defer ep.streams.Add(-1)
+	ep.snapshots.Add(1)
+	defer ep.snapshots.Add(-1)
 	n, err := co.receiveSnapshot(ctx, ep, w)
 	var writing *writeError
 	switch {

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,6 +15,22 @@ import (
 
 // markerPrefix is where the keys of ExactlyOnce stand in the client's namespace.
 const markerPrefix = "latchkey.tx/"
+
+// idleMarkersMax is how many idle markers of other namespaces are kept when one more is made.
+const idleMarkersMax = 16
+
+// IsMarker reports whether key is one of the client's idempotency markers, "latchkey.tx/<lease>/<n>" in any namespace
+// (see [ExactlyOnce]). [Typed] and the recipes skip them; a program that lists a raw range may want to.
+func IsMarker(key string) bool {
+	at := strings.LastIndex(key, markerPrefix)
+	if at < 0 {
+		return false
+	}
+	lease, n, _ := strings.Cut(key[at+len(markerPrefix):], "/")
+	_, leaseErr := strconv.ParseUint(lease, 16, 64)
+	_, nErr := strconv.ParseUint(n, 10, 64)
+	return leaseErr == nil && nErr == nil
+}
 
 // The values of a marker: who wrote it last.
 const (
@@ -33,6 +52,7 @@ type marker struct {
 	ns      string
 	key     string // with the namespace
 	rev     Revision
+	pinned  bool // a first transaction may still be on its way, so the key must not be deleted
 }
 
 func (m *marker) compare() *pb.Compare { return ModRevision(m.key).Equal(m.rev).wire("") }
@@ -57,7 +77,8 @@ func (m *marker) found(answer *pb.ResponseOp) (kv *mvccpb.KeyValue) {
 	return kv
 }
 
-// markers keeps the markers of a client that are not in use. There are as many as there were transactions at once.
+// markers keeps the markers of a client that are not in use. There are as many as there were transactions at once, and
+// idleMarkersMax more. A marker stays in its namespace, which may be all that the user has permissions on.
 type markers struct {
 	mu   sync.Mutex // protects what follows
 	free []*marker
@@ -86,11 +107,26 @@ func (ms *markers) take(ctx context.Context, c *Client) (*marker, error) {
 	clear(ms.free[len(keep):])
 	ms.free = keep
 	if found == nil {
+		ms.evictLocked(c.core)
 		ms.made++
 		key := fmt.Sprintf("%s%s%s/%d", c.ns, markerPrefix, s.ID(), ms.made)
 		found = &marker{session: s, ns: c.ns, key: key}
 	}
 	return found, nil
+}
+
+// evictLocked deletes the marker that has been idle for the longest time, if there are too many.
+func (ms *markers) evictLocked(co *core) {
+	at := slices.IndexFunc(ms.free, func(m *marker) bool { return !m.pinned })
+	if len(ms.free) < idleMarkersMax || at < 0 {
+		return
+	}
+	req := &pb.DeleteRangeRequest{Key: []byte(ms.free[at].key)}
+	ms.free = slices.Delete(ms.free, at, at+1)
+	co.start(func() {
+		// If this fails, the key ends with its session.
+		_ = co.callRepeatable(co.ctx, methodDelete, req, &pb.DeleteRangeResponse{}, nil)
+	})
 }
 
 // put gives a marker back whose rev is known.
@@ -103,6 +139,7 @@ func (ms *markers) put(m *marker) {
 // resolve finds out what became of a transaction whose outcome is uncertain, by making sure that it is not executed from
 // now on. It returns the transaction's revision, zero if it was not executed, or the uncertain error.
 func (ms *markers) resolve(ctx context.Context, co *core, m *marker, uncertain error) (Revision, error) {
+	m.pinned = m.pinned || m.rev == 0
 	req := &pb.TxnRequest{
 		Compare: []*pb.Compare{m.compare()},
 		Success: []*pb.RequestOp{m.write(markerVoid)},

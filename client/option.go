@@ -69,6 +69,7 @@ type watchRequest struct {
 	noPut         bool
 	noDelete      bool
 	withoutLeader bool
+	trouble       *func(error) // a pointer, so that requests are comparable
 }
 
 // listRequest is what the options of a Tx.List make.
@@ -249,4 +250,14 @@ func WithoutDeletes() WatchOption { return watchOption(func(r *watchRequest) { r
 // moves to another member.
 func WithoutLeader() WatchOption {
 	return watchOption(func(r *watchRequest) { r.withoutLeader = true })
+}
+
+// OnTrouble calls f with the reason when the watch waits for a cluster that is lost, see [Client.Trouble]: once for each
+// outage, on the goroutine of the loop. The watch goes on by itself when the cluster is back.
+func OnTrouble(f func(error)) WatchOption {
+	return watchOption(func(r *watchRequest) {
+		if r.trouble = nil; f != nil {
+			r.trouble = &f
+		}
+	})
 }

@@ -76,6 +76,9 @@ func judge(m method, endpoint string, sent bool, err error) *Error {
 	}
 	what, kind := fateOf(e.Code, e.Message)
 	e.Kind = kind
+	if e.Code == codes.DeadlineExceeded {
+		e.Kind = ErrUnavailable
+	}
 	if !sent && what == unknown {
 		what = misdirected
 	}
@@ -160,6 +163,13 @@ func unavailable(m method, err error, last *Error) *Error {
 // endedBy notes that the call failed because ctx is done, which then needs no words of gRPC's.
 func (e *Error) endedBy(ctx context.Context) {
 	e.causes = []error{ctxError(ctx)}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		if e.Kind == nil {
+			e.Kind = ErrUnavailable
+		} else if e.again && errors.Is(e.Kind, ErrNotSupported) { // only learners were reached
+			e.join(ErrUnavailable)
+		}
+	}
 	if e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled {
 		e.Message = ""
 	}

@@ -62,7 +62,7 @@ var judgeCases = []struct {
 	{status.Error(codes.Unavailable, "error reading from server: EOF"), ErrUnavailable, true, false, true},
 	{status.Error(codes.Canceled, "grpc: the client connection is closing"), ErrUnavailable, true, false, true},
 	{status.Error(codes.Internal, "stream terminated by RST_STREAM"), nil, true, false, true},
-	{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), nil, true, false, true},
+	{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), ErrUnavailable, true, false, true},
 	{status.Error(codes.Unknown, "something else"), nil, true, false, false},
 	{status.Error(codes.ResourceExhausted, fmt.Sprintf("grpc: received message larger than max (2147483648 vs. %d)", responseBytesMax)), ErrTooLarge, true, false, true},
 }
@@ -101,16 +101,4 @@ func TestErrorTellsEverything(t *testing.T) {
 	require.EqualError(t, e, "put at m: outcome is uncertain: Internal: odd")
 	e = judge(methodPut, "", false, rpctypes.ErrGRPCLeaseNotFound)
 	require.EqualError(t, e, "put: lease does not exist: etcdserver: requested lease not found")
-}
-
-func TestBackoffDelay(t *testing.T) {
-	for n := range 100 {
-		d := backoffDelay(n, retryDelayMin, retryDelayMax)
-		want := retryDelayMax
-		if n < 6 {
-			want = retryDelayMin << n
-		}
-		require.GreaterOrEqual(t, d, want/2)
-		require.LessOrEqual(t, d, want)
-	}
 }

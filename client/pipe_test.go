@@ -281,7 +281,7 @@ func TestPipeDirectNeverBlocks(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, _ *fakeCluster, c *Client) {
 		stream := stuckStream{room: new(atomic.Int64), released: make(chan struct{})}
 		stream.room.Store(64 << 10)
-		p := &pipe{core: c.core, ep: c.core.pool.endpoints[0], stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
+		p := &pipe{core: c.core, ep: c.core.pool.inUse(), stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
 		timer := time.AfterFunc(time.Second, func() { close(stream.released) })
 		for range 10 {
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
@@ -301,7 +301,7 @@ func TestPipeHungQueue(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, _ *fakeCluster, c *Client) {
 		stream := stuckStream{room: new(atomic.Int64), released: make(chan struct{})}
 		defer close(stream.released)
-		p := &pipe{core: c.core, ep: c.core.pool.endpoints[0], stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
+		p := &pipe{core: c.core, ep: c.core.pool.inUse(), stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 		defer cancel()
 		var wg sync.WaitGroup
@@ -398,6 +398,8 @@ func TestTokenTakesLong(t *testing.T) {
 				return 0
 			}
 		})
+		login := c.core.identity.transport.(*authenticated)
+		login.rejected(textInvalidToken, login.token) // the monitor has logged in already
 		var calls sync.WaitGroup
 		for range 3 {
 			calls.Go(func() {

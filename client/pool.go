@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -14,41 +15,120 @@ import (
 
 // pool holds a connection to every endpoint and uses one of them at a time, until it fails.
 //
-// The order is shuffled once, so that many clients do not all use the same member.
+// The order is shuffled, so that many clients do not all use the same member.
 type pool struct {
 	core      *core
-	endpoints []*endpoint  // immutable
-	current   atomic.Int32 // index of the one in use
+	piped     bool                        // endpoints keep a pipe open
+	endpoints atomic.Pointer[[]*endpoint] // never empty; the slice is replaced, not modified
+	current   atomic.Pointer[endpoint]    // the one in use
+	waiting   atomic.Int32                // callers that wait for a connection
 
-	mu      sync.Mutex    // protects changed
-	changed chan struct{} // closed and replaced whenever an endpoint becomes ready
+	mu         sync.Mutex    // protects what follows, and serializes changes of endpoints
+	changed    chan struct{} // closed and replaced whenever an endpoint becomes ready
+	configured []string      // from Config.Endpoints or SetEndpoints
 }
 
-func newPool(co *core) (*pool, error) {
-	p := &pool{core: co, changed: make(chan struct{})}
-	seen := make(map[string]bool)
-	for _, name := range co.cfg.Endpoints {
-		if seen[name] {
+func (p *pool) all() []*endpoint {
+	if list := p.endpoints.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// names returns the configured endpoints.
+func (p *pool) names() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.configured)
+}
+
+// configure replaces all endpoints. After an error nothing has changed.
+func (p *pool) configure(names []string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.replaceLocked(names, nil); err != nil {
+		return err
+	}
+	p.configured = names
+	return nil
+}
+
+// setFallbacks replaces the endpoints that are used besides the configured ones.
+func (p *pool) setFallbacks(urls []string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.replaceLocked(p.configured, urls)
+}
+
+// replaceLocked keeps the endpoints that stay, connects to the new ones, and retires the rest.
+func (p *pool) replaceLocked(configured, fallbacks []string) error {
+	old := p.all()
+	var next, added []*endpoint
+	for i, name := range slices.Concat(configured, fallbacks) {
+		fallback := i >= len(configured)
+		if slices.ContainsFunc(next, func(ep *endpoint) bool { return ep.name == name }) {
 			continue
 		}
-		seen[name] = true
-		ep, err := newEndpoint(co.cfg, name)
-		if err != nil {
-			p.close()
-			return nil, err
+		if ep := p.named(name); ep != nil && ep.fallback == fallback {
+			next = append(next, ep)
+			continue
 		}
-		p.endpoints = append(p.endpoints, ep)
+		ep, err := newEndpoint(p.core, name, fallback)
+		if err != nil {
+			for _, ep := range added {
+				ep.close()
+			}
+			return err
+		}
+		next, added = append(next, ep), append(added, ep)
 	}
-	rand.Shuffle(len(p.endpoints), func(i, j int) {
-		p.endpoints[i], p.endpoints[j] = p.endpoints[j], p.endpoints[i]
+	rand.Shuffle(len(next), func(i, j int) { next[i], next[j] = next[j], next[i] })
+	p.endpoints.Store(&next)
+	if !slices.Contains(next, p.current.Load()) {
+		p.current.Store(next[0])
+	}
+	for _, ep := range added {
+		p.connect(ep)
+	}
+	for _, ep := range old {
+		if !slices.Contains(next, ep) {
+			p.retire(ep)
+		}
+	}
+	return nil
+}
+
+// connect starts the goroutines of a new endpoint.
+func (p *pool) connect(ep *endpoint) {
+	co := p.core
+	started := co.start(func() {
+		defer ep.close()
+		p.supervise(ep.ctx, ep)
 	})
-	return p, nil
+	if !started {
+		ep.close()
+	} else if p.piped {
+		co.start(func() { co.keepPipe(ep.ctx, ep) })
+	}
+}
+
+// retire closes an endpoint that was removed, after the requests in flight have had time to finish.
+func (p *pool) retire(ep *endpoint) {
+	ep.retired.Store(true)
+	p.core.guide.forget(ep)
+	for _, h := range p.core.watches {
+		notify(h.moved)
+	}
+	p.core.start(func() {
+		p.core.sleep(ep.ctx, drainTimeout)
+		ep.close()
+	})
 }
 
 // close closes all connections, which fails everything in flight.
 func (p *pool) close() {
-	for _, ep := range p.endpoints {
-		_ = ep.conn.Load().Close()
+	for _, ep := range p.all() {
+		ep.close()
 	}
 }
 
@@ -81,6 +161,8 @@ func (p *pool) supervise(ctx context.Context, ep *endpoint) {
 		cancel()
 		if !changed && state == connectivity.Ready && ep.hangs(ctx, p.core.clock.now()) {
 			log.Warn("endpoint does not answer; giving up its connection")
+			why := "the member does not respond"
+			ep.failure.Store(&why)
 			p.leave(ep)
 			ep.reset()
 		}
@@ -106,6 +188,9 @@ func (p *pool) pick(ctx context.Context) (*endpoint, error) {
 	if ep := p.ready(); ep != nil {
 		return ep, nil
 	}
+	p.waiting.Add(1)
+	defer p.waiting.Add(-1)
+	notify(p.core.monitor.wake)
 	for {
 		changed := p.changes() // before looking, so that nothing is missed in between
 		if ep := p.ready(); ep != nil {
@@ -114,7 +199,11 @@ func (p *pool) pick(ctx context.Context) (*endpoint, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, p.unreachable(ctx)
+			p.core.monitor.failed()
+			if why := p.failures(); why != nil {
+				return nil, fmt.Errorf("%w (%w)", ctxError(ctx), why)
+			}
+			return nil, ctxError(ctx)
 		case <-p.core.ctx.Done():
 			return nil, ErrClosed
 		}
@@ -123,46 +212,48 @@ func (p *pool) pick(ctx context.Context) (*endpoint, error) {
 
 // ready returns a connected endpoint, by preference the current one, or nil.
 func (p *pool) ready() *endpoint {
-	at := p.current.Load()
-	if ep := p.endpoints[at]; ep.ready() {
+	ep := p.current.Load()
+	if ep.ready() {
 		return ep
 	}
-	return p.switchFrom(at)
+	return p.switchFrom(ep)
 }
 
 // inUse returns the current endpoint, connected or not.
-func (p *pool) inUse() *endpoint { return p.endpoints[p.current.Load()] }
+func (p *pool) inUse() *endpoint { return p.current.Load() }
 
 // use makes ep the current endpoint.
-func (p *pool) use(ep *endpoint) { p.current.Store(int32(slices.Index(p.endpoints, ep))) }
+func (p *pool) use(ep *endpoint) { p.current.Store(ep) }
 
-// leave stops using an endpoint, if another is connected.
+// leave stops using an endpoint that has failed, if another is connected.
 func (p *pool) leave(ep *endpoint) {
+	p.core.monitor.failed()
 	p.core.guide.forget(ep)
-	if at := p.current.Load(); p.endpoints[at] == ep {
-		p.switchFrom(at)
+	if p.current.Load() == ep {
+		p.switchFrom(ep)
 	}
 }
 
-// switchFrom makes the next connected endpoint behind the one at index at the current one, and returns it.
-func (p *pool) switchFrom(at int32) *endpoint {
-	n := int32(len(p.endpoints))
-	for i := int32(1); i < n; i++ {
-		to := (at + i) % n
-		if !p.endpoints[to].ready() {
+// switchFrom makes the next connected endpoint after from the current one, and returns it.
+func (p *pool) switchFrom(from *endpoint) *endpoint {
+	all := p.all()
+	at := slices.Index(all, from) // -1 if it was removed
+	for i := range all {
+		to := all[(at+1+i)%len(all)]
+		if to == from || !to.ready() {
 			continue
 		}
-		if p.current.CompareAndSwap(at, to) {
-			p.core.log.Debug("using another endpoint", "from", p.endpoints[at].name, "to", p.endpoints[to].name)
+		if p.current.CompareAndSwap(from, to) {
+			p.core.log.Debug("using another endpoint", "from", from.name, "to", to.name)
 		}
-		return p.endpoints[to]
+		return to
 	}
 	return nil
 }
 
 // named returns the endpoint with that name, or nil.
 func (p *pool) named(name string) *endpoint {
-	for _, ep := range p.endpoints {
+	for _, ep := range p.all() {
 		if ep.name == name {
 			return ep
 		}
@@ -170,17 +261,17 @@ func (p *pool) named(name string) *endpoint {
 	return nil
 }
 
-// unreachable is the error of a wait for an endpoint that has ended: why it ended, and why no endpoint was connected.
-func (p *pool) unreachable(ctx context.Context) error {
+// failures says why endpoints are not connected; nil if no reason is known.
+func (p *pool) failures() error {
 	var why []string
-	for _, ep := range p.endpoints {
+	for _, ep := range p.all() {
 		if failure := ep.failure.Load(); failure != nil {
 			why = append(why, ep.name+": "+*failure)
 		}
 	}
 	if len(why) == 0 {
-		return ctxError(ctx)
+		return nil
 	}
 	slices.Sort(why) // the order of the endpoints is random
-	return fmt.Errorf("%w (%s)", ctxError(ctx), strings.Join(why, "; "))
+	return errors.New(strings.Join(why, "; "))
 }

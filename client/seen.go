@@ -9,7 +9,7 @@ import (
 )
 
 // Seen returns the newest revision that any answer to this client has told, of whatever call, renewal or watch; zero
-// before the first. It only grows, and it is the view of the whole client, whatever the namespace. What anybody commits
+// before the first. Within one [Client.Epoch] it only grows, and it is the view of the whole client, whatever the namespace. What anybody commits
 // after this call has a larger revision than what is returned, so it orders events like a logical clock that costs nothing.
 func (c *Client) Seen() Revision { return Revision(c.core.seen.Load()) }
 
@@ -17,12 +17,14 @@ func (c *Client) Seen() Revision { return Revision(c.core.seen.Load()) }
 type headed interface{ GetHeader() *pb.ResponseHeader }
 
 // saw notes the revision that an answer tells, and returns its header, or nil.
-func (co *core) saw(answer proto.Message) *pb.ResponseHeader {
+func (co *core) saw(ep *endpoint, answer proto.Message) *pb.ResponseHeader {
 	h, ok := answer.(headed)
 	if !ok {
 		return nil
 	}
-	raise(&co.seen, h.GetHeader().GetRevision())
+	if ep.verified() {
+		raise(&co.seen, h.GetHeader().GetRevision())
+	}
 	return h.GetHeader()
 }
 

@@ -180,14 +180,16 @@ func (s *Session) States(ctx context.Context) iter.Seq[State] {
 func (s *Session) Client() *Client { return &Client{core: s.core} }
 
 // Close ends the session at once for this process, then revokes its lease, which deletes the keys attached to it. If
-// the revocation does not succeed before ctx is done, its error is returned and the lease ends by itself within its
-// TTL. A ctx without a deadline is bounded by Config.RequestTimeout. Further calls do nothing.
+// the revocation does not succeed before ctx is done, its error is returned and the client goes on trying in the
+// background. A ctx without a deadline is bounded by Config.RequestTimeout. Further calls do nothing.
 func (s *Session) Close(ctx context.Context) error {
 	s.core.keeper.end(s, ErrSessionClosed)
 	var err error
 	s.revoked.Do(func() {
 		if err = s.core.revoke(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {
 			err = nil
+		} else if err != nil {
+			s.core.revokeLater(s.id, 0)
 		}
 	})
 	if err != nil {
@@ -230,7 +232,11 @@ func (o *ownSession) get(ctx context.Context, c *Client) (*Session, error) {
 	select {
 	case <-o.turn:
 	case <-ctx.Done():
-		return nil, &Error{Op: "session", Kind: ErrUnavailable, causes: []error{ctxError(ctx)}}
+		e := &Error{Op: "session", Kind: ErrUnavailable, causes: []error{ctxError(ctx)}}
+		if why := c.core.monitor.why(); why != nil {
+			e.join(why)
+		}
+		return nil, e
 	case <-c.core.ctx.Done():
 		return nil, &Error{Op: "session", Kind: ErrClosed}
 	}

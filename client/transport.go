@@ -72,6 +72,12 @@ func requireLeader(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, hasLeaderKey, hasLeaderValue)
 }
 
+// requiresLeader says that ctx comes from requireLeader.
+func requiresLeader(ctx context.Context) bool {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return len(md.Get(hasLeaderKey)) > 0
+}
+
 // withToken adds a token, if there is one, to what an RPC carries.
 func withToken(ctx context.Context, token string) context.Context {
 	if token == "" {
@@ -107,6 +113,7 @@ var (
 	methodLeases     = method{full: pb.Lease_LeaseLeases_FullMethodName, name: "list leases", read: true}
 	methodKeepAlive  = method{full: pb.Lease_LeaseKeepAlive_FullMethodName, name: "keep lease alive", read: true}
 	methodMembers    = method{full: pb.Cluster_MemberList_FullMethodName, name: "list members", read: true}
+	methodCheck      = method{full: pb.Cluster_MemberList_FullMethodName, name: "check cluster", read: true}
 	methodAddMember  = method{full: pb.Cluster_MemberAdd_FullMethodName, name: "add member"}
 	methodRemove     = method{full: pb.Cluster_MemberRemove_FullMethodName, name: "remove member"}
 	methodUpdate     = method{full: pb.Cluster_MemberUpdate_FullMethodName, name: "update member"}

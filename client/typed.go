@@ -196,6 +196,9 @@ func (t *Typed[T]) Watch(ctx context.Context, key string, opts ...WatchOption) i
 				yield(TypedEvent[T]{}, err)
 				return
 			}
+			if IsMarker(ev.KV.Key) {
+				continue
+			}
 			out := TypedEvent[T]{Type: ev.Type, Item: bareItem[T](ev.KV)}
 			if ev.Type == EventPut {
 				out.Item, err = t.item(ev.KV)
@@ -265,12 +268,16 @@ func (t *Typed[T]) item(kv KV) (Item[T], error) {
 }
 
 func (t *Typed[T]) items(kvs []KV) ([]Item[T], error) {
-	out := make([]Item[T], len(kvs))
-	for i, kv := range kvs {
-		var err error
-		if out[i], err = t.item(kv); err != nil {
+	out := make([]Item[T], 0, len(kvs))
+	for _, kv := range kvs {
+		if IsMarker(kv.Key) {
+			continue
+		}
+		item, err := t.item(kv)
+		if err != nil {
 			return nil, err
 		}
+		out = append(out, item)
 	}
 	return out, nil
 }

@@ -7,15 +7,15 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-const (
-	// updateRunsMax bounds how often Update runs a function.
-	updateRunsMax = 64
-	// The pause before another run: random, so that those who were in each other's way are not again.
-	updateDelayMin = time.Millisecond
-	updateDelayMax = 50 * time.Millisecond
-)
+// updateRunsMax bounds how often Update runs a function.
+const updateRunsMax = 64
+
+// updateDelays is the pause before another run.
+var updateDelays = backoff.Policy{Min: time.Millisecond, Max: 50 * time.Millisecond}
 
 // UpdateOption is an option of Update.
 type UpdateOption interface{ applyUpdate(*updateConfig) }
@@ -51,7 +51,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error, opts ...Upda
 	ctx, cancel := c.core.bounded(ctx)
 	defer cancel()
 	for n := range updateRunsMax {
-		if n > 0 && !c.core.sleep(ctx, backoffDelay(n-1, updateDelayMin, updateDelayMax)) && ctx.Err() != nil {
+		if n > 0 && !c.core.sleep(ctx, updateDelays.Delay(n-1)) && ctx.Err() != nil {
 			return &Error{Op: "update", Kind: ErrConflict, causes: []error{ctxError(ctx)}}
 		}
 		done, err := c.updateOnce(ctx, fn, conf)

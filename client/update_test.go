@@ -205,7 +205,7 @@ func TestUpdateIsBounded(t *testing.T) {
 func TestUpdateEndsWithTheClient(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		err := c.Update(ctx, func(tx *Tx) error {
-			time.AfterFunc(updateDelayMin/4, func() { _ = c.Close() })
+			time.AfterFunc(updateDelays.Min/4, func() { _ = c.Close() })
 			err := add1(tx)
 			fake.put("n", "changed")
 			return err

@@ -55,9 +55,10 @@ type WatchBatch struct {
 // Watch yields every change of a key, or of a range of keys, in order, each exactly once. It survives the loss of
 // connections and members: it goes on where it was on another member. The loop's end is never silent: a watch that ends
 // for any reason but a break yields one last error:
-//   - the error of ctx when that is done,
+//   - the error of ctx when that is done, with the reason if no member could be reached,
 //   - [*CompactedError] when events that were not yielded yet have been compacted away: read again, and watch from the
 //     revision of that read + 1,
+//   - [ErrClusterChanged] when the cluster was re-created or restored: read again likewise,
 //   - [ErrPermissionDenied] and the like when the server refuses the watch,
 //   - [ErrClosed].
 //
@@ -121,6 +122,7 @@ func (c *Client) AskProgress() {
 // consume yields what is received until the watch ends, and returns why, or nil when yield does not want more.
 func (w *watcher) consume(ctx context.Context, h *watchHub, yield func(WatchBatch) bool) error {
 	defer context.AfterFunc(ctx, func() { notify(w.wake) })() // one channel to wait on costs half as much as two
+	var reported *Error                                       // the last outage that the loop was told of
 	for {
 		batches, err := h.take(w)
 		for _, b := range batches {
@@ -132,7 +134,11 @@ func (w *watcher) consume(ctx context.Context, h *watchHub, yield func(WatchBatc
 			}
 		}
 		if ctx.Err() != nil {
-			return &Error{Op: methodWatch.name, causes: []error{ctxError(ctx)}}
+			e := &Error{Op: methodWatch.name, causes: []error{ctxError(ctx)}}
+			if why := h.core.monitor.why(); why != nil {
+				e.join(why)
+			}
+			return e
 		}
 		if err != nil {
 			if err == ErrClosed { //nolint:errorlint // it is that very value
@@ -142,6 +148,10 @@ func (w *watcher) consume(ctx context.Context, h *watchHub, yield func(WatchBatc
 		}
 		if len(batches) > 0 {
 			continue
+		}
+		if outage := h.core.monitor.outage.Load(); outage != nil && outage != reported && w.req.trouble != nil {
+			reported = outage
+			(*w.req.trouble)(outage)
 		}
 		<-w.wake
 	}

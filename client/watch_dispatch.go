@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,7 +45,8 @@ func (h *watchHub) created(resp *pb.WatchResponse) error {
 	// Requests are answered in order. A refusal does not name the watch: it is the oldest one.
 	at := max(0, slices.Index(h.asked, resp.WatchId))
 	id := h.asked[at]
-	h.asked = slices.Delete(h.asked, at, at+1)
+	copy(h.asked[1:], h.asked[:at]) // at is 0 unless a server breaks the order
+	h.asked = h.asked[1:]
 	w := h.byID[id]
 	if resp.Canceled {
 		resp.WatchId = id
@@ -87,15 +89,19 @@ func (h *watchHub) canceledLocked(w *watcher, resp *pb.WatchResponse) error {
 		// etcd counts it with those that are behind, and tells the stream of no progress until it is canceled.
 		h.takeOffLocked(w)
 		if w.start < w.next && compacted.Revision <= w.next {
-			notify(h.wake) // it began earlier than it had to, see takeOffBeyondLocked, and misses nothing
+			h.putOnLocked(w) // it began earlier than it had to, see takeOffBeyondLocked, and misses nothing
 			return nil
 		}
 	}
 	// The server has no such watch any more: there is nothing to cancel.
 	delete(h.byID, w.id)
 	w.id, w.confirmed = 0, false
-	if h.user && !w.renewed && needsToken(plainReason(resp)) {
+	if reason := plainReason(resp); h.user && needsToken(reason) && (!w.renewed || w.reported && tokenCanBeReplaced(reason)) {
 		w.renewed, err = true, nil // the next stream has another token
+	}
+	if a, _ := answered(plainReason(resp)); errors.Is(a.kind, ErrOverloaded) && !w.reported {
+		// Another stream would be as full, and the established watches must not suffer for a new one.
+		err = &Error{Op: methodWatch.name, Kind: ErrLimit, Message: "the member takes no more watches; see --max-watches-per-stream and --max-watches"}
 	}
 	if err == nil {
 		return fmt.Errorf("server canceled watch %d: %q", resp.WatchId, resp.CancelReason)

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,8 +19,8 @@ import (
 )
 
 const (
-	// watchesMax bounds the watches of one client that run at once.
-	watchesMax = 10_000
+	// watchesMax bounds the watches of one client that run at once. A server may allow fewer.
+	watchesMax = 250_000
 	// watchQueueBytesMax bounds what is kept for a loop that is slower than its events. Beyond, the watch is taken off
 	// the stream, and continues where it was when the loop has caught up. One batch is taken in any case.
 	watchQueueBytesMax = 4 << 20
@@ -55,6 +56,7 @@ type watchHub struct {
 	mu      sync.Mutex // protects what follows and the state of each watcher
 	all     map[*watcher]struct{}
 	byID    map[int64]*watcher // those on the stream
+	pending []*watcher         // to be put on the stream, unless they have ended meanwhile
 	asked   []int64            // on the stream, not confirmed yet, in the order sent: the server answers in order
 	cancels []int64            // numbers to take off the stream
 	lastID  int64
@@ -119,9 +121,29 @@ func (h *watchHub) add(w *watcher) error {
 	h.running = true
 	h.all[w] = struct{}{}
 	if !h.continueLocked(w) {
-		notify(h.wake)
+		h.putOnLocked(w)
 	}
 	return nil
+}
+
+// putOnLocked has a watcher that is not on the stream put there.
+func (h *watchHub) putOnLocked(w *watcher) {
+	if len(h.pending) > 2*len(h.all) { // without a stream, nothing else removes those that have ended
+		h.pending = slices.DeleteFunc(h.pending, func(w *watcher) bool { _, live := h.all[w]; return !live })
+	}
+	h.pending = append(h.pending, w)
+	notify(h.wake)
+}
+
+// wakeAll wakes the loops that want to hear of an outage.
+func (h *watchHub) wakeAll() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for w := range h.all {
+		if w.req.trouble != nil {
+			notify(w.wake)
+		}
+	}
 }
 
 // askProgress asks the server how far it is, if there are watches.
@@ -177,8 +199,8 @@ func (h *watchHub) take(w *watcher) ([]WatchBatch, error) {
 		return batches, nil
 	}
 	if w.behind {
-		w.behind = false // run puts it on the stream again
-		notify(h.wake)
+		w.behind = false
+		h.putOnLocked(w)
 	}
 	return nil, w.err
 }
@@ -205,8 +227,12 @@ func (h *watchHub) run() {
 			continue // no watch is left, or they move
 		}
 		if refusal := h.refused(ep, err); refusal != nil {
-			h.endAll(refusal)
-			continue
+			// An established watch waits out what passes, such as an expired token. A new one reports it to its caller.
+			transient := IsTransient(refusal)
+			h.end(refusal, func(w *watcher) bool { return !transient || !w.reported })
+			if !transient {
+				continue
+			}
 		}
 		h.core.log.Debug("stream of watches ended", "endpoint", ep.name, "error", err)
 		h.core.pool.leave(ep)
@@ -235,19 +261,31 @@ func (h *watchHub) idle() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.all) == 0 {
-		h.running = false
+		h.running, h.pending = false, nil
 		h.dropSparesLocked()
 	}
 	return !h.running
 }
 
-func (h *watchHub) endAll(err error) {
+func (h *watchHub) endAll(err error) { h.end(err, func(*watcher) bool { return true }) }
+
+// endEpoch ends the watches that stand at a revision of a cluster that is gone.
+func (h *watchHub) endEpoch(err error) { h.end(err, func(w *watcher) bool { return w.next != 0 }) }
+
+// end ends the selected watches with err, and all spares.
+func (h *watchHub) end(err error, selected func(*watcher) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for w := range h.all {
-		h.failLocked(w, err)
+		if selected(w) {
+			h.failLocked(w, err)
+		}
+	}
+	for _, s := range h.spares {
+		h.takeOffLocked(s)
 	}
 	h.dropSparesLocked()
+	notify(h.wake)
 }
 
 // serve runs the watches on one stream until it fails, and returns why, or nil when no watch is left or they move.
@@ -260,7 +298,7 @@ func (h *watchHub) serve(ctx context.Context, ep *endpoint) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.SharedEvents, "true")
 	ep.streams.Add(1)
 	defer ep.streams.Add(-1)
-	giveUp := time.AfterFunc(linkOpenTimeout, cancel)
+	giveUp := time.AfterFunc(ep.openTimeout(), cancel)
 	stream, err := h.core.transport.stream(ctx, ep, streamWatch, methodWatch.full)
 	if !giveUp.Stop() && err == nil {
 		err = context.DeadlineExceeded
@@ -327,8 +365,10 @@ func (h *watchHub) detach() {
 	h.asked, h.cancels, h.asking = nil, nil, false
 	h.mute.Store(0)
 	h.dropSparesLocked()
+	h.pending = h.pending[:0]
 	for w := range h.all {
 		w.id, w.confirmed = 0, false
+		h.pending = append(h.pending, w)
 	}
 }
 
@@ -345,8 +385,10 @@ func (h *watchHub) wanted() (reqs []*pb.WatchRequest, any bool) {
 		reqs = append(reqs, &pb.WatchRequest{RequestUnion: req})
 	}
 	h.cancels = nil
-	for w := range h.all {
-		if w.id != 0 || w.behind {
+	pending := h.pending
+	h.pending = nil
+	for _, w := range pending {
+		if _, live := h.all[w]; !live || w.id != 0 || w.behind {
 			continue
 		}
 		h.lastID++
@@ -376,6 +418,7 @@ func (h *watchHub) takeOffBeyondLocked(newest Revision) (latest Revision) {
 	for _, w := range h.byID {
 		if w.start > newest {
 			h.takeOffLocked(w)
+			h.pending = append(h.pending, w)
 		}
 	}
 	return newest
@@ -405,7 +448,7 @@ func (h *watchHub) receive(ep *endpoint, stream grpc.ClientStream) error {
 			return err
 		}
 		ep.heard(h.core.clock.now())
-		h.core.saw(resp)
+		h.core.saw(ep, resp)
 		raise(&h.core.seen, resp.CompactRevision) // whose answer may tell no other
 		h.mute.Store(0)
 		if err := h.dispatch(resp); err != nil {

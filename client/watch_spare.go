@@ -26,7 +26,7 @@ type spareKey struct {
 
 func (w *watcher) spareKey() spareKey {
 	k := spareKey{w.ns, w.req}
-	k.req.from = 0
+	k.req.from, k.req.trouble = 0, nil
 	return k
 }
 

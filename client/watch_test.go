@@ -492,6 +492,7 @@ func feed(t *testing.T, w *watcher, responses ...*pb.WatchResponse) *watchHub {
 	h := newWatchHub(nil, true)
 	w.wake = make(chan struct{}, 1)
 	h.all[w] = struct{}{}
+	h.putOnLocked(w)
 	_, any := h.wanted()
 	require.True(t, any)
 	for _, r := range responses {

@@ -14,7 +14,7 @@ import (
 // Defaults of Limits, where they are not those of the packages that keep them.
 const (
 	defaultStreamsPerConnection = 1024
-	defaultWatchesPerStream     = 10_000
+	defaultWatchesPerStream     = 250_000
 	defaultWatches              = 1_000_000
 	defaultLeases               = 1_000_000
 	defaultKeepAliveMinTime     = time.Second

@@ -8,12 +8,14 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
 )
 
@@ -121,6 +123,9 @@ func (w *Wire) Calls() int {
 }
 
 func (w *Wire) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if md, _ := metadata.FromOutgoingContext(ctx); len(md.Get(latchkeyv1.Probe)) > 0 {
+		return invoke(ctx, method, req, reply, cc, opts...) // the client's own check is not a call of the test
+	}
 	c := &Call{Req: req}
 	answer := reply.(proto.Message).ProtoReflect().Type() // reply itself is being written when Deliver is called
 	c.Deliver = func() (proto.Message, error) {

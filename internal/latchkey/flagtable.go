@@ -79,7 +79,7 @@ var operationFlags = []flagGroup{
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.ConnectionsPerHost })},
 		{"max-watches", "N", "1000000", "most watchers of the member",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Watches })},
-		{"max-watches-per-stream", "N", "10000", "most watchers of a stream",
+		{"max-watches-per-stream", "N", "250000", "most watchers of a stream",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.WatchesPerStream })},
 		{"max-leases", "N", "1000000", "most leases of the cluster that this member adds to",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Leases })},
