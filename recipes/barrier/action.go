@@ -106,7 +106,7 @@ func (r *room) run(ctx context.Context, m *member, v *view) {
 		if err == nil {
 			break // decided, by us or somebody else
 		}
-		retry.Backoff(r.ctx, n) // also if it is refused, as by a store that is full: all wait for it
+		retry.Pause(r.ctx, n) // also if it is refused, as by a store that is full: all wait for it
 	}
 	r.settle(nil)
 }

@@ -115,7 +115,7 @@ func (r *room) settle(v *view) {
 			r.refuse(err)
 			return
 		case err != nil:
-			retry.Backoff(r.ctx, n)
+			retry.Pause(r.ctx, n)
 		}
 		v = nil
 	}
@@ -253,7 +253,7 @@ func (r *room) reset(ctx context.Context) error {
 		if err != nil && !retry.Temporary(err) {
 			return err
 		}
-		if err != nil && !retry.Backoff(ctx, n) {
+		if err != nil && !retry.Pause(ctx, n) {
 			return retry.Why(ctx)
 		}
 	}

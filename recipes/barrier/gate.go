@@ -154,7 +154,7 @@ func awaitKey(ctx context.Context, c *client.Client, key string, what client.Eve
 		case ctx.Err() != nil:
 			return retry.Why(ctx)
 		case errors.Is(err, client.ErrCompacted):
-		case !retry.Temporary(err) || !retry.Backoff(ctx, n):
+		case !retry.Temporary(err) || !retry.Pause(ctx, n):
 			return err
 		}
 	}

@@ -97,7 +97,7 @@ func (r *room) join(ctx context.Context, o *options, gather bool) joined {
 		if j.err != nil && !errors.Is(j.err, errMoved) {
 			return j
 		}
-		if j.err != nil && !retry.Backoff(ctx, n) {
+		if j.err != nil && !retry.Pause(ctx, n) {
 			return joined{err: retry.Why(ctx)}
 		}
 		full = j.err == nil
@@ -179,7 +179,7 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 		}
 		switch {
 		case (v.rev == 0 || v.rec.terms != r.id.terms) && v.present == 0:
-			if _, err := r.renew(ctx, &v); err != nil && (!retry.Temporary(err) || !retry.Backoff(ctx, n)) {
+			if _, err := r.renew(ctx, &v); err != nil && (!retry.Temporary(err) || !retry.Pause(ctx, n)) {
 				return view{}, err
 			}
 			continue

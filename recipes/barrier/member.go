@@ -241,7 +241,7 @@ func (m *member) arrive(ctx context.Context, w *wait) (bool, error) {
 			return false, retry.Why(ctx)
 		case err != nil && !retry.Temporary(err):
 			return false, err
-		case err != nil && !retry.Backoff(ctx, n):
+		case err != nil && !retry.Pause(ctx, n):
 			return false, retry.Why(ctx)
 		}
 	}
@@ -283,7 +283,7 @@ func (m *member) remove(how going) {
 			If(client.CreateRevision(m.key).Equal(token)).
 			Then(client.OpDelete(m.key), client.OpDelete(m.mark), client.OpPut(counter, []byte(m.id))).
 			Commit(ctx)
-		if err == nil || !retry.Backoff(ctx, n) {
+		if err == nil || !retry.Pause(ctx, n) {
 			return
 		}
 	}

@@ -223,7 +223,7 @@ func (r *room) follow() {
 				r.refuse(err)
 				return
 			}
-			retry.Backoff(r.ctx, n)
+			retry.Pause(r.ctx, n)
 		}
 	}
 }
@@ -299,7 +299,7 @@ func (r *room) mind(rev client.Revision) {
 		}
 		// What happened in between is gone: read instead.
 		if !errors.Is(err, client.ErrCompacted) {
-			retry.Backoff(r.ctx, n)
+			retry.Pause(r.ctx, n)
 		}
 		if rev, err = r.roll(); err != nil {
 			r.refuse(err)

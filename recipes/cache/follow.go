@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 const (
@@ -165,4 +165,6 @@ func refused(err error) bool {
 }
 
 // pause waits before attempt n+1. It returns false when ctx ends first.
-func pause(ctx context.Context, n int) bool { return retry.BackoffWithin(ctx, n, retryMin, retryMax) }
+func pause(ctx context.Context, n int) bool {
+	return backoff.Policy{Min: retryMin, Max: retryMax}.Wait(ctx, n)
+}

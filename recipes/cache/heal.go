@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // run makes what is in the store what is wanted, and waits until either changes.
@@ -187,7 +187,7 @@ func (p *Persistent[T]) awaitChange(ctx context.Context, want wish, at client.Re
 		if err != nil && !errors.Is(err, client.ErrCompacted) {
 			wait = blindPause
 		}
-		retry.BackoffWithin(ctx, 0, wait, wait)
+		backoff.Sleep(ctx, wait)
 		break
 	}
 	if lost := p.current.Err(); lost != nil {

@@ -49,7 +49,7 @@ func follow(ctx context.Context, c *client.Client, key string) iter.Seq2[client.
 					return // the loop has ended
 				}
 			}
-			again := errors.Is(err, client.ErrCompacted) || retry.Unreached(err) && retry.Backoff(ctx, n)
+			again := errors.Is(err, client.ErrCompacted) || retry.Unreached(err) && retry.Pause(ctx, n)
 			if ctx.Err() != nil {
 				err, again = retry.Why(ctx), false
 			}

@@ -70,7 +70,7 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 func (s *Sequence) take(ctx context.Context) (int64, error) {
 	for n := 0; ; n++ {
 		end, err := s.blocks.Add(ctx, s.size)
-		if err == nil || !retry.Temporary(err) || !retry.Backoff(ctx, n) {
+		if err == nil || !retry.Temporary(err) || !retry.Pause(ctx, n) {
 			return end, err
 		}
 	}

@@ -80,7 +80,7 @@ func (h *hold) hear() {
 			}
 			heard(ev.KV)
 		}
-		if !retry.Backoff(ctx, n) {
+		if !retry.Pause(ctx, n) {
 			return
 		}
 	}

@@ -165,7 +165,7 @@ func (g *group) run(ctx context.Context, handle handler, conf runConfig) error {
 		if s == nil {
 			var err error
 			if s, err = g.topic.client.Session(ctx); err != nil {
-				if ctx.Err() == nil && retry.Unreached(err) && retry.Backoff(ctx, n) {
+				if ctx.Err() == nil && retry.Unreached(err) && retry.Pause(ctx, n) {
 					continue
 				}
 				return err
@@ -189,7 +189,7 @@ func (g *group) run(ctx context.Context, handle handler, conf runConfig) error {
 		case errors.Is(err, client.ErrClosed):
 			return err
 		}
-		retry.Backoff(ctx, n)
+		retry.Pause(ctx, n)
 	}
 }
 
@@ -212,7 +212,7 @@ func (g *group) make(ctx context.Context, from Start) error {
 			return nil
 		}
 		// To make it once more does no harm, as it is made once only.
-		if !retry.Temporary(err) || !retry.Backoff(ctx, n) {
+		if !retry.Temporary(err) || !retry.Pause(ctx, n) {
 			return err
 		}
 	}

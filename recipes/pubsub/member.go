@@ -187,7 +187,7 @@ func (m *member) join(ctx context.Context) error {
 			return nil
 		}
 		// To put it once more does no harm.
-		if !retry.Temporary(err) || !retry.Backoff(ctx, n) {
+		if !retry.Temporary(err) || !retry.Pause(ctx, n) {
 			return err
 		}
 	}
@@ -203,7 +203,7 @@ func (m *member) observe(ctx context.Context, out chan<- roster) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, errNotListed) && (!retry.Unreached(err) || !retry.Backoff(ctx, n)) {
+		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, errNotListed) && (!retry.Unreached(err) || !retry.Pause(ctx, n)) {
 			return err
 		}
 	}

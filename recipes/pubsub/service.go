@@ -187,7 +187,7 @@ func (s *Service[Req, Res]) Serve(ctx context.Context, h func(ctx context.Contex
 			!errors.Is(err, client.ErrSessionLost) {
 			return fmt.Errorf("serve %q: %w", s.name, err)
 		}
-		retry.Backoff(ctx, n)
+		retry.Pause(ctx, n)
 	}
 }
 
@@ -332,7 +332,7 @@ func (s *server) reply(ctx context.Context, call client.KV, id string) {
 			client.OpPut(s.prefix+"answer/"+id, value, client.WithLease(call.Lease)),
 		).Commit(ctx)
 		// To answer once more does no harm: the call is gone after the first time.
-		if err == nil || !retry.Temporary(err) || !retry.Backoff(ctx, n) {
+		if err == nil || !retry.Temporary(err) || !retry.Pause(ctx, n) {
 			return
 		}
 	}

@@ -55,10 +55,10 @@ func (s *slot) put(ctx context.Context, value []byte, also ...client.Op) error {
 				s.tried = value
 			}
 			uncertain = true
-			if !retry.Backoff(ctx, n) {
+			if !retry.Pause(ctx, n) {
 				return err
 			}
-		case !retry.Unreached(err) || !retry.Backoff(ctx, n):
+		case !retry.Unreached(err) || !retry.Pause(ctx, n):
 			if uncertain {
 				err = errors.Join(client.ErrUncertain, err)
 			}
@@ -106,7 +106,7 @@ func (s *slot) resolve(ctx context.Context, value, fence []byte) (done bool, err
 		res, err := s.client.Txn().If(s.compares()...).Then(client.OpPut(s.key, fence)).
 			Else(client.OpGet(s.key)).Commit(ctx)
 		if err != nil {
-			if retry.Temporary(err) && retry.Backoff(ctx, n) {
+			if retry.Temporary(err) && retry.Pause(ctx, n) {
 				continue
 			}
 			return false, errors.Join(client.ErrUncertain, err)
@@ -141,7 +141,7 @@ func (s *slot) lost(ctx context.Context) error {
 			return errMoved
 		case err == nil:
 			return ErrLost
-		case !retry.Unreached(err) || !retry.Backoff(ctx, n):
+		case !retry.Unreached(err) || !retry.Pause(ctx, n):
 			return err
 		}
 	}

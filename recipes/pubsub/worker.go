@@ -174,7 +174,7 @@ func (w *worker) claim(ctx context.Context) error {
 				return ErrLost
 			}
 			w.token = kvs[0].CreateRevision // by an attempt before
-		case !retry.Temporary(err) || !retry.Backoff(ctx, n):
+		case !retry.Temporary(err) || !retry.Pause(ctx, n):
 			return err
 		}
 	}
@@ -204,7 +204,7 @@ func (w *worker) open(ctx context.Context) error {
 		if err == nil {
 			break
 		}
-		if !retry.Unreached(err) || !retry.Backoff(ctx, n) {
+		if !retry.Unreached(err) || !retry.Pause(ctx, n) {
 			return err
 		}
 	}

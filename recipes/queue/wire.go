@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
@@ -173,7 +174,9 @@ func (q *core) settle(ctx context.Context, t shard.Txn) (a *shard.Answer, again 
 }
 
 // pause waits before attempt n+1. It returns false when ctx ends first.
-func pause(ctx context.Context, n int) bool { return retry.BackoffWithin(ctx, n, resendMin, resendMax) }
+func pause(ctx context.Context, n int) bool {
+	return backoff.Policy{Min: resendMin, Max: resendMax}.Wait(ctx, n)
+}
 
 func millis(t time.Time) int64 {
 	if t.IsZero() {

@@ -110,7 +110,7 @@ func (c *Claim) attempt(ctx context.Context, request func() error) error {
 		case !retry.Temporary(err):
 			return err
 		}
-		if !retry.Backoff(ctx, n) {
+		if !retry.Pause(ctx, n) {
 			return c.ended(ctx)
 		}
 	}

@@ -49,7 +49,7 @@ func (c *Claim) guardKey(i int) {
 				c.lose(err, errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1)
 			}
 		case retry.Temporary(err):
-			retry.Backoff(c.ctx, n)
+			retry.Pause(c.ctx, n)
 		default:
 			// Who can not see the key any more can not know that it is his. If
 			// the claim has ended anyway, this has no effect.

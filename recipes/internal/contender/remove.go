@@ -58,7 +58,7 @@ func (c *Claim) delete(clean bool) error {
 		case !retry.Temporary(err):
 			clean = false // it may be the farewell that is refused, such as by a store that is full
 		}
-		retry.Backoff(ctx, n)
+		retry.Pause(ctx, n)
 	}
 }
 
@@ -105,7 +105,7 @@ func sweep(c *client.Client, s *client.Session, id slotID) {
 		wait, cancel := context.WithDeadline(ctx, until)
 		for _, err := range c.Watch(wait, key, client.FromRevision(rev+1), client.WithoutDeletes()) {
 			if err != nil {
-				retry.Backoff(wait, n) // it is time, or the watch has to be made anew
+				retry.Pause(wait, n) // it is time, or the watch has to be made anew
 			}
 			break
 		}
@@ -121,7 +121,7 @@ func sweepOnce(ctx context.Context, c *client.Client, key string, lease client.L
 		if err == nil {
 			return res.Revision
 		}
-		if !retry.Backoff(ctx, n) {
+		if !retry.Pause(ctx, n) {
 			return 0
 		}
 	}

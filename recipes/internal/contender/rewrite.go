@@ -61,7 +61,7 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 		case errors.Is(err, client.ErrUncertain):
 			uncertain = true
 		}
-		if !retry.Temporary(err) || ctx.Err() != nil || !retry.Backoff(ctx, n) {
+		if !retry.Temporary(err) || ctx.Err() != nil || !retry.Pause(ctx, n) {
 			if uncertain && !errors.Is(err, client.ErrUncertain) {
 				err = errors.Join(client.ErrUncertain, err) // of an attempt before
 			}

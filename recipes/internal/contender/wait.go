@@ -162,7 +162,7 @@ func (c *Claim) confirm(ctx context.Context, seen client.Revision, reads []clien
 			return View{}, context.Cause(c.ctx)
 		case ctx.Err() != nil:
 			return View{}, c.ended(ctx)
-		case !retry.Temporary(err) || !retry.Backoff(ctx, n):
+		case !retry.Temporary(err) || !retry.Pause(ctx, n):
 			return View{}, err
 		}
 	}

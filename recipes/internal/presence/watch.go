@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -17,7 +18,7 @@ const blindPause = time.Second
 // events were compacted, that is at once.
 func unwatched(ctx context.Context, err error) {
 	if !errors.Is(err, client.ErrCompacted) {
-		retry.BackoffWithin(ctx, 0, blindPause, blindPause)
+		backoff.Sleep(ctx, blindPause)
 	}
 }
 

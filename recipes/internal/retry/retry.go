@@ -1,45 +1,59 @@
-// Package retry says which failed requests may succeed later, how long to wait
-// before they are made again, and makes them again.
+// Package retry has the recipes' two ways to try again: [Loop] for long-running
+// calls, and [Do] for one request.
 package retry
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-const (
-	// The pause before a request is made again. It doubles each time.
-	pauseMin = 5 * time.Millisecond
-	pauseMax = 500 * time.Millisecond
-	// doublings bounds the doublings, so that none overflows. Of the pauses that are
-	// in use, all have reached their longest by then.
-	doublings = 10
-)
+// MaxPause is the longest pause between two attempts.
+const MaxPause = 500 * time.Millisecond
 
-// Temporary says that a request may succeed if it is made again. A change whose
-// outcome is uncertain is one of those: whoever repeats it must be able to.
-func Temporary(err error) bool {
-	return Unreached(err) || errors.Is(err, client.ErrUncertain)
+// steady is how long an attempt of Loop must last for the backoff to start over.
+const steady = 10 * time.Second
+
+var pauses = backoff.Policy{Min: 5 * time.Millisecond, Max: MaxPause}
+
+// Loop calls attempt until it returns nil or a permanent error, or ctx ends. Each
+// transient error (see [client.IsTransient]) is passed to trouble, which may be
+// nil, and is followed by a pause. An attempt must start from scratch: get a
+// session, read again.
+//
+// An error that is returned after ctx has ended is also ctx's error and cause.
+func Loop(ctx context.Context, trouble func(error), attempt func() error) error {
+	for n := 0; ; n++ {
+		start := time.Now()
+		err := attempt()
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return withWhy(ctx, err)
+		case !client.IsTransient(err):
+			return err
+		}
+		if trouble != nil {
+			trouble(err)
+		}
+		if time.Since(start) >= steady {
+			n = 0
+		}
+		if !Pause(ctx, n) {
+			return withWhy(ctx, err)
+		}
+	}
 }
 
-// Unreached says that a request may succeed if it is made again, as there was
-// nobody to execute it: no member, no leader, or none with time for it. An
-// uncertain outcome alone is none of those. It is for reads, and for changes that
-// can not be repeated.
-func Unreached(err error) bool {
-	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader) ||
-		errors.Is(err, client.ErrOverloaded)
-}
-
-// Do makes a request until it succeeds, fails for good, or ctx ends, and returns
-// what it returned last; with why ctx is done, if that ended a pause, and with
-// client.ErrUncertain, if an attempt before the last one may have been executed. The
-// request must do no harm when it is executed twice.
+// Do repeats an idempotent request while it gets no response, until ctx ends. A
+// response is returned to the caller even if it is transient, such as
+// client.ErrNoSpace. The error is also client.ErrUncertain if an earlier attempt
+// may have been applied.
 func Do(ctx context.Context, request func() error) error {
 	uncertain := false
 	for n := 0; ; n++ {
@@ -48,11 +62,11 @@ func Do(ctx context.Context, request func() error) error {
 			return nil
 		}
 		if Temporary(err) && ctx.Err() == nil {
-			if Backoff(ctx, n) {
+			if Pause(ctx, n) {
 				uncertain = uncertain || errors.Is(err, client.ErrUncertain)
 				continue
 			}
-			err = fmt.Errorf("%w: %w", Why(ctx), err)
+			err = withWhy(ctx, err)
 		}
 		if uncertain && !errors.Is(err, client.ErrUncertain) {
 			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
@@ -61,38 +75,28 @@ func Do(ctx context.Context, request func() error) error {
 	}
 }
 
-// Pause waits before attempt n+1, a random part of the time more or less, so that
-// those who were cut off together do not come back together. It returns false
-// when ctx ends first.
-func Pause(ctx context.Context, n int) bool {
-	d := pause(n, pauseMin, pauseMax)
-	return wait(ctx, d/2+rand.N(d))
+// Temporary reports whether a request got no response: it is [Unreached], or its
+// outcome is uncertain. Only an idempotent request may be repeated on that.
+func Temporary(err error) bool {
+	return Unreached(err) || errors.Is(err, client.ErrUncertain)
 }
 
-// Backoff is Pause without chance: for those whose requests do not come together.
-func Backoff(ctx context.Context, n int) bool {
-	return BackoffWithin(ctx, n, pauseMin, pauseMax)
+// Unreached reports whether no member served a request: none was reachable, had
+// a leader, or had capacity.
+func Unreached(err error) bool {
+	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoLeader) ||
+		errors.Is(err, client.ErrOverloaded)
 }
 
-// BackoffWithin is Backoff with a shortest and a longest pause of the caller's.
-func BackoffWithin(ctx context.Context, n int, shortest, longest time.Duration) bool {
-	return wait(ctx, pause(n, shortest, longest))
-}
+// Pause waits after failure n, counted from 0. It returns false if ctx ends first.
+func Pause(ctx context.Context, n int) bool { return pauses.Wait(ctx, n) }
 
-func pause(n int, shortest, longest time.Duration) time.Duration {
-	return min(longest, shortest<<min(n, doublings))
-}
-
-// wait returns false when ctx ends first.
-func wait(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
+// withWhy adds to err why ctx is done, unless err says so.
+func withWhy(ctx context.Context, err error) error {
+	if errors.Is(err, ctx.Err()) && errors.Is(err, context.Cause(ctx)) {
+		return err
 	}
+	return fmt.Errorf("%w: %w", Why(ctx), err)
 }
 
 // Why returns why ctx is done: its error, which says what kind of end it was, and

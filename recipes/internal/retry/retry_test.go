@@ -57,9 +57,9 @@ func TestDo(t *testing.T) {
 		require.ErrorIs(t, err, final)
 		require.ErrorIs(t, err, client.ErrUncertain, "an earlier attempt may have been executed")
 		for i := 1; i < len(at); i++ {
-			require.Equal(t, min(pauseMax, pauseMin<<(i-1)), at[i]-at[i-1], i)
+			nominal := min(MaxPause, pauses.Min<<(i-1))
+			require.InDelta(t, nominal*3/4, at[i]-at[i-1], float64(nominal/4), i)
 		}
-		require.Equal(t, pauseMax, at[11]-at[10])
 		require.NoError(t, Do(t.Context(), func() error { return nil }))
 		require.Equal(t, final, Do(t.Context(), func() error { return final }))
 	})
@@ -68,45 +68,39 @@ func TestDo(t *testing.T) {
 // The end of the context ends the pause, and is told together with the last answer.
 func TestDoEndsWithTheContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Millisecond)
 		defer cancel()
 		start, requests := time.Now(), 0
 		request := func() error { requests++; return client.ErrUncertain }
 		err := Do(ctx, request)
 		require.ErrorIs(t, err, client.ErrUncertain)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, 12*time.Millisecond, time.Since(start))
-		require.Equal(t, 2, requests)
+		require.Equal(t, 2*time.Millisecond, time.Since(start))
+		require.Equal(t, 1, requests)
 		require.Equal(t, client.ErrUncertain, Do(ctx, request), "it is made once in any case")
-		require.Equal(t, 3, requests)
+		require.Equal(t, 2, requests)
 	})
 }
 
-// A pause has the length that was asked for; with chance, half of that more or less;
-// and it ends with its context.
-func TestPauses(t *testing.T) {
+func TestLoopEndsOnlyWithAPermanentErrorOrItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		took := func(pause func() bool) time.Duration {
-			start := time.Now()
-			require.True(t, pause())
-			return time.Since(start)
-		}
-		for n, want := range map[int]time.Duration{0: pauseMin, 3: 8 * pauseMin, 7: pauseMax, 10: pauseMax, 1000: pauseMax} {
-			require.Equal(t, want, took(func() bool { return Backoff(t.Context(), n) }), n)
-			for range 20 {
-				d := took(func() bool { return Pause(t.Context(), n) })
-				require.GreaterOrEqual(t, d, want/2, n)
-				require.Less(t, d, want/2+want, n)
-			}
-		}
-		for n, want := range map[int]time.Duration{0: 10, 1: 20, 2: 40, 3: 70, 1000: 70} {
-			require.Equal(t, want, took(func() bool { return BackoffWithin(t.Context(), n, 10, 70) }), n)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 1)
+		script := []error{client.ErrNoSpace, client.ErrUnavailable, client.ErrClusterChanged, client.ErrPermissionDenied}
+		var reported []error
+		n := 0
+		err := Loop(t.Context(), func(err error) { reported = append(reported, err) }, func() error { n++; return script[n-1] })
+		require.Equal(t, client.ErrPermissionDenied, err)
+		require.Equal(t, script[:3], reported)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 		defer cancel()
-		require.False(t, Backoff(ctx, 5))
-		require.False(t, Pause(ctx, 5))
-		require.False(t, BackoffWithin(ctx, 0, 10, 70))
+		last := time.Now()
+		err = Loop(ctx, nil, func() error {
+			require.LessOrEqual(t, time.Since(last), MaxPause)
+			last = time.Now()
+			return client.ErrNoLeader
+		})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, err, client.ErrNoLeader)
 	})
 }
 

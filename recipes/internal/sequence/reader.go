@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -89,7 +90,7 @@ func (r *Reader) read(ctx context.Context, from Position, again bool) iter.Seq2[
 		err := run.start()
 		for n := 0; ctx.Err() == nil; n++ {
 			at := run.at
-			if !(again && errors.Is(err, client.ErrCompacted)) && !(retry.Unreached(err) && retry.BackoffWithin(ctx, n, pauseMin, pauseMax)) {
+			if !(again && errors.Is(err, client.ErrCompacted)) && !(retry.Unreached(err) && backoff.Policy{Min: pauseMin, Max: pauseMax}.Wait(ctx, n)) {
 				break
 			}
 			if err = run.start(); run.at != at {

@@ -1,0 +1,57 @@
+// Package callback runs users' functions so that a panic, runtime.Goexit or a
+// hang cannot take a recipe's goroutine with it.
+package callback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+)
+
+// ErrGoexit is the result of a function that called runtime.Goexit.
+var ErrGoexit = errors.New("function called runtime.Goexit")
+
+// PanicError is the result of a function that panicked.
+type PanicError struct {
+	Value any // as passed to panic
+	Stack []byte
+}
+
+// Error returns the value and the stack of the panic.
+func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
+
+// Start runs f on a new goroutine and returns a buffered channel that receives
+// its result: its error, a [*PanicError] or [ErrGoexit].
+func Start(f func() error) <-chan error {
+	result := make(chan error, 1)
+	go Guard(f, func(err error) { result <- err })
+	return result
+}
+
+// Guard runs f on the calling goroutine and passes its result, as in [Start], to
+// done. If f calls runtime.Goexit, the goroutine still ends after done.
+func Guard(f func() error, done func(error)) {
+	err := ErrGoexit
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: debug.Stack()}
+		}
+		done(err)
+	}()
+	err = f()
+}
+
+// Run waits for the result of f, as in [Start], however long it takes.
+func Run(f func() error) error { return <-Start(f) }
+
+// Within is [Run], but returns the cause of ctx as soon as that is done. f may
+// then still be running; use [Start] to avoid piling up calls that hang.
+func Within(ctx context.Context, f func(context.Context) error) error {
+	select {
+	case err := <-Start(func() error { return f(ctx) }):
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
