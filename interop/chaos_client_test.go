@@ -75,7 +75,7 @@ type chaosClient struct {
 	out *json.Encoder // mu protects
 }
 
-// runChaosClient is the whole life of the process: it works until it reads "stop", says what its cache has at "check", and gives everything back when its input ends.
+// runChaosClient is the whole life of the process: it works until it reads "stop", waits until its long-running calls have resumed, says what its cache has at "check", and gives everything back when its input ends.
 func runChaosClient(args string) error {
 	fields := strings.Fields(args)
 	seed, err := strconv.ParseUint(fields[0], 10, 64)
@@ -106,6 +106,7 @@ func runChaosClient(args string) error {
 	}
 	defer copied.Close()
 	p.start(link, copied)
+	calls := startChaosCalls(p)
 	in := bufio.NewScanner(os.Stdin)
 	var registration *discovery.Registration[string]
 	registered := make(chan error, 1)
@@ -122,6 +123,7 @@ func runChaosClient(args string) error {
 		return err
 	}
 	wire.Before(nil)
+	calls.awaitResumed()
 	p.log(chaosEvent{What: "stopped"})
 	if !in.Scan() {
 		return errors.New("the parent has gone")

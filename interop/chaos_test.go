@@ -56,7 +56,7 @@ var chaosLeast = map[string]int{
 }
 
 // TestChaos runs one of every recipe in each of five processes, while members are killed, stopped and cut off from each other, clients are stopped, and
-// connections and answers are lost. What the processes have logged must then be possible, and nothing of them be left.
+// connections and answers are lost. Every long-running call must then resume, what the processes have logged must be possible, and nothing of them be left.
 func TestChaos(t *testing.T) {
 	seed := *chaosSeed
 	if seed == 0 {
@@ -478,7 +478,7 @@ func chaosStays(kv client.KV, own client.LeaseID) bool {
 	if kv.Lease != 0 {
 		return kv.Lease == own
 	}
-	return kv.Key == "counter" || kv.Key == "barrier.gen" || strings.HasPrefix(kv.Key, "cache/") || strings.HasPrefix(kv.Key, "store/")
+	return kv.Key == "counter" || kv.Key == "barrier.gen" || slices.Contains([]string{"cache/", "store/", chaosResumePrefix}, strings.SplitAfter(kv.Key, "/")[0])
 }
 
 // checkChaosSum holds that the counter is the sum of what was added, with some or all of what may have been.
