@@ -284,6 +284,9 @@ func (r *txRun) fetch(keys keyRange, limit int64) (*GetResult, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
+	if r.client.core == nil { // see NewMemoryTx
+		return &GetResult{}, nil
+	}
 	resp, err := r.client.get(r.ctx, &getRequest{
 		pb: pb.RangeRequest{Revision: int64(r.rev), Limit: limit}, keys: keys,
 	})

@@ -21,22 +21,26 @@ var (
 	ErrDuplicate = errors.New("unique key is taken")
 	// ErrFull: the queue has as many jobs as it may, see WithMaxLength.
 	ErrFull = errors.New("queue is full")
-	// ErrName: the name can not be one of a queue.
-	ErrName = errors.New("name can not be used for a queue")
+	// ErrName: the name is not valid for a queue. The error states the rule.
+	ErrName = errors.New("invalid queue name")
 	// ErrKubernetes: the cluster is that of a Kubernetes, which a queue could fill.
 	// See AllowKubernetes.
 	ErrKubernetes = errors.New("cluster holds the keys of a Kubernetes")
 	// ErrMismatch: the queue exists with other settings than those asked for, or in
 	// a format that this version does not know.
 	ErrMismatch = errors.New("queue exists with other settings")
-	// ErrNoQueue: there is no queue with the name, and MustExist was given.
+	// ErrNoQueue: the queue does not exist: MustExist was given, or it was deleted.
 	ErrNoQueue = errors.New("no such queue")
 	// ErrNotFound: no such job is in the queue.
 	ErrNotFound = errors.New("job is not in the queue")
-	// ErrTooLarge: the job, or all of the batch, is more than one transaction takes.
-	ErrTooLarge = errors.New("too much for one transaction")
-	// ErrOption: an option's value makes no sense.
-	ErrOption = errors.New("option can not be used")
+	// ErrTooLarge: a job, a batch or a result is over its limit. The error states both.
+	ErrTooLarge = errors.New("size limit exceeded")
+	// ErrOption: an option has an invalid value.
+	ErrOption = errors.New("invalid option")
+	// ErrClaimed: a worker has claimed the job, so it cannot be rescheduled.
+	ErrClaimed = errors.New("job is claimed by a worker")
+	// ErrInUse: the queue has workers, so it cannot be deleted.
+	ErrInUse = errors.New("queue has workers")
 	// ErrDead: the job has ended among the dead letters.
 	ErrDead = errors.New("job is among the dead letters")
 	// ErrClosed: the producer or delivery was closed.
@@ -46,7 +50,7 @@ var (
 // DuplicateError names the jobs that hold unique keys. It is [ErrDuplicate].
 type DuplicateError struct {
 	// Jobs has, for each job of the call that has a unique key, the job that holds
-	// it, or an empty ID.
+	// it, or an empty ID. All are empty if one batch has the same key twice.
 	Jobs []ID
 }
 
@@ -57,6 +61,9 @@ func (e *DuplicateError) Error() string {
 		if id != "" {
 			ids = append(ids, string(id))
 		}
+	}
+	if len(ids) == 0 {
+		return ErrDuplicate.Error()
 	}
 	return fmt.Sprintf("%v: by job %s", ErrDuplicate, strings.Join(ids, ", "))
 }
@@ -74,10 +81,15 @@ type verdict struct {
 }
 
 func (v *verdict) Error() string {
-	if v.err == nil {
+	switch {
+	case v.err != nil:
+		return v.err.Error()
+	case v.dead:
+		return "discarded by the handler"
+	case v.free:
 		return "snoozed"
 	}
-	return v.err.Error()
+	return "the handler asked for a retry"
 }
 
 func (v *verdict) Unwrap() error { return v.err }
@@ -102,6 +114,10 @@ func ctxError(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, cause)
+}
+
+func tooLarge(what string, size, limit int, unit string) error {
+	return fmt.Errorf("%w: %s has %d %s; the limit is %d", ErrTooLarge, what, size, unit, limit)
 }
 
 // wrap adds what was being done.

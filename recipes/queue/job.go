@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -26,7 +27,10 @@ type RawJob struct {
 	// LastError is what the last run that failed has said.
 	LastError string
 
-	run *jobRun
+	run *jobRun // nil if no worker has made the job; the fields below stand in for it
+
+	memoryTx     *client.Tx
+	memoryResult json.RawMessage
 }
 
 // Job is one run of a job.
@@ -54,32 +58,73 @@ type Middleware func(next RawHandler) RawHandler
 // counting as an attempt. Jobs for this or other queues can be staged in it, see
 // [Queue.EnqueueTx].
 //
-// Keys are in the namespace of the client that the queue was opened with.
+// Keys are in the namespace of the client that the queue was opened with. A job that
+// no worker has made has a transaction in memory, see [NewJob].
 func (j *RawJob) Tx() *client.Tx {
+	switch {
+	case j == nil:
+		return client.NewMemoryTx()
+	case j.run == nil:
+		if j.memoryTx == nil {
+			j.memoryTx = client.NewMemoryTx()
+		}
+		return j.memoryTx
+	}
 	r := j.run
 	if r.tx == nil {
-		r.tx = r.worker.q.root.Begin(r.ctx)
+		r.tx = r.worker.q.root.Begin(space.Draining(r.ctx))
 	}
 	return r.tx
 }
 
 // SetResult sets what Wait returns for the job, as JSON, if it was enqueued with
-// KeepResult. It is written together with the end of the job. A megabyte is too much:
+// KeepResult. It is written together with the end of the job. More than 1 MiB is
 // [ErrTooLarge].
 func (j *RawJob) SetResult(v any) error {
+	if j == nil {
+		j = &RawJob{}
+	}
 	b, err := json.Marshal(v)
 	if err == nil && len(b) > resultBytesMax {
-		err = ErrTooLarge
+		err = tooLarge("the result", len(b), resultBytesMax, "bytes")
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return fmt.Errorf("result of job %s: %w", j.ID, err)
+	case j.run == nil:
+		j.memoryResult = b
+	default:
+		j.run.result = b
 	}
-	j.run.result = b
 	return nil
 }
 
-// Queue returns the name of the queue that the job is from.
-func (j *RawJob) Queue() string { return j.run.worker.q.name }
+// Result returns what SetResult has set in this run, or nil.
+func (j *RawJob) Result() json.RawMessage {
+	switch {
+	case j == nil:
+		return nil
+	case j.run == nil:
+		return j.memoryResult
+	}
+	return j.run.result
+}
+
+// Queue returns the name of the queue that the job is from, or "" if no worker has
+// made the job.
+func (j *RawJob) Queue() string {
+	if j == nil || j.run == nil {
+		return ""
+	}
+	return j.run.worker.q.name
+}
+
+// NewJob returns the first run of a job, to call a handler with in a unit test. It needs
+// no server: Tx is a [client.NewMemoryTx], in which the test can put keys before the
+// call and get them afterwards, and Result returns what the handler has set.
+func NewJob[T any](v T) *Job[T] {
+	return &Job[T]{Value: v, RawJob: &RawJob{ID: "test", Attempt: 1, Enqueued: time.Now()}}
+}
 
 // jobRun is a run of a job that is under way. Its fields belong to its goroutine,
 // those of the loop are said to.

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"fmt"
-	"math/bits"
 	"strconv"
 	"strings"
 	"time"
@@ -14,11 +13,17 @@ type Schedule struct {
 	// Bits of the values that match.
 	minute, hour, day, month, weekday uint64
 	anyDay, anyWeekday                bool // the field was a star
+	repeats                           bool // it fires again in a time that is repeated when clocks go back
 	zone                              *time.Location
 }
 
-// everyMin is the shortest interval of @every.
-const everyMin = time.Second
+const (
+	// everyMin is the shortest interval of @every.
+	everyMin  = time.Second
+	everyHour = 1<<24 - 1
+	// searchYears limits the search for the next tick: leap days come at least every eight years.
+	searchYears = 9
+)
 
 // field is a part of a specification.
 type field struct {
@@ -44,25 +49,31 @@ var shorthands = map[string]string{
 // ParseSchedule reads a specification: five fields "minute hour day month weekday",
 // each of them "*", a number, a range "1-5", a list "1,15", or one of those with a
 // step "*/10"; months and weekdays also by their first three letters, and Sunday
-// is 0 or 7. If day and weekday are both restricted, either may match. "@hourly",
-// "@daily", "@weekly", "@monthly" and "@yearly" are short for those; "@every 90s"
-// fires at the multiples of a duration since 1970, a second at least.
+// is 0 or 7, at either end of a range ("fri-sun"). If day and weekday are both
+// restricted, either may match. "@hourly", "@daily", "@weekly", "@monthly" and
+// "@yearly" are short for those; "@every 90s" fires at the multiples of a duration
+// since 1970, a second at least.
 //
-// Times are in UTC, unless it begins with "TZ=Europe/Berlin ". A time that a change
-// of clocks leaves out does not fire, one that comes twice fires at its first.
+// Times are in UTC, unless it begins with "CRON_TZ=Europe/Berlin " or "TZ=Europe/Berlin ".
+// When clocks go forward, the times that are left out fire once, at the change; a
+// schedule for every hour just goes on. When clocks go back, a fixed time such as
+// "30 2 * * *" fires only the first time, and a schedule for every hour, or with a "*"
+// in its minute or hour, goes on through the repeated time.
 func ParseSchedule(spec string) (*Schedule, error) {
 	s := &Schedule{zone: time.UTC}
-	rest := strings.TrimSpace(spec)
-	if zone, ok := strings.CutPrefix(rest, "TZ="); ok {
-		name, after, _ := strings.Cut(zone, " ")
-		loc, err := time.LoadLocation(name)
-		if err != nil {
-			return nil, fmt.Errorf("schedule %q: %w", spec, err)
+	words := strings.Fields(spec)
+	if len(words) > 0 {
+		if key, name, ok := strings.Cut(words[0], "="); ok && (strings.EqualFold(key, "TZ") || strings.EqualFold(key, "CRON_TZ")) {
+			loc, err := time.LoadLocation(name)
+			if err != nil {
+				return nil, fmt.Errorf("schedule %q: %w", spec, err)
+			}
+			s.zone, words = loc, words[1:]
 		}
-		s.zone, rest = loc, strings.TrimSpace(after)
 	}
+	rest := strings.ToLower(strings.Join(words, " "))
 	if d, ok := strings.CutPrefix(rest, "@every "); ok {
-		every, err := time.ParseDuration(strings.TrimSpace(d))
+		every, err := time.ParseDuration(d)
 		if err != nil || every < everyMin {
 			return nil, fmt.Errorf("schedule %q: not a duration of a second or more", spec)
 		}
@@ -77,7 +88,7 @@ func ParseSchedule(spec string) (*Schedule, error) {
 		return nil, fmt.Errorf("schedule %q: %d fields, want %d", spec, len(parts), len(fields))
 	}
 	for i, target := range []*uint64{&s.minute, &s.hour, &s.day, &s.month, &s.weekday} {
-		set, err := fields[i].parse(strings.ToLower(parts[i]))
+		set, err := fields[i].parse(parts[i])
 		if err != nil {
 			return nil, fmt.Errorf("schedule %q: %w", spec, err)
 		}
@@ -87,7 +98,8 @@ func ParseSchedule(spec string) (*Schedule, error) {
 		s.weekday |= 1
 	}
 	s.anyDay, s.anyWeekday = strings.HasPrefix(parts[2], "*"), strings.HasPrefix(parts[4], "*")
-	if s.Next(time.Unix(0, 0)).IsZero() {
+	s.repeats = s.hour == everyHour || strings.HasPrefix(parts[0], "*") || strings.HasPrefix(parts[1], "*")
+	if s.nextOnWall(time.Unix(0, 0).UTC()).IsZero() {
 		return nil, fmt.Errorf("schedule %q: there is no such day", spec)
 	}
 	return s, nil
@@ -117,10 +129,13 @@ func (f field) parse(text string) (set uint64, err error) {
 				top = low
 			}
 		}
+		if f.name == "weekday" && low > 0 && top == 0 {
+			top = 7 // Sunday ends the range
+		}
 		if low > top {
 			return 0, fmt.Errorf("%s: %q is empty", f.name, part)
 		}
-		for v := low; v <= top; v += n {
+		for v := low; v <= top; v += min(n, f.top+1) {
 			set |= 1 << v
 		}
 	}
@@ -146,28 +161,72 @@ func (s *Schedule) Next(t time.Time) time.Time {
 		step := s.every.Milliseconds()
 		return time.UnixMilli((t.UnixMilli()/step + 1) * step)
 	}
-	t = t.In(s.zone).Truncate(time.Minute).Add(time.Minute)
-	// Leap days come at least every eight years.
-	for limit := t.AddDate(9, 0, 0); t.Before(limit); {
-		switch {
-		case s.month&(1<<int(t.Month())) == 0, !s.onDay(t), s.hour&(1<<t.Hour()) == 0:
-			// Not to the next midnight: a change of clocks may leave that out.
-			t = t.Add(time.Duration(60-t.Minute()) * time.Minute)
-		case s.minute&(1<<t.Minute()) == 0:
-			// To the next minute that matches in this hour, or to the next hour.
-			later := s.minute >> (t.Minute() + 1)
-			skip := 60 - t.Minute()
-			if later != 0 {
-				skip = bits.TrailingZeros64(later) + 1
+	from := t.Truncate(time.Minute).Add(time.Minute).In(s.zone)
+	// Each round searches one period in which the zone's offset is constant.
+	for limit := from.AddDate(searchYears, 0, 0); from.Before(limit); {
+		start, end := from.ZoneBounds()
+		offset := offsetAt(from)
+		wall := from.UTC().Add(offset)
+		if !start.IsZero() {
+			reached := start.UTC().Add(offsetAt(start.Add(-time.Second))) // what the clock showed before the change
+			switch {
+			case reached.After(wall) && !s.repeats:
+				wall = reached
+			case from.Equal(start) && s.hour != everyHour && s.nextOnWall(reached).Before(wall):
+				return start
 			}
-			t = t.Add(time.Duration(skip) * time.Minute)
-		case t.Add(-time.Hour).Hour() == t.Hour():
-			t = t.Add(time.Minute) // the second time round of an hour that comes twice
+		}
+		next := s.nextOnWall(wall)
+		if next.IsZero() {
+			break
+		}
+		if !end.IsZero() && !end.After(from) {
+			end = from.Add(time.Hour) // on the last day of a leap year, ZoneBounds can report an end that has passed
+		}
+		if next = next.Add(-offset).In(s.zone); end.IsZero() || next.Before(end) {
+			return next
+		}
+		from = end
+	}
+	return time.Time{}
+}
+
+func offsetAt(t time.Time) time.Duration {
+	_, seconds := t.Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+// nextOnWall returns the first match at or after t, or the zero time. Both are wall
+// clock readings, expressed in UTC.
+func (s *Schedule) nextOnWall(t time.Time) time.Time {
+	for limit := t.AddDate(searchYears, 0, 0); t.Before(limit); {
+		switch {
+		case s.month&(1<<int(t.Month())) == 0, !s.onDay(t):
+			t = time.Date(t.Year(), t.Month(), t.Day()+1, 0, 0, 0, 0, time.UTC)
+		case s.hour&(1<<t.Hour()) == 0:
+			t = t.Truncate(time.Hour).Add(time.Hour)
+		case s.minute&(1<<t.Minute()) == 0:
+			t = t.Add(time.Minute)
 		default:
 			return t
 		}
 	}
 	return time.Time{}
+}
+
+// latest returns the last tick from first up to now; first is a tick that is not after now.
+func (s *Schedule) latest(first, now time.Time) time.Time {
+	// Searching backwards keeps this cheap however many ticks have passed.
+	for back := time.Second; back > 0 && now.Add(-back).After(first); back *= 2 {
+		if tick := s.Next(now.Add(-back)); !tick.IsZero() && !tick.After(now) {
+			first = tick
+			break
+		}
+	}
+	for tick := s.Next(first); !tick.IsZero() && !tick.After(now); tick = s.Next(tick) {
+		first = tick
+	}
+	return first
 }
 
 func (s *Schedule) onDay(t time.Time) bool {

@@ -21,7 +21,19 @@ func TestScheduleNext(t *testing.T) {
 		{"@monthly", "2026-01-31T00:00:00Z", "2026-02-01T00:00:00Z"},
 		{"@every 90s", "1970-01-01T00:01:30Z", "1970-01-01T00:03:00Z"},
 		{"@every 1h", "2026-01-01T10:00:01Z", "2026-01-01T11:00:00Z"},
-		{"TZ=Europe/Berlin 30 2 * * *", "2026-03-28T12:00:00Z", "2026-03-30T00:30:00Z"}, // 02:30 is left out on the 29th
+		{"TZ=Europe/Berlin 30 2 * * *", "2026-03-28T12:00:00Z", "2026-03-29T01:00:00Z"}, // 02:30 is left out: at 03:00
+		{"TZ=Europe/Berlin 30 2 * * *", "2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"},
+		{"TZ=Europe/Berlin 30 * * * *", "2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z"},
+		{"TZ=Europe/Berlin */5 2 * * *", "2026-03-29T00:59:00Z", "2026-03-29T01:00:00Z"},
+		{"TZ=Europe/Berlin */5 * * * *", "2026-10-25T00:55:00Z", "2026-10-25T01:00:00Z"},
+		{"TZ=Europe/Berlin 0 0-23 * * *", "2026-10-25T00:00:00Z", "2026-10-25T01:00:00Z"},
+		{"TZ=America/Santiago @daily", "2026-09-05T04:00:00Z", "2026-09-06T04:00:00Z"},
+		{"TZ=America/New_York 0 0 2 1 *", "2040-12-31T12:00:00Z", "2041-01-02T05:00:00Z"},
+		{"CRON_TZ=Asia/Kolkata\t0 9 * * *\r\n", "2026-01-01T00:00:00Z", "2026-01-01T03:30:00Z"},
+		{"0 0 * * FRI-SUN", "2026-01-03T00:00:00Z", "2026-01-04T00:00:00Z"},
+		{"0 0 * * FRI-SUN", "2026-01-04T00:00:00Z", "2026-01-09T00:00:00Z"},
+		{"0 0 * * sun-sun", "2026-01-04T00:00:00Z", "2026-01-11T00:00:00Z"},
+		{"1/9223372036854775807 * * * *", "2026-01-01T00:01:00Z", "2026-01-01T01:01:00Z"},
 		{"TZ=Europe/Berlin 30 2 * * *", "2026-10-24T12:00:00Z", "2026-10-25T00:30:00Z"},
 		{"TZ=Europe/Berlin 30 2 * * *", "2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"}, // not at the second 02:30
 		// A Friday; the Sunday begins at one o'clock there.
@@ -32,6 +44,40 @@ func TestScheduleNext(t *testing.T) {
 		from, err := time.Parse(time.RFC3339, c.from)
 		require.NoError(t, err)
 		require.Equal(t, c.want, s.Next(from).UTC().Format(time.RFC3339), "%s after %s", c.spec, c.from)
+	}
+}
+
+// Whatever the clocks do, a time of day fires once a day, and an interval keeps its length.
+func TestScheduleOverAYear(t *testing.T) {
+	for _, zone := range []string{"Europe/Berlin", "America/Santiago", "America/Havana", "Australia/Lord_Howe", "Antarctica/Troll", "Europe/Dublin"} {
+		loc, err := time.LoadLocation(zone)
+		require.NoError(t, err)
+		begin := time.Date(2028, 1, 1, 0, 0, 0, 0, loc).Add(-time.Second)
+		for _, at := range []string{"0 0", "30 0", "15 1", "45 1", "0 2", "15 2", "30 2", "0 3", "30 23"} {
+			s, err := ParseSchedule("CRON_TZ=" + zone + " " + at + " * * *")
+			require.NoError(t, err)
+			for day, tick := 1, s.Next(begin); day <= 366; day, tick = day+1, s.Next(tick) {
+				require.Equal(t, day, tick.In(loc).YearDay(), "%s in %s: %v", at, zone, tick)
+			}
+		}
+		s, err := ParseSchedule("CRON_TZ=" + zone + " */30 * * * *")
+		require.NoError(t, err)
+		for tick := s.Next(begin); tick.Year() < 2029; tick = tick.Add(30 * time.Minute) {
+			if next := s.Next(tick); next.Sub(tick) != 30*time.Minute {
+				t.Fatalf("%s: %v follows %v", zone, next, tick)
+			}
+		}
+	}
+}
+
+func TestScheduleLatest(t *testing.T) {
+	now := time.Date(2026, 6, 10, 12, 0, 30, 5e8, time.UTC)
+	for spec, want := range map[string]string{
+		"@every 1s": "2026-06-10T12:00:30Z", "* 3 * * *": "2026-06-10T03:59:00Z", "0 0 29 2 *": "2024-02-29T00:00:00Z",
+	} {
+		s, err := ParseSchedule(spec)
+		require.NoError(t, err)
+		require.Equal(t, want, s.latest(s.Next(time.Unix(0, 0)), now).UTC().Format(time.RFC3339), spec)
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 const (
 	// limitPercent is the share of the quota that producers may fill.
 	limitPercent = 90
+	// drainingPercent is the limit for [Draining]. A NOSPACE alarm of Latchkey clears below 95 %.
+	drainingPercent = 94
 	// A measurement is used for maxAge, and for at most 1/budgetShare of the quota. The tenth that producers leave free
 	// therefore covers about a hundred of them that write at full speed.
 	maxAge      = time.Second
@@ -30,6 +32,14 @@ const (
 // Store reports its usage. A [*client.Client] is one.
 type Store interface {
 	Usage(ctx context.Context) (client.Usage, error)
+}
+
+type drainingKey struct{}
+
+// Draining returns the context for a transaction that ends a job or a message. What it produces may fill 94 % of the
+// quota: otherwise a backlog at the limit could never move on to the next queue of a pipeline.
+func Draining(ctx context.Context) context.Context {
+	return context.WithValue(ctx, drainingKey{}, true)
 }
 
 // Guard admits writes while the store has room. It starts no goroutine and is safe for concurrent use.
@@ -55,20 +65,23 @@ func (g *Guard) Admit(ctx context.Context, size int) error {
 		return nil
 	}
 	defer func() { <-g.lock }()
-	n := int64(size)
-	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n)) {
+	n, percent := int64(size), int64(limitPercent)
+	if ctx.Value(drainingKey{}) != nil {
+		percent = drainingPercent
+	}
+	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n, percent)) {
 		g.measure(ctx)
 	}
-	if !g.fits(n) {
+	if !g.fits(n, percent) {
 		return fmt.Errorf("%w: %d of %d bytes are in use, and producers stop at %d %% of the quota",
-			client.ErrNoSpace, g.usage.Used, g.usage.Quota, limitPercent)
+			client.ErrNoSpace, g.usage.Used, g.usage.Quota, percent)
 	}
 	g.written += n
 	return nil
 }
 
-func (g *Guard) fits(n int64) bool {
-	return g.usage.Quota == 0 || g.usage.Used+g.written+n <= g.usage.Quota/100*limitPercent
+func (g *Guard) fits(n, percent int64) bool {
+	return g.usage.Quota == 0 || g.usage.Used+g.written+n <= g.usage.Quota/100*percent
 }
 
 func (g *Guard) measure(ctx context.Context) {

@@ -69,6 +69,8 @@ func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 		store.usage.Used = quota * 91 / 100
 		<-time.After(maxAge)
 		require.ErrorIs(t, g.Admit(t.Context(), 100), client.ErrNoSpace)
+		require.NoError(t, g.Admit(Draining(t.Context()), 100))
+		require.ErrorIs(t, g.Admit(Draining(t.Context()), quota*4/100), client.ErrNoSpace)
 	})
 }
 
