@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
@@ -33,6 +34,9 @@ type Cache[T any] struct {
 	schema *schema[T]
 	window window[T]
 	head   atomic.Pointer[state[T]] // written by run only; never nil
+	// decoding is when the call of the codec, filters and indexes that is running began;
+	// nil between calls.
+	decoding atomic.Pointer[time.Time]
 
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when run has ended
@@ -42,6 +46,7 @@ type Cache[T any] struct {
 type state[T any] struct {
 	view    *View[T]
 	synced  bool          // view is of the store, and was not always empty
+	epoch   uint64        // the client's, when view was read
 	heard   time.Time     // when a member said last how far this cache is
 	next    uint64        // number of the next change of the window
 	err     error         // why the cache does not follow its prefix; nil while it does
@@ -56,7 +61,7 @@ type state[T any] struct {
 //
 // It returns an error when the options contradict each other.
 func New[T any](c *client.Client, prefix string, opts ...Option[T]) (*Cache[T], error) {
-	s, err := newSchema(opts)
+	s, err := newSchema(append([]Option[T]{WithLogger[T](c.Logger())}, opts...))
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +74,8 @@ func New[T any](c *client.Client, prefix string, opts ...Option[T]) (*Cache[T], 
 }
 
 // Close ends the cache: loops over Events and calls that wait return [ErrClosed].
-// What it has read last can still be read. When Close returns, nothing of the cache
-// runs any more. Further calls do nothing.
+// What it has read last can still be read. Close does not wait for a codec, filter
+// or index function that is running, so those may call it. Further calls do nothing.
 func (c *Cache[T]) Close() error {
 	c.cancel(ErrClosed)
 	<-c.done
@@ -101,7 +106,8 @@ func (c *Cache[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 func (c *Cache[T]) Len() int { return c.View().Len() }
 
 // Rev returns the revision whose content the cache has: that of the store as it was
-// then, neither more nor less. It never decreases. Zero before the first sync.
+// then, neither more nor less. It is zero before the first sync, and decreases only
+// when the cluster was re-created or restored.
 func (c *Cache[T]) Rev() client.Revision { return c.View().Rev() }
 
 // Stale returns for how long no member has said that the cache is up to date, so how
@@ -114,20 +120,35 @@ func (c *Cache[T]) Rev() client.Revision { return c.View().Rev() }
 func (c *Cache[T]) Stale() time.Duration { return time.Since(c.head.Load().heard) }
 
 // Err returns nil while the cache follows its prefix, or is on its way to, and
-// otherwise what keeps it from that: the error of its last try, or [ErrClosed]. A
-// connection that is lost, and made anew, is no error.
-func (c *Cache[T]) Err() error { return c.head.Load().err }
+// otherwise what keeps it from that: the loss of the cluster, the error of its last
+// attempt, [client.ErrClusterChanged] until it has read the new cluster, a codec,
+// filter or index function that has been running for 5 s, or [ErrClosed].
+func (c *Cache[T]) Err() error {
+	s := c.head.Load()
+	if since := c.decoding.Load(); !s.ended && since != nil && time.Since(*since) >= stuckAfter {
+		return fmt.Errorf("a codec, filter or index function has not returned for %v", time.Since(*since).Round(time.Second))
+	}
+	switch {
+	case s.err != nil:
+		return s.err
+	case s.synced && !c.current(s):
+		return client.ErrClusterChanged
+	}
+	return c.client.Trouble()
+}
+
+// current reports whether s was read from the cluster that the client talks to.
+func (c *Cache[T]) current(s *state[T]) bool { return s.synced && s.epoch == c.client.Epoch() }
 
 // WaitSynced waits until the cache has read its prefix for the first time. ctx
 // bounds the waiting only.
 //
 // Errors: those of ctx, together with what kept the cache from being read, if
-// anything; [ErrClosed]; and at once, while the background goes on trying, what no
-// waiting cures: [client.ErrPermissionDenied], [client.ErrUnauthenticated],
-// [client.ErrInvalid].
+// anything; [ErrClosed]; and at once, while the background keeps trying, a permanent
+// error such as [client.ErrPermissionDenied]; see [client.IsTransient].
 func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	return c.wait(ctx, "wait for cache", func(s *state[T]) (bool, error) {
-		if !s.synced && refused(s.err) {
+		if !s.synced && s.err != nil && !client.IsTransient(s.err) {
 			return false, s.err
 		}
 		return s.synced, nil
@@ -136,13 +157,14 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 
 // WaitRev waits until the cache has everything up to rev, which can be that of a
 // write: then the cache shows it. A rev that the store has not reached yet is waited
-// for too. ctx bounds the waiting only.
+// for too. Content from before a change of the cluster that the client has noticed does
+// not count, whatever its revision. ctx bounds the waiting only.
 //
 // Errors: those of ctx, together with what keeps the cache from going on, if
 // anything, and [ErrClosed].
 func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
 	return c.wait(ctx, fmt.Sprintf("wait for revision %d in cache", rev), func(s *state[T]) (bool, error) {
-		return s.synced && s.view.rev >= rev, nil
+		return c.current(s) && s.view.rev >= rev, nil
 	})
 }
 
@@ -152,11 +174,21 @@ func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
 //
 // Errors: those of the read, and those of [Cache.WaitRev].
 func (c *Cache[T]) Sync(ctx context.Context) error {
-	res, err := c.store.Get(ctx, "", client.Prefix(), client.Limit(1), client.KeysOnly())
-	if err != nil {
-		return fmt.Errorf("sync cache %q: %w", c.prefix, err)
+	for {
+		epoch := c.client.Epoch()
+		replaced := func() bool { return c.client.Epoch() != epoch } // the revision may be the old cluster's
+		res, err := c.store.Get(ctx, "", client.Prefix(), client.Limit(1), client.KeysOnly())
+		if err == nil {
+			err = c.wait(ctx, "sync cache", func(s *state[T]) (bool, error) {
+				return replaced() || c.current(s) && s.view.rev >= res.Revision, nil
+			})
+		} else {
+			err = fmt.Errorf("sync cache %q: %w", c.prefix, err)
+		}
+		if !replaced() || ctx.Err() != nil && err != nil {
+			return err
+		}
 	}
-	return c.WaitRev(ctx, res.Revision)
 }
 
 // wait waits until enough returns true, or an error.
@@ -182,17 +214,15 @@ func (c *Cache[T]) wait(ctx context.Context, doing string, enough func(*state[T]
 			pause = min(2*pause, askMax)
 			ask.Reset(pause)
 		case <-ctx.Done():
-			return fmt.Errorf("%s %q: %w", doing, c.prefix, errors.Join(ctxError(ctx), c.Err()))
+			return fmt.Errorf("%s %q: %w", doing, c.prefix, errors.Join(retry.Why(ctx), c.Err()))
 		}
 	}
 }
 
-// ctxError returns why ctx is done: its error, which says what kind of end it was,
-// and its cause, where that is another one.
-func ctxError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if cause == nil || cause == err {
-		return err
+// withClosed makes the error of a closed client ErrClosed as well.
+func withClosed(err error) error {
+	if errors.Is(err, client.ErrClosed) {
+		return fmt.Errorf("%w: %w", ErrClosed, err)
 	}
-	return fmt.Errorf("%w: %w", err, cause)
+	return err
 }

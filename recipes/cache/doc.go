@@ -28,8 +28,8 @@
 // store had under the prefix at [View.Rev]: all of it, and nothing newer. A
 // transaction is seen whole or not at all.
 //
-// Forward only: [Cache.Rev] never decreases, whichever member answers. A member that
-// is behind what the cache has seen is not believed.
+// Forward only: [Cache.Rev] never decreases, whichever member answers, unless the
+// cluster is re-created or restored.
 //
 // Read your writes: after WaitRev with the revision of a write, every read shows it.
 //
@@ -72,10 +72,12 @@
 // The cluster refuses (permissions, no user): the content stays, [Cache.Err] has the
 // reason, and it is tried again, at most 5 s later.
 //
-// A member answers with a revision before the cache's: it is asked again later. Should
-// a cluster have been restored from a backup so that its revisions are lower than
-// before, the cache stays where it is and [Cache.Err] says so; close it and make
-// another.
+// The cluster is re-created or restored: the prefix is read again, and loops get a
+// Resynced, possibly with a lower revision. Until then, [Cache.Err] says so, and
+// WaitRev and Sync wait.
+//
+// The codec, a filter or an index function panics: that key is rejected. If one hangs,
+// the cache stands still, and [Cache.Err] says so.
 //
 // The process dies: nothing of the cache is left; a Persistent's key ends with the
 // lease, at most one TTL later.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // eventsMax is how many of the last events a cache keeps for loops over Events. A
@@ -31,7 +32,8 @@ const (
 	// Deleted: Old is no longer in the cache. New is zero. After a Rejected, Old
 	// has no Value.
 	Deleted
-	// Rejected: the new value under Key is no T, see Err. The key is not in the
+	// Rejected: the new value under Key is no T, or made a function panic; see Err.
+	// The key is not in the
 	// cache; Old is what was, or zero.
 	Rejected
 )
@@ -104,7 +106,7 @@ func resynced[T any](from, to *View[T]) Event[T] {
 		if b != nil {
 			c.key, c.new, c.rev = b.key, b.value, b.value.item.Revision
 		}
-		if c.old != nil && c.new != nil && c.old.item.Revision == c.new.item.Revision {
+		if c.old == c.new { // a new read keeps the entries that have not changed
 			return
 		}
 		if ev, ok := c.event(); ok {
@@ -215,7 +217,7 @@ func (c *Cache[T]) Events(ctx context.Context) iter.Seq2[Event[T], error] {
 			select {
 			case <-s.changed:
 			case <-ctx.Done():
-				yield(Event[T]{}, fmt.Errorf("events of cache %q: %w", c.prefix, ctxError(ctx)))
+				yield(Event[T]{}, fmt.Errorf("events of cache %q: %w", c.prefix, retry.Why(ctx)))
 				return
 			}
 		}

@@ -2,12 +2,14 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
@@ -16,126 +18,152 @@ const (
 	pageKeysFirst = 256
 	pageKeysMax   = 16_384
 	pageBytes     = 4 << 20
-	// The pause before the prefix is read again after a failure.
-	retryMin = 50 * time.Millisecond
-	retryMax = 5 * time.Second
+	// stuckAfter is how long the user's functions may take for one value before Err reports it.
+	stuckAfter = 5 * time.Second
 )
 
-// errBehind: a member answered with a state that is older than what the cache has.
-var errBehind = errors.New("a member is behind what the cache has seen")
-
-// run reads the prefix and follows it, again and again, until the cache or the
-// client is closed.
+// run follows the prefix until the cache or the client is closed.
 func (c *Cache[T]) run(ctx context.Context) {
 	defer close(c.done)
-	for failures := 0; ; {
-		err := c.load(ctx)
-		if err == nil {
-			read := c.Rev()
-			if err = c.follow(ctx); c.Rev() > read {
-				failures = 0
+	conf := follow.Config{Range: client.Prefix(), Watch: []client.WatchOption{client.WithProgress()}}
+	conf.Read = func(ctx context.Context) (*client.GetResult, error) {
+		res, err := c.read(ctx)
+		if err != nil && ctx.Err() == nil {
+			c.fail(err)
+		}
+		return res, err
+	}
+	err := retry.Always(ctx, c.fail, func() error {
+		for u, err := range follow.Changes(ctx, c.store, conf) {
+			switch {
+			case err != nil:
+			case u.Reset:
+				err = c.reset(ctx, u)
+			default:
+				err = c.apply(ctx, u)
+			}
+			if err != nil {
+				return err
 			}
 		}
-		if ctx.Err() != nil {
-			c.end(context.Cause(ctx))
-			return
-		}
-		if errors.Is(err, client.ErrClosed) {
-			c.end(fmt.Errorf("%w: %w", ErrClosed, err))
-			return
-		}
-		c.schema.log.Warn("cache has to be read again", "prefix", c.prefix, "error", err)
-		if errors.Is(err, client.ErrCompacted) && failures == 0 {
-			failures++ // no reason to wait, unless it happens again
-			continue
-		}
-		c.fail(err)
-		pause(ctx, failures)
-		failures++
+		return nil
+	})
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
 	}
+	c.end(withClosed(err))
 }
 
-// load reads the whole prefix, at one revision, and makes it the content.
-func (c *Cache[T]) load(ctx context.Context) error {
-	var entries []*entry[T]
-	was := c.View()
-	from, rev, limit := "", client.Revision(0), pageKeysFirst
-	for {
-		page, err := c.store.Get(ctx, from, client.FromKey(), client.Limit(int64(limit)), client.AtRevision(rev))
+// read reads the whole prefix in pages of one revision.
+func (c *Cache[T]) read(ctx context.Context) (*client.GetResult, error) {
+	all := &client.GetResult{}
+	for from, limit := "", pageKeysFirst; ; {
+		page, err := c.store.Get(ctx, from, client.FromKey(), client.Limit(int64(limit)), client.AtRevision(all.Revision))
 		if err != nil {
-			return fmt.Errorf("read prefix %q: %w", c.prefix, err)
+			return nil, fmt.Errorf("read prefix %q: %w", c.prefix, err)
 		}
-		if rev == 0 {
-			if rev = page.Revision; rev < was.rev {
-				return fmt.Errorf("read prefix %q: %w: revision %d is before %d", c.prefix, errBehind, rev, was.rev)
-			}
+		if all.Revision == 0 {
+			all.Revision = page.Revision
+		}
+		if s := c.head.Load(); c.current(s) && all.Revision < s.view.rev {
+			return nil, fmt.Errorf("read prefix %q: %w: a member is at revision %d, behind the cache's %d",
+				c.prefix, client.ErrUnavailable, all.Revision, s.view.rev)
+		}
+		all.KVs = append(all.KVs, page.KVs...)
+		if !page.More || len(page.KVs) == 0 {
+			return all, nil
 		}
 		bytes := 0
 		for _, kv := range page.KVs {
 			bytes += len(kv.Key) + len(kv.Value)
-			// What has not changed keeps its value: nobody decodes it twice.
-			e, ok := was.entries.get(kv.Key)
-			if !ok || e.item.Revision != kv.ModRevision {
-				e = c.schema.entry(kv)
-			}
-			if e != nil {
-				entries = append(entries, e)
-			}
-		}
-		if !page.More || len(page.KVs) == 0 {
-			break
 		}
 		from = page.KVs[len(page.KVs)-1].Key + "\x00"
 		limit = min(max(1, pageBytes*len(page.KVs)/(bytes+1)), pageKeysMax)
 	}
-	c.publish(state[T]{view: viewOf(c.schema, rev, entries), synced: true, heard: time.Now(), next: c.window.skip()})
+}
+
+// reset replaces the content with a complete read.
+func (c *Cache[T]) reset(ctx context.Context, u follow.Update) error {
+	was := c.View()
+	entries, err := c.decode(ctx, u.KVs, func(kv client.KV) *entry[T] {
+		if e, ok := was.entries.get(kv.Key); ok && e.matches(kv) {
+			return e
+		}
+		return c.schema.entry(kv)
+	})
+	if err != nil {
+		return err
+	}
+	entries = slices.DeleteFunc(entries, func(e *entry[T]) bool { return e == nil })
+	c.publish(state[T]{view: viewOf(c.schema, u.Revision, entries), synced: true, epoch: u.Epoch, heard: time.Now(), next: c.window.skip()})
 	return nil
 }
 
-// follow carries out what happens after the content's revision, until the watch
-// ends, and returns why.
-func (c *Cache[T]) follow(ctx context.Context) error {
-	from := client.FromRevision(c.Rev() + 1)
-	for batch, err := range c.store.WatchBatches(ctx, "", client.Prefix(), from, client.WithProgress()) {
-		if err != nil {
-			return fmt.Errorf("watch prefix %q: %w", c.prefix, err)
+// apply applies a batch. It has all events of each of its revisions, so readers always
+// see the store at some revision.
+func (c *Cache[T]) apply(ctx context.Context, u follow.Update) error {
+	var puts []client.KV
+	for _, ev := range u.Events {
+		if ev.Type == client.EventPut {
+			puts = append(puts, ev.KV)
 		}
-		c.apply(batch)
 	}
-	return nil // not reached: a watch ends with an error
-}
-
-// apply carries out a batch, which has all events of each of its revisions: what
-// readers see is always the store at some revision.
-func (c *Cache[T]) apply(batch client.WatchBatch) {
+	entries, err := c.decode(ctx, puts, c.schema.entry)
+	if err != nil {
+		return err
+	}
 	s := *c.head.Load()
 	view := s.view.clone()
 	var changes []change[T]
-	for _, ev := range batch.Events {
-		if ev.KV.ModRevision <= s.view.rev {
-			continue // the watch does not repeat, and time does not go back
-		}
-		var e *entry[T]
+	for _, ev := range u.Events {
+		ch := change[T]{key: ev.KV.Key, rev: ev.KV.ModRevision}
 		if ev.Type == client.EventPut {
-			e = c.schema.entry(ev.KV)
+			ch.new, entries = entries[0], entries[1:]
 		}
-		ch := change[T]{key: ev.KV.Key, new: e, rev: ev.KV.ModRevision}
-		if ch.old = view.replace(ch.key, e); ch.old != nil || e != nil {
+		if ch.old = view.replace(ch.key, ch.new); ch.old != nil || ch.new != nil {
 			changes = append(changes, ch)
 		}
 	}
-	view.rev = max(view.rev, batch.Revision)
+	view.rev = max(view.rev, u.Revision)
 	s.view, s.heard, s.err = view, time.Now(), nil
 	if len(changes) > 0 {
 		s.next = c.window.add(changes)
 	}
 	c.publish(s)
+	return nil
 }
 
-// fail notes what keeps the cache from following. The content stays.
+// decode returns what entryOf makes of each key. It runs the user's functions on another
+// goroutine: a panic or runtime.Goexit rejects that key, and a hang does not block Close.
+func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(client.KV) *entry[T]) ([]*entry[T], error) {
+	defer c.decoding.Store(nil)
+	entries := make([]*entry[T], 0, len(kvs))
+	for len(entries) < len(kvs) {
+		err := callback.Within(ctx, func(ctx context.Context) error {
+			for len(entries) < len(kvs) && ctx.Err() == nil {
+				now := time.Now()
+				c.decoding.Store(&now)
+				entries = append(entries, entryOf(kvs[len(entries)]))
+			}
+			return nil
+		})
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx) // the goroutine may still use entries
+		}
+		if err != nil {
+			entries = append(entries, c.schema.rejected(kvs[len(entries)], err))
+		}
+	}
+	return entries, nil
+}
+
+// fail records what keeps the cache from following. The content stays.
 func (c *Cache[T]) fail(err error) {
 	s := *c.head.Load()
-	s.err = err
+	if s.err == nil {
+		c.schema.log.Warn("cache cannot follow its prefix; retrying", "prefix", c.prefix, "error", err)
+	}
+	s.err = withClosed(err)
 	c.publish(s)
 }
 
@@ -150,21 +178,4 @@ func (c *Cache[T]) end(err error) {
 func (c *Cache[T]) publish(s state[T]) {
 	s.changed = make(chan struct{})
 	close(c.head.Swap(&s).changed)
-}
-
-// refused says that err is an answer that will be the same next time.
-func refused(err error) bool {
-	for _, kind := range []error{
-		client.ErrPermissionDenied, client.ErrUnauthenticated, client.ErrInvalid,
-	} {
-		if errors.Is(err, kind) {
-			return true
-		}
-	}
-	return false
-}
-
-// pause waits before attempt n+1. It returns false when ctx ends first.
-func pause(ctx context.Context, n int) bool {
-	return backoff.Policy{Min: retryMin, Max: retryMax}.Wait(ctx, n)
 }

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"fmt"
+	"hash/maphash"
 	"log/slog"
 	"slices"
 
@@ -46,7 +47,7 @@ func WithFilter[T any](keep func(client.Item[T]) bool) Option[T] {
 }
 
 // WithLogger is told what keeps the cache from following its prefix, and of values
-// that can not be decoded. Default: nothing is logged.
+// that are rejected. The default is the client's logger.
 func WithLogger[T any](log *slog.Logger) Option[T] {
 	return option[T](func(s *schema[T]) { s.log = log })
 }
@@ -83,17 +84,37 @@ func newSchema[T any](opts []Option[T]) (*schema[T], error) {
 	return s, nil
 }
 
-// entry makes what the cache keeps of a key, or nil when a filter leaves it out.
-func (s *schema[T]) entry(kv client.KV) *entry[T] {
-	e := &entry[T]{item: client.Item[T]{
+// seed is that of the entries' hashes.
+var seed = maphash.MakeSeed()
+
+func newEntry[T any](kv client.KV) *entry[T] {
+	return &entry[T]{sum: maphash.Bytes(seed, kv.Value), item: client.Item[T]{
 		Key: kv.Key, Revision: kv.ModRevision, CreateRevision: kv.CreateRevision, Lease: kv.Lease,
 	}}
+}
+
+// matches reports whether the entry was made from the same state of the key.
+func (e *entry[T]) matches(kv client.KV) bool {
+	return e.item.Revision == kv.ModRevision && e.item.CreateRevision == kv.CreateRevision && e.item.Lease == kv.Lease &&
+		e.sum == maphash.Bytes(seed, kv.Value)
+}
+
+// rejected makes the entry of a key whose value cannot be used.
+func (s *schema[T]) rejected(kv client.KV, err error) *entry[T] {
+	s.log.Warn("cache rejects a value; its key is left out", "key", kv.Key, "revision", kv.ModRevision, "error", err)
+	e := newEntry[T](kv)
+	e.err = &client.DecodeError{Key: kv.Key, Err: err}
+	return e
+}
+
+// entry makes what the cache keeps of a key, or nil when a filter leaves it out. It
+// calls the user's functions.
+func (s *schema[T]) entry(kv client.KV) *entry[T] {
 	v, err := s.codec.Decode(kv.Value)
 	if err != nil {
-		e.err = &client.DecodeError{Key: kv.Key, Err: err}
-		s.log.Warn("value can not be decoded; its key is left out", "key", kv.Key, "revision", kv.ModRevision, "error", err)
-		return e
+		return s.rejected(kv, err)
 	}
+	e := newEntry[T](kv)
 	e.item.Value = v
 	for _, keep := range s.filters {
 		if !keep(e.item) {

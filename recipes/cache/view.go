@@ -24,6 +24,7 @@ type View[T any] struct {
 type entry[T any] struct {
 	item  client.Item[T] // of a rejected one, without Value
 	err   error          // not nil: the value is no T, and the entry is not for readers
+	sum   uint64         // hash of the stored value: two clusters may use a revision for different values
 	terms [][]string     // for each index, what the item is found by
 }
 

@@ -39,8 +39,9 @@
 // once, with what it was.
 //
 // Watched: each snapshot is the service at one revision, and none is older than
-// the one before. Changes of one transaction are in one snapshot. Nothing is
-// missed but what was compacted away before it was seen, which Resynced says.
+// the one before, unless the cluster was re-created or restored. Changes of one
+// transaction are in one snapshot. Only that and compaction can hide a change, and
+// Resynced says so.
 //
 // Picked: from the instances that are up and not ejected. If all are ejected, from
 // all; if all drain, from those; if the cluster can not be reached, from those that
@@ -64,6 +65,9 @@
 //
 // The cluster can not be reached: the instance tries on, and its key lives as long
 // as the lease. Clients go on with what they know.
+//
+// The cluster is re-created or restored: instances register again with their latest
+// values, and clients read the service again.
 //
 // Answers get lost: a write of unknown outcome is repeated until it is known, each
 // under the condition that the key is as it was seen, so none is made twice. A

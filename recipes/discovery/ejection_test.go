@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // fakeSource is a store in virtual time: what is sent to it is read, or comes as an
@@ -37,6 +39,10 @@ func (f *fakeSource) Get(context.Context, string, ...client.GetOption) (*client.
 	}
 	return &client.GetResult{Revision: f.rev, KVs: f.kvs}, nil
 }
+
+func (f *fakeSource) Epoch() uint64        { return 0 }
+func (f *fakeSource) Trouble() error       { return nil }
+func (f *fakeSource) Logger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func (f *fakeSource) WatchBatches(ctx context.Context, _ string, _ ...client.WatchOption) iter.Seq2[client.WatchBatch, error] {
 	return func(yield func(client.WatchBatch, error) bool) {
@@ -233,8 +239,15 @@ func TestLastGoodSet(t *testing.T) {
 		require.Equal(t, "a", in[0].ID)
 		require.Equal(t, "c", in[1].ID)
 		require.Equal(t, Lost, in[1].State)
-		pass(time.Hour)
+		pass(2*time.Minute - time.Second)
 		require.Len(t, use(t, p, 10), 2, "nothing better is known")
+		pass(time.Second)
+		synctest.Wait()
+		require.Equal(t, map[string]int{"c": 10}, use(t, p, 10), "each expires at its own time")
+		pass(3 * time.Minute)
+		synctest.Wait()
+		_, _, err := p.Pick(t.Context())
+		require.ErrorIs(t, err, ErrNoInstance, "they expire without any event")
 		src.put("d", `{"Addr":"d"}`)
 		require.Equal(t, map[string]int{"d": 10}, use(t, p, 10))
 		src.remove("d")
@@ -253,7 +266,7 @@ func TestProviderSaysWhy(t *testing.T) {
 		require.ErrorIs(t, err, ErrNoInstance)
 		require.ErrorIs(t, err, client.ErrPermissionDenied)
 		src.denied.Store(false)
-		pass(watchRetry)
+		pass(retry.MaxRefusalPause)
 		synctest.Wait()
 		require.Equal(t, 1, use(t, p, 1)["a"])
 	})

@@ -3,6 +3,9 @@ package discovery
 import (
 	"context"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 
 const (
@@ -14,7 +17,9 @@ const (
 // Health says how an instance looks after itself. The zero value of each field but
 // Check means its default.
 type Health struct {
-	// Check returns nil when the instance can serve. Its context ends after Timeout.
+	// Check returns nil when the instance can serve. A check fails if it returns an
+	// error, panics, or has not returned after Timeout, when its context ends. The next
+	// check does not wait for one that hangs; while 8 hang, all checks count as failed.
 	Check func(ctx context.Context) error
 	// Every is the time from one check to the next. Default 5 s.
 	Every time.Duration
@@ -28,6 +33,7 @@ type Health struct {
 	Rise int
 }
 
+// withDefaults fills in the defaults, and makes Check return within Timeout.
 func (h Health) withDefaults() Health {
 	if h.Every <= 0 {
 		h.Every = defaultHealthEvery
@@ -41,59 +47,47 @@ func (h Health) withDefaults() Health {
 	if h.Rise <= 0 {
 		h.Rise = defaultHealthRise
 	}
+	if check := h.Check; check != nil {
+		limited := callback.Limited(h.Timeout, func(ctx context.Context, _ struct{}) error { return check(ctx) })
+		h.Check = func(ctx context.Context) error { return limited(ctx, struct{}{}) }
+	}
 	return h
 }
 
-// once runs one check.
-func (h Health) once(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, h.Timeout)
-	defer cancel()
-	return h.Check(ctx)
-}
-
-// pass runs checks until one succeeds. Without that, it returns the last failure
-// when ctx ends.
+// pass runs checks until one succeeds. If ctx ends first, it returns the last failure.
 func (h Health) pass(ctx context.Context) error {
+	var failure error
 	for {
-		err := h.once(ctx)
+		err := h.Check(ctx)
 		if err == nil {
 			return nil
 		}
-		if !sleep(ctx, h.Every) {
-			return err
+		if failure == nil || ctx.Err() == nil {
+			failure = err
+		}
+		if !backoff.Sleep(ctx, h.Every) {
+			return failure
 		}
 	}
 }
 
-// run runs checks, of an instance that is up, until ctx ends, and tells each
-// change.
-func (h Health) run(ctx context.Context, tell func(up bool)) {
-	up, streak := true, 0 // streak counts results that speak for a change
-	for sleep(ctx, h.Every) {
-		ok := h.once(ctx) == nil
+// run checks an instance that is up until ctx ends. It calls tell with the last failure
+// when the instance goes down, and with nil when it is up again.
+func (h Health) run(ctx context.Context, tell func(failure error)) {
+	up, streak := true, 0 // streak counts consecutive results that contradict up
+	for backoff.Sleep(ctx, h.Every) {
+		err := h.Check(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if ok == up {
+		if (err == nil) == up {
 			streak = 0
 			continue
 		}
 		streak++
 		if up && streak >= h.Fall || !up && streak >= h.Rise {
 			up, streak = !up, 0
-			tell(up)
+			tell(err)
 		}
-	}
-}
-
-// sleep returns false when ctx ends before the time is over.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

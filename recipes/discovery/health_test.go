@@ -3,6 +3,8 @@ package discovery
 import (
 	"context"
 	"errors"
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,7 +31,7 @@ func TestHealthRun(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var got []told
-		h.run(ctx, func(up bool) { got = append(got, told{up, time.Since(start)}) })
+		h.run(ctx, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
 		require.Equal(t, []told{{false, 20 * time.Second}, {true, 40 * time.Second}}, got)
 	})
 }
@@ -46,7 +48,7 @@ func TestHealthTimeout(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var got []told
-		h.run(ctx, func(up bool) { got = append(got, told{up, time.Since(start)}) })
+		h.run(ctx, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
 		require.Equal(t, []told{{false, 6 * time.Second}}, got)
 	})
 }
@@ -63,7 +65,7 @@ func TestHealthBlip(t *testing.T) {
 		}}.withDefaults()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		h.run(ctx, func(bool) { t.Error("nothing to tell") })
+		h.run(ctx, func(error) { t.Error("nothing to tell") })
 		require.InDelta(t, 720, n, 1)
 	})
 }
@@ -84,4 +86,32 @@ func TestHealthPass(t *testing.T) {
 		require.NoError(t, h.pass(t.Context()))
 		require.Equal(t, 16*time.Second, time.Since(start))
 	})
+}
+
+// A check that ignores its context, panics or exits its goroutine has failed. One that
+// hangs forever does not keep the instance down.
+func TestHealthMisbehaves(t *testing.T) {
+	for name, misbehave := range map[string]func(stuck <-chan struct{}){
+		"hang":   func(stuck <-chan struct{}) { <-stuck },
+		"late":   func(<-chan struct{}) { pass(2 * time.Second) },
+		"panic":  func(<-chan struct{}) { panic("broken") },
+		"Goexit": func(<-chan struct{}) { runtime.Goexit() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var calls atomic.Int32
+				h := Health{Timeout: time.Second, Check: func(context.Context) error {
+					if calls.Add(1) <= 3 {
+						misbehave(t.Context().Done())
+					}
+					return nil
+				}}.withDefaults()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				var ups []bool
+				h.run(ctx, func(err error) { ups = append(ups, err == nil) })
+				require.Equal(t, []bool{false, true}, ups)
+			})
+		})
+	}
 }

@@ -2,10 +2,11 @@ package discovery
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
-	"strings"
 
-	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // State is what an instance wants of its clients.
@@ -62,7 +63,7 @@ func decodeRecord(value []byte) (record, error) {
 	var r record
 	err := json.Unmarshal(value, &r)
 	if err == nil && r.Addr == "" {
-		err = fmt.Errorf("there is no address in it")
+		err = errors.New("record has no address")
 	}
 	return r, err
 }
@@ -106,38 +107,30 @@ func instanceOf[M any](service, id string, r record) (Instance[M], error) {
 	return in, nil
 }
 
-// decode makes the instance of a key, which has lost the service's prefix.
-func decode[M any](service string, kv client.KV) (Instance[M], error) {
-	r, err := decodeRecord(kv.Value)
-	if err != nil {
-		return Instance[M]{}, &client.DecodeError{Key: kv.Key, Err: err}
-	}
-	in, err := instanceOf[M](service, kv.Key, r)
-	if err != nil {
-		return in, &client.DecodeError{Key: kv.Key, Err: err}
-	}
-	return in, nil
+// newDirectory returns the decoder of a service's keys.
+func newDirectory[M any](service string) *follow.Directory[Instance[M]] {
+	return follow.NewDirectory(prefix(service), func(id string, value []byte) (Instance[M], error) {
+		r, err := decodeRecord(value)
+		if err != nil {
+			return Instance[M]{}, err
+		}
+		return instanceOf[M](service, id, r)
+	})
 }
 
-// checkService says whether a service can have the name: an empty segment would
-// make its keys look like another one's.
 func checkService(service string) error {
-	if service == "" || strings.HasSuffix(service, "/") || strings.Contains(service, "//") {
-		return fmt.Errorf("service %q: %w", service, ErrName)
+	if err := naming.Check(ErrName, service, naming.Path); err != nil {
+		return fmt.Errorf("service: %w", err)
 	}
 	return nil
 }
 
 func checkID(id string) error {
-	if id == "" || strings.Contains(id, "/") {
-		return fmt.Errorf("instance %q: %w", id, ErrName)
+	if err := naming.Check(ErrName, id, naming.Segment); err != nil {
+		return fmt.Errorf("instance id: %w", err)
 	}
 	return nil
 }
 
 // prefix is what the keys of a service begin with.
 func prefix(service string) string { return service + "/" }
-
-// isInstance says that a key, which has lost the service's prefix, is one of the
-// service: one with a further "/" belongs to a service whose name is longer.
-func isInstance(key string) bool { return key != "" && !strings.Contains(key, "/") }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
 // Drain tells an instance to drain, from outside: those who watch stop to use it,
@@ -26,6 +27,9 @@ func Drain(ctx context.Context, c *client.Client, service, id string) error {
 		}
 		if err != nil {
 			return err
+		}
+		if _, err := decodeRecord(kv.Value); err != nil { // such as another recipe's key
+			return &client.DecodeError{Key: key, Err: err}
 		}
 		// Whatever else is in the value stays.
 		fields := make(map[string]json.RawMessage)
@@ -54,11 +58,8 @@ func List[M any](ctx context.Context, c *client.Client, service string) (Snapsho
 	if err != nil {
 		return Snapshot[M]{}, err
 	}
-	for i := range res.KVs {
-		res.KVs[i].Key = res.KVs[i].Key[len(prefix(service)):]
-	}
-	t := newTracker[M](service, 0)
-	s, _ := t.next(viewOf(res))
+	l, _ := newDirectory[M](service).Apply(follow.Update{Revision: res.Revision, Reset: true, KVs: res.KVs})
+	s := snapshotOf(service, l)
 	s.Joined = nil
 	return s, nil
 }

@@ -4,20 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/view"
 )
 
-const (
-	// defaultKeepLost is how old what a Provider falls back on can be.
-	defaultKeepLost = 5 * time.Minute
-	// watchRetry is the time before a watch is made anew that was refused.
-	watchRetry = time.Second
-)
+// defaultKeepLost is how long a Provider falls back on lost instances.
+const defaultKeepLost = 5 * time.Minute
 
 // ProviderOption is an option of NewProvider.
 type ProviderOption interface{ applyProvider(*providerOptions) }
@@ -39,6 +36,7 @@ func WithEjection(e Ejection) ProviderOption {
 // Provider knows the instances of a service and picks one for each request. It is
 // safe for concurrent use.
 type Provider[M any] struct {
+	src      source
 	service  string
 	strategy Strategy[M]
 	ejection Ejection
@@ -51,7 +49,7 @@ type Provider[M any] struct {
 	pickable []*Candidate[M]          // in the order of their ids; replaced, never changed
 	ejecting time.Time                // until then, one of them may be ejected
 	stale    bool
-	err      error         // why the service can not be watched at the moment
+	err      error         // why the service cannot be watched, or why an instance is left out
 	changed  chan struct{} // closed and replaced when one of these changes
 }
 
@@ -64,40 +62,60 @@ func NewProvider[M any](c *client.Client, service string, s Strategy[M], opts ..
 	return newProvider(c, service, s, o)
 }
 
-func newProvider[M any](src view.Source, service string, s Strategy[M], o providerOptions) *Provider[M] {
+// source is the part of a [*client.Client] that a Provider uses.
+type source interface {
+	follow.Source
+	Logger() *slog.Logger
+	Trouble() error
+}
+
+func newProvider[M any](src source, service string, s Strategy[M], o providerOptions) *Provider[M] {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Provider[M]{
-		service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
+		src: src, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
 		ended: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}), known: make(map[string]*Candidate[M]),
 	}
-	go p.run(ctx, src, o.watch)
+	go p.run(ctx, o.watch)
 	return p
 }
 
 // run follows the service until Close.
-func (p *Provider[M]) run(ctx context.Context, src view.Source, o watchOptions) {
+func (p *Provider[M]) run(ctx context.Context, o watchOptions) {
 	defer close(p.ended)
-	for ctx.Err() == nil {
-		for s, err := range watch[M](ctx, src, p.service, o) {
+	report := o.reporter(p.src.Logger())
+	refused := func(err error) {
+		p.fail(err)
+		report(ctx, err)
+	}
+	err := retry.Always(ctx, refused, func() error {
+		for s, err := range watch[M](ctx, p.src, p.service, o.keepLost, report) {
 			if err != nil {
-				p.fail(err)
-				if o.trouble != nil && ctx.Err() == nil {
-					o.trouble(err)
-				}
-				break
+				return err
 			}
 			p.update(s)
 		}
-		sleep(ctx, watchRetry)
+		return nil
+	})
+	if ctx.Err() == nil { // the client is closed; the known instances stay in use
+		refused(err)
+		<-ctx.Done()
 	}
 }
 
-// fail notes why nothing is known, for those who wait.
+// fail records a permanent error for Pick, and ends its wait for the first snapshot.
 func (p *Provider[M]) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.err = err
 	p.announceLocked()
+}
+
+// why returns why ctx is done, and the outage that has kept its caller waiting, if any.
+func (p *Provider[M]) why(ctx context.Context) error {
+	if outage := p.src.Trouble(); outage != nil {
+		return fmt.Errorf("%w: %w", retry.Why(ctx), outage)
+	}
+	return retry.Why(ctx)
 }
 
 // announceLocked wakes those who wait.
@@ -134,6 +152,9 @@ func (p *Provider[M]) update(s Snapshot[M]) {
 		up = draining // they still serve what they get
 	}
 	p.known, p.pickable, p.stale, p.err = known, up, s.Stale, nil
+	if len(s.undecodable) > 0 {
+		p.err = s.undecodable[0]
+	}
 	p.announceLocked()
 }
 
@@ -146,8 +167,8 @@ func (p *Provider[M]) update(s Snapshot[M]) {
 // nobody: while the cluster can not be reached, and when all instances are lost
 // at once, it picks from those that were there last.
 //
-// Errors: [ErrNoInstance], with the reason if the service can not be read;
-// [ErrClosed]; those of ctx.
+// Errors: [ErrNoInstance], with the reason if the cluster refuses the read or an
+// instance does not decode (a [*client.DecodeError]); [ErrClosed]; those of ctx.
 func (p *Provider[M]) Pick(ctx context.Context) (in Instance[M], done func(error), err error) {
 	return p.PickKey(ctx, "")
 }
@@ -165,7 +186,7 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 	case <-p.ended:
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrClosed)
 	case <-ctx.Done():
-		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, retry.Why(ctx))
+		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, p.why(ctx))
 	}
 	candidates, err := p.usable(time.Now())
 	if err != nil {
@@ -261,7 +282,7 @@ func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M],
 		case <-p.ended:
 			return fmt.Errorf("wait for instances of %q: %w", p.service, ErrClosed)
 		case <-ctx.Done():
-			return fmt.Errorf("wait for instances of %q: %w", p.service, retry.Why(ctx))
+			return fmt.Errorf("wait for instances of %q: %w", p.service, p.why(ctx))
 		}
 	}
 }

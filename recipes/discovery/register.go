@@ -2,7 +2,6 @@ package discovery
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,8 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/presence"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -26,10 +28,10 @@ const (
 type RegisterOption func(*registerOptions)
 
 type registerOptions struct {
-	session *client.Session
-	health  Health
-	drain   time.Duration
-	wait    bool
+	session  *client.Session
+	health   Health
+	drain    time.Duration
+	conflict ephemeral.Conflict
 }
 
 // WithSession binds the registration to a session instead of the client's own
@@ -52,7 +54,9 @@ func WithDrainTimeout(d time.Duration) RegisterOption {
 // WithWait makes Register wait while another instance has the id: for programs
 // that are restarted with the same id, and whose former registration may live on
 // for as long as its lease.
-func WithWait() RegisterOption { return func(o *registerOptions) { o.wait = true } }
+func WithWait() RegisterOption {
+	return func(o *registerOptions) { o.conflict = ephemeral.WaitAtStart }
+}
 
 // Registration is an instance that is registered, until Close. It is safe for
 // concurrent use.
@@ -60,39 +64,35 @@ type Registration[M any] struct {
 	service, id string
 	by          string // the incarnation
 	drain       time.Duration
-	key         *presence.Presence
-	ctx         context.Context // that of key, with the causes of this package
-	end         context.CancelCauseFunc
-	stop        func() bool
+	key         *ephemeral.Key
 
 	checks    sync.WaitGroup // the goroutine of the health check
 	endChecks context.CancelFunc
 
-	mu       sync.Mutex    // protects what follows
-	rec      record        // as it is in the store, or will be when the instance is healthy again
-	down     bool          // taken out by the health check
-	draining chan struct{} // closed when rec says so
+	draining    chan struct{} // closed when the record says so
+	setDraining func()        // closes draining, once
 }
 
 // Register adds the instance to its service and keeps it there until Close. Without
-// an ID it gets a random one. ctx bounds the registering only; with [WithHealth],
-// it is waited for the first check that succeeds, and with [WithWait] for the id.
+// an ID it gets a random UUID. ctx bounds the registering only, which includes the wait
+// for the first successful check of [WithHealth], and for the id with [WithWait].
 //
-// After a loss of the session, and after its key was deleted, the registration
-// comes back by itself.
+// The registration comes back by itself after any outage, the loss of the session, and
+// the deletion of its key.
 //
 // Errors: [ErrDuplicateID], [ErrName], those of ctx, the last failure of the health
-// check when ctx ended meanwhile, and those of a write that trying again does not
-// cure. A Register that gives up leaves nothing behind.
+// check when ctx ended meanwhile, and the cluster's refusal of the write. A Register
+// that gives up leaves nothing behind.
 func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts ...RegisterOption) (*Registration[M], error) {
 	o := registerOptions{drain: defaultDrainTimeout}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if in.ID == "" {
-		in.ID = rand.Text()
+		in.ID = uuid.NewString()
 	}
-	r := &Registration[M]{service: in.Service, id: in.ID, by: rand.Text(), drain: o.drain, draining: make(chan struct{})}
+	r := &Registration[M]{service: in.Service, id: in.ID, by: uuid.NewString(), drain: o.drain, draining: make(chan struct{})}
+	r.setDraining = sync.OnceFunc(func() { close(r.draining) })
 	if err := errors.Join(checkService(in.Service), checkID(in.ID)); err != nil {
 		return nil, err
 	}
@@ -100,11 +100,11 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if in.Addr == "" {
 		return nil, fmt.Errorf("register %s: there is no address: %w", r.Key(), client.ErrInvalid)
 	}
-	var err error
-	if r.rec, err = recordOf(in, r.by); err != nil {
+	rec, err := recordOf(in, r.by)
+	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
-	value, err := json.Marshal(r.rec)
+	value, err := json.Marshal(rec)
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
@@ -113,106 +113,66 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 			return nil, fmt.Errorf("register %s: %w: %w", r.Key(), retry.Why(ctx), err)
 		}
 	}
-	r.key, err = presence.Keep(ctx, presence.Config{
-		Client: c, Session: o.session, Key: r.Key(), Mine: r.isMine, Wait: o.wait, Changed: r.changed,
+	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
+		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict,
+		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed,
 	}, value)
 	if err != nil {
-		return nil, fmt.Errorf("register: %w", r.translate(err))
+		return nil, fmt.Errorf("register: %w", err)
 	}
-	r.start(o.health)
+	checking, cancel := context.WithCancel(r.Context())
+	r.endChecks = cancel
+	if o.health.Check != nil {
+		r.checks.Go(func() { o.health.run(checking, func(failure error) { r.setHealth(c, failure) }) })
+	}
 	return r, nil
 }
 
-// start ties the registration's context to that of its key, and begins to check
-// the health.
-func (r *Registration[M]) start(h Health) {
-	r.ctx, r.end = context.WithCancelCause(context.Background())
-	r.stop = context.AfterFunc(r.key.Context(), func() { r.end(r.translate(context.Cause(r.key.Context()))) })
-	checking, cancel := context.WithCancel(r.ctx)
-	r.endChecks = cancel
-	if h.Check == nil {
-		return
+// setHealth takes the instance out of the service after a failure, and puts it back
+// after nil.
+func (r *Registration[M]) setHealth(c *client.Client, failure error) {
+	r.key.Hide(failure != nil)
+	if failure != nil {
+		c.Logger().Warn("health check failed; instance is deregistered", "key", r.Key(), "error", failure)
+	} else {
+		c.Logger().Info("health check passed; instance is registered again", "key", r.Key())
 	}
-	r.checks.Go(func() {
-		h.run(checking, func(up bool) {
-			same := func(*record) error { return nil }
-			for n := 0; r.change(checking, same, func() { r.down = !up }) != nil && retry.Pause(checking, n); n++ {
-			}
-		})
-	})
 }
 
-// isMine says whether this registration has written the value.
-func (r *Registration[M]) isMine(value []byte) bool {
+// owns reports whether this registration has written the value.
+func (r *Registration[M]) owns(value []byte) bool {
 	rec, err := decodeRecord(value)
 	return err == nil && rec.By == r.by
 }
 
-// changed takes over what is in the store now, by us or by others. What was taken
-// out says nothing.
+func (r *Registration[M]) taken(kv client.KV) error {
+	rec, _ := decodeRecord(kv.Value) // the address is optional in the error
+	return &DuplicateError{Service: r.service, ID: r.id, Addr: rec.Addr, Lease: kv.Lease}
+}
+
+// changed notices a request to drain, by this process or by an operator.
 func (r *Registration[M]) changed(value []byte) {
-	if rec, err := decodeRecord(value); err == nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.setLocked(rec)
+	if rec, err := decodeRecord(value); err == nil && rec.state() == Draining {
+		r.setDraining()
 	}
 }
 
-func (r *Registration[M]) setLocked(rec record) {
-	r.rec = rec
-	if rec.state() != Draining {
-		return
-	}
-	select {
-	case <-r.draining:
-	default:
-		close(r.draining)
-	}
-}
-
-// translate makes this package's errors of those of the key.
-func (r *Registration[M]) translate(err error) error {
-	var taken *presence.TakenError
-	switch {
-	case errors.As(err, &taken):
-		rec, _ := decodeRecord(taken.KV.Value) // the address is for people to read
-		return &DuplicateError{Service: r.service, ID: r.id, Addr: rec.Addr, Lease: taken.KV.Lease}
-	case errors.Is(err, presence.ErrRemoved):
-		return ErrClosed
-	}
-	return err
-}
-
-// change writes what f makes of the record. prepare, which may be nil, is called
-// before f, with mu held.
-func (r *Registration[M]) change(ctx context.Context, f func(*record) error, prepare func()) error {
-	err := r.key.Change(ctx, func(value []byte) ([]byte, error) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if prepare != nil {
-			prepare()
+// change stores what f makes of the record.
+func (r *Registration[M]) change(ctx context.Context, f func(*record) error) error {
+	return r.key.Update(ctx, func(value []byte) ([]byte, error) {
+		before, err := decodeRecord(value)
+		if err != nil {
+			return nil, err
 		}
-		next := r.rec
-		if value != nil {
-			var err error
-			if next, err = decodeRecord(value); err != nil {
-				return nil, err
-			}
-		}
-		before := next
+		next := before
 		if err := f(&next); err != nil {
 			return nil, err
 		}
-		switch {
-		case r.down:
-			r.setLocked(next) // for later
-			return nil, nil
-		case value != nil && reflect.DeepEqual(before, next):
-			return value, nil // however others have written it
+		if reflect.DeepEqual(before, next) {
+			return value, nil // no write, even if an operator's edit is formatted differently
 		}
 		return json.Marshal(next)
 	})
-	return r.translate(err)
 }
 
 // ID returns the id of the instance.
@@ -223,36 +183,35 @@ func (r *Registration[M]) Key() string { return prefix(r.service) + r.id }
 
 // Instance returns the instance as others see it, or would if it were healthy.
 func (r *Registration[M]) Instance() Instance[M] {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	// What was encoded here can be decoded, unless others have put something else
-	// into it, which is then missing.
-	in, _ := instanceOf[M](r.service, r.id, r.rec)
+	// Metadata that an operator has replaced with another type is left zero.
+	rec, _ := decodeRecord(r.key.Value())
+	in, _ := instanceOf[M](r.service, r.id, rec)
 	return in
 }
 
 // Registered says whether others could see the instance when we last looked: not
 // while the session is lost, while it is not healthy, and after Close. It is a
 // cheap, local call.
-func (r *Registration[M]) Registered() bool { return r.key.Live() }
+func (r *Registration[M]) Registered() bool { return r.key.Status().Rev != 0 }
 
 // Context returns a context that lives as long as the registration. The loss of a
 // session or of the key does not end it, as they are healed. Its cause is
 // [ErrClosed] after Close, a [*DuplicateError] when another instance has the id
 // now, and the error of a session that was given or of the client when that ended.
-func (r *Registration[M]) Context() context.Context { return r.ctx }
+func (r *Registration[M]) Context() context.Context { return r.key.Context() }
 
 // Draining returns a channel that is closed when the instance has been told to
 // drain: by Drain, or by an operator with the function of that name.
 func (r *Registration[M]) Draining() <-chan struct{} { return r.draining }
 
 // Update changes what others see of the instance: f is given the present one, and
-// what it makes of it is written. Its Service, ID and State stay as they are. f may
-// be called several times; its error is returned as it is.
+// what it makes of it is written. Its Service, ID and State stay as they are. f runs
+// on the calling goroutine and may use the registration. It is called again if the
+// instance changes meanwhile; its error is returned as it is.
 //
-// Update returns when the change is in the store. While the cluster can not be
-// reached, it waits; if ctx ends first, the change may be made all the same:
-// client.ErrUncertain.
+// Update returns when the change is in the store. While the cluster is unreachable, it
+// waits; if ctx ends first, the change may still be made: client.ErrUncertain. A failed
+// Update never ends the registration.
 func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) error) error {
 	return r.change(ctx, func(rec *record) error {
 		in, err := instanceOf[M](r.service, r.id, *rec)
@@ -268,7 +227,7 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 		in.State = rec.state()
 		*rec, err = recordOf(in, r.by)
 		return err
-	}, nil)
+	})
 }
 
 // Drain tells everybody that the instance wants no new requests, and returns when
@@ -279,14 +238,14 @@ func (r *Registration[M]) Drain(ctx context.Context) error {
 	if err := r.sayGoodbye(ctx); err != nil {
 		return err
 	}
-	if !sleep(ctx, r.drain) {
+	if !backoff.Sleep(ctx, r.drain) {
 		return retry.Why(ctx)
 	}
 	return nil
 }
 
 func (r *Registration[M]) sayGoodbye(ctx context.Context) error {
-	return r.change(ctx, func(rec *record) error { rec.setState(Draining); return nil }, nil)
+	return r.change(ctx, func(rec *record) error { rec.setState(Draining); return nil })
 }
 
 // Close takes the instance out of the service: it says goodbye, so that those who
@@ -303,9 +262,6 @@ func (r *Registration[M]) Close(ctx context.Context) error {
 		_ = r.sayGoodbye(bounded)
 		cancel()
 	}
-	err := r.key.Remove(ctx)
-	r.stop()
-	r.end(r.translate(context.Cause(r.key.Context())))
-	r.checks.Wait()
-	return err
+	defer r.checks.Wait() // which does not wait for a check that hangs
+	return r.key.Remove(ctx)
 }

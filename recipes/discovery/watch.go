@@ -1,27 +1,22 @@
 package discovery
 
 import (
-	"bytes"
 	"context"
 	"iter"
-	"maps"
-	"slices"
-	"strings"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/view"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
-
-// lostMax bounds the lost instances that KeepLost remembers; the oldest go first.
-const lostMax = 1024
 
 // WatchOption is an option of Watch.
 type WatchOption interface{ applyWatch(*watchOptions) }
 
 type watchOptions struct {
 	keepLost time.Duration
-	trouble  func(error)
+	trouble  []func(error)
 }
 
 type watchOption func(*watchOptions)
@@ -32,8 +27,9 @@ func (f watchOption) applyProvider(o *providerOptions) { f(&o.watch) }
 // KeepLost is for a service that is left without any instance because all were
 // lost: since none of them said goodbye, it is as likely that they only could not
 // renew their leases. A snapshot that would be empty then has those that were lost
-// no longer than d ago, with the state Lost, and is Stale. Zero means not to do so:
-// the default of Watch. A Provider's is 5 min.
+// no longer than d ago, with the state Lost, and is Stale. When one of them has been
+// lost for d, another snapshot leaves it out. Zero turns this off, and is the default
+// of Watch. A Provider's default is 5 min.
 func KeepLost(d time.Duration) interface {
 	WatchOption
 	ProviderOption
@@ -41,13 +37,15 @@ func KeepLost(d time.Duration) interface {
 	return watchOption(func(o *watchOptions) { o.keepLost = d })
 }
 
-// OnTrouble calls f each time that the service could not be read, before it is
-// tried again, so that somebody learns why nothing is heard. f must not wait.
+// OnTrouble calls f with each failure to read the service, once when an established
+// watch loses the cluster, and with a [*client.DecodeError] for each value that is no
+// instance. If it is given several times, all functions are called. f should return
+// quickly: after a second the watch continues without waiting, and a panic is logged.
 func OnTrouble(f func(err error)) interface {
 	WatchOption
 	ProviderOption
 } {
-	return watchOption(func(o *watchOptions) { o.trouble = f })
+	return watchOption(func(o *watchOptions) { o.trouble = append(o.trouble, f) })
 }
 
 // Snapshot is a service at one revision, and what has changed since the snapshot
@@ -68,43 +66,124 @@ type Snapshot[M any] struct {
 	// Stale says that the service has no instance, and what it had last is in
 	// Instances: see [KeepLost].
 	Stale bool
-	// Resynced says that history was compacted away before it was seen: what came
-	// and went in between is missing.
+	// Resynced says that the service was read again, because history was compacted or
+	// the cluster was replaced: what came and went in between is missing.
 	Resynced bool
+
+	undecodable []*client.DecodeError // the reasons for Invalid
 }
 
-// Watch yields the service as it is, and then a snapshot after each change, never
-// of an older revision than the one before. It goes on over lost connections,
-// members and history; while the cluster can not be reached, what was yielded last
-// stays the best that is known. A slow loop lags behind, and misses nothing.
+// Watch yields the service as it is, and then a snapshot after each change. It
+// continues through outages, compaction and a re-created or restored cluster; only
+// the last can make the revision go back. While the cluster is unreachable, the last
+// snapshot is the best that is known. A slow loop lags behind, and misses nothing.
 //
-// The loop ends with an error, when ctx is done or when trying again does not help,
-// or by a break.
+// The loop ends with a break, or with an error when ctx is done or the error is
+// permanent; see [client.IsTransient].
 func Watch[M any](ctx context.Context, c *client.Client, service string, opts ...WatchOption) iter.Seq2[Snapshot[M], error] {
 	var o watchOptions
 	for _, opt := range opts {
 		opt.applyWatch(&o)
 	}
-	return watch[M](ctx, c, service, o)
+	return watch[M](ctx, c, service, o.keepLost, o.reporter(c.Logger()))
 }
 
-func watch[M any](ctx context.Context, src view.Source, service string, o watchOptions) iter.Seq2[Snapshot[M], error] {
+// reporter returns the function that reports trouble. It logs what the client does not.
+func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
+	var notifiers []func(context.Context, error)
+	for _, f := range o.trouble {
+		notifiers = append(notifiers, callback.Notifier(log, f))
+	}
+	return func(ctx context.Context, err error) {
+		if !client.IsTransient(err) {
+			log.Warn("service discovery has a problem", "error", err)
+		}
+		for _, notify := range notifiers {
+			notify(ctx, err)
+		}
+	}
+}
+
+func watch[M any](ctx context.Context, src follow.Source, service string, keepLost time.Duration,
+	report func(context.Context, error),
+) iter.Seq2[Snapshot[M], error] {
 	return func(yield func(Snapshot[M], error) bool) {
 		if err := checkService(service); err != nil {
 			yield(Snapshot[M]{}, err)
 			return
 		}
-		t := newTracker[M](service, o.keepLost)
-		for v, err := range view.Follow(ctx, src, prefix(service), o.trouble) {
-			if err != nil {
-				yield(Snapshot[M]{}, err)
-				return
+		steps, stop := startFollowing(ctx, src, service)
+		defer stop()
+		dir, lost := newDirectory[M](service), lostSet[M]{keep: keepLost}
+		for last := (Snapshot[M]{}); ; {
+			select {
+			case <-lost.expiry(last.Stale):
+				last = Snapshot[M]{Service: service, Revision: last.Revision, Invalid: last.Invalid, undecodable: last.undecodable}
+			case step := <-steps:
+				if step.trouble != nil {
+					report(ctx, step.trouble)
+					continue
+				}
+				if step.err != nil {
+					yield(Snapshot[M]{}, step.err)
+					return
+				}
+				l, changed := dir.Apply(step.update)
+				if !changed {
+					continue
+				}
+				for _, err := range l.Broken {
+					report(ctx, err)
+				}
+				last = snapshotOf(service, l)
 			}
-			if s, changed := t.next(v); changed && !yield(s, nil) {
+			lost.apply(&last, time.Now())
+			if !yield(last, nil) {
 				return
 			}
 		}
 	}
+}
+
+// step is an update, a transient error, or the error that ends a watch.
+type step struct {
+	update       follow.Update
+	trouble, err error
+}
+
+// startFollowing follows a service on a goroutine, so that the caller can also wait for
+// a timer. stop ends the goroutine and waits for it.
+func startFollowing(ctx context.Context, src follow.Source, service string) (_ <-chan step, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	steps := make(chan step)
+	go func() {
+		defer close(steps)
+		conf := follow.Config{Key: prefix(service), Range: client.Prefix(), Trouble: func(err error) { steps <- step{trouble: err} }}
+		for u, err := range follow.Changes(ctx, src, conf) {
+			steps <- step{update: u, err: err}
+		}
+	}()
+	return steps, func() {
+		cancel()
+		for open := true; open; {
+			_, open = <-steps
+		}
+	}
+}
+
+func snapshotOf[M any](service string, l follow.Listing[Instance[M]]) Snapshot[M] {
+	s := Snapshot[M]{
+		Service: service, Revision: l.Revision, Resynced: l.Resynced,
+		Instances: l.Records, Joined: l.Added, Changed: l.Changed, Invalid: l.InvalidKeys(), undecodable: l.Invalid,
+	}
+	for _, in := range l.Removed {
+		if in.State == Draining {
+			s.Left = append(s.Left, in)
+		} else {
+			s.Lost = append(s.Lost, in)
+		}
+	}
+	return s
 }
 
 // Losses yields each instance that is lost while the loop runs, as soon as the
@@ -124,111 +203,4 @@ func Losses[M any](ctx context.Context, c *client.Client, service string) iter.S
 			}
 		}
 	}
-}
-
-// tracker makes snapshots of views. It belongs to one goroutine.
-type tracker[M any] struct {
-	service string
-	keep    time.Duration
-	first   bool
-	known   map[string]tracked[M]
-	invalid []string
-	lost    map[string]lostInstance[M]
-}
-
-type tracked[M any] struct {
-	value []byte
-	in    Instance[M]
-}
-
-type lostInstance[M any] struct {
-	in Instance[M]
-	at time.Time
-}
-
-func newTracker[M any](service string, keep time.Duration) *tracker[M] {
-	return &tracker[M]{
-		service: service, keep: keep, first: true,
-		known: make(map[string]tracked[M]), lost: make(map[string]lostInstance[M]),
-	}
-}
-
-func viewOf(res *client.GetResult) view.View { return view.View{Revision: res.Revision, KVs: res.KVs} }
-
-// next makes the snapshot of a view. changed says that it differs from the one
-// before, or is the first.
-func (t *tracker[M]) next(v view.View) (s Snapshot[M], changed bool) {
-	s = Snapshot[M]{Service: t.service, Revision: v.Revision, Resynced: v.Resynced}
-	was := t.known
-	t.known = make(map[string]tracked[M], len(v.KVs))
-	for _, kv := range v.KVs {
-		if !isInstance(kv.Key) {
-			continue
-		}
-		old, existed := was[kv.Key]
-		now := old
-		if !existed || !bytes.Equal(old.value, kv.Value) {
-			in, err := decode[M](t.service, kv)
-			if err != nil {
-				s.Invalid = append(s.Invalid, prefix(t.service)+kv.Key)
-				continue
-			}
-			now = tracked[M]{kv.Value, in}
-			if existed {
-				s.Changed = append(s.Changed, in)
-			} else {
-				s.Joined = append(s.Joined, in)
-			}
-		}
-		t.known[kv.Key] = now
-		s.Instances = append(s.Instances, now.in)
-	}
-	for _, kv := range v.Gone {
-		old, known := was[kv.Key]
-		if !known {
-			continue // never to be read
-		}
-		if r, err := decodeRecord(kv.Value); err == nil && r.state() == Draining {
-			old.in.State = Draining
-			s.Left = append(s.Left, old.in)
-		} else {
-			s.Lost = append(s.Lost, old.in)
-		}
-	}
-	changed = t.first || v.Resynced || len(s.Joined)+len(s.Changed)+len(s.Left)+len(s.Lost) > 0 ||
-		!slices.Equal(s.Invalid, t.invalid)
-	t.first, t.invalid = false, s.Invalid
-	t.fallBack(&s, time.Now())
-	return s, changed
-}
-
-// fallBack remembers what was lost, and puts it into a snapshot that would be
-// empty.
-func (t *tracker[M]) fallBack(s *Snapshot[M], now time.Time) {
-	if t.keep <= 0 {
-		return
-	}
-	for id, l := range t.lost {
-		if _, back := t.known[id]; back || now.Sub(l.at) > t.keep {
-			delete(t.lost, id)
-		}
-	}
-	for _, in := range s.Lost {
-		in.State = Lost
-		t.lost[in.ID] = lostInstance[M]{in, now}
-	}
-	if over := len(t.lost) - lostMax; over > 0 {
-		oldest := slices.SortedFunc(maps.Values(t.lost), func(a, b lostInstance[M]) int { return a.at.Compare(b.at) })
-		for _, l := range oldest[:over] {
-			delete(t.lost, l.in.ID)
-		}
-	}
-	if len(s.Instances) > 0 || len(t.lost) == 0 {
-		return
-	}
-	s.Stale = true
-	for _, l := range t.lost {
-		s.Instances = append(s.Instances, l.in)
-	}
-	slices.SortFunc(s.Instances, func(a, b Instance[M]) int { return strings.Compare(a.ID, b.ID) })
 }

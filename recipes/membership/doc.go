@@ -20,10 +20,11 @@
 // refused. A membership whose session or key is lost comes back by itself. Who dies
 // is gone at most one TTL after the last renewal that the cluster acknowledged.
 //
-// View: the group at one revision, never an older one than before.
+// View: the group at one revision, never an older one than before, unless the cluster
+// was re-created or restored.
 //
-// Share: which member an item belongs to follows from the names of those who share
-// the work and that of the item (rendezvous hashing), so all agree without talking,
+// Share: which member an item belongs to follows from the ids of the members that
+// take it and its own name (rendezvous hashing), so all agree without talking,
 // and a member that comes or goes moves only the items that it gets or had. It is
 // had by whoever holds the lock of the item. A member lets go of an item first: its
 // function returns, then the lock is released, then the next member has it. So no
@@ -35,10 +36,10 @@
 //
 // A member is one key, "<group>/<id>", attached to the lease, with JSON as value:
 // "meta" is what the member tells, "shares" says whether it takes part in a
-// Partitioner, "by" names this very membership. An item is the lock
-// "<group>.shares/<item>" of package recipes/lock. Groups are named as locks are; an
-// id must not be empty or contain "/", nor must an item, which can not be called
-// "read", "write", "g" or "d" either.
+// Partitioner, "items" lists the items that it takes, and "by" identifies this
+// membership. An item is the lock "<group>.shares/<item>" of package recipes/lock. A
+// group's name must not be empty, end in "/" or contain "//"; an id or an item must
+// not be empty or contain "/".
 //
 // # Failure handling
 //

@@ -1,18 +1,21 @@
 package membership
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
-	"strings"
+	"log/slog"
+	"sync"
+
+	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/presence"
-	"github.com/latchkey-go/latchkey/recipes/internal/view"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Conditions to test for with errors.Is.
@@ -30,8 +33,9 @@ var (
 type Option func(*options)
 
 type options struct {
-	session *client.Session
-	wait    bool
+	session  *client.Session
+	conflict ephemeral.Conflict
+	trouble  func(error)
 }
 
 // WithSession binds the membership, and the shares of its Partitioner, to a session
@@ -41,13 +45,38 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 
 // WithWait makes Join wait while another member has the id: for programs that are
 // restarted, and whose former membership may live on for as long as its lease.
-func WithWait() Option { return func(o *options) { o.wait = true } }
+func WithWait() Option { return func(o *options) { o.conflict = ephemeral.WaitAtStart } }
+
+// OnTrouble calls f with the problems that the member's Partitioner works around: each
+// transient error, the loss of the cluster, [ErrItemsDiffer], and a
+// [*client.DecodeError] for a key in the group that is no member. f may be called
+// concurrently and should return quickly: after a second the Partitioner continues
+// without waiting, and a panic is logged.
+func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = f } }
 
 // record is the value of a member's key.
 type record struct {
 	Meta   json.RawMessage `json:"meta"`
 	Shares bool            `json:"shares,omitempty"`
+	Items  []string        `json:"items,omitzero"` // sorted; nil if a member that shares does not list them
 	By     string          `json:"by"`
+}
+
+func decodeRecord(value []byte) (record, error) {
+	var r record
+	err := json.Unmarshal(value, &r)
+	if err == nil && r.By == "" {
+		err = errors.New(`record has no field "by"`)
+	}
+	return r, err
+}
+
+// editRecord returns the value with f applied to its record.
+func editRecord(value []byte, f func(*record)) []byte {
+	r, _ := decodeRecord(value) // the key keeps only values that decode
+	f(&r)
+	value, _ = json.Marshal(r) // cannot fail: Meta is valid JSON
+	return value
 }
 
 // Member is our membership in a group, until Leave. It is safe for concurrent use.
@@ -56,65 +85,58 @@ type Member[M any] struct {
 	group, id string
 	by        string // the incarnation
 	session   *client.Session
-	key       *presence.Presence
-	ctx       context.Context // that of key, with the causes of this package
-	end       context.CancelCauseFunc
-	stop      func() bool
+	key       *ephemeral.Key
+	notify    func(context.Context, error)
+
+	mu   sync.Mutex
+	runs map[*running[M]]bool // of its partitioners; protected by mu
 }
 
 // Join makes this process a member of the group, and keeps it one until Leave. ctx
 // bounds the joining only; a Join that gives up leaves nothing behind.
 //
-// Errors: [ErrDuplicateID], [ErrName], those of ctx, and those of a write that
-// trying again does not cure.
+// Errors: [ErrDuplicateID], [ErrName], those of ctx, and the cluster's refusal of
+// the write.
 func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M, opts ...Option) (*Member[M], error) {
 	var o options
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if err := errors.Join(checkGroup(group), checkPart(id)); err != nil {
+	if err := errors.Join(checkGroup(group), checkSegment("member id", id)); err != nil {
 		return nil, err
 	}
-	m := &Member[M]{client: c, group: group, id: id, by: rand.Text(), session: o.session}
-	value, err := m.encode(record{By: m.by}, &meta)
+	m := &Member[M]{
+		client: c, group: group, id: id, by: uuid.NewString(), session: o.session,
+		notify: callback.Notifier(c.Logger(), o.trouble), runs: make(map[*running[M]]bool),
+	}
+	encoded, err := m.encode(meta)
 	if err != nil {
 		return nil, err
 	}
-	m.key, err = presence.Keep(ctx, presence.Config{
-		Client: c, Session: o.session, Key: m.Key(), Mine: m.isMine, Wait: o.wait,
-	}, value)
+	m.key, err = ephemeral.Create(ctx, ephemeral.Config{
+		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
+	}, editRecord(nil, func(r *record) { r.Meta, r.By = encoded, m.by }))
 	if err != nil {
-		return nil, fmt.Errorf("join: %w", m.translate(err))
+		return nil, fmt.Errorf("join: %w", err)
 	}
-	m.ctx, m.end = context.WithCancelCause(context.Background())
-	m.stop = context.AfterFunc(m.key.Context(), func() { m.end(m.translate(context.Cause(m.key.Context()))) })
 	return m, nil
 }
 
-func (m *Member[M]) isMine(value []byte) bool {
-	var r record
-	return json.Unmarshal(value, &r) == nil && r.By == m.by
+func (m *Member[M]) owns(value []byte) bool {
+	r, err := decodeRecord(value)
+	return err == nil && r.By == m.by
 }
 
-// encode makes the value of a record, with another meta if that is not nil.
-func (m *Member[M]) encode(r record, meta *M) ([]byte, error) {
-	if meta != nil {
-		var err error
-		if r.Meta, err = json.Marshal(*meta); err != nil {
-			return nil, fmt.Errorf("member %s: encode the metadata: %w", m.Key(), err)
-		}
-	}
-	return json.Marshal(r)
+func (m *Member[M]) taken(kv client.KV) error {
+	return fmt.Errorf("member %q: %w, with lease %s", m.Key(), ErrDuplicateID, kv.Lease)
 }
 
-func (m *Member[M]) translate(err error) error {
-	switch {
-	case errors.Is(err, presence.ErrTaken):
-		return fmt.Errorf("member %s: %w: %w", m.Key(), ErrDuplicateID, err)
-	case errors.Is(err, presence.ErrRemoved):
-		return ErrLeft
+func (m *Member[M]) encode(meta M) (json.RawMessage, error) {
+	encoded, err := json.Marshal(meta)
+	if err != nil {
+		return nil, fmt.Errorf("member %q: encode the metadata: %w", m.Key(), err)
 	}
-	return err
+	return encoded, nil
 }
 
 // ID returns the member's id.
@@ -128,40 +150,31 @@ func (m *Member[M]) Key() string { return prefix(m.group) + m.id }
 
 // Present says whether the others could see us when we last looked: not while the
 // session is lost, and not after Leave. It is a cheap, local call.
-func (m *Member[M]) Present() bool { return m.key.Live() }
+func (m *Member[M]) Present() bool { return m.key.Status().Rev != 0 }
 
 // Context returns a context that lives as long as the membership. The loss of a
 // session or of the key does not end it, as they are healed. Its cause is [ErrLeft]
 // after Leave, [ErrDuplicateID] when another member has the id now, and the error of
 // a session that was given or of the client when that ended.
-func (m *Member[M]) Context() context.Context { return m.ctx }
+func (m *Member[M]) Context() context.Context { return m.key.Context() }
 
 // Update changes what we tell the others, and returns when that is in the store. If
-// ctx ends first, the change may be made all the same: client.ErrUncertain.
+// ctx ends first, the change may still be made: client.ErrUncertain. A failed Update
+// never ends the membership.
 func (m *Member[M]) Update(ctx context.Context, meta M) error {
-	return m.change(ctx, func(r record) ([]byte, error) { return m.encode(r, &meta) })
-}
-
-func (m *Member[M]) change(ctx context.Context, f func(record) ([]byte, error)) error {
-	err := m.key.Change(ctx, func(value []byte) ([]byte, error) {
-		var r record
-		if err := json.Unmarshal(value, &r); err != nil {
-			return nil, fmt.Errorf("member %s: %w", m.Key(), err)
-		}
-		return f(r)
+	encoded, err := m.encode(meta)
+	if err != nil {
+		return err
+	}
+	return m.key.Update(ctx, func(value []byte) ([]byte, error) {
+		return editRecord(value, func(r *record) { r.Meta = encoded }), nil
 	})
-	return m.translate(err)
 }
 
 // Leave ends the membership and returns when the key is known to be gone; if ctx
 // ends first, with client.ErrUncertain, and the deletion goes on in the background
 // until the session ends. Further calls wait for the same.
-func (m *Member[M]) Leave(ctx context.Context) error {
-	err := m.key.Remove(ctx)
-	m.stop()
-	m.end(m.translate(context.Cause(m.key.Context())))
-	return err
-}
+func (m *Member[M]) Leave(ctx context.Context) error { return m.key.Remove(ctx) }
 
 // Peer is a member as others see it.
 type Peer[M any] struct {
@@ -181,101 +194,91 @@ type View[M any] struct {
 	Changed []Peer[M] // as they are now
 	Left    []Peer[M] // as they were last
 	Invalid []string  // keys whose values can not be read
-	// Resynced says that history was compacted away before it was seen: who came
-	// and went in between is missing.
+	// Resynced says that the group was read again, because history was compacted or
+	// the cluster was replaced: members that came and went in between are missing.
 	Resynced bool
 }
 
-// Members yields the group as it is, and then a view after each change, never of
-// an older revision than the one before. It goes on over lost connections, members
-// of the cluster and history. The loop ends with an error, when ctx is done or when
-// trying again does not help, or by a break.
+// Members yields the group as it is, and then a view after each change. It continues
+// through outages, compaction and a re-created or restored cluster; only the last can
+// make the revision go back. The reason why a key is Invalid goes to the client's
+// logger. The loop ends with a break, or with an error when ctx is done or the error
+// is permanent; see [client.IsTransient].
 func Members[M any](ctx context.Context, c *client.Client, group string) iter.Seq2[View[M], error] {
 	return func(yield func(View[M], error) bool) {
 		if err := checkGroup(group); err != nil {
 			yield(View[M]{}, err)
 			return
 		}
-		known, first := make(map[string]known[M]), true
-		for v, err := range view.Follow(ctx, c, prefix(group), nil) {
+		for l, err := range listings(ctx, c, group, decodePeer[M], func(err error) { warn(c.Logger(), group, err) }) {
 			if err != nil {
 				yield(View[M]{}, err)
 				return
 			}
-			next, changed := compare(group, v, known)
-			if (changed || first) && !yield(next, nil) {
+			v := View[M]{
+				Group: group, Revision: l.Revision, Resynced: l.Resynced,
+				Members: l.Records, Joined: l.Added, Changed: l.Changed, Left: l.Removed, Invalid: l.InvalidKeys(),
+			}
+			if !yield(v, nil) {
 				return
 			}
-			first = false
 		}
 	}
 }
 
-// known is a member as it was in the view before.
-type known[M any] struct {
-	value []byte
-	peer  Peer[M]
-}
-
-// compare makes a View of a view, and keeps it in was for the next.
-func compare[M any](group string, v view.View, was map[string]known[M]) (out View[M], changed bool) {
-	out = View[M]{Group: group, Revision: v.Revision, Resynced: v.Resynced}
-	for _, kv := range v.KVs {
-		if checkPart(kv.Key) != nil {
-			continue // of a group whose name is longer
-		}
-		old, existed := was[kv.Key]
-		if !existed || !bytes.Equal(old.value, kv.Value) {
-			peer, err := decode[M](kv)
+// listings yields the decoded records of a group after each change. trouble is called
+// with transient errors and with values that do not decode.
+func listings[T any](ctx context.Context, c *client.Client, group string, decode func(id string, value []byte) (T, error),
+	trouble func(error),
+) iter.Seq2[follow.Listing[T], error] {
+	return func(yield func(follow.Listing[T], error) bool) {
+		dir := follow.NewDirectory(prefix(group), decode)
+		for u, err := range follow.Changes(ctx, c, follow.Config{Key: prefix(group), Range: client.Prefix(), Trouble: trouble}) {
 			if err != nil {
-				out.Invalid = append(out.Invalid, prefix(group)+kv.Key)
-				continue
+				yield(follow.Listing[T]{}, err)
+				return
 			}
-			if existed {
-				out.Changed = append(out.Changed, peer)
-			} else {
-				out.Joined = append(out.Joined, peer)
+			l, changed := dir.Apply(u)
+			for _, err := range l.Broken {
+				trouble(err)
 			}
-			old = known[M]{kv.Value, peer}
-			was[kv.Key] = old
-		}
-		out.Members = append(out.Members, old.peer)
-	}
-	for _, kv := range v.Gone {
-		if old, existed := was[kv.Key]; existed {
-			out.Left = append(out.Left, old.peer)
-			delete(was, kv.Key)
+			if changed && !yield(l, nil) {
+				return
+			}
 		}
 	}
-	return out, v.Resynced || len(out.Joined)+len(out.Changed)+len(out.Left)+len(out.Invalid) > 0
 }
 
-func decode[M any](kv client.KV) (Peer[M], error) {
-	var r record
-	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return Peer[M]{}, err
+// warn logs a problem, unless it is an outage, which the client logs.
+func warn(log *slog.Logger, group string, err error) {
+	if !client.IsTransient(err) {
+		log.Warn("group has a problem", "group", group, "error", err)
 	}
-	p := Peer[M]{ID: kv.Key, Shares: r.Shares}
-	if len(r.Meta) == 0 {
-		return p, nil
+}
+
+func decodePeer[M any](id string, value []byte) (Peer[M], error) {
+	r, err := decodeRecord(value)
+	p := Peer[M]{ID: id, Shares: r.Shares}
+	if err == nil && len(r.Meta) > 0 {
+		err = json.Unmarshal(r.Meta, &p.Meta)
 	}
-	return p, json.Unmarshal(r.Meta, &p.Meta)
+	return p, err
 }
 
 // prefix is what the keys of a group's members begin with.
 func prefix(group string) string { return group + "/" }
 
 func checkGroup(group string) error {
-	if group == "" || strings.HasSuffix(group, "/") || strings.Contains(group, "//") {
-		return fmt.Errorf("group %q: %w", group, ErrName)
+	if err := naming.Check(ErrName, group, naming.Path); err != nil {
+		return fmt.Errorf("group: %w", err)
 	}
 	return nil
 }
 
-// checkPart says whether a member or an item can have the name.
-func checkPart(name string) error {
-	if name == "" || strings.Contains(name, "/") {
-		return fmt.Errorf("name %q: %w", name, ErrName)
+// checkSegment checks the id of a member or the name of an item.
+func checkSegment(what, name string) error {
+	if err := naming.Check(ErrName, name, naming.Segment); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/rendezvous"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -27,6 +29,9 @@ var (
 	ErrMoved = errors.New("item belongs to another member")
 	// ErrTooManyItems: a Partitioner has at most 1,024 items.
 	ErrTooManyItems = errors.New("too many items")
+	// ErrItemsDiffer is passed to [OnTrouble], and logged, when another member was given
+	// other items. It does not end Run.
+	ErrItemsDiffer = errors.New("members have different items")
 )
 
 // Share is an item that is ours, once: when it comes back later, it is another
@@ -59,8 +64,9 @@ func (s *Share) Guard() client.Compare { return s.held.Guard() }
 // late it arrives: otherwise, Commit returns an error that is [lock.ErrLost].
 func (s *Share) Txn() *client.GuardedTxn { return s.held.Txn() }
 
-// Partitioner shares items out among those members of a group that run one. All must
-// have the same items. It is safe for concurrent use.
+// Partitioner shares items out among those members of a group that run one. Each item
+// goes to one of the members that were given it, so the list can change in a rolling
+// deploy. It is safe for concurrent use.
 type Partitioner[M any] struct {
 	member *Member[M]
 	items  []string
@@ -72,19 +78,16 @@ type Partitioner[M any] struct {
 // ([ErrTooManyItems]), or a name that is empty, contains "/" or is twice there
 // ([ErrName]).
 func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
-	p := &Partitioner[M]{member: m, items: items}
-	seen := make(map[string]bool, len(items))
-	for _, item := range items {
-		if err := checkPart(item); err != nil {
+	p := &Partitioner[M]{member: m, items: slices.Sorted(slices.Values(items))}
+	for i, item := range p.items {
+		if err := checkSegment("item", item); err != nil {
 			p.err = err
+		} else if i > 0 && item == p.items[i-1] {
+			p.err = fmt.Errorf("item: %w: %q must not be given twice", ErrName, item)
 		}
-		if seen[item] {
-			p.err = fmt.Errorf("item %q is there twice: %w", item, ErrName)
-		}
-		seen[item] = true
 	}
 	if len(items) > itemsMax {
-		p.err = ErrTooManyItems
+		p.err = fmt.Errorf("%w: %d; the limit is %d", ErrTooManyItems, len(items), itemsMax)
 	}
 	return p
 }
@@ -95,46 +98,59 @@ func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
 // lost (a [*lock.LostError]), or with Run; it carries the token, see
 // [fence.FromContext]. The item is given away only when fn has returned.
 //
-// fn is to work until then. If it returns nil before, the item stays ours, and
-// nothing is called for it; if it returns an error before, Run ends with that error.
+// fn is to work until then. If it returns nil earlier, the item stays ours and idle. If
+// it returns an error earlier, panics or calls runtime.Goexit, Run ends with an error.
 //
-// Run returns when no fn runs any more and all items are given away, with why it
-// ended: the error of ctx or of fn, [ErrLeft], or another cause of the member's
-// context.
+// Run continues through outages, lost sessions, a full store and a replaced cluster.
+// When it ends, it first withdraws from the sharing, so each item moves as soon as its
+// own fn has returned. It returns when all have, with the error of ctx or of fn, a
+// permanent error of the client, [ErrLeft], or another cause of the member's context.
 func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s *Share) error) error {
 	if p.err != nil {
 		return p.err
 	}
-	r := &running[M]{p: p, fn: fn, caller: ctx, workers: make(map[string]*worker), leaving: make(map[string]*worker)}
+	m := p.member
+	r := &running[M]{p: p, fn: fn, workers: make(map[string]*worker), leaving: make(map[string]*worker)}
 	r.ctx, r.end = context.WithCancelCause(ctx)
-	defer r.end(nil)
-	defer context.AfterFunc(p.member.ctx, func() { r.end(context.Cause(p.member.ctx)) })()
-	err := p.takePart(r.ctx, true)
-	switch {
-	case err == nil:
+	defer context.AfterFunc(m.Context(), func() { r.end(context.Cause(m.Context())) })()
+	m.declare(r, true)
+	err := m.key.Wait(r.ctx)
+	if err == nil {
 		err = r.follow()
-	case r.ctx.Err() != nil:
-		err = r.why()
 	}
 	r.end(err)
-	r.all.Wait()
-	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	if p.member.ctx.Err() == nil {
-		// The others take us for one who shares until they hear otherwise, and wait
-		// for the items: so an error is worth telling.
-		if stopped := p.takePart(leaving, false); stopped != nil && p.member.ctx.Err() == nil {
-			err = errors.Join(err, stopped)
-		}
+	if ctx.Err() != nil {
+		err = retry.Why(ctx)
+	} else {
+		err = context.Cause(r.ctx)
 	}
+	m.declare(r, false)
+	r.all.Wait()
+	// If this gives up, the member's key keeps trying to store the withdrawal.
+	withdrawing, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	_ = m.key.Wait(withdrawing)
 	return err
 }
 
-// takePart tells the others whether we share the work.
-func (p *Partitioner[M]) takePart(ctx context.Context, yes bool) error {
-	return p.member.change(ctx, func(r record) ([]byte, error) {
-		r.Shares = yes
-		return p.member.encode(r, nil)
+// declare adds or removes a run, and publishes the items of all runs. It does not wait.
+func (m *Member[M]) declare(r *running[M], takesPart bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.runs, r)
+	var items []string
+	if takesPart {
+		m.runs[r] = true
+	}
+	if len(m.runs) > 0 {
+		items = []string{} // an empty list is published too
+	}
+	for run := range m.runs {
+		items = append(items, run.p.items...)
+	}
+	slices.Sort(items)
+	m.key.Set(func(value []byte) []byte {
+		return editRecord(value, func(rec *record) { rec.Shares, rec.Items = items != nil, slices.Compact(items) })
 	})
 }
 
@@ -142,7 +158,6 @@ func (p *Partitioner[M]) takePart(ctx context.Context, yes bool) error {
 type running[M any] struct {
 	p       *Partitioner[M]
 	fn      func(ctx context.Context, s *Share) error
-	caller  context.Context // of Run
 	ctx     context.Context // ends with the run
 	end     context.CancelCauseFunc
 	all     sync.WaitGroup     // of the workers
@@ -159,15 +174,13 @@ type worker struct {
 // follow starts and stops workers as the group changes, until the run ends.
 func (r *running[M]) follow() error {
 	m := r.p.member
-	for v, err := range Members[M](r.ctx, m.client, m.group) {
+	var told disagreements
+	for l, err := range listings(r.ctx, m.client, m.group, decodeSharer, r.trouble) {
 		if err != nil {
-			if r.ctx.Err() != nil {
-				return r.why()
-			}
 			return err
 		}
 		for _, item := range r.p.items {
-			w, mine := r.workers[item], owner(v.Members, item) == m.id
+			w, mine := r.workers[item], owner(l.Records, item) == m.id
 			switch {
 			case mine && w == nil:
 				r.start(item)
@@ -177,30 +190,15 @@ func (r *running[M]) follow() error {
 				r.leaving[item] = w
 			}
 		}
+		told = told.report(l.Records, m.id, r.trouble)
 	}
-	return r.why()
+	return nil
 }
 
-// why says why the run has ended.
-func (r *running[M]) why() error {
-	if r.caller.Err() != nil {
-		return retry.Why(r.caller)
-	}
-	return context.Cause(r.ctx)
-}
-
-// owner returns the member that an item belongs to; empty when nobody shares.
-func owner[M any](members []Peer[M], item string) string {
-	best, score := "", 0.0
-	for _, m := range members {
-		if !m.Shares {
-			continue
-		}
-		if s := rendezvous.Score(m.ID, item, 1); s > score {
-			best, score = m.ID, s
-		}
-	}
-	return best
+func (r *running[M]) trouble(err error) {
+	m := r.p.member
+	warn(m.client.Logger(), m.group, err)
+	m.notify(r.ctx, err)
 }
 
 // start starts a worker for an item, behind the one that had it before.
@@ -230,23 +228,34 @@ func (r *running[M]) work(ctx context.Context, item string) error {
 	if m.session != nil {
 		opts = append(opts, lock.WithSession(m.session))
 	}
-	l := lock.New(m.client, m.group+".shares/"+item, opts...)
-	for n := 0; ctx.Err() == nil; n++ {
-		held, err := l.Acquire(ctx)
-		switch {
-		case err == nil:
+	l := lock.New(m.client, lockName(m.group, item), opts...)
+	for n := 0; ; n++ {
+		var held *lock.Held
+		err := retry.Loop(ctx, r.trouble, func() (err error) {
+			held, err = l.Acquire(ctx)
+			return err
+		})
+		if err == nil {
 			n = 0
 			if err := r.serve(ctx, &Share{item, held}); err != nil {
 				return err
 			}
-		case ctx.Err() != nil:
-		case errors.Is(err, lock.ErrLost), retry.Temporary(err):
-			retry.Pause(ctx, n) // the session ended; the next one will do
-		default:
-			return fmt.Errorf("share %s of group %s: %w", item, m.group, err)
+		} else if ctx.Err() == nil && !errors.Is(err, lock.ErrLost) {
+			return fmt.Errorf("share %q of group %q: %w", item, m.group, err)
+		}
+		if !retry.Pause(ctx, n) {
+			return nil
 		}
 	}
-	return nil
+}
+
+// lockName returns the name of an item's lock. Items whose names are reserved for other
+// recipes get one more segment; no other item has that name, since none contains "/".
+func lockName(group, item string) string {
+	if naming.ReservedBy(item) != "" {
+		item += "/_"
+	}
+	return group + ".shares/" + item
 }
 
 // serve calls fn while the share is ours, and gives it away.
@@ -261,8 +270,22 @@ func (r *running[M]) serve(ctx context.Context, s *Share) error {
 		defer cancel()
 		_ = s.held.Release(ctx)
 	}()
-	if err := r.fn(work, s); err != nil && work.Err() == nil {
+	returned := false
+	err := callback.Run(func() error {
+		err := r.fn(work, s)
+		returned = true
 		return err
+	})
+	switch {
+	case !returned:
+		err = fmt.Errorf("function of item %q: %w", s.item, err)
+		warn(r.p.member.client.Logger(), r.p.member.group, err) // Run may be ending for another reason
+		return err
+	case err == nil:
+	case work.Err() == nil && s.Valid() && !errors.Is(err, lock.ErrLost):
+		return err
+	default: // fn has noticed the end of the share, possibly before its context did
+		return nil
 	}
 	<-work.Done()
 	return nil

@@ -3,6 +3,7 @@ package cachetest
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -81,7 +82,16 @@ func testPersistentLife(t *testing.T, h *harness) {
 // A key that is deleted comes back, and so does one whose session is gone, with the
 // next one.
 func testPersistentHeals(t *testing.T, h *harness) {
-	c := h.client(client.Config{SessionTTL: 4 * caseTimeout}) // who waits for a renewal to tell of a revocation waits in vain
+	var revoke atomic.Bool
+	defer revoke.Store(true)
+	cfg := (&tap{lose: func(c *call) fate {
+		if _, ok := c.req.(*pb.LeaseRevokeRequest); ok && !revoke.Load() {
+			return requestLost
+		}
+		return arrives
+	}}).config()
+	cfg.SessionTTL = 4 * caseTimeout // no renewal reveals the revocation in time
+	c := h.client(cfg)
 	ca := h.numbers(h.c)
 	p := h.persistent(c)
 	for range 3 {
@@ -120,8 +130,8 @@ func canceled(ctx context.Context) context.Context {
 func testPersistentUnwatched(t *testing.T, h *harness) {
 	looks, enough := 0, make(chan struct{})
 	w := &tap{before: func(c *call) {
-		if c.isWrite() {
-			if looks++; looks == 3 { // the first makes it
+		if _, ok := c.req.(*pb.RangeRequest); ok {
+			if looks++; looks == 5 {
 				close(enough)
 			}
 		}
@@ -131,7 +141,7 @@ func testPersistentUnwatched(t *testing.T, h *harness) {
 	begin := time.Now()
 	h.persistent(h.client(cfg))
 	<-enough
-	require.Greater(t, time.Since(begin), time.Second)
+	require.Greater(t, time.Since(begin), 700*time.Millisecond, "at least 50 ms, and twice as long each time")
 }
 
 // A key of somebody else is neither overwritten nor deleted; when it goes, ours

@@ -11,7 +11,7 @@
 // [Scheme]("etcd"), programs keep the targets that they used with etcd's resolver.
 //
 // The resolver never blocks a dial, and never gives up: it goes on over lost
-// connections to the cluster, lost members and compacted history. It reports the
+// connections to the cluster, compaction and a replaced cluster. It reports the
 // instances that are up in the order of their ids; the ones that drain only if
 // there are no others; and that there are none, so that a call fails at once unless
 // it waits for readiness. With [discovery.KeepLost], a service that has lost all its
@@ -19,7 +19,8 @@
 //
 // What else is known of an instance is in the attributes of its endpoint, where
 // balancers find it with [FromEndpoint]; a change of them does not break a
-// connection.
+// connection. Balancers that read only addresses, such as those built on gRPC's
+// balancer/base, are served too; see [FromAddress].
 package discoverygrpc
 
 import (
@@ -27,21 +28,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
-	"time"
+	"slices"
+	"sync/atomic"
 
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // DefaultScheme is the scheme of targets unless [Scheme] gives another one.
 const DefaultScheme = "latchkey"
-
-// watchRetry is the time before a watch is made anew that was refused.
-const watchRetry = time.Second
 
 // Option is an option of NewBuilder.
 type Option func(*builder)
@@ -77,8 +77,8 @@ func (b *builder) Scheme() string { return b.scheme }
 // Build implements resolver.Builder: it starts to watch the service.
 func (b *builder) Build(target resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	service := target.Endpoint()
-	if service == "" || strings.HasSuffix(service, "/") {
-		return nil, fmt.Errorf("discoverygrpc: target %s: %w", target.URL.String(), discovery.ErrName)
+	if err := naming.Check(discovery.ErrName, service, naming.Path); err != nil {
+		return nil, fmt.Errorf("discoverygrpc: target %s: %w", target.URL.String(), err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher{service: service, conn: conn, cancel: cancel, ended: make(chan struct{})}
@@ -106,57 +106,58 @@ func (w *watcher) Close() {
 // run reports the service until Close.
 func (w *watcher) run(ctx context.Context, b *builder) {
 	defer close(w.ended)
-	known := false
+	var resolved atomic.Bool // gRPC has addresses, or knows that there are none
 	trouble := func(err error) {
-		// Who knows addresses goes on with them.
-		if !known && ctx.Err() == nil {
+		var undecodable *client.DecodeError
+		if !resolved.Load() && !errors.As(err, &undecodable) {
 			w.conn.ReportError(fmt.Errorf("discovery of %q: %w", w.service, err))
 		}
 	}
 	opts := append([]discovery.WatchOption{discovery.OnTrouble(trouble)}, b.watch...)
-	for ctx.Err() == nil {
+	refused := func(err error) {
+		b.client.Logger().Warn("gRPC resolver cannot watch its service", "service", w.service, "error", err)
+		trouble(err)
+	}
+	err := retry.Always(ctx, refused, func() error {
 		for s, err := range discovery.Watch[json.RawMessage](ctx, b.client, w.service, opts...) {
 			if err != nil {
-				trouble(err)
-				break
+				return err
 			}
-			known = true
-			// The connection says so when it can not do with it, for example with
-			// none; there is nothing else to tell it.
-			_ = w.conn.UpdateState(resolver.State{Endpoints: endpoints(s)})
+			resolved.Store(true)
+			// An error means that the balancer rejects the state, such as an empty one. The
+			// next change is reported anyway.
+			_ = w.conn.UpdateState(stateOf(s))
 		}
-		pause(ctx)
+		return nil
+	})
+	if ctx.Err() == nil { // the client is closed
+		refused(err)
 	}
 }
 
-func pause(ctx context.Context) {
-	timer := time.NewTimer(watchRetry)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
+// stateOf lists the instances to send requests to twice: as endpoints, and as addresses
+// for the balancers that read only those, such as the ones built on balancer/base.
+func stateOf(s discovery.Snapshot[json.RawMessage]) resolver.State {
+	draining := func(in discovery.Instance[json.RawMessage]) bool { return in.State == discovery.Draining }
+	instances := slices.DeleteFunc(slices.Clone(s.Instances), draining)
+	if len(instances) == 0 {
+		instances = s.Instances
 	}
+	state := resolver.State{Endpoints: make([]resolver.Endpoint, 0, len(instances))}
+	for _, in := range instances {
+		attrs := attributes.New(instanceKey{}, attribute{in})
+		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: in.Addr}}, Attributes: attrs})
+		// BalancerAttributes, unlike Attributes, are not part of a connection's identity.
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.Addr, BalancerAttributes: attrs}) //nolint:staticcheck // base has nothing else
+	}
+	return state
 }
 
-// endpoints are the instances to send requests to.
-func endpoints(s discovery.Snapshot[json.RawMessage]) []resolver.Endpoint {
-	up := make([]resolver.Endpoint, 0, len(s.Instances))
-	var draining []resolver.Endpoint
-	for _, in := range s.Instances {
-		e := resolver.Endpoint{
-			Addresses:  []resolver.Address{{Addr: in.Addr}},
-			Attributes: attributes.New(instanceKey{}, attribute{in}),
-		}
-		if in.State == discovery.Draining {
-			draining = append(draining, e)
-		} else {
-			up = append(up, e)
-		}
-	}
-	if len(up) == 0 && len(draining) > 0 {
-		return draining
-	}
-	return up
+// FromAddress is [FromEndpoint] for balancers that work with addresses. The package
+// balancer/base keeps the address that it saw first, so it does not show later updates
+// of the instance.
+func FromAddress(a resolver.Address) (discovery.Instance[json.RawMessage], bool) {
+	return FromEndpoint(resolver.Endpoint{Attributes: a.BalancerAttributes}) //nolint:staticcheck // see stateOf
 }
 
 // FromEndpoint returns the instance that an endpoint stands for, and false for one

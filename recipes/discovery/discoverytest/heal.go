@@ -41,14 +41,14 @@ func testUnwatched(t *testing.T, h *harness) {
 	begin, looks, enough := time.Now(), 0, make(chan struct{})
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if _, ok := c.Req.(*pb.RangeRequest); ok {
-			if looks++; looks == 2 {
+			if looks++; looks == 5 {
 				close(enough)
 			}
 		}
 		return clienttest.Arrives
 	})
 	<-enough
-	require.Greater(t, time.Since(begin), time.Second)
+	require.Greater(t, time.Since(begin), 700*time.Millisecond, "at least 50 ms, and twice as long each time")
 	h.close(r)
 }
 

@@ -46,6 +46,7 @@ func testLife(t *testing.T, h *harness) {
 	// Without an id, each gets one of its own.
 	x, y := h.register(h.c, at("", "a:1")), h.register(h.c, at("", "a:1"))
 	require.NotEqual(t, x.ID(), y.ID())
+	require.Regexp(t, `^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, x.ID())
 	h.close(x)
 	h.close(y)
 	require.Empty(t, h.ids())
@@ -56,7 +57,7 @@ func testFormat(t *testing.T, h *harness) {
 	r := h.register(h.c, instance{Service: "api", ID: "a", Addr: "h:1", Zone: "east", Weight: 2, Meta: tags{"red"}})
 	kv, err := h.c.GetOne(h.ctx, "api/a")
 	require.NoError(t, err)
-	require.Regexp(t, `^\{"Op":0,"Addr":"h:1","Metadata":\{"Color":"red"\},"zone":"east","weight":2,"by":"[A-Z2-7]+"\}$`, string(kv.Value))
+	require.Regexp(t, `^\{"Op":0,"Addr":"h:1","Metadata":\{"Color":"red"\},"zone":"east","weight":2,"by":"[0-9a-f-]{36}"\}$`, string(kv.Value))
 	h.close(r)
 
 	// What etcd's AddEndpoint writes, with and without metadata.
@@ -190,7 +191,7 @@ func testHealth(t *testing.T, h *harness) {
 	var sick atomic.Bool
 	sick.Store(true)
 	failure := errors.New("no database")
-	health := discovery.Health{Every: time.Millisecond, Fall: 2, Check: func(context.Context) error {
+	health := discovery.Health{Every: time.Millisecond, Timeout: caseTimeout, Fall: 2, Check: func(context.Context) error {
 		if sick.Load() {
 			return failure
 		}

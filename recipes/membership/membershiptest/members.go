@@ -20,7 +20,7 @@ func testLife(t *testing.T, h *harness) {
 	kv, err := h.c.GetOne(h.ctx, "team/a")
 	require.NoError(t, err)
 	require.Equal(t, "team/a", m.Key())
-	require.Regexp(t, `^\{"meta":\{"Rack":7\},"by":"[A-Z2-7]+"\}$`, string(kv.Value))
+	require.Regexp(t, `^\{"meta":\{"Rack":7\},"by":"[0-9a-f-]{36}"\}$`, string(kv.Value))
 	own, err := h.c.Session(h.ctx)
 	require.NoError(t, err)
 	require.Equal(t, own.ID(), kv.Lease)

@@ -354,6 +354,11 @@ func testItems(t *testing.T, h *harness) {
 		require.ErrorIs(t, membership.NewPartitioner(m, bad).Run(h.ctx, nil), membership.ErrName)
 	}
 	require.ErrorIs(t, membership.NewPartitioner(m, items(1025)).Run(h.ctx, nil), membership.ErrTooManyItems)
-	require.ErrorIs(t, membership.NewPartitioner(m, []string{"read"}).Run(h.ctx, nil), lock.ErrName)
-	h.leave(m)
+	require.ErrorContains(t, membership.NewPartitioner(m, []string{"a/b"}).Run(h.ctx, nil), `"a/b" must not contain "/"`)
+
+	// The segments that other recipes reserve are items like any other.
+	l := newLedger(t)
+	p := h.partake(m, []string{"d", "g", "read", "write", "_"}, l.serve("a"))
+	l.await(h, by(5, "a"))
+	p.end()
 }

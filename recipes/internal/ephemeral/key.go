@@ -1,0 +1,296 @@
+package ephemeral
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// overtakenMax is how many times in a row the value may change while the function
+// of an Update runs. A function that itself changes the value would repeat forever.
+const overtakenMax = 100
+
+// errStale ends an update whose base value was replaced before it was stored.
+var errStale = errors.New("value has changed")
+
+// Conflict says what a Key does when another owner's key is in its place.
+type Conflict uint8
+
+// The ways to handle a conflict.
+const (
+	Fail        Conflict = iota // end with the error of Config.Taken
+	WaitAtStart                 // wait until the key is free; once it was ours, fail
+	WaitAlways                  // wait until the key is free
+)
+
+// Config describes a key.
+type Config struct {
+	Client *client.Client
+	// Session, if set, is the session that the key lives and ends with. The default
+	// is the client's own session, and the next one after a loss.
+	Session *client.Session
+	Key     string
+	// Owns, if set, reports whether a value has this owner's unique mark. Edits by
+	// others that keep the mark are adopted. Without Owns, a key is ours if it has the
+	// lease of one of our sessions, and edits are overwritten.
+	Owns     func(value []byte) bool
+	Conflict Conflict
+	// Taken returns the recipe's error for another owner's key.
+	Taken func(client.KV) error
+	// Removed is the recipe's error after Remove.
+	Removed error
+	// Changed, if set, is called with each value that an Update has stored or that was
+	// adopted. It must not block or call the Key.
+	Changed func(value []byte)
+}
+
+// Key is a key that is kept in the store. It is safe for concurrent use.
+type Key struct {
+	cfg Config
+	ctx context.Context // done when the key is no longer kept
+	end context.CancelCauseFunc
+
+	gone      chan struct{} // closed when the removal has an outcome
+	removeErr error         // readable once gone is closed
+
+	mu        sync.Mutex // protects the fields below
+	state     state
+	changed   chan struct{}      // closed and replaced when state changes
+	interrupt context.CancelFunc // tells the writer that the desired state has changed
+}
+
+// state is what callers share with the writer.
+type state struct {
+	value   []byte
+	version int     // counts Start and Set; value is unsaved while saved < version
+	hidden  bool    // the key must not exist for now
+	update  *update // replaces value once it is stored
+
+	session *client.Session // of the last attempt
+	tried   int             // version of the last attempt
+	saved   int             // version of the last attempt that succeeded
+	rev     client.Revision // mod revision of our key; zero if there is none
+	err     error           // of the last attempt
+	refused bool            // err is a response of the cluster, not an outage or a conflict
+}
+
+// update is a change of the value that is dropped if the cluster refuses it.
+type update struct {
+	value     []byte
+	uncertain bool  // an attempt to store it got no response; owned by the writer
+	err       error // the outcome; readable once it is no longer state.update
+}
+
+// Start creates the key in the background and keeps it until Remove.
+func Start(cfg Config, value []byte) *Key {
+	if cfg.Changed == nil {
+		cfg.Changed = func([]byte) {}
+	}
+	k := &Key{
+		cfg: cfg, gone: make(chan struct{}), changed: make(chan struct{}),
+		state: state{value: value, version: 1}, interrupt: func() {},
+	}
+	k.ctx, k.end = context.WithCancelCause(context.Background())
+	go (&writer{Key: k, patient: cfg.Conflict != Fail}).run()
+	return k
+}
+
+// Create is Start, but waits until the key exists. It gives up, and leaves nothing
+// behind, when ctx ends or the cluster refuses the write.
+func Create(ctx context.Context, cfg Config, value []byte) (*Key, error) {
+	if ctx.Err() != nil {
+		return nil, retry.Why(ctx)
+	}
+	k := Start(cfg, value)
+	s, err := k.await(ctx, func(s state) bool { return s.saved > 0 || s.refused })
+	if err == nil && s.saved == 0 {
+		err = s.err
+	}
+	if err != nil {
+		k.end(cfg.Removed)
+		return nil, err
+	}
+	return k, nil
+}
+
+// Context is done when the key is no longer kept. Its cause is Config.Removed, the
+// error of Config.Taken, or that of the closed client or of Config.Session.
+func (k *Key) Context() context.Context { return k.ctx }
+
+// Value returns the value that is kept.
+func (k *Key) Value() []byte {
+	s, _ := k.snapshot()
+	return s.value
+}
+
+// Status is what is known about a key.
+type Status struct {
+	Rev     client.Revision // of its last write; zero while it is not known to exist
+	Err     error           // why the store does not match the desired state
+	Ended   bool            // the key is no longer kept
+	Changed <-chan struct{} // closed when the status may have changed, unless by the end of Context
+}
+
+// Status returns the current status. It is a local call.
+func (k *Key) Status() Status {
+	s, changed := k.snapshot()
+	if k.ctx.Err() != nil {
+		return Status{Err: context.Cause(k.ctx), Ended: true}
+	}
+	return Status{Rev: s.liveRev(), Err: s.err, Changed: changed}
+}
+
+func (s state) liveRev() client.Revision {
+	if s.session == nil || s.session.Err() != nil {
+		return 0
+	}
+	return s.rev
+}
+
+// Set replaces the value with what next makes of it, and does not wait. The writer
+// keeps trying to store it, whatever the cluster responds. next runs under a lock, so
+// it must not be user code.
+func (k *Key) Set(next func(value []byte) []byte) {
+	k.desire(func(s *state) {
+		s.value = next(s.value)
+		s.version++
+		s.finish(errStale)
+	})
+}
+
+// Hide takes the key out of the store, or puts it back, and does not wait.
+func (k *Key) Hide(hidden bool) { k.desire(func(s *state) { s.hidden = hidden }) }
+
+// Wait waits until the key exists with the value of the last Set. It returns a
+// permanent error at once, while the writer keeps trying.
+func (k *Key) Wait(ctx context.Context) error {
+	start, _ := k.snapshot()
+	stored := func(s state) bool { return s.saved >= start.version && s.liveRev() != 0 }
+	s, err := k.await(ctx, func(s state) bool {
+		return stored(s) || s.tried >= start.version && s.refused && !client.IsTransient(s.err)
+	})
+	switch {
+	case k.ctx.Err() != nil:
+		return context.Cause(k.ctx)
+	case err == nil && !stored(s):
+		return s.err
+	}
+	return err
+}
+
+// Update replaces the value with what next makes of it, and returns when that is
+// stored. next runs on the calling goroutine, and again if the value changes
+// meanwhile; its error is returned unchanged. If the cluster refuses the write, the
+// previous value is kept. If ctx ends first, the update may still be applied, and the
+// error is also client.ErrUncertain.
+func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error)) error {
+	for overtaken := 0; overtaken < overtakenMax; {
+		base, err := k.await(ctx, func(s state) bool { return s.update == nil && ctx.Err() == nil && k.ctx.Err() == nil })
+		if err != nil {
+			return err
+		}
+		value, err := next(base.value)
+		if err != nil {
+			return err
+		}
+		u, proposed := &update{value: value}, false
+		k.desire(func(s *state) {
+			switch {
+			case s.update != nil: // lost the race against a concurrent Update
+				overtaken = 0
+			case !bytes.Equal(s.value, base.value):
+				overtaken++
+			default:
+				s.update, proposed = u, true
+			}
+		})
+		if !proposed {
+			continue
+		}
+		if _, err := k.await(ctx, func(s state) bool { return s.update != u }); err != nil {
+			return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+		}
+		if !errors.Is(u.err, errStale) {
+			return u.err
+		}
+	}
+	return fmt.Errorf("update key %q: %w: the value changed during each of %d calls of the function", k.cfg.Key, client.ErrConflict, overtakenMax)
+}
+
+// Remove deletes the key and returns when it is known to be gone, or its session has
+// ended. If ctx ends first, the error is also client.ErrUncertain, and the removal
+// continues until the session ends. Further calls wait for the same removal.
+func (k *Key) Remove(ctx context.Context) error {
+	k.end(k.cfg.Removed)
+	select {
+	case <-k.gone:
+		return k.removeErr
+	case <-ctx.Done():
+		return fmt.Errorf("remove key %q: %w: %w", k.cfg.Key, client.ErrUncertain, k.why(ctx))
+	}
+}
+
+// finish ends the pending update, if there is one.
+func (s *state) finish(err error) {
+	if s.update != nil {
+		s.update.err, s.update = err, nil
+	}
+}
+
+// why returns why ctx is done, and what has kept its caller waiting, if that is known.
+func (k *Key) why(ctx context.Context) error {
+	s, _ := k.snapshot()
+	if obstacle := cmp.Or(k.cfg.Client.Trouble(), s.err); obstacle != nil {
+		return fmt.Errorf("%w: %w", retry.Why(ctx), obstacle)
+	}
+	return retry.Why(ctx)
+}
+
+func (k *Key) snapshot() (s state, changed <-chan struct{}) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state, k.changed
+}
+
+// edit changes the state and wakes the callers that wait for it.
+func (k *Key) edit(f func(*state)) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	f(&k.state)
+	close(k.changed)
+	k.changed = make(chan struct{})
+}
+
+// desire changes the desired state and wakes the writer.
+func (k *Key) desire(f func(*state)) {
+	k.edit(func(s *state) {
+		f(s)
+		k.interrupt()
+	})
+}
+
+// await waits until the state satisfies ok, ctx ends, or the key is no longer kept.
+func (k *Key) await(ctx context.Context, ok func(state) bool) (state, error) {
+	for {
+		s, changed := k.snapshot()
+		switch {
+		case ok(s):
+			return s, nil
+		case k.ctx.Err() != nil:
+			return s, context.Cause(k.ctx)
+		case ctx.Err() != nil:
+			return s, k.why(ctx)
+		}
+		select {
+		case <-changed:
+		case <-k.ctx.Done():
+		case <-ctx.Done():
+		}
+	}
+}
