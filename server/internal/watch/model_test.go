@@ -73,7 +73,6 @@ func (m *model) complete(t require.TestingT, sh *shadow, to int64) {
 			require.Less(t, c.rev-1, m.machine.CompactRevision(), "the previous version may be missing only when compacted")
 			m.seen["previous version compacted"]++
 		default:
-			require.Greater(t, c.rev, m.hub.latest.Load().compact, "a compacted previous version was delivered")
 			require.True(t, proto.Equal(c.prev, got.PrevKv), "got %v, want %v", got.PrevKv, c.prev)
 		}
 	}
@@ -217,8 +216,14 @@ func (m *model) act(t *rapid.T, action string) {
 			}
 		}
 		before := m.hub.live.size
+		compacted := m.machine.CompactRevision()
 		_, err := s.Step(&s.sink)
 		require.NoError(t, err)
+		for _, r := range s.sink.responses {
+			for _, e := range r.events {
+				require.False(t, e.PrevKv != nil && e.Kv.ModRevision <= compacted, "a compacted previous version was sent")
+			}
+		}
 		m.archive.during = nil
 		if m.hub.live.size < before {
 			m.seen["lagged again"]++
