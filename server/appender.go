@@ -39,7 +39,9 @@ type appender struct {
 	// release is the index up to which the log may be cut, set by the keeper.
 	release  atomic.Uint64
 	released uint64 // protected by busy
-	disk     diskWatch
+	// retain is how many bytes of the WAL stay for followers although they may be cut.
+	retain atomic.Int64
+	disk   diskWatch
 	// later is a hard state that is to be written with the next batch.
 	later atomic.Pointer[raftpb.HardState]
 }
@@ -82,25 +84,10 @@ func (a *appender) nudge() {
 	}
 }
 
-// eager tells who brought work that he may write it himself: the disk is not slow,
-// there is no checkpoint to install, which may take seconds, and if a leader's other
-// business would wait, then for a moment only.
-func (a *appender) eager(w writes) bool {
-	return w != writesNot && a.disk.quick() && (w == writesAll && !a.inbox.has(checkpoints) || a.inbox.only(light))
-}
-
-func checkpoints(w *replica.Append) bool { return w.Snapshot != nil }
-
-// lightBytes is how large entries may be that are written by a leader's reader.
-const lightBytes = 32 << 10
-
-// light tells what is written in little more time than nothing.
-func light(w *replica.Append) bool {
-	n := 0
-	for _, e := range w.Entries {
-		n += len(e.GetData())
-	}
-	return n <= lightBytes && !checkpoints(w)
+// eager reports whether a peer's reader may write what waits itself: the disk is
+// quick, and there is no checkpoint to install, which may take seconds.
+func (a *appender) eager() bool {
+	return a.disk.quick() && !a.inbox.has(func(w *replica.Append) bool { return w.Snapshot != nil })
 }
 
 // turn writes what waits. The caller holds busy.
@@ -131,7 +118,7 @@ func (a *appender) cut() error {
 		return nil
 	}
 	a.released = index
-	return a.log.Release(index)
+	return a.log.ReleaseBeyond(index, a.retain.Load())
 }
 
 // append makes work durable, in order, and reports it. A snapshot divides the
@@ -172,11 +159,40 @@ func (a *appender) appendGroup(work []*replica.Append) error {
 		sync = sync || w.Sync
 	}
 	// There may be nothing to write, but something that was written before to sync.
-	if err := a.write(b, sync); err != nil {
+	if err := a.writeInParts(b, sync); err != nil {
 		return err
 	}
 	a.synced(work)
 	return nil
+}
+
+// batchBytesMax limits the entries of one WAL batch, unless one alone is larger. What
+// gathers behind a slow sync may be more than the WAL takes at once.
+const batchBytesMax = 16 << 20
+
+// writeInParts writes b as one batch, or as several if it is large. Each has the hard
+// state, with a commit index that is not above its entries.
+func (a *appender) writeInParts(b wal.Batch, sync bool) error {
+	for {
+		n, bytes := 0, 0
+		for ; n < len(b.Entries); n++ {
+			if bytes += len(b.Entries[n].GetData()); n > 0 && bytes > batchBytesMax {
+				break
+			}
+		}
+		if n == len(b.Entries) {
+			return a.write(b, sync)
+		}
+		part := wal.Batch{Reset: b.Reset, Entries: b.Entries[:n]}
+		if hs := b.HardState; hs != nil {
+			commit := min(hs.GetCommit(), b.Entries[n-1].GetIndex())
+			part.HardState = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: &commit}
+		}
+		if err := a.write(part, true); err != nil {
+			return err
+		}
+		b.Reset, b.Entries = nil, b.Entries[n:]
+	}
 }
 
 // appendSnapshot installs a received checkpoint. The order makes every crash
@@ -196,7 +212,7 @@ func (a *appender) appendSnapshot(w *replica.Append) error {
 		Entries:   w.Entries,
 		HardState: w.HardState,
 	}
-	if err := a.write(b, true); err != nil {
+	if err := a.writeInParts(b, true); err != nil {
 		return err
 	}
 	a.synced([]*replica.Append{w})

@@ -2,7 +2,6 @@ package server
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
@@ -12,35 +11,37 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// Who brought work to a leader may write it himself if it is little and the disk
-// is quick; a follower's reader if the disk is.
+// A peer's reader writes the WAL itself only if that is quick.
 func TestWhoWrites(t *testing.T) {
-	entry := func(bytes int) *replica.Append {
-		return &replica.Append{Entries: []*raftpb.Entry{{Data: make([]byte, bytes)}}}
+	a := &appender{inbox: newMailbox[*replica.Append]()}
+	a.inbox.add(&replica.Append{Entries: []*raftpb.Entry{{}}})
+	require.True(t, a.eager())
+	a.disk.last.Store(int64(quickSync))
+	require.False(t, a.eager(), "a slow disk")
+	a.disk.last.Store(0)
+	a.inbox.add(&replica.Append{Snapshot: &raftpb.Snapshot{}})
+	require.False(t, a.eager(), "a checkpoint")
+}
+
+// What gathers behind a slow sync is written in parts that the WAL takes.
+func TestLargeAppendsAreSplit(t *testing.T) {
+	config := wal.Config{Dir: t.TempDir(), Inline: true}
+	log, err := wal.Create(config, wal.Base{})
+	require.NoError(t, err)
+	w := &replica.Append{HardState: &raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(3))}, Sync: true}
+	for i := range uint64(3) {
+		w.Entries = append(w.Entries, &raftpb.Entry{Index: new(i + 1), Term: new(uint64(1)), Data: make([]byte, batchBytesMax/2)})
 	}
-	for name, test := range map[string]struct {
-		work       []*replica.Append
-		sync       time.Duration
-		light, all bool
-	}{
-		"nothing":       {all: true},
-		"a small entry": {work: []*replica.Append{entry(100)}, light: true, all: true},
-		"a large entry": {work: []*replica.Append{entry(lightBytes + 1)}, all: true},
-		"several":       {work: []*replica.Append{entry(1), entry(1)}, all: true},
-		"a checkpoint":  {work: []*replica.Append{{Snapshot: &raftpb.Snapshot{}}}},
-		"a slow disk":   {work: []*replica.Append{entry(100)}, sync: quickSync},
-	} {
-		t.Run(name, func(t *testing.T) {
-			a := &appender{inbox: newMailbox[*replica.Append]()}
-			for _, w := range test.work {
-				a.inbox.add(w)
-			}
-			a.disk.last.Store(int64(test.sync))
-			require.False(t, a.eager(writesNot))
-			require.Equal(t, test.light, a.eager(writesLight))
-			require.Equal(t, test.all, a.eager(writesAll))
-		})
-	}
+	a := &appender{log: log, synced: func([]*replica.Append) {}}
+	require.NoError(t, a.append([]*replica.Append{w}))
+	require.EqualValues(t, 2, log.Stats().Appends)
+	require.NoError(t, log.Close())
+
+	log, found, err := wal.Open(config)
+	require.NoError(t, err)
+	require.Len(t, found.Entries, 3)
+	require.EqualValues(t, 3, found.HardState.GetCommit())
+	require.NoError(t, log.Close())
 }
 
 // A nudge wakes the appender's goroutine unless somebody writes, who looks again.

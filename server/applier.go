@@ -139,10 +139,14 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	defer d.done()
 	commands, err := d.decode(w)
 	if err == nil {
-		if !a.short(commands) {
+		if !a.store.mu.TryLock() {
 			return false
 		}
-		err = a.applyDecoded(w, commands, later)
+		if !a.short(commands) {
+			a.store.mu.Unlock()
+			return false
+		}
+		err = a.applyAndUnlock(w, commands, later)
 	}
 	if err != nil {
 		a.failed = true
@@ -182,7 +186,7 @@ const shortOps = 512
 
 // short reports whether applying the commands is sure to take little time: each
 // touches single keys, or reads a range that has few. Any other may visit every
-// key there is. The caller holds busy.
+// key there is. The caller holds busy and the store's lock.
 func (a *applier) short(entries [][]state.Command) bool {
 	ops, keys := shortOps, shortKeys
 	for _, commands := range entries {
@@ -237,7 +241,7 @@ func (a *applier) shortRange(r *pb.RangeRequest, keys *int) bool {
 
 func (a *applier) fewKeys(key, rangeEnd []byte, keys *int) bool {
 	if len(rangeEnd) > 0 {
-		a.store.with(func(m *state.Machine) { *keys -= m.CountTo(*keys, key, rangeEnd) })
+		*keys -= a.store.machine.CountTo(*keys, key, rangeEnd)
 	}
 	return *keys > 0
 }
@@ -280,11 +284,17 @@ func (a *applier) applyPart(w *replica.Apply) error {
 }
 
 func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, later *completions) error {
+	a.store.mu.Lock()
+	return a.applyAndUnlock(w, commands, later)
+}
+
+// applyAndUnlock is called with the store's lock held, and releases it before it
+// publishes the batch.
+func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, later *completions) error {
 	answers := a.answers[:0]
 	var info batchInfo
 	s := a.store
 	began := time.Now()
-	s.mu.Lock()
 	m := s.machine
 	for i := range w.Entries {
 		e := &w.Entries[i]
@@ -341,6 +351,7 @@ func (a *applier) sweep() {
 	a.store.with(func(m *state.Machine) {
 		more = m.Sweep(sweepSlice)
 		compact = m.CompactRevision()
+		a.store.publishTotals()
 	})
 	if more {
 		return

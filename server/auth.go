@@ -69,6 +69,11 @@ func (b backend) ScanLease(id int64, fn func(key string) bool) {
 	b.store.with(func(m *state.Machine) { m.ScanLease(id, fn) })
 }
 
+// TryScanLease implements rpc.Async.
+func (b backend) TryScanLease(id int64, fn func(key string) bool) bool {
+	return b.store.tryWith(func(m *state.Machine) { m.ScanLease(id, fn) })
+}
+
 // ScanLeases implements state.Leases.
 func (b backend) ScanLeases(fn func(key string) bool) {
 	b.store.with(func(m *state.Machine) { m.ScanLeases(fn) })

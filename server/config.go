@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
@@ -245,7 +246,7 @@ func (c Config) Validate() error {
 // request that may be configured: it must fit a log entry and a peer's message.
 const (
 	listenersMax    = 16
-	requestBytesMax = 64 << 20
+	requestBytesMax = peer.MaxCommandBytes
 )
 
 func checkURL(raw string) error {

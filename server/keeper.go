@@ -133,6 +133,7 @@ func (k *keeper) save() error {
 	k.s.store.with(func(m *state.Machine) { m.Archived(changes.Revision) })
 	at := replica.Snapshot{Index: changes.Index, Term: changes.Term, ConfState: conf}
 	k.s.loop.do(func(r *replica.Replica) { r.Checkpointed(at) })
+	k.s.appender.retain.Store(walRetention(k.s.liveBytes.Load(), len(conf.GetVoters())+len(conf.GetLearners())))
 	k.s.appender.release.Store(at.Index)
 	return nil
 }
@@ -201,9 +202,6 @@ func (k *keeper) snapshot() (*checkpoint.Snapshot, error) {
 	return k.store.Snapshot()
 }
 
-// size returns the bytes of the checkpoint file and those of it in use.
-func (k *keeper) size() (total, inUse int64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.store.Size()
-}
+// size returns the bytes of the checkpoint file and those of it in use. It does not
+// wait for a checkpoint that is being written.
+func (k *keeper) size() (total, inUse int64) { return k.store.Size() }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -11,40 +12,70 @@ import (
 
 // leadership tells who leads, and wakes those who wait for a change.
 type leadership struct {
-	mu      sync.Mutex // protects the fields below
-	changed chan struct{}
-	// absent is closed by timer once there has been no leader for patience. The
-	// next leader then puts a new one in its place, so whoever holds a channel
-	// hears of the first long absence since he asked.
+	// contact is set when a peer's message arrives while there is no leader.
+	contact atomic.Bool
+
+	mu      sync.Mutex      // protects the fields below
+	current context.Context // ends at the next change of leader
+	change  context.CancelFunc
+	// absent is closed once there has been no leader for long. The next leader
+	// replaces it, so the holder of a channel hears of the first long absence since it
+	// asked.
 	absent   chan struct{}
 	timer    *time.Timer // nil while there is a leader
 	patience time.Duration
 }
 
-// leaderlessTimeouts is how many election timeouts without a leader end the
-// streams of clients that require one, as in etcd.
-const leaderlessTimeouts = 3
+const (
+	// leaderlessTimeouts is how many election timeouts without a leader end the
+	// streams of clients that require one, as in etcd.
+	leaderlessTimeouts = 3
+	// electionPatience extends that wait, to etcd's at its defaults, while peers are
+	// heard from: the member is then not cut off, but part of a slow election.
+	electionPatience = 3 * time.Second
+)
 
 func (l *leadership) init(patience time.Duration) {
-	l.changed, l.absent = make(chan struct{}), make(chan struct{})
-	l.patience = patience
+	l.current, l.change = context.WithCancel(context.Background())
+	l.absent, l.patience = make(chan struct{}), patience
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.lost()
 }
 
-// lost starts the wait for a leader; the caller holds mu, or is alone.
+// lost starts the wait for a leader; the caller holds mu.
 func (l *leadership) lost() {
-	if l.timer == nil {
-		absent := l.absent
-		l.timer = time.AfterFunc(l.patience, func() { close(absent) })
+	if l.timer != nil {
+		return
 	}
+	l.contact.Store(false)
+	since := time.Now()
+	var timer *time.Timer
+	timer = time.AfterFunc(l.patience, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		switch {
+		case l.timer != timer: // a leader was found meanwhile
+		case l.contact.Swap(false) && time.Since(since) < electionPatience:
+			timer.Reset(min(l.patience, electionPatience-time.Since(since)))
+		default:
+			close(l.absent)
+		}
+	})
+	l.timer = timer
 }
 
 // found ends it; the caller holds mu.
 func (l *leadership) found() {
-	if l.timer != nil && !l.timer.Stop() {
-		l.absent = make(chan struct{})
+	if l.timer != nil {
+		l.timer.Stop()
+		l.timer = nil
 	}
-	l.timer = nil
+	select {
+	case <-l.absent:
+		l.absent = make(chan struct{})
+	default:
+	}
 }
 
 // absence returns a channel that is closed once there has been no leader for
@@ -93,15 +124,18 @@ func (s *Server) leaderChanged(st replica.Status) {
 	} else {
 		l.found()
 	}
-	close(l.changed)
-	l.changed = make(chan struct{})
+	l.change()
+	l.current, l.change = context.WithCancel(context.Background())
 }
 
 // watch returns a channel that is closed at the next change of leader.
-func (l *leadership) watch() <-chan struct{} {
+func (l *leadership) watch() <-chan struct{} { return l.tenure().Done() }
+
+// tenure returns a context that ends at the next change of leader.
+func (l *leadership) tenure() context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.changed
+	return l.current
 }
 
 // WaitLeader returns the id of the member that leads, once one does.

@@ -29,25 +29,47 @@ func TestAbsenceOfALeader(t *testing.T) {
 			time.Sleep(d) // virtual
 			synctest.Wait()
 		}
+		locked := func(f func()) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			f()
+		}
 		first := l.absence()
 		pass(patience - time.Millisecond)
 		require.False(t, closed(first))
-		l.found()
+		locked(l.found)
 		pass(time.Hour)
 		require.False(t, closed(first), "there is a leader")
 
-		l.lost()
+		locked(l.lost)
 		pass(time.Second)
-		l.lost()
+		locked(l.lost)
 		pass(2 * time.Second)
 		require.True(t, closed(first), "a second word of the loss does not start the wait anew")
 		require.True(t, closed(l.absence()))
 
-		l.found()
+		locked(l.found)
 		second := l.absence()
 		require.False(t, closed(second))
-		l.lost()
+		locked(l.lost)
 		pass(patience)
 		require.True(t, closed(second))
+	})
+}
+
+// A slow election does not end the streams that require a leader, but one that never
+// ends does.
+func TestAbsenceDuringAnElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const step = 100 * time.Millisecond
+		var l leadership
+		l.init(6 * step)
+		defer l.close()
+		began := time.Now()
+		for absent := l.absence(); !closed(absent); synctest.Wait() {
+			l.contact.Store(true)
+			time.Sleep(step) // virtual
+		}
+		require.Equal(t, electionPatience, time.Since(began))
 	})
 }

@@ -27,6 +27,9 @@ import (
 // other (replica.Proposal.Term; etcd #12528, #15247: a leader that was paused and deposed revoked leases that its
 // successor had renewed). And a lease that is once proposed for expiry is not
 // renewed any more (etcd #20615).
+//
+// Expiry does not wait for this member's disk or applier, so a renewal must not
+// either: it needs the quorum only.
 type lessor struct {
 	s   *Server
 	log *slog.Logger
@@ -141,49 +144,79 @@ func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 // errNotLeading: this member can not answer for leases now.
 var errNotLeading = errors.New("not leading")
 
+// applyGrace is how long a renewal waits for the applier before it is answered from the
+// clock alone. The wait makes a renewal see a revocation that another member has
+// already acknowledged.
+const applyGrace = 100 * time.Millisecond
+
 // renew gives leases their full TTL again if this member leads and a quorum
 // confirms it after the call began. A ttl of 0 says that the lease is gone.
 func (l *lessor) renew(ctx context.Context, ids []int64) ([]time.Duration, error) {
 	ttls := make([]time.Duration, len(ids))
-	err := l.confirmed(ctx, func(now time.Time) {
+	unknown := 0
+	extend := func(now time.Time) {
+		unknown = 0
 		for i, id := range ids {
-			if ttl, ok := l.clock.Renew(id, now); ok {
-				l.s.meters.renewed.Add(1)
-				ttls[i] = ttl
+			var ok bool
+			if ttls[i], ok = l.clock.Renew(id, now); !ok {
+				if _, expiring := l.clock.Remaining(id, now); !expiring {
+					unknown++
+				}
 			}
 		}
-	})
-	return ttls, err
+	}
+	// The leases are extended at once, so that none expires while the quorum is asked.
+	term, err := l.withClock(0, extend)
+	if err != nil {
+		return nil, err
+	}
+	index, err := l.s.confirmQuorum(ctx)
+	if err != nil {
+		return nil, err
+	}
+	applied := l.s.store.awaitApplied(ctx, index, applyGrace)
+	if _, err = l.withClock(term, extend); err == nil && unknown > 0 && !applied {
+		// The grant of an unknown lease may be among the entries that are not applied.
+		if !l.s.store.awaitApplied(ctx, index, l.s.requestTimeout) {
+			return nil, rpc.ErrTimeout
+		}
+		_, err = l.withClock(term, extend)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, ttl := range ttls {
+		if ttl > 0 {
+			l.s.meters.renewed.Add(1)
+		}
+	}
+	return ttls, nil
 }
 
-// remaining tells what is left of a lease, under the same condition as renew.
+// remaining tells what is left of a lease, once a quorum has confirmed that this member
+// leads and all that was committed is applied.
 func (l *lessor) remaining(ctx context.Context, id int64) (left time.Duration, known bool, err error) {
-	err = l.confirmed(ctx, func(now time.Time) {
-		left, known = l.clock.Remaining(id, now)
-	})
+	term, err := l.withClock(0, func(time.Time) {})
+	if err == nil {
+		err = l.s.confirm(ctx)
+	}
+	if err == nil {
+		_, err = l.withClock(term, func(now time.Time) { left, known = l.clock.Remaining(id, now) })
+	}
 	return left, known, err
 }
 
-// confirmed runs f on the clock if this member leads throughout a round of
-// confirmation by a quorum. The term is compared before and after: the round
-// may have been answered by another leader once this one was deposed.
-func (l *lessor) confirmed(ctx context.Context, f func(now time.Time)) error {
-	l.mu.Lock()
-	term, ready := l.term, l.ready
-	l.mu.Unlock()
-	if !ready {
-		return errNotLeading
-	}
-	if err := l.s.confirm(ctx); err != nil {
-		return err
-	}
+// withClock runs f on the clock if this member leads in the given term, or in any if that
+// is 0, and returns the term. Callers compare the term before and after a confirmation,
+// which another leader may have given once this one was deposed.
+func (l *lessor) withClock(term uint64, f func(now time.Time)) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.term != term {
-		return errNotLeading
+	if !l.ready || term != 0 && term != l.term {
+		return 0, errNotLeading
 	}
 	f(time.Now())
-	return nil
+	return l.term, nil
 }
 
 // Methods of the peers' Call: what a follower asks its leader.
@@ -277,7 +310,12 @@ func (s *Server) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, 
 	}
 }
 
+// askOnce asks the present leader, and gives up when another takes over: the old one may
+// be stalled or cut off.
 func (s *Server) askOnce(ctx context.Context, method byte, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.leadership.tenure(), cancel)()
 	switch leader := s.leader.Load(); leader {
 	case 0:
 		return nil, rpc.ErrNoLeader

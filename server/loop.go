@@ -66,6 +66,7 @@ type outputs struct {
 	applier  *applier
 	store    *store
 	send     func([]*raftpb.Message)
+	load     func(*replica.Load)  // must not wait for the disk
 	changed  func(replica.Status) // leader, term or role changed
 	woke     func() bool          // streams were given events since the last call
 	watched  func() bool          // somebody waits for this member's events
@@ -75,6 +76,7 @@ type outputs struct {
 type input struct {
 	propose  *waiter
 	read     *outcome
+	check    *quorumCheck
 	message  *raftpb.Message
 	appended *replica.Append
 	applied  *replica.Apply
@@ -166,10 +168,10 @@ func (l *loop) enter(in input, leave bool) error {
 // do runs f on the replica in a later turn. The caller may hold any lock.
 func (l *loop) do(f func(r *replica.Replica)) { l.inbox.put(input{do: f}) }
 
-// step hands over what came from a peer at once. It may also write to the log, as
-// far as write says, and so wait for the disk. The caller must not hold a lock that
-// a turn needs.
-func (l *loop) step(messages []*raftpb.Message, write writes) {
+// step hands over what came from a peer at once. With write set it may also write to
+// the WAL, and so wait for the disk. The caller must not hold a lock that a turn
+// needs.
+func (l *loop) step(messages []*raftpb.Message, write bool) {
 	for _, m := range messages {
 		l.inbox.add(input{message: m})
 	}
@@ -187,25 +189,16 @@ func (l *loop) appended(work []*replica.Append) {
 // help takes a turn unless somebody is at it. No input is left behind: one that
 // was added while another goroutine had the turn is seen by that goroutine
 // after it has let go of owner, because it was added before TryLock failed.
-func (l *loop) help() { l.takeTurn(writesNot) }
+func (l *loop) help() { l.takeTurn(false) }
 
-// writes is what somebody who takes a turn may write to the log himself.
-type writes int
-
-const (
-	writesNot   writes = iota
-	writesLight        // a little: a leader's reader
-	writesAll          // a follower's reader
-)
-
-func (l *loop) takeTurn(write writes) {
+func (l *loop) takeTurn(write bool) {
 	if !l.owner.TryLock() {
 		return
 	}
 	later := l.turn()
 	l.owner.Unlock()
 	l.inbox.rouse()
-	eager := l.out.appender.eager(write)
+	eager := write && l.out.appender.eager()
 	if !eager {
 		l.out.appender.nudge()
 	}
@@ -221,7 +214,7 @@ func (l *loop) takeTurn(write writes) {
 // helpIfDue is help for those who only may have brought something.
 func (l *loop) helpIfDue() {
 	if l.inbox.isDue() {
-		l.takeTurn(writesLight)
+		l.help()
 	}
 }
 
@@ -353,7 +346,7 @@ func (l *loop) feed(in *input) {
 	switch {
 	case in.propose != nil:
 		l.waiting.Add(-1)
-		if in.propose.abandoned() { // while this member was suspended, say: the rest of its input tells
+		if in.propose.Abandoned() { // while this member was suspended, say: the rest of its input tells
 			in.propose.finish(nil, errStale, l.later)
 			return
 		}
@@ -362,11 +355,9 @@ func (l *loop) feed(in *input) {
 			in.propose.finish(nil, rpc.ErrTooManyRequests, l.later)
 		}
 	case in.read != nil:
-		l.waiting.Add(-1)
-		l.waits.add(in.read, l.ticks+l.patience)
-		if err := l.r.Read(in.read); err != nil {
-			in.read.finish(nil, rpc.ErrTooManyRequests, l.later)
-		}
+		l.startRead(in.read, l.r.Read(in.read))
+	case in.check != nil:
+		l.startRead(&in.check.outcome, l.r.Read(in.check))
 	case in.message != nil:
 		if err := l.r.Step(in.message); err != nil {
 			l.log.Debug("peer's message refused", "type", in.message.GetType(), "from", in.message.GetFrom(), "err", err)
@@ -379,6 +370,32 @@ func (l *loop) feed(in *input) {
 		l.r.Applied(in.applied)
 	case in.do != nil:
 		in.do(l.r)
+	}
+}
+
+// startRead keeps the deadline of a read that the replica has taken, or refused.
+func (l *loop) startRead(o *outcome, refused error) {
+	l.waiting.Add(-1)
+	l.waits.add(o, l.ticks+l.patience)
+	if refused != nil {
+		o.finish(nil, rpc.ErrTooManyRequests, l.later)
+	}
+}
+
+// confirmed finishes the quorum checks among the reads. The others go on once the
+// index is applied.
+func (l *loop) confirmed(reads replica.Reads) {
+	rest := reads.Values[:0]
+	for _, v := range reads.Values {
+		if check, ok := v.(*quorumCheck); ok {
+			check.index = reads.Index
+			check.finish(nil, nil, l.later)
+		} else {
+			rest = append(rest, v)
+		}
+	}
+	if len(rest) > 0 {
+		l.out.store.wake(reads.Index, rest, l.later)
 	}
 }
 
@@ -408,7 +425,10 @@ func (l *loop) work() {
 			l.apply(w.Apply)
 		}
 		for _, reads := range w.Reads {
-			l.out.store.wake(reads.Index, reads.Values, l.later)
+			l.confirmed(reads)
+		}
+		for _, load := range w.Loads {
+			l.out.load(load)
 		}
 		for _, p := range w.Retry {
 			l.retry(p)
@@ -453,7 +473,7 @@ func (l *loop) append(a *replica.Append) {
 func (l *loop) retry(p *replica.Proposal) {
 	w := p.Value.(*waiter)
 	switch {
-	case w.abandoned():
+	case w.Abandoned():
 		w.finish(nil, errStale, l.later) // which nobody reads, but it frees what is kept for the call
 	case w.once:
 		w.finish(nil, errStale, l.later)

@@ -67,13 +67,6 @@ func (m *mailbox[T]) empty() bool {
 	return len(m.items) == 0
 }
 
-// only reports whether one thing waits, for which f is true.
-func (m *mailbox[T]) only(f func(T) bool) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.items) == 1 && f(m.items[0])
-}
-
 // has reports whether something waits for which f is true.
 func (m *mailbox[T]) has(f func(T) bool) bool {
 	m.mu.Lock()

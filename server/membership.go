@@ -269,7 +269,7 @@ func membersOf(r any, err error) ([]*pb.Member, error) {
 // all the same.
 func (s *Server) deposeLeader(ctx context.Context, leader uint64) {
 	if s.leading() {
-		s.handOver(ctx)
+		s.handOver(ctx, "the member is being removed")
 		return
 	}
 	if s.learner.Load() {

@@ -119,7 +119,7 @@ func (s *Server) collectRaft(e web.Emitter) {
 	case <-s.stopped.Done():
 		return
 	}
-	learner := webNode{backend{s}}.Learner()
+	learner := s.learner.Load()
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.HasLeader()))
 	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.leading()))
 	e.Gauge("etcd_server_is_learner", "Whether the member has no vote.", flag(learner))
@@ -138,13 +138,9 @@ func (s *Server) collectRaft(e web.Emitter) {
 }
 
 func (s *Server) collectStore(e web.Emitter) {
-	var size state.Size
-	var counts state.Counts
-	var leases int
-	var auth uint64
-	s.store.with(func(m *state.Machine) {
-		size, counts, leases, auth = m.Size(), m.Counts(), m.LeaseCount(), m.Auth().Revision()
-	})
+	totals := s.store.totals()
+	size, counts := totals.size, totals.counts
+	leases, auth := s.leaseCount.Load(), backend{s}.Auth().Revision()
 	total, used := s.keeper.size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
@@ -189,7 +185,10 @@ func (s *Server) collectWatches(e web.Emitter) {
 func (s *Server) collectPeers(e web.Emitter) {
 	p := s.peers.Stats()
 	me := hex(s.identity.MemberID)
-	for _, m := range (backend{s}).Members() {
+	s.rosterMu.Lock()
+	members := s.roster.members
+	s.rosterMu.Unlock()
+	for _, m := range members {
 		if m.ID == s.identity.MemberID {
 			continue
 		}

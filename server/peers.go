@@ -23,19 +23,13 @@ type peerHandler struct{ s *Server }
 
 var _ peer.Handler = peerHandler{}
 
-// Messages has the reader of entries, and of proposals if there are few, write
-// them to the log itself.
+// Messages lets the reader of a leader's bulk connection write the entries to the WAL
+// itself: only further entries wait behind it. No other reader waits for the disk.
 func (h peerHandler) Messages(_ uint64, ms []*raftpb.Message, more bool) {
-	write := writesNot
-	if !more {
-		switch ms[len(ms)-1].GetType() {
-		case raftpb.MsgApp:
-			write = writesAll
-		case raftpb.MsgProp:
-			write = writesLight
-		}
+	if !h.s.HasLeader() {
+		h.s.leadership.contact.Store(true)
 	}
-	h.s.loop.step(ms, write)
+	h.s.loop.step(ms, !more && ms[len(ms)-1].GetType() == raftpb.MsgApp)
 }
 
 // Unreachable tells the replica that messages to a peer may be lost, so that
@@ -85,7 +79,7 @@ func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error
 		return fmt.Errorf("receive checkpoint %d from %s: %w", index, hex(from), err)
 	}
 	h.s.log.Info("checkpoint received", "from", hex(from), "index", index, "path", path)
-	h.s.loop.step([]*raftpb.Message{m}, writesNot)
+	h.s.loop.step([]*raftpb.Message{m}, false)
 	if st, err := h.s.status(h.s.stopped); err == nil && st.Restored < index {
 		h.s.snapshots.forget(index) // entries came first, or another leader
 	}

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -77,12 +78,20 @@ func (b backend) propose(c state.Command, to rpc.Completion) (*waiter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode command: %w", err)
 	}
-	if len(data) > s.cfg.MaxRequestBytes {
+	if len(data) > s.commandLimit() {
 		return nil, rpc.ErrRequestTooLarge
 	}
 	w := newWaiter(c, data, to)
 	w.proposal.Change, w.proposal.Patient = confChange(c), s.patient(c)
 	return w, s.loop.propose(w)
+}
+
+// commandLimit is the size of the largest command that every member can receive.
+func (s *Server) commandLimit() int {
+	if s.clusterVersion() < state.ClusterVersion2 {
+		return min(s.cfg.MaxRequestBytes, peer.MaxCommandBytesV1)
+	}
+	return s.cfg.MaxRequestBytes
 }
 
 // patient reports whether c takes a place in a line behind a holder and at least
@@ -120,6 +129,15 @@ func (b backend) View() *state.View {
 	return b.store.view()
 }
 
+// TryView implements rpc.Async.
+func (b backend) TryView() (*state.View, bool) {
+	view, ok := b.store.tryView()
+	if ok {
+		b.meters.reads.Add(1)
+	}
+	return view, ok
+}
+
 // FillHeader completes a response header.
 func (b backend) FillHeader(h *pb.ResponseHeader) {
 	h.ClusterId, h.MemberId = b.identity.ClusterID, b.identity.MemberID
@@ -152,4 +170,17 @@ func (s *Server) confirm(ctx context.Context) error {
 		return err
 	}
 	return r.await(ctx)
+}
+
+// confirmQuorum is confirm without the wait for this member's disk and applier. It
+// returns the index that confirm would wait for.
+func (s *Server) confirmQuorum(ctx context.Context) (index uint64, err error) {
+	r := &quorumCheck{outcome: newOutcome(nil)}
+	if err := s.loop.enter(input{check: r}, false); err != nil {
+		return 0, err
+	}
+	if err := r.await(ctx); err != nil {
+		return 0, err
+	}
+	return r.index, nil
 }

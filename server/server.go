@@ -37,6 +37,7 @@ type Server struct {
 	store     *store
 	loop      *loop
 	appender  *appender
+	walReader *walReader
 	applier   *applier
 	keeper    *keeper
 	lessor    *lessor
@@ -71,6 +72,7 @@ type gauges struct {
 	liveBytes, historyBytes, leaseCount atomic.Int64
 	liveAtAlarm                         atomic.Int64 // liveBytes when the NOSPACE alarm came on
 	leadership                          leadership
+	commits                             commitMonitor
 	installed                           atomic.Int64 // received checkpoints
 	belonging
 	alarmsOn              atomic.Pointer[[]state.Alarm]
@@ -225,9 +227,10 @@ func (s *Server) assemble(rec recovered) error {
 		applied: func(a *replica.Apply) { s.loop.inbox.leave(input{applied: a}) }, took: s.meters.applyTook,
 		fail: s.fail, stop: s.halt, done: make(chan struct{}),
 	}
+	s.walReader = s.newWALReader(rec.log)
 	s.loop = newLoop(r, outputs{
 		appender: s.appender, applier: s.applier, store: s.store,
-		send: s.peers.Send, changed: s.leaderChanged,
+		send: s.peers.Send, load: s.walReader.inbox.put, changed: s.leaderChanged,
 		watched: func() bool { return s.hub.Stats().Watchers > 0 }, woke: func() bool { return s.hub.Woke() },
 	}, s.cfg.HeartbeatInterval/ticksPerHeartbeat, s.log)
 	s.loop.slowAfter = s.cfg.Checks.slowDisk
@@ -246,22 +249,27 @@ func (s *Server) assemble(rec recovered) error {
 // all.
 const ticksPerHeartbeat = 2
 
+// electionBackoffMax is the election timeout up to which failed elections double it.
+const electionBackoffMax = 3200 * time.Millisecond
+
 func (s *Server) newReplica(rec recovered) (*replica.Replica, error) {
 	var origin [8]byte
 	if _, err := rand.Read(origin[:]); err != nil {
 		return nil, err
 	}
 	return replica.New(replica.Config{
-		ID:             rec.identity.MemberID,
-		Origin:         binary.BigEndian.Uint64(origin[:]),
-		ElectionTicks:  int(s.cfg.ElectionTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
-		HeartbeatTicks: ticksPerHeartbeat,
-		Log:            rec.replica,
-		MaxLogBytes:    catchUpBytes,
-		PatienceTicks:  int(s.requestTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
-		BusyAppends:    max(2, int(2*s.cfg.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
-		Applied:        rec.applied,
-		Logger:         newRaftLogger(s.log),
+		ID:              rec.identity.MemberID,
+		Origin:          binary.BigEndian.Uint64(origin[:]),
+		ElectionTicks:   int(s.cfg.ElectionTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
+		HeartbeatTicks:  ticksPerHeartbeat,
+		ElectionBackoff: int(electionBackoffMax / s.cfg.ElectionTimeout),
+		CatchUpFromWAL:  true,
+		Log:             rec.replica,
+		MaxLogBytes:     catchUpBytes,
+		PatienceTicks:   int(s.requestTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
+		BusyAppends:     max(2, int(2*s.cfg.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
+		Applied:         rec.applied,
+		Logger:          newRaftLogger(s.log),
 	})
 }
 
@@ -270,7 +278,7 @@ func (s *Server) newReplica(rec recovered) (*replica.Replica, error) {
 const windowBytes = 2 << 20
 
 // catchUpBytes bounds the entries kept in memory for followers that are behind,
-// beyond those that no checkpoint holds; one further behind gets a checkpoint.
+// beyond those that no checkpoint holds; one further behind is served from the WAL.
 const catchUpBytes = 2 << 20
 
 func (s *Server) stateConfig() state.Config {
@@ -290,6 +298,7 @@ func (s *Server) run() {
 	go s.applier.run()
 	s.loop.do(s.leadAlone)
 	s.workers.Go(func() { s.keeper.run(s.halt) })
+	s.workers.Go(func() { s.walReader.run(s.halt) })
 	s.workers.Go(func() { s.lessor.run(s.halt) })
 	s.workers.Go(func() { s.compareMembers(s.halt) })
 	s.workers.Go(func() { s.watchDisk(s.halt) })
@@ -343,6 +352,7 @@ func (s *Server) published(b batchInfo) {
 	s.keeper.note(b.bytes)
 	s.followAlarms(b)
 	s.lessor.follow(b)
+	s.commits.applied()
 }
 
 // fail ends the member at once: its disk can not be trusted any more. Nothing

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 )
 
 // drainTimeout bounds how long a graceful stop waits for requests under way.
@@ -40,9 +38,9 @@ func (s *Server) Err() error {
 func (s *Server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
 		s.inProcess.close() // while there is a member that ends its sessions
+		s.handOver(ctx, "the member stops")
 		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()
-		s.handOver(ctx)
 		close(s.stopping)
 		s.front.leave(ctx)
 		s.graceful.Store(true)
@@ -61,58 +59,6 @@ func (s *Server) Stop(ctx context.Context) error {
 func (s *Server) Kill() {
 	s.end(ErrKilled)
 	<-s.done
-}
-
-// handOver moves leadership to the follower whose log is furthest, and waits
-// until another member leads.
-func (s *Server) handOver(ctx context.Context) {
-	changed := s.leadership.watch()
-	asked := make(chan bool, 1)
-	s.loop.do(func(r *replica.Replica) {
-		to := uint64(0)
-		if st := r.Status(); st.Role == replica.Leader {
-			to = successor(st.Peers)
-		}
-		if to != 0 {
-			r.TransferLeader(to)
-		}
-		asked <- to != 0
-	})
-	select {
-	case ok := <-asked:
-		if !ok {
-			return
-		}
-	case <-ctx.Done():
-		return
-	case <-s.stopped.Done():
-		return
-	}
-	deadline := time.NewTimer(2 * s.cfg.ElectionTimeout)
-	defer deadline.Stop()
-	for s.leading() || !s.HasLeader() {
-		select {
-		case <-changed:
-			changed = s.leadership.watch()
-		case <-deadline.C:
-			return
-		case <-ctx.Done():
-			return
-		case <-s.stopped.Done():
-			return
-		}
-	}
-}
-
-// successor picks the active voter with the most of the log, 0 for none.
-func successor(peers []replica.Peer) uint64 {
-	best := replica.Peer{}
-	for _, p := range peers {
-		if p.RecentActive && !p.Learner && (best.ID == 0 || p.Match > best.Match) {
-			best = p
-		}
-	}
-	return best.ID
 }
 
 // janitor waits for the member's end and then ends its parts, from the outside

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -22,6 +24,15 @@ type store struct {
 
 	waitMu sync.Mutex // protects waits
 	waits  []readWait
+
+	totalsMu   sync.Mutex // protects lastTotals
+	lastTotals storeTotals
+}
+
+// storeTotals are the machine's counters as of the last batch or sweep.
+type storeTotals struct {
+	size   state.Size
+	counts state.Counts
 }
 
 // readWait is a group of reads that may be served once index is applied.
@@ -45,9 +56,51 @@ func (s *store) view() *state.View {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.takeView()
+}
+
+// tryView is view for a goroutine that must not wait for the applier.
+func (s *store) tryView() (*state.View, bool) {
+	if v := s.view_.Load(); v != nil {
+		return v, true
+	}
+	if !s.mu.TryLock() {
+		return nil, false
+	}
+	defer s.mu.Unlock()
+	return s.takeView(), true
+}
+
+// takeView requires mu.
+func (s *store) takeView() *state.View {
 	v := s.machine.View()
 	s.view_.Store(v)
 	return v
+}
+
+// tryWith is with for a goroutine that must not wait for the applier. It reports
+// whether f ran.
+func (s *store) tryWith(f func(m *state.Machine)) bool {
+	if !s.mu.TryLock() {
+		return false
+	}
+	defer s.mu.Unlock()
+	f(s.machine)
+	return true
+}
+
+// totals returns the machine's counters without waiting for the applier.
+func (s *store) totals() storeTotals {
+	s.totalsMu.Lock()
+	defer s.totalsMu.Unlock()
+	return s.lastTotals
+}
+
+// publishTotals requires mu.
+func (s *store) publishTotals() {
+	s.totalsMu.Lock()
+	defer s.totalsMu.Unlock()
+	s.lastTotals = storeTotals{s.machine.Size(), s.machine.Counts()}
 }
 
 // with runs f on the machine, alone.
@@ -69,6 +122,7 @@ func (s *store) firstInLine(prefix string) int64 {
 func (s *store) advanced() {
 	s.view_.Store(nil)
 	s.auth.set(s.machine.Auth())
+	s.publishTotals()
 }
 
 // packSize tells the packing how large the machine is.
@@ -119,9 +173,21 @@ func (s *store) wake(index uint64, reads []any, later *completions) {
 	finishReads(reads, later)
 }
 
+// awaitApplied reports whether index is applied within the timeout.
+func (s *store) awaitApplied(ctx context.Context, index uint64, timeout time.Duration) bool {
+	if s.applied.Load() >= index {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	o := newOutcome(nil)
+	s.wake(index, []any{&o}, nil)
+	return o.await(ctx) == nil
+}
+
 // release says that index is applied, and lets the reads go on that wait for it.
-// All who follow the machine know of it by then: such a read may be in front of
-// the renewal of a lease that was just granted.
+// All who follow the machine know of it by then: such a read may be the renewal of a
+// lease that was just granted.
 func (s *store) release(index uint64, later *completions) {
 	s.applied.Store(index)
 	s.waitMu.Lock()

@@ -85,6 +85,12 @@ func (o *outcome) await(ctx context.Context) error {
 	}
 }
 
+// quorumCheck is a read that is finished as soon as a quorum has confirmed the leader.
+type quorumCheck struct {
+	outcome
+	index uint64 // the commit index at that time; set before done
+}
+
 // waiter is a proposal on its way through the log, and the handler that waits
 // for it.
 type waiter struct {
@@ -101,13 +107,13 @@ type waiter struct {
 
 func newWaiter(c state.Command, data []byte, to rpc.Completion) *waiter {
 	w := &waiter{command: c, outcome: newOutcome(to)}
-	w.proposal = replica.Proposal{Data: data, Value: w}
+	w.proposal = replica.Proposal{Data: data, Value: w, Caller: w}
 	return w
 }
 
-// abandoned reports whether nobody wants the answer any more, or has it: that the
+// Abandoned reports whether nobody wants the answer any more, or has it: that the
 // proposal took too long.
-func (w *waiter) abandoned() bool {
+func (w *waiter) Abandoned() bool {
 	return w.finished.Load() || w.gone.Load() || w.to != nil && w.to.Gone()
 }
 

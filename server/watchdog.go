@@ -1,11 +1,11 @@
 package server
 
 import (
-	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -17,9 +17,9 @@ const (
 	// leader hand over, if an election timeout is not more: a handover is not
 	// free, and shorter waits are common where a disk has other work to do.
 	slowDiskMin = time.Second
-	// yieldEvery is the least time between two handovers by one member: where all
-	// disks are slow, changing the leader is no help.
-	yieldEvery = time.Minute
+	// yieldCalm is for how long after a handover a member is slower to make another:
+	// where all disks are slow, changing the leader is no help.
+	yieldCalm = time.Minute
 )
 
 // diskWatch tells how long the write to the log that is under way has taken.
@@ -70,14 +70,13 @@ func (a *appender) write(b wal.Batch, sync bool) error {
 	return a.log.Append(b, sync)
 }
 
-// watchDisk is told by the loop's clock that the write to the log that is under
-// way takes long. A leader then hands over to a
-// member with a better disk. If it takes longer than StallTimeout, the member
-// ends: it can acknowledge nothing, and as long as it seems to live, it is
-// waited for.
+// watchDisk is told at each tick of the loop that the WAL write under way takes long. A
+// leader then hands over, as soon as and as long as a quorum commits without it. If the
+// write takes longer than StallTimeout, the member ends: it can acknowledge nothing, and
+// clients wait for it as long as it seems to live.
 func (s *Server) watchDisk(stop <-chan struct{}) {
 	var slow int64 // the write that was reported
-	var yielded time.Time
+	var outpaced, yielded time.Time
 	for {
 		select {
 		case <-stop:
@@ -91,15 +90,27 @@ func (s *Server) watchDisk(stop <-chan struct{}) {
 			s.fail(fmt.Errorf("%w: one write of the log has taken %s", ErrStalled, took.Round(time.Millisecond)))
 			return
 		}
-		if took <= s.cfg.Checks.slowDisk || id == slow {
+		if took <= s.cfg.Checks.slowDisk {
 			continue
 		}
-		slow = id
-		s.meters.care.slowSyncs.Add(1)
-		s.log.Warn("the log's disk is slow", "waited", took, "leading", s.leading())
-		if s.leading() && time.Since(yielded) >= yieldEvery {
+		if id != slow {
+			slow, outpaced = id, time.Time{}
+			s.meters.care.slowSyncs.Add(1)
+			s.log.Warn("the log's disk is slow", "waited", took, "leading", s.leading())
+		}
+		// Without a quorum that is ahead of this disk, no other member could be elected.
+		if st, err := s.status(s.stopped); err != nil || st.Role != replica.Leader || st.Commit <= st.Durable {
+			continue
+		}
+		if outpaced.IsZero() {
+			outpaced = time.Now()
+		}
+		if time.Since(yielded) < yieldCalm && time.Since(outpaced) < s.cfg.Checks.slowDisk {
+			continue
+		}
+		if s.handOver(s.stopped, "the WAL's disk is slow") {
 			yielded = time.Now()
-			s.yield()
+			s.meters.care.handovers.Add(1)
 		}
 	}
 }
@@ -111,17 +122,6 @@ func (l *loop) lookAtDisk() {
 		case l.slow <- struct{}{}:
 		default:
 		}
-	}
-}
-
-// yield hands leadership over because this member's disk is slow.
-func (s *Server) yield() {
-	ctx, cancel := context.WithTimeout(s.stopped, s.cfg.ElectionTimeout)
-	defer cancel()
-	s.handOver(ctx)
-	if !s.leading() {
-		s.meters.care.handovers.Add(1)
-		s.log.Warn("leadership was handed over, because the log's disk is slow")
 	}
 }
 

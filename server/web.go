@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/server/internal/front"
-	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
 
@@ -44,11 +44,7 @@ func (s *Server) openSite() error {
 }
 
 // needsUsers reports whether users are needed now.
-func (s *Server) needsUsers() bool {
-	var enabled bool
-	s.store.with(func(m *state.Machine) { enabled = m.Auth().Enabled() })
-	return enabled
-}
+func (s *Server) needsUsers() bool { return backend{s}.Auth().Enabled() }
 
 // leave lets the requests of clients be answered, and sends the clients away.
 func (f *fronts) leave(ctx context.Context) {
@@ -80,25 +76,19 @@ func (n webNode) Versions() (server, cluster, storage string, known bool) {
 	return etcdVersion, clusterVersion, storageVersion, known
 }
 
-// Learner implements web.Node.
-func (n webNode) Learner() bool {
-	for _, m := range n.Members() {
-		if m.ID == n.identity.MemberID {
-			return m.Learner
-		}
-	}
-	return false
-}
-
 // Alarms implements web.Node.
 func (n webNode) Alarms() []string {
 	var names []string
-	n.store.with(func(m *state.Machine) {
-		for _, a := range m.Alarms() {
-			names = append(names, a.Type.String())
-		}
-	})
+	for _, a := range n.alarms() {
+		names = append(names, a.Type.String())
+	}
 	return names
+}
+
+// Commits implements web.Node.
+func (n webNode) Commits(ctx context.Context) error {
+	probe := func() { n.loop.do((*replica.Replica).Probe) }
+	return n.commits.check(ctx, commitTimeoutBase+2*n.cfg.ElectionTimeout, probe)
 }
 
 // Read implements web.Node.

@@ -12,8 +12,14 @@ import (
 )
 
 const (
-	// MaxMessageBytes bounds one encoded raft message. A larger one is dropped by the sender and refused by the receiver.
-	MaxMessageBytes = 16 << 20
+	// MaxCommandBytes limits a command that travels alone in its log entry.
+	MaxCommandBytes = 64 << 20
+	// MaxCommandBytesV1 is the limit of members that speak version 1, whose messages have at most 16 MiB.
+	MaxCommandBytesV1 = 16<<20 - envelopeBytes
+	// MaxMessageBytes limits one encoded raft message. A larger one is dropped by the sender and refused by the receiver.
+	MaxMessageBytes = MaxCommandBytes + envelopeBytes
+
+	envelopeBytes = 1 << 10 // more than batch, entry and message add to a command
 
 	headerBytes    = 16
 	frameSoftBytes = 1 << 20                // a frame takes no further message beyond this

@@ -132,7 +132,7 @@ func TestQueueBounds(t *testing.T) {
 	require.Equal(t, queueMessagesMax, q.reset())
 	require.Zero(t, q.bytes)
 
-	require.True(t, q.put(item{m: message(raftpb.MsgApp, 1, 2, 1, make([]byte, 2*queueBytesMax))}, true), "one of any size fits")
+	require.True(t, q.put(item{m: message(raftpb.MsgApp, 1, 2, 1, make([]byte, queueBytesMax+1))}, true), "one of any size fits")
 	require.False(t, q.put(item{m: message(raftpb.MsgApp, 1, 2, 2)}, true))
 	q.take(nil, 0)
 	require.Zero(t, q.bytes)

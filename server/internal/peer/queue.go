@@ -8,7 +8,7 @@ import (
 
 const (
 	queueMessagesMax     = 4096
-	queueBytesMax        = 64 << 20    // of entries, which raft's log holds as well; one message of any size always fits
+	queueBytesMax        = 160 << 20   // of entries, which raft's log holds as well; one message of any size always fits
 	queueDownMessagesMax = 64          // while the session is down: the newest are kept
 	queueDownAgeMax      = time.Second // the same for proposals and entries
 

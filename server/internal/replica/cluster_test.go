@@ -134,6 +134,9 @@ func (c *cluster) work() (some bool) {
 				c.note(m, w.Apply)
 			}
 			m.reads = append(m.reads, w.Reads...)
+			for _, l := range w.Loads {
+				m.load(l)
+			}
 			for _, p := range w.Retry {
 				c.proposals[p.Value.(int)].retry++
 			}
@@ -149,6 +152,19 @@ func (c *cluster) work() (some bool) {
 		}
 	}
 	return some
+}
+
+// load answers from what is on the member's disk, three entries at a time.
+func (m *member) load(l *Load) {
+	if l.After < m.base.Index {
+		m.Loaded(l, 0, nil)
+		return
+	}
+	term, from := m.base.Term, l.After-m.base.Index
+	if from > 0 {
+		term = m.log[from-1].GetTerm()
+	}
+	m.Loaded(l, term, slices.Clone(m.log[from:min(from+3, l.Last-m.base.Index)]))
 }
 
 func (c *cluster) note(m *member, a *Apply) {

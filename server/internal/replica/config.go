@@ -36,6 +36,11 @@ type Config struct {
 
 	ElectionTicks  int // a follower that hears nothing for one to two times this campaigns; above HeartbeatTicks
 	HeartbeatTicks int // a leader sends heartbeats this often
+	// ElectionBackoff limits the factor by which failed elections stretch the election timeout. Below 2 they do not.
+	ElectionBackoff int
+	// CatchUpFromWAL says that the owner serves [Work.Loads]. Otherwise a follower that needs entries which have left memory
+	// gets a snapshot.
+	CatchUpFromWAL bool
 
 	Log     Recovered
 	Applied uint64      // what the state machine has applied; equals Log.Snapshot.Index

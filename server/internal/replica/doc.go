@@ -48,5 +48,6 @@
 // Raft runs with asynchronous storage writes: [Work.Append] goes to the log, [Work.Apply] to the state machine, each
 // in order, neither waiting for the other, and [Replica.Appended] and [Replica.Applied] report their completion. Raft
 // reads entries back only from this package's memory, which keeps what is not in a durable checkpoint yet and, beyond
-// that, up to Config.MaxLogBytes for followers that are behind.
+// that, up to Config.MaxLogBytes for followers that are behind. A follower that is further behind is served from the
+// WAL through [Work.Loads] (see catchUp), and gets a checkpoint only if that does not reach back far enough.
 package replica

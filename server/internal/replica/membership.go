@@ -106,7 +106,7 @@ func (c *changes) expire(term, oldest uint64) (gone []*Proposal) {
 	}
 	var rest []*Proposal
 	for _, p := range c.waiting {
-		if p.expired(term, oldest) {
+		if p.expired(term, oldest) || p.abandoned() {
 			gone = append(gone, p)
 		} else {
 			rest = append(rest, p)

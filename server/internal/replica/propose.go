@@ -14,6 +14,7 @@ type queue struct {
 	bytes     int
 	fenced    int  // how many have a Term
 	pressing  bool // one of them is not patient, or no longer
+	probe     bool // an empty batch is wanted if there is no other
 }
 
 func (q *queue) len() int { return len(q.proposals) - q.head }
@@ -33,21 +34,27 @@ func (p *Proposal) expired(term, oldest uint64) bool {
 }
 
 // expire removes the proposals that must not be proposed any more, and returns them.
-func (q *queue) expire(term, oldest uint64) (gone []*Proposal) {
+func (q *queue) expire(term, oldest uint64) []*Proposal {
 	if q.len() == 0 || q.fenced == 0 && q.proposals[q.head].since >= oldest {
+		return nil
+	}
+	return q.remove(func(p *Proposal) bool { return p.expired(term, oldest) })
+}
+
+// remove removes the proposals for which unwanted is true, and returns them.
+func (q *queue) remove(unwanted func(*Proposal) bool) (gone []*Proposal) {
+	if !slices.ContainsFunc(q.proposals[q.head:], unwanted) {
 		return nil
 	}
 	var rest queue
 	for _, p := range q.proposals[q.head:] {
-		if p.expired(term, oldest) {
+		if unwanted(p) {
 			gone = append(gone, p)
 		} else {
 			rest.push(p)
 		}
 	}
-	if len(gone) > 0 {
-		*q = rest
-	}
+	*q = rest
 	return gone
 }
 
@@ -111,6 +118,10 @@ func (r *Replica) Propose(p *Proposal) error {
 	return nil
 }
 
+// Probe has an empty batch committed unless something of this member's is on its way already. The owner learns from the next
+// Apply that writes can commit.
+func (r *Replica) Probe() { r.queue.probe = true }
+
 // oldest is the tick before which a proposal came that is too old to go out.
 func (r *Replica) oldest() uint64 {
 	if r.cfg.PatienceTicks == 0 {
@@ -120,7 +131,7 @@ func (r *Replica) oldest() uint64 {
 }
 
 // propose packs what waits, as far as the pipeline has room, and repeats batches that may have been lost.
-func (r *Replica) propose(now view) {
+func (r *Replica) propose(now view, w *Work) {
 	if now.leader == 0 || r.blocked {
 		return
 	}
@@ -137,9 +148,12 @@ func (r *Replica) propose(now view) {
 			flying++
 		}
 	}
+	if flying < r.cfg.MaxBatchesInFlight {
+		w.Retry = append(w.Retry, r.queue.remove((*Proposal).abandoned)...)
+	}
 	// An empty batch makes sure that something of ours follows what a checkpoint has hidden, or what is not sent again, and
 	// so settles it.
-	if unsettled && flying == 0 && r.queue.len() == 0 {
+	if (unsettled || r.queue.probe) && flying == 0 && r.queue.len() == 0 {
 		r.pack(now)
 		return
 	}
@@ -179,17 +193,22 @@ func (r *Replica) launched(b *batch, data []byte, now view) {
 	r.pending = append(r.pending, b)
 }
 
+// repeatBytes is how much of a batch earns it another election timeout before it is sent again: copies of a large one would
+// crowd out the first.
+const repeatBytes = 2 << 20
+
 // repeat sends a follower's batches of this term again when the oldest was not resolved for an election timeout: the
 // message was lost, or refused by a leader that was handing over. All are sent, in order, because a leader that took a
-// later one refuses an earlier one; but none of which all proposals are too old.
+// later one refuses an earlier one; but none of which all proposals are too old or abandoned.
 func (r *Replica) repeat(now view) {
+	wanted := func(p *Proposal) bool { return p.since >= r.oldest() && !p.abandoned() }
 	again := false
 	for _, b := range r.pending {
 		if b.term != now.term || b.data == nil {
 			continue
 		}
-		again = again || r.ticks-b.sent >= uint64(r.cfg.ElectionTicks)
-		if n := len(b.proposals); again && n > 0 && b.proposals[n-1].since < r.oldest() {
+		again = again || r.ticks-b.sent >= uint64(r.cfg.ElectionTicks*(1+len(b.data)/repeatBytes))
+		if again && len(b.proposals) > 0 && !slices.ContainsFunc(b.proposals, wanted) {
 			b.late, b.data = true, nil
 			continue
 		}

@@ -35,6 +35,10 @@ type Replica struct {
 	reads   reads
 	changes changes
 
+	election election
+	catchUps catchUps
+	heard    map[uint64]uint64 // by member: the tick of its last message
+
 	answers
 	gathering
 	last     uint64 // the last index handed out in an Append
@@ -84,7 +88,8 @@ func New(c Config) (*Replica, error) {
 	hs := c.Log.hardState(c.Applied)
 	r := &Replica{
 		cfg: c, log: newMemLog(c.Log, hs, c.MaxLogBytes), applied: c.Applied,
-		hard: hardState{hs.GetTerm(), hs.GetVote()},
+		hard: hardState{hs.GetTerm(), hs.GetVote()}, election: election{ledTerm: hs.GetTerm()},
+		heard: make(map[uint64]uint64),
 	}
 	r.last = r.log.last()
 	var err error
@@ -120,7 +125,10 @@ func New(c Config) (*Replica, error) {
 func (r *Replica) Tick() {
 	r.ticks++
 	r.blocked = false
-	r.node.Tick()
+	if r.tickRaft() {
+		r.node.Tick()
+	}
+	r.tickCatchUps()
 	r.company.expected = 0
 	r.Flush()
 	r.tickPace()
@@ -133,8 +141,11 @@ func (r *Replica) Step(m *raftpb.Message) error {
 	if err := r.admit(m); err != nil {
 		return err
 	}
+	r.heard[m.GetFrom()] = r.ticks
 	r.pace.heard(m, r.cfg.ElectionTicks)
 	switch {
+	case r.yields(m):
+		return nil
 	case m.GetType() == raftpb.MsgReadIndex && r.vouched(m):
 		return nil
 	case m.GetType() == raftpb.MsgSnap:
@@ -157,6 +168,9 @@ func (r *Replica) stepNow(m *raftpb.Message) error {
 	if m.GetType() == raftpb.MsgProp {
 		r.changes.took(m, typ, r.look())
 		r.office.appended(m)
+	}
+	if m.GetType() == raftpb.MsgAppResp && len(r.catchUps.active) > 0 {
+		r.continueCatchUp(m)
 	}
 	return nil
 }
@@ -225,7 +239,7 @@ func (r *Replica) Work() (Work, bool) {
 	if !r.holding(now) {
 		r.company.leave(r.waiting())
 		r.release()
-		r.propose(now)
+		r.propose(now, &w)
 	}
 	r.ask(now)
 	w.Send, r.outbox = r.outbox, nil
@@ -242,7 +256,8 @@ func (r *Replica) Work() (Work, bool) {
 	}
 	r.pace.lone = r.pace.lone && r.waiting() == 0
 	w.Send = r.pace.filter(w.Send)
-	some := w.Changed || w.Append != nil || w.Apply != nil ||
+	w.Loads, r.catchUps.loads = r.catchUps.loads, nil
+	some := w.Changed || w.Append != nil || w.Apply != nil || len(w.Loads) > 0 || len(r.outbox) > 0 ||
 		len(w.Send) > 0 || len(w.Reads) > 0 || len(w.Retry) > 0 || len(w.Unknown) > 0
 	return w, some
 }
@@ -257,10 +272,14 @@ func (r *Replica) take(rd raft.Ready, now view, w *Work) {
 		case raft.LocalApplyThread:
 			w.Apply = r.newApply(m, w)
 		default:
-			if m.GetType() == raftpb.MsgSnap {
-				r.log.behind[m.GetTo()] = m.GetSnapshot().GetMetadata().GetIndex()
+			switch {
+			case m.GetType() != raftpb.MsgSnap:
+				w.Send = append(w.Send, m)
+			case r.cfg.CatchUpFromWAL:
+				r.beginCatchUp(m)
+			default:
+				w.Send = append(w.Send, r.sendingSnapshot(m))
 			}
-			w.Send = append(w.Send, m)
 		}
 	}
 	for _, rs := range rd.ReadStates {
@@ -276,6 +295,7 @@ func (r *Replica) take(rd raft.Ready, now view, w *Work) {
 func (r *Replica) newAppend(m *raftpb.Message, now view) *Append {
 	r.appends.out++
 	a := &Append{Entries: m.GetEntries(), Snapshot: m.GetSnapshot(), number: r.appends.out, responses: m.GetResponses()}
+	r.notePreVotes(a.responses, now)
 	durable := len(a.Entries) > 0 || a.Snapshot != nil
 	if m.GetTerm() != 0 { // raft sets all three or none, and a term it writes is never 0
 		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}

@@ -38,6 +38,7 @@ type Status struct {
 	Commit     uint64
 	Applied    uint64 // acknowledged by [Replica.Applied]
 	LastIndex  uint64 // of the log, durable or on its way
+	Durable    uint64 // the last index of the log that is written here
 	Restored   uint64 // index of the last received checkpoint that raft took; its installation may be under way
 	Transferee uint64 // on a leader that is handing over: to whom
 	LogBytes   int    // entries kept in memory
@@ -51,7 +52,7 @@ type Peer struct {
 	ID           uint64
 	Match        uint64 // its log is known to equal ours up to here
 	Learner      bool
-	RecentActive bool // heard from since the last check of the quorum
+	RecentActive bool // heard from within the last election timeout
 	Snapshotting bool // gets a checkpoint, and no entries until that is reported
 }
 
@@ -60,15 +61,17 @@ func (r *Replica) Status() Status {
 	now := r.look()
 	s := Status{
 		Term: now.term, Leader: now.leader, Role: now.role, Commit: now.commit, Applied: r.applied,
-		LastIndex: r.last, Restored: r.changes.restored, Transferee: now.transferee,
+		LastIndex: r.last, Durable: r.log.last(), Restored: r.changes.restored, Transferee: now.transferee,
 		LogBytes: r.log.bytes, Queued: r.queue.len(), Pending: len(r.pending),
 	}
 	if now.role == Leader {
 		r.node.WithProgress(func(id uint64, typ raft.ProgressType, p tracker.Progress) {
 			if id != r.cfg.ID {
+				heard, ever := r.heard[id]
 				s.Peers = append(s.Peers, Peer{
 					ID: id, Match: p.Match, Learner: typ == raft.ProgressTypeLearner,
-					RecentActive: p.RecentActive, Snapshotting: p.State == tracker.StateSnapshot,
+					RecentActive: ever && r.ticks-heard <= uint64(r.cfg.ElectionTicks),
+					Snapshotting: p.State == tracker.StateSnapshot,
 				})
 			}
 		})

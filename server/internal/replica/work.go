@@ -10,6 +10,7 @@ type Work struct {
 	Append  *Append           // for the log; nil when there is nothing
 	Apply   *Apply            // for the state machine; nil when there is nothing
 	Send    []*raftpb.Message // to other members, at once; may be lost
+	Loads   []*Load           // to be read from the WAL
 	Reads   []Reads           // confirmed reads
 	Retry   []*Proposal       // definitely not applied and never will be
 	Unknown []*Proposal       // hidden by an installed checkpoint: applied or not, nobody can tell
@@ -76,6 +77,17 @@ type Proposal struct {
 	// Patient says that whoever waits for this proposal has to wait for a later one anyway. A busy leader keeps it until
 	// another comes, or until [Replica.Flush], and so saves a commit.
 	Patient bool
+	// Caller, if not nil, can withdraw the proposal: if it has abandoned it before it leaves this member, it comes back in
+	// [Work.Retry].
+	Caller Caller
 
 	since uint64 // the tick of Propose
 }
+
+// Caller is the request that waits for a [Proposal].
+type Caller interface {
+	// Abandoned reports whether the request was cancelled or has timed out.
+	Abandoned() bool
+}
+
+func (p *Proposal) abandoned() bool { return p.Caller != nil && p.Caller.Abandoned() }

@@ -314,7 +314,7 @@ func (s *guardedStream) RecvMsg(m any) error {
 
 // direct returns who makes a call that must not be waited for. ok is false when it takes waiting to know, or to refuse
 // him: then Unary has to do it.
-func (g *Guard) direct(call front.Call, method string, m proto.Message) (c caller, ok bool) {
+func (g *Guard) direct(call front.Call, async Async, method string, m proto.Message) (c caller, ok bool) {
 	c.anew = func() (auth.Identity, error) { return g.identifyCall(call) }
 	a := g.backend.Auth() // before the token is looked at: when one ends, the revision moves on
 	row, ok := auth.RowOf(method)
@@ -324,8 +324,25 @@ func (g *Guard) direct(call front.Call, method string, m proto.Message) (c calle
 	var err error
 	c.id, err = c.anew()
 	c.at = a.Revision()
-	return c, err == nil && g.check(a, c.id, row, m) == nil
+	if err != nil {
+		return c, false
+	}
+	who, leases := callerOf(c.id, c.at), &leasesAtOnce{backend: async}
+	err = row.Visit(m, func(n state.Need) error { return a.Check(who, n, leases) })
+	return c, err == nil && !leases.skipped
 }
+
+// leasesAtOnce is state.Leases for a connection's reader: it skips what would wait for the applier.
+type leasesAtOnce struct {
+	backend Async
+	skipped bool
+}
+
+func (l *leasesAtOnce) ScanLease(id int64, fn func(key string) bool) {
+	l.skipped = l.skipped || !l.backend.TryScanLease(id, fn)
+}
+
+func (l *leasesAtOnce) ScanLeases(func(key string) bool) { l.skipped = true }
 
 func (g *Guard) identifyCall(call front.Call) (auth.Identity, error) {
 	for _, key := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {

@@ -39,6 +39,11 @@ type Async interface {
 	// ReadTo tells to when Store.View has every write that completed anywhere
 	// in the cluster before the call, under the same conditions.
 	ReadTo(to Completion) error
+	// TryView is Store.View unless that would wait for the applier.
+	TryView() (*state.View, bool)
+	// TryScanLease is AuthBackend.ScanLease under the same condition; it reports
+	// whether it scanned.
+	TryScanLease(id int64, fn func(key string) bool) bool
 }
 
 // Completion is told an outcome, once.

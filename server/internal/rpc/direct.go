@@ -90,7 +90,7 @@ func (d *direct) write(c front.Call, method string, command state.Command, r pro
 	p := &pendingWrite{call: c, d: d}
 	command.Reserve = c.Header(latchkeyv1.MetadataReserve) == "true"
 	if err == nil && d.guard.enabled() {
-		who, ok := d.guard.direct(c, method, r)
+		who, ok := d.guard.direct(c, d.async, method, r)
 		if !ok {
 			return false
 		}
@@ -202,7 +202,7 @@ func rangesOf(r *pb.TxnRequest) iter.Seq[*pb.RangeRequest] {
 func (d *direct) read(c front.Call, method string, r proto.Message, serializable bool, err error, b *front.Batch) bool {
 	p := &pendingRead{call: c, d: d, request: r}
 	if err == nil && d.guard.enabled() {
-		who, ok := d.guard.direct(c, method, r)
+		who, ok := d.guard.direct(c, d.async, method, r)
 		if !ok {
 			return false
 		}
@@ -237,17 +237,15 @@ func (p *pendingRead) Done(_ proto.Message, err error, b *front.Batch) {
 		p.call.Reply(nil, wireError(err), b)
 		return
 	}
-	view := p.d.kv.store.View()
-	if a := view.Auth(); a.Enabled() {
-		if err := p.permit(a); err != nil {
-			p.call.Reply(nil, wireError(err), b)
-			return
-		}
-	}
-	if p.short(view) {
-		p.answer(view, b)
-	} else {
+	// This may be the raft loop or a connection's reader, so whatever takes long or has
+	// to wait moves to a goroutine of its own.
+	switch view, ok := p.d.async.TryView(); {
+	case !ok:
+		p.call.Go(func(b *front.Batch) { p.answer(p.d.kv.store.View(), b) })
+	case !p.short(view):
 		p.call.Go(func(b *front.Batch) { p.answer(view, b) })
+	default:
+		p.answer(view, b)
 	}
 }
 
@@ -284,6 +282,12 @@ func (p *pendingRead) short(view *state.View) bool {
 }
 
 func (p *pendingRead) answer(view *state.View, b *front.Batch) {
+	if a := view.Auth(); a.Enabled() {
+		if err := p.permit(a); err != nil {
+			p.call.Reply(nil, wireError(err), b)
+			return
+		}
+	}
 	response, header, err := p.execute(view)
 	if err != nil {
 		p.call.Reply(nil, wireError(err), b)

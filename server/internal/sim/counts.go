@@ -10,7 +10,7 @@ type Counts struct {
 	Reads, LocalReads, OldReads              int
 	Deferrals                                int // ticks at which a leader had messages kept back
 	Elections                                int
-	Checkpoints, Snapshots, LogResets        int
+	Checkpoints, Snapshots, Loads, LogResets int
 	Compactions, Renewals, Expiries          int
 	Locks, LocksLost, GuardedWrites, Watched int
 	WatchesMoved, WatchesCompacted           int
@@ -94,6 +94,7 @@ func (c *Counts) fields() []countField {
 		{"members removed", &c.Removed},
 		{"checkpoints", &c.Checkpoints},
 		{"snapshots installed", &c.Snapshots},
+		{"loads from the WAL", &c.Loads},
 		{"logs restarted at recovery", &c.LogResets},
 		{"compactions", &c.Compactions},
 		{"renewals", &c.Renewals},

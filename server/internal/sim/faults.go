@@ -209,9 +209,16 @@ func (s *sim) rivals() {
 			other.pump()
 		}
 	}
+	// The replica breaks most ties among pre-votes, so half of the rivals skip them, as the targets of two transfers would.
+	transferred := s.chance(0.5)
 	for _, i := range []int{first, second} {
-		others[i].rep.Campaign()
-		others[i].pump()
+		rival := others[i]
+		if transferred {
+			_ = rival.rep.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(n.id), To: new(rival.id), Term: new(rival.term)})
+		} else {
+			rival.rep.Campaign()
+		}
+		rival.pump()
 	}
 }
 

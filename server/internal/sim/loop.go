@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // packKeys is how many keys a step of packing looks at: few, so that a pass is many steps.
@@ -34,6 +36,9 @@ func (n *node) pump() {
 		for _, m := range w.Send {
 			n.s.net.send(n, m)
 		}
+		for _, l := range w.Loads {
+			n.s.afterOn(n, n.s.around(n.s.Sync), func() { n.load(l) })
+		}
 		for _, reads := range w.Reads {
 			for _, v := range reads.Values {
 				n.confirm(reads.Index, v)
@@ -47,6 +52,18 @@ func (n *node) pump() {
 			p.Value.(*request).done(unknown, nil)
 		}
 	}
+}
+
+// load reads entries for a follower from the WAL, in pieces small enough to need several.
+func (n *node) load(l *replica.Load) {
+	term, entries, err := n.wal.Read(l.After, l.Last, min(l.MaxBytes, int(n.s.SegmentBytes)/4))
+	if err == nil {
+		n.s.counts.Loads++
+	} else if !errors.Is(err, wal.ErrNotHeld) {
+		n.s.violate("log", "member %d cannot read entries after %d: %v", n.id, l.After, err)
+	}
+	n.rep.Loaded(l, term, entries)
+	n.pump()
 }
 
 func (n *node) changed() {

@@ -43,6 +43,7 @@ var hunts = map[Mutant]hunt{
 	}},
 	DropVote: {first: 1, seeds: 40, oracles: []string{"leader", "log"}, tune: func(o *Options) {
 		o.Members, o.VoteCrashes, o.Rivals, o.Delay, o.Sync = 3, 0.7, ms(60), ms(10), us(200)
+		o.Think, o.Lockers, o.Reconfigs, o.SyncFailures = ms(300), 1, 0, 0 // so that both rivals have the whole log
 		o.Crashes, o.LeaderKills, o.Partitions, o.Isolations, o.Stalls, o.Pauses, o.SlowDisks = 0, 0, 0, 0, 0, 0, 0
 	}},
 	StaleBatch: {first: 1, seeds: 20, oracles: []string{"ack"}, tune: func(o *Options) {
@@ -56,6 +57,7 @@ var hunts = map[Mutant]hunt{
 	LearnerVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
 		o.Members, o.Reconfigs, o.Isolations, o.Think, o.Clients, o.TTL = 3, ms(200), ms(200), ms(3), 10, 1
 		o.Crashes, o.LeaderKills, o.Stalls, o.Pauses, o.Rot, o.Partitions = 0, 0, 0, 0, 0, 0
+		o.SlowDisks, o.SyncFailures, o.Rivals, o.Campaigns = 0, 0, 0, ms(150)
 	}},
 	MinorityVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
 		o.Members, o.Reconfigs, o.Partitions, o.Think, o.Clients, o.Campaigns = 5, ms(800), ms(200), ms(3), 8, ms(150)

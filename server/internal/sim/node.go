@@ -14,6 +14,9 @@ import (
 // maxSync bounds how long a slow disk takes for a sync, so that what began before everything was healed is over soon.
 const maxSync = 400 * time.Millisecond
 
+// electionBackoff is small, so that a healed cluster serves within ten election timeouts.
+const electionBackoff = 2
+
 // node is a member: the packages under test and the glue that the server has between them. The glue's loop, append,
 // apply and checkpoint goroutines are events here, so their steps interleave in every order that goroutines could have.
 type node struct {
@@ -128,7 +131,7 @@ func (n *node) start() {
 	n.rep, err = replica.New(replica.Config{
 		ID: n.id, Origin: s.rng.Uint64() | 1, ElectionTicks: electionTicks, HeartbeatTicks: heartbeatTicks,
 		Log: rec, Applied: n.store.index, MaxEntryBytes: s.EntryBytes, MaxBatchesInFlight: s.BatchesInFlight,
-		MaxLogBytes: s.LogBytes, BusyAppends: s.BusyAppends,
+		MaxLogBytes: s.LogBytes, BusyAppends: s.BusyAppends, ElectionBackoff: electionBackoff, CatchUpFromWAL: true,
 	})
 	if err != nil {
 		s.violate("log", "member %d can not restart: %v", n.id, err)

@@ -101,6 +101,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"members removed", sum.Removed, 0.5},
 		{"checkpoints", sum.Checkpoints, 30},
 		{"snapshots installed", sum.Snapshots, 0.5},
+		{"loads from the WAL", sum.Loads, 0.5},
 		{"compactions", sum.Compactions, 2},
 		{"renewals", sum.Renewals, 15},
 		{"lease expiries", sum.Expiries, 2},

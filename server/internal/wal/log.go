@@ -62,6 +62,9 @@ type Log struct {
 	buffer []byte    // reused by every Append
 	stats  Stats
 
+	statsMu   sync.Mutex // protects published, and is never held over I/O
+	published Stats      // as of the end of the last operation
+
 	stock stock // segments to come and segments to go
 }
 
@@ -153,6 +156,7 @@ func newLog(c Config) *Log {
 func (l *Log) Append(b Batch, sync bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	defer l.publishStats()
 	if l.err != nil {
 		return l.err
 	}
@@ -337,14 +341,23 @@ func (l *Log) termAt(index uint64) uint64 {
 
 // Release gives up segments whose entries are all at or below index: the caller has them durably in another form. The
 // two newest segments stay. They are removed, or made ready to be used again, in the background, oldest first.
-func (l *Log) Release(index uint64) error {
+func (l *Log) Release(index uint64) error { return l.ReleaseBeyond(index, 0) }
+
+// ReleaseBeyond is Release, but keeps at least keepBytes of completed segments for [Log.Read].
+func (l *Log) ReleaseBeyond(index uint64, keepBytes int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	defer l.publishStats()
 	if l.err != nil {
 		return l.err
 	}
+	spare := -keepBytes
+	for _, s := range l.held[:len(l.held)-1] {
+		spare += s.size
+	}
 	n := 0
-	for n < len(l.held)-keptSegments && l.held[n].max <= index {
+	for n < len(l.held)-keptSegments && l.held[n].max <= index && (l.held[n].size <= spare || l.held[n].max == 0) {
+		spare -= l.held[n].size
 		n++
 	}
 	if n == 0 {
@@ -424,13 +437,19 @@ func (l *Log) closeFiles() error {
 	return errors.Join(errs...)
 }
 
-// Stats returns the counts so far.
+// Stats returns the counts so far. It does not wait for the disk.
 func (l *Log) Stats() Stats {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s := l.stats
-	s.Segments = len(l.held) + len(l.stock.garbage)
-	return s
+	l.statsMu.Lock()
+	defer l.statsMu.Unlock()
+	return l.published
+}
+
+// publishStats requires mu.
+func (l *Log) publishStats() {
+	l.statsMu.Lock()
+	defer l.statsMu.Unlock()
+	l.published = l.stats
+	l.published.Segments = len(l.held) + len(l.stock.garbage)
 }
 
 func (c *Config) path(name string) string { return path.Join(c.Dir, name) }

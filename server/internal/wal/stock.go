@@ -20,6 +20,7 @@ var errStopped = errors.New("wal: stopped")
 
 // start begins the background goroutine, which ends with Close.
 func (l *Log) start() {
+	l.publishStats()
 	if l.config.Inline {
 		return
 	}
@@ -92,6 +93,7 @@ func (l *Log) workOnce() {
 	if err != nil && !errors.Is(err, errStopped) {
 		_ = l.fail(err)
 	}
+	l.publishStats()
 	l.stock.wake.Broadcast()
 }
 

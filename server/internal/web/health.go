@@ -47,7 +47,12 @@ func handleHealth(mux *http.ServeMux, cfg Config) {
 			return nil
 		}},
 		read("serializable_read", false),
-		read("linearizable_read", true),
+		{"linearizable_read", func(ctx context.Context) error { // probes know etcd's checks by name, so it covers writes too
+			if err := n.Commits(ctx); err != nil {
+				return err
+			}
+			return n.Read(ctx, true)
+		}},
 		{"non_learner", func(context.Context) error {
 			if n.Learner() {
 				return errors.New("not supported for learner")
@@ -64,8 +69,13 @@ func unhealthy(ctx context.Context, n Node, excluded []string, serializable bool
 			return "ALARM " + a
 		}
 	}
-	if !serializable && !n.HasLeader() {
-		return "RAFT NO LEADER"
+	if !serializable {
+		if !n.HasLeader() {
+			return "RAFT NO LEADER"
+		}
+		if err := n.Commits(ctx); err != nil {
+			return "RAFT NO COMMIT:" + err.Error()
+		}
 	}
 	if err := n.Read(ctx, !serializable); err != nil {
 		return "RANGE ERROR:" + err.Error()

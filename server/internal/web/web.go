@@ -20,6 +20,8 @@ type Node interface {
 	// Read reads the store: what this member has, or, if linearizable, what the cluster has agreed on. No user is asked
 	// for.
 	Read(ctx context.Context, linearizable bool) error
+	// Commits returns nil if writes commit and are applied on this member.
+	Commits(ctx context.Context) error
 }
 
 // Config configures a Site. Node, Metrics and Logger are required.

@@ -1,0 +1,223 @@
+package server
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// stallingDisk is a member's disk whose syncs a test can hold up, any number of times.
+type stallingDisk struct {
+	gate    sync.RWMutex
+	stalled atomic.Bool
+}
+
+func (d *stallingDisk) stall() {
+	d.gate.Lock()
+	d.stalled.Store(true)
+}
+
+func (d *stallingDisk) resume() {
+	if d.stalled.Swap(false) {
+		d.gate.Unlock()
+	}
+}
+
+// stallingMembers starts three members. They hand over after slowDisk, and their election
+// timeout is long enough for a loaded machine.
+func stallingMembers(t *testing.T, slowDisk time.Duration) ([]*Server, []*stallingDisk) {
+	disks := []*stallingDisk{{}, {}, {}}
+	members := threeMembers(t, func(i int, cfg *Config) {
+		cfg.ElectionTimeout, cfg.Checks.slowDisk = 500*time.Millisecond, slowDisk
+		cfg.files = syncFiles{disk.OS(), func() error {
+			disks[i].gate.RLock()
+			defer disks[i].gate.RUnlock()
+			return nil
+		}}
+	})
+	for _, d := range disks {
+		t.Cleanup(d.resume)
+	}
+	return members, disks
+}
+
+func connectTo(t *testing.T, m *Server) *grpc.ClientConn {
+	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+func httpGet(t *testing.T, ctx context.Context, m *Server, path string) (code int, body string) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.listeners.client[0].Addr().String()+path, nil)
+	require.NoError(t, err)
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	return resp.StatusCode, string(text)
+}
+
+func boundedContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// A leader whose disk stalls, and that cannot hand over, renews leases for longer than
+// their TTL and serves everything else that needs no disk, also on the connection whose
+// write is stuck.
+func TestStalledLeaderRenewsLeases(t *testing.T) {
+	t.Parallel()
+	ctx := boundedContext(t)
+	members, disks := stallingMembers(t, time.Hour)
+	at := leaderOf(t, members)
+	leader, follower := members[at], members[(at+1)%3]
+	const ttl = 2
+	grantMany(t, ctx, leader, 1, ttl)
+	conn := connectTo(t, leader)
+	kv := pb.NewKVClient(conn)
+	disks[at].stall()
+	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	_, err := kv.Put(short, &pb.PutRequest{Key: []byte("stuck")})
+	require.Error(t, err)
+	require.NoError(t, putOn(ctx, follower, "committed", "without the leader's disk"))
+
+	for began := time.Now(); time.Since(began) < (ttl+1)*time.Second; {
+		for _, m := range []*Server{leader, follower} {
+			got, err := backend{m}.Renew(ctx, 1)
+			require.NoError(t, err)
+			require.EqualValues(t, ttl, got)
+		}
+	}
+	view, err := backend{follower}.Read(ctx)
+	require.NoError(t, err)
+	require.NotNil(t, view.Get("lease/000000"))
+	_, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte("stuck"), Serializable: true})
+	require.NoError(t, err)
+	_, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+	require.NoError(t, err)
+	code, _ := httpGet(t, ctx, leader, "/metrics")
+	require.Equal(t, http.StatusOK, code)
+
+	// A lease whose grant the leader has not applied is not reported as gone.
+	_, err = backend{follower}.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
+	require.NoError(t, err)
+	time.AfterFunc(3*applyGrace, disks[at].resume)
+	got, err := backend{follower}.Renew(ctx, 2)
+	require.NoError(t, err)
+	require.EqualValues(t, 60, got)
+}
+
+// While the applier holds the store's lock, reads wait on goroutines of their own:
+// renewals on the same connection, the raft loop and the metrics go on.
+func TestLongApplyBlocksNoReader(t *testing.T) {
+	t.Parallel()
+	ctx := boundedContext(t)
+	members, _ := stallingMembers(t, time.Hour)
+	at := leaderOf(t, members)
+	leader := members[at]
+	grantMany(t, ctx, leader, 1, 60)
+	conn := connectTo(t, leader)
+	renewals, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+	require.NoError(t, err)
+
+	leader.store.with(func(*state.Machine) {
+		leader.store.view_.Store(nil)
+		for _, serializable := range []bool{true, false} {
+			short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+			_, err := pb.NewKVClient(conn).Range(short, &pb.RangeRequest{Key: []byte("k"), Serializable: serializable})
+			cancel()
+			require.Error(t, err)
+		}
+		require.NoError(t, putOn(ctx, members[(at+1)%3], "k", "v"))
+		require.NoError(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		renewed, err := renewals.Recv()
+		require.NoError(t, err)
+		require.EqualValues(t, 60, renewed.TTL)
+		code, _ := httpGet(t, ctx, leader, "/metrics")
+		require.Equal(t, http.StatusOK, code)
+	})
+}
+
+func TestEveryStallIsHandedOver(t *testing.T) {
+	t.Parallel()
+	ctx := boundedContext(t)
+	members, disks := stallingMembers(t, 200*time.Millisecond)
+	at := leaderOf(t, members)
+	slow, other := members[at], members[(at+1)%3]
+	for range 2 {
+		require.NoError(t, putOn(ctx, slow, "k", "caught up"))
+		for _, m := range members {
+			if m != slow && m.leading() {
+				require.NoError(t, backend{m}.MoveLeader(ctx, slow.ID()))
+			}
+		}
+		require.NoError(t, putOn(ctx, slow, "k", "leading"))
+		changed := slow.leadership.watch()
+		disks[at].stall()
+		require.NoError(t, putOn(ctx, other, "k", "stalled"))
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			t.Fatal("the stalled member still leads")
+		}
+		require.NoError(t, putOn(ctx, other, "k", "handed over"))
+		disks[at].resume()
+	}
+}
+
+// A follower that does not take over is passed over for the next one.
+func TestTransferTriesEachSuccessor(t *testing.T) {
+	tr := &transfer{connected: func(id uint64) bool { return id != 5 }, attempts: map[uint64]int{}}
+	peers := []replica.Peer{
+		{ID: 1, Match: 8, RecentActive: true}, {ID: 2, Match: 9, RecentActive: true},
+		{ID: 3, Match: 9, RecentActive: true, Learner: true}, {ID: 4, Match: 9}, {ID: 5, Match: 9, RecentActive: true},
+	}
+	for _, want := range []uint64{2, 1, 2} {
+		require.Equal(t, want, tr.successor(peers))
+		tr.attempts[want]++
+	}
+}
+
+// With both followers' disks stalled, heartbeats and reads work and writes do not.
+func TestHealthNeedsCommits(t *testing.T) {
+	t.Parallel()
+	ctx := boundedContext(t)
+	members, disks := stallingMembers(t, time.Hour)
+	at := leaderOf(t, members)
+	leader := members[at]
+	require.NoError(t, putOn(ctx, leader, "k", "v"))
+	status := func(path string) int {
+		leader.commits.mu.Lock()
+		leader.commits.last = time.Time{} // as on an idle cluster
+		leader.commits.mu.Unlock()
+		code, _ := httpGet(t, ctx, leader, path)
+		return code
+	}
+	require.Equal(t, http.StatusOK, status("/health"))
+	disks[(at+1)%3].stall()
+	disks[(at+2)%3].stall()
+	require.Equal(t, http.StatusServiceUnavailable, status("/health"))
+	require.Equal(t, http.StatusServiceUnavailable, status("/readyz"))
+	require.Equal(t, http.StatusOK, status("/livez"))
+	disks[(at+1)%3].resume()
+	require.Equal(t, http.StatusOK, status("/readyz"))
+}
