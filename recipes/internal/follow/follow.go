@@ -33,6 +33,8 @@ type Config struct {
 	// Trouble, if set, is called on the loop's goroutine with each transient
 	// error, and once for each outage that an established watch waits out.
 	Trouble func(error)
+	// OnLimit, if set, is called by [Held] when a watch was refused for a limit.
+	OnLimit func()
 }
 
 // Update is either a complete read or one batch of the watch that follows it.

@@ -44,3 +44,11 @@ func TestIsHelperKey(t *testing.T) {
 		require.Equal(t, want, IsHelperKey(key), key)
 	}
 }
+
+func TestTruncate(t *testing.T) {
+	for text, want := range map[string]string{"": "", "abcd": "abcd", "abcde": "abcd", "abcé": "abc", "a\xff": "a\uFFFD", "ab\xff": "ab"} {
+		require.Equal(t, want, Truncate(text, 4), "%q", text)
+		require.Equal(t, want == text, Digest(text, 4) == "", "%q", text)
+	}
+	require.NotEqual(t, Digest("abcde", 4), Digest("abcdf", 4))
+}

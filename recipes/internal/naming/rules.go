@@ -31,6 +31,10 @@ func Check(errName error, name string, rules ...Rule) error {
 	return nil
 }
 
+// CheckContended is [Check] with the rules for the names of locks, semaphores,
+// elections and barriers.
+func CheckContended(errName error, name string) error { return Check(errName, name, Path, Unreserved) }
+
 // NotEmpty refuses the empty name.
 func NotEmpty(name string) string {
 	if name == "" {

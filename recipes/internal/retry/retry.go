@@ -109,6 +109,15 @@ func Why(ctx context.Context) error {
 	return &ended{err, cause}
 }
 
+// GaveUp is [Why] for a caller that has stopped waiting for work in the background.
+// During an outage it adds why the client does not reach its cluster.
+func GaveUp(ctx context.Context, c *client.Client) error {
+	if trouble := c.Trouble(); trouble != nil {
+		return fmt.Errorf("%w: %w", Why(ctx), trouble)
+	}
+	return Why(ctx)
+}
+
 // ended is the end of a context that has a cause of its own.
 type ended struct{ err, cause error }
 
