@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Candidate is one who stands for an election: its leader, or somebody in line.
@@ -36,13 +37,14 @@ type Candidate struct {
 // answersTo says that the candidate has the ID, or the key's last part, that was
 // asked for.
 func (c Candidate) answersTo(id string) bool {
-	return id != "" && (c.ID == id || strings.HasSuffix(c.Key, "/"+id))
+	return id != "" && (c.ID == naming.Truncate(id, identityBytesMax) || strings.HasSuffix(c.Key, "/"+id))
 }
 
 // record is what a candidate tells of itself beside its proposal, in a key of
 // the same lease. etcd's clients have none.
 type record struct {
 	ID       string `json:"id,omitempty"`
+	Digest   string `json:"digest,omitempty"` // of an identity that was truncated
 	Priority int    `json:"priority,omitempty"`
 	Preempts bool   `json:"preempts,omitempty"`
 }

@@ -84,9 +84,10 @@
 //
 // Only keys without a further "/" after "<name>/" take part. A name must not be
 // empty, end in "/", contain "//" or have "read", "write", "g" or "d" as its last
-// segment, which other recipes use; signs of another recipe under the name give
-// [ErrConflict]. A lock of the same name has the same keys: do not use one name
-// for both.
+// segment, which other recipes use; package recipes/names builds a valid name from
+// any text. A key of another recipe under the name gives [ErrConflict]. So does a key
+// that is not attached to the lease in its name, which is never a candidate. A lock
+// of the same name has the same keys: do not use one name for both.
 //
 // # Failure handling
 //
@@ -110,8 +111,12 @@
 // resignation names the term. Nothing of this outlives the session.
 //
 // The cluster can not be reached: candidates wait until the context or the session
-// ends, and observers until their context does. The leader's handle is valid until
+// ends; Run and Observe until their context does. The leader's handle is valid until
 // the session's trust ends, see [Leadership.Remaining].
 //
 // History is compacted: who waits, leads or observes reads again and goes on.
+//
+// The cluster is re-created or restored: the session ends, Run stands again, and
+// Observe yields the new cluster's state. Terms may then repeat, unless the restore
+// has raised the revision.
 package election

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -38,11 +39,14 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 	}
 	e := &Election[T]{
 		client: c, name: name, keys: keys(name), session: o.session, health: o.health,
-		record: record{ID: cut(o.identity), Priority: o.priority, Preempts: o.preempt},
+		record: record{
+			ID: naming.Truncate(o.identity, identityBytesMax), Digest: naming.Digest(o.identity, identityBytesMax),
+			Priority: o.priority, Preempts: o.preempt,
+		},
 	}
 	e.codec, e.err = codecOf[T](o.codec)
-	if !contender.ValidName(name) {
-		e.err = ErrName
+	if err := naming.CheckContended(ErrName, name); err != nil {
+		e.err = err
 	}
 	e.reborn.Store(o.identity == "")
 	return e
@@ -163,7 +167,7 @@ func (e *Election[T]) rebirth(ctx context.Context, c *contender.Claim) (changed 
 	}
 	for id, rec := range r.records {
 		kv, stands := r.candidates[id]
-		if !stands || rec.ID != e.record.ID || kv.Lease == c.Session().ID() {
+		if !stands || rec.ID != e.record.ID || rec.Digest != e.record.Digest || kv.Lease == c.Session().ID() {
 			continue
 		}
 		if err := e.bury(ctx, c, kv, id == r.leader); err != nil {

@@ -80,6 +80,9 @@ type ConflictError struct {
 
 // Error tells the key and the recipe.
 func (e *ConflictError) Error() string {
+	if e.Recipe == contender.Unknown {
+		return fmt.Sprintf("election %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
+	}
 	return fmt.Sprintf("election %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)
 }
 

@@ -3,11 +3,21 @@ package election
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// healthInterval is the time between two checks, unless WithHealth says another.
-const healthInterval = time.Second
+const (
+	// healthInterval is the time between two checks, unless WithHealth says another.
+	healthInterval = time.Second
+	// hungChecksMax bounds the checks that await leaves running past their timeout.
+	// With that many, it starts no other until one of them returns.
+	hungChecksMax = 8
+)
 
 // health is the check of WithHealth. Without one, everybody is healthy.
 type health struct {
@@ -22,11 +32,20 @@ func (h health) every() time.Duration {
 	return h.interval
 }
 
-// once returns nil, or a StepDown with what the check has said.
-func (h health) once(ctx context.Context) error {
+// once returns nil, or a StepDown with what the check has said. It returns when the
+// check is out of time at the latest. running counts the checks that have not returned.
+func (h health) once(ctx context.Context, running *atomic.Int32) error {
+	if running.Load() >= hungChecksMax {
+		return &StepDown{Kind: ErrUnhealthy, Reason: "earlier health checks have not returned"}
+	}
 	ctx, cancel := context.WithTimeout(ctx, h.every())
 	defer cancel()
-	if err := h.check(ctx); err != nil {
+	running.Add(1)
+	err := callback.Within(ctx, func(ctx context.Context) error {
+		defer running.Add(-1)
+		return h.check(ctx)
+	})
+	if err != nil {
 		return &StepDown{Kind: ErrUnhealthy, Reason: err.Error()}
 	}
 	return nil
@@ -37,13 +56,14 @@ func (h health) await(ctx context.Context) error {
 	if h.check == nil {
 		return nil
 	}
+	var running atomic.Int32
 	for {
-		sick := h.once(ctx)
+		sick := h.once(ctx, &running)
 		if sick == nil {
 			return nil
 		}
-		if !sleep(ctx, h.every()) {
-			return fmt.Errorf("%w: %w", ctxError(ctx), sick)
+		if !backoff.Sleep(ctx, h.every()) {
+			return fmt.Errorf("%w: %w", retry.Why(ctx), sick)
 		}
 	}
 }
@@ -54,33 +74,12 @@ func (h health) watch(ctx context.Context, tell func(error)) {
 		return
 	}
 	go func() {
-		for sleep(ctx, h.every()) {
-			if sick := h.once(ctx); sick != nil && ctx.Err() == nil {
+		var running atomic.Int32
+		for backoff.Sleep(ctx, h.every()) {
+			if sick := h.once(ctx, &running); sick != nil && ctx.Err() == nil {
 				tell(sick)
 				return
 			}
 		}
 	}()
-}
-
-// sleep waits. It returns false when ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// ctxError returns why ctx is done: its error, which says what kind of end it
-// was, and its cause, where that is another one.
-func ctxError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if cause == nil || cause == err {
-		return err
-	}
-	return fmt.Errorf("%w: %w", err, cause)
 }

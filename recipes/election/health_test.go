@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -96,5 +97,19 @@ func TestFirstRequestCounts(t *testing.T) {
 		require.ErrorAs(t, context.Cause(l.asked), &cause)
 		require.Equal(t, cause, <-l.StepDownRequested())
 		require.Empty(t, l.StepDownRequested())
+	})
+}
+
+// Checks that never return do not pile up.
+func TestHungChecksAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var checks atomic.Int32
+		unblock := make(chan struct{})
+		defer close(unblock)
+		err := health{check: func(context.Context) error { checks.Add(1); <-unblock; return nil }}.await(ctx)
+		require.ErrorIs(t, err, ErrUnhealthy)
+		require.EqualValues(t, hungChecksMax, checks.Load())
 	})
 }

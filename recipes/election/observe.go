@@ -1,12 +1,13 @@
 package election
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -58,10 +59,11 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 // then after each change: another leader, another value of the same, and each
 // vacancy in between. A slow loop lags behind and misses nothing.
 //
-// The loop ends by a break or with one last error: that of ctx, or one of the
-// client that waiting does not cure. The loss of connections is bridged. Where
-// history was compacted before it was seen, the present state follows what was
-// yielded last, and what was in between is skipped. A value that can not be
+// The loop ends by a break or with one last error: that of ctx, or a permanent
+// one. It waits out outages. Where history was compacted before it was seen, the
+// present state follows what was yielded last, and what was in between is
+// skipped. The same holds after the cluster was re-created or restored; terms and
+// revisions may then be smaller than before. A value that cannot be
 // decoded comes with its leader and a [*client.DecodeError], and the loop can go
 // on.
 //
@@ -69,21 +71,14 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 // leader must use its term as a fencing token.
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return func(yield func(Leader[T], error) bool) {
-		o := &observer[T]{election: e, yield: yield, roll: roll{keys: e.keys}}
-		for {
-			kvs, rev, err := e.readAll(ctx)
-			if err == nil {
-				o.roll.load(rev, kvs)
-				if !o.report() {
-					return
-				}
-				err = o.follow(ctx)
-			}
-			if err == nil {
-				return // the loop has ended
-			}
-			if !errors.Is(err, client.ErrCompacted) {
+		o := &observer[T]{election: e, yield: yield}
+		from, to := e.keys.all()
+		for u, err := range follow.Changes(ctx, e.client, follow.Config{Key: from, Range: to, Read: e.read}) {
+			if err != nil {
 				yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
+				return
+			}
+			if !o.update(u) {
 				return
 			}
 		}
@@ -94,7 +89,8 @@ func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 type observer[T any] struct {
 	election *Election[T]
 	yield    func(Leader[T], error) bool
-	roll     roll
+	roll     *roll // nil before the first read
+	epoch    uint64
 
 	// What was reported last.
 	begun   bool
@@ -102,28 +98,28 @@ type observer[T any] struct {
 	changed client.Revision
 }
 
-// follow applies what happens after the roll's revision, one revision after the
-// other: what comes in one batch need not have happened at once. It returns nil
-// when the loop wants no more.
-func (o *observer[T]) follow(ctx context.Context) error {
-	from, to := o.roll.keys.all()
-	for batch, err := range o.election.client.WatchBatches(ctx, from, to, client.FromRevision(o.roll.revision+1)) {
-		if err != nil {
-			return err
+// update applies one revision after the other: what comes in one batch need not
+// have happened at once. It returns false when the loop wants no more.
+func (o *observer[T]) update(u follow.Update) bool {
+	if o.roll == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
+		o.roll, o.epoch, o.begun = &roll{keys: o.election.keys}, u.Epoch, false
+	}
+	if u.Reset {
+		o.roll.load(u.Revision, u.KVs)
+		return o.report()
+	}
+	for events := u.Events; len(events) > 0; {
+		rev, n := events[0].KV.ModRevision, 0
+		for n < len(events) && events[n].KV.ModRevision == rev {
+			n++
 		}
-		for events := batch.Events; len(events) > 0; {
-			rev, n := events[0].KV.ModRevision, 0
-			for n < len(events) && events[n].KV.ModRevision == rev {
-				n++
-			}
-			o.roll.apply(rev, events[:n])
-			events = events[n:]
-			if !o.report() {
-				return nil
-			}
+		o.roll.apply(rev, events[:n])
+		events = events[n:]
+		if !o.report() {
+			return false
 		}
 	}
-	return nil
+	return true
 }
 
 // report yields the leader if it differs from what was yielded last. It returns
@@ -134,7 +130,7 @@ func (o *observer[T]) report() bool {
 		return true
 	}
 	o.begun, o.term, o.changed = true, term, changed
-	leader, err := o.election.leader(&o.roll)
+	leader, err := o.election.leader(o.roll)
 	return o.yield(leader, err)
 }
 
@@ -153,51 +149,39 @@ func (e *Election[T]) leader(r *roll) (Leader[T], error) {
 	return leader, nil
 }
 
-// roll reads the election as it is.
+// roll reads the election as it is, again and again until it is answered or ctx
+// ends.
 func (e *Election[T]) roll(ctx context.Context) (*roll, error) {
-	kvs, rev, err := e.readAll(ctx)
-	if err != nil {
-		return nil, err
-	}
 	r := &roll{keys: e.keys}
-	r.load(rev, kvs)
-	return r, nil
-}
-
-// readAll reads the election as it is, again and again until it is answered or
-// ctx ends.
-func (e *Election[T]) readAll(ctx context.Context) (kvs []client.KV, rev client.Revision, err error) {
-	if e.err != nil {
-		return nil, 0, e.err
-	}
-	for {
-		err = retry.Do(ctx, func() error {
-			kvs, rev, err = e.readOnce(ctx)
-			return err
-		})
-		if !errors.Is(err, client.ErrCompacted) { // between two pages
-			return kvs, rev, err
+	return r, retry.Loop(ctx, nil, func() error {
+		res, err := e.read(ctx)
+		if err == nil {
+			r.load(res.Revision, res.KVs)
 		}
-	}
+		return err
+	})
 }
 
-func (e *Election[T]) readOnce(ctx context.Context) (kvs []client.KV, rev client.Revision, err error) {
+// read returns the election's keys at one revision.
+func (e *Election[T]) read(ctx context.Context) (*client.GetResult, error) {
+	if e.err != nil {
+		return nil, e.err
+	}
+	all := &client.GetResult{}
 	key, to := e.keys.all()
 	for {
-		res, err := e.client.Get(ctx, key, to, client.Limit(pageKeys), client.AtRevision(rev))
+		res, err := e.client.Get(ctx, key, to, client.Limit(pageKeys), client.AtRevision(all.Revision))
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
-		if rev == 0 {
-			rev = res.Revision
-		}
+		all.Revision = cmp.Or(all.Revision, res.Revision)
 		for _, kv := range res.KVs {
 			if e.keys.concerns(kv.Key) {
-				kvs = append(kvs, kv)
+				all.KVs = append(all.KVs, kv)
 			}
 		}
 		if !res.More {
-			return kvs, rev, nil
+			return all, nil
 		}
 		key = res.KVs[len(res.KVs)-1].Key + "\x00"
 	}

@@ -3,7 +3,6 @@ package election
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -34,23 +33,14 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 // codec's type must be that of the election, else every call fails.
 func WithCodec[T any](codec client.Codec[T]) Option { return func(o *options) { o.codec = codec } }
 
-// WithIdentity names the candidate, in up to 256 bytes, over restarts of its
-// process: it becomes the ID of the candidate. The first campaign of this
+// WithIdentity names the candidate over restarts of its process. Its first
+// 256 bytes become the ID of the candidate; all of it tells candidates apart. The first campaign of this
 // Election then takes a candidate of the same identity for its own former life
 // and removes it; if that one led, the new one leads next, with a new term,
 // instead of everybody waiting until the old lease has ended. (Candidates of
 // etcd's clients do not step back for it.) Two processes that live must not have
 // the same identity: the one that starts later ends the leadership of the other.
 func WithIdentity(id string) Option { return func(o *options) { o.identity = id } }
-
-// cut shortens an identity to whole characters: a part of one would not be read back
-// as it was written.
-func cut(id string) string {
-	if len(id) <= identityBytesMax {
-		return id
-	}
-	return strings.ToValidUTF8(id[:identityBytesMax], "")
-}
 
 // WithPriority ranks the candidate. Who is first in line passes its turn to the
 // candidate with the highest priority of all that wait, if that is higher than
@@ -65,7 +55,8 @@ func WithPreempt() Option { return func(o *options) { o.preempt = true } }
 
 // WithHealth makes the candidate stand only while check returns nil. It is
 // called before each candidacy and then after each interval, with a context that
-// ends after one interval, at the latest. A candidate that is not healthy leaves
+// ends after one interval, at the latest. A check that has not returned by then,
+// panics or calls runtime.Goexit has failed. A candidate that is not healthy leaves
 // the line until it is; a leader is asked to step down. The default interval, for
 // zero, is one second.
 func WithHealth(check func(ctx context.Context) error, interval time.Duration) Option {

@@ -1,6 +1,8 @@
 package election
 
 import (
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,6 +19,8 @@ type script struct {
 
 func (s *script) put(key, value string) client.Event {
 	kv := client.KV{Key: key, Value: []byte(value), CreateRevision: s.rev, ModRevision: s.rev}
+	lease, _ := strconv.ParseInt(key[strings.LastIndexByte(key, '/')+1:], 16, 64)
+	kv.Lease = client.LeaseID(lease)
 	if old, ok := s.live[key]; ok {
 		kv.CreateRevision = old.CreateRevision
 	}
@@ -156,8 +160,8 @@ func TestRollLoadedAnew(t *testing.T) {
 	require.Equal(t, "b", r.leader)
 	require.Equal(t, "a", r.heir("b"))
 	require.Equal(t, []Candidate{
-		{ID: "node-b", Term: 101, Key: "e/b", Proposal: []byte("b"), Leads: true, Ours: true},
-		{ID: "node-a", Term: 102, Key: "e/a", Proposal: []byte("a"), Priority: 1, Preempts: true, Ours: true},
+		{ID: "node-b", Term: 101, Key: "e/b", Lease: 0xb, Proposal: []byte("b"), Leads: true, Ours: true},
+		{ID: "node-a", Term: 102, Key: "e/a", Lease: 0xa, Proposal: []byte("a"), Priority: 1, Preempts: true, Ours: true},
 	}, r.line())
 
 	// What was compacted away may hide that the leader has changed.

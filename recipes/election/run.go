@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -10,14 +11,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-const (
-	// resignTimeout bounds how long Run waits for a resignation to be confirmed.
-	// The resignation itself goes on.
-	resignTimeout = 5 * time.Second
-	// lossPause is how long Run waits before it stands again after its place in the
-	// line was lost.
-	lossPause = 10 * time.Millisecond
-)
+// resignTimeout bounds how long Run waits for a resignation to be confirmed. The
+// resignation itself goes on.
+const resignTimeout = 5 * time.Second
 
 // Run campaigns, calls fn whenever it leads, and campaigns again after that.
 //
@@ -39,28 +35,54 @@ const (
 //   - another error: Run resigns and returns it.
 //
 // A loss does not end Run: it goes on with another session. (A session given by
-// WithSession has no other: then Run returns [ErrLost].) While the cluster can
-// not be reached it tries again until ctx ends. Errors: those above, and those of
-// Campaign that trying again does not cure.
+// WithSession has no other: then Run returns [ErrLost].) Neither does a transient
+// error, see [client.IsTransient]. If fn panics or calls runtime.Goexit, Run
+// resigns, and the panic or the exit goes on.
+//
+// Errors: those above, and the permanent ones of Campaign.
 func (e *Election[T]) Run(ctx context.Context, val T, fn func(ctx context.Context, l *Leadership[T]) error) error {
 	for {
-		var l *Leadership[T]
-		err := retry.Do(ctx, func() (err error) {
-			l, err = e.Campaign(ctx, val)
+		l, err := e.elect(ctx, val)
+		if err != nil {
 			return err
-		})
-		switch {
-		case err == nil:
-			if again, err := l.serve(ctx, fn); !again {
-				return err
-			}
-		case !errors.Is(err, ErrLost) || e.session != nil && e.session.Err() != nil:
+		}
+		if again, err := l.serve(ctx, fn); !again {
 			return err
-		case !sleep(ctx, lossPause):
-			return ctxError(ctx)
 		}
 	}
 }
+
+// elect campaigns until it leads, through transient errors and lost candidacies.
+func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err error) {
+	// The client logs outages. A full store or a limit would go unnoticed.
+	var logged sync.Once
+	trouble := func(err error) {
+		if errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrLimit) {
+			logged.Do(func() {
+				e.client.Logger().Warn("election: cannot campaign, retrying", "election", e.name, "error", err)
+			})
+		}
+	}
+	for n := 0; ; n++ {
+		failed := retry.Loop(ctx, trouble, func() error {
+			if l, err = e.Campaign(ctx, val); e.sessionEnded() {
+				return nil // with err: there is no other session to try
+			}
+			return err
+		})
+		switch {
+		case failed == nil:
+			return l, err
+		case ctx.Err() != nil, !errors.Is(failed, ErrLost) && !errors.Is(failed, client.ErrLimit):
+			return nil, failed
+		}
+		trouble(failed)
+		retry.Pause(ctx, n) // if ctx ends, the next campaign says so
+	}
+}
+
+// sessionEnded reports whether the session of WithSession has ended.
+func (e *Election[T]) sessionEnded() bool { return e.session != nil && e.session.Err() != nil }
 
 // serve calls fn and gives the leadership up when it has returned. again says
 // that Run goes on; otherwise err is its result.
@@ -72,19 +94,21 @@ func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Lea
 	}
 	returned := false
 	defer func() {
-		if !returned { // fn has panicked
+		if !returned { // fn has panicked or called runtime.Goexit
 			_ = l.leave(ctx)
 		}
 	}()
 	failed := fn(work, l)
-	interrupted := l.ctx.Err() != nil || l.asked.Err() != nil
+	// fn may learn of a loss, from Valid or a guarded transaction, before the context ends.
+	var lost *LostError
+	interrupted := !l.Valid() || l.asked.Err() != nil || errors.As(failed, &lost) && lost.Term == l.Term()
 	returned = true
 	left := l.leave(ctx)
 	switch {
 	case errors.Is(failed, ErrStop):
 		return false, left
 	case ctx.Err() != nil && failed == nil:
-		return false, ctxError(ctx)
+		return false, retry.Why(ctx)
 	case ctx.Err() != nil, failed != nil && !interrupted:
 		return false, errors.Join(failed, left)
 	}

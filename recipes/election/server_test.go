@@ -2,6 +2,7 @@ package election_test
 
 import (
 	"context"
+	"iter"
 	"testing"
 	"time"
 
@@ -66,4 +67,40 @@ func TestLostMember(t *testing.T) {
 	require.NoError(t, second.err)
 	require.Equal(t, second.l.Term(), (<-observed).Term)
 	require.NoError(t, second.l.Resign(ctx))
+}
+
+// The new cluster gives the next leader the very term that the last one had.
+func TestRecreatedCluster(t *testing.T) {
+	cluster := servertest.One(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	e := election.New[string](cluster.Client(), "job")
+	terms := make(chan *election.Leadership[string])
+	ended := make(chan error)
+	go func() {
+		ended <- e.Run(ctx, "a", func(ctx context.Context, l *election.Leadership[string]) error {
+			terms <- l
+			<-ctx.Done()
+			return nil
+		})
+	}()
+	first := <-terms
+	next, stop := iter.Pull2(e.Observe(ctx))
+	defer stop()
+	leader, err, _ := next()
+	require.NoError(t, err)
+	require.Equal(t, first.Key(), leader.Key)
+
+	cluster.Kill(0)
+	cluster.Config(0).DataDir = t.TempDir()
+	_, err = cluster.Start(0)
+	require.NoError(t, err)
+	second := <-terms
+	require.Equal(t, first.Term(), second.Term())
+	for leader.Key != second.Key() {
+		leader, err, _ = next()
+		require.NoError(t, err)
+	}
+	cancel()
+	require.ErrorIs(t, <-ended, context.Canceled)
 }

@@ -2,15 +2,16 @@ package election
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -70,7 +71,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	if err != nil {
 		return err
 	}
-	key := e.keys.requests(leader.Term) + rand.Text()
+	key := e.keys.requests(leader.Term) + uuid.NewString()
 	leads := client.CreateRevision(leader.Key).Equal(client.Revision(leader.Term))
 	put := client.OpPut(key, encode(req), client.WithLease(s.ID()))
 	defer e.withdraw(ctx, key)
@@ -82,7 +83,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	if err != nil || !res.Succeeded {
 		return err // nil: it does not lead any more
 	}
-	return e.awaitEnd(ctx, leader, res.Revision)
+	return e.awaitEnd(ctx, leader)
 }
 
 // withdraw removes a request. If that fails, it ends with the term, or with the
@@ -93,54 +94,31 @@ func (e *Election[T]) withdraw(ctx context.Context, key string) {
 	_, _ = e.client.Delete(ctx, key)
 }
 
-// awaitEnd returns when the leader's key, which existed at rev, is gone.
-func (e *Election[T]) awaitEnd(ctx context.Context, leader Candidate, rev client.Revision) error {
-	for {
-		var err error
-		for _, err = range e.client.Watch(ctx, leader.Key, client.FromRevision(rev+1), client.WithoutPuts()) {
-			break
-		}
-		if !errors.Is(err, client.ErrCompacted) {
+// awaitEnd returns when the leader's key is gone.
+func (e *Election[T]) awaitEnd(ctx context.Context, leader Candidate) error {
+	for kv, err := range follow.Key(ctx, e.client, leader.Key, nil) {
+		if err != nil || kv == nil || fence.Token(kv.CreateRevision) != leader.Term {
 			return err
 		}
-		kv, err := e.client.GetOne(ctx, leader.Key)
-		if errors.Is(err, client.ErrNotFound) || err == nil && fence.Token(kv.CreateRevision) != leader.Term {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		rev = kv.ModRevision // any later one at which it was there would do
 	}
+	return nil
 }
 
-// listen hears what is asked of the leader for as long as it leads.
+// listen hears what is asked of the leader for as long as it leads. A leader that
+// may not watch is not asked, and leads all the same.
 func (l *Leadership[T]) listen(line *line) {
-	keys, ctx := l.election.keys, l.ctx
-	for _, kv := range line.requests {
-		l.hear(line, kv)
+	c := l.election.client
+	from, to := l.election.keys.beside()
+	conf := follow.Config{
+		Key: from, Range: to, Watch: []client.WatchOption{client.WithoutDeletes()},
+		Read: func(ctx context.Context) (*client.GetResult, error) {
+			return c.Get(ctx, from, to, client.Limit(besideMax))
+		},
 	}
-	rev := line.revision
-	for ctx.Err() == nil {
-		from, to := keys.beside()
-		var err error
-		for ev, failed := range l.election.client.Watch(ctx, from, to, client.FromRevision(rev+1), client.WithoutDeletes()) {
-			if err = failed; err == nil {
-				l.hear(line, ev.KV)
-			}
-		}
-		if !errors.Is(err, client.ErrCompacted) {
-			return // the end; or who may not look is not asked, and leads all the same
-		}
-		// What was asked may be among what is gone: look, and go on from there.
-		res, err := l.claim.Get(ctx, from, to, client.Limit(besideMax))
-		if err != nil {
-			return
-		}
-		for _, kv := range res.KVs {
+	for u := range follow.Held(l.ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.requests}) {
+		for kv := range u.Written() {
 			l.hear(line, kv)
 		}
-		rev = res.Revision
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // bid is what one lock, or several together, are acquired with. Immutable.
@@ -25,9 +26,12 @@ type bid struct {
 func newBid(c *client.Client, names []string, opts []Option) *bid {
 	b := &bid{client: c, names: names, opts: newOptions(opts)}
 	b.record = record{Owner: b.opts.owner, Info: b.opts.info}
+	if !b.opts.named {
+		b.record.OwnerID = ProcessID()
+	}
 	for _, name := range names {
-		if !contender.ValidName(name) {
-			b.err = ErrName
+		if b.err = naming.CheckContended(ErrName, name); b.err != nil {
+			break
 		}
 	}
 	return b
@@ -112,7 +116,7 @@ func (b *bid) wrap(err error) error {
 	var foreign *contender.ForeignError
 	if errors.As(err, &foreign) {
 		i := strings.LastIndexByte(foreign.Key, '/')
-		err = &ConflictError{Name: foreign.Key[:i], Key: foreign.Key, Recipe: "unknown"}
+		err = &ConflictError{Name: foreign.Key[:i], Key: foreign.Key, Recipe: contender.Unknown}
 	}
 	return fmt.Errorf("acquire lock %q: %w", b.title(), err)
 }

@@ -14,8 +14,10 @@ type Contender struct {
 	Lease client.LeaseID
 	Token fence.Token // the key's create revision; the smallest one holds the lock
 	Owner string      // as given by WithOwner; empty for etcd's own clients
-	Info  string      // as given by WithInfo
-	Mode  Mode        // of a read-write lock; ModeWrite for others
+	// OwnerID is the owner's [ProcessID]; empty with WithOwner, and for other clients.
+	OwnerID string
+	Info    string // as given by WithInfo
+	Mode    Mode   // of a read-write lock; ModeWrite for others
 	// Permits that it has, or wants, of a semaphore; zero for others.
 	Permits int64
 	// Request is the latest request to give the lock up, or nil.
@@ -24,29 +26,31 @@ type Contender struct {
 
 // Request asks a holder to give its lock up.
 type Request struct {
-	// By is who asks, up to 256 bytes. Default: the host's name and the process id.
+	// By is who asks, truncated to 256 bytes. Default: the host's name and the process id.
 	By string `json:"by,omitempty"`
-	// Reason is why, up to 256 bytes.
+	// Reason is why, truncated to 256 bytes.
 	Reason string `json:"reason,omitempty"`
 }
 
 // record is the value of a key. etcd's clients leave it empty and never read it.
 type record struct {
 	Owner   string   `json:"owner,omitempty"`
+	OwnerID string   `json:"id,omitempty"`
 	Info    string   `json:"info,omitempty"`
 	Request *Request `json:"request,omitempty"`
 	Broken  string   `json:"broken,omitempty"`  // by whom
 	Mode    string   `json:"mode,omitempty"`    // of a read-write lock
 	Permits int64    `json:"permits,omitempty"` // of a semaphore
+	Limit   int64    `json:"limit,omitempty"`   // that the contender of a semaphore came with
 	Waits   bool     `json:"waits,omitempty"`   // for permits; it says so when it has seen that it has to
 }
 
 // plainRecord is the value of nearly all keys: that of a lock without options.
-var plainRecord = sync.OnceValue(func() []byte { return record{Owner: defaultOwner()}.marshal() })
+var plainRecord = sync.OnceValue(func() []byte { return record{Owner: defaultOwner(), OwnerID: ProcessID()}.marshal() })
 
 // encode returns the value, which must not be written to.
 func (r record) encode() []byte {
-	if r == (record{Owner: defaultOwner()}) {
+	if r == (record{Owner: defaultOwner(), OwnerID: ProcessID()}) {
 		return plainRecord()
 	}
 	return r.marshal()
@@ -67,7 +71,7 @@ func contenderOf(kv client.KV) Contender {
 	_ = json.Unmarshal(kv.Value, &r)
 	return Contender{
 		Key: kv.Key, Lease: kv.Lease, Token: fence.Token(kv.CreateRevision),
-		Owner: r.Owner, Info: r.Info, Request: r.Request, Permits: r.Permits,
+		Owner: r.Owner, OwnerID: r.OwnerID, Info: r.Info, Request: r.Request, Permits: r.Permits,
 	}
 }
 

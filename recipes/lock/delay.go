@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -36,9 +37,10 @@ type mark struct {
 
 // markRecord is the value of a mark.
 type markRecord struct {
-	Token fence.Token    `json:"token"`
-	Owner string         `json:"owner,omitempty"` // only if it is an identity
-	Lease client.LeaseID `json:"lease"`           // of the holder's session
+	Token  fence.Token    `json:"token"`
+	Owner  string         `json:"owner,omitempty"`  // only if it is an identity
+	Digest string         `json:"digest,omitempty"` // of an owner that was truncated
+	Lease  client.LeaseID `json:"lease"`            // of the holder's session
 }
 
 // readMarks reads the marks of the names, if they count.
@@ -97,7 +99,7 @@ func (b *bid) foreignMark(ctx context.Context, found []client.OpResult) (*client
 		}
 		kv := &r.Get.KVs[0]
 		var m markRecord
-		if json.Unmarshal(kv.Value, &m) != nil || !b.opts.named || m.Owner != b.opts.owner {
+		if json.Unmarshal(kv.Value, &m) != nil || !b.opts.named || m.Owner != b.opts.owner || m.Digest != b.opts.digest {
 			return kv, nil
 		}
 		err := retry.Do(ctx, func() error { _, err := b.client.TimeToLive(ctx, m.Lease); return err })
@@ -132,7 +134,7 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	go h.keepMark(ttl / markRenewals)
 	m := markRecord{Token: fence.Token(h.claim.Token()), Lease: session.ID()}
 	if h.bid.opts.named {
-		m.Owner = h.bid.opts.owner
+		m.Owner, m.Digest = h.bid.opts.owner, h.bid.opts.digest
 	}
 	value, err := json.Marshal(m)
 	if err != nil {
@@ -181,24 +183,12 @@ func (h *hold) keepMark(every time.Duration) {
 // renew calls once at the end of each period, and soon again when that has failed,
 // until ctx ends. A lease that somebody has ended by hand does not come back sooner.
 func renew(ctx context.Context, every time.Duration, once func(context.Context) error) {
-	for next := every; sleep(ctx, next); {
+	for next := every; backoff.Sleep(ctx, next); {
 		next = every
 		attempt, cancel := context.WithTimeout(ctx, markTimeout)
 		if err := once(attempt); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
 			next = min(markRetry, every)
 		}
 		cancel()
-	}
-}
-
-// sleep waits for d. It returns false when ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -69,8 +69,10 @@
 // wait for them: stricter, never less safe.) A lock that is wanted at a name with
 // many keys below it reads more of them than one without. A name must not be
 // empty, end in "/", contain "//" or have "read", "write", "g" or "d" as its last
-// segment, which other recipes use; signs of another recipe under the name give
-// [ErrConflict].
+// segment, which other recipes use; package recipes/names builds a valid name from
+// any text. A key of another recipe under the name gives [ErrConflict]. So does a
+// key that is not attached to the lease in its name, such as a counter "seats/4711"
+// below the lock "seats": it is never a holder, and is never changed.
 //
 // # Failure handling
 //
@@ -98,7 +100,9 @@
 // The cluster can not be reached: waiting goes on until the context or the session
 // ends. The holder's lock is valid until the session's trust ends, see
 // [Held.Remaining]; [Held.States] tells when half a TTL has passed without a
-// renewal.
+// renewal. An error for a context that ends during an outage tells why the cluster
+// is unreachable. A call that cannot begin, because no session can be made in time
+// or the store is full, returns a transient error, see [client.IsTransient].
 //
 // # Costs
 //
@@ -108,6 +112,10 @@
 // session's renewals. Its own key is watched by who has had the lock for 10 ms,
 // and by who waits for longer than 100 ms. Valid and Remaining are local and
 // allocate nothing.
+//
+// A client has 250,000 watches, and a member may allow fewer. When none is left, a
+// lock that is held reads its key once a second instead, and further acquisitions
+// of the session return [client.ErrLimit].
 //
 // # Read-write locks
 //
@@ -157,5 +165,5 @@
 // the owner, the permits and, while it is so, that it waits: the first in the queue
 // watches those that have permits, and each other waiter the one before it. The
 // limit is in "<name>.limit". It is deleted when the last one releases, unless
-// somebody has set it; after a crash it stays until the next release.
+// somebody has set it; after a crash, the next program replaces it with its own.
 package lock

@@ -30,7 +30,7 @@ var (
 	ErrUnreachable = errors.New("holder does not take requests")
 	// ErrReleased is the cause of a handle's context after Release.
 	ErrReleased = errors.New("lock was released")
-	// ErrConflict: another recipe uses the name. A [*ConflictError] names it.
+	// ErrConflict: another recipe, or data, is stored below the name. A [*ConflictError] names it.
 	ErrConflict = errors.New("name is used by another recipe")
 	// ErrName: the name can not be one of a lock. See "Keys" in the package's
 	// documentation.
@@ -46,8 +46,9 @@ var (
 
 	// ErrPermits: a number of permits that can not be had, or kept.
 	ErrPermits = errors.New("number of permits is not possible")
-	// ErrLimitConflict: the semaphore was created with another limit. A
-	// [*LimitError] tells both.
+	// ErrLimitConflict: the semaphore is in use with another limit, and a
+	// [*LimitError] tells both; or the stored limit does not decode, and a
+	// client.DecodeError tells why.
 	ErrLimitConflict = errors.New("semaphore has another limit")
 )
 
@@ -109,6 +110,9 @@ type ConflictError struct {
 
 // Error tells the key and the recipe.
 func (e *ConflictError) Error() string {
+	if e.Recipe == contender.Unknown {
+		return fmt.Sprintf("lock %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
+	}
 	return fmt.Sprintf("lock %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)
 }
 

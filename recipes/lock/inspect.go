@@ -12,6 +12,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
@@ -42,9 +45,9 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	var other *ConflictError
 	if errors.As(err, &other) {
 		switch other.Recipe {
-		case contender.RecipeRWLock:
+		case naming.RWLock:
 			info, err = NewRW(c, name).inspect(ctx)
-		case contender.RecipeSemaphore:
+		case naming.Semaphore:
 			var s SemaphoreInfo
 			s, err = NewSemaphore(c, name, 0).inspect(ctx)
 			info = Info{Name: name, Revision: s.Revision, Holders: s.Holders, Waiters: s.Waiters, More: s.More}
@@ -58,8 +61,8 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 
 // inspect is Inspect for a Lock only.
 func inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
-	if !contender.ValidName(name) {
-		return Info{}, ErrName
+	if err := naming.CheckContended(ErrName, name); err != nil {
+		return Info{}, err
 	}
 	res, err := c.Get(ctx, name+"/", client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax))
 	if err != nil {
@@ -67,7 +70,7 @@ func inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	}
 	info := Info{Name: name, Revision: res.Revision, More: res.More}
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, name+"/")); k {
+		switch k, recipe := contender.Judge(name+"/", kv); k {
 		case contender.Place:
 			info.Waiters = append(info.Waiters, contenderOf(kv))
 		case contender.Foreign:
@@ -83,20 +86,32 @@ func inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 
 // Watch yields what [Inspect] finds, now and after each change of the queue or of
 // what its keys say. Changes in quick succession may be seen as one. The loop
-// ends with an error: that of ctx, or one of Inspect or of the client's Watch.
+// waits out outages, and ends with the error of ctx or a permanent one.
 func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
-		for {
-			info, err := Inspect(ctx, c, name)
-			if !yield(info, err) || err != nil {
+		var info Info
+		read := func() error {
+			fresh, err := Inspect(ctx, c, name)
+			info = fresh
+			return err
+		}
+		conf := follow.Config{Key: name + "/", Range: client.Prefix(), Read: func(context.Context) (*client.GetResult, error) {
+			err := read()
+			return &client.GetResult{Revision: info.Revision}, err
+		}}
+		for u, err := range follow.Changes(ctx, c, conf) {
+			if err == nil && !u.Reset {
+				if u.Revision <= info.Revision {
+					continue
+				}
+				err = retry.Loop(ctx, nil, read)
+			}
+			if err != nil {
+				yield(Info{}, err)
 				return
 			}
-			for _, err := range c.Watch(ctx, name+"/", client.Prefix(), client.FromRevision(info.Revision+1)) {
-				if err != nil && !errors.Is(err, client.ErrCompacted) {
-					yield(Info{}, err)
-					return
-				}
-				break // look again
+			if !yield(info, nil) {
+				return
 			}
 		}
 	}
@@ -104,7 +119,8 @@ func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, e
 
 // List yields all names below a prefix that are held, in order, as they are at
 // one revision: those that have a key as locks do, named by the lease that it is
-// attached to. Elections have such keys too.
+// attached to. The candidates of elections have such keys too; their helper keys
+// are left out.
 //
 // Errors: [client.ErrLimit] for more than 100,000 keys, [client.ErrCompacted] if
 // reading takes longer than the cluster keeps history, and those of a read.
@@ -143,11 +159,9 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 			rev = res.Revision
 		}
 		for _, kv := range res.KVs {
-			i := strings.LastIndexByte(kv.Key, '/')
-			if i < 0 || kv.Lease == 0 || kv.Key[i+1:] != kv.Lease.String() || !contender.ValidName(kv.Key[:i]) {
-				continue
+			if name, c, ok := listed(kv); ok {
+				queues[name] = append(queues[name], c)
 			}
-			queues[kv.Key[:i]] = append(queues[kv.Key[:i]], contenderOf(kv))
 		}
 		if n += len(res.KVs); n > listMax {
 			return nil, 0, client.ErrLimit
@@ -157,6 +171,18 @@ func list(ctx context.Context, c *client.Client, prefix string) (map[string][]Co
 		}
 		key, end = res.KVs[len(res.KVs)-1].Key+"\x00", prefixEnd(prefix)
 	}
+}
+
+// listed returns the lock of which a key is a contender, if it is one.
+func listed(kv client.KV) (name string, c Contender, ok bool) {
+	i := strings.LastIndexByte(kv.Key, '/')
+	if i < 0 || kv.Lease == 0 || kv.Key[i+1:] != kv.Lease.String() || naming.CheckContended(ErrName, kv.Key[:i]) != nil {
+		return "", Contender{}, false
+	}
+	c = contenderOf(kv)
+	// A lock may have a name such as "x.prio" too. Then its value has an owner, or is empty.
+	helper := naming.IsHelperKey(kv.Key) && c.Owner == "" && len(kv.Value) > 0
+	return kv.Key[:i], c, !helper
 }
 
 // prefixEnd returns the range from a key on to the end of the prefix.

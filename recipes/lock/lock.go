@@ -37,7 +37,8 @@ func (l *Lock) Name() string { return l.bid.names[0] }
 //
 // Errors: those of ctx; [ErrLost] when the place in the queue was lost, be it
 // that the session ended or that the key was deleted; [ErrConflict]; [ErrName];
-// and those of the client that waiting does not cure.
+// [client.ErrLimit] when the client has no watch left; and those of the client. A
+// waiter keeps its place through transient errors for as long as its session lives.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	h, err := l.bid.acquire(ctx)
 	if err != nil {
@@ -64,7 +65,8 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 // as its cause; it carries the token, see [fence.FromContext].
 //
 // Do returns the error of fn, joined with that of a loss or a failed release.
-// It waits at most five seconds for the release to be confirmed.
+// It waits at most five seconds for the release to be confirmed. If fn panics or
+// calls runtime.Goexit, the lock is released, and the panic or the exit goes on.
 func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	h, err := l.Acquire(ctx)
 	if err != nil {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -26,7 +26,7 @@ func RequestRelease(ctx context.Context, c *client.Client, name string, r Reques
 	if r.By == "" {
 		r.By = defaultOwner()
 	}
-	r.By, r.Reason = cut(r.By, ownerBytesMax), cut(r.Reason, ownerBytesMax)
+	r.By, r.Reason = naming.Truncate(r.By, ownerBytesMax), naming.Truncate(r.Reason, ownerBytesMax)
 	err := ErrNotHeld
 	for range editTries {
 		info, ierr := Inspect(ctx, c, name)
@@ -109,8 +109,11 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 
 // find returns the contender with the token.
 func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Contender, error) {
-	if !contender.ValidName(name) {
-		return Contender{}, ErrName
+	if err := naming.CheckContended(ErrName, name); err != nil {
+		return Contender{}, err
+	}
+	if t == 0 { // as a filter, it would match every key
+		return Contender{}, ErrNotHeld
 	}
 	rev := client.Revision(t)
 	res, err := c.Get(ctx, name+"/", client.Prefix(), client.MinCreateRevision(rev), client.MaxCreateRevision(rev))
@@ -118,12 +121,12 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 		return Contender{}, err
 	}
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, name+"/")); {
-		case k == contender.Place, recipe == contender.RecipeSemaphore:
+		switch k, recipe := contender.Judge(name+"/", kv); {
+		case k == contender.Place, recipe == naming.Semaphore:
 			return contenderOf(kv), nil
-		case recipe == contender.RecipeRWLock:
-			if _, ok := NewRW(c, name).placeOf(kv); ok {
-				return contenderOf(kv), nil
+		case recipe == naming.RWLock:
+			if _, ok, err := NewRW(c, name).placeOf(kv); ok || err != nil {
+				return contenderOf(kv), err
 			}
 		case k == contender.Foreign:
 			return Contender{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}

@@ -3,11 +3,13 @@ package lock
 import (
 	"fmt"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 const (
@@ -24,7 +26,8 @@ type Option func(*options)
 type options struct {
 	session   *client.Session // nil for the client's own
 	owner     string
-	named     bool // owner was given
+	named     bool   // owner was given
+	digest    string // of an owner that was truncated
 	info      string
 	reentrant bool
 	delay     time.Duration
@@ -35,16 +38,16 @@ type options struct {
 // session must belong to the same cluster.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithOwner sets what others see as the owner of the lock, up to 256 bytes.
+// WithOwner sets what others see as the owner of the lock, truncated to 256 bytes.
 // Default: the host's name and the process id. An owner that is set is an
-// identity for [WithDelay] as well: no two processes that run at once may have
-// the same.
+// identity for [WithDelay] as well, at its full length: no two processes that run
+// at once may have the same.
 func WithOwner(owner string) Option {
 	return func(o *options) { o.owner, o.named = owner, owner != "" }
 }
 
-// WithInfo adds a text for others to see, such as what the lock is taken for, up
-// to 4 KiB. See [Contender.Info].
+// WithInfo adds a text for others to see, such as what the lock is taken for,
+// truncated to 4 KiB. See [Contender.Info].
 func WithInfo(info string) Option { return func(o *options) { o.info = info } }
 
 // WithReentrant makes Acquire, TryAcquire and Do look into their context: if it
@@ -76,7 +79,8 @@ func newOptions(opts []Option) options {
 	if !o.named {
 		o.owner = defaultOwner()
 	}
-	o.owner, o.info = cut(o.owner, ownerBytesMax), cut(o.info, infoBytesMax)
+	o.digest = naming.Digest(o.owner, ownerBytesMax)
+	o.owner, o.info = naming.Truncate(o.owner, ownerBytesMax), naming.Truncate(o.info, infoBytesMax)
 	return o
 }
 
@@ -86,10 +90,9 @@ var defaultOwner = sync.OnceValue(func() string {
 	return fmt.Sprintf("%s/%d", host, os.Getpid())
 })
 
-// cut shortens a text to at most n bytes of whole characters.
-func cut(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	return strings.ToValidUTF8(s[:n], "")
-}
+// ProcessID returns the UUID with which this process marks its contenders unless
+// [WithOwner] names them, see [Contender.OwnerID]. It tells processes apart that
+// have the same host name and process id, such as a container and its restart.
+func ProcessID() string { return processID() }
+
+var processID = sync.OnceValue(uuid.NewString)

@@ -144,9 +144,9 @@ func (q *queue) judge(ctx context.Context, v contender.View, free []client.Compa
 // of them could be read at that revision.
 func (q *queue) oldest(ctx context.Context, name string, v contender.View, page *client.GetResult) (*client.KV, error) {
 	for limit := int64(pageFirst); ; {
-		kv, err := first(name, page.KVs, anyRevision)
+		kv, err := q.claim.FirstPlace(ctx, name+"/", page.KVs, contender.View{Token: anyRevision, Revision: v.Revision})
 		if err != nil || kv != nil || !page.More {
-			return kv, err
+			return kv, conflict(name, err)
 		}
 		limit *= pageFactor
 		page, err = q.claim.Get(ctx, name+"/", client.Prefix(), client.Ascending(client.ByCreateRevision),
@@ -155,13 +155,6 @@ func (q *queue) oldest(ctx context.Context, name string, v contender.View, page 
 			return nil, err
 		}
 	}
-}
-
-// first returns the first contender among kvs, which are all keys below the
-// lock's name in some order, from below the limit on; nil when there is none.
-func first(name string, kvs []client.KV, below client.Revision) (*client.KV, error) {
-	kv, err := contender.FirstPlace(name+"/", kvs, below)
-	return kv, conflict(name, err)
 }
 
 // conflict makes an error for a lock of one for its key.

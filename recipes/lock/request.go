@@ -9,6 +9,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -26,7 +28,7 @@ func requestKey(name string, t fence.Token) string {
 // ofRW says that a contender's key is one of a read-write lock.
 func ofRW(name, key string) bool {
 	_, recipe := contender.Classify(strings.TrimPrefix(key, name+"/"))
-	return recipe == contender.RecipeRWLock
+	return recipe == naming.RWLock
 }
 
 // askRW puts a request to somebody who has a read-write lock.
@@ -57,31 +59,15 @@ func (h *hold) listen() { h.hearing.Do(func() { go h.hear() }) }
 // hear passes on the requests to a holder of a read-write lock, until that has
 // ended or they can not be read.
 func (h *hold) hear() {
-	ctx, key := h.claim.Context(), requestKey(h.bid.title(), h.token())
+	conf := follow.Config{Key: requestKey(h.bid.title(), h.token()), Watch: []client.WatchOption{client.WithoutDeletes()}}
 	seen := client.Revision(0)
-	heard := func(kv client.KV) {
-		var r Request
-		if kv.ModRevision > seen && json.Unmarshal(kv.Value, &r) == nil {
-			h.request(r)
-		}
-		seen = max(seen, kv.ModRevision)
-	}
-	for n := 0; ; n++ {
-		res, err := h.claim.Get(ctx, key)
-		if err != nil {
-			return
-		}
-		for _, kv := range res.KVs {
-			heard(kv)
-		}
-		for ev, err := range h.bid.client.Watch(ctx, key, client.FromRevision(res.Revision+1), client.WithoutDeletes()) {
-			if err != nil {
-				break // history was compacted: look, and go on from there
+	for u := range follow.Held(h.claim.Context(), h.bid.client, conf, nil) {
+		for kv := range u.Written() {
+			var r Request
+			if kv.ModRevision > seen && json.Unmarshal(kv.Value, &r) == nil {
+				h.request(r)
 			}
-			heard(ev.KV)
-		}
-		if !retry.Pause(ctx, n) {
-			return
+			seen = max(seen, kv.ModRevision)
 		}
 	}
 }

@@ -123,26 +123,28 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)
 	}
-	changed, err := u.upgrade(ctx)
-	if err != nil {
+	changed, written, err := u.upgrade(ctx)
+	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) && !written {
+		u.mode.become(ModeUpgraded, ModeUpgradeable) // a revert would be refused too, and lose the lock
+	} else if err != nil {
 		u.revert(ctx)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
 	}
 	return newWriteHeld(u.lock, u.Held, u.mode, changed), nil
 }
 
-func (u *UpgradeableHeld) upgrade(ctx context.Context) (client.Revision, error) {
+func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision, written bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(u.ctx, func() { cancel(context.Cause(u.ctx)) })()
 	w := &upgrade{lock: u.lock, claim: u.hold.claim}
 	if err := w.write(ctx); err != nil {
-		return 0, err
+		return 0, false, err
 	}
-	if err := u.hold.claim.Await(ctx, w, nil); err != nil {
-		return 0, err
-	}
-	return w.since, nil
+	err = u.hold.claim.Await(ctx, w, nil)
+	return w.since, true, err
 }
 
 // revert undoes an upgrade. ctx may have ended.
@@ -220,6 +222,7 @@ func (w *upgrade) begin(ctx context.Context, me client.KV, rev client.Revision, 
 		}
 	}
 	w.since = me.ModRevision
-	w.sharers = sharers(place{key: me.Key, created: me.CreateRevision}, w.lock.places(kvs, anyRevision))
+	all, _ := w.lock.places(kvs, anyRevision) // data blocks nobody
+	w.sharers = sharers(place{key: me.Key, created: me.CreateRevision}, all)
 	return nil
 }

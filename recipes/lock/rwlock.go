@@ -126,7 +126,7 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	if err := l.strangers(res.Results[len(reads)].Get); err != nil {
+	if err := l.strangers(ctx, res.Results[len(reads)].Get, res.Revision); err != nil {
 		return Info{}, err
 	}
 	info := Info{Name: l.Name(), Revision: res.Revision}
@@ -139,7 +139,10 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	for _, kv := range res.Results[len(reads)+1].Get.KVs {
 		asked[kv.Key] = kv.Value
 	}
-	newest := l.places(kvs, anyRevision)
+	newest, err := l.places(kvs, anyRevision)
+	if err != nil {
+		return Info{}, err
+	}
 	owners := make(map[string]client.KV, len(kvs))
 	for _, kv := range kvs {
 		owners[kv.Key] = kv

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // errPlaceUnclear: it can not be found out any more whether a reader had the lock
@@ -49,19 +50,15 @@ func (q *rwQueue) Reads(token client.Revision) []client.Op {
 	return ops
 }
 
-// newest is before, with values: they tell the mode.
+// newest is before, with a limit.
 func newest(token client.Revision, limit int64) []client.GetOption {
-	opts := []client.GetOption{client.Prefix(), client.Descending(client.ByCreateRevision), client.Limit(limit)}
-	if token != 0 {
-		opts = append(opts, client.MaxCreateRevision(token-1))
-	}
-	return opts
+	return append(before(token), client.Limit(limit))
 }
 
 // Blocker returns the wait for the one that blocks us, to leave or to let us in.
 func (q *rwQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
 	if n := len(q.lock.parts(q.mode)); len(v.Results) > n {
-		if err := q.lock.strangers(v.Results[n].Get); err != nil {
+		if err := q.lock.strangers(ctx, v.Results[n].Get, v.Revision); err != nil {
 			return nil, err
 		}
 	}
@@ -100,14 +97,17 @@ func (q *rwQueue) blocker(ctx context.Context, v contender.View) (*place, error)
 // if those do not block us, in larger pages of the same revision.
 func (q *rwQueue) blockerIn(ctx context.Context, part string, v contender.View, page *client.GetResult) (*place, error) {
 	for limit := int64(pageFirst); ; {
-		if p, ok := blocker(q.mode, q.lock.places(page.KVs, v.Token)); ok {
+		older, err := q.lock.places(page.KVs, v.Token)
+		if err != nil {
+			return nil, err
+		}
+		if p, ok := blocker(q.mode, older); ok {
 			return &p, nil
 		}
 		if !page.More {
 			return nil, nil
 		}
 		limit *= pageFactor
-		var err error
 		if page, err = q.claim.Get(ctx, part, append(newest(v.Token, limit), client.AtRevision(v.Revision))...); err != nil {
 			return nil, err
 		}
@@ -125,8 +125,8 @@ func (q *rwQueue) hadIt(ctx context.Context, u place) (bool, error) {
 		return false, err
 	}
 	me := place{key: q.claim.Key(0), mode: ModeRead, created: q.claim.Token()}
-	all := append(q.lock.places(res.KVs, anyRevision), me)
-	return slices.ContainsFunc(sharers(u, all), func(p place) bool { return p.key == me.key }), nil
+	all, _ := q.lock.places(res.KVs, anyRevision) // data blocks nobody
+	return slices.ContainsFunc(sharers(u, append(all, me)), func(p place) bool { return p.key == me.key }), nil
 }
 
 // seize creates the key only if that is all there is to it. The conditions are
@@ -145,7 +145,7 @@ func (q *rwQueue) seize(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := q.lock.strangers(v.Results[len(v.Results)-1].Get); err != nil {
+		if err := q.lock.strangers(ctx, v.Results[len(v.Results)-1].Get, v.Revision); err != nil {
 			return err
 		}
 		if created || v.Token != 0 { // now, or by an earlier attempt
@@ -171,24 +171,33 @@ func (q *rwQueue) seize(ctx context.Context) error {
 }
 
 // places returns what the keys are as contenders, the newest first, of those that
-// were created before the limit.
-func (l *RWLock) places(kvs []client.KV, limit client.Revision) []place {
-	var out []place
+// were created before the limit. If one of these is data, it returns the others
+// and a [*ConflictError].
+func (l *RWLock) places(kvs []client.KV, limit client.Revision) (out []place, conflict error) {
 	for _, kv := range kvs {
-		if p, ok := l.placeOf(kv); ok && p.created < limit {
+		if kv.CreateRevision >= limit {
+			continue
+		}
+		if p, ok, err := l.placeOf(kv); ok {
 			out = append(out, p)
+		} else if err != nil {
+			conflict = err
 		}
 	}
 	slices.SortFunc(out, func(a, b place) int { return int(b.created - a.created) })
-	return out
+	return out, conflict
 }
 
 // placeOf judges a key below "<name>/read/" or "<name>/write/". Clients of etcd's
-// recipe leave the value empty. Nested names have a further "/".
-func (l *RWLock) placeOf(kv client.KV) (place, bool) {
+// recipe leave the value empty. Nested names have a further "/", or are helper
+// keys. Any other key without a lease is a conflict.
+func (l *RWLock) placeOf(kv client.KV) (place, bool, error) {
 	part, id, _ := strings.Cut(strings.TrimPrefix(kv.Key, l.prefix()), "/")
-	if strings.Contains(id, "/") {
-		return place{}, false
+	switch {
+	case strings.Contains(id, "/"), naming.IsHelperKey(id):
+		return place{}, false, nil
+	case kv.Lease == 0:
+		return place{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: contender.Unknown}
 	}
 	p := place{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision}
 	if part == "read" {
@@ -199,7 +208,7 @@ func (l *RWLock) placeOf(kv client.KV) (place, bool) {
 	if m := slices.Index(modeNames[:], r.Mode); m >= 0 {
 		p.mode = Mode(m)
 	}
-	return p, true
+	return p, true, nil
 }
 
 // readStrangers reads the first keys that a mutex, an election or a semaphore of
@@ -208,15 +217,21 @@ func (l *RWLock) readStrangers() client.Op {
 	return client.OpGet(l.prefix()+"0", client.Range(l.prefix()+"g"), client.KeysOnly(), client.Limit(pageFirst))
 }
 
-// strangers returns an error if there is one among the keys.
-func (l *RWLock) strangers(res *client.GetResult) error {
+// strangers returns an error if there is one among the keys, which were read at rev.
+func (l *RWLock) strangers(ctx context.Context, res *client.GetResult, rev client.Revision) error {
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, l.prefix())); {
-		case k == contender.Place:
-			return &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: "lock"}
-		case k == contender.Foreign && recipe == contender.RecipeSemaphore:
-			return &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: recipe}
+		k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
+		if k != contender.Place && recipe != naming.Semaphore {
+			continue
 		}
+		k, recipe, err := contender.JudgeKeysOnly(ctx, l.bid.client, l.prefix(), kv, rev)
+		if err != nil {
+			return err
+		}
+		if k == contender.Place {
+			recipe = "lock"
+		}
+		return &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: recipe}
 	}
 	return nil
 }

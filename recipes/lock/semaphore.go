@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -36,9 +35,9 @@ func WithBarging() Option { return func(o *options) { o.barging = true } }
 // limit, from 1 to 2^40, is what the semaphore is created with by whoever acquires
 // first. From then on, until the last one has left, the limit in the store is what
 // counts, and who comes with another one gets [ErrLimitConflict]: two programs that
-// disagree about a limit must hear of it. After somebody has set it with
-// [Semaphore.SetLimit], it is that for good, whatever programs come with. A limit
-// of zero takes the one in the store.
+// disagree about a limit must hear of it. A limit that a crashed program left behind
+// is replaced. After [Semaphore.SetLimit], the limit stays, whatever programs come
+// with. A limit of zero takes the one in the store.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
 	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
 	s.bid.opts.reentrant, s.bid.opts.delay, s.bid.shared = false, 0, true
@@ -182,7 +181,8 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 	}
 	info := SemaphoreInfo{Name: s.Name(), Revision: res.Revision, More: res.Results[0].Get.More}
 	for _, kv := range res.Results[1].Get.KVs {
-		info.Limit = limitOf(kv).Limit
+		stored, _ := decodeLimit(kv) // Break and RequestRelease need the holders all the same
+		info.Limit = stored.Limit
 	}
 	for _, kv := range res.Results[0].Get.KVs {
 		t, ok, err := s.ticketOf(kv)
@@ -204,47 +204,9 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 	return info, nil
 }
 
-// limitKey is outside of "<name>/", where it would be a contender.
-func (s *Semaphore) limitKey() string { return s.Name() + ".limit" }
-
-// farewell deletes the limit when the last one leaves, unless somebody has set it,
-// so that a semaphore that nobody uses leaves nothing behind.
-func (s *Semaphore) farewell(c *contender.Claim) []client.Op {
-	if s.limit == 0 {
-		return nil
-	}
-	key := c.Key(0)
-	last := []client.Compare{
-		client.Missing(s.prefix(), client.Range(key)), client.Missing(key+"\x00", client.Range(s.Name()+"0")),
-		client.Value(s.limitKey()).Equal(limitRecord{Limit: s.limit}.encode()),
-	}
-	return []client.Op{client.OpTxn(last, []client.Op{client.OpDelete(s.limitKey())}, nil)}
-}
-
 // record is the value of a contender's key.
 func (s *Semaphore) record(permits int64, waits bool) record {
 	r := s.bid.record
-	r.Permits, r.Waits = permits, waits
-	return r
-}
-
-// limitRecord is the value of the limit's key.
-type limitRecord struct {
-	Limit int64 `json:"limit"`
-	Set   bool  `json:"set,omitempty"` // by SetLimit
-}
-
-func (r limitRecord) encode() []byte {
-	b, err := json.Marshal(r)
-	if err != nil {
-		panic(err) // a struct of numbers and booleans
-	}
-	return b
-}
-
-// limitOf reads a limit. What is no record is a limit of zero, which says so as
-// soon as somebody wants a permit, and can be set anew.
-func limitOf(kv client.KV) (r limitRecord) {
-	_ = json.Unmarshal(kv.Value, &r)
+	r.Permits, r.Waits, r.Limit = permits, waits, s.limit
 	return r
 }

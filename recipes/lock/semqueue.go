@@ -1,85 +1,103 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// contendersMax bounds the keys that are read below a semaphore's name: with more
-// of them, nobody can tell how many permits are out.
-const contendersMax = 100_000
+const (
+	// contendersMax bounds the keys that are read below a semaphore's name: with more
+	// of them, nobody can tell how many permits are out.
+	contendersMax = 100_000
+	// limitGuess stands for a limit that is not known yet in the size of a read.
+	limitGuess = 64
+	// undecidedTimeout bounds the wait behind a contender that does not fit and has
+	// not said so. If it lost a response, it may get in later without writing its key.
+	undecidedTimeout = 2 * time.Second
+)
 
 // semQueue is how a claim gets permits. It says in its key when it has to wait,
 // and when it has got in, so that the one behind it knows whom to watch: the first
 // that waits watches those that have permits, and each other one the one before it.
+// A contender reads only as many keys as it takes to see that it does not fit, so
+// its cost does not grow with the length of the queue.
 type semQueue struct {
-	sem     *Semaphore
-	claim   *contender.Claim
-	want    int64
-	waits   bool            // our key says so
-	limited client.Revision // the last change of the limit that is known
-	seen    client.Revision // of the last view
+	sem   *Semaphore
+	claim *contender.Claim
+	want  int64
+	waits bool            // our key says so
+	dirty bool            // a write of our key has failed, so waits may be wrong
+	limit int64           // as it was read last; zero before
+	seen  client.Revision // of the last view of seize
 }
 
-// semView is what the keys say at one revision.
-type semView struct {
-	limit   int64
-	limited client.Revision // its last change; zero when there is no limit yet
-	tickets []ticket        // all but our own that were read, the newest first
+// page returns how many keys are read at first: enough to fill the limit if all
+// want as many permits as we do, and our own.
+func (q *semQueue) page() int64 {
+	return min(cmp.Or(q.limit, q.sem.limit, limitGuess)/q.want+pageFirst, contendersMax)
 }
 
-// Reads reads those before us, the limit, and those behind us that may have got in
-// under another limit. Once, it creates the limit.
+// before selects the keys that are older than the token, the newest first; all
+// for a token of zero.
+func before(token client.Revision) []client.GetOption {
+	opts := []client.GetOption{client.Prefix(), client.Descending(client.ByCreateRevision)}
+	if token != 0 {
+		opts = append(opts, client.MaxCreateRevision(token-1))
+	}
+	return opts
+}
+
+// oldestFirst selects all keys.
+func oldestFirst() []client.GetOption {
+	return []client.GetOption{client.Prefix(), client.Ascending(client.ByCreateRevision)}
+}
+
+// Reads reads the newest contenders before us, and the limit. Once, it creates the
+// limit.
 func (q *semQueue) Reads(token client.Revision) []client.Op {
-	older := []client.GetOption{client.Prefix(), client.Descending(client.ByCreateRevision), client.Limit(contendersMax)}
+	older := client.OpGet(q.sem.prefix(), append(before(token), client.Limit(q.page()))...)
 	if token == 0 {
-		return []client.Op{client.OpGet(q.sem.prefix(), older...), q.limitOp()}
+		return []client.Op{older, q.sem.limitOp()}
 	}
-	older = append(older, client.MaxCreateRevision(token-1))
-	ops := []client.Op{client.OpGet(q.sem.prefix(), older...), client.OpGet(q.sem.limitKey())}
-	if q.limited > token {
-		ops = append(ops, client.OpGet(q.sem.prefix(), client.Prefix(), client.Limit(contendersMax),
-			client.MinCreateRevision(token+1), client.MaxCreateRevision(q.limited-1)))
-	}
-	return ops
-}
-
-// limitOp reads the limit, or creates it.
-func (q *semQueue) limitOp() client.Op {
-	key := q.sem.limitKey()
-	if q.sem.limit == 0 {
-		return client.OpGet(key)
-	}
-	create := client.OpPut(key, limitRecord{Limit: q.sem.limit}.encode())
-	return client.OpTxn([]client.Compare{client.Missing(key)}, []client.Op{create}, []client.Op{client.OpGet(key)})
+	return []client.Op{older, client.OpGet(q.sem.limitKey())}
 }
 
 // Blocker returns whom to watch while the permits that we want are not free.
 func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
-	view, err := q.judge(v)
+	limit, err := q.readLimit(ctx, v)
 	if err != nil {
 		return nil, err
 	}
-	if view.limited > q.limited {
-		q.limited = view.limited
-		if view.limited > v.Token {
-			return nil, contender.ErrAgain // those behind us may count now
-		}
+	inLine := func(older []ticket) bool { return queued(older, q.want, limit) }
+	older, err := q.tickets(ctx, v, v.Results[0].Get, before(v.Token), inLine)
+	if err != nil {
+		return nil, err
 	}
-	counted := slices.DeleteFunc(slices.Clone(view.tickets), func(t ticket) bool { return !counts(t, v.Token, view.limited) })
-	older := slices.DeleteFunc(view.tickets, func(t ticket) bool { return t.created > v.Token })
+	counted := older
+	if !inLine(older) && limit.changed > v.Token+1 { // those behind us may have got in under another limit
+		opts := append(oldestFirst(), client.MinCreateRevision(v.Token+1), client.MaxCreateRevision(limit.changed-1))
+		newer, err := q.tickets(ctx, v, nil, opts, nil)
+		if err != nil {
+			return nil, err
+		}
+		counted = append(slices.DeleteFunc(newer, func(t ticket) bool { return !counts(t, v.Token, limit.changed) }), older...)
+	}
 	switch {
-	case fits(counted, q.want, view.limit):
-		return nil, q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(view.limited))
-	case !q.waits:
+	case fits(counted, q.want, limit.permits):
+		return nil, q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(limit.changed))
+	case !q.waits || q.dirty:
 		if err := q.say(ctx, true); err != nil {
 			return nil, err
 		}
@@ -88,6 +106,9 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 	if p, head := ahead(older); !head {
 		return &contender.Wait{Key: p.key}, nil
 	}
+	if inLine(older) {
+		return &contender.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
+	}
 	return q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
 	}), nil
@@ -95,14 +116,16 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 
 // say writes into our key whether we wait, if it does not say so already.
 func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) error {
-	if q.waits == waits {
+	if q.waits == waits && !q.dirty {
 		return nil
 	}
-	if err := q.claim.Rewrite(ctx, 0, q.sem.record(q.want, waits).encode(), only...); err != nil {
-		return err
+	err := q.claim.Rewrite(ctx, 0, q.sem.record(q.want, waits).encode(), only...)
+	if err == nil {
+		q.waits, q.dirty = waits, false
+	} else if errors.Is(err, client.ErrUncertain) {
+		q.dirty = true
 	}
-	q.waits = waits
-	return nil
+	return err
 }
 
 // change is the wait for a change of the limit, or of a key below the name for
@@ -122,127 +145,116 @@ func (q *semQueue) change(ends func(client.Event) bool) *contender.Wait {
 // that they are while nobody has come since it looked, and the limit has not been
 // changed: all others only go, or keep less.
 func (q *semQueue) seize(ctx context.Context) error {
-	limit, keys := q.sem.limitKey(), q.sem.prefix()
+	limitKey, keys := q.sem.limitKey(), q.sem.prefix()
 	free := []client.Compare{
-		client.Missing(keys, client.Prefix()), client.Value(limit).Equal(limitRecord{Limit: q.sem.limit}.encode()),
+		client.Missing(keys, client.Prefix()), client.Value(limitKey).Equal(limitRecord{Limit: q.sem.limit}.encode()),
 	}
 	if q.want > q.sem.limit {
-		free = append(free, client.Missing(limit)) // which is a contradiction: look first
+		free = append(free, client.Missing(limitKey)) // which is a contradiction: look first
 	}
-	var view semView
+	held := &HeldError{Name: q.sem.Name()}
 	for range freeTries {
-		v, created, err := q.claim.Create(ctx, contender.Entry{If: free, Then: []client.Op{q.limitOp()}, Else: q.looks()})
+		looks := []client.Op{client.OpGet(keys, append(oldestFirst(), client.Limit(q.page()))...), client.OpGet(limitKey)}
+		v, created, err := q.claim.Create(ctx, contender.Entry{If: free, Then: []client.Op{q.sem.limitOp()}, Else: looks})
 		if err != nil || created || v.Token != 0 { // now, or by an earlier attempt
 			return err
 		}
-		v.Token, q.seen = anyRevision, v.Revision
-		if view, err = q.judge(v); err != nil {
-			return err
+		q.seen = v.Revision
+		limit, err := q.readLimit(ctx, v)
+		full := func(all []ticket) bool { return !fits(all, q.want, limit.permits) }
+		var all []ticket
+		if err == nil {
+			all, err = q.tickets(ctx, v, v.Results[0].Get, oldestFirst(), full)
 		}
-		if !fits(view.tickets, q.want, view.limit) {
+		switch {
+		case errors.Is(err, contender.ErrAgain), errors.Is(err, client.ErrCompacted):
+			continue
+		case err != nil:
+			return err
+		case len(all) > 0:
+			held.Holder = Contender{Key: all[0].key, Token: fence.Token(all[0].created), Permits: all[0].weight}
+		}
+		if full(all) {
 			break
 		}
 		free = []client.Compare{
 			client.CreateRevision(keys, client.Prefix()).Less(v.Revision + 1),
-			client.ModRevision(limit).Equal(view.limited),
+			client.ModRevision(limitKey).Equal(limit.changed),
 		}
-	}
-	held := &HeldError{Name: q.sem.Name()}
-	if n := len(view.tickets); n > 0 {
-		oldest := view.tickets[n-1]
-		held.Holder = Contender{Key: oldest.key, Token: fence.Token(oldest.created), Permits: oldest.weight}
 	}
 	return held
 }
 
-// looks is what Reads is for those who have no key.
-func (q *semQueue) looks() []client.Op {
-	return []client.Op{
-		client.OpGet(q.sem.prefix(), client.Prefix(), client.Descending(client.ByCreateRevision), client.Limit(contendersMax)),
-		client.OpGet(q.sem.limitKey()),
-	}
-}
-
 // barge seizes the permits, again whenever some may have become free.
 func (q *semQueue) barge(ctx context.Context) error {
-	for {
-		err := q.seize(ctx)
-		if !errors.Is(err, ErrHeld) {
-			return err
-		}
-		freed := q.change(func(ev client.Event) bool { return !ev.Created() })
-		if err := q.claim.Watch(ctx, freed, q.seen); err != nil {
-			return err
-		}
+	if err := q.seize(ctx); !errors.Is(err, ErrHeld) {
+		return err
 	}
+	freed := q.change(func(ev client.Event) bool { return !ev.Created() })
+	held := true // at q.seen
+	return retry.Loop(ctx, nil, func() error {
+		for {
+			if held {
+				held = false
+				if err := q.claim.Watch(ctx, freed, q.seen); err != nil {
+					return err
+				}
+			}
+			err := q.seize(ctx)
+			if held = errors.Is(err, ErrHeld); !held {
+				return err
+			}
+		}
+	})
 }
 
-// judge reads what was found, and refuses what can not become right by waiting.
-func (q *semQueue) judge(v contender.View) (semView, error) {
-	view, err := q.limits(v)
-	if err != nil {
-		return semView{}, err
-	}
-	if view.limit > 0 && q.want > view.limit {
-		return semView{}, fmt.Errorf("%w: the limit is %d", ErrPermits, view.limit)
-	}
-	for i, r := range v.Results {
-		if i == 1 { // the limit
-			continue
-		}
-		if r.Get.More {
-			return semView{}, fmt.Errorf("%w: %d keys below the name", client.ErrLimit, contendersMax)
-		}
-		for _, kv := range r.Get.KVs {
-			if kv.CreateRevision == v.Token {
-				continue
+// tickets returns the other contenders that opts select at the view's revision.
+// It starts with page, if that was read already, and reads larger pages until there
+// are no more keys or enough, which may be nil, returns true.
+func (q *semQueue) tickets(
+	ctx context.Context, v contender.View, page *client.GetResult, opts []client.GetOption, enough func([]ticket) bool,
+) ([]ticket, error) {
+	for size := int64(contendersMax); ; page = nil {
+		if page == nil {
+			var err error
+			page, err = q.claim.Get(ctx, q.sem.prefix(), append(slices.Clip(opts), client.Limit(size), client.AtRevision(v.Revision))...)
+			if err != nil {
+				return nil, err
 			}
+		}
+		var out []ticket
+		for _, kv := range page.KVs {
 			t, ok, err := q.sem.ticketOf(kv)
 			if err != nil {
-				return semView{}, err
+				return nil, err
 			}
-			if ok {
-				view.tickets = append(view.tickets, t)
+			if ok && t.created != v.Token {
+				out = append(out, t)
 			}
 		}
-	}
-	return view, nil
-}
-
-// limits reads the limit, from the answer to Reads or looks.
-func (q *semQueue) limits(v contender.View) (semView, error) {
-	get := v.Results[1].Get
-	if txn := v.Results[1].Txn; txn != nil && txn.Succeeded {
-		return semView{limit: q.sem.limit, limited: v.Revision}, nil
-	} else if txn != nil {
-		get = txn.Results[0].Get
-	}
-	if len(get.KVs) == 0 { // nobody has created it yet, or somebody has deleted it
-		if q.sem.limit == 0 {
-			return semView{}, &LimitError{Name: q.sem.Name(), Stored: -1}
+		switch {
+		case !page.More || enough != nil && enough(out):
+			return out, nil
+		case len(page.KVs) >= contendersMax:
+			return nil, fmt.Errorf("%w: more than %d keys below the name", client.ErrLimit, contendersMax)
 		}
-		return semView{limit: q.sem.limit}, nil
+		size = min(int64(len(page.KVs))*pageFactor, contendersMax)
 	}
-	stored := limitOf(get.KVs[0])
-	if q.sem.limit != 0 && q.sem.limit != stored.Limit && !stored.Set {
-		return semView{}, &LimitError{Name: q.sem.Name(), Wanted: q.sem.limit, Stored: stored.Limit}
-	}
-	return semView{limit: stored.Limit, limited: get.KVs[0].ModRevision}, nil
 }
 
 // ticketOf judges a key below the name. It is a contender's, one of a nested
-// name, or a sign of another recipe.
+// name, or a conflict.
 func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
-	k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, s.prefix()))
+	k, recipe := contender.Judge(s.prefix(), kv)
 	switch {
 	case k == contender.Nested:
 		return ticket{}, false, nil
 	case k == contender.Place:
 		recipe = "lock"
-	case recipe == contender.RecipeSemaphore:
+	case recipe == naming.Semaphore:
 		var r record
 		_ = json.Unmarshal(kv.Value, &r) // without a number, it is one permit
-		return ticket{key: kv.Key, weight: max(r.Permits, 1), waits: r.Waits, created: kv.CreateRevision}, true, nil
+		return ticket{key: kv.Key, weight: max(r.Permits, 1), waits: r.Waits, limit: r.Limit, created: kv.CreateRevision}, true, nil
 	}
 	return ticket{}, false, &ConflictError{Name: s.Name(), Key: kv.Key, Recipe: recipe}
 }

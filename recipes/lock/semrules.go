@@ -1,13 +1,29 @@
 package lock
 
-import "github.com/latchkey-go/latchkey/client"
+import (
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+)
 
 // ticket is a contender of a semaphore, as the rules below see it.
 type ticket struct {
 	key     string
 	weight  int64
 	waits   bool            // it has said so; one that has not has permits, or is new and about to say so
+	limit   int64           // that it came with; zero if it takes the stored one, or does not tell
 	created client.Revision // the place in the queue
+}
+
+// semLimit is the limit at one revision.
+type semLimit struct {
+	permits int64
+	changed client.Revision // zero when it is not stored
+}
+
+// uses reports whether one of the contenders relies on the stored limit.
+func uses(all []ticket, stored int64) bool {
+	return slices.ContainsFunc(all, func(t ticket) bool { return t.limit == 0 || t.limit == stored })
 }
 
 // counts says whether other's permits count against a contender that was created
@@ -42,4 +58,16 @@ func ahead(older []ticket) (t ticket, head bool) {
 		return older[0], false
 	}
 	return ticket{}, true
+}
+
+// queued reports whether older, the newest of the contenders before one that wants
+// weight permits, prove that it does not fit and that its predecessor waits too,
+// or is about to say so: a predecessor that came under the present limit and does
+// not fit now has never fitted. The keys before older then make no difference.
+func queued(older []ticket, weight int64, limit semLimit) bool {
+	if len(older) == 0 || fits(older, weight, limit.permits) {
+		return false
+	}
+	p := older[0]
+	return p.waits || p.created > limit.changed && !fits(older[1:], p.weight, limit.permits)
 }

@@ -66,6 +66,17 @@ func TestAhead(t *testing.T) {
 	require.Equal(t, "b", p.key)
 }
 
+func TestQueued(t *testing.T) {
+	limit := semLimit{permits: 2, changed: 3}
+	holder, waiter, fresh := ticket{weight: 1, created: 4}, ticket{weight: 1, waits: true, created: 5}, ticket{weight: 1, created: 6}
+	require.False(t, queued(nil, 3, limit))
+	require.False(t, queued([]ticket{waiter}, 1, limit), "it may fit")
+	require.True(t, queued([]ticket{waiter, holder}, 1, limit))
+	require.False(t, queued([]ticket{fresh, holder}, 1, limit), "the predecessor fits, and will not write its key")
+	require.True(t, queued([]ticket{fresh, holder, holder}, 1, limit))
+	require.False(t, queued([]ticket{fresh, holder, holder}, 1, semLimit{permits: 2, changed: 7}), "it may have got in under another limit")
+}
+
 // semWorld plays a semaphore, like rwWorld. The model is what the clients that
 // have permits believe.
 type semWorld struct {

@@ -225,10 +225,11 @@ func testNested(t *testing.T, h *harness) {
 }
 
 func testConflicts(t *testing.T, h *harness) {
+	lease := h.session(h.c).ID()
 	for key, recipe := range map[string]string{
-		"job/read/1": "read-write lock", "job/g/1/m/1": "barrier", "job/1f.0": "semaphore", "job/xyz": "unknown",
+		"job/read/1": "read-write lock", "job/g/1/m/1": "barrier", "job/" + lease.String() + ".0": "semaphore", "job/xyz": "unknown",
 	} {
-		_, err := h.c.Put(h.ctx, key, nil)
+		_, err := h.c.Put(h.ctx, key, nil, client.WithLease(lease))
 		require.NoError(t, err)
 		_, err = h.node().Campaign(h.ctx, "me")
 		require.ErrorIs(t, err, election.ErrConflict, key)

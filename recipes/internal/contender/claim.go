@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // Reasons of a loss.
@@ -87,19 +88,23 @@ type Claim struct {
 	writing chan struct{}     // holds one element: the right to rewrite a key
 	written []client.Revision // owned by who has that right: of each key, the last change by Rewrite
 
-	removal sync.Once     // starts remove
-	removed chan struct{} // closed when remove has ended
-	outcome error         // of remove; readable once removed is closed
+	removal sync.Once             // starts remove
+	removed chan struct{}         // closed when remove has ended
+	refusal atomic.Pointer[error] // the last error with which the cluster refused the removal
+	outcome error                 // of remove; readable once removed is closed
 }
 
 // Take waits until it is this claim's turn to use its keys: claims of this
 // process that want the same ones get them in the order of the calls.
 //
-// Errors: those of ctx, and what spec.Lost makes of the end of the session.
+// Errors: those of ctx, client.ErrLimit while no watch is left, and what spec.Lost makes of the end of the session.
 func Take(ctx context.Context, spec Spec) (*Claim, error) {
+	if err := checkWatchLimit(spec.Session); err != nil {
+		return nil, err
+	}
 	t, err := slots.take(ctx, spec.slots(), false)
 	if err != nil {
-		return nil, spec.turnError(err)
+		return nil, spec.turnError(ctx)
 	}
 	return newClaim(ctx, spec, t), nil
 }
@@ -107,9 +112,12 @@ func Take(ctx context.Context, spec Spec) (*Claim, error) {
 // Try is Take, but returns nil at once if some claim of this process has one of
 // the keys or waits for it.
 func Try(ctx context.Context, spec Spec) (*Claim, error) {
+	if err := checkWatchLimit(spec.Session); err != nil {
+		return nil, err
+	}
 	t, err := slots.try(ctx, spec.slots())
 	if err != nil {
-		return nil, spec.turnError(err)
+		return nil, spec.turnError(ctx)
 	}
 	if t == nil {
 		return nil, nil
@@ -126,11 +134,11 @@ func (s *Spec) slots() []slotID {
 }
 
 // turnError makes the error for a turn that did not come.
-func (s *Spec) turnError(err error) error {
+func (s *Spec) turnError(ctx context.Context) error {
 	if ended := s.Session.Err(); ended != nil {
 		return s.Lost(Loss{Reason: ended, At: time.Now()})
 	}
-	return err
+	return retry.GaveUp(ctx, s.Client)
 }
 
 func newClaim(ctx context.Context, spec Spec, t *turn) *Claim {
@@ -276,7 +284,7 @@ func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) 
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		return ctxError(ctx)
+		return retry.GaveUp(ctx, c.spec.Client)
 	}
 }
 
@@ -324,16 +332,10 @@ func (c *Claim) Release(ctx context.Context) error {
 	case <-c.removed:
 		return c.outcome
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", client.ErrUncertain, ctxError(ctx))
-	}
-}
-
-// ctxError returns why ctx is done: its error, which says what kind of end it
-// was, and its cause, where that is another one.
-func ctxError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if cause == nil || cause == err {
+		err := fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, c.spec.Client))
+		if refusal := c.refusal.Load(); refusal != nil {
+			err = fmt.Errorf("%w: %w", err, *refusal)
+		}
 		return err
 	}
-	return fmt.Errorf("%w: %w", err, cause)
 }

@@ -90,39 +90,32 @@ func (c *Claim) CreateAlone(ctx context.Context, prefix string) (created bool, e
 // or ctx ends. A request without an answer may be executed later, or have been:
 // the slots remember it, so that a key nobody knows of is swept away.
 func (c *Claim) attempt(ctx context.Context, request func() error) error {
-	for n := 0; ; n++ {
+	err := retry.Do(ctx, func() error {
 		if ctx.Err() != nil {
-			return c.ended(ctx)
+			return retry.Why(ctx)
 		}
 		err := request()
 		switch {
 		case err == nil:
-			return nil
 		case c.spec.Session.Err() != nil: // which has ended the request as well, and nobody may have told us yet
 			c.lose(c.spec.Session.Err(), true)
-			return context.Cause(c.ctx)
 		case errors.Is(err, client.ErrUncertain):
 			c.turn.suspect()
 		case errors.Is(err, client.ErrLeaseNotFound):
 			c.spec.Session.Doubt() // so that the next claim has another
 			c.lose(&client.SessionError{ID: c.spec.Session.ID(), Reason: client.ErrSessionRevoked}, true)
-			return context.Cause(c.ctx)
-		case !retry.Temporary(err):
-			return err
 		}
-		if !retry.Pause(ctx, n) {
-			return c.ended(ctx)
-		}
-	}
+		return err
+	})
+	return c.orEnded(err)
 }
 
-// ended says why ctx, which ends with the claim and with the caller's context,
-// has ended.
-func (c *Claim) ended(ctx context.Context) error {
-	if lost := context.Cause(c.ctx); lost != nil {
-		return lost
+// orEnded replaces an error by the cause of the claim's end, if it has ended.
+func (c *Claim) orEnded(err error) error {
+	if err != nil && c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
 	}
-	return ctxError(ctx)
+	return err
 }
 
 // adopt takes the keys that exist as ours, as an earlier attempt has made them.
@@ -132,7 +125,7 @@ func (c *Claim) adopt(own []client.OpResult) error {
 	for _, r := range own {
 		for _, kv := range r.Get.KVs {
 			if kv.Lease != c.spec.Session.ID() {
-				return &ForeignError{Key: kv.Key, Recipe: "unknown"}
+				return &ForeignError{Key: kv.Key, Recipe: Unknown}
 			}
 			token = max(token, kv.CreateRevision)
 		}

@@ -17,15 +17,14 @@
 // [Claim.Run] executes what the recipe does to get what it wants, and undoes all
 // of it if that fails or the caller gives up. Inside, [Claim.Queue] creates the
 // keys and waits as long as the recipe's [Rule] names somebody to wait for; or the
-// recipe builds that itself of [Claim.Create], [Claim.Await], [Claim.Watch],
-// [Claim.Confirm] and [Claim.Get]. Afterwards the claim is what the recipe's
+// recipe builds that itself of [Claim.Create], [Claim.Await], [Claim.Watch]
+// and [Claim.Get]. Afterwards the claim is what the recipe's
 // handle stands on: [Claim.Token], [Claim.Context], [Claim.Remaining],
 // [Claim.Guard], [Claim.Txn],
 // [Claim.Rewrite] and [Claim.Release].
 //
-// The layout of the keys and what their values say is the recipe's. Whether a
-// name may be one of a recipe, and what a key below a name is, is the same for
-// all: [ValidName] and [Classify].
+// The layout of the keys and what their values say is the recipe's. What a
+// key below a name is, is the same for all: [Judge].
 //
 // # Guarantees
 //
@@ -42,6 +41,9 @@
 // ends, when one of the keys is deleted or loses its lease, and when the claim is
 // released. Then all keys are deleted: again and again until that is known, or
 // the session has ended.
+//
+// A claim is never lost because no watch is left: it polls its keys then, and
+// further claims of the session are refused with client.ErrLimit.
 //
 // # Goroutines
 //

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
 const (
@@ -37,24 +37,13 @@ func (c *Claim) guard() {
 }
 
 func (c *Claim) guardKey(i int) {
-	rev := c.Token()
-	for n := 0; c.ctx.Err() == nil; n++ {
-		err := c.follow(i, &rev)
-		switch {
-		case errors.Is(err, ErrDeleted), errors.Is(err, ErrDetached):
-			c.lose(err, errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1)
-		case errors.Is(err, client.ErrCompacted):
-			// The deletion may be among what is gone: look, and go on from there.
-			if rev, err = c.lookAgain(i); err != nil {
-				c.lose(err, errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1)
-			}
-		case retry.Temporary(err):
-			retry.Pause(c.ctx, n)
-		default:
-			// Who can not see the key any more can not know that it is his. If
-			// the claim has ended anyway, this has no effect.
-			c.lose(err, false)
-		}
+	// A claim that cannot see its key cannot know that it has it, so any error is a
+	// loss. It has no effect on a claim that has ended.
+	err := c.followKey(i)
+	if ended := c.spec.Session.Err(); ended != nil {
+		c.lose(ended, true)
+	} else {
+		c.lose(err, errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1)
 	}
 	if lost, _ := c.loss(); lost != nil {
 		// Another claim may have the turn even if nobody releases this one.
@@ -62,25 +51,30 @@ func (c *Claim) guardKey(i int) {
 	}
 }
 
-// follow watches the i-th key from behind rev on, until it is not ours any more
-// or the watch ends. It leaves in rev how far it came.
-func (c *Claim) follow(i int, rev *client.Revision) error {
-	for ev, err := range c.spec.Client.Watch(c.ctx, c.Key(i), client.FromRevision(*rev+1)) {
+// followKey returns why the i-th key is not ours any more, or cannot be watched.
+func (c *Claim) followKey(i int) error {
+	own := client.KV{Key: c.Key(i), CreateRevision: c.Token(), Lease: c.spec.Session.ID()}
+	created := &client.GetResult{Revision: c.Token(), KVs: []client.KV{own}}
+	conf := follow.Config{Key: own.Key, OnLimit: func() { noteWatchLimit(c.spec.Session) }}
+	for u, err := range follow.Held(c.ctx, c.spec.Client, conf, created) {
+		switch {
+		case err != nil:
+		case u.Reset && len(u.KVs) == 0:
+			err = ErrDeleted
+		case u.Reset:
+			err = c.judge(i, u.KVs[0])
+		}
+		for n := 0; err == nil && n < len(u.Events); n++ {
+			err = c.judge(i, u.Events[n].KV)
+		}
 		if err != nil {
-			return err
-		}
-		if ev.Type == client.EventDelete {
-			return ErrDeleted
-		}
-		*rev = ev.KV.ModRevision
-		if err := c.judge(i, ev.KV); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// judge looks at what the i-th key has become.
+// judge looks at what the i-th key has become. A deletion has no create revision.
 func (c *Claim) judge(i int, kv client.KV) error {
 	switch {
 	case kv.CreateRevision != c.Token():
@@ -91,16 +85,4 @@ func (c *Claim) judge(i int, kv client.KV) error {
 		c.spec.Changed(c, i, kv)
 	}
 	return nil
-}
-
-// lookAgain returns the revision at which the i-th key was still ours.
-func (c *Claim) lookAgain(i int) (client.Revision, error) {
-	res, err := c.Get(c.ctx, c.Key(i))
-	if err != nil {
-		return 0, err
-	}
-	if len(res.KVs) == 0 {
-		return 0, ErrDeleted
-	}
-	return res.Revision, c.judge(i, res.KVs[0])
 }

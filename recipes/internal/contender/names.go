@@ -1,42 +1,25 @@
 package contender
 
 import (
+	"context"
 	"strconv"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
-// What Classify calls the recipes that contend in other ways.
-const (
-	RecipeRWLock    = "read-write lock"
-	RecipeSemaphore = "semaphore"
-)
-
-// recipes are the names that recipes give to the level below theirs. No other
-// recipe's name can end in one of them, so keys below tell the recipe.
-var recipes = map[string]string{
-	"read":  RecipeRWLock,
-	"write": RecipeRWLock,
-	"g":     "barrier",
-	"d":     "latch",
-}
-
-// ValidName says whether a recipe can have the name: an empty last segment would
-// make its keys look like those below another name, and one of recipes would
-// make them look like another recipe's.
-func ValidName(name string) bool {
-	last := name[strings.LastIndexByte(name, '/')+1:]
-	_, reserved := recipes[last]
-	return last != "" && !strings.Contains(name, "//") && !reserved
-}
+// Unknown is the recipe of a foreign key that is no recipe's contender.
+const Unknown = "unknown"
 
 // Kind is what a key below a name is to the recipe of that name.
 type Kind uint8
 
 // The kinds of keys.
 const (
-	Place   Kind = iota // a place in the queue, as locks and elections have it
-	Nested              // something of another name, below this one
-	Foreign             // a sign of another recipe under this very name
+	Place   Kind = iota // a holder or waiter of a lock, or a candidate of an election
+	Nested              // a key of another name below this one
+	Foreign             // a key of another recipe, or data, under this very name
 )
 
 // Classify judges a key by what follows "<name>/", and names the recipe of a
@@ -46,7 +29,7 @@ const (
 // semaphore on "a" itself have a number behind the lease.
 func Classify(rest string) (k Kind, recipe string) {
 	if first, _, below := strings.Cut(rest, "/"); below {
-		if recipe, ok := recipes[first]; ok {
+		if recipe := naming.ReservedBy(first); recipe != "" {
 			return Foreign, recipe
 		}
 		return Nested, ""
@@ -56,11 +39,43 @@ func Classify(rest string) (k Kind, recipe string) {
 	}
 	lease, number, ok := strings.Cut(rest, ".")
 	if !ok {
-		return Foreign, "unknown"
+		return Foreign, Unknown
 	}
 	_, err := strconv.ParseUint(lease, 16, 64)
 	if _, nerr := strconv.ParseUint(number, 10, 64); err == nil && nerr == nil {
-		return Foreign, RecipeSemaphore
+		return Foreign, naming.Semaphore
 	}
 	return Nested, ""
+}
+
+// Judge is [Classify] for a key below prefix, which is "<name>/". A key that only
+// looks like a contender's, but is not attached to the lease in its name, is
+// foreign: a counter "seats/4711" does not hold the lock "seats".
+func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
+	rest := strings.TrimPrefix(kv.Key, prefix)
+	k, recipe = Classify(rest)
+	if k == Place || recipe == naming.Semaphore {
+		hex, _, _ := strings.Cut(rest, ".")
+		if lease, _ := strconv.ParseUint(hex, 16, 64); kv.Lease == 0 || lease != uint64(kv.Lease) {
+			return Foreign, Unknown
+		}
+	}
+	return k, recipe
+}
+
+// JudgeKeysOnly is [Judge] for a key that was read at rev with client.KeysOnly.
+// etcd 3.7 leaves the lease out of such a read, so a key without one is read again.
+func JudgeKeysOnly(ctx context.Context, c *client.Client, prefix string, kv client.KV, rev client.Revision) (k Kind, recipe string, err error) {
+	k, recipe = Classify(strings.TrimPrefix(kv.Key, prefix))
+	if kv.Lease == 0 && (k == Place || recipe == naming.Semaphore) {
+		res, err := c.Get(ctx, kv.Key, client.AtRevision(rev))
+		if err != nil {
+			return 0, "", err
+		}
+		for _, whole := range res.KVs {
+			kv = whole
+		}
+	}
+	k, recipe = Judge(prefix, kv)
+	return k, recipe, nil
 }

@@ -4,15 +4,28 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
-func TestNames(t *testing.T) {
-	for name, want := range map[string]bool{
-		"a": true, "a/b": true, "/a": true, "read/a": true, "reads": true, "a.b": true, "ä/漢": true,
-		"": false, "/": false, "a/": false, "a//b": false, "//": false,
-		"read": false, "a/write": false, "a/g": false, "d": false,
+func TestJudgeRequiresTheLeaseInTheName(t *testing.T) {
+	for _, c := range []struct {
+		key    string
+		lease  client.LeaseID
+		kind   Kind
+		recipe string
+	}{
+		{"a/4711", 0x4711, Place, ""},
+		{"a/4711", 0, Foreign, Unknown},
+		{"a/0", 0, Foreign, Unknown},
+		{"a/4711", 7, Foreign, Unknown},
+		{"a/4711.2", 0x4711, Foreign, "semaphore"},
+		{"a/4711.2", 0, Foreign, Unknown},
+		{"a/b.limit", 0, Nested, ""},
 	} {
-		require.Equal(t, want, ValidName(name), "%q", name)
+		k, recipe := Judge("a/", client.KV{Key: c.key, Lease: c.lease})
+		require.Equal(t, c.kind, k, "%+v", c)
+		require.Equal(t, c.recipe, recipe, "%+v", c)
 	}
 }
 

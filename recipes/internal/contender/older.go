@@ -2,7 +2,6 @@ package contender
 
 import (
 	"context"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -41,7 +40,7 @@ func before(token client.Revision, limit int64) []client.GetOption {
 // Errors: [*ForeignError], client.ErrCompacted, and those of Get.
 func (c *Claim) Older(ctx context.Context, prefix string, v View, page *client.GetResult) (*client.KV, error) {
 	for limit := int64(pageFirst); ; {
-		kv, err := FirstPlace(prefix, page.KVs, v.Token)
+		kv, err := c.FirstPlace(ctx, prefix, page.KVs, v)
 		if err != nil || kv != nil || !page.More {
 			return kv, err
 		}
@@ -53,21 +52,22 @@ func (c *Claim) Older(ctx context.Context, prefix string, v View, page *client.G
 	}
 }
 
-// FirstPlace returns the first place among kvs, which are all keys below the
-// prefix in some order, from below the limit on; nil when there is none.
-// [*ForeignError] when a key of another recipe comes first.
-func FirstPlace(prefix string, kvs []client.KV, below client.Revision) (*client.KV, error) {
+// FirstPlace returns the first place among kvs, which are keys below the prefix at
+// the view's revision; nil when there is none. Keys that are not older than the
+// view's token are skipped. [*ForeignError] when a foreign key comes first.
+func (c *Claim) FirstPlace(ctx context.Context, prefix string, kvs []client.KV, v View) (*client.KV, error) {
 	for i := range kvs {
 		kv := &kvs[i]
-		if kv.CreateRevision >= below {
+		if kv.CreateRevision >= v.Token {
 			continue
 		}
-		switch k, recipe := Classify(strings.TrimPrefix(kv.Key, prefix)); k {
-		case Place:
+		switch k, recipe, err := JudgeKeysOnly(ctx, c.spec.Client, prefix, *kv, v.Revision); {
+		case err != nil:
+			return nil, err
+		case k == Place:
 			return kv, nil
-		case Foreign:
+		case k == Foreign:
 			return nil, &ForeignError{Key: kv.Key, Recipe: recipe}
-		case Nested:
 		}
 	}
 	return nil, nil

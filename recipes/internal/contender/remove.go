@@ -56,6 +56,7 @@ func (c *Claim) delete(clean bool) error {
 		case errors.Is(err, client.ErrUncertain):
 			uncertain = true
 		case !retry.Temporary(err):
+			c.refusal.Store(&err)
 			clean = false // it may be the farewell that is refused, such as by a store that is full
 		}
 		retry.Pause(ctx, n)

@@ -22,7 +22,7 @@ func (c *Claim) Rewrite(ctx context.Context, i int, value []byte, only ...client
 	case <-c.writing:
 		defer func() { c.writing <- struct{}{} }()
 	case <-ctx.Done():
-		return ctxError(ctx)
+		return retry.Why(ctx)
 	}
 	return c.rewrite(ctx, i, value, only)
 }
@@ -65,7 +65,7 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 			if uncertain && !errors.Is(err, client.ErrUncertain) {
 				err = errors.Join(client.ErrUncertain, err) // of an attempt before
 			}
-			return errors.Join(err, ctxError(ctx))
+			return errors.Join(err, retry.Why(ctx))
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // suspectFor is how long a create whose answer was lost may still be executed:
@@ -129,7 +131,7 @@ func (t *turn) wait(ctx context.Context) (*turn, error) {
 	case <-t.served:
 		return t, nil
 	case <-ctx.Done():
-		err = ctxError(ctx)
+		err = retry.Why(ctx)
 	case <-session.Context().Done():
 		err = session.Err()
 	}

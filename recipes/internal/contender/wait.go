@@ -3,6 +3,7 @@ package contender
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -25,6 +26,8 @@ type Wait struct {
 	// First says that the claim has one key, in the same line as Key, and wants
 	// nothing but to be the first there. A server may tell that with the event.
 	First bool
+	// Timeout, if not zero, ends the wait without an event.
+	Timeout time.Duration
 }
 
 // End is the wait for the deletion of a key.
@@ -44,9 +47,9 @@ type Rule interface {
 	Reads(token client.Revision) []client.Op
 	// Blocker judges what they found: nil, and the claim has what it wants, or
 	// what to wait for before it is judged again. It may read more at the view's
-	// revision, and rewrite the claim's keys. If it returns ErrAgain, or
-	// client.ErrCompacted because it could not read, it is asked again with
-	// another view. ctx ends when the claim or its caller does.
+	// revision, and rewrite the claim's keys. If it returns ErrAgain or a
+	// transient error, it is asked again with another view.
+	// ctx ends when the claim or its caller does.
 	Blocker(ctx context.Context, v View) (*Wait, error)
 }
 
@@ -64,8 +67,17 @@ func (c *Claim) Queue(ctx context.Context, r Rule) error {
 
 // Await waits until the rule names nobody to wait for, beginning with view, or,
 // if that is nil, with a new one. When it returns nil, the keys existed, with the
-// session's lease, at a revision at which there was nobody to wait for.
+// session's lease, at a revision at which there was nobody to wait for. After a
+// transient error it reads again.
 func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
+	return c.orEnded(retry.Loop(ctx, nil, func() error {
+		first := view
+		view = nil
+		return c.await(ctx, r, first)
+	}))
+}
+
+func (c *Claim) await(ctx context.Context, r Rule, view *View) error {
 	for seen := client.Revision(0); ; {
 		if view == nil {
 			v, err := c.confirm(ctx, seen, r.Reads(c.Token()))
@@ -76,7 +88,7 @@ func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
 		}
 		w, err := r.Blocker(ctx, *view)
 		switch {
-		case errors.Is(err, client.ErrCompacted), errors.Is(err, ErrAgain):
+		case errors.Is(err, ErrAgain):
 		case err != nil:
 			return err
 		case w == nil:
@@ -96,8 +108,8 @@ func (c *Claim) Await(ctx context.Context, r Rule, view *View) error {
 	}
 }
 
-// Watch returns when there was an event after rev that ends the wait, or when
-// that can only be found out by looking again.
+// Watch returns nil when there was an event after rev that ends the wait, and
+// otherwise the error of the watch.
 func (c *Claim) Watch(ctx context.Context, w *Wait, rev client.Revision) error {
 	_, _, err := c.watchUntil(ctx, w, rev)
 	return err
@@ -106,13 +118,17 @@ func (c *Claim) Watch(ctx context.Context, w *Wait, rev client.Revision) error {
 // watchUntil is Watch, and returns the revision of the event and the successor
 // that came with it; 0 if there is none.
 func (c *Claim) watchUntil(ctx context.Context, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
+	watching := ctx
+	if w.Timeout > 0 {
+		var cancel context.CancelFunc
+		watching, cancel = context.WithTimeout(ctx, w.Timeout)
+		defer cancel()
+	}
 	opts := append([]client.WatchOption{client.FromRevision(rev + 1)}, w.Options...)
-	for b, err := range c.spec.Client.WatchBatches(ctx, w.Key, opts...) {
+	for b, err := range c.spec.Client.WatchBatches(watching, w.Key, opts...) {
 		switch {
-		case errors.Is(err, client.ErrCompacted):
+		case err != nil && watching.Err() != nil && ctx.Err() == nil:
 			return 0, 0, nil
-		case ctx.Err() != nil:
-			return 0, 0, c.ended(ctx)
 		case err != nil:
 			return 0, 0, err
 		}
@@ -125,13 +141,10 @@ func (c *Claim) watchUntil(ctx context.Context, w *Wait, rev client.Revision) (s
 	return 0, 0, nil
 }
 
-// Confirm proves in one step that the keys are still ours, the same ones and
+// confirm proves in one step that the keys are still ours, the same ones and
 // with our lease, and executes the reads. If they are not, the claim is lost.
-func (c *Claim) Confirm(ctx context.Context, reads ...client.Op) (View, error) {
-	return c.confirm(ctx, 0, reads)
-}
-
-// confirm is Confirm. If seen is not zero, it is the revision of an event that
+//
+// If seen is not zero, it is the revision of an event that
 // came after the keys were created, and any later state of the store will do:
 // the claim's call was under way then, so it may take effect there as well as
 // now. That what was older than the keys is gone, and that the keys exist, is as
@@ -146,24 +159,22 @@ func (c *Claim) confirm(ctx context.Context, seen client.Revision, reads []clien
 		conditions = append(conditions, client.Lease(k.Name).Equal(c.spec.Session.ID()))
 		gets = append(gets, client.OpGet(k.Name))
 	}
-	for n := 0; ; n++ {
+	for {
 		txn := c.spec.Client.Txn().If(conditions...).Then(reads...).Else(gets...)
 		if seen > 0 {
 			txn.Serializable()
 		}
 		res, err := txn.Commit(ctx)
 		switch {
-		case err == nil && res.Revision < seen: // of another member, which lags
+		case err != nil:
+			return View{}, err
+		case res.Revision < seen: // of another member, which lags
 			seen = 0
-		case err == nil && res.Succeeded:
+		case res.Succeeded:
 			return View{Token: c.Token(), Revision: res.Revision, Results: res.Results}, nil
-		case err == nil:
+		default:
 			c.lose(c.reason(res.Results))
 			return View{}, context.Cause(c.ctx)
-		case ctx.Err() != nil:
-			return View{}, c.ended(ctx)
-		case !retry.Temporary(err) || !retry.Pause(ctx, n):
-			return View{}, err
 		}
 	}
 }
@@ -189,8 +200,5 @@ func (c *Claim) Get(ctx context.Context, key string, opts ...client.GetOption) (
 		res, err = c.spec.Client.Get(ctx, key, opts...)
 		return err
 	})
-	if err != nil && ctx.Err() != nil {
-		err = c.ended(ctx)
-	}
-	return res, err
+	return res, c.orEnded(err)
 }

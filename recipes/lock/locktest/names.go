@@ -140,6 +140,7 @@ func testInvalidNames(t *testing.T, h *harness) {
 		l := lock.New(h.c, name)
 		_, err := l.Acquire(h.ctx)
 		require.ErrorIs(t, err, lock.ErrName, "%q", name)
+		require.ErrorContains(t, err, fmt.Sprintf("%q must not", name))
 		_, err = l.TryAcquire(h.ctx)
 		require.ErrorIs(t, err, lock.ErrName, "%q", name)
 		_, err = lock.Inspect(h.ctx, h.c, name)
@@ -149,16 +150,17 @@ func testInvalidNames(t *testing.T, h *harness) {
 
 // A name that another recipe uses is refused, and nothing is left under it.
 func testConflicts(t *testing.T, h *harness) {
+	lease := h.session(h.c).ID()
 	for i, c := range []struct{ key, recipe string }{
 		{"read/694d9a1c", "read-write lock"},
 		{"write/694d9a1c", "read-write lock"},
-		{"694d9a1c.1", "semaphore"},
+		{lease.String() + ".1", "semaphore"},
 		{"g/1/m/694d9a1c", "barrier"},
 		{"d/worker-7", "latch"},
 		{"settings", "unknown"},
 	} {
 		name := fmt.Sprintf("job%d", i)
-		_, err := h.c.Put(h.ctx, name+"/"+c.key, nil)
+		_, err := h.c.Put(h.ctx, name+"/"+c.key, nil, client.WithLease(lease))
 		require.NoError(t, err)
 		for what, err := range map[string]error{
 			"Acquire":    second(lock.New(h.c, name).Acquire(h.ctx)),

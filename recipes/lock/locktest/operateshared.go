@@ -48,7 +48,7 @@ func testOperateRWLock(t *testing.T, h *harness) {
 	require.ErrorIs(t, lock.RequestRelease(h.ctx, operator, "job", want), lock.ErrNotHeld)
 
 	// A key as etcd's recipe makes it can be broken, but not asked.
-	res, err := h.c.Put(h.ctx, "job/write/694d9a1c", nil)
+	res, err := h.c.Put(h.ctx, "job/write/694d9a1c", nil, client.WithLease(h.session(h.c).ID()))
 	require.NoError(t, err)
 	require.ErrorIs(t, lock.RequestRelease(h.ctx, operator, "job", want), lock.ErrUnreachable)
 	info, err = lock.Inspect(h.ctx, operator, "job")
@@ -87,10 +87,11 @@ func testRWInspectMany(t *testing.T, h *harness) {
 	holder, err := h.rw(lock.WithOwner("holder")).Lock(h.ctx)
 	require.NoError(t, err)
 	const batches, each = 101, 100
+	lease := client.WithLease(h.session(h.c).ID())
 	for i := range batches {
 		puts := make([]client.Op, each)
 		for j := range puts {
-			puts[j] = client.OpPut(fmt.Sprintf("job/write/1.%d", i*each+j), nil)
+			puts[j] = client.OpPut(fmt.Sprintf("job/write/1.%d", i*each+j), nil, lease)
 		}
 		_, err := h.c.Txn().Then(puts...).Commit(h.ctx)
 		require.NoError(t, err)

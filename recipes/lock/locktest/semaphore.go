@@ -229,7 +229,7 @@ func testPermitHandle(t *testing.T, h *harness) {
 	kv, err := h.c.GetOne(h.ctx, p.Key())
 	require.NoError(t, err)
 	require.Equal(t, session.ID(), kv.Lease)
-	require.JSONEq(t, `{"owner": "me", "permits": 2}`, string(kv.Value))
+	require.JSONEq(t, `{"owner": "me", "permits": 2, "limit": 3}`, string(kv.Value))
 	limit, err := h.c.GetOne(h.ctx, "job.limit")
 	require.NoError(t, err)
 	require.JSONEq(t, `{"limit": 3}`, string(limit.Value))

@@ -8,9 +8,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
 )
 
@@ -80,6 +82,9 @@ func (w *wire) config() client.Config {
 }
 
 func (w *wire) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if md, _ := metadata.FromOutgoingContext(ctx); len(md.Get(latchkeyv1.Probe)) > 0 {
+		return invoke(ctx, method, req, reply, cc, opts...) // the client's own check is not a call of the test
+	}
 	c := &call{req: req}
 	answer := reply.(proto.Message).ProtoReflect().Type() // reply itself is being written when Deliver is called
 	c.deliver = func() (proto.Message, error) {
