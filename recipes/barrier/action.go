@@ -6,6 +6,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -94,11 +96,11 @@ func (r *room) perform(v *view) {
 // by now.
 func (r *room) run(ctx context.Context, m *member, v *view) {
 	t := v.rec.Acting.trip
-	err := m.act(ctx, &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), room: r, rev: v.rev})
+	err := callback.Run(func() error { return m.act(ctx, &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), room: r, rev: v.rev}) })
 	next := v.next(&t)
 	if err != nil {
 		failed := *v.rec
-		failed.Acting, failed.Broken = nil, &broken{Reason: err.Error(), Action: true}
+		failed.Acting, failed.Broken = nil, &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
 		next = &failed
 	}
 	for n := 0; r.ctx.Err() == nil; n++ {

@@ -106,18 +106,33 @@ func (r *room) lookForActor(ctx context.Context, v *view) error {
 // are changes of the record that have its last revision as a condition, so one
 // of them counts, and which one makes no difference.
 func (r *room) settle(v *view) {
-	for n := 0; r.ctx.Err() == nil; n++ {
-		done, err := r.tryStep(v)
-		switch {
-		case done:
-			return
-		case err != nil && !retry.Temporary(err):
-			r.refuse(err)
-			return
-		case err != nil:
-			retry.Pause(r.ctx, n)
+	err := retry.Loop(r.ctx, nil, func() error {
+		for {
+			done, err := r.tryStep(v)
+			if v = nil; done || err != nil {
+				return err
+			}
 		}
-		v = nil
+	})
+	if err != nil {
+		r.refuse(err)
+	}
+}
+
+// settleWithin is settle for a caller with a context. When that ends first, the
+// step is still taken: other members wait for it.
+func (r *room) settleWithin(ctx context.Context, v *view) {
+	if v.step() == stay && v.rec.Acting == nil {
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		r.settle(v)
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
 }
 
@@ -234,27 +249,25 @@ func (r *room) complete(v *view) []client.Compare {
 // they see that their keys are gone.
 func (r *room) reset(ctx context.Context) error {
 	phase, known := uint64(0), false
-	for n := 0; ; n++ {
-		v, err := r.look(ctx, false)
+	for done := false; !done; {
+		err := retry.Do(ctx, func() error {
+			v, err := r.look(ctx, false)
+			if done = v.rec == nil || known && v.rec.Phase != phase; err != nil || done {
+				return err
+			}
+			phase, known = v.rec.Phase, true
+			if v.rec.Broken == nil || v.rec.Broken.Reason != reasonReset {
+				next := *v.rec
+				next.Broken, next.Acting = &broken{Reason: reasonReset}, nil
+				_, err = r.decide(ctx, &v, &next, nil)
+			} else {
+				_, err = r.decide(ctx, &v, v.fresh(v.rec.terms), nil, client.OpDelete(r.keys.all, client.Prefix()))
+			}
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		if v.rec == nil || known && v.rec.Phase != phase {
-			return nil
-		}
-		phase, known = v.rec.Phase, true
-		if v.rec.Broken == nil || v.rec.Broken.Reason != reasonReset {
-			next := *v.rec
-			next.Broken, next.Acting = &broken{Reason: reasonReset}, nil
-			_, err = r.decide(ctx, &v, &next, nil)
-		} else {
-			_, err = r.decide(ctx, &v, v.fresh(v.rec.terms), nil, client.OpDelete(r.keys.all, client.Prefix()))
-		}
-		if err != nil && !retry.Temporary(err) {
-			return err
-		}
-		if err != nil && !retry.Pause(ctx, n) {
-			return retry.Why(ctx)
-		}
 	}
+	return nil
 }

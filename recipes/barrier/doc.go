@@ -68,7 +68,8 @@
 //
 // Below "<name>/g/" nothing is left when all members have gone; if the last of them was
 // lost and no other process is left, until the next one comes. A name must not be empty,
-// end in "/", contain "//" or have "read", "write", "g" or "d" as its last segment. Who
+// end in "/", contain "//" or have "read", "write", "g" or "d" as its last segment; package
+// recipes/names builds a valid name from any text. Who
 // uses a name on other terms, such as another number of parties, gets [ErrConflict] as
 // long as others are there.
 //
@@ -88,5 +89,6 @@
 // so it can be repeated, and comes late without effect.
 //
 // The cluster can not be reached: waiting goes on until the context or the session ends.
-// History is compacted while somebody waits: it reads again.
+// Gates, latches and [Phaser.AwaitAdvance] need no session, and wait on. While the store is
+// full, members wait too. History is compacted while somebody waits: it reads again.
 package barrier

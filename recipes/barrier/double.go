@@ -120,7 +120,7 @@ func (in *Inside) Leave(ctx context.Context) error {
 	case <-in.left:
 		return in.err
 	case <-ctx.Done():
-		return fmt.Errorf("leave barrier %q: %w", in.member.room.name, retry.Why(ctx))
+		return fmt.Errorf("leave barrier %q: %w", in.member.room.name, retry.GaveUp(ctx, in.member.room.client))
 	}
 }
 

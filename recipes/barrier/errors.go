@@ -35,7 +35,7 @@ var (
 	// ErrPolicy: a phaser can not wait for somebody to take the place of a lost member, as
 	// it has no number of places.
 	ErrPolicy = errors.New("loss policy makes no sense for this barrier")
-	// ErrAction: the action of a trip returned an error. It is a reason of ErrBroken.
+	// ErrAction: the action of a trip returned an error or panicked. It is a reason of ErrBroken.
 	ErrAction = errors.New("action of the barrier failed")
 )
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -25,17 +27,16 @@ type Gate struct {
 // nothing yet; a name that can not be used makes every call return [ErrName].
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
-	g := &Gate{client: c, name: name, session: o.session}
-	if !validName(name) {
-		g.err = fmt.Errorf("gate %q: %w", name, ErrName)
-	}
-	return g
+	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
 }
 
 // Name returns the gate's name, which is its key.
 func (g *Gate) Name() string { return g.name }
 
-// Hold closes the gate; one that is closed stays as it is.
+// Hold closes the gate. A gate that another session holds, such as that of this
+// process before its restart, is taken over without opening: from then on it opens
+// with this Gate's session, or, without one, only by Open. A gate that was closed
+// without a session stays as it is.
 //
 // Errors: those of ctx, with [client.ErrUncertain] when it is not known whether the gate
 // was closed; [ErrLost] when the session has ended; and those of the client.
@@ -44,19 +45,24 @@ func (g *Gate) Hold(ctx context.Context) error {
 		return g.err
 	}
 	var opts []client.PutOption
+	var lease client.LeaseID
 	if g.session != nil {
 		if err := g.session.Err(); err != nil {
 			return &LostError{Name: g.name, Reason: err, At: time.Now()}
 		}
-		opts = append(opts, client.WithLease(g.session.ID()))
+		lease = g.session.ID()
+		opts = append(opts, client.WithLease(lease))
 	}
 	// Not a plain transaction, which could be repeated as well: one that arrives late
 	// would close a gate that was opened since, and nobody would know of it.
 	err := g.client.Update(ctx, func(tx *client.Tx) error {
-		if _, err := tx.Get(g.name); !errors.Is(err, client.ErrNotFound) {
+		kv, err := tx.Get(g.name)
+		switch {
+		case errors.Is(err, client.ErrNotFound):
+		case err != nil, kv.Lease == 0, kv.Lease == lease:
 			return err
 		}
-		tx.Put(g.name, nil, opts...)
+		tx.Put(g.name, kv.Value, opts...)
 		return nil
 	}, client.ExactlyOnce())
 	if errors.Is(err, client.ErrLeaseNotFound) && g.session != nil {
@@ -116,8 +122,8 @@ func (g *Gate) Closed(ctx context.Context) (bool, error) {
 	return res.Count > 0, nil
 }
 
-// Wait returns when the gate is open, or was at some moment since the call. Errors:
-// those of ctx, and those of the client that waiting does not cure.
+// Wait returns when the gate is open, or was at some moment since the call. It waits
+// out outages. Errors: those of ctx, and permanent ones of the client.
 func (g *Gate) Wait(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
@@ -130,32 +136,16 @@ func (g *Gate) Wait(ctx context.Context) error {
 }
 
 // awaitKey returns when a key is there, or is not, as after an event of the given type;
-// or was at some moment since the call. It reads, watches from the revision after that,
-// and reads again when the watch can not go on: that a watch ends is never the event.
+// or was at some moment since the call.
 func awaitKey(ctx context.Context, c *client.Client, key string, what client.EventType) error {
 	filter := client.WithoutPuts()
 	if what == client.EventPut {
 		filter = client.WithoutDeletes()
 	}
-	for n := 0; ; n++ {
-		res, err := c.Get(ctx, key, client.CountOnly())
-		if err == nil {
-			if (res.Count > 0) == (what == client.EventPut) {
-				return nil
-			}
-			for _, err = range c.Watch(ctx, key, client.FromRevision(res.Revision+1), filter) {
-				break
-			}
-			if err == nil {
-				return nil
-			}
-		}
-		switch {
-		case ctx.Err() != nil:
-			return retry.Why(ctx)
-		case errors.Is(err, client.ErrCompacted):
-		case !retry.Temporary(err) || !retry.Pause(ctx, n):
+	for u, err := range follow.Changes(ctx, c, follow.Config{Key: key, Watch: []client.WatchOption{filter}}) {
+		if err != nil || len(u.Events) > 0 || u.Reset && (len(u.KVs) > 0) == (what == client.EventPut) {
 			return err
 		}
 	}
+	return nil
 }

@@ -1,9 +1,12 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -28,14 +31,10 @@ type Arrival struct {
 }
 
 func newArrival(m *member, rec *record, rev client.Revision, t *trip) Arrival {
-	a := Arrival{
+	return Arrival{
 		Generation: rec.generation(), Index: m.index(t), Parties: len(t.Members), Token: fence.Token(rev),
-		Members: make([]string, len(t.Members)),
+		Members: slices.Clone(m.room.rosterOf(t).names),
 	}
-	for i, p := range t.Members {
-		a.Members[i] = p.Name
-	}
-	return a
 }
 
 // joined is what became of an attempt to join.
@@ -56,9 +55,10 @@ func (b *base) join(ctx context.Context, gather bool) (*member, *wait, error) {
 		return nil, nil, err
 	}
 	result := make(chan joined) // unbuffered: either the caller takes it, or the goroutine sees that he left
+	a := &joiner{room: r, opts: &b.opts, gather: gather}
 	go func() {
 		defer r.leave()
-		j := r.join(ctx, &b.opts, gather)
+		j := a.join(ctx)
 		select {
 		case result <- j:
 		case <-ctx.Done():
@@ -70,27 +70,67 @@ func (b *base) join(ctx context.Context, gather bool) (*member, *wait, error) {
 	}()
 	select {
 	case j := <-result:
-		if j.err != nil {
-			return nil, nil, fmt.Errorf("join barrier %q: %w", b.name, j.err)
+		if err = j.err; err == nil {
+			return j.member, j.wait, nil
 		}
-		return j.member, j.wait, nil
 	case <-ctx.Done():
-		return nil, nil, fmt.Errorf("join barrier %q: %w", b.name, retry.Why(ctx))
+		err = retry.GaveUp(ctx, b.client)
 	}
+	if obstacle := a.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
+		err = fmt.Errorf("%w: %w", *obstacle, err)
+	}
+	return nil, nil, fmt.Errorf("join barrier %q: %w", b.name, err)
 }
 
-// join is the work of base.join: it tries until there is room.
-func (r *room) join(ctx context.Context, o *options, gather bool) joined {
-	full := false
+// joiner is the work of one base.join.
+type joiner struct {
+	room   *room
+	opts   *options
+	gather bool
+	// obstacle is what keeps it out at the moment, for a caller that gives up: ErrFull, or
+	// a transient error.
+	obstacle atomic.Pointer[error]
+}
+
+// join tries until there is room. No more goroutines of a process try at once than the
+// barrier has parties: the others could only fail.
+func (a *joiner) join(ctx context.Context) (j joined) {
+	r := a.room
+	if r.joining != nil {
+		if len(r.joining) == cap(r.joining) {
+			a.obstacle.Store(&ErrFull)
+		}
+		if err := r.take(ctx, r.joining); err != nil {
+			return joined{err: err}
+		}
+		defer func() { <-r.joining }()
+	}
+	err := retry.Loop(ctx, func(err error) { a.obstacle.Store(&err) }, func() error {
+		if j = a.try(ctx); errors.Is(j.err, ErrLost) {
+			return nil // however transient its reason
+		}
+		return j.err
+	})
+	j.err = cmp.Or(err, j.err)
+	return j
+}
+
+// try is join until the first error.
+func (a *joiner) try(ctx context.Context) joined {
+	r, full := a.room, false
 	for n := 0; ; n++ {
 		v, err := r.admit(ctx, full)
 		if err != nil {
 			return joined{err: err}
 		}
-		m := r.newMember(ctx, o)
-		j, how := m.enter(ctx, v, gather)
+		a.obstacle.Store(nil)
+		m := r.newMember(ctx, a.opts)
+		j, how := m.enter(ctx, v, a.gather)
 		if j.err == nil && j.member != nil {
 			return j
+		}
+		if full = j.err == nil; full {
+			a.obstacle.Store(&ErrFull)
 		}
 		m.end(ErrLeft)
 		m.remove(how)
@@ -100,10 +140,18 @@ func (r *room) join(ctx context.Context, o *options, gather bool) joined {
 		if j.err != nil && !retry.Pause(ctx, n) {
 			return joined{err: retry.Why(ctx)}
 		}
-		full = j.err == nil
-		if full && ctx.Err() != nil {
-			return joined{err: fmt.Errorf("%w: %w", ErrFull, retry.Why(ctx))}
-		}
+	}
+}
+
+// take waits for a slot in a channel that counts them.
+func (r *room) take(ctx context.Context, slots chan<- struct{}) error {
+	select {
+	case slots <- struct{}{}:
+		return nil
+	case <-r.ctx.Done():
+		return context.Cause(r.ctx)
+	case <-ctx.Done():
+		return retry.Why(ctx)
 	}
 }
 
@@ -169,7 +217,11 @@ func (m *member) stopWaiting() error {
 // admit waits until the barrier takes members, and returns the record that says so.
 // full says that there was no room at the last attempt.
 func (r *room) admit(ctx context.Context, full bool) (view, error) {
-	for n := 0; ; n++ {
+	if err := r.take(ctx, r.admitting); err != nil {
+		return view{}, err
+	}
+	defer func() { <-r.admitting }()
+	for {
 		v, changed := r.now()
 		if full || v.rev == 0 || v.rec.terms != r.id.terms {
 			var err error
@@ -179,7 +231,7 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 		}
 		switch {
 		case (v.rev == 0 || v.rec.terms != r.id.terms) && v.present == 0:
-			if _, err := r.renew(ctx, &v); err != nil && (!retry.Temporary(err) || !retry.Pause(ctx, n)) {
+			if _, err := r.renew(ctx, &v); err != nil {
 				return view{}, err
 			}
 			continue
@@ -196,9 +248,6 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 		case <-r.ctx.Done():
 			return view{}, context.Cause(r.ctx)
 		case <-ctx.Done():
-			if full {
-				return view{}, fmt.Errorf("%w: %w", ErrFull, retry.Why(ctx))
-			}
 			return view{}, retry.Why(ctx)
 		}
 	}
@@ -215,6 +264,6 @@ func (m *member) await(ctx context.Context, w *wait) error {
 	case <-w.over:
 		return w.err
 	case <-ctx.Done():
-		return retry.Why(ctx)
+		return retry.GaveUp(ctx, m.room.client)
 	}
 }

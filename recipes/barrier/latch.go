@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -30,14 +30,11 @@ type Latch struct {
 // NewLatch returns the latch with the name. It does nothing yet; a name that can not be
 // used makes every call return [ErrName].
 func NewLatch(c *client.Client, name string) *Latch {
-	l := &Latch{
+	return &Latch{
 		client: c, name: name,
 		count: name + ".count", done: name + "/d/", downs: name + ".downs", open: name + ".open",
+		err: naming.CheckContended(ErrName, name),
 	}
-	if !validName(name) {
-		l.err = fmt.Errorf("latch %q: %w", name, ErrName)
-	}
-	return l
 }
 
 // Name returns the latch's name.
@@ -78,8 +75,8 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if l.err != nil {
 		return 0, l.err
 	}
-	if id == "" || strings.Contains(id, "/") || len(id) > latchIDBytesMax {
-		return 0, fmt.Errorf("count down latch %q: id %q: %w", l.name, id, ErrName)
+	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
+		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
 	for again := true; again && err == nil; {
 		err = retry.Do(ctx, func() (err error) {
@@ -125,7 +122,7 @@ func (l *Latch) tryCountDown(ctx context.Context, id string) (left int, again bo
 }
 
 // Wait returns when the latch is open. One that does not exist yet is waited for.
-// Errors: those of ctx, and those of the client that waiting does not cure.
+// It waits out outages. Errors: those of ctx, and permanent ones of the client.
 func (l *Latch) Wait(ctx context.Context) error {
 	if l.err != nil {
 		return l.err

@@ -1,11 +1,11 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -207,44 +207,63 @@ func (m *member) find(ctx context.Context, unknown error) (client.Revision, erro
 // when it is the last one. It returns false when that phase is over. It can be
 // repeated, and can not be late: the mark belongs to a record, by its revision, and is
 // not taken back but with the member.
-func (m *member) arrive(ctx context.Context, w *wait) (bool, error) {
-	r := m.room
-	for n := 0; ; n++ {
-		v, _ := r.now()
-		if v.rec == nil || v.rec.Phase != w.phase || v.rec.Broken != nil {
-			return false, nil // the watch has told us, or is about to
+func (m *member) arrive(ctx context.Context, w *wait) (arrived bool, err error) {
+	var lost error
+	err = retry.Loop(ctx, nil, func() (err error) {
+		for arrived, err = m.tryArrive(ctx, w); errors.Is(err, errMoved); {
+			arrived, err = m.tryArrive(ctx, w)
 		}
-		res, err := r.client.Txn().
-			If(client.ModRevision(r.keys.record).Equal(v.rev), m.isOurs()).
-			Then(append([]client.Op{client.OpPut(m.mark, m.badge(), client.WithLease(r.session.ID()))}, r.counts()...)...).
-			Else(client.OpGet(m.key, client.CountOnly())).
-			Commit(ctx)
-		switch {
-		case err == nil && res.Succeeded:
-			after := view{rec: v.rec, rev: v.rev, at: res.Revision}
-			r.count(&after, res.Results[1:])
-			r.settle(&after)
-			return true, nil
-		case err == nil:
-			// The key is gone with the phase, if that is over: an attempt before this one was
-			// executed, and completed it.
-			gone := res.Results[0].Get.Count == 0
-			var now view
-			if now, err = r.look(ctx, false); err == nil && gone && now.rec != nil && now.rec.Phase == w.phase {
-				return false, r.deleted()
-			}
-		case errors.Is(err, client.ErrLeaseNotFound):
-			return false, &LostError{Name: r.name, Reason: client.ErrSessionRevoked, At: time.Now()}
+		if err != nil && m.room.ctx.Err() != nil {
+			lost = context.Cause(m.room.ctx)
+		} else if errors.Is(err, ErrLost) {
+			lost = err
 		}
-		switch {
-		case ctx.Err() != nil:
-			return false, retry.Why(ctx)
-		case err != nil && !retry.Temporary(err):
-			return false, err
-		case err != nil && !retry.Pause(ctx, n):
-			return false, retry.Why(ctx)
+		if lost != nil {
+			return nil
 		}
+		return err
+	})
+	if err != nil && ctx.Err() != nil {
+		go m.room.settle(nil) // the arrival may have been applied, and completed the phase
 	}
+	return arrived, cmp.Or(lost, err)
+}
+
+// tryArrive is one attempt of arrive. It returns errMoved when the record has changed.
+func (m *member) tryArrive(ctx context.Context, w *wait) (bool, error) {
+	r := m.room
+	v, _ := r.now()
+	if v.rec == nil || v.rec.Phase != w.phase || v.rec.Broken != nil {
+		return false, nil // the watch has told us, or is about to
+	}
+	res, err := r.client.Txn().
+		If(client.ModRevision(r.keys.record).Equal(v.rev), m.isOurs()).
+		Then(append([]client.Op{client.OpPut(m.mark, m.badge(), client.WithLease(r.session.ID()))}, r.counts()...)...).
+		Else(client.OpGet(m.key, client.CountOnly())).
+		Commit(ctx)
+	switch {
+	case errors.Is(err, client.ErrLeaseNotFound):
+		return false, &LostError{Name: r.name, Reason: client.ErrSessionRevoked, At: time.Now()}
+	case err != nil:
+		return false, err
+	case res.Succeeded:
+		after := view{rec: v.rec, rev: v.rev, at: res.Revision}
+		r.count(&after, res.Results[1:])
+		r.settleWithin(ctx, &after)
+		return true, nil
+	}
+	// The key is gone with the phase, if that is over: an attempt before this one was
+	// executed, and completed it.
+	now, err := r.look(ctx, false)
+	switch {
+	case err != nil:
+		return false, err
+	case r.session.Err() != nil: // as after a restore, when the revisions of views mean nothing
+		return false, &LostError{Name: r.name, Reason: r.session.Err(), At: time.Now()}
+	case res.Results[0].Get.Count == 0 && now.rec != nil && now.rec.Phase == w.phase:
+		return false, r.deleted()
+	}
+	return false, errMoved
 }
 
 func (m *member) badge() []byte {
@@ -308,7 +327,7 @@ func (m *member) depart(ctx context.Context, once *sync.Once, gone chan struct{}
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("leave barrier %q: %w: %w", m.room.name, client.ErrUncertain, retry.Why(ctx))
+		return fmt.Errorf("leave barrier %q: %w: %w", m.room.name, client.ErrUncertain, retry.GaveUp(ctx, m.room.client))
 	}
 }
 
@@ -338,9 +357,31 @@ func (m *member) phase(ctx context.Context) (uint64, error) {
 	}
 }
 
+// roster is a trip as the members of one process read it, computed once for all.
+type roster struct {
+	trip  *trip
+	names []string
+	index map[string]int // by id
+}
+
+func (r *room) rosterOf(t *trip) roster {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.roster.trip != t {
+		r.roster = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
+		for i, p := range t.Members {
+			r.roster.names[i], r.roster.index[p.ID] = p.Name, i
+		}
+	}
+	return r.roster
+}
+
 // index returns the member's number in a trip, or -1.
 func (m *member) index(t *trip) int {
-	return slices.IndexFunc(t.Members, func(p place) bool { return p.ID == m.id })
+	if i, ok := m.room.rosterOf(t).index[m.id]; ok {
+		return i
+	}
+	return -1
 }
 
 // isOurs holds while the member's key is there.

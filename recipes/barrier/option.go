@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 const (
@@ -16,6 +16,8 @@ const (
 	partiesMax = 4096
 	// memberBytesMax bounds what WithMember puts into each key; the rest is cut off.
 	memberBytesMax = 128
+	// reasonBytesMax bounds what the record tells of the error of an action.
+	reasonBytesMax = 4096
 	// resolveTimeout bounds how long the background finds out what became of a request
 	// without an answer. The session ends it earlier in all cases that are known.
 	resolveTimeout = time.Hour
@@ -35,8 +37,8 @@ type options struct {
 // the client's own for members, and none for a gate.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithMember sets the name that others see of this member, up to 128 bytes. Names need
-// not differ. Default: the host's name and the process id.
+// WithMember sets the name that others see of this member, truncated to 128 bytes.
+// Names need not differ. Default: the host's name and the process id.
 func WithMember(name string) Option { return func(o *options) { o.name = name } }
 
 // WithOnLoss says what becomes of a generation when a member is lost. All members of
@@ -50,7 +52,8 @@ func WithOnLoss(p LossPolicy) Option { return func(o *options) { o.onLoss = p } 
 // It runs once. If the process that runs it dies, or its session ends, another one
 // runs it again: then the first run's context ends with a cause, its transactions
 // ([Trip.Txn]) fail, and its token ([Arrival.Token], or [fence.FromContext] with
-// the barrier's name) is smaller than the second's. An error breaks the barrier.
+// the barrier's name) is smaller than the second's. An error, a panic or
+// runtime.Goexit breaks the barrier.
 func WithAction(a Action) Option { return func(o *options) { o.action = a } }
 
 func newOptions(o options, opts []Option) options {
@@ -61,7 +64,7 @@ func newOptions(o options, opts []Option) options {
 		host, _ := os.Hostname() // only for people to read
 		o.name = fmt.Sprintf("%s/%d", host, os.Getpid())
 	}
-	o.name = o.name[:min(len(o.name), memberBytesMax)]
+	o.name = naming.Truncate(o.name, memberBytesMax)
 	return o
 }
 
@@ -86,8 +89,8 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	if t.Recipe == phaser && t.OnLoss == Wait {
 		b.err = fmt.Errorf("phaser %q: %w: %s", name, ErrPolicy, t.OnLoss)
 	}
-	if !validName(name) {
-		b.err = fmt.Errorf("barrier %q: %w", name, ErrName)
+	if err := naming.CheckContended(ErrName, name); err != nil {
+		b.err = err
 	}
 	return b
 }
@@ -123,14 +126,4 @@ func (b *base) Reset(ctx context.Context) error {
 	}
 	defer r.leave()
 	return r.reset(ctx)
-}
-
-// reserved are the last segments that a name can not have: recipes call the level
-// below their names so.
-var reserved = map[string]bool{"read": true, "write": true, "g": true, "d": true}
-
-// validName says whether a barrier can have the name.
-func validName(name string) bool {
-	last := name[strings.LastIndexByte(name, '/')+1:]
-	return last != "" && !strings.Contains(name, "//") && !reserved[last]
 }

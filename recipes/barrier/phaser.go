@@ -1,7 +1,9 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 
@@ -53,9 +55,22 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 // AwaitAdvance waits until the given phase is over, and returns the present one. The
 // caller need not be registered. A phase that is over is not waited for.
 //
+// It waits out outages, with a new session if the client's own one is lost.
+//
 // Errors: those of ctx; [ErrBroken], with the policy Break; [ErrLost] when the session
-// has ended; and those of the client that waiting does not cure.
-func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (uint64, error) {
+// of [WithSession] has ended; and permanent ones of the client.
+func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (present uint64, err error) {
+	failed := retry.Loop(ctx, nil, func() error {
+		if present, err = p.awaitAdvance(ctx, phase); p.opts.session != nil && errors.Is(err, ErrLost) {
+			return nil // with err: there is no other session to try
+		}
+		return err
+	})
+	return present, cmp.Or(failed, err)
+}
+
+// awaitAdvance is AwaitAdvance for as long as one session lives.
+func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error) {
 	r, err := p.enter(ctx)
 	if err != nil {
 		return 0, err
@@ -77,7 +92,7 @@ func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 		case <-r.ctx.Done():
 			return 0, context.Cause(r.ctx)
 		case <-ctx.Done():
-			return 0, fmt.Errorf("await phase %d of phaser %q: %w", phase, p.name, retry.Why(ctx))
+			return 0, fmt.Errorf("await phase %d of phaser %q: %w", phase, p.name, retry.GaveUp(ctx, p.client))
 		}
 	}
 }

@@ -106,12 +106,3 @@ func TestRecord(t *testing.T) {
 		require.ErrorIs(t, err, ErrConflict, "%q", value)
 	}
 }
-
-func TestNames(t *testing.T) {
-	for name, want := range map[string]bool{
-		"a": true, "a/b": true, "/a": true, "gates": true, "a.b": true,
-		"": false, "/": false, "a/": false, "a//b": false, "g": false, "a/d": false, "a/read": false,
-	} {
-		require.Equal(t, want, validName(name), "%q", name)
-	}
-}

@@ -2,7 +2,6 @@ package barrier
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -49,6 +49,10 @@ type room struct {
 	end   context.CancelCauseFunc
 	ready chan struct{} // closed when the record was read for the first time, or can not be
 
+	// Waiters take turns, so that their cost does not grow with their number.
+	admitting chan struct{} // capacity 1: held in admit
+	joining   chan struct{} // capacity: the parties; held in join. Nil for a phaser
+
 	refs int         // protected by rooms.mu, as are the next two
 	idle *time.Timer // closes the room
 	stop func() bool // forgets the session
@@ -59,6 +63,7 @@ type room struct {
 	members map[string]*member
 	changed chan struct{} // closed and replaced when the record changes or members go
 	stage   *stage        // the action that runs here, or the last one that did
+	roster  roster        // of the trip that a member asked for last
 }
 
 // keys are the names of a barrier's keys.
@@ -106,7 +111,7 @@ func openRoom(ctx context.Context, c *client.Client, s *client.Session, name str
 		return nil, context.Cause(r.ctx)
 	case <-ctx.Done():
 		r.leave()
-		return nil, retry.Why(ctx)
+		return nil, retry.GaveUp(ctx, c)
 	}
 }
 
@@ -114,6 +119,10 @@ func newRoom(c *client.Client, id roomID, name string) *room {
 	r := &room{
 		id: id, client: c, session: id.session, name: name, keys: keysOf(name),
 		ready: make(chan struct{}), changed: make(chan struct{}), members: make(map[string]*member),
+		admitting: make(chan struct{}, 1),
+	}
+	if id.terms.Parties > 0 {
+		r.joining = make(chan struct{}, id.terms.Parties)
 	}
 	r.ctx, r.end = context.WithCancelCause(context.Background())
 	r.stop = context.AfterFunc(r.session.Context(), func() {
@@ -204,33 +213,39 @@ func (r *room) learn(v view) {
 func (r *room) follow() {
 	var watched sync.WaitGroup
 	defer watched.Wait()
-	for n := 0; r.ctx.Err() == nil; n++ {
-		v, err := r.look(r.ctx, false)
+	var v view
+	conf := follow.Config{Key: r.keys.record, Read: func(ctx context.Context) (_ *client.GetResult, err error) {
+		v, err = r.look(ctx, false)
+		return &client.GetResult{Revision: v.at}, err
+	}}
+	begin := sync.OnceFunc(func() {
+		// What is due is done before anybody comes, who would be among people that
+		// are gone, and hear of their loss.
+		r.settle(&v)
+		r.open()
+		at := v.at
+		watched.Go(func() { r.mind(at) })
+	})
+	for u, err := range follow.Held(r.ctx, r.client, conf, nil) {
+		if err == nil {
+			err = r.observeAll(u.Events)
+		}
 		if err != nil {
 			r.refuse(err)
-			break
+			return
 		}
-		r.observe(v.rec, v.rev, v.at)
-		if n == 0 {
-			// What is due is done before anybody comes, who would be among people that
-			// are gone, and hear of their loss.
-			r.settle(&v)
-			r.open()
-			watched.Go(func() { r.mind(v.at) })
-		}
-		if err := r.watchRecord(v.at); err != nil && !errors.Is(err, client.ErrCompacted) {
-			if !retry.Temporary(err) {
-				r.refuse(err)
-				return
-			}
-			retry.Pause(r.ctx, n)
+		if u.Reset {
+			r.observe(v.rec, v.rev, v.at)
+			begin()
 		}
 	}
 }
 
 // refuse closes the room because the cluster will not let us see it.
 func (r *room) refuse(err error) {
-	if r.ctx.Err() == nil {
+	if ended := r.session.Err(); ended != nil {
+		r.fail(&LostError{Name: r.name, Reason: ended, At: time.Now()})
+	} else if r.ctx.Err() == nil {
 		r.fail(fmt.Errorf("barrier %q: %w", r.name, err))
 	}
 	r.open()
@@ -247,12 +262,9 @@ func (r *room) open() {
 	}
 }
 
-// watchRecord tells the members of each change of the record after rev, in order.
-func (r *room) watchRecord(rev client.Revision) error {
-	for ev, err := range r.client.Watch(r.ctx, r.keys.record, client.FromRevision(rev+1)) {
-		if err != nil {
-			return err
-		}
+// observeAll tells the members of each change of the record, in order.
+func (r *room) observeAll(events []client.Event) (err error) {
+	for _, ev := range events {
 		rec := (*record)(nil)
 		if ev.Type == client.EventPut {
 			if rec, err = decodeRecord(r.name, ev.KV.Value); err != nil {
@@ -288,38 +300,23 @@ func (r *room) observe(rec *record, rev, at client.Revision) {
 // mind watches the members' keys from a revision on, and does what has to be done when
 // one goes.
 func (r *room) mind(rev client.Revision) {
-	for n := 0; r.ctx.Err() == nil; n++ {
-		err := r.watchMembers(rev)
-		if r.ctx.Err() != nil {
-			return
-		}
-		if err != nil && !errors.Is(err, client.ErrCompacted) && !retry.Temporary(err) {
-			r.refuse(err)
-			return
-		}
-		// What happened in between is gone: read instead.
-		if !errors.Is(err, client.ErrCompacted) {
-			retry.Pause(r.ctx, n)
-		}
-		if rev, err = r.roll(); err != nil {
-			r.refuse(err)
-			return
-		}
-		r.settle(nil)
+	rolled := false
+	conf := follow.Config{
+		Key: r.keys.members, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},
+		Read: func(context.Context) (*client.GetResult, error) {
+			at, err := r.roll()
+			rolled = true
+			return &client.GetResult{Revision: at}, err
+		},
 	}
-}
-
-// watchMembers looks after each deletion of members' keys after rev.
-func (r *room) watchMembers(rev client.Revision) error {
-	for b, err := range r.client.WatchBatches(r.ctx, r.keys.members, client.Prefix(), client.FromRevision(rev+1), client.WithoutPuts()) {
-		if err != nil {
-			return err
-		}
-		if r.vanished(b.Events) {
+	for u, err := range follow.Held(r.ctx, r.client, conf, &client.GetResult{Revision: rev}) {
+		switch {
+		case err != nil:
+			r.refuse(err)
+		case u.Reset && rolled, len(u.Events) > 0 && r.vanished(u.Events):
 			r.settle(nil)
 		}
 	}
-	return nil
 }
 
 // vanished ends those of our members whose keys were deleted. It returns false

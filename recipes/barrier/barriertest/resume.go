@@ -1,0 +1,178 @@
+package barriertest
+
+import (
+	"context"
+	"errors"
+	"math"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
+)
+
+// A restarted process holds the gate that its former session has closed.
+func testGateTakenOver(t *testing.T, h *harness) {
+	hold := func(opts ...barrier.Option) { require.NoError(t, barrier.NewGate(h.c, "gate", opts...).Hold(h.ctx)) }
+	former, restarted := h.process(), h.process()
+	hold(barrier.WithSession(former.s))
+	closed := h.awaitKeys("gate", 1)[0].CreateRevision
+	w := start(h, none(barrier.NewGate(h.c, "gate").Wait, h.ctx))
+	hold(barrier.WithSession(restarted.s))
+	former.die()
+	require.Equal(t, closed, h.awaitKeys("gate", 1)[0].CreateRevision, "it was never open")
+	w.stillWaits()
+	restarted.die()
+	w.success()
+
+	// A hold without a session outlasts those with one, before and after it.
+	before, after := h.process(), h.process()
+	hold(barrier.WithSession(before.s))
+	hold()
+	hold(barrier.WithSession(after.s))
+	require.Zero(t, h.awaitKeys("gate", 1)[0].Lease)
+}
+
+func testActionMisbehaves(t *testing.T, h *harness) {
+	for what, act := range map[string]barrier.Action{
+		"no paper": func(context.Context, *barrier.Trip) error { panic("no paper") },
+		"Goexit":   func(context.Context, *barrier.Trip) error { runtime.Goexit(); return nil },
+		"xxx":      func(context.Context, *barrier.Trip) error { return errors.New(strings.Repeat("x", 8<<20)) },
+	} {
+		_, err := h.joinCyclic(h.process(), what, 1, barrier.WithAction(act)).Await(h.ctx)
+		require.ErrorIs(t, err, barrier.ErrAction)
+		require.ErrorContains(t, err, what)
+	}
+
+	// An action that hangs holds back nobody who wants to leave, and may call its own handle.
+	var party *barrier.Party
+	called := make(chan error, 1)
+	party = h.joinCyclic(h.process(), "job", 1, barrier.WithAction(func(ctx context.Context, _ *barrier.Trip) error {
+		_, err := party.Await(ctx)
+		called <- err
+		<-h.ctx.Done()
+		return nil
+	}))
+	a := h.awaitTrip(party)
+	require.ErrorIs(t, <-called, barrier.ErrBusy)
+	require.NoError(t, party.Leave(h.ctx))
+	require.ErrorIs(t, a.failure(), barrier.ErrLeft)
+}
+
+// Each write is refused once, as by a store that is full for a moment.
+func testStoreFull(t *testing.T, h *harness) {
+	var w clienttest.Wire
+	p := h.processOn(w.Config())
+	var writes atomic.Int32
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if c.Adds() && writes.Add(1)%2 == 1 {
+			return clienttest.StoreFull
+		}
+		return clienttest.Arrives
+	})
+	h.leave(h.enter(p, "double", 1).success()).success()
+	party := h.joinCyclic(p, "cyclic", 1)
+	phaser := barrier.NewPhaser(p.c, "phaser")
+	member := h.register(phaser)
+	for round := range uint64(2) {
+		require.Equal(t, round, h.awaitTrip(party).success().Generation)
+		require.Equal(t, round+1, h.advance(phaser, h.arrive(member)).success())
+	}
+	require.Greater(t, writes.Load(), int32(20))
+}
+
+// The last arrival is written, but the trip is refused. The caller's context still
+// bounds Await, and the trip is written as soon as it can be.
+func testAwaitGivenUp(t *testing.T, h *harness) {
+	var w clienttest.Wire
+	one, two := h.joinCyclic(h.process(), "job", 2), h.joinCyclic(h.processOn(w.Config()), "job", 2)
+	other := h.awaitTrip(one)
+	h.awaitKeys("job/g/a/", 1)
+	ctx, cancel := context.WithCancel(h.ctx)
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if c.Deletes() {
+			cancel()
+			return clienttest.StoreFull
+		}
+		return clienttest.Arrives
+	})
+	_, err := two.Await(ctx)
+	require.ErrorIs(t, err, context.Canceled)
+	w.Before(nil)
+	require.Equal(t, other.success().Token, h.awaitTrip(two).success().Token)
+}
+
+func testObserverOutlivesSession(t *testing.T, h *harness) {
+	member := h.register(barrier.NewPhaser(h.c, "job"))
+	var w clienttest.Wire
+	looked := make(chan struct{})
+	var once sync.Once
+	w.After = func(c *clienttest.Call, _ error) {
+		if _, txn := c.Req.(*pb.TxnRequest); txn {
+			once.Do(func() { close(looked) })
+		}
+	}
+	p := h.processOn(w.Config())
+	own := h.advance(barrier.NewPhaser(p.c, "job"), 0)
+	bound := h.advance(barrier.NewPhaser(p.c, "job", barrier.WithSession(p.s)), math.MaxUint32)
+	h.happened(looked)
+	p.die()
+	p.s.Doubt()
+	require.ErrorIs(t, bound.failure(), barrier.ErrLost)
+	h.arrive(member)
+	require.Equal(t, uint64(1), own.success())
+}
+
+// A version dies in the middle of a round, and the next one comes with other terms.
+func testDeploy(t *testing.T, h *harness) {
+	old := h.process()
+	waits := h.awaitTrip(h.joinCyclic(old, "cyclic", 2))
+	h.register(barrier.NewPhaser(old.c, "phaser", barrier.WithOnLoss(barrier.Break)))
+	made, err := barrier.NewLatch(old.c, "latch").Init(h.ctx, 2)
+	require.NoError(t, err)
+	require.True(t, made)
+	_, err = barrier.NewLatch(old.c, "latch").CountDown(h.ctx, "a")
+	require.NoError(t, err)
+	h.awaitKeys("cyclic/g/a/", 1)
+	old.die()
+	require.Error(t, waits.failure())
+
+	next := h.process()
+	require.Equal(t, 1, h.awaitTrip(h.joinCyclic(next, "cyclic", 1)).success().Parties)
+	phaser := barrier.NewPhaser(next.c, "phaser")
+	h.advance(phaser, h.arrive(h.register(phaser))).success()
+	latch := barrier.NewLatch(next.c, "latch")
+	for i, id := range []string{"a", "b"} {
+		left, err := latch.CountDown(h.ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, 1-i, left)
+	}
+	require.NoError(t, latch.Wait(h.ctx))
+}
+
+// Waiters beyond the parties do not all try again in each generation.
+func testManyWaiters(t *testing.T, h *harness) {
+	const waiters = 60
+	var w clienttest.Wire
+	d := barrier.NewDouble(h.client(w.Config()), "job", 2)
+	var all []*call[struct{}]
+	for range waiters {
+		all = append(all, start(h, none(func(ctx context.Context) error {
+			in, err := d.Enter(ctx)
+			if err != nil {
+				return err
+			}
+			return in.Leave(ctx)
+		}, h.ctx)))
+	}
+	for _, a := range all {
+		a.success()
+	}
+	require.Less(t, w.Calls(), 10*waiters)
+}
