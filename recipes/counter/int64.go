@@ -108,7 +108,8 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 	if n.name == "" {
 		return 0, ErrName
 	}
-	guess := n.last.Load()
+	known := n.last.Load()
+	guess := known
 	var out number
 	err := once(ctx, n.client, func(tx *client.Tx) error {
 		old, err := n.read(tx, guess)
@@ -133,7 +134,7 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 	if err != nil {
 		return 0, fmt.Errorf("update counter %q: %w", n.name, err)
 	}
-	n.remember(out)
+	n.remember(known, out)
 	return out.value, nil
 }
 
@@ -141,7 +142,8 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 // such a guess, on the condition that it still is.
 func (n *Int64) read(tx *client.Tx, guess *number) (number, error) {
 	if guess != nil {
-		tx.If(client.ModRevision(n.name).Equal(guess.rev))
+		// The value too: a restored or re-created cluster uses revisions again.
+		tx.If(client.ModRevision(n.name).Equal(guess.rev), client.Value(n.name).Equal(strconv.AppendInt(nil, guess.value, 10)))
 		return *guess, nil
 	}
 	kv, err := tx.Get(n.name)
@@ -154,11 +156,12 @@ func (n *Int64) read(tx *client.Tx, guess *number) (number, error) {
 	return n.parse([]client.KV{kv})
 }
 
-// remember keeps the newest number that is known.
-func (n *Int64) remember(out number) {
+// remember keeps the newest number that is known. out is newer than what was known
+// when its update began, even if a restore has taken the revision back.
+func (n *Int64) remember(known *number, out number) {
 	for {
 		last := n.last.Load()
-		if last != nil && last.rev >= out.rev || n.last.CompareAndSwap(last, &out) {
+		if last != known && last.rev >= out.rev || n.last.CompareAndSwap(last, &out) {
 			return
 		}
 	}
@@ -178,10 +181,10 @@ func (n *Int64) parse(kvs []client.KV) (number, error) {
 
 // Watch yields the value now and after each change; see "Guarantees" in the package's
 // documentation. What is no number is yielded as a [*ValueError], and the watch goes on
-// if the loop does. It ends with an error: that of ctx, or one that waiting does not cure.
+// if the loop does. It ends with an error: that of ctx, or a permanent one.
 func (n *Int64) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
-		for kv, err := range follow(ctx, n.client, n.name) {
+		for kv, err := range changes(ctx, n.client, n.name) {
 			var got number
 			if err == nil && kv.ModRevision > 0 {
 				got, err = n.parse([]client.KV{kv})

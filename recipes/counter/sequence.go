@@ -50,7 +50,7 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 		select {
 		case s.turn <- struct{}{}:
 		case <-ctx.Done():
-			return 0, fmt.Errorf("sequence %q: %w", s.Name(), context.Cause(ctx))
+			return 0, fmt.Errorf("sequence %q: %w", s.Name(), retry.Why(ctx))
 		}
 	}
 	defer func() { <-s.turn }()
@@ -67,11 +67,10 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 
 // take takes a block and returns its last number. A block of which it is not known whether
 // it was taken is not used by anybody.
-func (s *Sequence) take(ctx context.Context) (int64, error) {
-	for n := 0; ; n++ {
-		end, err := s.blocks.Add(ctx, s.size)
-		if err == nil || !retry.Temporary(err) || !retry.Pause(ctx, n) {
-			return end, err
-		}
-	}
+func (s *Sequence) take(ctx context.Context) (end int64, err error) {
+	err = retry.Do(ctx, func() (err error) {
+		end, err = s.blocks.Add(ctx, s.size)
+		return err
+	})
+	return end, err
 }

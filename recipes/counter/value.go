@@ -110,10 +110,10 @@ func (v *Value[T]) set(ctx context.Context, value T, check func(*client.Tx) erro
 // Watch yields the value now and after each change, also that there is none; see
 // "Guarantees" in the package's documentation. Bytes that are no T are yielded as a
 // [*client.DecodeError], and the watch goes on if the loop does. It ends with an error:
-// that of ctx, or one that waiting does not cure.
+// that of ctx, or a permanent one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 	return func(yield func(Version[T], error) bool) {
-		for kv, err := range follow(ctx, v.client, v.name) {
+		for kv, err := range changes(ctx, v.client, v.name) {
 			var got Version[T]
 			if err == nil && kv.ModRevision > 0 {
 				got, err = v.decode(kv)
