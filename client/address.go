@@ -15,13 +15,12 @@ import (
 func cleanEndpoints(list []string) ([]string, error) {
 	var names []string
 	for _, entry := range list {
-		if scheme, _, _ := strings.Cut(entry, ":"); (scheme == "unix" || scheme == "unixs") && strings.Count(entry, "://") == 1 &&
-			!strings.Contains(entry[strings.LastIndex(entry, ",")+1:], ":") && !strings.HasSuffix(entry, ",") {
-			names = append(names, strings.TrimSpace(entry)) // one socket, whose path may contain a comma
-			continue
+		parts := strings.Split(strings.TrimPrefix(entry, "\ufeff"), ",")
+		if strings.HasPrefix(entry, "unix") && slices.ContainsFunc(parts, isPathFragment) {
+			parts = []string{entry} // one socket whose path contains a comma
 		}
-		for name := range strings.SplitSeq(entry, ",") {
-			if name = strings.TrimSpace(strings.TrimPrefix(name, "\ufeff")); name != "" {
+		for _, name := range parts {
+			if name = strings.TrimSpace(name); name != "" {
 				names = append(names, name)
 			}
 		}
@@ -33,6 +32,10 @@ func cleanEndpoints(list []string) ([]string, error) {
 		return nil, fmt.Errorf("has %d elements, at most %d are allowed", len(names), endpointsMax)
 	}
 	return names, nil
+}
+
+func isPathFragment(part string) bool {
+	return strings.TrimSpace(part) != "" && !strings.Contains(part, ":")
 }
 
 // address is a parsed endpoint.

@@ -48,7 +48,9 @@
 // example by reading the key; but a request that is under way may be executed after such a read.
 //
 // No call waits for ever: one whose context has no deadline gets Config.RequestTimeout. When a context ends a call,
-// errors.Is finds the context's error and its cause.
+// errors.Is finds the context's error and its cause; after a deadline the error is [ErrUnavailable] as well.
+//
+// [IsTransient] tells the errors after which starting over can succeed from those that need a change.
 //
 // # Sessions and trust
 //
@@ -61,6 +63,7 @@
 // where g/1000 is how far clocks may drift apart, and m is the time left to whoever relies on the session to stop. Then,
 // or when the server says that the lease is gone, the session is [Lost], for good, and its context is done with a
 // [*SessionError] as cause. With the default TTL of 10 s that is 9.74 s after the last renewal that was acknowledged.
+// From t0 + g on, the client revokes the lease as soon as it reaches the cluster, so that its keys do not block others.
 //
 //	Active     until t0 + g/2, where t0 is that of the last renewal that was acknowledged
 //	Suspect    from then on, or while the machine seems to have been suspended since t0
@@ -89,6 +92,26 @@
 // then at least four times a second. When no member can be asked, a call waits for one, within its context; the error says
 // why each one could not be reached.
 //
+// Every 5 s, and after each failure, the client checks that a member serves linearizable requests (MemberList and Status).
+// When none has for about a second while calls or streams are failing, it
+//   - dials its endpoints again, resolving their names again, because one address may be a balancer with a better member
+//     behind it;
+//   - falls back on the client URLs that the voting members advertise, until a configured endpoint works again. It never
+//     uses one without TLS if a configured endpoint has TLS, a loopback URL unless a configured one is, or one that
+//     leads to another cluster id. Config.DisableFallback turns this off.
+//
+// After two seconds it logs "cluster lost" with the reason, [Client.Trouble] returns that, and watches call [OnTrouble];
+// it logs "cluster regained" when that is over. [Client.SetEndpoints] replaces the endpoints of a running client.
+//
+// # A changed cluster
+//
+// The same check precedes the first request on every new connection. If the cluster id has changed, the revision or the
+// raft index has gone back, or the revision has jumped, then the cluster was re-created or restored from a snapshot.
+// Sessions and watches end with [ErrClusterChanged] before any result of the new cluster is returned, and
+// [Client.Epoch] increases. The client goes on with the new cluster; the recipes read again. A cluster that has the old id
+// and has passed both the old revision and the old raft index when the client first reaches it cannot be told from the
+// old one. Latchkey gives a restored cluster a new id; give a re-created one a new initial cluster token.
+//
 // # Watches
 //
 // All watches of a client share one stream. [Client.Watch] yields each event once and in order, over any number of lost
@@ -102,7 +125,7 @@
 //
 // # Goroutines
 //
-// A client runs one goroutine for each endpoint; two while it has watches (four if some go without a leader); two while
+// A client runs one goroutine for each endpoint and one for the check; two while it has watches (four if some go without a leader); two while
 // it has sessions. There is none for a request, and now and then one for a moment that asks who leads. [Client.Close]
 // waits for all of them.
 package client

@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // NewSuspendable is New for a client on a machine that can be suspended: resume lets its wall clock be ahead of its
 // monotonic one by as long as it has slept.
@@ -8,4 +11,13 @@ func NewSuspendable(cfg Config) (c *Client, resume func(slept time.Duration), er
 	clock := &jumpClock{clock: systemClock()}
 	co, err := newCore(cfg, pipeTransport{}, clock)
 	return &Client{core: co}, func(slept time.Duration) { clock.jump.Add(int64(slept)) }, err
+}
+
+// CheckCluster does now what the client's monitor does in the background.
+func CheckCluster(ctx context.Context, c *Client) error {
+	ep, err := c.core.pool.pick(ctx)
+	if err != nil {
+		return err
+	}
+	return c.core.identity.check(ctx, ep)
 }

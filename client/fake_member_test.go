@@ -62,6 +62,7 @@ func (m *fakeMember) start() {
 	pb.RegisterWatchServer(m.server, m)
 	pb.RegisterLeaseServer(m.server, m)
 	pb.RegisterMaintenanceServer(m.server, m)
+	pb.RegisterClusterServer(m.server, m)
 	if m.pipes != nil {
 		m.pipes.register(m)
 	}

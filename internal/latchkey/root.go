@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -194,6 +195,7 @@ func (a *app) reach(ctx context.Context, c *client.Client) error {
 
 // explain adds what to do about an error, where that is known.
 func (a *app) explain(err error) error {
+	var failed *client.Error
 	switch {
 	case errors.Is(err, client.ErrUncertain):
 		return exitCode{exitUncertain, fmt.Errorf("%w: look before you repeat it", err)}
@@ -201,6 +203,8 @@ func (a *app) explain(err error) error {
 		return fmt.Errorf("%w: --user NAME[:PASSWORD] says who asks", err)
 	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
 		return fmt.Errorf("%w: is TLS spoken there, and what certificates does it want? (https:// in --endpoints, --cacert, --cert, --key)", err)
+	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
+		return err // a member was reached, and was too slow
 	case errors.Is(err, client.ErrUnavailable):
 		return fmt.Errorf("%w: is a member running at %s? (latchkey server starts one, --endpoints chooses others)",
 			err, strings.Join(a.endpoints, ","))

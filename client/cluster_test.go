@@ -1,0 +1,170 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+func connect(t *testing.T, cfg client.Config) (context.Context, *client.Client) {
+	c, err := client.New(cfg)
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(func() { cancel(); _ = c.Close() })
+	return ctx, c
+}
+
+// watchEnd returns, once the watch is established, a channel with the error that ends it.
+func watchEnd(ctx context.Context, c *client.Client, key string) <-chan error {
+	established, ended := make(chan struct{}), make(chan error, 1)
+	go func() {
+		for batch, err := range c.WatchBatches(ctx, key) {
+			if batch.Created {
+				close(established)
+			} else if err != nil {
+				ended <- err
+			}
+		}
+	}()
+	<-established
+	return ended
+}
+
+func TestAChangedClusterEndsSessionsAndWatches(t *testing.T) {
+	for name, bump := range map[string]int64{"re-created": 0, "restored": -1, "restored with a bump": 1000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cl := servertest.One(t)
+			ctx, c := connect(t, client.Config{Endpoints: cl.Endpoints(), SessionTTL: 30 * time.Second})
+			s, err := c.Session(ctx)
+			require.NoError(t, err)
+			ended := watchEnd(ctx, c, "quiet")
+			file, err := os.Create(filepath.Join(t.TempDir(), "snapshot.db"))
+			require.NoError(t, err)
+			_, err = c.Snapshot(ctx, file)
+			require.NoError(t, errors.Join(err, file.Close()))
+			_, err = c.Put(ctx, "k", nil)
+			require.NoError(t, err)
+
+			cl.Kill(0)
+			cl.Restart(0)
+			_, err = c.Get(ctx, "k")
+			require.NoError(t, err)
+			require.Zero(t, c.Epoch(), "a restart is no change")
+
+			cl.Kill(0)
+			cfg := cl.Config(0)
+			cfg.DataDir = t.TempDir()
+			if bump != 0 {
+				_, err = server.Restore(server.RestoreConfig{
+					Snapshot: file.Name(), Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster,
+					AdvertisePeerURLs: cfg.ListenPeerURLs, BumpRevision: bump,
+				})
+				require.NoError(t, err)
+			}
+			cl.Restart(0)
+			res, err := c.Get(ctx, "k")
+			require.NoError(t, err)
+			require.EqualValues(t, 1, c.Epoch(), "before the first result of the new cluster")
+			require.Equal(t, res.Revision, c.Seen())
+			require.ErrorIs(t, s.Err(), client.ErrClusterChanged)
+			require.ErrorIs(t, s.Err(), client.ErrSessionLost)
+			require.ErrorIs(t, <-ended, client.ErrClusterChanged)
+			next, err := c.Session(ctx)
+			require.NoError(t, err)
+			require.NotEqual(t, s.ID(), next.ID())
+		})
+	}
+}
+
+func TestOneAddressIsDialedAgainWhenItsMemberCannotServe(t *testing.T) {
+	for name, useless := range map[string]func(t *testing.T) string{
+		"no leader": func(t *testing.T) string {
+			cl := servertest.Three(t)
+			leader := cl.Leader()
+			cl.Kill((leader + 1) % 3)
+			cl.Kill(leader)
+			return cl.Endpoints()[(leader+2)%3]
+		},
+		"a learner": func(t *testing.T) string {
+			cl := servertest.One(t)
+			learner := cl.Add(true)
+			return cl.Endpoints()[learner]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			first, rest := useless(t), servertest.One(t).Endpoints()[0]
+			var dialed atomic.Bool
+			balancer := func(ctx context.Context, _ string) (net.Conn, error) {
+				if dialed.Swap(true) {
+					return new(net.Dialer).DialContext(ctx, "tcp", rest)
+				}
+				return new(net.Dialer).DialContext(ctx, "tcp", first)
+			}
+			ctx, c := connect(t, client.Config{Endpoints: []string{"balancer:2379"}, Dialer: balancer})
+			_, err := c.Get(ctx, "k")
+			require.NoError(t, err)
+		})
+	}
+}
+
+func TestFallbackOnAdvertisedURLs(t *testing.T) {
+	t.Parallel()
+	cl := servertest.Three(t)
+	ctx, c := connect(t, client.Config{Endpoints: cl.Endpoints()[:1]})
+	_, strict := connect(t, client.Config{Endpoints: cl.Endpoints()[:1], DisableFallback: true, RequestTimeout: 3 * time.Second})
+	for _, c := range []*client.Client{c, strict} {
+		require.NoError(t, client.CheckCluster(ctx, c))
+	}
+	cl.Kill(0)
+	_, err := strict.Get(context.WithoutCancel(ctx), "k")
+	require.ErrorIs(t, err, client.ErrUnavailable)
+	require.ErrorContains(t, err, "refused")
+	_, err = c.Get(ctx, "k")
+	require.NoError(t, err)
+	require.Equal(t, cl.Endpoints()[:1], c.Endpoints())
+	require.Zero(t, c.Epoch())
+}
+
+func TestThePeerPortIsNamedAsALikelyMistake(t *testing.T) {
+	t.Parallel()
+	cl := servertest.One(t)
+	ctx, c := connect(t, client.Config{Endpoints: cl.Config(0).ListenPeerURLs, RequestTimeout: 3 * time.Second})
+	_, err := c.Get(context.WithoutCancel(ctx), "k")
+	require.ErrorContains(t, err, "peer port")
+}
+
+func TestMarkersDoNotPileUpOrShow(t *testing.T) {
+	t.Parallel()
+	ctx, c := connect(t, client.Config{Endpoints: servertest.One(t).Endpoints()})
+	const users, kept = 100, 16
+	for i := range users {
+		numbers := client.NewTyped[int](c.Namespace(fmt.Sprintf("user/%d/", i)), "")
+		_, err := numbers.Update(ctx, "n", func(int, bool) (int, error) { return i, nil }, client.ExactlyOnce())
+		require.NoError(t, err)
+		items, _, err := numbers.List(ctx)
+		require.NoError(t, err)
+		require.Len(t, items, 1)
+	}
+	deleted := 0
+	for ev, err := range c.Watch(ctx, "user/", client.Prefix(), client.FromRevision(1), client.WithoutPuts()) {
+		require.NoError(t, err)
+		require.True(t, client.IsMarker(ev.KV.Key), ev.KV.Key)
+		if deleted++; deleted == users-kept {
+			break
+		}
+	}
+}
