@@ -1,6 +1,12 @@
-# Optional: .ci/run needs gofmt, vet and staticcheck only. This adds a few
-# checks for those who run golangci-lint in their editor.
+# For code written since the released commit, tests included: `.ci/run lint`.
 version: "2"
+
+run:
+  build-tags: [chaos]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
 
 linters:
   default: none
@@ -34,6 +40,8 @@ linters:
     revive:
       rules:
         - name: context-as-argument
+          arguments:
+            - allow-types-before: "*testing.T,testing.TB"
         - name: error-return
         - name: exported
         - name: indent-error-flow
@@ -44,8 +52,13 @@ linters:
   exclusions:
     generated: strict
     rules:
+      # internal/lint limits the length of tests, and does not count their tables.
       - path: _test\.go
-        linters: [errcheck, funlen, misspell, revive]
+        linters: [funlen]
+      # What a test closes at its end cannot lose anything.
+      - path: _test\.go
+        linters: [errcheck]
+        source: ^\s*defer .*\.Close\(
 
 formatters:
   enable:

@@ -32,8 +32,8 @@ sim: ## run simulation seeds: make sim SEEDS=2000, or one of them: make sim SEED
 fuzz: ## fuzz what reads bytes from outside: make fuzz FUZZ_TIMES=10 is ten times as long
 	.ci/run fuzz
 
-lint: ## check formatting, vet and staticcheck, here and in interop/
-	.ci/run format vet staticcheck
+lint: ## check formatting, vet, staticcheck, golangci-lint and the exported API, here and in interop/
+	.ci/run format vet staticcheck lint api
 
 fmt: ## format every Go file
 	gofmt -w $$(git ls-files '*.go')
