@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -185,12 +186,19 @@ func (m *committer) finish(ch *chain, b *batch, err error) {
 // commit writes a batch. It goes on as long as somebody waits for it.
 func (m *committer) commit(ch *chain, b *batch) error {
 	q := m.core
+	size, packed := b.size()
+	if err := q.space.Admit(b.ctx, size); err != nil {
+		return err
+	}
 	again := false // a transaction may have been executed and is not known to be
-	for {
+	for n := 0; ; n++ {
 		if err := ch.ready(b.ctx, q); err != nil {
 			return err
 		}
-		conf := q.conf.Load()
+		conf, err := q.configFor(b.ctx, packed)
+		if err != nil {
+			return err
+		}
 		drafts, err := m.drafts(b.ctx, b.calls, conf)
 		if err != nil {
 			return err
@@ -204,7 +212,8 @@ func (m *committer) commit(ch *chain, b *batch) error {
 		switch {
 		case errors.Is(err, client.ErrLeaseNotFound) && !again:
 			q.leases.forget()
-			ch.session = nil // a new chain
+			ch.session = nil      // a new chain
+			retry.Pause(b.ctx, n) // if the lease is the session's, that takes a moment to notice
 			continue
 		case err != nil && !again && !errors.Is(err, client.ErrUncertain) && b.ctx.Err() == nil && ch.session.Err() != nil:
 			ch.session = nil // it has ended, and nothing was executed: a new chain
@@ -220,7 +229,7 @@ func (m *committer) commit(ch *chain, b *batch) error {
 		case shard.Duplicate:
 			return duplicate(drafts, taken)
 		case shard.Reconfigure:
-			if _, err := q.load(b.ctx); err != nil {
+			if _, err := q.ensure(b.ctx); err != nil {
 				return err
 			}
 		case shard.Lost:
@@ -231,6 +240,36 @@ func (m *committer) commit(ch *chain, b *batch) error {
 		case shard.Stale: // the answer has told a newer revision
 		}
 		again = false // that one was judged
+	}
+}
+
+// size returns the bytes of a batch, and whether it has a chunk.
+func (b *batch) size() (bytes int, packed bool) {
+	for _, c := range b.calls {
+		for _, r := range c.reqs {
+			bytes, packed = bytes+r.size(), packed || r.chunk > 0
+		}
+	}
+	return bytes, packed
+}
+
+// configFor returns the configuration to write a batch with. Before the queue's first chunk,
+// it sets Packed.
+func (q *core) configFor(ctx context.Context, packed bool) (*config, error) {
+	for {
+		conf := q.conf.Load()
+		if conf.Packed || !packed {
+			return conf, nil
+		}
+		next := *conf
+		next.Packed = true
+		err := retry.Do(ctx, func() error { return q.reconfigure(ctx, conf, &next, nil) })
+		if errors.Is(err, client.ErrConflict) {
+			_, err = q.ensure(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 }
 

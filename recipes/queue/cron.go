@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
@@ -18,6 +21,12 @@ const (
 	// attempts to fire a tick: most of them see that it was fired.
 	cronSpread = 100 * time.Millisecond
 	cronsMax   = 1000
+	// cronRecheck is the longest sleep, so that a clock that was set is noticed.
+	cronRecheck = time.Minute
+	// cronSkew is how far an entry's last tick may be in the future and still be trusted.
+	cronSkew = 10 * time.Second
+	// cronGrace is how long an entry's hold key outlives the time of the next tick.
+	cronGrace = 5 * time.Second
 )
 
 // Cron is an entry that enqueues a job at each tick of a schedule.
@@ -27,82 +36,150 @@ type Cron[T any] struct {
 	// Job makes the value for a tick.
 	Job  func(tick time.Time) T
 	Opts []EnqueueOption // Delay, At and Unique have no effect
+	// CatchUp makes up for a tick that passed while no process ran the entry, if it is no
+	// older than this when one starts. Of several such ticks, only the last fires.
+	CatchUp time.Duration
+	// SkipIfUnfinished drops a tick while the job of an earlier one is still in the queue,
+	// whether it waits, runs or is being retried. A dead job is finished.
+	SkipIfUnfinished bool
 }
 
 // Cron fires entries until ctx ends, and returns nil then. Any number of processes
 // may run it for the same entries: each tick fires once, if one of them is alive at
-// its time, and is not made up for otherwise. The job's header "cron" is the name of
-// its entry, "tick" its time. An entry that exists in the store with a later tick
-// does not fire earlier ones.
+// its time. While the cluster is unreachable or full, Cron waits, and then fires the last
+// tick that has passed. The job's header "cron" is the name of its entry, "tick" its time.
 //
-// Errors: [ErrOption], those of schedules, and those of the client that waiting
-// does not cure.
+// The process whose clock is furthest ahead fires, and its jobs are ready at once. If it
+// stops, the others take over a period later, however far ahead it was.
+//
+// Errors: [ErrOption], those of schedules and of encoding a job, and those of the client
+// that are not transient.
 func (q *Queue[T]) Cron(ctx context.Context, entries ...Cron[T]) error {
+	if len(entries) > cronsMax {
+		return fmt.Errorf("%w: %d cron entries; the limit is %d", ErrOption, len(entries), cronsMax)
+	}
 	var crons []*cron
 	for _, e := range entries {
-		s, err := ParseSchedule(e.Schedule)
+		c, err := q.newCron(e)
 		if err != nil {
 			return fmt.Errorf("cron entry %q: %w", e.Name, err)
 		}
-		if e.Name == "" || strings.Contains(e.Name, "/") || e.Job == nil || len(entries) > cronsMax {
-			return fmt.Errorf("cron entry %q: %w", e.Name, ErrOption)
-		}
-		crons = append(crons, &cron{name: e.Name, schedule: s, opts: newEnqueueOptions(e.Opts), make: func(tick time.Time) ([]byte, error) {
-			return q.encode(e.Job(tick))
-		}})
+		crons = append(crons, c)
 	}
-	now := time.Now()
-	for _, c := range crons {
-		if err := q.beginCron(ctx, c, now); err != nil {
-			return fmt.Errorf("cron entry %q: %w", c.name, err)
-		}
-		c.next = c.schedule.Next(now)
+	if err := q.runCrons(ctx, crons); ctx.Err() == nil {
+		return err
 	}
-	return q.runCrons(ctx, crons)
+	return nil
 }
 
 // cron is an entry at work.
 type cron struct {
 	name     string
 	schedule *Schedule
+	catchUp  time.Duration
 	opts     enqueueOptions
 	make     func(tick time.Time) ([]byte, error)
-	next     time.Time
+
+	next time.Time // the tick to fire
+	job  *request  // of that tick, once it was made
 }
 
-// beginCron makes the entry's key, if there is none: nothing before now fires.
-func (q *core) beginCron(ctx context.Context, c *cron, now time.Time) error {
-	key := shard.CronKey(c.name)
-	for n := 0; ; n++ {
-		_, err := q.client.Txn().If(client.Missing(key)).
-			Then(client.OpPut(key, []byte(shard.Bound(now.UnixMilli())))).Commit(ctx)
-		if err == nil || !retry.Temporary(err) || !pause(ctx, n) {
-			return err // twice does no harm
-		}
+func (q *Queue[T]) newCron(e Cron[T]) (*cron, error) {
+	s, err := ParseSchedule(e.Schedule)
+	if err != nil {
+		return nil, err
+	}
+	if err := naming.Check(ErrOption, e.Name, naming.Segment); err != nil {
+		return nil, err
+	}
+	switch {
+	case e.Job == nil:
+		return nil, fmt.Errorf("%w: Job is nil", ErrOption)
+	case e.CatchUp < 0:
+		return nil, fmt.Errorf("%w: CatchUp %v is negative", ErrOption, e.CatchUp)
+	}
+	o := newEnqueueOptions(e.Opts)
+	o.unique, o.until, o.delay, o.due = "", Done(), 0, time.Time{}
+	if e.SkipIfUnfinished {
+		o.unique = "\x00cron/" + e.Name // which the job's end frees
+	}
+	encode := func(tick time.Time) ([]byte, error) { return q.encode(e.Job(tick)) }
+	return &cron{name: e.Name, schedule: s, catchUp: e.CatchUp, opts: o, make: encode}, q.check(&request{opts: o})
+}
+
+// moveTo sets the tick to fire.
+func (c *cron) moveTo(tick time.Time) {
+	if !tick.Equal(c.next) {
+		c.next, c.job = tick, nil
 	}
 }
 
 func (q *core) runCrons(ctx context.Context, crons []*cron) error {
+	began := time.Now()
+	for _, c := range crons {
+		if err := q.persistCron(ctx, c, func() error { return q.beginCron(ctx, c, began) }); err != nil {
+			return err
+		}
+	}
 	for len(crons) > 0 {
-		first := crons[0]
-		for _, c := range crons {
-			if c.next.Before(first.next) {
-				first = c
-			}
-		}
-		if !sleep(ctx, time.Until(first.next)+rand.N(cronSpread)) {
-			return nil
-		}
-		if err := q.fire(ctx, first); err != nil {
-			if ctx.Err() != nil {
+		c := slices.MinFunc(crons, func(a, b *cron) int { return a.next.Compare(b.next) })
+		if wait := time.Until(c.next); wait > 0 {
+			if !backoff.Sleep(ctx, min(wait+rand.N(cronSpread), cronRecheck)) {
 				return nil
 			}
-			return fmt.Errorf("cron entry %q: %w", first.name, err)
+			for _, c := range crons {
+				if next := c.schedule.Next(time.Now()); next.Before(c.next) { // the clock was set back
+					c.moveTo(next)
+				}
+			}
+			continue
 		}
-		// Ticks that passed meanwhile are not made up for.
-		first.next = first.schedule.Next(later(first.next, time.Now().Add(-cronSpread)))
+		err := q.persistCron(ctx, c, func() error {
+			c.moveTo(c.schedule.latest(c.next, time.Now()))
+			return q.fire(ctx, c)
+		})
+		if err != nil {
+			return err
+		}
+		c.moveTo(c.schedule.Next(c.next))
 	}
 	<-ctx.Done()
+	return nil
+}
+
+// persistCron repeats a step of an entry while its error is transient, and logs the first such error.
+func (q *core) persistCron(ctx context.Context, c *cron, step func() error) error {
+	logged := false
+	err := retry.Loop(ctx, func(err error) {
+		if errors.Is(err, client.ErrLeaseNotFound) {
+			q.leases.forget()
+		} else if !logged {
+			logged = true
+			q.opts.log.Warn("cron entry is waiting", "queue", q.name, "entry", c.name, "reason", err)
+		}
+	}, step)
+	if err != nil {
+		return fmt.Errorf("cron entry %q: %w", c.name, err)
+	}
+	return nil
+}
+
+// beginCron sets the entry's first tick. It creates the entry's key if there is none: no tick
+// from before that is made up for.
+func (q *core) beginCron(ctx context.Context, c *cron, now time.Time) error {
+	key := shard.CronKey(c.name)
+	res, err := q.client.Txn().If(client.Missing(key)).
+		Then(client.OpPut(key, []byte(shard.Bound(now.UnixMilli())))).Else(client.OpGet(key)).Commit(ctx)
+	if err != nil {
+		return err
+	}
+	from := now
+	if !res.Succeeded {
+		if last := time.UnixMilli(shard.TickOf(res.Results[0].Get.KVs[0].Value)); last.Before(now) {
+			from = later(last, now.Add(-c.catchUp))
+		}
+	}
+	c.moveTo(c.schedule.Next(from))
 	return nil
 }
 
@@ -113,55 +190,89 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// fire enqueues the job of a tick, unless that was done.
-func (q *core) fire(ctx context.Context, c *cron) error {
-	tick := c.next.UnixMilli()
-	for n := 0; ; n++ {
-		kv, err := q.client.GetOne(ctx, shard.CronKey(c.name))
-		if err == nil && string(kv.Value) >= shard.Bound(tick) {
-			return nil
-		}
-		if err == nil || errors.Is(err, client.ErrNotFound) {
-			break
-		}
-		if !retry.Temporary(err) || !pause(ctx, n) {
-			return err
-		}
-	}
-	payload, err := c.make(c.next)
+// cronState is what the store has of an entry.
+type cronState struct {
+	last       time.Time // tick
+	mod        int64     // of the entry's key; 0 if there is none
+	held       bool      // the hold key of the last tick still exists
+	unfinished bool
+}
+
+// covers reports whether a tick was fired, or is another process's to fire. A last tick in the
+// future means that this process's clock is behind, or that another's was ahead. The hold key,
+// whose lease runs on the cluster's clock, tells whether that other process still fires.
+func (s cronState) covers(tick, now time.Time) bool {
+	return !s.last.Before(tick) && (s.held || s.last.Sub(now) <= cronSkew)
+}
+
+func (q *core) readCron(ctx context.Context, c *cron) (s cronState, err error) {
+	res, err := q.client.Txn().Then(
+		client.OpGet(shard.CronKey(c.name)), client.OpGet(shard.CronHoldKey(c.name)), client.OpGet(shard.UniqueKey(uniqueHash(c.opts.unique))),
+	).Commit(ctx)
 	if err != nil {
-		return err
+		return s, err
 	}
-	r := &request{payload: payload, opts: c.opts, spread: rand.IntN(shardsMax)}
-	r.opts.unique, r.opts.delay, r.opts.due = "", 0, c.next
-	r.opts.header = map[string]string{"cron": c.name, "tick": c.next.UTC().Format(time.RFC3339)}
-	for k, v := range c.opts.header {
-		r.opts.header[k] = v
+	if entry, hold := res.Results[0].Get.KVs, res.Results[1].Get.KVs; len(entry) > 0 {
+		s.last, s.mod = time.UnixMilli(shard.TickOf(entry[0].Value)), int64(entry[0].ModRevision)
+		s.held = len(hold) > 0 && hold[0].ModRevision == entry[0].ModRevision
 	}
-	if err := q.check(r); err != nil {
-		return err
-	}
-	for n := 0; ; n++ {
-		conf, err := q.load(ctx)
-		if retry.Temporary(err) && pause(ctx, n) {
+	s.unfinished = len(res.Results[2].Get.KVs) > 0
+	return s, nil
+}
+
+// fire enqueues the job of the entry's next tick, unless that was done. It is idempotent.
+func (q *core) fire(ctx context.Context, c *cron) error {
+	for {
+		s, err := q.readCron(ctx, c)
+		if err != nil || s.covers(c.next, time.Now()) {
+			return err
+		}
+		conf, err := q.ensure(ctx)
+		if err != nil {
+			return err
+		}
+		var d *shard.Draft
+		if !s.unfinished {
+			if d, err = q.draftTick(ctx, c, conf); err != nil {
+				return err
+			}
+		}
+		lease, err := q.leases.get(ctx, c.schedule.Next(c.next).Sub(c.next)+cronGrace)
+		if err != nil {
+			return err
+		}
+		a, err := q.do(ctx, shard.Tick(c.name, c.next.UnixMilli(), s.mod, int64(lease), d, conf.mod))
+		switch {
+		case err != nil:
+			return err
+		case !a.Succeeded:
 			continue
+		case s.last.After(c.next):
+			q.opts.log.Warn("cron entry had a tick in the future; check the hosts' clocks", "queue", q.name, "entry", c.name, "tick", s.last)
 		}
-		if err != nil {
-			return err
-		}
-		d, err := q.draft(ctx, r, conf)
-		if err != nil {
-			return err
-		}
-		a, _, err := q.settle(ctx, shard.Tick(c.name, tick, d, conf.mod))
-		if err != nil {
-			return err
-		}
-		// Not executed: it was fired, unless the configuration has changed.
-		if a.Succeeded || len(a.Results[1].KVs) == 0 || a.Results[1].KVs[0].Mod == conf.mod {
-			return nil
-		}
+		return nil
 	}
+}
+
+// draftTick returns the job of the entry's next tick. It is ready at once: a due time would come
+// from this host's clock, which may be years ahead of the workers'.
+func (q *core) draftTick(ctx context.Context, c *cron, conf *config) (*shard.Draft, error) {
+	if c.job == nil {
+		payload, err := c.make(c.next)
+		if err != nil {
+			return nil, err
+		}
+		c.job = &request{payload: payload, opts: c.opts, spread: rand.IntN(shardsMax)}
+		c.job.opts.header = map[string]string{"cron": c.name, "tick": c.next.UTC().Format(time.RFC3339)}
+		maps.Copy(c.job.opts.header, c.opts.header)
+	}
+	if err := q.check(c.job); err != nil {
+		return nil, err
+	}
+	if err := q.space.Admit(ctx, c.job.size()); err != nil {
+		return nil, err
+	}
+	return q.draft(ctx, c.job, conf)
 }
 
 // Crons returns the entries that were ever fired or begun, with their last ticks.
@@ -179,6 +290,6 @@ func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
 
 // ForgetCron removes what the store knows of an entry that is no longer used.
 func (q *core) ForgetCron(ctx context.Context, name string) error {
-	_, err := q.client.Delete(ctx, shard.CronKey(name))
+	_, err := q.client.Txn().Then(client.OpDelete(shard.CronKey(name)), client.OpDelete(shard.CronHoldKey(name))).Commit(ctx)
 	return q.wrap("forget a cron entry of", err)
 }

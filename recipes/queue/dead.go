@@ -1,18 +1,33 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"math"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
+const (
+	// Workers check the number of dead letters every trimInterval, and their age ten times
+	// within WithDeadMaxAge but at least every trimAgeInterval.
+	trimInterval    = time.Second
+	trimAgeInterval = time.Minute
+	// trimRest is how many times its own duration a worker rests after a pass.
+	trimRest = 10
+)
+
 // DeadLetters are the jobs that have failed too often, were discarded, or have
-// killed too many workers. They stay until somebody redrives or purges them.
+// killed too many workers. They stay until they are redriven or purged, or exceed
+// WithDeadMaxAge or WithDeadMaxCount.
 type DeadLetters struct{ core *core }
 
 // Dead returns the queue's dead letters.
@@ -21,29 +36,16 @@ func (q *core) Dead() *DeadLetters { return &DeadLetters{core: q} }
 // Items yields the dead letters, in order of their shards and names, page by page
 // at one revision.
 func (d *DeadLetters) Items(ctx context.Context) iter.Seq2[Info, error] {
-	return func(yield func(Info, error) bool) {
-		var rev client.Revision
-		for kv, err := range d.core.pages(ctx, shard.DeadPrefix, &rev) {
-			if err != nil {
-				yield(Info{}, fmt.Errorf("dead letters of %q: %w", d.core.name, err))
-				return
-			}
-			in := infoOf(kv, nil, 0)
-			in.State = Dead
-			if !yield(in, nil) {
-				return
-			}
-		}
-	}
+	return d.core.Items(ctx, Filter{State: Dead})
 }
 
 // Redrive puts dead letters back into the queue, with all their attempts before
 // them and the same names; all of them if none is named. It returns how many. One
-// that is not among the dead letters is passed by.
+// that is not among the dead letters is passed by. A kept result is deleted, so Wait waits again.
 func (d *DeadLetters) Redrive(ctx context.Context, ids ...ID) (int, error) {
 	n := 0
-	err := d.each(ctx, ids, func(kv client.KV) error {
-		moved, err := d.core.redrive(ctx, kv)
+	err := d.each(ctx, ids, func(in Info) error {
+		moved, err := d.core.redrive(client.WithReserve(ctx), shard.KV{Key: in.key, Value: in.value, Create: int64(in.create)})
 		if moved {
 			n++
 		}
@@ -56,13 +58,13 @@ func (d *DeadLetters) Redrive(ctx context.Context, ids ...ID) (int, error) {
 }
 
 // redrive moves one dead letter, if it is still there.
-func (q *core) redrive(ctx context.Context, kv client.KV) (bool, error) {
+func (q *core) redrive(ctx context.Context, kv shard.KV) (bool, error) {
 	for {
 		conf, err := q.load(ctx)
 		if err != nil {
 			return false, err
 		}
-		t, err := shard.Redrive(kvOf(kv), time.Now().UnixMilli(), conf.keep, conf.mod)
+		t, err := shard.Redrive(kv, time.Now().UnixMilli(), conf.keep, conf.mod)
 		if err != nil {
 			return false, err
 		}
@@ -70,7 +72,7 @@ func (q *core) redrive(ctx context.Context, kv client.KV) (bool, error) {
 		if err != nil {
 			return false, certain(err, again)
 		}
-		there := a.Succeeded || len(a.Results[0].KVs) > 0 && a.Results[0].KVs[0].Create == int64(kv.CreateRevision)
+		there := a.Succeeded || len(a.Results[0].KVs) > 0 && a.Results[0].KVs[0].Create == kv.Create
 		if a.Succeeded || !there {
 			return a.Succeeded || again, nil
 		}
@@ -79,45 +81,130 @@ func (q *core) redrive(ctx context.Context, kv client.KV) (bool, error) {
 }
 
 // Purge deletes dead letters; all of them if none is named. It returns how many.
-func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (int, error) {
-	n := 0
-	err := d.each(ctx, ids, func(kv client.KV) error {
-		res, err := d.core.client.Delete(ctx, kv.Key)
-		if err == nil {
-			n += int(res.Deleted)
-		}
+func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
+	if len(ids) == 0 {
+		return d.core.Purge(ctx, Filter{State: Dead})
+	}
+	err = d.each(ctx, ids, func(in Info) error {
+		done, err := d.core.remove(ctx, []Info{in}, false)
+		n += done
 		return err
 	})
-	if err != nil {
-		return n, fmt.Errorf("purge dead letters of %q: %w", d.core.name, err)
-	}
-	return n, nil
+	return n, d.core.wrap("purge dead letters of", err)
 }
 
-func (d *DeadLetters) each(ctx context.Context, ids []ID, f func(client.KV) error) error {
+// each calls f for the dead letters that are named, or for all that exist now.
+func (d *DeadLetters) each(ctx context.Context, ids []ID, f func(Info) error) error {
 	if len(ids) == 0 {
-		var rev client.Revision
-		for kv, err := range d.core.pages(ctx, shard.DeadPrefix, &rev) {
+		for in, err := range d.core.items(ctx, Filter{State: Dead}, false) {
 			if err == nil {
-				err = f(kv)
+				err = f(in)
 			}
 			if err != nil {
 				return err
 			}
 		}
-		return nil
 	}
 	for _, id := range ids {
-		kv, err := d.core.client.GetOne(ctx, shard.DeadKey(string(id)))
-		if errors.Is(err, client.ErrNotFound) {
-			continue
-		}
+		kv, err := d.core.readKey(ctx, shard.DeadKey(string(id)), nil)
 		if err == nil {
-			err = f(kv)
+			err = f(infoOf(kv, nil, 0))
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, ErrNotFound) {
 			return err
 		}
 	}
 	return nil
+}
+
+// Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first,
+// and returns how many. Run and Jobs do that by themselves. A letter that a worker of an earlier
+// release wrote does not know when it died, and counts its age from when it was enqueued.
+func (d *DeadLetters) Trim(ctx context.Context) (int, error) {
+	n, err := d.core.trimDead(ctx, d.core.opts.deadAge)
+	return n, d.core.wrap("trim dead letters of", err)
+}
+
+// trimDead enforces the limit of the count and, unless it is zero, maxAge.
+func (q *core) trimDead(ctx context.Context, maxAge time.Duration) (n int, err error) {
+	all, maxCount := prefixRange(shard.DeadPrefix), cmp.Or(q.opts.deadCount, math.MaxInt)
+	if count, err := q.count(ctx, all, nil); err != nil || count == 0 || count <= maxCount && maxAge == 0 {
+		return 0, err
+	}
+	var letters []client.KV
+	for kv, err := range q.keys(ctx, all, nil) {
+		if err != nil {
+			return 0, err
+		}
+		letters = append(letters, kv)
+	}
+	slices.SortFunc(letters, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	excess := max(0, len(letters)-maxCount)
+	doomed := letters[:excess:excess]
+	if maxAge > 0 {
+		expired, err := q.expiredLetters(ctx, letters[excess:], maxAge)
+		if err != nil {
+			return 0, err
+		}
+		doomed = append(doomed, expired...)
+	}
+	for some := range slices.Chunk(doomed, purgePerTxn) {
+		var batch []Info
+		for _, kv := range some {
+			batch = append(batch, Info{State: Dead, Messages: 1, key: kv.Key, create: kv.CreateRevision})
+		}
+		done, err := q.remove(ctx, batch, false)
+		if n += done; err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// expiredLetters returns those of the letters, which are in the order of their deaths, that are older than maxAge.
+func (q *core) expiredLetters(ctx context.Context, letters []client.KV, maxAge time.Duration) (expired []client.KV, err error) {
+	for _, key := range letters {
+		kv, err := q.readKey(ctx, key.Key, nil)
+		if errors.Is(err, ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		in := infoOf(kv, nil, 0)
+		switch age := time.Since(later(in.Died, in.Enqueued)); {
+		case age > maxAge:
+			expired = append(expired, key)
+		case age >= 0: // a letter from a clock that is ahead says nothing about later ones
+			return expired, nil
+		}
+	}
+	return expired, nil
+}
+
+// trimDeadWhile trims the dead letters in the background until ctx ends or stop is called.
+// stop waits for that to end.
+func (q *core) trimDeadWhile(ctx context.Context) (stop func()) {
+	if q.opts.deadAge == 0 && q.opts.deadCount == 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		var ageChecked time.Time
+		for rest := time.Duration(0); backoff.Sleep(ctx, rest); {
+			began, maxAge := time.Now(), time.Duration(0)
+			if began.Sub(ageChecked) >= min(q.opts.deadAge/10, trimAgeInterval) {
+				ageChecked, maxAge = began, q.opts.deadAge
+			}
+			if _, err := q.trimDead(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) {
+				q.opts.log.Warn("cannot trim dead letters", "queue", q.name, "error", err)
+			}
+			rest = min(max(trimInterval, trimRest*time.Since(began)), trimAgeInterval)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }

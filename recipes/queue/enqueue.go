@@ -18,6 +18,8 @@ const (
 	batchMax = 90
 	// batchBytesMax bounds their size: servers take requests of 1.5 MiB.
 	batchBytesMax = 1 << 20
+	// jobOverhead is what a job is charged beyond its payload and headers.
+	jobOverhead   = 256
 	groupBytesMax = 256
 	// headerBytesMax bounds the headers of a job, with their names.
 	headerBytesMax = 16 << 10
@@ -112,7 +114,8 @@ func WaitForRoom() EnqueueOption { return func(o *enqueueOptions) { o.wait = tru
 // An answer that is lost is found out: the job is put in once. When ctx ends
 // first, the error is [client.ErrUncertain] if the job was on its way.
 //
-// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], and those of the client.
+// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption]; [client.ErrNoSpace] once 90 %
+// of the store's quota is in use; and those of the client.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...EnqueueOption) (ID, error) {
 	item, err := q.encode(v)
 	if err != nil {
@@ -176,7 +179,7 @@ type request struct {
 	spread  int // chooses the shard
 }
 
-func (r *request) size() int { return len(r.payload) + r.headerBytes() + 256 }
+func (r *request) size() int { return len(r.payload) + r.headerBytes() + jobOverhead }
 
 func (r *request) headerBytes() (n int) {
 	for k, v := range r.opts.header {
@@ -191,32 +194,57 @@ func (q *core) check(r *request) error {
 	switch {
 	case o.priority < 0 || o.priority >= q.conf.Load().Lanes:
 		return fmt.Errorf("%w: priority %d, the queue has %d", ErrOption, o.priority, q.conf.Load().Lanes)
-	case len(o.group) > groupBytesMax || r.headerBytes() > headerBytesMax || o.attempts < 0 || o.result < 0 || o.ttl < 0:
-		return fmt.Errorf("%w: group, headers, attempts or a time", ErrOption)
+	case len(o.group) > groupBytesMax:
+		return fmt.Errorf("%w: the group has %d bytes; the limit is %d", ErrOption, len(o.group), groupBytesMax)
+	case r.headerBytes() > headerBytesMax:
+		return fmt.Errorf("%w: the headers have %d bytes; the limit is %d", ErrOption, r.headerBytes(), headerBytesMax)
+	case o.attempts < 0 || o.result < 0 || o.ttl < 0:
+		return fmt.Errorf("%w: Attempts(%d), KeepResult(%v) and TTL(%v) must not be negative", ErrOption, o.attempts, o.result, o.ttl)
 	case r.size() > batchBytesMax:
-		return ErrTooLarge
+		return tooLarge("the job", r.size()-jobOverhead, batchBytesMax-jobOverhead, "bytes")
 	}
 	return nil
 }
 
-func (q *core) enqueue(ctx context.Context, reqs []*request, atomic bool) ([]ID, error) {
+// checkAll finds what is wrong with the requests of one call. It returns how many jobs they
+// are, and how many of them have a unique key.
+func (q *core) checkAll(reqs []*request) (jobs, unique int, err error) {
 	size := 0
-	unique := 0
-	for _, r := range reqs {
+	first := make(map[string]int) // the request that has a unique key
+	for i, r := range reqs {
 		if err := q.check(r); err != nil {
-			return nil, err
+			return 0, 0, err
 		}
-		size += r.size()
-		if r.opts.unique != "" {
-			unique++
+		size, jobs = size+r.size(), jobs+max(1, r.chunk)
+		if r.opts.unique == "" {
+			continue
 		}
+		unique++
+		if other, twice := first[r.opts.unique]; twice && err == nil {
+			err = fmt.Errorf("items %d and %d have the same unique key %q", other, i, r.opts.unique)
+		}
+		first[r.opts.unique] = i
 	}
-	if len(reqs)+unique > batchMax || size > batchBytesMax {
-		return nil, ErrTooLarge
+	switch {
+	case err != nil:
+		return 0, 0, fmt.Errorf("%w: %w", &DuplicateError{Jobs: make([]ID, unique)}, err)
+	case len(reqs)+unique > batchMax:
+		return 0, 0, tooLarge("the batch", len(reqs)+unique, batchMax, "jobs and unique keys")
+	case size > batchBytesMax:
+		return 0, 0, tooLarge("the batch", size-len(reqs)*jobOverhead, batchBytesMax-len(reqs)*jobOverhead, "bytes")
 	}
-	if err := q.length.admit(ctx, len(reqs), reqs[0].opts.wait); err != nil {
+	return jobs, unique, nil
+}
+
+func (q *core) enqueue(ctx context.Context, reqs []*request, atomic bool) ([]ID, error) {
+	jobs, unique, err := q.checkAll(reqs)
+	if err != nil {
 		return nil, err
 	}
+	if err := q.length.admit(ctx, jobs, reqs[0].opts.wait); err != nil {
+		return nil, err
+	}
+	defer q.length.written(jobs)
 	for _, r := range reqs {
 		r.spread = rand.IntN(shardsMax)
 		if len(reqs) > 1 {
@@ -256,8 +284,11 @@ func (q *core) draft(ctx context.Context, r *request, conf *config) (*shard.Draf
 			d.Item.Unique = "" // the job's end leaves it alone
 		}
 	}
-	id := q.mint.Next(q.client.Seen(), max(1, r.chunk))
-	d.Item.Job = shard.JobID(d.Shard, d.Item.Lane, id.String())
+	record := q.mint.Next(q.client.Seen(), max(1, r.chunk)).String()
+	if r.chunk > 0 {
+		record = shard.ChunkRecord(record, r.chunk)
+	}
+	d.Item.Job = shard.JobID(d.Shard, d.Item.Lane, record)
 	return d, nil
 }
 
@@ -271,8 +302,8 @@ func uniqueHash(key string) string {
 // EnqueueTx puts a job into the queue in a transaction of the caller's: it is there
 // if, and only if, the transaction commits. The ID is valid then.
 //
-// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge] and [ErrOption]; what the reads of
-// the transaction return. Nothing is staged then.
+// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption] and [client.ErrNoSpace]; what
+// the reads of the transaction return. Nothing is staged then.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
 	payload, err := q.encode(v)
 	if err != nil {
@@ -295,16 +326,16 @@ func (q *core) stage(tx *client.Tx, r *request) (ID, error) {
 	if err := q.length.admit(tx.Context(), 1, false); err != nil {
 		return "", err
 	}
+	q.length.written(1) // a transaction that is given up tells no one, so the job counts from its commit on
+	if err := q.space.Admit(tx.Context(), r.size()); err != nil {
+		return "", err
+	}
 	own := tx.In(q.client)
-	conf, err := own.Get(shard.ConfigKey) // it may have changed since it was last seen
+	conf, err := q.configIn(own)
 	if err != nil {
 		return "", err
 	}
-	now, err := q.configure(conf.Value, int64(conf.ModRevision))
-	if err != nil {
-		return "", err
-	}
-	d, err := q.draft(tx.Context(), r, now)
+	d, err := q.draft(tx.Context(), r, conf)
 	if err != nil {
 		return "", err
 	}
@@ -319,8 +350,20 @@ func (q *core) stage(tx *client.Tx, r *request) (ID, error) {
 	}
 	guard, ops := d.Put(0)
 	own.If(comparesOf(guard)...)
-	for _, op := range opsOf(ops) {
-		own.Stage(op)
+	for _, op := range ops { // as puts, so that the next job of the transaction sees the unique key
+		own.Put(op.Key, op.Value, client.WithLease(client.LeaseID(op.Lease)))
 	}
 	return ID(d.Item.Job), nil
+}
+
+// configIn reads the configuration in a transaction, which makes it a condition of the commit.
+func (q *core) configIn(tx *client.Tx) (*config, error) {
+	kv, err := tx.Get(shard.ConfigKey)
+	if errors.Is(err, client.ErrNotFound) {
+		return q.ensure(tx.Context()) // the transaction has seen no queue, so it conflicts and runs again
+	}
+	if err != nil {
+		return nil, err
+	}
+	return parseConfig(kv.Value, int64(kv.ModRevision))
 }

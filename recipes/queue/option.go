@@ -31,6 +31,8 @@ type options struct {
 	maxCrashes  int
 	backoff     func(attempt int) time.Duration
 	maxLength   int
+	deadAge     time.Duration
+	deadCount   int
 	kubernetes  bool
 	mustExist   bool
 	log         *slog.Logger
@@ -66,9 +68,18 @@ func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n }
 func WithBackoff(f func(attempt int) time.Duration) Option { return func(o *options) { o.backoff = f } }
 
 // WithMaxLength bounds the queue: with so many jobs in it, Enqueue returns
-// [ErrFull], or waits, see WaitForRoom. Producers count for themselves, so the
-// bound may be passed by what all of them add within a second. Default: no bound.
+// [ErrFull], or waits, see WaitForRoom; a Producer always waits. Each Queue object counts
+// for itself, so several may pass the bound by what they add within a second. Default:
+// no bound.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
+
+// WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.
+// Default: no limit. See [DeadLetters.Trim].
+func WithDeadMaxAge(d time.Duration) Option { return func(o *options) { o.deadAge = d } }
+
+// WithDeadMaxCount makes workers delete the oldest dead letters while there are more than
+// n. Default: no limit. See [DeadLetters.Trim].
+func WithDeadMaxCount(n int) Option { return func(o *options) { o.deadCount = n } }
 
 // AllowKubernetes lets a queue live on the cluster of a Kubernetes. A queue writes
 // much, and a store that is full stops a Kubernetes.
@@ -95,6 +106,8 @@ func newOptions(opts []Option) (options, error) {
 		return o, fmt.Errorf("%w: %d shards, 1 to %d are possible", ErrOption, o.shards, shardsMax)
 	case o.lanes < 0 || o.lanes > lanesMax:
 		return o, fmt.Errorf("%w: %d priorities, 1 to %d are possible", ErrOption, o.lanes, lanesMax)
+	case o.deadAge < 0 || o.deadCount < 0:
+		return o, fmt.Errorf("%w: dead letters' age %v and count %d must not be negative", ErrOption, o.deadAge, o.deadCount)
 	case o.maxAttempts < 1 || o.maxCrashes < 1 || o.maxLength < 0:
 		return o, fmt.Errorf("%w: attempts, crashes and length are at least 1", ErrOption)
 	}

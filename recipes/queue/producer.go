@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -45,7 +48,11 @@ func WithPending(n int) ProducerOption { return func(o *producerOptions) { o.pen
 // delay or a kept result, and large ones, go single. It is safe for concurrent use.
 //
 // Jobs of one chunk are claimed together by one worker, and each of them ends for
-// itself. They are in order only if they share a chunk.
+// itself. Jobs are in order if they share a chunk or a group.
+//
+// A job waits for room in the queue, and for a cluster that cannot be reached. Its Pending
+// fails with [client.ErrNoSpace] if the store is full, and with [client.ErrUncertain] if it was
+// on its way when the session ended. The producer stays usable in either case.
 type Producer[T any] struct {
 	q   *Queue[T]
 	o   producerOptions
@@ -54,7 +61,8 @@ type Producer[T any] struct {
 	mu     sync.Mutex // protects what follows
 	open   map[int]*bundle
 	live   map[*Pending]struct{}
-	room   chan struct{} // has an element for each job that is pending
+	last   map[string]*Pending // the newest pending job of each group
+	room   chan struct{}       // has an element for each job that is pending
 	closed bool
 }
 
@@ -83,14 +91,30 @@ func (q *Queue[T]) Producer(opts ...ProducerOption) (*Producer[T], error) {
 	if o.linger < 0 || o.pack < 1 || o.pack > packMax || o.pending < 1 {
 		return nil, fmt.Errorf("producer for %q: %w: linger %v, pack %d, pending %d", q.name, ErrOption, o.linger, o.pack, o.pending)
 	}
-	put := func(ctx context.Context, r *request) (ID, error) {
-		ids, err := q.enqueue(ctx, []*request{r}, false)
-		if err != nil {
-			return "", err
-		}
-		return ids[0], nil
+	if limit := q.opts.maxLength; limit > 0 {
+		o.pack = min(o.pack, max(1, limit/gaugeShare)) // a chunk needs room for all of its jobs
 	}
-	return &Producer[T]{q: q, o: o, put: put, open: make(map[int]*bundle), live: make(map[*Pending]struct{}), room: make(chan struct{}, o.pending)}, nil
+	return &Producer[T]{
+		q: q, o: o, put: q.produce, room: make(chan struct{}, o.pending),
+		open: make(map[int]*bundle), live: make(map[*Pending]struct{}), last: make(map[string]*Pending),
+	}, nil
+}
+
+// produce enqueues a request of a Producer, through any outage. It gives up when the request
+// may have been written, when the store is full, and when the session of WithSession has ended.
+func (q *core) produce(ctx context.Context, r *request) (id ID, err error) {
+	var final error
+	err = retry.Loop(ctx, nil, func() error {
+		ids, err := q.enqueue(ctx, []*request{r}, false)
+		switch {
+		case err == nil:
+			id = ids[0]
+		case errors.Is(err, client.ErrUncertain), errors.Is(err, client.ErrNoSpace), q.opts.session != nil && q.opts.session.Err() != nil:
+			final, err = err, nil
+		}
+		return err
+	})
+	return id, cmp.Or(err, final)
 }
 
 // Send gives a job to the producer, and waits only while too many are pending. What
@@ -168,7 +192,15 @@ func (p *Producer[T]) shipLocked(b *bundle) {
 // goLocked enqueues a request for those that wait for it.
 func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 	r.opts.wait = true // what was accepted is not refused later
+	group := r.opts.group
+	previous := p.last[group]
+	if group != "" {
+		p.last[group] = pending[0]
+	}
 	go func() {
+		if previous != nil {
+			<-previous.done // a group's order is that of the commits
+		}
 		id, err := p.put(context.Background(), r)
 		for i, d := range pending {
 			if d.err = err; err == nil {
@@ -184,6 +216,9 @@ func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 		defer p.mu.Unlock()
 		for _, d := range pending {
 			delete(p.live, d)
+		}
+		if p.last[group] == pending[0] {
+			delete(p.last, group)
 		}
 	}()
 }

@@ -11,7 +11,10 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -37,6 +40,7 @@ type core struct {
 	writes committer
 	sends  sender
 	length gauge
+	space  *space.Guard
 	leases leaseBook
 }
 
@@ -48,6 +52,8 @@ type config struct {
 	Lanes   int `json:"lanes"`
 	// Old are shards that were in use before and may have jobs left.
 	Old []span `json:"old,omitempty"`
+	// Packed says that the queue may have chunks, so a count of keys is no count of jobs.
+	Packed bool `json:"packed,omitempty"`
 
 	mod int64
 }
@@ -61,14 +67,16 @@ const (
 	configVersion   = 1
 	nameBytesMax    = 256
 	marksPerTxn     = 100
+	rootPrefix      = "q/"
 	kubernetesRange = "/registry/"
 )
 
 // Open returns the queue with the name, which it makes if there is none. ctx
 // bounds the call only; nothing runs on, and there is nothing to close.
 //
-// A name may have slashes. Behind one, no part may be a single letter that a queue's keys
-// begin with, see "Keys" in the package's documentation.
+// A name has at most 256 bytes and may have slashes. After a slash, no segment may be
+// empty or one of the letters i, j, k, m, p, r, u, w and x, which a queue's own keys begin
+// with. Package recipes/names builds a valid name from any text.
 //
 // Errors: [ErrName], [ErrOption], [ErrKubernetes], [ErrMismatch], [ErrNoQueue], and those of the client.
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Queue[T], error) {
@@ -91,25 +99,17 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 }
 
 func open(ctx context.Context, c *client.Client, name string, o options) (*core, error) {
-	if name == "" || len(name) > nameBytesMax || strings.HasSuffix(name, "/") || strings.Contains(name, "//") || inside(name) {
-		return nil, ErrName
+	if err := checkName(name); err != nil {
+		return nil, err
 	}
-	q := &core{root: c, client: c.Namespace("q/" + name + "/"), name: name, opts: o, mint: sequence.NewMint()}
+	q := &core{root: c, client: c.Namespace(rootPrefix + name + "/"), name: name, opts: o, mint: sequence.NewMint(), space: space.NewGuard(c)}
 	q.writes.core, q.sends.core = q, q
-	q.length.core = q
+	q.length.init(q)
 	q.leases.core = q
 	if err := q.refuseKubernetes(ctx); err != nil {
 		return nil, err
 	}
-	conf, err := q.load(ctx)
-	if o.mustExist && errors.Is(err, client.ErrNotFound) {
-		return nil, ErrNoQueue
-	}
-	for n := 0; errors.Is(err, client.ErrNotFound) && (n == 0 || pause(ctx, n)); n++ {
-		if err = q.create(ctx); err == nil {
-			conf, err = q.load(ctx) // which may still find nothing, if the answer was lost
-		}
-	}
+	conf, err := q.ensure(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -119,12 +119,20 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 	return q, nil
 }
 
-// inside says that a queue with the name would stand among the keys of another one, whose
-// Purge would take it along: "mail/x/" is where "mail" has its dead letters.
-func inside(name string) bool {
-	return slices.ContainsFunc(strings.Split(name, "/")[1:], func(segment string) bool {
-		return len(segment) == 1 && strings.Contains(shard.Sections, segment)
+func checkName(name string) error {
+	return naming.Check(ErrName, name, naming.Path, naming.MaxBytes(nameBytesMax), func(name string) string {
+		// Such a queue would be among the keys of another: "mail/x/" has the dead letters of "mail".
+		segments := strings.Split(name, "/")[1:]
+		if i := slices.IndexFunc(segments, isSection); i >= 0 {
+			return fmt.Sprintf("must not have the segment %q after a slash: queues use it for their own keys", segments[i])
+		}
+		return ""
 	})
+}
+
+// isSection reports whether a segment is one that a queue's own keys begin with.
+func isSection(segment string) bool {
+	return len(segment) == 1 && strings.Contains(shard.Sections, segment)
 }
 
 // refuseKubernetes looks for keys of a Kubernetes, which is never meant to share
@@ -134,6 +142,9 @@ func (q *core) refuseKubernetes(ctx context.Context) error {
 		return nil
 	}
 	s, err := q.session(ctx)
+	if errors.Is(err, client.ErrNoSpace) {
+		return nil // no queue can be created now, and one that exists must open to be drained or purged
+	}
 	if err != nil {
 		return err
 	}
@@ -149,19 +160,49 @@ func (q *core) refuseKubernetes(ctx context.Context) error {
 	return nil
 }
 
-// load reads the configuration.
+// ensure reads the configuration, and creates the queue if it does not exist: at Open,
+// after Delete, or on a cluster that was re-created.
+func (q *core) ensure(ctx context.Context) (*config, error) {
+	conf, err := q.load(ctx)
+	for n := 0; errors.Is(err, ErrNoQueue) && !q.opts.mustExist && (n == 0 || retry.Pause(ctx, n)); n++ {
+		if err = q.create(ctx); err == nil {
+			conf, err = q.load(ctx) // which may still find nothing, if the response was lost
+		}
+	}
+	return conf, err
+}
+
+// load reads the configuration, or returns ErrNoQueue.
 func (q *core) load(ctx context.Context) (*config, error) {
+	known := q.conf.Load()
 	kv, err := q.client.GetOne(ctx, shard.ConfigKey)
+	if errors.Is(err, client.ErrNotFound) {
+		return nil, ErrNoQueue
+	}
 	if err != nil {
 		return nil, err
 	}
-	return q.configure(kv.Value, int64(kv.ModRevision))
+	conf, err := parseConfig(kv.Value, int64(kv.ModRevision))
+	// The read is newer than what was known before it, even if a restore has taken the revision back.
+	if err != nil || q.conf.CompareAndSwap(known, conf) {
+		return conf, err
+	}
+	return q.configure(kv.Value, conf.mod)
 }
 
-func (q *core) configure(value []byte, mod int64) (*config, error) {
+func parseConfig(value []byte, mod int64) (*config, error) {
 	conf := &config{mod: mod}
 	if err := json.Unmarshal(value, conf); err != nil || conf.Version != configVersion || conf.Shards < 1 || conf.Lanes < 1 {
 		return nil, fmt.Errorf("%w: its configuration is %q", ErrMismatch, value)
+	}
+	return conf, nil
+}
+
+// configure takes a configuration unless a later one is known, and returns the later of the two.
+func (q *core) configure(value []byte, mod int64) (*config, error) {
+	conf, err := parseConfig(value, mod)
+	if err != nil {
+		return nil, err
 	}
 	for {
 		old := q.conf.Load()
@@ -178,6 +219,9 @@ func (q *core) configure(value []byte, mod int64) (*config, error) {
 // they are there.
 func (q *core) create(ctx context.Context) error {
 	conf := config{Version: configVersion, Shards: q.opts.shards, Lanes: max(1, q.opts.lanes)}
+	if old := q.conf.Load(); old != nil {
+		conf.Shards, conf.Lanes = old.Shards, old.Lanes
+	}
 	if conf.Shards == 0 {
 		conf.Shards = defaultShards
 	}

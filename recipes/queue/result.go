@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -21,65 +23,67 @@ type Result struct {
 }
 
 // Wait waits until a job that was enqueued with KeepResult has ended, and returns
-// what became of it; with [ErrDead] if it is among the dead letters.
+// what became of it; with [ErrDead] if it is among the dead letters. It goes on through
+// outages, and waits again for a job that was redriven.
 //
 // [ErrNotFound]: the job is not in the queue, or not any more, and there is no result: it was
 // cancelled or purged, its TTL is over, it was enqueued without KeepResult, or its result is
 // no longer kept.
-func (q *core) Wait(ctx context.Context, id ID) (Result, error) {
-	key := shard.ResultKey(string(id))
+func (q *core) Wait(ctx context.Context, id ID) (res Result, err error) {
+	err = retry.Loop(ctx, nil, func() (err error) {
+		res, err = q.await(ctx, id)
+		return err
+	})
+	switch {
+	case err != nil:
+		return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
+	case res.Dead:
+		return res, fmt.Errorf("job %s: %w: %s", id, ErrDead, res.Error)
+	}
+	return res, nil
+}
+
+func (q *core) await(ctx context.Context, id ID) (Result, error) {
 	for {
-		res, err := q.client.Get(ctx, key)
-		if err != nil {
-			return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
-		}
-		if len(res.KVs) > 0 {
-			return readResult(id, res.KVs[0].Value)
+		// The result of a dead job may be from before a redrive.
+		if res, err := q.result(ctx, id); err == nil && !res.Dead || err != nil && !errors.Is(err, ErrNotFound) {
+			return res, err
 		}
 		item, err := q.find(ctx, id)
-		if err != nil {
-			// It may have ended between the two reads.
-			if res, again := q.client.GetOne(ctx, key); again == nil {
-				return readResult(id, res.Value)
-			}
-			return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			return Result{}, err
 		}
-		if err := q.either(ctx, res.Revision+1, key, item.Key); err != nil {
-			return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
+		if err != nil || isDead(item.Key) {
+			res, missing := q.result(ctx, id)
+			if err == nil && errors.Is(missing, ErrNotFound) {
+				in := infoOf(item, nil, 0)
+				return Result{Dead: true, Error: in.LastError, Ended: in.Died}, nil
+			}
+			return res, missing
+		}
+		// Every end of a run deletes the item, and writes the result in the same transaction.
+		for kv, err := range follow.Key(ctx, q.client, item.Key, nil) {
+			if err != nil {
+				return Result{}, err
+			}
+			if kv == nil || kv.CreateRevision != item.CreateRevision {
+				break
+			}
 		}
 	}
 }
 
-// either waits until one key was written or another one deleted, from a revision on, or
-// both are to be read again.
-func (q *core) either(ctx context.Context, from client.Revision, written, deleted string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	ends := make(chan error)
-	watch := func(key string, what client.WatchOption) {
-		for _, err := range q.client.Watch(ctx, key, client.FromRevision(from), what) {
-			if errors.Is(err, client.ErrCompacted) {
-				err = nil
-			}
-			ends <- err
-			return
-		}
+// result reads what is kept of a job, or returns ErrNotFound.
+func (q *core) result(ctx context.Context, id ID) (res Result, err error) {
+	kv, err := q.client.GetOne(ctx, shard.ResultKey(string(id)))
+	if errors.Is(err, client.ErrNotFound) {
+		return res, ErrNotFound
 	}
-	go watch(written, client.WithoutDeletes())
-	go watch(deleted, client.WithoutPuts())
-	err := <-ends
-	cancel()
-	<-ends
-	return err
-}
-
-func readResult(id ID, value []byte) (Result, error) {
-	var r Result
-	if err := json.Unmarshal(value, &r); err != nil {
-		return r, fmt.Errorf("result of job %s: %w", id, err)
+	if err != nil {
+		return res, err
 	}
-	if r.Dead {
-		return r, fmt.Errorf("job %s: %w: %s", id, ErrDead, r.Error)
+	if err := json.Unmarshal(kv.Value, &res); err != nil {
+		return res, fmt.Errorf("decode result: %w", err)
 	}
-	return r, nil
+	return res, nil
 }

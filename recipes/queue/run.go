@@ -130,6 +130,7 @@ func (q *Queue[T]) raw(h Handler[T]) RawHandler {
 
 // work runs workers, one after the other, until ctx ends.
 func (q *core) work(ctx context.Context, h RawHandler, o runOptions) error {
+	defer q.trimDeadWhile(ctx)()
 	for i := len(o.middleware) - 1; i >= 0; i-- {
 		h = o.middleware[i](h)
 	}

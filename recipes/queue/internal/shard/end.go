@@ -192,6 +192,7 @@ func (s *Shard) ending(it *Item, e End, now int64, record string) (ops []Op) {
 		// Not where it has been: a transaction writes a key once.
 		ops = append(ops, put(DueKey(s.N, max(e.At, DueTime(it.Key)+1), record), it.Encode()))
 	case Dead:
+		it.Died = now
 		ops = append(ops, put(DeadKey(it.Job), it.Encode()))
 		if e.Result != nil {
 			op := put(ResultKey(it.Job), e.Result)

@@ -127,8 +127,8 @@ func (x *sim) tick() {
 	}
 	for range 3 {
 		job := JobID(x.shards[0], 0, fmt.Sprintf("%s-0000cafe-%08x", Bound(1), x.r.Uint32()))
-		d := &Draft{Shard: x.shards[0], Item: &Item{Job: job, Payload: []byte("tx"), Header: map[string]string{"tick": fmt.Sprint(tick)}}}
-		x.send(Tick(name, tick, d, x.m[ConfigKey].Mod), nil, func(*Answer) {})
+		d := &Draft{Shard: x.shards[0], Due: tick, Item: &Item{Job: job, Payload: []byte("tx"), Header: map[string]string{"tick": fmt.Sprint(tick)}}}
+		x.send(Tick(name, tick, x.m[CronKey(name)].Mod, 0, d, x.m[ConfigKey].Mod), nil, func(*Answer) {})
 	}
 }
 

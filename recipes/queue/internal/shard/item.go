@@ -35,6 +35,7 @@ type Item struct {
 	Header    map[string]string
 	Chunk     int // number of messages; 0 for one that is no chunk
 	Payload   []byte
+	Died      int64  // ms since 1970, of a dead letter
 	Tried     string // the workers that it failed on, see [Tried]
 	Timeout   int64  // ms that a run may take; 0 for what the worker says
 }
@@ -59,6 +60,7 @@ const (
 	tagPayload
 	tagTried
 	tagTimeout
+	tagDied
 )
 
 type encoder []byte
@@ -104,6 +106,7 @@ func (it *Item) Encode() []byte {
 	e.number(tagChunk, int64(it.Chunk))
 	e.bytes(tagTried, it.Tried)
 	e.number(tagTimeout, it.Timeout)
+	e.number(tagDied, it.Died)
 	e = append(e, tagPayload)
 	e = binary.AppendUvarint(e, uint64(len(it.Payload)))
 	return append(e, it.Payload...)
@@ -168,6 +171,8 @@ func (it *Item) set(tag byte, field []byte) {
 		it.Payload = field
 	case tagTried:
 		it.Tried = string(field)
+	case tagDied:
+		it.Died = int64(n)
 	case tagTimeout:
 		it.Timeout = int64(n)
 	}

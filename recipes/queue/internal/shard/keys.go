@@ -79,6 +79,23 @@ func ProducerKey(id string) string { return "p/" + id }
 // CronKey has the last tick of a cron entry.
 func CronKey(name string) string { return "k/" + name }
 
+// CronHoldKey exists from a cron entry's last tick until shortly after its next one.
+func CronHoldKey(name string) string { return "p/cron/" + name }
+
+// ChunkRecord adds to the record of a chunk how many jobs it has, so that jobs can be
+// counted by their keys alone.
+func ChunkRecord(record string, jobs int) string { return fmt.Sprintf("%sx%x", record, jobs) }
+
+// JobsIn returns how many jobs an item has according to its key.
+func JobsIn(key string) int {
+	if _, suffix, ok := strings.Cut(Record(key), "x"); ok {
+		if n, err := strconv.ParseUint(suffix, 16, 16); err == nil { // a single job of a chunk has ".<n>" here
+			return int(n)
+		}
+	}
+	return 1
+}
+
 // ItemKey is the key of an item that is ready.
 func ItemKey(n, lane int, record string) string { return LaneOf(n, lane) + record }
 

@@ -125,17 +125,21 @@ func (w *Writer) Judge(a *Answer, config int64) (v Verdict, rev int64, taken []s
 	return v, a.Revision, taken
 }
 
-// Tick fires a cron entry's tick, in ms since 1970, once whoever asks for it.
-func Tick(name string, tick int64, d *Draft, config int64) Txn {
-	key := CronKey(name)
-	value := []byte(Bound(tick))
-	d.Due = tick
-	_, ops := d.Put(0)
-	return Txn{
-		If:   []Compare{{Key: key, Field: Value, Less: true, Value: value}, modIs(ConfigKey, config)},
-		Then: append([]Op{put(key, value)}, ops...),
-		Else: []Op{get(key), get(ConfigKey)},
+// Tick records a cron entry's tick, in ms since 1970, if the entry's key still has the
+// mod revision last. With it go the hold key, which ends with the lease, and the job,
+// unless d is nil.
+func Tick(name string, tick, last, lease int64, d *Draft, config int64) Txn {
+	hold := put(CronHoldKey(name), nil)
+	hold.Lease = lease
+	t := Txn{
+		If:   []Compare{modIs(CronKey(name), last), modIs(ConfigKey, config)},
+		Then: []Op{put(CronKey(name), []byte(Bound(tick))), hold},
 	}
+	if d != nil {
+		guard, ops := d.Put(0)
+		t.If, t.Then = append(t.If, guard...), append(t.Then, ops...)
+	}
+	return t
 }
 
 // TickOf reads the value of a cron entry: its last tick.
@@ -159,10 +163,10 @@ func Redrive(dead KV, now int64, home func(n int, group string) int, config int6
 	if !ok {
 		return Txn{}, ErrDamaged
 	}
-	it.Failures, it.Crashes, it.Unique, it.Expires = 0, 0, "", 0
+	it.Failures, it.Crashes, it.Unique, it.Expires, it.Died = 0, 0, "", 0, 0
 	return Txn{
 		If:   []Compare{createIs(dead.Key, dead.Create), modIs(ConfigKey, config)},
-		Then: []Op{del(dead.Key), put(DueKey(home(n, it.Group), now, record), it.Encode())},
+		Then: []Op{del(dead.Key), put(DueKey(home(n, it.Group), now, record), it.Encode()), del(ResultKey(it.Job))},
 		Else: []Op{get(dead.Key), get(ConfigKey)},
 	}, nil
 }

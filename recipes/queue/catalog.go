@@ -1,0 +1,80 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
+)
+
+// List returns the names of the queues in the client's namespace, sorted. Its cost depends on
+// the number of queues, not on that of their jobs.
+func List(ctx context.Context, c *client.Client) ([]string, error) {
+	var names []string
+	for from, more := rootPrefix, true; more; {
+		res, err := c.Get(ctx, from, client.Range(shard.PrefixEnd(rootPrefix)), client.KeysOnly(), client.Limit(listPage))
+		if err != nil {
+			return nil, fmt.Errorf("list queues: %w", err)
+		}
+		for _, kv := range res.KVs {
+			name, rest, ok := splitKey(kv.Key)
+			if ok && rest == shard.ConfigKey {
+				names = append(names, name)
+			}
+			from = kv.Key + "\x00"
+			if ok && (rest >= shard.ConfigKey || !strings.HasPrefix(rest, shard.ManagePrefix)) {
+				from = shard.PrefixEnd(rootPrefix + name + "/" + rest[:2]) // skip the rest of the section
+			}
+		}
+		more = res.More
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// splitKey returns the queue that a key belongs to, and the key below the queue's prefix.
+func splitKey(key string) (name, rest string, ok bool) {
+	segments := strings.Split(strings.TrimPrefix(key, rootPrefix), "/")
+	for i := 1; i < len(segments)-1; i++ {
+		if isSection(segments[i]) {
+			return strings.Join(segments[:i], "/"), strings.Join(segments[i:], "/"), true
+		}
+	}
+	return "", "", false
+}
+
+// Delete removes a queue in one transaction: its jobs, dead letters, results, unique keys, cron
+// entries and settings. Queues whose names only begin with name stay. It works on a full store.
+// Stop producers and Cron first: the next job that they enqueue creates the queue again, unless
+// they have opened it with MustExist.
+//
+// Errors: [ErrName], [ErrNoQueue], [ErrInUse] while the queue has workers, and those of the client.
+func Delete(ctx context.Context, c *client.Client, name string) error {
+	if err := deleteQueue(ctx, c, name); err != nil {
+		return fmt.Errorf("delete queue %q: %w", name, err)
+	}
+	return nil
+}
+
+func deleteQueue(ctx context.Context, c *client.Client, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	var ops []client.Op
+	for _, section := range shard.Sections {
+		ops = append(ops, client.OpDelete(string(section)+"/", client.Prefix()))
+	}
+	res, err := c.Namespace(rootPrefix+name+"/").Txn().
+		If(client.CreateRevision(shard.ConfigKey).Greater(0), client.Missing(shard.WorkerPrefix, client.Prefix())).
+		Then(ops...).Else(client.OpGet(shard.WorkerPrefix, client.Prefix(), client.CountOnly())).Commit(ctx)
+	switch {
+	case err != nil || res.Succeeded:
+		return err
+	case res.Results[0].Get.Count > 0:
+		return fmt.Errorf("%w: %d must stop first", ErrInUse, res.Results[0].Get.Count)
+	}
+	return ErrNoQueue
+}
