@@ -33,8 +33,7 @@ const (
 	// has no Value.
 	Deleted
 	// Rejected: the new value under Key is no T, or made a function panic; see Err.
-	// The key is not in the
-	// cache; Old is what was, or zero.
+	// The key is not in the cache; Old is what was, or zero.
 	Rejected
 )
 

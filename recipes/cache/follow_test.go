@@ -3,8 +3,12 @@ package cache
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
 // A loop whose context is done ends, also where there is always something new.
@@ -28,4 +32,20 @@ func TestEventsEnd(t *testing.T) {
 		next.next = c.window.skip()
 		c.publish(next)
 	}
+}
+
+// A cache whose filter hangs does not pass for one that follows its prefix.
+func TestErrReportsAStuckFunction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &Cache[int]{}
+		c.head.Store(&state[int]{})
+		go func() {
+			_, _ = c.decode(t.Context(), []client.KV{{}}, func(client.KV) *entry[int] {
+				<-t.Context().Done()
+				return nil
+			})
+		}()
+		<-time.After(stuckAfter)
+		require.ErrorContains(t, c.Err(), "has not returned for 5s")
+	})
 }

@@ -1,12 +1,18 @@
 package cache_test
 
 import (
+	"context"
 	"fmt"
+	"iter"
+	"net"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/cache/cachetest"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -76,4 +82,59 @@ func TestCacheOutlivesMembers(t *testing.T) {
 	write("end")
 	require.NoError(t, <-events)
 	require.NoError(t, ca.Err())
+}
+
+// The new cluster uses the same revision for another value, and is at a lower revision:
+// the cache must neither keep the value nor take its own revision for proof.
+func TestCacheReadsAReplacedCluster(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	before, after := servertest.One(t), servertest.One(t)
+	for cluster, values := range map[*servertest.Cluster][]string{before: {"1", "1", "1", "1", "1"}, after: {"1", "2"}} {
+		for i, value := range values {
+			_, err := cluster.Client().Put(ctx, fmt.Sprint("n/", i), []byte(value))
+			require.NoError(t, err)
+		}
+	}
+	var target atomic.Pointer[servertest.Cluster]
+	target.Store(before)
+	link := clienttest.NewLink()
+	c, err := client.New(client.Config{Endpoints: before.Endpoints(), Dialer: func(ctx context.Context, _ string) (net.Conn, error) {
+		return link.Dial(ctx, target.Load().Endpoints()[0])
+	}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, c.Close()) }()
+	proceed := make(chan struct{})
+	ca, err := cache.New(c, "n/", cache.WithFilter(func(item client.Item[int]) bool {
+		if item.Value == 2 {
+			<-proceed
+		}
+		return true
+	}))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, ca.Close()) }()
+	next, stop := iter.Pull2(ca.Events(ctx))
+	defer stop()
+	first, err, _ := next()
+	require.NoError(t, err)
+
+	target.Store(after)
+	link.Cut()
+	res, err := c.Get(ctx, "n/1")
+	require.NoError(t, err)
+	require.Less(t, res.Revision, first.Rev)
+	short, cancelShort := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancelShort()
+	require.ErrorIs(t, ca.WaitRev(short, res.Revision), client.ErrClusterChanged)
+	require.Error(t, ca.Sync(short))
+	close(proceed)
+	require.NoError(t, ca.Sync(ctx))
+	require.NoError(t, ca.Err())
+	ev, err, _ := next()
+	require.NoError(t, err)
+	var diff []string
+	for _, d := range ev.Diff {
+		diff = append(diff, fmt.Sprint(d.Type, " ", d.Key, " ", d.New.Value))
+	}
+	require.Equal(t, []string{"modified 1 2", "deleted 2 0", "deleted 3 0", "deleted 4 0"}, diff)
 }

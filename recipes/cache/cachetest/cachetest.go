@@ -46,6 +46,9 @@ func Run(t *testing.T, endpoints []string) {
 		{"Faults/MemberBehind", testMemberBehind},
 		{"Faults/Refused", testRefused},
 		{"Faults/WatchRefused", testWatchRefused},
+		{"Faults/Outage", testOutage},
+		{"Callbacks/FilterFails", testFilterFails},
+		{"Callbacks/FilterCloses", testFilterCloses},
 		{"Property/EqualsTheStore", testEqualsTheStore},
 		{"Ends/Closed", testClosed},
 		{"Ends/Contexts", testContexts},
@@ -55,6 +58,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Persistent/Taken", testPersistentTaken},
 		{"Persistent/OfASession", testPersistentOfASession},
 		{"Persistent/AnswersLost", testPersistentAnswersLost},
+		{"Persistent/Refused", testPersistentRefused},
 		{"Persistent/LateCreate", testPersistentLateCreate},
 	} {
 		t.Run(c.name, func(t *testing.T) {

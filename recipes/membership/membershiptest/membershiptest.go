@@ -36,6 +36,7 @@ func Run(t *testing.T, endpoints []string) {
 		{"Members/Compacted", testCompacted},
 		{"Members/Heal", testHeal},
 		{"Members/Session", testSession},
+		{"Members/HelperKeys", testHelperKeys},
 		{"Shares/Spread", testSpread},
 		{"Shares/ReleaseBeforeAcquire", testReleaseBeforeAcquire},
 		{"Shares/Crash", testCrash},
@@ -43,6 +44,13 @@ func Run(t *testing.T, endpoints []string) {
 		{"Shares/Churn", testChurn},
 		{"Shares/Ends", testEnds},
 		{"Shares/Items", testItems},
+		{"Shares/TwoPartitioners", testTwoPartitioners},
+		{"Shares/StoreFull", testStoreFull},
+		{"Shares/FunctionMisbehaves", testFunctionMisbehaves},
+		{"Deploy/WithdrawsFirst", testWithdrawsFirst},
+		{"Deploy/OtherMeta", testOtherMeta},
+		{"Deploy/ItemsDiffer", testItemsDiffer},
+		{"Deploy/UnlistedItems", testUnlistedItems},
 		{"Peers/CuratorUniqueIDUnenforced", testDuplicate},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -1,0 +1,58 @@
+package discovery_test
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/balancer/base"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// eastPicker uses only an instance in the zone "east".
+type eastPicker struct{ conn balancer.SubConn }
+
+func (eastPicker) Build(info base.PickerBuildInfo) balancer.Picker {
+	for conn, ready := range info.ReadySCs {
+		if in, ok := discoverygrpc.FromAddress(ready.Address); ok && in.Zone == "east" {
+			return eastPicker{conn}
+		}
+	}
+	return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
+}
+
+func (p eastPicker) Pick(balancer.PickInfo) (balancer.PickResult, error) {
+	return balancer.PickResult{SubConn: p.conn}, nil
+}
+
+func TestResolverServesBaseBalancers(t *testing.T) {
+	balancer.Register(base.NewBalancerBuilder("east", eastPicker{}, base.Config{}))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	c := servertest.One(t).Client()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	backend := grpc.NewServer()
+	healthpb.RegisterHealthServer(backend, health.NewServer())
+	go func() { _ = backend.Serve(l) }()
+	defer backend.Stop()
+	_, err = discovery.Register(ctx, c, discovery.Instance[int]{Service: "api", Addr: l.Addr().String(), Zone: "east"})
+	require.NoError(t, err)
+
+	conn, err := grpc.NewClient("latchkey:///api", grpc.WithResolvers(discoverygrpc.NewBuilder(c)),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"east": {}}]}`), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, conn.Close()) }()
+	_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	require.NoError(t, err)
+}
