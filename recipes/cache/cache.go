@@ -18,6 +18,9 @@ const (
 	// otherwise. The pause doubles.
 	askMin = 5 * time.Millisecond
 	askMax = time.Second
+	// heardLately is how long a report of the watch outweighs the client's last check of
+	// the cluster, which notices the end of an outage a moment later.
+	heardLately = time.Second
 )
 
 // ErrClosed: the cache was closed, or its client was. In the latter case the error
@@ -133,6 +136,8 @@ func (c *Cache[T]) Err() error {
 		return s.err
 	case s.synced && !c.current(s):
 		return client.ErrClusterChanged
+	case s.synced && time.Since(s.heard) < heardLately:
+		return nil
 	}
 	return c.client.Trouble()
 }
