@@ -23,6 +23,7 @@ type Usage struct {
 // Usage asks any member how full the store is. With authentication enabled, Latchkey answers every user; etcd may
 // require the root role and return [ErrPermissionDenied].
 func (c *Client) Usage(ctx context.Context) (Usage, error) {
+	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.Probe, "true") // recipes ask between the caller's own requests
 	var resp pb.StatusResponse
 	if err := c.core.call(ctx, methodStatus, &pb.StatusRequest{}, &resp); err != nil {
 		return Usage{}, err
