@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"time"
 
@@ -220,8 +221,16 @@ commits.`,
 
 func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, start pubsub.Start, flags subFlags) error {
 	codec := pubsub.WithCodec(pubsub.Raw())
-	messages := pubsub.Match[[]byte](ctx, cl, topic, start, codec)
-	if !flags.match {
+	var messages iter.Seq2[*pubsub.Msg[[]byte], error]
+	if flags.match {
+		for _, err := range pubsub.List(ctx, cl, topic) { // Match itself waits for a cluster that is unreachable
+			if err != nil {
+				return err
+			}
+			break
+		}
+		messages = pubsub.Match[[]byte](ctx, cl, topic, start, codec)
+	} else {
 		t, err := openTopic(ctx, cl, topic)
 		if err != nil {
 			return err

@@ -154,7 +154,7 @@ var Rules = map[string]Rule{
 	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "recipes/discovery", "recipes/discovery/discoverygrpc", "recipes/internal/suite"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/membership":                {Own: []string{"client", "recipes/fence", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous", "recipes/lock"}, External: []string{uuid}},
 	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "recipes/fence", "recipes/internal/rendezvous", "recipes/lock", "recipes/membership"}, External: []string{testify}},
-	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/retry", "recipes/internal/sequence"}},
+	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/naming", "recipes/internal/sequence", "recipes/internal/space"}, External: []string{uuid}},
 	"recipes/pubsub/pubsubtest":         {Own: []string{"client", "client/clienttest", "recipes/pubsub"}, External: []string{etcdAPI, testify}},
 	"recipes/internal/sequence":         {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/queue":                     {Own: []string{"client", "internal/backoff", "recipes/internal/follow", "recipes/internal/naming", "recipes/internal/space", "recipes/internal/retry", "recipes/internal/sequence", "recipes/queue/internal/shard"}},

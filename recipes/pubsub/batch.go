@@ -3,7 +3,6 @@ package pubsub
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"time"
 
@@ -16,15 +15,12 @@ type Batch[T any] struct {
 	Messages  []*Msg[T]
 	Partition int
 
-	worker     *worker
-	deliveries []*delivery
-	err        error
-	done       bool
-	end        chan error // capacity 1: how the loop has ended it
+	attempt *attempt // nil in a batch that a test has made
+	ctx     context.Context
+	err     error
+	done    bool
+	end     chan error // capacity 1: how the loop has ended it
 }
-
-// errLeft: the loop did not end the batch: it is handled by who comes next.
-var errLeft = errors.New("batch was left")
 
 // Batches is Run for who handles many messages at once: it yields up to max of a
 // partition, or what there is when the first of them has waited for so long; never
@@ -41,58 +37,59 @@ var errLeft = errors.New("batch was left")
 // loop ends, what was handled is stored, and the partitions are given back.
 func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opts ...RunOption) iter.Seq2[*Batch[T], error] {
 	return func(yield func(*Batch[T], error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
 		conf := newRunConfig(opts)
 		conf.batchMax, conf.batchWait = min(max, workerWindow), wait
 		if max < 1 {
 			conf.batchMax = 1
 		}
 		out := make(chan *Batch[T])
-		conf.batch = func(ctx context.Context, ds []*delivery) error { return g.hand(ctx, out, ds) }
-		single := func(ctx context.Context, d *delivery) error { return g.hand(ctx, out, []*delivery{d}) }
-		ended := make(chan error, 1)
-		go func() { ended <- g.group.run(ctx, single, conf) }()
-		for {
+		conf.slots = newSlots(1) // the loop takes one batch at a time
+		conf.handle = func(ctx context.Context, a *attempt) error { return g.hand(ctx, out, a) }
+		ctx, cancel := context.WithCancel(ctx)
+		ended := make(chan struct{})
+		var err error
+		go func() {
+			defer close(ended)
+			err = g.run(ctx, conf)
+		}()
+		defer func() {
+			cancel()
+			<-ended
+		}()
+		for more := true; more; {
 			select {
 			case b := <-out:
-				more := yield(b, nil)
-				if b.finish(more); !more {
-					cancel()
-					<-ended
-					return
-				}
-			case err := <-ended:
-				yield(nil, fmt.Errorf("group %q of topic %q: %w", g.name, g.group.topic.name, err))
+				more = b.lend(yield)
+			case <-ended:
+				yield(nil, err)
 				return
 			}
 		}
 	}
 }
 
-// hand gives deliveries of a worker to the loop, and waits for their end.
-func (g *Group[T]) hand(ctx context.Context, out chan<- *Batch[T], ds []*delivery) error {
-	w := ds[0].worker
-	b := &Batch[T]{Partition: w.partition, worker: w, deliveries: ds, end: make(chan error, 1)}
-	for _, d := range ds {
-		m, err := g.topic.msg(d.message)
+// hand gives the messages of an attempt to the loop, and waits for its body.
+func (g *Group[T]) hand(ctx context.Context, out chan<- *Batch[T], a *attempt) error {
+	b := &Batch[T]{Partition: a.worker.partition, attempt: a, ctx: ctx, end: make(chan error, 1)}
+	for _, d := range a.deliveries {
+		m, err := g.topic.deliver(a, d)
 		if err != nil {
-			return Dead(err)
+			return err
 		}
-		m.Attempt, m.cursor = d.attempt(), d
 		b.Messages = append(b.Messages, m)
 	}
 	select {
 	case out <- b:
-	case <-w.reading.Done():
+		return <-b.end
+	case <-a.worker.reading.Done():
 		return errLeft
 	}
-	select {
-	case err := <-b.end:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+}
+
+// lend runs the loop's body. If that panics, the batch is left as after a break.
+func (b *Batch[T]) lend(yield func(*Batch[T], error) bool) (more bool) {
+	defer func() { b.finish(more) }()
+	return yield(b, nil)
 }
 
 // finish ends the batch for the loop, which asks for more or not.
@@ -109,8 +106,13 @@ func (b *Batch[T]) finish(more bool) {
 
 // Context returns a context that ends, with [ErrLost] as its cause, when the
 // partition is lost, and when the member has been told to stop for longer than its
-// DrainTimeout.
-func (b *Batch[T]) Context() context.Context { return b.worker.ctx }
+// DrainTimeout. It also ends after the HandlerTimeout.
+func (b *Batch[T]) Context() context.Context {
+	if b.ctx == nil {
+		return context.Background()
+	}
+	return b.ctx
+}
 
 // Done says that the batch is handled, for a loop that is about to break.
 func (b *Batch[T]) Done() { b.done = true }
@@ -126,9 +128,16 @@ func (b *Batch[T]) Fail(err error) {
 
 // Tx runs fn in an optimistic transaction that also moves the group's cursor past
 // all messages of the batch, as [Msg.Tx] does for one. The Tx of a message moves it
-// past that message only.
+// past that message only. A batch that a test has made of [NewMsg] uses the
+// transaction of its first message.
 func (b *Batch[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
-	return b.worker.commitTx(ctx, b.deliveries, fn)
+	switch {
+	case b.attempt != nil:
+		return b.attempt.commitAll(ctx, b.attempt.deliveries, fn)
+	case len(b.Messages) > 0:
+		return b.Messages[0].Tx(ctx, fn)
+	}
+	return ErrNoCursor
 }
 
 // pool is the messages of a worker that wait for their batch.
@@ -196,18 +205,15 @@ func (w *worker) nextBatch() []*delivery {
 
 // handleBatch hands a batch out, and its messages one by one if it has failed.
 func (w *worker) handleBatch(ds []*delivery) {
-	select {
-	case w.member.busy <- struct{}{}:
-	case <-w.reading.Done():
-		return
+	err := errors.New("a message is in backoff")
+	if ds[0].inheritedPause() <= 0 {
+		err = (&attempt{worker: w, deliveries: ds}).call(w.member.conf.timeout)
 	}
-	err := w.member.conf.batch(w.ctx, ds)
-	<-w.member.busy
 	for _, d := range ds {
 		switch {
 		case d.isHandled(): // by a Tx
 		case err == nil:
-			d.done(d.message.offset)
+			d.done()
 		case w.ctx.Err() != nil || errors.Is(err, errLeft):
 			return
 		default:

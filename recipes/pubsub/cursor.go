@@ -23,6 +23,8 @@ type cursor struct {
 	// often its process has ended with it; by offset, of those not handled yet.
 	Failures map[string]int `json:"failures,omitempty"`
 	Crashes  map[string]int `json:"crashes,omitempty"`
+	// Retries is when the next attempt is due, in milliseconds since 1970.
+	Retries map[string]int64 `json:"retries,omitempty"`
 	// Open: a worker has begun and has not ended in peace.
 	Open bool `json:"open,omitempty"`
 	// Owner and Seq make each value another one, so that a writer knows its own.

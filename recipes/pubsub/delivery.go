@@ -3,12 +3,12 @@ package pubsub
 import (
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -23,64 +23,77 @@ type delivery struct {
 	handled  bool
 	failures int
 	crashes  int
+	retryAt  int64 // when the next attempt is due, in milliseconds since 1970
+	// probing is non-nil while the stored cursor counts the attempt that is under way
+	// as a crash, and is closed after it.
+	probing chan struct{}
 }
 
-func (d *delivery) attempt() int {
+// number returns the number of the attempt that is under way.
+func (d *delivery) number() int {
 	d.worker.mu.Lock()
 	defer d.worker.mu.Unlock()
-	return d.failures + max(d.crashes, 1)
+	return d.failures + d.crashes + 1
 }
 
-// handle calls the handler until it succeeds, gives up, or the worker ends.
+// handle calls the handler until the message is handled or dead, or the worker ends.
 func (d *delivery) handle() {
 	w := d.worker
-	conf := &w.member.conf
-	for {
-		select {
-		case w.member.busy <- struct{}{}:
-		case <-w.reading.Done():
-			return
-		}
-		err := d.call()
-		<-w.member.busy
-		if d.isHandled() { // by Tx
-			return
-		}
+	defer d.survived()
+	for pause := d.inheritedPause(); pause <= 0 || backoff.Sleep(w.reading, pause); {
+		a := &attempt{worker: w, deliveries: []*delivery{d}}
+		err := a.call(d.message.timeout(w.member.conf.timeout))
 		if err == nil {
-			d.done(d.message.offset)
+			d.done()
+		}
+		d.survived()
+		if d.isHandled() || w.ctx.Err() != nil || errors.Is(err, errLeft) {
 			return
 		}
-		if w.ctx.Err() != nil || errors.Is(err, errLeft) {
-			return
-		}
-		w.mu.Lock()
-		d.failures++
-		n := d.failures
-		w.mu.Unlock()
-		var dead *deadError
-		if errors.As(err, &dead) || n >= conf.maxAttempts {
+		var dead bool
+		if pause, dead = d.failed(err, a.excused.Load()); dead {
 			w.bury(d, err)
-			return
-		}
-		notify(w.dirty)
-		timer := time.NewTimer(conf.backoff(n))
-		select {
-		case <-timer.C:
-		case <-w.reading.Done():
-			timer.Stop()
 			return
 		}
 	}
 }
 
-// call calls the handler, and makes an error of a panic.
-func (d *delivery) call() (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("handler panicked: %v\n%s", p, debug.Stack())
-		}
-	}()
-	return d.worker.member.handle(d.worker.ctx, d)
+// inheritedPause returns what is left of the backoff that an earlier owner began.
+// The limit guards against that owner's clock.
+func (d *delivery) inheritedPause() time.Duration {
+	if d.retryAt == 0 {
+		return 0
+	}
+	return min(time.Until(time.UnixMilli(d.retryAt)), 2*d.worker.member.conf.backoff(max(d.failures, 1)))
+}
+
+// failed counts a failure. It returns the pause before the next attempt, or that there is none.
+func (d *delivery) failed(err error, excused bool) (pause time.Duration, dead bool) {
+	w := d.worker
+	var final *deadError
+	dead = errors.As(err, &final)
+	if excused && !dead {
+		return retry.MaxPause, false
+	}
+	if dead = dead || d.failures+1 >= w.member.conf.maxAttempts; !dead {
+		pause = w.member.conf.backoff(d.failures + 1)
+	}
+	w.mu.Lock()
+	d.failures++
+	d.retryAt = time.Now().Add(pause).UnixMilli()
+	w.mu.Unlock()
+	notify(w.dirty)
+	return pause, dead
+}
+
+// survived ends the probe, if there is one: the process has outlived the attempt.
+func (d *delivery) survived() {
+	d.worker.mu.Lock()
+	defer d.worker.mu.Unlock()
+	if d.probing != nil {
+		close(d.probing)
+		d.probing = nil
+	}
 }
 
 func (d *delivery) isHandled() bool {
@@ -89,41 +102,11 @@ func (d *delivery) isHandled() bool {
 	return d.handled
 }
 
-func (d *delivery) done(Offset) {
+func (d *delivery) done() {
 	d.worker.mu.Lock()
 	d.handled = true
 	d.worker.mu.Unlock()
 	d.worker.advance()
-}
-
-func (d *delivery) commit(ctx context.Context, _ Offset, fn func(tx *client.Tx) error) error {
-	return d.worker.commitTx(ctx, []*delivery{d}, fn)
-}
-
-// commitTx runs fn in a transaction that makes deliveries handled.
-func (w *worker) commitTx(ctx context.Context, ds []*delivery, fn func(tx *client.Tx) error) error {
-	w.turn.Lock()
-	defer w.turn.Unlock()
-	if w.failure() != nil {
-		return ErrLost
-	}
-	fence := w.snapshot()
-	value := w.snapshot(ds...)
-	err := w.slot.update(ctx, value.encode(), fence.encode(), fn)
-	if err == nil {
-		for _, d := range ds {
-			d.done(d.message.offset)
-		}
-		return nil
-	}
-	if errors.Is(err, errMoved) || errors.Is(err, ErrLost) || errors.Is(err, client.ErrUncertain) {
-		// Where the cursor is must be read again.
-		w.fail(fmt.Errorf("%w", err))
-		if !errors.Is(err, client.ErrUncertain) {
-			err = errors.Join(ErrLost, err)
-		}
-	}
-	return err
 }
 
 // advance moves the cursor past what was handled.
@@ -138,7 +121,8 @@ func (w *worker) advance() {
 		if d.last {
 			w.cur.Revision, w.cur.From = d.at.Revision, d.at.From
 		}
-		<-w.space
+		w.bytes -= d.message.bytes()
+		notify(w.room)
 	}
 	w.handled++
 	notify(w.dirty)
@@ -160,17 +144,17 @@ func (w *worker) snapshot(also ...*delivery) cursor {
 	defer w.mu.Unlock()
 	w.cur.Seq++
 	c := w.cur
-	c.Acked, c.Failures, c.Crashes = nil, nil, nil
+	c.Acked, c.Failures, c.Crashes, c.Retries = nil, nil, nil, nil
 	for _, d := range w.window {
 		o := d.message.offset
 		if d.handled || slices.Contains(also, d) {
 			c.Acked = append(c.Acked, o)
 			continue
 		}
-		if d.failures > 0 {
-			c.Failures = with(c.Failures, o, d.failures)
-		}
-		if d.crashes > 0 {
+		c.Failures, c.Retries = with(c.Failures, o, d.failures), with(c.Retries, o, d.retryAt)
+		if d.probing != nil {
+			c.Crashes = with(c.Crashes, o, d.crashes+1)
+		} else {
 			c.Crashes = with(c.Crashes, o, d.crashes)
 		}
 	}
@@ -187,32 +171,56 @@ func (w *worker) keepLocked(c *cursor) {
 			c.Acked = append(c.Acked, o)
 		}
 	}
-	later := func(from, to map[string]int) map[string]int {
-		for text, n := range from {
-			if o, err := ParseOffset(text); err == nil && o.Compare(w.reached) > 0 {
-				to = with(to, o, n)
-			}
-		}
-		return to
-	}
-	c.Failures = later(w.start.Failures, c.Failures)
-	c.Crashes = later(w.start.Crashes, c.Crashes)
+	c.Failures = withLater(c.Failures, w.start.Failures, w.reached)
+	c.Crashes = withLater(c.Crashes, w.start.Crashes, w.reached)
+	c.Retries = withLater(c.Retries, w.start.Retries, w.reached)
 }
 
-func with(m map[string]int, o Offset, n int) map[string]int {
+// withLater adds to m the entries of from that are after an offset.
+func withLater[N int | int64](m, from map[string]N, after Offset) map[string]N {
+	for text, n := range from {
+		if o, err := ParseOffset(text); err == nil && o.Compare(after) > 0 {
+			m = with(m, o, n)
+		}
+	}
+	return m
+}
+
+// with adds an entry to m, unless n is zero.
+func with[N int | int64](m map[string]N, o Offset, n N) map[string]N {
+	if n == 0 {
+		return m
+	}
 	if m == nil {
-		m = make(map[string]int)
+		m = make(map[string]N)
 	}
 	m[o.String()] = n
 	return m
 }
 
-// commit stores the cursor. It comes to its end whatever becomes of the handlers'
-// context, as it has to be known what is stored.
-func (w *worker) commit() error {
-	w.turn.Lock()
-	defer w.turn.Unlock()
-	return w.slot.put(w.member.session.Context(), w.snapshot().encode())
+// lock takes the turn to write the cursor.
+func (w *worker) lock(ctx context.Context) error {
+	select {
+	case w.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return retry.Why(ctx)
+	}
+}
+
+func (w *worker) unlock() { <-w.turn }
+
+// commit stores the cursor. The last one also gives the partition back.
+func (w *worker) commit(last bool) error {
+	if err := w.lock(w.writes); err != nil {
+		return err
+	}
+	defer w.unlock()
+	next := w.snapshot()
+	if next.Open = !last; last {
+		return w.slot.put(w.writes, next.encode(), client.OpDelete(w.member.group.keys.owner(w.partition)))
+	}
+	return w.slot.put(w.writes, next.encode())
 }
 
 // store stores the cursor when enough was handled or some time has passed, until
@@ -229,8 +237,8 @@ func (w *worker) store() {
 		if w.failure() != nil {
 			return
 		}
-		if err := w.commit(); err != nil {
-			w.fail(err)
+		if err := w.commit(false); err != nil {
+			w.cancel(err)
 			return
 		}
 	}

@@ -39,8 +39,12 @@
 // that dies gives its partitions back within the session's TTL. A message that
 // kills workers becomes a dead letter, and so does one that fails too often.
 //
-// Kept: messages are kept as long as the topic's [Retention] says, and go some
-// seconds later. A topic without a bound is refused, unless [Unlimited] is given.
+// Shared: members own equal shares of the partitions. One that drains, or whose
+// handlers all hang, keeps only the partitions in which a handler runs.
+//
+// Kept: messages are kept as long as the topic's [Retention] says, and at most a
+// tenth and a trimming pass longer. A topic without a bound is refused, unless
+// [Unlimited] is given.
 //
 // Not promised: that a message is handled once as to effects outside of the store;
 // an order of what is published by different processes other than that of the
@@ -86,6 +90,13 @@
 // History is compacted: readers read the keys again; current keys are never
 // compacted.
 //
-// The store is full: Publish returns client.ErrNoSpace. Trimming deletes, which
-// still passes.
+// The cluster is unreachable: Run, Batches, Serve and subscriptions wait for it. They
+// end only with their context or a permanent error.
+//
+// The cluster is restored or re-created: a topic that is missing is created again.
+// Groups and durable names continue at their stored cursors, other subscriptions at
+// the time of their last message.
+//
+// The store fills up: Publish returns client.ErrNoSpace from 90 % of the quota on.
+// Trimming goes on in a full store, and on Latchkey so do consumers.
 package pubsub

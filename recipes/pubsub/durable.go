@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
@@ -17,8 +18,6 @@ const (
 	// the last time is this long ago, and at the end of the loop.
 	durableMessages = 64
 	durablePause    = time.Second
-	// durableTimeout bounds storing it at the end.
-	durableTimeout = 5 * time.Second
 )
 
 // durable is the cursor of a durable name, of the one process that has it.
@@ -41,11 +40,11 @@ type doubt struct {
 }
 
 // takeDurable takes a durable name over, or makes it.
-func (t *topic) takeDurable(ctx context.Context, from Start) (*durable, error) {
-	if !validPart(from.name) {
-		return nil, fmt.Errorf("durable name %q: %w", from.name, ErrName)
+func (t *topic) takeDurable(ctx context.Context, epoch uint64, from Start) (*durable, error) {
+	if err := checkPart(from.name); err != nil {
+		return nil, fmt.Errorf("durable name: %w", err)
 	}
-	d := &durable{topic: t, now: time.Now, slot: slot{client: t.client, key: t.keys.durable(from.name)}}
+	d := &durable{topic: t, now: time.Now, slot: slot{topic: t, epoch: epoch, key: t.keys.durable(from.name)}}
 	res, err := t.client.Get(ctx, d.slot.key)
 	if err != nil {
 		return nil, err
@@ -56,17 +55,13 @@ func (t *topic) takeDurable(ctx context.Context, from Start) (*durable, error) {
 			return nil, err
 		}
 	} else {
-		first := Latest()
-		if from.first != nil {
-			first = *from.first
-		}
-		p, err := t.resolve(ctx, first)
+		p, err := t.resolve(ctx, from.firstUse())
 		if err != nil {
 			return nil, err
 		}
 		d.cur = startAt(p)
 	}
-	d.cur.Owner = fmt.Sprintf("%016x", rand.Uint64())
+	d.cur.Owner = uuid.NewString()
 	if err := d.store(ctx); err != nil {
 		return nil, err
 	}
@@ -171,11 +166,13 @@ func (d *durable) end(err error) error {
 	if errors.Is(err, ErrTaken) || d.dirty == 0 {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), durableTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	if failed := d.store(ctx); failed != nil {
 		if errors.Is(err, errStopped) {
-			return failed
+			// The loop takes no more values. Its last messages are delivered again.
+			d.topic.client.Logger().Warn("cursor of a durable name was not stored", "key", d.slot.key, "error", failed)
+			return err
 		}
 		return errors.Join(err, failed)
 	}

@@ -9,9 +9,14 @@ import (
 var (
 	// ErrName: the name can not be one of a topic, group, cursor or service. See
 	// "Keys" in the package's documentation.
-	ErrName = errors.New("name can not be used")
+	ErrName = errors.New("invalid name")
 	// ErrNoTopic: the topic does not exist, or was deleted.
 	ErrNoTopic = errors.New("topic does not exist")
+	// ErrNoGroup: the topic exists but the group does not. It is also [ErrNoTopic].
+	ErrNoGroup error = noGroupError{}
+	// ErrTimeout is the cause with which a handler's context ends after the
+	// [HandlerTimeout] or the message's [Timeout].
+	ErrTimeout = errors.New("handler timed out")
 	// ErrUnbounded: a topic is to be made that keeps its messages for ever, and
 	// Unlimited was not given.
 	ErrUnbounded = errors.New("topic has no bound")
@@ -46,6 +51,12 @@ var (
 	ErrRemote = errors.New("service returned an error")
 )
 
+type noGroupError struct{}
+
+func (noGroupError) Error() string { return "group does not exist; Run or Seek creates it" }
+
+func (noGroupError) Is(target error) bool { return target == ErrNoTopic }
+
 // ConfigError tells how a topic was made. It is [ErrConfig].
 type ConfigError struct {
 	Topic      string
@@ -55,7 +66,8 @@ type ConfigError struct {
 
 // Error tells the settings of the topic.
 func (e *ConfigError) Error() string {
-	return fmt.Sprintf("topic %q exists with %d partitions and %s", e.Topic, e.Partitions, e.Retention)
+	return fmt.Sprintf("topic %q exists with %d partitions and %s; to change the retention, open it without limits and call SetRetention "+
+		"(the number of partitions cannot be changed)", e.Topic, e.Partitions, e.Retention)
 }
 
 // Is makes the error ErrConfig.
@@ -77,7 +89,7 @@ func (e *DuplicateError) Error() string {
 func (e *DuplicateError) Is(target error) bool { return target == ErrDuplicate }
 
 // DecodeError: a message is no T, or its record is damaged. Subscriptions yield it
-// with the message and go on; a group makes it a dead letter.
+// with the message and go on; a group retries it and then makes it a dead letter.
 type DecodeError struct {
 	Topic  string
 	Offset Offset

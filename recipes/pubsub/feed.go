@@ -39,6 +39,7 @@ func WithWindow(messages, bytes int) Option {
 type feed struct {
 	reader *sequence.Reader
 	window window
+	epoch  uint64 // of the client; the feed ends with it
 
 	mu      sync.Mutex // protects what follows
 	users   int
@@ -129,7 +130,7 @@ func (f *feed) read(ctx context.Context, run *feedRun, at sequence.Position) {
 	for b, err := range f.reader.Read(ctx, at) {
 		if err != nil {
 			f.mu.Lock()
-			run.err = feedError(err)
+			run.err = readError(err)
 			f.wakeLocked()
 			f.mu.Unlock()
 			return
@@ -140,8 +141,8 @@ func (f *feed) read(ctx context.Context, run *feedRun, at sequence.Position) {
 	}
 }
 
-// feedError makes the error that subscribers see.
-func feedError(err error) error {
+// readError translates a reader's error.
+func readError(err error) error {
 	if errors.Is(err, sequence.ErrMissing) {
 		return fmt.Errorf("%w: %w", ErrNoTopic, err)
 	}
@@ -233,7 +234,7 @@ type Buffered struct {
 // end of the topic: never more than the window and one slab, of up to 1,024
 // messages or 256 KiB and a commit, for each that stands still.
 func (t *topic) Buffered() Buffered {
-	f := t.feed
+	f := t.feed.Load()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return Buffered{

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 const (
@@ -42,11 +44,7 @@ type group struct {
 func (t *Topic[T]) Group(name string) *Group[T] { return &Group[T]{topic: t, group: t.group(name)} }
 
 func (t *topic) group(name string) *group {
-	g := &group{topic: t, name: name, keys: t.keys.group(name)}
-	if !validPart(name) {
-		g.err = fmt.Errorf("group %q: %w", name, ErrName)
-	}
-	return g
+	return &group{topic: t, name: name, keys: t.keys.group(name), err: checkPart(name)}
 }
 
 // Name returns the group's name.
@@ -57,22 +55,25 @@ type RunOption func(*runConfig)
 
 type runConfig struct {
 	from        Start
-	concurrency int
+	slots       *slots
 	maxAttempts int
 	maxCrashes  int
 	backoff     func(attempt int) time.Duration
 	session     *client.Session
 	drain       time.Duration
+	timeout     time.Duration
+	keepDead    deadLimits
+	buried      *atomic.Bool // since the dead letters were last trimmed
 
-	batch     func(ctx context.Context, ds []*delivery) error // nil: messages are handled one by one
-	batchMax  int
+	handle    handler
+	batchMax  int // zero: messages are handled one by one
 	batchWait time.Duration
 }
 
 func newRunConfig(opts []RunOption) runConfig {
 	conf := runConfig{
-		from: Earliest(), concurrency: defaultConcurrency, maxAttempts: defaultAttempts, maxCrashes: defaultCrashes,
-		backoff: defaultBackoff, drain: defaultDrainTimeout,
+		from: Earliest(), slots: newSlots(defaultConcurrency), maxAttempts: defaultAttempts, maxCrashes: defaultCrashes,
+		backoff: defaultBackoff, drain: defaultDrainTimeout, buried: new(atomic.Bool),
 	}
 	for _, o := range opts {
 		o(&conf)
@@ -84,7 +85,7 @@ func newRunConfig(opts []RunOption) runConfig {
 func From(s Start) RunOption { return func(c *runConfig) { c.from = s } }
 
 // Concurrency bounds the handlers that run at once in this Run. Default 16.
-func Concurrency(n int) RunOption { return func(c *runConfig) { c.concurrency = max(n, 1) } }
+func Concurrency(n int) RunOption { return func(c *runConfig) { c.slots = newSlots(max(n, 1)) } }
 
 // MaxAttempts is how often a message is tried before it becomes a dead letter.
 // Default 20.
@@ -110,14 +111,32 @@ func WithSession(s *client.Session) RunOption { return func(c *runConfig) { c.se
 // member takes a partition over; then their contexts end. Default 10 s.
 func DrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.drain = max(d, 0) } }
 
+// HandlerTimeout limits each call of the handler, or each batch of Batches. Its
+// context then ends with [ErrTimeout] as the cause, and an error counts as a failed
+// attempt. A message's own [Timeout] takes precedence. Default: none.
+//
+// A handler that has not returned a second later is abandoned: the attempt has
+// failed and its Tx is refused, but it keeps one of the Concurrency slots.
+func HandlerTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.timeout = d } }
+
+// KeepDead limits the group's dead letters by age and by number; the oldest messages
+// are deleted within seconds. Zero means no limit, which is the default for both.
+func KeepDead(age time.Duration, letters int) RunOption {
+	return func(c *runConfig) { c.keepDead = deadLimits{age: age, letters: int64(letters)} }
+}
+
 func defaultBackoff(attempt int) time.Duration {
-	d := min(backoffFirst<<min(attempt-1, 16), backoffLast)
-	return d/2 + rand.N(d/2+1)
+	return backoff.Policy{Min: backoffFirst, Max: backoffLast}.Delay(attempt - 1)
 }
 
 // Dead wraps an error of a handler so that its message becomes a dead letter
 // without further attempts.
-func Dead(err error) error { return &deadError{err} }
+func Dead(err error) error {
+	if err == nil {
+		err = errors.New("handler gave up the message")
+	}
+	return &deadError{err}
+}
 
 type deadError struct{ error }
 
@@ -132,97 +151,89 @@ func (e *deadError) Unwrap() error { return e.error }
 //
 // The context of h ends when the partition is lost, with [ErrLost] as its cause,
 // and, after the DrainTimeout, when ctx has ended. Run then stores what was handled,
-// gives its partitions back and returns the error of ctx. It goes on over lost
-// sessions of the client itself.
+// gives its partitions back and returns the error of ctx. It does not wait for more
+// than a second for a handler whose context has ended.
 //
-// Other errors: [ErrName]; [ErrNoTopic]; the end of a session given by WithSession;
-// and those of the client that waiting does not cure.
+// Run outlasts outages, a full store and the loss of the client's session. In a
+// restored cluster it continues at the restored cursors; in a re-created one it
+// creates the topic and the group again. Other errors: [ErrName]; [ErrNoTopic] when
+// the topic is deleted; the end of a session given by WithSession; and the permanent
+// errors of the client.
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
-	handle := func(ctx context.Context, d *delivery) error {
-		m, err := g.topic.msg(d.message)
+	conf := newRunConfig(opts)
+	conf.handle = func(ctx context.Context, a *attempt) error {
+		m, err := g.topic.deliver(a, a.deliveries[0])
 		if err != nil {
-			return Dead(err)
+			return err
 		}
-		m.Attempt, m.cursor = d.attempt(), d
 		return h(ctx, m)
 	}
-	if err := g.group.run(ctx, handle, newRunConfig(opts)); err != nil {
-		return fmt.Errorf("group %q of topic %q: %w", g.name, g.group.topic.name, err)
-	}
-	return nil
+	return g.run(ctx, conf)
 }
 
-// run is a member in one session after the other.
-func (g *group) run(ctx context.Context, handle handler, conf runConfig) error {
-	if g.err != nil {
-		return g.err
-	}
-	for n := 0; ; n++ {
-		if err := g.make(ctx, conf.from); err != nil { // it may have been deleted since
-			return err
-		}
-		s := conf.session
-		if s == nil {
-			var err error
-			if s, err = g.topic.client.Session(ctx); err != nil {
-				if ctx.Err() == nil && retry.Unreached(err) && retry.Pause(ctx, n) {
-					continue
-				}
+// run is a member in one session after the other. It always ends with an error.
+func (g *group) run(ctx context.Context, conf runConfig) error {
+	ctx = client.WithReserve(ctx)
+	start, mark := conf.from, newBookmark(conf.from)
+	var epoch *uint64 // in which the group was made
+	err := g.err
+	if err == nil {
+		err = g.topic.loop(ctx, "join group "+g.name, func(f *feed) error {
+			if epoch != nil && *epoch != f.epoch {
+				start = mark.rewind()
+			}
+			if err := g.make(ctx, start); err != nil { // it may have been deleted since
 				return err
 			}
-		}
-		err := newMember(g, s, handle, conf).run(ctx)
-		if errors.Is(err, client.ErrLeaseNotFound) {
-			// The session is about to notice.
-			select {
-			case <-s.Context().Done():
-			case <-ctx.Done():
-			}
-		}
-		switch {
-		case ctx.Err() != nil:
-			return retry.Why(ctx)
-		case s.Err() != nil && conf.session != nil:
-			return s.Err()
-		case s.Err() == nil && err != nil && !retry.Unreached(err) && !errors.Is(err, errDeleted):
-			return err
-		case errors.Is(err, client.ErrClosed):
-			return err
-		}
-		retry.Pause(ctx, n)
+			start, epoch = conf.from, &f.epoch
+			return g.join(ctx, f.epoch, conf)
+		})
+	}
+	if err == nil {
+		err = conf.session.Err()
+	}
+	return fmt.Errorf("group %q of topic %q: %w", g.name, g.topic.name, err)
+}
+
+// join is a member for one session. It returns nil if that was the caller's and has ended.
+func (g *group) join(ctx context.Context, epoch uint64, conf runConfig) error {
+	defer g.topic.trimmer.keep(ctx)()
+	defer g.limitDead(ctx, conf.keepDead, conf.buried)()
+	run := func(s *client.Session) error { return newMember(g, s, epoch, conf).run(ctx) }
+	if conf.session == nil {
+		return inSession(ctx, g.topic.client, run)
+	}
+	switch err := run(conf.session); {
+	case ctx.Err() == nil && conf.session.Err() != nil:
+		return nil
+	case errors.Is(err, errRejoin):
+		return fmt.Errorf("%w: %w", client.ErrSessionLost, err)
+	default:
+		return err
 	}
 }
 
-// make makes the group if there is none: all its cursors at once.
+// make creates the group with all its cursors, unless it exists.
 func (g *group) make(ctx context.Context, from Start) error {
 	name := g.topic.keys.groupNames() + g.name
-	for n := 0; ; n++ {
-		res, err := g.topic.client.Get(ctx, name)
-		if err == nil && len(res.KVs) > 0 {
-			return nil
-		}
-		if err == nil {
-			var p place
-			if p, err = g.topic.resolve(ctx, from); err == nil {
-				ops := append(g.place(p), client.OpPut(name, []byte("{}")))
-				_, err = g.topic.client.Txn().If(client.Missing(name)).Then(ops...).Commit(ctx)
-			}
-		}
-		if err == nil {
-			return nil
-		}
-		// To make it once more does no harm, as it is made once only.
-		if !retry.Temporary(err) || !retry.Pause(ctx, n) {
-			return err
-		}
+	res, err := g.topic.client.Get(ctx, name)
+	if err != nil || len(res.KVs) > 0 {
+		return err
 	}
+	p, err := g.topic.resolve(ctx, from)
+	if err != nil {
+		return err
+	}
+	ops := append(g.place(p), client.OpPut(name, []byte("{}")))
+	_, err = g.topic.client.Txn().If(client.Missing(name), client.Exists(g.topic.keys.config())).Then(ops...).Commit(ctx)
+	return err
 }
 
 // place returns the operations that put all cursors to a place.
 func (g *group) place(p place) []client.Op {
 	var ops []client.Op
 	cur := startAt(p)
-	cur.Owner = fmt.Sprintf("%016x", rand.Uint64())
+	cur.Owner = uuid.NewString()
 	for i := range g.topic.partitions {
 		ops = append(ops, client.OpPut(g.keys.cursor(i), cur.encode()))
 	}
@@ -230,8 +241,8 @@ func (g *group) place(p place) []client.Op {
 }
 
 // Seek moves the group to a start; members go on there within moments. What they
-// are handling meanwhile may be handled once more. A start by a time goes back by up
-// to some seconds more. It makes the group if there is none.
+// are handling meanwhile may be handled once more. It makes the group if there is
+// none.
 func (g *group) Seek(ctx context.Context, to Start) error {
 	p, err := g.topic.resolve(ctx, to)
 	if err == nil && g.err != nil {
@@ -240,7 +251,7 @@ func (g *group) Seek(ctx context.Context, to Start) error {
 	if err == nil {
 		ops := append(g.place(p), client.OpPut(g.topic.keys.groupNames()+g.name, []byte("{}")),
 			client.OpPut(g.keys.moved(), []byte(to.String())))
-		_, err = g.topic.client.Txn().Then(ops...).Commit(ctx)
+		_, err = g.topic.client.Txn().Then(ops...).Commit(client.WithReserve(ctx))
 	}
 	if err != nil {
 		return fmt.Errorf("seek group %q of topic %q: %w", g.name, g.topic.name, err)

@@ -1,9 +1,11 @@
 package pubsub
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -16,22 +18,16 @@ const (
 	nameBytesMax = 200
 )
 
-// validName says whether a topic, or a service, can have the name: segments
-// between slashes, without those characters that keys and patterns use.
-func validName(name string) bool {
-	if name == "" || len(name) > nameBytesMax || strings.ContainsAny(name, ":*") {
-		return false
-	}
-	for segment := range strings.SplitSeq(name, "/") {
-		if segment == "" {
-			return false
-		}
-	}
-	return !strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f })
+// checkName checks the name of a topic or service: segments between slashes, without
+// the characters that keys and patterns use.
+func checkName(name string) error {
+	return naming.Check(ErrName, name, naming.Path, naming.Relative, naming.MaxBytes(nameBytesMax), naming.Without(":*"), naming.Printable)
 }
 
-// validPart is validName for what is one segment of a key.
-func validPart(name string) bool { return validName(name) && !strings.Contains(name, "/") }
+// checkPart checks the name of a group or a durable name, which is one segment.
+func checkPart(name string) error {
+	return cmp.Or(naming.Check(ErrName, name, naming.Segment), checkName(name))
+}
 
 // keys are the keys of a topic.
 type keys struct {

@@ -25,7 +25,7 @@ type PartitionLag struct {
 }
 
 // Lag counts the messages that the group has not handled. It reads their keys, not
-// the messages. [ErrNoTopic] when there is no such group.
+// the messages. [ErrNoGroup] until the group has run or Seek has made it.
 func (g *group) Lag(ctx context.Context) (Lag, error) {
 	out, err := g.lag(ctx)
 	if err != nil {
@@ -41,19 +41,23 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 	first, end := g.keys.live()
 	res, err := g.topic.client.Txn().Then(
 		client.OpGet(g.keys.cursors(), client.Prefix()), client.OpGet(first, client.Range(end)),
+		client.OpGet(g.topic.keys.config()),
 	).Commit(ctx)
 	if err != nil {
 		return Lag{}, err
 	}
 	cursors := res.Results[0].Get.KVs
 	if len(cursors) != g.topic.partitions {
+		if len(res.Results[2].Get.KVs) > 0 {
+			return Lag{}, ErrNoGroup
+		}
 		return Lag{}, ErrNoTopic
 	}
 	live := make(map[string]client.KV)
 	for _, kv := range res.Results[1].Get.KVs {
 		live[kv.Key] = kv
 	}
-	owners := g.roster(live).owners
+	owners := g.keys.roster(live).owners
 	var out Lag
 	for p, kv := range cursors {
 		cur, err := parseCursor(kv.Value)
@@ -77,9 +81,9 @@ func (g *group) lag(ctx context.Context) (Lag, error) {
 // cursor says.
 func (t *topic) countAfter(ctx context.Context, p int, cur cursor, until client.Revision) (int64, error) {
 	n := -int64(len(cur.Acked))
-	for b, err := range sequence.NewKeyReader(t.client, t.keys.one(p)).Read(ctx, cur.position()) {
+	for b, err := range sequence.NewKeyReader(t.client, t.keys.one(p)).Scan(ctx, cur.position()) {
 		if err != nil {
-			return 0, feedError(err)
+			return 0, readError(err)
 		}
 		for _, e := range b.Entries {
 			if e.Revision > until || endOf(e).Compare(cur.After) <= 0 {
@@ -91,9 +95,6 @@ func (t *topic) countAfter(ctx context.Context, p int, cur cursor, until client.
 				messages = min(messages, int64(e.ID.Count+last-cur.After.Index))
 			}
 			n += messages
-		}
-		if b.Position.Revision >= until {
-			break
 		}
 	}
 	return max(n, 0), nil

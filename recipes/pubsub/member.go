@@ -3,156 +3,128 @@ package pubsub
 import (
 	"context"
 	"errors"
-	"fmt"
-	"hash/fnv"
-	"maps"
-	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
+	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
-// handler handles a delivery.
-type handler func(ctx context.Context, d *delivery) error
-
-// roster is who is in a group, and who has which partition.
-type roster struct {
-	members []string
-	owners  map[int]owner
-	moved   client.Revision // of the last seek
-}
-
-// owner is a claim on a partition.
-type owner struct {
-	member string
-	token  client.Revision // create revision of its key
-}
-
-// desired returns the member that should have a partition.
-func (r roster) desired(p int) string { return r.responsible(fmt.Sprintf("%02d", p)) }
-
-// responsible returns the member for a thing: each one knows by itself, and few
-// things change hands when one comes or goes.
-func (r roster) responsible(thing string) string {
-	best, most := "", uint64(0)
-	for _, id := range r.members {
-		h := fnv.New64a()
-		h.Write([]byte(thing + " " + id))
-		// FNV's high bits differ too little for texts that are nearly the same.
-		n := h.Sum64() * 0x9e3779b97f4a7c15
-		n ^= n >> 32
-		if best == "" || n > most || n == most && id > best {
-			best, most = id, n
-		}
-	}
-	return best
-}
+const (
+	// A member is busy when messages have waited for busyTicks ticks while all its
+	// handlers were running and none returned.
+	memberTick = 250 * time.Millisecond
+	busyTicks  = 4
+)
 
 // member is one Run in one session. Its fields are owned by the goroutine of run.
 type member struct {
 	group   *group
 	session *client.Session
-	handle  handler
+	epoch   uint64
 	conf    runConfig
 	id      string
-	busy    chan struct{} // one element for each handler that runs
+	seen    roster
+	load    load
 	workers map[int]*worker
 	given   map[int]client.Revision // tokens of claims that are given back or lost
 	ended   chan *worker
 }
 
-func newMember(g *group, s *client.Session, h handler, conf runConfig) *member {
+func newMember(g *group, s *client.Session, epoch uint64, conf runConfig) *member {
 	return &member{
-		group: g, session: s, handle: h, conf: conf,
-		// A session may be in a group more than once.
-		id:      fmt.Sprintf("%s-%08x", s.ID(), rand.Uint32()),
-		busy:    make(chan struct{}, conf.concurrency),
+		group: g, session: s, epoch: epoch, conf: conf, id: uuid.NewString(),
 		workers: make(map[int]*worker), given: make(map[int]client.Revision), ended: make(chan *worker),
 	}
 }
 
-// run works until ctx or the session ends, or something fails. Nothing of it runs
-// when it returns.
+// run works until ctx or the session ends, or something fails.
 func (m *member) run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(m.session.Context(), func() { cancel(m.session.Err()) })
 	rosters := make(chan roster)
-	watched := make(chan error, 1)
-	go func() { watched <- m.observe(ctx, rosters) }()
+	watched := make(chan struct{})
+	go func() {
+		defer close(watched)
+		cancel(m.observe(ctx, rosters))
+	}()
 	defer func() {
 		stop()
 		cancel(err)
-		for _, w := range m.workers {
-			w.release()
-		}
-		for len(m.workers) > 0 {
-			m.gone(<-m.ended)
-		}
 		<-watched
 		m.leave()
 	}()
-	var seen roster
+	tick := time.NewTicker(memberTick)
+	defer tick.Stop()
 	for {
+		joined := false
 		select {
-		case seen = <-rosters:
-			m.reconcile(ctx, seen)
+		case r := <-rosters:
+			joined = slices.ContainsFunc(r.members, func(id string) bool { return !slices.Contains(m.seen.members, id) })
+			m.seen = r
 		case w := <-m.ended:
-			m.gone(w)
-			if fatal(w.err) {
+			if m.gone(w); fatal(w.err) {
 				return w.err
 			}
-			m.reconcile(ctx, seen)
-		case err := <-watched:
-			watched <- err
-			return err
+		case <-tick.C:
+			m.announce(ctx, m.load.tick(m.conf.slots))
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+		m.reconcile(ctx, joined)
 	}
 }
 
-// fatal says that a worker's error is no other one's business to cure.
+// fatal reports whether a worker's error ends the member. After any other, the
+// partition is started again.
 func fatal(err error) bool {
-	return err != nil && !errors.Is(err, ErrLost) && !errors.Is(err, errMoved) && !retry.Unreached(err) &&
-		!errors.Is(err, client.ErrUncertain) && !errors.Is(err, context.Canceled)
+	if errors.Is(err, client.ErrClusterChanged) || errors.Is(err, errRejoin) {
+		return true
+	}
+	return err != nil && !client.IsTransient(err) && !errors.Is(err, context.Canceled) &&
+		!errors.Is(err, ErrLost) && !errors.Is(err, errMoved) && !errors.Is(err, errAbandoned)
 }
 
-// reconcile starts and ends workers so that this member has what it should.
-func (m *member) reconcile(ctx context.Context, r roster) {
-	for p := range m.group.topic.partitions {
-		w, o := m.workers[p], r.owners[p]
-		mine := r.desired(p) == m.id
-		switch {
-		case w != nil && !mine:
-			w.release()
-		case w != nil && r.moved > w.moved:
+// reconcile starts and releases workers so that the member owns what it should.
+// Only a member that joins may interrupt handlers; a partition that should move for
+// another reason does so when that interrupts none.
+func (m *member) reconcile(ctx context.Context, joined bool) {
+	r := m.seen
+	for p, id := range r.assign(m.group.topic.partitions) {
+		w, o, mine := m.workers[p], r.owners[p], id == m.id
+		if w == nil {
+			switch {
+			case mine && o.member == "":
+				w = m.start(ctx, p, 0)
+			case o.member == m.id && o.token != m.given[p]:
+				w = m.start(ctx, p, o.token)
+			default:
+				continue
+			}
+		}
+		if r.moved > w.moved {
 			w.moved = r.moved
 			notify(w.check)
-		case w == nil && mine && o.member == "":
-			m.start(ctx, p, 0, r.moved)
-		case w == nil && o.member == m.id && o.token != m.given[p]:
-			m.start(ctx, p, o.token, r.moved)
-			if !mine {
-				m.workers[p].release()
-			}
+		}
+		if !mine {
+			w.release(r.hashed || joined && !r.busy[m.id])
 		}
 	}
 }
 
-func (m *member) start(ctx context.Context, p int, token, moved client.Revision) {
-	w := newWorker(m, p, token, moved)
+func (m *member) start(ctx context.Context, p int, token client.Revision) *worker {
+	w := newWorker(ctx, m, p, token)
 	m.workers[p] = w
 	go func() {
-		w.err = w.run(ctx)
+		w.err = w.run()
 		m.ended <- w
 	}()
+	return w
 }
 
-// gone notes that a worker has ended. The roster may still tell of its claim.
+// gone notes that a worker has ended. The roster may still list its claim.
 func (m *member) gone(w *worker) {
 	delete(m.workers, w.partition)
 	if w.given {
@@ -160,119 +132,80 @@ func (m *member) gone(w *worker) {
 	}
 }
 
-// leave deletes the member's key; the session's end would do it as well. So it does with
-// claims whose answers never came, and nobody else may have those partitions until then.
-func (m *member) leave() {
-	if m.session.Err() != nil {
+// announce publishes whether the member is busy, if the roster says otherwise. The
+// next tick makes up for a failure.
+func (m *member) announce(ctx context.Context, busy bool) {
+	if listed, ok := m.seen.busy[m.id]; !ok || listed == busy {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.session.Context(), durableTimeout)
-	defer cancel()
-	ops := []client.Op{client.OpDelete(m.group.keys.member(m.id))}
-	for p := range m.group.topic.partitions {
-		key := m.group.keys.owner(p)
-		mine := client.Value(key).Equal([]byte(m.id))
-		ops = append(ops, client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(key)}, nil))
-	}
-	_, _ = m.group.topic.client.Txn().Then(ops...).Commit(ctx)
+	key, value := m.group.keys.member(m.id), memberInfo{Process: process(), Busy: busy}.encode()
+	_, _ = m.group.topic.client.Txn().If(client.Exists(key)).
+		Then(client.OpPut(key, value, client.WithLease(m.session.ID()))).Commit(ctx)
 }
 
-// join puts the member's key.
-func (m *member) join(ctx context.Context) error {
-	host, _ := os.Hostname() // only for people to read
-	value := []byte(host + "/" + strconv.Itoa(os.Getpid()))
-	for n := 0; ; n++ {
-		_, err := m.group.topic.client.Put(ctx, m.group.keys.member(m.id), value, client.WithLease(m.session.ID()))
-		if err == nil {
-			return nil
-		}
-		// To put it once more does no harm.
-		if !retry.Temporary(err) || !retry.Pause(ctx, n) {
-			return err
-		}
+// leave withdraws the member first, so that each partition moves as soon as its
+// handlers have returned. Then it waits for the workers, whose context has ended,
+// and deletes the claims that they could not.
+func (m *member) leave() {
+	t, keys := m.group.topic, m.group.keys
+	withdrawn := cleanUp(t.client, m.session, client.OpDelete(keys.member(m.id)))
+	for len(m.workers) > 0 {
+		m.gone(<-m.ended)
 	}
+	var ops []client.Op
+	for p := range t.partitions {
+		mine := client.Value(keys.owner(p)).Equal([]byte(m.id))
+		ops = append(ops, client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(keys.owner(p))}, nil))
+	}
+	cleanUp(t.client, m.session, ops...)()
+	withdrawn()
 }
 
-// observe keeps a roster up to date and hands it on after each change.
+// errRejoin: the group, or the member's key, was deleted.
+var errRejoin = errors.New("membership was deleted")
+
+// observe joins the group and sends the roster after each change. It always ends
+// with an error.
 func (m *member) observe(ctx context.Context, out chan<- roster) error {
-	for n := 0; ; n++ {
-		if err := m.join(ctx); err != nil {
-			return err
-		}
-		err := m.follow(ctx, out)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if !errors.Is(err, client.ErrCompacted) && !errors.Is(err, errNotListed) && (!retry.Unreached(err) || !retry.Pause(ctx, n)) {
-			return err
-		}
-	}
-}
-
-// errNotListed: somebody has deleted the member's key.
-var errNotListed = errors.New("member is not listed")
-
-// follow reads the roster and watches it.
-func (m *member) follow(ctx context.Context, out chan<- roster) error {
-	first, end := m.group.keys.live()
-	res, err := m.group.topic.client.Get(ctx, first, client.Range(end))
+	t, keys := m.group.topic, m.group.keys
+	err := t.persist(ctx, m.epoch, func() error {
+		_, err := t.client.Put(ctx, keys.member(m.id), memberInfo{Process: process()}.encode(), client.WithLease(m.session.ID()))
+		return err
+	})
 	if err != nil {
 		return err
 	}
+	first, end := keys.live()
 	kvs := make(map[string]client.KV)
-	for _, kv := range res.KVs {
-		kvs[kv.Key] = kv
-	}
-	send := func() error {
-		r := m.roster(kvs)
+	for u, err := range follow.Changes(ctx, t.client, follow.Config{Key: first, Range: client.Range(end)}) {
+		if err != nil {
+			return err
+		}
+		apply(kvs, u)
+		r := keys.roster(kvs)
 		if !slices.Contains(r.members, m.id) {
-			return errNotListed
+			break
 		}
 		select {
 		case out <- r:
-			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
-	if err := send(); err != nil {
-		return err
-	}
-	for b, err := range m.group.topic.client.WatchBatches(ctx, first, client.Range(end), client.FromRevision(res.Revision+1)) {
-		if err != nil {
-			return err
-		}
-		for _, ev := range b.Events {
-			if ev.Type == client.EventDelete {
-				delete(kvs, ev.KV.Key)
-			} else {
-				kvs[ev.KV.Key] = ev.KV
-			}
-		}
-		if len(b.Events) == 0 {
-			continue
-		}
-		if err := send(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return errRejoin
 }
 
-// roster makes a roster of keys.
-func (m *member) roster(kvs map[string]client.KV) roster { return m.group.roster(kvs) }
-
-func (g *group) roster(kvs map[string]client.KV) roster {
-	r := roster{owners: make(map[int]owner), moved: kvs[g.keys.moved()].ModRevision}
-	for _, key := range slices.Sorted(maps.Keys(kvs)) {
-		if id, ok := strings.CutPrefix(key, g.keys.members()); ok {
-			r.members = append(r.members, id)
-		}
-		if p, ok := strings.CutPrefix(key, g.keys.owners()); ok {
-			if n, err := strconv.Atoi(p); err == nil {
-				r.owners[n] = owner{member: string(kvs[key].Value), token: kvs[key].CreateRevision}
-			}
+// apply brings a copy of keys up to date.
+func apply(kvs map[string]client.KV, u follow.Update) {
+	if u.Reset {
+		clear(kvs)
+	}
+	for _, kv := range u.KVs {
+		kvs[kv.Key] = kv
+	}
+	for _, ev := range u.Events {
+		if kvs[ev.KV.Key] = ev.KV; ev.Type == client.EventDelete {
+			delete(kvs, ev.KV.Key)
 		}
 	}
-	return r
 }

@@ -20,14 +20,13 @@ import (
 // It reads what stands under the common part of the topics' names, so choose names
 // that have one. Errors are as with Subscribe.
 func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq2[*Msg[T], error] {
+	if len(topics) == 0 {
+		return func(yield func(*Msg[T], error) bool) { yield(nil, errors.New("merge topics: no topics to merge")) }
+	}
+	start := pinOnce(ctx, topics[0].client, registry, from)
 	return func(yield func(*Msg[T], error) bool) {
-		m := &merge[T]{ctx: ctx, yield: yield}
-		err := errors.New("no topics to merge")
-		if len(topics) > 0 {
-			m.client, m.topics = topics[0].client, topics
-			err = m.run(from)
-		}
-		if err != nil && !errors.Is(err, errStopped) {
+		m := &merge[T]{ctx: ctx, client: topics[0].client, yield: yield, topics: topics}
+		if err := m.run(start()); err != nil {
 			yield(nil, fmt.Errorf("merge topics: %w", err))
 		}
 	}
@@ -36,13 +35,14 @@ func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq
 // Match is Merge of all topics whose names match a pattern, see [List], also of
 // those that are made later.
 func Match[T any](ctx context.Context, c *client.Client, pattern string, from Start, opts ...Option) iter.Seq2[*Msg[T], error] {
+	start := pinOnce(ctx, c, registry, from)
 	return func(yield func(*Msg[T], error) bool) {
 		m := &merge[T]{ctx: ctx, client: c, yield: yield, pattern: pattern, opts: opts}
-		err := fmt.Errorf("pattern %q: %w", pattern, ErrName)
-		if validPattern(pattern) {
-			err = m.run(from)
+		err := checkPattern(pattern)
+		if err == nil {
+			err = m.run(start())
 		}
-		if err != nil && !errors.Is(err, errStopped) {
+		if err != nil {
 			yield(nil, fmt.Errorf("match topics %q: %w", pattern, err))
 		}
 	}
@@ -60,6 +60,7 @@ type merge[T any] struct {
 	now   client.Revision // when there were no other topics than these
 	lanes []laneOf[T]
 	at    place
+	mark  bookmark
 }
 
 // laneOf tells what stands in a lane of the merged log.
@@ -68,24 +69,31 @@ type laneOf[T any] struct {
 	partition int
 }
 
-// run reads until the loop or something else ends.
+// run reads until the loop breaks, which is no error.
 func (m *merge[T]) run(from Start) error {
-	if err := m.list(); err != nil {
-		return err
-	}
-	if err := m.begin(from); err != nil {
-		return err
-	}
-	for {
-		err := m.pass()
-		if !errors.Is(err, client.ErrCompacted) {
-			return err
+	m.mark = newBookmark(from)
+	var begun *uint64 // the epoch of m.at
+	return retry.Loop(m.ctx, nil, func() error {
+		epoch := m.client.Epoch()
+		if begun != nil && *begun != epoch {
+			from, begun = m.mark.rewind(), nil
 		}
-		// Topics may have been made meanwhile, with keys anywhere.
-		if err := retry.Do(m.ctx, m.list); err != nil {
-			return err
+		err := m.list() // also after a compaction: topics may have been made meanwhile
+		if err == nil && begun == nil {
+			err = m.begin(from)
 		}
-	}
+		if err == nil {
+			begun = &epoch
+			err = m.pass(epoch)
+		}
+		switch {
+		case errors.Is(err, errStopped):
+			return nil
+		case m.client.Epoch() != epoch:
+			return client.ErrClusterChanged
+		}
+		return err
+	})
 }
 
 // list finds the topics that match, and a revision from before: what is made later is
@@ -97,6 +105,11 @@ func (m *merge[T]) list() error {
 	}
 	m.now = res.Revision
 	if m.pattern == "" {
+		for _, t := range m.topics {
+			if _, err := t.current(m.ctx); err != nil {
+				return err
+			}
+		}
 		return nil
 	}
 	m.topics = nil
@@ -122,7 +135,7 @@ func (m *merge[T]) begin(from Start) error {
 		return errors.New("a durable name belongs to one topic")
 	}
 	if len(m.topics) == 0 {
-		m.at.at.Revision = m.now
+		m.at = place{at: sequence.Position{Revision: m.now}}
 		return nil
 	}
 	for i, t := range m.topics {
@@ -140,11 +153,15 @@ func (m *merge[T]) begin(from Start) error {
 			m.at.after = p.after
 		}
 	}
+	if m.pattern != "" && m.at.at.Revision > m.now {
+		// A topic that was made since the list may have messages up to there.
+		m.at.at = sequence.Position{Revision: m.now}
+	}
 	return nil
 }
 
 // pass reads on from where the loop is.
-func (m *merge[T]) pass() error {
+func (m *merge[T]) pass(epoch uint64) error {
 	l := sequence.Log{Under: root + m.common(), Now: m.now}
 	m.lanes = nil
 	for _, t := range m.topics {
@@ -156,7 +173,11 @@ func (m *merge[T]) pass() error {
 	if m.pattern != "" {
 		l.Found = m.found
 	}
-	for b, err := range sequence.NewReader(m.client, l).Pass(m.ctx, m.at.at) {
+	reader := sequence.NewReader(m.client, l)
+	if m.client.Epoch() != epoch {
+		return client.ErrClusterChanged
+	}
+	for b, err := range reader.Pass(m.ctx, m.at.at) {
 		if err != nil {
 			return err
 		}
@@ -200,7 +221,11 @@ func (m *merge[T]) found(key string) string {
 	}
 	at := slices.IndexFunc(m.topics, func(t *Topic[T]) bool { return t.name == name })
 	if at < 0 {
-		t, err := Open[T](m.ctx, m.client, name, m.opts...)
+		var t *Topic[T]
+		err := retry.Loop(m.ctx, nil, func() (err error) {
+			t, err = Open[T](m.ctx, m.client, name, m.opts...)
+			return err
+		})
 		if err != nil {
 			return "" // deleted since, or no longer allowed
 		}
@@ -233,6 +258,10 @@ func (m *merge[T]) deliver(b sequence.Batch) error {
 	})
 	for _, f := range all {
 		if f.offset.Compare(m.at.after) <= 0 || f.time < m.at.since || f.header[headerGroup] != "" {
+			continue
+		}
+		// Commits are delivered whole, so the revision tells what was passed.
+		if !m.mark.pass(f.time, Offset{Revision: f.offset.Revision}) {
 			continue
 		}
 		m.at.since = 0

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"strconv"
 	"strings"
@@ -65,6 +66,28 @@ func ParseOffset(text string) (Offset, error) {
 // Header is what a message carries beside its value.
 type Header map[string]string
 
+// Headers that the package uses itself. Programs neither see nor set them.
+const (
+	// headerGroup marks a redriven message, which is for that group only.
+	headerGroup = "latchkey-group"
+	// headerTimeout is the message's Timeout in milliseconds.
+	headerTimeout = "latchkey-timeout"
+)
+
+// public returns h without the package's own headers.
+func (h Header) public() Header {
+	if h[headerGroup] == "" && h[headerTimeout] == "" {
+		return h
+	}
+	h = maps.Clone(h)
+	delete(h, headerGroup)
+	delete(h, headerTimeout)
+	if len(h) == 0 {
+		return nil
+	}
+	return h
+}
+
 // Msg is a message as a subscriber gets it. It belongs to the loop or handler that
 // got it.
 type Msg[T any] struct {
@@ -86,6 +109,22 @@ type Msg[T any] struct {
 
 	cursor committer
 }
+
+// NewMsg returns a message for a unit test of a handler, which needs no server. Its
+// Tx runs the function once on tx, usually a [client.NewMemoryTx], in which the test
+// can put keys before the call and get them afterwards.
+func NewMsg[T any](v T, tx *client.Tx) *Msg[T] {
+	return &Msg[T]{Time: time.Now(), Value: v, Attempt: 1, cursor: testCursor{tx}}
+}
+
+// testCursor is the committer of NewMsg.
+type testCursor struct{ tx *client.Tx }
+
+func (c testCursor) commit(_ context.Context, _ Offset, fn func(tx *client.Tx) error) error {
+	return fn(cmp.Or(c.tx, client.NewMemoryTx()))
+}
+
+func (testCursor) done(Offset) {}
 
 // committer is the cursor that a message belongs to.
 type committer interface {
@@ -143,10 +182,20 @@ func (m *message) bytes() int {
 	return n
 }
 
+// timeout returns the message's own Timeout, or else the one given.
+func (m *message) timeout(otherwise time.Duration) time.Duration {
+	if text := m.header[headerTimeout]; text != "" {
+		if ms, err := strconv.ParseInt(text, 10, 64); err == nil && ms > 0 {
+			return time.Duration(ms) * time.Millisecond
+		}
+	}
+	return otherwise
+}
+
 // msg makes a typed message.
 func (t *Topic[T]) msg(m *message) (*Msg[T], error) {
 	out := &Msg[T]{
-		Topic: t.name, Partition: m.partition, Offset: m.offset, Key: m.key, Header: m.header,
+		Topic: t.name, Partition: m.partition, Offset: m.offset, Key: m.key, Header: m.header.public(),
 		Time: time.UnixMilli(m.time),
 	}
 	err := m.damaged

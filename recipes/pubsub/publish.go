@@ -1,9 +1,11 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -19,6 +21,8 @@ const (
 	// reseedsMax bounds how often an id is made anew because the floor has passed
 	// it: each answer tells a newer revision, so once should do.
 	reseedsMax = 16
+	// confirmPause is how long PublishTx relies on the revision that the client has seen.
+	confirmPause = time.Second
 )
 
 // PublishOption is an option of Publish, PublishTx and Publisher.Publish.
@@ -26,10 +30,11 @@ type PublishOption func(*publication)
 
 // publication is what the options of a message make.
 type publication struct {
-	key    string
-	keyed  bool
-	header Header
-	dedup  string
+	key     string
+	keyed   bool
+	header  Header
+	dedup   string
+	timeout time.Duration
 }
 
 // Key sets the message's key. Without, it is what WithKey says.
@@ -46,6 +51,10 @@ func WithHeader(name, value string) PublishOption {
 		p.header[name] = value
 	}
 }
+
+// Timeout limits each call of a group's handler for this message, in place of the
+// [HandlerTimeout].
+func Timeout(d time.Duration) PublishOption { return func(p *publication) { p.timeout = d } }
 
 // DedupID names the message: another one with the same name is not published within
 // the topic's dedup window, 2 minutes unless WithDedupWindow says otherwise.
@@ -64,9 +73,13 @@ func (t *Topic[T]) draft(v T, opts []PublishOption) (*draft, publication, error)
 	if err != nil {
 		return nil, p, fmt.Errorf("encode message: %w", err)
 	}
+	delete(p.header, headerGroup)
+	if p.timeout > 0 {
+		WithHeader(headerTimeout, strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10))(&p)
+	}
 	d := &draft{key: p.key, header: p.header, payload: b}
 	if d.bytes() > MessageBytesMax {
-		return nil, p, fmt.Errorf("%d bytes: %w", d.bytes(), ErrTooLarge)
+		return nil, p, fmt.Errorf("%w: %d bytes with key and headers; the limit is %d", ErrTooLarge, d.bytes(), MessageBytesMax)
 	}
 	d.partition = -1
 	if p.key != "" {
@@ -79,8 +92,9 @@ func (t *Topic[T]) draft(v T, opts []PublishOption) (*draft, publication, error)
 // most members. It is published once: an answer that is lost is resolved, by asking
 // again until ctx ends. A ctx without a deadline is bounded by 10 s.
 //
-// Errors: [ErrDuplicate]; [ErrTooLarge]; [ErrNoTopic]; client.ErrUncertain when ctx
-// ended before it was known; and those of the client: then it was not published.
+// Errors: [ErrDuplicate]; [ErrTooLarge]; [ErrNoTopic]; client.ErrNoSpace from 90 % of
+// the store's quota on; client.ErrUncertain when ctx ended before it was known; and
+// those of the client: then it was not published.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Offset, error) {
 	d, p, err := t.draft(v, opts)
 	var at Offset
@@ -106,8 +120,11 @@ func (t *topic) publish(ctx context.Context, d *draft, dedup string) (Offset, er
 	w := newWrite([]*draft{d}, time.Now().UnixMilli())
 	w.dedup = dedup
 	at, err := t.write(ctx, w)
-	if err == nil {
+	switch {
+	case err == nil:
 		t.trimmer.published(ctx, 1, w.bytes)
+	case errors.Is(err, client.ErrNoSpace):
+		t.trimmer.published(ctx, 0, 0) // which may make room
 	}
 	return at, err
 }
@@ -121,6 +138,11 @@ func (t *topic) publish(ctx context.Context, d *draft, dedup string) (Offset, er
 // others make it fail if fn overlooks them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	d, p, err := t.draft(v, opts)
+	if err == nil {
+		if err = t.space.Admit(tx.Context(), d.bytes()); err != nil {
+			t.trimmer.published(tx.Context(), 0, 0) // which may make room
+		}
+	}
 	if err == nil {
 		err = t.topic.publishTx(tx, d, p.dedup)
 	}
@@ -137,6 +159,9 @@ func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 func (t *topic) publishTx(tx *client.Tx, d *draft, dedup string) error {
 	if d.partition < 0 {
 		d.partition = t.anyPartition()
+	}
+	if err := t.confirm(tx); err != nil {
+		return err
 	}
 	in := tx.In(t.client)
 	w := newWrite([]*draft{d}, time.Now().UnixMilli())
@@ -162,6 +187,21 @@ func (t *topic) publishTx(tx *client.Tx, d *draft, dedup string) error {
 	in.Put(key, r.value)
 	tx.AfterCommit(func(client.Revision) { t.trimmer.published(tx.Context(), w.messages, w.bytes) })
 	return nil
+}
+
+// confirm makes sure that the topic exists and that the client's revision is of the
+// current cluster, since an id is made from it. That costs a read, unless tx has made
+// one or the last was within confirmPause.
+func (t *topic) confirm(tx *client.Tx) error {
+	ctx, now := tx.Context(), int64(time.Since(t.trimmer.opened))
+	if tx.Revision() == 0 && now-t.confirmed.Load() > int64(confirmPause) {
+		if _, err := t.client.Get(ctx, t.keys.floor(), client.CountOnly()); err != nil {
+			return err
+		}
+		t.confirmed.Store(now)
+	}
+	_, err := t.current(ctx)
+	return err
 }
 
 // write is one commit to the log: a record for each partition that it has messages
@@ -208,22 +248,36 @@ func newWrite(drafts []*draft, ms int64) *write {
 // record is deleted only below the floor, so that late repetitions can not bring it
 // back.
 func (t *topic) write(ctx context.Context, w *write) (Offset, error) {
+	for range reseedsMax {
+		f, err := t.current(ctx)
+		if err != nil {
+			return Offset{}, err
+		}
+		at, err := t.writeAs(ctx, w, t.mint.Next(t.client.Seen(), w.messages))
+		if changed := errors.Is(err, ErrNoTopic) && t.client.Epoch() != f.epoch; !changed && !errors.Is(err, errReseed) {
+			return at, err
+		}
+	}
+	return Offset{}, fmt.Errorf("the floor passed %d ids: %w", reseedsMax, client.ErrConflict)
+}
+
+// writeAs commits a write under one id, or finds that this id never will be.
+func (t *topic) writeAs(ctx context.Context, w *write, id sequence.ID) (Offset, error) {
+	if err := t.space.Admit(ctx, w.bytes); err != nil {
+		return Offset{}, err
+	}
 	var uncertain error
-	id := t.mint.Next(t.client.Seen(), w.messages)
-	for n, reseeds := 0, 0; ; n++ {
+	for n := 0; ; n++ {
 		res, err := t.send(ctx, w, id)
 		switch {
 		case err == nil && res.Succeeded:
 			return Offset{Revision: res.Revision, Index: id.Count}, nil
 		case err == nil:
-			at, err := t.refused(res, w, id, uncertain)
-			if !errors.Is(err, errReseed) {
-				return at, err
-			}
-			if reseeds++; reseeds > reseedsMax {
-				return Offset{}, fmt.Errorf("the floor passed %d ids: %w", reseeds, client.ErrConflict)
-			}
-			id = t.mint.Next(t.client.Seen(), w.messages)
+			return t.refused(ctx, res, w, id, uncertain)
+		case errors.Is(err, client.ErrFutureRevision), errors.Is(err, client.ErrCompacted):
+			// The conditions held, so no earlier attempt was applied. The error tells no revision.
+			_, err := t.client.Get(ctx, t.keys.floor(), client.CountOnly())
+			return Offset{}, cmp.Or(err, errReseed)
 		case errors.Is(err, client.ErrLeaseNotFound) && w.dedup != "" && uncertain == nil && n < reseedsMax:
 			t.dedup.forget()
 		case errors.Is(err, client.ErrUncertain):
@@ -253,6 +307,9 @@ func (t *topic) send(ctx context.Context, w *write, id sequence.ID) (*client.Txn
 		}
 		txn.If(compares...).Then(put)
 	}
+	// The seed must be a revision of this cluster. After a restore it may be ahead,
+	// and readers would not find the record.
+	txn.Then(client.OpGet(t.keys.floor(), client.AtRevision(id.Seed), client.CountOnly()))
 	first := w.records[0]
 	txn.Else(
 		client.OpGet(t.keys.floor()),
@@ -271,7 +328,7 @@ func (t *topic) send(ctx context.Context, w *write, id sequence.ID) (*client.Txn
 }
 
 // refused tells why a write was not executed: perhaps because it was before.
-func (t *topic) refused(res *client.TxnResult, w *write, id sequence.ID, uncertain error) (Offset, error) {
+func (t *topic) refused(ctx context.Context, res *client.TxnResult, w *write, id sequence.ID, uncertain error) (Offset, error) {
 	floor, key := res.Results[0].Get.KVs, res.Results[1].Get.KVs
 	switch {
 	case len(key) > 0 && uncertain != nil:
@@ -288,7 +345,9 @@ func (t *topic) refused(res *client.TxnResult, w *write, id sequence.ID, uncerta
 	}
 	if uncertain != nil {
 		// It may have been executed, and trimmed since.
-		return Offset{}, uncertain
+		if p, err := t.readPast(ctx); err != nil || p.history.Trimmed.Until > id.Seed {
+			return Offset{}, uncertain
+		}
 	}
 	return Offset{}, errReseed
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -140,6 +141,7 @@ func (p *Publisher[T]) Close(ctx context.Context) error {
 	err := p.Flush(ctx)
 	p.cancel(ErrClosed)
 	p.wg.Wait()
+	p.topic.trimmer.wait(ctx) // the process may be about to exit
 	return err
 }
 
@@ -334,7 +336,12 @@ func (t *topic) commit(ctx context.Context, batch []*Pending) {
 	w := newWrite(drafts, time.Now().UnixMilli())
 	w.dedup = batch[0].dedup
 	at, err := t.write(ctx, w)
-	if err != nil && errors.Is(context.Cause(ctx), ErrClosed) {
+	switch {
+	case err == nil:
+		t.trimmer.start(ctx, w.messages, w.bytes)
+	case errors.Is(err, client.ErrNoSpace):
+		t.trimmer.start(ctx, 0, 0) // which may make room
+	case errors.Is(context.Cause(ctx), ErrClosed):
 		err = fmt.Errorf("%w: %w", ErrClosed, err)
 	}
 	for i, p := range batch {
@@ -342,8 +349,5 @@ func (t *topic) commit(ctx context.Context, batch []*Pending) {
 			p.offset = Offset{Revision: at.Revision, Index: at.Index + uint64(i)}
 		}
 		close(p.done)
-	}
-	if err == nil {
-		t.trimmer.published(ctx, w.messages, w.bytes)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
@@ -113,6 +115,15 @@ func readRecord(e sequence.Entry) ([]*message, error) {
 	return out, nil
 }
 
+// recordTime returns when a record was published, or zero if it cannot be read.
+func recordTime(value []byte) int64 {
+	if len(value) == 0 || value[0] != recordVersion {
+		return 0
+	}
+	r := recordReader{rest: value[1:]}
+	return int64(r.uint())
+}
+
 // recordReader reads the parts of a record.
 type recordReader struct {
 	rest   []byte
@@ -149,4 +160,24 @@ func decodeBatch(entries []sequence.Entry) []*message {
 	}
 	slices.SortStableFunc(out, func(a, b *message) int { return a.offset.Compare(b.offset) })
 	return out
+}
+
+// note is what a record's key tells of the record: messages, bytes, and the index
+// of the last message in its commit.
+func note(messages, bytes int, last uint64) string {
+	return fmt.Sprintf("%x-%x-%x", messages, bytes, last)
+}
+
+func readNote(note string) (messages, bytes int64, last uint64) {
+	parts := append(strings.Split(note, "-"), "", "", "")
+	messages, _ = strconv.ParseInt(parts[0], 16, 64)
+	bytes, _ = strconv.ParseInt(parts[1], 16, 64)
+	last, _ = strconv.ParseUint(parts[2], 16, 64)
+	return messages, bytes, last
+}
+
+// endOf returns the offset of a record's last message, by its key.
+func endOf(e sequence.Entry) Offset {
+	_, _, last := readNote(e.Note)
+	return Offset{Revision: e.Revision, Index: e.ID.Count + last}
 }

@@ -27,8 +27,8 @@ type Info struct {
 // Errors: [ErrName] for a pattern that can match nothing, and those of the client.
 func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
-		if !validPattern(pattern) {
-			yield(Info{}, fmt.Errorf("list topics %q: %w", pattern, ErrName))
+		if err := checkPattern(pattern); err != nil {
+			yield(Info{}, fmt.Errorf("list topics %q: %w", pattern, err))
 			return
 		}
 		prefix := registry + literal(pattern)
@@ -57,15 +57,17 @@ func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info,
 	}
 }
 
-// validPattern says whether the pattern can match the name of a topic.
-func validPattern(pattern string) bool {
+// checkPattern checks that the pattern can match the name of a topic.
+func checkPattern(pattern string) error {
 	segments := strings.Split(pattern, "/")
 	for i, s := range segments {
 		if s == "**" && i == len(segments)-1 || s == "*" {
 			segments[i] = "x"
+		} else if strings.Contains(s, "*") {
+			return fmt.Errorf(`%w: in %q, "*" must be a whole segment and "**" the last one`, ErrName, pattern)
 		}
 	}
-	return validName(strings.Join(segments, "/"))
+	return checkName(strings.Join(segments, "/"))
 }
 
 // literal returns what all names that match begin with.

@@ -1,18 +1,21 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"os"
-	"strconv"
+	"maps"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -80,8 +83,8 @@ func Request[Req, Res any](ctx context.Context, s *Service[Req, Res], req Req) (
 }
 
 func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err error) {
-	if !validName(s.name) {
-		return res, ErrName
+	if err := checkName(s.name); err != nil {
+		return res, err
 	}
 	value, err := s.req.Encode(req)
 	if err != nil {
@@ -91,7 +94,7 @@ func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err 
 	if err != nil {
 		return res, err
 	}
-	id := fmt.Sprintf("%s-%016x", session.ID(), rand.Uint64())
+	id := uuid.NewString()
 	call, reply := s.calls()+id, s.answers()+id
 	answered := s.takeAnswered()
 	ops := []client.Op{client.OpPut(call, value, client.WithLease(session.ID()))}
@@ -110,15 +113,21 @@ func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err 
 		s.withdraw(ctx, call, reply)
 		return res, err
 	}
-	for ev, err := range s.client.Watch(ctx, reply, client.FromRevision(asked.Revision+1), client.WithoutDeletes()) {
+	// The request's key ends with the session, and then no answer comes.
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(session.Context(), func() { cancel(session.Err()) })()
+	for kv, err := range follow.Key(waiting, s.client, reply, nil) {
 		if err != nil {
 			s.withdraw(ctx, call, reply)
-			return res, err
+			return res, cmp.Or(session.Err(), err)
 		}
-		s.addAnswered(reply)
-		return s.decode(ev.KV.Value)
+		if kv != nil {
+			s.addAnswered(reply)
+			return s.decode(kv.Value)
+		}
 	}
-	return res, ErrNoServer // not reached: a watch ends with an error
+	return res, ErrNoServer // not reached: the loop ends with an error
 }
 
 func (s *Service[Req, Res]) decode(value []byte) (res Res, err error) {
@@ -161,157 +170,116 @@ func (s *Service[Req, Res]) withdraw(ctx context.Context, call, reply string) {
 
 // Serve answers requests with h until ctx ends, and returns its error. Several
 // servers of a service share its requests. An error of h, or a panic, becomes the
-// error of the request.
+// error of the request. Serve waits at most a second for handlers that ignore the
+// end of their context.
 //
-// Errors: [ErrName], that of ctx, and those of the client that waiting does not cure.
+// Errors: [ErrName], that of ctx, and the permanent errors of the client.
 func (s *Service[Req, Res]) Serve(ctx context.Context, h func(ctx context.Context, req Req) (Res, error)) error {
-	if !validName(s.name) {
-		return fmt.Errorf("serve %q: %w", s.name, ErrName)
-	}
-	for n := 0; ; n++ {
-		session, err := s.client.Session(ctx)
-		if err == nil {
-			err = s.serve(ctx, session, h)
-			if errors.Is(err, client.ErrLeaseNotFound) { // the session is about to notice
-				select {
-				case <-session.Context().Done():
-					err = session.Err()
-				case <-ctx.Done():
+	err := checkName(s.name)
+	if err == nil {
+		busy := newSlots(serveMax)
+		handle := func(ctx context.Context, value []byte) answer { return s.answer(ctx, h, value) }
+		err = retry.Loop(ctx, nil, func() error {
+			return inSession(ctx, s.client, func(session *client.Session) error {
+				srv := &server{
+					id: uuid.NewString(), prefix: s.prefix, client: s.client, session: session, handle: handle, busy: busy,
+					kvs: make(map[string]client.KV), begun: make(map[string]client.Revision),
 				}
-			}
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("serve %q: %w", s.name, retry.Why(ctx))
-		}
-		if !retry.Temporary(err) && !errors.Is(err, client.ErrCompacted) &&
-			!errors.Is(err, client.ErrSessionLost) {
-			return fmt.Errorf("serve %q: %w", s.name, err)
-		}
-		retry.Pause(ctx, n)
+				return srv.run(ctx)
+			})
+		})
 	}
+	return fmt.Errorf("serve %q: %w", s.name, err)
+}
+
+// answer calls the handler.
+func (s *Service[Req, Res]) answer(ctx context.Context, h func(context.Context, Req) (Res, error), value []byte) (a answer) {
+	err := callback.Run(func() error {
+		req, err := s.req.Decode(value)
+		if err != nil {
+			return fmt.Errorf("decode request: %w", err)
+		}
+		res, err := h(ctx, req)
+		if err == nil {
+			a.Value, err = s.res.Encode(res)
+		}
+		return err
+	})
+	var panicked *callback.PanicError
+	if errors.As(err, &panicked) {
+		return answer{Error: fmt.Sprintf("handler panicked: %v", panicked.Value)}
+	}
+	if err != nil {
+		return answer{Error: cmp.Or(err.Error(), "failed without a reason")}
+	}
+	return a
 }
 
 // server is one Serve in one session. Its fields are owned by the goroutine of run.
 type server struct {
 	id      string
 	prefix  string
-	lease   client.LeaseID
-	c       *client.Client
-	answer  func(ctx context.Context, value []byte) answer
+	client  *client.Client
+	session *client.Session
+	handle  func(ctx context.Context, value []byte) answer
 	kvs     map[string]client.KV // servers and calls
 	begun   map[string]client.Revision
-	busy    chan struct{}
+	busy    *slots
 	running sync.WaitGroup
 }
 
-func (s *Service[Req, Res]) serve(ctx context.Context, session *client.Session, h func(context.Context, Req) (Res, error)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(session.Context(), func() { cancel(session.Err()) })
-	defer stop()
-	defer cancel(nil)
-	srv := &server{
-		id: fmt.Sprintf("%s-%08x", session.ID(), rand.Uint32()), prefix: s.prefix, c: s.client,
-		kvs: make(map[string]client.KV), begun: make(map[string]client.Revision), busy: make(chan struct{}, serveMax),
-		lease: session.ID(),
-	}
-	srv.answer = func(ctx context.Context, value []byte) (a answer) {
-		defer func() {
-			if p := recover(); p != nil {
-				a = answer{Error: fmt.Sprintf("handler panicked: %v", p)}
-			}
-		}()
-		req, err := s.req.Decode(value)
-		if err != nil {
-			return answer{Error: "decode request: " + err.Error()}
-		}
-		res, err := h(ctx, req)
-		if err == nil {
-			a.Value, err = s.res.Encode(res)
-		}
-		if err != nil {
-			a.Error = err.Error()
-			if a.Error == "" {
-				a.Error = "failed without a reason"
-			}
-		}
-		return a
-	}
-	err := srv.run(ctx)
-	if session.Err() != nil {
-		err = session.Err()
-	}
-	return err
-}
-
-// run answers until ctx ends or something fails. Calls stand before servers, so
-// that one watch sees both and no answers.
+// run answers until ctx or the session ends, or something fails. Calls sort before
+// servers, so that one watch sees both and no answers.
 func (s *server) run(ctx context.Context) error {
-	host, _ := os.Hostname() // only for people to read
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer context.AfterFunc(s.session.Context(), func() { cancel(s.session.Err()) })()
 	key := s.prefix + "server/" + s.id
-	if _, err := s.c.Put(ctx, key, []byte(host+"/"+strconv.Itoa(os.Getpid())), client.WithLease(s.lease)); err != nil {
+	defer func() {
+		cancel(nil)
+		cleanUp(s.client, s.session, client.OpDelete(key))()
+		grace, end := context.WithTimeout(context.WithoutCancel(ctx), abandonAfter)
+		defer end()
+		_ = callback.Within(grace, func(context.Context) error { // a handler that is abandoned keeps its slot
+			s.running.Wait()
+			return nil
+		})
+	}()
+	if _, err := s.client.Put(ctx, key, []byte(process()), client.WithLease(s.session.ID())); err != nil {
 		return err
 	}
-	defer func() {
-		s.running.Wait()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_, _ = s.c.Delete(ctx, key)
-	}()
-	var now client.Revision
-	for _, part := range []string{"call/", "server/"} {
-		res, err := s.c.Get(ctx, s.prefix+part, client.Prefix())
+	for u, err := range follow.Changes(ctx, s.client, follow.Config{Key: s.prefix + "call/", Range: client.Range(s.prefix + "server0")}) {
 		if err != nil {
 			return err
 		}
-		for _, kv := range res.KVs {
-			s.kvs[kv.Key] = kv
+		apply(s.kvs, u)
+		if _, listed := s.kvs[key]; !listed {
+			break
 		}
-		if now == 0 {
-			now = res.Revision
-		}
+		s.look(ctx)
 	}
-	s.look(ctx)
-	for b, err := range s.c.WatchBatches(ctx, s.prefix+"call/", client.Range(s.prefix+"server0"), client.FromRevision(now+1)) {
-		if err != nil {
-			return err
-		}
-		for _, ev := range b.Events {
-			switch {
-			case ev.Type == client.EventDelete:
-				delete(s.kvs, ev.KV.Key)
-				delete(s.begun, ev.KV.Key)
-			default:
-				s.kvs[ev.KV.Key] = ev.KV
-			}
-		}
-		if len(b.Events) > 0 {
-			s.look(ctx)
-		}
-	}
-	return nil
+	return errRejoin
 }
 
-// look begins with the calls that are ours.
+// look begins the calls that are assigned to this server.
 func (s *server) look(ctx context.Context) {
-	var r roster
+	maps.DeleteFunc(s.begun, func(key string, created client.Revision) bool { return s.kvs[key].CreateRevision != created })
+	var servers []string
 	for key := range s.kvs {
 		if id, ok := strings.CutPrefix(key, s.prefix+"server/"); ok {
-			r.members = append(r.members, id)
+			servers = append(servers, id)
 		}
 	}
 	for key, kv := range s.kvs {
 		id, ok := strings.CutPrefix(key, s.prefix+"call/")
-		if !ok || s.begun[key] == kv.CreateRevision || r.responsible(id) != s.id {
+		if !ok || s.begun[key] != 0 || byHash(servers, id) != s.id {
 			continue
 		}
-		select {
-		case s.busy <- struct{}{}:
-		case <-ctx.Done():
+		if !s.busy.take(ctx) {
 			return
 		}
 		s.begun[key] = kv.CreateRevision
 		s.running.Go(func() {
-			defer func() { <-s.busy }()
+			defer s.busy.free()
 			s.reply(ctx, kv, id)
 		})
 	}
@@ -319,21 +287,22 @@ func (s *server) look(ctx context.Context) {
 
 // reply handles a call and answers it, unless it was withdrawn or answered.
 func (s *server) reply(ctx context.Context, call client.KV, id string) {
-	value, err := json.Marshal(s.answer(ctx, call.Value))
+	value, err := json.Marshal(s.handle(ctx, call.Value))
 	if len(value) > answerBytesMax {
-		value, err = json.Marshal(answer{Error: fmt.Sprintf("answer of %d bytes is too large", len(value))})
+		value, err = json.Marshal(answer{Error: fmt.Sprintf("answer is %d bytes as stored; the limit is %d", len(value), answerBytesMax)})
 	}
 	if err != nil || ctx.Err() != nil {
 		return // another server answers
 	}
-	for n := 0; ; n++ {
-		_, err := s.c.Txn().If(client.CreateRevision(call.Key).Equal(call.CreateRevision)).Then(
+	// Repeating is safe: the call is gone after the first time.
+	err = retry.Loop(ctx, nil, func() error {
+		_, err := s.client.Txn().If(client.CreateRevision(call.Key).Equal(call.CreateRevision)).Then(
 			client.OpDelete(call.Key),
 			client.OpPut(s.prefix+"answer/"+id, value, client.WithLease(call.Lease)),
 		).Commit(ctx)
-		// To answer once more does no harm: the call is gone after the first time.
-		if err == nil || !retry.Temporary(err) || !retry.Pause(ctx, n) {
-			return
-		}
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		s.client.Logger().Warn("service cannot store an answer", "key", call.Key, "error", err)
 	}
 }

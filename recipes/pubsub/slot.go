@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 )
 
 // errMoved: somebody has sought: the cursor is elsewhere, and still ours.
@@ -16,53 +16,60 @@ var errMoved = errors.New("cursor was moved")
 // the condition that nobody else has since. So a write that arrives late has no
 // effect, and one whose answer is lost can be found out. Whoever uses it is alone.
 type slot struct {
-	client *client.Client
-	key    string
-	mod    client.Revision // of our latest write that is known
-	tried  []byte          // a later one, whose outcome is not known
-	guard  []client.Compare
+	topic *topic
+	epoch uint64 // that mod belongs to
+	key   string
+	mod   client.Revision // of our latest write that is known
+	tried []byte          // a later one, whose outcome is not known
+	guard []client.Compare
 }
 
 func (s *slot) compares() []client.Compare {
 	return append([]client.Compare{client.ModRevision(s.key).Equal(s.mod)}, s.guard...)
 }
 
+// try commits operations if the slot is unchanged, or else reads it. It repeats that
+// until there is a response; uncertain says that an earlier attempt may have been applied.
+func (s *slot) try(ctx context.Context, ops ...client.Op) (res *client.TxnResult, uncertain bool, err error) {
+	err = s.topic.persist(ctx, s.epoch, func() (err error) {
+		res, err = s.topic.client.Txn().If(s.compares()...).Then(ops...).Else(client.OpGet(s.key)).Commit(client.WithReserve(ctx))
+		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
+		return err
+	})
+	return res, uncertain, err
+}
+
+// adopt reports whether a refused write found one of our own values, and continues from it.
+func (s *slot) adopt(res *client.TxnResult, value []byte) bool {
+	kvs := res.Results[0].Get.KVs
+	if value == nil || len(kvs) == 0 || !bytes.Equal(kvs[0].Value, value) {
+		return false
+	}
+	s.mod, s.tried = kvs[0].ModRevision, nil
+	return true
+}
+
 // put writes a value, with other operations, until it is known whether it was
-// written. Errors: those of lost, and those of the client; client.ErrUncertain only
-// when ctx has ended.
+// written. Errors: those of lost, and the permanent ones of the client;
+// client.ErrUncertain only when ctx has ended.
 func (s *slot) put(ctx context.Context, value []byte, also ...client.Op) error {
-	ops := append([]client.Op{client.OpPut(s.key, value)}, also...)
-	uncertain := false
-	for n := 0; ; n++ {
-		res, err := s.client.Txn().If(s.compares()...).Then(ops...).Else(client.OpGet(s.key)).Commit(ctx)
+	for {
+		res, uncertain, err := s.try(ctx, append([]client.Op{client.OpPut(s.key, value)}, also...)...)
 		switch {
-		case err == nil && res.Succeeded:
-			s.mod, s.tried = res.Revision, nil
-			return nil
-		case err == nil:
-			kvs := res.Results[0].Get.KVs
-			switch {
-			case uncertain && len(kvs) > 0 && bytes.Equal(kvs[0].Value, value):
-				s.mod, s.tried = kvs[0].ModRevision, nil
-				return nil
-			case s.tried != nil && len(kvs) > 0 && bytes.Equal(kvs[0].Value, s.tried):
-				s.mod, s.tried = kvs[0].ModRevision, nil // and once more
-				continue
-			}
-			return s.lost(ctx)
-		case errors.Is(err, client.ErrUncertain):
-			if !uncertain && s.tried == nil {
+		case err != nil && uncertain:
+			if s.tried == nil {
 				s.tried = value
 			}
-			uncertain = true
-			if !retry.Pause(ctx, n) {
-				return err
-			}
-		case !retry.Unreached(err) || !retry.Pause(ctx, n):
-			if uncertain {
-				err = errors.Join(client.ErrUncertain, err)
-			}
+			return errors.Join(client.ErrUncertain, err)
+		case err != nil:
 			return err
+		case res.Succeeded:
+			s.mod, s.tried = res.Revision, nil
+			return nil
+		case s.adopt(res, value):
+			return nil
+		case !s.adopt(res, s.tried):
+			return s.lost(ctx)
 		}
 	}
 }
@@ -73,8 +80,11 @@ func (s *slot) put(ctx context.Context, value []byte, also ...client.Op) error {
 func (s *slot) update(ctx context.Context, value, fence []byte, fn func(tx *client.Tx) error) error {
 	for {
 		var at client.Revision
-		err := s.client.Update(ctx, func(tx *client.Tx) error {
-			in := tx.In(s.client)
+		err := s.topic.client.Update(space.Draining(client.WithReserve(ctx)), func(tx *client.Tx) error {
+			if s.topic.client.Epoch() != s.epoch {
+				return client.ErrClusterChanged
+			}
+			in := tx.In(s.topic.client)
 			in.Require(errMoved, s.compares()...)
 			in.Put(s.key, value)
 			tx.AfterCommit(func(rev client.Revision) { at = rev })
@@ -102,30 +112,19 @@ func (s *slot) update(ctx context.Context, value, fence []byte, fn func(tx *clie
 // resolve finds out whether a transaction was executed that has written value, and
 // makes sure that it is not executed from now on.
 func (s *slot) resolve(ctx context.Context, value, fence []byte) (done bool, err error) {
-	for n := 0; ; n++ {
-		res, err := s.client.Txn().If(s.compares()...).Then(client.OpPut(s.key, fence)).
-			Else(client.OpGet(s.key)).Commit(ctx)
-		if err != nil {
-			if retry.Temporary(err) && retry.Pause(ctx, n) {
-				continue
-			}
-			return false, errors.Join(client.ErrUncertain, err)
-		}
-		if res.Succeeded {
-			s.mod = res.Revision
-			return false, nil
-		}
-		kvs := res.Results[0].Get.KVs
-		switch {
-		case len(kvs) > 0 && bytes.Equal(kvs[0].Value, value):
-			s.mod = kvs[0].ModRevision
-			return true, nil
-		case len(kvs) > 0 && bytes.Equal(kvs[0].Value, fence): // by an attempt before
-			s.mod = kvs[0].ModRevision
-			return false, nil
-		}
-		return false, s.lost(ctx)
+	res, _, err := s.try(ctx, client.OpPut(s.key, fence))
+	switch {
+	case err != nil:
+		return false, errors.Join(client.ErrUncertain, err)
+	case res.Succeeded:
+		s.mod = res.Revision
+		return false, nil
+	case s.adopt(res, value):
+		return true, nil
+	case s.adopt(res, fence): // by an earlier attempt
+		return false, nil
 	}
+	return false, s.lost(ctx)
 }
 
 // lost tells why a condition did not hold: ErrLost when the guard does not,
@@ -134,15 +133,14 @@ func (s *slot) lost(ctx context.Context) error {
 	if len(s.guard) == 0 {
 		return ErrTaken
 	}
-	for n := 0; ; n++ {
-		res, err := s.client.Txn().If(s.guard...).Commit(ctx)
+	return s.topic.persist(ctx, s.epoch, func() error {
+		res, err := s.topic.client.Txn().If(s.guard...).Commit(ctx)
 		switch {
-		case err == nil && res.Succeeded:
-			return errMoved
-		case err == nil:
-			return ErrLost
-		case !retry.Unreached(err) || !retry.Pause(ctx, n):
+		case err != nil:
 			return err
+		case res.Succeeded:
+			return errMoved
 		}
-	}
+		return ErrLost
+	})
 }

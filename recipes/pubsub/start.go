@@ -2,10 +2,9 @@ package pubsub
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -20,6 +19,7 @@ type Start struct {
 	time   time.Time
 	name   string
 	first  *Start
+	past   bool // the time has passed, whatever the clocks say: no later message is left out
 }
 
 type startKind uint8
@@ -32,7 +32,8 @@ const (
 	startDurable
 )
 
-// Latest begins with what is published after the subscription has begun.
+// Latest begins with what is published after Subscribe, Merge or Match was called,
+// even if the loop starts later.
 func Latest() Start { return Start{kind: startLatest} }
 
 // Earliest begins with the oldest message that is kept.
@@ -58,6 +59,46 @@ func Durable(name string, first ...Start) Start {
 		s.first = &first[0]
 	}
 	return s
+}
+
+// firstUse returns where a durable name begins that does not exist yet.
+func (s Start) firstUse() Start {
+	if s.first == nil {
+		return Latest()
+	}
+	return *s.first
+}
+
+// pin fixes what Latest means, by reading a key. If the cluster cannot be reached,
+// the time has to do.
+func (s Start) pin(ctx context.Context, c *client.Client, key string) Start {
+	switch s.kind {
+	case startDurable:
+		return Durable(s.name, s.firstUse().pin(ctx, c, key))
+	case startLatest:
+		s.time = time.Now()
+		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+		defer cancel()
+		res, err := c.Get(ctx, key, client.CountOnly())
+		if err != nil {
+			return Start{kind: startSince, time: s.time, past: true}
+		}
+		s.offset = Offset{Revision: res.Revision, Index: math.MaxUint64}
+	}
+	return s
+}
+
+// pinOnce pins a start now for the first loop over an iterator, and again for each
+// later one.
+func pinOnce(ctx context.Context, c *client.Client, key string, s Start) func() Start {
+	first := s.pin(ctx, c, key)
+	var used atomic.Bool
+	return func() Start {
+		if used.Swap(true) {
+			return s.pin(ctx, c, key)
+		}
+		return first
+	}
 }
 
 // String tells the start, for people.
@@ -86,40 +127,36 @@ type place struct {
 
 // resolve finds the place that a start means.
 func (t *topic) resolve(ctx context.Context, s Start) (place, error) {
-	res, err := t.client.Txn().Then(client.OpGet(t.keys.floor()), client.OpGet(t.keys.segments())).Commit(ctx)
+	p, err := t.readPast(ctx)
 	if err != nil {
 		return place{}, err
 	}
-	floor, segments := res.Results[0].Get.KVs, res.Results[1].Get.KVs
-	if len(floor) == 0 {
-		return place{}, ErrNoTopic
-	}
-	var h history
-	if len(segments) > 0 {
-		if err := json.Unmarshal(segments[0].Value, &h); err != nil {
-			return place{}, fmt.Errorf("segments: %w", err)
-		}
-	}
-	now := place{at: sequence.Position{Revision: res.Revision, From: string(floor[0].Value)}, live: true}
-	now.after = Offset{Revision: res.Revision, Index: math.MaxUint64}
+	h := &p.history
+	now := place{at: sequence.Position{Revision: p.now, From: p.floor}, live: true}
+	now.after = Offset{Revision: p.now, Index: math.MaxUint64}
 	switch s.kind {
-	case startLatest:
-		return now, nil
 	case startEarliest:
 		return place{at: sequence.Position{From: h.Trimmed.Floor}}, nil
-	case startAfter:
-		if s.offset.Compare(now.after) >= 0 {
+	case startLatest, startAfter:
+		latest := s.kind == startLatest
+		if latest && s.offset == (Offset{}) || s.offset.Compare(now.after) >= 0 {
 			return now, nil
 		}
-		// The offset's own commit may go on behind it.
-		rev := max(s.offset.Revision-1, 0)
+		rev := s.offset.Revision
+		if !latest {
+			rev = max(rev-1, 0) // the offset's own commit may go on after it
+		}
 		seg := h.before(func(seg segment) bool { return seg.Until <= rev })
-		return place{at: sequence.Position{Revision: rev, From: seg.Floor}, after: s.offset}, nil
+		return place{at: sequence.Position{Revision: rev, From: seg.Floor}, after: s.offset, live: latest}, nil
 	case startSince:
 		ms := s.time.UnixMilli()
-		// By up to a segment's length, as clocks differ.
-		seg := h.before(func(seg segment) bool { return seg.At <= ms-segmentAge.Milliseconds() })
-		return place{at: sequence.Position{Revision: seg.Until, From: seg.Floor}, since: ms}, nil
+		// Search from somewhat earlier, as clocks differ.
+		seg := h.before(func(seg segment) bool { return seg.At <= ms-skewMin.Milliseconds() })
+		at, err := t.since(ctx, seg.end(), p.now, ms)
+		if s.past {
+			ms = 0
+		}
+		return place{at: at, since: ms}, err
 	}
-	return place{}, errors.New("this is no place to start")
+	return place{}, fmt.Errorf("invalid start position: %s", s)
 }

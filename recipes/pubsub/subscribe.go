@@ -54,39 +54,30 @@ func WithFilter(keep func(key string, h Header) bool) SubOption {
 //
 // A message that is no T is yielded with a [*DecodeError], and the loop goes on.
 // Any other error is the last thing that is yielded: that of ctx; [ErrNoTopic];
-// [ErrSlow]; [ErrTaken]; and those of the client.
+// [ErrSlow]; [ErrTaken]; and the permanent errors of the client. In a restored or
+// re-created cluster the loop continues at the time of its last message, or at the
+// restored cursor of its durable name; offsets may go back then.
+//
+// For [Latest], Subscribe itself reads the topic's end, so that the loop gets what
+// is published after the call.
 func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption) iter.Seq2[*Msg[T], error] {
 	var conf subConfig
 	for _, o := range opts {
 		o(&conf)
 	}
+	start := pinOnce(ctx, t.client, t.keys.config(), from)
 	return func(yield func(*Msg[T], error) bool) {
-		s := &subscription{topic: t.topic, ctx: ctx, conf: conf}
-		var cur *durable
+		s := &subscription{topic: t.topic, ctx: ctx, conf: conf, from: start()}
+		s.mark = newBookmark(s.from)
 		s.yield = func(m *message, missed uint64) bool {
 			msg, err := t.msg(m)
 			msg.Missed = missed
-			if cur != nil {
-				msg.cursor = cur
+			if s.durable != nil {
+				msg.cursor = s.durable
 			}
 			return yield(msg, err)
 		}
-		err := func() error {
-			if from.kind != startDurable {
-				p, err := t.resolve(ctx, from)
-				if err != nil {
-					return err
-				}
-				return s.run(p)
-			}
-			var err error
-			if cur, err = t.topic.takeDurable(ctx, from); err != nil {
-				return err
-			}
-			s.durable = cur
-			return cur.end(s.run(cur.place()))
-		}()
-		if err != nil && !errors.Is(err, errStopped) {
+		if err := t.loop(ctx, "subscribe", s.attempt); err != nil {
 			yield(nil, fmt.Errorf("subscribe to topic %q: %w", t.name, err))
 		}
 	}
@@ -106,20 +97,51 @@ type subscription struct {
 	durable *durable // nil without a durable name
 	yield   func(m *message, missed uint64) bool
 
+	from   Start
+	mark   bookmark
+	feed   *feed // nil until the start is resolved
 	at     place
 	missed uint64
 }
 
-// run yields from a place on until the loop or something else ends.
-func (s *subscription) run(from place) error {
-	s.at = from
-	live := from.live
+// attempt yields messages until the loop breaks, which is no error. Once it has begun,
+// its only transient error is a change of the cluster.
+func (s *subscription) attempt(f *feed) (err error) {
+	from, named := s.from, s.from.kind == startDurable
+	if s.feed != nil {
+		from = s.mark.rewind()
+	}
+	if named {
+		if s.feed != nil {
+			from, s.mark.resume = Durable(s.from.name, from), false
+		}
+		if s.durable, err = s.topic.takeDurable(s.ctx, f.epoch, from); err == nil {
+			s.at = s.durable.place()
+		}
+	} else {
+		s.at, err = s.topic.resolve(s.ctx, from)
+	}
+	if err != nil {
+		return err
+	}
+	s.feed = f
+	defer s.topic.trimmer.keep(s.ctx)()
+	if err = s.run(); named {
+		err = s.durable.end(err)
+	}
+	if errors.Is(err, errStopped) {
+		return nil
+	}
+	return err
+}
+
+// run yields from the place on until the loop or something else ends.
+func (s *subscription) run() error {
+	live := s.at.live
 	for {
 		if live {
-			if spot, ok := s.topic.feed.join(s.at.at); ok {
-				err := s.follow(spot)
-				s.topic.feed.leave()
-				if !errors.Is(err, errBehind) {
+			if spot, ok := s.feed.join(s.at.at); ok {
+				if err := s.follow(spot); !errors.Is(err, errBehind) {
 					return err
 				}
 			}
@@ -133,14 +155,14 @@ func (s *subscription) run(from place) error {
 
 // catchUp reads from the store until the feed can go on.
 func (s *subscription) catchUp() error {
-	for b, err := range s.topic.feed.reader.Read(s.ctx, s.at.at) {
+	for b, err := range s.feed.reader.Read(s.ctx, s.at.at) {
 		if err != nil {
-			return feedError(err)
+			return readError(err)
 		}
 		if err := s.deliver(decodeBatch(b.Entries), b.Position); err != nil {
 			return err
 		}
-		if b.Live && s.topic.feed.has(b.Position) {
+		if b.Live && s.feed.has(b.Position) {
 			return nil
 		}
 	}
@@ -154,10 +176,11 @@ func (f *feed) has(at sequence.Position) bool {
 	return f.run == nil || at.Revision >= f.base
 }
 
-// follow yields what the feed has and gets.
+// follow yields what the feed has and gets, and then leaves it.
 func (s *subscription) follow(at spot) error {
+	defer s.feed.leave()
 	for {
-		v := s.topic.feed.look(at)
+		v := s.feed.look(at)
 		if v.lost {
 			if s.conf.slow == CatchUp {
 				return errBehind
@@ -214,7 +237,7 @@ func (s *subscription) deliver(messages []*message, at sequence.Position) error 
 			return retry.Why(s.ctx)
 		}
 		s.at.after = m.offset
-		if s.wanted(m) {
+		if s.mark.pass(m.time, m.offset) && s.wanted(m) {
 			missed := s.missed
 			s.missed = 0
 			if !s.yield(m, missed) {

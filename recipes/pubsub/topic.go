@@ -1,14 +1,17 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 )
 
 const (
@@ -38,8 +41,12 @@ type topic struct {
 	partitions int
 	log        sequence.Log
 	mint       *sequence.Mint
-	turn       atomic.Uint32 // of partitions, for messages without a key
-	feed       *feed
+	turn       atomic.Uint32             // of partitions, for messages without a key
+	feed       atomic.Pointer[feed]      // of the latest epoch in which the topic existed
+	retention  atomic.Pointer[Retention] // as last seen
+	confirmed  atomic.Int64              // see confirm
+	troubled   atomic.Int64              // see trouble
+	space      *space.Guard
 	trimmer    *trimmer
 	dedup      *dedup
 }
@@ -121,75 +128,77 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 			o.err = fmt.Errorf("%T makes no key of %T", o.keyOf, *new(T))
 		}
 	}
-	if !validName(name) {
-		o.err = ErrName
-	}
-	var s settings
-	err := o.err
+	err := cmp.Or(checkName(name), o.err)
 	if err == nil {
-		s, err = open(ctx, c, name, o)
+		t.topic, err = open(ctx, c, name, o)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open topic %q: %w", name, err)
 	}
-	t.topic = newTopic(c, name, s, o)
 	return t, nil
 }
 
-func newTopic(c *client.Client, name string, s settings, o options) *topic {
-	k := keysOf(name)
-	t := &topic{
-		client: c, name: name, keys: k, partitions: s.Partitions,
-		log: k.all(s.Partitions), mint: sequence.NewMint(),
-	}
-	t.feed = newFeed(sequence.NewReader(c, t.log), o.window)
-	t.trimmer = newTrimmer(t, s.Retention)
-	t.dedup = &dedup{client: c, conf: o.dedup}
-	return t
-}
-
-// open reads or makes the topic's settings.
-func open(ctx context.Context, c *client.Client, name string, o options) (settings, error) {
+// open reads or creates the topic.
+func open(ctx context.Context, c *client.Client, name string, o options) (*topic, error) {
 	k := keysOf(name)
 	res, err := c.Get(ctx, k.config())
 	if err != nil {
-		return settings{}, err
+		return nil, err
 	}
-	if len(res.KVs) > 0 {
-		return agree(name, res.KVs[0].Value, o)
-	}
-	if !o.bounded {
-		return settings{}, ErrUnbounded
-	}
-	if o.settings.Partitions == 0 {
-		o.settings.Partitions = defaultPartitions
-	}
-	if !o.kubernetes {
-		if err := refuseKubernetes(ctx, c); err != nil {
-			return settings{}, err
+	epoch := c.Epoch()
+	var s settings
+	created := false
+	switch {
+	case len(res.KVs) > 0:
+		s, err = parseSettings(res.KVs[0].Value)
+	case !o.bounded:
+		err = ErrUnbounded
+	default:
+		if !o.kubernetes {
+			err = refuseKubernetes(ctx, c)
+		}
+		if err == nil {
+			s, created, err = create(ctx, c, name, settings{cmp.Or(o.settings.Partitions, defaultPartitions), o.settings.Retention})
 		}
 	}
-	config, err := json.Marshal(o.settings)
 	if err != nil {
-		return settings{}, err
+		return nil, err
 	}
-	l := k.all(o.settings.Partitions)
-	ops := []client.Op{client.OpPut(k.config(), config), l.Create()}
-	for p := range o.settings.Partitions {
-		ops = append(ops, k.one(p).Create())
+	if want := o.settings; want.Partitions != 0 && want.Partitions != s.Partitions || o.bounded && want.Retention != s.Retention {
+		return nil, &ConfigError{Topic: name, Partitions: s.Partitions, Retention: s.Retention}
 	}
-	made, err := c.Txn().If(client.Missing(k.config())).Then(ops...).Else(client.OpGet(k.config())).Commit(ctx)
-	switch {
-	case err != nil:
-		return settings{}, err
-	case !made.Succeeded:
-		return agree(name, made.Results[0].Get.KVs[0].Value, o)
+	t := &topic{
+		client: c, name: name, keys: k, partitions: s.Partitions, log: k.all(s.Partitions),
+		mint: sequence.NewMint(), space: space.NewGuard(c), dedup: &dedup{client: c, conf: o.dedup},
 	}
-	return o.settings, nil
+	f := newFeed(sequence.NewReader(c, t.log), o.window)
+	f.epoch = epoch
+	t.feed.Store(f)
+	t.retention.Store(&s.Retention)
+	t.trimmer = newTrimmer(t, created)
+	return t, nil
 }
 
-// agree compares the settings of a topic that exists with those that are wanted.
-func agree(name string, config []byte, o options) (settings, error) {
+// create creates a topic unless it exists, and returns its settings.
+func create(ctx context.Context, c *client.Client, name string, want settings) (s settings, created bool, err error) {
+	config, err := json.Marshal(want)
+	if err != nil {
+		return s, false, err
+	}
+	k := keysOf(name)
+	ops := []client.Op{client.OpPut(k.config(), config), k.all(want.Partitions).Create()}
+	for p := range want.Partitions {
+		ops = append(ops, k.one(p).Create())
+	}
+	res, err := c.Txn().If(client.Missing(k.config())).Then(ops...).Else(client.OpGet(k.config())).Commit(ctx)
+	if err != nil || res.Succeeded {
+		return want, err == nil, err
+	}
+	s, err = parseSettings(res.Results[0].Get.KVs[0].Value)
+	return s, false, err
+}
+
+func parseSettings(config []byte) (settings, error) {
 	var s settings
 	if err := json.Unmarshal(config, &s); err != nil {
 		return s, fmt.Errorf("settings: %w", err)
@@ -197,21 +206,21 @@ func agree(name string, config []byte, o options) (settings, error) {
 	if s.Partitions < 1 || s.Partitions > partitionsMax {
 		return s, fmt.Errorf("settings: %d partitions", s.Partitions)
 	}
-	want := o.settings
-	if want.Partitions != 0 && want.Partitions != s.Partitions || o.bounded && want.Retention != s.Retention {
-		return s, &ConfigError{Topic: name, Partitions: s.Partitions, Retention: s.Retention}
-	}
 	return s, nil
 }
 
 // refuseKubernetes fails if the cluster, whatever the namespace, holds objects of
-// Kubernetes: a topic would use up its quota and its history.
+// Kubernetes: a topic would use up its quota and its history. A user who may not
+// read them was given a prefix on purpose, and is not refused.
 func refuseKubernetes(ctx context.Context, c *client.Client) error {
 	s, err := c.Session(ctx)
 	if err != nil {
 		return err
 	}
 	res, err := s.Client().Get(ctx, kubernetesPrefix, client.Prefix(), client.Limit(1), client.KeysOnly())
+	if errors.Is(err, client.ErrPermissionDenied) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -240,8 +249,8 @@ func (t *topic) anyPartition() int { return int(t.turn.Add(1) % uint32(t.partiti
 // Delete deletes a topic with all messages, cursors and groups. Publishers and
 // subscribers then get [ErrNoTopic]. Deleting one that does not exist is no error.
 func Delete(ctx context.Context, c *client.Client, name string) error {
-	if !validName(name) {
-		return fmt.Errorf("delete topic %q: %w", name, ErrName)
+	if err := checkName(name); err != nil {
+		return fmt.Errorf("delete topic %q: %w", name, err)
 	}
 	k := keysOf(name)
 	_, err := c.Txn().Then(client.OpDelete(k.config()), client.OpDelete(k.prefix, client.Prefix())).Commit(ctx)

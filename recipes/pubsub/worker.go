@@ -1,14 +1,16 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -17,9 +19,11 @@ const (
 	// after the first of them.
 	commitMessages = 64
 	commitPause    = 50 * time.Millisecond
-	// workerWindow bounds the messages of a partition that were read and are not
-	// below the cursor: beyond, a worker waits for the oldest.
+	// workerWindow limits the messages of a partition that were read and are not
+	// below the cursor: beyond, a worker waits for the oldest. The partitions of a
+	// topic also share windowsBytes evenly.
 	workerWindow = 256
+	windowsBytes = 16 << 20
 )
 
 // worker handles one partition, as long as this member owns it.
@@ -31,22 +35,30 @@ type worker struct {
 	cancel  context.CancelCauseFunc
 	reading context.Context // ends when nothing more is to be begun
 	stop    context.CancelFunc
+	// writes is for the cursor. It outlasts ctx by closeTimeout, so that a write
+	// that is under way is resolved and the last one is made.
+	writes    context.Context
+	endWrites context.CancelFunc
 
 	check chan struct{} // capacity 1: look whether the cursor was moved
 	dirty chan struct{} // capacity 1: there is something to store
-	space chan struct{} // one element for each message in the window
-	over  chan struct{} // closed when no handler runs any more
+	room  chan struct{} // capacity 1: the window has shrunk
+	over  chan struct{} // closed when no handler is waited for any more
 
-	turn sync.Mutex // one transaction with the cursor at a time; protects slot
+	turn chan struct{} // capacity 1: one transaction with the cursor at a time; protects slot
 	slot slot
 
-	mu       sync.Mutex // protects what follows
-	released bool
-	progress
-	lineups  map[string]*lineup
-	pool     pool
 	handlers sync.WaitGroup
-	careful  int // messages that are to be begun one by one, as one of them may have killed a worker
+	// After a crash, the first so many messages up to a revision are probed. Owned by read.
+	suspects int
+	opened   client.Revision
+
+	mu sync.Mutex // protects what follows
+	progress
+	lineups map[string]*lineup
+	pool    pool
+	running map[*attempt]time.Time // since when
+	longest time.Duration          // of the calls that have returned; negative before the first
 }
 
 // share is a worker's part of the topic.
@@ -64,66 +76,90 @@ type progress struct {
 	reached Offset      // of the last message that was begun
 	cur     cursor      // without what the window has
 	window  []*delivery // begun and not all handled, in order
+	bytes   int         // of the window
 	handled int         // since the cursor was stored
 }
 
 // lineup is the messages of one key, which are handled one at a time.
 type lineup struct{ queue []*delivery }
 
-func newWorker(m *member, p int, token, moved client.Revision) *worker {
-	return &worker{
-		member: m, share: share{partition: p, token: token, moved: moved},
-		check: make(chan struct{}, 1), dirty: make(chan struct{}, 1), space: make(chan struct{}, workerWindow),
-		over:    make(chan struct{}),
+func newWorker(ctx context.Context, m *member, p int, token client.Revision) *worker {
+	w := &worker{
+		member: m, share: share{partition: p, token: token, moved: m.seen.moved},
+		check: make(chan struct{}, 1), dirty: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		over: make(chan struct{}), turn: make(chan struct{}, 1),
 		lineups: make(map[string]*lineup), pool: pool{more: make(chan struct{}, 1)},
+		running: make(map[*attempt]time.Time), longest: -1,
 	}
+	w.ctx, w.cancel = context.WithCancelCause(client.WithoutReserve(context.WithoutCancel(ctx)))
+	w.reading, w.stop = context.WithCancel(ctx)
+	return w
 }
 
-// release lets the worker end in peace. It may be called before run, and often.
-func (w *worker) release() {
+// release lets the worker drain and give the partition back. Unless it is urgent, it
+// does so only if no handler runs, or all of them have been quick.
+func (w *worker) release(urgent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.released = true; w.stop != nil {
-		w.stop()
+	for _, began := range w.running {
+		if !urgent && (w.longest < 0 || max(w.longest, time.Since(began)) >= slowCall) {
+			return
+		}
 	}
+	w.stop()
 }
 
-// errDrained: the time for handlers to end was over.
-var errDrained = errors.New("time for handlers to end is over")
+// enter notes that a handler starts. It returns false if none may start any more.
+func (w *worker) enter(a *attempt) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.reading.Err() != nil {
+		return false
+	}
+	w.running[a] = time.Now()
+	return true
+}
+
+func (w *worker) exit(a *attempt) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.longest = max(w.longest, time.Since(w.running[a]))
+	delete(w.running, a)
+}
+
+// errDrained: the DrainTimeout is over.
+var errDrained = errors.New("drain timeout is over")
 
 // run owns the partition from the claim to the release.
-func (w *worker) run(ctx context.Context) error {
-	w.ctx, w.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	lost := context.AfterFunc(w.member.session.Context(), func() { w.cancel(ErrLost) })
-	defer lost()
-	reading, stop := context.WithCancel(ctx)
-	defer stop()
-	w.mu.Lock()
-	w.reading, w.stop = reading, stop
-	if w.released {
-		stop()
-	}
-	w.mu.Unlock()
-	failed := context.AfterFunc(w.ctx, stop)
-	defer failed()
+func (w *worker) run() error {
+	session := w.member.session.Context()
+	defer context.AfterFunc(session, func() { w.cancel(ErrLost) })()
+	w.writes, w.endWrites = context.WithCancel(client.WithReserve(session))
+	var closing sync.WaitGroup
+	closing.Go(func() {
+		<-w.ctx.Done()
+		w.stop()
+		backoff.Sleep(w.writes, closeTimeout)
+		w.endWrites()
+	})
+	defer closing.Wait()
+	defer w.endWrites()
 
-	err := w.claim(reading)
+	err := w.claim(w.reading)
 	if err == nil {
 		err = w.work()
 	}
+	w.cancel(ErrLost)
 	if w.token != 0 && !errors.Is(err, ErrLost) && !errors.Is(err, errMoved) {
-		failed := w.leave(err == nil)
-		w.given = failed == nil
-		err = errors.Join(err, failed)
+		err = w.leave(err)
 	}
 	w.given = w.given || errors.Is(err, ErrLost)
 	return err
 }
 
 // work handles messages until the worker is released, which is no error, or has
-// failed. No handler runs when it returns.
+// failed. No handler is waited for when it returns.
 func (w *worker) work() error {
-	defer w.cancel(ErrLost)
 	if err := w.open(w.reading); err != nil {
 		return err
 	}
@@ -132,20 +168,21 @@ func (w *worker) work() error {
 		defer close(stored)
 		w.store()
 	}()
-	if w.member.conf.batch != nil {
+	if w.member.conf.batchMax > 0 {
 		w.handlers.Go(w.serveBatches)
 	}
 	err := w.read()
 	w.stop()
 	w.drain()
-	// A commit that is under way comes to its end: what the store says of the cursor
-	// must be known for the last one.
-	close(w.over)
-	<-stored
 	if cause := w.failure(); cause != nil {
 		err = cause
 	}
-	return err
+	// A commit that is under way must be resolved before the last one.
+	close(w.over)
+	closing := time.AfterFunc(closeTimeout, w.endWrites)
+	<-stored
+	closing.Stop()
+	return cmp.Or(err, w.failure())
 }
 
 // failure returns why the worker has failed, or nil.
@@ -160,90 +197,77 @@ func (w *worker) failure() error {
 func (w *worker) claim(ctx context.Context) error {
 	m := w.member
 	key := m.group.keys.owner(w.partition)
-	for n := 0; w.token == 0; n++ {
+	if w.token != 0 {
+		return nil
+	}
+	return m.group.topic.persist(ctx, m.epoch, func() error {
 		res, err := m.group.topic.client.Txn().
 			If(client.Missing(key), client.Exists(m.group.keys.member(m.id))).
 			Then(client.OpPut(key, []byte(m.id), client.WithLease(m.session.ID()))).
 			Else(client.OpGet(key)).Commit(ctx)
 		switch {
-		case err == nil && res.Succeeded:
-			w.token = res.Revision
-		case err == nil:
-			kvs := res.Results[0].Get.KVs
-			if len(kvs) == 0 || string(kvs[0].Value) != m.id {
-				return ErrLost
-			}
-			w.token = kvs[0].CreateRevision // by an attempt before
-		case !retry.Temporary(err) || !retry.Pause(ctx, n):
+		case err != nil:
 			return err
+		case res.Succeeded:
+			w.token = res.Revision
+			return nil
 		}
-	}
-	return nil
+		kvs := res.Results[0].Get.KVs
+		if len(kvs) == 0 || string(kvs[0].Value) != m.id {
+			return ErrLost
+		}
+		w.token = kvs[0].CreateRevision // by an earlier attempt
+		return nil
+	})
 }
-
-// errDeleted: somebody has deleted the group.
-var errDeleted = errors.New("group was deleted")
 
 // open reads the cursor and marks it as in use. One that was left in use belonged to
 // a worker that died: one of its messages may be why.
 func (w *worker) open(ctx context.Context) error {
 	g := w.member.group
 	w.slot = slot{
-		client: g.topic.client, key: g.keys.cursor(w.partition),
+		topic: g.topic, epoch: w.member.epoch, key: g.keys.cursor(w.partition),
 		guard: []client.Compare{client.CreateRevision(g.keys.owner(w.partition)).Equal(w.token)},
 	}
-	for n := 0; ; n++ {
-		res, err := g.topic.client.Get(ctx, w.slot.key)
-		if err == nil && len(res.KVs) == 0 {
-			return fmt.Errorf("cursor of partition %d: %w", w.partition, errDeleted)
-		}
-		if err == nil {
-			w.slot.mod = res.KVs[0].ModRevision
-			w.cur, err = parseCursor(res.KVs[0].Value)
-		}
-		if err == nil {
-			break
-		}
-		if !retry.Unreached(err) || !retry.Pause(ctx, n) {
-			return err
-		}
+	var res *client.GetResult
+	err := g.topic.persist(ctx, w.member.epoch, func() (err error) {
+		res, err = g.topic.client.Get(ctx, w.slot.key)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if len(res.KVs) == 0 {
+		return fmt.Errorf("cursor of partition %d: %w", w.partition, errRejoin)
+	}
+	w.slot.mod = res.KVs[0].ModRevision
+	if w.cur, err = parseCursor(res.KVs[0].Value); err != nil {
+		return err
 	}
 	if w.cur.Open {
-		w.careful = workerWindow
+		w.suspects, w.opened = workerWindow, res.Revision
 	}
 	w.start = w.cur
-	w.cur.Owner = w.member.id
-	next := w.cur
-	next.Open = true
-	next.Seq++
-	if err := w.slot.put(ctx, next.encode()); err != nil {
-		return err
-	}
-	w.cur.Open, w.cur.Seq = true, next.Seq
-	return nil
+	w.cur.Owner, w.cur.Open = w.member.id, true
+	w.cur.Seq++
+	return w.slot.put(ctx, w.cur.encode())
 }
 
-// leave gives the partition back. In peace, the cursor is stored with it, in one
-// step.
-func (w *worker) leave(peace bool) error {
-	ctx, cancel := context.WithTimeout(w.member.session.Context(), durableTimeout)
-	defer cancel()
+// leave gives the partition back, with the cursor unless the worker has failed.
+func (w *worker) leave(failure error) error {
 	key := w.member.group.keys.owner(w.partition)
-	if !peace {
+	if failure == nil {
+		failure = w.commit(true)
+		w.given = failure == nil
+	}
+	if !w.given {
+		ctx, cancel := context.WithTimeout(w.member.session.Context(), abandonAfter)
+		defer cancel()
 		_, err := w.member.group.topic.client.Txn().
 			If(client.CreateRevision(key).Equal(w.token)).Then(client.OpDelete(key)).Commit(ctx)
-		return err
+		w.given = err == nil // otherwise the member starts another worker for the claim, or deletes it
 	}
-	w.turn.Lock()
-	defer w.turn.Unlock()
-	next := w.snapshot()
-	next.Open = false
-	return w.slot.put(ctx, next.encode(), client.OpDelete(key))
-}
-
-// fail ends the worker.
-func (w *worker) fail(err error) {
-	w.cancel(err)
+	return failure
 }
 
 // read hands out the partition's messages in order, until there is a reason to
@@ -257,15 +281,17 @@ func (w *worker) read() error {
 			return nil
 		}
 		if err != nil {
-			return feedError(err)
+			return readError(err)
 		}
 		messages := decodeBatch(b.Entries)
 		for i, m := range messages {
 			m.partition = w.partition
 			d := &delivery{message: m, worker: w, at: sequence.Position{Revision: m.offset.Revision, From: b.Position.From}}
 			d.last = i+1 == len(messages) || messages[i+1].offset.Revision != m.offset.Revision
-			d.failures = start.Failures[m.offset.String()]
-			d.crashes = start.Crashes[m.offset.String()]
+			if len(start.Failures)+len(start.Crashes) > 0 {
+				o := m.offset.String()
+				d.failures, d.crashes, d.retryAt = start.Failures[o], start.Crashes[o], start.Retries[o]
+			}
 			group, redriven := m.header[headerGroup]
 			d.handled = start.handled(m.offset) || redriven && group != g.name
 			if !w.begin(d) {
@@ -280,25 +306,15 @@ func (w *worker) read() error {
 // begin lets a message be handled, when there is room in the window. It returns
 // false when nothing is to be begun any more.
 func (w *worker) begin(d *delivery) bool {
-	select {
-	case w.space <- struct{}{}:
-	case <-w.reading.Done():
+	if !w.admit(d) {
 		return false
 	}
-	w.mu.Lock()
-	w.window = append(w.window, d)
-	w.reached = d.message.offset
-	careful := w.careful > 0 && !d.handled
-	if careful {
-		w.careful--
-	}
-	w.mu.Unlock()
 	switch {
 	case d.handled:
 		w.advance()
-	case careful:
-		return w.beginCarefully(d)
-	case w.member.conf.batch != nil:
+	case w.suspect(d):
+		w.probe(d)
+	case w.member.conf.batchMax > 0:
 		w.gather(d)
 	default:
 		w.lineUp(d)
@@ -306,26 +322,85 @@ func (w *worker) begin(d *delivery) bool {
 	return w.reading.Err() == nil
 }
 
-// beginCarefully handles a message alone, and stores before that it has begun: if
-// the process dies now, the next one knows with what.
-func (w *worker) beginCarefully(d *delivery) bool {
-	if d.crashes >= w.member.conf.maxCrashes {
-		w.bury(d, ErrCrashed)
-		return w.reading.Err() == nil
+// admit adds a message to the window when there is room.
+func (w *worker) admit(d *delivery) bool {
+	size, limit := d.message.bytes(), windowsBytes/w.member.group.topic.partitions
+	for {
+		w.mu.Lock()
+		fits := len(w.window) == 0 || len(w.window) < workerWindow && w.bytes+size <= limit
+		if fits {
+			w.window, w.bytes, w.reached = append(w.window, d), w.bytes+size, d.message.offset
+		}
+		w.mu.Unlock()
+		if fits {
+			return true
+		}
+		select {
+		case <-w.room:
+		case <-w.reading.Done():
+			return false
+		}
 	}
-	w.mu.Lock()
-	d.crashes++
-	w.mu.Unlock()
-	if err := w.commit(); err != nil {
-		w.fail(err)
+}
+
+// suspect reports whether a message may have killed an earlier owner and can be
+// probed now. One that has to wait, for its key or its backoff, was not running.
+func (w *worker) suspect(d *delivery) bool {
+	if d.crashes == 0 && (w.suspects == 0 || d.message.offset.Revision > w.opened) {
 		return false
 	}
-	w.handlers.Add(1)
-	w.serve(&lineup{queue: []*delivery{d}}, "")
+	w.suspects = max(w.suspects-1, 0)
 	w.mu.Lock()
-	d.crashes = 0
+	waits := slices.ContainsFunc(w.window, func(e *delivery) bool {
+		return e != d && !e.handled && (w.member.conf.batchMax > 0 || e.message.key != "" && e.message.key == d.message.key)
+	})
 	w.mu.Unlock()
-	return w.reading.Err() == nil
+	return !waits && (w.member.conf.batchMax > 0 || d.inheritedPause() <= 0)
+}
+
+// probe stores that a message's attempt has begun, so that the next owner knows of it
+// if the process dies, and begins no other message meanwhile. It waits for one
+// attempt only, and for a slow one only if a crash could make it a dead letter soon.
+func (w *worker) probe(d *delivery) {
+	conf := &w.member.conf
+	if d.crashes >= conf.maxCrashes {
+		w.bury(d, ErrCrashed)
+		return
+	}
+	tried := make(chan struct{})
+	w.mu.Lock()
+	d.probing = tried
+	w.mu.Unlock()
+	if err := w.commit(false); err != nil {
+		w.cancel(err)
+		w.stop()
+		return
+	}
+	if conf.batchMax > 0 { // batches keep the order of the partition, so the others wait for all attempts
+		over := make(chan struct{})
+		w.handlers.Go(func() {
+			defer close(over)
+			d.handle()
+		})
+		select {
+		case <-over:
+			if !d.isHandled() {
+				w.stop()
+			}
+		case <-w.reading.Done():
+		}
+		return
+	}
+	var slow <-chan time.Time
+	if d.crashes == 0 && conf.maxCrashes > 1 {
+		slow = time.After(slowCall)
+	}
+	w.lineUp(d)
+	select {
+	case <-tried:
+	case <-slow:
+	case <-w.reading.Done():
+	}
 }
 
 // lineUp puts a message behind those of its key.
@@ -374,4 +449,9 @@ func (w *worker) drain() {
 	timer := time.AfterFunc(w.member.conf.drain, func() { w.cancel(errDrained) })
 	w.handlers.Wait()
 	timer.Stop()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, d := range w.window {
+		d.probing = nil // it was never called
+	}
 }

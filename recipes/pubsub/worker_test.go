@@ -11,12 +11,10 @@ import (
 // the next message of the key is not handled, since the one before it was not.
 func TestLineEndsWithItsWorker(t *testing.T) {
 	var calls int
-	m := &member{busy: make(chan struct{}, 1)}
-	w := newWorker(m, 0, 1, 0)
-	w.ctx, w.cancel = context.WithCancelCause(t.Context())
-	w.reading, w.stop = context.WithCancel(t.Context())
+	m := &member{conf: newRunConfig(nil)}
+	w := newWorker(t.Context(), m, 0, 1)
 	defer w.stop()
-	m.handle = func(ctx context.Context, _ *delivery) error {
+	m.conf.handle = func(ctx context.Context, _ *attempt) error {
 		calls++
 		w.cancel(ErrLost)
 		return ctx.Err()

@@ -37,4 +37,7 @@
 // are never compacted. Appending the same id with the same conditions twice does
 // nothing the second time, so an append of unknown outcome may be repeated as it is,
 // as long as entries are deleted only below the floor.
+//
+// In a restored or re-created cluster revisions may go back, so readers end with
+// client.ErrClusterChanged and their positions are void.
 package sequence

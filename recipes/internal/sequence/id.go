@@ -83,7 +83,6 @@ type Mint struct {
 	mu    sync.Mutex // protects what follows
 	tag   uint32
 	count uint64
-	seed  client.Revision
 }
 
 // NewMint returns a mint with a tag of its own, by chance. That two writers have
@@ -91,12 +90,12 @@ type Mint struct {
 func NewMint() *Mint { return &Mint{tag: rand.Uint32()} }
 
 // Next returns an id for an entry that holds n things, n at least one, of a writer
-// that has seen a revision: that of client.Seen. Ids of one mint only grow.
+// that has seen a revision: that of client.Seen. Ids grow as long as seen does not
+// fall. It falls when the cluster is restored or re-created, and seeds must follow it.
 func (m *Mint) Next(seen client.Revision, n int) ID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.seed = max(m.seed, seen)
-	id := ID{Seed: m.seed, Tag: m.tag, Count: m.count}
+	id := ID{Seed: seen, Tag: m.tag, Count: m.count}
 	m.count += uint64(n)
 	return id
 }

@@ -35,9 +35,10 @@ func TestIDs(t *testing.T) {
 func TestMint(t *testing.T) {
 	m := NewMint()
 	a := m.Next(10, 3)
-	b := m.Next(7, 1)
+	b := m.Next(10, 1)
 	c := m.Next(11, 1)
-	require.Negative(t, compareIDs(a, b), "a view that is older changes nothing")
+	require.Negative(t, compareIDs(a, b))
 	require.Equal(t, a.Count+3, b.Count)
 	require.Negative(t, compareIDs(b, c))
+	require.EqualValues(t, 2, m.Next(2, 1).Seed, "a restored cluster has a lower revision")
 }

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -25,9 +23,6 @@ const (
 	backlogMax = 1 << 20
 	// readsMax bounds the reads in one transaction.
 	readsMax = 64
-	// The pause before a reader tries again whose cluster could not be reached.
-	pauseMin = 10 * time.Millisecond
-	pauseMax = time.Second
 )
 
 // ErrBacklog: more entries were written by writers that had seen nothing new than
@@ -35,10 +30,12 @@ const (
 var ErrBacklog = errors.New("too many entries out of order")
 
 // Reader reads a log in the order of commits. It is immutable and holds nothing
-// open; each Read is on its own.
+// open; each Read is on its own. It belongs to the client's epoch in which it was
+// made, so make it before reading the position that it starts from.
 type Reader struct {
 	log          Log
 	src          source
+	changed      func() bool     // the client is in another epoch
 	history      client.Revision // historyMax
 	backlogBytes int             // backlogBytesMax
 	// settled says up to which revision all entries were seen. Only tests replace
@@ -48,20 +45,27 @@ type Reader struct {
 
 // NewReader returns a reader of the log, with a client in the namespace that the
 // log's keys are in.
-func NewReader(c *client.Client, l Log) *Reader {
-	return newReader(l, store{client: c, log: l})
-}
+func NewReader(c *client.Client, l Log) *Reader { return store{client: c, log: l}.reader() }
 
 // NewKeyReader returns a reader that reads the keys of entries without their
 // values, and each entry that there is once, never the history.
 func NewKeyReader(c *client.Client, l Log) *Reader {
-	r := newReader(l, store{client: c, log: l, keysOnly: true})
+	r := store{client: c, log: l, keysOnly: true}.reader()
 	r.history = -1
 	return r
 }
 
+func (s store) reader() *Reader {
+	r, epoch := newReader(s.log, s), s.client.Epoch()
+	r.changed = func() bool { return s.client.Epoch() != epoch }
+	return r
+}
+
 func newReader(l Log, src source) *Reader {
-	return &Reader{log: l, src: src, history: historyMax, backlogBytes: backlogBytesMax, settled: (*scan).settled}
+	return &Reader{
+		log: l, src: src, changed: func() bool { return false },
+		history: historyMax, backlogBytes: backlogBytesMax, settled: (*scan).settled,
+	}
 }
 
 // Read yields what follows a position, each entry once and in order, until the
@@ -73,34 +77,42 @@ func newReader(l Log, src source) *Reader {
 // where the loop is, and what it holds meanwhile is bounded.
 //
 // Errors: that of ctx; ErrMissing when the log does not exist, or is deleted;
-// ErrBacklog; and those of the client.
+// ErrBacklog; client.ErrClusterChanged, after which positions are void; and the
+// permanent errors of the client.
 func (r *Reader) Read(ctx context.Context, from Position) iter.Seq2[Batch, error] {
-	return r.read(ctx, from, true)
+	return r.read(ctx, from, (*reading).start, func(error) bool { return true })
 }
 
-// Pass is Read for who has to look around before the reader starts again: it then
-// ends with client.ErrCompacted.
+// Pass is Read for a caller that must look for new lanes before the reader starts
+// again: it also ends with client.ErrCompacted.
 func (r *Reader) Pass(ctx context.Context, from Position) iter.Seq2[Batch, error] {
-	return r.read(ctx, from, false)
+	return r.read(ctx, from, (*reading).start, func(err error) bool { return !errors.Is(err, client.ErrCompacted) })
 }
 
-func (r *Reader) read(ctx context.Context, from Position, again bool) iter.Seq2[Batch, error] {
+// Scan is Read of the entries that are stored now. It ends after them, and does not
+// wait for a cluster that is unreachable.
+func (r *Reader) Scan(ctx context.Context, from Position) iter.Seq2[Batch, error] {
+	return r.read(ctx, from, (*reading).stored, func(err error) bool { return errors.Is(err, client.ErrCompacted) })
+}
+
+// read repeats attempt, from the position reached, after the transient errors that again accepts.
+func (r *Reader) read(ctx context.Context, from Position, attempt func(*reading) error, again func(error) bool) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		run := &reading{Reader: r, ctx: ctx, at: from, yield: yield, lanes: r.log}
-		err := run.start()
-		for n := 0; ctx.Err() == nil; n++ {
-			at := run.at
-			if !(again && errors.Is(err, client.ErrCompacted)) && !(retry.Unreached(err) && backoff.Policy{Min: pauseMin, Max: pauseMax}.Wait(ctx, n)) {
-				break
+		var final error
+		err := retry.Loop(ctx, nil, func() error {
+			switch err := attempt(run); {
+			case errors.Is(err, errStopped):
+			case r.changed() || errors.Is(err, client.ErrClusterChanged):
+				final = client.ErrClusterChanged
+			case !again(err):
+				final = err
+			default:
+				return err
 			}
-			if err = run.start(); run.at != at {
-				n = 0
-			}
-		}
-		if retry.Unreached(err) && ctx.Err() != nil {
-			err = retry.Why(ctx) // it would have been tried again
-		}
-		if err != nil && !errors.Is(err, errStopped) {
+			return nil
+		})
+		if err = errors.Join(err, final); err != nil {
 			yield(Batch{}, fmt.Errorf("read log %q: %w", r.log.Under, err))
 		}
 	}
@@ -130,6 +142,9 @@ func (r *reading) start() error {
 	if err != nil {
 		return err
 	}
+	if r.changed() {
+		return client.ErrClusterChanged
+	}
 	r.raised, r.head = f, f.now
 	if behind := f.now - r.at.Revision; r.at.Revision > 0 && behind <= r.history {
 		err := r.follow()
@@ -148,6 +163,15 @@ func (r *reading) start() error {
 		return err
 	}
 	return r.follow()
+}
+
+// stored reads from the position to the end of the log.
+func (r *reading) stored() error {
+	f, err := r.src.floor(r.ctx)
+	if err != nil {
+		return err
+	}
+	return r.catchUp(f)
 }
 
 // catchUp reads the log as it was when the floor was read.
@@ -279,6 +303,9 @@ func (r *reading) sort(b client.WatchBatch) (entries []Entry, floors []client.KV
 
 // say yields a batch and goes on behind it.
 func (r *reading) say(b Batch) error {
+	if r.changed() {
+		return client.ErrClusterChanged
+	}
 	if !r.yield(b, nil) {
 		return errStopped
 	}

@@ -244,7 +244,7 @@ func (unreached) floor(context.Context) (floor, error) { return floor{}, client.
 func TestReaderEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(10*pauseMax, cancel)
+		time.AfterFunc(10*time.Second, cancel)
 		for _, err := range newReader(Log{}, unreached{}).Read(ctx, Position{}) {
 			require.ErrorIs(t, err, context.Canceled)
 		}

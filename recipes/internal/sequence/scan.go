@@ -13,6 +13,8 @@ const (
 	// the second by what entries have weighed so far.
 	pageEntriesMax = 1024
 	pageBytes      = 1 << 20
+	// entryBytesFirst is the size that entries are assumed to have until some were read.
+	entryBytesFirst = pageBytes / 4
 	// A page spans no more than a window of seeds, as a server may count all keys
 	// of the range that it is given, whatever the limit. The first window is this
 	// wide; an empty one is followed by one of twice the width, and a full one by
@@ -40,11 +42,11 @@ type scan struct {
 	end   client.Revision // of the window, exclusive; seeds
 	span  client.Revision // width of the next window
 	found int             // entries in the window so far
-	bytes int             // weight of an entry, averaged over pages
+	bytes int             // estimated size of an entry
 }
 
 func newScan(lanes int, from string, revision client.Revision) *scan {
-	s := &scan{last: revision, next: make([]string, lanes), span: windowFirst, bytes: pageBytes / 64}
+	s := &scan{last: revision, next: make([]string, lanes), span: windowFirst, bytes: entryBytesFirst}
 	for i := range s.next {
 		s.next[i] = from
 	}
@@ -71,7 +73,7 @@ func (s *scan) windows() []window {
 // limit returns how many entries of a lane make a page.
 func (s *scan) limit() int64 {
 	n := min(pageBytes/max(s.bytes, 1), pageEntriesMax) / len(s.next)
-	return int64(max(n, 4))
+	return int64(max(n, 2))
 }
 
 // page is what a window had.
@@ -92,7 +94,7 @@ func (s *scan) read(w window, p page) {
 	for _, e := range p.entries {
 		bytes += len(e.Value)
 	}
-	s.bytes = (s.bytes + bytes/n) / 2
+	s.bytes = max(s.bytes/4, bytes/n) // pages grow gradually and shrink at once
 	if p.next != "" {
 		// The rest of the window is far too wide.
 		first, last := p.entries[0].ID.Seed, p.entries[n-1].ID.Seed

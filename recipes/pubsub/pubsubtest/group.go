@@ -301,6 +301,7 @@ func testGroupSeek(t *testing.T, h *harness) {
 	group := topic.Group("g")
 	_, err := group.Lag(h.ctx)
 	require.ErrorIs(t, err, pubsub.ErrNoTopic)
+	require.ErrorIs(t, err, pubsub.ErrNoGroup)
 	h.keyed(topic, n, 4)
 	require.NoError(t, group.Seek(h.ctx, pubsub.Earliest()))
 	lag, err := group.Lag(h.ctx)

@@ -34,6 +34,7 @@ func testSettings(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, pubsub.ErrConfig)
 		var config *pubsub.ConfigError
 		require.ErrorAs(t, err, &config)
+		require.ErrorContains(t, err, "SetRetention")
 		require.Equal(t, 3, config.Partitions)
 		require.Equal(t, pubsub.Retention{Age: time.Hour, Messages: 5}, config.Retention)
 	}
@@ -275,7 +276,7 @@ func testPublishTx(t *testing.T, h *harness) {
 		return nil
 	})
 	require.NoError(t, err)
-	require.Equal(t, 2, runs)
+	require.LessOrEqual(t, runs, 2)
 	for _, topic := range []*pubsub.Topic[string]{a, b} {
 		var got []string
 		for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {

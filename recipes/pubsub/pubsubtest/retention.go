@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,7 +48,7 @@ func testRetentionMessages(t *testing.T, h *harness) {
 		require.GreaterOrEqual(t, h.records(), min(bound, n))
 	}
 	require.Positive(t, deleted)
-	require.LessOrEqual(t, h.records(), bound+5*20, "three segments more, and the floor lags by two")
+	require.LessOrEqual(t, h.records(), bound+bound/10)
 	kept := h.records()
 	require.Equal(t, numbers(n-kept, n), h.read(topic, pubsub.Earliest(), kept), "the oldest are gone")
 	// A start that is trimmed begins with what there is.
@@ -228,4 +229,33 @@ func testTrimInAHurry(t *testing.T, h *harness) {
 		require.NoError(t, err)
 	}
 	close(returned)
+}
+
+// testShortLivedPublishersTrim: an object that publishes once and is dropped makes a pass.
+func testShortLivedPublishersTrim(t *testing.T, h *harness) {
+	h.publishAll(h.bounded(h.c, "a", pubsub.MaxAge(time.Millisecond)), 1, 0)
+	for _, publish := range []func(*pubsub.Topic[string]){
+		func(topic *pubsub.Topic[string]) { h.publish(topic, "x") },
+		func(topic *pubsub.Topic[string]) { h.publishAll(topic, 1, 0) },
+	} {
+		// The last pass was by a host whose clock is years ahead.
+		ahead := fmt.Sprintf(`{"at":%d}`, time.Now().AddDate(10, 0, 0).UnixMilli())
+		_, err := h.c.Put(h.ctx, "topic/a:segments", []byte(ahead))
+		require.NoError(t, err)
+		publish(h.bounded(h.c, "a"))
+		kv, err := h.c.GetOne(h.ctx, "topic/a:segments")
+		require.NoError(t, err)
+		require.Contains(t, string(kv.Value), `"segments":[{`)
+	}
+}
+
+// testConsumersTrim: messages expire although nothing more is published.
+func testConsumersTrim(_ *testing.T, h *harness) {
+	h.publishAll(h.bounded(h.c, "a", pubsub.MaxAge(time.Millisecond)), 10, 0)
+	ctx, cancel := context.WithCancel(h.ctx)
+	group := h.bounded(h.c, "a").Group("g")
+	done := background(func() error { return group.Run(ctx, succeed) })
+	h.await("topic/a:log/", func([]client.KV) bool { return h.records() == 0 })
+	cancel()
+	require.ErrorIs(h.t, h.wait(done), context.Canceled)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,24 @@ func testStarts(t *testing.T, h *harness) {
 		}
 	}
 	require.Equal(t, []string{"0", "4"}, even)
+}
+
+// testLatestIsTheCall: what is published between the call and the loop is delivered.
+func testLatestIsTheCall(t *testing.T, h *harness) {
+	topic := h.topic(h.c, "a")
+	h.publish(topic, "old")
+	loops := []iter.Seq2[*pubsub.Msg[string], error]{
+		topic.Subscribe(h.ctx, pubsub.Latest()), topic.Subscribe(h.ctx, pubsub.Durable("d")),
+		pubsub.Merge(h.ctx, pubsub.Latest(), topic), pubsub.Match[string](h.ctx, h.c, "*", pubsub.Latest()),
+	}
+	h.publish(topic, "new")
+	for _, loop := range loops {
+		for m, err := range loop {
+			require.NoError(t, err)
+			require.Equal(t, "new", m.Value)
+			break
+		}
+	}
 }
 
 // testLive has many subscribers of one object, which share a watch, and come and go

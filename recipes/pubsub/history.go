@@ -1,0 +1,202 @@
+package pubsub
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+)
+
+const (
+	// segmentsMax limits the segments of a history. The lightest two neighbours
+	// then hold at most 6/128 of the topic's time span, messages and bytes.
+	segmentsMax = 128
+	// A pass whose clock differs from the topic's by more than skewMin, or by more
+	// than 1/skewShare of the maximum age, has seen a jump. A jump is accepted when
+	// no other clock has contradicted it for jumpConfirm.
+	skewMin     = time.Minute
+	skewShare   = 20
+	jumpConfirm = 30 * time.Second
+)
+
+// history maps a topic's revisions to times and sizes. It is the value of the key
+// "segments". Its methods are pure; times are milliseconds since 1970.
+type history struct {
+	// At and Revision are the clock reading and the revision at the start of the
+	// latest pass.
+	At       int64           `json:"at"`
+	Revision client.Revision `json:"revision"`
+	// Trimmed is where the topic begins: the end of the last segment that was cut.
+	Trimmed segment `json:"trimmed"`
+	// No key is left below Deleted, nor any that was created up to Swept.
+	Deleted  string          `json:"deleted"`
+	Swept    client.Revision `json:"swept,omitempty"`
+	Segments []segment       `json:"segments"`
+
+	// Clock is the latest time that is trusted, and Jump a reading that disagrees
+	// with it. Rewound is how far Clock was last set back.
+	Clock   int64 `json:"clock,omitempty"`
+	Jump    jump  `json:"jump,omitzero"`
+	Rewound int64 `json:"rewound,omitempty"`
+}
+
+// segment is the records that were committed after the segment before it.
+type segment struct {
+	Until client.Revision `json:"until"`
+	At    int64           `json:"at"` // no record is younger
+	// Floor is an id below all records that were committed later.
+	Floor string `json:"floor"`
+	// Messages and Bytes are zero if they have not been counted.
+	Messages int64 `json:"messages"`
+	Bytes    int64 `json:"bytes"`
+}
+
+// jump is a clock reading that is not trusted yet. It dates the segments after a revision.
+type jump struct {
+	At    int64           `json:"at"`
+	After client.Revision `json:"after"`
+}
+
+// end returns the position after the segment.
+func (s segment) end() sequence.Position { return sequence.Position{Revision: s.Until, From: s.Floor} }
+
+// previous returns the segment before number i, which may be len(h.Segments).
+func (h *history) previous(i int) *segment {
+	if i == 0 {
+		return &h.Trimmed
+	}
+	return &h.Segments[i-1]
+}
+
+// last returns the newest segment, or the beginning of the topic.
+func (h *history) last() *segment { return h.previous(len(h.Segments)) }
+
+// before returns the end of the leading segments that satisfy ok.
+func (h *history) before(ok func(segment) bool) segment {
+	n := 0
+	for n < len(h.Segments) && ok(h.Segments[n]) {
+		n++
+	}
+	return *h.previous(n)
+}
+
+// total returns the messages and bytes of all segments.
+func (h *history) total() (sum segment) {
+	for _, s := range h.Segments {
+		sum.Messages += s.Messages
+		sum.Bytes += s.Bytes
+	}
+	return sum
+}
+
+// observe takes the clock reading of a pass and returns the time of its segment.
+//
+// A reading far from Clock means that the topic was idle or that a clock is wrong.
+// It is kept as Jump. A later pass that agrees with it accepts it, and any other
+// discards it along with the times that it gave to segments. So one wrong clock
+// among others neither expires messages early nor keeps them.
+func (h *history) observe(now int64, age time.Duration) int64 {
+	h.Clock = cmp.Or(h.Clock, h.At, now)
+	h.At = now
+	skew := max(skewMin, age/skewShare).Milliseconds()
+	agrees := func() bool { return abs(now-h.Clock) <= skew }
+	j, trusted := h.Jump, h.Revision
+	switch {
+	case j.At == 0:
+	case agrees() || now < j.At || (now < h.Clock) != (j.At < h.Clock):
+		trusted = j.After
+		for i := range h.Segments {
+			if h.Segments[i].Until > j.After {
+				h.Segments[i].At = max(now, h.Clock)
+			}
+		}
+	case now-j.At < min(age, jumpConfirm).Milliseconds():
+		return now
+	default:
+		h.accept(j, skew)
+	}
+	if !agrees() {
+		h.Jump = jump{At: now, After: trusted}
+		return now
+	}
+	h.Clock, h.Jump = max(h.Clock, now), jump{}
+	for i := range h.Segments {
+		h.Segments[i].At = min(h.Segments[i].At, h.Clock)
+	}
+	return h.Clock
+}
+
+// accept sets the clock to a jump. A jump back pulls later segments back with it;
+// they get that time again when the clock returns.
+func (h *history) accept(j jump, skew int64) {
+	var returned int64
+	switch by := j.At - h.Clock; {
+	case by < 0:
+		h.Rewound = -by
+	case by >= h.Rewound-skew:
+		returned, h.Rewound = h.Rewound, 0
+	}
+	h.Clock = j.At
+	for i := range h.Segments {
+		if s := &h.Segments[i]; s.Until <= j.After {
+			s.At = min(s.At+returned, j.At)
+		}
+	}
+}
+
+func abs(n int64) int64 { return max(n, -n) }
+
+// compact merges the lightest neighbours until segmentsMax are left.
+func (h *history) compact(age time.Duration) {
+	for len(h.Segments) > segmentsMax {
+		total := h.total()
+		span := abs(h.last().At - h.Segments[0].At)
+		if age > 0 {
+			span = min(span, age.Milliseconds())
+		}
+		share := func(part, all int64) float64 { return float64(part) / float64(max(all, 1)) }
+		lightest, least := 0, math.Inf(1)
+		for i, b := range h.Segments[1:] {
+			a := h.Segments[i]
+			weight := max(share(abs(b.At-a.At)+abs(a.At-h.previous(i).At), span),
+				share(a.Messages+b.Messages, total.Messages), share(a.Bytes+b.Bytes, total.Bytes))
+			if weight < least {
+				lightest, least = i, weight
+			}
+		}
+		a, b := h.Segments[lightest], &h.Segments[lightest+1]
+		if a.Messages == 0 || b.Messages == 0 {
+			b.Messages, b.Bytes = 0, 0
+		} else {
+			b.Messages, b.Bytes = a.Messages+b.Messages, a.Bytes+b.Bytes
+		}
+		h.Segments = slices.Delete(h.Segments, lightest, lightest+1)
+	}
+}
+
+// horizon is what a pass may cut.
+type horizon struct {
+	now     int64           // the time that ages are measured at
+	handled client.Revision // all groups and durable names have handled the topic up to it
+	limit   client.Revision // nothing after it is cut
+}
+
+// cut removes the leading segments that exceed a limit of r.
+func (h *history) cut(r Retention, z horizon) {
+	rest := h.total()
+	for len(h.Segments) > 0 && h.Segments[0].Until <= z.limit {
+		s := h.Segments[0]
+		// What is left without this segment must still reach the limit.
+		rest.Messages -= s.Messages
+		rest.Bytes -= s.Bytes
+		over := r.Messages > 0 && rest.Messages >= r.Messages || r.Bytes > 0 && rest.Bytes >= r.Bytes ||
+			r.Age > 0 && s.At+r.Age.Milliseconds() <= z.now || r.Interest && s.Until <= z.handled
+		if !over {
+			return
+		}
+		h.Trimmed, h.Segments = segment{Until: s.Until, At: s.At, Floor: s.Floor}, h.Segments[1:]
+	}
+}

@@ -1,0 +1,183 @@
+package pubsub_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// consumers runs every kind of consumer of a topic until the test ends.
+type consumers map[string]chan string
+
+func consume(ctx context.Context, t *testing.T, c *client.Client, topic *pubsub.Topic[string]) consumers {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	all := make(consumers)
+	start := func(name string, run func(got chan<- string) error) {
+		got := make(chan string, 1000)
+		all[name] = got
+		wg.Go(func() { got <- fmt.Sprint("ended: ", run(got)) })
+	}
+	for name, loop := range map[string]iter.Seq2[*pubsub.Msg[string], error]{
+		"Latest":  topic.Subscribe(ctx, pubsub.Latest()),
+		"Durable": topic.Subscribe(ctx, pubsub.Durable("d")),
+		"Merge":   pubsub.Merge(ctx, pubsub.Latest(), topic),
+		"Match":   pubsub.Match[string](ctx, c, "*", pubsub.Earliest()),
+	} {
+		start(name, func(got chan<- string) error {
+			for m, err := range loop {
+				if err != nil {
+					return err
+				}
+				got <- m.Value
+			}
+			return nil
+		})
+	}
+	start("Run", func(got chan<- string) error {
+		return topic.Group("run").Run(ctx, func(_ context.Context, m *pubsub.Msg[string]) error { got <- m.Value; return nil })
+	})
+	start("Batches", func(got chan<- string) error {
+		for b, err := range topic.Group("batches").Batches(ctx, 1, 0) {
+			if err != nil {
+				return err
+			}
+			got <- b.Messages[0].Value
+		}
+		return nil
+	})
+	return all
+}
+
+// expect waits for a value at each consumer. Those with a cursor may get earlier ones again.
+func (all consumers) expect(ctx context.Context, t *testing.T, want string) {
+	t.Helper()
+	for name, got := range all {
+		for v := ""; v != want; {
+			select {
+			case v = <-got:
+			case <-ctx.Done():
+				t.Fatalf("%s did not get %q", name, want)
+			}
+			require.NotContains(t, v, "ended: ", name)
+			if name == "Latest" || name == "Merge" || name == "Match" {
+				require.Equal(t, want, v, name)
+			}
+		}
+	}
+}
+
+func TestConsumersAndPublishersOutlastAChangedCluster(t *testing.T) {
+	for name, bump := range map[string]int64{"re-created": 0, "restored": -1, "restored with a bump": 1 << 30} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			cl := servertest.One(t)
+			// A restored cluster keeps the members' keys for their TTL.
+			c, err := client.New(client.Config{Endpoints: cl.Endpoints(), SessionTTL: 2 * time.Second})
+			require.NoError(t, err)
+			defer c.Close()
+			open := func(c *client.Client) *pubsub.Topic[string] {
+				topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
+				require.NoError(t, err)
+				return topic
+			}
+			other, err := client.New(client.Config{Endpoints: cl.Endpoints()})
+			require.NoError(t, err)
+			defer other.Close()
+			producer, all := open(other), consume(ctx, t, c, open(c))
+			publish := func(v string) {
+				_, err := producer.Publish(ctx, v)
+				require.NoError(t, err)
+				all.expect(ctx, t, v)
+			}
+			publish("in the snapshot")
+			file, err := os.Create(filepath.Join(t.TempDir(), "snapshot"))
+			require.NoError(t, err)
+			_, err = c.Snapshot(ctx, file)
+			require.NoError(t, errors.Join(err, file.Close()))
+			for range 100 {
+				_, err := other.Put(ctx, "revision", nil)
+				require.NoError(t, err)
+			}
+			publish("after the snapshot")
+
+			cl.Kill(0)
+			cfg := cl.Config(0)
+			cfg.DataDir, cfg.InitialClusterToken = filepath.Join(t.TempDir(), "new"), "new"
+			if bump != 0 {
+				_, err = server.Restore(server.RestoreConfig{
+					Snapshot: file.Name(), Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster,
+					AdvertisePeerURLs: cfg.ListenPeerURLs, BumpRevision: bump,
+				})
+				require.NoError(t, err)
+			}
+			cl.Restart(0)
+			publish("first")
+			publish("second")
+		})
+	}
+}
+
+func TestFullStore(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.QuotaBytes = 4 << 20 })).Client()
+	topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
+	require.NoError(t, err)
+	n := 0
+	for ; err == nil; n++ {
+		_, err = topic.Publish(ctx, strings.Repeat("x", 20<<10))
+	}
+	require.ErrorIs(t, err, client.ErrNoSpace)
+	_, err = c.Put(ctx, "lock", nil)
+	require.NoError(t, err, "publishers stop while there is room")
+	for i := 0; err == nil; i++ {
+		_, err = c.Put(ctx, fmt.Sprint("other/", i), make([]byte, 20<<10))
+	}
+	require.ErrorIs(t, err, client.ErrNoSpace)
+
+	for b, err := range topic.Group("g").Batches(ctx, 16, 0) {
+		require.NoError(t, err)
+		if n -= len(b.Messages); n == 1 {
+			b.Done()
+			break
+		}
+	}
+	lag, err := topic.Group("g").Lag(ctx)
+	require.NoError(t, err)
+	require.Zero(t, lag.Messages, "a new group has worked and stored its cursor")
+	require.NoError(t, topic.SetRetention(ctx, pubsub.Retention{Messages: 1}))
+	trimmed, err := topic.Trim(ctx)
+	require.NoError(t, err)
+	require.Greater(t, trimmed.Keys, int64(100))
+}
+
+func TestHandlerWithoutAServer(t *testing.T) {
+	tx := client.NewMemoryTx()
+	m := pubsub.NewMsg("book", tx)
+	put := func(tx *client.Tx) error { tx.Put("parcel", []byte(m.Value)); return nil }
+	require.NoError(t, m.Tx(t.Context(), put))
+	kv, err := tx.Get("parcel")
+	require.NoError(t, err)
+	require.Equal(t, "book", string(kv.Value))
+	b := &pubsub.Batch[string]{Messages: []*pubsub.Msg[string]{m}}
+	require.NoError(t, b.Tx(b.Context(), put))
+}

@@ -1,0 +1,349 @@
+package pubsub
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+)
+
+const (
+	day  = 24 * time.Hour
+	year = 365 * day
+)
+
+// simTopic is a passStore in memory and in simulated time.
+type simTopic struct {
+	retention Retention
+	now       int64
+	rev       client.Revision
+	floor     string
+	history   history
+	records   []segment // that are stored; At is the true time of the commit
+	gone      segment   // the last record that was deleted
+	done      client.Revision
+	writes    int
+	problem   string
+	mutant    mutant
+}
+
+// mutant breaks one rule of retention in what a pass reads or saves.
+type mutant struct {
+	saved   func(h *history, floor *string)
+	commit  func(c *segment)
+	handled func(now client.Revision) client.Revision
+	sweep   func(until client.Revision) client.Revision
+}
+
+func newSimTopic(r Retention) *simTopic {
+	return &simTopic{retention: r, now: (50 * year).Milliseconds(), rev: 1, floor: sequence.Bound(0)}
+}
+
+func (s *simTopic) publish(messages, bytes int64) {
+	s.rev++
+	s.records = append(s.records, segment{Until: s.rev, At: s.now, Messages: messages, Bytes: bytes})
+}
+
+// pass makes a pass on a host whose clock is off by skew.
+func (s *simTopic) pass(skew time.Duration, exact bool) {
+	p := past{history: s.history, floor: s.floor, retention: s.retention, now: s.rev}
+	p.history.Segments = slices.Clone(p.history.Segments)
+	if _, err := (&pass{past: p, store: s, exact: exact}).run(context.Background(), s.now+skew.Milliseconds()); err != nil {
+		s.problem = err.Error()
+	}
+}
+
+func (s *simTopic) between(from, until client.Revision) []segment {
+	after := func(rev client.Revision) int {
+		i, _ := slices.BinarySearchFunc(s.records, rev+1, func(c segment, rev client.Revision) int { return cmp.Compare(c.Until, rev) })
+		return i
+	}
+	return s.records[after(from):after(max(from, until))]
+}
+
+func (s *simTopic) save(_ context.Context, p *past, floor string) (bool, error) {
+	s.rev++
+	s.writes++
+	s.history = p.history
+	s.history.Segments = slices.Clone(p.history.Segments)
+	if s.mutant.saved != nil {
+		s.mutant.saved(&s.history, &floor)
+	}
+	s.floor = max(s.floor, floor)
+	return true, nil
+}
+
+func (s *simTopic) commits(_ context.Context, from sequence.Position, until client.Revision, yield func(segment) bool) error {
+	for _, c := range s.between(from.Revision, until) {
+		if c.At = 0; s.mutant.commit != nil {
+			s.mutant.commit(&c)
+		}
+		if !yield(c) {
+			break
+		}
+	}
+	return nil
+}
+
+func (s *simTopic) since(_ context.Context, from sequence.Position, until client.Revision, ms int64) (sequence.Position, error) {
+	for _, c := range s.between(from.Revision, until) {
+		if c.At >= ms {
+			return sequence.Position{Revision: c.Until - 1}, nil
+		}
+	}
+	return sequence.Position{Revision: until}, nil
+}
+
+func (s *simTopic) handled(_ context.Context, now client.Revision) (client.Revision, error) {
+	if s.mutant.handled != nil {
+		return s.mutant.handled(now), nil
+	}
+	return s.done, nil
+}
+
+func (s *simTopic) sweep(_ context.Context, _ string, until client.Revision) (int64, error) {
+	if sequence.Bound(until) > s.floor {
+		s.problem = "records above the floor were deleted"
+	}
+	if s.mutant.sweep != nil {
+		until = s.mutant.sweep(until)
+	}
+	old := s.between(0, until)
+	if len(old) > 0 {
+		s.gone, s.records = old[len(old)-1], s.records[len(old):]
+	}
+	return int64(len(old)), nil
+}
+
+// check compares what is stored with the limits. Records after recent, which are of
+// the last pass, are allowed beyond them; so is an age of late.
+func (s *simTopic) check(recent client.Revision, late time.Duration, gone segment) string {
+	r := s.retention
+	all := (&history{Segments: s.records}).total()
+	older := (&history{Segments: s.between(0, recent)}).total()
+	age := func(c segment) time.Duration { return time.Duration(s.now-c.At) * time.Millisecond }
+	switch {
+	case s.problem != "":
+		return s.problem
+	case len(s.history.Segments) > segmentsMax:
+		return "too many segments"
+	case s.gone != gone && (r.Age == 0 || age(s.gone) < r.Age) && (r.Messages == 0 || all.Messages < r.Messages) &&
+		(r.Bytes == 0 || all.Bytes < r.Bytes) && (!r.Interest || s.gone.Until > s.done):
+		return fmt.Sprintf("a record of age %v was deleted within the limits", age(s.gone))
+	case older.Messages == 0:
+		return ""
+	case r.Age > 0 && age(s.records[0]) > r.Age+r.Age/10+late:
+		return fmt.Sprintf("a record of age %v is kept", age(s.records[0]))
+	case r.Messages > 0 && all.Messages > r.Messages+r.Messages/10, r.Bytes > 0 && all.Bytes > r.Bytes+r.Bytes/10:
+		return fmt.Sprintf("%d messages of %d bytes are kept", all.Messages, all.Bytes)
+	}
+	return ""
+}
+
+// simulate runs a topic for so many passes, with traffic that changes a hundredfold,
+// bursts and silences. A host whose clock is off by skew makes some of the passes.
+func simulate(seed uint64, r Retention, pause time.Duration, passes int, skew time.Duration, m mutant) string {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	s := newSimTopic(r)
+	s.mutant = m
+	rate, wrong := int64(1), false
+	// A record is dated by the pass after it. When passes are further apart than
+	// clocks may differ, each time is trusted only at the next pass.
+	late := pause
+	if pause > max(skewMin, r.Age/skewShare) || skew != 0 {
+		late = 4 * pause
+	}
+	for i := range passes {
+		if rng.IntN(passes/20) == 0 {
+			rate = []int64{0, 1, 10, 100}[rng.IntN(4)]
+		}
+		commits := min(rate, 1)
+		if rng.IntN(passes/4) == 0 {
+			commits = 300
+		}
+		recent, gone := s.rev, s.gone
+		for range commits {
+			n := 1 + rng.Int64N(max(rate, 1))
+			s.publish(n, n*(20+rng.Int64N(200)))
+		}
+		s.now += pause.Milliseconds()
+		if rng.IntN(50) == 0 {
+			s.done = s.rev
+		}
+		if wrong = !wrong && i > 0 && skew != 0 && rng.IntN(5) == 0; wrong {
+			s.pass(skew, false)
+		}
+		s.pass(0, false)
+		if s.gone == gone && i%16 != 0 {
+			continue
+		}
+		if problem := s.check(recent, late, gone); problem != "" {
+			return fmt.Sprintf("seed %d, pass %d: %s", seed, i, problem)
+		}
+	}
+	if s.gone.Until == 0 {
+		return "nothing was ever trimmed"
+	}
+	return ""
+}
+
+type simCase struct {
+	r      Retention
+	pause  time.Duration
+	passes int
+	skew   time.Duration
+}
+
+var simCases = []simCase{
+	{Retention{Age: 5 * time.Second}, trimPauseMin, 1000, 0},
+	{Retention{Age: time.Hour}, trimPause, 3000, 0},
+	{Retention{Age: day}, trimPause, 12000, 0},
+	{Retention{Age: time.Hour}, day, 365, 0}, // a daily cron job
+	{Retention{Age: 30 * day}, 2 * time.Hour, 4380, 0},
+	{Retention{Age: year}, 3 * time.Hour, 4380, 0},
+	{Retention{Messages: 2000}, 2 * time.Hour, 4380, 0},
+	{Retention{Bytes: 1 << 20}, 2 * time.Hour, 4380, 0},
+	{Retention{Age: 60 * day, Messages: 20_000, Bytes: 2 << 20}, 2 * time.Hour, 4380, 0},
+	{Retention{Interest: true}, 2 * time.Hour, 1000, 0},
+	{Retention{Age: time.Hour}, trimPause, 2000, year},
+	{Retention{Age: time.Hour}, trimPause, 2000, -30 * time.Minute},
+	{Retention{Age: 7 * day}, day, 365, -year},
+	{Retention{Age: 7 * day}, day, 365, 10 * year},
+}
+
+// A topic keeps no less than its limits, and no more than a tenth and a pass beyond
+// them, from seconds to a year and whatever one host's clock says.
+func TestRetentionOverAYear(t *testing.T) {
+	for _, c := range simCases {
+		for seed := range uint64(2) {
+			require.Empty(t, simulate(seed, c.r, c.pause, c.passes, c.skew, mutant{}), "%+v", c)
+		}
+	}
+}
+
+func TestRetentionMutants(t *testing.T) {
+	for name, m := range map[string]mutant{
+		"all neighbours are merged at once": {saved: func(h *history, _ *string) {
+			for i := 0; len(h.Segments) >= segmentsMax-i && i < segmentsMax/2; i++ {
+				h.Segments[i+1].Messages += h.Segments[i].Messages
+				h.Segments[i+1].Bytes += h.Segments[i].Bytes
+				h.Segments = slices.Delete(h.Segments, i, i+1)
+			}
+		}},
+		"every clock is trusted":       {saved: func(h *history, _ *string) { h.Clock, h.Jump = h.At, jump{} }},
+		"a jump is never accepted":     {saved: func(h *history, _ *string) { h.Jump = jump{} }},
+		"the floor is not raised":      {saved: func(_ *history, floor *string) { *floor = "" }},
+		"records count as messages":    {commit: func(c *segment) { c.Messages = 1 }},
+		"bytes count twice":            {commit: func(c *segment) { c.Bytes *= 2 }},
+		"cursors are not looked at":    {handled: func(now client.Revision) client.Revision { return now }},
+		"one record more is deleted":   {sweep: func(until client.Revision) client.Revision { return until + 3 }},
+		"the deletion lags far behind": {sweep: func(until client.Revision) client.Revision { return until - 300 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, c := range slices.Backward(simCases) {
+				if problem := simulate(0, c.r, c.pause, c.passes, c.skew, m); problem != "" {
+					t.Log(c.r, problem)
+					return
+				}
+			}
+			t.Error("not detected")
+		})
+	}
+}
+
+// steady publishes one message and makes one pass each trimPause.
+func (s *simTopic) steady(d, skew time.Duration) {
+	for range d / trimPause {
+		s.publish(1, 100)
+		s.now += trimPause.Milliseconds()
+		s.pass(skew, false)
+	}
+}
+
+func TestRetentionAfterAWrongClockWasAlone(t *testing.T) {
+	const kept = int(time.Hour / trimPause)
+	s := newSimTopic(Retention{Age: time.Hour})
+	s.steady(time.Minute, year)
+	s.steady(70*time.Minute, 0)
+	require.InDelta(t, kept, len(s.records), float64(kept/10), "dates in the future do not stop trimming")
+	s.steady(5*time.Minute, -10*year)
+	s.steady(5*time.Minute, 0)
+	require.GreaterOrEqual(t, len(s.records), kept, "dates in the past expire nothing")
+	s.steady(70*time.Minute, 0)
+	require.InDelta(t, kept, len(s.records), float64(kept/10))
+}
+
+func TestChangedRetentionAppliesToWhatIsStored(t *testing.T) {
+	s := newSimTopic(Retention{})
+	s.steady(10*time.Hour, 0)
+	s.retention = Retention{Messages: 1000}
+	s.pass(0, false)
+	require.InDelta(t, 1050, len(s.records), 50)
+	s.retention = Retention{Messages: 7}
+	s.pass(0, false)
+	require.Len(t, s.records, 7)
+	s.retention = Retention{Age: 35 * time.Second}
+	s.pass(0, true)
+	require.Len(t, s.records, 3)
+}
+
+// The first segment that the first release wrote may span the whole topic.
+func TestHistoryOfTheFirstRelease(t *testing.T) {
+	s := newSimTopic(Retention{Age: day})
+	for range 240 {
+		s.publish(1, 100)
+		s.now += time.Hour.Milliseconds()
+	}
+	stored := fmt.Sprintf(`{"at":%d,"revision":241,"trimmed":{"until":0,"at":0,"floor":"","messages":0,"bytes":0},"deleted":"",
+		"segments":[{"until":241,"at":%[1]d,"floor":"00000000000000e0","messages":0,"bytes":0}]}`, s.now)
+	require.NoError(t, json.Unmarshal([]byte(stored), &s.history))
+	s.pass(0, true)
+	require.Len(t, s.records, 24)
+}
+
+func TestIdleTopicIsEmptiedAndThenNotWritten(t *testing.T) {
+	s := newSimTopic(Retention{Age: day})
+	s.steady(time.Minute, 0)
+	idle := func(d time.Duration) (writes int) {
+		s.writes = 0
+		for range d / trimPause {
+			s.now += trimPause.Milliseconds()
+			s.pass(0, false)
+		}
+		return s.writes
+	}
+	require.Less(t, idle(day+5*time.Minute), 60)
+	require.Empty(t, s.records)
+	require.Zero(t, idle(day))
+}
+
+func TestPassDue(t *testing.T) {
+	for _, c := range []struct {
+		r               Retention
+		messages, bytes int64
+		pause           time.Duration
+	}{
+		{Retention{}, 1 << 40, 1 << 40, trimPause},
+		{Retention{Age: time.Hour}, 1 << 40, 1 << 40, trimPause},
+		{Retention{Age: time.Minute}, 0, 0, 3 * time.Second},
+		{Retention{Age: time.Second}, 0, 0, trimPauseMin},
+		{Retention{Messages: 100}, 25, 1 << 40, trimPause},
+		{Retention{Messages: 100}, 26, 0, trimPauseMin},
+		{Retention{Bytes: 100}, 1 << 40, 26, trimPauseMin},
+	} {
+		_, due := passDue(c.r, c.pause-1, c.messages, c.bytes)
+		require.False(t, due, "%+v", c)
+		apart, due := passDue(c.r, c.pause, c.messages, c.bytes)
+		require.True(t, due, "%+v", c)
+		require.Less(t, apart, c.pause, "a process is not held up by its own last pass")
+	}
+}
