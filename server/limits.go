@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/latchkey-go/latchkey/server/internal/gate"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
 // Defaults of Limits, where they are not those of the packages that keep them.
@@ -40,6 +41,9 @@ func (l Limits) withDefaults() Limits {
 			*each.field = each.value
 		}
 	}
+	if l.ResponseBytes == 0 {
+		l.ResponseBytes = rpc.DefaultResponseBytes
+	}
 	if l.HandshakeTimeout == 0 {
 		l.HandshakeTimeout = gate.DefaultHandshakeTimeout
 	}
@@ -61,6 +65,7 @@ func (l Limits) check() error {
 		{"the limit of watches per stream", int64(l.WatchesPerStream)},
 		{"the limit of watches", int64(l.Watches)},
 		{"the limit of leases", int64(l.Leases)},
+		{"response-memory-bytes", l.ResponseBytes},
 		{"the timeout of handshakes", int64(l.HandshakeTimeout)},
 		{"grpc-keepalive-min-time", int64(l.KeepAliveMinTime)},
 	} {

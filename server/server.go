@@ -54,15 +54,16 @@ type Server struct {
 
 // fronts is where clients' calls come in.
 type fronts struct {
-	clients *front.Server
-	watches *rpc.Watch
-	lease   *rpc.Lease
-	guard   *rpc.Guard
-	tokens  *auth.Tokens
-	audit   *audit.Log    // nil for none
-	http    *front.Server // plain HTTP on addresses of its own
-	metrics *front.Server // metrics and health
-	site    *lateHandler  // what is served over plain HTTP
+	clients   *front.Server
+	watches   *rpc.Watch
+	lease     *rpc.Lease
+	guard     *rpc.Guard
+	responses *rpc.Budget
+	tokens    *auth.Tokens
+	audit     *audit.Log    // nil for none
+	http      *front.Server // plain HTTP on addresses of its own
+	metrics   *front.Server // metrics and health
+	site      *lateHandler  // what is served over plain HTTP
 }
 
 // gauges are what others may know of the member without asking the loop.

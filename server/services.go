@@ -50,7 +50,9 @@ func (s *Server) registerServices() error {
 		cfg.Web = s.front.site
 	}
 	clients := front.New(cfg)
-	kv, lease := rpc.NewKV(b, limits).Guarded(s.front.guard), rpc.NewLease(b, b, b).Guarded(s.front.guard)
+	s.front.responses = rpc.NewBudget(s.cfg.Limits.ResponseBytes)
+	kv := rpc.NewKV(b, limits, s.front.responses).Guarded(s.front.guard)
+	lease := rpc.NewLease(b, b, b).Guarded(s.front.guard).Within(s.front.responses)
 	pb.RegisterKVServer(clients, kv)
 	pb.RegisterLeaseServer(clients, lease)
 	if s.front.audit == nil { // Direct methods have no interceptors

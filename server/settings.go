@@ -74,6 +74,10 @@ type Limits struct {
 	// Leases bounds the leases of the cluster, as this member sees it; one that is
 	// granted beyond is refused. Default 1,000,000.
 	Leases int
+	// ResponseBytes limits the memory of large responses, from when they are built until
+	// they are sent. A response counts twice its size, five times as JSON. One that does
+	// not fit waits, or is refused with ResourceExhausted. Default 1 GiB.
+	ResponseBytes int64
 	// HandshakeTimeout bounds a connection's TLS handshake and its first bytes.
 	// Default 10s.
 	HandshakeTimeout time.Duration

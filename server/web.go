@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
 
@@ -25,7 +26,7 @@ func (s *Server) openSite() error {
 	}
 	if !s.cfg.Web.DisableGateway {
 		cfg.Gateway = &web.Gateway{
-			Conn: s.front.clients.Local(), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
+			Conn: rpc.ForGateway(s.front.clients.Local()), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
 		}
 	}
 	site, err := web.New(cfg)

@@ -83,6 +83,8 @@ var operationFlags = []flagGroup{
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.WatchesPerStream })},
 		{"max-leases", "N", "1000000", "most leases of the cluster that this member adds to",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Leases })},
+		{"response-memory-bytes", "BYTES", "1073741824", "memory of large responses that are not sent yet",
+			into(parseInteger, func(c *server.Config) *int64 { return &c.Limits.ResponseBytes })},
 		{"handshake-timeout", "DURATION", "10s", "time for a connection's TLS handshake and first bytes",
 			into(parseDuration, func(c *server.Config) *time.Duration { return &c.Limits.HandshakeTimeout })},
 	}},

@@ -167,6 +167,7 @@ func (c *conn) close() {
 	for _, st := range streams {
 		st.gone.Store(true)
 		st.ended()
+		st.sent()
 		if st.pipe != nil {
 			st.pipe.abandon()
 		}

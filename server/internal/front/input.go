@@ -407,6 +407,7 @@ func (c *conn) forget(st *stream) {
 func (c *conn) drop(st *stream) {
 	delete(c.streams, st.id)
 	st.ended()
+	st.sent()
 	c.held -= len(st.in.data)
 	c.unsent -= st.out.pending.len()
 	st.in.data = nil

@@ -21,6 +21,7 @@ type pipeCall struct {
 	token  string
 	leader bool
 	gone   atomic.Bool
+	sent   func() // see WhenSent
 
 	// The connection's mu protects the rest.
 	cancel context.CancelCauseFunc // of its handler; nil while it has none
@@ -72,7 +73,7 @@ func (pc *pipeCall) launch(body []byte) {
 	c := pc.pipe.st.c
 	ctx, cancel := context.WithCancelCause(metadata.NewIncomingContext(c.ctx, pc.metadata()))
 	// Headers and trailers that a method sets have no place on a pipe.
-	ctx = grpc.NewContextWithServerTransportStream(ctx, &localHeader{path: "/" + pc.method.name[0] + "/" + pc.method.name[1]})
+	ctx = grpc.NewContextWithServerTransportStream(ctx, &localHeader{path: "/" + pc.method.name[0] + "/" + pc.method.name[1], piped: pc})
 	c.mu.Lock()
 	pc.cancel = cancel
 	if pc.gone.Load() {
@@ -101,6 +102,9 @@ func (pc *pipeCall) Reply(m proto.Message, err error, b *Batch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.carried--
+	if pc.sent != nil {
+		defer p.st.whenSent(pc.sent)
+	}
 	if pc.gone.Load() || c.closed {
 		return
 	}

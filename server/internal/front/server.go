@@ -312,6 +312,7 @@ func (s *Server) closeListeners() {
 
 // Call is a call that a Direct method has taken. It is answered once.
 type Call interface {
+	Sender
 	// Gone reports whether nobody waits for the answer any more.
 	Gone() bool
 	// Go runs f, which replies, on a goroutine of its own, for what turned out to take long. Stop waits for it. It does

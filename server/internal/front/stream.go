@@ -42,6 +42,7 @@ type stream struct {
 	began   time.Time // if Config.Observe is set
 	busy    bool      // a handler or a Direct method is at it
 	orphan  bool      // counted in conn.orphans
+	unsent  *unsent   // nil unless a Sender waits
 }
 
 // inbound is what comes on a stream.
@@ -214,6 +215,7 @@ func (st *stream) pump() {
 	if o.status != nil {
 		st.writeEnd()
 	} else if st.pipe != nil {
+		st.sent()
 		st.pipe.resume()
 	}
 	if st.handler != nil {

@@ -218,7 +218,8 @@ func (s *Server) decode(b []byte, m any) error {
 
 // localHeader is what grpc.SetHeader and its like see of a local call.
 type localHeader struct {
-	path string
+	path  string
+	piped *pipeCall // nil unless the call came on a pipe
 
 	mu              sync.Mutex // protects the rest
 	header, trailer metadata.MD

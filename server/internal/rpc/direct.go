@@ -88,6 +88,12 @@ func (d *direct) grant(c front.Call, body []byte, b *front.Batch) bool {
 // for one that is to be served, or refused, by one that may wait.
 func (d *direct) write(c front.Call, method string, command state.Command, r proto.Message, err error, b *front.Batch) bool {
 	p := &pendingWrite{call: c, d: d}
+	if keys := returnedKeys(r); err == nil && keys > unmeasuredKeysMax {
+		return false
+	} else if keys > 0 {
+		p.memory = &reservation{budget: d.kv.budget, weight: grpcWeight, noRetry: true}
+		command.Allowance = p.memory
+	}
 	command.Reserve = c.Header(latchkeyv1.MetadataReserve) == "true"
 	if err == nil && d.guard.enabled() {
 		who, ok := d.guard.direct(c, d.async, method, r)
@@ -127,9 +133,10 @@ func (d *direct) txn(c front.Call, body []byte, b *front.Batch) bool {
 
 // pendingWrite is a call that waits for the log.
 type pendingWrite struct {
-	call  front.Call
-	d     *direct
-	again *again // nil while users are not needed
+	call   front.Call
+	d      *direct
+	again  *again       // nil while users are not needed
+	memory *reservation // nil if the response has no keys
 }
 
 func (p *pendingWrite) Gone() bool { return p.call.Gone() }
@@ -138,6 +145,9 @@ func (p *pendingWrite) Done(response proto.Message, err error, b *front.Batch) {
 	if p.again != nil && errors.Is(err, state.ErrAuthOldRevision) {
 		p.call.Go(p.repeat)
 		return
+	}
+	if p.memory != nil {
+		p.memory.finish(err, p.call)
 	}
 	if err != nil {
 		p.call.Reply(nil, wireError(err), b)
@@ -200,7 +210,7 @@ func rangesOf(r *pb.TxnRequest) iter.Seq[*pb.RangeRequest] {
 // read answers a read when it may be answered, unless it is malformed. It
 // returns false for one that is to be refused by one that may wait.
 func (d *direct) read(c front.Call, method string, r proto.Message, serializable bool, err error, b *front.Batch) bool {
-	p := &pendingRead{call: c, d: d, request: r}
+	p := &pendingRead{call: c, d: d, request: r, memory: reservation{budget: d.kv.budget, weight: grpcWeight}}
 	if err == nil && d.guard.enabled() {
 		who, ok := d.guard.direct(c, d.async, method, r)
 		if !ok {
@@ -228,6 +238,7 @@ type pendingRead struct {
 	d       *direct
 	request proto.Message
 	caller  *caller // nil if users were not needed when it came
+	memory  reservation
 }
 
 func (p *pendingRead) Gone() bool { return p.call.Gone() }
@@ -288,20 +299,35 @@ func (p *pendingRead) answer(view *state.View, b *front.Batch) {
 			return
 		}
 	}
-	response, header, err := p.execute(view)
-	if err != nil {
+	resp, err := p.execute(view)
+	if !errors.Is(err, state.ErrAllowance) {
+		p.reply(resp, err, b)
+		return
+	}
+	p.memory.release()
+	p.call.Go(func(b *front.Batch) {
+		err := p.memory.await(p.call.Context())
+		if err == nil && p.call.Gone() {
+			err = context.Canceled
+		} else if err == nil {
+			resp, err = p.execute(view)
+		}
+		p.reply(resp, err, b)
+	})
+}
+
+func (p *pendingRead) reply(resp response, err error, b *front.Batch) {
+	if p.memory.finish(err, p.call); err != nil {
 		p.call.Reply(nil, wireError(err), b)
 		return
 	}
-	p.d.kv.store.FillHeader(header)
-	p.call.Reply(response, nil, b)
+	p.d.kv.store.FillHeader(resp.GetHeader())
+	p.call.Reply(resp, nil, b)
 }
 
-func (p *pendingRead) execute(view *state.View) (proto.Message, *pb.ResponseHeader, error) {
+func (p *pendingRead) execute(view *state.View) (response, error) {
 	if r, ok := p.request.(*pb.TxnRequest); ok {
-		response, err := view.Txn(r)
-		return response, response.GetHeader(), err
+		return view.TxnWithin(r, &p.memory)
 	}
-	response, err := view.Range(p.request.(*pb.RangeRequest))
-	return response, response.GetHeader(), err
+	return view.RangeWithin(p.request.(*pb.RangeRequest), &p.memory)
 }

@@ -14,4 +14,10 @@
 // A linearizable read asks for a view that contains every write completed
 // before the read began; a serializable one takes whatever this member has.
 // Both then run on the handler's own goroutine, without a lock.
+//
+// # Memory
+//
+// Responses with keys are charged to the member's [Budget] from when they are
+// built until they are sent. One that does not fit waits, or is refused before
+// anything is written.
 package rpc

@@ -52,6 +52,7 @@ var wire = []struct{ from, to error }{
 	{ErrTooManyRequests, rpctypes.ErrGRPCRequestTooManyRequests},
 	{ErrNoSpace, rpctypes.ErrGRPCNoSpace},
 	{ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
+	{state.ErrAllowance, errResponseDropped},
 	{ErrNoLeader, rpctypes.ErrGRPCNoLeader},
 	{state.ErrMemberNotFound, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberRemoved, rpctypes.ErrGRPCMemberNotFound},

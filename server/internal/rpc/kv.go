@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -19,12 +20,13 @@ type KV struct {
 	store  Store
 	guard  *Guard // nil refuses every read while users are needed
 	limits Limits
+	budget *Budget
 	pb.UnsafeKVServer
 }
 
-// NewKV returns the KV service over store.
-func NewKV(store Store, limits Limits) *KV {
-	return &KV{store: store, limits: limits.WithDefaults()}
+// NewKV returns the KV service over store, whose responses are charged to budget.
+func NewKV(store Store, limits Limits, budget *Budget) *KV {
+	return &KV{store: store, limits: limits.WithDefaults(), budget: budget}
 }
 
 // Guarded has g decide who may read what.
@@ -45,12 +47,7 @@ func (s *KV) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, 
 	if err != nil {
 		return nil, wireError(err)
 	}
-	resp, err := view.Range(r)
-	if err != nil {
-		return nil, wireError(err)
-	}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return readWithin(ctx, s, func(a state.Allowance) (*pb.RangeResponse, error) { return view.RangeWithin(r, a) })
 }
 
 // Put writes one key.
@@ -66,7 +63,8 @@ func (s *KV) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.Del
 	if err := checkDeleteRange(r); err != nil {
 		return nil, err
 	}
-	return propose[*pb.DeleteRangeResponse](ctx, s.store, state.Command{Kind: state.KindDeleteRange, Request: r})
+	asTxn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}}}
+	return proposeWithin[*pb.DeleteRangeResponse](ctx, s, state.Command{Kind: state.KindDeleteRange, Request: r}, asTxn)
 }
 
 // Txn runs a transaction. One that only reads does not go through the log.
@@ -75,18 +73,26 @@ func (s *KV) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
 		return nil, err
 	}
 	if !state.IsReadOnly(r) {
-		return propose[*pb.TxnResponse](ctx, s.store, state.Command{Kind: state.KindTxn, Request: r})
+		return proposeWithin[*pb.TxnResponse](ctx, s, state.Command{Kind: state.KindTxn, Request: r}, r)
 	}
 	view, err := s.view(ctx, isSerializable(r), r)
 	if err != nil {
 		return nil, wireError(err)
 	}
-	resp, err := view.Txn(r)
-	if err != nil {
-		return nil, wireError(err)
+	return readWithin(ctx, s, func(a state.Allowance) (*pb.TxnResponse, error) { return view.TxnWithin(r, a) })
+}
+
+// readWithin builds the response to a read, once the budget has room for it.
+func readWithin[R response](ctx context.Context, s *KV, read func(state.Allowance) (R, error)) (resp R, err error) {
+	r := s.budget.reserve(ctx)
+	err = r.build(ctx, func() (err error) {
+		resp, err = read(r)
+		return err
+	})
+	if r.finish(err, front.SenderOf(ctx)); err == nil {
+		s.store.FillHeader(resp.GetHeader())
 	}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return resp, wireError(err)
 }
 
 // Compact drops the history before a revision. With physical set it returns
@@ -145,16 +151,19 @@ func isSerializable(r *pb.TxnRequest) bool {
 	return ranges > 0
 }
 
+// response is a response with a header.
+type response interface {
+	proto.Message
+	GetHeader() *pb.ResponseHeader
+}
+
 // errResponseType can only mean a fault of ours: a command was answered by a
 // message of another kind.
 var errResponseType = errors.New("rpc: response of an unexpected type")
 
 // propose sends a command through the log and completes the header of its
 // response.
-func propose[R interface {
-	proto.Message
-	GetHeader() *pb.ResponseHeader
-}](ctx context.Context, store Store, c state.Command) (R, error) {
+func propose[R response](ctx context.Context, store Store, c state.Command) (R, error) {
 	var none R
 	c.Reserve = slices.Contains(metadata.ValueFromIncomingContext(ctx, latchkeyv1.MetadataReserve), "true")
 	msg, err := store.Propose(ctx, c)

@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -19,6 +20,7 @@ type Lease struct {
 	lessor Lessor
 	node   Node
 	guard  *Guard // nil for a member without users
+	budget *Budget
 
 	lastID    atomic.Int64 // that this member has chosen
 	receivers sync.WaitGroup
@@ -27,7 +29,7 @@ type Lease struct {
 
 // NewLease returns the Lease service.
 func NewLease(store Store, lessor Lessor, node Node) *Lease {
-	s := &Lease{store: store, lessor: lessor, node: node}
+	s := &Lease{store: store, lessor: lessor, node: node, budget: NewBudget(DefaultResponseBytes)}
 	s.lastID.Store(rand.Int64())
 	return s
 }
@@ -36,6 +38,23 @@ func NewLease(store Store, lessor Lessor, node Node) *Lease {
 func (s *Lease) Guarded(g *Guard) *Lease {
 	s.guard = g
 	return s
+}
+
+// Within charges lists of leases and of their keys to b.
+func (s *Lease) Within(b *Budget) *Lease {
+	s.budget = b
+	return s
+}
+
+// listItemBytes is what a lease or key in a list is charged, beside the key's own bytes.
+const listItemBytes = 48
+
+// charge reserves the memory of a list.
+func (s *Lease) charge(ctx context.Context, bytes int) error {
+	r := s.budget.reserve(ctx)
+	err := r.charge(ctx, int64(bytes))
+	r.finish(err, front.SenderOf(ctx))
+	return wireError(err)
 }
 
 // Wait returns when no goroutine of the service runs any more. They end when gRPC ends their streams, so Wait is for
@@ -89,6 +108,13 @@ func (s *Lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReques
 		return nil, wireError(err)
 	default:
 		resp.TTL, resp.GrantedTTL = st.Remaining, st.Granted
+		bytes := 0
+		for _, key := range st.Keys {
+			bytes += len(key) + listItemBytes
+		}
+		if err := s.charge(ctx, bytes); err != nil {
+			return nil, err
+		}
 		for _, key := range st.Keys {
 			resp.Keys = append(resp.Keys, []byte(key))
 		}
@@ -101,9 +127,13 @@ func (s *Lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReques
 }
 
 // LeaseLeases lists the leases.
-func (s *Lease) LeaseLeases(context.Context, *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+func (s *Lease) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	ids := s.lessor.Leases()
+	if err := s.charge(ctx, len(ids)*listItemBytes); err != nil {
+		return nil, err
+	}
 	resp := &pb.LeaseLeasesResponse{Header: &pb.ResponseHeader{}}
-	for _, id := range s.lessor.Leases() {
+	for _, id := range ids {
 		resp.Leases = append(resp.Leases, &pb.LeaseStatus{ID: id})
 	}
 	s.store.FillHeader(resp.Header)

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,7 +41,7 @@ func streamRange(view *state.View, r *pb.RangeRequest, chunkBytes int, send func
 		SortTarget: r.SortTarget, // without an order: like etcd, each chunk is sorted by it, and not the whole
 	}
 	for left > 0 {
-		found, err := view.Range(page)
+		found, err := readChunk(view, page, chunkBytes)
 		if err != nil {
 			return err
 		}
@@ -58,6 +59,31 @@ func streamRange(view *state.View, r *pb.RangeRequest, chunkBytes int, send func
 		page.Key = append(bytes.Clone(greatest.Key), 0)
 	}
 	return send(last)
+}
+
+// chunkOvershoot is by what factor a chunk may exceed its size, where large values follow
+// small ones.
+const chunkOvershoot = 8
+
+// readChunk reads a page, and lowers its limit until it is not much larger than chunkBytes.
+func readChunk(view *state.View, page *pb.RangeRequest, chunkBytes int) (*pb.RangeResponse, error) {
+	for ; page.Limit > 1; page.Limit /= 2 {
+		left := fixedAllowance(chunkOvershoot * chunkBytes)
+		if found, err := view.RangeWithin(page, &left); !errors.Is(err, state.ErrAllowance) {
+			return found, err
+		}
+	}
+	return view.Range(page)
+}
+
+// fixedAllowance is a number of bytes that are left.
+type fixedAllowance int64
+
+func (a *fixedAllowance) Charge(bytes int64) state.Charged {
+	if *a -= fixedAllowance(bytes); *a < 0 {
+		return state.Refused
+	}
+	return state.Granted
 }
 
 // nextChunk is the number of keys of the chunk after one of keys and size.

@@ -46,7 +46,9 @@ type Command struct {
 	// Unanswered says that nobody at this member waits for the result, so that a put's or a transaction's has no Response.
 	// It is not encoded, and changes nothing about what is written.
 	Unanswered bool
-	encoded    []byte // the encoding without the Caller, nil if it is not known
+	// Allowance, if not nil, limits the response of a transaction or a delete. It is not encoded either.
+	Allowance Allowance
+	encoded   []byte // the encoding without the Caller, nil if it is not known
 }
 
 // NewCommand returns the command that a client's request is. body is the request's encoding, which is only borrowed, and

@@ -33,6 +33,8 @@ var (
 	ErrLastVoter = errors.New("the last voter can not be removed")
 	// ErrNotReadOnly: the transaction given to View.Txn holds a write.
 	ErrNotReadOnly = errors.New("transaction is not read-only")
+	// ErrAllowance: the response was not built because its Allowance refused it. A write was carried out.
+	ErrAllowance = errors.New("response exceeds its allowance")
 	// ErrNoSpace: a NOSPACE alarm is on, and the command may add data.
 	ErrNoSpace = errors.New("database space exceeded")
 	// ErrCorrupt: a CORRUPT alarm is on.

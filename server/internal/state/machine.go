@@ -168,13 +168,14 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	case *pb.PutRequest:
 		return m.put(r, c.Unanswered)
 	case *pb.DeleteRangeRequest:
-		return m.deleteRange(r), nil
+		response := m.deleteRange(r)
+		return result(response, chargePrevious(c.Allowance, response.PrevKvs...))
 	case *pb.TxnRequest:
 		m.counts.Txns++
 		if c.Unanswered {
 			return nil, m.txnWrites(r)
 		}
-		return result(m.txn(r))
+		return result(m.txn(r, c.Allowance))
 	case *pb.CompactionRequest:
 		return result(m.compactTo(r.GetRevision()))
 	case *pb.LeaseGrantRequest:

@@ -12,7 +12,7 @@ import (
 
 // rangeKeys answers a range request. Count is the number of keys in the range, whatever the limit and the filters; More
 // tells that the limit cut something off.
-func (r *reader) rangeKeys(q *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (r *reader) rangeKeys(q *pb.RangeRequest, a Allowance) (*pb.RangeResponse, error) {
 	rev, err := r.resolve(q.GetRevision())
 	if err != nil {
 		return nil, err
@@ -21,21 +21,28 @@ func (r *reader) rangeKeys(q *pb.RangeRequest) (*pb.RangeResponse, error) {
 	switch {
 	case b.single && rev == r.revision:
 		v, _ := r.live.Get(b.from)
+		m := meter{allowance: a}
+		if v != nil && !q.GetCountOnly() {
+			m.add(q, v)
+		}
+		if err := m.settle(); err != nil {
+			return nil, err
+		}
 		return r.answerOne(q, v), nil
 	case q.GetCountOnly():
 		return r.answer(q, nil, r.countAt(b, rev), false), nil
-	case rev == r.revision:
-		s := newSelection(q)
-		n := r.selectLive(b, &s)
-		return r.answer(q, s.result(), n, s.more), nil
-	default:
-		s := newSelection(q)
-		n, err := r.selectAt(b, rev, &s)
-		if err != nil {
-			return nil, err
-		}
-		return r.answer(q, s.result(), n, s.more), nil
 	}
+	s, n := newSelection(q, a), 0
+	if rev == r.revision {
+		n = r.selectLive(b, &s)
+	} else if n, err = r.selectAt(b, rev, &s); err != nil {
+		return nil, err
+	}
+	versions, err := s.result()
+	if err != nil {
+		return nil, err
+	}
+	return r.answer(q, versions, n, s.more), nil
 }
 
 // countAt returns the number of keys in the range at revision rev.
@@ -112,11 +119,13 @@ type selection struct {
 	// walk may end when the list has one more than limit.
 	bounded  bool
 	versions []*Version
-	more     bool // something beyond limit matched
+	listed   int64 // versions of the list, with those that were only counted
+	more     bool  // something beyond limit matched
+	meter    meter
 }
 
-func newSelection(q *pb.RangeRequest) selection {
-	s := selection{q: q, limit: q.GetLimit(), sign: 1}
+func newSelection(q *pb.RangeRequest, a Allowance) selection {
+	s := selection{q: q, limit: q.GetLimit(), sign: 1, meter: meter{allowance: a}}
 	if s.limit <= 0 {
 		s.limit = math.MaxInt64
 	}
@@ -154,15 +163,18 @@ func (s *selection) add(v *Version) bool {
 	case !matches(s.q, v):
 	case s.bounded:
 		s.offer(v)
-	case int64(len(s.versions)) == s.limit && !s.sorted:
+	case s.listed == s.limit && !s.sorted:
 		s.more = true
 		return false
-	case int64(len(s.versions)) > s.limit:
+	case s.listed > s.limit:
 		return false
 	default:
-		s.versions = append(s.versions, v)
+		s.listed++
+		if s.meter.add(s.q, v); s.meter.last == Granted {
+			s.versions = append(s.versions, v)
+		}
 	}
-	return true
+	return s.meter.last != Refused
 }
 
 // compare orders two versions by the sort target, and equal ones by key, so that the answer is the same everywhere.
@@ -221,14 +233,22 @@ func (s *selection) offer(v *Version) {
 }
 
 // result returns the selected versions in order.
-func (s *selection) result() []*Version {
+func (s *selection) result() ([]*Version, error) {
+	if s.bounded {
+		for _, v := range s.versions {
+			s.meter.add(s.q, v)
+		}
+	}
+	if err := s.meter.settle(); err != nil {
+		return nil, err
+	}
 	if s.sorted {
 		slices.SortFunc(s.versions, s.compare)
 	}
 	if int64(len(s.versions)) > s.limit {
 		s.versions, s.more = s.versions[:s.limit], true
 	}
-	return s.versions
+	return s.versions, nil
 }
 
 // rangeResponse is a response and its header in one allocation.

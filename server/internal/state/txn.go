@@ -42,13 +42,15 @@ type txn struct {
 	m     *Machine
 	taken []bool // outcome of the compares of each transaction on the path, in the order of the passes
 	next  int    // the transaction that a pass is at
-	err   error  // the archive's, in the third pass
+	err   error  // the archive's or the allowance's, in the third pass
+
+	allowance Allowance // nil: unlimited
 }
 
-// txn carries out a transaction. When the archive fails the writes are made all the same, since the other members make
-// them; only the answer is missing.
-func (m *Machine) txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	t := txn{read: m.reader(), m: m}
+// txn carries out a transaction. When the archive fails or a refuses, the writes are made all the same, since the other
+// members make them; only the answer is missing.
+func (m *Machine) txn(r *pb.TxnRequest, a Allowance) (*pb.TxnResponse, error) {
+	t := txn{read: m.reader(), m: m, allowance: a}
 	return t.run(r)
 }
 
@@ -169,29 +171,36 @@ func (t *txn) write(r *pb.TxnRequest) {
 
 // executeOp carries out one operation; one with nothing in it has an answer with nothing in it.
 func (t *txn) executeOp(op *pb.RequestOp, to *pb.ResponseOp) {
+	var err error
 	switch o := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:
-		response, err := t.rangeKeys(o.RequestRange)
-		if err != nil && t.err == nil {
-			t.err = err
-		}
+		var response *pb.RangeResponse
+		response, err = t.rangeKeys(o.RequestRange)
 		to.Response = &pb.ResponseOp_ResponseRange{ResponseRange: response}
 	case *pb.RequestOp_RequestPut:
-		to.Response = &pb.ResponseOp_ResponsePut{ResponsePut: t.m.putChecked(o.RequestPut)}
+		response := t.m.putChecked(o.RequestPut)
+		to.Response, err = &pb.ResponseOp_ResponsePut{ResponsePut: response}, chargePrevious(t.allowance, response.PrevKv)
 	case *pb.RequestOp_RequestDeleteRange:
-		to.Response = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: t.m.deleteRange(o.RequestDeleteRange)}
+		response := t.m.deleteRange(o.RequestDeleteRange)
+		to.Response, err = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: response}, chargePrevious(t.allowance, response.PrevKvs...)
 	case *pb.RequestOp_RequestTxn:
 		to.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: t.execute(o.RequestTxn)}
+	}
+	if t.err == nil {
+		t.err = err
 	}
 }
 
 // rangeKeys reads the state as the transaction has made it so far.
 func (t *txn) rangeKeys(q *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if t.err != nil && t.allowance != nil && t.allowance.Charge(0) == Refused {
+		return nil, ErrAllowance
+	}
 	if t.m == nil {
-		return t.read.rangeKeys(q)
+		return t.read.rangeKeys(q, t.allowance)
 	}
 	r := t.m.reader()
-	return r.rangeKeys(q)
+	return r.rangeKeys(q, t.allowance)
 }
 
 func (t *txn) now() int64 {

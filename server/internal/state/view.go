@@ -70,14 +70,10 @@ func (m *Machine) CountTo(n int, key, rangeEnd []byte) int {
 // Range answers a range request at the view's revision, or at the older one that it names: ErrCompacted below the
 // compact revision, ErrFutureRevision above the current one, ErrArchive when the archive fails. The response shares
 // values with the store and must not be written to; its header has only the view's revision.
-func (v *View) Range(r *pb.RangeRequest) (*pb.RangeResponse, error) { return v.reader.rangeKeys(r) }
+func (v *View) Range(r *pb.RangeRequest) (*pb.RangeResponse, error) { return v.RangeWithin(r, nil) }
 
 // Txn answers a transaction that holds only compares and ranges, also in nested transactions; ErrNotReadOnly for any
 // other. Errors are those of Range.
 func (v *View) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if !IsReadOnly(r) {
-		return nil, ErrNotReadOnly
-	}
-	t := txn{read: v.reader}
-	return t.run(r)
+	return v.TxnWithin(r, nil)
 }

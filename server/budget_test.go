@@ -1,0 +1,102 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+// The budget has room for one response with all of the 3 MB.
+func TestResponseBudget(t *testing.T) {
+	const keys = 30
+	ctx := boundedContext(t)
+	members := threeMembers(t, func(_ int, cfg *Config) { cfg.Limits.ResponseBytes = 8 << 20 })
+	m := members[0]
+	for i := range keys {
+		require.NoError(t, putOn(ctx, m, fmt.Sprintf("r/%02d", i), strings.Repeat("x", 100_000)))
+	}
+	kv := pb.NewKVClient(connectTo(t, m))
+	all := &pb.RangeRequest{Key: []byte("r/"), RangeEnd: []byte("r0")}
+	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("written")}}}
+	requireRefused := func(t *testing.T, err error) {
+		require.Equal(t, codes.ResourceExhausted, status.Code(err), "%v", err)
+		require.ErrorContains(t, err, "RangeStream")
+	}
+
+	t.Run("readers take turns", func(t *testing.T) { readInTurns(t, ctx, m, kv, all, keys) })
+	t.Run("a read that can never fit is refused", func(t *testing.T) {
+		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(all), rangeOp(all)}})
+		requireRefused(t, err)
+	})
+	t.Run("so is a write, before it is applied", func(t *testing.T) {
+		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, rangeOp(all), rangeOp(all)}})
+		requireRefused(t, err)
+		require.Nil(t, m.store.view().Get("written"))
+	})
+	t.Run("JSON counts more", func(t *testing.T) {
+		for body, want := range map[string]int{`,"limit":10}`: http.StatusOK, `}`: http.StatusTooManyRequests} {
+			resp, err := http.Post("http://"+m.listeners.client[0].Addr().String()+"/v3/kv/range", "", strings.NewReader(`{"key":"ci8=","range_end":"cjA="`+body))
+			require.NoError(t, err)
+			_, err = io.Copy(io.Discard, resp.Body)
+			require.NoError(t, err)
+			require.NoError(t, resp.Body.Close())
+			require.Equal(t, want, resp.StatusCode)
+		}
+		http.DefaultClient.CloseIdleConnections()
+	})
+	t.Run("a write whose response is dropped is applied everywhere", func(t *testing.T) {
+		ops := []*pb.RequestOp{put}
+		for range 100 {
+			ops = append(ops, rangeOp(&pb.RangeRequest{Key: []byte("r/00")}))
+		}
+		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: ops})
+		require.Equal(t, codes.Unknown, status.Code(err))
+		require.ErrorContains(t, err, "the write was applied")
+		for _, each := range members {
+			view, err := backend{each}.Read(ctx)
+			require.NoError(t, err)
+			require.NotNil(t, view.Get("written"))
+		}
+	})
+	t.Run("nothing is leaked", func(t *testing.T) {
+		deleted, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, PrevKv: true})
+		require.NoError(t, err)
+		require.Len(t, deleted.PrevKvs, keys)
+		held, _ := m.front.responses.Stats()
+		require.Zero(t, held)
+	})
+}
+
+// readInTurns reads everything in each way that a response takes, all at once.
+func readInTurns(t *testing.T, ctx context.Context, m *Server, kv pb.KVClient, all *pb.RangeRequest, keys int) {
+	past := &pb.RangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, Revision: m.revision.Load()}
+	var wg sync.WaitGroup
+	for range 3 {
+		for _, r := range []*pb.RangeRequest{all, past} {
+			wg.Go(func() {
+				got, err := kv.Range(ctx, r)
+				assert.NoError(t, err)
+				assert.Len(t, got.GetKvs(), keys)
+			})
+		}
+		wg.Go(func() {
+			_, err := m.Client().Get(ctx, "r/00") // on a pipe
+			assert.NoError(t, err)
+		})
+	}
+	wg.Wait()
+}
