@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"log/slog"
 	"strconv"
 	"time"
 )
@@ -51,7 +52,22 @@ type sample struct {
 type compactor struct {
 	keep         retention
 	historyBytes int64
-	samples      []sample // ascending; of the last period, at most samplesMax
+	samples      []sample  // ascending; of the last period, at most samplesMax
+	retained     int64     // how far the retention alone allowed the last target to go
+	warned       time.Time // when compaction against the retention was last logged
+}
+
+// earlyCompactionLogInterval is the least time between two warnings about history that is compacted against the retention.
+const earlyCompactionLogInterval = time.Hour
+
+// warnIfEarly logs a compaction that drops history which the retention would keep.
+func (c *compactor) warnIfEarly(log *slog.Logger, now time.Time, target int64) {
+	if target <= c.retained || !c.warned.IsZero() && now.Sub(c.warned) < earlyCompactionLogInterval {
+		return
+	}
+	c.warned = now
+	log.Warn("history is compacted earlier than auto-compaction-retention asks, for lack of space; "+
+		"raise history-bytes and quota-backend-bytes to keep more", "revision", target, "history-bytes", c.historyBytes)
 }
 
 // samplesMax is how many times within a period the revision is sampled: the
@@ -68,6 +84,7 @@ func (c *compactor) target(now time.Time, revision, compacted, history int64) in
 	if c.keep.period > 0 {
 		target = max(target, c.periodic(now, revision))
 	}
+	c.retained = target
 	if history > c.historyBytes {
 		// Half of the history goes at once, so that a store at its bound does not
 		// compact with every batch. Revisions are a fair measure of bytes.

@@ -188,7 +188,7 @@ func (c Config) Validate() error {
 		{"initial-advertise-peer-urls", c.AdvertisePeerURLs},
 	} {
 		for _, u := range list.urls {
-			if err := checkURL(u); err != nil {
+			if err := checkListenURL(u); err != nil {
 				return fmt.Errorf("%s: %w", list.field, err)
 			}
 		}
@@ -255,7 +255,7 @@ func checkURL(raw string) error {
 	case err != nil:
 		return fmt.Errorf("%q is not a URL such as http://127.0.0.1:2379", raw)
 	case u.Scheme != "http" && u.Scheme != "https":
-		return fmt.Errorf("%q: only http:// and https:// URLs are supported", raw)
+		return fmt.Errorf("%q: only http:// and https:// URLs are supported, and unix:// and unixs:// for sockets", raw)
 	case u.Host == "" || u.Port() == "":
 		return fmt.Errorf("%q needs a host and a port, as in http://127.0.0.1:2379", raw)
 	case u.Path != "" && u.Path != "/":
@@ -276,7 +276,7 @@ func parseCluster(s string) (map[string][]string, error) {
 		if !ok || name == "" {
 			return nil, fmt.Errorf("initial-cluster: %q is not name=peer-url", part)
 		}
-		if err := checkURL(u); err != nil {
+		if err := checkListenURL(u); err != nil {
 			return nil, fmt.Errorf("initial-cluster: %w", err)
 		}
 		cluster[name] = append(cluster[name], u)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/etcddir"
 )
 
 // Condition is what a data directory is.
@@ -122,13 +123,47 @@ func (x *examiner) run() {
 	}
 	defer lock.Close()
 	x.say(SeverityOK, "lock", "no process has the directory open")
-	if !x.member(entries) {
+	if x.restoredByEtcdutl() || !x.member(entries) {
 		return
 	}
 	x.space()
 	x.permissions()
 	x.examineCheckpoint()
 	x.examineLog()
+	x.examineStanding()
+}
+
+// examineStanding reports what the member has learnt about itself that keeps it from starting.
+func (x *examiner) examineStanding() {
+	if x.Condition != DirHealthy {
+		return
+	}
+	if err := checkLostMarker(x.l); err != nil {
+		x.is(DirDamaged, "together", "%s", err)
+	} else if x.checkpoint.Removed {
+		x.is(DirForeign, "together", "%s", ErrRemoved)
+		x.Advice = "Add the member again with \"latchkey member add\", and start it with an empty data-dir."
+	}
+}
+
+// restoredByEtcdutl examines a directory that the first start converts, and reports whether it is one.
+func (x *examiner) restoredByEtcdutl() bool {
+	dir := x.l.member()
+	if !exists(dir) {
+		dir = x.l.converting()
+	}
+	cluster, err := etcddir.Read(dir)
+	if err != nil {
+		return false
+	}
+	info, err := ReadSnapshot(filepath.Join(dir, "snap", "db"), false)
+	if err != nil {
+		x.is(DirDamaged, "checkpoint", "%s", err)
+		return true
+	}
+	x.Members, x.Revision = len(cluster.Members), info.Revision
+	x.say(SeverityOK, "files", "etcdutl has restored %d keys here for member %s; the first start converts the directory", info.Keys, cluster.Self.Name)
+	return true
 }
 
 func (x *examiner) inUse() {

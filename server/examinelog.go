@@ -178,6 +178,9 @@ func lockHolder(path string) (pid int) {
 
 // advise says what to do.
 func (x *examiner) advise() {
+	if x.Advice != "" {
+		return
+	}
 	db := x.l.db()
 	switch x.Condition {
 	case DirFresh:

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,38 +71,46 @@ func inquire(ctx context.Context, u string, secure peer.Secure) (found, error) {
 	return f, nil
 }
 
-// inquireAll asks all the others of the initial cluster and returns the first
-// answer, or why there is none.
-func (s *Server) inquireAll(ctx context.Context, urls []string) (found, error) {
+// askPeers asks all urls at once and passes each answer to take, until take returns true or all have ended. It returns
+// the first failure, if there was one.
+func askPeers(ctx context.Context, urls []string, secure peer.Secure, take func(found) (done bool)) (failure error) {
 	type answer struct {
 		found
 		err error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, secure := make(chan answer, len(urls)), s.peerSecure()
+	answers := make(chan answer, len(urls))
 	for _, u := range urls {
 		go func() {
 			f, err := inquire(ctx, u, secure)
 			answers <- answer{f, err}
 		}()
 	}
-	var first found
-	var errs []error
+	done := false
 	for range urls {
-		a := <-answers
-		switch {
+		switch a := <-answers; {
+		case done:
 		case a.err != nil:
-			errs = append(errs, a.err)
-		case first.cluster == 0:
-			first = a.found
+			failure = cmp.Or(failure, a.err)
+		case take(a.found):
+			done = true
 			cancel() // the rest end now, and are waited for
 		}
 	}
-	if first.cluster == 0 {
-		return first, errs[0]
+	return failure
+}
+
+// inquireAll returns the first answer from urls, or why there is none.
+func (s *Server) inquireAll(ctx context.Context, urls []string) (first found, err error) {
+	err = askPeers(ctx, urls, s.peerSecure(), func(f found) bool {
+		first = f
+		return true
+	})
+	if first.cluster != 0 {
+		return first, nil
 	}
-	return first, nil
+	return first, cmp.Or(err, errors.New("no member to ask"))
 }
 
 // inquireUntil is inquireAll again and again until one answers, or for so long.
@@ -194,25 +203,17 @@ func (s *Server) refuseReturn(ctx context.Context, id wal.Identity) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	f, err := s.inquireAll(ctx, otherURLs(cluster, s.cfg.Name))
-	if err != nil || f.cluster != id.ClusterID {
-		return nil // nobody there yet, or a former cluster at these addresses
+	if err != nil {
+		return nil // no peer is up yet; firstStartCheck asks again
 	}
-	for _, m := range f.members {
-		if m.ID == id.MemberID {
-			return started(m)
-		}
+	if err := (newcomer{Identity: id, peerURLs: cluster[s.cfg.Name]}).objection(f); err != nil {
+		return err
+	}
+	if f.cluster != id.ClusterID || slices.ContainsFunc(f.members, func(m state.Member) bool { return m.ID == id.MemberID }) {
+		return nil
 	}
 	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=...` and start it with initial-cluster-state existing",
 		ErrNotAdded, hex(id.MemberID), hex(f.cluster), s.cfg.Name)
-}
-
-// started refuses to begin with an empty directory as a member that has run.
-func started(m state.Member) error {
-	if len(m.ClientURLs) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: member %s (%s) has run before, but its data directory is empty; remove it with `latchkey member remove %s`, add it again with `latchkey member add %s --peer-urls=%s`, and start it with initial-cluster-state existing",
-		ErrStartedBefore, hex(m.ID), m.Name, hex(m.ID), m.Name, strings.Join(m.PeerURLs, ","))
 }
 
 // introduce finds out, from the members of a running cluster, who this member is

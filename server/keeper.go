@@ -161,6 +161,7 @@ func (k *keeper) proposeCompaction(now time.Time) {
 	}
 	c := state.Command{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: target}}
 	if err := s.proposeOnce(c); err == nil {
+		k.compact.warnIfEarly(k.log, now, target)
 		k.log.Debug("compaction proposed", "revision", target, "current", revision)
 	}
 }

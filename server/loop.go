@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -68,6 +69,7 @@ type outputs struct {
 	send     func([]*raftpb.Message)
 	load     func(*replica.Load)  // must not wait for the disk
 	changed  func(replica.Status) // leader, term or role changed
+	logLost  func(error)          // the WAL lacks entries that this member acknowledged
 	woke     func() bool          // streams were given events since the last call
 	watched  func() bool          // somebody waits for this member's events
 }
@@ -359,7 +361,9 @@ func (l *loop) feed(in *input) {
 	case in.check != nil:
 		l.startRead(&in.check.outcome, l.r.Read(in.check))
 	case in.message != nil:
-		if err := l.r.Step(in.message); err != nil {
+		if err := l.r.Step(in.message); errors.Is(err, replica.ErrLogLost) {
+			l.out.logLost(err)
+		} else if err != nil {
 			l.log.Debug("peer's message refused", "type", in.message.GetType(), "from", in.message.GetFrom(), "err", err)
 		}
 	case in.appended != nil:

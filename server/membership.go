@@ -37,9 +37,11 @@ const (
 
 // belonging is who belongs to the cluster, as far as this member knows, and how.
 type belonging struct {
-	learner  atomic.Bool   // this member is one
-	version  atomic.Uint32 // the cluster's; see clusterVersion
-	acquaint *acquaintance
+	learner atomic.Bool   // this member is one
+	version atomic.Uint32 // the cluster's; see clusterVersion
+	// unverified is set while the member may have lost data: it ignores raft messages then.
+	unverified atomic.Bool
+	acquaint   *acquaintance
 
 	expulsion context.Context // ends when a peer has said that this member was removed
 	expel     context.CancelFunc
@@ -65,6 +67,30 @@ func (r *roster) knows(id uint64) bool {
 
 func rosterOf(m *state.Machine) *roster {
 	return &roster{members: m.Members(), removed: m.RemovedMembers(), version: m.ClusterVersion()}
+}
+
+// self returns this member as the cluster knows it.
+func (s *Server) self() state.Member {
+	s.rosterMu.Lock()
+	defer s.rosterMu.Unlock()
+	for _, m := range s.roster.members {
+		if m.ID == s.identity.MemberID {
+			return m
+		}
+	}
+	return state.Member{ID: s.identity.MemberID, Name: s.cfg.Name}
+}
+
+// otherPeerURLs returns the peer URLs of all other members.
+func (s *Server) otherPeerURLs() (urls []string) {
+	s.rosterMu.Lock()
+	defer s.rosterMu.Unlock()
+	for _, m := range s.roster.all() {
+		if m.ID != s.identity.MemberID {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return urls
 }
 
 // changesRoster tells whether applying the commands may have changed the roster.
@@ -305,16 +331,21 @@ func peerURLs(raw []string) ([]string, error) {
 	urls := make([]string, len(raw))
 	for i, r := range raw {
 		u, err := url.Parse(strings.TrimSpace(r))
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Path != "" {
-			return nil, rpc.ErrMemberBadURLs
-		}
-		if _, _, err := net.SplitHostPort(u.Host); err != nil {
+		if err != nil || !isPeerURL(u) {
 			return nil, rpc.ErrMemberBadURLs
 		}
 		urls[i] = u.String()
 	}
 	slices.Sort(urls)
 	return urls, nil
+}
+
+func isPeerURL(u *url.URL) bool {
+	if isUnix(u) {
+		return socketPath(u) != ""
+	}
+	_, _, err := net.SplitHostPort(u.Host)
+	return err == nil && u.Path == "" && (u.Scheme == "http" || u.Scheme == "https")
 }
 
 // describeMembers answers a member that wants to join and has no id yet. It

@@ -26,6 +26,9 @@ var _ peer.Handler = peerHandler{}
 // Messages lets the reader of a leader's bulk connection write the entries to the WAL
 // itself: only further entries wait behind it. No other reader waits for the disk.
 func (h peerHandler) Messages(_ uint64, ms []*raftpb.Message, more bool) {
+	if h.s.unverified.Load() {
+		return
+	}
 	if !h.s.HasLeader() {
 		h.s.leadership.contact.Store(true)
 	}
@@ -73,6 +76,9 @@ func (h peerHandler) Call(ctx context.Context, _ uint64, method byte, body []byt
 // the replica the message that announces it: when raft asks for it to be
 // installed, it is here and durable.
 func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error {
+	if h.s.unverified.Load() {
+		return errors.New("this member is not verified yet")
+	}
 	index := m.GetSnapshot().GetMetadata().GetIndex()
 	path, err := h.s.snapshots.receive(index, r)
 	if err != nil {

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // DefaultBumpRevision is how far Restore moves the revision on: more than a
@@ -28,7 +30,8 @@ type RestoreConfig struct {
 	SkipHashCheck bool
 
 	// Name, DataDir, InitialCluster, InitialClusterToken and AdvertisePeerURLs
-	// are as in Config, with the same defaults.
+	// are as in Config, with the same defaults, except that AdvertisePeerURLs
+	// defaults to what InitialCluster says about Name.
 	Name, DataDir       string
 	InitialCluster      string
 	InitialClusterToken string
@@ -52,6 +55,11 @@ type Restored struct {
 	// Detached are keys that named a lease which does not exist. They are kept
 	// without it.
 	Detached int
+	// PeerURLs are where the other members connect to this one, separated by commas.
+	PeerURLs string
+	// LiveBytes is what the keys take of Config.QuotaBytes. HistoryBytes is what their older versions take of that and
+	// of Config.HistoryBytes.
+	LiveBytes, HistoryBytes int64
 }
 
 // Restore makes the data directory of a new member from a snapshot. DataDir
@@ -75,6 +83,9 @@ func restore(c RestoreConfig) (out Restored, err error) {
 		Name: c.Name, DataDir: c.DataDir, InitialCluster: c.InitialCluster,
 		InitialClusterToken: c.InitialClusterToken, AdvertisePeerURLs: c.AdvertisePeerURLs,
 	}.withDefaults()
+	if cluster, err := parseCluster(conf.InitialCluster); err == nil && len(conf.AdvertisePeerURLs) == 0 {
+		conf.AdvertisePeerURLs = cluster[conf.Name]
+	}
 	if len(conf.AdvertisePeerURLs) == 0 {
 		conf.AdvertisePeerURLs = conf.ListenPeerURLs
 	}
@@ -91,11 +102,7 @@ func restore(c RestoreConfig) (out Restored, err error) {
 		return out, err
 	}
 	defer func() { err = errors.Join(err, src.Close()) }()
-	if err := src.CheckVersion(); err != nil {
-		return out, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
-	}
-	conf.InitialClusterToken += restoredToken(src.About(), bump)
-	members, id, err := initialMembers(conf, conf.AdvertisePeerURLs, newPlaces(context.Background(), conf.resolver()).sameURLs)
+	plan, err := planRestore(conf, src, bump)
 	if err != nil {
 		return out, err
 	}
@@ -105,23 +112,50 @@ func restore(c RestoreConfig) (out Restored, err error) {
 		return out, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	out = Restored{
-		Name: conf.Name, DataDir: conf.DataDir, ClusterID: id.ClusterID, MemberID: id.MemberID,
-		Members: len(members), Snapshot: snapshotInfo(src.About()),
+	return plan.write(dir)
+}
+
+// restorePlan is a restore whose input has been checked.
+type restorePlan struct {
+	conf    Config
+	src     *checkpoint.Source
+	bump    int64
+	members []state.Member
+	id      wal.Identity
+}
+
+func planRestore(conf Config, src *checkpoint.Source, bump int64) (p restorePlan, err error) {
+	if err := src.CheckVersion(); err != nil {
+		return p, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
 	}
+	conf.InitialClusterToken += restoredToken(src.About(), bump)
+	p = restorePlan{conf: conf, src: src, bump: bump}
+	p.members, p.id, err = initialMembers(conf, conf.AdvertisePeerURLs, newPlaces(context.Background(), conf.resolver()).sameURLs)
+	return p, err
+}
+
+// write makes the member's directory in dir, which is locked and holds no member.
+func (p restorePlan) write(dir layout) (Restored, error) {
 	var done checkpoint.Imported
-	err = makeMember(dir, id, members, func(path string, m checkpoint.Meta) (err error) {
-		done, err = src.Import(path, checkpoint.ImportConfig{Meta: m, Members: members, Bump: bump})
-		if err != nil {
-			return err
+	var size state.Size
+	err := makeMember(dir, p.id, p.members, func(path string, m checkpoint.Meta) (err error) {
+		if done, err = p.src.Import(path, checkpoint.ImportConfig{Meta: m, Members: p.members, Bump: p.bump}); err == nil {
+			size, err = loadedSize(path)
 		}
-		return loads(path)
+		return err
 	})
 	if err != nil {
-		err = errors.Join(err, os.RemoveAll(dir.unborn()))
+		return Restored{}, errors.Join(err, os.RemoveAll(dir.unborn()))
 	}
-	out.Revision, out.CompactRevision, out.Detached = done.Revision, done.Compact, done.Detached
-	return out, err
+	if p.bump > 0 {
+		size.History = 0 // it is compacted, and removed after the first start
+	}
+	return Restored{
+		Name: p.conf.Name, DataDir: dir.root, ClusterID: p.id.ClusterID, MemberID: p.id.MemberID,
+		Members: len(p.members), Snapshot: snapshotInfo(p.src.About()), PeerURLs: strings.Join(p.conf.AdvertisePeerURLs, ","),
+		Revision: done.Revision, CompactRevision: done.Compact, Detached: done.Detached,
+		LiveBytes: size.Live, HistoryBytes: size.History,
+	}, nil
 }
 
 // restoredToken tells apart what is restored, and how.
@@ -157,12 +191,22 @@ func claimEmptyDir(l layout) (*os.File, error) {
 	return lock, nil
 }
 
-// loads checks that a member will be able to start on a checkpoint.
-func loads(path string) error {
+// loadedSize checks that a member will be able to start on a checkpoint, and returns the size of its data.
+func loadedSize(path string) (size state.Size, err error) {
 	s, err := checkpoint.Open(path)
 	if err != nil {
-		return err
+		return size, err
 	}
-	_, err = s.Load(state.Config{HistoryBytes: windowBytes})
-	return errors.Join(err, s.Close())
+	m, err := s.Load(state.Config{HistoryBytes: windowBytes})
+	if err == nil {
+		size = m.Size()
+	}
+	return size, errors.Join(err, s.Close())
+}
+
+// SpaceLimits returns the quota and the limit of history that are in force for a configuration, in bytes. A negative
+// quota is none.
+func (c Config) SpaceLimits() (quota, history int64) {
+	c = c.withDefaults()
+	return c.QuotaBytes, historyBound(c)
 }

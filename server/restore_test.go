@@ -257,7 +257,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"none", server.RestoreConfig{Snapshot: fresh(), DataDir: fresh()}, fs.ErrNotExist, ""},
 		{"not empty", server.RestoreConfig{Snapshot: file, DataDir: taken}, server.ErrForeignDataDir, "precious"},
 		{"another name", server.RestoreConfig{Snapshot: file, DataDir: fresh(), Name: "x", InitialCluster: "y=http://127.0.0.1:2380"}, nil, "does not name this member"},
-		{"another address", server.RestoreConfig{Snapshot: file, DataDir: fresh(), Name: "y", InitialCluster: "y=http://127.0.0.1:2"}, nil, "initial-advertise-peer-urls"},
+		{"another address", server.RestoreConfig{Snapshot: file, DataDir: fresh(), Name: "y", AdvertisePeerURLs: []string{"http://127.0.0.1:2380"}, InitialCluster: "y=http://127.0.0.1:2"}, nil, "initial-advertise-peer-urls"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := server.Restore(c.cfg)

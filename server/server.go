@@ -117,6 +117,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if err := refuseBesideEtcd(cfg); err != nil {
+		return nil, err
+	}
 	cfg = cfg.withDefaults()
 	s := &Server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
 	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
@@ -164,7 +167,10 @@ func (s *Server) open(ctx context.Context) (rec recovered, err error) {
 			_ = s.lock.Close()
 		}
 	}()
-	if _, serr := os.Stat(dir.member()); errors.Is(serr, os.ErrNotExist) {
+	if err := convertEtcdutlRestore(dir, s.log); err != nil {
+		return rec, err
+	}
+	if !exists(dir.member()) {
 		if err := s.birth(ctx, dir); err != nil {
 			return rec, err
 		}
@@ -172,10 +178,10 @@ func (s *Server) open(ctx context.Context) (rec recovered, err error) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
 	}
 	if rec, err = s.recoverMember(dir); err != nil {
-		return rec, explained(dir, err)
+		return rec, explained(dir, explainEtcdDir(dir, err))
 	}
 	s.snapshots = &snapshots{dir: dir.received()}
-	if err := errors.Join(s.settle(&rec), s.snapshots.clean()); err != nil {
+	if err := errors.Join(s.settle(dir, &rec), s.snapshots.clean()); err != nil {
 		return rec, errors.Join(err, rec.close())
 	}
 	return rec, nil
@@ -231,13 +237,15 @@ func (s *Server) assemble(rec recovered) error {
 	s.walReader = s.newWALReader(rec.log)
 	s.loop = newLoop(r, outputs{
 		appender: s.appender, applier: s.applier, store: s.store,
-		send: s.peers.Send, load: s.walReader.inbox.put, changed: s.leaderChanged,
+		send: s.peers.Send, load: s.walReader.inbox.put, changed: s.leaderChanged, logLost: s.logLost,
 		watched: func() bool { return s.hub.Stats().Watchers > 0 }, woke: func() bool { return s.hub.Woke() },
 	}, s.cfg.HeartbeatInterval/ticksPerHeartbeat, s.log)
 	s.loop.slowAfter = s.cfg.Checks.slowDisk
 	s.loop.patience = uint64(s.requestTimeout / s.loop.tick)
 	s.loop.suspect = suspicion{alive: s.alive}
 	s.publishInitial(rec.machine)
+	s.unverified.Store(rec.isFirstStart())
+	s.logSettings(rec.machine)
 	if err := s.registerServices(); err != nil {
 		return err
 	}
@@ -305,9 +313,10 @@ func (s *Server) run() {
 	s.workers.Go(func() { s.watchDisk(s.halt) })
 	s.workers.Go(func() { s.probe(s.halt) })
 	s.workers.Go(func() { s.join() })
+	s.workers.Go(s.checkFirstStart)
 	s.workers.Go(func() { s.acquaint.run(s.halt) })
-	for _, l := range s.listeners.peer {
-		s.workers.Go(func() { s.servePeers(l) })
+	for i, l := range s.listeners.peer {
+		s.workers.Go(func() { s.servePeers(l, s.cfg.ListenPeerURLs[i]) })
 	}
 	for _, l := range s.listeners.client {
 		s.workers.Go(func() { s.serve(s.front.clients, l) })
@@ -331,8 +340,12 @@ func (s *Server) serve(f *front.Server, l net.Listener) {
 	}
 }
 
-func (s *Server) servePeers(l net.Listener) {
-	if err := s.peers.Serve(l); err != nil {
+func (s *Server) servePeers(l net.Listener, url string) {
+	serve := s.peers.ServePlain
+	if isSecure(url) {
+		serve = s.peers.Serve
+	}
+	if err := serve(l); err != nil {
 		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
 	}
 }

@@ -125,7 +125,8 @@ type Membership struct {
 	// MaxLearners bounds the learners of the cluster. Default 1.
 	MaxLearners int
 	// ForceNewCluster makes this member the only one of its cluster, keeping
-	// its data: the last resort when a majority is lost for good.
+	// its data: the last resort when a majority is lost for good. Like Restore,
+	// it adds DefaultBumpRevision to the revision and compacts all history.
 	ForceNewCluster bool
 	// MaxClusterVersion keeps the cluster's version from rising above it, so that
 	// members can still be rolled back to a build that supports no higher one.

@@ -25,8 +25,8 @@ func isUnix(u *url.URL) bool { return u.Scheme == schemeUnix || u.Scheme == sche
 // a host and a port.
 func socketPath(u *url.URL) string { return u.Host + u.Path + u.Opaque }
 
-// checkClientURL checks a URL at which clients connect.
-func checkClientURL(raw string) error {
+// checkListenURL checks a URL at which clients or members connect.
+func checkListenURL(raw string) error {
 	u, err := url.Parse(raw)
 	if err != nil || !isUnix(u) {
 		return checkURL(raw)
@@ -105,7 +105,7 @@ func (c Config) checkClientURLs() error {
 			return fmt.Errorf("%s takes at most %d addresses", list.field, listenersMax)
 		}
 		for _, u := range list.urls {
-			if err := checkClientURL(u); err != nil {
+			if err := checkListenURL(u); err != nil {
 				return fmt.Errorf("%s: %w", list.field, err)
 			}
 		}

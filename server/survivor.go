@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"os"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -40,10 +41,16 @@ func (s *Server) survive(rec *recovered) error {
 	}})
 	conf := replica.ConfState(m.Voters())
 	changes := m.TakeChanges()
-	if err := rec.checkpoint.Save(changes, conf); err != nil {
+	// The lost members may have issued higher revisions, as fencing tokens among others.
+	changes.Revision += DefaultBumpRevision
+	changes.Compact = changes.Revision
+	err := rec.checkpoint.Save(changes, conf)
+	if err != nil {
 		return err
 	}
-	m.Archived(changes.Revision)
+	if rec.machine, err = rec.checkpoint.Load(s.stateConfig()); err != nil {
+		return err
+	}
 	hs := &raftpb.HardState{Term: &term, Vote: new(uint64(0)), Commit: &index}
 	base := wal.Base{Index: index, Term: term}
 	if err := rec.log.Append(wal.Batch{Reset: &base, HardState: hs}, true); err != nil {
@@ -54,16 +61,23 @@ func (s *Server) survive(rec *recovered) error {
 		Snapshot:  replica.Snapshot{Index: index, Term: term, ConfState: conf},
 		BaseIndex: index, BaseTerm: term, HardState: hs,
 	}
-	s.log.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start", "members removed", len(m.RemovedMembers()))
+	s.log.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start",
+		"members removed", len(m.RemovedMembers()), "revision", changes.Revision)
 	return nil
 }
 
 // settle looks at what was recovered before anything runs on it.
-func (s *Server) settle(rec *recovered) error {
+func (s *Server) settle(dir layout, rec *recovered) error {
 	if s.cfg.Membership.ForceNewCluster {
 		if err := s.survive(rec); err != nil {
 			return fmt.Errorf("force new cluster: %w", err)
 		}
+		if err := os.RemoveAll(dir.lostMarker()); err != nil { // the member owes the others nothing any more
+			return err
+		}
+	}
+	if err := checkLostMarker(dir); err != nil {
+		return err
 	}
 	for _, id := range rec.machine.RemovedMembers() {
 		if id == rec.identity.MemberID {

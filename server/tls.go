@@ -104,9 +104,6 @@ func (c Config) checkSafety() error {
 			return fmt.Errorf("%s: %s needs a certificate: set %scert-file and %skey-file, or %s", each.list, each.urls[i], s.Flag, s.Flag, each.auto)
 		}
 	}
-	if secured := slices.ContainsFunc(c.ListenPeerURLs, isSecure); secured && slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !isSecure(u) }) {
-		return errors.New("listen-peer-urls has both http and https: members that are to be trusted must all come by https")
-	}
 	for _, each := range []struct {
 		urls     []string
 		settings secure.Settings
@@ -141,7 +138,11 @@ func (s *Server) secureIt() error {
 		if settings.CertFile != "" && settings.Auto.Dir != "" {
 			s.log.Warn("a certificate is given: no other one is made", "ignored", settings.Flag+"auto-tls")
 		}
+		settings.Logger = s.log
 		if !slices.ContainsFunc(each.urls, isSecure) {
+			if settings.Flag == flagsOfMembers {
+				s.secureDialing(settings)
+			}
 			continue
 		}
 		for _, u := range each.urls {
@@ -149,7 +150,6 @@ func (s *Server) secureIt() error {
 				s.log.Warn("the URL is not for TLS: its connections do not use the certificate, and are not asked for one", "url", u)
 			}
 		}
-		settings.Logger = s.log
 		p, err := secure.New(settings)
 		if err != nil {
 			return err
@@ -157,6 +157,17 @@ func (s *Server) secureIt() error {
 		*each.policy = p
 	}
 	return nil
+}
+
+// secureDialing lets a member that listens without TLS connect to members that have switched to it. The member may never
+// need the certificate, so one that cannot be used does not stop it.
+func (s *Server) secureDialing(settings secure.Settings) {
+	p, err := secure.New(settings)
+	if err != nil {
+		s.log.Warn("cannot connect to members that use TLS", "err", err)
+		return
+	}
+	s.safety.members = p
 }
 
 // distinct returns the URLs without those of an address that is listed before,
@@ -218,7 +229,7 @@ func (s *Server) peerSecure() peer.Secure {
 			return nil, err
 		}
 		shown := t.ConnectionState().PeerCertificates
-		if len(shown) == 0 || s.cfg.PeerTLS.SkipClientSANVerification {
+		if len(shown) == 0 || s.cfg.PeerTLS.SkipClientSANVerification || c.LocalAddr().Network() == "unix" {
 			return t, nil
 		}
 		return t, secure.CheckAddress(ctx, net.DefaultResolver, shown[0], c.RemoteAddr().String())

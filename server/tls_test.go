@@ -384,9 +384,6 @@ func TestSecuritySettingsThatContradict(t *testing.T) {
 	for want, c := range map[string]server.Config{
 		"listen-client-urls: https://127.0.0.1:1 needs a certificate: set cert-file and key-file, or auto-tls":              {ListenClientURLs: []string{"https://127.0.0.1:1"}},
 		"listen-peer-urls: https://127.0.0.1:1 needs a certificate: set peer-cert-file and peer-key-file, or peer-auto-tls": {ListenPeerURLs: []string{"https://127.0.0.1:1"}},
-		"listen-peer-urls has both http and https": {
-			ListenPeerURLs: []string{"https://127.0.0.1:1", "http://127.0.0.1:2"}, PeerTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key},
-		},
 		"cert-file is set without key-file":                  {ListenClientURLs: []string{"https://127.0.0.1:1"}, ClientTLS: server.TLS{CertFile: p.Cert}},
 		"peer-key-file: none.pem: no such file or directory": {ListenPeerURLs: []string{"https://127.0.0.1:1"}, PeerTLS: server.TLS{CertFile: p.Cert, KeyFile: "none.pem"}},
 		"cipher-suites: unexpected TLS cipher suite \"X\"":   {ListenClientURLs: []string{"https://127.0.0.1:1"}, ClientTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key, CipherSuites: []string{"X"}}},

@@ -83,15 +83,16 @@ var Rules = map[string]Rule{
 	"server/internal/checkpoint": {Own: []string{"server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
 
 	// The rest of the server.
-	"server/internal/socket": {},
-	"server/internal/peer":   {Own: []string{"server/internal/socket"}, External: []string{raft, protobuf, sys}},
-	"server/internal/lease":  {External: []string{btree}},
-	"server/internal/watch":  {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
-	"server/internal/secure": {},
-	"server/internal/gate":   {Own: []string{"server/internal/socket"}},
-	"server/internal/front":  {Own: []string{"api/latchkey/v1", "server/internal/socket"}, External: []string{protobuf, grpc, xnet}},
-	"server/internal/auth":   {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
-	"server/internal/audit":  {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
+	"server/internal/etcddir": {External: []string{etcdAPI, raft, protobuf}},
+	"server/internal/socket":  {},
+	"server/internal/peer":    {Own: []string{"server/internal/socket"}, External: []string{raft, protobuf, sys}},
+	"server/internal/lease":   {External: []string{btree}},
+	"server/internal/watch":   {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
+	"server/internal/secure":  {},
+	"server/internal/gate":    {Own: []string{"server/internal/socket"}},
+	"server/internal/front":   {Own: []string{"api/latchkey/v1", "server/internal/socket"}, External: []string{protobuf, grpc, xnet}},
+	"server/internal/auth":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
+	"server/internal/audit":   {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
 	"server/internal/rpc": {
 		Own:      []string{"api/latchkey/v1", "internal/codec", "internal/codec/codecgrpc", "server/internal/auth", "server/internal/front", "server/internal/state", "server/internal/watch"},
 		External: []string{etcdAPI, protobuf, grpc, genproto},
@@ -107,7 +108,7 @@ var Rules = map[string]Rule{
 	"server": {
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
-			"server/internal/contention", "server/internal/disk", "server/internal/front", "server/internal/gate",
+			"server/internal/contention", "server/internal/disk", "server/internal/etcddir", "server/internal/front", "server/internal/gate",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},

@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
@@ -14,6 +15,7 @@ type Examined struct {
 	Revision, Compact     int64
 	Keys, Leases, Members int
 	Bytes                 int64 // of the file, as far as it is used
+	Removed               bool  // the member has been removed from its cluster
 }
 
 // Examine reads a checkpoint as Open and Load do, holds the state in it against all invariants, and changes nothing. Its
@@ -43,6 +45,7 @@ func Examine(path string) (e Examined, err error) {
 	m, err := s.Load(state.Config{})
 	if err == nil {
 		e.Keys, e.Leases, e.Members = m.Size().Keys, len(m.Leases()), len(m.Members())
+		e.Removed = slices.Contains(m.RemovedMembers(), e.MemberID)
 		if broken := m.Check(); broken != nil {
 			err = doing(damaged(broken))
 		}

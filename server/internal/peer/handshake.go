@@ -132,7 +132,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 	if err := in.Conn.SetDeadline(deadline); err != nil {
 		return err
 	}
-	if t.secure.Server != nil {
+	if in.secure {
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
 		top, err := t.secure.Server(ctx, in.link)

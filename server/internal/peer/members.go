@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"sync/atomic"
 	"time"
 )
@@ -82,25 +81,22 @@ func (t *Transport) describe(ctx context.Context, in *inbound) error {
 // Inquire asks the member at a peer URL who the members of its cluster are, without being one. It returns the cluster's
 // id and what Standing.Describe of that member says. ctx bounds it, as do two seconds.
 func Inquire(ctx context.Context, peerURL string, secure Secure) (cluster uint64, body []byte, err error) {
-	u, err := url.Parse(peerURL)
+	a, err := parseAddress(peerURL, secure)
 	if err != nil {
 		return 0, nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errOpenTimeout)
 	defer cancel()
 	var dialer net.Dialer
-	raw, err := dialer.DialContext(ctx, "tcp", u.Host)
+	raw, err := dialer.DialContext(ctx, a.network, a.host)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
 	c := newConnection(raw)
-	if u.Scheme == "https" {
-		if secure.Client == nil {
-			return 0, nil, fmt.Errorf("%s needs TLS, which is not configured", peerURL)
-		}
-		top, err := secure.Client(ctx, c.link, u.Hostname())
+	if a.secure {
+		top, err := secure.Client(ctx, c.link, a.name)
 		if err != nil {
 			return 0, nil, fmt.Errorf("secure connection: %w", err)
 		}

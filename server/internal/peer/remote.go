@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -51,13 +50,6 @@ type remote struct {
 	up    bool
 }
 
-// address is where a member may be reached.
-type address struct {
-	host   string // with the port
-	name   string // without
-	secure bool
-}
-
 func (t *Transport) newRemote(id uint64, urls []string) *remote {
 	r := &remote{
 		t:       t,
@@ -76,16 +68,10 @@ func (t *Transport) newRemote(id uint64, urls []string) *remote {
 // parseURLs returns the usable ones, or an error when there is none.
 func (t *Transport) parseURLs(urls []string) (usable []address, bad error) {
 	for _, s := range urls {
-		u, err := url.Parse(s)
-		switch {
-		case err != nil:
+		if a, err := parseAddress(s, t.secure); err != nil {
 			bad = err
-		case u.Scheme != "http" && u.Scheme != "https" || u.Port() == "":
-			bad = fmt.Errorf("peer URL %q is not of the form http://host:port", s)
-		case u.Scheme == "https" && t.secure.Client == nil:
-			bad = fmt.Errorf("peer URL %q needs TLS, which is not configured", s)
-		default:
-			usable = append(usable, address{host: u.Host, name: u.Hostname(), secure: u.Scheme == "https"})
+		} else {
+			usable = append(usable, a)
 		}
 	}
 	if len(usable) == 0 {
@@ -108,7 +94,7 @@ func (r *remote) openAt(ctx context.Context, a address, kind connectionKind) (*c
 	ctx, cancel := context.WithTimeoutCause(ctx, r.t.timing.open, errOpenTimeout)
 	defer cancel()
 	dialer := net.Dialer{Timeout: connectTimeout}
-	raw, err := dialer.DialContext(ctx, "tcp", a.host)
+	raw, err := dialer.DialContext(ctx, a.network, a.host)
 	if err != nil {
 		return nil, err
 	}

@@ -34,8 +34,9 @@ type doors struct {
 // inbound is a connection that another member opened.
 type inbound struct {
 	*connection
-	from uint64         // immutable once greeted
-	kind connectionKind // likewise; 0 before. Transport.mu protects both until then, and the next two
+	secure bool           // begins with a TLS handshake
+	from   uint64         // immutable once greeted
+	kind   connectionKind // likewise; 0 before. Transport.mu protects both until then, and the next two
 
 	order  uint64 // of its arrival
 	ousted bool   // to make room
@@ -46,7 +47,12 @@ type inbound struct {
 
 // Serve accepts connections of other members until Close, which closes l, and then returns nil. Any other end of l is
 // its error. Several listeners may be served.
-func (t *Transport) Serve(l net.Listener) error {
+func (t *Transport) Serve(l net.Listener) error { return t.acceptAll(l, t.secure.Server != nil) }
+
+// ServePlain is Serve without TLS, whatever Config.Secure says.
+func (t *Transport) ServePlain(l net.Listener) error { return t.acceptAll(l, false) }
+
+func (t *Transport) acceptAll(l net.Listener, secure bool) error {
 	defer l.Close()
 	if !t.listen(&l) {
 		return nil
@@ -58,7 +64,7 @@ func (t *Transport) Serve(l net.Listener) error {
 		switch {
 		case err == nil:
 			pause = 0
-			t.accept(c)
+			t.accept(c, secure)
 		case t.ctx.Err() != nil:
 			return nil
 		case exhausted(err):
@@ -107,8 +113,8 @@ func (t *Transport) unlisten(l *net.Listener) {
 }
 
 // accept starts the goroutine of a connection, unless there are too many.
-func (t *Transport) accept(c net.Conn) {
-	in := &inbound{connection: newConnection(c)}
+func (t *Transport) accept(c net.Conn, secure bool) {
+	in := &inbound{connection: newConnection(c), secure: secure}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {

@@ -16,6 +16,9 @@ var (
 	// ErrRefused says that a message was not given to raft: it can not come from a member that works by the rules, or
 	// nobody can be waiting for its answer.
 	ErrRefused = errors.New("replica: message refused")
+	// ErrLogLost says that the leader has an acknowledgement from this member for entries that its log does not hold. The
+	// member has lost data and must stop.
+	ErrLogLost = errors.New("acknowledged entries are missing")
 )
 
 // Replica is one member's part of the replicated log. It is owned by one loop. See the package comment.
@@ -182,6 +185,10 @@ func (r *Replica) admit(m *raftpb.Message) error {
 		return fmt.Errorf("%w: %s from %x to %x at %x", ErrRefused, m.GetType(), m.GetFrom(), m.GetTo(), r.cfg.ID)
 	}
 	switch m.GetType() {
+	case raftpb.MsgHeartbeat: // its commit index is at most what this member has acknowledged
+		if m.GetCommit() > r.last {
+			return fmt.Errorf("%w: the WAL ends at %d, but %d was acknowledged", ErrLogLost, r.last, m.GetCommit())
+		}
 	case raftpb.MsgProp:
 		return r.admitProposal(m)
 	case raftpb.MsgReadIndex:

@@ -1,0 +1,177 @@
+package server_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// requireRefusedForGood checks that member i ends for lost data, and that the next start and Examine agree.
+func requireRefusedForGood(t *testing.T, c *servertest.Cluster, i int) {
+	t.Helper()
+	m := c.Member(i)
+	requireEnds(t, m, server.ErrDataLost)
+	require.ErrorContains(t, m.Err(), "latchkey member remove")
+	c.Kill(i)
+	_, err := c.Start(i)
+	require.ErrorIs(t, err, server.ErrDataLost)
+	x := server.Examine(c.Config(i).DataDir)
+	require.Equal(t, server.DirDamaged, x.Condition)
+	require.Contains(t, x.Advice, "latchkey member remove")
+}
+
+// putOn writes through one member and returns the revision.
+func putOn(t *testing.T, m *server.Server, key string) int64 {
+	t.Helper()
+	r, err := m.Client().Put(testContext(t), key, nil)
+	require.NoError(t, err)
+	return int64(r.Revision)
+}
+
+// restoreAll stops the members and replaces their directories by a restore of the first one's data.
+func restoreAll(t *testing.T, c *servertest.Cluster) (snapshot string) {
+	t.Helper()
+	for i := range 3 {
+		c.Stop(i)
+	}
+	snapshot = filepath.Join(t.TempDir(), "snapshot.db")
+	_, err := server.Backup(c.Config(0).DataDir, snapshot)
+	require.NoError(t, err)
+	for i := range 3 {
+		restoreMember(t, c.Config(i), snapshot)
+	}
+	startTogether(t, c, 0, 1, 2)
+	return snapshot
+}
+
+func restoreMember(t *testing.T, cfg *server.Config, snapshot string) {
+	t.Helper()
+	require.NoError(t, os.RemoveAll(cfg.DataDir))
+	made, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster})
+	require.NoError(t, err)
+	require.Equal(t, cfg.ListenPeerURLs[0], made.PeerURLs)
+}
+
+func startTogether(t *testing.T, c *servertest.Cluster, members ...int) {
+	t.Helper()
+	for _, i := range members {
+		_, err := c.Start(i)
+		require.NoError(t, err)
+	}
+	for _, i := range members {
+		c.WaitReady(i)
+	}
+}
+
+func TestRolledBackMemberIsRefused(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t)
+	leader := c.Leader()
+	follower, other := (leader+1)%3, (leader+2)%3
+	dir, old := c.Config(follower).DataDir, filepath.Join(t.TempDir(), "old")
+	c.Stop(follower)
+	require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+	c.Restart(follower)
+	c.Stop(other) // so that the write needs the follower's acknowledgement
+	putOn(t, c.Member(leader), "acknowledged")
+	c.Restart(other)
+	c.Kill(follower)
+	require.NoError(t, os.RemoveAll(dir))
+	require.NoError(t, os.Rename(old, dir))
+	_, err := c.Start(follower)
+	require.NoError(t, err)
+	requireRefusedForGood(t, c, follower)
+
+	// The marked directory may be the last copy.
+	c.Kill(leader)
+	c.Kill(other)
+	c.Config(follower).Membership.ForceNewCluster = true
+	c.Restart(follower)
+}
+
+func TestEmptiedMemberIsRefusedWhenPeersAnswerLate(t *testing.T) {
+	t.Parallel()
+	for name, restored := range map[string]bool{"founded": false, "restored": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := servertest.Three(t)
+			if restored {
+				restoreAll(t, c)
+			}
+			putOn(t, c.Member(0), "k")
+			for i := range 3 {
+				c.Stop(i)
+			}
+			require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+			for _, i := range []int{2, 0} {
+				_, err := c.Start(i)
+				require.NoError(t, err)
+			}
+			requireRefusedForGood(t, c, 2)
+			require.False(t, c.Member(0).HasLeader(), "the emptied member gave no vote")
+		})
+	}
+}
+
+func TestRestoredClusterRefusesAMemberThatStartsOver(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t)
+	snapshot := restoreAll(t, c)
+	putOn(t, c.Member(0), "k")
+	putOn(t, c.Member(1), "k")
+	c.Stop(2)
+	require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+	_, err := c.Start(2)
+	require.ErrorIs(t, err, server.ErrStartedBefore)
+
+	restoreMember(t, c.Config(2), snapshot)
+	_, err = c.Start(2)
+	require.NoError(t, err)
+	requireRefusedForGood(t, c, 2)
+}
+
+func TestForceNewClusterIssuesNoRevisionTwice(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t)
+	kept := putOn(t, c.Member(2), "kept")
+	c.Stop(2)
+	var lost int64
+	for range 5 {
+		lost = putOn(t, c.Member(0), "lost")
+	}
+	c.Kill(0)
+	c.Kill(1)
+	c.Config(2).Membership.ForceNewCluster = true
+	c.Restart(2)
+	c.Kill(2)
+	c.Config(2).Membership.ForceNewCluster = false
+	c.Restart(2)
+	require.Equal(t, kept+server.DefaultBumpRevision+1, putOn(t, c.Member(2), "next"))
+
+	m := dial(t, c.Endpoints()[2])
+	r, err := m.Range(testContext(t), get("kept"))
+	require.NoError(t, err)
+	require.Equal(t, kept, r.Kvs[0].ModRevision)
+	_, err = m.Range(testContext(t), &pb.RangeRequest{Key: []byte("lost"), Revision: lost})
+	require.ErrorContains(t, err, "compacted")
+}
+
+func TestEtcdDirectoryStopsAnEmptyDefaultStart(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.MkdirAll("a.etcd/member/snap", 0o700))
+	cfg := server.Config{Name: "a", ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"}}
+	_, err := server.Start(t.Context(), cfg)
+	require.ErrorContains(t, err, "a.etcd holds data")
+	require.NoDirExists(t, "a.latchkey")
+	for _, cfg.DataDir = range []string{"a.latchkey", ""} { // once it has data, the default serves again
+		m, err := server.Start(t.Context(), cfg)
+		require.NoError(t, err)
+		m.Kill()
+	}
+}

@@ -1,0 +1,104 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/etcddir"
+)
+
+// converting is where a directory of etcdutl is while it is converted.
+func (l layout) converting() string { return filepath.Join(l.root, "member.etcdutl") }
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default
+// directory for the same name holds data. c is the configuration as given, without defaults.
+func refuseBesideEtcd(c Config) error {
+	if c.DataDir != "" || c.InitialClusterState == "existing" {
+		return nil
+	}
+	c = c.withDefaults()
+	etcd := layout{root: c.Name + ".etcd"}
+	if exists(layout{root: c.DataDir}.member()) || !exists(etcd.member()) {
+		return nil
+	}
+	cure := "take a snapshot of etcd and run `latchkey snapshot restore`"
+	if _, err := etcddir.Read(etcd.member()); err == nil || exists(etcd.lock()) {
+		cure = "start with data-dir " + etcd.root
+	}
+	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
+		etcd.root, c.DataDir, cure, c.DataDir)
+}
+
+// convertEtcdutlRestore turns a directory of `etcdutl snapshot restore` into a member's, and leaves any other alone. The
+// original is renamed first and removed last, so a start after a crash at any point finishes the conversion.
+func convertEtcdutlRestore(l layout, log *slog.Logger) error {
+	if _, err := etcddir.Read(l.member()); err == nil {
+		if err := os.Rename(l.member(), l.converting()); err != nil {
+			return err
+		}
+	}
+	if !exists(l.converting()) {
+		return nil
+	}
+	if !exists(l.member()) {
+		made, err := importEtcdutlRestore(l)
+		if err != nil {
+			err = errors.Join(err, os.Rename(l.converting(), l.member()))
+			return fmt.Errorf("convert the directory that etcdutl has restored: %w", err)
+		}
+		log.Info("converted the directory that etcdutl has restored", "keys", made.Snapshot.Keys, "revision", made.Revision,
+			"detached-keys", made.Detached)
+	}
+	return errors.Join(os.RemoveAll(l.converting()), disk.OS().SyncDir(l.root))
+}
+
+func importEtcdutlRestore(l layout) (out Restored, err error) {
+	cluster, err := etcddir.Read(l.converting())
+	if err != nil {
+		return out, err
+	}
+	src, err := openSnapshot(filepath.Join(l.converting(), "snap", "db"), false)
+	if err != nil {
+		return out, err
+	}
+	defer func() { err = errors.Join(err, src.Close()) }()
+	var initial []string
+	for _, m := range cluster.Members {
+		for _, u := range m.PeerURLs {
+			initial = append(initial, m.Name+"="+u)
+		}
+	}
+	conf := Config{
+		Name: cluster.Self.Name, DataDir: l.root, AdvertisePeerURLs: cluster.Self.PeerURLs,
+		InitialCluster: strings.Join(initial, ","), InitialClusterToken: hex(cluster.ClusterID), // which stands for etcdutl's token
+	}
+	plan, err := planRestore(conf, src, 0) // etcdutl has made the bump that was asked for
+	if err != nil {
+		return out, err
+	}
+	return plan.write(l)
+}
+
+// explainEtcdDir replaces the error of opening a directory of etcd by one that says how to move.
+func explainEtcdDir(l layout, err error) error {
+	src, serr := checkpoint.OpenSource(l.db(), false)
+	if serr != nil {
+		return err
+	}
+	if origin := src.About().Origin; src.Close() != nil || origin != checkpoint.OriginEtcd {
+		return err
+	}
+	return fmt.Errorf("%w: etcd has run on %s; take a snapshot of etcd and run `latchkey snapshot restore` with another data-dir",
+		ErrForeignDataDir, l.root)
+}
