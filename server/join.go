@@ -101,9 +101,13 @@ func askPeers(ctx context.Context, urls []string, secure peer.Secure, take func(
 	return failure
 }
 
-// inquireAll returns the first answer from urls, or why there is none.
-func (s *Server) inquireAll(ctx context.Context, urls []string) (first found, err error) {
-	err = askPeers(ctx, urls, s.peerSecure(), func(f found) bool {
+func (s *Server) inquireAll(ctx context.Context, urls []string) (found, error) {
+	return firstAnswer(ctx, urls, s.peerSecure())
+}
+
+// firstAnswer returns the first answer from urls, or why there is none.
+func firstAnswer(ctx context.Context, urls []string, secure peer.Secure) (first found, err error) {
+	err = askPeers(ctx, urls, secure, func(f found) bool {
 		first = f
 		return true
 	})

@@ -209,16 +209,21 @@ func (s *Server) guard(g *gate.Gate, open []net.Listener, urls []string) {
 	}
 }
 
+// dialTLS returns the client's side of the TLS handshake with a member.
+func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn, error) {
+	return func(ctx context.Context, c net.Conn, name string) (net.Conn, error) {
+		t := tls.Client(c, p.Client(name))
+		return t, t.HandshakeContext(ctx)
+	}
+}
+
 // peerSecure puts TLS over the connections of members.
 func (s *Server) peerSecure() peer.Secure {
 	p := s.safety.members
 	if p == nil {
 		return peer.Secure{}
 	}
-	hooks := peer.Secure{Client: func(ctx context.Context, c net.Conn, name string) (net.Conn, error) {
-		t := tls.Client(c, p.Client(name))
-		return t, t.HandshakeContext(ctx)
-	}}
+	hooks := peer.Secure{Client: dialTLS(p)}
 	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, isSecure) {
 		return hooks
 	}

@@ -19,7 +19,8 @@ func newStatusCommand(a *app) *cobra.Command {
 		Use:   "status",
 		Short: "print how each endpoint is",
 		Long: `Ask each of the endpoints how it is, and print what they say. Those that do not answer get a line on standard error,
-and make the exit code 1. With --cluster the endpoints are taken from the list of members.`,
+and make the exit code 1, as do two leaders or two cluster ids.
+With --cluster the endpoints are taken from the list of members.`,
 		Example: `  latchkey status
   latchkey status --cluster
   latchkey status --endpoints=10.0.0.1:2379,10.0.0.2:2379 --output=json`,
@@ -73,6 +74,9 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 		if err := a.print(statusAnswer(answered)); err != nil {
 			return err
 		}
+	}
+	if err := checkOneCluster(answered); err != nil {
+		return err
 	}
 	if silent := len(endpoints) - len(answered); silent > 0 {
 		return fmt.Errorf("%d of %d endpoints did not answer", silent, len(endpoints))

@@ -14,6 +14,9 @@ import (
 // configFileMax bounds a configuration file, in bytes.
 const configFileMax = 1 << 20
 
+// configMappingsMax bounds the mappings that are read, which aliases can multiply.
+const configMappingsMax = 1000
+
 // fileSections are the keys of etcd's configuration file that have keys below
 // them, by the flags that these are; a dot stands for one level more. One that is
 // "" has no effect for this kind of connection.
@@ -44,17 +47,13 @@ var fileSections = map[string]map[string]string{
 	},
 }
 
-// goneKeys are those of older releases of etcd that still stand in many files.
-var goneKeys = []string{
-	"enable-v2", "proxy", "proxy-failure-wait", "proxy-refresh-interval", "proxy-dial-timeout", "proxy-write-timeout",
-	"proxy-read-timeout",
-}
-
 // configFile collects the settings of one file.
 type configFile struct {
 	path     string
 	given    map[string]setting
 	warnings []string
+	line     int // of the key that is being read
+	mappings int // read so far
 }
 
 // readConfigFile reads YAML, or JSON, which is YAML too.
@@ -75,7 +74,7 @@ func parseConfigFile(path string, text []byte) (map[string]setting, []string, er
 	if len(document.Content) == 0 { // nothing but comments
 		return c.given, nil, nil
 	}
-	err := eachPair(document.Content[0], c.add)
+	err := c.eachPair(document.Content[0], c.add)
 	return c.given, c.warnings, err
 }
 
@@ -93,17 +92,29 @@ func readBounded(path string, most int64) (text []byte, err error) {
 	return text, err
 }
 
-// eachPair calls add with the keys and values of a mapping.
-func eachPair(n *yaml.Node, add func(key string, value *yaml.Node) error) error {
+// eachPair calls add with the keys and values of a mapping, those of merged mappings (<<) first. Keys are in lower case,
+// since etcd ignores their case.
+func (c *configFile) eachPair(n *yaml.Node, add func(key string, value *yaml.Node) error) error {
 	n = resolve(n)
 	if n.Kind != yaml.MappingNode {
 		return lineError{n.Line, errors.New("keys and values are expected here, as in: name: a")}
 	}
+	if c.mappings++; c.mappings > configMappingsMax {
+		return lineError{n.Line, errors.New("too many mappings; does an alias refer to itself?")}
+	}
+	for _, merged := range mergedInto(n) {
+		if err := c.eachPair(merged, add); err != nil {
+			return err
+		}
+	}
 	seen := make(map[string]bool)
 	for pair := range slices.Chunk(n.Content, 2) {
-		key := pair[0].Value
-		if seen[key] {
-			return lineError{pair[0].Line, fmt.Errorf("key %q is there twice", key)}
+		if pair[0].Tag == "!!merge" {
+			continue
+		}
+		key := strings.ToLower(strings.TrimSpace(pair[0].Value))
+		if c.line = pair[0].Line; seen[key] {
+			c.warn("key %q is there twice; the last value counts", key)
 		}
 		seen[key] = true
 		var inner lineError
@@ -114,6 +125,26 @@ func eachPair(n *yaml.Node, add func(key string, value *yaml.Node) error) error 
 		}
 	}
 	return nil
+}
+
+// mergedInto returns the mappings that n merges, the one that wins last.
+func mergedInto(n *yaml.Node) (merged []*yaml.Node) {
+	for pair := range slices.Chunk(n.Content, 2) {
+		switch value := resolve(pair[1]); {
+		case pair[0].Tag != "!!merge":
+		case value.Kind == yaml.SequenceNode:
+			merged = append(merged, value.Content...)
+		default:
+			merged = append(merged, value)
+		}
+	}
+	slices.Reverse(merged)
+	return merged
+}
+
+// warn adds a warning about the current line.
+func (c *configFile) warn(format string, args ...any) {
+	c.warnings = append(c.warnings, fmt.Sprintf("%s: line %d: ", c.path, c.line)+fmt.Sprintf(format, args...))
 }
 
 // lineError says where in the file an error is.
@@ -132,28 +163,32 @@ func resolve(n *yaml.Node) *yaml.Node {
 	return n
 }
 
+func isEmpty(n *yaml.Node) bool {
+	return n.Kind == yaml.ScalarNode && n.Value == "" || n.Tag == "!!null"
+}
+
 // add takes a key at the top of the file.
 func (c *configFile) add(key string, value *yaml.Node) error {
-	if value.Kind == yaml.ScalarNode && value.Value == "" || value.Tag == "!!null" {
+	if isEmpty(value) {
 		return nil // as if it was not there
 	}
 	if section, ok := fileSections[key]; ok {
 		return c.addBelow(key, "", section, value)
 	}
-	if slices.Contains(goneKeys, key) {
-		c.warnings = append(c.warnings, fmt.Sprintf("%s: %s has no effect: etcd has dropped its v2 API, and so its proxy", c.path, key))
-		return nil
-	}
 	if f, ok := findFlag(key); !ok || forCommandLine(f.name) {
-		return unknownKey(key, fileKeys(), "")
+		c.unknownKey(key, fileKeys(), "")
+		return nil
 	}
 	return c.set(key, key, value)
 }
 
 // addBelow takes the keys below one of a section.
 func (c *configFile) addBelow(key, prefix string, section map[string]string, value *yaml.Node) error {
-	return eachPair(value, func(below string, value *yaml.Node) error {
+	return c.eachPair(value, func(below string, value *yaml.Node) error {
 		path := prefix + below
+		if isEmpty(value) {
+			return nil
+		}
 		if flag, ok := section[path]; ok {
 			return c.set(flag, key+"."+path, value)
 		}
@@ -166,7 +201,9 @@ func (c *configFile) addBelow(key, prefix string, section map[string]string, val
 				near = append(near, last)
 			}
 		}
-		return unknownKey(below, near, strings.TrimSuffix(key+"."+prefix, "."))
+		slices.Sort(near)
+		c.unknownKey(below, near, strings.TrimSuffix(key+"."+prefix, "."))
+		return nil
 	})
 }
 
@@ -189,29 +226,30 @@ func forCommandLine(name string) bool {
 	return name == "config-file" || name == "help" || name == "version"
 }
 
-func unknownKey(key string, candidates []string, section string) error {
-	where := ""
+// unknownKey warns about a key that is no setting. etcd ignores such keys, so files keep those of its older releases.
+func (c *configFile) unknownKey(key string, candidates []string, section string) {
+	where, hint := "", ""
 	if section != "" {
 		where = " in " + section
 	}
-	near, ok := nearest(strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "experimental-"), candidates)
-	if ok {
-		return fmt.Errorf("unknown key %q%s, did you mean %q?", key, where, near)
+	if near, ok := nearest(strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "experimental-"), candidates); ok {
+		hint = fmt.Sprintf(", did you mean %q?", near)
 	}
-	return fmt.Errorf("unknown key %q%s: the keys are the names of the flags", key, where)
+	c.warn("unknown key %q%s has no effect%s", key, where, hint)
 }
 
 // set stores the value of a flag as its text. A list is the same as one text
 // with commas, and a whole number is nanoseconds where a flag has a duration.
 func (c *configFile) set(flag, key string, value *yaml.Node) error {
 	var parts []string
+	f, _ := findFlag(flag)
 	switch value.Kind {
 	case yaml.ScalarNode:
-		parts = []string{value.Value}
+		parts = []string{flagText(f, value)}
 	case yaml.SequenceNode:
 		for _, item := range value.Content {
 			item = resolve(item)
-			if item.Kind != yaml.ScalarNode || strings.Contains(item.Value, ",") {
+			if item.Kind != yaml.ScalarNode {
 				return fmt.Errorf("%s is not a list of texts", key)
 			}
 			parts = append(parts, item.Value)
@@ -225,11 +263,8 @@ func (c *configFile) set(flag, key string, value *yaml.Node) error {
 		c.warnings = append(c.warnings, source+" has no effect: it is about connections that members open to each other")
 		return nil
 	}
-	if value.Tag == "!!null" || text == "" {
+	if text == "" {
 		return nil
-	}
-	if f, _ := findFlag(flag); f.value == "DURATION" && value.Tag == "!!int" {
-		text += "ns"
 	}
 	c.given[flag] = setting{source, text}
 	return nil

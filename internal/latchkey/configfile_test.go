@@ -79,7 +79,6 @@ socket-options: {reuse-address: true}
 	require.Equal(t, []string{"stderr", "stdout"}, o.logOutput)
 	require.Equal(t, []string{
 		path + " is all that counts, without effect: --name, ETCD_DATA_DIR",
-		path + ": proxy has no effect: etcd has dropped its v2 API, and so its proxy",
 		path + ": snapshot-count has no effect: a checkpoint is written every second, whatever the number of entries",
 		"cert-file or auto-tls is set, but no address for clients begins with https: they are served without TLS",
 	}, o.warnings)
@@ -118,22 +117,62 @@ discovery-config:
 	}, o.config.Membership.Discovery)
 }
 
+// Files that etcd starts with give the settings that etcd would use, and a warning for each key without effect.
+func TestConfigFileThatEtcdTakes(t *testing.T) {
+	type config = server.Config
+	for _, tt := range []struct {
+		text    string
+		want    config
+		warning string
+	}{
+		{"enable-pprof: yes\nstrict-reconfig-check: Off", config{Web: server.Web{Pprof: true}, Membership: server.Membership{LooseReconfigCheck: true}}, ""},
+		{"name: on", config{Name: "on"}, ""},
+		{"quota-backend-bytes: 8.589934592e+09", config{QuotaBytes: 8 << 30}, ""},
+		{"quota-backend-bytes: 8_589_934_592", config{QuotaBytes: 8 << 30}, ""},
+		{"quota-backend-bytes: 0x200000000", config{QuotaBytes: 8 << 30}, ""},
+		{"watch-progress-notify-interval: 5e+09\nelection-timeout: 1000.0", config{WatchProgressInterval: 5 * time.Second, ElectionTimeout: time.Second}, ""},
+		{"log-level: INFO\nproxy: off\nclient-transport-security:\n  ca-file:", config{}, ""},
+		{"\ufeffName: a\r\nDATA-DIR: d \r\n", config{Name: "a", DataDir: "d"}, ""},
+		{"max-concurrent-streams: 3000000000", config{}, ""},
+		{"base: &b {name: a, data-dir: d}\nname: b\n<<: *b", config{Name: "b", DataDir: "d"}, `line 1: unknown key "base" has no effect`},
+		{"name: a\nname: b", config{Name: "b"}, `line 2: key "name" is there twice; the last value counts`},
+		{"name: a\ndata_dir: d", config{Name: "a"}, `line 2: unknown key "data_dir" has no effect, did you mean "data-dir"?`},
+		{"debug: false", config{}, `line 1: unknown key "debug" has no effect`},
+		{"config-file: x", config{}, `line 1: unknown key "config-file" has no effect`},
+		{"experimental-corrupt-check-time: 1", config{}, `has no effect, did you mean "corrupt-check-time"?`},
+		{"client-transport-security:\n  cert-fil: x", config{}, `line 2: unknown key "cert-fil" in client-transport-security has no effect, did you mean "cert-file"?`},
+		{"discovery-config:\n  client:\n    secure: {cacrt: x}", config{}, `line 3: unknown key "cacrt" in discovery-config.client.secure has no effect`},
+		{"discovery: http://127.0.0.1:1/token", config{}, "discovery has no effect: etcd has dropped discovery by its v2 API"},
+		{"discovery-fallback: proxy", config{}, "discovery-fallback proxy has no effect"},
+		{"grpc-keepalive-min-time: 0", config{}, `grpc-keepalive-min-time "0ns" has no effect: the default, 1s, applies`},
+		{"max-concurrent-streams: 0", config{}, "the default, 1024, applies"},
+		{"bcrypt-cost: 99", config{}, "the default, 10, applies"},
+		{"grpc-keepalive-interval: -1", config{}, "grpc-keepalive-interval has no effect"},
+		{
+			"auto-compaction-mode: revision\nauto-compaction-retention: 5m", config{AutoCompactionMode: "revision", AutoCompactionRetention: "0"},
+			"auto-compaction-retention 5m has no effect",
+		},
+	} {
+		o, err := parseServer([]string{"--config-file=" + writeFile(t, tt.text)}, nil)
+		require.NoError(t, err, tt.text)
+		require.Equal(t, tt.want, o.config, tt.text)
+		if tt.warning == "" {
+			require.Empty(t, o.warnings, tt.text)
+			continue
+		}
+		require.Len(t, o.warnings, 1, tt.text)
+		require.Contains(t, o.warnings[0], tt.warning)
+	}
+	_, err := parseServer([]string{"--config-file=" + writeFile(t, "quota-backend-bytes: 1.5")}, nil)
+	require.ErrorContains(t, err, `quota-backend-bytes "1.5": is not a whole number`)
+}
+
 func TestConfigFileErrors(t *testing.T) {
 	tests := []struct{ text, want string }{
-		{"nmae: a", `line 1: unknown key "nmae", did you mean "name"?`},
-		{"name: a\ndata_dir: d", `line 2: unknown key "data_dir", did you mean "data-dir"?`},
-		{"colour: red", `line 1: unknown key "colour": the keys are the names of the flags`},
-		{"experimental-corrupt-check-time: 1", `line 1: unknown key "experimental-corrupt-check-time", did you mean "corrupt-check-time"?`},
-		{"config-file: x", `line 1: unknown key "config-file"`},
-		{"client_transport-security: {}", `line 1: unknown key "client_transport-security", did you mean "client-transport-security"?`},
-		{"client-transport-security:\n  cert: x", `line 2: unknown key "cert" in client-transport-security: the keys are the names of the flags`},
-		{"client-transport-security:\n  cert-fil: x", `line 2: unknown key "cert-fil" in client-transport-security, did you mean "cert-file"?`},
 		{"peer-transport-security: yes", `line 1: keys and values are expected here, as in: name: a`},
-		{"discovery-config: {tokn: x}", `line 1: unknown key "tokn" in discovery-config, did you mean "token"?`},
-		{"discovery-config:\n  client:\n    secure: {cacrt: x}", `line 3: unknown key "cacrt" in discovery-config.client.secure, did you mean "cacert"?`},
 		{"name: [[a]]", `line 1: name is not a list of texts`},
 		{"name: {a: b}", `line 1: name has no keys below it`},
-		{"name: a\nname: b", `line 2: key "name" is there twice`},
+		{"&a {<<: *a}", `line 1: too many mappings`},
 		{"- a", `line 1: keys and values are expected here, as in: name: a`},
 		{"name: 'a", `yaml: found unexpected end of stream`},
 		{strings.Repeat("#", configFileMax+1), "is larger than 1048576 bytes"},

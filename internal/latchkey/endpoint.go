@@ -40,7 +40,8 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 		Use:   "health",
 		Short: "tell whether each endpoint serves",
 		Long: `Read a key from each endpoint, linearizably: that takes a member that serves, a leader and a majority. The exit code is
-0 if all of them answer, and 1 otherwise. A cluster that wants to know the user first is well, too.`,
+0 if all of them answer and agree on the cluster id and the leader, and 1 otherwise.
+A cluster that wants to know the user first is well, too.`,
 		Example: "  latchkey health\n  latchkey health --cluster --timeout=2s --output=json",
 		Args:    exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -51,6 +52,9 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 			}
 			checks := a.checkHealth(c.Context(), a.endpoints, alarms)
 			if err := a.print(healthAnswer(checks)); err != nil {
+				return err
+			}
+			if err := checkOneCluster(statusesOf(checks...)); err != nil {
 				return err
 			}
 			if sick := unhealthy(checks); sick > 0 {
@@ -67,6 +71,7 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 type healthCheck struct {
 	endpoint string
 	took     time.Duration
+	status   client.Status // zero if the endpoint did not tell
 	err      error
 }
 
@@ -79,29 +84,30 @@ func (a *app) checkHealth(ctx context.Context, endpoints []string, alarms bool) 
 	var asking sync.WaitGroup
 	for i, endpoint := range endpoints {
 		asking.Go(func() {
-			begin := time.Now()
-			checks[i] = healthCheck{endpoint: endpoint, err: a.checkEndpoint(ctx, endpoint, alarms)}
-			checks[i].took = time.Since(begin)
+			checks[i] = a.checkEndpoint(ctx, endpoint, alarms, len(endpoints) > 1)
 		})
 	}
 	asking.Wait()
 	return checks
 }
 
-func (a *app) checkEndpoint(ctx context.Context, endpoint string, alarms bool) error {
+// checkEndpoint reads from one endpoint. It also asks for the status if alarms count, or if the caller compares endpoints.
+func (a *app) checkEndpoint(ctx context.Context, endpoint string, alarms, compared bool) healthCheck {
 	alone := *a
 	alone.endpoints = []string{endpoint}
-	return alone.withClient(func(cl *client.Client) error {
-		_, err := cl.Get(ctx, healthKey)
-		if err != nil || !alarms {
+	check, begin := healthCheck{endpoint: endpoint}, time.Now()
+	check.err = alone.withClient(func(cl *client.Client) (err error) {
+		if _, err = cl.Get(ctx, healthKey); wellRefused(err) != nil || !alarms && !compared {
 			return wellRefused(err)
 		}
-		status, err := cl.Status(ctx, endpoint)
-		if err == nil && len(status.Errors) > 0 {
-			return errors.New(strings.Join(status.Errors, "; "))
+		check.status, err = cl.Status(ctx, endpoint)
+		if alarms && len(check.status.Errors) > 0 {
+			return errors.New(strings.Join(check.status.Errors, "; "))
 		}
 		return wellRefused(err)
 	})
+	check.took = time.Since(begin)
+	return check
 }
 
 // wellRefused returns nil for what only a member that serves says.
@@ -187,6 +193,9 @@ func (a *app) clusterHealth(ctx context.Context, members []client.Member) error 
 	if err := a.print(clusterHealthAnswer(states)); err != nil {
 		return err
 	}
+	if err := splitOf(states); err != nil {
+		return err
+	}
 	if verdict := verdictOf(states); verdict != "healthy" {
 		return fmt.Errorf("cluster is %s", verdict)
 	}
@@ -206,6 +215,15 @@ func (a *app) checkMember(ctx context.Context, m client.Member) healthCheck {
 	return checks[0]
 }
 
+// splitOf is checkOneCluster for the members that answered.
+func splitOf(states []memberHealth) error {
+	var statuses []client.Status
+	for _, s := range states {
+		statuses = append(statuses, statusesOf(s.check)...)
+	}
+	return checkOneCluster(statuses)
+}
+
 // verdictOf judges the cluster by its members. Learners do not count for a majority.
 func verdictOf(states []memberHealth) string {
 	voters, well, sick := 0, 0, 0
@@ -221,6 +239,8 @@ func verdictOf(states []memberHealth) string {
 		}
 	}
 	switch {
+	case splitOf(states) != nil:
+		return "unhealthy"
 	case sick == 0:
 		return "healthy"
 	case 2*well > voters:

@@ -75,7 +75,7 @@ func TestFlagsThatAreRefused(t *testing.T) {
 		{"--discovery=http://x/token", "--discovery is not supported: etcd has dropped discovery by its v2 API: use discovery-token and discovery-endpoints"},
 		{"--discovery-proxy=http://x", "--discovery-proxy is not supported: etcd has dropped discovery by its v2 API: use discovery-token and discovery-endpoints"},
 		{"--discovery-srv-name=x", "discovery-srv-name is set without discovery-srv"},
-		{"--discovery-fallback=proxy", `--discovery-fallback "proxy": can only be exit, as there is no proxy any more`},
+		{"--discovery-fallback=wait", `--discovery-fallback "wait": is not exit or proxy`},
 		{"--snapshot-count=many", `--snapshot-count "many": is not a whole number`},
 		{"--raft-read-timeout=5", `--raft-read-timeout "5": is not a duration such as 10m`},
 		{"--pre-vote=perhaps", `--pre-vote "perhaps": is not true or false`},
@@ -88,7 +88,7 @@ func TestFlagsThatAreRefused(t *testing.T) {
 		{"--metrics=all", `--metrics "all": is not basic or extensive`},
 		{"--tls-min-version=1.2", `--tls-min-version "1.2": is not TLS1.2 or TLS1.3`},
 		{"--auth-token-ttl=-1", `--auth-token-ttl "-1": is not a number of seconds, nor a duration such as 5m`},
-		{"--max-concurrent-streams=0", `--max-concurrent-streams "0": is not a whole number above 0`},
+		{"--max-concurrent-streams=-1", `--max-concurrent-streams "-1": is not a whole number above 0`},
 		{"--experimental-corrupt-check-time=1s", "unknown flag --experimental-corrupt-check-time, did you mean --corrupt-check-time?"},
 	}
 	for _, tt := range tests {

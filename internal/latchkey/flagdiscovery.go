@@ -58,9 +58,13 @@ func setDiscoveryUser(o *serverOptions, value string) error {
 	return nil
 }
 
-func setDiscoveryFallback(_ *serverOptions, value string) error {
-	if value != "exit" {
-		return errors.New("can only be exit, as there is no proxy any more")
+func setDiscoveryFallback(o *serverOptions, value string) error {
+	switch value {
+	case "exit":
+	case "proxy":
+		o.warnings = append(o.warnings, "discovery-fallback proxy has no effect: a member exits when discovery fails")
+	default:
+		return errors.New("is not exit or proxy")
 	}
 	return nil
 }

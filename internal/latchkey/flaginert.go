@@ -8,6 +8,7 @@ const (
 	sinceCheckpoint = "no request waits for the checkpoint, which is written in the background"
 	sinceNoTracing  = "no tracing is built in"
 	sinceRotation   = "let the journal or logrotate (with copytruncate) rotate it"
+	sinceTCPProxy   = "the proxy forwards connections, not requests"
 	sinceOld        = "etcd ignores it as well"
 )
 
@@ -31,7 +32,7 @@ var inertFlags = []flagGroup{
 		{"compaction-batch-limit", "N", "", "compaction works in short slices by itself", nil},
 		{"compaction-sleep-interval", "DURATION", "", "compaction works in short slices by itself", nil},
 		{"compact-hash-check-time", "DURATION", "", "members always compare a hash of their whole state", nil},
-		{"downgrade-check-time", "DURATION", "", "the data has had one format so far", nil},
+		{"downgrade-check-time", "DURATION", "", "the cluster version never falls; see max-cluster-version", nil},
 		{"initial-election-tick-advance", "", "", "elections are short, none is hurried", nil},
 		{"pre-vote", "", "true", "a pre-vote always comes first", nil},
 		{"raft-read-timeout", "DURATION", "", "connections between members have their own deadlines", nil},
@@ -41,6 +42,8 @@ var inertFlags = []flagGroup{
 		{"socket-reuse-address", "", "true", "the option is always set", nil},
 		{"socket-reuse-port", "", "false", "an address has one listener", nil},
 		{"unsafe-no-fsync", "", "false", "the log is always synced before a write is acknowledged", nil},
+		{"proxy-read-timeout", "N", "0", sinceTCPProxy, nil},
+		{"proxy-write-timeout", "N", "0", sinceTCPProxy, nil},
 		{"v2-deprecation", "TEXT", "", "there is no v2 store", nil},
 		{"warning-apply-duration", "DURATION", "", "slow requests are in the metrics, not in the log", nil},
 		{"warning-unary-request-duration", "DURATION", "", "slow requests are in the metrics, not in the log", nil},

@@ -71,7 +71,7 @@ var securityFlags = []flagGroup{
 		{"auth-token-ttl", "SECONDS", "300", "how long a simple token lives without being used",
 			into(parseSeconds, func(c *server.Config) *time.Duration { return &c.Auth.TokenTTL })},
 		{"bcrypt-cost", "N", "10", "what hashing a password costs, 4 to 31",
-			into(parsePositive, func(c *server.Config) *int { return &c.Auth.BcryptCost })},
+			into(parseBcryptCost, func(c *server.Config) *int { return &c.Auth.BcryptCost })},
 	}},
 }
 

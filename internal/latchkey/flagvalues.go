@@ -93,10 +93,18 @@ func parsePositive(v string) (int, error) {
 // parseStreams reads etcd's word for "no bound", the largest number that its
 // flag holds, as our default: there is a bound always.
 func parseStreams(v string) (int, error) {
-	if n, err := strconv.ParseUint(v, 10, 32); err == nil && n == math.MaxUint32 {
+	if n, err := strconv.ParseUint(v, 10, 32); err == nil && n > math.MaxInt32 {
 		return 0, nil
 	}
 	return parsePositive(v)
+}
+
+func parseBcryptCost(v string) (int, error) {
+	n, err := parsePositive(v)
+	if err != nil || n < 4 || n > 31 {
+		return 0, errors.New("is not a whole number from 4 to 31")
+	}
+	return n, nil
 }
 
 func parseSwitch(v string) (bool, error) {
@@ -123,7 +131,7 @@ func parseTLSVersion(v string) (string, error) {
 
 // parseMetrics says whether the metrics are the extensive ones.
 func parseMetrics(v string) (bool, error) {
-	switch v {
+	switch strings.ToLower(v) {
 	case "basic":
 		return false, nil
 	case "extensive":
@@ -134,12 +142,12 @@ func parseMetrics(v string) (bool, error) {
 
 // setLevel also takes etcd's levels above error, which mean the same here.
 func setLevel(o *serverOptions, v string) error {
-	switch v {
+	switch strings.ToLower(v) {
 	case "debug":
 		o.logLevel = slog.LevelDebug
 	case "info":
 		o.logLevel = slog.LevelInfo
-	case "warn":
+	case "warn", "warning":
 		o.logLevel = slog.LevelWarn
 	case "error", "dpanic", "panic", "fatal":
 		o.logLevel = slog.LevelError
@@ -151,7 +159,7 @@ func setLevel(o *serverOptions, v string) error {
 
 // setFormat also takes etcd's word for text.
 func setFormat(o *serverOptions, v string) error {
-	switch v {
+	switch strings.ToLower(v) {
 	case "text", "console":
 		o.logFormat = "text"
 	case "json":

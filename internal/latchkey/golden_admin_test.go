@@ -13,7 +13,7 @@ import (
 func TestOutputOfAdministration(t *testing.T) {
 	sick := errors.New("get at 10.0.0.2:2379: unavailable")
 	checks := []healthCheck{
-		{"10.0.0.1:2379", 1234567 * time.Nanosecond, nil}, {"10.0.0.2:2379", 5 * time.Second, sick},
+		{endpoint: "10.0.0.1:2379", took: 1234567 * time.Nanosecond}, {endpoint: "10.0.0.2:2379", took: 5 * time.Second, err: sick},
 	}
 	members := []memberHealth{
 		{client.Member{ID: 0x8e9e05c52164694d, Name: "a"}, checks[0]},

@@ -20,7 +20,7 @@ var groups = []struct {
 	{"Cluster:", []string{
 		"status", "health", "cluster-health", "endpoint", "member", "move-leader", "alarm", "compact", "defrag",
 	}},
-	{"A member and its data:", []string{"server", "snapshot", "backup", "doctor"}},
+	{"A member and its data:", []string{"server", "gateway", "snapshot", "backup", "doctor"}},
 }
 
 // groupCommands puts the commands that root has under their headings.

@@ -82,7 +82,7 @@ func newRoot(a *app) *cobra.Command {
 		newStatusCommand(a), newHealthCommand(a, false), newClusterHealthCommand(a), newEndpointCommand(a),
 		newMemberCommand(a), newMoveLeaderCommand(a), newUserCommand(a), newRoleCommand(a), newAuthCommand(a), newAlarmCommand(a),
 		newCompactCommand(a), newDefragCommand(a),
-		newProxyCommand("gateway"), newProxyCommand("grpc-proxy"),
+		newGatewayCommand(a), newGRPCProxyCommand(),
 		newSnapshotCommand(a), newBackupCommand(a), newDoctorCommand(a),
 	)
 	groupCommands(root)

@@ -67,7 +67,10 @@ func TestWrongUse(t *testing.T) {
 		{"role grant-permission r read", "latchkey role grant-permission takes 3 or 4 arguments, not 2: latchkey role grant-permission ROLE read|write|readwrite KEY [END] [flags]"},
 		{"server --nmae=a", "unknown flag --nmae, did you mean --name?"},
 		{"--nmae=a", "unknown flag --nmae, did you mean --name?"},
-		{"gateway start --endpoints=a:1", "latchkey has no gateway: clients connect to the members themselves, or through any TCP load balancer"},
+		{"grpc-proxy start", "latchkey has no grpc-proxy: clients connect to the members themselves, or through latchkey gateway start"},
+		{"gateway start --listen-addr=127.0.0.1:0 --endpoints=a", `endpoint "a" is not host:port or a URL such as http://10.0.0.1:2379`},
+		{"server --proxy=on", "proxy: initial-cluster names no member"},
+		{"server --proxy=readonly", `--proxy "readonly": cannot be enforced by a TCP proxy: use on, and a user that may only read`},
 		{"-endpoints=a:1 get k", "--endpoints belongs behind a client command, as in: latchkey get --endpoints=... KEY"},
 	}
 	for _, tt := range tests {
@@ -130,7 +133,7 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			require.NotEmpty(t, f.Usage, "%s --%s", c.CommandPath(), f.Name)
 		})
-		if c.Runnable() && !c.HasSubCommands() && c.Flags().Lookup("endpoints") != nil {
+		if c.Runnable() && !c.HasSubCommands() && c.Flags().Lookup("endpoints") != nil && c.Parent().Name() != "gateway" {
 			require.NotNil(t, c.Flags().Lookup("output"), c.CommandPath())
 		}
 	})

@@ -63,16 +63,16 @@ func newServerCommand(a *app) *cobra.Command {
 	return c
 }
 
-// newProxyCommand is for etcd's two proxies, which are not part of this.
-func newProxyCommand(name string) *cobra.Command {
+// newGRPCProxyCommand tells users of etcd's caching proxy what to use.
+func newGRPCProxyCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:                name,
-		Short:              "one of etcd's proxies, which latchkey does not have",
-		Example:            "  latchkey server",
+		Use:                "grpc-proxy",
+		Short:              "etcd's caching proxy, which latchkey does not have",
+		Example:            "  latchkey gateway start",
 		Hidden:             true,
 		DisableFlagParsing: true,
 		RunE: func(*cobra.Command, []string) error {
-			return usageErrorf("latchkey has no %s: clients connect to the members themselves, or through any TCP load balancer", name)
+			return usageErrorf("latchkey has no grpc-proxy: clients connect to the members themselves, or through latchkey gateway start")
 		},
 	}
 }
@@ -94,14 +94,17 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 	}
 	o.config.Logger = log
 	signal.Ignore(syscall.SIGPIPE) // a member outlives whoever reads its log
+	for _, w := range o.warnings {
+		log.Warn(w)
+	}
+	if o.proxy.on {
+		return errors.Join(a.runProxy(ctx, log, o), closeLog())
+	}
 	return errors.Join(a.runMember(ctx, log, o), closeLog())
 }
 
 // runMember runs a member whose log is there.
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) error {
-	for _, w := range o.warnings {
-		log.Warn(w)
-	}
 	started := a.tuneRuntime(o.config)
 	s, err := server.Start(ctx, o.config)
 	if err != nil {
@@ -112,7 +115,7 @@ func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) 
 		go attentive(s.Done())
 	}
 	go trim(s.Done())
-	log.LogAttrs(ctx, slog.LevelInfo, "member started", summary(o.config, s.ID())...)
+	log.LogAttrs(ctx, slog.LevelInfo, "member started", summary(o.config, s.ID(), s.Cluster())...)
 	select {
 	case <-s.Ready():
 		announce(ctx, log, "ready to serve client requests", slog.String("version", version))
@@ -159,7 +162,7 @@ func (a *app) tuneRuntime(c server.Config) (started func()) {
 var ballast atomic.Pointer[[ballastBytes]byte]
 
 // summary is what one wants to see of a member when it starts.
-func summary(c server.Config, id uint64) []slog.Attr {
+func summary(c server.Config, id uint64, cluster string) []slog.Attr {
 	or := func(given, otherwise string) string {
 		if given != "" {
 			return given
@@ -175,23 +178,9 @@ func summary(c server.Config, id uint64) []slog.Attr {
 		slog.String("data-dir", or(c.DataDir, name+".latchkey")),
 		slog.String("clients", urls(c.ListenClientURLs, "http://127.0.0.1:2379")),
 		slog.String("peers", urls(c.ListenPeerURLs, "http://127.0.0.1:2380")),
-		slog.String("cluster", clusterWord(c)),
+		slog.String("cluster", cluster),
 		slog.String("client-tls", tlsWord(c.ListenClientURLs, c.ClientTLS)),
 		slog.String("peer-tls", tlsWord(c.ListenPeerURLs, c.PeerTLS)),
-	}
-}
-
-// clusterWord says who the members of a new cluster are, or how that is found out.
-func clusterWord(c server.Config) string {
-	switch m := c.Membership; {
-	case c.InitialCluster != "":
-		return c.InitialCluster
-	case m.DNS.Domain != "":
-		return "by SRV records of " + m.DNS.Domain
-	case len(m.Discovery.Endpoints) > 0:
-		return "by discovery at " + strings.Join(m.Discovery.Endpoints, ",")
-	default:
-		return "this member alone"
 	}
 }
 

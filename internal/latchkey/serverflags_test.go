@@ -121,7 +121,7 @@ func TestParseServerErrors(t *testing.T) {
 		{"an argument", []string{"--name", "a", "b"}, nil, `unexpected argument "b": latchkey server takes flags only`},
 		{"a dash alone", []string{"-"}, nil, `unexpected argument "-": latchkey server takes flags only`},
 		{"not a number", []string{"--max-txn-ops=many"}, nil, `--max-txn-ops "many": is not a whole number above 0`},
-		{"zero", []string{"--max-request-bytes=0"}, nil, `--max-request-bytes "0": is not a whole number above 0`},
+		{"negative", []string{"--max-request-bytes=-1"}, nil, `--max-request-bytes "-1": is not a whole number above 0`},
 		{"too large", []string{"--quota-backend-bytes=99999999999999999999"}, nil, `--quota-backend-bytes "99999999999999999999": is not a whole number`},
 		{"a negative time", []string{"--heartbeat-interval=-5"}, nil, `--heartbeat-interval "-5": is not a number of milliseconds, nor a duration such as 100ms`},
 		{"not a duration", []string{"--watch-progress-notify-interval=10"}, nil, `--watch-progress-notify-interval "10": is not a duration such as 10m`},
@@ -148,7 +148,7 @@ func TestParseServerRefusesWhatTheServerRefuses(t *testing.T) {
 		{"--election-timeout=90000"},
 		{"--initial-cluster-state=old"},
 		{"--auto-compaction-mode=sometimes"},
-		{"--auto-compaction-mode=revision", "--auto-compaction-retention=1h"},
+		{"--auto-compaction-mode=revision", "--auto-compaction-retention=many"},
 	} {
 		_, err := parseServer(args, nil)
 		require.Errorf(t, err, "%v", args)

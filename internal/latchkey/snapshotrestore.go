@@ -10,8 +10,8 @@ import (
 )
 
 const restoreLong = `Make the data directory of a member of a new cluster from a snapshot, of latchkey or of etcd 3.6 or 3.7. On each machine
-of the new cluster do it once, from the same snapshot, with the --name and --initial-advertise-peer-urls of the member
-and the same --initial-cluster; then start the members as usual.
+of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster; then start
+the members as usual.
 
 Keys keep their values, versions, revisions and leases, and users and roles stay. The cluster and its members get new
 ids. Revisions jump by --bump-revision and everything below counts as compacted, so that no fencing token and no watcher
@@ -21,6 +21,7 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	var r server.RestoreConfig
 	var bump uint64
 	var compacted bool
+	var limits server.Config
 	c := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "make the data directory of a new member from a snapshot",
@@ -42,7 +43,10 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 			if made.Detached > 0 {
 				fmt.Fprintf(a.errOut, "latchkey: %d keys named leases that do not exist; they are kept without a lease\n", made.Detached)
 			}
-			return a.print(restoredAnswer(made))
+			for _, w := range spaceWarnings(made, limits) {
+				fmt.Fprintln(a.errOut, "latchkey:", w)
+			}
+			return a.print(withQuotaShare(restoredAnswer(made), made, limits))
 		},
 	}
 	f := c.Flags()
@@ -50,11 +54,41 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	f.StringVar(&r.DataDir, "data-dir", "", "folder to make; it must not exist or be empty (default NAME.latchkey)")
 	f.StringVar(&r.InitialCluster, "initial-cluster", "", "all members of the new cluster, NAME=URL,... (default this one alone)")
 	f.StringVar(&r.InitialClusterToken, "initial-cluster-token", "", `keeps clusters with the same URLs apart (default "latchkey-cluster")`)
-	f.StringSliceVar(&r.AdvertisePeerURLs, "initial-advertise-peer-urls", nil, "where the other members connect to this one (default http://127.0.0.1:2380)")
+	f.StringSliceVar(&r.AdvertisePeerURLs, "initial-advertise-peer-urls", nil, "where the other members connect to this one (default as in --initial-cluster)")
 	f.Uint64Var(&bump, "bump-revision", server.DefaultBumpRevision, "how far to move the revision on; 0 leaves it")
 	f.BoolVar(&compacted, "mark-compacted", true, "count everything up to the new revision as compacted; goes with --bump-revision")
 	f.BoolVar(&r.SkipHashCheck, "skip-hash-check", false, "take a file without a hash, such as a copy of member/snap/db")
+	f.Int64Var(&limits.QuotaBytes, "quota-backend-bytes", 0, "the members' quota, to compare the data with (default 2 GiB)")
+	f.Int64Var(&limits.HistoryBytes, "history-bytes", 0, "the members' limit of history, to compare the history with (default 64 MiB)")
 	return a.addOutput(c)
+}
+
+// withQuotaShare adds a line that says how much of the quota the data takes. etcd counts differently, so data that fitted
+// its quota may exceed the same number here.
+func withQuotaShare(a answer, r server.Restored, limits server.Config) answer {
+	if quota, _ := limits.SpaceLimits(); quota > 0 {
+		restored := a.simple
+		a.simple = func(w *bytes.Buffer) {
+			restored(w)
+			fmt.Fprintf(w, "The data takes %d bytes, %.0f %% of --quota-backend-bytes=%d (keys, values and 256 bytes for each key)\n",
+				r.LiveBytes, 100*float64(r.LiveBytes)/float64(quota), quota)
+		}
+	}
+	return a
+}
+
+// spaceWarnings says where the restored data exceeds the members' limits.
+func spaceWarnings(r server.Restored, limits server.Config) (notes []string) {
+	quota, history := limits.SpaceLimits()
+	if quota > 0 && r.LiveBytes > quota {
+		notes = append(notes, fmt.Sprintf("the data takes %d bytes, more than --quota-backend-bytes=%d: the members will refuse writes unless it is raised",
+			r.LiveBytes, quota))
+	}
+	if r.HistoryBytes > history {
+		notes = append(notes, fmt.Sprintf("the history takes %d bytes, and the members compact it to %d whatever the retention; "+
+			"to keep it, start them with --history-bytes above that and --quota-backend-bytes of four times as much", r.HistoryBytes, history))
+	}
+	return notes
 }
 
 // setBump has etcdutl's rule: a bump without the mark, or the mark without a
@@ -88,15 +122,21 @@ func restoredAnswer(r server.Restored) answer {
 		Revision  int64  `json:"revision"`
 		Compact   int64  `json:"compact_revision"`
 		Detached  int    `json:"detached_keys"`
+		Live      int64  `json:"live_bytes"`
+		History   int64  `json:"history_bytes"`
 	}{
 		r.DataDir, r.Name, hexID(r.ClusterID), hexID(r.MemberID), r.Members, r.Snapshot.Keys, r.Snapshot.Leases,
-		r.Revision, r.CompactRevision, r.Detached,
+		r.Revision, r.CompactRevision, r.Detached, r.LiveBytes, r.HistoryBytes,
+	}
+	listen := ""
+	if r.Members > 1 && r.PeerURLs != "" {
+		listen = " --listen-peer-urls=" + r.PeerURLs
 	}
 	return answer{json: object, simple: lines(
 		"Restored %d keys and %d leases in %s\nMember %s (%s) of the new cluster %s of %d; revisions go on from %d\n"+
-			"Start it with: latchkey server --name=%s --data-dir=%s",
+			"Start it with: latchkey server --name=%s --data-dir=%s%s",
 		r.Snapshot.Keys, r.Snapshot.Leases, r.DataDir, hexID(r.MemberID), r.Name, hexID(r.ClusterID), r.Members, r.Revision,
-		r.Name, r.DataDir)}
+		r.Name, r.DataDir, listen)}
 }
 
 // lines is a simple form that is text.

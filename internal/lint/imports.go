@@ -165,13 +165,14 @@ var Rules = map[string]Rule{
 	// Programs.
 	"cmd/latchkey": {Own: []string{"internal/latchkey"}},
 	"internal/latchkey": {
-		Own:      []string{"client", "recipes/...", "server"},
+		Own:      []string{"client", "internal/gateway", "recipes/...", "server"},
 		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
 
 	"internal/backoff":  {},
+	"internal/gateway":  {},
 	"internal/certtest": {},
 	"internal/lint":     {},
 }

@@ -239,7 +239,7 @@ func decodeIdentity(row []byte) (identity, error) {
 		return identity{}, fmt.Errorf("%s: %w", identityKey, errRow)
 	}
 	if v := binary.BigEndian.Uint64(row); v == 0 || v > formatVersion {
-		return identity{}, fmt.Errorf("format version %d, this program knows 1 to %d: %w", v, formatVersion, ErrForeign)
+		return identity{}, fmt.Errorf("format version %d, this program knows 1 to %d; use a newer build: %w", v, formatVersion, ErrForeign)
 	}
 	n, err := decodeNumbers(identityKey, row, identityBytes)
 	if err != nil {

@@ -1,0 +1,73 @@
+package server
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/secure"
+)
+
+// MemberFinder asks a cluster, at its peer URLs, where its members serve clients. It is for a proxy that is configured
+// like a member. It is not safe for concurrent use.
+type MemberFinder struct {
+	cfg     Config
+	secure  peer.Secure
+	learned []string // peer URLs of the last answer
+}
+
+// NewMemberFinder returns a finder for the members in c.InitialCluster or c.Membership.DNS. It connects with c.PeerTLS.
+func NewMemberFinder(c Config) (*MemberFinder, error) {
+	f := &MemberFinder{cfg: c.withDefaults()}
+	if !c.Membership.DNS.wanted() {
+		if _, err := parseCluster(c.InitialCluster); err != nil {
+			return nil, err
+		}
+	}
+	if settings := f.cfg.peerSecurity(); settings.Configured() {
+		settings.Logger = f.cfg.Logger
+		policy, err := secure.New(settings)
+		if err != nil {
+			return nil, err
+		}
+		f.secure.Client = dialTLS(policy)
+	}
+	return f, nil
+}
+
+// ClientURLs returns the client URLs of all members that have started. It asks the members of its last answer and the
+// configured ones, so it follows a cluster whose members are all replaced over time.
+func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
+	answer, err := firstAnswer(ctx, f.learned, f.secure)
+	if err != nil {
+		var urls []string
+		if urls, err = f.configured(ctx); err == nil {
+			answer, err = firstAnswer(ctx, urls, f.secure)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	var clients []string
+	f.learned = nil
+	for _, m := range answer.members {
+		f.learned = append(f.learned, m.PeerURLs...)
+		clients = append(clients, m.ClientURLs...)
+	}
+	return clients, nil
+}
+
+func (f *MemberFinder) configured(ctx context.Context) ([]string, error) {
+	if dns := f.cfg.Membership.DNS; dns.wanted() {
+		return dns.records(ctx, f.cfg.resolver())
+	}
+	cluster, err := parseCluster(f.cfg.InitialCluster)
+	return slices.Concat(slices.Collect(maps.Values(cluster))...), err
+}
+
+// ListenForClients opens the sockets of c.ListenClientURLs, without TLS, as a member would. The caller closes them.
+func ListenForClients(ctx context.Context, c Config) ([]net.Listener, error) {
+	return listenAll(ctx, "client", distinct(c.withDefaults().ListenClientURLs), nil)
+}
