@@ -158,7 +158,7 @@ var Rules = map[string]Rule{
 	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/naming", "recipes/internal/sequence", "recipes/internal/space"}, External: []string{uuid}},
 	"recipes/pubsub/pubsubtest":         {Own: []string{"client", "client/clienttest", "recipes/pubsub"}, External: []string{etcdAPI, testify}},
 	"recipes/internal/sequence":         {Own: []string{"client", "recipes/internal/retry"}},
-	"recipes/queue":                     {Own: []string{"client", "internal/backoff", "recipes/internal/follow", "recipes/internal/naming", "recipes/internal/space", "recipes/internal/retry", "recipes/internal/sequence", "recipes/queue/internal/shard"}},
+	"recipes/queue":                     {Own: []string{"client", "internal/backoff", "recipes/internal/follow", "recipes/internal/naming", "recipes/internal/space", "recipes/internal/retry", "recipes/internal/sequence", "recipes/queue/internal/shard"}, External: []string{uuid}},
 	"recipes/queue/internal/shard":      {Pure: true},
 	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 

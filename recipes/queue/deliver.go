@@ -1,13 +1,16 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -71,10 +74,11 @@ func (d *Delivery[T]) end(ctx context.Context, err error) error {
 	}
 }
 
-// Jobs yields jobs as they come, until ctx ends or the loop breaks. What was
-// yielded and not ended by then is given back, and so is what was claimed ahead.
-// With the default WithConcurrency, as many deliveries can be open at once. The
-// last thing yielded is an error, if there is one: see Run.
+// Jobs yields jobs as they come, until ctx ends or the loop breaks. A job is started
+// only when the loop asks for the next one, so none waits for a loop that is busy. What
+// was yielded and not ended by the end is given back, and so is what was claimed ahead.
+// As many deliveries as WithConcurrency says can be open at once. The last thing
+// yielded is an error, if there is one: see Run.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)
@@ -82,55 +86,80 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 			yield(nil, fmt.Errorf("pull from queue %q: %w", q.name, err))
 			return
 		}
-		o.drain = 0
-		ctx, cancel := context.WithCancel(ctx)
-		out := make(chan *Delivery[T])
-		failed := make(chan error, 1)
-		go func() { failed <- q.work(ctx, q.puller(out), o) }()
-		defer func() {
-			cancel()
-			<-failed
-		}()
+		p := q.pull(ctx, o, nil)
+		defer p.close()
 		for {
+			p.want(1)
 			select {
-			case d := <-out:
+			case d := <-p.out:
 				if !yield(d, nil) {
 					return
 				}
-			case err := <-failed:
-				failed <- err
-				if err == nil {
-					err = ctxError(ctx)
-				}
-				yield(nil, err)
+			case <-p.done:
+				yield(nil, p.err)
 				return
 			}
 		}
 	}
 }
 
-// puller is a handler that hands each job out and waits for its end.
-func (q *Queue[T]) puller(out chan<- *Delivery[T]) RawHandler {
-	return func(ctx context.Context, j *RawJob) error {
-		d := &Delivery[T]{Job: Job[T]{RawJob: j}, ends: make(chan pullEnd, 1)}
-		if d.Value, d.Err = q.codec.Decode(j.Payload); d.Err != nil {
-			d.Err = fmt.Errorf("decode: %w", d.Err)
+// puller is a crew whose handler hands each job out and waits for its end.
+type puller[T any] struct {
+	*crew
+	codec  client.Codec[T]
+	out    chan *Delivery[T]
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // readable once done is closed
+}
+
+// pull starts a puller. With enough, its worker is a guest.
+func (q *Queue[T]) pull(ctx context.Context, o runOptions, enough chan struct{}) *puller[T] {
+	o.drain = 0
+	p := &puller[T]{crew: q.newCrew(o), codec: q.codec, out: make(chan *Delivery[T]), done: make(chan struct{})}
+	p.pulls, p.enough = true, enough
+	ctx, p.cancel = context.WithCancel(ctx)
+	go func() {
+		defer close(p.done)
+		p.err = cmp.Or(p.work(ctx, p.handle), ctxError(ctx))
+	}()
+	return p
+}
+
+// want asks for n more jobs.
+func (c *crew) want(n int) {
+	c.wanted.Add(int64(n))
+	c.notify()
+}
+
+// close gives back what is open and waits for the worker.
+func (p *puller[T]) close() {
+	p.cancel()
+	<-p.done
+}
+
+func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
+	d := &Delivery[T]{Job: Job[T]{RawJob: j}, ends: make(chan pullEnd, 1)}
+	if d.Value, d.Err = p.codec.Decode(j.Payload); d.Err != nil {
+		d.Err = fmt.Errorf("decode: %w", d.Err)
+	}
+	select {
+	case p.out <- d:
+		j.run.delivered.Store(true)
+	case <-p.enough:
+		return errGiveBack
+	case <-ctx.Done():
+		return errGiveBack
+	}
+	select {
+	case e := <-d.ends:
+		j.run.pulled = e.done
+		return e.err
+	case <-ctx.Done():
+		if d.ended.Swap(true) {
+			(<-d.ends).done <- context.Cause(ctx)
 		}
-		select {
-		case out <- d:
-		case <-ctx.Done():
-			return errGiveBack
-		}
-		select {
-		case e := <-d.ends:
-			j.run.pulled = e.done
-			return e.err
-		case <-ctx.Done():
-			if d.ended.Swap(true) {
-				(<-d.ends).done <- context.Cause(ctx)
-			}
-			return errGiveBack
-		}
+		return errGiveBack
 	}
 }
 
@@ -143,12 +172,7 @@ func (r *jobRun) report(err error, e *shard.End) {
 	case e.Kind == shard.Return && err != nil && !errors.Is(err, errGiveBack):
 		done <- err
 	default:
-		select {
-		case <-r.over:
-		case <-r.worker.ended:
-			done <- ErrClaimLost
-			return
-		}
+		<-r.over // which the loop closes before it ends
 		if r.lost {
 			done <- ErrClaimLost
 			return
@@ -160,44 +184,33 @@ func (r *jobRun) report(err error, e *shard.End) {
 // Receive returns up to n jobs: it waits for the first, and for more no longer
 // than a short time. They must be ended before ctx ends, which gives back the rest;
 // so does the function returned, which must be called.
+//
+// It claims nothing beyond what it returns, and holds a shard only while it claims. It
+// reads every shard that has no owner, so a loop is cheaper with Jobs.
 func (q *Queue[T]) Receive(ctx context.Context, n int, opts ...RunOption) ([]*Delivery[T], func(), error) {
-	o, err := newRunOptions(append(opts[:len(opts):len(opts)], WithConcurrency(n)))
+	o, err := newRunOptions(append(slices.Clip(opts), WithConcurrency(n)))
 	if err != nil {
 		return nil, nil, fmt.Errorf("receive from queue %q: %w", q.name, err)
 	}
-	o.drain = 0
-	ctx, cancel := context.WithCancel(ctx)
-	out := make(chan *Delivery[T])
-	failed := make(chan error, 1)
-	go func() { failed <- q.work(ctx, q.puller(out), o) }()
-	closer := func() {
-		cancel()
-		failed <- <-failed
-	}
+	p := q.pull(ctx, o, make(chan struct{}))
+	defer close(p.enough)
+	p.want(n)
 	var got []*Delivery[T]
 	var more <-chan time.Time
 	for len(got) < n {
 		select {
-		case d := <-out:
-			got = append(got, d)
-			if more == nil {
-				timer := time.NewTimer(receiveMore)
-				defer timer.Stop()
-				more = timer.C
+		case d := <-p.out:
+			if got = append(got, d); more == nil {
+				more = time.After(receiveMore)
 			}
-			continue
 		case <-more:
-		case err := <-failed:
-			failed <- err
-			if err == nil {
-				err = ctxError(ctx)
-			}
-			cancel()
-			return nil, nil, err
+			return got, p.close, nil
+		case <-p.done:
+			p.close()
+			return nil, nil, p.err
 		}
-		break
 	}
-	return got, closer, nil
+	return got, p.close, nil
 }
 
 // receiveMore is how long Receive waits for more than one job.

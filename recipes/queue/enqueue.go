@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -37,6 +38,7 @@ type enqueueOptions struct {
 	until    Until
 	attempts int
 	ttl      time.Duration
+	timeout  time.Duration
 	result   time.Duration
 	header   map[string]string
 	wait     bool
@@ -192,6 +194,8 @@ func (r *request) headerBytes() (n int) {
 func (q *core) check(r *request) error {
 	o := &r.opts
 	switch {
+	case o.timeout < 0:
+		return fmt.Errorf("%w: timeout %v is negative", ErrOption, o.timeout)
 	case o.priority < 0 || o.priority >= q.conf.Load().Lanes:
 		return fmt.Errorf("%w: priority %d, the queue has %d", ErrOption, o.priority, q.conf.Load().Lanes)
 	case len(o.group) > groupBytesMax:
@@ -266,6 +270,7 @@ func (q *core) draft(ctx context.Context, r *request, conf *config) (*shard.Draf
 		Lane: o.priority, Group: o.group, Enqueued: now.UnixMilli(), Attempts: o.attempts,
 		Result: int64((o.result + time.Second - 1) / time.Second), Header: o.header, Chunk: r.chunk, Payload: r.payload,
 	}
+	d.Item.Timeout = int64((min(o.timeout, math.MaxInt64-time.Millisecond) + time.Millisecond - 1) / time.Millisecond)
 	if o.ttl > 0 {
 		d.Item.Expires = now.Add(o.ttl).UnixMilli()
 	}

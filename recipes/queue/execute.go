@@ -1,15 +1,15 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -27,77 +27,119 @@ const (
 // errGiveBack: the job was not really run.
 var errGiveBack = errors.New("job is given back")
 
-// execute runs the handler and ends the job.
+// start runs a job on a goroutine of its own. The worker does not wait for that
+// goroutine, which a handler may never give back.
+func (w *worker) start(run shard.Run) {
+	r := w.track(run)
+	r.limit()
+	if w.pulls {
+		w.wanted.Add(-1)
+	}
+	if w.opts.hooks.Started != nil {
+		w.opts.hooks.Started(r.raw, r.began.Sub(r.raw.Enqueued))
+	}
+	go r.execute()
+}
+
+func (w *worker) track(run shard.Run) *jobRun {
+	r := newRun(w, run.Shard, run.Job)
+	w.jobs[run.Job], w.active[r] = r, true
+	return r
+}
+
+// bury ends a job whose workers have died too often.
+func (w *worker) bury(run shard.Run) {
+	r := w.track(run)
+	w.q.opts.log.Error("job has killed its workers", "queue", w.q.name, "job", r.item.Job, "crashes", r.item.Crashes)
+	e := shard.End{Kind: shard.Dead, Free: true, Error: fmt.Sprintf("%d workers died with it", r.item.Crashes)}
+	e.Result = r.resultBytes(Result{Dead: true, Error: e.Error})
+	w.task(func() {
+		defer r.cancel(nil)
+		r.leaseResult(&e)
+		w.post(func() {
+			delete(w.active, r)
+			w.conclude(r, e)
+		})
+	})
+}
+
+// execute runs the handler, again after each conflict of its transaction, and ends the job.
 func (r *jobRun) execute() {
 	defer r.cancel(nil)
-	var err error
-	commits := false
-	for n := 0; ; n++ {
+	for n, again := 0, true; again; n++ {
 		r.tx, r.result = nil, nil
-		err = r.handle()
-		if commits = err == nil && r.tx != nil; !commits {
-			break
-		}
+		r.state.Store(inHandler)
+		callback.Guard(func() error { return r.worker.handler(r.ctx, r.raw) }, func(err error) { again = r.handled(err, n) })
+	}
+}
+
+// handled ends the job after the n-th call of its handler, or says to call it again.
+func (r *jobRun) handled(err error, n int) (again bool) {
+	w := r.worker
+	if !r.state.CompareAndSwap(inHandler, inWorker) {
+		w.hung.Add(-1)
+		w.notify()
+		return false
+	}
+	if p := (*callback.PanicError)(nil); errors.As(err, &p) {
+		w.q.opts.log.Error("handler panics", "queue", w.q.name, "job", r.item.Job, "panic", p.Value)
+	}
+	commits := err == nil && r.tx != nil
+	if commits {
 		var committed bool
-		committed, err = r.commit()
-		if committed {
+		if committed, err = r.commit(); committed {
 			r.finish(err, nil)
-			return
+			r.report(err, nil)
+			return false
 		}
-		if r.pulled != nil || !errors.Is(err, client.ErrConflict) || n == conflictsMax || !pause(r.ctx, n) {
-			break
+		if r.pulled == nil && errors.Is(err, client.ErrConflict) && n < conflictsMax && pause(r.ctx, n) {
+			return true
+		}
+		if client.IsTransient(err) {
+			err = &verdict{err: err, free: true} // that there is no leader, or no space, is no failure of the job's
 		}
 	}
-	if commits && (retry.Temporary(err) || errors.Is(err, client.ErrNoSpace)) {
-		err = &verdict{err: err, free: true} // that there is no leader, or no space, is no failure of the job's
-	}
-	e := r.judge(err)
+	e := r.judge(err, r.result)
 	if r.pulled != nil && commits {
-		e = shard.End{Kind: shard.Return} // who has it is told, and may pull it again
+		e = shard.End{Kind: shard.Return} // the caller of Ack is told, and may pull it again
 	}
+	e.Awaited = r.pulled != nil
 	r.finish(err, &e)
+	r.report(err, &e)
+	return false
 }
 
-// handle calls the handler. A panic is an error with its stack.
-func (r *jobRun) handle() (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-			r.worker.q.opts.log.Error("handler panics", "queue", r.worker.q.name, "job", r.raw.ID, "panic", p)
-		}
-	}()
-	return r.worker.handler(r.ctx, r.raw)
-}
-
-// judge decides what becomes of the job.
-func (r *jobRun) judge(err error) shard.End {
+// judge decides what becomes of the job after its handler has returned err and set result.
+func (r *jobRun) judge(err error, result []byte) shard.End {
 	if err == nil {
-		return shard.End{Kind: shard.Done, Result: r.resultBytes(Result{})}
+		return shard.End{Kind: shard.Done, Result: r.resultBytes(Result{Value: result})}
 	}
-	cause := context.Cause(r.ctx)
-	if errors.Is(err, errGiveBack) || cause != nil && !errors.Is(cause, ErrCancelled) {
+	v := &verdict{err: err}
+	errors.As(err, &v)
+	free, text := v.free, err.Error()
+	switch cause := context.Cause(r.ctx); {
+	case errors.Is(cause, ErrTimeout):
+		if !errors.Is(err, ErrTimeout) {
+			text = fmt.Sprintf("%v: %s", cause, text)
+		}
+	case errors.Is(err, errGiveBack):
+		return shard.End{Kind: shard.Return}
+	case cause == nil || errors.Is(cause, ErrCancelled):
+	case v.set && !errors.Is(err, r.ctx.Err()) && !errors.Is(err, cause):
+		free = true // the worker stops: that costs no attempt, and does not cut short the wait that was asked for
+	default:
 		return shard.End{Kind: shard.Return}
 	}
-	var v *verdict
-	errors.As(err, &v)
-	if v == nil {
-		v = &verdict{err: err}
-	}
 	failures := r.item.Failures + 1
-	limit := r.worker.q.opts.maxAttempts
-	if r.item.Attempts > 0 {
-		limit = r.item.Attempts
-	}
-	if v.dead || !v.free && failures >= limit {
-		text := err.Error()
-		kept := Result{Dead: true, Error: text[:min(len(text), resultErrorMax)]}
+	if v.dead || !free && failures >= cmp.Or(r.item.Attempts, r.worker.q.opts.maxAttempts) {
+		kept := Result{Value: result, Dead: true, Error: text[:min(len(text), resultErrorMax)]}
 		return shard.End{Kind: shard.Dead, Error: text, Result: r.resultBytes(kept)}
 	}
 	after := v.after
 	if !v.set {
 		after = r.worker.q.opts.backoff(failures)
 	}
-	return shard.End{Kind: shard.Retry, At: time.Now().Add(after).UnixMilli(), Free: v.free, Error: err.Error()}
+	return shard.End{Kind: shard.Retry, At: time.Now().Add(after).UnixMilli(), Free: free, Error: text}
 }
 
 // resultBytes returns what is kept of the job, or nil.
@@ -105,7 +147,7 @@ func (r *jobRun) resultBytes(res Result) []byte {
 	if r.item.Result == 0 {
 		return nil
 	}
-	res.Value, res.Ended = r.result, time.Now()
+	res.Ended = time.Now()
 	b, err := json.Marshal(res)
 	if err != nil { // the value is JSON already
 		return nil
@@ -121,10 +163,12 @@ func (r *jobRun) finish(err error, e *shard.End) {
 		r.leaseResult(e)
 	}
 	took := time.Since(r.began)
-	defer r.report(err, e)
 	w.post(func() {
-		w.running--
-		w.average = (7*w.average + max(took, time.Microsecond)) / 8
+		delete(w.active, r)
+		if w.pulls && !r.delivered.Load() {
+			w.want(1) // the caller still waits
+		}
+		w.scheduler.Observe(float64(took) / float64(time.Millisecond))
 		if w.opts.hooks.Ended != nil {
 			w.opts.hooks.Ended(r.raw, took, err)
 		}
@@ -152,9 +196,7 @@ func (w *worker) conclude(r *jobRun, e shard.End) {
 		w.close(r.job, true)
 		return
 	}
-	e.Awaited = r.pulled != nil
-	r.shard.Settle(r.job, e, time.Now().UnixMilli())
-	if r.job.Over() || r.job.Waits() {
+	if r.shard.Settle(r.job, e) {
 		w.close(r.job, false) // there may be another run of the same job: this one is over
 	}
 }
@@ -171,8 +213,8 @@ func (r *jobRun) commit() (bool, error) {
 	for _, op := range opsOf(ops) {
 		own.Stage(op)
 	}
-	if b := r.resultBytes(Result{}); b != nil {
-		lease, err := r.worker.q.leases.get(r.ctx, time.Duration(r.item.Result)*time.Second)
+	if b := r.resultBytes(Result{Value: r.result}); b != nil {
+		lease, err := r.worker.q.leases.get(r.worker.life, time.Duration(r.item.Result)*time.Second)
 		if err == nil {
 			own.Put(shard.ResultKey(r.item.Job), b, client.WithLease(lease))
 		}

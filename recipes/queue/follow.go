@@ -2,133 +2,113 @@ package queue
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// watchShard keeps the watches that a shard needs: of its items while it is ours,
-// and of others' journals while there are any.
+// watches are those of a shard, within one of its epochs.
+type watches struct {
+	epoch           int
+	ctx             context.Context
+	stop            context.CancelFunc
+	stopOtherClaims context.CancelFunc // nil while the journals are not watched
+}
+
+// watchShard keeps the watches that a shard needs: of its items while it follows
+// them, and of other workers' journals while there are any.
 func (w *worker) watchShard(s *shard.Shard) {
-	if _, on := w.follows[s.N]; on != s.Owned() {
-		if on {
-			w.unfollow(s.N)
-		} else {
-			ctx, cancel := context.WithCancel(w.life)
-			w.follows[s.N] = cancel
-			rev := client.Revision(s.Watched())
-			w.task(func() { w.follow(ctx, s, rev) })
-		}
+	ws := w.watches[s.N]
+	if ws != nil && ws.epoch != s.Epoch() {
+		ws.stop()
+		delete(w.watches, s.N)
+		ws = nil
 	}
-	if _, on := w.peeks[s.N]; on != s.Foreign() {
-		if on {
-			w.peeks[s.N]()
-			delete(w.peeks, s.N)
-		} else {
-			ctx, cancel := context.WithCancel(w.life)
-			w.peeks[s.N] = cancel
-			w.task(func() { w.peek(ctx, s) })
-		}
+	if !s.Following() {
+		return
 	}
-}
-
-func (w *worker) unfollow(n int) {
-	if cancel := w.follows[n]; cancel != nil {
-		cancel()
-		delete(w.follows, n)
+	if ws == nil {
+		ws = &watches{epoch: s.Epoch()}
+		ws.ctx, ws.stop = context.WithCancel(w.life)
+		w.watches[s.N] = ws
+		w.watchItems(ws, s)
+	}
+	switch {
+	case s.Foreign() && ws.stopOtherClaims == nil:
+		w.watchJournals(ws, s)
+	case !s.Foreign() && ws.stopOtherClaims != nil:
+		ws.stopOtherClaims()
+		ws.stopOtherClaims = nil
 	}
 }
 
-// follow hands the items that come to the shard.
-func (w *worker) follow(ctx context.Context, s *shard.Shard, rev client.Revision) {
-	for ctx.Err() == nil {
-		err := w.stream(ctx, shard.ItemsOf(s.N), rev, func(b client.WatchBatch) {
-			kvs := make([]shard.KV, len(b.Events))
-			for i, ev := range b.Events {
-				kvs[i] = kvOf(ev.KV)
-			}
-			s.See(kvs, int64(b.Revision))
-		}, client.WithoutDeletes())
-		if !errors.Is(err, client.ErrCompacted) {
-			w.failed(ctx, err)
-			return
+// watchItems hands the items that come to the shard, which reads the older ones itself.
+func (w *worker) watchItems(ws *watches, s *shard.Shard) {
+	from := &client.GetResult{Revision: client.Revision(s.Watched())}
+	read := func(ctx context.Context) (res *client.GetResult, err error) {
+		if res, from = from, nil; res == nil {
+			res, err = w.q.client.Get(ctx, shard.ConfigKey, client.KeysOnly()) // for the current revision
 		}
-		// What was missed is read again.
-		res, err := w.q.client.Get(ctx, shard.ConfigKey)
-		if err != nil {
-			w.failed(ctx, err)
-			return
-		}
-		rev = res.Revision
-		if !w.post(func() {
-			if ctx.Err() == nil {
-				s.Restart(int64(rev))
-			}
-		}) {
-			return
-		}
+		return res, err
 	}
+	conf := follow.Config{Key: shard.ItemsOf(s.N), Read: read, Watch: []client.WatchOption{client.WithoutDeletes()}}
+	started := false
+	w.follow(ws.ctx, conf, func(u follow.Update) {
+		switch {
+		case s.Epoch() != ws.epoch:
+		case !u.Reset:
+			s.See(eventsOf(u.Events), int64(u.Revision))
+		case started: // events were missed
+			s.Restart(int64(u.Revision))
+		}
+		started = true
+	})
 }
 
-// peek hands changes of others' journals to the shard.
-func (w *worker) peek(ctx context.Context, s *shard.Shard) {
-	prefix := shard.JournalsOf(s.N)
-	for ctx.Err() == nil {
-		res, err := w.q.client.Get(ctx, prefix, client.Prefix())
-		if err != nil {
-			w.failed(ctx, err)
+// watchJournals hands changes of other workers' journals to the shard.
+func (w *worker) watchJournals(ws *watches, s *shard.Shard) {
+	ctx, stop := context.WithCancel(ws.ctx)
+	ws.stopOtherClaims = stop
+	w.follow(ctx, follow.Config{Key: shard.JournalsOf(s.N)}, func(u follow.Update) {
+		if s.Epoch() != ws.epoch {
 			return
 		}
-		if !w.post(func() {
-			if ctx.Err() == nil {
-				s.Journals(kvsOf(res.KVs))
-			}
-		}) {
-			return
+		if u.Reset {
+			s.Journals(kvsOf(u.KVs))
 		}
-		err = w.stream(ctx, prefix, res.Revision, func(b client.WatchBatch) {
-			for _, ev := range b.Events {
-				kv := kvOf(ev.KV)
-				if ev.Type == client.EventDelete {
-					kv.Create = 0
-				}
-				s.Journal(kv)
-			}
-		})
-		if !errors.Is(err, client.ErrCompacted) {
-			w.failed(ctx, err)
-			return
+		for _, kv := range eventsOf(u.Events) {
+			s.Journal(kv)
 		}
-	}
+	})
 }
 
-// stream posts what a watch says, until it ends.
-func (w *worker) stream(ctx context.Context, prefix string, rev client.Revision, take func(client.WatchBatch), opts ...client.WatchOption) error {
-	opts = append(opts, client.Prefix(), client.FromRevision(rev+1))
-	for b, err := range w.q.client.WatchBatches(ctx, prefix, opts...) {
-		if err != nil {
-			return err
-		}
-		if len(b.Events) == 0 {
-			continue
-		}
-		if !w.post(func() {
-			if ctx.Err() == nil {
-				take(b)
-				w.assign()
+// follow calls take on the loop with each update of a prefix, until ctx ends. A
+// permanent error ends the worker.
+func (w *worker) follow(ctx context.Context, conf follow.Config, take func(follow.Update)) {
+	conf.Range = client.Prefix()
+	w.task(func() {
+		for u, err := range follow.Changes(ctx, w.q.client, conf) {
+			switch {
+			case ctx.Err() != nil:
+				return
+			case err != nil:
+				w.kill(fmt.Errorf("watch %s: %w", conf.Key, err))
+			case u.Reset || len(u.Events) > 0:
+				w.post(func() { take(u) })
 			}
-		}) {
-			return errAnew
 		}
-	}
-	return ctx.Err()
+	})
 }
 
-// failed ends the worker if a watch could not go on.
-func (w *worker) failed(ctx context.Context, err error) {
-	if err != nil && ctx.Err() == nil {
-		w.post(func() { w.kill(fmt.Errorf("watch: %w", err)) })
+// eventsOf returns events as keys. A deleted one has no create revision.
+func eventsOf(events []client.Event) []shard.KV {
+	kvs := make([]shard.KV, len(events))
+	for i, ev := range events {
+		if kvs[i] = kvOf(ev.KV); ev.Type == client.EventDelete {
+			kvs[i].Create, kvs[i].Value = 0, nil
+		}
 	}
+	return kvs
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -41,8 +42,10 @@ type Job[T any] struct {
 
 // Handler does a job. The job is done, and deleted, when it returns nil. After an
 // error it is tried again later, see WithBackoff, [Retry], [Snooze] and [Discard];
-// a panic is an error. ctx ends with a cause when the job must not go on:
-// [ErrClaimLost], [ErrCancelled], or that the worker's time to drain is over.
+// a panic or runtime.Goexit is an error. ctx ends with a cause when the job must not go on:
+// [ErrClaimLost], [ErrCancelled], [ErrTimeout], or that the worker's time to drain is
+// over. A handler that has not returned a second later keeps its slot, but its job is
+// settled without it and its result is ignored.
 type Handler[T any] func(ctx context.Context, j *Job[T]) error
 
 // RawHandler is a handler of jobs of any type.
@@ -129,19 +132,22 @@ func NewJob[T any](v T) *Job[T] {
 // jobRun is a run of a job that is under way. Its fields belong to its goroutine,
 // those of the loop are said to.
 type jobRun struct {
-	worker *worker
-	shard  *shard.Shard
-	job    shard.Job // for the loop
-	item   *shard.Item
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	began  time.Time
-	raw    *RawJob
-	tx     *client.Tx
-	result []byte
-	over   chan struct{} // closed by the loop when the end is in the store, or the claim lost
-	lost   bool          // of the loop, readable once over is closed
-	pulled chan<- error  // takes what came of a delivery's end
+	worker    *worker
+	shard     *shard.Shard
+	job       shard.Job // for the loop
+	item      *shard.Item
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	began     time.Time
+	raw       *RawJob
+	tx        *client.Tx
+	result    []byte
+	over      chan struct{} // closed by the loop when the end is in the store, or the claim lost
+	lost      bool          // of the loop, readable once over is closed
+	state     atomic.Int32  // inWorker, inHandler or abandoned
+	cancelled time.Time     // of the loop: when it first saw that ctx has ended
+	delivered atomic.Bool   // it has reached the caller of Jobs or Receive
+	pulled    chan<- error  // takes what came of a delivery's end
 }
 
 func newRun(w *worker, s *shard.Shard, j shard.Job) *jobRun {

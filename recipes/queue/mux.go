@@ -29,7 +29,7 @@ func Handle[T any](m *Mux, kind string, h Handler[T], codec ...client.Codec[T]) 
 	m.handlers[kind] = func(ctx context.Context, j *Job[Task]) error {
 		v, err := c.Decode(j.Value.Body)
 		if err != nil {
-			return Discard(fmt.Errorf("decode %s: %w", kind, err))
+			return fmt.Errorf("decode %s: %w", kind, err)
 		}
 		return h(ctx, &Job[T]{Value: v, RawJob: j.RawJob})
 	}
@@ -45,7 +45,8 @@ func NewTask(kind string, v any) (Task, error) {
 }
 
 // Handler returns the handler of all kinds, for Run. A task of a kind that it does
-// not know fails and is tried again, as another process may know it.
+// not know, or whose body does not decode, fails and is tried again, first by the
+// workers that have not tried it.
 func (m *Mux) Handler() Handler[Task] {
 	return func(ctx context.Context, j *Job[Task]) error {
 		h := m.handlers[j.Value.Kind]

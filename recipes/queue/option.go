@@ -33,6 +33,7 @@ type options struct {
 	maxLength   int
 	deadAge     time.Duration
 	deadCount   int
+	timeout     time.Duration
 	kubernetes  bool
 	mustExist   bool
 	log         *slog.Logger
@@ -102,6 +103,8 @@ func newOptions(opts []Option) (options, error) {
 		opt(&o)
 	}
 	switch {
+	case o.timeout < 0:
+		return o, fmt.Errorf("%w: timeout %v is negative", ErrOption, o.timeout)
 	case o.shards < 0 || o.shards > shardsMax:
 		return o, fmt.Errorf("%w: %d shards, 1 to %d are possible", ErrOption, o.shards, shardsMax)
 	case o.lanes < 0 || o.lanes > lanesMax:

@@ -174,7 +174,7 @@ func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pe
 // packable says whether the job can share a key.
 func (r *request) packable() bool {
 	o := &r.opts
-	return o.group == "" && o.unique == "" && o.due.IsZero() && o.delay == 0 && o.result == 0 && o.ttl == 0 &&
+	return o.group == "" && o.unique == "" && o.due.IsZero() && o.delay == 0 && o.result == 0 && o.ttl == 0 && o.timeout == 0 &&
 		o.attempts == 0 && o.header == nil && len(r.payload) <= packBytesMax/2
 }
 

@@ -76,7 +76,7 @@ func (q *core) forgetShards(ctx context.Context) error {
 		last := s.First + s.Shards - 1
 		guard = append(guard, client.Missing(shard.ItemsOf(s.First), client.Range(shard.PrefixEnd(shard.ItemsOf(last)))))
 		marks := client.OpDelete(shard.MarkKey(s.First, 0), client.Range(shard.MarkKey(last, lanesMax)))
-		gone = append(gone, marks)
+		gone = append(gone, marks, client.OpDelete(shard.OfferKey(s.First), client.Range(shard.OfferKey(last)+"\x00")))
 	}
 	if len(next.Old) == len(conf.Old) {
 		return nil

@@ -1,15 +1,19 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
 const (
@@ -17,6 +21,7 @@ const (
 	concurrencyMax = 4096
 	prefetchMax    = 1024
 	weightMax      = 1000
+	rateMax        = 1_000_000_000 // as good as no limit, and safe to convert
 )
 
 // RunOption is an option of Run, Jobs and Receive.
@@ -29,8 +34,8 @@ type runOptions struct {
 	middleware  []Middleware
 	groupLimit  int
 	weights     []int
-	rate        float64
-	burst       int
+	rate        shard.Rate
+	fleetRate   shard.Rate
 	hooks       Hooks
 }
 
@@ -38,10 +43,10 @@ type runOptions struct {
 // processor that Go uses.
 func WithConcurrency(n int) RunOption { return func(o *runOptions) { o.concurrency = n } }
 
-// WithPrefetch sets how many jobs a worker claims, those that run included, and those of
-// groups that wait for their next attempt not.
-// Default: twice the concurrency, and more while jobs are short: what is done in
-// 20 ms, up to 256. Claimed jobs are not for others until they end or the worker does.
+// WithPrefetch limits how many jobs a worker has claimed, those that run included.
+// Within that limit it claims, beyond its free slots, what it starts in 200 ms at the
+// measured duration of its jobs. Default: what it starts in 20 ms, up to 256 in all.
+// A claim that has not started after 500 ms is given back.
 func WithPrefetch(n int) RunOption { return func(o *runOptions) { o.prefetch = n } }
 
 // WithDrainTimeout sets how long jobs may go on after the context of Run has
@@ -58,15 +63,23 @@ func WithMiddleware(m ...Middleware) RunOption {
 // others waiting. All workers of a queue should have the same.
 func WithGroupLimit(n int) RunOption { return func(o *runOptions) { o.groupLimit = n } }
 
-// WithWeights shares the starts of this worker among the priorities of a shard, as
+// WithWeights shares the starts of this worker among the priorities, as
 // long as each of them has jobs: with 6, 3, 1 six in ten are of priority 0. What
-// has no weight has 1. Default: a job waits while its shard has more urgent ones.
+// has no weight has 1. Default: a job waits while there are more urgent ones.
 func WithWeights(weights ...int) RunOption { return func(o *runOptions) { o.weights = weights } }
 
 // WithRate limits the starts of this worker to so many a second, with bursts of
 // up to burst.
 func WithRate(perSecond float64, burst int) RunOption {
-	return func(o *runOptions) { o.rate, o.burst = perSecond, burst }
+	return func(o *runOptions) { o.rate = shard.Rate{PerSecond: perSecond, Burst: burst} }
+}
+
+// WithFleetRate limits the starts of all workers together to so many a second, with
+// bursts of up to burst, or of a hundredth of a second's starts if that is more. All
+// workers of a queue should have the same; one without it is neither limited nor counted.
+// It does not depend on the workers' clocks agreeing.
+func WithFleetRate(perSecond float64, burst int) RunOption {
+	return func(o *runOptions) { o.fleetRate = shard.Rate{PerSecond: perSecond, Burst: burst} }
 }
 
 // Hooks tell what a worker does, for metrics. They are called from its loop and
@@ -84,37 +97,53 @@ type Hooks struct {
 func WithHooks(h Hooks) RunOption { return func(o *runOptions) { o.hooks = h } }
 
 func newRunOptions(opts []RunOption) (runOptions, error) {
-	o := runOptions{concurrency: 4 * runtime.GOMAXPROCS(0), drain: defaultDrain, groupLimit: 1, burst: 1}
+	o := runOptions{concurrency: 4 * runtime.GOMAXPROCS(0), drain: defaultDrain, groupLimit: 1}
+	o.rate.Burst, o.fleetRate.Burst = 1, 1
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if slices.ContainsFunc(o.weights, func(n int) bool { return n < 1 || n > weightMax }) {
-		return o, fmt.Errorf("%w: weights %v, 1 to %d are possible", ErrOption, o.weights, weightMax)
+	for _, r := range []shard.Rate{o.rate, o.fleetRate} {
+		if r.PerSecond < 0 || math.IsNaN(r.PerSecond) || r.Burst < 1 {
+			return o, fmt.Errorf("%w: rate %v with burst %d; a rate is at least 0, a burst at least 1", ErrOption, r.PerSecond, r.Burst)
+		}
 	}
-	if o.concurrency < 1 || o.concurrency > concurrencyMax || o.prefetch < 0 || o.prefetch > prefetchMax ||
-		o.groupLimit < 1 || o.rate < 0 || o.burst < 1 || o.drain < 0 {
-		return o, fmt.Errorf("%w: concurrency %d, prefetch %d, group limit %d, rate %v", ErrOption, o.concurrency, o.prefetch, o.groupLimit, o.rate)
+	o.rate.PerSecond, o.fleetRate.PerSecond = min(o.rate.PerSecond, rateMax), min(o.fleetRate.PerSecond, rateMax)
+	o.rate.Burst, o.fleetRate.Burst = min(o.rate.Burst, rateMax), min(o.fleetRate.Burst, rateMax)
+	switch {
+	case slices.ContainsFunc(o.weights, func(n int) bool { return n < 1 || n > weightMax }):
+		return o, fmt.Errorf("%w: weights %v, 1 to %d are possible", ErrOption, o.weights, weightMax)
+	case o.concurrency < 1 || o.concurrency > concurrencyMax:
+		return o, fmt.Errorf("%w: concurrency %d, 1 to %d is possible", ErrOption, o.concurrency, concurrencyMax)
+	case o.prefetch < 0 || o.prefetch > prefetchMax:
+		return o, fmt.Errorf("%w: prefetch %d, 0 to %d is possible", ErrOption, o.prefetch, prefetchMax)
+	case o.groupLimit < 1:
+		return o, fmt.Errorf("%w: group limit %d is less than 1", ErrOption, o.groupLimit)
+	case o.drain < 0:
+		return o, fmt.Errorf("%w: drain timeout %v is negative", ErrOption, o.drain)
 	}
 	return o, nil
 }
 
 // Run works on the queue until ctx ends, and then returns nil once all is in
-// order: it claims and starts no more, gives back what it has not started, and
-// lets what runs go on for the time of WithDrainTimeout; then the contexts of jobs
-// end, and jobs that return an error for that are given back as well.
+// order: it claims and starts no more, gives back its shards and what it has not
+// started, and lets what runs go on for the time of WithDrainTimeout; then the contexts
+// of jobs end, and jobs that return an error for that are given back as well. So are those
+// whose handlers have not returned a second later: Run does not wait for them.
 //
 // A worker that dies gives its jobs back within one TTL of its session. One that
-// loses its session ends the contexts of its jobs with [ErrClaimLost], and begins
-// anew with a new session.
+// loses its session ends the contexts of its jobs with [ErrClaimLost], and joins
+// again with a new session. It outlasts every transient error, see [client.IsTransient].
 //
-// Errors: [ErrOption]; those of the session of WithSession when it is lost; and
-// those of the client that waiting does not cure.
+// A value that does not decode is a failed attempt: a newer worker may be able to read it.
+//
+// Errors: [ErrOption]; [ErrNoQueue] if the queue is deleted; those of the session of
+// WithSession when it is lost; and the client's permanent ones.
 func (q *Queue[T]) Run(ctx context.Context, h Handler[T], opts ...RunOption) error {
 	o, err := newRunOptions(opts)
 	if err != nil {
 		return fmt.Errorf("work on queue %q: %w", q.name, err)
 	}
-	return q.work(ctx, q.raw(h), o)
+	return q.newCrew(o).work(ctx, q.raw(h))
 }
 
 // raw decodes values for a handler.
@@ -122,39 +151,78 @@ func (q *Queue[T]) raw(h Handler[T]) RawHandler {
 	return func(ctx context.Context, j *RawJob) error {
 		v, err := q.codec.Decode(j.Payload)
 		if err != nil {
-			return Discard(fmt.Errorf("decode: %w", err))
+			return fmt.Errorf("decode: %w", err)
 		}
 		return h(ctx, &Job[T]{Value: v, RawJob: j})
 	}
 }
 
-// work runs workers, one after the other, until ctx ends.
-func (q *core) work(ctx context.Context, h RawHandler, o runOptions) error {
-	defer q.trimDeadWhile(ctx)()
-	for i := len(o.middleware) - 1; i >= 0; i-- {
-		h = o.middleware[i](h)
-	}
-	for n := 0; ctx.Err() == nil; n++ {
-		err := q.workOnce(ctx, h, o)
-		switch {
-		case err == nil:
-			return nil
-		case ctx.Err() != nil:
-			return nil
-		case q.opts.session != nil && q.opts.session.Err() != nil:
-			return fmt.Errorf("work on queue %q: %w", q.name, q.opts.session.Err())
-		case q.opts.session != nil && errors.Is(err, client.ErrLeaseNotFound): // which the session will learn
-			return fmt.Errorf("work on queue %q: %w: %w", q.name, client.ErrSessionLost, err)
-		case errors.Is(err, client.ErrClosed):
-			return fmt.Errorf("work on queue %q: %w", q.name, err)
-		case !errors.Is(err, errAnew) && !retry.Temporary(err) && !errors.Is(err, client.ErrSessionLost) && !errors.Is(err, client.ErrLeaseNotFound):
-			return fmt.Errorf("work on queue %q: %w", q.name, err)
-		}
-		q.opts.log.Warn("worker begins anew", "queue", q.name, "reason", err)
-		pause(ctx, n)
-	}
-	return nil
+// crew is what the successive workers of one call of Run, Jobs or Receive share.
+type crew struct {
+	q       *core
+	opts    runOptions
+	handler RawHandler
+
+	pulls  bool          // jobs start only when the caller wants one
+	enough chan struct{} // of Receive: closed when the caller wants no more
+
+	wanted  atomic.Int64  // jobs that the caller waits for and that have not started
+	hung    atomic.Int64  // abandoned handlers that have not returned
+	changed chan struct{} // capacity 1: one of the two has changed
 }
 
-// errAnew: the worker can not go on as it is.
-var errAnew = errors.New("worker has to begin anew")
+func (q *core) newCrew(o runOptions) *crew {
+	return &crew{q: q, opts: o, changed: make(chan struct{}, 1)}
+}
+
+// free returns how many jobs can start beside those that run.
+func (c *crew) free(running int) int {
+	n := c.opts.concurrency - running - int(c.hung.Load())
+	if c.pulls {
+		n = min(n, int(c.wanted.Load()))
+	}
+	return max(0, n)
+}
+
+// notify wakes the worker's loop.
+func (c *crew) notify() {
+	select {
+	case c.changed <- struct{}{}:
+	default:
+	}
+}
+
+// work runs workers, one after the other, until ctx ends.
+func (c *crew) work(ctx context.Context, h RawHandler) error {
+	for _, m := range slices.Backward(c.opts.middleware) {
+		h = m(h)
+	}
+	c.handler = h
+	if c.enough == nil {
+		defer c.q.trimDeadWhile(ctx)()
+	}
+	var lost error // the session of WithSession, which cannot be replaced
+	err := retry.Loop(ctx, c.trouble, func() error {
+		err := c.workOnce(ctx)
+		switch s := c.q.opts.session; {
+		case err == nil || s == nil:
+			return err
+		case s.Err() != nil:
+			lost = s.Err()
+		case errors.Is(err, client.ErrLeaseNotFound): // which the session will learn
+			lost = fmt.Errorf("%w: %w", client.ErrSessionLost, err)
+		default:
+			return err
+		}
+		return nil
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	return c.q.wrap("work on", cmp.Or(lost, err))
+}
+
+// trouble reports a transient error.
+func (c *crew) trouble(err error) {
+	c.q.opts.log.Warn("worker is interrupted and tries again", "queue", c.q.name, "error", err)
+}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -23,25 +23,28 @@ type outbox struct {
 // store that is full.
 const noSpacePause = time.Second
 
-// push takes a request. Reads go at once; writes wait for their turn, so that
+// push takes requests. Reads go at once; writes wait for their turn, so that
 // what gathers meanwhile shares a transaction.
-func (w *worker) push(r *shard.Request) {
-	w.underWay++
-	if !r.Read {
-		w.requests = append(w.requests, r)
-		return
+func (w *worker) push(requests []*shard.Request) {
+	w.underWay += len(requests)
+	for _, r := range requests {
+		if r.Read {
+			w.task(func() { w.execute([]*shard.Request{r}) })
+		} else {
+			w.requests = append(w.requests, r)
+		}
 	}
-	w.task(func() { w.execute([]*shard.Request{r}) })
 }
 
 // flush sends what waits, as one transaction with independent parts, while fewer
 // than requestsMax are under way.
 func (w *worker) flush() {
 	for w.writes < requestsMax && len(w.requests) > 0 {
-		n, ops := 0, 0
+		n, ops, bytes := 0, 0, 0
 		for n < len(w.requests) {
 			ops += max(len(w.requests[n].Txn.Then), len(w.requests[n].Txn.If)) + 1
-			if n > 0 && ops > opsPerEnvelope {
+			bytes += w.requests[n].Txn.Bytes()
+			if n > 0 && (ops > opsPerEnvelope || bytes > batchBytesMax) {
 				break
 			}
 			n++
@@ -127,8 +130,6 @@ func (w *worker) sendAlone(batch []*shard.Request) ([]*shard.Answer, error) {
 		return answers, nil
 	case err == nil:
 		return []*shard.Answer{a}, nil
-	case errors.Is(err, client.ErrCompacted):
-		return []*shard.Answer{{Compacted: true}}, nil
 	case len(batch) == 1:
 		return nil, err
 	}
@@ -155,8 +156,10 @@ func (w *worker) persist(t shard.Txn, again func()) (*shard.Answer, error) {
 			return nil, context.Cause(w.life)
 		case errors.Is(err, client.ErrNoSpace):
 			w.q.opts.log.Warn("store is full", "queue", w.q.name)
-			if !sleep(w.life, noSpacePause) {
-				return nil, context.Cause(w.life)
+			w.freeSpace(t, again)
+			// A worker that stops waits no longer for space than for its jobs.
+			if !sleep(w.jobsCtx, noSpacePause) {
+				return nil, err
 			}
 			continue
 		case errors.Is(err, client.ErrLeaseNotFound):
@@ -166,13 +169,31 @@ func (w *worker) persist(t shard.Txn, again func()) (*shard.Answer, error) {
 			continue
 		case errors.Is(err, client.ErrUncertain):
 			again()
-		case !retry.Temporary(err):
+		case !client.IsTransient(err):
 			return nil, fmt.Errorf("write claims: %w", err)
 		}
 		if !pause(w.life, n) {
 			return nil, context.Cause(w.life)
 		}
 	}
+}
+
+// freeSpace executes the parts of an envelope that only delete, which a full store
+// accepts. Like all requests they do no harm when they are sent again with the rest.
+func (w *worker) freeSpace(envelope shard.Txn, again func()) {
+	if len(envelope.If) > 0 {
+		return
+	}
+	for _, op := range envelope.Then {
+		if op.Txn != nil && !puts(op.Txn) {
+			again()
+			_, _ = w.q.do(w.life, *op.Txn) // the answer comes with that of the envelope
+		}
+	}
+}
+
+func puts(t *shard.Txn) bool {
+	return slices.ContainsFunc(t.Then, func(op shard.Op) bool { return op.Kind == shard.Put || op.Txn != nil && puts(op.Txn) })
 }
 
 // renew replaces the leases of results, one of which has ended early. Without one

@@ -70,9 +70,6 @@ func opOf(op shard.Op) client.Op {
 	if op.Limit > 0 {
 		opts = append(opts, client.Limit(op.Limit))
 	}
-	if op.Rev > 0 {
-		opts = append(opts, client.AtRevision(client.Revision(op.Rev)))
-	}
 	return client.OpGet(op.Key, opts...)
 }
 

@@ -1,16 +1,35 @@
 package shard
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 )
+
+// others are the claims of the shard that are not ours.
+type others struct {
+	foreign map[string]*foreign // by worker
+	theirs  map[string]bool     // keys in those
+	blocked map[string]int      // entries in those, by group
+	parked  map[string]*parking // by the keys of their items
+
+	// Items that were given back, or may have been, are read again. Nothing is claimed
+	// meanwhile, so none of them is overtaken.
+	asked  map[string]int64 // by key: the number of the read whose answer counts
+	checks []string         // keys whose reads are not sent yet
+}
+
+func newOthers() others {
+	return others{
+		foreign: make(map[string]*foreign), theirs: make(map[string]bool), blocked: make(map[string]int),
+		parked: make(map[string]*parking), asked: make(map[string]int64),
+	}
+}
 
 // foreign is the journal of another worker of our shard.
 type foreign struct {
 	kv      KV
 	entries []Entry
-	groups  map[string]bool
-	dead    bool // its worker's session is over
 }
 
 // setForeign notes what another's journal says. Items that are not in it any
@@ -21,18 +40,17 @@ func (s *Shard) setForeign(worker string, kv KV) {
 		return
 	}
 	entries, _ := DecodeJournal(kv.Value) // what is damaged in it names nothing
-	f := &foreign{kv: kv, entries: entries, groups: make(map[string]bool), dead: old != nil && old.dead}
 	kept := make(map[string]bool)
 	for _, e := range entries {
 		kept[e.Key] = true
-		s.parked[e.Key], s.known[e.Key] = true, true
-		if e.Group != "" {
-			f.groups[e.Group] = true
+		if !s.theirs[e.Key] {
+			s.theirs[e.Key], s.known[e.Key] = true, true
 		}
+		addTo(s.blocked, e.Group, 1)
 	}
-	s.foreign[worker] = f
+	s.foreign[worker] = &foreign{kv: kv, entries: entries}
 	if old != nil {
-		s.unpark(old, kept)
+		s.unblock(old, func(key string) bool { return kept[key] }, s.recheck)
 	}
 }
 
@@ -40,24 +58,34 @@ func (s *Shard) setForeign(worker string, kv KV) {
 func (s *Shard) dropForeign(worker string) {
 	if f := s.foreign[worker]; f != nil {
 		delete(s.foreign, worker)
-		s.unpark(f, nil)
+		s.unblock(f, func(string) bool { return false }, s.recheck)
 	}
 }
 
-func (s *Shard) unpark(f *foreign, kept map[string]bool) {
+// dropAdopted forgets a journal that is ours now.
+func (s *Shard) dropAdopted(worker string) {
+	if f := s.foreign[worker]; f != nil {
+		delete(s.foreign, worker)
+		s.unblock(f, func(string) bool { return false }, func(string) {})
+	}
+}
+
+// unblock takes back what a version of a journal has blocked, and calls left with
+// the keys that are not kept in the next one.
+func (s *Shard) unblock(f *foreign, kept func(key string) bool, left func(key string)) {
 	for _, e := range f.entries {
-		if !kept[e.Key] {
-			delete(s.parked, e.Key)
-			s.checks = append(s.checks, e)
-			s.unsure[e.Group]++
-			s.asked[e.Key] = true
+		if !kept(e.Key) {
+			delete(s.theirs, e.Key)
+			left(e.Key)
 		}
+		addTo(s.blocked, e.Group, -1)
+		s.refresh(e.Group)
 	}
 }
 
 // Foreign says whether other workers have claims of the shard: then their
 // journals are to be watched, from the revision after Watched on.
-func (s *Shard) Foreign() bool { return s.token != 0 && len(s.foreign) > 0 }
+func (s *Shard) Foreign() bool { return len(s.foreign) > 0 }
 
 // Journal takes a change of a journal of the shard. One that was deleted has no
 // value, and the revision of its deletion.
@@ -65,7 +93,7 @@ func (s *Shard) Journal(kv KV) {
 	worker := Record(kv.Key)
 	f := s.foreign[worker]
 	switch {
-	case s.token == 0 || worker == s.me || f == nil || kv.Mod <= f.kv.Mod:
+	case f == nil || kv.Mod <= f.kv.Mod:
 	case kv.Create == 0 && !s.adopting(worker):
 		s.dropForeign(worker)
 	case kv.Create == 0:
@@ -91,52 +119,48 @@ func (s *Shard) Journals(kvs []KV) {
 // adopting says that it may be us who have deleted a worker's journal: then the
 // answer tells what became of its claims, which are not anybody's.
 func (s *Shard) adopting(worker string) bool {
-	return s.current != nil && s.current.adopted == worker || s.doubt != nil && s.doubt.adopted == worker
+	return s.current != nil && s.current.adopted == worker ||
+		slices.ContainsFunc(s.doubts, func(w *write) bool { return w.adopted == worker })
 }
 
-// Gone tells which workers' sessions live.
-func (s *Shard) Gone(alive func(worker string) bool) {
+// orphaned returns a worker whose session is over and whose journal fits into ours, or "".
+func (s *Shard) orphaned() (first string) {
 	for worker, f := range s.foreign {
-		f.dead = !alive(worker)
+		if !s.workers[worker] && len(s.claims)+len(f.entries) <= journalMax && (first == "" || worker < first) {
+			first = worker
+		}
 	}
+	return first
 }
 
-// adopt takes over one journal of a worker that is no more. Each entry has cost
+// adoptable returns the worker whose journal the next write adopts, or "".
+func (s *Shard) adoptable() string {
+	if s.token == 0 || s.Draining || len(s.foreign) == 0 {
+		return ""
+	}
+	return s.orphaned()
+}
+
+// adopt takes over the journal of a worker whose session is over. Each entry has cost
 // a worker, except those that were not started since the last time.
-func (s *Shard) adopt(w *write, t *Txn) {
-	for _, worker := range slices.Sorted(maps.Keys(s.foreign)) {
-		f := s.foreign[worker]
-		if !f.dead || len(s.claims)+len(f.entries) > journalMax {
-			continue
-		}
-		w.adopted = worker
-		t.If = append(t.If, modIs(f.kv.Key, f.kv.Mod), missing(WorkerKey(worker)))
-		t.Then = append(t.Then, del(f.kv.Key))
-		t.Else = append(t.Else, get(f.kv.Key))
-		for _, e := range f.entries {
-			if !e.Parked && s.limits.Planted != UncountedCrash {
-				e.Crashes++
-			}
-			e.Parked = true
-			w.added = append(w.added, &Claim{Entry: e, seq: e.Create - 1<<62})
-		}
-		return
-	}
-}
-
-// dropAdopted forgets a journal that is ours now.
-func (s *Shard) dropAdopted(worker string) {
+func (s *Shard) adopt(worker string, w *write, t *Txn) {
 	f := s.foreign[worker]
-	if f == nil {
-		return
-	}
-	delete(s.foreign, worker)
+	w.adopted = worker
+	t.If = append(t.If, modIs(f.kv.Key, f.kv.Mod), missing(WorkerKey(worker)))
+	t.Then = append(t.Then, del(f.kv.Key))
+	t.Else = append(t.Else, get(f.kv.Key))
 	for _, e := range f.entries {
-		delete(s.parked, e.Key)
+		if !e.Parked && s.limits.Planted != UncountedCrash {
+			e.Crashes++
+		}
+		e.Parked = true
+		c := &Claim{Entry: e, seq: e.Create - 1<<62}
+		w.added = append(w.added, c)
+		s.track(c, 1)
 	}
 }
 
-// load reads the items of adopted claims.
+// load reads the items of claims that were adopted, or picked without their payloads.
 func (s *Shard) load() {
 	for len(s.loads) > 0 {
 		n := min(len(s.loads), readsMax)
@@ -155,7 +179,7 @@ func (s *Shard) load() {
 }
 
 func (s *Shard) loaded(c *Claim, kv KV) {
-	if c.over || c.kept {
+	if c.over || c.leaving {
 		return
 	}
 	if kv.Create != c.Create { // it has ended before its worker did
@@ -168,37 +192,56 @@ func (s *Shard) loaded(c *Claim, kv KV) {
 	s.enqueue(c)
 }
 
-// check reads what has left another's journal.
+// recheck reads an item again, to make it a waiter if it is still there.
+func (s *Shard) recheck(key string) {
+	if s.Following() {
+		s.seq++
+		s.asked[key], s.checks = s.seq, append(s.checks, key)
+	}
+}
+
+// check sends the reads of recheck.
 func (s *Shard) check() {
-	for len(s.checks) > 0 {
-		n := min(len(s.checks), readsMax)
-		entries := slices.Clone(s.checks[:n])
-		s.checks = s.checks[n:]
+	for keys := range slices.Chunk(s.checks, readsMax) {
 		t := Txn{}
-		for _, e := range entries {
-			t.Then = append(t.Then, get(e.Key))
+		numbers := make([]int64, len(keys))
+		for i, key := range keys {
+			t.Then, numbers[i] = append(t.Then, get(key)), s.asked[key]
 		}
-		since := s.since
 		s.wishes = append(s.wishes, &Request{Read: true, Txn: t, done: func(a *Answer) {
-			if s.since != since {
-				return
-			}
-			s.latest = max(s.latest, a.Revision) // what is gone is not to be read at an older one
-			for i := len(entries) - 1; i >= 0; i-- {
-				e := entries[i]
-				s.unsure[e.Group]--
-				delete(s.asked, e.Key)
-				if kv := a.Results[i].one(); kv.Create != 0 && s.claims[e.Key] == nil && !s.parked[e.Key] {
-					s.back(s.decode(kv))
+			for i, key := range keys {
+				if n, ok := s.asked[key]; ok && n == numbers[i] {
+					delete(s.asked, key)
+					s.latest = max(s.latest, a.Revision) // what is gone is not to be seen at an older one
+					s.checked(key, a.Results[i].one())
 				}
 			}
 		}})
+	}
+	s.checks = nil
+}
+
+func (s *Shard) checked(key string, kv KV) {
+	p := s.parked[key]
+	switch {
+	case s.claims[key] != nil || s.theirs[key] || s.laneOf(key) == nil:
+	case kv.Create == 0 || p != nil && p.entry.Create != kv.Create:
+		s.vanished(key)
+	default:
+		w := s.waiterOf(kv)
+		if p != nil { // the claim adds the entry to the item as it is in the store
+			s.strip(w)
+			w.due, w.Tried = max(w.due, p.entry.NotBefore), cmp.Or(p.entry.Tried, w.Tried)
+			w.Crashes += p.entry.Crashes
+		}
+		s.hold(w)
+		s.admit(w)
 	}
 }
 
 // explosion makes items of the messages of a chunk, one of which may have killed
 // a worker: so they can be told apart.
-func (s *Shard) explosion(c *Claim, now int64) Op {
+func (s *Shard) explosion(c *Claim) Op {
 	t := Txn{If: []Compare{createIs(c.Key, c.Create)}, Then: []Op{del(c.Key)}}
 	for part := range c.Item.Chunk {
 		if bit(c.Done, part) {
@@ -206,7 +249,7 @@ func (s *Shard) explosion(c *Claim, now int64) Op {
 		}
 		it := c.Item.part(part)
 		it.Crashes, it.Failures = c.crashes(), it.Failures+c.Failures
-		t.Then = append(t.Then, put(DueKey(s.N, now, partRecord(c.Key, part)), it.Encode()))
+		t.Then = append(t.Then, put(DueKey(s.N, s.now, partRecord(c.Key, part)), it.Encode()))
 	}
 	return nest(t)
 }

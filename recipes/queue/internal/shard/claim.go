@@ -12,23 +12,30 @@ type Claim struct {
 	Entry
 	Item *Item // nil until it was read
 
-	seq       int64  // age: adopted ones are older than all others
-	next      int    // message of a chunk to start next
-	running   int    // messages that run, or whose end is under way
-	out       []byte // a bit for each of those of a chunk
-	notBefore int64  // ms: a retry in place
-	unwritten bool   // may start once the journal says so
-	ready     bool   // was announced, and is to start
-	explode   bool   // its messages are to become items of their own
-	kept      bool   // stays in the journal when we leave, for who adopts it
-	over      bool
+	waiter  *waiter  // what it was before; nil for an adopted one
+	parking *parking // the parked journal that it came from
+	parkAs  string   // the one that it goes to
+
+	seq        int64  // age: adopted ones are older than all others
+	since      int64  // when it began to wait for its start, see common.elapsed
+	next       int    // message of a chunk to start next
+	running    int    // messages that run, or whose end is under way
+	out        []byte // a bit for each of those of a chunk
+	unwritten  bool   // may start once the journal says so
+	ready      bool   // was announced, and is to start
+	explode    bool   // its messages are to become items of their own
+	overtaking bool   // an earlier job of its group was given back while it was being claimed
+	retried    bool   // its run has failed, and ends when it is parked
+	leaving    bool   // is to be parked
+	over       bool
 }
 
 // partEnd is the end of a message of a chunk, and what is written besides the
 // journal's note of it.
 type partEnd struct {
-	job Job
-	ops []Op
+	job       Job
+	ops       []Op
+	unstarted bool // it was given back, and no run waits for this
 }
 
 // Job is one message of a claim.
@@ -42,17 +49,11 @@ func (j Job) Item() *Item {
 	it := j.Claim.Item.part(j.Part)
 	it.Failures += j.Claim.Failures
 	it.Crashes += j.Claim.Crashes
-	return it
-}
-
-// Waits says that the job was given back inside its worker: it will be started
-// again, as another run.
-func (j Job) Waits() bool {
-	c := j.Claim
-	if c.Item != nil && c.Item.Chunk > 0 {
-		return !c.over && !bit(c.Done, j.Part) && !bit(c.out, j.Part)
+	it.LastError, it.Tried = cmp.Or(j.Claim.LastError, it.LastError), cmp.Or(j.Claim.Tried, it.Tried)
+	if j.Claim.Started {
+		it.Expires = 0
 	}
-	return !c.over && c.running == 0
+	return it
 }
 
 // Over says that the claim has ended, or is lost.
@@ -60,18 +61,25 @@ func (j Job) Over() bool { return j.Claim.over }
 
 // left counts the messages that have not ended.
 func (c *Claim) left() int {
-	if c.Item == nil || c.Item.Chunk == 0 {
+	it := c.Item
+	if it == nil && c.waiter != nil {
+		it = c.waiter.Item
+	}
+	if it == nil || it.Chunk == 0 {
 		return 1
 	}
-	return c.Item.Chunk - countBits(c.Done, c.Item.Chunk)
+	return it.Chunk - countBits(c.Done, it.Chunk)
 }
 
 // crashes counts the workers that ended with it.
 func (c *Claim) crashes() int {
-	if c.Item == nil {
-		return c.Crashes
+	switch {
+	case c.Item != nil:
+		return c.Crashes + c.Item.Crashes
+	case c.waiter != nil: // which counts those of its parked journal
+		return c.waiter.Crashes
 	}
-	return c.Crashes + c.Item.Crashes
+	return c.Crashes
 }
 
 // startable says that there is a message which was not started.
@@ -95,152 +103,43 @@ type write struct {
 	parts    []partEnd
 	finished []*Claim // chunks of which nothing is left
 	exploded []*Claim
+	left     []*Claim // that it parks
+	parked   []parking
 }
 
 // write asks for the journal to be rewritten if it should say something else
 // than it does. There is one such request at a time.
-func (s *Shard) write(now int64, budget int) {
-	if !s.dirty && !s.wants(budget) {
+func (s *Shard) write() {
+	adoptable := s.adoptable()
+	if !s.dirty && len(s.picked) == 0 && adoptable == "" {
 		return
 	}
-	w := &write{}
+	w := &write{added: s.picked}
+	s.picked, s.pickedOps = nil, 0
 	key := JournalKey(s.N, s.me)
 	t := Txn{If: []Compare{modIs(key, s.jMod)}, Else: []Op{get(TokenKey(s.N)), get(key)}}
-	if s.token != 0 && !s.Draining {
-		s.adopt(w, &t)
-		if !s.Paused && w.adopted == "" {
-			s.claim(w, budget)
-		}
+	if len(w.added) > 0 {
+		t.If = append(t.If, missing(PauseKey))
+	} else if adoptable != "" {
+		s.adopt(adoptable, w, &t)
 	}
-	if len(w.added) > 0 || w.adopted != "" {
-		if s.limits.Planted != BlindClaim {
-			t.If = append(t.If, modIs(TokenKey(s.N), s.token))
-		}
-		if w.adopted == "" {
-			t.If = append(t.If, missing(PauseKey))
-		}
-	} else if !s.dirty {
-		return
+	s.dirty = s.compose(w, &t, key, true)
+	r := &Request{Alone: w.adopted != ""}
+	switch {
+	case s.token == 0 && len(w.left) > 0 && s.limits.Planted != SilentParking:
+		t.Then, r.Alone = append(t.Then, s.vacate()...), true
+	case s.token != 0 && s.limits.Planted != BlindClaim && (len(w.added) > 0 || len(w.left) > 0 || w.adopted != ""):
+		t.If = append(t.If, modIs(TokenKey(s.N), s.token))
 	}
-	s.dirty = s.compose(w, &t, now, key)
-	again := &Request{Txn: t, Alone: w.adopted != ""}
-	again.done = func(a *Answer) { s.written(w, a, again.Again) }
-	s.writing, s.current = true, w
-	s.wishes = append(s.wishes, again)
-}
-
-// wants says that there may be something to adopt or to claim.
-func (s *Shard) wants(budget int) bool {
-	return s.token != 0 && !s.Draining && (len(s.foreign) > 0 || !s.Paused && budget > 0 && s.Backlog() > 0)
-}
-
-// claim picks what to claim: what is ready, in order. Messages of a group that
-// others run are passed by, and so is what is more of one group than is useful.
-func (s *Shard) claim(w *write, budget int) {
-	if budget <= 0 {
-		return
-	}
-	ahead := make(map[string]int)
-	for _, c := range s.claims {
-		if c.Group != "" {
-			ahead[c.Group]++
-		}
-	}
-	at := make([]int, len(s.lanes)) // how much of each lane was looked at
-	freed := 0                      // unique keys
-	for budget > 0 && len(s.claims)+len(w.added) < journalMax/4 && freed < besidesMax/2 {
-		i := s.turn(at)
-		if i < 0 {
-			break
-		}
-		l := s.lanes[i]
-		it := l.items[at[i]]
-		if s.claims[it.Key] == nil && s.held(it.Group, ahead) {
-			at[i]++
-			continue
-		}
-		if at[i] == 0 {
-			l.items[0], l.items = nil, l.items[1:]
-		} else {
-			l.items = slices.Delete(l.items, at[i], at[i]+1)
-		}
-		if s.claims[it.Key] != nil {
-			continue
-		}
-		ahead[it.Group]++
-		budget -= it.parts()
-		s.take(i, it.parts())
-		s.seq++
-		c := &Claim{
-			Entry: Entry{Key: it.Key, Create: it.Create, Group: it.Group, Parked: it.Crashes > 0},
-			Item:  it, seq: s.seq,
-		}
-		if s.limits.Weights == nil {
-			c.seq += int64(i) << 40 // started before all that is less urgent
-		}
-		w.added = append(w.added, c)
-		if it.AtStart && it.Unique != "" {
-			freed++
-		}
-	}
-}
-
-// turn returns the lane to claim from, -1 for none: the most urgent one, or with
-// weights the one that has had the least for its own.
-func (s *Shard) turn(at []int) int {
-	best := -1
-	for i, l := range s.lanes {
-		left := len(l.items) > at[i]
-		switch {
-		case len(l.items) == 0 && l.horizon != all:
-			return -1 // it is not known yet whether there is something so urgent
-		case left && s.limits.Weights == nil:
-			return i
-		case left && (best < 0 || l.had < s.lanes[best].had):
-			best = i
-		}
-	}
-	return best
-}
-
-// take counts what is claimed from a lane, by its weight. A lane that had nothing
-// to claim for a while does not make up for that.
-func (s *Shard) take(i, messages int) {
-	l := s.lanes[i]
-	l.had += float64(messages) / float64(s.limits.weight(i))
-	for j, other := range s.lanes {
-		if len(other.items) == 0 {
-			s.lanes[j].had = max(other.had, l.had)
-		}
-	}
-}
-
-// held says that no more of the group should be claimed now.
-func (s *Shard) held(group string, ahead map[string]int) bool {
-	if group == "" {
-		return false
-	}
-	if s.HoldGroups || s.unsure[group] > 0 {
-		return true
-	}
-	for _, f := range s.foreign {
-		if f.groups[group] {
-			return true
-		}
-	}
-	return ahead[group] >= 2*s.limits.Group
+	r.Txn, r.done = t, func(a *Answer) { s.written(w, a, r.Again) }
+	s.writing, s.current, s.stale = true, w, false
+	s.wishes = append(s.wishes, r)
 }
 
 // compose fills in what the journal will say, and what is written with it, as far as
 // that fits. more says that something is left for the next time.
-func (s *Shard) compose(w *write, t *Txn, now int64, key string) (more bool) {
-	var entries []Entry
-	for _, c := range w.added {
-		entries = append(entries, c.Entry)
-		if c.Item != nil && c.Item.AtStart && c.Item.Unique != "" {
-			t.Then = append(t.Then, s.freeUnique(c.Item))
-		}
-	}
+func (s *Shard) compose(w *write, t *Txn, key string, mayPark bool) (more bool) {
+	entries := s.composeAdded(w, t)
 	fits := func() bool { return len(t.Then) < besidesMax && t.Bytes() < besidesSize }
 	n := 0
 	for ; n < len(s.parts) && (len(s.parts[n].ops) == 0 || fits()); n++ {
@@ -254,17 +153,22 @@ func (s *Shard) compose(w *write, t *Txn, now int64, key string) (more bool) {
 	more = len(late) > 0
 	for _, c := range s.sorted() {
 		ended := c.Item != nil && c.Item.Chunk > 0 && (c.left() == 0 || s.limits.Planted == ForgottenPart && len(c.Done) > 0)
-		if (ended || c.explode && c.running == 0) && late[c] == nil {
+		if (ended || c.leaving || c.explode && c.running == 0) && late[c] == nil {
 			switch {
-			case !fits():
+			case !fits() || c.leaving && !mayPark:
 				more = true
 			case ended:
 				w.finished = append(w.finished, c)
 				t.Then = append(t.Then, del(c.Key))
 				continue
+			case c.leaving:
+				p := s.park(c)
+				w.left, w.parked = append(w.left, c), append(w.parked, p)
+				t.Then = append(t.Then, put(p.key, EncodeJournal([]Entry{p.entry})))
+				continue
 			default:
 				w.exploded = append(w.exploded, c)
-				t.Then = append(t.Then, s.explosion(c, now))
+				t.Then = append(t.Then, s.explosion(c))
 				continue
 			}
 		}
@@ -282,9 +186,24 @@ func (s *Shard) compose(w *write, t *Txn, now int64, key string) (more bool) {
 	return more
 }
 
-// without returns the claim's entry as if some messages had not ended.
+// composeAdded returns the entries of the new claims, and adds what is written with them.
+func (s *Shard) composeAdded(w *write, t *Txn) (entries []Entry) {
+	for _, c := range w.added {
+		entries = append(entries, c.without(nil))
+		if c.parking != nil {
+			t.Then = append(t.Then, del(c.parking.key))
+		}
+		if c.waiter != nil && c.waiter.AtStart && c.waiter.Unique != "" {
+			t.Then = append(t.Then, s.freeUnique(c.waiter.Item))
+		}
+	}
+	return entries
+}
+
+// without returns the claim's entry in our journal, as if some messages had not ended.
 func (c *Claim) without(parts []byte) Entry {
 	e := c.Entry
+	e.Note = Note{}
 	if parts != nil {
 		e.Done = slices.Clone(e.Done)
 		for i := range parts {
@@ -308,35 +227,37 @@ func (s *Shard) written(w *write, a *Answer, again bool) {
 		return
 	}
 	token, journal := a.Results[0].one(), a.Results[1].one()
+	if s.token != 0 && token.Mod != s.token {
+		s.lose()
+	}
+	doubt := slices.IndexFunc(s.doubts, func(d *write) bool { return s.says(journal, d) })
 	switch {
 	case journal.Mod == s.jMod:
 		// Not executed. If it was sent twice, the first one may still come, unless
 		// the token is gone for good; the next rewriting puts an end to that.
 		s.undo(w)
-		if again && token.Mod == s.token && s.token != 0 {
-			s.doubt, s.dirty = w, true
+		if again && s.token != 0 {
+			s.doubts = append(s.doubts, w)
 		}
 	case s.says(journal, w):
 		s.apply(w, journal.Mod, journal.Create)
-	case s.doubt != nil && s.says(journal, s.doubt):
+	case doubt >= 0:
 		s.undo(w)
-		doubt := s.doubt
-		s.reclaim(doubt)
-		s.apply(doubt, journal.Mod, journal.Create)
-		s.dirty = true
+		s.redo(s.doubts[doubt])
+		s.apply(s.doubts[doubt], journal.Mod, journal.Create)
 	default:
 		s.undo(w)
 		s.journalLost()
+		if journal.Create != 0 { // a late duplicate of an old write has made it again
+			s.jMod, s.jCreate, s.dirty = journal.Mod, journal.Create, true
+		}
 	}
-	for i := 2; i < len(a.Results); i++ {
-		if kv := a.Results[i].one(); kv.Key != "" {
+	if w.adopted != "" && s.foreign[w.adopted] != nil {
+		if kv := a.Results[2].one(); kv.Key != "" {
 			s.setForeign(Record(kv.Key), kv)
 		} else {
 			s.dropForeign(w.adopted)
 		}
-	}
-	if s.token != 0 && token.Mod != s.token {
-		s.lose()
 	}
 }
 
@@ -347,7 +268,7 @@ func (s *Shard) says(journal KV, w *write) bool {
 
 // apply notes that a write was executed.
 func (s *Shard) apply(w *write, mod, create int64) {
-	s.doubt, s.latest = nil, max(s.latest, mod)
+	s.doubts, s.latest = nil, max(s.latest, mod)
 	switch {
 	case w.value == nil:
 		s.jMod, s.jCreate = 0, 0
@@ -359,10 +280,16 @@ func (s *Shard) apply(w *write, mod, create int64) {
 		}
 		s.jMod = mod
 	}
+	if w.adopted != "" {
+		s.dropAdopted(w.adopted)
+	}
 	for _, c := range w.added {
-		s.claims[c.Key] = c
+		s.own(c)
+	}
+	for _, c := range w.added {
 		switch {
-		case s.Draining:
+		case c.over || c.leaving:
+		case s.Draining || c.overtaking:
 			s.leave(c)
 		case c.Item == nil:
 			s.loads = append(s.loads, c)
@@ -374,59 +301,82 @@ func (s *Shard) apply(w *write, mod, create int64) {
 		c.unwritten = false
 	}
 	for _, end := range w.parts {
-		s.Ended = append(s.Ended, end.job)
+		if !end.unstarted {
+			s.Ended = append(s.Ended, end.job)
+		}
 		s.parts = slices.DeleteFunc(s.parts, func(p partEnd) bool { return p.job == end.job })
 	}
-	for _, c := range append(w.finished, w.exploded...) {
+	for _, c := range w.left {
+		if c.retried && !c.over {
+			s.Ended = append(s.Ended, Job{Claim: c})
+		}
+	}
+	for _, c := range slices.Concat(w.finished, w.exploded, w.left) {
 		s.drop(c)
 	}
-	if w.adopted != "" {
-		s.dropAdopted(w.adopted)
+	if s.token != 0 {
+		for _, p := range w.parked {
+			s.parked[p.entry.Key] = &p
+			s.recheck(p.entry.Key)
+		}
 	}
 }
 
 // undo puts back what a write that was not executed would have taken.
 func (s *Shard) undo(w *write) {
-	if s.token != 0 && w.adopted == "" {
-		for i := len(w.added) - 1; i >= 0; i-- {
-			s.back(w.added[i].Item)
+	for _, c := range w.added {
+		s.track(c, -1)
+		if w.adopted == "" {
+			s.recheck(c.Key)
 		}
 	}
 	s.dirty = true // what else it said is still to be said
 }
 
-// reclaim takes what a doubtful write has claimed after all out of what is ready.
-func (s *Shard) reclaim(w *write) {
+// redo is the inverse of undo, for a write that was executed after all.
+func (s *Shard) redo(w *write) {
 	for _, c := range w.added {
-		for _, l := range s.lanes {
-			l.items = slices.DeleteFunc(l.items, func(it *Item) bool { return it.Key == c.Key })
-		}
+		s.known[c.Key] = true
+		s.track(c, 1)
 	}
 }
 
-// back makes an item ready again, before all others.
-func (s *Shard) back(it *Item) {
-	l := s.lanes[min(max(0, it.Lane), len(s.lanes)-1)]
-	l.items = slices.Insert(l.items, 0, it)
+// own records a claim. Its item may have been read again while the write was under way.
+func (s *Shard) own(c *Claim) {
+	s.claims[c.Key] = c
+	delete(s.parked, c.Key)
+	delete(s.asked, c.Key)
+	forget := func(job string) {
+		if w := s.waiting[job]; w != nil && w.Key == c.Key {
+			s.remove(w)
+		}
+	}
+	if c.waiter != nil {
+		forget(c.waiter.Job)
+	}
+	if c.parking != nil {
+		forget(c.parking.key) // the placeholder, see vanished
+	}
 }
 
 // enqueue makes a claim wait for its start, unless its job was cancelled.
 func (s *Shard) enqueue(c *Claim) {
-	if s.cancelled[c.Item.Job] {
+	if s.isCancelled(c.Item) {
 		s.drop(c)
 		s.dirty = true
 		return
 	}
 	c.skip()
+	c.since = s.elapsed
 	i, _ := slices.BinarySearchFunc(s.order, c, func(a, b *Claim) int {
-		return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.Key, b.Key))
+		return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(Record(a.Key), Record(b.Key)))
 	})
 	s.order = slices.Insert(s.order, i, c)
 }
 
 // journalLost means that somebody else has adopted our claims.
 func (s *Shard) journalLost() {
-	s.jMod, s.jCreate, s.doubt = 0, 0, nil
+	s.jMod, s.jCreate, s.doubts, s.stale = 0, 0, nil, false
 	for _, c := range s.sorted() {
 		if c.Item != nil {
 			for part := range c.Item.parts() {
@@ -434,6 +384,7 @@ func (s *Shard) journalLost() {
 			}
 		}
 		s.drop(c)
+		s.recheck(c.Key)
 	}
 	s.acks, s.loads, s.parts, s.dirty = nil, nil, nil, false
 }

@@ -28,60 +28,42 @@ type End struct {
 	Awaited bool
 }
 
-// Settle ends a run. Its claim is over once Ended or Lost names it.
-func (s *Shard) Settle(j Job, e End, now int64) {
+// Settle ends a run. Its claim is over once Ended or Lost names it, or at once if it
+// is given back: then Settle returns true.
+func (s *Shard) Settle(j Job, e End) (givenBack bool) {
 	c := j.Claim
 	switch {
 	case c.over:
 	case c.Item.Chunk > 0:
-		s.settlePart(j, e, now)
+		s.settlePart(j, e)
+		return e.Kind == Return
 	case e.Kind == Return:
-		s.giveBack(c)
-	case e.Kind == Retry && c.Group != "" && s.limits.Group == 1:
-		// In place, so that no later one of the group passes it by.
+		c.running, c.Started = 0, c.Started || c.Item.Expires > 0
+		s.leave(c)
+		return true
+	case e.Kind == Retry && c.Group != "" && s.strict():
+		// The item stays where it is, so that it keeps its place in the group.
+		c.Note = Note{NotBefore: e.At, Started: true, LastError: lastWord(e.Error), Tried: j.Item().Tried}
 		if !e.Free {
-			c.Failures++
+			c.Failures, c.Tried = c.Failures+1, withTried(c.Tried, s.me)
 		}
-		if s.Draining { // it is adopted, as it is
-			c.running, c.Parked, c.kept, s.dirty = 0, true, true, true
-			return
-		}
-		c.running, c.next, c.notBefore, c.unwritten = 0, 0, e.At, true
-		c.Parked = true // while it waits, the end of this worker is not its fault
-		c.Item.LastError, c.Item.Expires = e.Error, 0
-		s.dirty = true
-		s.enqueue(c)
+		c.running, c.retried = 0, true
+		s.leave(c)
 	case e.Kind == Done && e.Result == nil:
 		switch {
 		case e.Awaited || c.Group != "" || c.Item.Unique != "":
-			s.ackBy = now // others wait for it as well
+			s.ackBy = s.elapsed // others wait for it as well
 		case len(s.acks) == 0:
-			s.ackBy = now + ackWait
+			s.ackBy = s.elapsed + ackWait
 		}
 		s.acks = append(s.acks, j)
 	default:
-		s.move(j, e, now)
+		s.move(j, e)
 	}
+	return false
 }
 
-// giveBack removes a claim from the journal and makes the item ready.
-func (s *Shard) giveBack(c *Claim) {
-	c.running = 0
-	if c.Group != "" && !s.Draining { // so that no later one of the group passes it by
-		c.next = 0
-		s.enqueue(c)
-		return
-	}
-	s.leave(c)
-	switch {
-	case s.Draining:
-	case c.kept:
-		c.kept, c.unwritten, c.next = false, true, 0
-		s.enqueue(c)
-	case s.token != 0:
-		s.back(c.Item)
-	}
-}
+func lastWord(text string) string { return text[:min(len(text), lastWordMax)] }
 
 // ack ends what is done: all that has gathered while the last ones were under
 // way.
@@ -123,6 +105,7 @@ func (s *Shard) over(rev int64, jobs ...Job) {
 	}
 	// Others look into our journal once the shard is theirs, and whoever adopts it
 	// wants to find nothing.
+	s.stale = s.jMod != 0
 	if s.token == 0 || s.Draining {
 		s.dirty = s.dirty || s.jMod != 0
 	}
@@ -151,12 +134,12 @@ func (s *Shard) Guard(c *Claim) []Compare {
 }
 
 // move ends a run by writing the item elsewhere, or its result.
-func (s *Shard) move(j Job, e End, now int64) {
+func (s *Shard) move(j Job, e End) {
 	c := j.Claim
 	key := JournalKey(s.N, s.me)
 	create := s.jCreate
 	t := Txn{If: s.Guard(c), Else: []Op{get(key), get(c.Key)}}
-	t.Then = append([]Op{del(c.Key)}, s.ending(j.Item(), e, now, Record(c.Key))...)
+	t.Then = append([]Op{del(c.Key)}, s.ending(j.Item(), e, Record(c.Key))...)
 	s.wishes = append(s.wishes, &Request{Txn: t, done: func(a *Answer) {
 		if a.Succeeded || a.Results[0].one().Create == create {
 			s.over(a.Revision, j) // the item is gone: an earlier attempt, or it was cancelled
@@ -167,10 +150,10 @@ func (s *Shard) move(j Job, e End, now int64) {
 }
 
 // ending returns what an end writes besides the item's deletion.
-func (s *Shard) ending(it *Item, e End, now int64, record string) (ops []Op) {
+func (s *Shard) ending(it *Item, e End, record string) (ops []Op) {
 	unique := it.Unique != "" && e.Kind != Retry && e.Kind != Return
 	if e.Error != "" {
-		it.LastError = e.Error[:min(len(e.Error), lastWordMax)]
+		it.LastError = lastWord(e.Error)
 	}
 	switch e.Kind {
 	case Done:
@@ -180,10 +163,11 @@ func (s *Shard) ending(it *Item, e End, now int64, record string) (ops []Op) {
 			ops = append(ops, op)
 		}
 	case Return:
-		ops = append(ops, put(DueKey(s.N, now, record), it.Encode()))
+		// A message that leaves its chunk keeps its place among the ready jobs.
+		ops = append(ops, put(DueKey(s.N, max(1, min(s.now, it.Enqueued)), record), it.Encode()))
 	case Retry:
 		if !e.Free {
-			it.Failures++
+			it.Failures, it.Tried = it.Failures+1, withTried(it.Tried, s.me)
 		}
 		if it.AtStart { // it was free since the first start
 			it.Unique = ""
@@ -192,7 +176,10 @@ func (s *Shard) ending(it *Item, e End, now int64, record string) (ops []Op) {
 		// Not where it has been: a transaction writes a key once.
 		ops = append(ops, put(DueKey(s.N, max(e.At, DueTime(it.Key)+1), record), it.Encode()))
 	case Dead:
-		it.Died = now
+		if !e.Free {
+			it.Failures++
+		}
+		it.Tried, it.Died = "", s.now
 		ops = append(ops, put(DeadKey(it.Job), it.Encode()))
 		if e.Result != nil {
 			op := put(ResultKey(it.Job), e.Result)
@@ -210,31 +197,34 @@ func partRecord(key string, part int) string { return fmt.Sprintf("%s.%x", Recor
 
 // settlePart ends the run of a message of a chunk: the journal notes it, and in
 // the same step the message goes where it has to.
-func (s *Shard) settlePart(j Job, e End, now int64) {
+func (s *Shard) settlePart(j Job, e End) {
 	c := j.Claim
 	c.running--
 	clearBit(c.out, j.Part)
 	if e.Kind == Return {
 		c.next = min(c.next, j.Part)
-		switch {
-		case s.Draining && c.running == 0:
-			s.leave(c)
-		case !slices.Contains(s.order, c):
+		if !slices.Contains(s.order, c) {
 			s.enqueue(c)
 		}
 		s.dirty = s.dirty || c.explode
-		return
+	} else {
+		s.endPart(j, e)
 	}
+	if s.Draining && !c.over {
+		s.abandon(c)
+	}
+}
+
+// endPart takes a message out of its chunk.
+func (s *Shard) endPart(j Job, e End) {
+	c := j.Claim
 	c.Done = setBit(slices.Clone(c.Done), j.Part)
-	ops := s.ending(j.Item(), e, now, partRecord(c.Key, j.Part))
+	ops := s.ending(j.Item(), e, partRecord(c.Key, j.Part))
 	if len(ops) > 0 {
 		ops = []Op{nest(Txn{If: []Compare{createIs(c.Key, c.Create)}, Then: ops})}
 	}
-	s.parts = append(s.parts, partEnd{job: j, ops: ops})
+	s.parts = append(s.parts, partEnd{job: j, ops: ops, unstarted: e.Kind == Return})
 	s.dirty = true
-	if s.Draining && c.running == 0 && c.left() > 0 {
-		s.leave(c)
-	}
 }
 
 // TxGuard returns the conditions and operations that end a job inside a
@@ -250,7 +240,7 @@ func (s *Shard) TxGuard(j Job) (guard []Compare, ops []Op, ok bool) {
 		}
 		return s.Guard(c), ops, true
 	}
-	if s.writing || c.explode {
+	if s.writing || s.taking || c.explode {
 		return nil, nil, false
 	}
 	key := JournalKey(s.N, s.me)
@@ -258,7 +248,7 @@ func (s *Shard) TxGuard(j Job) (guard []Compare, ops []Op, ok bool) {
 	t := Txn{}
 	w := &write{}
 	s.parts = slices.Insert(s.parts, 0, partEnd{job: j}) // the first, so that it is not left for the next time
-	s.dirty = s.compose(w, &t, 0, key)
+	s.dirty = s.compose(w, &t, key, false)
 	s.writing, s.current = true, w
 	return []Compare{modIs(key, s.jMod), createIs(c.Key, c.Create)}, t.Then, true
 }

@@ -1,48 +1,51 @@
 package shard
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
 )
 
-// all is behind every key: what a feed that has read everything has reached.
+// all is behind every key: the horizon of a lane that was read to its end.
 const all = "~"
 
-// feed is how an owner learns of items: it reads the lanes in order of their
-// keys, in pages, and sees everything that comes later by a watch. Pages are
-// read at the revision that the watch has reached, so nothing falls in between,
-// and nothing is seen twice.
+// feed is how a shard learns of items: it reads each lane in pages, in key order,
+// and a watch tells what is committed meanwhile. A page contributes only what was
+// committed up to the revision that the watch had reached when the page was
+// requested, so nothing falls in between and nothing is seen twice.
 //
-// The order of the keys is not that of the commits: the id of an item begins
-// with a revision before its own. So when the keys are read up to one that
-// begins with S, whatever was not seen yet was committed after S.
+// Key order is not commit order: the id of an item begins with a revision before
+// its own. So when the keys are read up to one that begins with S, every item that
+// was not seen yet was committed after S.
 type feed struct {
-	watched int64 // the revision that the watch has reached
-	lanes   []*lane
-	due     *lane
-	known   map[string]bool // claimed before the feed began: to be skipped once
-	bytes   int64           // of items read, for the size of pages
-	count   int64
+	watched  int64 // the revision that the watch has reached
+	lanes    []*lane
+	due      *lane
+	known    map[string]bool // claimed before the feed began: to be skipped once
+	heldHere int64           // this shard's part of common.held
+	cutAt    int             // so many timers are too many
 }
 
 // lane is one range of keys. Everything up to horizon is known, or has been.
 type lane struct {
 	prefix  string
 	horizon string
+	through int64  // every item committed up to this revision was admitted
+	window  string // the next page reads only keys with this prefix
+	widen   int    // bytes by which the window shortens after a page that was not full
 	reading bool
-	limbo   []*Item // seen behind the horizon while a page is under way
-	spilled bool    // there were too many
-	buffer  []*Item // in order of commits, to be emitted
-	items   []*Item // ready, in order; of the due lane: waiting, in order of keys
-	highest string  // key that was ever taken
+	limbo   []*waiter // seen behind the horizon while a page is under way
+	spilled bool      // there were too many
+	buffer  []*waiter // in commit order, until no earlier one can turn up
+	highest string    // key that was ever taken
+	since   int64     // of the last waiter that was admitted
 	mark    KV
-	had     float64 // messages claimed for each unit of its weight
+
+	known, claimable int // waiters
 }
 
 func newFeed(lanes int) feed {
-	f := feed{known: make(map[string]bool), due: &lane{}}
+	f := feed{known: make(map[string]bool), due: &lane{}, cutAt: readyMax}
 	for range lanes {
 		f.lanes = append(f.lanes, &lane{})
 	}
@@ -60,36 +63,55 @@ func (s *Shard) begin(rev int64, marks []KV) {
 				l.mark, l.horizon = kv, l.prefix+string(kv.Value)
 			}
 		}
-	}
-	for _, l := range s.lanes {
 		l.highest = l.horizon
 	}
 	s.due.prefix, s.due.horizon = DueOf(s.N), DueOf(s.N)
 }
 
-// Restart begins anew at a revision, when the watch could not go on: what was
-// ready is read again, and not what has ended since that revision.
+// Restart reads the shard again from a revision on, after the watch could not go on
+// or items were deleted.
 func (s *Shard) Restart(rev int64) {
-	if s.token == 0 {
+	if !s.Following() {
 		return
 	}
+	rev = max(rev, s.latest, s.watched) // the watch is not to bring back what has ended
 	marks := make([]KV, 0, len(s.lanes))
 	for _, l := range s.lanes {
 		marks = append(marks, l.mark)
 	}
-	s.feed = newFeed(s.limits.Lanes)
-	s.knowOurs()
-	maps.Copy(s.known, s.parked)
-	maps.Copy(s.known, s.asked) // the answer says what becomes of them
-	s.begin(max(rev, s.latest), marks)
+	s.resetFeed()
+	maps.Copy(s.known, s.theirs)
+	for _, key := range slices.Sorted(maps.Keys(s.parked)) {
+		s.recheck(key)
+	}
+	for key := range s.asked { // the answer says what becomes of them
+		s.known[key] = true
+	}
+	s.begin(rev, marks)
+}
+
+// resetFeed forgets all waiters. The new feed skips what we have claimed.
+func (s *Shard) resetFeed() {
+	s.held -= s.heldHere
+	s.feed, s.backlog = newFeed(s.limits.Lanes), newBacklog(s.limits.Lanes)
+	s.epoch++
+	for key := range s.claims {
+		s.known[key] = true
+	}
+	for _, c := range s.adding() {
+		s.known[c.Key] = true
+	}
 }
 
 // Watched returns the revision that the watch of the shard's items starts after.
 func (s *Shard) Watched() int64 { return s.watched }
 
+// Epoch changes whenever the shard's watches have to start again.
+func (s *Shard) Epoch() int { return s.epoch }
+
 // See takes what the watch has to say: items that came, up to a revision.
 func (s *Shard) See(kvs []KV, rev int64) {
-	if s.token == 0 || rev <= s.watched {
+	if !s.Following() || rev <= s.watched {
 		return
 	}
 	for _, kv := range kvs {
@@ -98,9 +120,7 @@ func (s *Shard) See(kvs []KV, rev int64) {
 		}
 	}
 	s.watched = rev
-	for _, l := range s.lanes {
-		l.emit()
-	}
+	s.emit()
 }
 
 func (s *Shard) see(kv KV) {
@@ -108,31 +128,38 @@ func (s *Shard) see(kv KV) {
 	if l == nil || kv.Create != kv.Mod {
 		return
 	}
-	it := s.decode(kv)
 	switch {
 	case kv.Key <= l.horizon:
-		s.add(l, it)
+		s.add(s.waiterOf(kv))
 	case l.reading && len(l.limbo) < limboMax:
-		l.limbo = append(l.limbo, it)
+		l.limbo = append(l.limbo, s.waiterOf(kv))
 	case l.reading:
 		l.spilled = true
 	}
-	switch full := len(l.items)+len(l.buffer) > readyMax; {
-	case full && l == s.due:
-		l.cut()
-	case full && l.horizon == all:
-		// No more is taken: it will be read when there is room.
-		l.horizon = l.highest
+	full := l.known > readyMax || l.known >= s.lowWater() && s.held > readAheadBytes/2
+	if full && l.horizon == all && l.claimable > 0 && (l != s.due || !s.hasGroups && len(s.lanes) == 1) {
+		l.horizon = l.highest // the rest is read when there is room
+	}
+	if len(s.timers) > s.cutAt && !s.hasGroups {
+		s.cut()
 	}
 }
 
-// cut forgets what is due last: it will be read when its time comes nearer. A page that
-// is under way began behind it.
-func (l *lane) cut() {
-	l.spilled = true
-	clear(l.items[readyMax/2:])
-	l.items = l.items[:readyMax/2]
-	l.horizon = l.items[len(l.items)-1].Key
+// cut forgets the delayed items that are due last: they are read again when their
+// time comes nearer.
+func (s *Shard) cut() {
+	later := slices.DeleteFunc(slices.Clone(s.timers), func(w *waiter) bool {
+		return DueTime(w.Key) <= s.now || w.Key > s.due.horizon || s.parked[w.Key] != nil
+	})
+	if len(later) > readyMax/2 {
+		slices.SortFunc(later, func(a, b *waiter) int { return strings.Compare(a.Key, b.Key) })
+		for _, w := range later[readyMax/2:] {
+			s.remove(w)
+		}
+		// A page that is under way began behind the new horizon.
+		s.due.horizon, s.due.window, s.due.spilled = later[readyMax/2-1].Key, "", true
+	}
+	s.cutAt = len(s.timers) + readyMax/2
 }
 
 func (s *Shard) laneOf(key string) *lane {
@@ -149,151 +176,172 @@ func (s *Shard) laneOf(key string) *lane {
 
 func (s *Shard) decode(kv KV) *Item {
 	it, err := DecodeItem(kv)
-	if err != nil { // it will be a job that says so
+	if err != nil || it.Job == "" { // it will be a job that says so
 		it.Job = "damaged-" + Record(kv.Key)
 	}
-	s.bytes, s.count = s.bytes+int64(len(kv.Value)), s.count+1
 	return it
 }
 
-// add takes an item that is new to us.
-func (s *Shard) add(l *lane, it *Item) {
-	l.highest = max(l.highest, it.Key)
-	if s.known[it.Key] {
-		delete(s.known, it.Key)
+func (s *Shard) waiterOf(kv KV) *waiter {
+	size := int64(len(kv.Value)) + itemOverhead
+	if s.itemSize == 0 {
+		s.itemSize = size
+	}
+	s.itemSize += (size - s.itemSize) / 8
+	return &waiter{Item: s.decode(kv), size: size, due: DueTime(kv.Key), from: s.laneOf(kv.Key)}
+}
+
+// add takes an item that is new to the feed.
+func (s *Shard) add(w *waiter) {
+	l := w.from
+	l.highest = max(l.highest, w.Key)
+	if s.known[w.Key] {
+		delete(s.known, w.Key)
 		return
 	}
-	if s.claims[it.Key] != nil || s.parked[it.Key] {
+	if s.claims[w.Key] != nil || s.theirs[w.Key] || s.parked[w.Key] != nil {
 		return
 	}
 	if l == s.due {
-		i, found := slices.BinarySearchFunc(l.items, it, func(a, b *Item) int { return strings.Compare(a.Key, b.Key) })
-		if !found {
-			l.items = slices.Insert(l.items, i, it)
-		}
-		return
-	}
-	i, found := slices.BinarySearchFunc(l.buffer, it, byCommit)
-	if !found {
-		l.buffer = slices.Insert(l.buffer, i, it)
+		s.hold(w)
+		s.admit(w)
+	} else if i, found := slices.BinarySearchFunc(l.buffer, w, byCommit); !found {
+		s.hold(w)
+		l.buffer = slices.Insert(l.buffer, i, w)
 	}
 }
 
-func byCommit(a, b *Item) int {
-	return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key))
-}
-
-// emit moves what is certainly next from the buffer to what is ready.
-func (l *lane) emit() {
-	n := len(l.buffer)
-	if l.horizon != all && n <= bufferMax {
-		limit := seedOf(l.horizon)
-		n = 0
-		for n < len(l.buffer) && l.buffer[n].Create <= limit {
-			n++
-		}
-	}
-	l.items = append(l.items, l.buffer[:n]...)
-	l.buffer = slices.Delete(l.buffer, 0, n)
-}
-
-// page asks for the next page of each lane that runs low. What is due goes to the others
-// whether they are full or not, so it is read up to as much again.
-func (s *Shard) page() {
+// emit admits the buffered items that no unread item can precede.
+func (s *Shard) emit() {
 	for _, l := range s.lanes {
-		s.pageOf(l, len(l.items) < readyMax/4)
+		switch {
+		case l.horizon == all:
+			l.through = s.watched
+		case len(l.buffer) > bufferMax:
+			l.through = max(l.through, l.buffer[len(l.buffer)-1].Create)
+		default:
+			l.through = max(l.through, min(s.watched, seedOf(l.horizon)))
+		}
 	}
-	s.pageOf(s.due, len(s.due.items) < readyMax/4 && s.Backlog() < 2*readyMax*len(s.lanes))
+	for _, l := range s.lanes {
+		n := 0
+		for ; n < len(l.buffer) && l.buffer[n].Create <= l.through; n++ {
+			w := l.buffer[n]
+			w.since = l.since // commit order holds whatever the producers' clocks say
+			s.admit(w)
+			l.since = w.since
+		}
+		l.buffer = slices.Delete(l.buffer, 0, n)
+	}
+	if len(s.unordered) > 0 {
+		for _, group := range slices.Sorted(maps.Keys(s.unordered)) {
+			s.refresh(group)
+		}
+	}
 }
 
-// readAll says that nothing is left to be read.
-func (s *Shard) readAll() bool {
-	return !slices.ContainsFunc(append(slices.Clone(s.lanes), s.due), func(l *lane) bool { return l.horizon != all })
+// readThrough says whether every item that was committed up to a revision is known.
+// Delayed items are not in commit order, so all of them must be.
+func (s *Shard) readThrough(rev int64) bool {
+	return s.due.horizon == all && !slices.ContainsFunc(s.lanes, func(l *lane) bool { return l.through < rev })
 }
 
-func (s *Shard) pageOf(l *lane, low bool) {
-	if l.reading || l.horizon == all || !low {
+// unread says whether the lane may have a claimable item although none is known.
+func (l *lane) unread() bool { return l.horizon != all && l.claimable == 0 }
+
+// dueUnread says whether items that are due may be missing from the backlog where
+// it matters: any of them can be the most urgent one.
+func (s *Shard) dueUnread() bool {
+	return s.due.horizon != all && DueTime(s.due.horizon) <= s.now && (len(s.lanes) > 1 || s.due.claimable == 0)
+}
+
+// pageSize returns how many items are read at once.
+func (s *Shard) pageSize() int64 {
+	switch {
+	case s.limits.Page > 0:
+		return s.limits.Page
+	case s.itemSize == 0:
+		return pageFirst
+	}
+	return max(1, min(pageMax, pageBytes/s.itemSize))
+}
+
+// lowWater returns the number of waiters below which a lane reads on.
+func (s *Shard) lowWater() int { return int(s.pageSize()+1) / 2 }
+
+// page asks for the next page of each lane that runs low, or that has to be read
+// to find the first job of a group.
+func (s *Shard) page() {
+	low, ordering := s.lowWater(), len(s.unordered) > 0
+	for _, l := range s.lanes {
+		if l.known < low || l.unread() || ordering && l.through < s.needed {
+			s.pageOf(l)
+		}
+	}
+	if s.due.known < low || s.dueUnread() || ordering {
+		s.pageOf(s.due)
+	}
+}
+
+func (s *Shard) pageOf(l *lane) {
+	if l.reading || l.horizon == all {
 		return
 	}
 	l.reading, l.spilled, l.limbo = true, false, nil
-	limit := int64(pageFirst)
-	if s.count > 0 {
-		limit = max(1, min(pageMax, pageBytes/max(1, s.bytes/s.count)))
-	}
-	if s.limits.Page > 0 {
-		limit = s.limits.Page
-	}
 	at := s.watched
-	op := Op{Kind: Get, Key: l.horizon + "\x00", End: PrefixEnd(l.prefix), Limit: limit, Rev: at}
-	var ask func()
-	ask = func() {
-		s.wishes = append(s.wishes, &Request{Read: true, Txn: Txn{Then: []Op{op}}, done: func(a *Answer) {
-			switch {
-			case s.laneOf(l.prefix) != l: // all is read anew, or by somebody else
-			case a.Compacted:
-				op.Rev = 0
-				ask()
-			default:
-				s.paged(l, op.Limit, at, a)
-			}
-		}})
+	op := Op{Kind: Get, Key: l.horizon + "\x00", End: PrefixEnd(l.prefix), Limit: s.pageSize()}
+	if len(l.window) > len(l.prefix) && strings.HasPrefix(l.horizon, l.window) {
+		op.End = PrefixEnd(l.window)
 	}
-	ask()
+	s.wishes = append(s.wishes, &Request{Read: true, Txn: Txn{Then: []Op{op}}, done: func(a *Answer) {
+		if s.laneOf(l.prefix) == l { // else the feed has started again
+			s.paged(l, op, at, a.Results[0].KVs)
+		}
+	}})
 }
 
-// paged takes a page of so many items at most, of a revision. It may have been read at a later one,
-// if that is compacted: what has come since is left to the watch, which tells all of it, in order.
-func (s *Shard) paged(l *lane, limit, at int64, a *Answer) {
+// paged takes a page. What was committed after revision at is left to the watch,
+// which tells all of it, in order.
+func (s *Shard) paged(l *lane, op Op, at int64, kvs []KV) {
 	l.reading = false
 	if l.spilled {
 		return // some that came meanwhile were dropped: once more
 	}
-	kvs := a.Results[0].KVs
-	l.horizon = all
-	if int64(len(kvs)) >= limit {
-		l.horizon = kvs[len(kvs)-1].Key
-	}
+	l.advance(op, kvs)
 	for _, kv := range kvs {
 		if kv.Create == kv.Mod && kv.Create <= at {
-			s.add(l, s.decode(kv))
+			s.add(s.waiterOf(kv))
 		}
 	}
-	for _, it := range l.limbo {
-		if it.Key <= l.horizon {
-			s.add(l, it)
+	for _, w := range l.limbo {
+		if w.Key <= l.horizon {
+			s.add(w)
 		}
 	}
 	l.limbo = nil
-	if l != s.due {
-		l.emit()
-	}
+	s.emit()
 }
 
-// ripen makes ready what is due.
-func (s *Shard) ripen(now int64) {
-	for _, c := range s.order {
-		if c.notBefore <= now {
-			c.notBefore = 0
+// advance moves the horizon behind a page, and chooses the window of the next one.
+// A server counts all keys of a range whatever the limit, so pages that reached to
+// the end of the lane would make draining a backlog quadratic. The window is the
+// prefix that the keys of the last page share, and widens when it runs out.
+func (l *lane) advance(op Op, kvs []KV) {
+	if len(kvs) > 0 {
+		l.horizon = kvs[len(kvs)-1].Key
+	}
+	switch {
+	case int64(len(kvs)) >= op.Limit:
+		n := 0
+		for n < min(len(op.Key), len(l.horizon)) && op.Key[n] == l.horizon[n] {
+			n++
 		}
+		l.window, l.widen = l.horizon[:n], 1
+	case op.End == PrefixEnd(l.prefix):
+		l.horizon, l.window = all, ""
+	default:
+		l.window, l.widen = l.window[:max(0, len(l.window)-l.widen)], 2*l.widen
 	}
-	n := 0
-	for _, it := range s.due.items {
-		if DueTime(it.Key) > now {
-			break
-		}
-		l := s.lanes[min(max(0, it.Lane), len(s.lanes)-1)]
-		l.items = append(l.items, it)
-		n++
-	}
-	s.due.items = slices.Delete(s.due.items, 0, n)
-}
-
-// Backlog says how many items are ready, as far as we look ahead.
-func (s *Shard) Backlog() (n int) {
-	for _, l := range s.lanes {
-		n += len(l.items)
-	}
-	return n
 }
 
 // Sweep moves the marks forward: to before what is left, and not beyond old, a
@@ -303,7 +351,10 @@ func (s *Shard) Sweep(old int64) {
 		return
 	}
 	for i, l := range s.lanes {
-		s.sweep(i, l, old)
+		// A mark that is behind every item that was seen saves readers nothing by moving.
+		if l.mark.Key != "" && l.highest > l.prefix+string(l.mark.Value) {
+			s.sweep(i, l, old)
+		}
 	}
 }
 
@@ -315,19 +366,20 @@ func (s *Shard) sweep(i int, l *lane, old int64) {
 			to = min(to, Bound(seedOf(key)))
 		}
 	}
-	for _, it := range l.items {
-		lowest(it.Key)
+	lowest(l.horizon)
+	for _, w := range s.waiting {
+		lowest(w.Key)
 	}
-	for _, it := range l.buffer {
-		lowest(it.Key)
+	for _, w := range l.buffer {
+		lowest(w.Key)
 	}
 	for key := range s.claims {
 		lowest(key)
 	}
-	for key := range s.parked {
+	for key := range s.theirs {
 		lowest(key)
 	}
-	if l.mark.Key == "" || to <= string(l.mark.Value) {
+	if to <= string(l.mark.Value) {
 		return
 	}
 	old, key := l.mark.Mod, MarkKey(s.N, i)

@@ -190,7 +190,7 @@ func (x *sim) run() {
 // verdict judges the end.
 func (x *sim) verdict() {
 	if !x.settled() {
-		x.fail("not drained: %d items, %d packets", len(x.list(ItemPrefix)), len(x.net))
+		x.fail("not drained: items %v, %d packets", x.span(ItemPrefix, PrefixEnd(ItemPrefix)), len(x.net))
 		return
 	}
 	first := make(map[string]*Item) // as each message was first written
@@ -245,7 +245,7 @@ func (x *sim) judge(job string, it *Item) {
 	}
 	if kv := x.m[DeadKey(job)]; dead && string(it.Payload) != "poison" {
 		letter, _ := DecodeItem(kv)
-		if letter.LastError == "killed workers" && x.killed[job] < x.limits.Crashes-1 {
+		if letter.LastError == "killed workers" && x.killed[job]+x.announced[job] < x.limits.Crashes-1 {
 			x.fail("innocent %s is dead with %d crashes, %d of them its own", job, letter.Crashes, x.killed[job])
 		}
 	}
@@ -368,6 +368,8 @@ func TestModelFindsDefects(t *testing.T) {
 		"chunks go with their first":         ForgottenPart,
 		"groups overtake":                    EarlyGroup,
 		"batches without a number":           BlindBatch,
+		"journals are parked unnoticed":      SilentParking,
+		"delayed jobs are overtaken":         UnorderedDelay,
 		"moves of shards are shared":         blindShare,
 	} {
 		t.Run(name, func(t *testing.T) {

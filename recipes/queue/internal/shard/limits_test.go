@@ -17,7 +17,7 @@ func manyJobs(n int, change func(i int, it *Item)) (*store, *Shard) {
 		change(i, it)
 		st.txn(Txn{Then: []Op{put(ItemKey(0, 0, record), it.Encode())}})
 	}
-	s := New(0, "a", Limits{Crashes: 5})
+	s := alone("a", Limits{Crashes: 5})
 	s.Take(Token{}, false)
 	settle(st, s, 0)
 	return st, s
@@ -29,7 +29,7 @@ func free() *Places { return &Places{Jobs: 1000, Suspect: true} }
 // startAll starts all that can be started now.
 func startAll(st *store, s *Shard, budget int) (out []Job) {
 	settle(st, s, budget)
-	for j, ok := s.Start(0, free(), nil); ok; j, ok = s.Start(0, free(), nil) {
+	for j, ok := s.Start(free(), nil); ok; j, ok = s.Start(free(), nil) {
 		out = append(out, j)
 	}
 	return out
@@ -68,7 +68,7 @@ func TestMuchAtOnce(t *testing.T) {
 			jobs := startAll(st, s, 2*n)
 			require.Len(t, jobs, want)
 			for _, j := range jobs {
-				s.Settle(j, c.end, 0)
+				s.Settle(j, c.end)
 			}
 			settle(st, s, 0)
 			require.ElementsMatch(t, jobs, s.Ended)
@@ -85,10 +85,10 @@ func TestManyChunksOfTheDead(t *testing.T) {
 	st, s := manyJobs(n, pairs(30<<10))
 	require.Len(t, startAll(st, s, 2*n), 2*n)
 	st.txn(Txn{Then: []Op{del(WorkerKey("a"))}})
-	heir := New(0, "b", Limits{Crashes: 5})
+	heir := alone("b", Limits{Crashes: 5})
 	heir.Take(ParseToken(st.m[TokenKey(0)]), true)
 	settle(st, heir, 0)
-	heir.Gone(func(worker string) bool { return worker == "b" })
+	delete(heir.workers, "a")
 	startAll(st, heir, 0)
 	settle(st, heir, 0)
 	require.Len(t, st.list(DueOf(0)), 2*n)
@@ -100,10 +100,10 @@ func inherited(t *testing.T, n, crashes int) (*store, *Shard) {
 	st, s := manyJobs(n, func(int, *Item) {})
 	require.Len(t, startAll(st, s, n), n)
 	st.txn(Txn{Then: []Op{del(WorkerKey("a"))}})
-	heir := New(0, "b", Limits{Crashes: crashes})
+	heir := alone("b", Limits{Crashes: crashes})
 	heir.Take(ParseToken(st.m[TokenKey(0)]), true)
 	settle(st, heir, 0)
-	heir.Gone(func(worker string) bool { return worker == "b" })
+	delete(heir.workers, "a")
 	settle(st, heir, 0)
 	return st, heir
 }
@@ -114,9 +114,9 @@ func TestPlacesAreShared(t *testing.T) {
 	left, p := Places{Jobs: places}, Places{Jobs: places, Suspect: true}
 	for range 2 {
 		_, s := inherited(t, 3, 5)
-		_, ok := s.Start(0, &p, nil)
+		_, ok := s.Start(&p, nil)
 		require.False(t, ok, "it is to be journaled first")
-		left = s.Reserve(left)
+		left = s.reserve(left)
 	}
 	require.Zero(t, left.Jobs)
 }
@@ -129,9 +129,9 @@ func TestJobsOfTheDead(t *testing.T) {
 		st, heir := inherited(t, n, crashes)
 		require.Empty(t, startAll(st, heir, 0), "each start is journaled first")
 		settle(st, heir, 0)
-		places := heir.Reserve(*free())
+		places := heir.reserve(*free())
 		started := 0
-		for _, ok := heir.Start(0, &places, nil); ok; _, ok = heir.Start(0, &places, nil) {
+		for _, ok := heir.Start(&places, nil); ok; _, ok = heir.Start(&places, nil) {
 			started++
 		}
 		require.Equal(t, together, started, "of %d workers that may die", crashes)

@@ -35,12 +35,13 @@ type sim struct {
 
 // fates are what is known of jobs, by their names.
 type fates struct {
-	want   map[string]bool // whose writer was told that they are in
-	due    map[string]int64
-	runs   map[string]int
-	ended  map[string]int  // by a plain end that was confirmed
-	killed map[string]int  // workers that died while they ran it
-	dead   map[string]bool // that was redriven
+	want      map[string]bool // whose writer was told that they are in
+	due       map[string]int64
+	runs      map[string]int
+	ended     map[string]int  // by a plain end that was confirmed
+	killed    map[string]int  // workers that died while they ran it
+	announced map[string]int  // workers that died between journaling its start and starting it
+	dead      map[string]bool // that was redriven
 
 	written map[string]int64 // the revision that first had it, as far as looked says
 	looked  int              // changes of the store that written has seen
@@ -67,7 +68,7 @@ func newSim(seed int64, plant Fault) *sim {
 		fates: fates{
 			want: make(map[string]bool), due: make(map[string]int64), runs: make(map[string]int),
 			ended: make(map[string]int), killed: make(map[string]int), dead: make(map[string]bool),
-			written: make(map[string]int64),
+			announced: make(map[string]int), written: make(map[string]int64),
 		},
 	}
 	x.shares = seed%2 == 0

@@ -17,6 +17,8 @@ type simWorker struct {
 	old      []int
 	settings int64 // their revision
 	jobs     []*simRun
+	view     *common
+	picker   picker
 }
 
 type simRun struct {
@@ -30,18 +32,20 @@ type simRun struct {
 func (x *sim) boot() *simWorker {
 	x.born++
 	w := &simWorker{sim: x, id: fmt.Sprintf("w%d", x.born), up: true, shards: make(map[int]*Shard)}
+	w.view = newCommon(w.id)
 	x.txn(Txn{Then: []Op{put(WorkerKey(w.id), []byte("1"))}})
 	return w
 }
 
 func (w *simWorker) shard(n int) *Shard {
 	if w.shards[n] == nil {
-		w.shards[n] = New(n, w.id, w.limits)
+		w.shards[n] = newShard(n, w.view, w.limits)
 	}
+	w.view.tick(w.now)
 	if w.leaving {
 		w.shards[n].Drain()
 	}
-	w.shards[n].HoldGroups = len(w.old) > 0 && slices.Contains(w.inUse, n)
+	w.shards[n].HoldGroups(len(w.old) > 0 && slices.Contains(w.inUse, n))
 	return w.shards[n]
 }
 
@@ -55,26 +59,18 @@ func (w *simWorker) hear() {
 // leave ends a worker in order: it gives back what it has, then its shards, then
 // its key.
 func (w *simWorker) leave() bool {
-	idle, owned := len(w.jobs) == 0, false
+	idle := len(w.jobs) == 0
 	for _, n := range slices.Sorted(maps.Keys(w.shards)) {
 		s := w.shard(n)
 		w.collect(s)
+		s.Release()
 		w.pump(s)
-		idle = idle && s.Idle()
-		owned = owned || s.Owned()
+		idle = idle && s.Idle() && !s.Owned()
 	}
-	switch {
-	case !idle:
-	case owned:
-		for _, n := range slices.Sorted(maps.Keys(w.shards)) {
-			w.shards[n].Release()
-			w.pump(w.shards[n])
-		}
-	default:
+	if idle {
 		w.txn(Txn{Then: []Op{del(WorkerKey(w.id))}})
-		return true
 	}
-	return false
+	return idle
 }
 
 func (w *simWorker) alive(worker string) bool { _, ok := w.m[WorkerKey(worker)]; return ok }
@@ -87,6 +83,11 @@ func (w *simWorker) step() {
 		w.hear()
 	}
 	known := append(slices.Clone(w.old), w.inUse...)
+	for _, n := range slices.Sorted(maps.Keys(w.shards)) {
+		if !slices.Contains(known, n) && !w.shards[n].Idle() {
+			known = append(known, n)
+		}
+	}
 	s := w.shard(known[w.r.Intn(len(known))])
 	switch w.r.Intn(5) {
 	case 0:
@@ -112,12 +113,13 @@ func (w *simWorker) look(s *Shard) {
 		token.Mod = w.rev // a watch tells the revision of the deletion
 	}
 	if s.Owned() {
-		if kv.Create != 0 {
-			s.Moved(token)
+		s.Moved(token)
+		clear(w.view.workers)
+		for _, kv := range w.list(WorkerPrefix) {
+			w.view.workers[Record(kv.Key)] = true
 		}
-		s.Gone(w.alive)
 		if w.r.Intn(30) == 0 {
-			s.Flag()
+			s.Flag(s.offer())
 		}
 		if w.r.Intn(6) == 0 {
 			s.Sweep(w.rev - 12)
@@ -167,15 +169,15 @@ func (w *simWorker) watch(s *Shard) {
 func (w *simWorker) start(s *Shard) {
 	free := Places{Jobs: 4 - len(w.jobs), Suspect: true}
 	for _, other := range w.shards {
-		free = other.Reserve(free)
+		free = other.reserve(free)
 	}
 	for _, j := range s.Deadly() {
-		s.Settle(j, End{Kind: Dead, Error: "killed workers"}, w.now)
+		s.Settle(j, End{Kind: Dead, Error: "killed workers"})
 	}
 	if len(w.jobs) >= 4 {
 		return
 	}
-	j, ok := s.Start(w.now, &free, nil)
+	j, ok := s.Start(&free, nil)
 	if !ok {
 		return
 	}
@@ -220,7 +222,7 @@ func (x *sim) before(a, b string) bool {
 	}
 	x.looked = len(x.hist)
 	first, second := x.written[a], x.written[b]
-	return first != 0 && second != 0 && (first < second || first == second && a < b)
+	return first != 0 && second != 0 && (first < second || first == second && a[len("0000-00-"):] < b[len("0000-00-"):])
 }
 
 func (w *simWorker) crash() {
@@ -228,6 +230,13 @@ func (w *simWorker) crash() {
 	w.up = false
 	for _, run := range w.jobs {
 		w.killed[run.it.Job]++
+	}
+	for _, s := range w.shards {
+		for _, c := range s.claims {
+			if c.ready {
+				w.announced[c.Item.Job]++
+			}
+		}
 	}
 	w.jobs = nil
 }
@@ -245,11 +254,11 @@ func (w *simWorker) finish() {
 	switch {
 	case roll == 0 && run.it.Failures < 3:
 		w.seen.Retries++
-		run.s.Settle(run.j, End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Error: "failed"}, w.now)
+		run.s.Settle(run.j, End{Kind: Retry, At: w.now + int64(w.r.Intn(500)), Error: "failed"})
 	case roll == 1 && run.it.Group == "" && w.r.Intn(4) == 0:
-		run.s.Settle(run.j, End{Kind: Dead, Error: "unwanted"}, w.now)
+		run.s.Settle(run.j, End{Kind: Dead, Error: "unwanted"})
 	case roll == 2:
-		run.s.Settle(run.j, End{Kind: Return}, w.now)
+		run.s.Settle(run.j, End{Kind: Return})
 	case run.tx:
 		if !w.commit(run) {
 			return
@@ -257,7 +266,7 @@ func (w *simWorker) finish() {
 		run.busy = true
 		return
 	default:
-		run.s.Settle(run.j, End{Kind: Done}, w.now)
+		run.s.Settle(run.j, End{Kind: Done})
 	}
 	w.forget(run)
 }
@@ -284,7 +293,7 @@ func (w *simWorker) commit(run *simRun) bool {
 		if a.Succeeded {
 			s.TxDone(run.j, Committed, a.Revision, KV{}, KV{})
 		} else if !s.TxDone(run.j, Unguarded, a.Revision, a.Results[0].one(), a.Results[1].one()) && !run.j.Over() {
-			s.Settle(run.j, End{Kind: Return}, w.now)
+			s.Settle(run.j, End{Kind: Return})
 		}
 		w.collect(s)
 	})
@@ -304,13 +313,15 @@ func (w *simWorker) collect(s *Shard) {
 
 // pump sends what the shard wants to be sent.
 func (w *simWorker) pump(s *Shard) {
-	claimed := 0
+	s.advance()
+	var u usage
 	for _, other := range w.shards {
-		claimed += other.Claimed()
+		other.count(&u)
 	}
-	requests := s.Next(w.now, 8-claimed)
+	left := w.picker.pick([]*Shard{s}, budget{total: 8 - u.claimed, ahead: 2, suspect: !u.suspect})
+	requests := s.requests(left <= 0)
 	if len(requests) > 0 || w.r.Intn(8) == 0 {
-		requests = append(requests, s.Along()...)
+		requests = append(requests, s.along()...)
 	}
 	for _, r := range requests {
 		w.share(r, func(a *Answer) {

@@ -37,7 +37,10 @@ func (p *simWriter) next() {
 			}
 			d.Item.Payload = Pack(parts)
 		case 1, 2:
-			d.Item.Group, d.Item.Lane = fmt.Sprintf("g%d", p.r.Intn(4)), 0
+			d.Item.Group = fmt.Sprintf("g%d", p.r.Intn(4))
+			if p.r.Intn(6) == 0 {
+				d.Due = p.now + int64(p.r.Intn(1000))
+			}
 			d.Item.Payload = p.payload(true)
 		case 3:
 			d.Due = p.now + int64(p.r.Intn(3000))

@@ -7,9 +7,30 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// alone returns the only shard of a worker, in a fleet of "a" and "b".
+func alone(worker string, limits Limits) *Shard {
+	s := newShard(0, newCommon(worker), limits)
+	s.workers["a"], s.workers["b"] = true, true
+	return s
+}
+
+// next returns what a shard wants to send at a time, if it may claim so many more messages.
+func next(s *Shard, now int64, messages int) []*Request {
+	s.tick(max(now, s.now))
+	s.advance()
+	left := new(picker).pick([]*Shard{s}, budget{total: messages, ahead: messages, suspect: true})
+	return s.requests(left <= 0)
+}
+
+func claimed(s *Shard) int {
+	var u usage
+	s.count(&u)
+	return u.claimed
+}
+
 // settle executes what a shard wants until it wants nothing.
 func settle(st *store, s *Shard, budget int) {
-	for requests := s.Next(0, budget); len(requests) > 0; requests = s.Next(0, budget) {
+	for requests := next(s, 0, budget); len(requests) > 0; requests = next(s, 0, budget) {
 		for _, r := range requests {
 			st.answer(r)
 		}
@@ -41,11 +62,11 @@ func TestRestartFindsWhatWasReturned(t *testing.T) {
 	st, key := oneJob()
 	claim := Txn{Then: []Op{put(JournalKey(0, "a"), EncodeJournal([]Entry{{Key: key, Create: st.m[key].Create}}))}}
 	st.txn(claim)
-	s := New(0, "b", Limits{})
+	s := alone("b", Limits{})
 	s.Take(Token{}, false)
 	settle(st, s, 0)
 	require.True(t, s.Foreign())
-	_, ok := s.Start(0, free(), nil)
+	_, ok := s.Start(free(), nil)
 	require.False(t, ok)
 
 	st.txn(claim) // its journal is written anew, and then it is gone
@@ -55,7 +76,7 @@ func TestRestartFindsWhatWasReturned(t *testing.T) {
 	settle(st, s, 0)
 	s.Restart(st.rev)
 	settle(st, s, 1)
-	j, ok := s.Start(0, free(), nil)
+	j, ok := s.Start(free(), nil)
 	require.True(t, ok, "the job is lost")
 	require.Equal(t, key, j.Claim.Key)
 }
@@ -63,19 +84,19 @@ func TestRestartFindsWhatWasReturned(t *testing.T) {
 // A job that was done does not run again because all is read anew, as it was before.
 func TestRestartLeavesWhatHasEnded(t *testing.T) {
 	st, _ := oneJob()
-	s := New(0, "b", Limits{})
+	s := alone("b", Limits{})
 	s.Take(Token{}, false)
 	settle(st, s, 1)
-	j, ok := s.Start(0, free(), nil)
+	j, ok := s.Start(free(), nil)
 	require.True(t, ok)
 	before := st.rev
-	s.Settle(j, End{Kind: Done}, 0)
+	s.Settle(j, End{Kind: Done})
 	settle(st, s, 0)
 	require.Equal(t, []Job{j}, s.Ended)
 
 	s.Restart(before)
 	settle(st, s, 1)
-	_, ok = s.Start(0, free(), nil)
+	_, ok = s.Start(free(), nil)
 	require.False(t, ok, "it runs again")
 }
 
@@ -83,7 +104,7 @@ func TestRestartLeavesWhatHasEnded(t *testing.T) {
 func TestRestartLeavesWhatOthersHaveEnded(t *testing.T) {
 	st, key := oneJob()
 	st.txn(Txn{Then: []Op{put(JournalKey(0, "a"), EncodeJournal([]Entry{{Key: key, Create: st.m[key].Create}}))}})
-	s := New(0, "b", Limits{})
+	s := alone("b", Limits{})
 	s.Take(Token{}, false)
 	settle(st, s, 0)
 	before := st.rev
@@ -93,7 +114,7 @@ func TestRestartLeavesWhatOthersHaveEnded(t *testing.T) {
 
 	s.Restart(before)
 	settle(st, s, 1)
-	_, ok := s.Start(0, free(), nil)
+	_, ok := s.Start(free(), nil)
 	require.False(t, ok, "it runs again")
 }
 
@@ -105,10 +126,10 @@ func delayed(n int, due int64) (*store, *Shard) {
 		record := fmt.Sprintf("%s-00000001-%012x", Bound(1), i)
 		st.txn(Txn{Then: []Op{put(DueKey(0, due, record), (&Item{Job: JobID(0, 0, record)}).Encode())}})
 	}
-	s := New(0, "a", Limits{})
+	s := alone("a", Limits{})
 	s.Take(Token{}, false)
 	for range 2 {
-		for _, r := range s.Next(0, 0) {
+		for _, r := range next(s, 0, 0) {
 			st.answer(r)
 		}
 	}
@@ -119,14 +140,14 @@ func delayed(n int, due int64) (*store, *Shard) {
 func TestRestartUnderAPage(t *testing.T) {
 	const n = 40
 	st, s := delayed(n, 1000)
-	old := s.Next(0, 0)
+	old := next(s, 0, 0)
 	require.Len(t, old, 1, "the second page")
 	s.Restart(st.rev)
-	for _, r := range append(old, s.Next(0, 0)...) {
+	for _, r := range append(old, next(s, 0, 0)...) {
 		st.answer(r)
 	}
 	settle(st, s, 0)
-	require.Len(t, s.due.items, n)
+	require.Len(t, s.timers, n)
 }
 
 // A shard is read in pages, and history is compacted meanwhile. A job that comes before what was read already, as its
@@ -141,10 +162,10 @@ func TestOrderOverACompaction(t *testing.T) {
 	for _, writer := range []string{"b", "c", "d"} {
 		enqueue(1, writer, "")
 	}
-	s := New(0, "a", Limits{Page: 2})
+	s := alone("a", Limits{Page: 2})
 	s.Take(Token{}, false)
 	for range 2 {
-		for _, r := range s.Next(0, 0) {
+		for _, r := range next(s, 0, 0) {
 			st.answer(r)
 		}
 	}
@@ -162,10 +183,10 @@ func TestOrderOverACompaction(t *testing.T) {
 func TestFlagUnderAPage(t *testing.T) {
 	const n = 40
 	st, s := delayed(n, 1000)
-	page := s.Next(0, 0)
+	page := next(s, 0, 0)
 	require.Len(t, page, 1, "the second page")
-	s.Flag()
-	for _, r := range append(s.Next(0, 0), page...) {
+	s.Flag(Offer{})
+	for _, r := range append(next(s, 0, 0), page...) {
 		st.answer(r)
 	}
 	require.Equal(t, n, workOff(st, s, 2000))
@@ -175,15 +196,15 @@ func TestFlagUnderAPage(t *testing.T) {
 func TestFlagUnderALook(t *testing.T) {
 	st, key := oneJob()
 	st.txn(Txn{Then: []Op{put(JournalKey(0, "a"), EncodeJournal([]Entry{{Key: key, Create: st.m[key].Create}}))}})
-	s := New(0, "b", Limits{})
+	s := alone("b", Limits{})
 	s.Take(Token{}, false)
 	settle(st, s, 0)
 	st.txn(Txn{Then: []Op{del(JournalKey(0, "a"))}})
 	s.Journals(nil)
-	look := s.Next(0, 0)
+	look := next(s, 0, 0)
 	require.Len(t, look, 1)
-	s.Flag()
-	for _, r := range append(s.Next(0, 0), look...) {
+	s.Flag(Offer{})
+	for _, r := range append(next(s, 0, 0), look...) {
 		st.answer(r)
 	}
 	require.Equal(t, 1, workOff(st, s, 0))
@@ -194,7 +215,7 @@ func TestFlagUnderALook(t *testing.T) {
 func TestManyDelayedUnderAPage(t *testing.T) {
 	const n, more = 40, 2 * readyMax
 	st, s := delayed(n, 1000)
-	page := s.Next(0, 0)
+	page := next(s, 0, 0)
 	var events []KV
 	for i := range more {
 		record := fmt.Sprintf("%s-00000002-%012x", Bound(1), i)
@@ -213,13 +234,13 @@ func TestManyDelayedUnderAPage(t *testing.T) {
 func workOff(st *store, s *Shard, now int64) (n int) {
 	for {
 		started := false
-		for requests := s.Next(now, 100); len(requests) > 0; requests = s.Next(now, 100) {
+		for requests := next(s, now, 100); len(requests) > 0; requests = next(s, now, 100) {
 			for _, r := range requests {
 				st.answer(r)
 			}
 		}
-		for j, ok := s.Start(now, free(), nil); ok; j, ok = s.Start(now, free(), nil) {
-			s.Settle(j, End{Awaited: true}, now)
+		for j, ok := s.Start(free(), nil); ok; j, ok = s.Start(free(), nil) {
+			s.Settle(j, End{Awaited: true})
 			started, n = true, n+1
 		}
 		if !started {
@@ -241,9 +262,9 @@ func TestManyDueAtOnce(t *testing.T) {
 func TestRetryAtOnce(t *testing.T) {
 	st, s := delayed(1, 0)
 	settle(st, s, 1)
-	j, ok := s.Start(0, free(), nil)
+	j, ok := s.Start(free(), nil)
 	require.True(t, ok)
-	s.Settle(j, End{Kind: Retry, At: 0}, 0)
+	s.Settle(j, End{Kind: Retry, At: 0})
 	settle(st, s, 0)
 	require.Len(t, s.Ended, 1)
 	require.Len(t, st.list(ItemPrefix), 1)
@@ -257,9 +278,10 @@ func TestCancelledUnread(t *testing.T) {
 	cancel := func(i int) {
 		record := fmt.Sprintf("%s-00000001-%012x", Bound(1), i)
 		st.txn(Txn{Then: []Op{del(ItemKey(0, 0, record))}})
-		require.Empty(t, s.Cancelled(JobID(0, 0, record)))
+		s.cancelled[JobID(0, 0, record)] = st.rev
+		require.Empty(t, s.cancel(JobID(0, 0, record)))
 	}
-	claim := s.Next(0, 1)
+	claim := next(s, 0, 1)
 	require.Len(t, claim, 1)
 	a := st.txn(claim[0].Txn)
 	cancel(0)
@@ -268,45 +290,67 @@ func TestCancelledUnread(t *testing.T) {
 	require.Equal(t, n-2, workOff(st, s, 0))
 }
 
-// A group that waits for its next attempt does not keep the worker from claiming.
-func TestWaitingGroupsLeaveRoom(t *testing.T) {
+// A group's job that waits for its next attempt is parked: it takes no room in a journal, holds back
+// its group only, and keeps its backoff, its count and its error when the shard moves.
+func TestGroupInBackoffIsParked(t *testing.T) {
 	st, s := manyJobs(2, func(_ int, it *Item) { it.Group = "g" })
+	jobs := startAll(st, s, 2)
+	require.Len(t, jobs, 1)
+	require.Equal(t, 2, claimed(s))
+	s.Settle(jobs[0], End{Kind: Retry, At: 5000, Error: "down"})
 	settle(st, s, 2)
-	require.Equal(t, 2, s.Claimed())
-	j, ok := s.Start(0, free(), nil)
-	require.True(t, ok)
-	s.Settle(j, End{Kind: Retry, At: 1000}, 0)
-	settle(st, s, 0)
-	require.Zero(t, s.Claimed())
-	_, ok = s.Start(1000, free(), nil)
-	require.False(t, ok, "it is to be journaled first")
-	s.Next(1000, 0)[0].Answer(&Answer{Succeeded: true, Revision: st.rev + 1})
-	_, ok = s.Start(1000, free(), nil)
-	require.True(t, ok)
-	require.Equal(t, 2, s.Claimed())
+	require.Equal(t, jobs, s.Ended)
+	require.Zero(t, claimed(s))
+	journals := st.list(ClaimPrefix)
+	require.Len(t, journals, 1)
+	require.True(t, IsParked(journals[0].Key))
+
+	heir := alone("b", Limits{})
+	heir.Take(ParseToken(st.m[TokenKey(0)]), false)
+	require.Empty(t, startAll(st, heir, 2))
+	heir.tick(5000)
+	jobs = startAll(st, heir, 2)
+	require.Len(t, jobs, 1)
+	it := jobs[0].Item()
+	require.Equal(t, []any{1, 0, "down"}, []any{it.Failures, it.Crashes, it.LastError})
+	require.Len(t, st.list(ClaimPrefix), 1, "the parked journal is gone")
 }
 
-// A group's job that waits for its next attempt has no part in the end of its worker, and nothing is to be done for it
-// before its time or after.
-func TestWaitingJobIsParked(t *testing.T) {
-	st, s := manyJobs(1, func(_ int, it *Item) { it.Group = "g" })
-	jobs := startAll(st, s, 1)
-	require.Len(t, jobs, 1)
-	s.Settle(jobs[0], End{Kind: Retry, At: 1000}, 0)
+// A parked job that is cancelled lets its group go on at once, and leaves no key.
+func TestCancelledParkedJob(t *testing.T) {
+	st, s := manyJobs(2, func(_ int, it *Item) { it.Group = "g" })
+	first := startAll(st, s, 2)[0]
+	s.Settle(first, End{Kind: Retry, At: 5000})
+	settle(st, s, 2)
+	st.txn(Txn{Then: []Op{del(first.Claim.Key)}})
+	s.cancelled[first.Item().Job] = st.rev
+	s.cancel(first.Item().Job)
+	require.Equal(t, 1, workOff(st, s, 0))
+	s.Tidy()
 	settle(st, s, 0)
-	entries, err := DecodeJournal(st.m[JournalKey(0, "a")].Value)
+	require.Empty(t, st.list(ClaimPrefix))
+}
+
+// Workers that know no notes read a parked journal as two entries, of which the second names no item.
+func TestNoteIsAnEntryOfItsOwn(t *testing.T) {
+	e := Entry{Key: "i/0000/00/r", Create: 7, Failures: 1, Parked: true, Group: "g", Done: []byte{}}
+	plain := EncodeJournal([]Entry{e})
+	e.Note = Note{NotBefore: 5000, Started: true, LastError: "down", Tried: "abcd"}
+	value := EncodeJournal([]Entry{e})
+	require.Equal(t, plain, value[:len(plain)])
+	note, err := DecodeJournal(append([]byte{formatVersion}, value[len(plain):]...))
 	require.NoError(t, err)
-	require.True(t, entries[0].Parked)
-	require.EqualValues(t, 1000, s.Wake())
-	require.Empty(t, s.Next(1000, 0))
-	require.Zero(t, s.Wake())
+	require.Equal(t, e.Key+"#", note[0].Key)
+	got, err := DecodeJournal(value)
+	require.NoError(t, err)
+	require.Equal(t, []Entry{e}, got)
 }
 
 // What is being claimed counts: another shard may not claim as much again.
 func TestClaimsUnderWayCount(t *testing.T) {
 	_, s := manyJobs(9, func(int, *Item) {})
-	require.NotEmpty(t, s.Next(0, 7))
-	require.Equal(t, 7, s.Claimed())
+	require.NotEmpty(t, next(s, 0, 7))
+	require.Equal(t, 7, claimed(s))
 }
 
 // A job that was started, or redriven, does not expire any more.
@@ -321,13 +365,12 @@ func TestExpiresUnstarted(t *testing.T) {
 	require.Len(t, jobs, 2)
 	for _, j := range jobs {
 		require.True(t, j.Item().Expired(5))
-		s.Settle(j, End{Kind: Retry, Free: true, At: 3}, 0)
+		s.Settle(j, End{Kind: Retry, Free: true, At: 3})
 	}
 	settle(st, s, 0)
-	_, ok := s.Start(5, free(), nil)
-	require.False(t, ok, "it is to be journaled first")
-	settle(st, s, 0)
-	again, ok := s.Start(5, free(), nil)
+	s.tick(5)
+	settle(st, s, 1)
+	again, ok := s.Start(free(), nil)
 	require.True(t, ok)
 	require.Equal(t, "g", again.Claim.Group)
 	require.False(t, again.Item().Expired(5))

@@ -34,26 +34,46 @@ const (
 	ForgottenPart                   // a chunk goes when its first message has ended
 	EarlyGroup                      // a group's next job starts beside the one before
 	BlindBatch                      // a batch is sent again without its number
+	SilentParking                   // a journal is parked without the owner of the shard learning of it
+	NoOffer                         // a worker does not offer what it cannot start
+	HoardedClaims                   // claims that have not started are kept
+	HoardedShards                   // a draining worker keeps its shards
+	StickyRetry                     // a retry is not left to other workers
+	LostBackoff                     // a parked job forgets its backoff
+	RetriesFirst                    // what is due goes before new jobs
+	BlindPriority                   // the oldest job is claimed, whatever its priority
+	UnorderedDelay                  // a delayed job does not hold back its group
+)
+
+// Times, in ms. A ready job reaches a free slot within holdFor (a claim is given
+// back) or passFor, plus patience (its shard is offered), plus orphanWindow (the
+// shard is taken), plus a few round trips.
+const (
+	holdFor      = 500  // a claim waits for its start
+	passFor      = 750  // a retry is left to workers that have not tried it
+	payloadAhead = 2000 // before its due time an item keeps its payload in memory
+	ackWait      = 5    // the end of a job waits for a transaction to share
 )
 
 const (
-	journalMax  = 1024 // entries of a journal, adopted ones included
-	endsMax     = 100  // operations of a transaction that ends items
-	besidesMax  = 60   // operations that go with a journal; one may have as many inside
-	ackWait     = 5    // ms that the end of a job waits for company
-	readsMax    = 64   // items that one transaction reads
-	pageFirst   = 16   // items of the first page, before their size is known
-	pageMax     = 256
-	pageBytes   = 1 << 20
-	besidesSize = 1 << 20
-	readyMax    = 512  // items known and not claimed, of a lane
-	bufferMax   = 4096 // items that wait for their place in the order
-	limboMax    = 1024 // events that wait for a page
-	lastWordMax = 1024 // bytes of an error that is kept
+	journalMax     = 1024 // entries of a journal, adopted ones included
+	endsMax        = 100  // operations of a transaction that ends items
+	besidesMax     = 60   // operations that go with a journal; one may have as many inside
+	readsMax       = 64   // items that one transaction reads
+	pageFirst      = 4    // items of the first page, before their size is known
+	pageMax        = 256
+	pageBytes      = 256 << 10
+	besidesSize    = 1 << 20
+	readAheadBytes = 16 << 20 // of payloads that a worker has read and not claimed; as much again may be prefetched
+	itemOverhead   = 256      // bytes of memory for an item beside its value
+	readyMax       = 512      // items known and not claimed, of a lane
+	bufferMax      = 4096     // items that wait for their place in the order
+	limboMax       = 1024     // events that wait for a page
+	lastWordMax    = 1024     // bytes of an error that is kept
 )
 
-// Request is a transaction that a shard wants executed. Whoever sends it sends
-// it again, the same, until the answer is known.
+// Request is a transaction that a shard wants executed. The sender sends it
+// again, unchanged, until the answer is known.
 type Request struct {
 	Txn   Txn
 	Read  bool // changes nothing
@@ -65,41 +85,58 @@ type Request struct {
 // Answer tells the shard what came of a request.
 func (r *Request) Answer(a *Answer) { r.done(a) }
 
+// common is what the shards of one worker share.
+type common struct {
+	me      string
+	now     int64 // ms since 1970, for due times
+	elapsed int64 // ms; unlike now it never goes back
+
+	held      int64            // bytes of all waiters
+	itemSize  int64            // moving average; 0 before the first item
+	workers   map[string]bool  // whose sessions live
+	cancelled map[string]int64 // revisions of the cancellations that are in the store, by job
+}
+
+func newCommon(worker string) *common {
+	return &common{me: worker, workers: make(map[string]bool), cancelled: make(map[string]int64)}
+}
+
+// tick sets the time.
+func (c *common) tick(now int64) {
+	if c.now != 0 {
+		c.elapsed += max(0, now-c.now)
+	}
+	c.now = now
+}
+
+func (c *common) isCancelled(it *Item) bool { return it.Create < c.cancelled[it.Job] }
+
 // Shard is what one worker knows of one shard. It belongs to the worker's loop.
 type Shard struct {
 	N      int
-	me     string
 	limits Limits
+	*common
 	tenure
 	feed
+	backlog
 	journal
 	others
 	ends
 
-	Paused   bool // no claims and no starts
-	Draining bool // no claims and no starts, for good
-	// HoldGroups: no claims of messages of groups, as older ones may be in shards
-	// that the queue had before.
-	HoldGroups bool
+	Paused     bool // no claims and no starts
+	Draining   bool // no claims and no starts, for good
+	holdGroups bool
 
-	claims map[string]*Claim // by key: what our journal says, until it has ended
-	order  []*Claim          // those with something to start, by lane and age
-	seq    int64             // of the next claim
-	wishes []*Request        // to be sent at once
-	loads  []*Claim          // whose items are to be read
+	claims  map[string]*Claim // by key: what our journal says, until it has ended
+	order   []*Claim          // those with something to start, by lane and age
+	mine    map[string]int    // claims of each group, those on their way included
+	leaving map[string]int    // of those, the ones that are being parked
+	seq     int64             // of the next claim
+	wishes  []*Request        // to be sent at once
+	loads   []*Claim          // whose items are to be read
 
 	Ended []Job // since it was emptied: their end is in the store
-	Lost  []Job // since it was emptied: somebody else has them now, or nobody
-
-	cancelled map[string]bool // jobs that may still come out of a page which is older
-}
-
-// tenure is whether the shard is ours.
-type tenure struct {
-	token   int64 // mod revision of the token while it is ours; 0 otherwise
-	since   int64 // the first one of those: tells one time from another
-	flagged bool  // the token says that others may take the shard
-	taking  bool
+	Lost  []Job // since it was emptied: another worker has them now, or none
 }
 
 // journal is what we have written of our claims, and will.
@@ -107,250 +144,104 @@ type journal struct {
 	jCreate, jMod int64     // its revisions; 0 when there is none
 	writing       bool      // a write of it, or of the token, is under way
 	dirty         bool      // it does not say yet what it should
+	stale         bool      // it names jobs that have ended
+	picked        []*Claim  // to be added by the next write
+	pickedOps     int       // operations that those need beside the journal
 	current       *write    // under way
-	doubt         *write    // may still be executed, until the journal is written again
+	doubts        []*write  // may still be executed, until the journal is written again
 	parts         []partEnd // ends of messages of chunks, to be written with it
 }
 
 // ends are those that are to be written, or were.
 type ends struct {
 	acks   []Job // ended without more ado
-	ackBy  int64 // ms: when those go at the latest
+	ackBy  int64 // when those go at the latest, see common.elapsed
 	acking bool
 	latest int64 // revision at which something of ours has ended
 }
 
-// others are the journals of other workers that had the shard before.
-type others struct {
-	foreign map[string]*foreign // by worker
-	parked  map[string]bool     // keys in them
-	checks  []Entry             // that left one: are their items still there?
-	unsure  map[string]int      // groups of those, until that is known
-	asked   map[string]bool     // keys of those, until that is known
-}
-
-// New returns a shard that is not ours yet.
-func New(n int, worker string, limits Limits) *Shard {
+func newShard(n int, c *common, limits Limits) *Shard {
 	limits.Lanes, limits.Group = max(1, limits.Lanes), max(1, limits.Group)
-	s := &Shard{N: n, me: worker, limits: limits, claims: make(map[string]*Claim), cancelled: make(map[string]bool)}
+	s := &Shard{
+		N: n, common: c, limits: limits,
+		claims: make(map[string]*Claim), mine: make(map[string]int), leaving: make(map[string]int),
+	}
 	s.forget()
 	return s
 }
 
-// Owned says whether the token is ours, as far as we know.
-func (s *Shard) Owned() bool { return s.token != 0 }
-
-// Token returns the mod revision of the token while it is ours.
-func (s *Shard) Token() int64 { return s.token }
-
 // Idle says that no claim and no request is left.
 func (s *Shard) Idle() bool {
-	for _, c := range s.claims {
-		if !c.kept {
-			return false
-		}
-	}
-	return !s.writing && !s.acking && len(s.wishes) == 0 && !s.dirty && !s.taking
+	return len(s.claims) == 0 && !s.writing && !s.acking && len(s.wishes) == 0 && !s.dirty && !s.taking
 }
 
-// Asleep says that there is nothing to do for a shard, and will not be until it is
+// asleep says that there is nothing to do for a shard, and will not be until it is
 // told something: another worker has it, and we have no part in it.
-func (s *Shard) Asleep() bool {
-	return s.token == 0 && len(s.claims) == 0 && len(s.wishes) == 0 && len(s.loads) == 0 &&
-		!s.dirty && len(s.Ended) == 0 && len(s.Lost) == 0
+func (s *Shard) asleep() bool {
+	return !s.Following() && len(s.claims) == 0 && len(s.wishes) == 0 && len(s.loads) == 0 && !s.dirty && s.current == nil
 }
 
-// Claimed counts the messages that are claimed, or are about to be, and have not ended.
-// Those of a group that waits for the time of its next attempt are none of them, as that
-// may take long.
-func (s *Shard) Claimed() (n int) {
-	waiting := make(map[string]bool)
+// adding returns the claims that the journal is about to get.
+func (s *Shard) adding() []*Claim {
+	if s.current != nil {
+		return s.current.added
+	}
+	return s.picked
+}
+
+// usage counts the messages of a worker's claims, those on their way included.
+type usage struct {
+	claimed   int  // that have not ended
+	unstarted int  // of those, the ones that need a slot
+	suspect   bool // a claim is a suspect
+}
+
+// count adds the shard's claims to u.
+func (s *Shard) count(u *usage) {
+	add := func(c *Claim) {
+		if !c.leaving {
+			u.claimed += c.left()
+			u.unstarted += max(0, c.left()-c.running)
+			u.suspect = u.suspect || s.suspect(c.crashes())
+		}
+	}
 	for _, c := range s.claims {
-		n += c.left()
-		if c.notBefore > 0 {
-			waiting[c.Group] = true
-		}
+		add(c)
 	}
-	if len(waiting) > 0 {
-		for _, c := range s.claims {
-			if waiting[c.Group] {
-				n -= c.left()
-			}
-		}
-	}
-	if s.current != nil {
-		for _, c := range s.current.added {
-			n += c.left()
-		}
-	}
-	return n
-}
-
-// Token as others see it.
-type Token struct {
-	Worker  string // empty when nobody has it
-	Flagged bool
-	Mod     int64
-}
-
-// ParseToken reads a token.
-func ParseToken(kv KV) Token {
-	t := Token{Worker: string(kv.Value), Mod: kv.Mod}
-	if n := len(t.Worker); n > 0 && t.Worker[n-1] == '!' {
-		t.Worker, t.Flagged = t.Worker[:n-1], true
-	}
-	return t
-}
-
-// Take asks for the token, which was seen as old. dead says that its worker's
-// session is over, which is made sure of.
-func (s *Shard) Take(old Token, dead bool) {
-	if s.taking || s.token != 0 || s.Draining || s.writing {
-		return
-	}
-	s.taking = true
-	if old.Worker == "" {
-		old.Mod = 0 // there is no such key; what was seen may be its deletion
-	}
-	t := Txn{
-		If:   []Compare{modIs(TokenKey(s.N), old.Mod)},
-		Then: []Op{put(TokenKey(s.N), []byte(s.me)), getAll(JournalsOf(s.N)), getAll("w/" + shardName(s.N) + "/")},
-		Else: []Op{get(TokenKey(s.N)), getAll(JournalsOf(s.N)), getAll("w/" + shardName(s.N) + "/")},
-	}
-	if dead && old.Worker != "" {
-		t.If = append(t.If, missing(WorkerKey(old.Worker)))
-	}
-	s.wishes = append(s.wishes, &Request{Txn: t, Alone: true, done: func(a *Answer) {
-		s.taking = false
-		token := a.Revision
-		if !a.Succeeded {
-			kv := a.Results[0].one()
-			if string(kv.Value) != s.me {
-				return
-			}
-			token = kv.Mod // an earlier attempt has got it
-		}
-		s.taken(token, a)
-	}})
-}
-
-// taken begins our time: everything that is claimed by others is known from the
-// same revision.
-func (s *Shard) taken(token int64, a *Answer) {
-	s.token, s.since, s.flagged = token, token, false
-	s.forget()
-	s.begin(a.Revision, a.Results[2].KVs)
-	for _, kv := range a.Results[1].KVs {
-		if worker := Record(kv.Key); worker != s.me {
-			s.setForeign(worker, kv)
-		}
+	for _, c := range s.adding() {
+		add(c)
 	}
 }
 
-// Moved tells that the token is no longer what it was when we had it.
-func (s *Shard) Moved(now Token) {
-	if s.token == 0 || now.Mod <= s.token || now.Worker == s.me {
-		return
-	}
-	s.lose()
+// Tidy removes the journal when there is nothing in it. It is to be called now and then.
+func (s *Shard) Tidy() { s.dirty = s.dirty || len(s.claims) == 0 && s.jMod != 0 && !s.writing }
+
+// advance applies the time that has passed.
+func (s *Shard) advance() {
+	s.ripen()
+	s.shed()
 }
 
-// lose ends our time. What we have claimed stays ours.
-func (s *Shard) lose() {
-	s.token, s.since, s.flagged = 0, 0, false
-	s.forget()
-	s.dirty = s.dirty || len(s.claims) == 0 && s.jMod != 0
-}
-
-// forget drops what only the owner needs.
-func (s *Shard) forget() {
-	s.feed = newFeed(s.limits.Lanes)
-	s.others = others{foreign: make(map[string]*foreign), parked: make(map[string]bool), unsure: make(map[string]int), asked: make(map[string]bool)}
-	s.knowOurs()
-}
-
-// knowOurs lets the feed skip what we have claimed already.
-func (s *Shard) knowOurs() {
-	for key := range s.claims {
-		s.known[key] = true
-	}
-	if s.current != nil {
-		for _, c := range s.current.added {
-			s.known[c.Key] = true
-		}
-	}
-}
-
-// Tidy removes the journal when there is nothing in it, and forgets what was
-// cancelled once that can not come any more. It is to be called now and then.
-func (s *Shard) Tidy() {
-	s.dirty = s.dirty || len(s.claims) == 0 && s.jMod != 0
-	if s.current == nil && s.readAll() {
-		clear(s.cancelled)
-	}
-}
-
-// Flag tells others that there is more to do than we can.
-func (s *Shard) Flag() {
-	if s.token == 0 || s.flagged || s.writing || s.Draining {
-		return
-	}
-	s.writing, s.flagged = true, true
-	token := s.token
-	s.wishes = append(s.wishes, &Request{Alone: true, Txn: Txn{
-		If:   []Compare{modIs(TokenKey(s.N), token)},
-		Then: []Op{put(TokenKey(s.N), []byte(s.me+"!"))},
-		Else: []Op{get(TokenKey(s.N))},
-	}, done: func(a *Answer) {
-		s.writing = false
-		if s.token != token {
-			return
-		}
-		if a.Succeeded {
-			s.token = a.Revision
-		} else if kv := a.Results[0].one(); string(kv.Value) == s.me+"!" {
-			s.token = kv.Mod
-		} else {
-			s.lose()
-		}
-	}})
-}
-
-// Release gives the token back.
-func (s *Shard) Release() {
-	if s.token == 0 {
-		return
-	}
-	token := s.token
-	s.lose()
-	s.wishes = append(s.wishes, &Request{Alone: true, Txn: Txn{
-		If:   []Compare{modIs(TokenKey(s.N), token)},
-		Then: []Op{del(TokenKey(s.N))},
-	}, done: func(*Answer) {}})
-}
-
-// Next returns what is to be sent now. budget is how many more messages the
-// worker wants to claim.
-func (s *Shard) Next(now int64, budget int) []*Request {
-	s.ripen(now)
-	if s.token != 0 {
+// requests returns what is to be sent now. urgent says that no claim is coming that
+// the ends of jobs could be sent with.
+func (s *Shard) requests(urgent bool) []*Request {
+	if s.Following() {
 		s.page()
 		s.check()
 	}
 	s.load()
-	if now >= s.ackBy || budget <= 0 || s.token == 0 || s.Draining || len(s.acks) >= endsMax/2 {
+	if s.elapsed >= s.ackBy || urgent || s.token == 0 || s.Draining || len(s.acks) >= endsMax/2 {
 		s.ack()
 	}
-	if !s.writing {
-		s.write(now, budget)
+	if !s.writing && !s.taking {
+		s.write()
 	}
 	return s.wished()
 }
 
-// Along returns what has waited for something to be sent with: nobody waits for the
-// ends of most jobs, and a transaction for themselves would keep the next claim
-// waiting.
-func (s *Shard) Along() []*Request {
+// along returns what has waited for something to be sent with: no caller waits for
+// the ends of most jobs, and a transaction of their own would delay the next claim.
+func (s *Shard) along() []*Request {
 	s.ack()
 	return s.wished()
 }
@@ -361,32 +252,67 @@ func (s *Shard) wished() []*Request {
 	return out
 }
 
-// Wake returns when Next or Start may have something that they do not have now:
-// ms since 1970, or 0.
-func (s *Shard) Wake() (at int64) {
+// alarm is the time until the earliest of some deadlines, in ms; 0 for none.
+type alarm int64
+
+// in adds a deadline.
+func (a *alarm) in(ms int64) {
+	if d := alarm(max(1, ms)); *a == 0 || d < *a {
+		*a = d
+	}
+}
+
+// wake adds the times at which the shard has something to do without an event.
+func (s *Shard) wake(a *alarm) {
 	if len(s.acks) > 0 && !s.acking {
-		at = s.ackBy
+		a.in(s.ackBy - s.elapsed)
 	}
-	if s.Paused || s.Draining {
-		return at
+	if w := s.timers.top(); w != nil {
+		a.in(w.due - s.now)
 	}
-	if len(s.due.items) > 0 {
-		if due := DueTime(s.due.items[0].Key); at == 0 || due < at {
-			at = due
-		}
+	if w := s.passing.top(); w != nil {
+		a.in(w.since + passFor - s.now)
 	}
-	for _, c := range s.order {
-		if c.notBefore > 0 && (at == 0 || c.notBefore < at) {
-			at = c.notBefore
-		}
+	if due := DueTime(s.due.horizon); due > s.now {
+		a.in(due - s.now)
 	}
-	return at
+	if len(s.order) > 0 && s.limits.Planted != HoardedClaims {
+		a.in(s.oldestClaim() + holdFor - s.elapsed)
+	}
+}
+
+// track counts a claim of a group that was picked (1) or is gone (-1).
+func (s *Shard) track(c *Claim, n int) {
+	addTo(s.mine, c.Group, n)
+	s.refresh(c.Group)
+}
+
+// addTo changes the count of a group. Counts of zero are not kept.
+func addTo(counts map[string]int, group string, n int) {
+	if group == "" {
+		return
+	}
+	if counts[group] += n; counts[group] == 0 {
+		delete(counts, group)
+	}
 }
 
 // drop removes a claim.
 func (s *Shard) drop(c *Claim) {
+	if c.over {
+		return
+	}
 	c.over = true
 	delete(s.claims, c.Key)
+	s.dequeue(c)
+	if c.leaving {
+		addTo(s.leaving, c.Group, -1)
+	}
+	s.track(c, -1)
+}
+
+// dequeue removes a claim from those that wait for their start.
+func (s *Shard) dequeue(c *Claim) {
 	if i := slices.Index(s.order, c); i >= 0 {
 		s.order = slices.Delete(s.order, i, i+1)
 	}

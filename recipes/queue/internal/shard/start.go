@@ -8,13 +8,13 @@ type Places struct {
 	Suspect bool // one of them may be a suspect: these run one at a time, so that the guilty one is found
 }
 
-// Reserve takes the places of what this shard is about to start, and returns the others.
-func (s *Shard) Reserve(p Places) Places {
+// reserve takes the places of what this shard is about to start, and returns the others.
+func (s *Shard) reserve(p Places) Places {
 	for _, c := range s.claims {
-		if c.ready {
+		if c.ready && !c.leaving {
 			p.Jobs--
 		}
-		p.Suspect = p.Suspect && (c.Item == nil || c.Parked || !s.alone(c))
+		p.Suspect = p.Suspect && (c.Item == nil || c.Parked || !s.suspect(c.crashes()))
 	}
 	return p
 }
@@ -23,11 +23,11 @@ func (s *Shard) Reserve(p Places) Places {
 //
 // What another worker had when it ended is journaled before it starts, as the end of
 // this one may be its fault. So only as much of it is as there are places, which it takes.
-func (s *Shard) Start(now int64, free *Places, allow func(group string) bool) (Job, bool) {
+func (s *Shard) Start(free *Places, allow func() bool) (Job, bool) {
 	if s.Paused || s.Draining || len(s.order) == 0 {
 		return Job{}, false
 	}
-	running, blocked := s.groups()
+	running, blocked := s.runningGroups()
 	for _, c := range s.order {
 		if c.Group != "" && s.limits.Group == 1 {
 			if blocked[c.Group] {
@@ -38,7 +38,7 @@ func (s *Shard) Start(now int64, free *Places, allow func(group string) bool) (J
 			}
 			blocked[c.Group] = true
 		}
-		if c.unwritten || c.explode || c.notBefore > now || !c.startable() || s.crowded(c, running) {
+		if c.unwritten || c.explode || !c.startable() || s.crowded(c, running) {
 			continue
 		}
 		if c.crashes() > 0 && c.Item.Chunk > 1 && c.left() > 1 {
@@ -46,14 +46,14 @@ func (s *Shard) Start(now int64, free *Places, allow func(group string) bool) (J
 			continue
 		}
 		if c.Parked {
-			if alone := s.alone(c); free.Jobs > 0 && (free.Suspect || !alone) {
+			if alone := s.suspect(c.crashes()); free.Jobs > 0 && (free.Suspect || !alone) {
 				free.Jobs, free.Suspect = free.Jobs-1, free.Suspect && !alone
 				s.announce(c)
 			}
 			continue
 		}
-		if allow != nil && !allow(c.Group) {
-			continue
+		if allow != nil && !allow() {
+			break
 		}
 		return s.start(c), true
 	}
@@ -72,9 +72,12 @@ func (s *Shard) crowded(c *Claim, running map[string]int) bool {
 	return n >= s.limits.Group
 }
 
-// groups counts the jobs that run, or whose end is under way, by their groups,
+// runningGroups counts the jobs that run, or whose end is under way, by their groups,
 // and tells the groups of which an older claim is not even read.
-func (s *Shard) groups() (running map[string]int, blocked map[string]bool) {
+func (s *Shard) runningGroups() (running map[string]int, blocked map[string]bool) {
+	if len(s.mine) == 0 {
+		return nil, nil
+	}
 	for _, c := range s.claims {
 		if c.Group == "" {
 			continue
@@ -92,13 +95,11 @@ func (s *Shard) groups() (running map[string]int, blocked map[string]bool) {
 	return running, blocked
 }
 
-// alone says that a claim is a suspect. That one worker has died with it says little:
-// workers are killed with their machines, and by deployments, and whoever takes over
-// should not be kept from the rest for that. It is different the second time, or if
-// there are not two more to spare.
-func (s *Shard) alone(c *Claim) bool {
-	n := c.crashes()
-	return n > 1 || n == 1 && s.limits.Crashes <= 3
+// suspect says whether a job that so many workers have died with runs beside no other
+// such job. One death says little, as workers are killed with their machines and by
+// deployments. It is different the second time, or if there are not two more to spare.
+func (s *Shard) suspect(crashes int) bool {
+	return crashes > 1 || crashes == 1 && s.limits.Crashes <= 3
 }
 
 // announce journals that a claim is about to start: from now on a crash counts.
@@ -106,18 +107,13 @@ func (s *Shard) announce(c *Claim) { c.Parked, c.ready, c.unwritten, s.dirty = f
 
 func (s *Shard) start(c *Claim) Job {
 	j := Job{Claim: c, Part: c.next}
-	c.notBefore, c.ready = 0, false
+	c.ready = false
 	c.running++
 	c.out = setBit(c.out, c.next)
 	c.next++
 	c.skip()
 	if !c.startable() {
-		for i, other := range s.order {
-			if other == c {
-				s.order = append(s.order[:i], s.order[i+1:]...)
-				break
-			}
-		}
+		s.dequeue(c)
 	}
 	return j
 }
@@ -136,42 +132,24 @@ func (s *Shard) Deadly() (out []Job) {
 	return out
 }
 
-// Drain stops claims and starts for good, and gives back what was not started.
-func (s *Shard) Drain() {
-	s.Draining = true
-	for _, c := range s.sorted() {
-		if c.running == 0 {
-			s.leave(c)
-		}
-	}
-}
-
-// leave gives a claim back. Where the journal knows more of it than the item
-// does, it stays there, for who adopts it.
-func (s *Shard) leave(c *Claim) {
-	if c.kept {
-		return
-	}
-	s.dirty = true
-	if c.Failures == 0 && c.Crashes == 0 && len(c.Done) == 0 {
-		s.drop(c)
-		return
-	}
-	c.Parked, c.kept = true, true
-}
-
-// Cancelled drops a job that somebody has cancelled, if it was not started, and
+// cancel drops a job that is among the cancelled ones, if it was not started, and
 // returns those of its messages that run.
-func (s *Shard) Cancelled(job string) (running []Job) {
-	if s.token != 0 {
-		s.cancelled[job] = true
+func (s *Shard) cancel(job string) (running []Job) {
+	if w := s.waiting[job]; w != nil && s.isCancelled(w.Item) {
+		s.remove(w)
+		s.vanished(w.Key)
 	}
-	named := func(it *Item) bool { return it.Job == job }
-	for _, l := range append(slices.Clone(s.lanes), s.due) {
-		l.items, l.buffer = slices.DeleteFunc(l.items, named), slices.DeleteFunc(l.buffer, named)
+	for _, l := range s.lanes {
+		l.buffer = slices.DeleteFunc(l.buffer, func(w *waiter) bool {
+			if w.Job != job || !s.isCancelled(w.Item) {
+				return false
+			}
+			s.unhold(w)
+			return true
+		})
 	}
 	for _, c := range s.sorted() {
-		if c.Item == nil || c.Item.Job != job {
+		if c.Item == nil || c.Item.Job != job || c.leaving || !s.isCancelled(c.Item) {
 			continue
 		}
 		if c.running == 0 {

@@ -9,10 +9,11 @@ import (
 
 // store is the store's semantics in the small: one revision a transaction that
 // changes something, create and mod revisions, nested transactions judged on
-// the state before, reads at a revision above the last compaction.
+// the state before.
 type store struct {
 	rev       int64
 	compacted int64
+	scanned   int // keys in the ranges that were read: a server counts them all
 	m         map[string]KV
 	keys      []string // sorted
 	hist      []change
@@ -50,30 +51,6 @@ func (s *store) list(prefix string) (out []KV) {
 	for _, k := range s.span(prefix, PrefixEnd(prefix)) {
 		out = append(out, s.m[k])
 	}
-	return out
-}
-
-// at returns a range as it was at a revision, by undoing what came after.
-func (s *store) at(rev int64, key, end string) (out []KV) {
-	state := make(map[string]KV)
-	for _, k := range s.span(key, end) {
-		state[k] = s.m[k]
-	}
-	for i := len(s.hist) - 1; i >= 0 && s.hist[i].kv.Mod > rev; i-- {
-		h := s.hist[i]
-		if h.kv.Key < key || h.kv.Key >= end {
-			continue
-		}
-		if h.old.Create == 0 {
-			delete(state, h.kv.Key)
-		} else {
-			state[h.kv.Key] = h.old
-		}
-	}
-	for _, kv := range state {
-		out = append(out, kv)
-	}
-	slices.SortFunc(out, func(a, b KV) int { return strings.Compare(a.Key, b.Key) })
 	return out
 }
 
@@ -173,10 +150,8 @@ func (s *store) txn(t Txn) *Answer {
 // hold.
 func (s *store) explain(t *Txn, a *Answer) {
 	if !a.Succeeded {
-		if !a.Compacted {
-			*a = *s.txn(Txn{Then: t.Else})
-			a.Succeeded = false
-		}
+		*a = *s.txn(Txn{Then: t.Else})
+		a.Succeeded = false
 		return
 	}
 	for i, op := range t.Then {
@@ -201,22 +176,13 @@ func (s *store) run(p *plan, rev int64, changed *bool) *Answer {
 		var r Result
 		switch op.Kind {
 		case Get:
-			if op.Rev > 0 && op.Rev < s.compacted {
-				return &Answer{Compacted: true}
+			keys := s.span(op.Key, op.End)
+			s.scanned += len(keys)
+			if op.Limit > 0 && int64(len(keys)) > op.Limit {
+				keys = keys[:op.Limit]
 			}
-			end := op.End
-			if end == "" {
-				end = op.Key + "\x00"
-			}
-			if op.Rev > 0 {
-				r.KVs = s.at(op.Rev, op.Key, end)
-			} else {
-				for _, k := range s.span(op.Key, end) {
-					r.KVs = append(r.KVs, s.m[k])
-				}
-			}
-			if op.Limit > 0 && int64(len(r.KVs)) > op.Limit {
-				r.KVs = r.KVs[:op.Limit]
+			for _, k := range keys {
+				r.KVs = append(r.KVs, s.m[k])
 			}
 		case Put:
 			*changed = true

@@ -37,7 +37,6 @@ type Op struct {
 	Value    []byte
 	Lease    int64
 	Limit    int64 // of Get; 0 for all
-	Rev      int64 // of Get: at that revision; 0 for now
 	Txn      *Txn
 }
 
@@ -83,7 +82,6 @@ type Result struct {
 // Answer is the answer of a transaction.
 type Answer struct {
 	Revision  int64
-	Compacted bool // a Get at a revision could not be answered; there is nothing else
 	Succeeded bool
 	Results   []Result
 }
