@@ -44,7 +44,7 @@ type Config struct {
 	RefreshInterval time.Duration
 	// ProbeInterval is the pause between two rounds of probes.
 	ProbeInterval time.Duration
-	// DialTimeout limits connecting to a member, and a probe.
+	// DialTimeout limits connecting to a member. A probe, which waits for a commit, may take twice as long.
 	DialTimeout time.Duration
 	// TLS is for probes of members that use TLS. If it verifies certificates, a member gets connections only after its
 	// certificate has passed. Default: none is verified, since the clients do that themselves.

@@ -53,7 +53,7 @@ type rig struct {
 func newRig(t *testing.T, cfg Config) *rig {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	cfg.ProbeInterval = time.Hour
+	cfg.ProbeInterval, cfg.DialTimeout = time.Hour, 500*time.Millisecond
 	g, err := New(t.Context(), cfg, l)
 	require.NoError(t, err)
 	serving, done := make(chan struct{}), make(chan struct{})

@@ -77,7 +77,7 @@ func (m *monitor) refresh(ctx context.Context) {
 // probe asks a member whether it is ready. A member that responds in any other way than "not ready" counts as ready: it
 // may serve gRPC only, or demand a client certificate.
 func (m *monitor) probe(ctx context.Context, e member) (health, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.cfg.DialTimeout)
 	defer cancel()
 	verify := !m.cfg.TLS.InsecureSkipVerify
 	useTLS := verify || e.scheme == "https"

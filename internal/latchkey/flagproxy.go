@@ -22,7 +22,7 @@ var proxyFlags = []flagGroup{
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.ProbeInterval })},
 		{"proxy-refresh-interval", "MS", "30000", "time between two questions for the list of members",
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.RefreshInterval })},
-		{"proxy-dial-timeout", "MS", "1000", "time for connecting to a member, and for a probe",
+		{"proxy-dial-timeout", "MS", "1000", "time for connecting to a member; a probe has twice as long",
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.DialTimeout })},
 	}},
 }

@@ -10,8 +10,8 @@ import (
 )
 
 const restoreLong = `Make the data directory of a member of a new cluster from a snapshot, of latchkey or of etcd 3.6 or 3.7. On each machine
-of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster; then start
-the members as usual.
+of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster; then
+start the members as usual.
 
 Keys keep their values, versions, revisions and leases, and users and roles stay. The cluster and its members get new
 ids. Revisions jump by --bump-revision and everything below counts as compacted, so that no fencing token and no watcher
