@@ -50,6 +50,16 @@ func TestOurs(t *testing.T) {
 	}
 }
 
+// TestQueueOnAFullStore needs a cluster of its own, which it fills.
+func TestQueueOnAFullStore(t *testing.T) {
+	t.Parallel()
+	for _, kind := range kinds() {
+		t.Run(kind, func(t *testing.T) {
+			queuetest.RunFull(t, startSide(t, kind, 1, "--quota-backend-bytes=16777216").cluster.Endpoints())
+		})
+	}
+}
+
 // kinds are the servers to test our client on.
 func kinds() []string {
 	if *referenceKind == *subjectKind {

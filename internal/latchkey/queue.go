@@ -39,7 +39,7 @@ func newQueueCommand(a *app) *cobra.Command {
 	c.AddCommand(
 		newQueuePushCommand(a), newQueueWorkCommand(a), newQueueListCommand(a), newQueueStatsCommand(a),
 		newQueuePauseCommand(a, true), newQueuePauseCommand(a, false), newQueueDeadCommand(a), newQueueRedriveCommand(a),
-		newQueueCancelCommand(a), newQueuePurgeCommand(a),
+		newQueueCancelCommand(a), newQueuePurgeCommand(a), newQueueRescheduleCommand(a), newQueueNamesCommand(a), newQueueDeleteCommand(a),
 	)
 	return c
 }

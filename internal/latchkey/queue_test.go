@@ -51,6 +51,13 @@ func TestQueueCommand(t *testing.T) {
 	require.Contains(t, errOut, "job is not in the queue")
 	require.Equal(t, "1\n", sh.must("", "queue", "purge", "mail"))
 	require.Empty(t, sh.jobs("queue", "list", "mail"))
+
+	id := strings.TrimSpace(sh.must("", "queue", "push", "mail", "later", "--delay=1h"))
+	require.Equal(t, "1\n", sh.must("", "queue", "reschedule", "mail", id))
+	require.Len(t, sh.jobs("queue", "list", "mail", "--state=ready"), 1)
+	require.Equal(t, "mail\n", sh.must("", "queue", "names"))
+	sh.must("", "queue", "delete", "mail")
+	require.Empty(t, sh.must("", "queue", "names"))
 }
 
 // Only push and work make a queue, and beside a Kubernetes only if they are told.

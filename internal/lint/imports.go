@@ -145,7 +145,7 @@ var Rules = map[string]Rule{
 
 	"recipes/internal/ephemeral":        {Own: []string{"client"}},
 	"recipes/internal/suite":            {},
-	"recipes/internal/space":            {Own: []string{"client"}},
+	"recipes/internal/space":            {Own: []string{"client", "internal/backoff"}},
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/callback":         {},
 	"recipes/internal/follow":           {Own: []string{"client", "recipes/internal/naming"}},

@@ -75,7 +75,8 @@ func (j *RawJob) Tx() *client.Tx {
 	}
 	r := j.run
 	if r.tx == nil {
-		r.tx = r.worker.q.root.Begin(space.Draining(r.ctx))
+		own := request{payload: j.Payload, opts: enqueueOptions{header: j.Header}}
+		r.tx = r.worker.q.root.Begin(space.Replacing(r.ctx, own.size()))
 	}
 	return r.tx
 }

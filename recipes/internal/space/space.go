@@ -9,9 +9,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 const (
@@ -23,6 +25,10 @@ const (
 	// therefore covers about a hundred of them that write at full speed.
 	maxAge      = time.Second
 	budgetShare = 1024
+	// lag is how long a write may be missing from a measurement: etcd reports its size as of its last
+	// batch, which it commits every 100 ms. Such a write may take up to inflation times its size there.
+	lag       = 150 * time.Millisecond
+	inflation = 2
 	// unknownAge is the time until a server that does not report its usage is asked again.
 	unknownAge = time.Minute
 	// measureTimeout limits how long a member that does not respond delays a write.
@@ -38,8 +44,13 @@ type drainingKey struct{}
 
 // Draining returns the context for a transaction that ends a job or a message. What it produces may fill 94 % of the
 // quota: otherwise a backlog at the limit could never move on to the next queue of a pipeline.
-func Draining(ctx context.Context) context.Context {
-	return context.WithValue(ctx, drainingKey{}, true)
+func Draining(ctx context.Context) context.Context { return Replacing(ctx, 0) }
+
+// Replacing is [Draining] for a transaction that deletes size bytes. As many are admitted however full the store is.
+func Replacing(ctx context.Context, size int) context.Context {
+	credit := new(atomic.Int64)
+	credit.Store(int64(size))
+	return context.WithValue(ctx, drainingKey{}, credit)
 }
 
 // Guard admits writes while the store has room. It starts no goroutine and is safe for concurrent use.
@@ -50,26 +61,36 @@ type Guard struct {
 	usage   client.Usage  // the last measurement
 	written int64         // bytes admitted since then
 	expires time.Time
+	// recent has the bytes admitted in the current period of length lag, which ends at rotates, and in the one before.
+	recent  [2]int64
+	rotates time.Time
 }
 
 // NewGuard returns a guard for the producers of one queue or topic.
 func NewGuard(s Store) *Guard { return &Guard{store: s, lock: make(chan struct{}, 1)} }
 
 // Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota.
-// A refusal always rests on a new measurement. Admit returns nil if the usage cannot be measured or ctx ends: the write
-// that follows reports the real problem.
+// A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
+// It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
 func (g *Guard) Admit(ctx context.Context, size int) error {
+	n, percent := int64(size), int64(limitPercent)
+	if credit, ok := ctx.Value(drainingKey{}).(*atomic.Int64); ok {
+		if credit.Add(-n) >= 0 {
+			return nil
+		}
+		percent = drainingPercent
+	}
 	select {
 	case g.lock <- struct{}{}:
 	case <-ctx.Done():
 		return nil
 	}
 	defer func() { <-g.lock }()
-	n, percent := int64(size), int64(limitPercent)
-	if ctx.Value(drainingKey{}) != nil {
-		percent = drainingPercent
-	}
 	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n, percent)) {
+		g.measure(ctx)
+	}
+	if unseen := g.unseen(); g.fits(n, percent) && !g.fits(n+unseen, percent) && backoff.Sleep(ctx, lag) {
+		g.recent = [2]int64{}
 		g.measure(ctx)
 	}
 	if !g.fits(n, percent) {
@@ -77,7 +98,19 @@ func (g *Guard) Admit(ctx context.Context, size int) error {
 			client.ErrNoSpace, g.usage.Used, g.usage.Quota, percent)
 	}
 	g.written += n
+	g.recent[0] += n
 	return nil
+}
+
+// unseen returns how much the writes that a measurement may have missed can add to it.
+func (g *Guard) unseen() int64 {
+	if late := time.Since(g.rotates); late >= 0 {
+		g.recent, g.rotates = [2]int64{0, g.recent[0]}, time.Now().Add(lag)
+		if late >= lag {
+			g.recent[1] = 0
+		}
+	}
+	return (g.recent[0] + g.recent[1]) * inflation
 }
 
 func (g *Guard) fits(n, percent int64) bool {

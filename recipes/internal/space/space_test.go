@@ -2,6 +2,7 @@ package space
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +59,27 @@ func TestManyProducersStopBeforeTheQuota(t *testing.T) {
 	})
 }
 
+// laggingStore shows a write, at one and a half times its size, only after the next 100 ms have passed.
+type laggingStore struct {
+	times []time.Time
+	size  int64
+}
+
+func (s *laggingStore) Usage(context.Context) (client.Usage, error) {
+	seen, _ := slices.BinarySearchFunc(s.times, time.Now().Add(-100*time.Millisecond), time.Time.Compare)
+	return client.Usage{Used: int64(seen) * s.size * 3 / 2, Quota: quota}, nil
+}
+
+func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &laggingStore{size: 256 << 10}
+		for g := NewGuard(store); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
+			store.times = append(store.times, time.Now())
+		}
+		require.InDelta(t, quota*90/100, int64(len(store.times))*store.size*3/2, quota/100)
+	})
+}
+
 func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
@@ -71,6 +93,12 @@ func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 		require.ErrorIs(t, g.Admit(t.Context(), 100), client.ErrNoSpace)
 		require.NoError(t, g.Admit(Draining(t.Context()), 100))
 		require.ErrorIs(t, g.Admit(Draining(t.Context()), quota*4/100), client.ErrNoSpace)
+
+		store.usage.Used = quota
+		<-time.After(maxAge)
+		replacing := Replacing(t.Context(), 100)
+		require.NoError(t, g.Admit(replacing, 100))
+		require.ErrorIs(t, g.Admit(replacing, 1), client.ErrNoSpace)
 	})
 }
 
