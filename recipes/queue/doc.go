@@ -22,7 +22,7 @@
 // # Guarantees
 //
 // Kept: a job whose Enqueue has returned is in the store of a majority, until it
-// is done, cancelled, purged, expired by its TTL, or dead; dead ones stay until redriven or purged.
+// is done, cancelled, purged, expired by its TTL, or dead; dead ones stay until redriven, purged or trimmed.
 //
 // At least once: the handler of a job has returned nil before it is done. It may
 // run again if its worker dies, or loses its session, before its end is in the store.
@@ -75,6 +75,7 @@
 // waits for its handlers, and begins anew. What they commit meanwhile is executed
 // only while nobody has adopted the claims.
 //
-// Compaction makes readers read again. A store that is full refuses producers, and
-// lets workers wait. Clocks decide only when delayed jobs are due.
+// Compaction makes readers read again. Producers get [client.ErrNoSpace] at 90 % of the
+// store's quota. If it is full all the same, Cancel and Purge work, and on Latchkey workers
+// drain it. Clocks decide only when jobs are due and when dead letters expire.
 package queue
