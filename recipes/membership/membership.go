@@ -35,7 +35,7 @@ type Option func(*options)
 type options struct {
 	session  *client.Session
 	conflict ephemeral.Conflict
-	trouble  func(error)
+	trouble  *func(error) // a pointer keeps options comparable, which is part of the API
 }
 
 // WithSession binds the membership, and the shares of its Partitioner, to a session
@@ -52,7 +52,7 @@ func WithWait() Option { return func(o *options) { o.conflict = ephemeral.WaitAt
 // [*client.DecodeError] for a key in the group that is no member. f may be called
 // concurrently and should return quickly: after a second the Partitioner continues
 // without waiting, and a panic is logged.
-func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = f } }
+func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = &f } }
 
 // record is the value of a member's key.
 type record struct {
@@ -98,7 +98,7 @@ type Member[M any] struct {
 // Errors: [ErrDuplicateID], [ErrName], those of ctx, and the cluster's refusal of
 // the write.
 func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M, opts ...Option) (*Member[M], error) {
-	var o options
+	o := options{trouble: new(func(error))}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -107,7 +107,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 	}
 	m := &Member[M]{
 		client: c, group: group, id: id, by: uuid.NewString(), session: o.session,
-		notify: callback.Notifier(c.Logger(), o.trouble), runs: make(map[*running[M]]bool),
+		notify: callback.Notifier(c.Logger(), *o.trouble), runs: make(map[*running[M]]bool),
 	}
 	encoded, err := m.encode(meta)
 	if err != nil {
