@@ -136,6 +136,7 @@ func (s *stage) begins(ctx context.Context) error {
 	}
 	s.say("Two sections are in the store, and %s has them.", filepath.Base(s.r.file))
 	s.p.start()
+	s.p.awaitRead()
 	return s.has(1)
 }
 
@@ -151,6 +152,7 @@ func (s *stage) changes(ctx context.Context) error {
 		if err := s.reach(ctx, rev); err != nil {
 			return err
 		}
+		s.p.awaitRead() // on a fast disk, the changes would outrun the reader
 	}
 	s.say("The settings changed %d times, two sections in each transaction; a program read the file meanwhile.", versions-1)
 	return s.has(versions)
@@ -223,6 +225,7 @@ func (s *stage) verdict(context.Context) error {
 type program struct {
 	file  string
 	done  chan struct{}
+	read  chan struct{} // offered a value after each read; closed when the reading ends
 	group sync.WaitGroup
 
 	// Owned by its goroutine, then by who has stopped it.
@@ -232,8 +235,9 @@ type program struct {
 }
 
 func (p *program) start() {
-	p.done, p.seen = make(chan struct{}), make(map[string]bool)
+	p.done, p.read, p.seen = make(chan struct{}), make(chan struct{}), make(map[string]bool)
 	p.group.Go(func() {
+		defer close(p.read)
 		tick := time.NewTicker(time.Millisecond)
 		defer tick.Stop()
 		for {
@@ -249,9 +253,16 @@ func (p *program) start() {
 			}
 			p.reads++
 			p.seen[version] = true
+			select {
+			case p.read <- struct{}{}:
+			default:
+			}
 		}
 	})
 }
+
+// awaitRead waits until the program has read the file once more, or has stopped.
+func (p *program) awaitRead() { <-p.read }
 
 // stop ends the reading and returns how often the file was read, how many versions
 // there were, and what was wrong with one. It may be called again.
