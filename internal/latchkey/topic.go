@@ -25,10 +25,11 @@ unless told otherwise.`,
   latchkey topic sub orders --earliest
   latchkey topic list
   latchkey topic groups orders
-  latchkey topic seek orders billing --since=1h`,
+  latchkey topic seek orders billing --since=1h
+  latchkey topic trim orders --max-age=1h`,
 		RunE: runGroup,
 	}
-	c.AddCommand(newTopicPub(a), newTopicSub(a), newTopicList(a), newTopicGroups(a), newTopicSeek(a))
+	c.AddCommand(newTopicPub(a), newTopicSub(a), newTopicList(a), newTopicGroups(a), newTopicSeek(a), newTopicTrim(a))
 	return c
 }
 

@@ -38,6 +38,9 @@ func TestTopicCommands(t *testing.T) {
 	require.Equal(t, "billing 3\n", sh.must("", "topic", "groups", "orders"))
 	require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--latest"))
 	require.Equal(t, "billing 0\n", sh.must("", "topic", "groups", "orders"))
+	require.Equal(t, "0\n", sh.must("", "topic", "trim", "orders"))
+	require.Equal(t, "3\n", sh.must("", "topic", "trim", "orders", "--max-messages=1"))
+	require.Equal(t, "once\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=1"))
 	sh.must("", "topic", "pub", "other/a", "x", "--unlimited")
 	require.Equal(t, "orders\nother/a\n", sh.must("", "topic", "list"))
 	require.Equal(t, "other/a\n", sh.must("", "topic", "list", "other/*"))
@@ -81,6 +84,8 @@ func TestTopicCommandsRefuse(t *testing.T) {
 		{"topic", "pub", "a", "x", "--header=none"},
 		{"topic", "pub", "a", "x", "--unlimited", "--max-age=1h"},
 		{"topic", "pub", "a", "--dedup-id=x"},
+		{"topic", "trim", "a", "--max-messages=0"},
+		{"topic", "trim", "a", "--max-age=1h", "--unlimited"},
 		{"topic", "seek", "a", "g"},
 		{"topic", "seek", "a", "g", "--latest", "--earliest"},
 	} {

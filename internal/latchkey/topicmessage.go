@@ -20,10 +20,7 @@ import (
 type pubFlags struct {
 	key, dedup string
 	headers    []string
-	age        time.Duration
-	bytes      int64
-	messages   int64
-	unlimited  bool
+	retentionFlags
 	partitions int
 	kubernetes bool
 }
@@ -68,10 +65,7 @@ when a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unli
 	f.StringVar(&flags.key, "message-key", "", "the message's key: those of one key are handled in order")
 	f.StringArrayVar(&flags.headers, "header", nil, "NAME=VALUE, as often as needed")
 	f.StringVar(&flags.dedup, "dedup-id", "", "publish nothing if a message with this id was published in the last two minutes")
-	f.DurationVar(&flags.age, "max-age", 0, "make a topic that keeps its messages that long")
-	f.Int64Var(&flags.bytes, "max-bytes", 0, "make a topic that keeps so many bytes")
-	f.Int64Var(&flags.messages, "max-messages", 0, "make a topic that keeps so many messages")
-	f.BoolVar(&flags.unlimited, "unlimited", false, "make a topic that keeps everything")
+	flags.bind(f, "make a topic that keeps")
 	f.IntVar(&flags.partitions, "partitions", 0, "make a topic with so many partitions, 8 unless given")
 	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "make it in a cluster of Kubernetes as well")
 	return a.addGlobals(c)
@@ -153,7 +147,11 @@ func (a *app) publishLines(ctx context.Context, t *pubsub.Topic[[]byte], opts []
 			offsets <- item
 		}
 	}
-	if err == nil && lines.Err() != nil {
+	switch {
+	case err != nil:
+	case errors.Is(lines.Err(), bufio.ErrTooLong):
+		err = fmt.Errorf("read messages: %w: a line exceeds the limit of %d bytes", pubsub.ErrTooLarge, pubsub.MessageBytesMax)
+	case lines.Err() != nil:
 		err = fmt.Errorf("read messages: %w", lines.Err())
 	}
 	closed := p.Close(ctx)

@@ -9,12 +9,16 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -168,6 +172,73 @@ func TestFullStore(t *testing.T) {
 	trimmed, err := topic.Trim(ctx)
 	require.NoError(t, err)
 	require.Greater(t, trimmed.Keys, int64(100))
+}
+
+// A full etcd refuses every transaction with a put. Trimming still deletes, and a
+// member continues when there is room again.
+func TestFullStoreWithoutAReserve(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var full atomic.Bool
+	refused := make(chan struct{}, 1)
+	refuse := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if !full.Load() || !(&clienttest.Call{Req: req}).Puts() {
+			return invoke(ctx, method, req, reply, cc, opts...)
+		}
+		select {
+		case refused <- struct{}{}:
+		default:
+		}
+		return rpctypes.ErrGRPCNoSpace
+	}
+	c, err := client.New(client.Config{
+		Endpoints: servertest.One(t).Endpoints(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(refuse)},
+	})
+	require.NoError(t, err)
+	defer c.Close()
+	topic, err := pubsub.Open[int](ctx, c, "t", pubsub.Unlimited())
+	require.NoError(t, err)
+	for i := range 100 {
+		_, err := topic.Publish(ctx, i, pubsub.Key("k"))
+		require.NoError(t, err)
+	}
+	full.Store(true)
+	for range 2 {
+		err = topic.SetRetention(ctx, pubsub.Retention{Messages: 10})
+		require.ErrorIs(t, err, client.ErrNoSpace)
+		require.ErrorContains(t, err, "was trimmed to messages 10")
+	}
+	_, err = topic.Trim(ctx)
+	require.NoError(t, err)
+	<-refused
+	go func() {
+		<-refused
+		full.Store(false)
+	}()
+	for b, err := range topic.Group("g").Batches(ctx, 10, time.Hour) {
+		require.NoError(t, err)
+		require.Equal(t, 90, b.Messages[0].Value)
+		break
+	}
+}
+
+// A member whose handler is stuck reads ahead a limited number of bytes.
+func TestReadAheadIsLimitedInBytes(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	topic, err := pubsub.Open[[]byte](ctx, servertest.One(t).Client(), "t",
+		pubsub.Unlimited(), pubsub.WithPartitions(32), pubsub.WithCodec(pubsub.Raw()))
+	require.NoError(t, err)
+	for range 8 {
+		_, err := topic.Publish(ctx, make([]byte, 200<<10), pubsub.Key("k"))
+		require.NoError(t, err)
+	}
+	for b, err := range topic.Group("g").Batches(ctx, 8, 200*time.Millisecond) {
+		require.NoError(t, err)
+		require.LessOrEqual(t, len(b.Messages), 2, "a partition has 512 KiB")
+		break
+	}
 }
 
 func TestHandlerWithoutAServer(t *testing.T) {

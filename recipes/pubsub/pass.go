@@ -38,8 +38,8 @@ type passStore interface {
 	// published at a time or later, or else the position after until.
 	since(ctx context.Context, from sequence.Position, until client.Revision, ms int64) (sequence.Position, error)
 	// handled returns the revision up to which all groups and durable names have
-	// handled the topic.
-	handled(ctx context.Context, now client.Revision) (client.Revision, error)
+	// handled the topic, or until if that is lower.
+	handled(ctx context.Context, until client.Revision) (client.Revision, error)
 	// sweep deletes the records from an id on that were created up to a revision.
 	sweep(ctx context.Context, from string, until client.Revision) (int64, error)
 }
@@ -51,8 +51,8 @@ type pass struct {
 	past
 	store passStore
 	// exact trusts this host's clock and the times of the records, and may cut the
-	// newest segment. Other passes leave that to the next one, so that the floor
-	// stays below the ids of publishes that are in flight.
+	// newest segment for its age or size. Otherwise that is left to the next pass, so
+	// that the floor stays below the ids of publishes that are in flight.
 	exact bool
 }
 
@@ -64,9 +64,9 @@ func (p *pass) run(ctx context.Context, now int64) (Trimmed, error) {
 	at := h.observe(now, p.retention.Age)
 	h.Segments = append(h.Segments, segment{Until: p.now, At: at, Floor: p.floor})
 	h.Revision = p.now
-	z := horizon{now: min(now, h.Clock), limit: before.Revision}
+	z := horizon{now: min(now, h.Clock), handled: before.Revision, limit: before.Revision}
 	if p.exact {
-		z = horizon{now: now, limit: p.now}
+		z.now, z.limit = now, p.now
 	}
 	if err := p.cut(ctx, z); err != nil {
 		return Trimmed{}, err
@@ -111,7 +111,7 @@ func (p *pass) cut(ctx context.Context, z horizon) (err error) {
 		}
 	}
 	if r.Interest && len(h.Segments) > 0 {
-		if z.handled, err = p.store.handled(ctx, p.now); err != nil {
+		if z.handled, err = p.store.handled(ctx, z.handled); err != nil {
 			return err
 		}
 	}

@@ -107,7 +107,7 @@ func (s *simTopic) handled(_ context.Context, now client.Revision) (client.Revis
 	if s.mutant.handled != nil {
 		return s.mutant.handled(now), nil
 	}
-	return s.done, nil
+	return min(s.done, now), nil
 }
 
 func (s *simTopic) sweep(_ context.Context, _ string, until client.Revision) (int64, error) {

@@ -157,8 +157,9 @@ type Trimmed struct {
 
 // Trim cuts the topic to its retention at once, also on a full store. Publishers
 // and consumers trim in the background, so it is needed only for a topic that has
-// neither. It measures ages by this host's clock and the times of the messages. It
-// returns no error if another process is trimming.
+// neither. It measures ages by this host's clock and the times of the messages.
+// [Interest] applies to what was published before the previous pass. Trim returns no
+// error if another process is trimming.
 func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 	out, err := t.trim(ctx, nil)
 	if err != nil {

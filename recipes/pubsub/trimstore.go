@@ -179,8 +179,8 @@ func (t *topic) deleteOld(ctx context.Context, kvs []client.KV, until client.Rev
 }
 
 // handled implements passStore.
-func (t *topic) handled(ctx context.Context, now client.Revision) (client.Revision, error) {
-	out := now
+func (t *topic) handled(ctx context.Context, until client.Revision) (client.Revision, error) {
+	out := until
 	lower := func(value []byte, lanes []string) error {
 		cur, err := parseCursor(value)
 		if err == nil {
