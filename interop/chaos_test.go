@@ -47,7 +47,9 @@ const (
 
 // chaosLeast is what must have happened in 25 seconds, in proportion; lost requests and answers also in proportion to the clients on a wire.
 var chaosLeast = map[string]int{
-	"fault: member killed": 2, "fault: member stopped": 2, "fault: member cut off": 2, "fault: client stopped": 2, "fault: holder stopped for longer than its TTL": 2,
+	"fault: member killed": 1, "fault: member stopped": 1, "fault: member cut off": 1,
+	"fault: disk stalled": 1, "fault: disks slow": 1, "fault: members distant": 1, "steady renewal": 50,
+	"fault: client stopped": 2, "fault: holder stopped for longer than its TTL": 2,
 	"fault: answer lost": 50, "fault: request lost": 30, "fault: link down": 15,
 	"fault: answer lost: TxnRequest": 1, "fault: answer lost: PutRequest": 1, "fault: answer lost: DeleteRangeRequest": 1,
 	"fault: answer lost: RangeRequest": 1, "fault: answer lost: LeaseGrantRequest": 1, "leader": 100,
@@ -55,8 +57,10 @@ var chaosLeast = map[string]int{
 	"pass": 20, "add": 100, "put": 100, "event: added": 50, "event: deleted": 50, "store/lock": 30, "store/rw": 10, "store/election": 30, "store/group/a": 5, "store/group/b": 5,
 }
 
-// TestChaos runs one of every recipe in each of five processes, while members are killed, stopped and cut off from each other, clients are stopped, and
-// connections and answers are lost. Every long-running call must then resume, what the processes have logged must be possible, and nothing of them be left.
+// TestChaos runs one of every recipe in each of five processes, while members are killed, stopped and cut off from each other, disks stall,
+// disks and links are slow, clients are stopped, and connections and answers are lost.
+// A holder that keeps renewing must keep its lease. Every long-running call must then resume,
+// what the processes have logged must be possible, and nothing of them be left.
 func TestChaos(t *testing.T) {
 	seed := *chaosSeed
 	if seed == 0 {
@@ -66,7 +70,7 @@ func TestChaos(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), *chaosFor+chaosPatience+3*chaosSettle)
 	defer cancel()
 	counts := &chaosCounts{of: map[string]int{}}
-	cluster, err := harness.Start(ctx, harness.Config{Kind: harness.Kind(*subjectKind), Members: 3, Network: true})
+	cluster, err := harness.Start(ctx, harness.Config{Kind: harness.Kind(*subjectKind), Members: 3, Network: true, Disks: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, cluster.Close()) })
 	plain := newOurClient(t, cluster).Namespace(chaosPrefix)
@@ -78,7 +82,9 @@ func TestChaos(t *testing.T) {
 		procs = append(procs, startChaosProcess(t, seed, i, cluster.Endpoints(), takes, counts))
 	}
 
+	requireKept := holdSteadily(t, ctx, cluster, counts)
 	makeChaos(t, ctx, seed, cluster, procs, takes, counts)
+	requireKept()
 	for _, p := range procs {
 		p.say(t, "stop")
 	}
@@ -317,35 +323,6 @@ func (c *chaos) wait(d time.Duration) {
 	case <-time.After(d):
 	case <-c.ctx.Done():
 	}
-}
-
-// members kills one, then stops one, then cuts one off from the others, and so on.
-func (c *chaos) members() (err error) {
-	rng := rand.New(rand.NewPCG(c.seed, 1001))
-	for n := 0; err == nil && c.over.Err() == nil; n++ {
-		c.wait(time.Duration(200+rng.IntN(800)) * time.Millisecond)
-		m, away := c.cluster.Members[rng.IntN(len(c.cluster.Members))], time.Duration(300+rng.IntN(1700))*time.Millisecond
-		switch n % 3 {
-		case 0:
-			if err = m.Kill(); err == nil {
-				c.count("member killed")
-				c.wait(away)
-				err = m.Start(c.ctx)
-			}
-		case 1:
-			if err = m.Pause(); err == nil {
-				c.count("member stopped")
-				c.wait(away)
-				err = m.Resume()
-			}
-		case 2:
-			restore := m.CutOff()
-			c.count("member cut off")
-			c.wait(away)
-			restore()
-		}
-	}
-	return err
 }
 
 // clients stops one, then one that holds something for longer than its lease lasts, and so on.

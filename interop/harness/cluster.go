@@ -38,8 +38,11 @@ type Config struct {
 	// Founding are the flags by which the members find each other. When empty,
 	// each is told who they are.
 	Founding []string
-	// Network puts a network between the members from which they can be cut off, see [Member.CutOff]. Linux only.
+	// Network puts a network between the members from which they can be cut off, and that can be slow: see [Member.CutOff] and [Cluster.DelayLinks].
+	// Linux only.
 	Network bool
+	// Disks lets the members' syncs be delayed and stalled, see [Member.DelaySyncs]. Linux only.
+	Disks bool
 }
 
 // Cluster is a set of running members of one kind.
@@ -102,6 +105,9 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 		}
 		if cfg.Network {
 			m.listenURL = "http://" + addrs[2*n+i]
+		}
+		if cfg.Disks {
+			m.disk = new(disk)
 		}
 		m.DataDir = filepath.Join(c.dir, m.Name)
 		initial = append(initial, m.Name+"="+m.PeerURL)

@@ -4,7 +4,8 @@
 // Build makes the binaries of both; Start runs one member or several on free
 // loopback ports, with the same flags whatever the kind, and returns when every
 // member has said that it is ready. A member can be killed, frozen, stopped with
-// SIGTERM and started again on its own data. Usage tells what its process has
+// SIGTERM and started again on its own data; its syncs can be delayed or
+// stalled, and the links between members cut or delayed. Usage tells what its process has
 // consumed, so that a comparison can count CPU seconds and resident memory of
 // each server process apart from the client's.
 //

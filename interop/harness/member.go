@@ -35,6 +35,7 @@ type Member struct {
 
 	listenURL string   // where it listens for other members; PeerURL is where they dial
 	network   *network // nil without one; immutable after Start, like what follows
+	disk      *disk    // nil unless syncs can be delayed
 	binary    string
 	args      []string
 	env       []string
@@ -104,8 +105,19 @@ func (m *Member) spawn() (*process, error) {
 
 // supervise owns the process from its start to its end.
 func (m *Member) supervise(p *process, stderr io.Reader, started chan<- error) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
+	runtime.LockOSThread() // for good: the thread, with its filter, ends with this goroutine
+	if m.disk != nil {
+		fd, err := intercept()
+		if err != nil {
+			started <- err
+			return
+		}
+		var serving sync.WaitGroup
+		gone := make(chan struct{})
+		serving.Go(func() { m.disk.serve(fd, gone) })
+		defer serving.Wait()
+		defer close(gone)
+	}
 	err := p.cmd.Start()
 	started <- err
 	if err != nil {

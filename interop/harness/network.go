@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -8,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 // network carries what the members of a cluster say to each other, and can cut one off: then nothing passes to it or from it, until that is over. What was
@@ -16,6 +19,7 @@ import (
 // Members dial the same address of a member, whoever they are, so who has dialled is found out from the kernel's tables.
 type network struct {
 	members []*Member
+	oneWay  atomic.Int64 // the delay of every link, in nanoseconds
 
 	mu      sync.Mutex
 	cut     map[*Member]chan struct{} // mu protects; those who are cut off, with what is closed when they no longer are
@@ -108,19 +112,54 @@ func (p *parties) list() []*Member {
 	return p.some
 }
 
-// carry copies from one connection to the other, while none of the parties is cut off.
+// packet is what was read from a connection at once, and when it is to arrive.
+type packet struct {
+	data []byte
+	due  time.Time
+}
+
+// packetsMax limits what is under way on one connection; its sender then waits.
+const packetsMax = 256
+
+// carry copies from one connection to the other, with the links' delay, while none of the parties is cut off.
 func (n *network) carry(from io.Reader, to io.Writer, parties *parties, over <-chan struct{}) {
-	buf := make([]byte, 64<<10)
-	for {
-		read, err := from.Read(buf)
-		if err != nil || !n.pass(parties, over) {
+	packets := make(chan packet, packetsMax)
+	n.running.Go(func() { n.receive(from, packets, over) })
+	for p := range packets {
+		if wait := time.Until(p.due); wait > 0 {
+			select {
+			case <-time.After(wait):
+			case <-over:
+				return
+			}
+		}
+		if !n.pass(parties, over) {
 			return
 		}
-		if _, err := to.Write(buf[:read]); err != nil {
+		if _, err := to.Write(p.data); err != nil {
 			return
 		}
 	}
 }
+
+func (n *network) receive(from io.Reader, packets chan<- packet, over <-chan struct{}) {
+	defer close(packets)
+	buf := make([]byte, 64<<10)
+	for {
+		read, err := from.Read(buf)
+		if err != nil {
+			return
+		}
+		select {
+		case packets <- packet{bytes.Clone(buf[:read]), time.Now().Add(time.Duration(n.oneWay.Load()))}:
+		case <-over:
+			return
+		}
+	}
+}
+
+// DelayLinks makes everything that the members send to each other take oneWay longer, from now on. Only in a cluster with Config.Network.
+func (c *Cluster) DelayLinks(oneWay time.Duration) { c.network.oneWay.Store(int64(oneWay)) }
 
 // pass waits until none of the parties is cut off. It returns false when the connection is over.
 func (n *network) pass(parties *parties, over <-chan struct{}) bool {
