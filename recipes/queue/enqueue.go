@@ -175,10 +175,11 @@ func newEnqueueOptions(opts []EnqueueOption) enqueueOptions {
 
 // request is a job that is asked for.
 type request struct {
-	payload []byte
-	chunk   int // messages in the payload; 0 for one that is no chunk
-	opts    enqueueOptions
-	spread  int // chooses the shard
+	payload  []byte
+	chunk    int // messages in the payload; 0 for one that is no chunk
+	opts     enqueueOptions
+	spread   int    // chooses the shard
+	admitted func() // if set, called once the queue has room for it
 }
 
 func (r *request) size() int { return len(r.payload) + r.headerBytes() + jobOverhead }
@@ -249,6 +250,9 @@ func (q *core) enqueue(ctx context.Context, reqs []*request, atomic bool) ([]ID,
 		return nil, err
 	}
 	defer q.length.written(jobs)
+	if admitted := reqs[0].admitted; admitted != nil {
+		admitted()
+	}
 	for _, r := range reqs {
 		r.spread = rand.IntN(shardsMax)
 		if len(reqs) > 1 {

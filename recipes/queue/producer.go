@@ -58,12 +58,13 @@ type Producer[T any] struct {
 	o   producerOptions
 	put func(context.Context, *request) (ID, error) // only tests replace it
 
-	mu     sync.Mutex // protects what follows
-	open   map[int]*bundle
-	live   map[*Pending]struct{}
-	last   map[string]*Pending // the newest pending job of each group
-	room   chan struct{}       // has an element for each job that is pending
-	closed bool
+	mu       sync.Mutex // protects what follows
+	open     map[int]*bundle
+	live     map[*Pending]struct{}
+	last     map[string]*Pending // the newest pending job of each group
+	admitted <-chan struct{}     // closed when the newest request has found room in the queue
+	room     chan struct{}       // has an element for each job that is pending
+	closed   bool
 }
 
 // bundle is a chunk that is being filled.
@@ -193,13 +194,24 @@ func (p *Producer[T]) shipLocked(b *bundle) {
 func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 	r.opts.wait = true // what was accepted is not refused later
 	group := r.opts.group
-	previous := p.last[group]
-	if group != "" {
+	var turn <-chan struct{} // closed when the request may go; nil for at once
+	switch {
+	case group != "": // a group's order is that of the commits
+		if previous := p.last[group]; previous != nil {
+			turn = previous.done
+		}
 		p.last[group] = pending[0]
+	case p.q.opts.maxLength > 0: // room goes to jobs in the order of Send
+		admitted := make(chan struct{})
+		turn, p.admitted = p.admitted, admitted
+		r.admitted = sync.OnceFunc(func() { close(admitted) })
 	}
 	go func() {
-		if previous != nil {
-			<-previous.done // a group's order is that of the commits
+		if turn != nil {
+			<-turn
+		}
+		if r.admitted != nil {
+			defer r.admitted() // also if it fails before that
 		}
 		id, err := p.put(context.Background(), r)
 		for i, d := range pending {

@@ -143,6 +143,14 @@ func testLengthOfProducers(t *testing.T, h *harness) {
 
 	p := h.sendAll(q, jobs)
 	h.whenever(func() bool { return h.stats(q).Ready > limit*3/4 })
+	var payloads strings.Builder
+	for in, err := range q.Items(h.ctx, queue.Filter{}) {
+		require.NoError(t, err)
+		payloads.Write(in.Payload)
+	}
+	for i := range limit / 4 {
+		require.Contains(t, payloads.String(), fmt.Sprintf(`"%d"`, i), "the first jobs get the room")
+	}
 	y := newTally(jobs)
 	h.work(q, 1, func(ctx context.Context, j *queue.Job[string]) error {
 		if y.add(j.Value); strings.HasSuffix(j.Value, "00") {
