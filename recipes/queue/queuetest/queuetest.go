@@ -71,6 +71,7 @@ var cases = []struct {
 	{"Manage/Stats", testStats},
 	{"Manage/StatsOfOldChunks", testStatsOfOldChunks},
 	{"Manage/OldestInGroups", testOldestInGroups},
+	{"Manage/GroupInBackoff", testGroupInBackoff},
 	{"Manage/Cursor", testCursor},
 	{"Manage/DeadLetters", testDeadLettersAreSeen},
 	{"Manage/DeadLetterLimits", testDeadLetterLimits},

@@ -315,6 +315,43 @@ func testReschedule(t *testing.T, h *harness) {
 	require.Empty(t, ran)
 }
 
+// A group's job in its backoff is delayed, can be run now, and frees its group when it is cancelled or purged.
+func testGroupInBackoff(t *testing.T, h *harness) {
+	q := h.open(queue.WithBackoff(func(int) time.Duration { return time.Hour }))
+	var ids []queue.ID
+	for i := range 3 {
+		ids = append(ids, h.enqueue(q, fmt.Sprint(i), queue.Group("g")))
+	}
+	ran := make(chan string, 10)
+	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
+		ran <- fmt.Sprint(j.Value, "/", j.Attempt)
+		return errBoom
+	})
+	failed := func(id queue.ID, run string, attempts int) {
+		t.Helper()
+		require.Equal(t, run, wait(h, ran))
+		h.whenever(func() bool {
+			in, err := q.Get(h.ctx, id)
+			require.NoError(t, err)
+			return in.State == queue.Delayed && in.Attempts == attempts && in.LastError == errBoom.Error()
+		})
+	}
+	failed(ids[0], "0/1", 1)
+	require.Equal(t, ids[:1], h.listed(q, queue.Filter{State: queue.Delayed}))
+	st := h.stats(q)
+	require.Equal(t, []int{2, 1}, []int{st.Ready + st.Running, st.Delayed})
+	require.Zero(t, st.Oldest)
+
+	require.NoError(t, q.RunNow(h.ctx, ids[0]))
+	failed(ids[0], "0/2", 2)
+	require.NoError(t, q.Cancel(h.ctx, ids[0]))
+	failed(ids[1], "1/1", 1)
+	n, err := q.Purge(h.ctx, queue.Filter{State: queue.Delayed})
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	failed(ids[2], "2/1", 1)
+}
+
 func testListAndDelete(t *testing.T, h *harness) {
 	q := h.open()
 	require.NoError(t, h.sendAll(q, 300, queue.Delay(time.Hour)).Close(h.ctx))
