@@ -119,6 +119,9 @@ func (a *joiner) join(ctx context.Context) (j joined) {
 func (a *joiner) try(ctx context.Context) joined {
 	r, full := a.room, false
 	for n := 0; ; n++ {
+		if v, _ := r.now(); r.crowded.Load() || v.rec != nil && v.rec.inside() {
+			a.obstacle.Store(&ErrFull)
+		}
 		v, err := r.admit(ctx, full)
 		if err != nil {
 			return joined{err: err}
@@ -220,7 +223,11 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 	if err := r.take(ctx, r.admitting); err != nil {
 		return view{}, err
 	}
-	defer func() { <-r.admitting }()
+	r.crowded.Store(full)
+	defer func() {
+		r.crowded.Store(false)
+		<-r.admitting
+	}()
 	for {
 		v, changed := r.now()
 		if full || v.rev == 0 || v.rec.terms != r.id.terms {

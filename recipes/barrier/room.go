@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -52,6 +53,7 @@ type room struct {
 	// Waiters take turns, so that their cost does not grow with their number.
 	admitting chan struct{} // capacity 1: held in admit
 	joining   chan struct{} // capacity: the parties; held in join. Nil for a phaser
+	crowded   atomic.Bool   // the goroutine in admit waits for a place
 
 	refs int         // protected by rooms.mu, as are the next two
 	idle *time.Timer // closes the room

@@ -97,6 +97,7 @@ var cases = []struct {
 	{"Resume/AwaitGivenUpWhileStoreIsFull", testAwaitGivenUp},
 	{"Resume/ObserverOutlivesSession", testObserverOutlivesSession},
 	{"Resume/Deploy", testDeploy},
+	{"Double/FullIsTold", testFullIsTold},
 	{"Double/ManyWaiters", testManyWaiters},
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -175,4 +176,21 @@ func testManyWaiters(t *testing.T, h *harness) {
 		a.success()
 	}
 	require.Less(t, w.Calls(), 10*waiters)
+}
+
+// Each caller that gives up for want of a place is told so.
+func testFullIsTold(t *testing.T, h *harness) {
+	p := h.process()
+	in := h.enter(p, "job", 1).success()
+	ctx, cancel := context.WithTimeout(h.ctx, 500*time.Millisecond)
+	defer cancel()
+	var all []*call[*barrier.Inside]
+	for range 3 {
+		all = append(all, start(h, func() (*barrier.Inside, error) { return barrier.NewDouble(p.c, "job", 1).Enter(ctx) }))
+	}
+	for _, a := range all {
+		require.ErrorIs(t, a.failure(), barrier.ErrFull)
+		require.ErrorIs(t, a.failure(), context.DeadlineExceeded)
+	}
+	h.leave(in).success()
 }
