@@ -125,7 +125,7 @@ func (b *bid) wrap(err error) error {
 func (b *bid) heldHere(ctx context.Context) error {
 	held := &HeldError{Name: b.names[0]}
 	for _, name := range b.names {
-		info, err := inspect(ctx, b.client, name)
+		info, err := inspect(ctx, b.client, name, true)
 		if err != nil {
 			return b.wrap(err)
 		}

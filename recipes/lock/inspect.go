@@ -37,11 +37,12 @@ type Info struct {
 // Inspect tells who holds a lock and who waits for it, at one revision: of a
 // [Lock], an [RWLock] or a [Semaphore], whichever uses the name. It counts clients
 // of etcd as well. Of goroutines that share a session it sees, for a Lock, the one
-// whose turn it is.
+// whose turn it is. A key that lacks the lease in its name is no contender, and is
+// left out.
 //
 // Errors: [ErrName], [ErrConflict], and those of a read.
 func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
-	info, err := inspect(ctx, c, name)
+	info, err := inspect(ctx, c, name, false)
 	var other *ConflictError
 	if errors.As(err, &other) {
 		switch other.Recipe {
@@ -59,8 +60,9 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	return info, nil
 }
 
-// inspect is Inspect for a Lock only.
-func inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
+// inspect is Inspect for a Lock only. With strict, data that stands before the
+// holder is a conflict, as it is for an acquisition.
+func inspect(ctx context.Context, c *client.Client, name string, strict bool) (Info, error) {
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		return Info{}, err
 	}
@@ -70,12 +72,11 @@ func inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	}
 	info := Info{Name: name, Revision: res.Revision, More: res.More}
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Judge(name+"/", kv); k {
-		case contender.Place:
+		switch k, recipe := contender.Judge(name+"/", kv); {
+		case k == contender.Place:
 			info.Waiters = append(info.Waiters, contenderOf(kv))
-		case contender.Foreign:
+		case k == contender.Foreign, k == contender.Data && strict && len(info.Waiters) == 0:
 			return Info{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
-		case contender.Nested:
 		}
 	}
 	if len(info.Waiters) > 0 {

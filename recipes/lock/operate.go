@@ -128,7 +128,7 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 			if _, ok, err := NewRW(c, name).placeOf(kv); ok || err != nil {
 				return contenderOf(kv), err
 			}
-		case k == contender.Foreign:
+		case k != contender.Nested:
 			return Contender{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}

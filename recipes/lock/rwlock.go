@@ -126,7 +126,9 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	if err := l.strangers(ctx, res.Results[len(reads)].Get, res.Revision); err != nil {
+	var other *ConflictError
+	err = l.strangers(ctx, res.Results[len(reads)].Get, res.Revision)
+	if data := errors.As(err, &other) && other.Recipe == contender.Unknown; err != nil && !data {
 		return Info{}, err
 	}
 	info := Info{Name: l.Name(), Revision: res.Revision}
@@ -139,10 +141,7 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	for _, kv := range res.Results[len(reads)+1].Get.KVs {
 		asked[kv.Key] = kv.Value
 	}
-	newest, err := l.places(kvs, anyRevision)
-	if err != nil {
-		return Info{}, err
-	}
+	newest, _ := l.places(kvs, anyRevision) // data is left out
 	owners := make(map[string]client.KV, len(kvs))
 	for _, kv := range kvs {
 		owners[kv.Key] = kv

@@ -185,6 +185,9 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 		info.Limit = stored.Limit
 	}
 	for _, kv := range res.Results[0].Get.KVs {
+		if k, _ := contender.Judge(s.prefix(), kv); k == contender.Data {
+			continue
+		}
 		t, ok, err := s.ticketOf(kv)
 		switch {
 		case err != nil:

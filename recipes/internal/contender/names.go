@@ -19,7 +19,8 @@ type Kind uint8
 const (
 	Place   Kind = iota // a holder or waiter of a lock, or a candidate of an election
 	Nested              // a key of another name below this one
-	Foreign             // a key of another recipe, or data, under this very name
+	Foreign             // a key of another recipe, or of none, under this very name
+	Data                // a key that is named like a contender's, but lacks the lease in its name
 )
 
 // Classify judges a key by what follows "<name>/", and names the recipe of a
@@ -48,16 +49,15 @@ func Classify(rest string) (k Kind, recipe string) {
 	return Nested, ""
 }
 
-// Judge is [Classify] for a key below prefix, which is "<name>/". A key that only
-// looks like a contender's, but is not attached to the lease in its name, is
-// foreign: a counter "seats/4711" does not hold the lock "seats".
+// Judge is [Classify] for a key below prefix, which is "<name>/". It looks at the lease
+// too, and so tells [Data] from contenders: a counter "seats/4711" does not hold the lock "seats".
 func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
 	rest := strings.TrimPrefix(kv.Key, prefix)
 	k, recipe = Classify(rest)
 	if k == Place || recipe == naming.Semaphore {
 		hex, _, _ := strings.Cut(rest, ".")
 		if lease, _ := strconv.ParseUint(hex, 16, 64); kv.Lease == 0 || lease != uint64(kv.Lease) {
-			return Foreign, Unknown
+			return Data, Unknown
 		}
 	}
 	return k, recipe

@@ -16,11 +16,11 @@ func TestJudgeRequiresTheLeaseInTheName(t *testing.T) {
 		recipe string
 	}{
 		{"a/4711", 0x4711, Place, ""},
-		{"a/4711", 0, Foreign, Unknown},
-		{"a/0", 0, Foreign, Unknown},
-		{"a/4711", 7, Foreign, Unknown},
+		{"a/4711", 0, Data, Unknown},
+		{"a/0", 0, Data, Unknown},
+		{"a/4711", 7, Data, Unknown},
 		{"a/4711.2", 0x4711, Foreign, "semaphore"},
-		{"a/4711.2", 0, Foreign, Unknown},
+		{"a/4711.2", 0, Data, Unknown},
 		{"a/b.limit", 0, Nested, ""},
 	} {
 		k, recipe := Judge("a/", client.KV{Key: c.key, Lease: c.lease})

@@ -14,7 +14,8 @@ const (
 )
 
 // OpOlder reads the newest keys below a prefix that are older than the claim's,
-// for [Claim.Older]. The token is that of [Rule.Reads].
+// for [Claim.Older]. The token is that of [Rule.Reads]. It reads these few keys
+// with their values, so that a waiter needs no second request to see their leases.
 func OpOlder(prefix string, token client.Revision) client.Op {
 	limit := int64(pageFirst)
 	if token == 0 {
@@ -25,7 +26,7 @@ func OpOlder(prefix string, token client.Revision) client.Op {
 
 func before(token client.Revision, limit int64) []client.GetOption {
 	opts := []client.GetOption{
-		client.Prefix(), client.Descending(client.ByCreateRevision), client.Limit(limit), client.KeysOnly(),
+		client.Prefix(), client.Descending(client.ByCreateRevision), client.Limit(limit),
 	}
 	if token != 0 {
 		opts = append(opts, client.MaxCreateRevision(token-1))
@@ -45,7 +46,7 @@ func (c *Claim) Older(ctx context.Context, prefix string, v View, page *client.G
 			return kv, err
 		}
 		limit *= pageFactor
-		opts := append(before(v.Token, limit), client.AtRevision(v.Revision))
+		opts := append(before(v.Token, limit), client.KeysOnly(), client.AtRevision(v.Revision))
 		if page, err = c.Get(ctx, prefix, opts...); err != nil {
 			return nil, err
 		}
@@ -54,7 +55,7 @@ func (c *Claim) Older(ctx context.Context, prefix string, v View, page *client.G
 
 // FirstPlace returns the first place among kvs, which are keys below the prefix at
 // the view's revision; nil when there is none. Keys that are not older than the
-// view's token are skipped. [*ForeignError] when a foreign key comes first.
+// view's token are skipped. [*ForeignError] when a foreign key or data comes first.
 func (c *Claim) FirstPlace(ctx context.Context, prefix string, kvs []client.KV, v View) (*client.KV, error) {
 	for i := range kvs {
 		kv := &kvs[i]
@@ -66,7 +67,7 @@ func (c *Claim) FirstPlace(ctx context.Context, prefix string, kvs []client.KV, 
 			return nil, err
 		case k == Place:
 			return kv, nil
-		case k == Foreign:
+		case k != Nested:
 			return nil, &ForeignError{Key: kv.Key, Recipe: recipe}
 		}
 	}

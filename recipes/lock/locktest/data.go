@@ -26,15 +26,13 @@ func testDataIsNoHolder(t *testing.T, h *harness) {
 		put, err := h.c.Put(h.ctx, name+"/"+c.key, []byte(`{"left":250}`), client.WithLease(c.lease))
 		require.NoError(t, err)
 		for what, err := range map[string]error{
-			"Acquire":        second(lock.New(h.c, name).Acquire(h.ctx)),
-			"TryAcquire":     second(lock.New(h.c, name).TryAcquire(h.ctx)),
-			"AcquireAll":     second(lock.AcquireAll(h.ctx, h.c, []string{"free", name})),
-			"RLock":          second(lock.NewRW(h.c, name).RLock(h.ctx)),
-			"TryLock":        second(lock.NewRW(h.c, name).TryLock(h.ctx)),
-			"permits":        second(lock.NewSemaphore(h.c, name, 1).Acquire(h.ctx, 1)),
-			"Inspect":        second(lock.Inspect(h.ctx, h.c, name)),
-			"RequestRelease": lock.RequestRelease(h.ctx, h.c, name, lock.Request{}),
-			"Break":          lock.Break(h.ctx, h.c, name, fence.Token(put.Revision)),
+			"Acquire":    second(lock.New(h.c, name).Acquire(h.ctx)),
+			"TryAcquire": second(lock.New(h.c, name).TryAcquire(h.ctx)),
+			"AcquireAll": second(lock.AcquireAll(h.ctx, h.c, []string{"free", name})),
+			"RLock":      second(lock.NewRW(h.c, name).RLock(h.ctx)),
+			"TryLock":    second(lock.NewRW(h.c, name).TryLock(h.ctx)),
+			"permits":    second(lock.NewSemaphore(h.c, name, 1).Acquire(h.ctx, 1)),
+			"Break":      lock.Break(h.ctx, h.c, name, fence.Token(put.Revision)),
 		} {
 			var conflict *lock.ConflictError
 			require.ErrorAs(t, err, &conflict, "%s with %s", what, c.key)
@@ -42,6 +40,14 @@ func testDataIsNoHolder(t *testing.T, h *harness) {
 				require.Equal(t, "unknown", conflict.Recipe, "%s with %s", what, c.key)
 			}
 		}
+		h.awaitKeys(name+"/", 1) // the keys of the failed calls are removed in the background
+		info, err := lock.Inspect(h.ctx, h.c, name)
+		require.NoError(t, err)
+		require.Empty(t, info.Holders)
+		info, err = lock.NewRW(h.c, name).Inspect(h.ctx)
+		require.NoError(t, err)
+		require.Empty(t, info.Holders)
+		require.ErrorIs(t, lock.RequestRelease(h.ctx, h.c, name, lock.Request{}), lock.ErrNotHeld)
 		require.Equal(t, put.Revision, h.awaitKeys(name+"/", 1)[0].ModRevision)
 	}
 }
