@@ -140,15 +140,14 @@ func (q *core) trimDead(ctx context.Context, maxAge time.Duration) (n int, err e
 	}
 	slices.SortFunc(letters, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	excess := max(0, len(letters)-maxCount)
-	doomed := letters[:excess:excess]
 	if maxAge > 0 {
-		expired, err := q.expiredLetters(ctx, letters[excess:], maxAge)
+		expired, err := q.countExpired(ctx, letters[excess:], maxAge)
 		if err != nil {
 			return 0, err
 		}
-		doomed = append(doomed, expired...)
+		excess += expired
 	}
-	for some := range slices.Chunk(doomed, purgePerTxn) {
+	for some := range slices.Chunk(letters[:excess], purgePerTxn) {
 		var batch []Info
 		for _, kv := range some {
 			batch = append(batch, Info{State: Dead, Messages: 1, key: kv.Key, create: kv.CreateRevision})
@@ -161,21 +160,22 @@ func (q *core) trimDead(ctx context.Context, maxAge time.Duration) (n int, err e
 	return n, nil
 }
 
-// expiredLetters returns those of the letters, which are in the order of their deaths, that are older than maxAge.
-func (q *core) expiredLetters(ctx context.Context, letters []client.KV, maxAge time.Duration) (expired []client.KV, err error) {
-	for _, key := range letters {
+// countExpired returns how many of the first letters are older than maxAge. They are in the order of their
+// deaths, so one that a wrong clock has dated in the future expires with the next that does.
+func (q *core) countExpired(ctx context.Context, letters []client.KV, maxAge time.Duration) (expired int, err error) {
+	for i, key := range letters {
 		kv, err := q.readKey(ctx, key.Key, nil)
 		if errors.Is(err, ErrNotFound) {
 			continue
 		}
 		if err != nil {
-			return nil, err
+			return 0, err
 		}
 		in := infoOf(kv, nil, 0)
-		switch age := time.Since(later(in.Died, in.Enqueued)); {
+		switch age := time.Since(cmp.Or(in.Died, in.Enqueued)); {
 		case age > maxAge:
-			expired = append(expired, key)
-		case age >= 0: // a letter from a clock that is ahead says nothing about later ones
+			expired = i + 1
+		case age >= 0:
 			return expired, nil
 		}
 	}

@@ -165,9 +165,6 @@ func (q *core) removeWith(ctx context.Context, batch []Info, signal func(Info) [
 		if in.unique != "" {
 			gone = append(gone, freeUnique(in.unique, in.ID))
 		}
-		if c := in.claim; c != nil && shard.IsParked(c.journal) { // it would hold up the job's group
-			gone = append(gone, client.OpTxn([]client.Compare{client.ModRevision(c.journal).Equal(c.journalMod)}, []client.Op{client.OpDelete(c.journal)}, nil))
-		}
 		ops = append(ops, client.OpTxn([]client.Compare{client.CreateRevision(in.key).Equal(in.create)}, gone, nil))
 	}
 	res, err := q.client.Txn().Then(ops...).Commit(ctx)

@@ -267,6 +267,12 @@ func testDeadLettersAreSeen(t *testing.T, h *harness) {
 func testDeadLetterLimits(t *testing.T, h *harness) {
 	q := h.open()
 	ids := h.bury(q, 6)
+	// The fifth was written by a worker whose clock is a thousand years ahead: tag 18 is the time of death.
+	key := "q/jobs/x/" + string(ids[4])
+	kv, err := h.c.GetOne(h.ctx, key)
+	require.NoError(t, err)
+	_, err = h.c.Put(h.ctx, key, append(kv.Value, "\x12\x07\x80\x80\x80\x80\x80\x80\x08"...))
+	require.NoError(t, err)
 	n, err := h.open(queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(5)).Dead().Trim(h.ctx)
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
