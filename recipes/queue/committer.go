@@ -98,7 +98,7 @@ func (m *committer) submit(ctx context.Context, c *call) ([]ID, error) {
 	if c.batch == nil {
 		gone := func(other *call) bool { return other == c }
 		m.plain, m.alone = slices.DeleteFunc(m.plain, gone), slices.DeleteFunc(m.alone, gone)
-		return nil, ctxError(ctx)
+		return nil, retry.GaveUp(ctx, m.core.root)
 	}
 	select {
 	case <-c.done:
@@ -108,7 +108,7 @@ func (m *committer) submit(ctx context.Context, c *call) ([]ID, error) {
 	if c.batch.waiting--; c.batch.waiting == 0 {
 		c.batch.cancel()
 	}
-	return nil, fmt.Errorf("%w: %w", client.ErrUncertain, ctxError(ctx))
+	return nil, fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, m.core.root))
 }
 
 // startLocked starts what can be started.

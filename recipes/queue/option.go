@@ -91,7 +91,7 @@ func AllowKubernetes() Option { return func(o *options) { o.kubernetes = true } 
 func MustExist() Option { return func(o *options) { o.mustExist = true } }
 
 // WithLogger sends reports of workers to a logger: handlers that panic, claims that
-// are lost, requests that fail. Default: nothing is logged.
+// are lost, requests that fail. Default: the client's logger.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 func newOptions(opts []Option) (options, error) {

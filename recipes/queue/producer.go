@@ -135,7 +135,7 @@ func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pe
 	select {
 	case p.room <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("send to %q: %w", p.q.name, ctxError(ctx))
+		return nil, fmt.Errorf("send to %q: %w", p.q.name, retry.Why(ctx))
 	}
 	done := &Pending{done: make(chan struct{})}
 	p.mu.Lock()
@@ -242,7 +242,7 @@ func (d *Pending) Wait(ctx context.Context) (ID, error) {
 	case <-d.done:
 		return d.id, d.err
 	case <-ctx.Done():
-		return "", fmt.Errorf("%w: %w", client.ErrUncertain, ctxError(ctx))
+		return "", fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
 	}
 }
 
@@ -257,7 +257,7 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 		select {
 		case <-d.done:
 		case <-ctx.Done():
-			return fmt.Errorf("flush producer for %q: %w", p.q.name, ctxError(ctx))
+			return fmt.Errorf("flush producer for %q: %w", p.q.name, retry.Why(ctx))
 		}
 	}
 	return nil

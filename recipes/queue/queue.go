@@ -80,7 +80,7 @@ const (
 //
 // Errors: [ErrName], [ErrOption], [ErrKubernetes], [ErrMismatch], [ErrNoQueue], and those of the client.
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Queue[T], error) {
-	o, err := newOptions(opts)
+	o, err := newOptions(append([]Option{WithLogger(c.Logger())}, opts...))
 	if err != nil {
 		return nil, fmt.Errorf("open queue %q: %w", name, err)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"iter"
+
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // EnqueueSeq puts the items of a sequence into the queue, several to a key as a
@@ -68,7 +70,7 @@ func (s *stream[T]) run(items iter.Seq[Item[T]]) {
 		return
 	}
 	if s.ctx.Err() != nil {
-		s.yield("", fmt.Errorf("enqueue in %q: %w", s.p.q.name, ctxError(s.ctx)))
+		s.yield("", fmt.Errorf("enqueue in %q: %w", s.p.q.name, retry.Why(s.ctx)))
 	}
 }
 
