@@ -175,7 +175,7 @@ func (s *Shard) place(w *waiter) {
 // list makes a waiter claimable, first by other workers if it has failed on this one.
 func (s *Shard) list(w *waiter) {
 	switch {
-	case w.Tried != "" && s.now < w.since+passFor && s.passOn(w.Tried):
+	case w.Tried != "" && s.now < w.due+passFor && s.passOn(w.Tried):
 		heap.Push(&s.passing, w)
 		return
 	case s.suspect(w.Crashes):
@@ -270,7 +270,7 @@ func (s *Shard) ripen() {
 		}
 		s.place(w)
 	}
-	for w := s.passing.top(); w != nil && w.since+passFor <= s.now; w = s.passing.top() {
+	for w := s.passing.top(); w != nil && w.due+passFor <= s.now; w = s.passing.top() {
 		s.unlist(w)
 		s.list(w)
 	}

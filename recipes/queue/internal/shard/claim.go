@@ -105,13 +105,14 @@ type write struct {
 	exploded []*Claim
 	left     []*Claim // that it parks
 	parked   []parking
+	flags    bool // it offers the shard
 }
 
 // write asks for the journal to be rewritten if it should say something else
 // than it does. There is one such request at a time.
 func (s *Shard) write() {
 	adoptable := s.adoptable()
-	if !s.dirty && len(s.picked) == 0 && adoptable == "" {
+	if !s.dirty && len(s.picked) == 0 && adoptable == "" && !s.flagging {
 		return
 	}
 	w := &write{added: s.picked}
@@ -124,11 +125,15 @@ func (s *Shard) write() {
 		s.adopt(adoptable, w, &t)
 	}
 	s.dirty = s.compose(w, &t, key, true)
-	r := &Request{Alone: w.adopted != ""}
+	if s.flagging {
+		w.flags, s.flagging = true, false
+		t.Then = append(t.Then, put(TokenKey(s.N), []byte(s.me+"!")), put(OfferKey(s.N), s.offered.encode()))
+	}
+	r := &Request{Alone: w.adopted != "" || w.flags}
 	switch {
 	case s.token == 0 && len(w.left) > 0 && s.limits.Planted != SilentParking:
 		t.Then, r.Alone = append(t.Then, s.vacate()...), true
-	case s.token != 0 && s.limits.Planted != BlindClaim && (len(w.added) > 0 || len(w.left) > 0 || w.adopted != ""):
+	case w.flags, s.token != 0 && s.limits.Planted != BlindClaim && (len(w.added) > 0 || len(w.left) > 0 || w.adopted != ""):
 		t.If = append(t.If, modIs(TokenKey(s.N), s.token))
 	}
 	r.Txn, r.done = t, func(a *Answer) { s.written(w, a, r.Again) }
@@ -223,11 +228,20 @@ func (s *Shard) sorted() []*Claim {
 func (s *Shard) written(w *write, a *Answer, again bool) {
 	s.writing, s.current = false, nil
 	if a.Succeeded {
+		if w.flags && s.token != 0 {
+			s.token = a.Revision
+		}
 		s.apply(w, a.Revision, 0)
 		return
 	}
 	token, journal := a.Results[0].one(), a.Results[1].one()
-	if s.token != 0 && token.Mod != s.token {
+	switch {
+	case s.token == 0:
+	case token.Mod == s.token:
+		s.flagging = s.flagging || w.flags
+	case string(token.Value) == s.me+"!": // only a write of ours says so, and no other worker has had the token since
+		s.token = token.Mod
+	default:
 		s.lose()
 	}
 	doubt := slices.IndexFunc(s.doubts, func(d *write) bool { return s.says(journal, d) })

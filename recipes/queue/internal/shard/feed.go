@@ -32,6 +32,7 @@ type lane struct {
 	horizon string
 	through int64  // every item committed up to this revision was admitted
 	window  string // the next page reads only keys with this prefix
+	pages   int    // that were full, since the lane was last read to its end
 	widen   int    // bytes by which the window shortens after a page that was not full
 	reading bool
 	limbo   []*waiter // seen behind the horizon while a page is under way
@@ -325,7 +326,8 @@ func (s *Shard) paged(l *lane, op Op, at int64, kvs []KV) {
 // advance moves the horizon behind a page, and chooses the window of the next one.
 // A server counts all keys of a range whatever the limit, so pages that reached to
 // the end of the lane would make draining a backlog quadratic. The window is the
-// prefix that the keys of the last page share, and widens when it runs out.
+// prefix that the keys of the last page share, and widens when it runs out. That takes
+// round trips, so a short lane is read without one.
 func (l *lane) advance(op Op, kvs []KV) {
 	if len(kvs) > 0 {
 		l.horizon = kvs[len(kvs)-1].Key
@@ -336,9 +338,11 @@ func (l *lane) advance(op Op, kvs []KV) {
 		for n < min(len(op.Key), len(l.horizon)) && op.Key[n] == l.horizon[n] {
 			n++
 		}
-		l.window, l.widen = l.horizon[:n], 1
+		if l.pages++; l.pages > windowAfter {
+			l.window, l.widen = l.horizon[:n], 1
+		}
 	case op.End == PrefixEnd(l.prefix):
-		l.horizon, l.window = all, ""
+		l.horizon, l.window, l.pages = all, "", 0
 	default:
 		l.window, l.widen = l.window[:max(0, len(l.window)-l.widen)], 2*l.widen
 	}

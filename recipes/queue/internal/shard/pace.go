@@ -10,6 +10,7 @@ const (
 	// has a prefetch of its own; in ms. Both are well below holdFor.
 	prefetchFor      = 20
 	prefetchAskedFor = 200
+	recentFor        = 250
 	prefetchMax      = 256 // messages, running ones included, unless there are more slots
 
 	// A worker may draw the fleet's starts for drawFor at once, which bounds the writes
@@ -51,6 +52,8 @@ func (b *bucket) wake(a *alarm) {
 type pace struct {
 	prefetch int
 	average  float64 // ms that a job takes; 0 before the first
+	ended    int     // runs, since the last step
+	recent   float64 // runs that have ended lately: each counts less as recentFor passes
 
 	own, fleet bucket
 	fleetMod   int64 // of RateKey
@@ -75,6 +78,7 @@ func (p *pace) Observe(took float64) {
 		p.average = took
 	}
 	p.average += (took - p.average) / 8
+	p.ended++
 }
 
 // horizon returns for how many ms of work the worker claims ahead.
@@ -98,7 +102,8 @@ func (p *pace) ahead(s Slots, itemSize int64) int {
 	}
 	slots := max(1, s.Free+s.Running)
 	n := min(float64(slots)*p.horizon()/p.average, float64(max(slots, prefetchMax-slots, p.prefetch)))
-	n = min(n, float64(readAheadBytes/max(1, itemSize)))
+	// The average says little about the next jobs unless jobs are ending now.
+	n = min(n, p.recent, float64(readAheadBytes/max(1, itemSize)))
 	if p.own.PerSecond > 0 {
 		n = min(n, p.own.PerSecond*prefetchAskedFor/1000)
 	}
@@ -129,6 +134,10 @@ func (p *pace) refill(now int64) {
 	if p.fleetFresh {
 		p.fleet.at, p.fleetFresh = now, false
 	}
+	if now > p.own.at {
+		p.recent *= math.Exp(float64(p.own.at-now) / recentFor)
+	}
+	p.recent, p.ended = p.recent+float64(p.ended), 0
 	p.own.refill(now)
 	p.fleet.refill(now)
 	if p.drawnAt < 0 {

@@ -333,8 +333,8 @@ func (x *Scheduler) offer(s *Shard, p *place, d demand, wake *alarm) {
 	}
 	if at > x.elapsed {
 		wake.in(at - x.elapsed)
-	} else if s.Flag(o); s.offered == old {
-		wake.in(patience) // the journal is being written
+	} else {
+		s.Flag(o)
 	}
 }
 

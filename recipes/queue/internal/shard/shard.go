@@ -62,6 +62,7 @@ const (
 	readsMax       = 64   // items that one transaction reads
 	pageFirst      = 4    // items of the first page, before their size is known
 	pageMax        = 256
+	windowAfter    = 2 // full pages of a lane, after which a page reads only a part of its keys
 	pageBytes      = 256 << 10
 	besidesSize    = 1 << 20
 	readAheadBytes = 16 << 20 // of payloads that a worker has read and not claimed; as much again may be prefetched
@@ -271,7 +272,7 @@ func (s *Shard) wake(a *alarm) {
 		a.in(w.due - s.now)
 	}
 	if w := s.passing.top(); w != nil {
-		a.in(w.since + passFor - s.now)
+		a.in(w.due + passFor - s.now)
 	}
 	if due := DueTime(s.due.horizon); due > s.now {
 		a.in(due - s.now)

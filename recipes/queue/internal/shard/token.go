@@ -13,6 +13,7 @@ type tenure struct {
 
 	offered   *Offer // what the flagged token says; nil if it is not flagged
 	offeredAt int64
+	flagging  bool // that is still to be written
 }
 
 // Token as others see it.
@@ -156,7 +157,7 @@ func (s *Shard) Moved(now Token) {
 
 // lose stops following the shard. What we have claimed stays ours.
 func (s *Shard) lose() {
-	s.token, s.looked, s.offered = 0, 0, nil
+	s.token, s.looked, s.offered, s.flagging = 0, 0, nil, false
 	for _, c := range s.picked {
 		s.track(c, -1)
 	}
@@ -171,30 +172,11 @@ func (s *Shard) forget() {
 	s.others = newOthers()
 }
 
-// Flag offers the shard to other workers.
+// Flag offers the shard to other workers, with the next write of the journal.
 func (s *Shard) Flag(o Offer) {
-	if s.token == 0 || s.writing || len(s.picked) > 0 || s.Draining {
-		return
+	if s.token != 0 && !s.Draining {
+		s.offered, s.offeredAt, s.flagging = &o, s.elapsed, true
 	}
-	s.writing, s.offered, s.offeredAt = true, &o, s.elapsed
-	token, key := s.token, TokenKey(s.N)
-	s.wishes = append(s.wishes, &Request{Alone: true, Txn: Txn{
-		If:   []Compare{modIs(key, token)},
-		Then: []Op{put(key, []byte(s.me+"!")), put(OfferKey(s.N), o.encode())},
-		Else: []Op{get(key)},
-	}, done: func(a *Answer) {
-		s.writing = false
-		if s.token != token {
-			return
-		}
-		if a.Succeeded {
-			s.token = a.Revision
-		} else if kv := a.Results[0].one(); string(kv.Value) == s.me+"!" {
-			s.token = kv.Mod
-		} else {
-			s.lose()
-		}
-	}})
 }
 
 // Release gives the token back once the journal is up to date.
