@@ -101,6 +101,7 @@ var groups = []group{
 		{name: "queue16on4", what: "the same on 4 clients, whose workers have 4 jobs at once", workers: 16, conns: 4, ours: runQueue},
 		{name: "queuepacked", what: "4 packing producers and 4 workers with 4 jobs at once, on 4 clients: jobs worked on", workers: 4, conns: 4, ours: runQueuePacked},
 		{name: "queuelatency", what: "500 jobs a second, from Enqueue to the start of the handler", workers: 4, conns: 4, ours: runQueueLatency},
+		{name: "queuelong", what: "200 jobs of 0.1 to 10 s on 8 workers that are all replaced in the middle: time against the ideal schedule", workers: 8, conns: 8, ours: runQueueLong},
 		{name: "queueherd32", what: "32 producers and 32 workers, each on its client: failed transactions", workers: 32, conns: 32, ours: runQueueHerd},
 		{name: "pub16", what: "recipes/pubsub, 16 publishers that wait for each message", workers: 16, conns: 16, ours: runPublish},
 		{name: "pubpacked", what: "recipes/pubsub, 4 background publishers on 4 clients: messages committed", workers: 4, conns: 4, ours: runPublishPacked},

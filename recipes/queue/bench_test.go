@@ -1,3 +1,5 @@
+//go:build unix
+
 package queue_test
 
 import (
@@ -7,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -146,4 +149,47 @@ func BenchmarkLatency(b *testing.B) {
 	for _, p := range []int{50, 99} {
 		b.ReportMetric(float64(took[len(took)*p/100].Microseconds())/1000, fmt.Sprintf("ms-p%d", p))
 	}
+}
+
+// BenchmarkDrain works off a backlog that was there before the worker. The CPU time a
+// job takes, of server and worker together, must not grow with the backlog.
+func BenchmarkDrain(b *testing.B) {
+	for _, c := range []struct {
+		jobs  int
+		delay time.Duration
+	}{{20_000, 0}, {200_000, 0}, {10_000, time.Millisecond}, {100_000, time.Millisecond}} {
+		b.Run(fmt.Sprintf("jobs=%d/delayed=%v", c.jobs, c.delay > 0), func(b *testing.B) {
+			cluster := servertest.One(b)
+			q, err := queue.Open[string](b.Context(), cluster.Client(), "bench", queue.WithShards(4))
+			require.NoError(b, err)
+			batch := slices.Repeat([]queue.Item[string]{{Value: "x", Opts: []queue.EnqueueOption{queue.Delay(c.delay)}}}, 80)
+			var spent time.Duration
+			for b.Loop() {
+				b.StopTimer()
+				for range c.jobs / len(batch) {
+					_, err := q.EnqueueBatch(b.Context(), batch...)
+					require.NoError(b, err)
+				}
+				b.StartTimer()
+				var done atomic.Int64
+				full, before := make(chan struct{}), cpuTime(b)
+				stop := fleetOf(b, cluster.Endpoints(), 1, 16, func(context.Context, *queue.Job[string]) error {
+					if done.Add(1) == int64(c.jobs) {
+						close(full)
+					}
+					return nil
+				})
+				<-full
+				stop()
+				spent += cpuTime(b) - before
+			}
+			b.ReportMetric(float64(spent.Microseconds())/float64(b.N*c.jobs), "cpu-µs/job")
+		})
+	}
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var u syscall.Rusage
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

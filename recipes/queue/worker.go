@@ -95,10 +95,15 @@ func (c *crew) workOnce(ctx context.Context) error {
 	defer close(w.ended)
 	defer w.endJobs(ErrClaimLost)
 	defer w.kill(nil)
-	if err := w.join(reserve); err != nil {
-		return err
+	if err = w.join(reserve); err == nil {
+		err = w.loop(ctx)
 	}
-	return w.loop(ctx)
+	if err != nil && s.Err() != nil {
+		// Also if it was closed on purpose: the request for the next session tells whether
+		// the cause is permanent.
+		return fmt.Errorf("%w: %s", client.ErrSessionLost, s.Err().Error())
+	}
+	return err
 }
 
 func (c *crew) newWorker(s *client.Session, lanes int) *worker {

@@ -32,6 +32,7 @@ func weeks(seed int64, plant Fault) *world {
 	for range size {
 		w.hire(0)
 	}
+	w.after(1000, w.pollers)
 	const bursts = 10
 	for i := range int64(bursts) {
 		at := i*2*week/bursts + w.r.Int63n(hour)
@@ -120,9 +121,9 @@ func (w *world) deploy(version int) {
 	}
 }
 
-// pollers are more snoozing jobs than a small fleet gets through, which wait for a new one.
+// pollers are more snoozing jobs than a single worker gets through, which wait for a new one.
 func (w *world) pollers() {
-	if len(w.fleet) > 3 || len(w.tasks) > 0 || slices.ContainsFunc(w.fleet, func(n *node) bool { return n.limited }) {
+	if len(w.fleet) > 1 || len(w.tasks) > 0 || slices.ContainsFunc(w.fleet, func(n *node) bool { return n.limited }) {
 		return
 	}
 	awaited, tasks := &task{lane: 1, takes: 1}, make([]*task, 60)
@@ -130,7 +131,7 @@ func (w *world) pollers() {
 		tasks[i] = &task{lane: 1, takes: 1000, awaits: awaited}
 	}
 	w.enqueue(0, 0, false, tasks...)
-	w.after(3000, func() { w.enqueue(w.shards-1, 0, false, awaited) })
+	w.after(70_000, func() { w.enqueue(w.shards-1, 0, false, awaited) })
 }
 
 // judgeRest checks a fleet in which nothing happens any more.

@@ -17,8 +17,8 @@ import (
 // Times are in ms.
 const (
 	// patience is how long short jobs wait before their shard is offered: moving it takes
-	// longer than many of them.
-	patience = 100
+	// longer than many of them. Behind long jobs they wait for patienceLong.
+	patience, patienceLong = 100, 20
 	// passAfter is how long a worker has a shard before it offers it for a retry, which
 	// bounds how often failing jobs move it.
 	passAfter = 100
@@ -30,12 +30,10 @@ const (
 	ageMargin      = 2000
 	// Workers that want the same shard ask one after the other, a step apart and all
 	// within a window, so that most see it taken and do not ask.
-	stealStep, stealWindow   = 3, 45
+	stealStep, stealWindow   = 4, 64
 	orphanStep, orphanWindow = 100, 400
 	// askAgain is the pause after a Take, in which the token's change is expected.
 	askAgain = 200
-	// lookFor is how long a guest waits to know all shards before it takes the best one.
-	lookFor = 250
 )
 
 // placement is what a worker knows of the owners of the shards.
@@ -44,7 +42,7 @@ type placement struct {
 	offers     map[int]offerAt
 	places     map[int]*place
 	rebalanced int64 // when a shard was last taken for the age of its jobs
-	surveyed   bool  // a guest has looked at all shards once
+	surveyed   bool  // a guest knows of every shard whether it has work, or has known it
 }
 
 type offerAt struct {
@@ -55,6 +53,8 @@ type offerAt struct {
 // place is a worker's interest in a shard.
 type place struct {
 	home    bool  // the worker has yet to take the shard if it comes first for it
+	stolen  bool  // the last request for it answered an offer
+	visited bool  // a guest has looked at it, or found that it has an owner
 	token   Token // as last seen
 	vacant  bool  // that token has no live owner
 	seen    int64 // when either was first seen so
@@ -70,6 +70,7 @@ type demand struct {
 	budget  int  // with the prefetch
 	suspect bool // one may be a suspect
 	short   bool // its jobs are short
+	full    bool // all its slots run jobs
 }
 
 func newPlacement() placement {
@@ -128,7 +129,7 @@ func (x *Scheduler) take(s *Shard, delay int64, wake *alarm) bool {
 	if !s.Take(p.token, p.token.Worker != "" && !x.workers[p.token.Worker]) {
 		return false
 	}
-	p.asked = x.elapsed + askAgain
+	p.asked, p.stolen = x.elapsed+askAgain, p.token.Flagged
 	return true
 }
 
@@ -251,8 +252,7 @@ func (x *Scheduler) place(d demand, wake *alarm) {
 		}
 	}
 	if isGuest(x.me) && !x.surveyed {
-		x.surveyed = x.elapsed >= lookFor || !slices.ContainsFunc(x.shards, func(s *Shard) bool { return s.taking || s.reading() })
-		wake.in(lookFor - x.elapsed)
+		x.surveyed = len(x.shards) > 0 && !slices.ContainsFunc(x.shards, func(s *Shard) bool { return !x.places[s.N].visited })
 	}
 	if d.slots > 0 {
 		x.help(d, wake)
@@ -274,6 +274,7 @@ func (x *Scheduler) vacate(s *Shard) {
 // visit lets a guest look at a shard that has no owner, and release one that it has
 // nothing more to claim from.
 func (x *Scheduler) visit(s *Shard, p *place, d demand) {
+	p.visited = p.visited || !p.vacant || s.looked != 0 && !s.reading()
 	switch {
 	case s.Owned():
 		exhausted := s.head() == nil && (len(s.suspects) == 0 || !d.suspect) && !s.reading()
@@ -329,6 +330,11 @@ func (x *Scheduler) offer(s *Shard, p *place, d demand, wake *alarm) {
 	case o.Tried != "":
 		at = s.takenAt + passAfter
 	case d.short || d.budget > 0:
+		at += patience
+	case p.stolen && p.waitedFrom-s.takenAt < patience: // its jobs have waited at the last owner already
+	case d.full:
+		at += patienceLong
+	default:
 		at += patience
 	}
 	if at > x.elapsed {

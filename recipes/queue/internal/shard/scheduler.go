@@ -216,7 +216,10 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	}
 	b = x.trade(b, &wake)
 	left := x.picker.pick(x.shards, b)
-	x.place(demand{slots: min(left, b.total-b.ahead), budget: left, suspect: b.suspect, short: x.ahead(slots, x.itemSize) > 0}, &wake)
+	x.place(demand{
+		slots: min(left, b.total-b.ahead), budget: left, suspect: b.suspect,
+		short: x.ahead(slots, x.itemSize) > 0, full: slots.Free == 0,
+	}, &wake)
 	for _, s := range x.shards {
 		if !s.asleep() {
 			p.Requests = append(p.Requests, s.requests(left <= 0)...)
