@@ -31,6 +31,7 @@ var ports = newPortPool()
 // Config says what to start.
 type Config struct {
 	Kind    Kind
+	Binary  string   // the server's program; built from the sources when empty
 	Members int      // 1 when zero
 	Flags   []string // further flags, the same for every member
 	Env     []string // further environment, "KEY=value"
@@ -78,9 +79,12 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Kind == Latchkey {
 		tool = ToolLatchkey
 	}
-	binary, err := Build(ctx, tool)
-	if err != nil {
-		return nil, err
+	binary := cfg.Binary
+	if binary == "" {
+		var err error
+		if binary, err = Build(ctx, tool); err != nil {
+			return nil, err
+		}
 	}
 	addrs, err := ports.take(3 * n)
 	if err != nil {

@@ -36,13 +36,13 @@ type Member struct {
 	listenURL string   // where it listens for other members; PeerURL is where they dial
 	network   *network // nil without one; immutable after Start, like what follows
 	disk      *disk    // nil unless syncs can be delayed
-	binary    string
 	args      []string
 	env       []string
 
-	mu   sync.Mutex
-	run  *process      // mu protects; nil when not running
-	past time.Duration // mu protects; CPU time of ended processes
+	mu     sync.Mutex
+	binary string        // mu protects
+	run    *process      // mu protects; nil when not running
+	past   time.Duration // mu protects; CPU time of ended processes
 }
 
 // process is one incarnation of a member.

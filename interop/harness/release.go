@@ -1,0 +1,61 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// Releases are the commits whose members and data the current build must work with, oldest first.
+var Releases = []string{"7e1e5af"}
+
+// ErrNoHistory says that the checkout lacks a commit, as a shallow clone or a source archive does.
+var ErrNoHistory = errors.New("harness: the commit is not in the git history")
+
+// BuildRelease builds latchkey as of a commit under bin/ of this module, unless it is there, and returns its path.
+func BuildRelease(ctx context.Context, commit string) (path string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
+	defer cancel()
+	dir, err := ModuleDir()
+	if err != nil {
+		return "", err
+	}
+	path = filepath.Join(dir, "bin", "latchkey-"+commit)
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	source, err := os.MkdirTemp("", "latchkey-"+commit+"-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(source)) }()
+	run := func(dir string, args ...string) error {
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOWORK=off", "GOFLAGS=-trimpath", "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%q: %w\n%s", args, err, out)
+		}
+		return nil
+	}
+	archive, fresh := filepath.Join(source, "source.tar"), fmt.Sprintf("%s.%d", path, os.Getpid())
+	if err := run(filepath.Dir(dir), "git", "archive", "--output="+archive, commit); err != nil {
+		return "", fmt.Errorf("%w: %w", ErrNoHistory, err)
+	}
+	if err := run(source, "tar", "-xf", archive); err != nil {
+		return "", err
+	}
+	if err := run(source, "go", "build", "-pgo=off", "-buildvcs=false", "-o", fresh, "./cmd/latchkey"); err != nil {
+		return "", err
+	}
+	return path, os.Rename(fresh, path)
+}
+
+// SetBinary sets the program that the member runs from its next start on.
+func (m *Member) SetBinary(path string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.binary = path
+}
