@@ -75,7 +75,7 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 			return err
 		}
 	}
-	if err := checkOneCluster(answered); err != nil {
+	if err := a.checkNotSplit(ctx, answered); err != nil {
 		return err
 	}
 	if silent := len(endpoints) - len(answered); silent > 0 {

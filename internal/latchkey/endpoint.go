@@ -54,7 +54,7 @@ A cluster that wants to know the user first is well, too.`,
 			if err := a.print(healthAnswer(checks)); err != nil {
 				return err
 			}
-			if err := checkOneCluster(statusesOf(checks...)); err != nil {
+			if err := a.checkNotSplit(c.Context(), statusesOf(checks...)); err != nil {
 				return err
 			}
 			if sick := unhealthy(checks); sick > 0 {
@@ -93,10 +93,8 @@ func (a *app) checkHealth(ctx context.Context, endpoints []string, alarms bool) 
 
 // checkEndpoint reads from one endpoint. It also asks for the status if alarms count, or if the caller compares endpoints.
 func (a *app) checkEndpoint(ctx context.Context, endpoint string, alarms, compared bool) healthCheck {
-	alone := *a
-	alone.endpoints = []string{endpoint}
 	check, begin := healthCheck{endpoint: endpoint}, time.Now()
-	check.err = alone.withClient(func(cl *client.Client) (err error) {
+	check.err = a.withEndpoint(endpoint, func(cl *client.Client) (err error) {
 		if _, err = cl.Get(ctx, healthKey); wellRefused(err) != nil || !alarms && !compared {
 			return wellRefused(err)
 		}

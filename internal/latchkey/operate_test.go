@@ -70,6 +70,22 @@ func TestStatusAndHealthFailOnTwoClusters(t *testing.T) {
 	}
 }
 
+func TestStatusAndHealthTellClonesFromAliases(t *testing.T) {
+	clone := func() string {
+		address := freeAddress(t)
+		serve(t, nil, "server", "--data-dir="+t.TempDir(), "--listen-client-urls=http://"+address,
+			"--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:1")
+		return address
+	}
+	a, b := clone(), clone()
+	for _, command := range []string{"status", "health"} {
+		(&shell{t, a + "," + strings.Replace(a, "127.0.0.1", "localhost", 1)}).must("", command)
+		code, _, errOut := (&shell{t, a + "," + b}).run("", command)
+		require.Equal(t, exitError, code, command)
+		require.Contains(t, errOut, "different clusters whose members share the id")
+	}
+}
+
 func TestTwoLeadersAreASplit(t *testing.T) {
 	status := func(endpoint string, member, leader uint64) (s client.Status) {
 		s.Endpoint, s.ClusterID, s.MemberID, s.Leader = endpoint, 9, member, leader
