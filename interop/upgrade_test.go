@@ -250,6 +250,12 @@ func TestRollingUpgrade(t *testing.T) {
 		require.NoError(t, late.Terminate(testContext(t)))
 		late.SetBinary(string(released))
 		require.ErrorContains(t, late.Start(testContext(t)), "format version 2", "a late rollback is refused by name")
+
+		// The way back is a snapshot that the current build restores.
+		dir := t.TempDir()
+		current.run(t, nil, "backup", "--data-dir="+late.DataDir, "--backup-dir="+dir)
+		current.run(t, nil, "snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--name=m0", "--data-dir="+filepath.Join(dir, "m0"))
+		require.Equal(t, "load/0/00000000\nv\n", released.run(t, released.start(t, harness.Config{Dir: dir}), "get", "load/0/00000000"))
 	})
 }
 

@@ -215,8 +215,8 @@ func (c Config) Validate() error {
 	if c.WatchProgressInterval < 0 {
 		return errors.New("watch-progress-notify-interval must not be negative")
 	}
-	if c.MaxRequestBytes > requestBytesMax {
-		return fmt.Errorf("max-request-bytes %d is above %d", c.MaxRequestBytes, requestBytesMax)
+	if c.MaxRequestBytes > RequestBytesLimit {
+		return fmt.Errorf("max-request-bytes %d is above %d", c.MaxRequestBytes, RequestBytesLimit)
 	}
 	if c.Membership.MaxLearners < 0 || c.Membership.MaxClusterVersion < 0 {
 		return errors.New("max-learners and max-cluster-version must not be negative")
@@ -242,12 +242,11 @@ func (c Config) Validate() error {
 	return c.validateCare()
 }
 
-// listenersMax bounds the addresses of one kind; requestBytesMax the largest
-// request that may be configured: it must fit a log entry and a peer's message.
-const (
-	listenersMax    = 16
-	requestBytesMax = peer.MaxCommandBytes
-)
+// listenersMax bounds the addresses of one kind.
+const listenersMax = 16
+
+// RequestBytesLimit is the highest Config.MaxRequestBytes: a request must fit a log entry and a peer's message.
+const RequestBytesLimit = peer.MaxCommandBytes
 
 func checkURL(raw string) error {
 	u, err := url.Parse(raw)

@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -59,4 +60,17 @@ func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
 	require.Equal(t, 1, compact(0, 101))
 	require.Equal(t, 1, compact(time.Minute, 101))
 	require.Equal(t, 2, compact(time.Hour, 101))
+}
+
+// wildcardListener claims to listen on all addresses.
+type wildcardListener struct{ net.Listener }
+
+func (wildcardListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero, Port: 2380} }
+
+func TestWildcardListenerAdvertisesItsInitialClusterURL(t *testing.T) {
+	l := listeners{peer: []net.Listener{wildcardListener{}}}
+	for initial, want := range map[string]string{"a=http://host:2380": "http://host:2380", "a=http://host:2390": "http://0.0.0.0:2380"} {
+		require.Equal(t, []string{want}, l.advertisePeers(Config{Name: "a", InitialCluster: initial}.withDefaults()))
+	}
+	require.Equal(t, []string{"http://a:1", "http://a:0", "http://a:0"}, distinct([]string{"http://a:1", "http://a:1", "http://a:0", "http://a:0"}))
 }

@@ -65,8 +65,18 @@ func (l listeners) close() {
 }
 
 // advertisePeers returns what other members are told to connect to.
+// A member that listens on all addresses, and advertises none, is where InitialCluster says if the ports agree.
 func (l listeners) advertisePeers(c Config) []string {
-	return advertised(c.AdvertisePeerURLs, c.ListenPeerURLs, l.peer)
+	urls := advertised(c.AdvertisePeerURLs, c.ListenPeerURLs, l.peer)
+	wildcard := slices.ContainsFunc(l.peer, func(each net.Listener) bool {
+		a, ok := each.Addr().(*net.TCPAddr)
+		return ok && a.IP.IsUnspecified()
+	})
+	initial, _ := parseCluster(c.InitialCluster) // nil if there is none
+	if mine := initial[c.Name]; wildcard && len(c.AdvertisePeerURLs) == 0 && sameURLs(ports(mine), ports(urls)) {
+		return mine
+	}
+	return urls
 }
 
 // advertiseClients returns what clients are told to connect to.

@@ -171,11 +171,11 @@ func (s *Server) secureDialing(settings secure.Settings) {
 }
 
 // distinct returns the URLs without those of an address that is listed before,
-// with and without TLS: both share its listener.
+// with or without TLS: they share its listener.
 func distinct(urls []string) []string {
 	var all []string
 	for i, u := range urls {
-		if !slices.ContainsFunc(urls[:i], func(v string) bool { return shared(u, v) }) {
+		if !slices.ContainsFunc(urls[:i], func(v string) bool { return shared(u, v) || u == v && !strings.HasSuffix(u, ":0") }) {
 			all = append(all, u)
 		}
 	}

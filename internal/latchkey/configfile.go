@@ -72,7 +72,7 @@ func parseConfigFile(path string, text []byte) (map[string]setting, []string, er
 		return nil, nil, err
 	}
 	if len(document.Content) == 0 { // nothing but comments
-		return c.given, nil, nil
+		return c.given, []string{path + " has no settings: all defaults apply"}, nil
 	}
 	err := c.eachPair(document.Content[0], c.add)
 	return c.given, c.warnings, err

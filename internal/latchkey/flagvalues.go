@@ -26,6 +26,9 @@ var (
 
 func parseText(v string) (string, error) { return v, nil }
 
+// parseKeyword is for words whose case does not matter.
+func parseKeyword(v string) (string, error) { return strings.ToLower(strings.TrimSpace(v)), nil }
+
 // parseList splits at commas. Empty parts do not count.
 func parseList(v string) ([]string, error) {
 	var list []string
@@ -179,9 +182,11 @@ func setOutputs(o *serverOptions, v string) error {
 	}
 	o.logOutput = nil
 	for _, output := range list {
-		switch output {
+		switch word := strings.ToLower(output); word {
 		case "default", "systemd/journal":
 			output = "stderr"
+		case "stderr", "stdout":
+			output = word
 		}
 		o.logOutput = append(o.logOutput, output)
 	}

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server"
@@ -93,7 +92,7 @@ func parseServer(args, environ []string) (serverOptions, error) {
 	if o.help || o.version {
 		return o, nil
 	}
-	o.dropTimedRevisionRetention()
+	o.tolerate()
 	if o.proxy.on {
 		return o, nil // it has no peer listener and ends no TLS, so the checks of a member do not apply
 	}
@@ -105,39 +104,15 @@ func parseServer(args, environ []string) (serverOptions, error) {
 	return o, nil
 }
 
-// dropTimedRevisionRetention handles a duration as the retention of mode revision. etcd keeps as many revisions as it has
-// nanoseconds, which is all of them.
-func (o *serverOptions) dropTimedRevisionRetention() {
-	c := &o.config
-	if d, err := time.ParseDuration(c.AutoCompactionRetention); err == nil && d > 0 && c.AutoCompactionMode == "revision" {
-		o.warnings = append(o.warnings, fmt.Sprintf("auto-compaction-retention %s has no effect: mode revision takes a number of revisions",
-			c.AutoCompactionRetention))
-		c.AutoCompactionRetention = "0"
-	}
-}
-
-// meansDefault reports whether etcd starts with a value that the flag's setter has rejected, and uses no such setting.
-func (f serverFlag) meansDefault(value string) bool {
-	switch f.name {
-	case "bcrypt-cost":
-		_, err := parseInteger(value)
-		return err == nil
-	case "log-level", "log-format", "metrics":
-		return value == ""
-	}
-	d, err := time.ParseDuration(value) // which reads a bare 0 too
-	return f.isNumeric() && err == nil && (d == 0 || d < 0 && f.value == "DURATION")
-}
-
 // apply stores a value, or warns that it has no effect.
 func (f serverFlag) apply(o *serverOptions, s setting) error {
 	if f.set != nil {
 		var no refusal
 		err := f.set(o, s.value)
 		switch {
-		case errors.As(err, &no) && !strings.HasPrefix(s.source, "--"): // etcd ignores old keys and variables
+		case errors.As(err, &no) && !s.isFlag(): // etcd ignores old keys and variables
 			o.warnings = append(o.warnings, fmt.Sprintf("%s has no effect: %s", s.source, no))
-		case err != nil && f.meansDefault(s.value):
+		case err != nil && f.meansDefault(s):
 			o.warnings = append(o.warnings, fmt.Sprintf("%s %q has no effect: the default, %s, applies", s.source, s.value, f.fallback))
 		default:
 			return err
@@ -161,7 +136,9 @@ func (f serverFlag) apply(o *serverOptions, s setting) error {
 			err = errNotDuration
 		}
 	case "N", "MB":
-		_, err = parseInteger(s.value)
+		if _, unsigned := strconv.ParseUint(s.value, 10, 64); unsigned != nil {
+			_, err = parseInteger(s.value)
+		}
 	}
 	if err == nil && !same {
 		o.warnings = append(o.warnings, fmt.Sprintf("%s has no effect: %s", s.source, f.usage))
