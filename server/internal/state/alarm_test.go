@@ -117,6 +117,21 @@ func TestAlarmBars(t *testing.T) {
 	}
 }
 
+// Reserve survives the WAL, with and without a caller, and passes a NOSPACE alarm but no other.
+func TestReserve(t *testing.T) {
+	for _, caller := range []Caller{{}, {User: "ann", AuthRevision: 7}} {
+		data, err := Command{Kind: KindPut, Request: &pb.PutRequest{Key: []byte("a")}, Caller: caller, Reserve: true}.Encode()
+		require.NoError(t, err)
+		c, err := DecodeCommand(data)
+		require.NoError(t, err)
+		require.Equal(t, caller, c.Caller)
+		require.NoError(t, Barred([]Alarm{{Type: noSpace}}, &c))
+		require.ErrorIs(t, Barred([]Alarm{{Type: corrupt}}, &c), ErrCorrupt)
+		_, err = DecodeCommand(data[:1])
+		require.ErrorIs(t, err, ErrCommand)
+	}
+}
+
 // reload makes a machine of the changes that one has for its checkpoint.
 func reload(t *testing.T, m *Machine) *Machine {
 	t.Helper()
