@@ -1,0 +1,113 @@
+package barrier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+// inspectMax limits the participants that Inspect lists.
+const inspectMax = 4096
+
+// ErrNotFound means that no barrier or latch has the name.
+var ErrNotFound = errors.New("barrier not found")
+
+// Info is the state of a barrier or latch at one revision.
+type Info struct {
+	Name string
+	// Kind is "double", "cyclic", "phaser" or "latch".
+	Kind string
+	// Arrived is how many have arrived, or counted down, of the Needed.
+	Arrived, Needed int
+	// Participants are the members in the order in which they joined, or the ids that a
+	// latch has counted; at most 4,096.
+	Participants []Participant
+
+	// The rest does not apply to a latch.
+	Generation uint64
+	OnLoss     LossPolicy
+	Inside     bool   // the members of a double barrier are inside; to arrive is to leave
+	Broken     string // why the generation cannot complete; empty if it can
+}
+
+// Participant is a member of a barrier, or an id that a latch has counted.
+type Participant struct {
+	ID      string
+	Name    string // as given by WithMember
+	Arrived bool
+}
+
+// Inspect returns the state of the double barrier, cyclic barrier, phaser or latch with
+// the name, or [ErrNotFound]. It does not take part and writes nothing.
+func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
+	members, arrivals, counted := name+"/g/m/", name+"/g/a/", name+"/d/"
+	list := func(prefix string) client.Op {
+		return client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax))
+	}
+	res, err := c.Txn().If(client.Exists(name+".gen")).
+		Then(client.OpGet(name+".gen"), list(members), list(arrivals), client.OpGet(name+"/g/c/came")).
+		Else(client.OpGet(name+".count"), client.OpGet(counted, client.Prefix(), client.Limit(inspectMax))).
+		Commit(ctx)
+	var info Info
+	switch {
+	case err != nil:
+	case res.Succeeded:
+		info, err = barrierInfo(res.Results, members, arrivals)
+	default:
+		info, err = latchInfo(res.Results[0].Get, res.Results[1].Get, counted)
+	}
+	if err != nil {
+		return Info{}, fmt.Errorf("inspect barrier %q: %w", name, err)
+	}
+	info.Name = name
+	return info, nil
+}
+
+func barrierInfo(results []client.OpResult, members, arrivals string) (Info, error) {
+	rec, err := decodeRecord("", results[0].Get.KVs[0].Value)
+	if err != nil {
+		return Info{}, ErrNotFound
+	}
+	v := view{rec: rec, present: results[1].Get.Count}
+	for _, kv := range results[3].Get.KVs {
+		v.came = kv.Version
+	}
+	info := Info{Kind: rec.Recipe, Needed: int(v.need()), Generation: rec.generation(), OnLoss: rec.OnLoss, Inside: rec.inside()}
+	if rec.Broken != nil {
+		info.Broken = rec.Broken.Reason
+	}
+	arrived := make(map[string]bool)
+	for _, kv := range results[2].Get.KVs {
+		arrived[strings.TrimPrefix(kv.Key, arrivals)] = true
+	}
+	// At a double barrier that gathers, to be a member is to have arrived.
+	gathering := rec.Recipe == double && !rec.inside()
+	for _, kv := range results[1].Get.KVs {
+		at := placeOf(kv, members)
+		p := Participant{ID: at.ID, Name: at.Name, Arrived: gathering || arrived[at.ID]}
+		if p.Arrived {
+			info.Arrived++
+		}
+		info.Participants = append(info.Participants, p)
+	}
+	return info, nil
+}
+
+func latchInfo(count, counted *client.GetResult, prefix string) (Info, error) {
+	if len(count.KVs) == 0 {
+		return Info{}, ErrNotFound
+	}
+	n, err := strconv.Atoi(string(count.KVs[0].Value))
+	if err != nil || n < 1 {
+		return Info{}, ErrNotFound
+	}
+	info := Info{Kind: "latch", Needed: n, Arrived: int(counted.Count)}
+	for _, kv := range counted.KVs {
+		info.Participants = append(info.Participants, Participant{ID: strings.TrimPrefix(kv.Key, prefix), Arrived: true})
+	}
+	return info, nil
+}
