@@ -195,7 +195,9 @@ var metricNames = strings.Fields(`
 	etcd_debugging_mvcc_watcher_total etcd_debugging_mvcc_keys_total
 	etcd_debugging_lease_granted_total etcd_debugging_server_lease_expired_total
 	etcd_network_active_peers latchkey_alarms latchkey_live_bytes latchkey_history_bytes etcd_network_client_grpc_received_bytes_total
-	etcd_network_client_grpc_sent_bytes_total grpc_server_handled_total`)
+	etcd_network_client_grpc_sent_bytes_total grpc_server_handled_total
+	latchkey_queue_jobs latchkey_queue_oldest_job_age_seconds latchkey_topic_group_lag_messages latchkey_topic_group_dead_letters
+	latchkey_lock_holders latchkey_lock_waiters latchkey_lock_longest_contended_hold_seconds`)
 
 var metricName = regexp.MustCompile(`\b(?:up|(?:etcd|grpc|process|latchkey|go)_[a-z0-9_]+)\b`)
 

@@ -162,10 +162,21 @@ var Rules = map[string]Rule{
 	"recipes/queue/internal/shard":      {Pure: true},
 	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 
+	// What shows a cluster, on the public API alone.
+	"observe/sampler":        {Own: []string{"client", "internal/memo", "internal/readable", "recipes/pubsub", "recipes/queue"}},
+	"observe/clustermetrics": {Own: []string{"observe/sampler"}, External: []string{prometheus}},
+	"console": {
+		Own:      []string{"client", "internal/memo", "internal/readable", "observe/clustermetrics", "observe/sampler", "recipes/..."},
+		External: []string{prometheus},
+	},
+	"internal/demo":     {Own: []string{"client", "recipes/...", "server"}},
+	"internal/memo":     {},
+	"internal/readable": {Own: []string{"client"}},
+
 	// Programs.
 	"cmd/latchkey": {Own: []string{"internal/latchkey"}},
 	"internal/latchkey": {
-		Own:      []string{"client", "internal/gateway", "recipes/...", "server"},
+		Own:      []string{"client", "console", "internal/demo", "internal/gateway", "recipes/...", "server"},
 		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},

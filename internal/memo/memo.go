@@ -1,0 +1,123 @@
+// Package memo shares the result of an expensive read among callers and limits how
+// often the read is repeated.
+package memo
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// restFactor keeps a slow read from occupying the cluster: its result is used for at
+// least this many times as long as the read took, up to restMax.
+const (
+	restFactor = 5
+	restMax    = time.Minute
+)
+
+// Value holds the latest result of one read. The zero Value is empty and ready to use.
+type Value[T any] struct {
+	mu      sync.Mutex
+	last    *result[T]
+	loading *result[T]
+}
+
+type result[T any] struct {
+	done    chan struct{}
+	value   T
+	err     error
+	expires time.Time
+}
+
+// Get returns the latest result if it is younger than maxAge, and calls load otherwise.
+// While one caller loads, the others get the previous result, or wait if there is none.
+// ctx limits only that wait: load serves all callers, so it needs a context of its own.
+func (v *Value[T]) Get(ctx context.Context, maxAge time.Duration, load func() (T, error)) (T, error) {
+	v.mu.Lock()
+	last, r := v.last, v.loading
+	switch {
+	case last != nil && (r != nil || time.Now().Before(last.expires)):
+		v.mu.Unlock()
+		return last.value, last.err
+	case r != nil:
+		v.mu.Unlock()
+		select {
+		case <-r.done:
+			return r.value, r.err
+		case <-ctx.Done():
+			var zero T
+			return zero, ctx.Err()
+		}
+	}
+	r = &result[T]{done: make(chan struct{})}
+	v.loading = r
+	v.mu.Unlock()
+
+	defer v.finish(r)
+	start := time.Now()
+	if r.value, r.err = load(); r.err == nil {
+		maxAge = max(maxAge, min(restFactor*time.Since(start), restMax))
+	}
+	r.expires = time.Now().Add(maxAge)
+	return r.value, r.err
+}
+
+func (v *Value[T]) finish(r *result[T]) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.loading == r {
+		v.last, v.loading = r, nil
+	}
+	close(r.done)
+}
+
+// Forget makes the next Get start a new read.
+func (v *Value[T]) Forget() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.last, v.loading = nil, nil
+}
+
+// mapMax limits the entries of a Map.
+const mapMax = 1024
+
+// Map is a [Value] for each key. The zero Map is empty and ready to use.
+type Map[T any] struct {
+	mu     sync.Mutex
+	values map[string]*Value[T]
+}
+
+// Get is [Value.Get] for one key.
+func (m *Map[T]) Get(ctx context.Context, key string, maxAge time.Duration, load func() (T, error)) (T, error) {
+	m.mu.Lock()
+	v := m.values[key]
+	if v == nil {
+		if m.values == nil || len(m.values) >= mapMax {
+			m.values = make(map[string]*Value[T])
+		}
+		v = new(Value[T])
+		m.values[key] = v
+	}
+	m.mu.Unlock()
+	return v.Get(ctx, maxAge, load)
+}
+
+// Prune frees the results that have expired.
+func (m *Map[T]) Prune() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, v := range m.values {
+		v.mu.Lock()
+		if v.loading == nil && v.last != nil && time.Now().After(v.last.expires) {
+			delete(m.values, key)
+		}
+		v.mu.Unlock()
+	}
+}
+
+// Forget makes the next Get of every key start a new read.
+func (m *Map[T]) Forget() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.values = nil
+}

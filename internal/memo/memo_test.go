@@ -1,0 +1,41 @@
+package memo
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestCallersShareOneReadAndSlowReadsRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var v Value[int]
+		reads := 0
+		get := func() int {
+			n, err := v.Get(t.Context(), time.Second, func() (int, error) {
+				time.Sleep(time.Second)
+				reads++
+				return reads, nil
+			})
+			assert.NoError(t, err)
+			return n
+		}
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() { assert.Equal(t, 1, get()) })
+		}
+		wg.Wait()
+		time.Sleep(4 * time.Second)
+		require.Equal(t, 1, get(), "a read of a second is used for five")
+		time.Sleep(time.Second)
+		wg.Go(func() { assert.Equal(t, 2, get()) })
+		synctest.Wait()
+		require.Equal(t, 1, get(), "others do not wait for the next read")
+		v.Forget()
+		wg.Wait()
+		require.Equal(t, 3, get(), "a read that began before Forget is not kept")
+	})
+}
