@@ -1,0 +1,174 @@
+// Package console is the web console of a Latchkey or etcd cluster: members, locks,
+// elections, barriers, queues, topics, services and keys, live. `latchkey console` runs
+// it, and a program can mount it under any path that ends in a slash:
+//
+//	ui := console.New(c, console.Config{})
+//	defer ui.Close()
+//	mux.Handle("/admin/latchkey/", ui)
+//
+// It shows what c can see, so a client with a namespace limits it to that namespace.
+// docs/console.md describes the pages and the safety rules.
+//
+// # Design
+//
+//	request -> host and origin checks -> visitor -> page, event stream or action
+//	                                        |
+//	                       client, sampler, rendered pages, feeds
+//
+// A visitor is one identity: everyone while authentication is off, and one login session
+// while it is on. Nothing is shared between visitors, so the cluster's permissions decide
+// what each one sees. Pages are rendered on the server. An open tab gets its page again
+// as a server-sent event when it has changed, from a rendering that all tabs share.
+//
+// All pages lie in one directory and link to each other relatively, so the handler
+// needs only the last segment of the path and never knows where it is mounted.
+package console
+
+import (
+	"context"
+	"embed"
+	"net"
+	"net/http"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+//go:embed assets templates
+var files embed.FS
+
+// Config configures a console. The zero value serves the local machine only.
+type Config struct {
+	// ReadOnly refuses every change and hides the buttons.
+	ReadOnly bool
+	// Hosts are the names and addresses, without a port, that browsers on other machines
+	// use for the console. Without any, only requests from a loopback address for
+	// localhost or a loopback address are served.
+	Hosts []string
+	// Login returns a new client for the same cluster with a visitor's user name and
+	// password. The console checks the credentials, applies its own namespace if the
+	// client has none, and closes the client. Without Login, the console refuses all
+	// visitors while the cluster has authentication enabled.
+	Login func(user, password string) (*client.Client, error)
+	// LockMetrics are prefixes of the lock names that get their own series at /metrics.
+	LockMetrics []string
+}
+
+// Console is the [http.Handler] of the console.
+type Console struct {
+	conf     Config
+	visitors *visitors
+	origins  http.CrossOriginProtection
+	ctx      context.Context // ends with Close
+	cancel   context.CancelFunc
+	expiry   sync.WaitGroup
+
+	mu      sync.Mutex
+	streams map[string]int // open event streams by remote address
+}
+
+// New returns a console for the cluster of c, and starts sampling it. The caller must
+// close the console before closing c. With authentication enabled, c is used only to
+// find that out, and its credentials are never lent to a visitor.
+func New(c *client.Client, conf Config) *Console {
+	con := &Console{conf: conf, streams: make(map[string]int)}
+	con.ctx, con.cancel = context.WithCancel(context.Background())
+	con.visitors = newVisitors(con.ctx, c, conf)
+	con.expiry.Go(con.visitors.maintain)
+	return con
+}
+
+// Close ends the event streams, the sampling and all login sessions. Call it before
+// [http.Server.Shutdown], which would otherwise wait for the streams.
+func (c *Console) Close() {
+	c.cancel()
+	c.expiry.Wait()
+}
+
+// ServeHTTP implements [http.Handler].
+func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	if !c.allowsHost(r) {
+		http.Error(w, "This host name or remote address is not allowed. Add the host name with --allow-host or Config.Hosts.", http.StatusForbidden)
+		return
+	}
+	if err := c.origins.Check(r); err != nil {
+		http.Error(w, "Cross-site requests are not allowed.", http.StatusForbidden)
+		return
+	}
+	if requested, _, _ := strings.Cut(r.RequestURI, "?"); r.URL.Path == "" && !strings.HasSuffix(requested, "/") {
+		redirect(w, "./"+path.Base(requested)+"/") // the mount point without its slash
+		return
+	}
+
+	_, name := path.Split(r.URL.Path)
+	posted := name == "do" || name == "login" || name == "logout"
+	switch {
+	case posted && r.Method != http.MethodPost:
+		refuseMethod(w, http.MethodPost)
+	case !posted && r.Method != http.MethodGet && r.Method != http.MethodHead:
+		refuseMethod(w, "GET, HEAD")
+	case name == "console.css" || name == "console.js" || name == "icon.svg":
+		http.ServeFileFS(w, r, files, "assets/"+name)
+	case name == "do":
+		c.serveAction(w, r)
+	case name == "login":
+		c.serveLogin(w, r)
+	case name == "logout":
+		c.serveLogout(w, r)
+	case name == "metrics":
+		c.serveMetrics(w, r)
+	case r.Header.Get("Accept") == "text/event-stream":
+		c.serveEvents(w, r, name)
+	default:
+		c.writePage(w, c.view(r, name))
+	}
+}
+
+// allowsHost defeats DNS rebinding, and keeps a console that is mounted on a public
+// listener by accident closed.
+func (c *Console) allowsHost(r *http.Request) bool {
+	if len(c.conf.Hosts) == 0 && !isLoopback(hostOf(r.RemoteAddr)) {
+		return false
+	}
+	host := hostOf(r.Host)
+	return host == "localhost" || isLoopback(host) ||
+		host != "" && slices.ContainsFunc(c.conf.Hosts, func(allowed string) bool { return hostOf(allowed) == host })
+}
+
+func hostOf(address string) string {
+	address = strings.TrimSpace(address)
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		address = host
+	}
+	return strings.ToLower(strings.Trim(address, "[]."))
+}
+
+func isLoopback(host string) bool {
+	addr, err := netip.ParseAddr(host)
+	return err == nil && addr.IsLoopback()
+}
+
+func refuseMethod(w http.ResponseWriter, allowed string) {
+	w.Header().Set("Allow", allowed)
+	http.Error(w, "Method not allowed.", http.StatusMethodNotAllowed)
+}
+
+// redirect keeps the location relative. [http.Redirect] would resolve it against a path
+// from which the mount point may have been stripped.
+func redirect(w http.ResponseWriter, location string) {
+	w.Header().Set("Location", location)
+	w.WriteHeader(http.StatusSeeOther)
+}

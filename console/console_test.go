@@ -1,0 +1,380 @@
+package console
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// browser sends requests straight to a handler, as a browser on the same machine would.
+type browser struct {
+	t       *testing.T
+	handler http.Handler
+	cookies []*http.Cookie
+}
+
+func open(t *testing.T, c *client.Client, conf Config) *browser {
+	ui := New(c, conf)
+	t.Cleanup(ui.Close)
+	return &browser{t: t, handler: ui}
+}
+
+func (b *browser) send(method, target, body string, edits ...func(*http.Request)) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(method, "/"+strings.TrimPrefix(target, "./"), strings.NewReader(body))
+	r.Host, r.RemoteAddr = "localhost:2390", "127.0.0.1:50000"
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	for _, cookie := range b.cookies {
+		r.AddCookie(cookie)
+	}
+	for _, edit := range edits {
+		edit(r)
+	}
+	w := httptest.NewRecorder()
+	b.handler.ServeHTTP(w, r)
+	b.cookies = append(w.Result().Cookies(), b.cookies...)
+	return w
+}
+
+func (b *browser) status(target string) int { return b.send(http.MethodGet, target, "").Code }
+
+func (b *browser) page(target string) string {
+	b.t.Helper()
+	w := b.send(http.MethodGet, target, "")
+	require.Equal(b.t, http.StatusOK, w.Code, "%s: %s", target, w.Body)
+	return w.Body.String()
+}
+
+func (b *browser) post(target, body string, edits ...func(*http.Request)) int {
+	return b.send(http.MethodPost, target, body, edits...).Code
+}
+
+// await repeats a request until its response has a status.
+func (b *browser) await(target string, status int) {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.t.Context(), 30*time.Second)
+	defer cancel()
+	for b.status(target) != status {
+		require.True(b.t, backoff.Sleep(ctx, checkEvery/10), "%s never had status %d", target, status)
+	}
+}
+
+func header(name, value string) func(*http.Request) {
+	return func(r *http.Request) { r.Header.Set(name, value) }
+}
+
+func put(t *testing.T, c *client.Client, key, value string) client.Revision {
+	res, err := c.Put(t.Context(), key, []byte(value))
+	require.NoError(t, err)
+	return res.Revision
+}
+
+func exists(t *testing.T, c *client.Client, key string) bool {
+	res, err := c.Get(t.Context(), key)
+	require.NoError(t, err)
+	return res.Count > 0
+}
+
+func TestHostsAndRemoteAddresses(t *testing.T) {
+	c := servertest.One(t).Client()
+	local, shared := open(t, c, Config{}), open(t, c, Config{Hosts: []string{" Console.Example:443"}})
+	for _, test := range []struct {
+		b            *browser
+		host, remote string
+		status       int
+	}{
+		{local, "localhost:2390", "127.0.0.1:1", 200},
+		{local, "[::1]:2390", "[::1]:1", 200},
+		{local, "127.0.0.1", "127.0.0.1:1", 200},
+		{local, "rebound.example:2390", "127.0.0.1:1", 403},
+		{local, "localhost.rebound.example", "127.0.0.1:1", 403},
+		{local, "", "127.0.0.1:1", 403},
+		{local, "localhost:2390", "192.0.2.1:1", 403},
+		{shared, "console.example", "192.0.2.1:1", 200},
+		{shared, "other.example", "192.0.2.1:1", 403},
+	} {
+		for _, target := range []string{"keys", "metrics"} {
+			w := test.b.send(http.MethodGet, target, "", func(r *http.Request) { r.Host, r.RemoteAddr = test.host, test.remote })
+			require.Equal(t, test.status, w.Code, "%s at %q from %s", target, test.host, test.remote)
+			require.Contains(t, w.Header().Get("Content-Security-Policy"), "default-src 'none'")
+		}
+	}
+}
+
+func TestChangesNeedAConfirmedSameOriginPost(t *testing.T) {
+	c := servertest.One(t).Client()
+	b := open(t, c, Config{})
+	target := fmt.Sprint("do?action=key-delete&key=k&revision=", put(t, c, "k", "v"))
+	require.Equal(t, 405, b.status(target+"&confirmed=yes"))
+	require.Equal(t, 403, b.post(target, "confirmed=yes", header("Sec-Fetch-Site", "cross-site")))
+	require.Equal(t, 403, b.post(target, "confirmed=yes", header("Sec-Fetch-Site", "same-site")))
+	require.Equal(t, 403, b.post(target, "confirmed=yes", header("Origin", "http://localhost:8080")))
+	require.Equal(t, 403, b.post("login", "user=a", header("Origin", "http://other.example")))
+	require.Equal(t, 409, b.post("do?action=key-delete&key=k&revision=1", "confirmed=yes"))
+	require.Equal(t, 400, b.post("do?action=key-delete&key=k&revision=x", "confirmed=yes"))
+	require.Equal(t, 400, b.post("do?action=unknown", ""))
+	question := b.send(http.MethodPost, target, "")
+	require.Equal(t, 428, question.Code)
+	require.True(t, exists(t, c, "k"))
+
+	form := regexp.MustCompile(`action="(\./do[^"]*)"`).FindStringSubmatch(question.Body.String())[1]
+	require.Equal(t, 303, b.post(html.UnescapeString(form), "confirmed=yes", header("Sec-Fetch-Site", "same-origin")))
+	require.False(t, exists(t, c, "k"))
+}
+
+func TestReadOnly(t *testing.T) {
+	c := servertest.One(t).Client()
+	b := open(t, c, Config{ReadOnly: true})
+	revision := put(t, c, "k", "v")
+	for name := range actions {
+		require.Equal(t, 403, b.post(fmt.Sprintf("do?action=%s&key=k&revision=%d", name, revision), "confirmed=yes"), name)
+	}
+	require.NotContains(t, b.page("key?key=k"), "data-action")
+	require.Equal(t, 403, b.status("edit?key=k"))
+	require.Equal(t, revision, c.Seen())
+}
+
+// Looking at something that does not exist must neither fail badly nor create it.
+func TestPagesOfAnEmptyCluster(t *testing.T) {
+	c := servertest.One(t).Client()
+	b := open(t, c, Config{})
+	for name := range pages {
+		for _, query := range []string{"", "?name=x&group=x&key=x&id=1&page=-4", "?name=a//%ff/&id=%00&state=x&page=99999999999&from=%ff&prefix=%ff"} {
+			require.Less(t, b.status(name+query), 500, name+query)
+		}
+		if strings.HasSuffix(name, "s") {
+			require.Contains(t, b.page(name), `class="empty"`, name)
+		}
+	}
+	require.Equal(t, 404, b.status("unknown"))
+	require.EqualValues(t, 1, c.Seen(), "nothing was written")
+}
+
+func TestMountedUnderAPath(t *testing.T) {
+	c := servertest.One(t).Client()
+	put(t, c, "outside", "")
+	put(t, c, "app/inside", "")
+	foreign, err := c.Grant(t.Context(), time.Minute)
+	require.NoError(t, err)
+	b := open(t, c.Namespace("app/"), Config{})
+	require.Equal(t, 404, b.post("do?action=lease-revoke&id="+foreign.ID.String(), "confirmed=yes"))
+	for _, b.handler = range []http.Handler{b.handler, http.StripPrefix("/a/ui", b.handler)} {
+		page := b.page("a/ui/keys")
+		require.Contains(t, page, "inside")
+		require.NotContains(t, page, "outside")
+		require.NotRegexp(t, `(href|src|action)="(/|http)`, page)
+		require.Contains(t, b.page("a/ui/console.js"), "EventSource")
+	}
+	require.Equal(t, "./ui/", b.send(http.MethodGet, "a/ui", "").Header().Get("Location"))
+	for _, next := range []string{"//other.example/", "https://other.example/x", `/\other.example`, "%"} {
+		require.Equal(t, "./", localLink(next))
+	}
+}
+
+func TestDataIsText(t *testing.T) {
+	c := servertest.One(t).Client()
+	const key = "<b>\x1b\xff\u202e\r\n&key=x"
+	put(t, c, key, "</textarea><script>x</script>")
+	b := open(t, c, Config{})
+	for _, target := range []string{"keys", link("key", "key", key), link("edit", "key", key)} {
+		page := b.page(target)
+		require.Contains(t, page, `&lt;b&gt;\x1b\xff\u202e\r`, target)
+		require.Contains(t, page, "&lt;/textarea&gt;&lt;script&gt;", target)
+		require.Contains(t, page, url.QueryEscape(key), "links keep every byte")
+	}
+	require.Equal(t, formatted{Kind: "JSON", Text: "{\n  \"a\": 1\n}", Size: 7}, format([]byte(`{"a":1}`)))
+	require.Equal(t, "binary", format([]byte{0, 1}).Kind)
+	require.Equal(t, "text", format([]byte(strings.Repeat("[", 5000)+strings.Repeat("]", 5000))).Kind, "too deep to indent")
+	require.Equal(t, "text", format([]byte(strings.Repeat("€", valueBytes))).Kind, "cut between characters")
+}
+
+func TestVisitorsHaveTheirOwnPermissions(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := servertest.One(t, servertest.WithConfig(func(conf *server.Config) { conf.Auth.BcryptCost = 4 }))
+	connect := func(user, password string) (*client.Client, error) {
+		return client.New(client.Config{Endpoints: cluster.Endpoints(), Username: user, Password: password})
+	}
+	root, err := connect("root", "secret")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = root.Close() })
+	for _, name := range []string{"open", "classified"} {
+		put(t, root, name+"/key", name)
+		_, lockErr := lock.New(root, name+"/lock").Acquire(ctx)
+		_, queueErr := queue.Open[int](ctx, root, name)
+		require.NoError(t, errors.Join(lockErr, queueErr))
+	}
+	anonymous := open(t, root, Config{Login: connect})
+	require.Contains(t, anonymous.page("keys"), "classified")
+	require.NoError(t, errors.Join(
+		root.AddUser(ctx, "root", "secret"), root.GrantRole(ctx, "root", "root"), root.AddUser(ctx, "viewer", "view"), root.AddRole(ctx, "viewer"),
+		root.GrantPermission(ctx, "viewer", client.Read, "open/", client.Prefix()), root.GrantPermission(ctx, "viewer", client.Read, "q/open/", client.Prefix()),
+		root.GrantRole(ctx, "viewer", "viewer"), root.EnableAuth(ctx)))
+
+	// The console's own client is root, which must help no visitor.
+	const create = "do?action=key-put&key=open/new&revision=0"
+	require.Equal(t, 401, anonymous.post(create, ""))
+	for name := range pages {
+		require.Equal(t, 401, anonymous.status(name), name)
+	}
+	require.Equal(t, 401, anonymous.status("metrics"))
+	require.Equal(t, 403, open(t, root, Config{}).status("keys"))
+	for _, wrong := range []string{"user=viewer&password=x", "user=unknown&password=x", "user=&password="} {
+		require.Equal(t, 401, anonymous.post("login", wrong), wrong)
+	}
+
+	admin, viewer := &browser{t: t, handler: anonymous.handler}, &browser{t: t, handler: anonymous.handler}
+	require.Equal(t, 303, admin.post("login", "user=root&password=secret"))
+	require.Equal(t, 303, viewer.post("login", "user=viewer&password=view"))
+	require.True(t, viewer.cookies[0].HttpOnly)
+	require.Equal(t, http.SameSiteStrictMode, viewer.cookies[0].SameSite)
+	for _, target := range []string{"", "keys", "locks", "queues", "metrics"} {
+		require.Contains(t, admin.page(target), "classified", target)
+		require.Contains(t, viewer.page(target), "open", target)
+		require.NotContains(t, viewer.page(target), "classified", target)
+	}
+	require.Equal(t, 403, viewer.status("key?key=classified/key"))
+	require.Equal(t, 403, viewer.status("watch"))
+	require.Equal(t, 403, viewer.post(create, ""))
+	require.Equal(t, 303, admin.post(create, ""))
+	for password, status := range map[string]int{"view": 200, "wrong": 401} {
+		require.Equal(t, status, anonymous.send(http.MethodGet, "metrics", "", func(r *http.Request) { r.SetBasicAuth("viewer", password) }).Code)
+	}
+
+	session := admin.cookies
+	require.Equal(t, 303, admin.post("logout", ""))
+	admin.cookies = session
+	require.Equal(t, 401, admin.status("keys"))
+	require.NoError(t, root.ChangePassword(ctx, "viewer", "changed"))
+	viewer.await("locks", 401)
+}
+
+func TestEventsFollowChangesAndOutages(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.One(t)
+	c := cluster.Client()
+	web := httptest.NewServer(open(t, c, Config{}).handler)
+	defer web.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+"/keys", nil)
+	require.NoError(t, err)
+	r.Header.Set("Accept", "text/event-stream")
+	res, err := web.Client().Do(r)
+	require.NoError(t, err)
+	defer func() { _ = res.Body.Close() }()
+	lines := bufio.NewScanner(res.Body)
+	await := func(text string) {
+		for !strings.Contains(lines.Text(), text) {
+			require.True(t, lines.Scan(), "no event with %q", text)
+		}
+	}
+	await("No keys")
+	put(t, c, "greeting", "hello")
+	await("hello")
+	cluster.Kill(0)
+	await(`"trouble":`)
+	cluster.Restart(0)
+	await("hello")
+}
+
+// traffic counts the reads of keys that a client makes, and the bytes that they return.
+type traffic struct{ calls, bytes atomic.Int64 }
+
+func (tr *traffic) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	err := invoke(ctx, method, req, reply, cc, opts...)
+	if m, ok := reply.(proto.Message); ok && strings.Contains(method, ".KV/") {
+		tr.calls.Add(1)
+		tr.bytes.Add(int64(proto.Size(m)))
+	}
+	return err
+}
+
+func TestCostDependsOnNeitherDataNorTabs(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.One(t)
+	// cost returns the traffic of some pages in a namespace with n keys and n jobs.
+	cost := func(n, tabs int) (calls, bytes int64) {
+		var tr traffic
+		c, err := client.New(client.Config{
+			Endpoints: cluster.Endpoints(), Namespace: fmt.Sprintf("%06d-%02d/", n, tabs), DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(tr.intercept)},
+		})
+		require.NoError(t, err)
+		defer func() { _ = c.Close() }()
+		q, err := queue.Open[int](t.Context(), c, "jobs", queue.WithShards(1))
+		require.NoError(t, err)
+		for i := 0; i < n; i += 50 {
+			var puts []client.Op
+			for j := range 50 {
+				puts = append(puts, client.OpPut(fmt.Sprintf("data/%06d", i+j), nil))
+			}
+			_, putErr := c.Txn().Then(puts...).Commit(t.Context())
+			_, queueErr := q.EnqueueBatch(t.Context(), make([]queue.Item[int], 50)...)
+			require.NoError(t, errors.Join(putErr, queueErr))
+		}
+		ui := New(c, Config{})
+		defer ui.Close()
+		(&browser{t: t, handler: ui}).page("") // waits for the scan at the start
+		tr.calls.Store(0)
+		tr.bytes.Store(0)
+		for _, target := range []string{"locks", "keys", "keys?prefix=data/", "queue?name=jobs", "queue?name=jobs&state=delayed"} {
+			var wg sync.WaitGroup
+			for range tabs {
+				wg.Go(func() { assert.Equal(t, 200, (&browser{t: t, handler: ui}).status(target)) })
+			}
+			wg.Wait()
+		}
+		return tr.calls.Load(), tr.bytes.Load()
+	}
+	// The factor leaves room for a sample that falls due meanwhile.
+	calls, bytes := cost(200, 1)
+	for _, load := range [][2]int{{10_000, 1}, {200, 10}} {
+		moreCalls, moreBytes := cost(load[0], load[1])
+		t.Logf("%d keys and jobs, %d tabs: %d reads of %d bytes; with 200 and 1: %d of %d", load[0], load[1], moreCalls, moreBytes, calls, bytes)
+		require.Less(t, moreCalls, 3*calls)
+		require.Less(t, moreBytes, 3*bytes)
+	}
+}
+
+func TestKeyTreePages(t *testing.T) {
+	c := servertest.One(t).Client()
+	var want []string
+	for i := range 40 {
+		name := fmt.Sprintf("%02d", i)
+		_, err := c.Txn().Then(client.OpPut("t/"+name, nil), client.OpPut("t/"+name+"/a", nil), client.OpPut("t/"+name+"/b/c", nil)).Commit(t.Context())
+		require.NoError(t, err)
+		want = append(want, name, name+"/")
+	}
+	b := open(t, c, Config{})
+	var got []string
+	for next := []string{"", "keys?prefix=t/"}; next != nil; {
+		page := b.page(html.UnescapeString(next[1]))
+		for _, m := range regexp.MustCompile(`</svg>([^<]*)</a></td>`).FindAllStringSubmatch(page, -1) {
+			got = append(got, m[1])
+		}
+		next = regexp.MustCompile(`rel="next" href="([^"]*)"`).FindStringSubmatch(page)
+	}
+	require.Equal(t, want, got)
+}

@@ -1,0 +1,174 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/observe/sampler"
+)
+
+const (
+	feedsMax = 32
+	// feedIdle is how long a feed runs on after the last rendering of its page.
+	feedIdle = 2 * time.Minute
+	// rateStep is the resolution of a feed's rate, and rateSteps how many are kept.
+	rateStep  = 2 * time.Second
+	rateSteps = 450
+)
+
+// feeds are the watches and subscriptions of a visitor. All tabs with the same page
+// share one.
+type feeds struct {
+	ctx context.Context
+	wg  sync.WaitGroup
+
+	mu      sync.Mutex
+	running map[string]*feed
+}
+
+// feed keeps the latest events of one source, and counts all of them.
+type feed struct {
+	cancel context.CancelFunc
+	used   time.Time // guarded by feeds.mu
+
+	mu     sync.Mutex
+	events []event // oldest first
+	start  time.Time
+	counts []int64 // by rateStep from start on
+	err    error
+}
+
+// event is a change of a key or a message of a topic.
+type event struct {
+	At       time.Time
+	Position string // revision or offset
+	Kind     string
+	Key      string
+	Preview  string
+}
+
+// get returns the feed with a name, and starts it if necessary. run is repeated when it fails.
+func (fs *feeds) get(name string, run func(context.Context, *feed) error) (*feed, error) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.ctx.Err() != nil {
+		return nil, errStopped
+	}
+	f := fs.running[name]
+	if f == nil {
+		if len(fs.running) >= feedsMax {
+			fs.stopOldest()
+		}
+		ctx, cancel := context.WithCancel(fs.ctx)
+		f = &feed{cancel: cancel, start: time.Now()}
+		fs.running[name] = f
+		fs.wg.Go(func() {
+			for ctx.Err() == nil {
+				f.fail(run(ctx, f))
+				backoff.Sleep(ctx, refreshEvery)
+			}
+		})
+	}
+	f.used = time.Now()
+	return f, nil
+}
+
+func (fs *feeds) stopOldest() {
+	var oldest string
+	for name, f := range fs.running {
+		if oldest == "" || f.used.Before(fs.running[oldest].used) {
+			oldest = name
+		}
+	}
+	fs.running[oldest].cancel()
+	delete(fs.running, oldest)
+}
+
+func (fs *feeds) prune() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for name, f := range fs.running {
+		if time.Since(f.used) > feedIdle {
+			f.cancel()
+			delete(fs.running, name)
+		}
+	}
+}
+
+// wait returns when all feeds have stopped. Their context must have ended.
+func (fs *feeds) wait() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.wg.Wait()
+}
+
+func (f *feed) fail(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.err = err
+}
+
+func (f *feed) add(e event) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.events, f.err = append(f.events[max(0, len(f.events)-pageSize+1):], e), nil
+}
+
+// tail is the latest events of a feed, newest first.
+type tail struct {
+	Events []event
+	Gap    string // why events may be missing
+}
+
+func (f *feed) tail() tail {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	out := tail{Events: slices.Clone(f.events)}
+	slices.Reverse(out.Events)
+	if f.err != nil {
+		out.Gap = f.err.Error()
+	}
+	return out
+}
+
+// count adds n to the current step of the rate.
+func (f *feed) count(n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for step := int(time.Since(f.start) / rateStep); len(f.counts) <= step; {
+		f.counts = append(f.counts, 0)
+	}
+	f.counts[len(f.counts)-1] += int64(n)
+	if old := len(f.counts) - rateSteps; old > 0 {
+		f.counts, f.start = f.counts[old:], f.start.Add(time.Duration(old)*rateStep)
+	}
+}
+
+// rate returns the counts per minute in the steps that are complete, each averaged with
+// up to four before it.
+func (f *feed) rate() sampler.History {
+	f.count(0)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var out sampler.History
+	for i := range len(f.counts) - 1 {
+		window := f.counts[max(0, i-4) : i+1]
+		var sum int64
+		for _, n := range window {
+			sum += n
+		}
+		perMinute := sum * int64(time.Minute/rateStep) / int64(len(window))
+		out = append(out, sampler.Point{At: f.start.Add(time.Duration(i+1) * rateStep), Value: perMinute})
+	}
+	return out
+}
+
+// keyEvent describes a change of a key.
+func keyEvent(e client.Event) event {
+	return event{At: time.Now(), Position: fmt.Sprint(e.KV.ModRevision), Kind: e.Type.String(), Key: e.KV.Key, Preview: preview(e.KV.Value)}
+}

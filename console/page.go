@@ -1,0 +1,334 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html/template"
+	"io"
+	"net/http"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+const (
+	// refreshEvery is how often an open page is rendered again.
+	refreshEvery = time.Second
+	pageTimeout  = 30 * time.Second
+	pageSize     = 50
+	// streamsMax is how many event streams one address keeps open. A browser has six
+	// connections to a host; further tabs get one event per connection and reconnect.
+	streamsMax = 3
+)
+
+var (
+	errUnreachable = errors.New("the cluster is unreachable")
+	errNotFound    = errors.New("not found")
+	errInput       = errors.New("invalid input")
+)
+
+// page is one kind of page. Its template has the page's name.
+type page struct {
+	section string // the entry of the navigation that it belongs to
+	load    loader
+	static  bool // a form, which an update would disturb
+}
+
+// loader reads what a page shows and renders it.
+type loader func(ctx context.Context, v *visitor, r request) (template.HTML, error)
+
+// request is the input of a page.
+type request struct {
+	url.Values
+	Page     string
+	ReadOnly bool
+}
+
+// With returns the link to the same page with some parameters changed.
+func (r request) With(pairs ...string) string {
+	query := url.Values{}
+	for name := range r.Values {
+		query.Set(name, r.Get(name))
+	}
+	return withQuery(r.Page, query, pairs)
+}
+
+// show makes a loader of a function that returns the data of a page's template.
+func show[T any](load func(*visitor, context.Context, request) (T, error)) loader {
+	return func(ctx context.Context, v *visitor, r request) (template.HTML, error) {
+		data, err := load(v, ctx, r)
+		if err != nil {
+			return "", err
+		}
+		return render("page-"+r.Page, r.ReadOnly, struct {
+			R request
+			D T
+		}{r, data})
+	}
+}
+
+var pages = map[string]page{
+	"":          {section: "Overview", load: show((*visitor).overview)},
+	"locks":     {section: "Locks", load: show((*visitor).locks)},
+	"lock":      {section: "Locks", load: show((*visitor).lock)},
+	"elections": {section: "Elections", load: show((*visitor).elections)},
+	"election":  {section: "Elections", load: show((*visitor).election)},
+	"barriers":  {section: "Barriers", load: show((*visitor).barriers)},
+	"barrier":   {section: "Barriers", load: show((*visitor).barrier)},
+	"queues":    {section: "Queues", load: show((*visitor).queues)},
+	"queue":     {section: "Queues", load: show((*visitor).queue)},
+	"job":       {section: "Queues", load: show((*visitor).job)},
+	"topics":    {section: "Topics", load: show((*visitor).topics)},
+	"topic":     {section: "Topics", load: show((*visitor).topic)},
+	"group":     {section: "Topics", load: show((*visitor).group)},
+	"letter":    {section: "Topics", load: show((*visitor).letter)},
+	"services":  {section: "Services", load: show((*visitor).services)},
+	"service":   {section: "Services", load: show((*visitor).service)},
+	"keys":      {section: "Keys", load: show((*visitor).keys)},
+	"key":       {section: "Keys", load: show((*visitor).key)},
+	"watch":     {section: "Keys", load: show((*visitor).watch)},
+	"edit":      {section: "Keys", load: show((*visitor).edit), static: true},
+	"leases":    {section: "Leases", load: show((*visitor).leases)},
+	"lease":     {section: "Leases", load: show((*visitor).lease)},
+}
+
+// view is a rendered page without its frame. Its JSON is an event of the stream.
+type view struct {
+	Body    template.HTML `json:"body"`              // empty if the tab is to keep what it shows
+	Trouble string        `json:"trouble,omitempty"` // the text of the banner
+	Login   bool          `json:"login,omitempty"`   // the visitor has to log in
+
+	Title   string `json:"-"`
+	Section string `json:"-"`
+	User    string `json:"-"`
+	Live    bool   `json:"-"`
+	status  int
+}
+
+// view renders a page for the visitor of a request, or takes the shared rendering.
+func (c *Console) view(r *http.Request, name string) view {
+	p, ok := pages[name]
+	if !ok {
+		return problemView(errNotFound)
+	}
+	req := request{Values: r.URL.Query(), Page: name, ReadOnly: c.conf.ReadOnly}
+	v, err := c.visitors.find(r.Context(), c.visitors.sessionID(r))
+	if errors.Is(err, errLoginNeeded) {
+		return loginView(req.With(), "")
+	}
+	var out view
+	if v == nil || err != nil && name != "" { // the overview can show members that have no quorum
+		out = problemView(err)
+	} else {
+		load := func() (view, error) { return v.render(p, req) }
+		var loadErr error
+		if p.static {
+			out, loadErr = load()
+		} else {
+			out, loadErr = v.views.Get(r.Context(), req.With(), refreshEvery*9/10, load)
+		}
+		if loadErr != nil {
+			out = problemView(loadErr)
+		} else if err != nil {
+			out.Trouble = err.Error()
+		}
+	}
+	if v != nil {
+		out.User = v.user
+	}
+	out.Section, out.Live = p.section, !p.static
+	out.Title = strings.TrimPrefix(req.Get("name")+req.Get("key")+" · "+p.section, " · ")
+	return out
+}
+
+func (v *visitor) render(p page, r request) (view, error) {
+	ctx, cancel := context.WithTimeout(v.ctx, pageTimeout)
+	defer cancel()
+	body, err := p.load(ctx, v, r)
+	return view{Body: body, status: http.StatusOK}, err
+}
+
+// problemView explains an error in place of a page.
+func problemView(err error) view {
+	out := view{status: statusOf(err)}
+	out.Title = http.StatusText(out.status)
+	if out.status == http.StatusServiceUnavailable {
+		out.Trouble = err.Error()
+		return out
+	}
+	out.Body = mustRender("problem", struct {
+		Status int
+		Text   string
+	}{out.status, err.Error()})
+	return out
+}
+
+func loginView(next, problem string) view {
+	body := mustRender("login", struct{ Next, Problem string }{next, problem})
+	return view{Body: body, Title: "Log in", Login: true, status: http.StatusUnauthorized}
+}
+
+func statusOf(err error) int {
+	is := func(targets ...error) bool {
+		for _, target := range targets {
+			if errors.Is(err, target) {
+				return true
+			}
+		}
+		return false
+	}
+	switch {
+	case is(errLoginNeeded, client.ErrUnauthenticated):
+		return http.StatusUnauthorized
+	case is(client.ErrPermissionDenied, errReadOnly):
+		return http.StatusForbidden
+	case is(errNotFound, client.ErrNotFound, client.ErrLeaseNotFound, barrier.ErrNotFound, queue.ErrNoQueue, queue.ErrNotFound,
+		pubsub.ErrNoTopic, pubsub.ErrNoGroup, discovery.ErrNoInstance):
+		return http.StatusNotFound
+	case is(errInput, client.ErrEmptyKey, client.ErrTooLarge, lock.ErrName, election.ErrName, barrier.ErrName, queue.ErrName,
+		pubsub.ErrName, discovery.ErrName):
+		return http.StatusBadRequest
+	case is(errChanged, lock.ErrNotHeld, lock.ErrConflict, lock.ErrUnreachable, election.ErrConflict, election.ErrNoLeader,
+		election.ErrNoCandidate, election.ErrUnheard, queue.ErrClaimed, queue.ErrDead, queue.ErrOption):
+		return http.StatusConflict
+	case is(errUnreachable, client.ErrUnavailable, client.ErrNoLeader, context.DeadlineExceeded, context.Canceled):
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusInternalServerError
+}
+
+// writePage sends a view in the frame that all pages share.
+func (c *Console) writePage(w http.ResponseWriter, v view) {
+	type entry struct{ Name, Link string }
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(v.status)
+	_, _ = io.WriteString(w, string(mustRender("frame", struct {
+		view
+		Navigation []entry
+		Namespace  string
+		ReadOnly   bool
+	}{v, []entry{
+		{"Overview", "./"}, {"Queues", "queues"}, {"Topics", "topics"}, {"Locks", "locks"}, {"Elections", "elections"},
+		{"Barriers", "barriers"}, {"Services", "services"}, {"Keys", "keys"}, {"Leases", "leases"},
+	}, c.visitors.base.Prefix(), c.conf.ReadOnly})))
+}
+
+// serveEvents sends a page now and whenever it has changed.
+func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request, name string) {
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)()
+	keep := c.countStream(r, 1) <= streamsMax
+	defer c.countStream(r, -1)
+
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no")
+	control := http.NewResponseController(w)
+	for last := (view{}); ctx.Err() == nil; backoff.Sleep(ctx, refreshEvery) {
+		v := c.view(r.WithContext(ctx), name)
+		event := ":\n\n" // a comment, so that a dead connection is noticed
+		if v != last {
+			data, err := json.Marshal(v)
+			if err != nil {
+				return
+			}
+			event, last = fmt.Sprintf("retry: %d\ndata: %s\n\n", refreshEvery.Milliseconds(), data), v
+		}
+		_ = control.SetWriteDeadline(time.Now().Add(pageTimeout)) // not every ResponseWriter has one
+		if _, err := io.WriteString(w, event); err != nil || control.Flush() != nil || !keep || v.Login {
+			return
+		}
+	}
+}
+
+func (c *Console) countStream(r *http.Request, delta int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	host := hostOf(r.RemoteAddr)
+	n := c.streams[host] + delta
+	if c.streams[host] = n; n == 0 {
+		delete(c.streams, host)
+	}
+	return n
+}
+
+// link returns the relative URL of a page with pairs of parameter names and values.
+func link(page string, pairs ...string) string { return withQuery(page, url.Values{}, pairs) }
+
+func withQuery(page string, query url.Values, pairs []string) string {
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if query.Del(pairs[i]); pairs[i+1] != "" {
+			query.Set(pairs[i], pairs[i+1])
+		}
+	}
+	// A slash needs no escape in a query, and names are full of them.
+	return strings.TrimSuffix("./"+page+"?"+strings.ReplaceAll(query.Encode(), "%2F", "/"), "?")
+}
+
+// localLink turns a link from a form into one that cannot leave the console.
+func localLink(untrusted string) string {
+	u, err := url.Parse(untrusted)
+	if err != nil {
+		return "./"
+	}
+	_, name := path.Split(u.Path)
+	if _, ok := pages[name]; !ok {
+		return "./"
+	}
+	return withQuery(name, u.Query(), nil)
+}
+
+// listing is one page of a list.
+type listing[T any] struct {
+	Rows       []T
+	Total      int    // of all pages; zero if unknown
+	Prev, Next string // links; empty at the ends
+	Incomplete bool
+}
+
+// paginate returns the page that r asks for of the rows whose name contains its filter.
+func paginate[T any](r request, all []T, name func(T) string) listing[T] {
+	var rows []T
+	filter := strings.ToLower(strings.TrimSpace(r.Get("q")))
+	for _, row := range all {
+		if filter == "" || strings.Contains(strings.ToLower(name(row)), filter) {
+			rows = append(rows, row)
+		}
+	}
+	n, _ := strconv.Atoi(r.Get("page")) // anything else means the first page
+	n = max(1, min(n, (len(rows)+pageSize-1)/pageSize))
+	out := listing[T]{Rows: rows[(n-1)*pageSize : min(n*pageSize, len(rows))], Total: len(rows)}
+	if n > 1 {
+		out.Prev = r.With("page", strconv.Itoa(n-1))
+	}
+	if n*pageSize < len(rows) {
+		out.Next = r.With("page", strconv.Itoa(n+1))
+	}
+	return out
+}
+
+// cursorPage returns the page of rows that were read from the cursor "from" on, with one
+// row more than fits if there is a next page.
+func cursorPage[T any](r request, rows []T, cursor func(T) string) listing[T] {
+	out := listing[T]{Rows: rows[:min(len(rows), pageSize)]}
+	if r.Get("from") != "" {
+		out.Prev = r.With("from", "")
+	}
+	if len(rows) > pageSize {
+		out.Next = r.With("from", cursor(rows[pageSize]))
+	}
+	return out
+}

@@ -1,0 +1,214 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	// previewBytes and valueBytes limit what a row and a page show of a value.
+	previewBytes = 160
+	valueBytes   = 64 << 10
+)
+
+// templates has one set for a console that allows changes, and one for a read-only one.
+var templates = sync.OnceValue(func() map[bool]*template.Template {
+	sets := make(map[bool]*template.Template)
+	for _, readOnly := range []bool{false, true} {
+		sets[readOnly] = template.Must(template.New("").Funcs(template.FuncMap{
+			"link": link, "button": newButton, "writable": func() bool { return !readOnly },
+			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when,
+			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "shortID": shortID,
+			"less": func(n int) int { return n - 1 },
+		}).ParseFS(files, "templates/*.html"))
+	}
+	return sets
+})
+
+// render executes a template. html/template keeps markup in the data from taking effect,
+// and visible does the same for control characters.
+func render[T any](name string, readOnly bool, data T) (template.HTML, error) {
+	var out strings.Builder
+	if err := templates()[readOnly].ExecuteTemplate(&out, name, data); err != nil {
+		return "", err
+	}
+	return template.HTML(visible(out.String())), nil
+}
+
+// mustRender is render for templates that cannot fail on any data.
+func mustRender[T any](name string, data T) template.HTML {
+	out, err := render(name, false, data)
+	if err != nil {
+		panic(err)
+	}
+	return out
+}
+
+// hidden reports whether a character is invisible or changes how its neighbours look.
+func hidden(r rune) bool {
+	return unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r)
+}
+
+// visible writes hidden characters and bytes that are not UTF-8 as escape sequences.
+func visible(s string) string {
+	var out strings.Builder
+	out.Grow(len(s))
+	for len(s) > 0 {
+		r, n := utf8.DecodeRuneInString(s)
+		if hidden(r) || r == utf8.RuneError && n == 1 {
+			out.WriteString(strings.Trim(strconv.QuoteToASCII(s[:n]), `"`))
+		} else {
+			out.WriteString(s[:n])
+		}
+		s = s[n:]
+	}
+	return out.String()
+}
+
+// isText reports whether a value is text, rather than binary data.
+func isText(value []byte) bool {
+	return utf8.Valid(value) && !bytes.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) })
+}
+
+// cut returns at most n bytes of a value, without splitting a character.
+func cut(value []byte, n int) []byte {
+	if len(value) <= n {
+		return value
+	}
+	for i := 1; i < utf8.UTFMax && !utf8.RuneStart(value[n]); i++ {
+		n--
+	}
+	return value[:n]
+}
+
+// preview returns the start of a value, for one line.
+func preview(value []byte) string {
+	start := cut(value, previewBytes)
+	text := string(start)
+	if !isText(start) {
+		start = start[:min(len(start), 24)]
+		text = fmt.Sprintf("% x", start)
+	}
+	if len(start) < len(value) {
+		text += "…"
+	}
+	return text
+}
+
+func shorten(text string) string {
+	if len(text) <= previewBytes {
+		return text
+	}
+	return string(cut([]byte(text), previewBytes)) + "…"
+}
+
+// formatted is a value prepared for reading.
+type formatted struct {
+	Kind string // JSON, text or binary
+	Text string
+	Size int64
+	Cut  bool // Text has only the start
+}
+
+func format(value []byte) formatted {
+	start := cut(value, valueBytes)
+	out := formatted{Kind: "text", Text: string(start), Size: int64(len(value)), Cut: len(start) < len(value)}
+	var indented bytes.Buffer
+	switch {
+	case !isText(start):
+		out.Kind, out.Text = "binary", hex.Dump(start)
+	case !out.Cut && json.Valid(value) && nesting(value) <= 32 && json.Indent(&indented, value, "", "  ") == nil:
+		out.Kind, out.Text = "JSON", indented.String()
+	}
+	return out
+}
+
+// nesting returns the depth of a JSON value: indentation grows with its square.
+func nesting(value []byte) int {
+	decoder := json.NewDecoder(bytes.NewReader(value))
+	decoder.UseNumber()
+	depth, deepest := 0, 0
+	for {
+		token, err := decoder.Token()
+		if err != nil {
+			return deepest
+		}
+		switch token {
+		case json.Delim('['), json.Delim('{'):
+			depth++
+			deepest = max(deepest, depth)
+		case json.Delim(']'), json.Delim('}'):
+			depth--
+		}
+	}
+}
+
+// count writes a number with thousands separators.
+func count[T int | int64](n T) string {
+	s := strconv.FormatInt(int64(n), 10)
+	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// plural writes a count with its noun.
+func plural[T int | int64](n T, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return count(n) + " " + noun
+}
+
+func size(n int64) string {
+	if n < 1024 {
+		return fmt.Sprintf("%d B", n)
+	}
+	value, unit := float64(n)/1024, 0
+	for ; value >= 1024; unit++ {
+		value /= 1024
+	}
+	return fmt.Sprintf("%s %ciB", strings.TrimSuffix(fmt.Sprintf("%.1f", value), ".0"), "KMGTPE"[unit])
+}
+
+// span writes a duration with its two largest units.
+func span(d time.Duration) string {
+	s := int64(max(d, 0) / time.Second)
+	switch {
+	case s < 60:
+		return fmt.Sprintf("%ds", s)
+	case s < 3600:
+		return fmt.Sprintf("%dm %02ds", s/60, s%60)
+	case s < 86400:
+		return fmt.Sprintf("%dh %02dm", s/3600, s/60%60)
+	}
+	return fmt.Sprintf("%dd %dh", s/86400, s/3600%24)
+}
+
+// ago writes the time since t.
+func ago(t time.Time) string {
+	if t.IsZero() {
+		return "–"
+	}
+	return span(time.Since(t))
+}
+
+// when writes a time relative to now.
+func when(t time.Time) string {
+	switch {
+	case t.IsZero():
+		return "–"
+	case time.Until(t) > 0:
+		return "in " + span(time.Until(t))
+	}
+	return ago(t) + " ago"
+}

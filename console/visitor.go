@@ -1,0 +1,312 @@
+package console
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/memo"
+	"github.com/latchkey-go/latchkey/internal/readable"
+	"github.com/latchkey-go/latchkey/observe/clustermetrics"
+	"github.com/latchkey-go/latchkey/observe/sampler"
+)
+
+const (
+	sessionsMax = 64
+	sessionIdle = 30 * time.Minute
+	// checkEvery is how often the console asks whether authentication is on and what a
+	// user may read, and checkTimeout how long the cluster has to answer.
+	checkEvery   = time.Second
+	checkTimeout = 3 * time.Second
+)
+
+var (
+	errLoginNeeded = errors.New("log in first")
+	errNoLogin     = fmt.Errorf("%w: the cluster has authentication enabled, and this console has no Config.Login", client.ErrPermissionDenied)
+	errStopped     = fmt.Errorf("%w: the console is shutting down", client.ErrUnavailable)
+)
+
+// visitor is one identity, with everything that was read on its behalf.
+type visitor struct {
+	user    string // empty while authentication is off
+	client  *client.Client
+	sampler *sampler.Sampler
+	metrics http.Handler
+	feeds   *feeds
+	ctx     context.Context // ends with close
+	cancel  context.CancelFunc
+
+	spans memo.Value[[]readable.Span]
+	views memo.Map[view]
+	used  time.Time // guarded by visitors.mu
+}
+
+func newVisitor(ctx context.Context, c *client.Client, user string, conf Config) *visitor {
+	v := &visitor{user: user, client: c, sampler: sampler.New(c, sampler.Config{User: user}), used: time.Now()}
+	v.ctx, v.cancel = context.WithCancel(ctx)
+	v.feeds = &feeds{ctx: v.ctx, running: make(map[string]*feed)}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(clustermetrics.New(v.sampler, clustermetrics.Config{LockPrefixes: conf.LockMetrics}))
+	v.metrics = promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
+	return v
+}
+
+func (v *visitor) close() {
+	v.cancel()
+	v.sampler.Close()
+	v.feeds.wait()
+	if v.user != "" {
+		_ = v.client.Close() // its sessions expire if they cannot be revoked
+	}
+}
+
+// readable returns the key ranges that the visitor may read.
+func (v *visitor) readable(ctx context.Context) ([]readable.Span, error) {
+	return v.spans.Get(ctx, checkEvery, func() ([]readable.Span, error) {
+		ctx, cancel := context.WithTimeout(v.ctx, checkTimeout)
+		defer cancel()
+		return readable.Spans(ctx, v.client, v.user)
+	})
+}
+
+// visitors finds the visitor of a request.
+type visitors struct {
+	ctx    context.Context
+	base   *client.Client
+	conf   Config
+	cookie string // its name is random: cookies do not tell the ports of one host apart
+	auth   memo.Value[bool]
+	logins chan struct{} // one password check at a time: each costs the cluster a bcrypt
+
+	mu          sync.Mutex
+	anonymous   *visitor // nil until authentication is known to be off, and while it is on
+	authEnabled bool     // as last known
+	authAsked   time.Time
+	sessions    map[string]*visitor
+	ended       []*visitor // for maintain to close
+}
+
+func newVisitors(ctx context.Context, c *client.Client, conf Config) *visitors {
+	return &visitors{
+		ctx: ctx, base: c, conf: conf, cookie: "latchkey-" + rand.Text()[:8],
+		logins: make(chan struct{}, 1), sessions: make(map[string]*visitor),
+	}
+}
+
+// find returns the visitor with a session id, or errLoginNeeded. If the cluster is
+// unreachable it returns that error, together with the visitor if one is known.
+func (vs *visitors) find(ctx context.Context, id string) (*visitor, error) {
+	_, err := vs.auth.Get(ctx, checkEvery, vs.checkAuth)
+	vs.mu.Lock()
+	v, enabled := vs.anonymous, vs.authEnabled
+	if enabled {
+		v = vs.sessions[id]
+	}
+	if v != nil {
+		v.used = time.Now()
+	}
+	vs.mu.Unlock()
+	switch {
+	case vs.ctx.Err() != nil:
+		return nil, errStopped
+	case err != nil:
+		return v, err
+	case v == nil && vs.conf.Login == nil:
+		return nil, errNoLogin
+	case v == nil:
+		return nil, errLoginNeeded
+	}
+	// A user who was deleted or has a new password loses what was read before, too.
+	if _, err := v.readable(ctx); errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrUserNotFound) {
+		vs.end(id)
+		return nil, errLoginNeeded
+	}
+	return v, nil
+}
+
+// checkAuth asks whether authentication is on, and ends the visitors of the other mode.
+func (vs *visitors) checkAuth() (bool, error) {
+	ctx, cancel := context.WithTimeout(vs.ctx, checkTimeout)
+	defer cancel()
+	asked := time.Now()
+	status, err := vs.base.AuthStatus(ctx)
+	enabled := status.Enabled || errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrPermissionDenied)
+	if err != nil && !enabled {
+		return false, fmt.Errorf("%w: %w", errUnreachable, err)
+	}
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if asked.Before(vs.authAsked) {
+		return vs.authEnabled, nil // a later check has overtaken this one
+	}
+	vs.authEnabled, vs.authAsked = enabled, asked
+	switch {
+	case vs.ctx.Err() != nil:
+	case enabled && vs.anonymous != nil:
+		vs.ended, vs.anonymous = append(vs.ended, vs.anonymous), nil
+	case !enabled && vs.anonymous == nil:
+		vs.anonymous = newVisitor(vs.ctx, vs.base, "", vs.conf)
+		for id := range vs.sessions {
+			vs.endLocked(id)
+		}
+	}
+	return enabled, nil
+}
+
+// login checks a password and starts the session with the id.
+func (vs *visitors) login(ctx context.Context, id, user, password string) error {
+	if user == "" {
+		return client.ErrUnauthenticated
+	}
+	select {
+	case vs.logins <- struct{}{}:
+		defer func() { <-vs.logins }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	c, err := vs.conf.Login(user, password)
+	if err != nil {
+		return err
+	}
+	if c.Prefix() == "" {
+		c = c.Namespace(vs.base.Prefix())
+	}
+	if _, err := c.UserRoles(ctx, user); err != nil {
+		return errors.Join(err, c.Close())
+	}
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if vs.ctx.Err() != nil {
+		return errors.Join(errStopped, c.Close())
+	}
+	vs.endLocked(id)
+	if len(vs.sessions) >= sessionsMax {
+		var oldest string
+		for id, v := range vs.sessions {
+			if oldest == "" || v.used.Before(vs.sessions[oldest].used) {
+				oldest = id
+			}
+		}
+		vs.endLocked(oldest)
+	}
+	vs.sessions[id] = newVisitor(vs.ctx, c, user, vs.conf)
+	return nil
+}
+
+func (vs *visitors) end(id string) {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	vs.endLocked(id)
+}
+
+func (vs *visitors) endLocked(id string) {
+	if v := vs.sessions[id]; v != nil {
+		vs.ended = append(vs.ended, v)
+		delete(vs.sessions, id)
+	}
+}
+
+// maintain closes the visitors that have ended or are idle, and all of them at the end.
+// Its first check starts the sampling, so that charts have a history on the first visit.
+func (vs *visitors) maintain() {
+	for running := true; running; {
+		_, _ = vs.auth.Get(vs.ctx, checkEvery, vs.checkAuth) // find reports the error
+		running = backoff.Sleep(vs.ctx, 5*checkEvery)
+		vs.mu.Lock()
+		for id, v := range vs.sessions {
+			if v.tidy(); !running || time.Since(v.used) > sessionIdle {
+				vs.endLocked(id)
+			}
+		}
+		if vs.anonymous != nil {
+			if vs.anonymous.tidy(); !running {
+				vs.ended, vs.anonymous = append(vs.ended, vs.anonymous), nil
+			}
+		}
+		ended := vs.ended
+		vs.ended = nil
+		vs.mu.Unlock()
+		for _, v := range ended {
+			v.close()
+		}
+	}
+}
+
+// tidy frees what no open page uses.
+func (v *visitor) tidy() {
+	v.views.Prune()
+	v.feeds.prune()
+}
+
+// sessionID returns the id in the request's cookie.
+func (vs *visitors) sessionID(r *http.Request) string {
+	if cookie, err := r.Cookie(vs.cookie); err == nil {
+		return "cookie:" + cookie.Value
+	}
+	return ""
+}
+
+// serveLogin starts a session. The cookie has no path, so the browser limits it to the
+// directory that the console is mounted in.
+func (c *Console) serveLogin(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, formBytesMax)
+	next := localLink(r.PostFormValue("next"))
+	if _, err := c.visitors.find(r.Context(), ""); !errors.Is(err, errLoginNeeded) {
+		redirect(w, next)
+		return
+	}
+	secret := rand.Text()
+	if err := c.visitors.login(r.Context(), "cookie:"+secret, r.PostFormValue("user"), r.PostFormValue("password")); err != nil {
+		problem := err.Error()
+		if errors.Is(err, client.ErrUnauthenticated) {
+			problem = "Wrong user name or password."
+		}
+		c.writePage(w, loginView(next, problem))
+		return
+	}
+	c.visitors.end(c.visitors.sessionID(r))
+	http.SetCookie(w, &http.Cookie{
+		Name: c.visitors.cookie, Value: secret, HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		Secure: r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https",
+	})
+	redirect(w, next)
+}
+
+func (c *Console) serveLogout(w http.ResponseWriter, r *http.Request) {
+	c.visitors.end(c.visitors.sessionID(r))
+	http.SetCookie(w, &http.Cookie{Name: c.visitors.cookie, MaxAge: -1})
+	redirect(w, "./")
+}
+
+// serveMetrics also takes HTTP basic authentication, which is what a scraper can send.
+func (c *Console) serveMetrics(w http.ResponseWriter, r *http.Request) {
+	id := c.visitors.sessionID(r)
+	user, password, basic := r.BasicAuth()
+	if basic {
+		id = fmt.Sprintf("basic:%x", sha256.Sum256([]byte(user+":"+password)))
+	}
+	v, err := c.visitors.find(r.Context(), id)
+	if basic && errors.Is(err, errLoginNeeded) {
+		if err = c.visitors.login(r.Context(), id, user, password); err == nil {
+			v, err = c.visitors.find(r.Context(), id)
+		}
+	}
+	if err != nil {
+		if statusOf(err) == http.StatusUnauthorized {
+			w.Header().Set("WWW-Authenticate", `Basic realm="latchkey"`)
+		}
+		http.Error(w, err.Error(), statusOf(err))
+		return
+	}
+	v.metrics.ServeHTTP(w, r)
+}
