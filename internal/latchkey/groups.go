@@ -16,6 +16,7 @@ var groups = []struct {
 		"queue", "topic",
 		"lease",
 	}},
+	{"Web console:", []string{"console", "demo"}},
 	{"Users:", []string{"user", "role", "auth"}},
 	{"Cluster:", []string{
 		"status", "health", "cluster-health", "endpoint", "member", "move-leader", "alarm", "compact", "defrag",

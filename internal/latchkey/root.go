@@ -83,6 +83,7 @@ func newRoot(a *app) *cobra.Command {
 		newMemberCommand(a), newMoveLeaderCommand(a), newUserCommand(a), newRoleCommand(a), newAuthCommand(a), newAlarmCommand(a),
 		newCompactCommand(a), newDefragCommand(a),
 		newGatewayCommand(a), newGRPCProxyCommand(),
+		newConsoleCommand(a), newDemoCommand(a),
 		newSnapshotCommand(a), newBackupCommand(a), newDoctorCommand(a),
 	)
 	groupCommands(root)
