@@ -1,0 +1,59 @@
+package browser
+
+import (
+	"bytes"
+	"flag"
+	"image/png"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/console"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
+
+var (
+	shots  = flag.String("shots", "", "write screenshots of every page to this `directory`")
+	readme = flag.Bool("readme", false, "write docs/console.png")
+)
+
+func TestReadmeScreenshot(t *testing.T) {
+	_, c := startDemo(t)
+	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
+	b.open("")
+	if *readme {
+		backoff.Sleep(t.Context(), 75*time.Second) // for the trends, and for a lock to be held long
+	}
+	b.see("#attention", "dead letter")
+	b.see("main", "db/migration")
+	shot := b.screenshot()
+	size, err := png.DecodeConfig(bytes.NewReader(shot))
+	require.NoError(t, err)
+	require.Equal(t, 1360, size.Width)
+	if *readme {
+		require.NoError(t, os.WriteFile("../../docs/console.png", shot, 0o644))
+	}
+}
+
+func TestScreenshots(t *testing.T) {
+	if *shots == "" {
+		t.Skip("needs -shots")
+	}
+	_, c := startDemo(t)
+	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
+	b.open("queue?name=thumbnails")
+	b.wait("document.querySelectorAll('.plot').length == 2")
+	b.eachPage(func(name string) {
+		for layout, width := range map[string]int64{"wide": 1360, "narrow": 390} {
+			b.do(chromedp.EmulateViewport(width, 900))
+			for _, theme := range []string{"dark", "light"} {
+				eval[string](b, "document.documentElement.dataset.theme = "+quote(theme))
+				require.NoError(t, os.WriteFile(filepath.Join(*shots, layout+"-"+theme+"-"+name+".png"), b.screenshot(), 0o644))
+			}
+		}
+	})
+}
