@@ -160,7 +160,7 @@ func TestProbesOverTLS(t *testing.T) {
 	health := func(conf *tls.Config) health {
 		return newRig(t, Config{Endpoints: bare, TLS: conf}).monitor.members.all()[0].health
 	}
-	require.Equal(t, ready, health(nil))
+	require.Equal(t, verdict{health: ready, speaksTLS: true}, newRig(t, Config{Endpoints: bare}).monitor.members.all()[0].verdict)
 	require.Equal(t, ready, health(a.Client().Transport.(*http.Transport).TLSClientConfig))
 	require.Equal(t, untrusted, health(&tls.Config{}))
 	a.status.Store(http.StatusServiceUnavailable)

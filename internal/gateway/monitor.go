@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"sync"
 	"time"
 )
@@ -35,25 +34,28 @@ func (m *monitor) round(ctx context.Context) {
 		m.refresh(ctx)
 	}
 	members := m.members.all()
-	results, reasons := make([]health, len(members)), make([]error, len(members))
+	verdicts := make([]verdict, len(members))
 	var wg sync.WaitGroup
 	for i, each := range members {
-		wg.Go(func() { results[i], reasons[i] = m.probe(ctx, each) })
+		wg.Go(func() { verdicts[i] = m.probe(ctx, each) })
 	}
 	wg.Wait()
 	if ctx.Err() != nil {
 		return
 	}
-	for i, each := range members {
-		switch changed := results[i] != each.health; {
-		case changed && results[i] == ready:
-			m.cfg.Logger.Info("member is ready", "endpoint", each.address)
-		case changed || !each.probed && results[i] != ready:
-			m.cfg.Logger.Warn("member is not ready", "endpoint", each.address, "err", reasons[i])
+	for i, v := range verdicts {
+		switch before := members[i]; {
+		case before.probed && before.health == v.health:
+		case v.health != ready:
+			m.cfg.Logger.Warn("member is not ready", "endpoint", before.address, "err", v.err)
+		case v.err != nil:
+			m.cfg.Logger.Warn("member is up, but does not tell its health; if it demands a client certificate, set cert-file and key-file",
+				"endpoint", before.address, "err", v.err)
+		default:
+			m.cfg.Logger.Info("member is ready", "endpoint", before.address)
 		}
 	}
-	m.anyReady = slices.Contains(results, ready)
-	m.members.record(results)
+	m.anyReady = m.members.record(verdicts)
 }
 
 func (m *monitor) refresh(ctx context.Context) {
@@ -76,26 +78,29 @@ func (m *monitor) refresh(ctx context.Context) {
 
 // probe asks a member whether it is ready. A member that responds in any other way than "not ready" counts as ready: it
 // may serve gRPC only, or demand a client certificate.
-func (m *monitor) probe(ctx context.Context, e member) (health, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*m.cfg.DialTimeout)
+func (m *monitor) probe(ctx context.Context, e member) verdict {
+	timeout := 2 * m.cfg.DialTimeout
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	verify := !m.cfg.TLS.InsecureSkipVerify
-	useTLS := verify || e.scheme == "https"
+	useTLS := verify || e.scheme == "https" || e.speaksTLS
 	r := m.get(ctx, e.endpoint, useTLS)
 	if !useTLS && e.scheme == "" && r.connected && (r.status == 0 || r.status == http.StatusBadRequest) {
 		r = m.get(ctx, e.endpoint, true)
 	}
+	v := verdict{health: ready, speaksTLS: r.verified, err: r.err}
 	var badCertificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(r.err, &badCertificate), verify && !r.verified && e.health == untrusted:
-		return untrusted, r.err
+		v.health = untrusted
 	case r.status == http.StatusServiceUnavailable:
-		return unready, fmt.Errorf("/readyz responds %d", r.status)
-	case r.status == 0 && (!r.connected || ctx.Err() != nil):
-		return unready, r.err
-	default:
-		return ready, nil
+		v.health, v.err = unready, fmt.Errorf("/readyz responds %d", r.status)
+	case r.status == 0 && ctx.Err() != nil:
+		v.health, v.err = unready, fmt.Errorf("no response within %s", timeout)
+	case !r.connected:
+		v.health = unready
 	}
+	return v
 }
 
 // probeResult is how far one request got.

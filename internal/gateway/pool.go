@@ -19,10 +19,17 @@ const (
 	ready
 )
 
-// member is an endpoint with what the probes have shown.
+// verdict is what a probe has shown.
+type verdict struct {
+	health    health
+	speaksTLS bool // the next probe need not try plain HTTP first, which the member would log
+	err       error
+}
+
+// member is an endpoint with its last verdict.
 type member struct {
 	endpoint
-	health   health
+	verdict
 	probed   bool
 	failures int // rounds in a row that it failed and another member passed
 	// lifetime ends the connections to the member. evict cancels it and starts the next one.
@@ -70,20 +77,21 @@ func (p *pool) all() []member {
 	return slices.Clone(p.members)
 }
 
-// record takes the results of one round, in the order of all.
-func (p *pool) record(results []health) {
+// record takes the verdicts of one round, in the order of all, and reports whether a member is ready.
+func (p *pool) record(verdicts []verdict) (anyReady bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	anyReady := slices.Contains(results, ready)
-	for i, h := range results {
+	anyReady = slices.ContainsFunc(verdicts, func(v verdict) bool { return v.health == ready })
+	for i, v := range verdicts {
 		m := &p.members[i]
-		m.health, m.probed = h, true
-		if h == ready || !anyReady {
+		m.verdict, m.probed = v, true
+		if v.health == ready || !anyReady {
 			m.failures = 0
 		} else if m.failures++; m.failures >= evictAfter {
 			m.evict()
 		}
 	}
+	return anyReady
 }
 
 // candidates returns the members in the order in which a new connection tries them: the ready ones, starting with the
