@@ -83,7 +83,7 @@ type attempt struct {
 	worker     *worker
 	deliveries []*delivery
 	state      atomic.Int32
-	excused    atomic.Bool // its last Tx failed for a transient reason, which is not the message's fault
+	excused    atomic.Bool // its last Tx found the store full, which is not the message's fault
 }
 
 // The states of an attempt.
@@ -159,7 +159,7 @@ func (a *attempt) commitAll(ctx context.Context, ds []*delivery, fn func(tx *cli
 	fence := w.snapshot()
 	value := w.snapshot(ds...)
 	err := w.slot.update(ctx, value.encode(), fence.encode(), fn)
-	a.excused.Store(client.IsTransient(err) && ctx.Err() == nil)
+	a.excused.Store(errors.Is(err, client.ErrNoSpace))
 	if err == nil {
 		for _, d := range ds {
 			d.done()

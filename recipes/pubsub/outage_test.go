@@ -7,6 +7,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -239,6 +240,55 @@ func TestReadAheadIsLimitedInBytes(t *testing.T) {
 		require.LessOrEqual(t, len(b.Messages), 2, "a partition has 512 KiB")
 		break
 	}
+}
+
+// A pipeline whose next topic finds no space waits, and buries nothing.
+func TestFullStoreCostsNoAttempt(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	topic, err := pubsub.Open[int](ctx, servertest.One(t).Client(), "t", pubsub.Unlimited())
+	require.NoError(t, err)
+	_, err = topic.Publish(ctx, 1)
+	require.NoError(t, err)
+	var attempts []int
+	err = topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
+		if attempts = append(attempts, m.Attempt); len(attempts) == 2 {
+			cancel()
+		}
+		return m.Tx(ctx, func(*client.Tx) error { return client.ErrNoSpace })
+	}, pubsub.MaxAttempts(1))
+	require.ErrorIs(t, err, context.Canceled)
+	require.Equal(t, []int{1, 1}, attempts)
+}
+
+// Serve answers for a handler that exits, and returns although another ignores its context.
+func TestServeOutlivesItsHandlers(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t).Client()
+	s := pubsub.NewService[string, int](c, "s")
+	serving, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() {
+		ended <- s.Serve(serving, func(_ context.Context, req string) (int, error) {
+			if req == "exit" {
+				runtime.Goexit()
+			}
+			stop()
+			<-t.Context().Done()
+			return 0, nil
+		})
+	}()
+	for _, err := range c.Watch(t.Context(), "service/s:server/", client.Prefix(), client.FromRevision(1)) {
+		require.NoError(t, err)
+		break
+	}
+	_, err := pubsub.Request(t.Context(), s, "exit")
+	require.ErrorContains(t, err, "Goexit")
+	_, err = pubsub.Request(serving, s, "hang")
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, <-ended, context.Canceled)
 }
 
 func TestHandlerWithoutAServer(t *testing.T) {

@@ -347,3 +347,16 @@ func TestPassDue(t *testing.T) {
 		require.Less(t, apart, c.pause, "a process is not held up by its own last pass")
 	}
 }
+
+func TestPassOfAnotherProcessCounts(t *testing.T) {
+	const now = 1_000_000_000
+	due := func(r Retention, oldest, last time.Duration) bool {
+		h := history{At: now - last.Milliseconds(), Segments: []segment{{At: now - oldest.Milliseconds()}}}
+		return (&past{retention: r, history: h}).due(now, trimPause)
+	}
+	require.False(t, due(Retention{Age: day}, time.Second, time.Second))
+	require.False(t, due(Retention{Messages: 5}, time.Hour, time.Second))
+	require.True(t, due(Retention{Messages: 5}, time.Second, time.Second), "the topic turns over in a second")
+	require.True(t, due(Retention{Age: day}, time.Hour, trimPause))
+	require.True(t, due(Retention{Age: day}, time.Hour, -year), "a clock was ahead")
+}

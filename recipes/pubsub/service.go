@@ -111,6 +111,9 @@ func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err 
 	if err != nil {
 		s.addAnswered(answered...)
 		s.withdraw(ctx, call, reply)
+		if errors.Is(err, client.ErrTooLarge) {
+			err = fmt.Errorf("%d bytes; the limit is the server's --max-request-bytes, 1.5 MiB by default: %w", len(value), err)
+		}
 		return res, err
 	}
 	// The request's key ends with the session, and then no answer comes.

@@ -57,6 +57,18 @@ func passDue(r Retention, since time.Duration, messages, bytes int64) (apart tim
 	return pause - pause/10, since >= pause
 }
 
+// due reports whether the last pass of all processes is long enough ago. A topic
+// that turns over quickly for its size limit counts as one with a short maximum age,
+// since publishers that are short-lived or many cannot tell from their own counts.
+func (p *past) due(now int64, apart time.Duration) bool {
+	h := &p.history
+	if p.retention.sized() && len(h.Segments) > 0 {
+		span := time.Duration(abs(now-h.Segments[0].At)+1) * time.Millisecond
+		apart = min(apart, Retention{Age: span}.pause())
+	}
+	return abs(now-h.At) >= apart.Milliseconds()
+}
+
 // begin takes the turn if a pass is due. The caller must then call background.
 func (tr *trimmer) begin() (apart time.Duration, ok bool) {
 	since := time.Since(tr.opened) - time.Duration(tr.last.Load())
@@ -79,7 +91,7 @@ func (tr *trimmer) background(ctx context.Context, apart time.Duration) {
 	limited, cancel := context.WithTimeout(ctx, trimTimeout)
 	defer cancel()
 	p, err := tr.topic.readPast(limited)
-	if now := time.Now().UnixMilli(); err == nil && abs(now-p.history.At) >= apart.Milliseconds() {
+	if now := time.Now().UnixMilli(); err == nil && p.due(now, apart) {
 		tr.messages.Store(0)
 		tr.bytes.Store(0)
 		_, err = (&pass{past: p, store: tr.topic}).run(limited, now)
@@ -110,9 +122,10 @@ func (tr *trimmer) published(ctx context.Context, messages, bytes int) {
 	}
 }
 
-// wait returns when no pass is running or ctx ends.
+// wait returns when no pass is running or ctx ends, and after closeTimeout at the latest.
 func (tr *trimmer) wait(ctx context.Context) {
 	select {
+	case <-time.After(closeTimeout):
 	case tr.turn <- struct{}{}:
 		<-tr.turn
 	case <-ctx.Done():
