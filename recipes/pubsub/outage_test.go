@@ -113,30 +113,79 @@ func TestConsumersAndPublishersOutlastAChangedCluster(t *testing.T) {
 				all.expect(ctx, t, v)
 			}
 			publish("in the snapshot")
-			file, err := os.Create(filepath.Join(t.TempDir(), "snapshot"))
-			require.NoError(t, err)
-			_, err = c.Snapshot(ctx, file)
-			require.NoError(t, errors.Join(err, file.Close()))
+			replace := snapshot(ctx, t, cl, c)
 			for range 100 {
 				_, err := other.Put(ctx, "revision", nil)
 				require.NoError(t, err)
 			}
 			publish("after the snapshot")
-
-			cl.Kill(0)
-			cfg := cl.Config(0)
-			cfg.DataDir, cfg.InitialClusterToken = filepath.Join(t.TempDir(), "new"), "new"
-			if bump != 0 {
-				_, err = server.Restore(server.RestoreConfig{
-					Snapshot: file.Name(), Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster,
-					AdvertisePeerURLs: cfg.ListenPeerURLs, BumpRevision: bump,
-				})
-				require.NoError(t, err)
-			}
-			cl.Restart(0)
+			replace(bump)
 			publish("first")
 			publish("second")
 		})
+	}
+}
+
+// A publish that is under way while the cluster is replaced has an id from the old
+// one. It must not be stored where readers do not look.
+func TestPublishAcrossARestore(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	cl := servertest.One(t)
+	var wire clienttest.Wire
+	conf := wire.Config()
+	conf.Endpoints = cl.Endpoints()
+	c, err := client.New(conf)
+	require.NoError(t, err)
+	defer c.Close()
+	topic, err := pubsub.Open[string](ctx, c, "t", pubsub.Unlimited())
+	require.NoError(t, err)
+	restore := snapshot(ctx, t, cl, c)
+	for range 100 {
+		_, err := topic.Publish(ctx, "lost with the old cluster")
+		require.NoError(t, err)
+	}
+	sent, restored := make(chan struct{}), make(chan struct{})
+	hold := sync.OnceFunc(func() { close(sent); <-restored })
+	wire.Before(func(context.Context, *clienttest.Call) clienttest.Fate { hold(); return clienttest.Arrives })
+	var at pubsub.Offset
+	published := make(chan error)
+	go func() {
+		var err error
+		at, err = topic.Publish(ctx, "across")
+		published <- err
+	}()
+	<-sent
+	restore(-1)
+	close(restored)
+	require.NoError(t, <-published)
+	res, err := c.Get(ctx, "topic/t:log/", client.Prefix(), client.MinCreateRevision(at.Revision), client.KeysOnly())
+	require.NoError(t, err)
+	require.Len(t, res.KVs, 1)
+	id := res.KVs[0].Key[len("topic/t:log/00/"):]
+	require.Less(t, id, fmt.Sprintf("%016x", int64(at.Revision)), "the seed is below the create revision")
+}
+
+// snapshot saves a cluster of one. replace restores it with a revision bump, or
+// starts an empty cluster if that is zero.
+func snapshot(ctx context.Context, t *testing.T, cl *servertest.Cluster, c *client.Client) (replace func(bump int64)) {
+	file, err := os.Create(filepath.Join(t.TempDir(), "snapshot"))
+	require.NoError(t, err)
+	_, err = c.Snapshot(ctx, file)
+	require.NoError(t, errors.Join(err, file.Close()))
+	return func(bump int64) {
+		cl.Kill(0)
+		cfg := cl.Config(0)
+		cfg.DataDir, cfg.InitialClusterToken = filepath.Join(filepath.Dir(cfg.DataDir), "new"), "new"
+		if bump != 0 {
+			_, err = server.Restore(server.RestoreConfig{
+				Snapshot: file.Name(), Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster,
+				AdvertisePeerURLs: cfg.ListenPeerURLs, BumpRevision: bump,
+			})
+			require.NoError(t, err)
+		}
+		cl.Restart(0)
 	}
 }
 

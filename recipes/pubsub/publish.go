@@ -23,6 +23,8 @@ const (
 	reseedsMax = 16
 	// confirmPause is how long PublishTx relies on the revision that the client has seen.
 	confirmPause = time.Second
+	// witnessAge is how long the last record of a Topic object seeds the next ids.
+	witnessAge = 100 * time.Millisecond
 )
 
 // PublishOption is an option of Publish, PublishTx and Publisher.Publish.
@@ -210,7 +212,18 @@ type write struct {
 	records  []record
 	messages int
 	bytes    int
-	dedup    string // only with one message
+	dedup    string   // only with one message
+	witness  *witness // of its id's seed; may be nil
+}
+
+// witness is a record that was just committed. An id's seed must be a revision of the
+// cluster that takes the write: after a restore it may be ahead, and readers would not
+// find the record. A write proves its seed by the condition that the witness of that
+// revision exists, or else by a read at that revision, which costs the server more.
+type witness struct {
+	key      string
+	revision client.Revision
+	at       time.Time
 }
 
 // record is the part of a write that goes to one partition.
@@ -248,12 +261,17 @@ func newWrite(drafts []*draft, ms int64) *write {
 // record is deleted only below the floor, so that late repetitions can not bring it
 // back.
 func (t *topic) write(ctx context.Context, w *write) (Offset, error) {
-	for range reseedsMax {
+	for n := range reseedsMax {
 		f, err := t.current(ctx)
 		if err != nil {
 			return Offset{}, err
 		}
-		at, err := t.writeAs(ctx, w, t.mint.Next(t.client.Seen(), w.messages))
+		seed := t.client.Seen()
+		w.witness = nil
+		if last := t.witness.Load(); n == 0 && last != nil && time.Since(last.at) < witnessAge {
+			w.witness, seed = last, last.revision
+		}
+		at, err := t.writeAs(ctx, w, t.mint.Next(seed, w.messages))
 		if changed := errors.Is(err, ErrNoTopic) && t.client.Epoch() != f.epoch; !changed && !errors.Is(err, errReseed) {
 			return at, err
 		}
@@ -271,6 +289,7 @@ func (t *topic) writeAs(ctx context.Context, w *write, id sequence.ID) (Offset, 
 		res, err := t.send(ctx, w, id)
 		switch {
 		case err == nil && res.Succeeded:
+			t.witness.Store(&witness{key: t.firstKey(w, id), revision: res.Revision, at: time.Now()})
 			return Offset{Revision: res.Revision, Index: id.Count}, nil
 		case err == nil:
 			return t.refused(ctx, res, w, id, uncertain)
@@ -295,26 +314,29 @@ func (t *topic) writeAs(ctx context.Context, w *write, id sequence.ID) (Offset, 
 }
 
 // errReseed: the id was refused, and another may not be.
-var errReseed = errors.New("id is below the floor")
+var errReseed = errors.New("id was refused")
+
+// firstKey returns the key of a write's first record.
+func (t *topic) firstKey(w *write, id sequence.ID) string {
+	return sequence.Key(t.log.Lanes[w.records[0].partition], id, w.records[0].note)
+}
 
 // send commits a write under an id.
 func (t *topic) send(ctx context.Context, w *write, id sequence.ID) (*client.TxnResult, error) {
 	txn := t.client.Txn()
 	for i, r := range w.records {
-		compares, put := t.log.Append(t.keys.lane(r.partition), id, r.note, r.value)
+		compares, put := t.log.Append(t.log.Lanes[r.partition], id, r.note, r.value)
 		if i > 0 {
 			compares = compares[1:] // the floor is the same for all
 		}
 		txn.If(compares...).Then(put)
 	}
-	// The seed must be a revision of this cluster. After a restore it may be ahead,
-	// and readers would not find the record.
-	txn.Then(client.OpGet(t.keys.floor(), client.AtRevision(id.Seed), client.CountOnly()))
-	first := w.records[0]
-	txn.Else(
-		client.OpGet(t.keys.floor()),
-		client.OpGet(sequence.Key(t.keys.lane(first.partition), id, first.note), client.KeysOnly()),
-	)
+	if w.witness != nil {
+		txn.If(client.CreateRevision(w.witness.key).Equal(id.Seed))
+	} else {
+		txn.Then(client.OpGet(t.keys.floor(), client.AtRevision(id.Seed), client.CountOnly()))
+	}
+	txn.Else(client.OpGet(t.keys.floor()), client.OpGet(t.firstKey(w, id), client.KeysOnly()))
 	if w.dedup != "" {
 		lease, err := t.dedup.lease(ctx)
 		if err != nil {

@@ -44,8 +44,9 @@ type topic struct {
 	turn       atomic.Uint32             // of partitions, for messages without a key
 	feed       atomic.Pointer[feed]      // of the latest epoch in which the topic existed
 	retention  atomic.Pointer[Retention] // as last seen
-	confirmed  atomic.Int64              // see confirm
-	troubled   atomic.Int64              // see trouble
+	witness    atomic.Pointer[witness]
+	confirmed  atomic.Int64 // see confirm
+	troubled   atomic.Int64 // see trouble
 	space      *space.Guard
 	trimmer    *trimmer
 	dedup      *dedup
