@@ -21,8 +21,6 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
-
-	"github.com/latchkey-go/latchkey/internal/codec/codecgrpc"
 )
 
 const (
@@ -128,7 +126,7 @@ func dialOptions(cfg Config, addr address, dialer func(context.Context, string) 
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: unackedTimeout}),
 		grpc.WithInitialWindowSize(streamWindowBytes),
 		grpc.WithInitialConnWindowSize(connectionWindowBytes),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax), grpc.ForceCodecV2(codecgrpc.New())),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),
 		// No policy from outside may repeat a request: only the client knows which ones may be.
 		grpc.WithDisableRetry(),
 		grpc.WithDisableServiceConfig(),

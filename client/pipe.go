@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"runtime"
 	"sync"
@@ -12,23 +11,19 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/internal/codec"
 )
 
 const (
 	// pipeRequestBytesMax is the largest request that a pipe takes: one that is larger would hold up the others.
 	pipeRequestBytesMax = 64 << 10
-	// pipeBatchBytes bounds a message of several requests. It is the size of a frame of HTTP/2, so that the server need not
-	// put it together, and one that gRPC's pool has.
+	// pipeBatchBytes bounds a message of several requests: the size of a frame of HTTP/2.
 	pipeBatchBytes = 16 << 10
-	// pipeFramingBytes is more than stands around a request's body and token, and in front of a message.
-	pipeFramingBytes = 48
+	// pipeFramingBytes is more than the other fields of a request take.
+	pipeFramingBytes = 32
 	// pipeQueueBytes is what may wait to be sent before requests become unary RPCs instead.
 	pipeQueueBytes = 4 << 20
 	// pipeDirectBytes is what the server may not be known to have read for a caller to send by itself. gRPC keeps 64 KiB
@@ -72,7 +67,8 @@ type pipe struct {
 
 // pipeBatch is a message of requests.
 type pipeBatch struct {
-	message []byte
+	message *latchkeyv1.Requests
+	bytes   int    // at most
 	lastID  uint64 // of its last request
 }
 
@@ -95,17 +91,20 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 	if ctx.Err() != nil {
 		return true, false, status.FromContextError(ctx.Err()).Err()
 	}
-	size := codec.Size(r.body)
-	if size > pipeRequestBytesMax {
+	if proto.Size(r.body) > pipeRequestBytesMax {
 		return false, false, nil
+	}
+	body, err := proto.MarshalOptions{UseCachedSize: true}.Marshal(r.body)
+	if err != nil {
+		return true, false, status.Errorf(codes.Internal, "encode the request: %v", err)
 	}
 	call, _ := p.spare.Get().(*pipeCall)
 	if call == nil {
 		call = &pipeCall{done: make(chan bool, 2)}
 	}
-	id, direct, err := p.enqueue(call, r, number, size)
+	id, direct := p.enqueue(call, &latchkeyv1.Request{Method: number, Body: body, Token: r.token, RequireLeader: r.leader}, r.limit)
 	if id == 0 {
-		return err != nil, false, err
+		return false, false, nil
 	}
 	if direct {
 		p.send(true)
@@ -119,7 +118,7 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 	}
 	taken, sent, err = !call.declined, call.sent, call.err
 	if err == nil {
-		err = codec.Unmarshal(call.body, resp)
+		err = proto.Unmarshal(call.body, resp)
 		if err != nil {
 			err = status.Errorf(codes.Internal, "decode the answer: %v", err)
 		}
@@ -189,54 +188,43 @@ func (p *pipe) ring() {
 
 // enqueue puts a request into the queue, and sees to it that it is sent; by the caller, if direct is set. The id is 0 if
 // the pipe does not take it.
-func (p *pipe) enqueue(call *pipeCall, r request, number latchkeyv1.Method, size int) (id uint64, direct bool, err error) {
+func (p *pipe) enqueue(call *pipeCall, r *latchkeyv1.Request, limit time.Duration) (id uint64, direct bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil || p.closing || len(p.calls) >= p.max || p.queued > pipeQueueBytes {
-		return 0, false, nil
+		return 0, false
 	}
-	batch := p.batch(size + len(r.token))
-	before := len(batch.message)
-	if batch.message, err = appendPipeRequest(batch.message, p.lastID+1, r, number, size); err != nil {
-		batch.message = batch.message[:before]
-		return 0, false, status.Errorf(codes.Internal, "encode the request: %v", err)
-	}
-	added := len(batch.message) - before
+	size := len(r.Body) + len(r.Token) + pipeFramingBytes
 	if !p.sending {
-		direct = len(p.calls) < pipeDirectCalls && p.unread()+added <= pipeDirectBytes
+		direct = len(p.calls) < pipeDirectCalls && p.unread()+size <= pipeDirectBytes
 		if !direct && !p.sendLater() { // the client is closing: what it still has to say is an RPC of its own
-			batch.message = batch.message[:before]
-			return 0, false, nil
+			return 0, false
 		}
 		p.sending = true
 	}
 	p.lastID++
-	batch.lastID = p.lastID
-	p.count(added)
+	r.Id = p.lastID
+	m := p.message(size)
+	m.Requests = append(m.Requests, r)
 	call.end = p.total
-	p.calls[p.lastID] = call
-	p.remind(call, r.limit)
-	return p.lastID, direct, nil
-}
-
-// count notes that so many bytes were added to the queue. mu is held.
-func (p *pipe) count(bytes int) {
-	p.queued += bytes
-	p.total += uint64(bytes)
+	p.calls[r.Id] = call
+	p.remind(call, limit)
+	return r.Id, direct
 }
 
 // unread returns how many bytes the server is not known to have read. mu is held.
 func (p *pipe) unread() int { return int(p.total - p.read) }
 
-// batch returns the message that takes the next request, of so many bytes.
-func (p *pipe) batch(size int) *pipeBatch {
-	n := len(p.queue)
-	if n == 0 || len(p.queue[n-1].message)+size+pipeFramingBytes > pipeBatchBytes {
-		room := *mem.DefaultBufferPool().Get(pipeBatchBytes)
-		p.queue = append(p.queue, pipeBatch{room[:0], p.lastID})
-		n++
+// message returns the queued message that takes size more bytes, and counts them. mu is held.
+func (p *pipe) message(size int) *latchkeyv1.Requests {
+	if n := len(p.queue); n == 0 || p.queue[n-1].bytes+size > pipeBatchBytes {
+		p.queue = append(p.queue, pipeBatch{message: new(latchkeyv1.Requests)})
 	}
-	return &p.queue[n-1]
+	b := &p.queue[len(p.queue)-1]
+	b.bytes, b.lastID = b.bytes+size, p.lastID
+	p.queued += size
+	p.total += uint64(size)
+	return b.message
 }
 
 // sendLater has a goroutine send what is queued, unless the client is closing: it reports that. mu is held, and sending
@@ -266,7 +254,7 @@ func (p *pipe) send(direct bool) {
 		}
 		b := p.queue[0]
 		p.queue = p.queue[:copy(p.queue, p.queue[1:])]
-		p.queued -= len(b.message)
+		p.queued -= b.bytes
 		p.sentID = b.lastID
 		p.mu.Unlock()
 		if p.stream.SendMsg(b.message) != nil {
@@ -285,11 +273,8 @@ func (p *pipe) withdraw(id uint64) bool {
 	}
 	delete(p.calls, id)
 	if p.err == nil && !p.closing {
-		batch := p.batch(0)
-		before := len(batch.message)
-		batch.message = protowire.AppendTag(batch.message, 2, protowire.VarintType)
-		batch.message = protowire.AppendVarint(batch.message, id)
-		p.count(len(batch.message) - before)
+		m := p.message(pipeFramingBytes)
+		m.Cancelled = append(m.Cancelled, id)
 		p.sending = p.sending || p.sendLater()
 	}
 	return true
@@ -298,80 +283,49 @@ func (p *pipe) withdraw(id uint64) bool {
 // receive takes answers until the stream ends, and returns why.
 func (p *pipe) receive() error {
 	for {
-		var message []byte
+		var message latchkeyv1.Responses
 		if err := p.stream.RecvMsg(&message); err != nil {
 			return err
 		}
 		p.ep.heard(p.core.clock.now())
-		if err := p.received(message); err != nil {
-			return status.Error(codes.Internal, err.Error())
-		}
+		p.received(&message)
 	}
 }
 
 // received tells the callers what the server has answered.
-func (p *pipe) received(message []byte) error {
+func (p *pipe) received(message *latchkeyv1.Responses) {
 	defer p.wake() // when mu is free again, which the callers want for their next requests
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	first := p.max == 0
-	if first {
-		p.max = 1 // the server says more
+	p.max = cmp.Or(int(message.RequestsMax), p.max, 1)
+	for _, r := range message.Responses {
+		p.answered(r)
 	}
-	err := latchkeyv1.Fields(message, func(number protowire.Number, v uint64, b []byte) error {
-		switch {
-		case number == 1 && b != nil:
-			return p.answered(b)
-		case number == 2 && b == nil:
-			p.max = int(v)
-		case number == 3 && b == nil && v != 0 && !p.closing:
-			p.closing = true
-			p.sending = p.sending || p.sendLater()
-		}
-		return nil
-	})
+	if message.Closing && !p.closing {
+		p.closing = true
+		p.sending = p.sending || p.sendLater()
+	}
 	switch {
 	case p.closing:
 		p.ep.pipe.CompareAndSwap(p, nil)
-	case first && err == nil:
+	case first:
 		p.ep.pipe.Store(p)
 	}
-	return err
 }
 
 // answered takes one answer. mu is held.
-func (p *pipe) answered(b []byte) error {
-	var id, code uint64
-	var body, text []byte
-	unserved := false
-	err := latchkeyv1.Fields(b, func(number protowire.Number, v uint64, b []byte) error {
-		switch {
-		case number == 1 && b == nil:
-			id = v
-		case number == 2 && b != nil:
-			body = b
-		case number == 3 && b == nil:
-			code = v
-		case number == 4 && b != nil:
-			text = b
-		case number == 5 && b == nil:
-			unserved = v != 0
-		}
-		return nil
-	})
-	call := p.calls[id]
-	if err != nil || call == nil { // nil: its caller has given it up
-		return err
+func (p *pipe) answered(r *latchkeyv1.Response) {
+	call := p.calls[r.Id]
+	if call == nil { // its caller has given it up
+		return
 	}
-	delete(p.calls, id)
+	delete(p.calls, r.Id)
 	p.read = max(p.read, call.end)
-	call.body, call.sent = body, !unserved
-	call.declined = unserved && codes.Code(code) == codes.Unimplemented
-	if code != 0 {
-		call.err = status.Error(codes.Code(code), string(text))
-	}
+	call.body, call.sent = r.Body, !r.Unserved
+	call.declined = r.Unserved && codes.Code(r.Code) == codes.Unimplemented
+	call.err = status.Error(codes.Code(r.Code), r.Message) // nil for OK
 	p.woken = append(p.woken, call)
-	return nil
 }
 
 func (p *pipe) wake() {
@@ -402,54 +356,4 @@ func (p *pipe) fail(err error) {
 	if p.bell != nil {
 		p.bell.Stop()
 	}
-}
-
-// appendPipeRequest appends a request to a message. size is that of its body.
-func appendPipeRequest(b []byte, id uint64, r request, number latchkeyv1.Method, size int) ([]byte, error) {
-	whole := 1 + protowire.SizeVarint(id) + 1 + protowire.SizeVarint(uint64(number)) + 1 + protowire.SizeBytes(size)
-	if r.token != "" {
-		whole += 1 + protowire.SizeBytes(len(r.token))
-	}
-	if r.leader {
-		whole += 2
-	}
-	b = protowire.AppendTag(b, 1, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(whole))
-	b = protowire.AppendTag(b, 1, protowire.VarintType)
-	b = protowire.AppendVarint(b, id)
-	b = protowire.AppendTag(b, 2, protowire.VarintType)
-	b = protowire.AppendVarint(b, uint64(number))
-	if r.token != "" {
-		b = protowire.AppendTag(b, 4, protowire.BytesType)
-		b = protowire.AppendString(b, r.token)
-	}
-	if r.leader {
-		b = protowire.AppendTag(b, 5, protowire.VarintType)
-		b = protowire.AppendVarint(b, 1)
-	}
-	b = protowire.AppendTag(b, 3, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(size))
-	return codec.AppendSized(b, r.body, size)
-}
-
-// pipeCodec has messages sent and received as the bytes that they are.
-type pipeCodec struct{}
-
-func (pipeCodec) Name() string { return "proto" }
-
-func (pipeCodec) Marshal(v any) (mem.BufferSlice, error) {
-	b, ok := v.([]byte)
-	if !ok {
-		return nil, fmt.Errorf("a pipe sends bytes, not %T", v)
-	}
-	return mem.BufferSlice{mem.NewBuffer(&b, mem.DefaultBufferPool())}, nil
-}
-
-func (pipeCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	b, ok := v.(*[]byte)
-	if !ok {
-		return fmt.Errorf("a pipe receives bytes, not %T", v)
-	}
-	*b = data.Materialize()
-	return nil
 }

@@ -269,7 +269,7 @@ type stuckStream struct {
 
 func (s stuckStream) SendMsg(m any) error {
 	if s.room.Load() > 0 {
-		s.room.Add(-int64(len(m.([]byte))))
+		s.room.Add(-int64(proto.Size(m.(proto.Message))))
 		return nil
 	}
 	<-s.released
@@ -555,38 +555,5 @@ func TestPipeWhileClosing(t *testing.T) {
 		fake.store.mu.Lock()
 		defer fake.store.mu.Unlock()
 		require.Empty(t, fake.store.leases)
-	})
-}
-
-// FuzzPipeResponses: the client understands answers as the generated code does.
-func FuzzPipeResponses(f *testing.F) {
-	f.Add([]byte{})
-	f.Add([]byte{0x0a, 0x06, 0x08, 0x01, 0x12, 0x00, 0x28, 0x01, 0x10, 0x05, 0x18, 0x01})
-	f.Fuzz(func(t *testing.T, data []byte) {
-		p := &pipe{core: new(core), ep: new(endpoint), calls: make(map[uint64]*pipeCall), sending: true}
-		var want latchkeyv1.Responses
-		wantErr := proto.Unmarshal(data, &want)
-		for _, r := range want.GetResponses() {
-			p.calls[r.GetId()] = &pipeCall{done: make(chan bool, 2)}
-		}
-		calls := make(map[uint64]*pipeCall)
-		for id, call := range p.calls {
-			calls[id] = call
-		}
-		err := p.received(data)
-		if wantErr != nil {
-			return // it may be laxer, as text need not be valid
-		}
-		require.NoError(t, err)
-		require.Equal(t, want.GetClosing(), p.closing)
-		seen := make(map[uint64]bool)
-		for _, r := range want.GetResponses() {
-			if seen[r.GetId()] {
-				continue
-			}
-			seen[r.GetId()] = true
-			require.Equal(t, !r.GetUnserved(), calls[r.GetId()].sent)
-			require.Equal(t, string(r.GetBody()), string(calls[r.GetId()].body))
-		}
 	})
 }

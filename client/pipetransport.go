@@ -67,7 +67,7 @@ func (co *core) servePipe(ctx context.Context, ep *endpoint, conn *grpc.ClientCo
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := conn.NewStream(ctx, &latchkeyv1.Pipe_ServiceDesc.Streams[0], latchkeyv1.Pipe_Carry_FullMethodName,
-		grpc.WaitForReady(true), grpc.ForceCodecV2(pipeCodec{}))
+		grpc.WaitForReady(true))
 	if err != nil {
 		return err
 	}

@@ -135,9 +135,7 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 	if a.sweeping || a.failed || !a.inbox.empty() {
 		return false
 	}
-	d := newDecoder()
-	defer d.done()
-	commands, err := d.decode(w)
+	commands, err := decodeEntries(w)
 	if err == nil {
 		if !a.store.mu.TryLock() {
 			return false
@@ -274,9 +272,7 @@ func (a *applier) apply(w *replica.Apply) error {
 }
 
 func (a *applier) applyPart(w *replica.Apply) error {
-	d := newDecoder()
-	defer d.done()
-	commands, err := d.decode(w)
+	commands, err := decodeEntries(w)
 	if err != nil {
 		return err
 	}
@@ -336,7 +332,7 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	for _, ans := range answers {
 		ans.to.finish(ans.response, ans.err, later)
 	}
-	if clear(answers); cap(answers) <= commandsKept {
+	if clear(answers); cap(answers) <= answersKept {
 		a.answers = answers
 	}
 	return nil
@@ -393,3 +389,6 @@ func (a *applier) swept(revision int64) (<-chan struct{}, error) {
 	a.waits = append(a.waits, w)
 	return w.done, nil
 }
+
+// answersKept is for how many answers the working space of one batch is kept for the next.
+const answersKept = 4096

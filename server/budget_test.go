@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 )
 
@@ -72,6 +74,7 @@ func TestResponseBudget(t *testing.T) {
 			require.NotNil(t, view.Get("written"))
 		}
 	})
+	t.Run("a client that leaves without reading returns its share", func(t *testing.T) { leaveUnread(ctx, t, m, kv, all) })
 	t.Run("nothing is leaked", func(t *testing.T) {
 		deleted, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, PrevKv: true})
 		require.NoError(t, err)
@@ -99,4 +102,21 @@ func readInTurns(t *testing.T, ctx context.Context, m *Server, kv pb.KVClient, a
 		})
 	}
 	wg.Wait()
+}
+
+// leaveUnread has a response stuck behind flow control when its connection breaks.
+func leaveUnread(ctx context.Context, t *testing.T, m *Server, kv pb.KVClient, all *pb.RangeRequest) {
+	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStaticStreamWindowSize(64<<10))
+	require.NoError(t, err)
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, pb.KV_Range_FullMethodName)
+	require.NoError(t, err)
+	require.NoError(t, stream.SendMsg(all))
+	_, err = stream.Header() // the response is encoded by now
+	require.NoError(t, err)
+	held, _ := m.front.responses.Stats()
+	require.Greater(t, held, int64(4<<20))
+	require.NoError(t, conn.Close())
+	_, err = kv.Range(ctx, all) // waits for that memory
+	require.NoError(t, err)
 }

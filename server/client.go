@@ -35,7 +35,7 @@ func (s *Server) Client() *client.Client {
 	}
 	if len(conf.Endpoints) == 0 { // the member can not tell which certificate its own listener wants
 		conf.Endpoints = []string{"in-process"}
-		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.front.clients.Pipe(), nil }
+		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.front.clients.Dial(), nil }
 	}
 	// Whoever has the Server in his hands has its data as well, so these calls are root's.
 	conf.Token = func(context.Context) (string, error) { return s.front.tokens.Local(), nil }

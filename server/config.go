@@ -90,6 +90,9 @@ type Config struct {
 	Membership Membership
 	Checks     Checks
 
+	// Extensions add a program's own services, interceptors and HTTP handlers.
+	Extensions Extensions
+
 	// Logger takes the member's log. Default: nothing is logged.
 	Logger *slog.Logger
 

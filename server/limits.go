@@ -1,23 +1,27 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/latchkey-go/latchkey/server/internal/gate"
+	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
 // Defaults of Limits, where they are not those of the packages that keep them.
 const (
-	defaultStreamsPerConnection = 1024
+	defaultStreamsPerConnection = math.MaxInt32
 	defaultWatchesPerStream     = 250_000
 	defaultWatches              = 1_000_000
 	defaultLeases               = 1_000_000
+	defaultKeepAliveInterval    = 2 * time.Hour
+	defaultKeepAliveTimeout     = 20 * time.Second
 	defaultKeepAliveMinTime     = time.Second
 	// reservedFiles is how many of the files that the process may open are not
 	// for connections of clients: log, checkpoint, members, sockets to listen.
@@ -32,7 +36,7 @@ func (l Limits) withDefaults() Limits {
 		field *int
 		value int
 	}{
-		{&l.Connections, gate.DefaultConnections}, {&l.ConnectionsPerHost, gate.DefaultPerHost},
+		{&l.Connections, listener.DefaultConnections}, {&l.ConnectionsPerHost, listener.DefaultPerHost},
 		{&l.StreamsPerConnection, defaultStreamsPerConnection},
 		{&l.WatchesPerStream, defaultWatchesPerStream}, {&l.Watches, defaultWatches},
 		{&l.Leases, defaultLeases},
@@ -45,8 +49,10 @@ func (l Limits) withDefaults() Limits {
 		l.ResponseBytes = rpc.DefaultResponseBytes
 	}
 	if l.HandshakeTimeout == 0 {
-		l.HandshakeTimeout = gate.DefaultHandshakeTimeout
+		l.HandshakeTimeout = listener.DefaultHandshakeTimeout
 	}
+	l.KeepAliveInterval = cmp.Or(max(0, l.KeepAliveInterval), defaultKeepAliveInterval)
+	l.KeepAliveTimeout = cmp.Or(max(0, l.KeepAliveTimeout), defaultKeepAliveTimeout)
 	if l.KeepAliveMinTime == 0 {
 		l.KeepAliveMinTime = defaultKeepAliveMinTime
 	}
@@ -79,24 +85,24 @@ func (l Limits) check() error {
 // newGate makes the bounds of the clients' connections. The process may have
 // fewer files than that: a member that runs out of them can not even write its
 // log.
-func (s *Server) newGate() *gate.Gate {
+func (s *Server) newGate() *listener.Gate {
 	l := s.cfg.Limits
 	connections := l.Connections
 	var files unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil && files.Cur < uint64(connections)+reservedFiles {
 		connections = max(int(files.Cur)-reservedFiles, 1)
 		level := slog.LevelWarn
-		if l.Connections == gate.DefaultConnections { // nobody asked for so many
+		if l.Connections == listener.DefaultConnections { // nobody asked for so many
 			level = slog.LevelDebug
 		}
 		s.log.Log(context.Background(), level, "fewer connections of clients are accepted than configured: raise the limit of open files (ulimit -n)",
 			"configured", l.Connections, "accepted", connections, "open files", files.Cur)
 	}
-	return gate.New(gate.Bounds{
+	return listener.New(listener.Bounds{
 		Connections: connections, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,
 	}, s.log)
 }
 
-func (s *Server) newMonitorsGate() *gate.Gate {
-	return gate.New(gate.Bounds{Connections: monitorsMax, HandshakeTimeout: s.cfg.Limits.HandshakeTimeout}, s.log)
+func (s *Server) newMonitorsGate() *listener.Gate {
+	return listener.New(listener.Bounds{Connections: monitorsMax, HandshakeTimeout: s.cfg.Limits.HandshakeTimeout}, s.log)
 }

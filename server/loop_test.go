@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -16,8 +15,8 @@ import (
 // patientCall is a call whose client is there.
 type patientCall struct{}
 
-func (patientCall) Done(proto.Message, error, *front.Batch) {}
-func (patientCall) Gone() bool                              { return false }
+func (patientCall) Done(proto.Message, error) {}
+func (patientCall) Gone() bool                { return false }
 
 // follower is one of three members.
 func follower(t *testing.T) *replica.Replica {

@@ -221,14 +221,14 @@ func (s *Server) collectSafety(e web.Emitter) {
 }
 
 func (s *Server) collectClients(e web.Emitter) {
-	c := s.front.clients.Stats()
+	c := s.front.clients.Traffic()
 	held, refused := s.front.responses.Stats()
 	e.Gauge("latchkey_response_memory_bytes", "Memory that large responses hold until they are sent.", float64(held))
 	e.Counter("latchkey_responses_refused_total", "Responses that did not fit the response memory.", float64(refused))
 	e.Counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.", float64(c.BytesReceived))
 	e.Counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.", float64(c.BytesSent))
 	e.Gauge("latchkey_client_connections", "Connections of clients.", float64(c.Connections))
-	for _, m := range c.Methods {
+	for _, m := range s.front.registry.Stats() {
 		labels := []string{"grpc_type", m.Type, "grpc_service", m.Service, "grpc_method", m.Method}
 		e.Counter("grpc_server_started_total", "Calls that began.", float64(m.Started), labels...)
 		e.Counter("grpc_server_msg_received_total", "Messages received.", float64(m.Received), labels...)

@@ -129,6 +129,9 @@ func (b backend) View() *state.View {
 	return b.store.view()
 }
 
+// Flush implements rpc.Async.
+func (b backend) Flush() { b.loop.helpIfDue() }
+
 // TryView implements rpc.Async.
 func (b backend) TryView() (*state.View, bool) {
 	view, ok := b.store.tryView()

@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -139,8 +138,8 @@ func (s *Server) fullAlarm() state.Command {
 // was refused finds the alarm when he asks.
 type refusal struct{ rpc.Completion }
 
-func (r refusal) Done(_ proto.Message, _ error, b *front.Batch) {
-	r.Completion.Done(nil, rpc.ErrNoSpace, b)
+func (r refusal) Done(_ proto.Message, _ error) {
+	r.Completion.Done(nil, rpc.ErrNoSpace)
 }
 
 // relieve ends, on the leader, the alarms about space that members raised once

@@ -13,12 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/audit"
-	"github.com/latchkey-go/latchkey/server/internal/auth"
-	"github.com/latchkey-go/latchkey/server/internal/front"
+	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -50,20 +47,6 @@ type Server struct {
 
 	gauges
 	life
-}
-
-// fronts is where clients' calls come in.
-type fronts struct {
-	clients   *front.Server
-	watches   *rpc.Watch
-	lease     *rpc.Lease
-	guard     *rpc.Guard
-	responses *rpc.Budget
-	tokens    *auth.Tokens
-	audit     *audit.Log    // nil for none
-	http      *front.Server // plain HTTP on addresses of its own
-	metrics   *front.Server // metrics and health
-	site      *lateHandler  // what is served over plain HTTP
 }
 
 // gauges are what others may know of the member without asking the loop.
@@ -146,6 +129,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	if err := s.assemble(rec); err != nil {
 		s.listeners.close()
+		if s.hub != nil {
+			s.hub.Close()
+		}
 		return nil, errors.Join(err, s.front.closeAudit(), rec.close(), s.lock.Close())
 	}
 	s.run()
@@ -246,10 +232,7 @@ func (s *Server) assemble(rec recovered) error {
 	s.publishInitial(rec.machine)
 	s.unverified.Store(rec.isFirstStart())
 	s.logSettings(rec.machine)
-	if err := s.registerServices(); err != nil {
-		return err
-	}
-	return s.openSite()
+	return s.openFronts()
 }
 
 // ticksPerHeartbeat makes raft's clock finer than a heartbeat: followers draw
@@ -330,12 +313,12 @@ func (s *Server) run() {
 	go s.janitor()
 }
 
-func (s *Server) serve(f *front.Server, l net.Listener) {
+func (s *Server) serve(f *listener.Server, l net.Listener) {
 	if !s.awaitInitialCheck() {
 		_ = l.Close()
 		return
 	}
-	if err := f.Serve(l); !errors.Is(err, front.ErrStopped) {
+	if err := f.Serve(l); err != nil {
 		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
 	}
 }

@@ -66,10 +66,11 @@ type Limits struct {
 	// ConnectionsPerHost those from one address that is not loopback.
 	// Defaults 20,000 and 2,000.
 	Connections, ConnectionsPerHost int
-	// StreamsPerConnection bounds a connection's concurrent calls. Default 1,024.
+	// StreamsPerConnection bounds a connection's concurrent calls. Default: no
+	// limit, as in etcd. A pipe carries at most 1,024 at once.
 	StreamsPerConnection int
 	// WatchesPerStream and Watches bound the watchers of a stream, and of the
-	// member. Defaults 10,000 and 1,000,000.
+	// member. Defaults 250,000 and 1,000,000.
 	WatchesPerStream, Watches int
 	// Leases bounds the leases of the cluster, as this member sees it; one that is
 	// granted beyond is refused. Default 1,000,000.
@@ -83,6 +84,9 @@ type Limits struct {
 	HandshakeTimeout time.Duration
 	// KeepAliveMinTime is the least time between a client's pings. Default 1s.
 	KeepAliveMinTime time.Duration
+	// KeepAliveInterval is the silence after which a gRPC client is pinged, and
+	// KeepAliveTimeout how long it then has to respond. Defaults 2h and 20s.
+	KeepAliveInterval, KeepAliveTimeout time.Duration
 }
 
 // Audit configures the audit log: who has asked for what, and with what outcome.

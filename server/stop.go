@@ -73,8 +73,6 @@ func (s *Server) janitor() {
 	s.inProcess.close()
 	s.front.stop()
 	s.peers.Close()
-	s.front.watches.Wait()
-	s.front.lease.Wait()
 	s.leadership.close()
 	s.hub.Close()
 	s.loop.close()

@@ -28,7 +28,7 @@ func (s *Server) survive(rec *recovered) error {
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", raw.GetIndex(), err)
 		}
-		commands, err := new(decoder).decode(&replica.Apply{Entries: []replica.Entry{e}})
+		commands, err := decodeEntries(&replica.Apply{Entries: []replica.Entry{e}})
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-go/latchkey/server/internal/gate"
+	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
@@ -19,8 +19,8 @@ import (
 // safety is how the member's connections are secured and bounded.
 type safety struct {
 	clients, members *secure.Policy // nil: there is no certificate
-	gate             *gate.Gate     // of clients
-	monitors         *gate.Gate     // of those who only measure: a crowd of clients does not keep them out
+	gate             *listener.Gate // of clients
+	monitors         *listener.Gate // of those who only measure: a crowd of clients does not keep them out
 }
 
 // Beginnings of the names of settings, for errors.
@@ -192,19 +192,19 @@ func shared(a, b string) bool {
 
 // guard puts TLS and the bounds of connections over listeners for clients that
 // were opened for the distinct ones of urls. It takes them over.
-func (s *Server) guard(g *gate.Gate, open []net.Listener, urls []string) {
+func (s *Server) guard(g *listener.Gate, open []net.Listener, urls []string) {
 	each := distinct(urls)
 	for i, l := range open {
 		u := each[min(i, len(each)-1)]
 		switch {
 		case s.safety.clients == nil:
-			open[i] = g.Listen(l, gate.Plain, nil)
+			open[i] = g.Listen(l, listener.Plain, nil)
 		case slices.ContainsFunc(urls, func(v string) bool { return shared(u, v) }):
-			open[i] = g.Listen(l, gate.Both, s.safety.clients.Server())
+			open[i] = g.Listen(l, listener.Both, s.safety.clients.Server())
 		case isSecure(u):
-			open[i] = g.Listen(l, gate.Secure, s.safety.clients.Server())
+			open[i] = g.Listen(l, listener.Secure, s.safety.clients.Server())
 		default:
-			open[i] = g.Listen(l, gate.Plain, nil)
+			open[i] = g.Listen(l, listener.Plain, nil)
 		}
 	}
 }

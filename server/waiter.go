@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -44,21 +43,16 @@ func (o *outcome) finish(response proto.Message, err error, later *completions) 
 	o.done <- struct{}{}
 }
 
-// completions are outcomes that are to be told once no lock is held: the answers
-// are encoded then, and written together, one write a connection.
-type completions struct {
-	list  []*outcome
-	batch front.Batch
-}
+// completions are outcomes that are to be told once no lock is held.
+type completions struct{ list []*outcome }
 
 // tell answers all who are listed.
 func (c *completions) tell() {
 	for i, o := range c.list {
 		c.list[i] = nil
-		o.to.Done(o.response, o.err, &c.batch)
+		o.to.Done(o.response, o.err)
 	}
 	c.list = c.list[:0]
-	c.batch.Flush()
 }
 
 // done tells all who are listed and puts c back. Its receiver may be nil.

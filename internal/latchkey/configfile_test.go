@@ -151,9 +151,9 @@ func TestConfigFileThatEtcdTakes(t *testing.T) {
 		{"discovery: http://127.0.0.1:1/token", config{}, "discovery has no effect: etcd has dropped discovery by its v2 API"},
 		{"discovery-fallback: proxy", config{}, "discovery-fallback proxy has no effect"},
 		{"grpc-keepalive-min-time: 0", config{}, `grpc-keepalive-min-time "0ns" has no effect: the default, 1s, applies`},
-		{"max-concurrent-streams: 0", config{}, "the default, 1024, applies"},
+		{"max-concurrent-streams: 0", config{}, "the default, 4294967295, applies"},
 		{"bcrypt-cost: 99", config{}, "the default, 10, applies"},
-		{"grpc-keepalive-interval: -1", config{}, "grpc-keepalive-interval has no effect"},
+		{"grpc-keepalive-interval: -1", config{}, `grpc-keepalive-interval "-1ns" has no effect: the default, 2h, applies`},
 		{
 			"auto-compaction-mode: revision\nauto-compaction-retention: 5m", config{AutoCompactionMode: "revision", AutoCompactionRetention: "0"},
 			"auto-compaction-retention 5m has no effect",

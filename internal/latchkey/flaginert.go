@@ -37,8 +37,6 @@ var inertFlags = []flagGroup{
 		{"pre-vote", "", "true", "a pre-vote always comes first", nil},
 		{"raft-read-timeout", "DURATION", "", "connections between members have their own deadlines", nil},
 		{"raft-write-timeout", "DURATION", "", "connections between members have their own deadlines", nil},
-		{"grpc-keepalive-interval", "DURATION", "", "TCP's own keep-alive finds dead connections", nil},
-		{"grpc-keepalive-timeout", "DURATION", "", "TCP's own keep-alive finds dead connections", nil},
 		{"socket-reuse-address", "", "true", "the option is always set", nil},
 		{"socket-reuse-port", "", "false", "an address has one listener", nil},
 		{"unsafe-no-fsync", "", "false", "the log is always synced before a write is acknowledged", nil},

@@ -48,7 +48,7 @@ const (
 	cobra      = "github.com/spf13/cobra"
 	pflag      = "github.com/spf13/pflag"
 	sys        = "golang.org/x/sys"
-	xnet       = "golang.org/x/net/http2/hpack"
+	xnet       = "golang.org/x/net/http2"
 	gateway    = "github.com/grpc-ecosystem/grpc-gateway/v2"
 	prometheus = "github.com/prometheus/client_golang/prometheus"
 	checker    = "github.com/anishathalye/porcupine"
@@ -69,12 +69,8 @@ var Rules = map[string]Rule{
 	"api/latchkey/v1":     {External: []string{protobuf, grpc}},
 	"api/generate":        {External: []string{etcdAPI, protobuf}},
 
-	// The wire format of the messages that both sides send most.
-	"internal/codec":           {Pure: true, External: []string{etcdAPI, protobuf}},
-	"internal/codec/codecgrpc": {Own: []string{"internal/codec"}, External: []string{protobuf, grpc}},
-
 	// The core: data structures and decisions, nothing that waits.
-	"server/internal/state":   {Pure: true, Own: []string{"internal/codec"}, External: []string{etcdAPI, protobuf, btree}},
+	"server/internal/state":   {Pure: true, External: []string{etcdAPI, protobuf, btree}},
 	"server/internal/replica": {Pure: true, External: []string{raft, protobuf}},
 
 	// The disk, bottom up.
@@ -83,18 +79,16 @@ var Rules = map[string]Rule{
 	"server/internal/checkpoint": {Own: []string{"server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
 
 	// The rest of the server.
-	"server/internal/etcddir": {External: []string{etcdAPI, raft, protobuf}},
-	"server/internal/socket":  {},
-	"server/internal/peer":    {Own: []string{"server/internal/socket"}, External: []string{raft, protobuf, sys}},
-	"server/internal/lease":   {External: []string{btree}},
-	"server/internal/watch":   {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
-	"server/internal/secure":  {},
-	"server/internal/gate":    {Own: []string{"server/internal/socket"}},
-	"server/internal/front":   {Own: []string{"api/latchkey/v1", "server/internal/socket"}, External: []string{protobuf, grpc, xnet}},
-	"server/internal/auth":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
-	"server/internal/audit":   {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
+	"server/internal/etcddir":  {External: []string{etcdAPI, raft, protobuf}},
+	"server/internal/peer":     {External: []string{raft, protobuf, sys}},
+	"server/internal/lease":    {External: []string{btree}},
+	"server/internal/watch":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
+	"server/internal/secure":   {},
+	"server/internal/listener": {External: []string{grpc, xnet}},
+	"server/internal/auth":     {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
+	"server/internal/audit":    {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
 	"server/internal/rpc": {
-		Own:      []string{"api/latchkey/v1", "internal/codec", "internal/codec/codecgrpc", "server/internal/auth", "server/internal/front", "server/internal/state", "server/internal/watch"},
+		Own:      []string{"api/latchkey/v1", "server/internal/auth", "server/internal/state", "server/internal/watch"},
 		External: []string{etcdAPI, protobuf, grpc, genproto},
 	},
 	"server/internal/web": {
@@ -108,7 +102,7 @@ var Rules = map[string]Rule{
 	"server": {
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
-			"server/internal/contention", "server/internal/disk", "server/internal/etcddir", "server/internal/front", "server/internal/gate",
+			"server/internal/contention", "server/internal/disk", "server/internal/etcddir", "server/internal/listener", "api/latchkey/v1",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},
@@ -124,7 +118,7 @@ var Rules = map[string]Rule{
 	},
 
 	// What users import: no server, no raft, no bbolt, no cobra.
-	"client":                        {Own: []string{"api/latchkey/v1", "internal/codec", "internal/codec/codecgrpc"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
+	"client":                        {Own: []string{"api/latchkey/v1"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
 	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 	"recipes/fence":                 {},
 	"recipes/names":                 {},

@@ -109,6 +109,10 @@ var rights = map[string]Row{
 	healthpb.Health_List_FullMethodName:  open,
 	healthpb.Health_Watch_FullMethodName: open,
 
+	// Reflection describes the API, not the data.
+	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":      user,
+	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": user,
+
 	// Each request on it is looked at as a call of its own method.
 	"/latchkey.v1.Pipe/Carry": open,
 

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/server/internal/auth"
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -28,7 +27,7 @@ type AuthBackend interface {
 }
 
 // Guard decides who may call what, by the table of package auth. It is the one place for it: calls that come over a
-// connection pass through Unary, Stream or a Direct method, and so must those that come by another way.
+// connection pass through Unary, Stream or a pipe's own check, and so must those that come by another way.
 //
 // What is allowed here is allowed by what this member knows, which may be old. So what must not be wrong is checked
 // again, by the same rows: a write where it is applied, a read on the view that answers it. And what is refused is
@@ -310,56 +309,4 @@ func (s *guardedStream) RecvMsg(m any) error {
 	}
 	_, err := s.guard.admit(s.Context(), s.row, request)
 	return wireError(err)
-}
-
-// direct returns who makes a call that must not be waited for. ok is false when it takes waiting to know, or to refuse
-// him: then Unary has to do it.
-func (g *Guard) direct(call front.Call, async Async, method string, m proto.Message) (c caller, ok bool) {
-	c.anew = func() (auth.Identity, error) { return g.identifyCall(call) }
-	a := g.backend.Auth() // before the token is looked at: when one ends, the revision moves on
-	row, ok := auth.RowOf(method)
-	if !a.Enabled() || !ok {
-		return c, ok
-	}
-	var err error
-	c.id, err = c.anew()
-	c.at = a.Revision()
-	if err != nil {
-		return c, false
-	}
-	who, leases := callerOf(c.id, c.at), &leasesAtOnce{backend: async}
-	err = row.Visit(m, func(n state.Need) error { return a.Check(who, n, leases) })
-	return c, err == nil && !leases.skipped
-}
-
-// leasesAtOnce is state.Leases for a connection's reader: it skips what would wait for the applier.
-type leasesAtOnce struct {
-	backend Async
-	skipped bool
-}
-
-func (l *leasesAtOnce) ScanLease(id int64, fn func(key string) bool) {
-	l.skipped = l.skipped || !l.backend.TryScanLease(id, fn)
-}
-
-func (l *leasesAtOnce) ScanLeases(func(key string) bool) { l.skipped = true }
-
-func (g *Guard) identifyCall(call front.Call) (auth.Identity, error) {
-	for _, key := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
-		if token := call.Header(key); token != "" {
-			return g.identifyToken(token)
-		}
-	}
-	return auth.Identity{User: g.commonName(call.Context())}, nil
-}
-
-// Chain returns the interceptors as one, the first of them outermost.
-func Chain(interceptors ...grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
-	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-		for i := len(interceptors) - 1; i >= 0; i-- {
-			next, intercept := handler, interceptors[i]
-			handler = func(ctx context.Context, req any) (any, error) { return intercept(ctx, req, info, next) }
-		}
-		return handler(ctx, req)
-	}
 }

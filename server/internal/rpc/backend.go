@@ -6,7 +6,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -33,12 +32,13 @@ type Store interface {
 // Async is Store for calls that nobody waits for on a goroutine of their own.
 type Async interface {
 	// ProposeTo is Store.Propose for a caller that does not wait: to is told the
-	// outcome, after the front has called its Turn, unless ProposeTo itself
-	// fails.
+	// outcome, unless ProposeTo itself fails. Flush must follow.
 	ProposeTo(c state.Command, to Completion) error
 	// ReadTo tells to when Store.View has every write that completed anywhere
 	// in the cluster before the call, under the same conditions.
 	ReadTo(to Completion) error
+	// Flush starts the work on all that was proposed or is to be read, as one batch.
+	Flush()
 	// TryView is Store.View unless that would wait for the applier.
 	TryView() (*state.View, bool)
 	// TryScanLease is AuthBackend.ScanLease under the same condition; it reports
@@ -49,8 +49,8 @@ type Async interface {
 // Completion is told an outcome, once.
 type Completion interface {
 	// Done is called on the goroutine that has the outcome, which may serve
-	// others next: it must not block. What it writes to b is sent afterwards.
-	Done(response proto.Message, err error, b *front.Batch)
+	// others next: it must not block.
+	Done(response proto.Message, err error)
 	// Gone reports whether nobody wants the outcome any more.
 	Gone() bool
 }

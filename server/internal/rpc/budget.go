@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -203,7 +202,7 @@ func (r *reservation) charge(ctx context.Context, bytes int64) error {
 }
 
 // finish keeps the memory until the response is sent, or returns it at once if there is none.
-func (r *reservation) finish(err error, to front.Sender) {
+func (r *reservation) finish(err error, whenSent func(release func())) {
 	r.mu.Lock()
 	held := r.held
 	r.mu.Unlock()
@@ -211,5 +210,5 @@ func (r *reservation) finish(err error, to front.Sender) {
 		r.release()
 		return
 	}
-	to.WhenSent(func() { r.release() })
+	whenSent(func() { r.release() })
 }

@@ -5,8 +5,6 @@ import (
 	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/latchkey-go/latchkey/server/internal/front"
 )
 
 // renewalsMax is how many renewals of a stream are read ahead, and so how many are made together.
@@ -68,7 +66,7 @@ func receiveRenewals(stream pb.Lease_LeaseKeepAliveServer, asked chan<- int64) e
 	}
 }
 
-// renew renews leases and answers for them, in one write where the stream allows it.
+// renew renews leases and answers for them.
 func (s *Lease) renew(stream pb.Lease_LeaseKeepAliveServer, ids []int64) error {
 	// The header is read before the renewal, so that its revision can not be
 	// later than a revocation that the renewal did not see.
@@ -78,13 +76,8 @@ func (s *Lease) renew(stream pb.Lease_LeaseKeepAliveServer, ids []int64) error {
 	if err != nil {
 		return wireError(err)
 	}
-	send := stream.SendMsg
-	if holder := front.HolderOf(stream.Context()); holder != nil {
-		send = holder.HoldMsg
-		defer holder.Flush()
-	}
 	for i, id := range ids {
-		if err := send(&pb.LeaseKeepAliveResponse{Header: header, ID: id, TTL: ttls[i]}); err != nil {
+		if err := stream.Send(&pb.LeaseKeepAliveResponse{Header: header, ID: id, TTL: ttls[i]}); err != nil {
 			return err
 		}
 	}

@@ -19,9 +19,9 @@ type renewing struct {
 	rounds         []int
 }
 
-func (*renewing) Context() context.Context      { return context.Background() }
-func (*renewing) FillHeader(*pb.ResponseHeader) {}
-func (r *renewing) SendMsg(any) error           { r.answered++; return nil }
+func (*renewing) Context() context.Context                { return context.Background() }
+func (*renewing) FillHeader(*pb.ResponseHeader)           {}
+func (r *renewing) Send(*pb.LeaseKeepAliveResponse) error { r.answered++; return nil }
 
 func (r *renewing) Recv() (*pb.LeaseKeepAliveRequest, error) {
 	if r.left--; r.left < 0 {

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -89,7 +88,7 @@ func readWithin[R response](ctx context.Context, s *KV, read func(state.Allowanc
 		resp, err = read(r)
 		return err
 	})
-	if r.finish(err, front.SenderOf(ctx)); err == nil {
+	if r.finish(err, whenSent(ctx)); err == nil {
 		s.store.FillHeader(resp.GetHeader())
 	}
 	return resp, wireError(err)

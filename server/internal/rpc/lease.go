@@ -10,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -53,7 +52,7 @@ const listItemBytes = 48
 func (s *Lease) charge(ctx context.Context, bytes int) error {
 	r := s.budget.reserve(ctx)
 	err := r.charge(ctx, int64(bytes))
-	r.finish(err, front.SenderOf(ctx))
+	r.finish(err, whenSent(ctx))
 	return wireError(err)
 }
 

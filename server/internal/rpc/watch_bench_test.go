@@ -89,9 +89,6 @@ func (n *nowhere) SendMsg(v any) error {
 	return nil
 }
 
-func (n *nowhere) HoldMsg(v any) error { return n.SendMsg(v) }
-func (n *nowhere) Flush()              {}
-
 // BenchmarkWatchSend is the fan-out without gRPC: from the published history to encoded responses, one event to 1000
 // watchers of a stream.
 func BenchmarkWatchSend(b *testing.B) {
@@ -106,7 +103,7 @@ func BenchmarkWatchSend(b *testing.B) {
 				require.NoError(b, err)
 			}
 			to := &nowhere{codec: Codec()}
-			sink := &watchSink{rpc: to, holder: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
+			sink := &watchSink{rpc: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
 			value := strings.Repeat("v", valueBytes)
 			b.ReportAllocs()
 			events := 0
@@ -182,7 +179,7 @@ func TestWatchBudget(t *testing.T) {
 			require.NoError(t, err)
 		}
 		to := &nowhere{codec: Codec()}
-		sink := &watchSink{rpc: to, holder: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
+		sink := &watchSink{rpc: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
 		value := strings.Repeat("v", valueBytes)
 		event := func() {
 			m.put("a", value)

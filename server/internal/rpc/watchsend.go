@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 
@@ -12,7 +13,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -22,6 +22,8 @@ const (
 	// copyBytesMax is the size up to which bytes are copied rather than referred to: a reference costs a buffer of
 	// its own in every response, which is worth it for larger ones only.
 	copyBytesMax = 1 << 10
+	// idsBytesHint is room for a response's id, and the tags around the others.
+	idsBytesHint = 16
 )
 
 // Field numbers of etcd's messages WatchResponse and ResponseHeader.
@@ -44,9 +46,6 @@ type watchRoom struct {
 	message pb.ResponseHeader
 	body    []byte // of the field header
 	header  []byte
-	bytes   []byte // of a response, as far as it is its own
-	part    mem.SliceBuffer
-	buffers mem.BufferSlice
 }
 
 func newWatchRooms() *sync.Pool { return &sync.Pool{New: func() any { return new(watchRoom) }} }
@@ -54,20 +53,21 @@ func newWatchRooms() *sync.Pool { return &sync.Pool{New: func() any { return new
 // watchSink sends the responses of one stream. It implements watch.Sink.
 type watchSink struct {
 	rpc           grpc.ServerStream
-	holder        front.Holder // the same, if it can hold messages back; else nil
 	backend       WatchBackend
 	fragmentBytes int
 	shared        bool // the client takes one response for several watches
 	firstInLine   func(prefix string) int64
 	rights        *watchRights
-	rooms         *sync.Pool   // of *watchRoom
-	room          *watchRoom   // while events are sent
-	message       watchMessage // the one being sent
-	err           error        // of the transport
+	rooms         *sync.Pool // of *watchRoom
+	room          *watchRoom // while events are sent
+	err           error      // of the transport
 }
 
 // watchMessage is a response in its wire format.
-type watchMessage struct{ buffers mem.BufferSlice }
+type watchMessage struct {
+	own     mem.SliceBuffer // the first buffer, which no other response has
+	buffers mem.BufferSlice
+}
 
 func (m *watchMessage) encoded() mem.BufferSlice { return m.buffers }
 
@@ -76,30 +76,8 @@ func (s *watchSink) control(revision int64, r *pb.WatchResponse) error {
 	r.Header = new(pb.ResponseHeader)
 	s.backend.FillHeader(r.Header)
 	r.Header.Revision = revision
-	s.err = s.hold(r)
+	s.err = s.rpc.SendMsg(r)
 	return s.err
-}
-
-// hold sends m; flush makes sure that it leaves.
-func (s *watchSink) hold(m any) error {
-	if s.holder == nil {
-		return s.rpc.SendMsg(m)
-	}
-	return s.holder.HoldMsg(m)
-}
-
-// below looks below the typed stream of the generated code.
-func below(rpc pb.Watch_WatchServer) grpc.ServerStream {
-	if typed, ok := rpc.(*grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]); ok {
-		return typed.ServerStream
-	}
-	return rpc
-}
-
-func (s *watchSink) flush() {
-	if s.holder != nil {
-		s.holder.Flush()
-	}
 }
 
 // Progress implements watch.Sink.
@@ -117,7 +95,6 @@ func (s *watchSink) Events(b *watch.Batch) error {
 	ids := s.rights.allowed(s.rpc, b.IDs)
 	s.room = s.rooms.Get().(*watchRoom)
 	defer func() {
-		clear(s.room.buffers)
 		s.rooms.Put(s.room)
 		s.room = nil
 	}()
@@ -224,29 +201,27 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 	} else {
 		body = joinEvents(events)
 	}
-	defer func() { s.message.buffers = nil }()
-	for len(ids) > 0 {
-		id, others := ids[0], ids[:0]
-		if ids = ids[1:]; s.shared {
-			others, ids = ids, nil
-		}
-		r := s.room
-		if s.holder == nil {
-			r = new(watchRoom) // the transport may keep the message; a Holder has copied it when it returns
-		}
-		r.bytes = append(r.bytes[:0], header...)
-		r.bytes = appendUint(r.bytes, fieldWatchID, uint64(id))
+	n := len(ids)
+	if s.shared {
+		n = min(n, 1)
+	}
+	// gRPC keeps each message until it is written, so nothing is reused; all of them share three allocations.
+	messages, buffers := make([]watchMessage, n), make(mem.BufferSlice, 0, n*(1+len(body)))
+	own := make([]byte, 0, n*(len(header)+len(small)+idsBytesHint))
+	for i := range messages {
+		m, start := &messages[i], len(own)
+		own = appendUint(append(own, header...), fieldWatchID, uint64(ids[i]))
 		if fragment {
-			r.bytes = appendUint(r.bytes, fieldWatchFragment, 1)
+			own = appendUint(own, fieldWatchFragment, 1)
 		}
-		if len(others) > 0 {
-			r.bytes = latchkeyv1.AppendOtherWatches(r.bytes, others)
+		if s.shared && len(ids) > 1 {
+			own = latchkeyv1.AppendOtherWatches(own, ids[1:])
 		}
-		r.bytes = append(r.bytes, small...)
-		r.part = mem.SliceBuffer(r.bytes)
-		r.buffers = append(append(r.buffers[:0], &r.part), body...)
-		s.message.buffers = r.buffers
-		if s.err = s.hold(&s.message); s.err != nil {
+		own = append(own, small...)
+		m.own = own[start:]
+		buffers = append(append(buffers, &m.own), body...)
+		m.buffers = slices.Clip(buffers[len(buffers)-1-len(body):])
+		if s.err = s.rpc.SendMsg(m); s.err != nil {
 			return s.err
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/front"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -65,7 +64,7 @@ func returnedByOps(ops []*pb.RequestOp) (keys int64) {
 // every other member, and only its response is dropped.
 func proposeWithin[R response](ctx context.Context, s *KV, c state.Command, asTxn *pb.TxnRequest) (resp R, err error) {
 	r := s.budget.reserve(ctx)
-	defer func() { r.finish(err, front.SenderOf(ctx)) }()
+	defer func() { r.finish(err, whenSent(ctx)) }()
 	if returnedKeys(asTxn) > unmeasuredKeysMax {
 		r.state = state.Counting
 		s.store.View().Measure(asTxn, r)

@@ -7,8 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/latchkey-go/latchkey/internal/codec"
 )
 
 // Kind says what a command is. The numbers are in every log ever written: they never change and are never reused.
@@ -55,16 +53,10 @@ type Command struct {
 // r the message to decode it into, which nobody may change afterwards: AppendTo and Encode then repeat what the client has
 // sent. The error is protobuf's, as it is.
 func NewCommand(kind Kind, r proto.Message, body []byte) (Command, error) {
-	b := append(append(make([]byte, 0, 1+len(body)), byte(kind)), body...)
-	exact, err := codec.UnmarshalOwned(b[1:], r)
-	if err != nil {
+	if err := proto.Unmarshal(body, r); err != nil {
 		return Command{}, err
 	}
-	c := Command{Kind: kind, Request: r}
-	if exact {
-		c.encoded = b
-	}
-	return c, nil
+	return Command{Kind: kind, Request: r, encoded: append(append(make([]byte, 0, 1+len(body)), byte(kind)), body...)}, nil
 }
 
 // Encode is AppendTo for a buffer of its own, which nobody may write to.
@@ -129,7 +121,7 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 		if want := newRequest(c.Kind); want == nil || want.ProtoReflect().Type() != r.ProtoReflect().Type() {
 			break
 		}
-		out, err := codec.Append(append(out, byte(c.Kind)), r)
+		out, err := proto.MarshalOptions{}.MarshalAppend(append(out, byte(c.Kind)), r)
 		if err != nil {
 			return b, fmt.Errorf("encode command of kind %d: %w", c.Kind, err)
 		}
@@ -140,19 +132,7 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 
 // DecodeCommand decodes what AppendTo appended. The command shares no memory with b. Bytes that are no command give an
 // error that wraps ErrCommand.
-func DecodeCommand(b []byte) (Command, error) { return decodeCommand(b, nil) }
-
-// Decoder decodes commands that are applied and then forgotten, into memory that it uses again. Of a put or a
-// transaction the machine keeps only the keys and values that it stores, and those are copied.
-type Decoder struct{ arena codec.Arena }
-
-// Decode is DecodeCommand for a command that is valid until Reset. Nobody may write to b until then.
-func (d *Decoder) Decode(b []byte) (Command, error) { return decodeCommand(b, &d.arena) }
-
-// Reset ends all commands that were decoded.
-func (d *Decoder) Reset() { d.arena.Reset() }
-
-func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
+func DecodeCommand(b []byte) (Command, error) {
 	if len(b) == 0 {
 		return Command{}, fmt.Errorf("decode empty command: %w", ErrCommand)
 	}
@@ -167,12 +147,6 @@ func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 	kind, body := Kind(b[0]), b[1:]
 	var request any
 	switch kind {
-	case KindPut:
-		r := arena.Put()
-		request, err = r, arena.Unmarshal(body, r)
-	case KindTxn:
-		r := arena.Txn()
-		request, err = r, arena.Unmarshal(body, r)
 	case KindExpireLeases:
 		r := new(ExpireLeases)
 		request, err = r, r.decode(body)
@@ -192,7 +166,7 @@ func decodeCommand(b []byte, arena *codec.Arena) (Command, error) {
 		if r == nil {
 			return Command{}, fmt.Errorf("decode command of unknown kind %d: %w", kind, ErrCommand)
 		}
-		request, err = r, codec.Unmarshal(body, r)
+		request, err = r, proto.Unmarshal(body, r)
 	}
 	if err != nil {
 		return Command{}, fmt.Errorf("decode command of kind %d: %w: %w", kind, ErrCommand, err)

@@ -163,14 +163,12 @@ func (w *world) apply() {
 		batch[i] = w.command()
 	}
 	w.index++
-	var decoder Decoder // the twin must keep nothing of its memory, nor of the entry's
-	defer decoder.Reset()
 	others := make([]Command, len(batch))
 	for i, c := range batch {
 		b, err := c.AppendTo(nil)
 		require.NoError(w, err)
-		defer clear(b)
-		others[i], err = decoder.Decode(b)
+		defer clear(b) // the twin must keep nothing of the entry's memory
+		others[i], err = DecodeCommand(b)
 		require.NoError(w, err)
 		others[i].Unanswered = w.index%2 == 0 // every second entry is of another member than the twin
 	}

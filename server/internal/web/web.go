@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 )
@@ -37,6 +38,8 @@ type Config struct {
 	Origins []string
 	// Pprof serves Go's profiles under /debug/pprof.
 	Pprof bool
+	// Handlers are further routes, by http.ServeMux pattern.
+	Handlers map[string]http.Handler
 }
 
 // Site is everything that a client's port serves over plain HTTP.
@@ -66,11 +69,27 @@ func New(cfg Config) (*Site, error) {
 		full.Handle(gatewayPrefix, g)
 		users = cfg.Gateway.NeedsUsers
 	}
+	for pattern, h := range cfg.Handlers {
+		if err := handle(full, pattern, h); err != nil {
+			return nil, err
+		}
+	}
 	a, err := newAccess(cfg, users, full)
 	if err != nil {
 		return nil, err
 	}
 	return &Site{access: a, health: small}, nil
+}
+
+// handle is mux.Handle with an error in place of its panic.
+func handle(mux *http.ServeMux, pattern string, h http.Handler) (err error) {
+	defer func() {
+		if problem := recover(); problem != nil {
+			err = fmt.Errorf("HTTP handler %q: %v", pattern, problem)
+		}
+	}()
+	mux.Handle(pattern, h)
+	return nil
 }
 
 // ServeHTTP implements http.Handler.

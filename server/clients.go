@@ -1,0 +1,203 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/http"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/reflection"
+	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
+	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/audit"
+	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/listener"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/web"
+)
+
+const (
+	// messageOverhead is what a message may have beyond the request it carries, as in etcd.
+	messageOverhead = 512 << 10
+	// Fixed flow-control windows save the pings with which gRPC would measure them.
+	streamWindowBytes     = 1 << 20
+	connectionWindowBytes = 4 << 20
+	// streamWorkers is how many goroutines gRPC keeps for handlers, whose stacks then need not grow for each call.
+	streamWorkers = 128
+)
+
+// Extensions let a program that embeds a member serve its own API on the client
+// port, and see the calls of the member's.
+type Extensions struct {
+	// RegisterServices adds gRPC services. The member's users and roles do not
+	// apply to them.
+	RegisterServices func(*grpc.Server)
+	// UnaryInterceptors and StreamInterceptors surround every call, the first one
+	// outermost: those of added services, requests on a pipe, and calls of the
+	// JSON gateway too. They run before the member checks permissions.
+	UnaryInterceptors  []grpc.UnaryServerInterceptor
+	StreamInterceptors []grpc.StreamServerInterceptor
+	// ServerOptions are added to those of the gRPC server; they must not set
+	// credentials or a codec. With any of them the member offers no pipe, so that
+	// each request is an RPC that they see. They do not apply to the JSON gateway.
+	ServerOptions []grpc.ServerOption
+	// HTTPHandlers are served beside the member's own routes, by http.ServeMux
+	// pattern, wherever those are. A pattern that conflicts with them is an error.
+	HTTPHandlers map[string]http.Handler
+}
+
+// fronts is where clients' calls come in.
+type fronts struct {
+	clients *listener.Server
+	http    *listener.Server // plain HTTP on addresses of its own
+	metrics *listener.Server // metrics and health
+
+	registry  *rpc.Registry
+	local     *rpc.Local
+	watches   *rpc.Watch
+	lease     *rpc.Lease
+	pipes     *rpc.Pipe
+	responses *rpc.Budget
+	guard     *rpc.Guard
+	tokens    *auth.Tokens
+	audit     *audit.Log // nil for none
+}
+
+// openFronts makes the servers of the client ports. It fails if a method is
+// registered that the permission table does not know.
+func (s *Server) openFronts() error {
+	f, limits := &s.front, s.cfg.Limits
+	g := grpc.NewServer(grpcOptions(s.cfg)...)
+	s.registerServices(g)
+	site, err := s.newSite()
+	if err = cmp.Or(err, auth.CheckMethods(f.registry.Methods())); err != nil {
+		g.Stop()
+		return err
+	}
+	if register := s.cfg.Extensions.RegisterServices; register != nil {
+		register(g)
+	}
+	serve := func(g *grpc.Server, h http.Handler) *listener.Server {
+		return listener.NewServer(listener.Config{
+			GRPC: g, HTTP: h, HandshakeTimeout: limits.HandshakeTimeout, MaxStreams: limits.maxStreams(), Logger: s.log,
+		})
+	}
+	f.http, f.metrics = serve(nil, site), serve(nil, site.Health())
+	if len(s.listeners.http) > 0 {
+		f.clients = serve(g, nil)
+	} else {
+		f.clients = serve(g, site)
+	}
+	return nil
+}
+
+func (l Limits) maxStreams() uint32 {
+	return uint32(min(int64(l.StreamsPerConnection), math.MaxUint32))
+}
+
+func grpcOptions(cfg Config) []grpc.ServerOption {
+	limits := cfg.Limits
+	return append([]grpc.ServerOption{
+		listener.Credentials(),
+		grpc.ForceServerCodecV2(rpc.Codec()),
+		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes + messageOverhead),
+		grpc.MaxHeaderListSize(listener.HeaderBytesMax),
+		grpc.MaxConcurrentStreams(limits.maxStreams()),
+		grpc.ConnectionTimeout(limits.HandshakeTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: limits.KeepAliveMinTime, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: limits.KeepAliveInterval, Timeout: limits.KeepAliveTimeout}),
+		grpc.StaticStreamWindowSize(streamWindowBytes),
+		grpc.StaticConnWindowSize(connectionWindowBytes),
+		grpc.NumStreamWorkers(streamWorkers),
+		grpc.WaitForHandlers(true),
+		grpc.ChainUnaryInterceptor(cfg.Extensions.UnaryInterceptors...),
+		grpc.ChainStreamInterceptor(cfg.Extensions.StreamInterceptors...),
+	}, cfg.Extensions.ServerOptions...)
+}
+
+// registerServices registers the member's own services.
+func (s *Server) registerServices(g *grpc.Server) {
+	b, f, ext := backend{s}, &s.front, s.cfg.Extensions
+	intercept := rpc.Chain(rpc.RequireLeader(b), contentionCodes(f.guard.Unary))
+	unary, stream := f.audited(intercept, rpc.LearnerStreams(b, f.guard.Stream))
+	r := rpc.NewRegistry(g, rpc.RegistryConfig{
+		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
+		MessageBytes: s.cfg.MaxRequestBytes + messageOverhead,
+		Observe:      s.meters.calls,
+	})
+	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
+
+	kv := rpc.NewKV(b, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses).Guarded(f.guard)
+	f.lease = rpc.NewLease(b, b, b).Guarded(f.guard).Within(f.responses)
+	watching := rpc.WatchConfig{
+		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
+		Guard: f.guard, FirstInLine: s.store.firstInLine,
+	}
+	if f.audit != nil {
+		watching.Decided = f.audit.Watch
+	}
+	f.watches = rpc.NewWatch(b, watching)
+	pb.RegisterKVServer(r, kv)
+	pb.RegisterLeaseServer(r, f.lease)
+	pb.RegisterWatchServer(r, f.watches)
+	pb.RegisterClusterServer(r, rpc.NewCluster(b, b, b))
+	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(b, b, b, b))
+	pb.RegisterAuthServer(r, rpc.NewAuth(b, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
+	registerContention(r, b, kv, f.lease, intercept)
+	healthpb.RegisterHealthServer(r, health.NewServer())
+	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflection.ServerOptions{Services: g}))
+	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflection.ServerOptions{Services: g}))
+
+	piping := rpc.PipeConfig{
+		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Stopping: s.stopping,
+		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
+	}
+	if f.audit == nil && len(ext.UnaryInterceptors) == 0 {
+		piping.Async = b
+	}
+	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {
+		latchkeyv1.RegisterPipeServer(r, f.pipes)
+	}
+}
+
+// newSite makes what the member serves over plain HTTP.
+func (s *Server) newSite() (*web.Site, error) {
+	cfg := web.Config{
+		Node: webNode{backend{s}}, Metrics: s.meters.web, Logger: s.log,
+		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
+	}
+	if !s.cfg.Web.DisableGateway {
+		cfg.Gateway = &web.Gateway{
+			Conn: rpc.ForGateway(s.front.local), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
+		}
+	}
+	return web.New(cfg)
+}
+
+// leave lets the requests of clients be answered, and sends the clients away.
+func (f *fronts) leave(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, each := range []*listener.Server{f.http, f.metrics, f.clients} {
+		wg.Go(func() { each.Shutdown(ctx) })
+	}
+	wg.Wait()
+}
+
+// stop ends all connections of clients, and waits for the services' goroutines.
+func (f *fronts) stop() {
+	f.http.Close()
+	f.metrics.Close()
+	f.clients.Close()
+	f.local.Wait()
+	f.pipes.Wait()
+	f.watches.Wait()
+	f.lease.Wait()
+}

@@ -1,0 +1,292 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
+
+const (
+	// HeaderBytesMax limits the headers of one request.
+	HeaderBytesMax = 64 << 10
+	// httpIdleTimeout is how long an HTTP connection is kept between two requests.
+	httpIdleTimeout = 2 * time.Minute
+)
+
+// acceptDelays is the pause after a temporary failure to accept, such as for lack of file descriptors.
+var acceptDelays = backoff.Policy{Min: 5 * time.Millisecond, Max: time.Second}
+
+// Config configures a Server. At least one of GRPC and HTTP is required, as are the other fields.
+type Config struct {
+	// GRPC must have been made with the option of [Credentials]. The Server stops it.
+	GRPC *grpc.Server
+	HTTP http.Handler
+	// HandshakeTimeout limits the wait for a connection's first bytes, and for the headers of an HTTP/1 request.
+	HandshakeTimeout time.Duration
+	// MaxStreams limits the concurrent requests of an HTTP/2 connection.
+	MaxStreams uint32
+	Logger     *slog.Logger
+}
+
+// Server serves gRPC and plain HTTP on the same listeners.
+type Server struct {
+	cfg            Config
+	http           *http.Server // nil without Config.HTTP
+	toGRPC, toHTTP *handoff
+	ctx            context.Context // of HTTP requests; ends with Close
+	cancel         context.CancelFunc
+	running        sync.WaitGroup // the two servers, sniffers and HTTP handlers; added to with mu held
+	received, sent atomic.Uint64
+
+	mu        sync.Mutex // protects the rest
+	conns     map[*servedConn]struct{}
+	listeners []net.Listener
+	draining  bool
+	closed    bool
+}
+
+// Traffic is what a Server has carried so far, and its open connections.
+type Traffic struct {
+	Connections              int
+	BytesReceived, BytesSent uint64 // on gRPC connections, frames included
+}
+
+// NewServer starts the servers. The caller must Close the result.
+func NewServer(cfg Config) *Server {
+	s := &Server{cfg: cfg, toGRPC: newHandoff(), toHTTP: newHandoff(), conns: make(map[*servedConn]struct{})}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	if cfg.GRPC != nil {
+		s.running.Go(func() { _ = cfg.GRPC.Serve(s.toGRPC) }) // both return only when they are stopped
+	}
+	if cfg.HTTP != nil {
+		s.http = s.newHTTPServer()
+		s.running.Go(func() { _ = s.http.Serve(s.toHTTP) })
+	}
+	return s
+}
+
+type connKey struct{}
+
+func (s *Server) newHTTPServer() *http.Server {
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true) // TLS is below the connections that net/http sees
+	return &http.Server{
+		Handler:           http.HandlerFunc(s.serveHTTP),
+		Protocols:         &protocols,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(s.cfg.MaxStreams, 1<<31-1))},
+		ReadHeaderTimeout: s.cfg.HandshakeTimeout,
+		IdleTimeout:       httpIdleTimeout,
+		MaxHeaderBytes:    HeaderBytesMax,
+		ErrorLog:          slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
+		BaseContext:       func(net.Listener) context.Context { return s.ctx },
+		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+	}
+}
+
+func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	closed := s.closed
+	if !closed {
+		s.running.Add(1)
+	}
+	s.mu.Unlock()
+	if closed {
+		panic(http.ErrAbortHandler)
+	}
+	defer s.running.Done()
+	if c, ok := r.Context().Value(connKey{}).(httpConn); ok {
+		r.TLS = c.tlsState()
+	}
+	s.cfg.HTTP.ServeHTTP(w, r)
+}
+
+// Serve accepts connections from l, and closes it. It returns nil after Shutdown or Close.
+func (s *Server) Serve(l net.Listener) error {
+	s.mu.Lock()
+	draining := s.draining
+	if !draining {
+		s.listeners = append(s.listeners, l)
+	}
+	s.mu.Unlock()
+	if draining {
+		return l.Close()
+	}
+	for failures := 0; ; failures++ {
+		c, err := l.Accept()
+		if err == nil {
+			failures = -1
+			s.start(c, s.route)
+			continue
+		}
+		s.mu.Lock()
+		draining = s.draining
+		s.mu.Unlock()
+		if draining {
+			return nil
+		}
+		var temporary interface{ Temporary() bool }
+		if !errors.As(err, &temporary) || !temporary.Temporary() {
+			return err
+		}
+		s.cfg.Logger.Warn("cannot accept a connection; trying again", "err", err)
+		acceptDelays.Wait(s.ctx, failures)
+	}
+}
+
+// Dial returns a gRPC connection to the server from within the process.
+func (s *Server) Dial() net.Conn {
+	ours, theirs := net.Pipe()
+	s.start(ours, func(c *servedConn) { s.toGRPC.pass(grpcConn{c}) })
+	return theirs
+}
+
+// start registers a connection and calls route on a new goroutine.
+func (s *Server) start(raw net.Conn, route func(*servedConn)) {
+	c := &servedConn{server: s}
+	ctx, cancel := context.WithCancel(context.Background())
+	c.ctx = ctx
+	c.conn = conn{Conn: raw, closed: func() {
+		cancel()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.conns, c)
+	}}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.draining {
+		_ = raw.Close()
+		return
+	}
+	s.conns[c] = struct{}{}
+	s.running.Go(func() { route(c) })
+}
+
+// route passes a connection to its server.
+func (s *Server) route(c *servedConn) {
+	if s.cfg.HTTP == nil {
+		s.toGRPC.pass(grpcConn{c})
+		return
+	}
+	if s.cfg.GRPC == nil {
+		s.toHTTP.pass(httpConn{c, &c.conn})
+		return
+	}
+	switch p, err := sniff(&c.conn, s.cfg.HandshakeTimeout, s.cfg.MaxStreams); {
+	case err != nil:
+		_ = c.Close()
+	case p == protocolGRPC:
+		s.toGRPC.pass(grpcConn{c})
+	case p == protocolHTTP2:
+		s.toHTTP.pass(httpConn{c, newAckFilter(&c.conn)})
+	default:
+		s.toHTTP.pass(httpConn{c, &c.conn})
+	}
+}
+
+// Traffic returns the counts so far.
+func (s *Server) Traffic() Traffic {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Traffic{Connections: len(s.conns), BytesReceived: s.received.Load(), BytesSent: s.sent.Load()}
+}
+
+// Shutdown accepts no more connections, asks the clients to go elsewhere, and waits until their requests are answered
+// or ctx ends. Close must follow.
+func (s *Server) Shutdown(ctx context.Context) {
+	s.stopAccepting()
+	stopped := make(chan struct{})
+	s.mu.Lock()
+	if s.cfg.GRPC != nil && !s.closed {
+		s.running.Go(func() {
+			defer close(stopped)
+			s.cfg.GRPC.GracefulStop()
+		})
+	} else {
+		close(stopped)
+	}
+	s.mu.Unlock()
+	if s.http != nil {
+		_ = s.http.Shutdown(ctx) // Close ends what is left
+	}
+	select {
+	case <-stopped:
+	case <-ctx.Done():
+	}
+}
+
+// Close ends all connections and requests, and returns when their handlers have.
+func (s *Server) Close() {
+	s.stopAccepting()
+	s.mu.Lock()
+	s.closed = true
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	for _, c := range conns {
+		c.Abort()
+	}
+	s.cancel()
+	if s.http != nil {
+		_ = s.http.Close()
+	}
+	if s.cfg.GRPC != nil {
+		s.cfg.GRPC.Stop()
+	}
+	s.running.Wait()
+}
+
+func (s *Server) stopAccepting() {
+	s.mu.Lock()
+	s.draining = true
+	listeners := s.listeners
+	s.listeners = nil
+	s.mu.Unlock()
+	for _, l := range listeners {
+		_ = l.Close() // Serve returns
+	}
+}
+
+// handoff is a listener whose connections were accepted by another one.
+type handoff struct {
+	conns chan net.Conn
+	done  chan struct{}
+	once  sync.Once
+}
+
+func newHandoff() *handoff { return &handoff{conns: make(chan net.Conn), done: make(chan struct{})} }
+
+// pass has c accepted, or closes it if the listener is closed.
+func (h *handoff) pass(c net.Conn) {
+	select {
+	case h.conns <- c:
+	case <-h.done:
+		_ = c.Close()
+	}
+}
+
+func (h *handoff) Accept() (net.Conn, error) {
+	select {
+	case c := <-h.conns:
+		return c, nil
+	case <-h.done:
+		return nil, net.ErrClosed
+	}
+}
+
+func (h *handoff) Close() error {
+	h.once.Do(func() { close(h.done) })
+	return nil
+}
+
+func (h *handoff) Addr() net.Addr { return &net.TCPAddr{} }

@@ -1,0 +1,204 @@
+package rpc
+
+import (
+	"context"
+	"io"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// Local calls the methods of a Registry in this process. A method sees the values of its caller's context, such as the
+// peer, and its outgoing metadata as incoming. Messages pass in their wire format; headers and trailers are dropped.
+type Local struct {
+	registry *Registry
+	streams  sync.WaitGroup
+}
+
+var _ grpc.ClientConnInterface = (*Local)(nil)
+
+// NewLocal returns a connection to the methods of r.
+func NewLocal(r *Registry) *Local { return &Local{registry: r} }
+
+// Wait returns when the handlers of all streams have; they end with their callers' contexts.
+func (l *Local) Wait() { l.streams.Wait() }
+
+func (l *Local) find(ctx context.Context, path string) (*method, context.Context, error) {
+	m := l.registry.methods[path]
+	if m == nil {
+		return nil, nil, status.Errorf(codes.Unimplemented, "unknown method %s", path)
+	}
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return m, m.callContext(metadata.NewOutgoingContext(ctx, nil), md), nil
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (l *Local) Invoke(ctx context.Context, path string, args, reply any, _ ...grpc.CallOption) error {
+	m, ctx, err := l.find(ctx, path)
+	if err != nil {
+		return err
+	}
+	request, err := m.encodeRequest(args)
+	if err != nil {
+		return err
+	}
+	start := m.begin()
+	response, err := m.callUnary(ctx, request)
+	if m.end(start, err); err != nil {
+		return statusOf(err).Err()
+	}
+	body, err := encode(response)
+	if err != nil {
+		return err
+	}
+	return decode(body, reply)
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (l *Local) NewStream(ctx context.Context, _ *grpc.StreamDesc, path string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+	m, inner, err := l.find(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	inner, cancel := context.WithCancel(inner)
+	s := &localStream{
+		method: m, ctx: ctx,
+		up: make(chan []byte), down: make(chan []byte), done: make(chan struct{}), halfClosed: make(chan struct{}),
+	}
+	l.streams.Go(func() {
+		defer cancel()
+		s.err = m.callStream(&localServerStream{s, inner})
+		close(s.done)
+	})
+	return s, nil
+}
+
+// localStream is an in-process stream as its caller sees it.
+type localStream struct {
+	method     *method
+	ctx        context.Context
+	up, down   chan []byte
+	halfClose  sync.Once
+	halfClosed chan struct{} // closed when the caller has sent all
+	done       chan struct{} // closed when the handler has returned
+	err        error         // of the handler; set before done
+}
+
+func (s *localStream) Header() (metadata.MD, error) { return nil, nil }
+func (s *localStream) Trailer() metadata.MD         { return nil }
+func (s *localStream) Context() context.Context     { return s.ctx }
+
+func (s *localStream) CloseSend() error {
+	s.halfClose.Do(func() { close(s.halfClosed) })
+	return nil
+}
+
+func (s *localStream) SendMsg(m any) error {
+	b, err := s.method.encodeRequest(m)
+	if err != nil {
+		return err
+	}
+	select {
+	case s.up <- b:
+		return nil
+	case <-s.done:
+		return io.EOF // RecvMsg has the reason
+	case <-s.ctx.Done():
+		return statusOf(s.ctx.Err()).Err()
+	}
+}
+
+func (s *localStream) RecvMsg(m any) error {
+	select {
+	case b := <-s.down:
+		return decode(b, m)
+	case <-s.done:
+		if s.err == nil {
+			return io.EOF
+		}
+		return statusOf(s.err).Err()
+	case <-s.ctx.Done():
+		return statusOf(s.ctx.Err()).Err()
+	}
+}
+
+// localServerStream is the same stream as its handler sees it.
+type localServerStream struct {
+	caller *localStream
+	ctx    context.Context
+}
+
+func (s *localServerStream) Context() context.Context     { return s.ctx }
+func (s *localServerStream) SetHeader(metadata.MD) error  { return nil }
+func (s *localServerStream) SendHeader(metadata.MD) error { return nil }
+func (s *localServerStream) SetTrailer(metadata.MD)       {}
+
+func (s *localServerStream) SendMsg(m any) error {
+	b, err := encode(m)
+	if err != nil {
+		return err
+	}
+	select {
+	case s.caller.down <- b:
+		return nil
+	case <-s.ctx.Done():
+		return statusOf(s.ctx.Err()).Err()
+	}
+}
+
+func (s *localServerStream) RecvMsg(m any) error {
+	select {
+	case b := <-s.caller.up:
+		return decode(b, m)
+	case <-s.caller.halfClosed: // up has no buffer, so everything sent before has been received
+		return io.EOF
+	case <-s.ctx.Done():
+		return statusOf(s.ctx.Err()).Err()
+	}
+}
+
+// callContext returns the context of a call that has no gRPC stream of its own.
+func (m *method) callContext(ctx context.Context, md metadata.MD) context.Context {
+	return grpc.NewContextWithServerTransportStream(metadata.NewIncomingContext(ctx, md), noStream{m})
+}
+
+// noStream lets grpc.Method work for such a call, and discards its headers and trailers.
+type noStream struct{ method *method }
+
+func (s noStream) Method() string               { return s.method.fullName() }
+func (s noStream) SetHeader(metadata.MD) error  { return nil }
+func (s noStream) SendHeader(metadata.MD) error { return nil }
+func (s noStream) SetTrailer(metadata.MD) error { return nil }
+
+// encodeRequest applies the limit that the gRPC server has, with its error.
+func (m *method) encodeRequest(request any) ([]byte, error) {
+	b, err := encode(request)
+	if err == nil && len(b) > m.cfg.MessageBytes {
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", len(b), m.cfg.MessageBytes)
+	}
+	return b, err
+}
+
+func encode(m any) ([]byte, error) {
+	buffers, err := Codec().Marshal(m)
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
+	}
+	defer buffers.Free()
+	return buffers.Materialize(), nil
+}
+
+func decode(b []byte, m any) error {
+	return decodeError(Codec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, m))
+}
+
+func decodeError(err error) error {
+	if err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
