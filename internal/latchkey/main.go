@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 )
 
 // Main executes the command line of the process and returns the code to exit with.
 func Main() int {
-	runtime.MemProfileRate = 0 // tuneRuntime sets it where profiles are wanted
 	a := &app{in: os.Stdin, out: os.Stdout, errOut: os.Stderr, environ: os.Environ()}
 	return a.run(context.Background(), os.Args[1:])
 }

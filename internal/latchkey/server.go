@@ -8,12 +8,10 @@ import (
 	"math"
 	"os"
 	"os/signal"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,26 +20,8 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 )
 
-// gcPercent trades a few percent of processor time for memory: a member's heap
-// is mostly live keys, and with Go's default of 100 their size counts twice. The
-// environment variable GOGC overrides it.
+// gcPercent is the default of GOGC. A member's heap is mostly live keys, which Go's default of 100 would count twice.
 const gcPercent = 50
-
-// ballastBytes count as live for the garbage collector and are never touched, so
-// that no memory stands behind them. Without them a member with few keys under load
-// collects after every 4 MB that it allocates, seven times a second, and between the
-// collections the runtime gives pages to the kernel that it needs again at once. With
-// them it collects after 8 MB more, whatever the size of its data.
-const ballastBytes = 16 << 20
-
-// startGCPercent is that of a start. Nearly all that is allocated then is the data
-// itself, which stays: collections would find nothing.
-const startGCPercent = 400
-
-// profiledHeapBytes is Go's default of the heap's profile, one sample for so many
-// bytes. Its tables take more than a megabyte, so there is one only where it can be
-// asked for.
-const profiledHeapBytes = 512 << 10
 
 // stopTimeout bounds a graceful stop: handing over leadership takes an
 // election at most, and calls that wait longer have clients that retry.
@@ -105,16 +85,11 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 
 // runMember runs a member whose log is there.
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) error {
-	started := a.tuneRuntime(o.config)
+	a.limitMemory()
 	s, err := server.Start(ctx, o.config)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	started()
-	if a.getenv("GOMAXPROCS") == "" {
-		go attentive(s.Done())
-	}
-	go trim(s.Done())
 	log.LogAttrs(ctx, slog.LevelInfo, "member started", summary(o.config, s.ID(), s.Cluster())...)
 	select {
 	case <-s.Ready():
@@ -141,25 +116,15 @@ func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) 
 	return nil
 }
 
-// tuneRuntime sets how Go's runtime deals with memory, for the start; the function
-// that it returns does so for the time after.
-func (a *app) tuneRuntime(c server.Config) (started func()) {
-	if c.Web.Pprof {
-		runtime.MemProfileRate = profiledHeapBytes
-	}
+// limitMemory sets the defaults of GOGC and GOMEMLIMIT, unless the environment sets them.
+func (a *app) limitMemory() {
 	if limit := containerLimit(os.DirFS("/")); a.getenv("GOMEMLIMIT") == "" && limit != math.MaxInt64 {
 		debug.SetMemoryLimit(int64(float64(limit) * memoryShare))
 	}
-	if a.getenv("GOGC") != "" {
-		return func() {}
+	if a.getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
 	}
-	ballast.CompareAndSwap(nil, new([ballastBytes]byte))
-	debug.SetGCPercent(startGCPercent)
-	return func() { debug.SetGCPercent(gcPercent) }
 }
-
-// ballast is there once tuneRuntime has run, one however many members a process has.
-var ballast atomic.Pointer[[ballastBytes]byte]
 
 // summary is what one wants to see of a member when it starts.
 func summary(c server.Config, id uint64, cluster string) []slog.Attr {
