@@ -39,7 +39,11 @@
 // it ends in order.
 //
 // Order: within a shard, jobs of one priority are claimed in the order of their
-// commits. Jobs of a group run one at a time, in that order, over retries and crashes.
+// commits. Jobs of a group run one at a time, in that order, over priorities, delays,
+// retries and crashes.
+//
+// No idle slots: a ready job starts within 2 s if a worker that may run it has a free
+// slot. A worker keeps shards and claims only while it can start their jobs soon.
 //
 // Not promised: order between shards, except for groups; that a delayed job runs at its
 // very millisecond; that nothing runs twice at the same time: a worker that was cut
@@ -51,11 +55,13 @@
 //
 //	m/config                        settings: shards, priorities
 //	m/pause  m/purge  m/x/<job>     signals to all workers
-//	m/o/<shard>                     which worker has the shard, with "!" if it has too much to do
+//	m/o/<shard>                     which worker has the shard, with "!" if it offers it
+//	m/h/<shard>  m/rate             what waits in an offered shard; the fleet's rate
 //	m/s/<worker>                    a worker; lives as long as its session
 //	i/<shard>/<lane>/<record>       a job, or a chunk of them, that is ready
 //	i/<shard>/t/<due>/<record>      one that waits for its time, or has waited
 //	j/<shard>/<worker>              the worker's claims of the shard
+//	j/<shard>/~<name>               a job that was given back with counts or a backoff
 //	w/<shard>/<lane>                no job is below this record: where readers start
 //	x/<job>  r/<job>  u/<hash>      dead letters, kept results, unique keys
 //	p/<id>  k/<name>                numbers of producers' batches, last ticks of cron entries
@@ -72,8 +78,9 @@
 // no answer until it has one; each of their transactions does nothing the second time.
 //
 // A worker whose session is lost ends the contexts of its jobs with [ErrClaimLost],
-// waits for its handlers, and begins anew. What they commit meanwhile is executed
-// only while nobody has adopted the claims.
+// waits a second for its handlers, and joins again. What they commit meanwhile is
+// executed only while no other worker has adopted the claims. A handler that ignores its
+// context keeps one slot and nothing else; see [WithTimeout].
 //
 // Compaction makes readers read again. Producers get [client.ErrNoSpace] at 90 % of the
 // store's quota. If it is full all the same, Cancel and Purge work, and on Latchkey workers
