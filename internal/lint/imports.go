@@ -142,6 +142,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/space":            {Own: []string{"client", "internal/backoff"}},
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/callback":         {},
+	"recipes/internal/outage":           {},
 	"recipes/internal/follow":           {Own: []string{"client", "recipes/internal/naming"}},
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},

@@ -5,18 +5,23 @@ import (
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
 // Departures yields, as it happens, how many jobs have left their place in the queue:
 // they are done, dead or cancelled, or were moved for a retry. It measures the throughput
-// of all workers from outside, with one watch that carries no payloads. The loop ends
-// with the error of that watch.
+// of all workers from outside, with one watch that carries no payloads. What happens
+// during an outage may be missed. The loop ends with ctx, or with a permanent error.
 func (q *core) Departures(ctx context.Context) iter.Seq2[int, error] {
+	conf := follow.Config{
+		Key: shard.ItemPrefix, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},
+		Read: func(ctx context.Context) (*client.GetResult, error) { return q.client.Get(ctx, shard.ItemPrefix) }, // for its revision
+	}
 	return func(yield func(int, error) bool) {
-		for batch, err := range q.client.WatchBatches(ctx, shard.ItemPrefix, client.Prefix(), client.WithoutPuts()) {
+		for u, err := range follow.Changes(ctx, q.client, conf) {
 			n := 0
-			for _, e := range batch.Events {
+			for _, e := range u.Events {
 				n += shard.JobsIn(e.KV.Key)
 			}
 			if !yield(n, q.wrap("watch", err)) {

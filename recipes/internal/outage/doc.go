@@ -1,0 +1,3 @@
+// Package outage holds the test that every long-running call of the client and
+// the recipes resumes by itself after every kind of outage. It has no other code.
+package outage
