@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -279,13 +280,21 @@ func TestEventsFollowChangesAndOutages(t *testing.T) {
 	defer web.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+"/keys", nil)
-	require.NoError(t, err)
-	r.Header.Set("Accept", "text/event-stream")
-	res, err := web.Client().Do(r)
-	require.NoError(t, err)
-	defer func() { _ = res.Body.Close() }()
-	lines := bufio.NewScanner(res.Body)
+	var streams []io.Reader
+	for range streamsMax + 1 {
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+"/keys", nil)
+		require.NoError(t, err)
+		r.Header.Set("Accept", "text/event-stream")
+		res, err := web.Client().Do(r)
+		require.NoError(t, err)
+		defer func() { _ = res.Body.Close() }()
+		streams = append(streams, res.Body)
+	}
+	single, err := io.ReadAll(streams[streamsMax])
+	require.NoError(t, err, "a further tab does not keep one of the browser's connections")
+	require.Contains(t, string(single), "No keys")
+
+	lines := bufio.NewScanner(streams[0])
 	await := func(text string) {
 		for !strings.Contains(lines.Text(), text) {
 			require.True(t, lines.Scan(), "no event with %q", text)

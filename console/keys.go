@@ -130,12 +130,14 @@ func describeNodes(ctx context.Context, c *client.Client, nodes []node) error {
 
 type keyPage struct {
 	Crumbs []node
+	Leaf   string // the last segment of the key
 	client.KV
 }
 
 func (v *visitor) key(ctx context.Context, r request) (keyPage, error) {
 	kv, err := v.client.GetOne(ctx, r.Get("key"))
-	return keyPage{crumbs(parentOf(kv.Key)), kv}, err
+	parent := parentOf(kv.Key)
+	return keyPage{crumbs(parent), kv.Key[len(parent):], kv}, err
 }
 
 type editPage struct {

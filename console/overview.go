@@ -36,7 +36,7 @@ type overviewPage struct {
 	More     int // findings that are left out
 	sampler.Cluster
 	Members   []memberRow
-	Up        int
+	Up, Asked int
 	LeaderRow memberRow
 
 	Queues    []sampler.Queue
@@ -106,6 +106,9 @@ func (o *overviewPage) addMembers() {
 		}
 		if m.Err == nil {
 			o.Up++
+		}
+		if !notAsked {
+			o.Asked++
 		}
 		if m.Lag > memberLag {
 			o.add(false, subject, "", "is %s log entries behind", count(int64(m.Lag)))
