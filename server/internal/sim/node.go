@@ -59,7 +59,6 @@ type process struct {
 	applyQueue  []*replica.Apply
 	applying    bool
 	saving      bool
-	packed      string // where packing goes on
 	reads       []confirmed
 	leases      leases
 }

@@ -207,15 +207,6 @@ func (h *Hub) Publish(history state.History, compact int64) {
 	}
 }
 
-// Refresh shows the same revision with another history, whose window is smaller. It does nothing once a later revision
-// was published.
-func (h *Hub) Refresh(history state.History) {
-	old := h.latest.Load()
-	if old.history.Last() == history.Last() {
-		h.latest.CompareAndSwap(old, &snapshot{history: history, compact: old.compact})
-	}
-}
-
 // Age lets go of the encoded events that were published before the last call; a stream that still wants them reads the
 // history. Without it they stay until newer ones take their place, however long nothing happens.
 func (h *Hub) Age() { h.cache.age(h.Revision()) }
