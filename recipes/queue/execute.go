@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
@@ -95,7 +96,8 @@ func (r *jobRun) handled(err error, n int) (again bool) {
 		if r.pulled == nil && errors.Is(err, client.ErrConflict) && n < conflictsMax && pause(r.ctx, n) {
 			return true
 		}
-		if client.IsTransient(err) {
+		// Not every transient error: a lease that the handler has named stays expired.
+		if retry.Temporary(err) || errors.Is(err, client.ErrNoSpace) {
 			err = &verdict{err: err, free: true} // that there is no leader, or no space, is no failure of the job's
 		}
 	}

@@ -319,3 +319,22 @@ func TestDrainingIsLinear(t *testing.T) {
 		require.Less(t, large, 30*small, "windows add a logarithm; without them it is 100 times")
 	}
 }
+
+// A job in the shard of a stuck worker is run although the only other worker always has
+// jobs of its own.
+func TestBusyWorkerTakesOlderJobs(t *testing.T) {
+	w := newWorld(1, 8, Config{})
+	stuck, busy := w.boot(&node{slots: 1}, Rate{}), w.boot(&node{slots: 1}, Rate{})
+	w.run()
+	owned := func(n *node) int { return n.x.shards[slices.IndexFunc(n.x.shards, (*Shard).Owned)].N }
+	from, to := owned(stuck), owned(busy)
+	w.enqueue(from, 0, false, &task{takes: hour})
+	for i := range int64(200) { // twice as many as it gets through
+		w.after(i*500, func() { w.enqueue(to, 0, false, &task{takes: 1000}) })
+	}
+	left := &task{takes: 1}
+	w.after(5000, func() { w.enqueue(from, 0, false, left) })
+	w.after(30_000, func() { require.True(t, left.done) })
+	w.run()
+	require.Empty(t, w.broken)
+}
