@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/client/hooks"
 )
 
 // Defaults and bounds of Config.
@@ -56,6 +58,9 @@ type Config struct {
 	SessionTTL time.Duration
 	// Logger receives outages, endpoint changes and session losses, and what the recipes log. Default: nothing is logged.
 	Logger *slog.Logger
+	// Hooks observe the client's sessions and every recipe that uses the client, for metrics and tracing. Unlike
+	// DialOptions they do not change how requests are sent.
+	Hooks hooks.Set
 	// Dialer replaces the network: it gets the endpoint as it stands in Endpoints. For in-process connections and tests.
 	Dialer func(ctx context.Context, endpoint string) (net.Conn, error)
 	// DialOptions are added to those of every connection, so interceptors see every RPC of the client: with any of them

@@ -89,6 +89,7 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 		s.cancel(err)
 		return nil, &Error{Op: "new session", Kind: err}
 	}
+	s.observe()
 	return s, nil
 }
 

@@ -120,6 +120,8 @@ var Rules = map[string]Rule{
 	// What users import: no server, no raft, no bbolt, no cobra.
 	"client":                        {Own: []string{"api/latchkey/v1"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
 	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"client/hooks":                  {},
+	"recipes/internal/report":       {Own: []string{"client"}},
 	"recipes/fence":                 {},
 	"recipes/names":                 {},
 	"recipes/internal/naming":       {},
@@ -214,8 +216,8 @@ func CheckImports(p Package, rules map[string]Rule, isStandard func(path string)
 // shared says that imported is one of the helpers that a package may use without
 // naming them in its rule.
 func shared(path, imported string) bool {
-	recipeHelpers := []string{"recipes/internal/callback", "recipes/internal/follow", "recipes/internal/retry"}
-	return imported == "internal/backoff" || strings.HasPrefix(path, "recipes/") && slices.Contains(recipeHelpers, imported)
+	recipeHelpers := []string{"recipes/internal/callback", "recipes/internal/follow", "recipes/internal/report", "recipes/internal/retry"}
+	return imported == "internal/backoff" || imported == "client/hooks" || strings.HasPrefix(path, "recipes/") && slices.Contains(recipeHelpers, imported)
 }
 
 // findRule prefers the exact path over a pattern.

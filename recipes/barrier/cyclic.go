@@ -27,7 +27,9 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 //
 // ctx bounds the waiting only. Errors are those of [Double.Enter].
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
+	span := reporter.Wait(ctx, b.client, b.name)
 	m, _, err := b.join(ctx, false)
+	span.End(err)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +74,9 @@ func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	default:
 		return Arrival{}, ErrBusy
 	}
+	span := reporter.Wait(ctx, p.member.room.client, p.member.room.name)
 	a, err := p.await(ctx)
+	span.End(err)
 	if err != nil {
 		return Arrival{}, fmt.Errorf("await barrier %q: %w", p.member.room.name, err)
 	}

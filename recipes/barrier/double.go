@@ -36,7 +36,9 @@ func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Doub
 // member was lost; [ErrLost] when it is this one; [ErrConflict]; [ErrName];
 // [ErrParties]; and those of the client that waiting does not cure.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
+	span := reporter.Wait(ctx, d.client, d.name)
 	m, w, err := d.join(ctx, true)
+	span.End(err)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +108,9 @@ func (in *Inside) Txn() *client.GuardedTxn {
 //
 // ctx bounds the waiting only: whatever becomes of it the member has left, which is
 // seen to in the background. Leave may be called again, to go on waiting.
-func (in *Inside) Leave(ctx context.Context) error {
+func (in *Inside) Leave(ctx context.Context) (err error) {
+	span := reporter.Wait(ctx, in.member.room.client, in.member.room.name)
+	defer func() { span.End(err) }()
 	in.leave.Do(func() {
 		m, r := in.member, in.member.room
 		r.mu.Lock()

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 // Conditions to test for with errors.Is.
@@ -95,3 +98,7 @@ func (e *ConflictError) Error() string {
 
 // Is makes the error ErrConflict.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
+
+var reporter = &report.Recipe{Name: hooks.Barrier, Outcomes: []report.Outcome{
+	{Err: ErrBroken, Is: hooks.Broken}, {Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrLeft, Is: hooks.Canceled},
+}}

@@ -128,7 +128,9 @@ func (g *Gate) Wait(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
+	span := reporter.Wait(ctx, g.client, g.name)
 	err := awaitKey(ctx, g.client, g.name, client.EventDelete)
+	span.End(err)
 	if err != nil {
 		return fmt.Errorf("wait at gate %q: %w", g.name, err)
 	}

@@ -127,7 +127,10 @@ func (l *Latch) Wait(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
 	}
-	if err := awaitKey(ctx, l.client, l.open, client.EventPut); err != nil {
+	span := reporter.Wait(ctx, l.client, l.name)
+	err := awaitKey(ctx, l.client, l.open, client.EventPut)
+	span.End(err)
+	if err != nil {
 		return fmt.Errorf("wait for latch %q: %w", l.name, err)
 	}
 	return nil

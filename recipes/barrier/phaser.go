@@ -60,6 +60,8 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 // Errors: those of ctx; [ErrBroken], with the policy Break; [ErrLost] when the session
 // of [WithSession] has ended; and permanent ones of the client.
 func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (present uint64, err error) {
+	span := reporter.Wait(ctx, p.client, p.name)
+	defer func() { span.End(err) }()
 	failed := retry.Loop(ctx, nil, func() error {
 		if present, err = p.awaitAdvance(ctx, phase); p.opts.session != nil && errors.Is(err, ErrLost) {
 			return nil // with err: there is no other session to try

@@ -7,10 +7,14 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
+
+var reporter = &report.Recipe{Name: hooks.Cache}
 
 const (
 	// A prefix is read in pages: the first of pageKeysFirst keys, the others of
@@ -159,6 +163,7 @@ func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(cli
 
 // fail records what keeps the cache from following. The content stays.
 func (c *Cache[T]) fail(err error) {
+	reporter.Trouble(c.client, c.prefix, err)
 	s := *c.head.Load()
 	if s.err == nil {
 		c.schema.log.Warn("cache cannot follow its prefix; retrying", "prefix", c.prefix, "error", err)

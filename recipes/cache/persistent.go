@@ -54,7 +54,7 @@ func NewPersistent[T any](c *client.Client, key string, val T, opts ...Persisten
 		return nil, err
 	}
 	p.key = ephemeral.Start(ephemeral.Config{
-		Client: c, Session: p.session, Key: key, Conflict: ephemeral.WaitAlways, Removed: ErrClosed,
+		Client: c, Session: p.session, Key: key, Conflict: ephemeral.WaitAlways, Removed: ErrClosed, Recipe: reporter, Name: key,
 		Taken: func(kv client.KV) error { return fmt.Errorf("%w: it has lease %s", ErrTaken, kv.Lease) },
 	}, value)
 	return p, nil

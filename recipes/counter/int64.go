@@ -10,7 +10,11 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
+
+var reporter = &report.Recipe{Name: hooks.Counter}
 
 // Conditions to test for with errors.Is.
 var (

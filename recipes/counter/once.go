@@ -31,7 +31,8 @@ func changes(ctx context.Context, c *client.Client, key string) iter.Seq2[client
 	return func(yield func(client.KV, error) bool) {
 		var last *client.KV
 		var epoch uint64
-		for u, err := range follow.Changes(ctx, c, follow.Config{Key: key}) {
+		trouble := func(err error) { reporter.Trouble(c, key, err) }
+		for u, err := range follow.Changes(ctx, c, follow.Config{Key: key, Trouble: trouble}) {
 			if err != nil {
 				yield(client.KV{}, err)
 				return

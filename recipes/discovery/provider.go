@@ -59,6 +59,7 @@ func NewProvider[M any](c *client.Client, service string, s Strategy[M], opts ..
 	for _, opt := range opts {
 		opt.applyProvider(&o)
 	}
+	o.watch.observe(c, service)
 	return newProvider(c, service, s, o)
 }
 

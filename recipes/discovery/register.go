@@ -115,7 +115,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	}
 	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict,
-		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed,
+		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Recipe: reporter, Name: in.Service,
 	}, value)
 	if err != nil {
 		return nil, fmt.Errorf("register: %w", err)

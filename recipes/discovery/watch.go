@@ -85,6 +85,7 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 	for _, opt := range opts {
 		opt.applyWatch(&o)
 	}
+	o.observe(c, service)
 	return watch[M](ctx, c, service, o.keepLost, o.reporter(c.Logger()))
 }
 

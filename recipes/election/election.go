@@ -8,11 +8,17 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
+
+var reporter = &report.Recipe{Name: hooks.Election, Outcomes: []report.Outcome{
+	{Err: ErrResigned, Is: hooks.OK}, {Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrDetached, Is: hooks.Detached},
+}}
 
 // Election is an election by name. Any number of Election objects of one name,
 // in any number of processes, are the same election. It is safe for concurrent
@@ -69,17 +75,21 @@ func (e *Election[T]) Name() string { return e.name }
 // the session ended or that the key was deleted; [ErrConflict]; [ErrName]; what
 // the codec says of val; and those of the client that waiting does not cure.
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
+	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)
 	for err == nil {
 		var l *Leadership[T]
 		l, err = e.stand(ctx, proposal)
 		if err == nil {
+			wait.End(nil)
+			reporter.Hold(l.ctx, e.client, e.name)
 			return l, nil
 		}
 		if ctx.Err() == nil && (errors.Is(err, errPassed) || errors.Is(err, ErrUnhealthy)) {
 			err = nil // stand again: at the tail of the line, when healthy
 		}
 	}
+	wait.End(err)
 	return nil, fmt.Errorf("campaign for %q: %w", e.name, err)
 }
 

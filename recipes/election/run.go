@@ -57,6 +57,7 @@ func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err e
 	// The client logs outages. A full store or a limit would go unnoticed.
 	var logged sync.Once
 	trouble := func(err error) {
+		reporter.Trouble(e.client, e.name, err)
 		if errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrLimit) {
 			logged.Do(func() {
 				e.client.Logger().Warn("election: cannot campaign, retrying", "election", e.name, "error", err)

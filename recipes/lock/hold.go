@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -21,7 +22,8 @@ type hold struct {
 	claim *contender.Claim // set before the hold is known to others
 	mark  mark
 
-	hearing sync.Once // starts hear, for who wants to know
+	hearing  sync.Once   // starts hear, for who wants to know
+	reported atomic.Bool // the hooks know of it
 
 	mu       sync.Mutex   // protects what follows
 	requests chan Request // holds the latest one

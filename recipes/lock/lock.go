@@ -40,7 +40,7 @@ func (l *Lock) Name() string { return l.bid.names[0] }
 // [client.ErrLimit] when the client has no watch left; and those of the client. A
 // waiter keeps its place through transient errors for as long as its session lives.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
-	h, err := l.bid.acquire(ctx)
+	h, err := l.bid.observed(ctx, lockRecipe, l.bid.acquire)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 //
 // Everything else is as with [Lock.Acquire].
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
-	h, err := l.bid.try(ctx)
+	h, err := l.bid.observed(ctx, lockRecipe, l.bid.try)
 	if err != nil {
 		return nil, err
 	}

@@ -123,7 +123,9 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)
 	}
+	wait := rwRecipe.Wait(ctx, u.lock.bid.client, u.Name())
 	changed, written, err := u.upgrade(ctx)
+	wait.End(err)
 	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) && !written {
 		u.mode.become(ModeUpgraded, ModeUpgradeable) // a revert would be refused too, and lose the lock
 	} else if err != nil {

@@ -167,8 +167,18 @@ type rwKey struct{ name string }
 
 func (l *RWLock) contextKey() rwKey { return rwKey{l.bid.client.Prefix() + l.Name()} }
 
-// enter makes a claim in the mode m, if wait is false only if that need not wait.
+// enter acquires the lock in the mode m; if wait is false, only if that need not wait.
 func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
+	h, err := l.bid.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) { return l.claim(ctx, m, wait) })
+	if err != nil {
+		return nil, err
+	}
+	held := &Held{h.handle()}
+	held.ctx = context.WithValue(held.ctx, l.contextKey(), h)
+	return held, nil
+}
+
+func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 	s, err := l.bid.open(ctx)
 	for err == nil {
 		h := newHold(l.bid)
@@ -186,9 +196,7 @@ func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
 			err = c.Run(ctx, q.seize)
 		}
 		if err == nil {
-			held := &Held{h.handle()}
-			held.ctx = context.WithValue(held.ctx, l.contextKey(), h)
-			return held, nil
+			return h, nil
 		}
 		if errors.Is(err, errPlaceUnclear) {
 			err = nil // that claim is undone in the background, and has another key

@@ -84,14 +84,14 @@ func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context
 }
 
 func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, error) {
-	p, err := s.claim(ctx, n, wait)
+	h, err := s.bid.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) { return s.claim(ctx, n, wait) })
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d of semaphore %q: %w", n, s.Name(), err)
 	}
-	return p, nil
+	return &Permit{handle: h.handle(), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
 }
 
-func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*Permit, error) {
+func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error) {
 	session, err := s.bid.open(ctx)
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*Permit, err
 	if err := c.Run(ctx, enter); err != nil {
 		return nil, err
 	}
-	return &Permit{handle: h.handle(), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
+	return h, nil
 }
 
 // SetLimit changes the limit, to a number from 0 to 2^40. It takes no permits away

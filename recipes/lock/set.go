@@ -30,7 +30,7 @@ func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...O
 	if err != nil {
 		return nil, err
 	}
-	h, err := b.acquire(ctx)
+	h, err := b.observed(ctx, lockRecipe, b.acquire)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts .
 	if err != nil {
 		return nil, err
 	}
-	h, err := b.try(ctx)
+	h, err := b.observed(ctx, lockRecipe, b.try)
 	if err != nil {
 		return nil, err
 	}

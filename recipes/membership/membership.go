@@ -12,11 +12,15 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
+
+var reporter = &report.Recipe{Name: hooks.Membership}
 
 // Conditions to test for with errors.Is.
 var (
@@ -115,6 +119,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 	}
 	m.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
+		Recipe: reporter, Name: group,
 	}, editRecord(nil, func(r *record) { r.Meta, r.By = encoded, m.by }))
 	if err != nil {
 		return nil, fmt.Errorf("join: %w", err)

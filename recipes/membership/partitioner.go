@@ -198,6 +198,7 @@ func (r *running[M]) follow() error {
 func (r *running[M]) trouble(err error) {
 	m := r.p.member
 	warn(m.client.Logger(), m.group, err)
+	reporter.Trouble(m.client, m.group, err)
 	m.notify(r.ctx, err)
 }
 

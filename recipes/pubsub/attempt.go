@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 const (
@@ -82,6 +83,7 @@ type handler func(ctx context.Context, a *attempt) error
 type attempt struct {
 	worker     *worker
 	deliveries []*delivery
+	span       report.Span
 	state      atomic.Int32
 	excused    atomic.Bool // its last Tx found the store full, which is not the message's fault
 }
@@ -106,7 +108,7 @@ func (a *attempt) call(timeout time.Duration) error {
 		return errLeft
 	}
 	defer w.exit(a)
-	ctx := w.ctx
+	ctx := a.observe(w.ctx)
 	if timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w after %v", ErrTimeout, timeout))

@@ -38,6 +38,10 @@ type Batch[T any] struct {
 func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opts ...RunOption) iter.Seq2[*Batch[T], error] {
 	return func(yield func(*Batch[T], error) bool) {
 		conf := newRunConfig(opts)
+		if len(conf.middleware) > 0 {
+			yield(nil, errBatchMiddleware)
+			return
+		}
 		conf.batchMax, conf.batchWait = min(max, workerWindow), wait
 		if max < 1 {
 			conf.batchMax = 1
@@ -207,7 +211,9 @@ func (w *worker) nextBatch() []*delivery {
 func (w *worker) handleBatch(ds []*delivery) {
 	err := errors.New("a message is in backoff")
 	if ds[0].inheritedPause() <= 0 {
-		err = (&attempt{worker: w, deliveries: ds}).call(w.member.conf.timeout)
+		a := &attempt{worker: w, deliveries: ds}
+		err = a.call(w.member.conf.timeout)
+		a.report(err, false)
 	}
 	for _, d := range ds {
 		switch {

@@ -48,10 +48,13 @@ func (d *delivery) handle() {
 		}
 		d.survived()
 		if d.isHandled() || w.ctx.Err() != nil || errors.Is(err, errLeft) {
+			a.report(err, false)
 			return
 		}
 		var dead bool
-		if pause, dead = d.failed(err, a.excused.Load()); dead {
+		pause, dead = d.failed(err, a.excused.Load())
+		a.report(err, dead)
+		if dead {
 			w.bury(d, err)
 			return
 		}

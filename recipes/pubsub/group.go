@@ -63,6 +63,7 @@ type runConfig struct {
 	drain       time.Duration
 	timeout     time.Duration
 	keepDead    deadLimits
+	middleware  []Middleware
 	buried      *atomic.Bool // since the dead letters were last trimmed
 
 	handle    handler
@@ -161,12 +162,8 @@ func (e *deadError) Unwrap() error { return e.error }
 // errors of the client.
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
 	conf := newRunConfig(opts)
-	conf.handle = func(ctx context.Context, a *attempt) error {
-		m, err := g.topic.deliver(a, a.deliveries[0])
-		if err != nil {
-			return err
-		}
-		return h(ctx, m)
+	if conf.handle = g.topic.handler(h); len(conf.middleware) > 0 {
+		conf.handle = g.topic.wrap(h, conf.middleware)
 	}
 	return g.run(ctx, conf)
 }

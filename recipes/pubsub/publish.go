@@ -80,14 +80,19 @@ func (t *Topic[T]) draft(v T, opts []PublishOption) (*draft, publication, error)
 		WithHeader(headerTimeout, strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10))(&p)
 	}
 	d := &draft{key: p.key, header: p.header, payload: b}
+	return d, p, t.place(d)
+}
+
+// place checks the size of a message, and gives it the partition of its key.
+func (t *topic) place(d *draft) error {
 	if d.bytes() > MessageBytesMax {
-		return nil, p, fmt.Errorf("%w: %d bytes with key and headers; the limit is %d", ErrTooLarge, d.bytes(), MessageBytesMax)
+		return fmt.Errorf("%w: %d bytes with key and headers; the limit is %d", ErrTooLarge, d.bytes(), MessageBytesMax)
 	}
 	d.partition = -1
-	if p.key != "" {
-		d.partition = t.partitionOf(p.key)
+	if d.key != "" {
+		d.partition = t.partitionOf(d.key)
 	}
-	return d, p, nil
+	return nil
 }
 
 // Publish publishes a message and returns its offset, once it is on the disks of
@@ -100,8 +105,12 @@ func (t *Topic[T]) draft(v T, opts []PublishOption) (*draft, publication, error)
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Offset, error) {
 	d, p, err := t.draft(v, opts)
 	var at Offset
-	if err == nil {
-		at, err = t.topic.publish(ctx, d, p.dedup)
+	switch dedup := p.dedup; {
+	case err != nil:
+	case t.outgoing == nil:
+		at, err = t.publishObserved(ctx, d, dedup)
+	default:
+		at, err = t.intercept(ctx, d, func(ctx context.Context, d *draft) (Offset, error) { return t.publishObserved(ctx, d, dedup) })
 	}
 	if err != nil {
 		return Offset{}, fmt.Errorf("publish to topic %q: %w", t.name, err)
@@ -140,13 +149,12 @@ func (t *topic) publish(ctx context.Context, d *draft, dedup string) (Offset, er
 // others make it fail if fn overlooks them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	d, p, err := t.draft(v, opts)
-	if err == nil {
-		if err = t.space.Admit(tx.Context(), d.bytes()); err != nil {
-			t.trimmer.published(tx.Context(), 0, 0) // which may make room
-		}
-	}
-	if err == nil {
-		err = t.topic.publishTx(tx, d, p.dedup)
+	switch dedup := p.dedup; {
+	case err != nil:
+	case t.outgoing == nil:
+		err = t.stage(tx.Context(), tx, d, dedup)
+	default:
+		_, err = t.intercept(tx.Context(), d, func(ctx context.Context, d *draft) (Offset, error) { return Offset{}, t.stage(ctx, tx, d, dedup) })
 	}
 	if err == nil {
 		return nil
@@ -155,6 +163,19 @@ func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	if !errors.Is(err, ErrDuplicate) {
 		tx.BeforeCommit(func() error { return err })
 	}
+	return err
+}
+
+// stage is publishTx for a new message, which needs space and is reported to the hooks.
+func (t *topic) stage(ctx context.Context, tx *client.Tx, d *draft, dedup string) error {
+	span := t.beginSend(ctx, d)
+	err := t.space.Admit(tx.Context(), d.bytes())
+	if err == nil {
+		err = t.publishTx(tx, d, dedup)
+	} else {
+		t.trimmer.published(tx.Context(), 0, 0) // which may make room
+	}
+	span.Staged("", err)
 	return err
 }
 

@@ -95,9 +95,31 @@ func (t *Topic[T]) Publisher(opts ...PublisherOption) *Publisher[T] {
 // message was not handed over.
 func (p *Publisher[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (*Pending, error) {
 	d, pub, err := p.topic.draft(v, opts)
+	var item *Pending
+	switch {
+	case err != nil:
+	case p.topic.outgoing == nil:
+		item, err = p.accept(ctx, d, pub.dedup)
+	default:
+		item, err = p.intercept(ctx, d, pub.dedup)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("publish to topic %q: %w", p.topic.name, err)
 	}
+	return item, nil
+}
+
+// intercept is accept behind the publish middleware.
+func (p *Publisher[T]) intercept(ctx context.Context, d *draft, dedup string) (item *Pending, err error) {
+	_, err = p.topic.intercept(ctx, d, func(ctx context.Context, d *draft) (_ Offset, err error) {
+		item, err = p.accept(ctx, d, dedup)
+		return Offset{}, err
+	})
+	return item, err
+}
+
+// accept queues a message in its outbox.
+func (p *Publisher[T]) accept(ctx context.Context, d *draft, dedup string) (*Pending, error) {
 	box := p.boxes[0]
 	if n := uint32(len(p.boxes)); n > 1 {
 		i := p.turn.Add(1)
@@ -108,9 +130,11 @@ func (p *Publisher[T]) Publish(ctx context.Context, v T, opts ...PublishOption) 
 		}
 		box = p.boxes[i%n]
 	}
-	item := &Pending{draft: d, dedup: pub.dedup, done: make(chan struct{})}
+	item := &Pending{draft: d, dedup: dedup, done: make(chan struct{})}
+	d.span = p.topic.beginSend(ctx, d)
 	if err := box.put(ctx, item); err != nil {
-		return nil, fmt.Errorf("publish to topic %q: %w", p.topic.name, err)
+		d.span.End(err)
+		return nil, err
 	}
 	return item, nil
 }
@@ -153,6 +177,12 @@ type Pending struct {
 	done   chan struct{} // closed when the rest is known
 	offset Offset
 	err    error
+}
+
+// finish publishes the outcome, which is set.
+func (p *Pending) finish() {
+	endSend(p.draft.span, p.offset, p.err)
+	close(p.done)
 }
 
 // Done is closed when the message is committed or has failed.
@@ -262,7 +292,7 @@ func (b *outbox) run(ctx context.Context) {
 	for batch := b.take(); batch != nil; batch = b.take() {
 		for _, p := range batch {
 			p.err = context.Cause(ctx)
-			close(p.done)
+			p.finish()
 		}
 	}
 }
@@ -348,6 +378,6 @@ func (t *topic) commit(ctx context.Context, batch []*Pending) {
 		if p.err = err; err == nil {
 			p.offset = Offset{Revision: at.Revision, Index: at.Index + uint64(i)}
 		}
-		close(p.done)
+		p.finish()
 	}
 }

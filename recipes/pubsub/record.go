@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -31,6 +32,7 @@ type draft struct {
 	key       string
 	header    Header
 	payload   []byte
+	span      report.Span // of a publisher's message, until it is committed
 }
 
 // bytes is a bound of what the draft takes in a record.

@@ -75,6 +75,7 @@ func (t *topic) persist(ctx context.Context, epoch uint64, request func() error)
 
 // trouble logs an error that is retried. The client logs outages itself.
 func (t *topic) trouble(what string, err error) {
+	reporter.Trouble(t.client, t.name, err)
 	now, last := int64(time.Since(t.trimmer.opened)+troublePause), t.troubled.Load()
 	if !retry.Temporary(err) && now-last >= int64(troublePause) && t.troubled.CompareAndSwap(last, now) {
 		t.client.Logger().Warn("topic operation failed and will be retried", "topic", t.name, "operation", what, "error", err)

@@ -50,6 +50,7 @@ type topic struct {
 	space      *space.Guard
 	trimmer    *trimmer
 	dedup      *dedup
+	outgoing   []PublishMiddleware
 }
 
 // settings is what the registry says of a topic.
@@ -69,6 +70,7 @@ type options struct {
 	dedup      dedupConfig
 	codec      any
 	keyOf      any
+	outgoing   *[]PublishMiddleware // a pointer keeps the struct comparable
 	err        error
 }
 
@@ -171,6 +173,9 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 	t := &topic{
 		client: c, name: name, keys: k, partitions: s.Partitions, log: k.all(s.Partitions),
 		mint: sequence.NewMint(), space: space.NewGuard(c), dedup: &dedup{client: c, conf: o.dedup},
+	}
+	if o.outgoing != nil {
+		t.outgoing = *o.outgoing
 	}
 	f := newFeed(sequence.NewReader(c, t.log), o.window)
 	f.epoch = epoch

@@ -262,9 +262,13 @@ func (q *core) draftTick(ctx context.Context, c *cron, conf *config) (*shard.Dra
 		if err != nil {
 			return nil, err
 		}
-		c.job = &request{payload: payload, opts: c.opts, spread: rand.IntN(shardsMax)}
-		c.job.opts.header = map[string]string{"cron": c.name, "tick": c.next.UTC().Format(time.RFC3339)}
-		maps.Copy(c.job.opts.header, c.opts.header)
+		job := &request{payload: payload, opts: c.opts, spread: rand.IntN(shardsMax)}
+		job.opts.header = map[string]string{"cron": c.name, "tick": c.next.UTC().Format(time.RFC3339)}
+		maps.Copy(job.opts.header, c.opts.header)
+		if err := q.accept(ctx, job, func(_ context.Context, r *request) error { job = r; return nil }); err != nil {
+			return nil, err
+		}
+		c.job = job
 	}
 	if err := q.check(c.job); err != nil {
 		return nil, err

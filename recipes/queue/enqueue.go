@@ -123,7 +123,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...EnqueueOption) (ID,
 	if err != nil {
 		return "", err
 	}
-	ids, err := q.enqueue(ctx, []*request{{payload: item, opts: newEnqueueOptions(opts)}}, false)
+	ids, err := q.send(ctx, []*request{{payload: item, opts: newEnqueueOptions(opts)}}, false)
 	if err != nil {
 		return "", fmt.Errorf("enqueue in %q: %w", q.name, err)
 	}
@@ -150,7 +150,7 @@ func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, er
 	if len(reqs) == 0 {
 		return nil, nil
 	}
-	ids, err := q.enqueue(ctx, reqs, true)
+	ids, err := q.send(ctx, reqs, true)
 	if err != nil {
 		return nil, fmt.Errorf("enqueue batch in %q: %w", q.name, err)
 	}
@@ -176,16 +176,25 @@ func newEnqueueOptions(opts []EnqueueOption) enqueueOptions {
 // request is a job that is asked for.
 type request struct {
 	payload  []byte
-	chunk    int // messages in the payload; 0 for one that is no chunk
+	chunk    int                       // messages in the payload; 0 for one that is no chunk
+	traces   map[int]map[string]string // of a chunk: the headers that hooks have added, by message
 	opts     enqueueOptions
 	spread   int    // chooses the shard
 	admitted func() // if set, called once the queue has room for it
 }
 
-func (r *request) size() int { return len(r.payload) + r.headerBytes() + jobOverhead }
+func (r *request) size() int {
+	n := len(r.payload) + r.headerBytes() + jobOverhead
+	for _, trace := range r.traces {
+		n += headerBytes(trace)
+	}
+	return n
+}
 
-func (r *request) headerBytes() (n int) {
-	for k, v := range r.opts.header {
+func (r *request) headerBytes() int { return headerBytes(r.opts.header) }
+
+func headerBytes(header map[string]string) (n int) {
+	for k, v := range header {
 		n += len(k) + len(v)
 	}
 	return n
@@ -274,6 +283,7 @@ func (q *core) draft(ctx context.Context, r *request, conf *config) (*shard.Draf
 		Lane: o.priority, Group: o.group, Enqueued: now.UnixMilli(), Attempts: o.attempts,
 		Result: int64((o.result + time.Second - 1) / time.Second), Header: o.header, Chunk: r.chunk, Payload: r.payload,
 	}
+	d.Item.Traces = r.traces
 	d.Item.Timeout = int64((min(o.timeout, math.MaxInt64-time.Millisecond) + time.Millisecond - 1) / time.Millisecond)
 	if o.ttl > 0 {
 		d.Item.Expires = now.Add(o.ttl).UnixMilli()
@@ -318,7 +328,7 @@ func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, err
 	if err != nil {
 		return "", err
 	}
-	id, err := q.stage(tx, &request{payload: payload, opts: newEnqueueOptions(opts), spread: rand.IntN(shardsMax)})
+	id, err := q.sendTx(tx, &request{payload: payload, opts: newEnqueueOptions(opts), spread: rand.IntN(shardsMax)})
 	if err != nil {
 		return "", fmt.Errorf("enqueue in %q: %w", q.name, err)
 	}

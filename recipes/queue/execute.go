@@ -33,6 +33,7 @@ var errGiveBack = errors.New("job is given back")
 func (w *worker) start(run shard.Run) {
 	r := w.track(run)
 	r.limit()
+	r.observe()
 	if w.pulls {
 		w.wanted.Add(-1)
 	}
@@ -165,6 +166,9 @@ func (r *jobRun) finish(err error, e *shard.End) {
 		r.leaseResult(e)
 	}
 	took := time.Since(r.began)
+	if r.span.On() {
+		r.span.EndAs(r.outcome(err, e), err)
+	}
 	w.post(func() {
 		delete(w.active, r)
 		if w.pulls && !r.delivered.Load() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
@@ -140,6 +141,7 @@ type jobRun struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	began     time.Time
+	span      report.Span
 	raw       *RawJob
 	tx        *client.Tx
 	result    []byte

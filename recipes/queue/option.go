@@ -35,6 +35,7 @@ type options struct {
 	deadCount   int
 	timeout     time.Duration
 	kubernetes  bool
+	outgoing    []EnqueueMiddleware
 	mustExist   bool
 	log         *slog.Logger
 }

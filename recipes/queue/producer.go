@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
@@ -71,6 +72,7 @@ type Producer[T any] struct {
 type bundle struct {
 	priority int
 	payloads [][]byte
+	traces   map[int]map[string]string // see request
 	pending  []*Pending
 	bytes    int
 	timer    *time.Timer
@@ -81,6 +83,7 @@ type Pending struct {
 	done chan struct{}
 	id   ID
 	err  error
+	span report.Span
 }
 
 // Producer returns a producer. It should be closed.
@@ -129,28 +132,62 @@ func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pe
 		return nil, err
 	}
 	r := &request{payload: payload, opts: newEnqueueOptions(opts)}
-	if err := p.q.check(r); err != nil {
+	var done *Pending
+	if p.q.opts.outgoing == nil {
+		done, err = p.send(ctx, r)
+	} else {
+		done, err = p.intercept(ctx, r)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("send to %q: %w", p.q.name, err)
+	}
+	return done, nil
+}
+
+// intercept is send behind the enqueue middleware.
+func (p *Producer[T]) intercept(ctx context.Context, r *request) (done *Pending, err error) {
+	err = p.q.accept(ctx, r, func(ctx context.Context, r *request) (err error) {
+		done, err = p.send(ctx, r)
+		return err
+	})
+	return done, err
+}
+
+// send accepts a request. The hooks learn of its end when its Pending does.
+func (p *Producer[T]) send(ctx context.Context, r *request) (*Pending, error) {
+	span, trace := reporter.Send(ctx, p.q.root, p.q.name, 1)
+	done := &Pending{done: make(chan struct{}), span: span}
+	if err := p.add(ctx, r, trace, done); err != nil {
+		span.End(err)
+		return nil, err
+	}
+	return done, nil
+}
+
+// add waits for room, and sends a request or adds it to a bundle.
+func (p *Producer[T]) add(ctx context.Context, r *request, trace map[string]string, done *Pending) error {
+	if err := p.q.check(r); err != nil {
+		return err
 	}
 	select {
 	case p.room <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("send to %q: %w", p.q.name, retry.Why(ctx))
+		return retry.Why(ctx)
 	}
-	done := &Pending{done: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		<-p.room
-		return nil, fmt.Errorf("send to %q: %w", p.q.name, ErrClosed)
+		return ErrClosed
 	}
 	p.live[done] = struct{}{}
-	if !r.packable() {
-		p.goLocked([]*Pending{done}, r)
-		return done, nil
+	if !r.packable() || headerBytes(trace) > headerBytesMax {
+		p.goLocked([]*Pending{done}, p.q.withHeaders(trace, []*request{r})[0])
+		return nil
 	}
+	size := len(r.payload) + headerBytes(trace)
 	b := p.open[r.opts.priority]
-	if b != nil && b.bytes+len(payload) > packBytesMax {
+	if b != nil && b.bytes+size > packBytesMax {
 		p.shipLocked(b)
 		b = nil
 	}
@@ -165,11 +202,17 @@ func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pe
 			}
 		})
 	}
-	b.payloads, b.pending, b.bytes = append(b.payloads, payload), append(b.pending, done), b.bytes+len(payload)
+	if len(trace) > 0 {
+		if b.traces == nil {
+			b.traces = make(map[int]map[string]string)
+		}
+		b.traces[len(b.payloads)] = trace
+	}
+	b.payloads, b.pending, b.bytes = append(b.payloads, r.payload), append(b.pending, done), b.bytes+size
 	if len(b.payloads) >= p.o.pack {
 		p.shipLocked(b)
 	}
-	return done, nil
+	return nil
 }
 
 // packable says whether the job can share a key.
@@ -183,9 +226,9 @@ func (r *request) packable() bool {
 func (p *Producer[T]) shipLocked(b *bundle) {
 	delete(p.open, b.priority)
 	b.timer.Stop()
-	r := &request{payload: b.payloads[0], opts: enqueueOptions{priority: b.priority}}
+	r := &request{payload: b.payloads[0], opts: enqueueOptions{priority: b.priority, header: b.traces[0]}}
 	if len(b.payloads) > 1 {
-		r.payload, r.chunk = shard.Pack(b.payloads), len(b.payloads)
+		r.payload, r.chunk, r.traces, r.opts.header = shard.Pack(b.payloads), len(b.payloads), b.traces, nil
 	}
 	p.goLocked(b.pending, r)
 }
@@ -221,6 +264,7 @@ func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 					d.id = ID(shard.PartID(string(id), i))
 				}
 			}
+			d.span.Sent(string(d.id), d.err)
 			close(d.done)
 			<-p.room
 		}

@@ -83,7 +83,7 @@ func WithFleetRate(perSecond float64, burst int) RunOption {
 }
 
 // Hooks tell what a worker does, for metrics. They are called from its loop and
-// must not block.
+// must not block. client.Config.Hooks observes all queues and recipes at once.
 type Hooks struct {
 	// Started is called when a job starts, with how long it was ready or enqueued before.
 	Started func(j *RawJob, waited time.Duration)
@@ -224,5 +224,6 @@ func (c *crew) work(ctx context.Context, h RawHandler) error {
 
 // trouble reports a transient error.
 func (c *crew) trouble(err error) {
+	reporter.Trouble(c.q.root, c.q.name, err)
 	c.q.opts.log.Warn("worker is interrupted and tries again", "queue", c.q.name, "error", err)
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -48,6 +49,9 @@ type Config struct {
 	// Changed, if set, is called with each value that an Update has stored or that was
 	// adopted. It must not block or call the Key.
 	Changed func(value []byte)
+	// Recipe, if set, reports the key and its trouble to the client's hooks, under Name.
+	Recipe *report.Recipe
+	Name   string
 }
 
 // Key is a key that is kept in the store. It is safe for concurrent use.
@@ -97,6 +101,9 @@ func Start(cfg Config, value []byte) *Key {
 		state: state{value: value, version: 1}, interrupt: func() {},
 	}
 	k.ctx, k.end = context.WithCancelCause(context.Background())
+	if cfg.Recipe != nil && report.On(cfg.Client) {
+		go k.observe()
+	}
 	go (&writer{Key: k, patient: cfg.Conflict != Fail}).run()
 	return k
 }

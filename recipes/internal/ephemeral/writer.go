@@ -273,6 +273,9 @@ func (w *writer) publish(f func(*state)) {
 
 // warn logs an error once. The client logs outages itself.
 func (w *writer) warn(err error) {
+	if w.cfg.Recipe != nil {
+		w.cfg.Recipe.Trouble(w.cfg.Client, w.cfg.Name, err)
+	}
 	if text := err.Error(); text != w.logged && !retry.Temporary(err) {
 		w.logged = text
 		w.cfg.Client.Logger().Warn("cannot maintain key; retrying", "key", w.cfg.Key, "error", err)

@@ -38,6 +38,9 @@ type Item struct {
 	Died      int64  // ms since 1970, of a dead letter
 	Tried     string // the workers that it failed on, see [Tried]
 	Timeout   int64  // ms that a run may take; 0 for what the worker says
+	// Traces has the trace headers of a chunk's messages, by part. Older workers
+	// skip them, so they hold nothing that a job needs.
+	Traces map[int]map[string]string
 }
 
 // Tags of the fields in a value. The payload is written last, and a tag that
@@ -61,6 +64,7 @@ const (
 	tagTried
 	tagTimeout
 	tagDied
+	tagTrace
 )
 
 type encoder []byte
@@ -80,6 +84,15 @@ func (e *encoder) number(tag byte, n int64) {
 	}
 	var b [binary.MaxVarintLen64]byte
 	e.bytes(tag, string(b[:binary.PutUvarint(b[:], uint64(n))]))
+}
+
+// traces writes a field for each header: a byte for the part, the name, a zero, the value.
+func (e *encoder) traces(traces map[int]map[string]string) {
+	for _, part := range slices.Sorted(maps.Keys(traces)) {
+		for _, k := range slices.Sorted(maps.Keys(traces[part])) {
+			e.bytes(tagTrace, string([]byte{byte(part)})+k+"\x00"+traces[part][k])
+		}
+	}
 }
 
 // Encode returns the item's value.
@@ -107,6 +120,9 @@ func (it *Item) Encode() []byte {
 	e.bytes(tagTried, it.Tried)
 	e.number(tagTimeout, it.Timeout)
 	e.number(tagDied, it.Died)
+	if it.Traces != nil {
+		e.traces(it.Traces)
+	}
 	e = append(e, tagPayload)
 	e = binary.AppendUvarint(e, uint64(len(it.Payload)))
 	return append(e, it.Payload...)
@@ -175,7 +191,25 @@ func (it *Item) set(tag byte, field []byte) {
 		it.Died = int64(n)
 	case tagTimeout:
 		it.Timeout = int64(n)
+	case tagTrace:
+		it.setTrace(field)
 	}
+}
+
+// setTrace reads one header of Traces.
+func (it *Item) setTrace(field []byte) {
+	if len(field) == 0 {
+		return
+	}
+	if it.Traces == nil {
+		it.Traces = make(map[int]map[string]string)
+	}
+	part := int(field[0])
+	if it.Traces[part] == nil {
+		it.Traces[part] = make(map[string]string)
+	}
+	k, v, _ := strings.Cut(string(field[1:]), "\x00")
+	it.Traces[part][k] = v
 }
 
 // Pack puts messages into the payload of a chunk.
@@ -220,6 +254,9 @@ func (it *Item) part(part int) *Item {
 	if it.Chunk > 0 {
 		one.Payload, _ = it.Part(part)
 		one.Job, one.Chunk = PartID(it.Job, part), 0
+		if one.Traces = nil; it.Traces[part] != nil {
+			one.Header = it.Traces[part] // a chunk has no other headers
+		}
 	}
 	return &one
 }

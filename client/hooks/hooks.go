@@ -1,0 +1,186 @@
+// Package hooks lets a program observe its client and every recipe that uses it. It
+// imports only the standard library. The packages observe/metrics and observe/tracing
+// implement the hooks for Prometheus and OpenTelemetry:
+//
+//	c, err := client.New(client.Config{
+//		Endpoints: endpoints,
+//		Hooks:     hooks.Join(m.Hooks(), tracer.Hooks()),
+//	})
+//
+// docs/observability.md lists what each recipe reports.
+package hooks
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// Set is the hooks of a client. Any of them may be nil. They are called concurrently,
+// from callers' goroutines and from the recipes' loops, and must not block or panic.
+type Set struct {
+	// Begin is called when an activity begins. It returns ctx or a context derived
+	// from it, which the handler of a Process activity gets, and a function that is
+	// called once when the activity ends. That function may be nil.
+	Begin func(ctx context.Context, a Activity) (context.Context, func(Result))
+	// Trouble is called with each error that a recipe works around by trying again.
+	Trouble func(recipe Recipe, name string, cause Result)
+}
+
+// Activity is something that a recipe does for a while.
+type Activity struct {
+	Kind   Kind
+	Recipe Recipe
+	// Name is that of the lock, queue, topic and so on, without the client's namespace.
+	// It is empty for a session.
+	Name string
+	// Group is the consumer group of a topic's Process activity.
+	Group string
+	// Count is the number of jobs or messages of a Send activity.
+	Count int
+	// Header is an empty map in a Send activity. What Begin puts in it is added to the
+	// headers of each job or message, unless they would exceed a size limit. The
+	// caller's own headers take precedence.
+	Header map[string]string
+	// Messages are the job or the messages of a Process activity. There are several
+	// only in a batch of a consumer group.
+	Messages []Message
+}
+
+// Message is a job or a message that is about to be processed.
+type Message struct {
+	ID      string            // of a job, or the offset of a message
+	Header  map[string]string // read only
+	Sent    time.Time         // by the producer's clock
+	Attempt int               // from 1
+}
+
+// Result is how an activity has ended.
+type Result struct {
+	Outcome Outcome
+	Err     error  // nil if it has succeeded, or a hold was released
+	ID      string // of the job or message that was sent, if it is one and has an id by then
+}
+
+// Kind is a kind of activity.
+type Kind string
+
+// The kinds of activities.
+const (
+	Wait    Kind = "wait"    // for a lock, permits, leadership or a barrier
+	Hold    Kind = "hold"    // a lock, permits, leadership, a registration or a session
+	Suspect Kind = "suspect" // a session's renewals are overdue
+	Send    Kind = "send"    // jobs are enqueued, or a message is published
+	Process Kind = "process" // a handler runs
+)
+
+// Recipe names what reports an activity.
+type Recipe string
+
+// The recipes.
+const (
+	Session    Recipe = "session"
+	Lock       Recipe = "lock"
+	RWLock     Recipe = "rwlock"
+	Semaphore  Recipe = "semaphore"
+	Election   Recipe = "election"
+	Barrier    Recipe = "barrier"
+	Queue      Recipe = "queue"
+	Topic      Recipe = "topic"
+	Discovery  Recipe = "discovery"
+	Membership Recipe = "membership"
+	Cache      Recipe = "cache"
+	Counter    Recipe = "counter"
+)
+
+// Outcome classifies a result. The values are few, so they can be labels of metrics.
+type Outcome string
+
+// Outcomes of any activity.
+const (
+	OK          Outcome = "ok"          // it succeeded, or a hold was released
+	Canceled    Outcome = "canceled"    // the context, or the job, was canceled
+	Timeout     Outcome = "timeout"     // the context's deadline passed
+	Unavailable Outcome = "unavailable" // no member served the request
+	Uncertain   Outcome = "uncertain"   // the write may have been applied
+	NoSpace     Outcome = "no_space"    // the store is full
+	Closed      Outcome = "closed"      // the session or the client was closed
+	Failed      Outcome = "error"       // any other error
+)
+
+// Causes of a loss: of a hold, or of the place in a wait queue.
+const (
+	SessionExpired Outcome = "session_expired"
+	SessionRevoked Outcome = "session_revoked"
+	ClusterChanged Outcome = "cluster_changed"
+	Deleted        Outcome = "deleted"  // the key was deleted
+	Detached       Outcome = "detached" // the key was taken off its lease
+	Broken         Outcome = "broken"   // by lock.Break; of a barrier, by the loss of a member
+)
+
+// Outcomes of Wait and Send.
+const (
+	Busy      Outcome = "busy"      // a try found the lock held, or the queue is full
+	Duplicate Outcome = "duplicate" // of a unique key or a dedup id
+	Staged    Outcome = "staged"    // in a transaction, which may yet fail or run again
+)
+
+// Outcomes of Process.
+const (
+	Retry    Outcome = "retry"    // the attempt failed, and there will be another
+	Dead     Outcome = "dead"     // it becomes a dead letter
+	Returned Outcome = "returned" // given back or snoozed; no attempt is counted
+	Lost     Outcome = "lost"     // the claim or the partition was lost meanwhile
+)
+
+// Join returns hooks that call those of all sets: Begin and Trouble in order, and the
+// ends of activities in reverse order.
+func Join(sets ...Set) Set {
+	var all Set
+	for _, s := range slices.Backward(sets) {
+		all = join(s, all)
+	}
+	return all
+}
+
+func join(first, second Set) Set {
+	both := first
+	switch {
+	case first.Begin == nil:
+		both.Begin = second.Begin
+	case second.Begin != nil:
+		both.Begin = func(ctx context.Context, a Activity) (context.Context, func(Result)) {
+			ctx, endFirst := first.Start(ctx, a)
+			ctx, endSecond := second.Start(ctx, a)
+			return ctx, func(r Result) {
+				endSecond(r)
+				endFirst(r)
+			}
+		}
+	}
+	switch {
+	case first.Trouble == nil:
+		both.Trouble = second.Trouble
+	case second.Trouble != nil:
+		both.Trouble = func(recipe Recipe, name string, cause Result) {
+			first.Trouble(recipe, name, cause)
+			second.Trouble(recipe, name, cause)
+		}
+	}
+	return both
+}
+
+// Start calls Begin if it is set, and never returns a nil function. It is for code that
+// reports activities.
+func (s Set) Start(ctx context.Context, a Activity) (context.Context, func(Result)) {
+	var end func(Result)
+	if s.Begin != nil {
+		ctx, end = s.Begin(ctx, a)
+	}
+	if end == nil {
+		end = ignore
+	}
+	return ctx, end
+}
+
+func ignore(Result) {}

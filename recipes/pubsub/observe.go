@@ -1,0 +1,79 @@
+package pubsub
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+)
+
+var reporter = &report.Recipe{Name: hooks.Topic, Outcomes: []report.Outcome{
+	{Err: client.ErrUncertain, Is: hooks.Uncertain}, {Err: ErrDuplicate, Is: hooks.Duplicate}, {Err: ErrClosed, Is: hooks.Closed},
+}}
+
+// beginSend reports that d is about to be published. It adds the hooks' headers, unless
+// the message would then be too large: observing it must not make it fail.
+func (t *topic) beginSend(ctx context.Context, d *draft) report.Span {
+	span, added := reporter.Send(ctx, t.client, t.name, 1)
+	if own := d.header; len(added) > 0 {
+		if d.header = report.Merge(added, own); d.bytes() > MessageBytesMax {
+			d.header = own
+		}
+	}
+	return span
+}
+
+// endSend reports what has become of a message.
+func endSend(span report.Span, at Offset, err error) {
+	if span.On() {
+		span.Sent(at.String(), err)
+	}
+}
+
+// publishObserved is publish, reported to the client's hooks.
+func (t *topic) publishObserved(ctx context.Context, d *draft, dedup string) (Offset, error) {
+	span := t.beginSend(ctx, d)
+	at, err := t.publish(ctx, d, dedup)
+	endSend(span, at, err)
+	return at, err
+}
+
+// observe reports the start of an attempt, and returns the context for its handler.
+func (a *attempt) observe(ctx context.Context) context.Context {
+	g := a.worker.member.group
+	if !report.On(g.topic.client) {
+		return ctx
+	}
+	activity := hooks.Activity{Kind: hooks.Process, Name: g.topic.name, Group: g.name}
+	for _, d := range a.deliveries {
+		m := d.message
+		activity.Messages = append(activity.Messages, hooks.Message{
+			ID: m.offset.String(), Header: m.header.public(), Sent: time.UnixMilli(m.time), Attempt: d.number(),
+		})
+	}
+	ctx, a.span = reporter.Begin(ctx, g.topic.client, activity)
+	return ctx
+}
+
+// report reports the end of an attempt whose handler has returned err.
+func (a *attempt) report(err error, dead bool) {
+	if !a.span.On() {
+		return
+	}
+	outcome := hooks.Retry
+	switch ended := context.Cause(a.worker.ctx); {
+	case err == nil || !slices.ContainsFunc(a.deliveries, func(d *delivery) bool { return !d.isHandled() }):
+		outcome, err = hooks.OK, nil
+	case dead:
+		outcome = hooks.Dead
+	case errors.Is(ended, ErrLost):
+		outcome = hooks.Lost
+	case ended != nil, errors.Is(err, errLeft), a.excused.Load():
+		outcome = hooks.Returned
+	}
+	a.span.EndAs(outcome, err)
+}

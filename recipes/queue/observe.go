@@ -1,0 +1,79 @@
+package queue
+
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
+)
+
+var reporter = &report.Recipe{Name: hooks.Queue, Outcomes: []report.Outcome{
+	{Err: ErrDuplicate, Is: hooks.Duplicate}, {Err: ErrFull, Is: hooks.Busy}, {Err: ErrClosed, Is: hooks.Closed},
+}}
+
+// sendObserved is enqueue, reported to the client's hooks.
+func (q *core) sendObserved(ctx context.Context, reqs []*request, atomic bool) ([]ID, error) {
+	span, added := reporter.Send(ctx, q.root, q.name, len(reqs))
+	ids, err := q.enqueue(ctx, q.withHeaders(added, reqs), atomic)
+	if len(ids) == 1 {
+		span.Sent(string(ids[0]), err)
+	} else {
+		span.End(err)
+	}
+	return ids, err
+}
+
+// stageObserved is stage, reported to the client's hooks.
+func (q *core) stageObserved(ctx context.Context, tx *client.Tx, r *request) (ID, error) {
+	span, added := reporter.Send(ctx, q.root, q.name, 1)
+	id, err := q.stage(tx, q.withHeaders(added, []*request{r})[0])
+	span.Staged(string(id), err)
+	return id, err
+}
+
+// withHeaders returns the requests with the headers that hooks add, or unchanged if they
+// would then exceed a limit: observing a job must not make it fail.
+func (q *core) withHeaders(added map[string]string, reqs []*request) []*request {
+	if len(added) == 0 {
+		return reqs
+	}
+	changed := make([]*request, len(reqs))
+	for i, original := range reqs {
+		r := *original
+		r.opts.header, changed[i] = report.Merge(added, r.opts.header), &r
+	}
+	if _, _, err := q.checkAll(changed); err != nil {
+		return reqs
+	}
+	return changed
+}
+
+// observe reports the start of a run, whose context becomes that of the hooks.
+func (r *jobRun) observe() {
+	if q, j := r.worker.q, r.raw; report.On(q.root) {
+		job := hooks.Message{ID: string(j.ID), Header: j.Header, Sent: j.Enqueued, Attempt: j.Attempt}
+		r.ctx, r.span = reporter.Begin(r.ctx, q.root, hooks.Activity{Kind: hooks.Process, Name: q.name, Messages: []hooks.Message{job}})
+	}
+}
+
+// outcome classifies the end of a run. e is nil if the end is in the store already.
+func (r *jobRun) outcome(err error, e *shard.End) hooks.Outcome {
+	switch cause := context.Cause(r.ctx); {
+	case e == nil && err == nil:
+		return hooks.OK
+	case e == nil, errors.Is(cause, ErrCancelled):
+		return hooks.Canceled
+	case errors.Is(cause, ErrClaimLost), errors.Is(err, ErrClaimLost):
+		return hooks.Lost
+	case e.Kind == shard.Done:
+		return hooks.OK
+	case e.Kind == shard.Dead:
+		return hooks.Dead
+	case e.Kind == shard.Retry && !e.Free:
+		return hooks.Retry
+	}
+	return hooks.Returned
+}
