@@ -51,6 +51,7 @@ const (
 	xnet       = "golang.org/x/net/http2"
 	gateway    = "github.com/grpc-ecosystem/grpc-gateway/v2"
 	prometheus = "github.com/prometheus/client_golang/prometheus"
+	otel       = "go.opentelemetry.io/otel"
 	checker    = "github.com/anishathalye/porcupine"
 	testify    = "github.com/stretchr/testify"
 	yaml       = "go.yaml.in/yaml/v3"
@@ -160,6 +161,8 @@ var Rules = map[string]Rule{
 	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 
 	// What shows a cluster, on the public API alone.
+	"observe/metrics":        {External: []string{prometheus}},
+	"observe/tracing":        {External: []string{otel}},
 	"observe/sampler":        {Own: []string{"client", "internal/memo", "internal/readable", "recipes/pubsub", "recipes/queue"}},
 	"observe/clustermetrics": {Own: []string{"observe/sampler"}, External: []string{prometheus}},
 	"console": {

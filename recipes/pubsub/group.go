@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 const (
@@ -66,6 +67,7 @@ type runConfig struct {
 	middleware  []Middleware
 	buried      *atomic.Bool // since the dead letters were last trimmed
 
+	observed  bool // the client has hooks
 	handle    handler
 	batchMax  int // zero: messages are handled one by one
 	batchWait time.Duration
@@ -171,6 +173,7 @@ func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T
 // run is a member in one session after the other. It always ends with an error.
 func (g *group) run(ctx context.Context, conf runConfig) error {
 	ctx = client.WithReserve(ctx)
+	conf.observed = report.On(g.topic.client)
 	start, mark := conf.from, newBookmark(conf.from)
 	var epoch *uint64 // in which the group was made
 	err := g.err

@@ -45,7 +45,7 @@ func (t *topic) publishObserved(ctx context.Context, d *draft, dedup string) (Of
 // observe reports the start of an attempt, and returns the context for its handler.
 func (a *attempt) observe(ctx context.Context) context.Context {
 	g := a.worker.member.group
-	if !report.On(g.topic.client) {
+	if !a.worker.member.conf.observed {
 		return ctx
 	}
 	activity := hooks.Activity{Kind: hooks.Process, Name: g.topic.name, Group: g.name}

@@ -1,0 +1,30 @@
+package hooks
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestJoinNestsItsSets(t *testing.T) {
+	type key struct{}
+	var calls []string
+	named := func(name string) Set {
+		return Set{
+			Begin: func(ctx context.Context, _ Activity) (context.Context, func(Result)) {
+				path, _ := ctx.Value(key{}).(string)
+				return context.WithValue(ctx, key{}, path+name), func(Result) { calls = append(calls, "end "+name) }
+			},
+			Trouble: func(Recipe, string, Result) { calls = append(calls, "trouble "+name) },
+		}
+	}
+	noEnd := Set{Begin: func(ctx context.Context, _ Activity) (context.Context, func(Result)) { return ctx, nil }}
+	all := Join(Set{}, named("a"), noEnd, named("b"), Set{})
+	ctx, end := all.Start(t.Context(), Activity{})
+	end(Result{})
+	all.Trouble(Lock, "x", Result{})
+	require.Equal(t, "ab", ctx.Value(key{}))
+	require.Equal(t, []string{"end b", "end a", "trouble a", "trouble b"}, calls)
+	require.Zero(t, Join(Set{}, Set{}), "hooks that are unset stay so")
+}

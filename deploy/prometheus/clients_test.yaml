@@ -1,0 +1,78 @@
+# promtool test rules clients_test.yaml
+# Each test has one series that must raise the alert, and others that must not.
+rule_files: [clients.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_losses_total{job="app",recipe="lock",cause="session_expired"}', values: 0+0x15 1+0x15}
+      - {series: 'latchkey_client_losses_total{job="app",recipe="lock",cause="broken"}', values: 3+0x30}
+      - {series: 'latchkey_client_losses_total{job="app",recipe="session",cause="session_expired"}', values: 0+0x15 1+0x15}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: LatchkeyHoldLost}
+      - eval_time: 20m
+        alertname: LatchkeyHoldLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: app, recipe: lock, cause: session_expired}
+            exp_annotations:
+              summary: "app lost a hold of lock: session_expired"
+              description: "Work under it may have been cut short. If a session expired, look for pauses of the process and for network trouble."
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_suspect_sessions{instance="a"}', values: 1+0x30}
+      - {series: 'latchkey_client_suspect_sessions{instance="once"}', values: 0+0x17 1 0+0x12}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LatchkeySessionSuspect}
+      - eval_time: 20m
+        alertname: LatchkeySessionSuspect
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a often renews its session late"
+              description: "It is close to losing its locks. Check its CPU throttling and its route to the cluster, or raise SessionTTL."
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_held{recipe="election",name="a"}', values: 0+0x30}
+      - {series: 'latchkey_client_waiting{recipe="election",name="a"}', values: 1+0x30}
+      - {series: 'latchkey_client_held{recipe="election",name="led",instance="1"}', values: 1+0x30}
+      - {series: 'latchkey_client_held{recipe="election",name="led",instance="2"}', values: 0+0x30}
+      - {series: 'latchkey_client_waiting{recipe="election",name="led",instance="2"}', values: 1+0x30}
+      - {series: 'latchkey_client_held{recipe="election",name="over"}', values: 0+0x30}
+      - {series: 'latchkey_client_waiting{recipe="election",name="over"}', values: 0+0x30}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: LatchkeyElectionHasNoLeader}
+      - eval_time: 20m
+        alertname: LatchkeyElectionHasNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, name: a}
+            exp_annotations:
+              summary: "election a has candidates, and no scraped process leads"
+              description: "The console shows the leader. If there is none, check the candidates' health checks and the cluster."
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_processed_total{recipe="queue",name="a",outcome="ok"}', values: 0+80x30}
+      - {series: 'latchkey_client_processed_total{recipe="queue",name="a",outcome="retry"}', values: 0+20x30}
+      - {series: 'latchkey_client_processed_total{recipe="queue",name="rare",outcome="ok"}', values: 0+99x30}
+      - {series: 'latchkey_client_processed_total{recipe="queue",name="rare",outcome="dead"}', values: 0+1x30}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: LatchkeyHandlersFail}
+      - eval_time: 20m
+        alertname: LatchkeyHandlersFail
+        exp_alerts:
+          - exp_labels: {severity: warning, recipe: queue, name: a}
+            exp_annotations:
+              summary: "more than 10% of the attempts in queue a fail"
+              description: "The console shows the last errors."
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_client_sent_total{recipe="topic",name="a",outcome="no_space"}', values: 0+5x30}
+      - {series: 'latchkey_client_sent_total{recipe="topic",name="a",outcome="duplicate"}', values: 0+5x30}
+      - {series: 'latchkey_client_sent_total{recipe="topic",name="once",outcome="uncertain"}', values: 0+0x10 1+0x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: LatchkeySendsFail}
+      - eval_time: 20m
+        alertname: LatchkeySendsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, recipe: topic, name: a, outcome: no_space}
+            exp_annotations:
+              summary: "sends to topic a keep failing: no_space"
+              description: "For busy and no_space, drain the backlog. Otherwise check the cluster and the producers' logs."

@@ -1,0 +1,244 @@
+// Package metrics is a Prometheus collector for what a process does with its client:
+// waits, holds and losses of locks, leadership, sessions, and the outcomes and durations
+// of jobs and messages. docs/observability.md lists the series; package clustermetrics
+// has those of the whole cluster.
+//
+//	m := metrics.New(metrics.Config{})
+//	prometheus.MustRegister(m)
+//	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: m.Hooks()})
+package metrics
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/latchkey-go/latchkey/client/hooks"
+)
+
+const (
+	defaultMaxNames = 100
+	// otherName is the label of the names beyond Config.MaxNames.
+	otherName = "(other)"
+)
+
+// lossCauses are the series of losses that exist from the first hold on, so that
+// increase() sees the first loss.
+var lossCauses = []hooks.Outcome{
+	hooks.SessionExpired, hooks.SessionRevoked, hooks.ClusterChanged, hooks.Deleted, hooks.Detached, hooks.Broken,
+}
+
+// Config configures a Collector. The zero value is ready to use.
+type Config struct {
+	// Name returns the label "name" for a lock, queue and so on. The default is
+	// [DefaultName]. It is called concurrently and must be fast.
+	Name func(recipe hooks.Recipe, name string) string
+	// MaxNames limits the values of the label "name" for each recipe; a topic counts
+	// once more for each consumer group. Further ones become "(other)". Default 100.
+	MaxNames int
+	// Buckets are those of all histograms, in seconds and in increasing order.
+	// Default: 1 ms to 17 minutes, in steps of four.
+	Buckets []float64
+}
+
+// DefaultName keeps the names of elections, queues, topics, services and groups, of which
+// a program has few. It returns "" for locks, semaphores, barriers, caches and counters,
+// whose names often contain an id.
+func DefaultName(recipe hooks.Recipe, name string) string {
+	switch recipe {
+	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Discovery, hooks.Membership:
+		return name
+	default:
+		return ""
+	}
+}
+
+// Collector is a [prometheus.Collector] of the clients that have its hooks.
+type Collector struct {
+	conf  Config
+	parts []prometheus.Collector
+
+	waiting, held, processing, sessions, suspect *prometheus.GaugeVec
+	wait, hold, send, process, delay             *prometheus.HistogramVec
+	losses, sent, processed, trouble             *prometheus.CounterVec
+
+	mu    sync.RWMutex // protects names
+	names map[hooks.Recipe]map[subject]bool
+}
+
+// subject is the labels that say what an activity is about.
+type subject struct{ recipe, name, group string }
+
+// New returns a Collector. Register it, and give its Hooks to one or more clients.
+func New(conf Config) *Collector {
+	if conf.Name == nil {
+		conf.Name = DefaultName
+	}
+	if conf.MaxNames <= 0 {
+		conf.MaxNames = defaultMaxNames
+	}
+	if len(conf.Buckets) == 0 {
+		conf.Buckets = prometheus.ExponentialBuckets(0.001, 4, 11)
+	}
+	c := &Collector{conf: conf, names: make(map[hooks.Recipe]map[subject]bool)}
+	c.sessions = c.gauge("sessions", "Live sessions, suspect ones included.")
+	c.suspect = c.gauge("suspect_sessions", "Sessions whose renewals are overdue.")
+	c.sessions.WithLabelValues()
+	c.suspect.WithLabelValues()
+	c.waiting = c.gauge("waiting", "Calls that wait for a lock, permits, leadership or a barrier.", "recipe", "name")
+	c.wait = c.histogram("wait_seconds", "Duration of those waits.", "recipe", "name", "outcome")
+	c.held = c.gauge("held", "Locks, leaderships and registrations that the process holds.", "recipe", "name")
+	c.hold = c.histogram("hold_seconds", "Duration of holds that have ended.", "recipe", "name")
+	c.losses = c.counter("losses_total", "Holds and sessions that were lost, by cause.", "recipe", "name", "cause")
+	c.sent = c.counter("sent_total", "Jobs enqueued and messages published, by outcome.", "recipe", "name", "outcome")
+	c.send = c.histogram("send_seconds", "Time until they were durable or had failed.", "recipe", "name")
+	c.processing = c.gauge("processing", "Handlers that run.", "recipe", "name", "group")
+	c.processed = c.counter("processed_total", "Attempts at jobs and messages, by outcome.", "recipe", "name", "group", "outcome")
+	c.process = c.histogram("process_seconds", "Duration of handlers.", "recipe", "name", "group")
+	c.delay = c.histogram("delay_seconds", "Time from enqueue or publish to the first attempt.", "recipe", "name", "group")
+	c.trouble = c.counter("retried_errors_total", "Errors that a recipe worked around by trying again.", "recipe", "name", "cause")
+	return c
+}
+
+const prefix = "latchkey_client_"
+
+func (c *Collector) gauge(name, help string, labels ...string) *prometheus.GaugeVec {
+	v := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: prefix + name, Help: help}, labels)
+	c.parts = append(c.parts, v)
+	return v
+}
+
+func (c *Collector) counter(name, help string, labels ...string) *prometheus.CounterVec {
+	v := prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
+	c.parts = append(c.parts, v)
+	return v
+}
+
+func (c *Collector) histogram(name, help string, labels ...string) *prometheus.HistogramVec {
+	v := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + name, Help: help, Buckets: c.conf.Buckets}, labels)
+	c.parts = append(c.parts, v)
+	return v
+}
+
+// Describe implements [prometheus.Collector].
+func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, part := range c.parts {
+		part.Describe(ch)
+	}
+}
+
+// Collect implements [prometheus.Collector].
+func (c *Collector) Collect(ch chan<- prometheus.Metric) {
+	for _, part := range c.parts {
+		part.Collect(ch)
+	}
+}
+
+// Hooks returns the value for client.Config.Hooks.
+func (c *Collector) Hooks() hooks.Set {
+	return hooks.Set{Begin: c.begin, Trouble: func(recipe hooks.Recipe, name string, cause hooks.Result) {
+		s := c.subject(recipe, name, "")
+		c.trouble.WithLabelValues(s.recipe, s.name, string(cause.Outcome)).Inc()
+	}}
+}
+
+// subject returns the labels of an activity, within the limit.
+func (c *Collector) subject(recipe hooks.Recipe, name, group string) subject {
+	s := subject{string(recipe), strings.ToValidUTF8(c.conf.Name(recipe, name), "?"), strings.ToValidUTF8(group, "?")}
+	c.mu.RLock()
+	known, full := c.names[recipe][s], len(c.names[recipe]) >= c.conf.MaxNames
+	c.mu.RUnlock()
+	if known || !full && c.admit(recipe, s) {
+		return s
+	}
+	return subject{recipe: s.recipe, name: otherName}
+}
+
+func (c *Collector) admit(recipe hooks.Recipe, s subject) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.names[recipe] == nil {
+		c.names[recipe] = make(map[subject]bool)
+	}
+	if len(c.names[recipe]) < c.conf.MaxNames {
+		c.names[recipe][s] = true
+	}
+	return c.names[recipe][s]
+}
+
+func (c *Collector) begin(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
+	s := c.subject(a.Recipe, a.Name, a.Group)
+	switch a.Kind {
+	case hooks.Wait:
+		return ctx, c.beginWait(s)
+	case hooks.Hold:
+		return ctx, c.beginHold(s)
+	case hooks.Suspect:
+		suspect := c.suspect.WithLabelValues()
+		suspect.Inc()
+		return ctx, func(hooks.Result) { suspect.Dec() }
+	case hooks.Send:
+		return ctx, c.beginSend(s, a.Count)
+	case hooks.Process:
+		return ctx, c.beginProcess(s, a.Messages)
+	}
+	return ctx, nil
+}
+
+func (c *Collector) beginWait(s subject) func(hooks.Result) {
+	if s.recipe == string(hooks.Election) {
+		c.held.WithLabelValues(s.recipe, s.name) // a candidate reports that it does not lead
+	}
+	start, waiting := time.Now(), c.waiting.WithLabelValues(s.recipe, s.name)
+	waiting.Inc()
+	return func(r hooks.Result) {
+		c.wait.WithLabelValues(s.recipe, s.name, string(r.Outcome)).Observe(time.Since(start).Seconds())
+		waiting.Dec()
+	}
+}
+
+func (c *Collector) beginHold(s subject) func(hooks.Result) {
+	for _, cause := range lossCauses {
+		c.losses.WithLabelValues(s.recipe, s.name, string(cause))
+	}
+	start, held := time.Now(), c.sessions.WithLabelValues()
+	if s.recipe != string(hooks.Session) {
+		held = c.held.WithLabelValues(s.recipe, s.name)
+	}
+	held.Inc()
+	return func(r hooks.Result) {
+		c.hold.WithLabelValues(s.recipe, s.name).Observe(time.Since(start).Seconds())
+		if r.Outcome != hooks.OK && r.Outcome != hooks.Closed { // closing a session is the program's own doing
+			c.losses.WithLabelValues(s.recipe, s.name, string(r.Outcome)).Inc()
+		}
+		held.Dec()
+	}
+}
+
+func (c *Collector) beginSend(s subject, count int) func(hooks.Result) {
+	start := time.Now()
+	return func(r hooks.Result) {
+		c.sent.WithLabelValues(s.recipe, s.name, string(r.Outcome)).Add(float64(count))
+		if r.Outcome != hooks.Staged {
+			c.send.WithLabelValues(s.recipe, s.name).Observe(time.Since(start).Seconds())
+		}
+	}
+}
+
+func (c *Collector) beginProcess(s subject, messages []hooks.Message) func(hooks.Result) {
+	start, processing := time.Now(), c.processing.WithLabelValues(s.recipe, s.name, s.group)
+	for _, m := range messages {
+		if m.Attempt == 1 { // the producer's clock may be ahead
+			c.delay.WithLabelValues(s.recipe, s.name, s.group).Observe(max(0, start.Sub(m.Sent).Seconds()))
+		}
+	}
+	processing.Inc()
+	return func(r hooks.Result) {
+		c.process.WithLabelValues(s.recipe, s.name, s.group).Observe(time.Since(start).Seconds())
+		c.processed.WithLabelValues(s.recipe, s.name, s.group, string(r.Outcome)).Add(float64(len(messages)))
+		processing.Dec()
+	}
+}

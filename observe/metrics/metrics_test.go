@@ -1,0 +1,173 @@
+package metrics
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// scrape returns values, and the counts of histograms, by "metric label label" with the
+// labels that are not empty in the order of their names.
+func scrape(t *testing.T, c *Collector) map[string]int {
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(c)
+	families, err := registry.Gather()
+	require.NoError(t, err)
+	values := make(map[string]int)
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			series := strings.TrimPrefix(family.GetName(), prefix)
+			for _, label := range m.GetLabel() {
+				series = strings.TrimSpace(series + " " + label.GetValue())
+			}
+			values[series] = int(m.GetGauge().GetValue()+m.GetCounter().GetValue()) + int(m.GetHistogram().GetSampleCount())
+		}
+	}
+	return values
+}
+
+// connect returns a client with the hooks of c, and a function that waits until c has
+// seen the end of n more activities of a kind.
+func connect(t *testing.T, c *Collector) (*client.Client, func(kind hooks.Kind, n int)) {
+	ended := map[hooks.Kind]chan struct{}{hooks.Hold: make(chan struct{}, 1000), hooks.Process: make(chan struct{}, 1000)}
+	signal := hooks.Set{Begin: func(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
+		if ended[a.Kind] == nil {
+			return ctx, nil
+		}
+		return ctx, func(hooks.Result) { ended[a.Kind] <- struct{}{} }
+	}}
+	cl, err := client.New(client.Config{Endpoints: servertest.One(t).Endpoints(), Hooks: hooks.Join(signal, c.Hooks())})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, cl.Close()) })
+	return cl, func(kind hooks.Kind, n int) {
+		for range n {
+			<-ended[kind]
+		}
+	}
+}
+
+func TestLocksAndLeadership(t *testing.T) {
+	ctx, m := t.Context(), New(Config{})
+	c, await := connect(t, m)
+	for i := range 3 {
+		require.NoError(t, lock.New(c, fmt.Sprint("user/", i)).Do(ctx, func(context.Context, *lock.Held) error { return nil }))
+	}
+	await(hooks.Hold, 3)
+	held, err := lock.New(c, "user/3").Acquire(ctx)
+	require.NoError(t, err)
+	leader, err := election.New[string](c, "scheduler").Campaign(ctx, "me")
+	require.NoError(t, err)
+	values := scrape(t, m)
+	require.Subset(t, values, map[string]int{
+		"wait_seconds ok lock": 4, "waiting lock": 0, "hold_seconds lock": 3, "held lock": 1, "losses_total deleted lock": 0,
+		"held scheduler election": 1,
+	})
+	require.NotContains(t, fmt.Sprint(values), "user/")
+
+	_, err = c.Delete(ctx, held.Key())
+	require.NoError(t, errors.Join(err, leader.Resign(ctx)))
+	await(hooks.Hold, 2)
+	require.Subset(t, scrape(t, m), map[string]int{
+		"held lock": 0, "losses_total deleted lock": 1, "held scheduler election": 0, "losses_total deleted scheduler election": 0,
+	})
+}
+
+func TestJobCountsEqualStats(t *testing.T) {
+	const jobs, failing = 200, 20
+	ctx, m := t.Context(), New(Config{})
+	c, await := connect(t, m)
+	q, err := queue.Open[int](ctx, c, "mail", queue.WithMaxAttempts(2), queue.WithBackoff(func(int) time.Duration { return 0 }))
+	require.NoError(t, err)
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		assert.NoError(t, q.Run(working, func(_ context.Context, j *queue.Job[int]) error {
+			if j.Value < failing {
+				return errors.New("bad job")
+			}
+			return nil
+		}))
+	})
+	p, err := q.Producer()
+	require.NoError(t, err)
+	for i := range jobs {
+		_, err := p.Send(ctx, i)
+		require.NoError(t, err)
+	}
+	require.NoError(t, p.Close(ctx))
+	await(hooks.Process, jobs+failing)
+	stop()
+	wg.Wait()
+	stats, err := q.Stats(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, failing, stats.Dead)
+	require.Subset(t, scrape(t, m), map[string]int{
+		"sent_total mail ok queue": jobs, "send_seconds mail queue": jobs, "delay_seconds mail queue": jobs,
+		"processed_total mail ok queue": jobs - failing, "processed_total mail retry queue": failing,
+		"processed_total mail dead queue": failing, "process_seconds mail queue": jobs + failing, "processing mail queue": 0,
+	})
+}
+
+func TestSessions(t *testing.T) {
+	m := New(Config{})
+	require.Equal(t, map[string]int{"sessions": 0, "suspect_sessions": 0}, scrape(t, m))
+	_, endSession := m.Hooks().Start(t.Context(), hooks.Activity{Kind: hooks.Hold, Recipe: hooks.Session})
+	_, endSuspect := m.Hooks().Start(t.Context(), hooks.Activity{Kind: hooks.Suspect, Recipe: hooks.Session})
+	require.Subset(t, scrape(t, m), map[string]int{"sessions": 1, "suspect_sessions": 1})
+	endSuspect(hooks.Result{Outcome: hooks.SessionExpired})
+	endSession(hooks.Result{Outcome: hooks.SessionExpired})
+	require.Subset(t, scrape(t, m), map[string]int{"sessions": 0, "suspect_sessions": 0, "losses_total session_expired session": 1})
+}
+
+func TestNamesAreBounded(t *testing.T) {
+	m := New(Config{MaxNames: 2, Name: func(_ hooks.Recipe, name string) string { return name }})
+	for _, name := range []string{"a", "b\xff", "c", "a", "d"} {
+		m.Hooks().Start(t.Context(), hooks.Activity{Kind: hooks.Wait, Recipe: hooks.Lock, Name: name})
+	}
+	require.Equal(t, map[string]int{
+		"sessions": 0, "suspect_sessions": 0, "waiting a lock": 2, "waiting b? lock": 1, "waiting (other) lock": 2,
+	}, scrape(t, m))
+}
+
+func TestRulesDashboardAndManualNameExistingMetrics(t *testing.T) {
+	name := regexp.MustCompile(prefix + `[a-z_]+`)
+	descs := make(chan *prometheus.Desc, 100)
+	New(Config{}).Describe(descs)
+	close(descs)
+	var known []string
+	for d := range descs {
+		known = append(known, name.FindString(d.String()))
+	}
+	histogramPart := regexp.MustCompile(`_(bucket|sum|count)$`)
+	names := func(file string) (found []string) {
+		text, err := os.ReadFile("../../" + file)
+		require.NoError(t, err)
+		for _, n := range name.FindAllString(string(text), -1) {
+			found = append(found, histogramPart.ReplaceAllString(n, ""))
+		}
+		require.NotEmpty(t, found, file)
+		return found
+	}
+	require.Subset(t, names("docs/observability.md"), known)
+	for _, file := range []string{"docs/observability.md", "deploy/prometheus/clients.yaml", "deploy/grafana/clients.json"} {
+		require.Subset(t, known, names(file), file)
+	}
+}

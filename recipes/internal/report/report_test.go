@@ -1,0 +1,38 @@
+package report
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+var testRecipe = &Recipe{Name: hooks.Lock}
+
+// reportAll makes every call that a lock, a producer and a worker make.
+func reportAll(ctx context.Context, c *client.Client) {
+	testRecipe.Wait(ctx, c, "name").End(context.Canceled)
+	testRecipe.Hold(ctx, c, "name")
+	span, _ := testRecipe.Send(ctx, c, "name", 1)
+	span.Sent("id", nil)
+	_, span = testRecipe.Begin(ctx, c, hooks.Activity{Kind: hooks.Process, Name: "name"})
+	span.EndAs(hooks.OK, nil)
+	testRecipe.Trouble(c, "name", context.Canceled)
+}
+
+func TestUnsetHooksDoNotAllocate(t *testing.T) {
+	ctx, c := t.Context(), servertest.One(t).Client()
+	require.Zero(t, testing.AllocsPerRun(100_000, func() { reportAll(ctx, c) }))
+}
+
+func BenchmarkUnsetHooks(b *testing.B) {
+	ctx, c := b.Context(), servertest.One(b).Client()
+	b.ReportAllocs()
+	for b.Loop() {
+		reportAll(ctx, c)
+	}
+}
