@@ -25,8 +25,8 @@ type Outcome struct {
 	Is  hooks.Outcome
 }
 
-// On reports whether c has a hook for activities.
-func On(c *client.Client) bool { return c.Hooks().Begin != nil }
+// On reports whether c, which may be nil, has a hook for activities.
+func On(c *client.Client) bool { return c != nil && c.Hooks().Begin != nil }
 
 // Span is an activity that has begun. The zero Span reports nothing.
 type Span struct {
