@@ -20,7 +20,8 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 // Commit executes a transaction of [Client.Begin] and returns its revision.
 //
 // Errors: [ErrConflict] when something that was read has changed, or a condition of If does not hold; the error of a
-// guard, see [Tx.Require]; those of BeforeCommit hooks and of failed reads; [ErrUncertain]. After any but the last,
+// guard, see [Tx.Require]; those of BeforeCommit hooks and of failed reads; [ErrClusterChanged];
+// [ErrUncertain]. After any but the last,
 // nothing was executed, and the transaction has ended. After ErrUncertain, Commit may be called again, and sends the very
 // same request once more: that is safe only if a guard can not hold after the first one was executed.
 func (tx *Tx) Commit(ctx context.Context) (Revision, error) {

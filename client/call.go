@@ -29,7 +29,7 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	if co.ctx.Err() != nil {
 		return &Error{Op: m.name, Kind: ErrClosed}
 	}
-	r := request{method: m.full, body: req, leader: !m.local}
+	r := request{method: m.full, body: req, leader: !m.local, epoch: m.epoch}
 	ep := co.ready(m)
 	if _, ok := ctx.Deadline(); ok || ep == nil {
 		ctx, cancel := co.bounded(ctx)

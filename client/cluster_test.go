@@ -89,6 +89,30 @@ func TestAChangedClusterEndsSessionsAndWatches(t *testing.T) {
 	}
 }
 
+// The key has the same ModRevision in both clusters, so the commit's own condition would hold.
+func TestUpdateRunsAgainInAChangedCluster(t *testing.T) {
+	t.Parallel()
+	cl := servertest.One(t)
+	ctx, c := connect(t, client.Config{Endpoints: cl.Endpoints()})
+	for _, key := range []string{"k", "other"} {
+		_, err := c.Put(ctx, key, []byte("old"))
+		require.NoError(t, err)
+	}
+	var read []string
+	require.NoError(t, c.Update(ctx, func(tx *client.Tx) error {
+		kv, err := tx.Get("k")
+		if read = append(read, string(kv.Value)); len(read) == 1 {
+			cl.Kill(0)
+			cl.Config(0).DataDir = t.TempDir()
+			cl.Restart(0)
+			_, err = cl.Member(0).Client().Put(ctx, "k", []byte("new"))
+		}
+		tx.Put("k", nil)
+		return err
+	}))
+	require.Equal(t, []string{"old", "new"}, read)
+}
+
 func TestOneAddressIsDialedAgainWhenItsMemberCannotServe(t *testing.T) {
 	for name, useless := range map[string]func(t *testing.T) string{
 		"no leader": func(t *testing.T) string {

@@ -55,7 +55,8 @@ func discontinuity(last position, seen int64, now position) string {
 //
 // Invariant: a request or stream that requires a leader is sent on a new connection only after check has compared the
 // member with what the client knows. So sessions and watches of the old cluster end before any result of the new one is
-// returned. The monitor repeats the check, for proxies that keep their connections open.
+// returned. gRPC may move a request to a new connection by itself, if the old one broke before it was sent; then the check
+// precedes the response. The monitor repeats the check, for proxies that keep their connections open.
 type identity struct {
 	transport
 	core  *core
@@ -76,16 +77,46 @@ func (id *identity) unary(ctx context.Context, ep *endpoint, r request, resp pro
 			return false, err
 		}
 	}
-	return id.transport.unary(ctx, ep, r, resp)
+	if r.epoch != nil && *r.epoch != id.epoch.Load() {
+		return false, status.Error(codes.FailedPrecondition, ErrClusterChanged.Error())
+	}
+	sent, err := id.transport.unary(ctx, ep, r, resp)
+	if err == nil && r.leader && !ep.verified() {
+		_ = id.verify(ctx, ep, r) // the request was executed in any case; if this fails, the next one checks again
+	}
+	return sent, err
 }
 
 func (id *identity) stream(ctx context.Context, ep *endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
-	if !ep.verified() && (ep.fallback || requiresLeader(ctx)) {
-		if err := id.verify(ctx, ep, request{}); err != nil {
+	if !ep.fallback && !requiresLeader(ctx) {
+		return id.transport.stream(ctx, ep, desc, method)
+	}
+	verify := func() error { return id.verify(ctx, ep, request{}) }
+	if !ep.verified() {
+		if err := verify(); err != nil {
 			return nil, err
 		}
 	}
-	return id.transport.stream(ctx, ep, desc, method)
+	s, err := id.transport.stream(ctx, ep, desc, method)
+	if err != nil {
+		return nil, err
+	}
+	return &verifiedStream{ClientStream: s, ep: ep, verify: verify}, nil
+}
+
+// verifiedStream holds back its first message until the connection is verified.
+type verifiedStream struct {
+	grpc.ClientStream
+	ep     *endpoint
+	verify func() error // nil after the first message
+}
+
+func (s *verifiedStream) RecvMsg(m any) error {
+	err, verify := s.ClientStream.RecvMsg(m), s.verify
+	if s.verify = nil; err == nil && verify != nil && !s.ep.verified() {
+		return verify()
+	}
+	return err
 }
 
 // verify checks the endpoint on behalf of r, once for all callers that arrive together.

@@ -50,6 +50,7 @@ var answers = []answer{
 	{"etcdserver: corrupt cluster", refused, ErrCorrupt},
 	{"etcdserver: unhealthy cluster", refused, ErrUnavailable},
 	{"etcdserver: re-configuration failed due to not enough started members", refused, ErrUnavailable},
+	{ErrClusterChanged.Error(), refused, ErrClusterChanged}, // from the client itself, see identity
 	{"etcdserver: no leader", misdirected, ErrNoLeader},
 	{"etcdserver: not leader", misdirected, ErrNoLeader},
 	{"etcdserver: rpc not supported for learner", misdirected, ErrNotSupported},

@@ -34,6 +34,7 @@ type request struct {
 	leader bool   // a member without a leader is to refuse it
 	// limit bounds the attempt; 0 leaves that to the context. It costs less than a context with a deadline.
 	limit time.Duration
+	epoch *uint64 // as in method
 }
 
 // grpcTransport sends each request as the unary RPC that it is in etcd's API.
@@ -96,6 +97,8 @@ type method struct {
 	local bool
 	// write means that the leader puts the request into the log.
 	write bool
+	// epoch, if set, is the only one in which the request may be sent: it was built from what was read then.
+	epoch *uint64
 }
 
 // The RPCs of the client.

@@ -22,6 +22,7 @@ type Tx struct {
 type txRun struct {
 	client *Client // without a namespace
 	ctx    context.Context
+	epoch  uint64 // the client's, when the run began
 	ended  bool
 	begun  bool  // by Begin: its holder commits it
 	err    error // a read failed, or a call can not be carried out: nothing may be committed
@@ -59,7 +60,7 @@ func (s *Staged) Result() OpResult { return s.result }
 
 func newTx(ctx context.Context, c *Client) *Tx {
 	return &Tx{ns: c.ns, run: &txRun{
-		client: &Client{core: c.core}, ctx: ctx,
+		client: &Client{core: c.core}, ctx: ctx, epoch: c.Epoch(),
 		read: make(map[string]KV), written: make(map[string]*pb.PutRequest),
 	}}
 }

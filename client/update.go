@@ -81,7 +81,9 @@ func (c *Client) updateOnce(ctx context.Context, fn func(tx *Tx) error, conf upd
 	}
 	rev := r.rev
 	if !r.pure() {
-		if rev, err = c.commit(ctx, tx, conf); err != nil || rev == 0 {
+		if rev, err = c.commit(ctx, tx, conf); errors.Is(err, ErrClusterChanged) {
+			return false, nil // it was not sent
+		} else if err != nil || rev == 0 {
 			return false, err
 		}
 	}
@@ -144,6 +146,7 @@ func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse,
 	if len(r.order) == 0 && len(r.staged) == 0 && m == nil {
 		method = methodTxnRead
 	}
+	method.epoch = &r.epoch
 	if err := co.call(ctx, method, req, &resp); err != nil {
 		return nil, err
 	}
