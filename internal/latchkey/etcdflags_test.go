@@ -173,7 +173,7 @@ func TestFlagsOfEtcdsTests(t *testing.T) {
 		--initial-cluster-token=new --max-concurrent-streams=4294967295 --grpc-keepalive-interval=2h0m0s --log-level=debug
 		--initial-cluster=T-test-0=http://localhost:20001 --initial-cluster-state=new`), nil)
 	require.NoError(t, err)
-	require.Len(t, o.warnings, 3)
+	require.Len(t, o.warnings, 1)
 	require.Zero(t, o.config.Limits.StreamsPerConnection)
 	require.Equal(t, 2*time.Hour, o.config.Limits.KeepAliveInterval)
 }

@@ -6,7 +6,6 @@ const noOldDiscovery = "etcd has dropped discovery by its v2 API: use discovery-
 
 const (
 	sinceCheckpoint = "no request waits for the checkpoint, which is written in the background"
-	sinceNoTracing  = "no tracing is built in"
 	sinceRotation   = "let the journal or logrotate (with copytruncate) rotate it"
 	sinceTCPProxy   = "the proxy forwards connections, not requests"
 	sinceOld        = "etcd ignores it as well"
@@ -47,11 +46,6 @@ var inertFlags = []flagGroup{
 		{"warning-unary-request-duration", "DURATION", "", "slow requests are in the metrics, not in the log", nil},
 		{"enable-log-rotation", "", "false", sinceRotation, nil},
 		{"log-rotation-config-json", "JSON", "", sinceRotation, nil},
-		{"enable-distributed-tracing", "", "false", sinceNoTracing, nil},
-		{"distributed-tracing-address", "HOST:PORT", "", sinceNoTracing, nil},
-		{"distributed-tracing-service-name", "TEXT", "", sinceNoTracing, nil},
-		{"distributed-tracing-instance-id", "TEXT", "", sinceNoTracing, nil},
-		{"distributed-tracing-sampling-rate", "N", "0", sinceNoTracing, nil},
 	}},
 	{"Of the very first releases", []serverFlag{
 		{"cluster-active-size", "", "", sinceOld, nil},

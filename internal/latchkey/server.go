@@ -86,6 +86,11 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 // runMember runs a member whose log is there.
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o serverOptions) error {
 	a.limitMemory()
+	stopTracing, err := o.tracing.start(ctx, log, &o.config)
+	if err != nil {
+		return err
+	}
+	defer stopTracing()
 	s, err := server.Start(ctx, o.config)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)

@@ -19,6 +19,7 @@ type serverOptions struct {
 	logFormat string   // "text" or "json"
 	logOutput []string // "stderr", "stdout" or files
 	proxy     proxyOptions
+	tracing   tracingOptions
 	help      bool
 	version   bool
 	warnings  []string // one line each
@@ -44,7 +45,7 @@ type flagGroup struct {
 
 // flagGroups returns all flags, in the order of the help.
 func flagGroups() []flagGroup {
-	return slices.Concat(memberFlags, discoveryFlags, securityFlags, operationFlags, proxyFlags, inertFlags)
+	return slices.Concat(memberFlags, discoveryFlags, securityFlags, operationFlags, tracingFlags, proxyFlags, inertFlags)
 }
 
 // allFlags returns the flags of all groups.

@@ -52,6 +52,7 @@ const (
 	gateway    = "github.com/grpc-ecosystem/grpc-gateway/v2"
 	prometheus = "github.com/prometheus/client_golang/prometheus"
 	otel       = "go.opentelemetry.io/otel"
+	otelgrpc   = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
 	checker    = "github.com/anishathalye/porcupine"
 	testify    = "github.com/stretchr/testify"
 	yaml       = "go.yaml.in/yaml/v3"
@@ -177,7 +178,7 @@ var Rules = map[string]Rule{
 	"cmd/latchkey": {Own: []string{"internal/latchkey"}},
 	"internal/latchkey": {
 		Own:      []string{"client", "console", "internal/demo", "internal/gateway", "recipes/...", "server"},
-		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys},
+		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys, otel, otelgrpc},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
