@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -274,7 +275,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, m.accused())
 	require.NoError(t, m.keeper.saveNow(ctx))
-	machine, err := m.keeper.store.Load(m.stateConfig())
+	machine, err := m.keeper.store.Load(datadir.StateConfig())
 	require.NoError(t, err)
 
 	adopted := make(chan struct{})

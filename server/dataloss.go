@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -27,36 +23,8 @@ import (
 //
 // The last two leave a marker in the directory, so that later starts and Examine give the same verdict.
 
-// ErrDataLost means that the member has less data than it had acknowledged: its directory was emptied or replaced by an
-// older copy. The member must be removed from the cluster and added again.
-var ErrDataLost = errors.New("the member has lost data")
-
 // firstStartBackoff paces the rounds of a firstStartCheck.
 var firstStartBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
-
-// lostMarker is the file that holds why the member was refused.
-func (l layout) lostMarker() string { return filepath.Join(l.member(), "DATA-LOST") }
-
-func markDataLost(l layout, reason error) error {
-	f, err := os.OpenFile(l.lostMarker(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(f, reason)
-	return errors.Join(err, f.Sync(), f.Close(), disk.OS().SyncDir(l.member()))
-}
-
-// checkLostMarker returns an error that wraps ErrDataLost if the directory is marked.
-func checkLostMarker(l layout) error {
-	reason, err := os.ReadFile(l.lostMarker())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return fmt.Errorf("%w: %s", ErrDataLost, strings.TrimSpace(string(reason)))
-}
 
 // replacement is the cure for a member that has lost data.
 func replacement(m state.Member) string {
@@ -134,12 +102,6 @@ func (c firstStartCheck) round(ctx context.Context) (passed bool, objection erro
 	return objection == nil && (running || agreeing >= c.needed), objection
 }
 
-// isFirstStart reports whether a founding member of a cluster of several has not heard from a leader yet.
-func (rec *recovered) isFirstStart() bool {
-	return rec.applied == bootIndex && len(rec.replica.Entries) == 0 && rec.replica.HardState.GetTerm() <= bootTerm &&
-		len(rec.machine.Members()) > 1
-}
-
 // checkFirstStart opens the member to raft messages, or ends it.
 func (s *Server) checkFirstStart() {
 	if !s.unverified.Load() {
@@ -168,7 +130,7 @@ func (s *Server) logLost(evidence error) {
 }
 
 func (s *Server) refuseLostData(reason error) {
-	if err := markDataLost(layout{root: s.cfg.DataDir}, reason); err != nil {
+	if err := s.dir.MarkDataLost(reason); err != nil {
 		s.log.Error("cannot mark the data directory", "err", err)
 	}
 	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))

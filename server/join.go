@@ -10,10 +10,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -145,54 +144,6 @@ func otherURLs(cluster map[string][]string, name string) (urls []string) {
 	return urls
 }
 
-// birth makes the directory of a member that has none.
-func (s *Server) birth(ctx context.Context, dir layout) error {
-	advertised := s.listeners.advertisePeers(s.cfg)
-	if s.cfg.Membership.DNS.wanted() {
-		cfg, mine, err := s.findByDNS(ctx, advertised)
-		if err != nil {
-			return err
-		}
-		s.cfg, advertised = cfg, []string{mine}
-	}
-	here := newPlaces(ctx, s.cfg.resolver())
-	if s.cfg.InitialClusterState == "existing" {
-		if s.cfg.Membership.Discovery.wanted() {
-			return errors.New("discovery is for new clusters: one that joins an existing cluster is given initial-cluster")
-		}
-		members, id, err := s.introduce(ctx, advertised, here)
-		if err != nil {
-			return err
-		}
-		return makeMemberAt(dir, id, &raftpb.ConfState{}, wal.Base{}, func(path string, m checkpoint.Meta) error {
-			return checkpoint.Create(path, m, members)
-		})
-	}
-	mayReturn := true
-	if s.cfg.Membership.Discovery.wanted() {
-		var err error
-		// One that the service did not know is new: nobody need be asked.
-		if s.cfg, mayReturn, err = s.discover(ctx, advertised); err != nil {
-			return err
-		}
-	}
-	members, id, err := initialMembers(s.cfg, advertised, here.sameURLs)
-	if err != nil {
-		return err
-	}
-	if s.cfg.Membership.DNS.wanted() {
-		for i := range members {
-			members[i].Name = "" // all must begin with the same state, and each knows its own name only
-		}
-	}
-	if mayReturn {
-		if err := s.refuseReturn(ctx, id); err != nil {
-			return err
-		}
-	}
-	return bootstrap(dir, id, members)
-}
-
 // refuseReturn keeps a member whose directory was lost from starting anew as if
 // nothing had been: it would break promises that it gave.
 func (s *Server) refuseReturn(ctx context.Context, id wal.Identity) error {
@@ -280,4 +231,50 @@ func match(members []state.Member, cluster map[string][]string, mine []string, n
 		}
 	}
 	return me, nil
+}
+
+// birth makes the directory of a member that has none.
+func (s *Server) birth(ctx context.Context) (datadir.Seed, error) {
+	advertised := s.listeners.advertisePeers(s.cfg)
+	if s.cfg.Membership.DNS.wanted() {
+		cfg, mine, err := s.findByDNS(ctx, advertised)
+		if err != nil {
+			return datadir.Seed{}, err
+		}
+		s.cfg, advertised = cfg, []string{mine}
+	}
+	here := newPlaces(ctx, s.cfg.resolver())
+	if s.cfg.InitialClusterState == "existing" {
+		if s.cfg.Membership.Discovery.wanted() {
+			return datadir.Seed{}, errors.New("discovery is for new clusters: one that joins an existing cluster is given initial-cluster")
+		}
+		members, id, err := s.introduce(ctx, advertised, here)
+		if err != nil {
+			return datadir.Seed{}, err
+		}
+		return datadir.Seed{Identity: id, Members: members, Joining: true}, nil
+	}
+	mayReturn := true
+	if s.cfg.Membership.Discovery.wanted() {
+		var err error
+		// One that the service did not know is new: nobody need be asked.
+		if s.cfg, mayReturn, err = s.discover(ctx, advertised); err != nil {
+			return datadir.Seed{}, err
+		}
+	}
+	members, id, err := initialMembers(s.cfg, advertised, here.sameURLs)
+	if err != nil {
+		return datadir.Seed{}, err
+	}
+	if s.cfg.Membership.DNS.wanted() {
+		for i := range members {
+			members[i].Name = "" // all must begin with the same state, and each knows its own name only
+		}
+	}
+	if mayReturn {
+		if err := s.refuseReturn(ctx, id); err != nil {
+			return datadir.Seed{}, err
+		}
+	}
+	return datadir.Seed{Identity: id, Members: members}, nil
 }

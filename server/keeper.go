@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -170,7 +171,7 @@ func (k *keeper) install(path string, at *raftpb.SnapshotMetadata) (*state.Machi
 	if got := k.store.Meta().Index; got != at.GetIndex() {
 		return nil, fmt.Errorf("received checkpoint is of index %d, not %d", got, at.GetIndex())
 	}
-	return k.store.Load(k.s.stateConfig())
+	return k.store.Load(datadir.StateConfig())
 }
 
 // snapshotFor opens the newest checkpoint for a follower that fell behind. A

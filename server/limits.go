@@ -8,8 +8,7 @@ import (
 	"math"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
@@ -88,15 +87,14 @@ func (l Limits) check() error {
 func (s *Server) newGate() *listener.Gate {
 	l := s.cfg.Limits
 	connections := l.Connections
-	var files unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil && files.Cur < uint64(connections)+reservedFiles {
-		connections = max(int(files.Cur)-reservedFiles, 1)
+	if files, limited := disk.OpenFilesLimit(); limited && files < uint64(connections)+reservedFiles {
+		connections = max(int(files)-reservedFiles, 1)
 		level := slog.LevelWarn
 		if l.Connections == listener.DefaultConnections { // nobody asked for so many
 			level = slog.LevelDebug
 		}
 		s.log.Log(context.Background(), level, "fewer connections of clients are accepted than configured: raise the limit of open files (ulimit -n)",
-			"configured", l.Connections, "accepted", connections, "open files", files.Cur)
+			"configured", l.Connections, "accepted", connections, "open files", files)
 	}
 	return listener.New(listener.Bounds{
 		Connections: connections, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,

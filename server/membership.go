@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha1"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -21,10 +20,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
-
-// ErrRemoved: the member was removed from its cluster. Its data directory is of
-// no more use: to come back it is added as a new member, with a new directory.
-var ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 
 const (
 	// defaultMaxLearners is etcd's.

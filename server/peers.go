@@ -5,14 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
-	"slices"
-	"sync"
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -80,110 +75,16 @@ func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error
 		return errors.New("this member is not verified yet")
 	}
 	index := m.GetSnapshot().GetMetadata().GetIndex()
-	path, err := h.s.snapshots.receive(index, r)
+	path, err := h.s.dir.Received.Receive(index, r)
 	if err != nil {
 		return fmt.Errorf("receive checkpoint %d from %s: %w", index, hex(from), err)
 	}
 	h.s.log.Info("checkpoint received", "from", hex(from), "index", index, "path", path)
 	h.s.loop.step([]*raftpb.Message{m}, false)
 	if st, err := h.s.status(h.s.stopped); err == nil && st.Restored < index {
-		h.s.snapshots.forget(index) // entries came first, or another leader
+		h.s.dir.Received.Forget(index) // entries came first, or another leader
 	}
 	return nil
-}
-
-// snapshots keeps received checkpoints until raft asks for one to be installed;
-// those below it are of no use then.
-type snapshots struct {
-	dir string
-
-	mu      sync.Mutex // protects the fields below and the files in dir
-	kept    []uint64   // their indexes, ascending
-	claimed uint64     // the last that was handed over
-}
-
-// keptMax bounds the received checkpoints that wait to be installed.
-const keptMax = 3
-
-// errNoSnapshot: raft asks for a checkpoint that is not here.
-var errNoSnapshot = errors.New("the checkpoint was not received")
-
-func (s *snapshots) path(index uint64) string {
-	return filepath.Join(s.dir, fmt.Sprintf("%016x.db", index))
-}
-
-// clean removes what an earlier run left behind.
-func (s *snapshots) clean() error {
-	if err := os.RemoveAll(s.dir); err != nil {
-		return fmt.Errorf("remove old received checkpoints: %w", err)
-	}
-	return os.MkdirAll(s.dir, 0o700)
-}
-
-// receive writes r to a file and returns once it is durable.
-func (s *snapshots) receive(index uint64, r io.Reader) (string, error) {
-	f, err := os.CreateTemp(s.dir, "receiving-*")
-	if err != nil {
-		return "", err
-	}
-	defer os.Remove(f.Name()) // after the rename there is nothing of that name
-	_, err = io.Copy(f, r)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err != nil {
-		return "", err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if index <= s.claimed { // raft has no use for it, and the file of this name may be being installed
-		return s.path(index), nil
-	}
-	if err := os.Rename(f.Name(), s.path(index)); err != nil {
-		return "", err
-	}
-	if err := disk.OS().SyncDir(s.dir); err != nil {
-		return "", err
-	}
-	if !slices.Contains(s.kept, index) {
-		s.makeRoom()
-		s.kept = append(s.kept, index)
-		slices.Sort(s.kept)
-	}
-	return s.path(index), nil
-}
-
-// makeRoom forgets the oldest checkpoint when there are too many: raft has had
-// what it needs from entries since, or it asks the leader again. The caller holds mu.
-func (s *snapshots) makeRoom() {
-	if len(s.kept) == keptMax {
-		_ = os.Remove(s.path(s.kept[0])) // an orphan is removed at the next start
-		s.kept = s.kept[1:]
-	}
-}
-
-// claim hands over the file of a checkpoint, and forgets those below it.
-func (s *snapshots) claim(index uint64) (string, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at, ok := slices.BinarySearch(s.kept, index)
-	if !ok {
-		return "", fmt.Errorf("%w: index %d, kept %v", errNoSnapshot, index, s.kept)
-	}
-	for _, old := range s.kept[:at] {
-		_ = os.Remove(s.path(old))
-	}
-	s.kept = s.kept[at+1:]
-	s.claimed = index
-	return s.path(index), nil
-}
-
-// forget removes a checkpoint that raft does not want.
-func (s *snapshots) forget(index uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if at, ok := slices.BinarySearch(s.kept, index); ok {
-		_ = os.Remove(s.path(index)) // as in makeRoom
-		s.kept = slices.Delete(s.kept, at, at+1)
-	}
 }
 
 // openSnapshot opens the newest checkpoint for a follower. It may be newer
@@ -205,7 +106,7 @@ func (s *Server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
 // applier between two batches, so nothing is applied to the one that goes.
 func (s *Server) install(snap *raftpb.Snapshot) error {
 	meta := snap.GetMetadata()
-	path, err := s.snapshots.claim(meta.GetIndex())
+	path, err := s.dir.Received.Claim(meta.GetIndex())
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -9,28 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 )
-
-// A checkpoint that comes again, as it does when the answer to the first was lost or
-// somebody else leads, does not take the place of the file that is being installed.
-func TestCheckpointComesAgainWhileItIsInstalled(t *testing.T) {
-	s := &snapshots{dir: t.TempDir()}
-	receive := func(index uint64, content string) {
-		_, err := s.receive(index, strings.NewReader(content))
-		require.NoError(t, err)
-	}
-	receive(7, "first")
-	path, err := s.claim(7)
-	require.NoError(t, err)
-	receive(7, "again")
-	got, err := os.ReadFile(path)
-	require.NoError(t, err)
-	require.Equal(t, "first", string(got))
-	require.Empty(t, s.kept)
-
-	receive(8, "next")
-	_, err = s.claim(8)
-	require.NoError(t, err)
-}
 
 // A checkpoint that raft does not want does not stay on the disk.
 func TestCheckpointThatNobodyWantsGoes(t *testing.T) {
@@ -47,7 +24,7 @@ func TestCheckpointThatNobodyWantsGoes(t *testing.T) {
 		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(index)), Term: new(m.term.Load())}},
 	}, strings.NewReader("a checkpoint"))
 	require.NoError(t, err)
-	left, err := filepath.Glob(filepath.Join(m.snapshots.dir, "*"))
+	left, err := filepath.Glob(filepath.Join(m.cfg.DataDir, "member", "snap", "received", "*"))
 	require.NoError(t, err)
 	require.Empty(t, left)
 }

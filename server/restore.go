@@ -1,23 +1,16 @@
 package server
 
 import (
-	"context"
-	"encoding/binary"
-	"errors"
+	"cmp"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 
-	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
-	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/state"
-	"github.com/latchkey-go/latchkey/server/internal/wal"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 )
 
 // DefaultBumpRevision is how far Restore moves the revision on: more than a
 // cluster is likely to have written after the snapshot was taken.
-const DefaultBumpRevision = 1_000_000_000
+const DefaultBumpRevision = datadir.DefaultBumpRevision
 
 // RestoreConfig says what to restore, and for which member of a new cluster.
 // Each member gets a directory of its own from the same snapshot, with the same
@@ -78,7 +71,7 @@ func Restore(c RestoreConfig) (Restored, error) {
 	return out, nil
 }
 
-func restore(c RestoreConfig) (out Restored, err error) {
+func restore(c RestoreConfig) (Restored, error) {
 	conf := Config{
 		Name: c.Name, DataDir: c.DataDir, InitialCluster: c.InitialCluster,
 		InitialClusterToken: c.InitialClusterToken, AdvertisePeerURLs: c.AdvertisePeerURLs,
@@ -90,118 +83,19 @@ func restore(c RestoreConfig) (out Restored, err error) {
 		conf.AdvertisePeerURLs = conf.ListenPeerURLs
 	}
 	if err := conf.Validate(); err != nil {
-		return out, err
+		return Restored{}, err
 	}
-	bump := c.BumpRevision
-	if bump == 0 {
-		bump = DefaultBumpRevision
-	}
-	bump = max(bump, 0)
-	src, err := openSnapshot(c.Snapshot, !c.SkipHashCheck)
-	if err != nil {
-		return out, err
-	}
-	defer func() { err = errors.Join(err, src.Close()) }()
-	plan, err := planRestore(conf, src, bump)
-	if err != nil {
-		return out, err
-	}
-	dir := layout{root: conf.DataDir}
-	lock, err := claimEmptyDir(dir)
-	if err != nil {
-		return out, err
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	return plan.write(dir)
-}
-
-// restorePlan is a restore whose input has been checked.
-type restorePlan struct {
-	conf    Config
-	src     *checkpoint.Source
-	bump    int64
-	members []state.Member
-	id      wal.Identity
-}
-
-func planRestore(conf Config, src *checkpoint.Source, bump int64) (p restorePlan, err error) {
-	if err := src.CheckVersion(); err != nil {
-		return p, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
-	}
-	conf.InitialClusterToken += restoredToken(src.About(), bump)
-	p = restorePlan{conf: conf, src: src, bump: bump}
-	p.members, p.id, err = initialMembers(conf, conf.AdvertisePeerURLs, newPlaces(context.Background(), conf.resolver()).sameURLs)
-	return p, err
-}
-
-// write makes the member's directory in dir, which is locked and holds no member.
-func (p restorePlan) write(dir layout) (Restored, error) {
-	var done checkpoint.Imported
-	var size state.Size
-	err := makeMember(dir, p.id, p.members, func(path string, m checkpoint.Meta) (err error) {
-		if done, err = p.src.Import(path, checkpoint.ImportConfig{Meta: m, Members: p.members, Bump: p.bump}); err == nil {
-			size, err = loadedSize(path)
-		}
-		return err
+	out, err := datadir.Restore(datadir.RestoreConfig{
+		Snapshot: c.Snapshot, NeedHash: !c.SkipHashCheck, Path: conf.DataDir, Bump: max(cmp.Or(c.BumpRevision, DefaultBumpRevision), 0),
+		Member:   datadir.Founder{Name: conf.Name, PeerURLs: conf.AdvertisePeerURLs, InitialCluster: conf.InitialCluster, Token: conf.InitialClusterToken},
+		Founders: founders,
 	})
-	if err != nil {
-		return Restored{}, errors.Join(err, os.RemoveAll(dir.unborn()))
-	}
-	if p.bump > 0 {
-		size.History = 0 // it is compacted, and removed after the first start
-	}
 	return Restored{
-		Name: p.conf.Name, DataDir: dir.root, ClusterID: p.id.ClusterID, MemberID: p.id.MemberID,
-		Members: len(p.members), Snapshot: snapshotInfo(p.src.About()), PeerURLs: strings.Join(p.conf.AdvertisePeerURLs, ","),
-		Revision: done.Revision, CompactRevision: done.Compact, Detached: done.Detached,
-		LiveBytes: size.Live, HistoryBytes: size.History,
-	}, nil
-}
-
-// restoredToken tells apart what is restored, and how.
-func restoredToken(a checkpoint.About, bump int64) string {
-	b := binary.BigEndian.AppendUint64(nil, a.Digest)
-	b = binary.BigEndian.AppendUint64(b, uint64(a.Revision))
-	b = binary.BigEndian.AppendUint64(b, uint64(bump))
-	return fmt.Sprintf("/restored/%x", b)
-}
-
-// claimEmptyDir locks a data directory that holds nothing but what a restore
-// that did not finish has left, and a volume's own lost+found.
-func claimEmptyDir(l layout) (*os.File, error) {
-	if err := disk.OS().MkdirAll(l.root); err != nil {
-		return nil, fmt.Errorf("create data directory: %w", err)
-	}
-	lock, err := lockDataDir(l)
-	if err != nil {
-		return nil, err
-	}
-	entries, err := os.ReadDir(l.root)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("read data directory: %w", err), lock.Close())
-	}
-	for _, e := range entries {
-		switch e.Name() {
-		case filepath.Base(l.lock()), filepath.Base(l.unborn()), "lost+found":
-		default:
-			return nil, errors.Join(fmt.Errorf("%w: %s is not empty, it has %s; choose another data-dir",
-				ErrForeignDataDir, l.root, e.Name()), lock.Close())
-		}
-	}
-	return lock, nil
-}
-
-// loadedSize checks that a member will be able to start on a checkpoint, and returns the size of its data.
-func loadedSize(path string) (size state.Size, err error) {
-	s, err := checkpoint.Open(path)
-	if err != nil {
-		return size, err
-	}
-	m, err := s.Load(state.Config{HistoryBytes: windowBytes})
-	if err == nil {
-		size = m.Size()
-	}
-	return size, errors.Join(err, s.Close())
+		Name: conf.Name, DataDir: conf.DataDir, ClusterID: out.Identity.ClusterID, MemberID: out.Identity.MemberID,
+		Members: len(out.Members), Snapshot: snapshotInfo(out.Snapshot), PeerURLs: strings.Join(conf.AdvertisePeerURLs, ","),
+		Revision: out.Revision, CompactRevision: out.Compact, Detached: out.Detached,
+		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History,
+	}, err
 }
 
 // SpaceLimits returns the quota and the limit of history that are in force for a configuration, in bytes. A negative
@@ -209,4 +103,23 @@ func loadedSize(path string) (size state.Size, err error) {
 func (c Config) SpaceLimits() (quota, history int64) {
 	c = c.withDefaults()
 	return c.QuotaBytes, historyBound(c)
+}
+
+// refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default
+// directory for the same name holds data. c is the configuration as given, without defaults.
+func refuseBesideEtcd(c Config) error {
+	if c.DataDir != "" || c.InitialClusterState == "existing" {
+		return nil
+	}
+	c = c.withDefaults()
+	etcd := c.Name + ".etcd"
+	if datadir.HasMember(c.DataDir) || !datadir.HasMember(etcd) {
+		return nil
+	}
+	cure := "take a snapshot of etcd and run `latchkey snapshot restore`"
+	if datadir.IsUsable(etcd) {
+		cure = "start with data-dir " + etcd
+	}
+	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
+		etcd, c.DataDir, cure, c.DataDir)
 }

@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -29,7 +29,7 @@ type Server struct {
 	identity       wal.Identity
 	requestTimeout time.Duration
 	listeners      listeners
-	lock           *os.File
+	dir            *datadir.Dir
 
 	store     *store
 	loop      *loop
@@ -39,7 +39,6 @@ type Server struct {
 	keeper    *keeper
 	lessor    *lessor
 	peers     *peer.Transport
-	snapshots *snapshots
 	hub       *watch.Hub
 	front     fronts
 	inProcess lazyClient
@@ -78,19 +77,6 @@ type life struct {
 	workers  sync.WaitGroup
 	halt     chan struct{} // ends the workers; closed by the janitor
 }
-
-// Reasons for which a member has ended.
-var (
-	// ErrStopped: Stop was called.
-	ErrStopped = errors.New("member stopped")
-	// ErrKilled: Kill was called.
-	ErrKilled = errors.New("member killed")
-	// ErrStalled: a sync of the log took longer than Config.Checks.StallTimeout.
-	ErrStalled = errors.New("the disk does not answer")
-	// ErrDiverged: the member's data is not that of the others.
-	ErrDiverged = errors.New("this member's data differs from that of the other members: " +
-		"remove the member, delete its data-dir, and add it anew")
-)
 
 // Start starts a member and returns once it listens; Ready tells when it has
 // joined its cluster. ctx bounds the start only. The errors are one line each
@@ -132,7 +118,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		if s.hub != nil {
 			s.hub.Close()
 		}
-		return nil, errors.Join(err, s.front.closeAudit(), rec.close(), s.lock.Close())
+		return nil, errors.Join(err, s.front.closeAudit(), s.dir.Close())
 	}
 	s.run()
 	return s, nil
@@ -142,42 +128,24 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 // wait for the log, as in etcd.
 const requestTimeoutBase = 5 * time.Second
 
-// open locks the data directory, makes it if it is new, and recovers from it.
-func (s *Server) open(ctx context.Context) (rec recovered, err error) {
-	dir := layout{root: s.cfg.DataDir}
-	if s.lock, err = lockDataDir(dir); err != nil {
-		return rec, err
-	}
-	defer func() {
-		if err != nil {
-			_ = s.lock.Close()
-		}
-	}()
-	if err := convertEtcdutlRestore(dir, s.log); err != nil {
-		return rec, err
-	}
-	if !exists(dir.member()) {
-		if err := s.birth(ctx, dir); err != nil {
-			return rec, err
-		}
-	} else if m := s.cfg.Membership; m.Discovery.wanted() || m.DNS.wanted() {
+// open opens the data directory, and bootstraps the member if it is new.
+func (s *Server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
+	m := s.cfg.Membership
+	if (m.Discovery.wanted() || m.DNS.wanted()) && datadir.HasMember(s.cfg.DataDir) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
 	}
-	if rec, err = s.recoverMember(dir); err != nil {
-		return rec, explained(dir, explainEtcdDir(dir, err))
-	}
-	s.snapshots = &snapshots{dir: dir.received()}
-	if err := errors.Join(s.settle(dir, &rec), s.snapshots.clean()); err != nil {
-		return rec, errors.Join(err, rec.close())
-	}
-	return rec, nil
+	s.dir, rec, err = datadir.Open(datadir.Config{
+		Path: s.cfg.DataDir, FS: s.cfg.files, ForceNewCluster: m.ForceNewCluster, Logger: s.log,
+		Bootstrap: func() (datadir.Seed, error) { return s.birth(ctx) }, Founders: founders,
+	})
+	return rec, err
 }
 
 // assemble connects the parts; nothing runs yet.
-func (s *Server) assemble(rec recovered) error {
-	s.identity = rec.identity
+func (s *Server) assemble(rec *datadir.Recovered) error {
+	s.identity = s.dir.Identity
 	s.meters.init(s)
-	s.store = newStore(rec.machine)
+	s.store = newStore(rec.Machine)
 	if err := s.assembleAuth(); err != nil {
 		return err
 	}
@@ -186,10 +154,10 @@ func (s *Server) assemble(rec recovered) error {
 	}
 	s.lessor = newLessor(s, s.log)
 	s.hub = watch.NewHub(watch.Config{
-		Archive:     archive{rec.checkpoint, s.store},
+		Archive:     archive{s.dir.Checkpoint, s.store},
 		WatchersMax: s.cfg.Limits.Watches, StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
 	},
-		rec.machine.History(), rec.machine.CompactRevision())
+		rec.Machine.History(), rec.Machine.CompactRevision())
 	keep, err := parseRetention(s.cfg.AutoCompactionMode, s.cfg.AutoCompactionRetention)
 	if err != nil {
 		return err
@@ -197,21 +165,21 @@ func (s *Server) assemble(rec recovered) error {
 	s.keeper = &keeper{
 		s: s, log: s.log, request: make(chan chan error), full: make(chan struct{}, 1),
 		compact: compactor{keep: keep, historyBytes: historyBound(s.cfg)},
-		store:   rec.checkpoint,
+		store:   s.dir.Checkpoint,
 	}
 	s.acquaint = newAcquaintance(s)
 	s.peers = peer.New(peer.Config{
-		ID: rec.identity.MemberID, ClusterID: rec.identity.ClusterID,
+		ID: s.dir.Identity.MemberID, ClusterID: s.dir.Identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
 		Standing: peer.Standing{Describe: s.describeMembers, Expelled: s.expelled, Stranger: s.acquaint.stranger},
-		Versions: offeredVersions(s.cfg.Membership.MaxClusterVersion, rec.machine.ClusterVersion()),
+		Versions: offeredVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
 	})
 	r, err := s.newReplica(rec)
 	if err != nil {
 		return fmt.Errorf("start replica: %w", err)
 	}
 	s.appender = &appender{
-		inbox: newMailbox[*replica.Append](), log: rec.log, install: s.install,
+		inbox: newMailbox[*replica.Append](), log: s.dir.WAL, install: s.install,
 		synced: func(work []*replica.Append) { s.loop.appended(work) }, fail: s.fail, stop: s.halt, done: make(chan struct{}),
 		disk: diskWatch{epoch: time.Now(), took: s.meters.walSync.Observe},
 	}
@@ -220,7 +188,7 @@ func (s *Server) assemble(rec recovered) error {
 		applied: func(a *replica.Apply) { s.loop.inbox.leave(input{applied: a}) }, took: s.meters.applyTook,
 		fail: s.fail, stop: s.halt, done: make(chan struct{}),
 	}
-	s.walReader = s.newWALReader(rec.log)
+	s.walReader = s.newWALReader(s.dir.WAL)
 	s.loop = newLoop(r, outputs{
 		appender: s.appender, applier: s.applier, store: s.store,
 		send: s.peers.Send, load: s.walReader.inbox.put, changed: s.leaderChanged, logLost: s.logLost,
@@ -229,9 +197,9 @@ func (s *Server) assemble(rec recovered) error {
 	s.loop.slowAfter = s.cfg.Checks.slowDisk
 	s.loop.patience = uint64(s.requestTimeout / s.loop.tick)
 	s.loop.suspect = suspicion{alive: s.alive}
-	s.publishInitial(rec.machine)
-	s.unverified.Store(rec.isFirstStart())
-	s.logSettings(rec.machine)
+	s.publishInitial(rec.Machine)
+	s.unverified.Store(rec.IsFirstStart())
+	s.logSettings(rec.Machine)
 	return s.openFronts()
 }
 
@@ -244,38 +212,30 @@ const ticksPerHeartbeat = 2
 // electionBackoffMax is the election timeout up to which failed elections double it.
 const electionBackoffMax = 3200 * time.Millisecond
 
-func (s *Server) newReplica(rec recovered) (*replica.Replica, error) {
+func (s *Server) newReplica(rec *datadir.Recovered) (*replica.Replica, error) {
 	var origin [8]byte
 	if _, err := rand.Read(origin[:]); err != nil {
 		return nil, err
 	}
 	return replica.New(replica.Config{
-		ID:              rec.identity.MemberID,
+		ID:              s.dir.Identity.MemberID,
 		Origin:          binary.BigEndian.Uint64(origin[:]),
 		ElectionTicks:   int(s.cfg.ElectionTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
 		HeartbeatTicks:  ticksPerHeartbeat,
 		ElectionBackoff: int(electionBackoffMax / s.cfg.ElectionTimeout),
 		CatchUpFromWAL:  true,
-		Log:             rec.replica,
+		Log:             rec.Log,
 		MaxLogBytes:     catchUpBytes,
 		PatienceTicks:   int(s.requestTimeout * ticksPerHeartbeat / s.cfg.HeartbeatInterval),
 		BusyAppends:     max(2, int(2*s.cfg.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
-		Applied:         rec.applied,
+		Applied:         rec.Log.Snapshot.Index,
 		Logger:          newRaftLogger(s.log),
 	})
 }
 
-// windowBytes bounds the newest events kept in memory for watchers and for reads
-// of old revisions; older ones are read from the checkpoint.
-const windowBytes = 2 << 20
-
 // catchUpBytes bounds the entries kept in memory for followers that are behind,
 // beyond those that no checkpoint holds; one further behind is served from the WAL.
 const catchUpBytes = 2 << 20
-
-func (s *Server) stateConfig() state.Config {
-	return state.Config{HistoryBytes: windowBytes}
-}
 
 // publishInitial tells the parts what the recovered machine holds.
 func (s *Server) publishInitial(m *state.Machine) {

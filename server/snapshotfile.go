@@ -1,46 +1,12 @@
 package server
 
 import (
-	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 )
-
-// Errors of a snapshot file, each wrapped with what to do about it.
-var (
-	// ErrDamagedSnapshot: the file is not what was written.
-	ErrDamagedSnapshot = errors.New("snapshot is damaged")
-	// ErrNotSnapshot: the file is no snapshot of etcd or latchkey, or of a
-	// version that this program does not read.
-	ErrNotSnapshot = errors.New("not a snapshot")
-	// ErrSnapshotUnhashed: the file does not end in a hash, as a snapshot does.
-	ErrSnapshotUnhashed = errors.New("snapshot has no hash")
-	// ErrSnapshotInUse: a running member has the file open.
-	ErrSnapshotInUse = errors.New("database file is in use")
-)
-
-// openSnapshot opens a snapshot, with errors of this package.
-func openSnapshot(path string, needHash bool) (*checkpoint.Source, error) {
-	src, err := checkpoint.OpenSource(path, needHash)
-	switch {
-	case errors.Is(err, checkpoint.ErrNoHash):
-		err = fmt.Errorf("%w: %w; skip-hash-check takes a database file as it is", ErrSnapshotUnhashed, err)
-	case errors.Is(err, checkpoint.ErrDamaged):
-		err = fmt.Errorf("%w: %w; take another one", ErrDamagedSnapshot, err)
-	case errors.Is(err, checkpoint.ErrForeign):
-		err = fmt.Errorf("%w: %w", ErrNotSnapshot, err)
-	case errors.Is(err, checkpoint.ErrInUse):
-		err = fmt.Errorf("%w: %w; stop the member, or take a snapshot of it", ErrSnapshotInUse, err)
-	}
-	return src, err
-}
 
 // SnapshotInfo is what a snapshot file holds.
 type SnapshotInfo struct {
@@ -62,16 +28,6 @@ type SnapshotInfo struct {
 	Hashed bool
 }
 
-// ReadSnapshot reads a snapshot, all of it, and refuses one that is damaged. With
-// needHash it must end in a hash, as all do that a server sends.
-func ReadSnapshot(path string, needHash bool) (SnapshotInfo, error) {
-	src, err := openSnapshot(path, needHash)
-	if err != nil {
-		return SnapshotInfo{}, err
-	}
-	return snapshotInfo(src.About()), src.Close()
-}
-
 func snapshotInfo(a checkpoint.About) SnapshotInfo {
 	return SnapshotInfo{
 		Origin: a.Origin, Version: a.Version, Hash: a.Hash, Revision: a.Revision, CompactRevision: a.Compact,
@@ -80,53 +36,41 @@ func snapshotInfo(a checkpoint.About) SnapshotInfo {
 	}
 }
 
-// partSuffix is on the name of a snapshot that is not complete.
-const partSuffix = ".part"
+// BackedUp tells what Backup made.
+type BackedUp struct {
+	File     string
+	Snapshot SnapshotInfo
+	// Replayed are the entries of the log that were added to the checkpoint.
+	Replayed int
+	// Left are entries of the log that the member did not know to be committed.
+	// The other members may have them; of a single member there are none.
+	Left int
+}
+
+// Backup writes the data of a member that is stopped as a snapshot: the checkpoint,
+// and the committed part of the log above it. It changes nothing in dataDir. The
+// file must not exist. The member must not be running (ErrDataDirInUse); a running
+// one is asked for a snapshot instead.
+func Backup(dataDir, file string) (BackedUp, error) {
+	out, err := datadir.Backup(dataDir, file)
+	if err != nil {
+		return BackedUp{}, fmt.Errorf("backup of %s: %w", dataDir, err)
+	}
+	return BackedUp{File: file, Snapshot: snapshotInfo(out.Snapshot), Replayed: out.Replayed, Left: out.Left}, nil
+}
+
+// ReadSnapshot reads a snapshot, all of it, and refuses one that is damaged. With
+// needHash it must end in a hash, as all do that a server sends.
+func ReadSnapshot(path string, needHash bool) (SnapshotInfo, error) {
+	about, err := datadir.ReadSnapshot(path, needHash)
+	return snapshotInfo(about), err
+}
 
 // WriteSnapshot makes a snapshot file of what fill writes, which is a database and its
 // hash as a server sends them, and replaces one that has the name. The file is
 // complete, verified row by row and durable before it gets its name; after an
 // error there is none that is new.
-func WriteSnapshot(path string, fill func(w io.Writer) error) (info SnapshotInfo, err error) {
-	part := path + partSuffix
-	f, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return info, fmt.Errorf("create snapshot: %w", err)
-	}
-	err = fill(f)
-	if err == nil {
-		if err = f.Sync(); err != nil {
-			err = fmt.Errorf("sync snapshot: %w", err)
-		}
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		info, err = ReadSnapshot(part, true)
-	}
-	if err == nil {
-		if err = os.Rename(part, path); err == nil {
-			err = disk.OS().SyncDir(filepath.Dir(path))
-		}
-	}
-	if err != nil {
-		if gone := os.Remove(part); !errors.Is(gone, fs.ErrNotExist) {
-			err = errors.Join(err, gone)
-		}
-		return SnapshotInfo{}, err
-	}
-	return info, nil
-}
-
-// writeHashed writes a checkpoint as a snapshot: the file, and its hash.
-func writeHashed(w io.Writer, s *checkpoint.Store) error {
-	snapshot, err := s.Snapshot()
-	if err != nil {
-		return err
-	}
-	sum := sha256.New()
-	_, err = snapshot.WriteTo(io.MultiWriter(w, sum))
-	if err == nil {
-		_, err = w.Write(sum.Sum(nil))
-	}
-	return errors.Join(err, snapshot.Close())
+func WriteSnapshot(path string, fill func(w io.Writer) error) (SnapshotInfo, error) {
+	about, err := datadir.WriteSnapshot(path, fill)
+	return snapshotInfo(about), err
 }

@@ -88,7 +88,7 @@ func (s *Server) janitor() {
 	if err := s.front.closeAudit(); err != nil {
 		s.log.Error("close audit log", "err", err)
 	}
-	if err := errors.Join(s.appender.log.Close(), s.keeper.store.Close(), s.lock.Close()); err != nil {
+	if err := s.dir.Close(); err != nil {
 		s.log.Error("close data directory", "err", err)
 	}
 	s.log.Info("stopped", "cause", context.Cause(s.stopped))

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -26,7 +27,7 @@ func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
 		require.NoError(t, err)
 	}
 	rows := func(m *Server) (n int) {
-		db, err := bolt.Open(layout{root: m.cfg.DataDir}.db(), 0, &bolt.Options{ReadOnly: true})
+		db, err := bolt.Open(filepath.Join(m.cfg.DataDir, "member", "snap", "db"), 0, &bolt.Options{ReadOnly: true})
 		require.NoError(t, err)
 		defer db.Close()
 		require.NoError(t, db.View(func(tx *bolt.Tx) error { n = tx.Bucket([]byte("key")).Stats().KeyN; return nil }))

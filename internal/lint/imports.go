@@ -78,7 +78,16 @@ var Rules = map[string]Rule{
 	// The disk, bottom up.
 	"server/internal/disk":       {External: []string{sys}},
 	"server/internal/wal":        {Own: []string{"server/internal/disk"}, External: []string{raft, protobuf}},
-	"server/internal/checkpoint": {Own: []string{"server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
+	"server/internal/checkpoint": {Own: []string{"server/internal/disk", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
+
+	// The parts of a member. None imports package server.
+	"server/internal/datadir": {
+		Own: []string{
+			"server/internal/checkpoint", "server/internal/disk", "server/internal/etcddir", "server/internal/replica",
+			"server/internal/state", "server/internal/wal",
+		},
+		External: []string{raft},
+	},
 
 	// The rest of the server.
 	"server/internal/etcddir":  {External: []string{etcdAPI, raft, protobuf}},
@@ -104,7 +113,7 @@ var Rules = map[string]Rule{
 	"server": {
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
-			"server/internal/contention", "server/internal/disk", "server/internal/etcddir", "server/internal/listener", "api/latchkey/v1",
+			"server/internal/contention", "server/internal/disk", "server/internal/datadir", "server/internal/listener", "api/latchkey/v1",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 // Snapshot is a consistent copy of a checkpoint, to be written out while Saves go on. Its pages can not be reused until
@@ -134,7 +136,7 @@ func (s *Store) Install(temp string) error {
 		return doing(errors.Join(err, db.Close()))
 	}
 	s.at("renamed")
-	if err := syncDir(filepath.Dir(s.path)); err != nil {
+	if err := disk.OS().SyncDir(filepath.Dir(s.path)); err != nil {
 		// Which file a restart finds is not known any more, so this member can not go on with either.
 		s.failed = doing(errors.Join(err, db.Close()))
 		return s.failed

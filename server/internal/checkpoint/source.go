@@ -13,8 +13,9 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 var (
@@ -81,8 +82,8 @@ func OpenSource(path string, needHash bool) (*Source, error) {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
 	s.file = f
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
-		if errors.Is(err, unix.EWOULDBLOCK) {
+	if err := disk.TryLock(f, false); err != nil {
+		if errors.Is(err, disk.ErrLocked) {
 			err = ErrInUse
 		}
 		return nil, doing(err)

@@ -16,6 +16,7 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -94,7 +95,7 @@ func Create(path string, m Meta, members []state.Member) error {
 	if err := os.Rename(temp, path); err != nil {
 		return doing(err)
 	}
-	if err := syncDir(filepath.Dir(path)); err != nil {
+	if err := disk.OS().SyncDir(filepath.Dir(path)); err != nil {
 		return doing(err)
 	}
 	return nil
@@ -356,13 +357,5 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, dirMode); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(dir))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return disk.OS().SyncDir(filepath.Dir(dir))
 }

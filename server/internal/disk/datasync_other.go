@@ -4,5 +4,5 @@ package disk
 
 import "os"
 
-// datasync has no cheaper portable form than a full sync.
+// datasync is a full sync, which also flushes the drive's cache: F_FULLFSYNC on macOS, FlushFileBuffers on Windows.
 func datasync(f *os.File) error { return f.Sync() }

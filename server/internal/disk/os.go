@@ -14,13 +14,16 @@ const (
 	dirPerm  = 0o700
 )
 
+// ErrLocked means that another open file holds a conflicting lock.
+var ErrLocked = errors.New("file is locked")
+
 // OS is the operating system's file system.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
 
 func (osFS) Create(name string) (File, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, filePerm)
+	f, err := openFile(name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +31,7 @@ func (osFS) Create(name string) (File, error) {
 }
 
 func (osFS) Open(name string) (File, error) {
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
+	f, err := openFile(name, false)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +81,7 @@ func (f osFS) MkdirAll(dir string) error {
 }
 
 func (osFS) SyncDir(dir string) error {
-	d, err := os.Open(dir)
+	d, err := openDir(dir)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type link struct {
 
 func newLink(c net.Conn) *link {
 	l := &link{Conn: c}
-	if s, ok := c.(syscall.Conn); ok {
+	if s, ok := c.(syscall.Conn); ok && nonBlockingWrites {
 		if raw, err := s.SyscallConn(); err == nil {
 			l.raw = raw
 		}
@@ -107,16 +107,4 @@ func (l *link) try(p []byte) int {
 	_ = l.raw.Write(l.attempt) // it fails when the connection is closed, and then nothing was taken
 	l.out = nil
 	return l.taken
-}
-
-// tryOnce tells the runtime that it is done, whatever was written, so that nothing is parked. mu is held.
-func (l *link) tryOnce(fd uintptr) bool {
-	for {
-		n, err := syscall.Write(int(fd), l.out)
-		if err == syscall.EINTR {
-			continue
-		}
-		l.taken = max(n, 0)
-		return true
-	}
 }

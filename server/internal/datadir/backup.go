@@ -1,4 +1,4 @@
-package server
+package datadir
 
 import (
 	"errors"
@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"golang.org/x/sys/unix"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -18,27 +17,18 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// BackedUp tells what Backup made.
+// BackedUp describes a backup.
 type BackedUp struct {
-	File     string
-	Snapshot SnapshotInfo
-	// Replayed are the entries of the log that were added to the checkpoint.
-	Replayed int
-	// Left are entries of the log that the member did not know to be committed.
-	// The other members may have them; of a single member there are none.
-	Left int
+	Snapshot checkpoint.About
+	Replayed int // entries of the WAL that were added to the checkpoint
+	Left     int // entries that were not known to be committed
 }
 
-// Backup writes the data of a member that is stopped as a snapshot: the checkpoint,
-// and the committed part of the log above it. It changes nothing in dataDir. The
-// file must not exist. The member must not be running (ErrDataDirInUse); a running
-// one is asked for a snapshot instead.
-func Backup(dataDir, file string) (BackedUp, error) {
-	out, err := backup(layout{root: dataDir}, file)
-	if err != nil {
-		return BackedUp{}, fmt.Errorf("backup of %s: %w", dataDir, explained(layout{root: dataDir}, err))
-	}
-	return out, nil
+// Backup writes the checkpoint and the committed entries of a stopped member as a snapshot file.
+func Backup(dir, file string) (BackedUp, error) {
+	l := layout{root: dir}
+	out, err := backup(l, file)
+	return out, withDoctorHint(l, err)
 }
 
 func backup(l layout, file string) (out BackedUp, err error) {
@@ -66,14 +56,12 @@ func backup(l layout, file string) (out BackedUp, err error) {
 	if out.Replayed, out.Left, err = replayLog(l, store); err != nil {
 		return out, directoryError(err)
 	}
-	out.File = file
 	out.Snapshot, err = WriteSnapshot(file, func(w io.Writer) error { return writeHashed(w, store) })
 	return out, err
 }
 
-// shareDataDir keeps a member from starting on a directory while somebody reads
-// it, and refuses if one runs. It writes nothing, so a directory without a lock
-// file, which no member has run on, is not locked.
+// shareDataDir takes a shared lock, which fails while a member runs and keeps one from starting. It writes nothing, so
+// a directory without a lock file, on which no member has run, stays unlocked.
 func shareDataDir(l layout) (io.Closer, error) {
 	f, err := os.Open(l.lock())
 	switch {
@@ -82,7 +70,7 @@ func shareDataDir(l layout) (io.Closer, error) {
 	case err != nil:
 		return nil, fmt.Errorf("lock data directory: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
+	if err := disk.TryLock(f, false); err != nil {
 		_ = f.Close()
 		return nil, fmt.Errorf("%w: a process has %s open; stop it, or ask it with \"latchkey snapshot save\"", ErrDataDirInUse, l.root)
 	}
@@ -123,7 +111,7 @@ func replayLog(l layout, store *checkpoint.Store) (replayed, left int, err error
 		}
 		return 0, 0, nil // a checkpoint of the leader has just arrived
 	}
-	m, err := store.Load(state.Config{HistoryBytes: windowBytes})
+	m, err := store.Load(StateConfig())
 	if err != nil {
 		return 0, 0, err
 	}
@@ -159,9 +147,7 @@ func committedIndex(meta checkpoint.Meta, log wal.Inspection) uint64 {
 	return max(told, log.Entries[len(log.Entries)-1].GetIndex())
 }
 
-// applyEntry applies one committed entry to a machine outside of a member.
-// Changes of the membership have no effect: whoever restores the snapshot makes
-// a new one.
+// applyEntry applies one committed entry. Membership changes are skipped: a restore creates a new membership.
 func applyEntry(m *state.Machine, e *raftpb.Entry) error {
 	var commands []state.Command
 	if e.GetType() == raftpb.EntryNormal && len(e.GetData()) > 0 {

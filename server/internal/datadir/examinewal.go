@@ -1,15 +1,13 @@
-package server
+package datadir
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"strings"
+	"runtime"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"golang.org/x/sys/unix"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -34,13 +32,13 @@ func (x *examiner) examineLog() {
 		})
 		return
 	case errors.Is(err, wal.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		x.is(DirDamaged, "log", "%s holds no log", x.l.wal())
+		x.conclude(DirDamaged, "log", "%s holds no log", x.l.wal())
 		return
 	case errors.Is(err, wal.ErrForeign), errors.Is(err, wal.ErrVersion):
-		x.is(DirForeign, "log", "%s", err)
+		x.conclude(DirForeign, "log", "%s", err)
 		return
 	default:
-		x.is(DirUnreadable, "log", "%s", err)
+		x.conclude(DirUnreadable, "log", "%s", err)
 		return
 	}
 	x.logOK = true
@@ -49,20 +47,20 @@ func (x *examiner) examineLog() {
 	if log.Clean {
 		ended = "cleanly"
 	}
-	x.say(SeverityOK, "log", "whole: %d segments, entries %d to %d, ended %s", log.Segments, log.Base.Index+1, x.LastIndex, ended)
+	x.report(SeverityOK, "log", "whole: %d segments, entries %d to %d, ended %s", log.Segments, log.Base.Index+1, x.LastIndex, ended)
 	if log.Torn != nil {
-		x.say(SeverityOK, "log", "%s ends in %d bytes at offset %d that a crash cut off; they were never acknowledged, and the next start sets them aside",
+		x.report(SeverityOK, "log", "%s ends in %d bytes at offset %d that a crash cut off; they were never acknowledged, and the next start sets them aside",
 			log.Torn.File, log.Torn.Bytes, log.Torn.Offset)
 	}
 	if err := decodable(log); err != nil {
-		x.is(DirDamaged, "log", "%s", err)
+		x.conclude(DirDamaged, "log", "%s", err)
 	}
 	if x.checkpointOK {
 		x.together(log)
 	}
 }
 
-// decodable checks that all entries say something to this program.
+// decodable checks that all entries report something to this program.
 func decodable(log wal.Inspection) error {
 	for _, e := range log.Entries {
 		if len(e.GetData()) == 0 || e.GetType() != raftpb.EntryNormal {
@@ -87,16 +85,16 @@ func (x *examiner) together(log wal.Inspection) {
 	rec := recoveredLog(meta, log.Recovery)
 	switch id := (wal.Identity{ClusterID: meta.ClusterID, MemberID: meta.MemberID}); {
 	case log.Identity != id:
-		x.is(DirForeign, "together", "the checkpoint is of member %x of cluster %x, the log of member %x of cluster %x",
+		x.conclude(DirForeign, "together", "the checkpoint is of member %x of cluster %x, the log of member %x of cluster %x",
 			id.MemberID, id.ClusterID, log.Identity.MemberID, log.Identity.ClusterID)
 	case log.Base.Index > meta.Index:
-		x.is(DirDamaged, "together", "entries %d to %d are missing between the checkpoint and the log", meta.Index+1, log.Base.Index)
+		x.conclude(DirDamaged, "together", "entries %d to %d are missing between the checkpoint and the log", meta.Index+1, log.Base.Index)
 	case !rec.Continues():
-		x.say(SeverityOK, "together", "the checkpoint came from the leader and is ahead of the log, which the next start begins anew")
+		x.report(SeverityOK, "together", "the checkpoint came from the leader and is ahead of the log, which the next start begins anew")
 	case log.HardState.GetCommit() > x.LastIndex:
-		x.is(DirDamaged, "together", "the log ends at entry %d, but %d was committed", x.LastIndex, log.HardState.GetCommit())
+		x.conclude(DirDamaged, "together", "the log ends at entry %d, but %d was committed", x.LastIndex, log.HardState.GetCommit())
 	default:
-		x.say(SeverityOK, "together", "the log goes on from the checkpoint; a start replays up to %d entries", x.LastIndex-meta.Index)
+		x.report(SeverityOK, "together", "the log goes on from the checkpoint; a start replays up to %d entries", x.LastIndex-meta.Index)
 	}
 }
 
@@ -105,21 +103,20 @@ func (x *examiner) together(log wal.Inspection) {
 const spaceWarnBytes = 256 << 20
 
 func (x *examiner) space() {
-	var stat unix.Statfs_t
-	if err := unix.Statfs(x.l.root, &stat); err != nil {
-		x.say(SeverityWarning, "disk", "free space is not known: %s", err)
+	free, err := disk.FreeBytes(x.l.root)
+	if err != nil {
+		x.report(SeverityWarning, "disk", "free space is not known: %s", err)
 		return
 	}
-	free := int64(stat.Bavail) * int64(stat.Bsize)
 	need := int64(spaceWarnBytes)
 	if info, err := os.Stat(x.l.db()); err == nil {
 		need += info.Size()
 	}
 	if free < need {
-		x.say(SeverityWarning, "disk", "%d MiB are free, less than the %d MiB that a member should have", free>>20, need>>20)
+		x.report(SeverityWarning, "disk", "%d MiB are free, less than the %d MiB that a member should have", free>>20, need>>20)
 		return
 	}
-	x.say(SeverityOK, "disk", "%d MiB are free", free>>20)
+	x.report(SeverityOK, "disk", "%d MiB are free", free>>20)
 }
 
 // permissions looks at who may do what. The member needs to write, and nobody
@@ -127,21 +124,21 @@ func (x *examiner) space() {
 func (x *examiner) permissions() {
 	bad := false
 	for _, path := range []string{x.l.root, x.l.member(), x.l.wal(), x.l.snap(), x.l.db()} {
-		if err := unix.Access(path, unix.R_OK|unix.W_OK); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			x.say(SeverityWarning, "permissions", "this user can not write to %s; the member's must", path)
+		if err := disk.CheckAccess(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			x.report(SeverityWarning, "permissions", "this user can not write to %s; the member's must", path)
 			bad = true
 		}
 	}
-	if info, err := os.Stat(x.l.db()); err == nil && info.Mode().Perm()&0o077 != 0 && letsOthersIn(x.l) {
-		x.say(SeverityWarning, "permissions", "others can read %s", x.l.db())
+	if info, err := os.Stat(x.l.db()); err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0 && letsOthersIn(x.l) {
+		x.report(SeverityWarning, "permissions", "others can read %s", x.l.db())
 		bad = true
 	}
 	if !bad {
-		x.say(SeverityOK, "permissions", "this user can write, and others can not read")
+		x.report(SeverityOK, "permissions", "this user can write, and others can not read")
 	}
 }
 
-// letsOthersIn says whether the folders let others through to the files.
+// letsOthersIn says whether the directories let others through to the files.
 func letsOthersIn(l layout) bool {
 	for _, dir := range []string{l.root, l.member(), l.snap()} {
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm()&0o011 == 0 {
@@ -149,31 +146,6 @@ func letsOthersIn(l layout) bool {
 		}
 	}
 	return true
-}
-
-// lockHolder finds the process that has a lock on a file, where the system tells.
-func lockHolder(path string) (pid int) {
-	var stat unix.Stat_t
-	if unix.Stat(path, &stat) != nil {
-		return 0
-	}
-	f, err := os.Open("/proc/locks")
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
-	inode := fmt.Sprintf(":%d", stat.Ino)
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		// 1: FLOCK  ADVISORY  WRITE 1234 fd:01:5678 0 EOF
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 6 || fields[1] != "FLOCK" || fields[3] != "WRITE" || !strings.HasSuffix(fields[5], inode) {
-			continue
-		}
-		if _, err := fmt.Sscan(fields[4], &pid); err == nil && pid > 0 {
-			return pid
-		}
-	}
-	return 0
 }
 
 // advise says what to do.

@@ -1,4 +1,4 @@
-package server
+package datadir
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
@@ -21,28 +22,9 @@ func exists(path string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default
-// directory for the same name holds data. c is the configuration as given, without defaults.
-func refuseBesideEtcd(c Config) error {
-	if c.DataDir != "" || c.InitialClusterState == "existing" {
-		return nil
-	}
-	c = c.withDefaults()
-	etcd := layout{root: c.Name + ".etcd"}
-	if exists(layout{root: c.DataDir}.member()) || !exists(etcd.member()) {
-		return nil
-	}
-	cure := "take a snapshot of etcd and run `latchkey snapshot restore`"
-	if _, err := etcddir.Read(etcd.member()); err == nil || exists(etcd.lock()) {
-		cure = "start with data-dir " + etcd.root
-	}
-	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
-		etcd.root, c.DataDir, cure, c.DataDir)
-}
-
 // convertEtcdutlRestore turns a directory of `etcdutl snapshot restore` into a member's, and leaves any other alone. The
 // original is renamed first and removed last, so a start after a crash at any point finishes the conversion.
-func convertEtcdutlRestore(l layout, log *slog.Logger) error {
+func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error {
 	if _, err := etcddir.Read(l.member()); err == nil {
 		if err := os.Rename(l.member(), l.converting()); err != nil {
 			return err
@@ -52,7 +34,7 @@ func convertEtcdutlRestore(l layout, log *slog.Logger) error {
 		return nil
 	}
 	if !exists(l.member()) {
-		made, err := importEtcdutlRestore(l)
+		made, err := importEtcdutlRestore(l, founders)
 		if err != nil {
 			err = errors.Join(err, os.Rename(l.converting(), l.member()))
 			return fmt.Errorf("convert the directory that etcdutl has restored: %w", err)
@@ -63,7 +45,7 @@ func convertEtcdutlRestore(l layout, log *slog.Logger) error {
 	return errors.Join(os.RemoveAll(l.converting()), disk.OS().SyncDir(l.root))
 }
 
-func importEtcdutlRestore(l layout) (out Restored, err error) {
+func importEtcdutlRestore(l layout, founders Founders) (out Restored, err error) {
 	cluster, err := etcddir.Read(l.converting())
 	if err != nil {
 		return out, err
@@ -79,11 +61,11 @@ func importEtcdutlRestore(l layout) (out Restored, err error) {
 			initial = append(initial, m.Name+"="+u)
 		}
 	}
-	conf := Config{
-		Name: cluster.Self.Name, DataDir: l.root, AdvertisePeerURLs: cluster.Self.PeerURLs,
-		InitialCluster: strings.Join(initial, ","), InitialClusterToken: hex(cluster.ClusterID), // which stands for etcdutl's token
+	member := Founder{
+		Name: cluster.Self.Name, PeerURLs: cluster.Self.PeerURLs,
+		InitialCluster: strings.Join(initial, ","), Token: strconv.FormatUint(cluster.ClusterID, 16), // which stands for etcdutl's token
 	}
-	plan, err := planRestore(conf, src, 0) // etcdutl has made the bump that was asked for
+	plan, err := planRestore(member, founders, src, 0) // etcdutl has made the bump that was asked for
 	if err != nil {
 		return out, err
 	}
@@ -101,4 +83,14 @@ func explainEtcdDir(l layout, err error) error {
 	}
 	return fmt.Errorf("%w: etcd has run on %s; take a snapshot of etcd and run `latchkey snapshot restore` with another data-dir",
 		ErrForeignDataDir, l.root)
+}
+
+// HasMember reports whether dir holds a member, of Latchkey or of etcd.
+func HasMember(dir string) bool { return exists(layout{root: dir}.member()) }
+
+// IsUsable reports whether the member in dir is Latchkey's or can be converted, unlike one on which etcd has run.
+func IsUsable(dir string) bool {
+	l := layout{root: dir}
+	_, err := etcddir.Read(l.member())
+	return err == nil || exists(l.lock())
 }

@@ -1,0 +1,47 @@
+package server
+
+import (
+	"errors"
+
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
+)
+
+// Reasons for which a member has ended.
+var (
+	// ErrStopped: Stop was called.
+	ErrStopped = errors.New("member stopped")
+	// ErrKilled: Kill was called.
+	ErrKilled = errors.New("member killed")
+	// ErrStalled: a sync of the log took longer than Config.Checks.StallTimeout.
+	ErrStalled = errors.New("the disk does not answer")
+	// ErrDiverged: the member's data is not that of the others.
+	ErrDiverged = errors.New("this member's data differs from that of the other members: " +
+		"remove the member, delete its data-dir, and add it anew")
+)
+
+// Errors of a data directory, each wrapped with what to do about it.
+var (
+	// ErrDataDirInUse: another process has the directory open.
+	ErrDataDirInUse = datadir.ErrDataDirInUse
+	// ErrForeignDataDir: the directory holds something else than this member.
+	ErrForeignDataDir = datadir.ErrForeignDataDir
+	// ErrDamagedDataDir: the directory's files contradict themselves.
+	ErrDamagedDataDir = datadir.ErrDamagedDataDir
+	// ErrDataLost: the member has less data than it had acknowledged, because its directory was emptied or replaced by an
+	// older copy. The member must be removed from the cluster and added again.
+	ErrDataLost = datadir.ErrDataLost
+	// ErrRemoved: the member was removed from its cluster. To come back it is added as a new member, with a new directory.
+	ErrRemoved = datadir.ErrRemoved
+)
+
+// Errors of a snapshot file, each wrapped with what to do about it.
+var (
+	// ErrDamagedSnapshot: the file is not what was written.
+	ErrDamagedSnapshot = datadir.ErrDamagedSnapshot
+	// ErrNotSnapshot: the file is no snapshot of etcd or latchkey, or of a version that this program does not read.
+	ErrNotSnapshot = datadir.ErrNotSnapshot
+	// ErrSnapshotUnhashed: the file does not end in a hash, as a snapshot does.
+	ErrSnapshotUnhashed = datadir.ErrSnapshotUnhashed
+	// ErrSnapshotInUse: a running member has the file open.
+	ErrSnapshotInUse = datadir.ErrSnapshotInUse
+)

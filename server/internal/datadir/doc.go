@@ -1,0 +1,13 @@
+// Package datadir creates, opens, examines, backs up and restores a member's data directory.
+//
+//	LOCK                    held exclusively by a member, shared by Backup and Examine
+//	member/wal/             the WAL
+//	member/snap/db          the checkpoint
+//	member/snap/received/   snapshots from the leader that wait to be installed
+//	member/DATA-LOST        why the member must not start again
+//	member.new/             a member directory that is not complete yet
+//	member.etcdutl/         a directory of etcdutl that is being converted
+//
+// Every change is ordered so that after a crash at any point the next [Open] finds the old state or the new one.
+// The package starts no goroutine and uses no network: the caller says who the members of a new cluster are.
+package datadir

@@ -1,0 +1,42 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+)
+
+// ErrDataLost means that the member has less data than it had acknowledged: its directory was emptied or replaced by an
+// older copy. The member must be removed from the cluster and added again.
+var ErrDataLost = errors.New("the member has lost data")
+
+// lostMarker is the file that holds why the member was refused.
+func (l layout) lostMarker() string { return filepath.Join(l.member(), "DATA-LOST") }
+
+// MarkDataLost records that the member has lost data, so that later starts are refused too.
+func (d *Dir) MarkDataLost(reason error) error {
+	l := d.layout
+	f, err := os.OpenFile(l.lostMarker(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, reason)
+	return errors.Join(err, f.Sync(), f.Close(), disk.OS().SyncDir(l.member()))
+}
+
+// checkLostMarker returns an error that wraps ErrDataLost if the directory is marked.
+func checkLostMarker(l layout) error {
+	reason, err := os.ReadFile(l.lostMarker())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s", ErrDataLost, strings.TrimSpace(string(reason)))
+}

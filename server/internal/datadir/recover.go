@@ -1,0 +1,202 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
+)
+
+// Config says which directory to open, and how.
+type Config struct {
+	Path string
+	// FS holds the WAL.
+	FS disk.FS
+	// Bootstrap is called, with the directory locked, if it holds no member.
+	Bootstrap func() (Seed, error)
+	// Founders is used for a directory of `etcdutl snapshot restore`.
+	Founders Founders
+	// ForceNewCluster removes all other members.
+	ForceNewCluster bool
+	Logger          *slog.Logger
+}
+
+// Dir is an open, locked data directory.
+type Dir struct {
+	Identity   wal.Identity
+	WAL        *wal.Log
+	Checkpoint *checkpoint.Store
+	Received   *Received
+
+	layout layout
+	lock   *os.File
+}
+
+// Recovered is the content of a directory when it is opened.
+type Recovered struct {
+	// Machine is the state of the checkpoint. The entries of Log above it are applied once they are known to be committed.
+	Machine *state.Machine
+	Log     replica.Recovered
+}
+
+// windowBytes limits the newest events kept in memory; older ones are read from the checkpoint.
+const windowBytes = 2 << 20
+
+// StateConfig is the configuration with which every checkpoint is loaded.
+func StateConfig() state.Config { return state.Config{HistoryBytes: windowBytes} }
+
+// Open locks a data directory, creates the member in it if there is none, and recovers its state.
+func Open(c Config) (*Dir, *Recovered, error) {
+	l := layout{root: c.Path}
+	lock, err := lockDataDir(l)
+	if err != nil {
+		return nil, nil, err
+	}
+	d, rec := &Dir{Received: &Received{dir: l.received()}, layout: l, lock: lock}, new(Recovered)
+	if err := d.open(c, rec); err != nil {
+		return nil, nil, errors.Join(err, d.Close())
+	}
+	return d, rec, nil
+}
+
+func (d *Dir) open(c Config, rec *Recovered) error {
+	l := d.layout
+	if err := convertEtcdutlRestore(l, c.Founders, c.Logger); err != nil {
+		return err
+	}
+	if !exists(l.member()) {
+		seed, err := c.Bootstrap()
+		if err != nil {
+			return err
+		}
+		if err := bootstrap(l, seed); err != nil {
+			return err
+		}
+	}
+	if err := d.recover(c, rec); err != nil {
+		return withDoctorHint(l, explainEtcdDir(l, directoryError(err)))
+	}
+	if c.ForceNewCluster {
+		if err := d.forceNewCluster(rec, c.Logger); err != nil {
+			return fmt.Errorf("force new cluster: %w", err)
+		}
+		if err := os.RemoveAll(l.lostMarker()); err != nil { // no other member relies on the lost data any more
+			return err
+		}
+	}
+	if err := checkLostMarker(l); err != nil {
+		return err
+	}
+	if slices.Contains(rec.Machine.RemovedMembers(), d.Identity.MemberID) {
+		return fmt.Errorf("%w: start it with an empty data-dir after `latchkey member add`", ErrRemoved)
+	}
+	return d.Received.clean()
+}
+
+// Close closes the files and releases the lock.
+func (d *Dir) Close() (err error) {
+	if d.WAL != nil {
+		err = d.WAL.Close()
+	}
+	if d.Checkpoint != nil {
+		err = errors.Join(err, d.Checkpoint.Close())
+	}
+	return errors.Join(err, d.lock.Close())
+}
+
+// recover loads the checkpoint and opens the WAL.
+func (d *Dir) recover(c Config, rec *Recovered) (err error) {
+	if d.Checkpoint, err = checkpoint.Open(d.layout.db()); err != nil {
+		return err
+	}
+	meta := d.Checkpoint.Meta()
+	d.Identity = wal.Identity{ClusterID: meta.ClusterID, MemberID: meta.MemberID}
+	if rec.Machine, err = d.Checkpoint.Load(StateConfig()); err != nil {
+		return err
+	}
+	return d.openWAL(c, rec, meta)
+}
+
+// openWAL opens the WAL and closes the one gap that a crash may leave: a received snapshot replaces the checkpoint
+// before the WAL is reset, so a WAL that does not reach the checkpoint is reset here. Its entries are in the
+// checkpoint or were never committed. Its term and vote stay.
+func (d *Dir) openWAL(c Config, rec *Recovered, meta checkpoint.Meta) error {
+	log, found, err := wal.Open(wal.Config{FS: c.FS, Dir: d.layout.wal(), Identity: d.Identity, Logger: c.Logger})
+	if err != nil {
+		return err
+	}
+	d.WAL = log
+	if found.Torn != nil {
+		c.Logger.Warn("the last batch of the log was not complete and was never acknowledged; it is set aside",
+			"file", found.Torn.File, "offset", found.Torn.Offset, "bytes", found.Torn.Bytes)
+	}
+	rec.Log = recoveredLog(meta, found)
+	if rec.Log.Continues() {
+		return nil
+	}
+	if found.Base.Index > meta.Index {
+		return gapError(found.Base.Index, meta.Index)
+	}
+	hs := &raftpb.HardState{
+		Term: new(found.HardState.GetTerm()), Vote: new(found.HardState.GetVote()), Commit: &meta.Index,
+	}
+	base := wal.Base{Index: meta.Index, Term: meta.Term}
+	if err := log.Append(wal.Batch{Reset: &base, HardState: hs}, true); err != nil {
+		return fmt.Errorf("restart log behind checkpoint %d: %w", meta.Index, err)
+	}
+	rec.Log.BaseIndex, rec.Log.BaseTerm = base.Index, base.Term
+	rec.Log.Entries, rec.Log.HardState = nil, hs
+	return nil
+}
+
+func recoveredLog(meta checkpoint.Meta, found wal.Recovery) replica.Recovered {
+	return replica.Recovered{
+		Snapshot:  replica.Snapshot{Index: meta.Index, Term: meta.Term, ConfState: meta.ConfState},
+		BaseIndex: found.Base.Index, BaseTerm: found.Base.Term,
+		Entries:   found.Entries,
+		HardState: found.HardState,
+	}
+}
+
+func gapError(base, checkpoint uint64) error {
+	return fmt.Errorf("%w: the log begins after index %d, the checkpoint ends at %d; restore the member from the others",
+		ErrDamagedDataDir, base, checkpoint)
+}
+
+// withDoctorHint names the command that says what is wrong with a directory.
+func withDoctorHint(l layout, err error) error {
+	if errors.Is(err, ErrDamagedDataDir) || errors.Is(err, ErrForeignDataDir) {
+		return fmt.Errorf("%w; \"latchkey doctor %s\" explains it", err, l.root)
+	}
+	return err
+}
+
+// directoryError names the kind of an error of the data directory.
+func directoryError(err error) error {
+	var damage *wal.DamageError
+	switch {
+	case errors.As(err, &damage), errors.Is(err, checkpoint.ErrDamaged):
+		return fmt.Errorf("%w: %w", ErrDamagedDataDir, err)
+	case errors.Is(err, wal.ErrForeign), errors.Is(err, checkpoint.ErrForeign):
+		return fmt.Errorf("%w: %w", ErrForeignDataDir, err)
+	case errors.Is(err, os.ErrNotExist), errors.Is(err, wal.ErrNotFound):
+		return fmt.Errorf("%w: %w; start with an empty data-dir, or with the directory this member wrote", ErrForeignDataDir, err)
+	default:
+		return err
+	}
+}
+
+// IsFirstStart reports whether this is a founding member of a cluster of several that has not heard from a leader yet.
+func (rec *Recovered) IsFirstStart() bool {
+	return rec.Log.Snapshot.Index == bootIndex && len(rec.Log.Entries) == 0 && rec.Log.HardState.GetTerm() <= bootTerm &&
+		len(rec.Machine.Members()) > 1
+}

@@ -1,0 +1,147 @@
+package datadir
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// DefaultBumpRevision is more revisions than a cluster is likely to have written since a snapshot.
+const DefaultBumpRevision = 1_000_000_000
+
+// Founder is one member of a new cluster, as its flags describe it.
+type Founder struct {
+	Name                  string
+	PeerURLs              []string
+	InitialCluster, Token string
+}
+
+// Founders computes the ids of the new cluster that a founder describes.
+type Founders func(Founder) (Seed, error)
+
+// RestoreConfig says which snapshot to restore, where, and for which member.
+type RestoreConfig struct {
+	Snapshot string
+	NeedHash bool
+	Path     string
+	Member   Founder
+	Founders Founders
+	// Bump is added to the snapshot's revision.
+	Bump int64
+}
+
+// Restored describes a restored directory.
+type Restored struct {
+	Seed
+	checkpoint.Imported
+	Snapshot checkpoint.About
+	Size     state.Size
+}
+
+// Restore creates a member in an empty directory from a snapshot. After an error or a crash there is no member.
+func Restore(c RestoreConfig) (out Restored, err error) {
+	src, err := openSnapshot(c.Snapshot, c.NeedHash)
+	if err != nil {
+		return out, err
+	}
+	defer func() { err = errors.Join(err, src.Close()) }()
+	plan, err := planRestore(c.Member, c.Founders, src, c.Bump)
+	if err != nil {
+		return out, err
+	}
+	dir := layout{root: c.Path}
+	lock, err := claimEmptyDir(dir)
+	if err != nil {
+		return out, err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	return plan.write(dir)
+}
+
+// restorePlan is a restore whose input has been checked.
+type restorePlan struct {
+	src  *checkpoint.Source
+	bump int64
+	seed Seed
+}
+
+func planRestore(member Founder, founders Founders, src *checkpoint.Source, bump int64) (p restorePlan, err error) {
+	if err := src.CheckVersion(); err != nil {
+		return p, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
+	}
+	member.Token += restoredToken(src.About(), bump)
+	p = restorePlan{src: src, bump: bump}
+	p.seed, err = founders(member)
+	return p, err
+}
+
+// write makes the member's directory in dir, which is locked and holds no member.
+func (p restorePlan) write(dir layout) (Restored, error) {
+	var done checkpoint.Imported
+	var size state.Size
+	err := makeMember(dir, p.seed.Identity, p.seed.Members, func(path string, m checkpoint.Meta) (err error) {
+		if done, err = p.src.Import(path, checkpoint.ImportConfig{Meta: m, Members: p.seed.Members, Bump: p.bump}); err == nil {
+			size, err = loadedSize(path)
+		}
+		return err
+	})
+	if err != nil {
+		return Restored{}, errors.Join(err, os.RemoveAll(dir.staging()))
+	}
+	if p.bump > 0 {
+		size.History = 0 // it is compacted, and removed after the first start
+	}
+	return Restored{Seed: p.seed, Imported: done, Snapshot: p.src.About(), Size: size}, nil
+}
+
+// restoredToken tells apart what is restored, and how.
+func restoredToken(a checkpoint.About, bump int64) string {
+	b := binary.BigEndian.AppendUint64(nil, a.Digest)
+	b = binary.BigEndian.AppendUint64(b, uint64(a.Revision))
+	b = binary.BigEndian.AppendUint64(b, uint64(bump))
+	return fmt.Sprintf("/restored/%x", b)
+}
+
+// claimEmptyDir locks a data directory that holds nothing but what a restore
+// that did not finish has left, and a volume's own lost+found.
+func claimEmptyDir(l layout) (*os.File, error) {
+	if err := disk.OS().MkdirAll(l.root); err != nil {
+		return nil, fmt.Errorf("create data directory: %w", err)
+	}
+	lock, err := lockDataDir(l)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(l.root)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("read data directory: %w", err), lock.Close())
+	}
+	for _, e := range entries {
+		switch e.Name() {
+		case filepath.Base(l.lock()), filepath.Base(l.staging()), "lost+found":
+		default:
+			return nil, errors.Join(fmt.Errorf("%w: %s is not empty, it has %s; choose another data-dir",
+				ErrForeignDataDir, l.root, e.Name()), lock.Close())
+		}
+	}
+	return lock, nil
+}
+
+// loadedSize checks that a member will be able to start on a checkpoint, and returns the size of its data.
+func loadedSize(path string) (size state.Size, err error) {
+	s, err := checkpoint.Open(path)
+	if err != nil {
+		return size, err
+	}
+	m, err := s.Load(StateConfig())
+	if err == nil {
+		size = m.Size()
+	}
+	return size, errors.Join(err, s.Close())
+}

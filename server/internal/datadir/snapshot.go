@@ -1,0 +1,100 @@
+package datadir
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+)
+
+// Errors of a snapshot file, each wrapped with what to do about it.
+var (
+	// ErrDamagedSnapshot: the file is not what was written.
+	ErrDamagedSnapshot = errors.New("snapshot is damaged")
+	// ErrNotSnapshot: the file is no snapshot of etcd or latchkey, or of a
+	// version that this program does not read.
+	ErrNotSnapshot = errors.New("not a snapshot")
+	// ErrSnapshotUnhashed: the file does not end in a hash, as a snapshot does.
+	ErrSnapshotUnhashed = errors.New("snapshot has no hash")
+	// ErrSnapshotInUse: a running member has the file open.
+	ErrSnapshotInUse = errors.New("database file is in use")
+)
+
+// openSnapshot opens a snapshot, with errors of this package.
+func openSnapshot(path string, needHash bool) (*checkpoint.Source, error) {
+	src, err := checkpoint.OpenSource(path, needHash)
+	switch {
+	case errors.Is(err, checkpoint.ErrNoHash):
+		err = fmt.Errorf("%w: %w; skip-hash-check takes a database file as it is", ErrSnapshotUnhashed, err)
+	case errors.Is(err, checkpoint.ErrDamaged):
+		err = fmt.Errorf("%w: %w; take another one", ErrDamagedSnapshot, err)
+	case errors.Is(err, checkpoint.ErrForeign):
+		err = fmt.Errorf("%w: %w", ErrNotSnapshot, err)
+	case errors.Is(err, checkpoint.ErrInUse):
+		err = fmt.Errorf("%w: %w; stop the member, or take a snapshot of it", ErrSnapshotInUse, err)
+	}
+	return src, err
+}
+
+// ReadSnapshot verifies a snapshot file and describes it.
+func ReadSnapshot(path string, needHash bool) (checkpoint.About, error) {
+	src, err := openSnapshot(path, needHash)
+	if err != nil {
+		return checkpoint.About{}, err
+	}
+	return src.About(), src.Close()
+}
+
+// partSuffix is on the name of a snapshot that is not complete.
+const partSuffix = ".part"
+
+// WriteSnapshot writes what fill produces to a temporary file, syncs and verifies it, and renames it to path.
+func WriteSnapshot(path string, fill func(w io.Writer) error) (info checkpoint.About, err error) {
+	part := path + partSuffix
+	f, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return info, fmt.Errorf("create snapshot: %w", err)
+	}
+	err = fill(f)
+	if err == nil {
+		if err = f.Sync(); err != nil {
+			err = fmt.Errorf("sync snapshot: %w", err)
+		}
+	}
+	err = errors.Join(err, f.Close())
+	if err == nil {
+		info, err = ReadSnapshot(part, true)
+	}
+	if err == nil {
+		if err = os.Rename(part, path); err == nil {
+			err = disk.OS().SyncDir(filepath.Dir(path))
+		}
+	}
+	if err != nil {
+		if gone := os.Remove(part); !errors.Is(gone, fs.ErrNotExist) {
+			err = errors.Join(err, gone)
+		}
+		return checkpoint.About{}, err
+	}
+	return info, nil
+}
+
+// writeHashed writes a checkpoint as a snapshot: the file, and its hash.
+func writeHashed(w io.Writer, s *checkpoint.Store) error {
+	snapshot, err := s.Snapshot()
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	_, err = snapshot.WriteTo(io.MultiWriter(w, sum))
+	if err == nil {
+		_, err = w.Write(sum.Sum(nil))
+	}
+	return errors.Join(err, snapshot.Close())
+}
