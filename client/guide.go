@@ -28,7 +28,7 @@ const (
 // guide knows which endpoint is the leader's. Writes go there, if it is connected: another member would pass them on, which
 // is two messages more, and would have less to put into one batch. Reads and watches stay with the endpoint in use, so that
 // they are spread over the members, unless the client is busy writing: such a one mostly waits for what others write, as in a
-// line for a lock. The leader knows of that first, and can spare followers at which nobody waits (docs/decisions/0013).
+// line for a lock. The leader knows of that first, and can spare followers at which nobody waits (docs/decisions.md).
 //
 // It is a guess that costs nothing when it is wrong: every member takes writes.
 type guide struct {

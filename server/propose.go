@@ -97,7 +97,7 @@ func (s *Server) commandLimit() int {
 // patient reports whether c takes a place in a line behind a holder and at least
 // one more. Its turn comes after their releases, of which the first may be under
 // way already; committed by itself, it would hold up the next one
-// (docs/decisions/0014).
+// (docs/decisions.md).
 func (s *Server) patient(c state.Command) bool {
 	txn, _ := c.Request.(*pb.TxnRequest)
 	line := state.JoinsLine(txn)

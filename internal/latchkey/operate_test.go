@@ -113,12 +113,12 @@ func TestRestoreSaysHowTheDataFitsTheLimits(t *testing.T) {
 	require.NotContains(t, notes("--history-bytes=1"), "the history takes")
 }
 
-// The README's commands for a move, run for each of three members, give one cluster with the data.
-func TestMoveAsInTheREADME(t *testing.T) {
-	readme, err := os.ReadFile(filepath.Join("..", "..", "README.md"))
+// The manual's commands for a move, run for each of three members, give one cluster with the data.
+func TestMoveAsInTheManual(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "etcd.md"))
 	require.NoError(t, err)
-	commands := regexp.MustCompile(`(?m)^bin/latchkey (snapshot (?:save|restore) [^#\n]*)`).
-		FindAllStringSubmatch(strings.ReplaceAll(string(readme), "\\\n", ""), -1)
+	commands := regexp.MustCompile(`(?m)^latchkey (snapshot (?:save|restore) [^#\n]*)`).
+		FindAllStringSubmatch(strings.ReplaceAll(string(page), "\\\n", ""), -1)
 	require.Len(t, commands, 2)
 	source, target := newShell(t), servertest.Three(t)
 	source.must("", "put", "k", "v")

@@ -6,6 +6,8 @@
 //   - style.go: limits on the length of functions, files and
 //     interfaces, comments on exported names, no init functions, and no
 //     sleeping or polling in tests.
+//   - manual_test.go, snippets_test.go: the links, test names, commands and Go
+//     snippets of the manual.
 //
 // The limits work as a ratchet. What breaks one today may be listed as an
 // exception with its present size; the exception fails as soon as it is no

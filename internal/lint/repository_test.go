@@ -96,7 +96,7 @@ func TestReadmeProgram(t *testing.T) {
 
 // TestDependencies wants a reason in writing for every direct dependency.
 func TestDependencies(t *testing.T) {
-	const record = "docs/decisions/0001-dependencies.md"
+	const record = "docs/decisions.md"
 	text, err := os.ReadFile(filepath.Join(root, record))
 	require.NoError(t, err)
 	var mod struct {

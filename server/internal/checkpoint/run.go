@@ -15,7 +15,7 @@ import (
 // A run is a row of the key bucket that stands for many successive ones: the key and the value of each, with a varint of
 // its length in front. Its own key is the revision of the last and runMark, so whoever seeks one of them finds the run.
 // bbolt charges by the row, to write and again to remove, and most of what a busy member writes is history that is compacted
-// before anybody reads it (docs/decisions/0015).
+// before anybody reads it (docs/decisions.md).
 const (
 	// runMark makes a key of a length that etcd refuses, so that it can not run on a file and overlook what is in runs.
 	runMark = "run"

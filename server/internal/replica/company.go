@@ -12,7 +12,7 @@ const (
 // company is the callers whom a busy leader expects back. Those who write again as soon as they are answered fall into two
 // groups, each of which waits for the other's commit and then for its own. If the leader waits for those whom it has just
 // answered, they become one group with half the commits, and all are served sooner, provided that they are back in less
-// time than a commit takes. (Linux's jbd2 batches syncs for the same reason; figures are in docs/decisions/0014.)
+// time than a commit takes. (Linux's jbd2 batches syncs for the same reason; see docs/decisions.md.)
 type company struct {
 	expected int // commands that are to wait before the next append; 0 for any
 	rest     int // commits until somebody is expected again

@@ -51,7 +51,7 @@ func (s *sim) rot() {
 }
 
 // removalUnheard reports whether some member still counts on a voter that was removed. To that member one more that is lost
-// is the second, which may be its quorum (seed 1624; docs/decisions/0007).
+// is the second, which may be its quorum (seed 1624; docs/decisions.md).
 func (s *sim) removalUnheard() bool {
 	members := s.current()
 	return slices.ContainsFunc(members, func(n *node) bool {
