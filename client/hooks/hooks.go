@@ -67,7 +67,7 @@ type Kind string
 
 // The kinds of activities.
 const (
-	Wait    Kind = "wait"    // for a lock, permits, leadership or a barrier
+	Wait    Kind = "wait"    // for a lock, permits, leadership, a barrier or a service's answer
 	Hold    Kind = "hold"    // a lock, permits, leadership, a registration or a session
 	Suspect Kind = "suspect" // a session's renewals are overdue
 	Send    Kind = "send"    // jobs are enqueued, or a message is published
@@ -87,6 +87,7 @@ const (
 	Barrier    Recipe = "barrier"
 	Queue      Recipe = "queue"
 	Topic      Recipe = "topic"
+	Service    Recipe = "service" // of package pubsub
 	Discovery  Recipe = "discovery"
 	Membership Recipe = "membership"
 	Cache      Recipe = "cache"
@@ -101,7 +102,7 @@ const (
 	OK          Outcome = "ok"          // it succeeded, or a hold was released
 	Canceled    Outcome = "canceled"    // the context, or the job, was canceled
 	Timeout     Outcome = "timeout"     // the context's deadline passed
-	Unavailable Outcome = "unavailable" // no member served the request
+	Unavailable Outcome = "unavailable" // no member, or no server of a service, served the request
 	Uncertain   Outcome = "uncertain"   // the write may have been applied
 	NoSpace     Outcome = "no_space"    // the store is full
 	Closed      Outcome = "closed"      // the session or the client was closed

@@ -49,7 +49,7 @@ type Config struct {
 // whose names often contain an id.
 func DefaultName(recipe hooks.Recipe, name string) string {
 	switch recipe {
-	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Discovery, hooks.Membership:
+	case hooks.Election, hooks.Queue, hooks.Topic, hooks.Service, hooks.Discovery, hooks.Membership:
 		return name
 	default:
 		return ""
@@ -88,7 +88,7 @@ func New(conf Config) *Collector {
 	c.suspect = c.gauge("suspect_sessions", "Sessions whose renewals are overdue.")
 	c.sessions.WithLabelValues()
 	c.suspect.WithLabelValues()
-	c.waiting = c.gauge("waiting", "Calls that wait for a lock, permits, leadership or a barrier.", "recipe", "name")
+	c.waiting = c.gauge("waiting", "Calls that wait for a lock, permits, leadership, a barrier or an answer.", "recipe", "name")
 	c.wait = c.histogram("wait_seconds", "Duration of those waits.", "recipe", "name", "outcome")
 	c.held = c.gauge("held", "Locks, leaderships and registrations that the process holds.", "recipe", "name")
 	c.hold = c.histogram("hold_seconds", "Duration of holds that have ended.", "recipe", "name")

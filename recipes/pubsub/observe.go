@@ -15,6 +15,8 @@ var reporter = &report.Recipe{Name: hooks.Topic, Outcomes: []report.Outcome{
 	{Err: client.ErrUncertain, Is: hooks.Uncertain}, {Err: ErrDuplicate, Is: hooks.Duplicate}, {Err: ErrClosed, Is: hooks.Closed},
 }}
 
+var serviceReporter = &report.Recipe{Name: hooks.Service, Outcomes: []report.Outcome{{Err: ErrNoServer, Is: hooks.Unavailable}}}
+
 // beginSend reports that d is about to be published. It adds the hooks' headers, unless
 // the message would then be too large: observing it must not make it fail.
 func (t *topic) beginSend(ctx context.Context, d *draft) report.Span {

@@ -75,7 +75,9 @@ type answer struct {
 // Errors: [ErrNoServer] when no server is there when it is asked; [ErrRemote] with
 // the text of the handler's error; [ErrName]; those of ctx; and those of the client.
 func Request[Req, Res any](ctx context.Context, s *Service[Req, Res], req Req) (Res, error) {
+	span := serviceReporter.Wait(ctx, s.client, s.name)
 	res, err := s.request(ctx, req)
+	span.End(err)
 	if err != nil {
 		return res, fmt.Errorf("request to service %q: %w", s.name, err)
 	}

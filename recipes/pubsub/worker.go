@@ -364,6 +364,9 @@ func (w *worker) suspect(d *delivery) bool {
 func (w *worker) probe(d *delivery) {
 	conf := &w.member.conf
 	if d.crashes >= conf.maxCrashes {
+		a := &attempt{worker: w, deliveries: []*delivery{d}}
+		a.observe(w.ctx)
+		a.report(ErrCrashed, true)
 		w.bury(d, ErrCrashed)
 		return
 	}

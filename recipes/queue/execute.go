@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
@@ -55,6 +56,8 @@ func (w *worker) bury(run shard.Run) {
 	w.q.opts.log.Error("job has killed its workers", "queue", w.q.name, "job", r.item.Job, "crashes", r.item.Crashes)
 	e := shard.End{Kind: shard.Dead, Free: true, Error: fmt.Sprintf("%d workers died with it", r.item.Crashes)}
 	e.Result = r.resultBytes(Result{Dead: true, Error: e.Error})
+	r.observe()
+	r.span.EndAs(hooks.Dead, errors.New(e.Error))
 	w.task(func() {
 		defer r.cancel(nil)
 		r.leaseResult(&e)

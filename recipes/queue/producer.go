@@ -83,7 +83,7 @@ type Pending struct {
 	done chan struct{}
 	id   ID
 	err  error
-	span report.Span
+	span *report.Span // nil without hooks; a pointer keeps Pending comparable
 }
 
 // Producer returns a producer. It should be closed.
@@ -156,7 +156,10 @@ func (p *Producer[T]) intercept(ctx context.Context, r *request) (done *Pending,
 // send accepts a request. The hooks learn of its end when its Pending does.
 func (p *Producer[T]) send(ctx context.Context, r *request) (*Pending, error) {
 	span, trace := reporter.Send(ctx, p.q.root, p.q.name, 1)
-	done := &Pending{done: make(chan struct{}), span: span}
+	done := &Pending{done: make(chan struct{})}
+	if span.On() {
+		done.span = new(span)
+	}
 	if err := p.add(ctx, r, trace, done); err != nil {
 		span.End(err)
 		return nil, err
@@ -264,7 +267,9 @@ func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 					d.id = ID(shard.PartID(string(id), i))
 				}
 			}
-			d.span.Sent(string(d.id), d.err)
+			if d.span != nil {
+				d.span.Sent(string(d.id), d.err)
+			}
 			close(d.done)
 			<-p.room
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -66,6 +67,8 @@ func TestEnqueueMiddlewareWrapsEveryWayToEnqueue(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]string{"ONE": "own-ab", "FIRST": "ab", "SECOND": "ab", "TX": "ab", "PRODUCER": "ab"}, got)
+	entry := queue.Cron[string]{Name: "c", Schedule: "@every 1s", Job: func(time.Time) string { return "refuse" }}
+	require.ErrorIs(t, q.Cron(ctx, entry), errRefused)
 }
 
 func TestTopicMiddlewareWrapsPublishersAndGroups(t *testing.T) {

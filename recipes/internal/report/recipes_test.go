@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -68,6 +69,13 @@ func (o *observed) expect(events ...string) {
 		}
 		o.seen[want]--
 	}
+}
+
+// loseSession revokes the client's own session.
+func (o *observed) loseSession() {
+	s := must(o.Session(o.t.Context()))
+	assert.NoError(o.t, o.Revoke(o.t.Context(), s.ID()))
+	s.Doubt()
 }
 
 // background runs f until the test ends.
@@ -135,9 +143,7 @@ func TestKeptKeysReportHolds(t *testing.T) {
 	holds := []string{"hold discovery api", "hold membership fleet", "hold cache key"}
 	o.expect(holds...)
 
-	s := must(o.Session(ctx))
-	require.NoError(t, o.Revoke(ctx, s.ID()))
-	s.Doubt()
+	o.loseSession()
 	for _, hold := range holds {
 		o.expect(hold) // it is back
 	}
@@ -161,7 +167,8 @@ func TestBarriersReportWaits(t *testing.T) {
 
 func TestQueueReportsOutcomes(t *testing.T) {
 	ctx, o := t.Context(), observe(t)
-	q := must(queue.Open[string](ctx, o.Client, "q", queue.WithMaxAttempts(2), queue.WithBackoff(func(int) time.Duration { return 0 })))
+	q := must(queue.Open[string](ctx, o.Client, "q", queue.WithMaxAttempts(2), queue.WithMaxCrashes(1),
+		queue.WithBackoff(func(int) time.Duration { return 0 })))
 	must(q.Enqueue(ctx, "ok", queue.Unique("key")))
 	_, err := q.Enqueue(ctx, "ok", queue.Unique("key"))
 	require.ErrorIs(t, err, queue.ErrDuplicate)
@@ -190,10 +197,8 @@ func TestQueueReportsOutcomes(t *testing.T) {
 
 	must(q.Enqueue(ctx, "wait"))
 	o.expect(run)
-	s := must(o.Session(ctx))
-	require.NoError(t, o.Revoke(ctx, s.ID()))
-	s.Doubt()
-	o.expect(run + ": lost")
+	o.loseSession()
+	o.expect(run+": lost", run+": dead")
 }
 
 func TestTopicReportsOutcomes(t *testing.T) {
@@ -216,6 +221,26 @@ func TestTopicReportsOutcomes(t *testing.T) {
 		}, pubsub.MaxAttempts(2))
 	})
 	o.expect("process topic t g: ok", "process topic t g: retry", "process topic t g: dead")
+}
+
+func TestGroupReportsLossesAndCrashes(t *testing.T) {
+	ctx, o := t.Context(), observe(t)
+	topic := must(pubsub.Open[int](ctx, o.Client, "t", pubsub.Unlimited()))
+	must(topic.Publish(ctx, 1))
+	background(t, func(ctx context.Context) error {
+		return topic.Group("g").Run(ctx, func(ctx context.Context, _ *pubsub.Msg[int]) error {
+			o.loseSession()
+			<-ctx.Done()
+			return ctx.Err()
+		}, pubsub.MaxCrashes(1))
+	})
+	o.expect("process topic t g: lost", "process topic t g: dead")
+}
+
+func TestRequestReportsItsWait(t *testing.T) {
+	ctx, o := t.Context(), observe(t)
+	require.ErrorIs(t, second(pubsub.Request(ctx, pubsub.NewService[int, int](o.Client, "s"), 1)), pubsub.ErrNoServer)
+	o.expect("wait service s: unavailable")
 }
 
 func TestRetriedErrorsAreReported(t *testing.T) {
