@@ -1,10 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
@@ -46,7 +49,7 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	ctx, cancel := context.WithDeadline(ctx, begin.Add(r.limit))
 	defer cancel()
 	r.limit = 0
-	last := co.failed(ctx, m, ep, sent, err)
+	last := co.failed(ctx, m, r, ep, sent, err)
 	if !last.again {
 		return last
 	}
@@ -77,7 +80,7 @@ func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.M
 			return nil
 		}
 		previous := last
-		last = co.failed(ctx, m, ep, sent, err)
+		last = co.failed(ctx, m, r, ep, sent, err)
 		if !last.again {
 			if previous != nil && last.Code == codes.DeadlineExceeded && previous.Message != "" {
 				last.join(errors.New(previous.Message)) // the time was spent on that
@@ -89,8 +92,11 @@ func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.M
 }
 
 // failed makes an error of an attempt. It is again if another attempt may follow.
-func (co *core) failed(ctx context.Context, m method, ep *endpoint, sent bool, err error) *Error {
+func (co *core) failed(ctx context.Context, m method, r request, ep *endpoint, sent bool, err error) *Error {
 	last := judge(m, ep.name, sent, err)
+	if errors.Is(last.Kind, ErrPermissionDenied) {
+		last.Key = firstKey(r.body)
+	}
 	if co.ctx.Err() != nil {
 		last.Kind, last.again = ErrClosed, false
 	}
@@ -102,6 +108,25 @@ func (co *core) failed(ctx context.Context, m method, ep *endpoint, sent bool, e
 		}
 	}
 	return last
+}
+
+// firstKey returns the first key that a request names, or "".
+func firstKey(req proto.Message) string {
+	switch req := req.(type) {
+	case interface{ GetKey() []byte }:
+		return string(req.GetKey())
+	case *pb.RequestOp:
+		return cmp.Or(firstKey(req.GetRequestRange()), firstKey(req.GetRequestPut()), firstKey(req.GetRequestDeleteRange()),
+			firstKey(req.GetRequestTxn()))
+	case *pb.TxnRequest:
+		if compares := req.GetCompare(); len(compares) > 0 {
+			return firstKey(compares[0])
+		}
+		if ops := slices.Concat(req.GetSuccess(), req.GetFailure()); len(ops) > 0 {
+			return firstKey(ops[0])
+		}
+	}
+	return ""
 }
 
 // ready returns a connected endpoint for a request: the leader's for a write, if it is known. Nil if there is none.

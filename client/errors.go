@@ -90,6 +90,8 @@ type Error struct {
 	Op string
 	// Endpoint is the member that was asked last; empty when none could be.
 	Endpoint string
+	// Key is set for ErrPermissionDenied: the key of the request, with its namespace, or the first key of a transaction.
+	Key string
 	// Uncertain is true when the request may have been executed: the error is ErrUncertain.
 	Uncertain bool
 	// Kind is the condition, one of this package's variables, or nil when there is none for it.
@@ -106,6 +108,9 @@ type Error struct {
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Op)
+	if e.Key != "" {
+		fmt.Fprintf(&b, " %q", e.Key)
+	}
 	if e.Endpoint != "" {
 		b.WriteString(" at " + e.Endpoint)
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
 )
 
@@ -104,6 +105,11 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 		}
 		defer h.remove(w)
 		if err := w.consume(ctx, h, func(b WatchBatch) bool { return yield(b, nil) }); err != nil {
+			var e *Error
+			if errors.As(err, &e) && errors.Is(e.Kind, ErrPermissionDenied) {
+				denied := *e // other watches may have ended with the same value
+				denied.Key, err = c.Prefix()+key, &denied
+			}
 			yield(WatchBatch{}, err)
 		}
 	}

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -62,7 +61,7 @@ the role root first, who may do everything.`,
 
 func authAnswer(s client.AuthStatus) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			fmt.Fprintf(w, "Authentication Status: %t\nAuthRevision: %d\n", s.Enabled, s.Revision)
 		},
 		json: struct {

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -115,7 +114,7 @@ func (a *app) withGate(name, state string, ctx context.Context, do func(*barrier
 			return err
 		}
 		return a.print(answer{
-			simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "gate %s is %s\n", name, state) },
+			simple: func(w *printer) { fmt.Fprintf(w, "gate %s is %s\n", name, state) },
 			json:   map[string]any{"name": text(name), "closed": state == "closed"},
 		})
 	})
@@ -177,7 +176,7 @@ func newBarrierEnter(a *app) *cobra.Command {
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others to come at most (no bound)")
 	f.StringVar(&o.onLoss, "on-loss", "break", "what a process that dies means: break, wait or shrink")
 	f.StringVar(&o.member, "member", "", "name of this process, for others to see (host and process)")
-	f.DurationVar(&o.ttl, "ttl", defaultLockTTL, "how long it takes others to notice that this process was cut off")
+	ttlVar(f, &o.ttl, defaultLockTTL, "how long it takes others to notice that this process was cut off")
 	f.DurationVar(&o.grace, "grace", defaultLockGrace, "time between SIGTERM and SIGKILL when the barrier breaks")
 	return a.addGlobals(c)
 }

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strconv"
@@ -65,7 +64,7 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 	var answered []client.Status
 	for i, err := range errs {
 		if err != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s: %s\n", endpoints[i], messageOf(err))
+			a.notef("%s: %s", endpoints[i], messageOf(err))
 			continue
 		}
 		answered = append(answered, statuses[i])
@@ -138,11 +137,7 @@ func statusAnswer(statuses []client.Status) answer {
 }
 
 // commas writes the rows without a header, as scripts for etcdctl read them.
-func (t *table) commas(w *bytes.Buffer) {
-	for _, row := range t.rows {
-		fmt.Fprintln(w, strings.Join(row, ", "))
-	}
-}
+func (t *table) commas(w *printer) { writeRows(w, t.rows) }
 
 func roleOf(s client.Status) string {
 	switch {

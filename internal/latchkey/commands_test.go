@@ -1,6 +1,7 @@
 package latchkey
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -8,8 +9,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-
-	"bufio"
 
 	"github.com/stretchr/testify/require"
 

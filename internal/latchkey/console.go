@@ -19,7 +19,7 @@ import (
 const defaultConsoleAddress = "127.0.0.1:2390"
 
 func newConsoleCommand(a *app) *cobra.Command {
-	var address, namespace string
+	var address string
 	var conf console.Config
 	c := &cobra.Command{
 		Use:   "console",
@@ -39,15 +39,14 @@ The console speaks plain HTTP: put a proxy with TLS in front of it before passwo
 			if err != nil {
 				return err
 			}
-			return a.serveConsole(c.Context(), socket, namespace, conf)
+			return a.serveConsole(c.Context(), socket, conf)
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&address, "listen", defaultConsoleAddress, "where to serve, `HOST:PORT`")
 	f.BoolVar(&conf.ReadOnly, "read-only", false, "refuse all changes")
-	f.StringSliceVar(&conf.Hosts, "allow-host", nil, "further host `NAMES` that browsers use for the console, such as a proxy's")
-	f.StringVar(&namespace, "namespace", "", "show only the keys with this `PREFIX`, as a client with that namespace sees them")
-	f.StringSliceVar(&conf.LockMetrics, "lock-metrics", nil, "give the locks with these `PREFIXES` their own series at /metrics")
+	listVar(f, &conf.Hosts, "allow-host", nil, "further host `NAMES` that browsers use for the console, such as a proxy's")
+	listVar(f, &conf.LockMetrics, "lock-metrics", nil, "give the locks with these `PREFIXES` their own series at /metrics")
 	return a.addGlobals(c)
 }
 
@@ -63,16 +62,16 @@ func listenConsole(address string) (net.Listener, error) {
 }
 
 // serveConsole serves on socket until ctx ends, and closes it.
-func (a *app) serveConsole(ctx context.Context, socket net.Listener, namespace string, conf console.Config) error {
+func (a *app) serveConsole(ctx context.Context, socket net.Listener, conf console.Config) error {
 	log := slog.New(slog.NewTextHandler(a.errOut, nil))
-	c, err := a.connectAs(client.Config{Namespace: namespace, Logger: log})
+	c, err := a.connectAs(client.Config{Logger: log})
 	if err != nil {
 		return errors.Join(err, socket.Close())
 	}
 	conf.Login = func(user, password string) (*client.Client, error) {
 		visitor := *a
 		visitor.login = login{user, password}
-		return visitor.connectAs(client.Config{Namespace: namespace})
+		return visitor.connectAs(client.Config{})
 	}
 	address, _ := socket.Addr().(*net.TCPAddr)
 	if !address.IP.IsLoopback() {

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -45,7 +44,7 @@ func parseInt64(arg string) (int64, error) {
 // numberAnswer prints a number.
 func numberAnswer(name string, n int64) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintln(w, n) },
+		simple: func(w *printer) { fmt.Fprintln(w, n) },
 		json:   map[string]any{"name": text(name), "value": n},
 	}
 }
@@ -189,7 +188,7 @@ func (a *app) runNumbered(ctx context.Context, argv []string, first, last int64)
 // rangeAnswer prints the numbers from first to last.
 func rangeAnswer(name string, first, last int64) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for v := first; v <= last; v++ {
 				fmt.Fprintln(w, v)
 			}

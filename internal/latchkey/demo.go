@@ -35,7 +35,7 @@ its URL. Break locks and purge queues as you like: the fleet recovers. Ctrl-C st
 			}
 			a.endpoints = d.Endpoints
 			fmt.Fprintf(a.out, "The demo is running; Ctrl-C stops it. For the other commands:\n  export LATCHKEY_ENDPOINTS=%s\n", strings.Join(d.Endpoints, ","))
-			return errors.Join(a.serveConsole(c.Context(), socket, "", console.Config{}), d.Stop())
+			return errors.Join(a.serveConsole(c.Context(), socket, console.Config{}), d.Stop())
 		},
 	}
 	c.Flags().StringVar(&address, "listen", defaultConsoleAddress, "where to serve the console, `HOST:PORT`; a free port if the default is taken")

@@ -31,12 +31,25 @@ Results go to standard output and one line about an error to standard error. ` +
 shells, with etcdctl's lines; ` + "`table`" + ` for eyes; ` + "`json`" + ` for programs, one object to a line. Keys and values that are not
 UTF-8 are ` + "`{\"base64\": \"...\"}`" + ` there. Colours are for terminals, unless NO_COLOR is set.
 
+Keys and values go to a pipe or file byte for byte. On a terminal, and in tables and lists, text with control characters is quoted.
+
+Connection flags may come before or after the command. ` + "`--write-out` and `--command-timeout`" + ` are etcdctl's names for
+` + "`--output` and `--timeout`. `--ttl` takes seconds or a duration. `--namespace` (or `LATCHKEY_NAMESPACE`)" + ` puts a prefix before every
+key and name, so a user with permissions on one prefix can run every recipe.
+
+| input | how it is read |
+|---|---|
+| lines: ` + "`queue push --lines`, `topic pub`, `txn`" + `, passwords | as they arrive; LF, CRLF or CR; a byte order mark is dropped, and UTF-16 with one is converted; queues and topics skip blank lines and keep spaces |
+| one value: ` + "`put KEY -`, `queue push`" + ` | byte for byte |
+| lists, such as ` + "`--endpoints`" + ` | split at commas; spaces, quotes and empty items are dropped |
+| environment variables | white space and a pair of quotes around the value are dropped, except in passwords and where a member's path exists with them |
+
 | exit code | meaning |
 |---|---|
 | 0 | done |
-| 1 | the command could not do what it was asked: the key exists, a compare failed, a member is unhealthy, nobody answered |
-| 2 | it was asked in a wrong way |
-| 3 | nobody knows whether the change was made, because the answer got lost |
+| 1 | the command could not do what it was asked: the key exists, a compare failed, a member is unhealthy, no member responded |
+| 2 | the command line is invalid |
+| 3 | the outcome is unknown, because the response was lost |
 | 129, 130, 143 | interrupted by SIGHUP, SIGINT or SIGTERM |
 | others | ` + "`lock`, `rwlock`, `semaphore`, `elect`, `barrier enter`, `service register` and `exec-watch`" + ` pass on the code of the command that they run; 124 to 127 are explained in ` + "`latchkey lock --help`" + ` |
 

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"fmt"
 	"strconv"
 
@@ -33,8 +32,11 @@ holds something else, 14 it is damaged, 1 it could not be read.`,
 		Example: `  latchkey doctor default.latchkey
   latchkey doctor /var/lib/latchkey --output=json`,
 		Args: exactly("DATA-DIR"),
-		RunE: func(_ *cobra.Command, args []string) error {
-			x := server.Examine(args[0])
+		RunE: func(c *cobra.Command, args []string) error {
+			x, err := await(c.Context(), func() (server.Examination, error) { return server.Examine(args[0]), nil })
+			if err != nil {
+				return err
+			}
 			if err := a.print(doctorAnswer(x)); err != nil {
 				return err
 			}
@@ -84,7 +86,7 @@ func doctorAnswer(x server.Examination) answer {
 		object.Findings = append(object.Findings, finding)
 		t.add(string(f.Severity), f.Part, f.Text, f.File, offset)
 	}
-	return answer{json: object, table: t, simple: func(w *bytes.Buffer) {
+	return answer{json: object, table: t, simple: func(w *printer) {
 		for _, f := range x.Findings {
 			fmt.Fprintf(w, "%-8s %-11s %s\n", f.Severity, f.Part, f.Text)
 		}

@@ -3,7 +3,6 @@ package latchkey
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -78,7 +77,7 @@ func newElectCommand(a *app) *cobra.Command {
 	f.StringVar(&o.identity, "identity", "", "name of the candidate; after a restart it takes its former place at once")
 	f.IntVar(&o.priority, "priority", 0, "candidates with a higher priority lead next")
 	f.BoolVar(&o.preempt, "preempt", false, "ask a leader of lower priority to step down")
-	f.DurationVar(&o.ttl, "ttl", defaultLockTTL, "how long others wait for the leadership after this command was cut off")
+	ttlVar(f, &o.ttl, defaultLockTTL, "how long others wait for the leadership after this command was cut off")
 	f.DurationVar(&o.grace, "grace", defaultLockGrace, "time between SIGTERM and SIGKILL when the leadership ends")
 	f.BoolVarP(&o.listen, "listen", "l", false, "print who leads, as observe does (etcdctl's flag)")
 	a.addGlobals(c)
@@ -94,7 +93,7 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 	}
 	defer func() {
 		if cerr := c.Close(); cerr != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(cerr))
+			a.notef("%s", messageOf(cerr))
 		}
 	}()
 	if err := a.reach(ctx, c); err != nil {
@@ -119,7 +118,7 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		if !o.again || work.Err() == nil || ctx.Err() != nil {
 			return election.ErrStop
 		}
-		fmt.Fprintf(a.errOut, "latchkey: %s; standing again\n", messageOf(failed))
+		a.notef("%s; standing again", messageOf(failed))
 		line = a.standInLine(ctx, stopRun, o)
 		return nil
 	})
@@ -147,7 +146,7 @@ func (a *app) electedCode(ctx context.Context, err error, code int, failed error
 	if errors.Is(err, client.ErrUncertain) {
 		// The command is gone, so nothing is lost if the resignation fails: the
 		// leadership ends by itself after the time to live.
-		fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(err))
+		a.notef("%s", messageOf(err))
 		err = nil
 	}
 	if err != nil {

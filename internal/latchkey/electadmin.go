@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -106,7 +105,7 @@ not be asked.`,
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintln(w, "OK") },
+					simple: func(w *printer) { fmt.Fprintln(w, "OK") },
 					json:   map[string]bool{"stepped_down": true},
 				})
 			})
@@ -149,10 +148,10 @@ func leaderAnswer(l election.Leader[[]byte], output string) answer {
 		object.Leader = candidateToJSON(l.Candidate)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			switch {
 			case output != "table":
-				fmt.Fprintf(w, "%s\n%s\n", l.Key, l.Value)
+				fmt.Fprintf(w, "%s\n%s\n", w.data(l.Key), w.data(string(l.Value)))
 			case l.Vacant: // a stream has no widths to align to
 				fmt.Fprintf(w, "%8d  -\n", l.Revision)
 			default:
@@ -175,9 +174,9 @@ func candidatesAnswer(line []election.Candidate) answer {
 			hexID(c.Lease).String(), string(c.Proposal))
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, c := range line {
-				fmt.Fprintf(w, "%s, %s, %d, %d, %s\n", c.ID, standing(c), c.Term, c.Priority, c.Proposal)
+				fmt.Fprintf(w, "%s, %s, %d, %d, %s\n", printable(c.ID), standing(c), c.Term, c.Priority, printable(string(c.Proposal)))
 			}
 		},
 		table: t,

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -140,7 +139,7 @@ func healthAnswer(checks []healthCheck) answer {
 		t.add(c.endpoint, strconv.FormatBool(c.err == nil), took.String(), messageOf(c.err))
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, c := range checks {
 				if c.err == nil {
 					fmt.Fprintf(w, "%s is healthy: took = %v\n", c.endpoint, c.took.Round(10*time.Microsecond))
@@ -265,7 +264,7 @@ func clusterHealthAnswer(states []memberHealth) answer {
 	}
 	verdict := verdictOf(states)
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, s := range states {
 				if s.check.err == nil {
 					fmt.Fprintf(w, "member %s is healthy: got healthy result from %s\n", hexID(s.member.ID), s.check.endpoint)
@@ -309,7 +308,7 @@ func (a *app) hashKV(ctx context.Context, cl *client.Client, revision int64) err
 	for _, endpoint := range a.endpoints {
 		hash, err := cl.HashKV(ctx, endpoint, client.Revision(revision))
 		if err != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s: %s\n", endpoint, messageOf(err))
+			a.notef("%s: %s", endpoint, messageOf(err))
 			continue
 		}
 		hashes = append(hashes, hash)

@@ -10,9 +10,9 @@ import (
 const (
 	exitOK    = 0
 	exitError = 1 // the command could not do what it was asked
-	exitUsage = 2 // it was asked in a wrong way
+	exitUsage = 2 // the command line is invalid
 
-	exitUncertain = 3 // nobody knows whether the change was made
+	exitUncertain = 3 // the outcome is unknown
 )
 
 // The exit codes of `latchkey lock` and `elect`, beside those of their command; they are
@@ -24,7 +24,7 @@ const (
 	exitNotFound      = 127
 )
 
-// usageError is an error of whoever called the program.
+// usageError is an invalid command line.
 type usageError struct{ err error }
 
 func (e usageError) Error() string { return e.err.Error() }
@@ -71,5 +71,10 @@ func messageOf(err error) string {
 	if err == nil || errors.As(err, &code) && code.err == nil {
 		return ""
 	}
-	return strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
+	return oneLine(err.Error())
+}
+
+// oneLine makes a message safe for a terminal or a log, whatever text it quotes.
+func oneLine(message string) string {
+	return escapeUnsafe(strings.ReplaceAll(strings.TrimSpace(message), "\n", "; "))
 }

@@ -29,16 +29,7 @@ func parseText(v string) (string, error) { return v, nil }
 // parseKeyword is for words whose case does not matter.
 func parseKeyword(v string) (string, error) { return strings.ToLower(strings.TrimSpace(v)), nil }
 
-// parseList splits at commas. Empty parts do not count.
-func parseList(v string) ([]string, error) {
-	var list []string
-	for part := range strings.SplitSeq(v, ",") {
-		if part = strings.TrimSpace(part); part != "" {
-			list = append(list, part)
-		}
-	}
-	return list, nil
-}
+func parseList(v string) ([]string, error) { return splitList(v), nil }
 
 func parseMilliseconds(v string) (time.Duration, error) {
 	return parseUnit(v, time.Millisecond, errNotMilliseconds)

@@ -47,7 +47,7 @@ func newGatewayCommand(a *app) *cobra.Command {
 	}
 	f := start.Flags()
 	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "address to listen on")
-	f.StringSliceVar(&o.endpoints, "endpoints", []string{defaultEndpoint}, "client addresses of the members, HOST:PORT,...")
+	listVar(f, &o.endpoints, "endpoints", []string{defaultEndpoint}, "client addresses of the members, HOST:PORT,...")
 	f.StringVar(&o.srv.Domain, "discovery-srv", "", "find the members by the SRV records of this domain")
 	f.StringVar(&o.srv.Service, "discovery-srv-name", "", "suffix of the SRV service names")
 	f.BoolVar(&o.srv.Insecure, "insecure-discovery", false, "accept SRV records whose members have no certificate for the domain")

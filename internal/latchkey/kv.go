@@ -1,7 +1,7 @@
 package latchkey
 
 import (
-	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"strconv"
@@ -12,9 +12,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 )
-
-// valueBytesMax bounds what `put KEY -` reads: more than any server takes.
-const valueBytesMax = 64 << 20
 
 // getFlags are the flags of get, on the command line and in a transaction.
 type getFlags struct {
@@ -157,6 +154,9 @@ Keys are names as they are: /a and a are two keys. A directory is the keys that 
 				if err != nil {
 					return err
 				}
+				if _, terminal := terminalOf(a.errOut); terminal && res.More { // scripts rely on a silent --limit
+					defer a.notef("showing %d of %d keys; --limit=0 shows all", len(res.KVs), res.Count)
+				}
 				return a.print(getAnswer(res, flags))
 			})
 		},
@@ -166,18 +166,11 @@ Keys are names as they are: /a and a are two keys. A directory is the keys that 
 }
 
 // readValue returns the value that an argument stands for.
-func (a *app) readValue(arg string) ([]byte, error) {
+func (a *app) readValue(ctx context.Context, arg string) ([]byte, error) {
 	if arg != "-" {
 		return []byte(arg), nil
 	}
-	value, err := io.ReadAll(io.LimitReader(a.in, valueBytesMax+1))
-	if err != nil {
-		return nil, fmt.Errorf("read the value: %w", err)
-	}
-	if len(value) > valueBytesMax {
-		return nil, fmt.Errorf("read the value: more than %d bytes", valueBytesMax)
-	}
-	return value, nil
+	return a.readAll(ctx)
 }
 
 func newDelCommand(a *app) *cobra.Command {
@@ -221,21 +214,21 @@ func getAnswer(res *client.GetResult, flags getFlags) answer {
 		t.add(kv.Key, string(kv.Value), decimal(kv.CreateRevision), decimal(kv.ModRevision), decimal(kv.Version), lease)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) { writeKeys(w, res.KVs, flags) },
+		simple: func(w *printer) { writeKeys(w, res.KVs, flags) },
 		table:  t,
 		json:   object,
 	}
 }
 
 // writeKeys writes a line for each key and one for each value.
-func writeKeys(w *bytes.Buffer, kvs []client.KV, flags getFlags) {
+func writeKeys(w *printer, kvs []client.KV, flags getFlags) {
 	for _, kv := range kvs {
 		if !flags.valueOnly {
-			w.WriteString(kv.Key)
+			w.WriteString(w.data(kv.Key))
 			w.WriteByte('\n')
 		}
 		if !flags.keysOnly {
-			w.Write(kv.Value)
+			w.WriteString(w.data(string(kv.Value)))
 			w.WriteByte('\n')
 		}
 	}
@@ -243,7 +236,7 @@ func writeKeys(w *bytes.Buffer, kvs []client.KV, flags getFlags) {
 
 func putAnswer(res *client.PutResult) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { w.WriteString("OK\n") },
+		simple: func(w *printer) { w.WriteString("OK\n") },
 		json: struct {
 			Revision client.Revision `json:"revision"`
 		}{res.Revision},
@@ -252,7 +245,7 @@ func putAnswer(res *client.PutResult) answer {
 
 func deleteAnswer(res *client.DeleteResult) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintln(w, res.Deleted) },
+		simple: func(w *printer) { fmt.Fprintln(w, res.Deleted) },
 		json: struct {
 			Revision client.Revision `json:"revision"`
 			Deleted  int64           `json:"deleted"`

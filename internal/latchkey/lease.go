@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +71,7 @@ func newLeaseRevoke(a *app) *cobra.Command {
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "lease %s revoked\n", hexID(id)) },
+					simple: func(w *printer) { fmt.Fprintf(w, "lease %s revoked\n", hexID(id)) },
 					json:   map[string]hexID{"id": hexID(id)},
 				})
 			})
@@ -145,7 +144,7 @@ func (a *app) keepAlive(ctx context.Context, cl *client.Client, id client.LeaseI
 			}
 			pause.Reset(lease.TTL / renewalsPerTTL)
 		case !once && isPassing(err):
-			fmt.Fprintf(a.errOut, "latchkey: %s; trying again\n", messageOf(err))
+			a.notef("%s; trying again", messageOf(err))
 			pause.Reset(time.Second)
 		default:
 			return err
@@ -209,7 +208,7 @@ func parseTTL(s string) (time.Duration, error) {
 // leaseAnswer prints a lease with its full TTL; simple takes id and seconds.
 func leaseAnswer(lease client.LeaseInfo, simple string) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintf(w, simple, hexID(lease.ID), wholeSeconds(lease.TTL)) },
+		simple: func(w *printer) { fmt.Fprintf(w, simple, hexID(lease.ID), wholeSeconds(lease.TTL)) },
 		json: struct {
 			ID  hexID `json:"id"`
 			TTL int64 `json:"ttl_seconds"`
@@ -232,10 +231,14 @@ func timeToLiveAnswer(lease client.LeaseInfo, withKeys bool) answer {
 		object.Keys = &keys
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			fmt.Fprintf(w, "lease %s granted with TTL(%ds), remaining(%ds)", object.ID, object.Granted, object.Remaining)
 			if withKeys {
-				fmt.Fprintf(w, ", attached keys(%v)", lease.Keys)
+				keys := make([]string, len(lease.Keys))
+				for i, key := range lease.Keys {
+					keys[i] = printable(key)
+				}
+				fmt.Fprintf(w, ", attached keys(%v)", keys)
 			}
 			w.WriteByte('\n')
 		},
@@ -249,7 +252,7 @@ func leaseListAnswer(ids []client.LeaseID) answer {
 		leases = append(leases, hexID(id))
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			fmt.Fprintf(w, "found %d leases\n", len(leases))
 			for _, id := range leases {
 				fmt.Fprintln(w, id)

@@ -86,7 +86,7 @@ func (o *lockOptions) bind(c *cobra.Command, what string) {
 	f := c.Flags()
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the "+what+" at most (no bound)")
 	f.BoolVar(&o.try, "try", false, "do not wait at all")
-	f.DurationVar(&o.ttl, "ttl", defaultLockTTL, "how long others wait for the "+what+" after this command was cut off")
+	ttlVar(f, &o.ttl, defaultLockTTL, "how long others wait for the "+what+" after this command was cut off")
 	f.StringVar(&o.owner, "owner", "", "who holds the "+what+", for others to see (host and process)")
 	f.StringVar(&o.info, "info", "", "what for, for others to see")
 	f.BoolVar(&o.yield, "yield", false, "stop the command when somebody asks it to release the "+what)
@@ -130,7 +130,7 @@ func (a *app) runLocked(
 	}
 	defer func() {
 		if cerr := c.Close(); cerr != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(cerr))
+			a.notef("%s", messageOf(cerr))
 		}
 	}()
 	var held holding
@@ -159,7 +159,7 @@ func (a *app) runLocked(
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
 	defer cancel()
 	if rerr := held.Release(releasing); rerr != nil && err == nil {
-		fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(rerr))
+		a.notef("%s", messageOf(rerr))
 	}
 	if code == exitOK && err == nil {
 		return nil
@@ -178,7 +178,7 @@ func (a *app) heed(held holding, yield bool) (working context.Context, stop func
 		for {
 			select {
 			case r := <-held.ReleaseRequested():
-				fmt.Fprintf(a.errOut, "latchkey: release of lock %s was requested by %s\n", held.Name(), requestText(&r))
+				a.notef("release of lock %s was requested by %s", held.Name(), requestText(&r))
 				if yield {
 					cancel(fmt.Errorf("its release was requested by %s", requestText(&r)))
 				}
@@ -212,4 +212,17 @@ func within[H any](ctx context.Context, o lockOptions, title string, try, wait f
 		err = fmt.Errorf("acquire %s: %w after %s: %w", title, lock.ErrHeld, o.wait, errWaited)
 	}
 	return held, err
+}
+
+// nameHolders turns the refusal of a shared lock into an error that names its first holder, if that can be read.
+func nameHolders(err error, holders func() ([]lock.Contender, error)) error {
+	var held *lock.HeldError
+	if !errors.As(err, &held) {
+		return err
+	}
+	list, readErr := holders()
+	if readErr != nil || len(list) == 0 {
+		return err
+	}
+	return &lock.HeldError{Name: held.Name, Holder: list[0]}
 }

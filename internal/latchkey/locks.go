@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -253,7 +252,7 @@ func locksAnswer(infos []lock.Info) answer {
 		}
 		t.add(info.Name, holder, token, strconv.Itoa(len(info.Waiters)), note, request)
 	}
-	return answer{simple: func(w *bytes.Buffer) { writeLines(w, t.rows) }, table: t, json: map[string]any{"locks": objects}}
+	return answer{simple: func(w *printer) { writeRows(w, t.rows) }, table: t, json: map[string]any{"locks": objects}}
 }
 
 // lockAnswer prints one line for a contender.
@@ -268,20 +267,7 @@ func lockAnswer(info lock.Info) answer {
 	for _, c := range info.Waiters {
 		row("waits", c)
 	}
-	return answer{simple: func(w *bytes.Buffer) { writeLines(w, t.rows) }, table: t, json: lockJSONOf(info)}
-}
-
-// writeLines writes the cells of each row with commas between them.
-func writeLines(w *bytes.Buffer, rows [][]string) {
-	for _, row := range rows {
-		for i, cell := range row {
-			if i > 0 {
-				w.WriteString(", ")
-			}
-			w.WriteString(printable(cell))
-		}
-		w.WriteByte('\n')
-	}
+	return answer{simple: func(w *printer) { writeRows(w, t.rows) }, table: t, json: lockJSONOf(info)}
 }
 
 // requestText is a request in a few words.
@@ -298,7 +284,7 @@ func requestText(r *lock.Request) string {
 // contenderAnswer says what was done to a contender.
 func contenderAnswer(name string, c lock.Contender, format string) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintf(w, format, printable(name), printable(ownerOf(c)), c.Token) },
+		simple: func(w *printer) { fmt.Fprintf(w, format, printable(name), printable(ownerOf(c)), c.Token) },
 		json:   map[string]any{"name": text(name), "contender": contenderJSONOf(c)},
 	}
 }

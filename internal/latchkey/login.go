@@ -15,8 +15,8 @@ type login struct{ user, password string }
 // addTo defines the flags, with etcdctl's names. What the environment has for
 // them is not their default, which help would show.
 func (l *login) addTo(f *pflag.FlagSet) {
-	f.StringVar(&l.user, "user", "", "do it as this user, `NAME[:PASSWORD]` (or "+strings.Join(settingNames("user"), ", ")+")")
-	f.StringVar(&l.password, "password", "", "his password (or "+strings.Join(settingNames("password"), ", ")+"); asked for on a terminal")
+	f.StringVar(&l.user, "user", "", "log in as this user, `NAME[:PASSWORD]` (or "+strings.Join(settingNames("user"), ", ")+")")
+	f.StringVar(&l.password, "password", "", "the user's password (or "+strings.Join(settingNames("password"), ", ")+"); asked for on a terminal")
 }
 
 // completeLogin adds what the environment says, and asks for a password that is

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -112,9 +111,9 @@ func lsAnswer(names []string, revision client.Revision) answer {
 		t.add(name)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, name := range names {
-				fmt.Fprintln(w, name)
+				fmt.Fprintln(w, w.data(name))
 			}
 		},
 		table: t, json: object,

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 )
 
@@ -22,8 +21,12 @@ func (a *app) run(parent context.Context, args []string) int {
 	ctx, stop := interruptible(parent)
 	defer stop()
 	root := newRoot(a)
-	root.SetArgs(impliedServer(args))
-	err := root.ExecuteContext(ctx)
+	a.interrupt = ctx.Done()
+	args, err := commandLine(root, args)
+	if err == nil {
+		root.SetArgs(args)
+		err = root.ExecuteContext(ctx)
+	}
 	code := codeOf(err)
 	var own exitCode // says what it says, with a signal or without
 	if cause, ok := signalOf(ctx); ok && code == exitError && !errors.As(err, &own) {
@@ -33,19 +36,6 @@ func (a *app) run(parent context.Context, args []string) int {
 		fmt.Fprintf(a.errOut, "%s %s\n", paint(colorOf(a.errOut), red, "latchkey:"), message)
 	}
 	return code
-}
-
-// impliedServer makes `latchkey --name=a` mean `latchkey server --name=a`, as
-// for etcd. Help is that of the whole program.
-func impliedServer(args []string) []string {
-	if len(args) == 0 || !strings.HasPrefix(args[0], "-") {
-		return args
-	}
-	switch strings.TrimLeft(args[0], "-") {
-	case "h", "help":
-		return append([]string{"help"}, args[1:]...)
-	}
-	return append([]string{"server"}, args...)
 }
 
 // interrupted is the cause of a context that a signal ended.

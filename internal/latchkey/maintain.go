@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strconv"
@@ -63,7 +62,7 @@ func alarmsAnswer(alarms []client.Alarm) answer {
 		t.add(hexID(alarm.Member).String(), alarm.Type.String())
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, alarm := range alarms {
 				fmt.Fprintf(w, "memberID:%d alarm:%s\n", alarm.Member, alarm.Type)
 			}
@@ -97,7 +96,7 @@ func newCompactCommand(a *app) *cobra.Command {
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "compacted revision %d\n", revision) },
+					simple: func(w *printer) { fmt.Fprintf(w, "compacted revision %d\n", revision) },
 					json:   map[string]int64{"compacted_revision": revision},
 				})
 			})
@@ -134,12 +133,12 @@ func (a *app) defrag(ctx context.Context, cl *client.Client) error {
 	failed := 0
 	for _, endpoint := range a.endpoints {
 		if err := cl.Defragment(ctx, endpoint); err != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s: %s\n", endpoint, messageOf(err))
+			a.notef("%s: %s", endpoint, messageOf(err))
 			failed++
 			continue
 		}
 		err := a.print(answer{
-			simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "Finished defragmenting member[%s]\n", endpoint) },
+			simple: func(w *printer) { fmt.Fprintf(w, "Finished defragmenting member[%s]\n", endpoint) },
 			json:   map[string]string{"endpoint": endpoint},
 		})
 		if err != nil {

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -51,14 +50,17 @@ func (a *app) memberAdd() *cobra.Command {
 	var urls []string
 	var learner bool
 	c := &cobra.Command{
-		Use:   "add NAME --peer-urls=URL,...",
+		Use:   "add NAME [URL,...]",
 		Short: "add a member, and print how to start it",
 		Long: `Add a member that will listen to the other members at the peer URLs, and print the command and the environment, either
 of which starts it. A learner gets all data without having a vote; add it so, and promote it when it has caught up:
-until then it can not cost the cluster its majority. Add and start one member after the other.`,
-		Example: `  latchkey member add n4 --peer-urls=http://10.0.0.4:2380 --learner`,
-		Args:    exactly("NAME"),
+until then it cannot cost the cluster its majority. Add and start one member after the other.`,
+		Example: "  latchkey member add n4 http://10.0.0.4:2380\n  latchkey member add n4 --peer-urls=http://10.0.0.4:2380 --learner",
+		Args:    between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 2 {
+				urls = append(urls, splitList(args[1])...)
+			}
 			if len(urls) == 0 {
 				return usageErrorf("member add needs --peer-urls: where the new member will listen to the others")
 			}
@@ -71,7 +73,7 @@ until then it can not cost the cluster its majority. Add and start one member af
 			})
 		},
 	}
-	c.Flags().StringSliceVar(&urls, "peer-urls", nil, "where the new member will listen to the others, URL,...")
+	listVar(c.Flags(), &urls, "peer-urls", nil, "where the new member will listen to the others, URL,...")
 	c.Flags().BoolVar(&learner, "learner", false, "add it without a vote")
 	return a.addGlobals(c)
 }
@@ -79,7 +81,7 @@ until then it can not cost the cluster its majority. Add and start one member af
 func (a *app) memberRemove() *cobra.Command {
 	return a.memberChange(&cobra.Command{
 		Use:   "remove ID",
-		Short: "remove a member for ever",
+		Short: "remove a member forever",
 		Long: `Remove a member. It stops, and its data directory is of no more use. Remove a member that is dead before you add
 another in its place.`,
 		Example: "  latchkey member remove 8e9e05c52164694d",
@@ -113,7 +115,7 @@ initial-advertise-peer-urls.`,
 		}
 		return cl.UpdateMember(ctx, id, urls)
 	})
-	c.Flags().StringSliceVar(&urls, "peer-urls", nil, "where the member listens to the others from now on, URL,...")
+	listVar(c.Flags(), &urls, "peer-urls", nil, "where the member listens to the others from now on, URL,...")
 	return c
 }
 
@@ -133,7 +135,7 @@ func (a *app) memberChange(c *cobra.Command, done string,
 				return err
 			}
 			r := membersAnswer(members)
-			r.simple = func(w *bytes.Buffer) { fmt.Fprintf(w, "Member %s %s\n", hexID(id), done) }
+			r.simple = func(w *printer) { fmt.Fprintf(w, "Member %s %s\n", hexID(id), done) }
 			return a.print(r)
 		})
 	}
@@ -156,7 +158,7 @@ func newMoveLeaderCommand(a *app) *cobra.Command {
 				return err
 			}
 			return a.print(answer{
-				simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "Leadership transferred to %s\n", hexID(id)) },
+				simple: func(w *printer) { fmt.Fprintf(w, "Leadership transferred to %s\n", hexID(id)) },
 				json:   map[string]any{"leader": hexID(id)},
 			})
 		},
@@ -205,7 +207,7 @@ func addedAnswer(name string, added client.Member, all []client.Member) answer {
 		environment[e[0]] = e[1]
 	}
 	r.json = map[string]any{"id": hexID(added.ID), "learner": added.Learner, "environment": environment, "command": strings.Join(command, " ")}
-	r.simple = func(w *bytes.Buffer) {
+	r.simple = func(w *printer) {
 		as := ""
 		if added.Learner {
 			as = " as learner"

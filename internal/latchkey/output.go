@@ -3,10 +3,12 @@ package latchkey
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -16,14 +18,15 @@ import (
 // for shells, the table for eyes, and the JSON, one object to a line, for
 // programs. What cannot be a table prints its simple form instead.
 type answer struct {
-	simple func(w *bytes.Buffer)
+	simple func(w *printer)
 	table  *table
 	json   any
 }
 
 // print writes an answer in the form that the flags ask for, in one write.
 func (a *app) print(r answer) error {
-	var out bytes.Buffer
+	var out printer
+	_, out.terminal = terminalOf(a.out)
 	switch {
 	case a.output == "json":
 		encoder := json.NewEncoder(&out)
@@ -31,12 +34,15 @@ func (a *app) print(r answer) error {
 		if err := encoder.Encode(r.json); err != nil {
 			return fmt.Errorf("print result: %w", err)
 		}
+		line := escapeUnsafe(strings.TrimSuffix(out.String(), "\n"))
+		out.Reset()
+		out.WriteString(line + "\n")
 	case a.output == "table" && r.table != nil:
 		r.table.write(&out, colorOf(a.out))
 	default:
 		r.simple(&out)
 	}
-	if _, err := a.out.Write(out.Bytes()); err != nil {
+	if err := a.writeOut(out.Bytes()); err != nil {
 		return fmt.Errorf("print result: %w", err)
 	}
 	return nil
@@ -52,7 +58,7 @@ func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
 
 // write aligns the columns with spaces: cells are data and may contain
 // anything, so what would break a line is quoted.
-func (t *table) write(w *bytes.Buffer, color bool) {
+func (t *table) write(w *printer, color bool) {
 	widths := make([]int, len(t.header))
 	lines := append([][]string{t.header}, t.rows...)
 	for _, line := range lines {
@@ -73,14 +79,31 @@ func (t *table) write(w *bytes.Buffer, color bool) {
 	}
 }
 
-// printable returns s, quoted if it would not show as one line of text.
-func printable(s string) string {
-	for _, r := range s {
-		if r < ' ' || r == 0x7f || r == utf8.RuneError {
-			return fmt.Sprintf("%q", s)
-		}
+// writeOut writes to the standard output. If its reader has stalled, it gives up stalledWrite after a signal.
+func (a *app) writeOut(b []byte) error {
+	done := make(chan error, 1)
+	go func() {
+		_, err := a.out.Write(b)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-a.interrupt:
 	}
-	return s
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(stalledWrite):
+		return errors.New("standard output is not being read")
+	}
+}
+
+const stalledWrite = time.Second
+
+// notef writes one line to the standard error.
+func (a *app) notef(format string, args ...any) {
+	fmt.Fprintln(a.errOut, "latchkey:", oneLine(fmt.Sprintf(format, args...)))
 }
 
 // text is a key or a value in JSON: a string if it is UTF-8, and else an
@@ -152,6 +175,6 @@ func paint(wanted bool, color, s string) string {
 // colorOf says whether to write colours to w: only to a terminal, and only if
 // nobody asked for none (https://no-color.org).
 func colorOf(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	return ok && isTerminal(f) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
+	_, ok := terminalOf(w)
+	return ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 }

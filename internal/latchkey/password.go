@@ -1,13 +1,9 @@
 package latchkey
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"strings"
 )
 
 // passwordBytesMax bounds a password that is read: what is longer is no password.
@@ -17,15 +13,16 @@ const passwordBytesMax = 4096
 func (a *app) readPassword(ctx context.Context, user string) (string, error) {
 	f, ok := a.in.(*os.File)
 	if !ok || !isTerminal(f) {
-		line, err := bufio.NewReader(io.LimitReader(a.in, passwordBytesMax)).ReadString('\n')
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", fmt.Errorf("read the password: %w", err)
+		for line, err := range readLines(a.stdin(ctx), passwordBytesMax) {
+			if err != nil {
+				return "", fmt.Errorf("read the password: %w", err)
+			}
+			if len(line.text) == 0 {
+				break
+			}
+			return string(line.text), nil
 		}
-		line = strings.TrimRight(line, "\r\n")
-		if line == "" {
-			return "", usageErrorf("no password on standard input (--no-password makes a user without one)")
-		}
-		return line, nil
+		return "", usageErrorf("no password on standard input (--no-password makes a user without one)")
 	}
 	first, err := a.askPassword(ctx, f, fmt.Sprintf("Password of %s: ", user))
 	if err != nil {

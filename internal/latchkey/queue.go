@@ -1,10 +1,10 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"io"
+	"iter"
 	"strings"
 	"time"
 
@@ -37,7 +37,7 @@ func newQueueCommand(a *app) *cobra.Command {
 		RunE: runGroup,
 	}
 	c.AddCommand(
-		newQueuePushCommand(a), newQueueWorkCommand(a), newQueueListCommand(a), newQueueStatsCommand(a),
+		newQueueCreateCommand(a), newQueuePushCommand(a), newQueueWorkCommand(a), newQueueListCommand(a), newQueueStatsCommand(a),
 		newQueuePauseCommand(a, true), newQueuePauseCommand(a, false), newQueueDeadCommand(a), newQueueRedriveCommand(a),
 		newQueueCancelCommand(a), newQueuePurgeCommand(a), newQueueRescheduleCommand(a), newQueueNamesCommand(a), newQueueDeleteCommand(a),
 	)
@@ -89,6 +89,7 @@ func (a *app) openQueue(ctx context.Context, name string, opts []queue.Option, f
 // pushFlags are the flags of push.
 type pushFlags struct {
 	delay, ttl    time.Duration
+	timeout       time.Duration
 	group, unique string
 	priority      int
 	attempts      int
@@ -106,7 +107,7 @@ func (f pushFlags) options() (opts []queue.EnqueueOption) {
 	if f.unique != "" {
 		opts = append(opts, queue.Unique(f.unique))
 	}
-	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl))
+	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl), queue.Timeout(f.timeout))
 }
 
 func newQueuePushCommand(a *app) *cobra.Command {
@@ -114,25 +115,25 @@ func newQueuePushCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "push QUEUE [JOB]...",
 		Short: "put jobs into a queue, which is made if there is none",
-		Long: `Put jobs into a queue, each of them durable when its id is printed. Without a JOB it is read from the standard input;
-with --lines, each line is one.`,
+		Long: `Put jobs into a queue, each of them durable when its id is printed. Without a JOB, the standard input is one job, byte
+for byte. With --lines, each line that is not blank is a job, and is enqueued as soon as it has been read.`,
 		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
   latchkey queue push reports --delay=1h --unique=monthly <report.json
   latchkey queue push urls --lines <urls.txt`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			jobs, err := flags.jobs(a.in, args[1:])
-			if err != nil {
+			if err := notNegative(c.Flags(), "delay", "job-timeout"); err != nil {
 				return err
 			}
 			return a.openQueue(c.Context(), args[0], beside(flags.kubernetes), func(q *queue.Queue[[]byte]) error {
-				return a.push(c.Context(), q, jobs, flags.options())
+				return a.push(c.Context(), q, args[1:], flags)
 			})
 		},
 	}
 	f := c.Flags()
 	f.DurationVar(&flags.delay, "delay", 0, "how long the jobs wait first")
-	f.DurationVar(&flags.ttl, "ttl", 0, "drop them if they were not started by then (no bound)")
+	ttlVar(f, &flags.ttl, 0, "drop them if they were not started by then (no limit)")
+	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (what the worker says)")
 	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
 	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
 	f.IntVar(&flags.priority, "priority", 0, "0 goes first")
@@ -142,42 +143,31 @@ with --lines, each line is one.`,
 	return a.addGlobals(c)
 }
 
-func (f pushFlags) jobs(in io.Reader, args []string) (jobs [][]byte, err error) {
-	for _, arg := range args {
-		jobs = append(jobs, []byte(arg))
-	}
-	if len(jobs) > 0 {
-		return jobs, nil
-	}
-	b, err := io.ReadAll(in)
-	if err != nil {
-		return nil, fmt.Errorf("read jobs: %w", err)
-	}
-	if !f.lines {
-		return [][]byte{b}, nil
-	}
-	for line := range bytes.Lines(b) {
-		if line = bytes.TrimRight(line, "\r\n"); len(line) > 0 {
-			jobs = append(jobs, bytes.Clone(line))
-		}
-	}
-	return jobs, nil
-}
-
-func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], jobs [][]byte, opts []queue.EnqueueOption) error {
-	for _, job := range jobs {
-		id, err := q.Enqueue(ctx, job, opts...)
+// push enqueues the arguments or, without any, the standard input.
+func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], args []string, flags pushFlags) error {
+	enqueue := func(job []byte) error {
+		id, err := q.Enqueue(ctx, job, flags.options()...)
 		if err != nil {
 			return err
 		}
-		if err := a.print(answer{
-			simple: func(w *bytes.Buffer) { fmt.Fprintln(w, id) },
-			json:   map[string]any{"id": id},
-		}); err != nil {
+		return a.print(answer{simple: lines("%s", id), json: map[string]any{"id": id}})
+	}
+	for _, arg := range args {
+		if err := enqueue([]byte(arg)); err != nil {
 			return err
 		}
 	}
-	return nil
+	if len(args) > 0 {
+		return nil
+	}
+	if flags.lines {
+		return a.eachRecord(ctx, valueBytesMax, func(line inputLine) error { return enqueue(line.text) })
+	}
+	job, err := a.readAll(ctx)
+	if err != nil {
+		return err
+	}
+	return enqueue(job)
 }
 
 // jobJSON is a job in JSON.
@@ -223,7 +213,7 @@ func jobsAnswer(jobs []queue.Info) answer {
 			j.Group, string(j.Job), first)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, j := range out {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", j.ID, j.State, printable(string(j.Job)))
 			}
@@ -236,42 +226,68 @@ func jobsAnswer(jobs []queue.Info) answer {
 // listDefault is how many jobs are listed unless told otherwise.
 const listDefault = 100
 
+// collect returns all items or, if limit is not 0, up to one more than that.
+func collect[T any](items iter.Seq2[T, error], limit int) (list []T, err error) {
+	for item, err := range items {
+		if err != nil {
+			return nil, err
+		}
+		if list = append(list, item); limit > 0 && len(list) > limit {
+			break
+		}
+	}
+	return list, nil
+}
+
+// cutList returns the first limit items, and tells the user if there are more.
+func cutList[T any](a *app, list []T, limit int) []T {
+	if limit == 0 || len(list) <= limit {
+		return list
+	}
+	a.notef("showing only the first %d; --limit=0 shows all", limit)
+	return list[:limit]
+}
+
 func newQueueListCommand(a *app) *cobra.Command {
+	var limit int
 	var filter queue.Filter
 	var state string
 	c := &cobra.Command{
-		Use:   "list QUEUE",
-		Short: "list jobs, whether they wait or run",
+		Use:   "list [QUEUE]",
+		Short: "list the waiting and running jobs of a queue, or all queues",
 		Example: `  latchkey queue list mail --output=table
   latchkey queue list mail --state=delayed --limit=1000`,
-		Args: oneQueue,
+		Args: between(0, 1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := setState(&filter, state); err != nil {
+			if err := errors.Join(setState(&filter, state), notNegative(c.Flags(), "limit")); err != nil {
 				return err
 			}
+			if len(args) == 0 {
+				return a.printQueueNames(c.Context())
+			}
 			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				var jobs []queue.Info
-				for in, err := range q.Items(c.Context(), filter) {
-					if err != nil {
-						return err
-					}
-					jobs = append(jobs, in)
+				if limit > 0 {
+					filter.Limit = limit + 1
 				}
-				return a.print(jobsAnswer(jobs))
+				jobs, err := collect(q.Items(c.Context(), filter), limit)
+				if err != nil {
+					return err
+				}
+				return a.print(jobsAnswer(cutList(a, jobs, limit)))
 			})
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&state, "state", "", "only ready, delayed or running ones")
 	f.StringVar(&filter.Group, "group", "", "only those of a group")
-	f.IntVar(&filter.Limit, "limit", listDefault, "how many at most; 0 for all")
+	f.IntVar(&limit, "limit", listDefault, "how many at most; 0 for all")
 	return a.addGlobals(c)
 }
 
 // setState takes a state that a job of the queue may be in. With any other there would be
 // no jobs, which is no answer.
 func setState(f *queue.Filter, state string) error {
-	switch f.State = queue.State(state); f.State {
+	switch f.State = queue.State(strings.ToLower(state)); f.State {
 	case "", queue.Ready, queue.Delayed, queue.Running:
 		return nil
 	}
@@ -288,21 +304,22 @@ func newQueueDeadCommand(a *app) *cobra.Command {
   latchkey queue dead mail --purge`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
+			if err := notNegative(c.Flags(), "limit"); err != nil {
+				return err
+			}
+			ctx := c.Context()
+			return a.withQueue(ctx, args[0], func(q *queue.Queue[[]byte]) error {
 				if purge {
-					n, err := q.Dead().Purge(c.Context(), idsOf(args[1:])...)
-					return a.printCount("purged", n, err)
+					return a.changeDead(ctx, q, args[1:], "purged", q.Dead().Purge)
 				}
-				var jobs []queue.Info
-				for in, err := range q.Dead().Items(c.Context()) {
-					if err != nil {
-						return err
-					}
-					if jobs = append(jobs, in); limit > 0 && len(jobs) == limit {
-						break
-					}
+				jobs, err := deadJobs(ctx, q, idsOf(args[1:]))
+				if len(args) == 1 {
+					jobs, err = collect(q.Dead().Items(ctx), limit)
 				}
-				return a.print(jobsAnswer(jobs))
+				if err != nil {
+					return err
+				}
+				return a.print(jobsAnswer(cutList(a, jobs, limit)))
 			})
 		},
 	}
@@ -314,7 +331,7 @@ func newQueueDeadCommand(a *app) *cobra.Command {
 
 func idsOf(args []string) (ids []queue.ID) {
 	for _, arg := range args {
-		ids = append(ids, queue.ID(arg))
+		ids = append(ids, queue.ID(strings.TrimSpace(arg)))
 	}
 	return ids
 }
@@ -325,7 +342,7 @@ func (a *app) printCount(what string, n int, err error) error {
 		return err
 	}
 	return a.print(answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintln(w, n) },
+		simple: func(w *printer) { fmt.Fprintln(w, n) },
 		json:   map[string]any{what: n},
 	})
 }
@@ -339,8 +356,7 @@ func newQueueRedriveCommand(a *app) *cobra.Command {
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				n, err := q.Dead().Redrive(c.Context(), idsOf(args[1:])...)
-				return a.printCount("redriven", n, err)
+				return a.changeDead(c.Context(), q, args[1:], "redriven", q.Dead().Redrive)
 			})
 		},
 	}
@@ -381,7 +397,9 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 				return err
 			}
 			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
+				stop := a.showProgress(c.Context(), jobsLeft(q))
 				n, err := q.Purge(c.Context(), filter)
+				stop()
 				return a.printCount("purged", n, err)
 			})
 		},
@@ -404,75 +422,19 @@ func newQueuePauseCommand(a *app, pause bool) *cobra.Command {
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				err := q.Resume(c.Context())
+				change := q.Resume
 				if pause {
-					err = q.Pause(c.Context())
+					change = q.Pause
 				}
-				if err != nil {
+				if err := change(c.Context()); err != nil {
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintln(w, "OK") },
+					simple: func(w *printer) { fmt.Fprintln(w, "OK") },
 					json:   map[string]any{"paused": pause},
 				})
 			})
 		},
 	}
 	return a.addGlobals(c)
-}
-
-func newQueueStatsCommand(a *app) *cobra.Command {
-	c := &cobra.Command{
-		Use:     "stats QUEUE",
-		Short:   "count jobs and workers",
-		Example: `  latchkey queue stats mail --output=json`,
-		Args:    oneQueue,
-		RunE: func(c *cobra.Command, args []string) error {
-			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
-				st, err := q.Stats(c.Context())
-				if err != nil {
-					return err
-				}
-				return a.print(statsAnswer(st))
-			})
-		},
-	}
-	return a.addGlobals(c)
-}
-
-// workerJSON is a worker in JSON.
-type workerJSON struct {
-	ID          string    `json:"id"`
-	Host        string    `json:"host"`
-	PID         int       `json:"pid"`
-	Concurrency int       `json:"concurrency"`
-	Shards      int       `json:"shards"`
-	Since       time.Time `json:"since"`
-}
-
-func statsAnswer(st queue.Stats) answer {
-	workers := make([]workerJSON, 0, len(st.Workers))
-	for _, w := range st.Workers {
-		workers = append(workers, workerJSON{
-			ID: w.ID, Host: w.Host, PID: w.PID, Concurrency: w.Concurrency, Shards: w.Shards, Since: w.Since,
-		})
-	}
-	out := map[string]any{
-		"ready": st.Ready, "delayed": st.Delayed, "running": st.Running, "dead": st.Dead, "paused": st.Paused,
-		"shards": st.Shards, "priorities": st.Priorities, "workers": workers,
-	}
-	if !st.Oldest.IsZero() {
-		out["oldest"] = st.Oldest.UTC()
-	}
-	t := &table{header: []string{"READY", "DELAYED", "RUNNING", "DEAD", "PAUSED", "WORKERS", "SHARDS"}}
-	t.add(fmt.Sprint(st.Ready), fmt.Sprint(st.Delayed), fmt.Sprint(st.Running), fmt.Sprint(st.Dead), fmt.Sprint(st.Paused),
-		fmt.Sprint(len(st.Workers)), fmt.Sprint(st.Shards))
-	return answer{
-		simple: func(w *bytes.Buffer) {
-			fmt.Fprintf(w, "ready %d\ndelayed %d\nrunning %d\ndead %d\npaused %v\nworkers %d\n",
-				st.Ready, st.Delayed, st.Running, st.Dead, st.Paused, len(st.Workers))
-		},
-		table: t,
-		json:  out,
-	}
 }

@@ -31,7 +31,10 @@ func TestQueueCommand(t *testing.T) {
 	require.Contains(t, sh.must("", "queue", "stats", "mail"), "ready 4\n")
 
 	script := `job=$(cat); case $job in dead) exit 65;; later) exit 75;; fails) exit 1;; esac; echo "$job $LATCHKEY_JOB_ATTEMPT $LATCHKEY_JOB_ID"`
-	out := sh.must("", "queue", "work", "mail", "--max=4", "--attempts=1", "--", "/bin/sh", "-c", script)
+	code, out, errOut := sh.run("", "queue", "work", "mail", "--max=4", "--attempts=1", "--", "/bin/sh", "-c", script)
+	require.Equal(t, exitOK, code)
+	require.Contains(t, errOut, "job "+ids[1]+" failed in attempt 1: exit code 65\n")
+	require.Equal(t, 2, strings.Count(errOut, "\n"))
 	require.Equal(t, "done 1 "+ids[0]+"\n", out)
 
 	left := sh.jobs("queue", "list", "mail")
@@ -46,7 +49,7 @@ func TestQueueCommand(t *testing.T) {
 	require.Equal(t, "1\n", sh.must("", "queue", "redrive", "mail", ids[1]))
 	require.Equal(t, "1\n", sh.must("", "queue", "dead", "mail", "--purge"))
 	require.Equal(t, "1\n", sh.must("", "queue", "cancel", "mail", ids[1]))
-	code, _, errOut := sh.run("", "queue", "cancel", "mail", ids[1])
+	code, _, errOut = sh.run("", "queue", "cancel", "mail", ids[1])
 	require.Equal(t, exitError, code)
 	require.Contains(t, errOut, "job is not in the queue")
 	require.Equal(t, "1\n", sh.must("", "queue", "purge", "mail"))

@@ -1,7 +1,7 @@
 package latchkey
 
 import (
-	"bytes"
+	"context"
 	"fmt"
 	"time"
 
@@ -16,30 +16,102 @@ func newQueueNamesCommand(a *app) *cobra.Command {
 		Use:     "names",
 		Short:   "list the queues",
 		Example: `  latchkey queue names`,
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usageErrorf("%s takes no arguments", c.CommandPath())
+		Args:    exactly(),
+		RunE:    func(c *cobra.Command, _ []string) error { return a.printQueueNames(c.Context()) },
+	}
+	return a.addGlobals(c)
+}
+
+func (a *app) printQueueNames(ctx context.Context) error {
+	return a.withClient(func(cl *client.Client) error {
+		names, err := queue.List(ctx, cl)
+		if err != nil {
+			return err
+		}
+		return a.print(answer{
+			simple: func(w *printer) {
+				for _, name := range names {
+					fmt.Fprintln(w, printable(name))
+				}
+			},
+			json: map[string]any{"queues": append([]string{}, names...)},
+		})
+	})
+}
+
+func newQueueCreateCommand(a *app) *cobra.Command {
+	var shards, priorities int
+	var kubernetes bool
+	c := &cobra.Command{
+		Use:     "create QUEUE",
+		Short:   "create a queue with a number of shards or priorities",
+		Long:    "Create a queue. It is not an error if it exists, unless it has other settings than the flags give.",
+		Example: "  latchkey queue create mail --priorities=3\n  latchkey queue create ledger --shards=1   # strictly first in, first out",
+		Args:    oneQueue,
+		RunE: func(c *cobra.Command, args []string) error {
+			opts := beside(kubernetes)
+			if c.Flags().Changed("shards") {
+				opts = append(opts, queue.WithShards(shards))
 			}
-			return nil
-		},
-		RunE: func(c *cobra.Command, _ []string) error {
-			return a.withClient(func(cl *client.Client) error {
-				names, err := queue.List(c.Context(), cl)
+			if c.Flags().Changed("priorities") {
+				opts = append(opts, queue.WithPriorities(priorities))
+			}
+			return a.openQueue(c.Context(), args[0], opts, func(q *queue.Queue[[]byte]) error {
+				st, err := q.Stats(c.Context())
 				if err != nil {
 					return err
 				}
-				return a.print(answer{
-					simple: func(w *bytes.Buffer) {
-						for _, name := range names {
-							fmt.Fprintln(w, printable(name))
-						}
-					},
-					json: map[string]any{"queues": append([]string{}, names...)},
-				})
+				if c.Flags().Changed("shards") && st.Shards != shards || c.Flags().Changed("priorities") && st.Priorities != priorities {
+					return fmt.Errorf("create queue %q: %w: %d shards, %d priorities", args[0], queue.ErrMismatch, st.Shards, st.Priorities)
+				}
+				return a.print(answer{simple: lines("OK"), json: map[string]int{"shards": st.Shards, "priorities": st.Priorities}})
 			})
 		},
 	}
+	f := c.Flags()
+	f.IntVar(&shards, "shards", 0, "how many workers can claim at once, 1 to 1024 (default 32)")
+	f.IntVar(&priorities, "priorities", 0, "how many priorities jobs can have, 1 to 8 (default 1)")
+	f.BoolVar(&kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
 	return a.addGlobals(c)
+}
+
+// deadJobs returns the dead letters with the ids. Any other id is an error.
+func deadJobs(ctx context.Context, q *queue.Queue[[]byte], ids []queue.ID) (jobs []queue.Info, err error) {
+	for _, id := range ids {
+		job, err := q.Get(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if job.State != queue.Dead {
+			return nil, fmt.Errorf("job %q is %s, not a dead letter", id, job.State)
+		}
+		jobs = append(jobs, job)
+	}
+	return jobs, nil
+}
+
+// changeDead applies change to the named dead letters, or to all, and prints their number. It changes nothing if an id is wrong.
+func (a *app) changeDead(ctx context.Context, q *queue.Queue[[]byte], ids []string, done string,
+	change func(context.Context, ...queue.ID) (int, error),
+) error {
+	if _, err := deadJobs(ctx, q, idsOf(ids)); err != nil {
+		return err
+	}
+	stop := a.showProgress(ctx, jobsLeft(q))
+	n, err := change(ctx, idsOf(ids)...)
+	stop()
+	return a.printCount(done, n, err)
+}
+
+// jobsLeft is a status for showProgress.
+func jobsLeft(q *queue.Queue[[]byte]) func(context.Context) string {
+	return func(ctx context.Context) string {
+		st, err := q.Stats(ctx)
+		if err != nil {
+			return "working"
+		}
+		return fmt.Sprintf("%d jobs waiting, %d dead", st.Ready+st.Delayed, st.Dead)
+	}
 }
 
 func newQueueDeleteCommand(a *app) *cobra.Command {

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 
@@ -111,7 +110,7 @@ func (a *app) removeDirectory(ctx context.Context, cl *client.Client, key string
 func removeAnswer(res *client.DeleteResult) answer {
 	r := deleteAnswer(res)
 	prev := res.Prev[0]
-	r.simple = func(w *bytes.Buffer) { fmt.Fprintf(w, "PrevNode.Value: %s\n", prev.Value) }
+	r.simple = func(w *printer) { fmt.Fprintf(w, "PrevNode.Value: %s\n", w.data(string(prev.Value))) }
 	r.json = struct {
 		Revision client.Revision `json:"revision"`
 		Deleted  int64           `json:"deleted"`

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"fmt"
 	"strings"
 
@@ -112,16 +111,6 @@ func (k *keysFlags) options(args []string) ([]client.RangeOption, error) {
 	}
 }
 
-// between checks the arguments of a command whose last one may be left out.
-func between(least, most int) cobra.PositionalArgs {
-	return func(c *cobra.Command, args []string) error {
-		if len(args) < least || len(args) > most {
-			return usageErrorf("%s takes %d or %d arguments, not %d: %s", c.CommandPath(), least, most, len(args), c.UseLine())
-		}
-		return nil
-	}
-}
-
 func newRoleGrant(a *app) *cobra.Command {
 	var keys keysFlags
 	c := &cobra.Command{
@@ -220,11 +209,11 @@ func permissionsAnswer(roles []rolePermissions) answer {
 		object = append(object, one)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, r := range roles {
-				fmt.Fprintf(w, "Role %s\n", r.role)
+				fmt.Fprintf(w, "Role %s\n", printable(r.role))
 				for _, p := range r.permissions {
-					fmt.Fprintf(w, "  %-9s  %s\n", p.Access, keysText(p))
+					fmt.Fprintf(w, "  %-9s  %s\n", p.Access, printable(keysText(p)))
 				}
 			}
 		},

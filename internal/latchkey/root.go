@@ -23,7 +23,10 @@ type app struct {
 	errOut  io.Writer
 	environ []string // "NAME=value"
 
+	interrupt <-chan struct{} // closed by a signal
+
 	endpoints []string
+	namespace string
 	output    string
 	timeout   time.Duration
 	security  security
@@ -39,8 +42,8 @@ const rootLong = `Latchkey: locks, leases, watches and transactions on a small r
 
 The server speaks the etcd v3 API; the client commands work on etcd too.
 
-Exit codes: 0 done, 1 could not be done, 2 wrong use, 3 nobody knows whether the change was made because the answer got
-lost, 129, 130 and 143 interrupted. Commands write results to stdout and one line about an error to stderr.`
+Exit codes: 0 done, 1 failed, 2 invalid command line, 3 the outcome is unknown because the response was lost, 129, 130
+and 143 interrupted. Commands write results to stdout and errors to stderr.`
 
 const rootExample = `  latchkey server
   latchkey put greeting hello
@@ -96,11 +99,20 @@ var outputs = []string{"simple", "table", "json"}
 // addGlobals gives a client command the flags that all of them share.
 func (a *app) addGlobals(c *cobra.Command) *cobra.Command {
 	f := c.Flags()
-	f.StringSliceVar(&a.endpoints, "endpoints", a.defaultEndpoints(), "members, HOST:PORT,... (or LATCHKEY_ENDPOINTS, ETCDCTL_ENDPOINTS)")
-	f.StringVarP(&a.output, "output", "w", "simple", "how to print results: simple, table or json")
-	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "how long to wait for an answer")
+	listVar(f, &a.endpoints, "endpoints", a.defaultEndpoints(), "members, HOST:PORT,... (or LATCHKEY_ENDPOINTS, ETCDCTL_ENDPOINTS)")
+	f.StringVar(&a.namespace, "namespace", cleanValue(a.getenv("LATCHKEY_NAMESPACE")), "put this `PREFIX` before every key and name (or LATCHKEY_NAMESPACE)")
+	a.addOutput(c)
+	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "how long to wait for a response (or --command-timeout)")
 	a.login.addTo(f)
 	a.security.addTo(f, a)
+	return c
+}
+
+// addOutput gives a command the flag --output.
+func (a *app) addOutput(c *cobra.Command) *cobra.Command {
+	f := c.Flags()
+	f.SetNormalizeFunc(etcdctlNames)
+	f.StringVarP(&a.output, "output", "w", "simple", "how to print results: simple, table or json (or --write-out)")
 	f.SortFlags = false
 	// It fails only for a flag that is not there.
 	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(outputs, cobra.ShellCompDirectiveNoFileComp))
@@ -110,8 +122,8 @@ func (a *app) addGlobals(c *cobra.Command) *cobra.Command {
 // defaultEndpoints is what holds without --endpoints. Our variable wins.
 func (a *app) defaultEndpoints() []string {
 	for _, name := range []string{"LATCHKEY_ENDPOINTS", "ETCDCTL_ENDPOINTS"} {
-		if value := a.getenv(name); value != "" {
-			return strings.Split(value, ",")
+		if list := splitList(a.getenv(name)); len(list) > 0 {
+			return list
 		}
 	}
 	return []string{defaultEndpoint}
@@ -129,7 +141,7 @@ func (a *app) getenv(name string) string {
 }
 
 func (a *app) checkGlobals() error {
-	switch a.output {
+	switch a.output = strings.ToLower(a.output); a.output {
 	case "", "simple", "table", "json":
 	default:
 		return usageErrorf("--output %q: choose simple, table or json", a.output)
@@ -143,10 +155,7 @@ func (a *app) checkGlobals() error {
 	return nil
 }
 
-// connect makes a client for the flags. The caller closes it.
-func (a *app) connect() (*client.Client, error) { return a.connectAs(client.Config{}) }
-
-// connectAs is connect with a configuration that has more than the flags say.
+// connectAs returns a client for conf and the flags. The caller closes it.
 func (a *app) connectAs(conf client.Config) (*client.Client, error) {
 	if conf.SessionTTL < 0 {
 		return nil, usageErrorf("--ttl %s is negative", conf.SessionTTL)
@@ -155,7 +164,7 @@ func (a *app) connectAs(conf client.Config) (*client.Client, error) {
 	if conf.TLS, err = a.security.config(a.endpoints); err != nil {
 		return nil, err
 	}
-	conf.Endpoints, conf.RequestTimeout = a.endpoints, a.timeout
+	conf.Endpoints, conf.Namespace, conf.RequestTimeout = a.endpoints, a.namespace, a.timeout
 	conf.Username, conf.Password = a.login.user, a.login.password
 	c, err := client.New(conf)
 	if err != nil {
@@ -164,9 +173,14 @@ func (a *app) connectAs(conf client.Config) (*client.Client, error) {
 	return c, nil
 }
 
-// withClient runs f with a client, and closes it behind f.
+// withClient runs f with a client, and closes it afterwards.
 func (a *app) withClient(f func(*client.Client) error) error {
-	c, err := a.connect()
+	return a.withClientAs(client.Config{}, f)
+}
+
+// withClientAs is withClient with settings beyond those of the flags.
+func (a *app) withClientAs(conf client.Config, f func(*client.Client) error) error {
+	c, err := a.connectAs(conf)
 	if err != nil {
 		return err
 	}
@@ -199,11 +213,17 @@ func (a *app) explain(err error) error {
 	var failed *client.Error
 	switch {
 	case errors.Is(err, client.ErrUncertain):
-		return exitCode{exitUncertain, fmt.Errorf("%w: look before you repeat it", err)}
+		return exitCode{exitUncertain, fmt.Errorf("%w: check whether it took effect before you repeat it", err)}
 	case errors.Is(err, client.ErrUnauthenticated) && a.login.user == "":
-		return fmt.Errorf("%w: --user NAME[:PASSWORD] says who asks", err)
+		return fmt.Errorf("%w: log in with --user NAME[:PASSWORD]", err)
+	case errors.Is(err, client.ErrPermissionDenied) && errors.As(err, &failed) && failed.Key != "" && a.namespace == "":
+		return fmt.Errorf("%w: if the user is limited to a prefix, pass it as --namespace", err)
+	case errors.Is(err, client.ErrNoSpace):
+		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
+	case errors.Is(err, client.ErrNoLeader):
+		return fmt.Errorf("%w: is a majority of the members running? (latchkey status --cluster)", err)
 	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
-		return fmt.Errorf("%w: is TLS spoken there, and what certificates does it want? (https:// in --endpoints, --cacert, --cert, --key)", err)
+		return fmt.Errorf("%w: check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)", err)
 	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
 		return err // a member was reached, and was too slow
 	case errors.Is(err, client.ErrUnavailable):
@@ -260,5 +280,19 @@ func exactly(names ...string) cobra.PositionalArgs {
 			want = strings.Join(names, " and ")
 		}
 		return usageErrorf("%s takes %s, not %d arguments: %s", c.CommandPath(), want, len(args), c.UseLine())
+	}
+}
+
+// between checks the number of arguments. A negative most means no limit.
+func between(least, most int) cobra.PositionalArgs {
+	return func(c *cobra.Command, args []string) error {
+		if len(args) < least || most >= 0 && len(args) > most {
+			want := fmt.Sprintf("%d or %d", least, most)
+			if most < 0 {
+				want = fmt.Sprintf("at least %d", least)
+			}
+			return usageErrorf("%s takes %s arguments, not %d: %s", c.CommandPath(), want, len(args), c.UseLine())
+		}
+		return nil
 	}
 }

@@ -71,7 +71,8 @@ func TestWrongUse(t *testing.T) {
 		{"gateway start --listen-addr=127.0.0.1:0 --endpoints=a", `endpoint "a" is not host:port or a URL such as http://10.0.0.1:2379`},
 		{"server --proxy=on", "proxy: initial-cluster names no member"},
 		{"server --proxy=readonly", `--proxy "readonly": cannot be enforced by a TCP proxy: use on, and a user that may only read`},
-		{"-endpoints=a:1 get k", "--endpoints belongs behind a client command, as in: latchkey get --endpoints=... KEY"},
+		{"--endpoints=a:1", "--endpoints needs a command, as in: latchkey --endpoints=HOST:PORT get KEY"},
+		{"server --endpoints=a:1", "--endpoints is a flag of the client commands, as in: latchkey get --endpoints=... KEY"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.args, func(t *testing.T) {
@@ -213,10 +214,10 @@ func TestExplain(t *testing.T) {
 		{fmt.Errorf("get: %w", client.ErrUnavailable), exitError,
 			"get: unavailable: is a member running at a:1,b:2? (latchkey server starts one, --endpoints chooses others)"},
 		{fmt.Errorf("get: %w: handshake failed: tls", client.ErrUnavailable), exitError, "get: unavailable: handshake failed: tls: " +
-			"is TLS spoken there, and what certificates does it want? (https:// in --endpoints, --cacert, --cert, --key)"},
-		{fmt.Errorf("get: %w", client.ErrUnauthenticated), exitError, "get: not authenticated: --user NAME[:PASSWORD] says who asks"},
-		{fmt.Errorf("put: %w", client.ErrUncertain), exitUncertain, "put: outcome is uncertain: look before you repeat it"},
-		{client.ErrNoSpace, exitError, "store is full"},
+			"check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)"},
+		{fmt.Errorf("get: %w", client.ErrUnauthenticated), exitError, "get: not authenticated: log in with --user NAME[:PASSWORD]"},
+		{fmt.Errorf("put: %w", client.ErrUncertain), exitUncertain, "put: outcome is uncertain: check whether it took effect before you repeat it"},
+		{client.ErrNoSpace, exitError, "store is full: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list"},
 		{usageErrorf("wrong"), exitUsage, "wrong"},
 		{exitCode{code: 7}, 7, ""},
 		{fmt.Errorf("two\nlines"), exitError, "two; lines"},

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"strconv"
 
@@ -33,16 +32,20 @@ func newRWLockCommand(a *app) *cobra.Command {
 			return a.runLocked(c.Context(), args[1:], o, func(ctx context.Context, cl *client.Client) (holding, []string, error) {
 				l := lock.NewRW(cl, args[0], o.options()...)
 				title := "lock " + strconv.Quote(args[0])
+				holders := func() ([]lock.Contender, error) {
+					info, err := l.Inspect(ctx)
+					return info.Holders, err
+				}
 				if shared {
 					held, err := within(ctx, o, title, l.TryRLock, l.RLock)
 					if err != nil {
-						return nil, nil, err
+						return nil, nil, nameHolders(err, holders)
 					}
 					return held, lockVariables(held), nil
 				}
 				held, err := within(ctx, o, title, l.TryLock, l.Lock)
 				if err != nil {
-					return nil, nil, err
+					return nil, nil, nameHolders(err, holders)
 				}
 				return held, lockVariables(held.Held), nil
 			})
@@ -83,7 +86,7 @@ func contendersAnswer(info lock.Info, header string, what func(lock.Contender) s
 	}
 	add("holds", info.Holders)
 	add("waits", info.Waiters)
-	return answer{simple: func(w *bytes.Buffer) { writeLines(w, t.rows) }, table: t, json: lockJSONOf(info)}
+	return answer{simple: func(w *printer) { writeRows(w, t.rows) }, table: t, json: lockJSONOf(info)}
 }
 
 func rwlockAnswer(info lock.Info) answer {

@@ -44,7 +44,11 @@ func settingNames(flag string) []string {
 // setting is what the environment says for a flag, "" for nothing.
 func (a *app) setting(flag string) string {
 	for _, name := range settingNames(flag) {
-		if v := a.getenv(name); v != "" {
+		v := cleanValue(a.getenv(name))
+		if flag == "password" || flag == "user" && strings.Contains(v, ":") && !strings.ContainsAny(a.getenv(name)[:1], `"'`) {
+			v = strings.TrimRight(a.getenv(name), "\r\n") // a password may have spaces and quotes
+		}
+		if v != "" {
 			return v
 		}
 	}

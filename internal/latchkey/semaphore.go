@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +50,10 @@ func newSemaphoreCommand(a *app) *cobra.Command {
 					func(ctx context.Context) (*lock.Permit, error) { return s.TryAcquire(ctx, weight) },
 					func(ctx context.Context) (*lock.Permit, error) { return s.Acquire(ctx, weight) })
 				if err != nil {
-					return nil, nil, err
+					return nil, nil, nameHolders(err, func() ([]lock.Contender, error) {
+						info, err := s.Inspect(ctx)
+						return info.Holders, err
+					})
 				}
 				return p, []string{
 					"LATCHKEY_SEMAPHORE_PERMITS=" + strconv.FormatInt(p.Permits(), 10), "LATCHKEY_SEMAPHORE_KEY=" + p.Key(),
@@ -90,7 +92,7 @@ func semaphoreAnswer(info lock.SemaphoreInfo) answer {
 	queue := lock.Info{Name: info.Name, Revision: info.Revision, Holders: info.Holders, Waiters: info.Waiters}
 	who := contendersAnswer(queue, "PERMITS", func(c lock.Contender) string { return strconv.FormatInt(c.Permits, 10) })
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			fmt.Fprintf(w, "%d of %d\n", info.Used, info.Limit)
 			who.simple(w)
 		},
@@ -121,7 +123,7 @@ more are out than that, nobody gets any until enough were released; with 0, unti
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "limit %d\n", n) },
+					simple: func(w *printer) { fmt.Fprintf(w, "limit %d\n", n) },
 					json: struct {
 						Limit int64 `json:"limit"`
 					}{n},

@@ -3,6 +3,7 @@ package latchkey
 import (
 	"bytes"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -116,7 +117,7 @@ func TestParseServerErrors(t *testing.T) {
 		{"unknown, near", []string{"--nmae=a"}, nil, "unknown flag --nmae, did you mean --name?"},
 		{"unknown, underscores", []string{"-data_dir", "x"}, nil, "unknown flag --data_dir, did you mean --data-dir?"},
 		{"unknown, far", []string{"--color=red"}, nil, "unknown flag --color: latchkey server --help lists the flags"},
-		{"a client's flag", []string{"--endpoints=a:1", "get", "k"}, nil, "--endpoints belongs behind a client command, as in: latchkey get --endpoints=... KEY"},
+		{"a client's flag", []string{"--endpoints=a:1", "get", "k"}, nil, "--endpoints is a flag of the client commands, as in: latchkey get --endpoints=... KEY"},
 		{"no value", []string{"--name"}, nil, "--name needs a value: --name=NAME"},
 		{"an argument", []string{"--name", "a", "b"}, nil, `unexpected argument "b": latchkey server takes flags only`},
 		{"a dash alone", []string{"-"}, nil, `unexpected argument "-": latchkey server takes flags only`},
@@ -207,4 +208,19 @@ func FuzzScanFlags(f *testing.F) {
 			require.True(t, ok, name)
 		}
 	})
+}
+
+func TestQuotesAndCRInVariables(t *testing.T) {
+	t.Chdir(t.TempDir())
+	o, err := parseServer(nil, []string{"ETCD_DATA_DIR=\"d\"\r", "ETCD_NAME=a\r", "ETCD_WAL_DIR=\r"})
+	require.NoError(t, err)
+	require.Equal(t, "d", o.config.DataDir)
+	require.Equal(t, "a", o.config.Name)
+	require.Equal(t, []string{"ETCD_DATA_DIR has quotes around its value; they are ignored"}, o.warnings)
+
+	require.NoError(t, os.Mkdir(`"d"`, 0o700))
+	o, err = parseServer(nil, []string{`ETCD_DATA_DIR="d"`})
+	require.NoError(t, err)
+	require.Equal(t, `"d"`, o.config.DataDir, "a member keeps the directory that has its data")
+	require.Len(t, o.warnings, 1)
 }

@@ -2,6 +2,8 @@ package latchkey
 
 import (
 	"fmt"
+	"maps"
+	"os"
 	"slices"
 	"strings"
 )
@@ -22,6 +24,7 @@ func gather(args, environ []string) (map[string]setting, []string, error) {
 	for name, s := range fromFlags {
 		given[name] = s
 	}
+	warnings = append(warnings, cleanSettings(given)...)
 	file := given["config-file"]
 	if file.value == "" || given["help"].value != "" || given["version"].value != "" {
 		return given, warnings, nil
@@ -35,6 +38,37 @@ func gather(args, environ []string) (map[string]setting, []string, error) {
 		return nil, nil, usageErrorf("%s %s: %w", file.source, file.value, err)
 	}
 	return given, append(warnings, more...), nil
+}
+
+// cleanSettings removes quotes and white space around values, which no shell has removed if they come from a file such
+// as docker's --env-file. A value that names an existing file or data directory is kept, so that a member finds its data.
+func cleanSettings(given map[string]setting) (warnings []string) {
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		s := given[name]
+		clean := cleanValue(s.value)
+		if strings.Contains(name, "password") {
+			clean = strings.TrimRight(s.value, "\r\n")
+		}
+		switch {
+		case clean == s.value:
+		case exists(s.value) || name == "name" && exists(s.value+".latchkey"):
+			warnings = append(warnings, fmt.Sprintf("%s %q is used with its quotes or white space, because that path exists", s.source, s.value))
+		default:
+			if clean != strings.TrimSpace(s.value) {
+				warnings = append(warnings, s.source+" has quotes around its value; they are ignored")
+			}
+			given[name] = setting{s.source, clean}
+			if clean == "" && !s.isFlag() {
+				delete(given, name) // an empty variable is not set
+			}
+		}
+	}
+	return warnings
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
 }
 
 func sourcesOf(given map[string]setting) []string {
@@ -80,7 +114,7 @@ func scanFlags(args []string) (map[string]setting, error) {
 
 func unknownFlag(name string) error {
 	if name == "endpoints" || name == "output" || name == "timeout" {
-		return usageErrorf("--%s belongs behind a client command, as in: latchkey get --%s=... KEY", name, name)
+		return usageErrorf("--%s is a flag of the client commands, as in: latchkey get --%s=... KEY", name, name)
 	}
 	if near, ok := nearestFlag(name); ok {
 		return usageErrorf("unknown flag --%s, did you mean --%s?", name, near)

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -96,7 +95,7 @@ func (a *app) serviceRegister() *cobra.Command {
 	f.Uint32Var(&o.weight, "weight", 1, "its share of the requests, relative to the others'")
 	f.BoolVar(&o.check, "check", false, "register it only while ADDR accepts connections")
 	f.BoolVar(&o.wait, "wait", false, "wait while another instance has the id")
-	f.DurationVar(&o.ttl, "ttl", defaultServiceTTL, "how long it stays registered after this command was cut off")
+	ttlVar(f, &o.ttl, defaultServiceTTL, "how long it stays registered after this command was cut off")
 	f.DurationVar(&o.drain, "drain", defaultServiceDrain, "time between telling watchers and stopping the command")
 	f.DurationVar(&o.grace, "grace", defaultLockGrace, "time between SIGTERM and SIGKILL when the id is lost")
 	return a.addGlobals(c)
@@ -139,7 +138,7 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 	}
 	defer func() {
 		if cerr := c.Close(); cerr != nil {
-			fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(cerr))
+			a.notef("%s", messageOf(cerr))
 		}
 	}()
 	if err := a.reach(ctx, c); err != nil {
@@ -163,7 +162,7 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 	k.finish()
 	<-k.ended
 	if k.err != nil {
-		fmt.Fprintf(a.errOut, "latchkey: %s\n", messageOf(k.err))
+		a.notef("%s", messageOf(k.err))
 	}
 	switch i, ok := signalOf(ctx); {
 	case code == exitOK && err == nil:
@@ -178,7 +177,7 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 func (a *app) runBeside(k *registrar, argv []string, o registerOptions) (int, error) {
 	if len(argv) == 0 {
 		if err := a.print(answer{
-			simple: func(w *bytes.Buffer) { fmt.Fprintln(w, o.id) },
+			simple: func(w *printer) { fmt.Fprintln(w, o.id) },
 			json:   map[string]any{"id": o.id},
 		}); err != nil {
 			return exitFailed, err
@@ -283,7 +282,7 @@ func (a *app) serviceList() *cobra.Command {
 					return err
 				}
 				for _, key := range s.Invalid {
-					fmt.Fprintf(a.errOut, "latchkey: the value of key %s is no instance\n", key)
+					a.notef("the value of key %q is not a service instance", key)
 				}
 				return a.print(instancesAnswer(s.Instances))
 			})
@@ -329,7 +328,7 @@ that was registered by latchkey service register ends.`,
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "Instance %s drains\n", args[1]) },
+					simple: func(w *printer) { fmt.Fprintf(w, "Instance %s drains\n", args[1]) },
 					json:   map[string]any{"service": args[0], "id": args[1], "state": discovery.Draining.String()},
 				})
 			})
@@ -365,9 +364,9 @@ func instancesAnswer(instances []discovery.Instance[json.RawMessage]) answer {
 		t.add(i.ID, i.Addr, i.State, strconv.FormatUint(uint64(i.Weight), 10), i.Zone, i.Version, string(i.Meta))
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, i := range all {
-				fmt.Fprintf(w, "%s, %s, %s\n", i.ID, i.Addr, i.State)
+				fmt.Fprintf(w, "%s, %s, %s\n", printable(i.ID), printable(i.Addr), printable(fmt.Sprint(i.State)))
 			}
 		},
 		table: t,
@@ -393,7 +392,9 @@ func (a *app) printChanges(s discovery.Snapshot[json.RawMessage]) error {
 func changeAnswer(event string, in discovery.Instance[json.RawMessage], rev client.Revision) answer {
 	i := toInstanceJSON(in)
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "%s, %s, %s, %s\n", event, i.ID, i.Addr, i.State) },
+		simple: func(w *printer) {
+			fmt.Fprintf(w, "%s, %s, %s, %s\n", event, printable(i.ID), printable(i.Addr), printable(fmt.Sprint(i.State)))
+		},
 		json: struct {
 			Event    string          `json:"event"`
 			Revision client.Revision `json:"revision"`

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,13 +27,6 @@ func newSnapshotCommand(a *app) *cobra.Command {
 	return c
 }
 
-// addOutput gives a command that asks no server the flag for its results.
-func (a *app) addOutput(c *cobra.Command) *cobra.Command {
-	c.Flags().StringVarP(&a.output, "output", "w", "simple", "how to print results: simple, table or json")
-	c.Flags().SortFlags = false
-	return c
-}
-
 // snapshotSilence is how long a member may send nothing of a snapshot, if
 // --timeout is not longer.
 const snapshotSilence = 30 * time.Second
@@ -52,12 +45,12 @@ serving meanwhile. It works on etcd too, and etcdutl restores what it saves.`,
 			if len(a.endpoints) != 1 {
 				return usageErrorf("a snapshot is of one member: --endpoints has %d", len(a.endpoints))
 			}
-			return a.withClient(func(cl *client.Client) error { return a.saveSnapshot(c.Context(), cl, args[0]) })
+			return a.withEndpoint(a.endpoints[0], func(cl *client.Client) error { return a.saveSnapshot(c.Context(), cl, args[0]) })
 		},
 	})
 }
 
-var errSilent = errors.New("the member sends nothing any more")
+var errSilent = errors.New("the member has stopped sending")
 
 func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -69,18 +62,21 @@ func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) 
 	silence := max(a.timeout, snapshotSilence)
 	silent := time.AfterFunc(silence, func() { cancel(errSilent) })
 	defer silent.Stop()
-	progress := newProgress(a.errOut, status.Size)
+	var received atomic.Int64
+	stop := a.showProgress(ctx, func(context.Context) string {
+		return fmt.Sprintf("saving: %s of %s", bytesOf(received.Load()), bytesOf(max(status.Size, received.Load())))
+	})
 	info, err := server.WriteSnapshot(file, func(w io.Writer) error {
 		_, err := cl.Snapshot(ctx, written{w, func(n int) {
 			silent.Reset(silence)
-			progress.add(n)
+			received.Add(int64(n))
 		}})
 		if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 			err = fmt.Errorf("%w: %w", errSilent, err)
 		}
-		progress.done()
 		return err
 	})
+	stop()
 	if err != nil {
 		return err
 	}
@@ -99,39 +95,6 @@ func (w written) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// progress is a line on a terminal that is written anew; nothing elsewhere.
-type progress struct {
-	out         *os.File // nil if it is no terminal
-	bytes, size int64    // size is the member's word from before
-	next        time.Time
-	any         bool
-}
-
-const progressInterval = 100 * time.Millisecond
-
-func newProgress(w io.Writer, size int64) *progress {
-	p := &progress{size: size}
-	if f, ok := w.(*os.File); ok && isTerminal(f) {
-		p.out = f
-	}
-	return p
-}
-
-func (p *progress) add(n int) {
-	p.bytes += int64(n)
-	if now := time.Now(); p.out != nil && !now.Before(p.next) {
-		p.next, p.any = now.Add(progressInterval), true
-		fmt.Fprintf(p.out, "\r%s of %s \x1b[K", bytesOf(p.bytes), bytesOf(max(p.size, p.bytes)))
-	}
-}
-
-// done takes the line away.
-func (p *progress) done() {
-	if p.any {
-		fmt.Fprint(p.out, "\r\x1b[K")
-	}
-}
-
 func newSnapshotStatusCommand(a *app) *cobra.Command {
 	return a.addOutput(&cobra.Command{
 		Use:   "status FILE",
@@ -140,11 +103,14 @@ func newSnapshotStatusCommand(a *app) *cobra.Command {
 storage version, as etcdutl does. A damaged one is an error. A database file without a hash at its end is read too.`,
 		Example: `  latchkey snapshot status backup.db --output=table`,
 		Args:    exactly("FILE"),
-		RunE: func(_ *cobra.Command, args []string) error {
-			info, err := server.ReadSnapshot(args[0], true)
-			if errors.Is(err, server.ErrSnapshotUnhashed) {
-				info, err = server.ReadSnapshot(args[0], false)
-			}
+		RunE: func(c *cobra.Command, args []string) error {
+			info, err := await(c.Context(), func() (server.SnapshotInfo, error) {
+				info, err := server.ReadSnapshot(args[0], true)
+				if errors.Is(err, server.ErrSnapshotUnhashed) {
+					return server.ReadSnapshot(args[0], false)
+				}
+				return info, err
+			})
 			if err != nil {
 				return err
 			}

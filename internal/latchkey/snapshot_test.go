@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -169,8 +168,4 @@ func TestSnapshotOutput(t *testing.T) {
 			golden(t, filepath.Join("testdata", name+"."+output+".txt"), out.Bytes())
 		}
 	}
-	p := newProgress(&bytes.Buffer{}, 2)
-	p.add(1)
-	p.done()
-	require.True(t, p.next.Before(time.Now()), "no terminal, no progress")
 }

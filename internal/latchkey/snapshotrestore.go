@@ -1,7 +1,7 @@
 package latchkey
 
 import (
-	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -36,12 +36,14 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 			if err := setBump(&r, bump, c.Flags().Changed("mark-compacted"), compacted); err != nil {
 				return err
 			}
-			made, err := server.Restore(r)
+			stop := a.showProgress(c.Context(), writtenBelow("restoring", cmp.Or(r.DataDir, cmp.Or(r.Name, "default")+".latchkey")))
+			made, err := await(c.Context(), func() (server.Restored, error) { return server.Restore(r) })
+			stop()
 			if err != nil {
 				return err
 			}
 			if made.Detached > 0 {
-				fmt.Fprintf(a.errOut, "latchkey: %d keys named leases that do not exist; they are kept without a lease\n", made.Detached)
+				a.notef("%d keys named leases that do not exist; they are kept without a lease", made.Detached)
 			}
 			for _, w := range spaceWarnings(made, limits) {
 				fmt.Fprintln(a.errOut, "latchkey:", w)
@@ -51,10 +53,10 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&r.Name, "name", "", `name of the member (default "default")`)
-	f.StringVar(&r.DataDir, "data-dir", "", "folder to make; it must not exist or be empty (default NAME.latchkey)")
+	f.StringVar(&r.DataDir, "data-dir", "", "directory to create; it must not exist or be empty (default NAME.latchkey)")
 	f.StringVar(&r.InitialCluster, "initial-cluster", "", "all members of the new cluster, NAME=URL,... (default this one alone)")
 	f.StringVar(&r.InitialClusterToken, "initial-cluster-token", "", `keeps clusters with the same URLs apart (default "latchkey-cluster")`)
-	f.StringSliceVar(&r.AdvertisePeerURLs, "initial-advertise-peer-urls", nil, "where the other members connect to this one (default as in --initial-cluster)")
+	listVar(f, &r.AdvertisePeerURLs, "initial-advertise-peer-urls", nil, "where the other members connect to this one (default as in --initial-cluster)")
 	f.Uint64Var(&bump, "bump-revision", server.DefaultBumpRevision, "how far to move the revision on; 0 leaves it")
 	f.BoolVar(&compacted, "mark-compacted", true, "count everything up to the new revision as compacted; goes with --bump-revision")
 	f.BoolVar(&r.SkipHashCheck, "skip-hash-check", false, "take a file without a hash, such as a copy of member/snap/db")
@@ -68,7 +70,7 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 func withQuotaShare(a answer, r server.Restored, limits server.Config) answer {
 	if quota, _ := limits.SpaceLimits(); quota > 0 {
 		restored := a.simple
-		a.simple = func(w *bytes.Buffer) {
+		a.simple = func(w *printer) {
 			restored(w)
 			fmt.Fprintf(w, "The data takes %d bytes, %.0f %% of --quota-backend-bytes=%d (keys, values and 256 bytes for each key)\n",
 				r.LiveBytes, 100*float64(r.LiveBytes)/float64(quota), quota)
@@ -140,6 +142,6 @@ func restoredAnswer(r server.Restored) answer {
 }
 
 // lines is a simple form that is text.
-func lines(format string, args ...any) func(w *bytes.Buffer) {
-	return func(w *bytes.Buffer) { fmt.Fprintf(w, format+"\n", args...) }
+func lines(format string, args ...any) func(w *printer) {
+	return func(w *printer) { fmt.Fprintf(w, format+"\n", args...) }
 }

@@ -2,7 +2,6 @@ package latchkey
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -88,9 +87,5 @@ func (a *app) describeDifferently(ctx context.Context, id uint64, endpoints []st
 func (a *app) withEndpoint(endpoint string, f func(*client.Client) error) error {
 	alone := *a
 	alone.endpoints = []string{endpoint}
-	c, err := alone.connectAs(client.Config{DisableFallback: true})
-	if err != nil {
-		return err
-	}
-	return errors.Join(alone.explain(f(c)), c.Close())
+	return alone.withClientAs(client.Config{DisableFallback: true}, f)
 }

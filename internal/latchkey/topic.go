@@ -1,8 +1,8 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -29,7 +29,8 @@ unless told otherwise.`,
   latchkey topic trim orders --max-age=1h`,
 		RunE: runGroup,
 	}
-	c.AddCommand(newTopicPub(a), newTopicSub(a), newTopicList(a), newTopicGroups(a), newTopicSeek(a), newTopicTrim(a))
+	c.AddCommand(newTopicPub(a), newTopicSub(a), newTopicList(a), newTopicGroups(a), newTopicSeek(a), newTopicTrim(a),
+		newTopicWork(a), newTopicDead(a), newTopicRedrive(a), newTopicDelete(a))
 	return c
 }
 
@@ -109,9 +110,9 @@ func topicsAnswer(topics []pubsub.Info) answer {
 		topics = []pubsub.Info{}
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, info := range topics {
-				fmt.Fprintln(w, info.Name)
+				fmt.Fprintln(w, printable(info.Name))
 			}
 		},
 		table: t,
@@ -151,9 +152,13 @@ who has which partition.`,
 	})
 }
 
-// openTopic opens a topic that exists.
+// openTopic opens a topic. It creates one only if opts have a retention.
 func openTopic(ctx context.Context, c *client.Client, name string, opts ...pubsub.Option) (*pubsub.Topic[[]byte], error) {
-	return pubsub.Open[[]byte](ctx, c, name, append(opts, pubsub.WithCodec(pubsub.Raw()))...)
+	t, err := pubsub.Open[[]byte](ctx, c, name, append(opts, pubsub.WithCodec(pubsub.Raw()))...)
+	if errors.Is(err, pubsub.ErrUnbounded) {
+		return nil, fmt.Errorf("topic %q not found: topic pub creates one with --max-age, --max-bytes, --max-messages or --unlimited", name)
+	}
+	return t, err
 }
 
 // groupJSON is a group in JSON.
@@ -189,9 +194,9 @@ func groupsAnswer(groups []groupJSON) answer {
 		groups = []groupJSON{}
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, g := range groups {
-				fmt.Fprintf(w, "%s %d\n", g.Group, g.Lag)
+				fmt.Fprintf(w, "%s %d\n", printable(g.Group), g.Lag)
 			}
 		},
 		table: t,
@@ -232,7 +237,7 @@ group that does not exist is made.`,
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintln(w, "OK") },
+					simple: func(w *printer) { fmt.Fprintln(w, "OK") },
 					json:   map[string]any{"group": args[1], "start": start.String()},
 				})
 			})

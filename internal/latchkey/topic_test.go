@@ -13,7 +13,7 @@ func TestTopicCommands(t *testing.T) {
 	sh := newShell(t)
 	code, _, errOut := sh.run("", "topic", "pub", "orders", "none")
 	require.Equal(t, exitError, code)
-	require.Equal(t, "latchkey: open topic \"orders\": topic has no bound\n", errOut)
+	require.Contains(t, errOut, `topic "orders" not found: `)
 	require.Regexp(t, `^[1-9][0-9]*\.0\n$`, sh.must("", "topic", "pub", "orders", "one", "--max-messages=100", "--partitions=2"))
 	require.Len(t, jsonOf(t, sh.must("", "topic", "pub", "orders", "two", "--message-key=k", "--header=a=b=c", "--output=json")), 1)
 	require.Regexp(t, `^[1-9][0-9]*\.0\n[1-9][0-9]*\.1\n$`, sh.must("three\nfour\n", "topic", "pub", "orders"))

@@ -1,10 +1,8 @@
 package latchkey
 
 import (
-	"bufio"
-	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"strings"
@@ -30,8 +28,8 @@ func newTopicPub(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "pub TOPIC [MESSAGE]",
 		Short: "publish messages",
-		Long: `Publish a message, or each line of standard input as one, and print the offsets. A topic that does not exist is made
-when a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.`,
+		Long: `Publish a message, or each line of standard input that is not blank, and print the offsets. A missing topic is
+created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.`,
 		Example: `  latchkey topic pub orders '{"id":7}' --message-key=customer-3
   latchkey topic pub orders '{"id":7}' --max-age=24h        # makes the topic
   latchkey topic pub orders --header=source=import < orders.jsonl`,
@@ -85,7 +83,7 @@ func (p *pubFlags) topic(c *cobra.Command) ([]pubsub.Option, error) {
 		out = append(out, pubsub.MaxMessages(p.messages))
 	}
 	if len(out) > 0 && p.unlimited {
-		return nil, usageErrorf("--unlimited contradicts a bound")
+		return nil, usageErrorf("--unlimited contradicts a limit")
 	}
 	if p.unlimited {
 		out = append(out, pubsub.Unlimited())
@@ -121,47 +119,46 @@ func (p *pubFlags) message(one bool) ([]pubsub.PublishOption, error) {
 // publishLines publishes each line of the input, and prints the offsets in order.
 // Those that are known are printed when one fails.
 func (a *app) publishLines(ctx context.Context, t *pubsub.Topic[[]byte], opts []pubsub.PublishOption) (err error) {
+	type sent struct {
+		line    inputLine // without its text
+		pending *pubsub.Pending
+	}
+	reading, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	p := t.Publisher()
-	offsets := make(chan *pubsub.Pending, 4096)
+	offsets := make(chan sent, 4096)
 	printed := make(chan error, 1)
 	go func() {
 		var failed error
 		for item := range offsets {
-			at, err := item.Wait(ctx)
+			if failed != nil {
+				continue
+			}
+			at, err := item.pending.Wait(ctx)
 			if err == nil {
 				err = a.print(offsetAnswer(at))
 			}
-			failed = errors.Join(failed, err)
-			if failed != nil {
-				for range offsets { // the rest is told by the first
-				}
+			if failed = item.line.wrap(err); failed != nil {
+				stop(failed) // the input may never end
 			}
 		}
 		printed <- failed
 	}()
-	lines := bufio.NewScanner(a.in)
-	lines.Buffer(nil, pubsub.MessageBytesMax+1)
-	for err == nil && lines.Scan() {
-		var item *pubsub.Pending
-		if item, err = p.Publish(ctx, bytes.Clone(lines.Bytes()), opts...); err == nil {
-			offsets <- item
+	err = a.eachRecord(reading, pubsub.MessageBytesMax, func(line inputLine) error {
+		pending, err := p.Publish(reading, line.text, opts...)
+		if err == nil {
+			offsets <- sent{inputLine{number: line.number}, pending}
 		}
-	}
-	switch {
-	case err != nil:
-	case errors.Is(lines.Err(), bufio.ErrTooLong):
-		err = fmt.Errorf("read messages: %w: a line exceeds the limit of %d bytes", pubsub.ErrTooLarge, pubsub.MessageBytesMax)
-	case lines.Err() != nil:
-		err = fmt.Errorf("read messages: %w", lines.Err())
-	}
+		return err
+	})
 	closed := p.Close(ctx)
 	close(offsets)
-	return errors.Join(err, <-printed, closed)
+	return cmp.Or(<-printed, err, closed)
 }
 
 func offsetAnswer(at pubsub.Offset) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintln(w, at) },
+		simple: func(w *printer) { fmt.Fprintln(w, at) },
 		json:   map[string]any{"offset": at},
 	}
 }
@@ -170,6 +167,7 @@ func offsetAnswer(at pubsub.Offset) answer {
 type subFlags struct {
 	startFlags
 	durable string
+	group   string
 	count   int
 	match   bool
 }
@@ -188,6 +186,7 @@ commits.`,
 		Example: `  latchkey topic sub orders
   latchkey topic sub orders --earliest --count=10 --output=table
   latchkey topic sub orders --durable=audit --earliest      # goes on where it ended
+  latchkey topic sub orders --group=billing --earliest      # as one member of a group
   latchkey topic sub 'chat/*' --match --since=1h`,
 		Args: exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -197,6 +196,9 @@ commits.`,
 			}
 			if !given {
 				start = pubsub.Latest()
+			}
+			if flags.group != "" && (flags.match || flags.durable != "") {
+				return usageErrorf("--group contradicts --match and --durable")
 			}
 			if flags.durable != "" {
 				start = pubsub.Durable(flags.durable, start)
@@ -212,6 +214,7 @@ commits.`,
 	flags.bind(c.Flags())
 	f := c.Flags()
 	f.StringVar(&flags.durable, "durable", "", "go on where the last subscription of this name has ended")
+	f.StringVar(&flags.group, "group", "", "share the messages with the other members of this consumer group")
 	f.IntVar(&flags.count, "count", 0, "end after so many messages")
 	f.BoolVar(&flags.match, "match", false, "TOPIC is a pattern")
 	return a.addGlobals(c)
@@ -220,6 +223,7 @@ commits.`,
 func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, start pubsub.Start, flags subFlags) error {
 	codec := pubsub.WithCodec(pubsub.Raw())
 	var messages iter.Seq2[*pubsub.Msg[[]byte], error]
+	var group *pubsub.Group[[]byte]
 	if flags.match {
 		for _, err := range pubsub.List(ctx, cl, topic) { // Match itself waits for a cluster that is unreachable
 			if err != nil {
@@ -233,7 +237,11 @@ func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, st
 		if err != nil {
 			return err
 		}
-		messages = t.Subscribe(ctx, start)
+		if flags.group != "" {
+			group = t.Group(flags.group)
+		} else {
+			messages = t.Subscribe(ctx, start)
+		}
 	}
 	color := colorOf(a.out)
 	if a.output == "table" {
@@ -241,6 +249,9 @@ func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, st
 		if _, err := fmt.Fprintln(a.out, paint(color, bold, header)); err != nil {
 			return fmt.Errorf("print message: %w", err)
 		}
+	}
+	if group != nil {
+		return a.printAsGroup(ctx, group, start, flags.count)
 	}
 	n := 0
 	for m, err := range messages {
@@ -281,12 +292,12 @@ func messageAnswer(m *pubsub.Msg[[]byte], output string) answer {
 		out.Header[name] = text(value)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			if output == "table" { // a stream has no widths to align to
 				fmt.Fprintf(w, "%-16s  %-24s  %-16s  %s\n", out.Offset, out.Time, printable(m.Key), printable(string(m.Value)))
 				return
 			}
-			w.Write(m.Value)
+			w.WriteString(w.data(string(m.Value)))
 			w.WriteByte('\n')
 		},
 		json: out,

@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"fmt"
 	"time"
 
@@ -50,7 +49,7 @@ func newTopicTrim(a *app) *cobra.Command {
 		Short: "delete what a topic need not keep, and change what it keeps",
 		Long: `Delete the messages that exceed the topic's retention, also on a full store, and print the number of deleted keys.
 
-Flags replace the whole retention first. Programs that open the topic with other limits then fail until they are changed too.`,
+Flags replace the whole retention first. Programs that open the topic with other limits then fail until they match.`,
 		Example: "  latchkey topic trim orders\n  latchkey topic trim orders --max-age=1h --max-bytes=100000000",
 		Args:    exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -71,7 +70,7 @@ Flags replace the whole retention first. Programs that open the topic with other
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintln(w, trimmed.Keys) },
+					simple: func(w *printer) { fmt.Fprintln(w, trimmed.Keys) },
 					json:   map[string]any{"deleted": trimmed.Keys, "before": trimmed.Before},
 				})
 			})

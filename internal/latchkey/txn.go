@@ -1,7 +1,7 @@
 package latchkey
 
 import (
-	"bytes"
+	"context"
 	"fmt"
 	"io"
 
@@ -14,9 +14,9 @@ const txnLong = `Read a transaction from standard input and execute it in one st
 
 It has three blocks, each ended by an empty line or the end of the input: conditions, the operations for when all of
 them hold, and those for when one does not. etcdctl reads the same. Conditions compare the value, version, create
-(revision), mod (revision) or lease of a key by = != < or >. Operations are get, put and del with their flags. Words
-with spaces stand in quotes, with the escapes of Go in double ones. Conditions that do not hold are no error: the first
-line printed is SUCCESS or FAILURE.`
+(revision), mod (revision) or lease of a key by = != < or >. Operations are get, put and del with their flags. Put
+words with spaces in quotes; double quotes have Go's escapes. Quotes inside a word, as in {"a":"b"}, are kept.
+Conditions that do not hold are not an error: the first line printed is SUCCESS or FAILURE.`
 
 const txnExample = `  latchkey txn <<'END'
   mod("stock/apples") = "12"
@@ -43,7 +43,10 @@ func newTxnCommand(a *app) *cobra.Command {
 					fmt.Fprintln(a.errOut, block)
 				}
 			}
-			request, err := parseTxn(a.in, prompt)
+			request, err := parseTxn(a.stdin(c.Context()), prompt, interactive || a.readsTerminal())
+			if c.Context().Err() != nil {
+				return context.Cause(c.Context())
+			}
 			if err != nil {
 				return usageError{err}
 			}
@@ -81,8 +84,8 @@ func ops(list []txnOp) []client.Op {
 }
 
 // parseTxn reads a transaction; see txnText for how it is written.
-func parseTxn(r io.Reader, prompt func(block string)) (*txnRequest, error) {
-	text, err := readTxn(r, prompt)
+func parseTxn(r io.Reader, prompt func(block string), typed bool) (*txnRequest, error) {
+	text, err := readTxn(r, prompt, typed)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +199,7 @@ func (t *txnRequest) answer(res *client.TxnResult) answer {
 		object.Results = append(object.Results, one.json)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			if res.Succeeded {
 				w.WriteString("SUCCESS\n")
 			} else {

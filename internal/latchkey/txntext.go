@@ -1,13 +1,13 @@
 package latchkey
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // A transaction as text has three blocks, each ended by an empty line or by
@@ -61,73 +61,76 @@ var txnNames = map[string]string{"get": "get", "put": "put", "del": "del", "dele
 // txnLinesMax bounds one block, far above what any server takes.
 const txnLinesMax = 65536
 
-// readTxn reads a transaction. It calls prompt before each block, for somebody
-// who types it. An error names the line that it is about.
-func readTxn(r io.Reader, prompt func(block string)) (txnText, error) {
-	var (
-		t     txnText
-		lines = bufio.NewScanner(r)
-		count int
-	)
-	lines.Buffer(nil, 64<<20)
-	block := func(title string, parse func(line string) error) error {
-		prompt(title)
-		for read := 0; lines.Scan(); read++ {
-			count++
-			line := strings.TrimSpace(lines.Text())
-			if line == "" {
-				return nil
+// txnPrompts announce the blocks.
+var txnPrompts = [...]string{"compares:", "success requests (get, put, del):", "failure requests (get, put, del):"}
+
+// readTxn reads a transaction, and calls prompt before each block. Typed input ends with the third block; any other
+// is read to its end, so that no line is dropped. Errors name the line.
+func readTxn(r io.Reader, prompt func(block string), typed bool) (txnText, error) {
+	var t txnText
+	block, inBlock := 0, 0
+	prompt(txnPrompts[0])
+	for line, err := range readLines(r, valueBytesMax) {
+		switch {
+		case err != nil:
+		case line.blank():
+			if block, inBlock = block+1, 0; block < len(txnPrompts) {
+				prompt(txnPrompts[block])
+			} else if typed {
+				return t, nil
 			}
-			if read == txnLinesMax {
-				return fmt.Errorf("line %d: more than %d lines in one block", count, txnLinesMax)
-			}
-			if err := parse(line); err != nil {
-				return fmt.Errorf("line %d: %w", count, err)
-			}
+		case inBlock == txnLinesMax:
+			err = line.wrap(fmt.Errorf("more than %d lines in one block", txnLinesMax))
+		default:
+			inBlock++
+			err = line.wrap(t.add(block, strings.TrimSpace(string(line.text))))
 		}
-		return lines.Err()
+		if err != nil {
+			return txnText{}, err
+		}
 	}
-	err := block("compares:", func(line string) error {
+	return t, nil
+}
+
+// add parses a line of a block.
+func (t *txnText) add(block int, line string) error {
+	if block >= len(txnPrompts) {
+		return fmt.Errorf("%s follows the third block; each blank line ends a block", excerpt([]byte(line)))
+	}
+	if block == 0 {
 		c, err := parseCompare(line)
 		t.compares = append(t.compares, c)
 		return err
-	})
+	}
+	o, err := parseOperation(line)
 	if err != nil {
-		return txnText{}, err
+		return err
 	}
-	operations := func(list *[]txnOperation) func(string) error {
-		return func(line string) error {
-			o, err := parseOperation(line)
-			*list = append(*list, o)
-			return err
-		}
+	if block == 1 {
+		t.success = append(t.success, o)
+	} else {
+		t.failure = append(t.failure, o)
 	}
-	if err := block("success requests (get, put, del):", operations(&t.success)); err != nil {
-		return txnText{}, err
-	}
-	if err := block("failure requests (get, put, del):", operations(&t.failure)); err != nil {
-		return txnText{}, err
-	}
-	return t, nil
+	_, err = o.compile()
+	return err
 }
 
 const compareForm = `a compare looks like mod("key") > "0"`
 
 func parseCompare(line string) (txnCompare, error) {
 	word, rest, ok := strings.Cut(line, "(")
-	target, known := txnTargets[strings.TrimSpace(word)]
+	target, known := txnTargets[strings.ToLower(strings.TrimSpace(word))]
 	if !ok || !known {
 		return txnCompare{}, fmt.Errorf("%q: %s; value, version, create, mod and lease can be compared", line, compareForm)
 	}
-	quoted, err := strconv.QuotedPrefix(strings.TrimSpace(rest))
+	if rest = strings.TrimSpace(rest); rest == "" || !strings.Contains("\"'`", rest[:1]) {
+		return txnCompare{}, fmt.Errorf("%q: the key is not in quotes: %s", line, compareForm)
+	}
+	key, rest, err := cutQuoted(rest)
 	if err != nil {
-		return txnCompare{}, fmt.Errorf("%q: the key is not in quotes: %s", line, compareForm)
+		return txnCompare{}, fmt.Errorf("%q: %w", line, err)
 	}
-	c := txnCompare{target: target}
-	if c.key, err = strconv.Unquote(quoted); err != nil {
-		return txnCompare{}, fmt.Errorf("%q: the key is not in quotes: %s", line, compareForm)
-	}
-	rest = strings.TrimSpace(rest)[len(quoted):]
+	c := txnCompare{target: target, key: key}
 	rest, ok = strings.CutPrefix(strings.TrimSpace(rest), ")")
 	if !ok {
 		return txnCompare{}, fmt.Errorf("%q: no ) behind the key: %s", line, compareForm)
@@ -139,7 +142,10 @@ func parseCompare(line string) (txnCompare, error) {
 	}
 	c.relation = txnRelations[i]
 	words, err := splitWords(rest[len(c.relation):])
-	if err != nil || len(words) != 1 {
+	if err != nil {
+		return txnCompare{}, fmt.Errorf("%q: %w", line, err)
+	}
+	if len(words) != 1 {
 		return txnCompare{}, fmt.Errorf("%q: not one value behind %s: %s", line, c.relation, compareForm)
 	}
 	if target == "value" {
@@ -161,46 +167,49 @@ func parseOperation(line string) (txnOperation, error) {
 	if err != nil {
 		return txnOperation{}, fmt.Errorf("%q: %w", line, err)
 	}
-	name, ok := txnNames[words[0]]
+	name, ok := txnNames[strings.ToLower(words[0])]
 	if !ok {
 		return txnOperation{}, fmt.Errorf("%q: an operation begins with get, put or del", line)
 	}
 	return txnOperation{name: name, args: words[1:]}, nil
 }
 
-// splitWords splits a line at its spaces. A word, or a part of it, can stand
-// in double quotes, with Go's escapes, or in single quotes, as it is.
-func splitWords(line string) ([]string, error) {
-	var (
-		words  []string
-		word   strings.Builder
-		inWord bool
-	)
-	for line != "" {
-		switch c := line[0]; c {
-		case ' ', '\t':
-			if inWord {
-				words = append(words, word.String())
-				word.Reset()
-				inWord = false
-			}
-			line = line[1:]
-		case '"', '\'':
-			text, rest, err := cutQuoted(line)
-			if err != nil {
-				return nil, err
-			}
-			word.WriteString(text)
-			inWord, line = true, rest
-		default:
-			word.WriteByte(c)
-			inWord, line = true, line[1:]
+// splitWords splits a line at white space. As in etcdctl, a word may be in double quotes, with Go's escapes, or in single
+// quotes, and quotes inside a word that does not begin with one are data. The value of a flag may be quoted too.
+func splitWords(line string) (words []string, err error) {
+	for {
+		if line = strings.TrimLeft(line, " \t"); line == "" {
+			return words, nil
 		}
+		var word string
+		if word, line, err = cutWord(line); err != nil {
+			return nil, err
+		}
+		words = append(words, word)
 	}
-	if inWord {
-		words = append(words, word.String())
+}
+
+// cutWord reads the word that line begins with.
+func cutWord(line string) (word, rest string, err error) {
+	if name, value, ok := strings.Cut(line, "="); ok && strings.HasPrefix(name, "--") && !strings.ContainsAny(name, " \t") {
+		word, line = name+"=", value
 	}
-	return words, nil
+	quoted := false
+	for ; line != "" && (line[0] == '"' || line[0] == '\''); quoted = true {
+		var part string
+		if part, line, err = cutQuoted(line); err != nil {
+			return "", "", err
+		}
+		word += part
+	}
+	end := strings.IndexAny(line, " \t")
+	if end < 0 {
+		end = len(line)
+	}
+	if quoted && strings.ContainsAny(line[:end], `"'`) {
+		return "", "", errors.New(`a quote inside quotes must be escaped: write '{"a": "b"}' or "{\"a\": \"b\"}"`)
+	}
+	return word + line[:end], line[end:], nil
 }
 
 // cutQuoted reads the quoted text that line begins with.
@@ -215,6 +224,9 @@ func cutQuoted(line string) (text, rest string, err error) {
 	quoted, err := strconv.QuotedPrefix(line)
 	if err != nil {
 		return "", "", errors.New("a quote has no end, or a wrong escape")
+	}
+	if line[0] == '"' && !utf8.ValidString(quoted) { // Unquote would replace these bytes
+		return "", "", errors.New(`text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`)
 	}
 	if text, err = strconv.Unquote(quoted); err != nil {
 		return "", "", errors.New("a quote has a wrong escape")

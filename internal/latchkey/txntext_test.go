@@ -34,7 +34,10 @@ get stock/ --prefix
 			compares: []txnCompare{{target: "version", key: "a", relation: ">", number: 0}},
 			failure:  []txnOperation{{"get", []string{"a"}}},
 		}},
-		{"what follows the third block is left alone", "\n\n\nnot a transaction\n", txnText{}},
+		{"blank lines at the end", "\n\n\n\n\n", txnText{}},
+		{"quotes inside a word", "\ufeff\nPUT j {\"a\":\"it's\"} --lease=\"1\"", txnText{
+			success: []txnOperation{{"put", []string{"j", `{"a":"it's"}`, "--lease=1"}}},
+		}},
 		{"all targets and their short forms", `val("k") = "v"
 value("k") = v
 version("k") < 7
@@ -51,9 +54,9 @@ lease("k") != 694d77aa9e38260f
 			{target: "mod", key: "k", relation: "=", number: -1},
 			{target: "lease", key: "k", relation: "!=", number: 0x694d77aa9e38260f},
 		}}},
-		{"quotes", "value(`a\"b`) = \"x\\ty\"\n\nput 'a b' \"c\\\"d\"'e f'g \"\"\n", txnText{
+		{"quotes", "value(`a\"b`) = \"x\\ty\"\n\nput 'a b' \"c\\\"d\"'e f'g\ndel \"\"\n", txnText{
 			compares: []txnCompare{{target: "value", key: `a"b`, relation: "=", text: "x\ty"}},
-			success:  []txnOperation{{"put", []string{"a b", `c"de fg`, ""}}},
+			success:  []txnOperation{{"put", []string{"a b", `c"de fg`}}, {"del", []string{""}}},
 		}},
 		{"spaces everywhere", "  mod ( \"a\" )  =  \"1\"  \r\n \r\n\tdelete\ta \r\n", txnText{
 			compares: []txnCompare{{target: "mod", key: "a", relation: "=", number: 1}},
@@ -62,7 +65,7 @@ lease("k") != 694d77aa9e38260f
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := readTxn(strings.NewReader(tt.text), func(string) {})
+			got, err := readTxn(strings.NewReader(tt.text), func(string) {}, false)
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got)
 		})
@@ -81,11 +84,14 @@ func TestReadTxnErrors(t *testing.T) {
 		{"no number", "mod(\"a\") = x\n", `line 1: "mod(\"a\") = x": "x" is not a number`},
 		{"unknown operation", "\n\nmove a b\n", `line 3: "move a b": an operation begins with get, put or del`},
 		{"open quote", "\nput \"a b\n", `line 2: "put \"a b": a quote has no end, or a wrong escape`},
+		{"fourth block", "\n\n\nput y 1\n", `line 4: "put y 1" follows the third block; each blank line ends a block`},
+		{"nested quotes", "\nput j \"{\"a\":1}\"", `line 2: "put j \"{\"a\":1}\"": a quote inside quotes must be escaped: write '{"a": "b"}' or "{\"a\": \"b\"}"`},
+		{"Latin-1", "\nput j \"\xe9\"", `line 2: "put j \"\xe9\"": text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`},
 		{"open single quote", "\nput 'a\n", `line 2: "put 'a": a quote has no end`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := readTxn(strings.NewReader(tt.text), func(string) {})
+			_, err := readTxn(strings.NewReader(tt.text), func(string) {}, false)
 			require.EqualError(t, err, tt.want)
 		})
 	}
@@ -93,7 +99,7 @@ func TestReadTxnErrors(t *testing.T) {
 
 func TestReadTxnPromptsBeforeEachBlock(t *testing.T) {
 	var prompts []string
-	_, err := readTxn(strings.NewReader("mod(\"a\") = 1\n\n\n"), func(block string) { prompts = append(prompts, block) })
+	_, err := readTxn(strings.NewReader("mod(\"a\") = 1\n\n\n"), func(block string) { prompts = append(prompts, block) }, true)
 	require.NoError(t, err)
 	require.Equal(t, []string{
 		"compares:", "success requests (get, put, del):", "failure requests (get, put, del):",
@@ -115,9 +121,9 @@ func TestParseTxnOperations(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.text, func(t *testing.T) {
-			got, err := parseTxn(strings.NewReader("\n"+tt.text+"\n"), func(string) {})
+			got, err := parseTxn(strings.NewReader("\n"+tt.text+"\n"), func(string) {}, false)
 			if tt.want != "" {
-				require.EqualError(t, err, tt.want)
+				require.EqualError(t, err, "line 2: "+tt.want)
 				return
 			}
 			require.NoError(t, err)
@@ -133,8 +139,8 @@ func FuzzReadTxn(f *testing.F) {
 	f.Add("lease(`k`) != 694d77aa9e38260f\nval(\"\\x00\")<''")
 	f.Add("\n\n\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := readTxn(strings.NewReader(text), func(string) {})
-		again, errAgain := readTxn(&oneByte{text}, func(string) {})
+		got, err := readTxn(strings.NewReader(text), func(string) {}, false)
+		again, errAgain := readTxn(&oneByte{text}, func(string) {}, false)
 		require.Equal(t, got, again)
 		require.Equal(t, err, errAgain)
 		if err != nil {

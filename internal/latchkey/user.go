@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -171,7 +170,7 @@ func newUserRole(a *app, name, short, verb string, do func(*client.Client, conte
 					return err
 				}
 				return a.print(answer{
-					simple: func(w *bytes.Buffer) { fmt.Fprintf(w, "user %s %s role %s\n", args[0], verb, args[1]) },
+					simple: func(w *printer) { fmt.Fprintf(w, "user %s %s role %s\n", args[0], verb, args[1]) },
 					json:   map[string]string{"user": args[0], "role": args[1]},
 				})
 			})
@@ -191,7 +190,7 @@ func (a *app) change(name, kind, format string, do func(*client.Client) error) e
 
 func doneAnswer(kind, name, format string) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) { fmt.Fprintf(w, format, name) },
+		simple: func(w *printer) { fmt.Fprintf(w, format, name) },
 		json:   map[string]string{kind: name},
 	}
 }
@@ -203,9 +202,9 @@ func namesAnswer(kind string, names []string) answer {
 		t.add(name)
 	}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			for _, name := range names {
-				fmt.Fprintln(w, name)
+				fmt.Fprintln(w, printable(name))
 			}
 		},
 		table: t,
@@ -215,10 +214,10 @@ func namesAnswer(kind string, names []string) answer {
 
 func userAnswer(name string, roles []string) answer {
 	return answer{
-		simple: func(w *bytes.Buffer) {
-			fmt.Fprintf(w, "User: %s\nRoles:", name)
+		simple: func(w *printer) {
+			fmt.Fprintf(w, "User: %s\nRoles:", printable(name))
 			for _, role := range roles {
-				fmt.Fprintf(w, " %s", role)
+				fmt.Fprintf(w, " %s", printable(role))
 			}
 			fmt.Fprintln(w)
 		},

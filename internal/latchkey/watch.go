@@ -1,7 +1,6 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,7 +120,7 @@ func eventAnswer(e client.Event, output string, color bool) answer {
 		keyJSON
 	}{e.Type.String(), toJSON(e.KV, e.Type == client.EventDelete)}
 	return answer{
-		simple: func(w *bytes.Buffer) {
+		simple: func(w *printer) {
 			if output == "table" { // a stream has no widths to align to
 				line := fmt.Sprintf("  %8d  %-24s  %s", e.KV.ModRevision, printable(e.KV.Key), printable(string(e.KV.Value)))
 				fmt.Fprintln(w, paint(color, hue, fmt.Sprintf("%-6s", word))+strings.TrimRight(line, " "))

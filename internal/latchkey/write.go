@@ -1,10 +1,10 @@
 package latchkey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,7 +20,7 @@ type writeFlags struct {
 
 func (w *writeFlags) bind(f *pflag.FlagSet) {
 	w.putFlags.bind(f)
-	f.StringVar(&w.ttl, "ttl", "", "delete the key after this time, in seconds or as 2m: a lease of its own")
+	f.StringVar(&w.ttl, "ttl", "", "delete the key after this time, in seconds or as 2m; 0 for never")
 }
 
 // swapFlags make a change depend on what the key was.
@@ -173,10 +173,13 @@ func (a *app) write(c *cobra.Command, args []string, flags writeFlags, swap swap
 	if err != nil {
 		return err
 	}
+	if d, err := time.ParseDuration(flags.ttl); err == nil && d == 0 {
+		flags.ttl = ""
+	}
 	if flags.ttl != "" && flags.lease != "" {
 		return usageErrorf("--ttl makes a lease, and --lease names one: give one of them")
 	}
-	value, err := a.readValue(args[1])
+	value, err := a.readValue(c.Context(), args[1])
 	if err != nil {
 		return err
 	}
@@ -203,7 +206,7 @@ func (a *app) write(c *cobra.Command, args []string, flags writeFlags, swap swap
 		}
 		r := putAnswer(res)
 		if printValue {
-			r.simple = func(w *bytes.Buffer) { fmt.Fprintf(w, "%s\n", value) }
+			r.simple = func(w *printer) { fmt.Fprintln(w, w.data(string(value))) }
 		}
 		return a.print(r)
 	})

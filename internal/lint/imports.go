@@ -187,7 +187,7 @@ var Rules = map[string]Rule{
 	"cmd/latchkey": {Own: []string{"internal/latchkey"}},
 	"internal/latchkey": {
 		Own:      []string{"client", "console", "internal/demo", "internal/gateway", "recipes/...", "server"},
-		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys, otel, otelgrpc},
+		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys, otel, otelgrpc, "golang.org/x/term", "golang.org/x/text"},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
