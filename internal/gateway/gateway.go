@@ -135,7 +135,7 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, wg *sync.WaitGroup
 
 // forward connects a client to the first member that accepts, and closes the client if there is none.
 func (g *Gateway) forward(ctx context.Context, client net.Conn) {
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	dialer := net.Dialer{Timeout: g.cfg.DialTimeout}
 	for _, c := range g.members.candidates() {
 		if member, err := dialer.DialContext(ctx, c.network, c.address); err == nil {

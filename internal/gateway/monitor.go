@@ -118,7 +118,7 @@ func (m *monitor) get(ctx context.Context, e endpoint, useTLS bool) (r probeResu
 		return probeResult{err: err}
 	}
 	r.connected = true
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	target := &url.URL{Host: e.address, Path: "/readyz"}
 	if e.network != "tcp" {

@@ -61,7 +61,7 @@ const pollMillis = 50
 // serve answers notifications until gone is closed, and then closes fd.
 func (d *disk) serve(fd int, gone <-chan struct{}) {
 	var waiting sync.WaitGroup
-	defer unix.Close(fd)
+	defer func() { _ = unix.Close(fd) }()
 	defer waiting.Wait()
 	for {
 		select {

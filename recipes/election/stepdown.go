@@ -115,7 +115,10 @@ func (l *Leadership[T]) listen(line *line) {
 			return c.Get(ctx, from, to, client.Limit(besideMax))
 		},
 	}
-	for u := range follow.Held(l.ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.requests}) {
+	for u, err := range follow.Held(l.ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.requests}) {
+		if err != nil && l.ctx.Err() == nil {
+			c.Logger().Warn("the leader no longer receives requests to step down", "election", l.Name(), "error", err)
+		}
 		for kv := range u.Written() {
 			l.hear(line, kv)
 		}

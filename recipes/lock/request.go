@@ -61,7 +61,10 @@ func (h *hold) listen() { h.hearing.Do(func() { go h.hear() }) }
 func (h *hold) hear() {
 	conf := follow.Config{Key: requestKey(h.bid.title(), h.token()), Watch: []client.WatchOption{client.WithoutDeletes()}}
 	seen := client.Revision(0)
-	for u := range follow.Held(h.claim.Context(), h.bid.client, conf, nil) {
+	for u, err := range follow.Held(h.claim.Context(), h.bid.client, conf, nil) {
+		if err != nil && h.claim.Context().Err() == nil {
+			h.bid.client.Logger().Warn("the holder no longer receives requests to release", "lock", h.bid.title(), "error", err)
+		}
 		for kv := range u.Written() {
 			var r Request
 			if kv.ModRevision > seen && json.Unmarshal(kv.Value, &r) == nil {

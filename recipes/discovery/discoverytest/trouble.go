@@ -154,7 +154,7 @@ func testUpdateMisbehaves(t *testing.T, h *harness) {
 }
 
 // A check that ignores its context takes the instance out, and does not block Close.
-func testHealthHangs(t *testing.T, h *harness) {
+func testHealthHangs(_ *testing.T, h *harness) {
 	var hang atomic.Bool
 	stuck := make(chan struct{})
 	defer close(stuck)

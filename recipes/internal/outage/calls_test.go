@@ -217,7 +217,7 @@ func watchLock(ctx context.Context, c *client.Client, report func(string)) error
 	err := <-ended
 	cancel()
 	for range len(numbers) - 1 {
-		<-ended
+		err = errors.Join(err, <-ended)
 	}
 	return err
 }
@@ -335,7 +335,10 @@ func join(ctx context.Context, c *client.Client, _ func(string)) error {
 }
 
 func findMember(ctx context.Context, c *client.Client, token string, report func(string)) error {
-	for v := range membership.Members[string](ctx, c, name) {
+	for v, err := range membership.Members[string](ctx, c, name) {
+		if err != nil {
+			return err
+		}
 		for _, m := range v.Members {
 			report(m.Meta)
 		}
@@ -410,12 +413,11 @@ func awaitTick(ctx context.Context, c *client.Client, token string, report func(
 	start := time.Now()
 	return each(c.Watch(ctx, "", client.Prefix(), client.WithoutDeletes()), func(client.Event) {
 		_ = withQueue(ctx, c, func(q *queue.Queue[string]) error {
-			for info := range q.Items(ctx, queue.Filter{}) {
+			return each(q.Items(ctx, queue.Filter{}), func(info queue.Info) {
 				if info.Enqueued.After(start) {
 					report(token)
 				}
-			}
-			return nil
+			})
 		})
 	})
 }

@@ -129,7 +129,7 @@ func (g *Gate) begin(s *conn) *handshake {
 			}
 		}
 		delete(g.handshakes, oldest)
-		_ = oldest.conn.Conn.SetDeadline(time.Unix(1, 0)) // its goroutine does the rest
+		_ = oldest.conn.SetDeadline(time.Unix(1, 0)) // its goroutine does the rest
 		g.report("ended the oldest handshake of a client: too many are under way", hostOf(oldest.conn), handshakesMax)
 	}
 	h := &handshake{conn: s, order: g.order}

@@ -92,7 +92,7 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 	if c.Reserve {
 		out = append(out, byte(kindReserve))
 	}
-	out = c.Caller.appendTo(out)
+	out = c.Caller.appendTo(out) //nolint:staticcheck // the name says what is appended
 	if c.encoded != nil {
 		return append(out, c.encoded...), nil
 	}
