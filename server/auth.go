@@ -3,8 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"sync"
-	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
@@ -15,68 +13,30 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// authority is users and roles as they are applied here, for those who only
-// read them.
-type authority struct {
-	current atomic.Pointer[state.Auth]
-
-	mu      sync.Mutex // protects what follows
-	told    *state.Auth
-	changed chan struct{} // closed when current is not what told was
-}
-
-// set is called before anything is told of the batch that changed them.
-func (y *authority) set(a *state.Auth) { y.current.Store(a) }
-
-// tell wakes those who wait for a change.
-func (y *authority) tell() {
-	a := y.current.Load()
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	if a == y.told {
-		return
-	}
-	if y.told != nil && y.changed != nil {
-		close(y.changed)
-		y.changed = nil
-	}
-	y.told = a
-}
-
-// watch returns a channel that is closed at the next change.
-func (y *authority) watch() <-chan struct{} {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	if y.changed == nil {
-		y.changed = make(chan struct{})
-	}
-	return y.changed
-}
-
 var _ rpc.AuthBackend = backend{}
 
 // Auth implements rpc.AuthBackend.
-func (b backend) Auth() *state.Auth { return b.store.auth.current.Load() }
+func (b backend) Auth() *state.Auth { return b.store.Auth() }
 
 // AuthChanged implements rpc.AuthBackend.
-func (b backend) AuthChanged() <-chan struct{} { return b.store.auth.watch() }
+func (b backend) AuthChanged() <-chan struct{} { return b.store.AuthChanged() }
 
 // Confirm implements rpc.AuthBackend.
-func (b backend) Confirm(ctx context.Context) error { return b.confirm(ctx) }
+func (b backend) Confirm(ctx context.Context) error { return b.node.Confirm(ctx) }
 
 // ScanLease implements state.Leases.
 func (b backend) ScanLease(id int64, fn func(key string) bool) {
-	b.store.with(func(m *state.Machine) { m.ScanLease(id, fn) })
+	b.store.With(func(m *state.Machine) { m.ScanLease(id, fn) })
 }
 
 // TryScanLease implements rpc.Async.
 func (b backend) TryScanLease(id int64, fn func(key string) bool) bool {
-	return b.store.tryWith(func(m *state.Machine) { m.ScanLease(id, fn) })
+	return b.store.TryWith(func(m *state.Machine) { m.ScanLease(id, fn) })
 }
 
 // ScanLeases implements state.Leases.
 func (b backend) ScanLeases(fn func(key string) bool) {
-	b.store.with(func(m *state.Machine) { m.ScanLeases(fn) })
+	b.store.With(func(m *state.Machine) { m.ScanLeases(fn) })
 }
 
 // assembleAuth makes what tells users apart.

@@ -47,7 +47,7 @@ func TestResponseBudget(t *testing.T) {
 	t.Run("so is a write, before it is applied", func(t *testing.T) {
 		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, rangeOp(all), rangeOp(all)}})
 		requireRefused(t, err)
-		require.Nil(t, m.store.view().Get("written"))
+		require.Nil(t, m.store.View().Get("written"))
 	})
 	t.Run("JSON counts more", func(t *testing.T) {
 		for body, want := range map[string]int{`,"limit":10}`: http.StatusOK, `}`: http.StatusTooManyRequests} {
@@ -86,7 +86,7 @@ func TestResponseBudget(t *testing.T) {
 
 // readInTurns reads everything in each way that a response takes, all at once.
 func readInTurns(t *testing.T, ctx context.Context, m *Server, kv pb.KVClient, all *pb.RangeRequest, keys int) {
-	past := &pb.RangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, Revision: m.revision.Load()}
+	past := &pb.RangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, Revision: m.store.Revision()}
 	var wg sync.WaitGroup
 	for range 3 {
 		for _, r := range []*pb.RangeRequest{all, past} {

@@ -136,10 +136,10 @@ func (s *Server) registerServices(g *grpc.Server) {
 	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
 
 	kv := rpc.NewKV(b, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses).Guarded(f.guard)
-	f.lease = rpc.NewLease(b, b, b).Guarded(f.guard).Within(f.responses)
+	f.lease = rpc.NewLease(b, s.lessor, b).Guarded(f.guard).Within(f.responses)
 	watching := rpc.WatchConfig{
 		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
-		Guard: f.guard, FirstInLine: s.store.firstInLine,
+		Guard: f.guard, FirstInLine: s.store.FirstInLine,
 	}
 	if f.audit != nil {
 		watching.Decided = f.audit.Watch
@@ -149,7 +149,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 	pb.RegisterLeaseServer(r, f.lease)
 	pb.RegisterWatchServer(r, f.watches)
 	pb.RegisterClusterServer(r, rpc.NewCluster(b, b, b))
-	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(b, b, b, b))
+	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(b, b, s.checkpointer, b))
 	pb.RegisterAuthServer(r, rpc.NewAuth(b, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
 	registerContention(r, b, kv, f.lease, intercept)
 	healthpb.RegisterHealthServer(r, health.NewServer())

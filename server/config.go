@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
@@ -100,7 +101,8 @@ type Config struct {
 	// hand over sockets that are bound already.
 	Sockets Sockets
 
-	files disk.FS // of the log; the operating system's but in tests of failures
+	files disk.FS          // of the log; the operating system's but in tests of failures
+	now   func() time.Time // time.Now but in tests
 }
 
 // Sockets are listeners that are bound ahead of Start, which closes them.
@@ -168,8 +170,11 @@ func (c Config) withDefaults() Config {
 		c.Membership.MaxLearners = defaultMaxLearners
 	}
 	c.Auth = c.Auth.withDefaults()
-	c = c.withCareDefaults()
+	c = c.withCheckDefaults()
 	c.Limits = c.Limits.withDefaults()
+	if c.now == nil {
+		c.now = time.Now
+	}
 	if c.files == nil {
 		c.files = disk.OS()
 	}
@@ -236,13 +241,13 @@ func (c Config) Validate() error {
 	default:
 		return fmt.Errorf("initial-cluster-state %q is neither \"new\" nor \"existing\"", c.InitialClusterState)
 	}
-	if _, err := parseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err != nil {
+	if _, err := maintenance.ParseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err != nil {
 		return err
 	}
 	if err := c.checkSafety(); err != nil {
 		return err
 	}
-	return c.validateCare()
+	return c.validateChecks()
 }
 
 // listenersMax bounds the addresses of one kind.
@@ -288,3 +293,45 @@ func parseCluster(s string) (map[string][]string, error) {
 	}
 	return cluster, nil
 }
+
+// withCheckDefaults fills in what concerns checks.
+func (c Config) withCheckDefaults() Config {
+	if c.Checks.StallTimeout == 0 {
+		c.Checks.StallTimeout = max(defaultStallTimeout, 2*c.ElectionTimeout)
+	}
+	if c.Checks.every == 0 {
+		c.Checks.every = checkInterval
+	}
+	if c.Checks.hold == 0 {
+		c.Checks.hold = quotaHold
+	}
+	if c.Checks.slowDisk == 0 {
+		c.Checks.slowDisk = max(slowDiskMin, c.ElectionTimeout)
+	}
+	return c
+}
+
+// validateChecks reports what can not be used of the checks.
+func (c Config) validateChecks() error {
+	if c.Checks.StallTimeout < c.ElectionTimeout {
+		return fmt.Errorf("stall timeout %s must not be below election-timeout %s", c.Checks.StallTimeout, c.ElectionTimeout)
+	}
+	if c.Checks.CorruptInterval < 0 {
+		return fmt.Errorf("corrupt-check-time %s must not be negative", c.Checks.CorruptInterval)
+	}
+	return nil
+}
+
+// Defaults of Checks.
+const (
+	// defaultStallTimeout applies unless two election timeouts are more.
+	defaultStallTimeout = 30 * time.Second
+	// slowDiskMin is the least duration of a WAL write that makes a leader hand over; shorter waits are common on a shared disk.
+	slowDiskMin = time.Second
+	// checkInterval is the time between two comparisons of the members' states.
+	checkInterval = 10 * time.Second
+	// quotaHold is the least time that a raised NOSPACE alarm is on, so that clients and monitoring see it.
+	quotaHold = 5 * time.Second
+)
+
+func historyBound(c Config) int64 { return maintenance.HistoryLimit(c.HistoryBytes, c.QuotaBytes) }

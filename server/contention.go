@@ -17,7 +17,7 @@ import (
 // of the other services pass the interceptor that clients' own calls pass.
 func registerContention(r grpc.ServiceRegistrar, b backend, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
 	own := asCaller{intercept: intercept, kv: kv, lease: lease}
-	c := contention.Config{KV: own, Leases: own, Renewer: b, Member: b, Logger: b.log}
+	c := contention.Config{KV: own, Leases: own, Renewer: b.lessor, Member: b, Logger: b.log}
 	v3lockpb.RegisterLockServer(r, contention.NewLock(c))
 	v3electionpb.RegisterElectionServer(r, contention.NewElection(c))
 }

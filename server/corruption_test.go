@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -24,7 +25,7 @@ func putOn(ctx context.Context, m *Server, key, value string) error {
 // plant makes a member's state differ from the others': it has applied a write
 // that the log does not have.
 func plant(m *Server) {
-	m.store.with(func(machine *state.Machine) {
+	m.store.With(func(machine *state.Machine) {
 		index, term := machine.Applied()
 		clone := state.NewLoader(state.Config{})
 		d := machine.Dump()
@@ -69,9 +70,9 @@ func TestOneMemberDiffers(t *testing.T) {
 			good := members[(bad+1)%3]
 			require.NoError(t, putOn(ctx, good, "rotten", "v"))
 			awaitChecks(t, ctx, members, 2)
-			require.Empty(t, good.alarms())
+			require.Empty(t, good.alarms.List())
 			for _, m := range members {
-				require.NoError(t, m.confirm(ctx)) // so that what is planted is planted everywhere at one revision
+				require.NoError(t, m.node.Confirm(ctx)) // so that what is planted is planted everywhere at one revision
 			}
 
 			plant(members[bad])
@@ -83,8 +84,8 @@ func TestOneMemberDiffers(t *testing.T) {
 				t.Fatal("nobody noticed")
 			}
 			require.NoError(t, putOn(ctx, good, "later", "v"))
-			require.NoError(t, good.confirm(ctx))
-			require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Member: members[bad].ID(), Raised: true}}, good.alarms())
+			require.NoError(t, good.node.Confirm(ctx))
+			require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Member: members[bad].ID(), Raised: true}}, good.alarms.List())
 		})
 	}
 }
@@ -96,12 +97,13 @@ func awaitChecks(t *testing.T, ctx context.Context, members []*Server, n int64) 
 		require.NoError(t, putOn(ctx, members[0], "beat", fmt.Sprint(i))) // an idle cluster is not compared
 		done := int64(0)
 		for _, m := range members {
-			done += m.meters.care.checks.Load()
+			checks, _ := m.checker.Stats()
+			done += checks
 		}
 		if done >= n {
 			return
 		}
-		require.True(t, members[0].pauseUntil(ctx, 10*time.Millisecond), "no comparison was completed")
+		require.True(t, backoff.Sleep(ctx, 10*time.Millisecond), "no comparison was completed")
 	}
 }
 
@@ -115,8 +117,8 @@ func TestMemberIsRightAfterARestart(t *testing.T) {
 	bad := (leaderOf(t, members) + 1) % 3
 	good := members[(bad+1)%3]
 	require.NoError(t, putOn(ctx, good, "rotten", "v"))
-	require.NoError(t, members[bad].confirm(ctx))
-	require.NoError(t, members[bad].keeper.saveNow(ctx)) // the checkpoint is right
+	require.NoError(t, members[bad].node.Confirm(ctx))
+	require.NoError(t, members[bad].checkpointer.Save(ctx)) // the checkpoint is right
 	plant(members[bad])
 	require.NoError(t, putOn(ctx, good, "another", "v"))
 	<-members[bad].Done()
@@ -128,12 +130,12 @@ func TestMemberIsRightAfterARestart(t *testing.T) {
 	case <-m.Done():
 		t.Fatal(m.Err())
 	}
-	for i := 0; len(good.alarms()) > 0; i++ {
+	for i := 0; len(good.alarms.List()) > 0; i++ {
 		require.NoError(t, putOn(ctx, good, "beat", fmt.Sprint(i)))
-		require.True(t, good.pauseUntil(ctx, 10*time.Millisecond), "the alarm stays")
+		require.True(t, backoff.Sleep(ctx, 10*time.Millisecond), "the alarm stays")
 	}
-	require.NoError(t, m.confirm(ctx))
-	require.Equal(t, "v", string(m.store.view().Get("rotten").Value))
+	require.NoError(t, m.node.Confirm(ctx))
+	require.Equal(t, "v", string(m.store.View().Get("rotten").Value))
 }
 
 // Nobody can tell who of two is right: the alarm stops the cluster.
@@ -144,16 +146,16 @@ func TestNobodyKnowsWhoDiffers(t *testing.T) {
 	leader := leaderOf(t, members)
 	require.NoError(t, putOn(ctx, members[leader], "rotten", "v"))
 	bad, gone := members[(leader+1)%3], members[(leader+2)%3]
-	require.NoError(t, bad.confirm(ctx))
+	require.NoError(t, bad.node.Confirm(ctx))
 	gone.Kill()
 	plant(bad)
 	var err error
 	for i := 0; err == nil; i++ {
 		err = putOn(ctx, members[leader], "beat", fmt.Sprint(i))
-		members[leader].pauseUntil(ctx, 10*time.Millisecond)
+		backoff.Sleep(ctx, 10*time.Millisecond)
 	}
 	require.ErrorIs(t, err, state.ErrCorrupt)
-	require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Raised: true}}, members[leader].alarms())
+	require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Raised: true}}, members[leader].alarms.List())
 }
 
 // Memory that changes by itself is noticed.
@@ -171,7 +173,7 @@ func TestMemoryChanges(t *testing.T) {
 	for i := range 3 {
 		require.NoError(t, putOn(ctx, m, fmt.Sprint("key", i), "value"))
 	}
-	m.store.with(func(machine *state.Machine) {
+	m.store.With(func(machine *state.Machine) {
 		v := machine.View()
 		wrong := *v.Get("key1")
 		wrong.Value = []byte("valve") // a bit; the machine's own copy is not written to, as readers may have it
@@ -182,28 +184,6 @@ func TestMemoryChanges(t *testing.T) {
 		require.ErrorIs(t, m.Err(), state.ErrMemory)
 	case <-ctx.Done():
 		t.Fatal("nobody noticed")
-	}
-}
-
-func TestVerdict(t *testing.T) {
-	for name, c := range map[string]struct {
-		votes   map[uint64]string
-		members int
-		right   string
-		wrong   []uint64
-	}{
-		"all agree":             {map[uint64]string{1: "a", 2: "a", 3: "a"}, 3, "", nil},
-		"one is alone":          {map[uint64]string{1: "a"}, 3, "", nil},
-		"one of three":          {map[uint64]string{1: "a", 2: "b", 3: "a"}, 3, "a", []uint64{2}},
-		"all differ":            {map[uint64]string{1: "a", 2: "b", 3: "c"}, 3, "", []uint64{0}},
-		"one does not answer":   {map[uint64]string{1: "a", 2: "b"}, 3, "", []uint64{0}},
-		"one of two":            {map[uint64]string{1: "a", 2: "b"}, 2, "", []uint64{0}},
-		"three of five say so":  {map[uint64]string{1: "a", 2: "a", 3: "a", 4: "b"}, 5, "a", []uint64{4}},
-		"two of five are fewer": {map[uint64]string{1: "a", 2: "a", 4: "b"}, 5, "", []uint64{0}},
-	} {
-		right, wrong := verdictOf(c.votes, c.members)
-		require.Equal(t, c.right, right, name)
-		require.Equal(t, c.wrong, wrong, name)
 	}
 }
 
@@ -221,14 +201,14 @@ func TestCheckpointDiffers(t *testing.T) {
 	bad := (leaderOf(t, members) + 1) % 3
 	good := members[(bad+1)%3]
 	require.NoError(t, putOn(ctx, good, "rotten", "v"))
-	require.NoError(t, members[bad].confirm(ctx))
-	members[bad].store.with(func(machine *state.Machine) { // before the checkpoint has it
+	require.NoError(t, members[bad].node.Confirm(ctx))
+	members[bad].store.With(func(machine *state.Machine) { // before the checkpoint has it
 		for _, v := range []*state.Version{machine.View().Get("rotten")} {
 			v.Value[0] = 'w'
 		}
 	})
-	require.NoError(t, members[bad].keeper.saveNow(ctx))
-	members[leaderOf(t, members)].compareHashes(ctx)
+	require.NoError(t, members[bad].checkpointer.Save(ctx))
+	members[leaderOf(t, members)].checker.CompareHashes(ctx)
 	<-members[bad].Done()
 	require.ErrorIs(t, members[bad].Err(), ErrDiverged)
 
@@ -269,23 +249,21 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	require.NoError(t, err)
 	defer m.Kill()
 	<-m.Ready()
-	m.pardoned.Store(1)
+	m.checker.Dismiss(1)
 	accusation := state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: m.ID()}}
 	_, err = backend{m}.Propose(ctx, accusation)
 	require.NoError(t, err)
-	require.True(t, m.accused())
-	require.NoError(t, m.keeper.saveNow(ctx))
-	machine, err := m.keeper.store.Load(datadir.StateConfig())
+	require.Len(t, m.alarms.List(), 1)
+	require.NoError(t, m.checkpointer.Save(ctx))
+	machine, err := m.dir.Checkpoint.Load(datadir.StateConfig())
 	require.NoError(t, err)
 
-	adopted := make(chan struct{})
-	m.applier.inbox.put(applyWork{do: func() {
+	require.NoError(t, m.node.Replace(func() error {
 		m.adopt(machine)
-		close(adopted)
-	}})
-	<-adopted
+		return nil
+	}))
 	require.NoError(t, m.stopped.Err())
-	require.True(t, m.accused())
+	require.Len(t, m.alarms.List(), 1)
 
 	_, _ = backend{m}.Propose(ctx, accusation) // the next one counts
 	<-m.Done()

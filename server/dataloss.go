@@ -108,7 +108,7 @@ func (s *Server) checkFirstStart() {
 		return
 	}
 	check := firstStartCheck{
-		self:     newcomer{Identity: s.identity, peerURLs: s.self().PeerURLs, restored: s.revision.Load() > 1},
+		self:     newcomer{Identity: s.identity, peerURLs: s.self().PeerURLs, restored: s.store.Revision() > 1},
 		needed:   quorum(len(backend{s}.Members())) - 1,
 		peerURLs: s.otherPeerURLs,
 		secure:   s.peerSecure(),

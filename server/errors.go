@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 )
 
 // Reasons for which a member has ended.
@@ -13,10 +14,9 @@ var (
 	// ErrKilled: Kill was called.
 	ErrKilled = errors.New("member killed")
 	// ErrStalled: a sync of the log took longer than Config.Checks.StallTimeout.
-	ErrStalled = errors.New("the disk does not answer")
+	ErrStalled = maintenance.ErrStalled
 	// ErrDiverged: the member's data is not that of the others.
-	ErrDiverged = errors.New("this member's data differs from that of the other members: " +
-		"remove the member, delete its data-dir, and add it anew")
+	ErrDiverged = maintenance.ErrDiverged
 )
 
 // Errors of a data directory, each wrapped with what to do about it.

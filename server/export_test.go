@@ -27,8 +27,8 @@ func SetResolver(c *Config, r Resolver) { c.Membership.resolver = r }
 
 // AwaitClusterVersion returns once the member has applied the cluster version.
 func AwaitClusterVersion(ctx context.Context, s *Server, version int) error {
-	for applied := s.store.applied.Load(); int(s.clusterVersion()) < version; applied = s.store.applied.Load() {
-		if !s.store.awaitApplied(ctx, applied+1, time.Minute) {
+	for applied := s.store.Applied(); int(s.clusterVersion()) < version; applied = s.store.Applied() {
+		if !s.store.AwaitApplied(ctx, applied+1, time.Minute) {
 			return context.DeadlineExceeded
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -74,7 +75,7 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("the live data takes %d bytes of quota-backend-bytes %d; writes are refused beyond it",
 			size.Live, c.QuotaBytes))
 	}
-	if keep, err := parseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err == nil && keep == (retention{}) {
+	if keep, err := maintenance.ParseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err == nil && keep == (maintenance.Retention{}) {
 		warnings = append(warnings, fmt.Sprintf("auto-compaction-retention is 0, but history is compacted beyond %d bytes (%d now); "+
 			"raise history-bytes, and quota-backend-bytes to four times that, to keep more", historyBound(c), size.History))
 	}

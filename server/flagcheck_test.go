@@ -1,12 +1,8 @@
 package server
 
 import (
-	"bytes"
-	"log/slog"
 	"net"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -45,21 +41,6 @@ func TestSpaceWarnings(t *testing.T) {
 	require.Len(t, got, 2)
 	require.Contains(t, got[0], "801 bytes of quota-backend-bytes 1000")
 	require.Contains(t, got[1], "history is compacted beyond 1048576 bytes")
-}
-
-func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
-	var out bytes.Buffer
-	log, start := slog.New(slog.NewTextHandler(&out, nil)), time.Now()
-	c := compactor{keep: retention{revisions: 900}, historyBytes: 100}
-	compact := func(after time.Duration, history int64) (warnings int) {
-		now := start.Add(after)
-		c.warnIfEarly(log, now, c.target(now, 1000, 0, history))
-		return strings.Count(out.String(), "WARN")
-	}
-	require.Equal(t, 0, compact(0, 100))
-	require.Equal(t, 1, compact(0, 101))
-	require.Equal(t, 1, compact(time.Minute, 101))
-	require.Equal(t, 2, compact(time.Hour, 101))
 }
 
 // wildcardListener claims to listen on all addresses.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +16,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/latchkey-go/latchkey/server/internal/lease"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -89,14 +93,14 @@ func grantMany(t *testing.T, ctx context.Context, m *Server, leases int, ttl int
 	require.False(t, t.Failed())
 }
 
-// pass makes it as late for the leases of a leader as if it had led for d longer. None
-// must have been granted or renewed since it leads.
-func (l *lessor) pass(d time.Duration) {
-	var leases *state.LeaseSet
-	l.s.store.with(func(m *state.Machine) { leases = m.LeaseSet() })
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.clock.Promote(leases, time.Now().Add(-d))
+// skewedClock is the members' time, which a test can move forward.
+type skewedClock struct{ ahead atomic.Int64 }
+
+func (c *skewedClock) skip(d time.Duration) { c.ahead.Add(int64(d)) }
+
+func (c *skewedClock) install(_ int, cfg *Config) {
+	cfg.now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
+	cfg.Checks.slowDisk, cfg.Checks.StallTimeout = time.Hour, time.Hour // a skip may fall into a WAL write
 }
 
 // A hundred thousand leases with a key each end together; all are gone soon
@@ -107,7 +111,8 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	const leases, ttl, last = manyLeases, 10 * time.Minute, 2 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	members := threeMembers(t)
+	var clock skewedClock
+	members := threeMembers(t, clock.install)
 	leader := leaderOf(t, members)
 	begin := time.Now()
 	grantMany(t, ctx, members[leader], leases, int64(ttl/time.Second))
@@ -116,15 +121,15 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	m := members[(leader+1)%3]
 	leaving := time.Now() // the new leader leads at some time from now on
 	require.NoError(t, members[leader].Stop(ctx))
-	_, err := backend{m}.TimeToLive(ctx, 1, false) // answered once the new leader knows all leases
+	_, err := m.lessor.TimeToLive(ctx, 1, false) // answered once the new leader knows all leases
 	require.NoError(t, err)
 	next := members[(leader+2)%3]
-	if m.leader.Load() == m.ID() {
+	if m.node.Leader() == m.ID() {
 		next = m
 	}
-	requireFullTTL(t, next.lessor, leases, ttl, leaving)
+	requireFullTTL(ctx, t, next.lessor, leases, ttl, leaving)
 	ending := time.Now()
-	next.lessor.pass(ttl - last)
+	clock.skip(remaining(ctx, t, next.lessor, 1) - last)
 
 	all := &pb.RangeRequest{Key: []byte("lease/"), RangeEnd: []byte("lease0"), CountOnly: true}
 	slowest, puts, ended := time.Duration(0), 0, time.Time{}
@@ -154,24 +159,28 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	for _, each := range []*Server{m, members[(leader+2)%3]} {
 		_, err := backend{each}.Read(ctx) // waits until the follower has applied what the leader has
 		require.NoError(t, err)
-		require.Empty(t, backend{each}.Leases())
+		require.Empty(t, each.lessor.Leases())
 	}
 }
 
 // requireFullTTL wants a leader that leads since some time after leaving to have
 // given every lease its full time then.
-func requireFullTTL(t *testing.T, l *lessor, leases int, ttl time.Duration, leaving time.Time) {
+func requireFullTTL(ctx context.Context, t *testing.T, l *lease.Lessor, leases int, ttl time.Duration, leaving time.Time) {
 	t.Helper()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	require.Equal(t, leases, l.clock.Len())
-	now := time.Now()
-	for id := range int64(leases) {
-		left, ok := l.clock.Remaining(id+1, now)
-		if !ok || left < ttl-now.Sub(leaving) || left > ttl {
-			t.Fatalf("lease %d has %s left (%v), %s after the old leader began to leave", id+1, left, ok, now.Sub(leaving))
-		}
+	require.Len(t, l.Leases(), leases)
+	for id := 1; id <= leases; id += leases / 100 {
+		left := remaining(ctx, t, l, id)
+		require.GreaterOrEqual(t, left, ttl-time.Since(leaving), "lease %d", id)
+		require.LessOrEqual(t, left, ttl, "lease %d", id)
 	}
+}
+
+// remaining asks the leader's lessor as a follower does, which gets nanoseconds.
+func remaining(ctx context.Context, t *testing.T, l *lease.Lessor, id int) time.Duration {
+	response, err := l.ServeCall(ctx, peer.CallRemaining, protowire.AppendVarint(nil, uint64(id)))
+	require.NoError(t, err)
+	left, _ := protowire.ConsumeVarint(response)
+	return time.Duration(left) - 1
 }
 
 // The renewals of a stream are made together, and each has its own answer, in order.

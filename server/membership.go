@@ -14,9 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -60,10 +58,6 @@ func (r *roster) knows(id uint64) bool {
 	return slices.ContainsFunc(r.all(), func(m state.Member) bool { return m.ID == id }) || slices.Contains(r.removed, id)
 }
 
-func rosterOf(m *state.Machine) *roster {
-	return &roster{members: m.Members(), removed: m.RemovedMembers(), version: m.ClusterVersion()}
-}
-
 // self returns this member as the cluster knows it.
 func (s *Server) self() state.Member {
 	s.rosterMu.Lock()
@@ -88,15 +82,6 @@ func (s *Server) otherPeerURLs() (urls []string) {
 	return urls
 }
 
-// changesRoster tells whether applying the commands may have changed the roster.
-func changesRoster(entries [][]state.Command) bool {
-	return slices.ContainsFunc(entries, func(commands []state.Command) bool {
-		return slices.ContainsFunc(commands, func(c state.Command) bool {
-			return c.Kind == state.KindMember || c.Kind == state.KindClusterVersion || c.Kind.ChangesMembers()
-		})
-	})
-}
-
 // followMembers brings everything that depends on the members in step with what
 // was applied; it is called for one roster after the other.
 func (s *Server) followMembers(r *roster) {
@@ -104,20 +89,11 @@ func (s *Server) followMembers(r *roster) {
 		s.log.Info("cluster version raised", "from", before, "to", r.version)
 	}
 	id := s.identity.MemberID
-	var elder []uint64
-	voters := 0
 	for _, m := range r.members {
-		if !m.Learner {
-			voters++
-		}
-		if !m.Learner && m.ID < id {
-			elder = append(elder, m.ID)
-		}
 		if m.ID == id {
 			s.learner.Store(m.Learner)
 		}
 	}
-	s.loop.do(func(*replica.Replica) { s.loop.suspect.elder, s.loop.suspect.voters = elder, voters })
 	s.rosterMu.Lock()
 	defer s.rosterMu.Unlock()
 	before := s.roster
@@ -191,25 +167,6 @@ func (s *Server) expelled(by uint64) {
 	}
 }
 
-// confChange returns the step of raft's configuration that goes with a command,
-// nil for none.
-func confChange(c state.Command) *raftpb.ConfChange {
-	change, ok := c.Request.(*state.MemberChange)
-	if !ok {
-		return nil
-	}
-	typ := raftpb.ConfChangeAddNode
-	switch {
-	case c.Kind == state.KindMemberUpdate:
-		return nil
-	case c.Kind == state.KindMemberRemove:
-		typ = raftpb.ConfChangeRemoveNode
-	case c.Kind == state.KindMemberAdd && change.Learner:
-		typ = raftpb.ConfChangeAddLearnerNode
-	}
-	return &raftpb.ConfChange{Type: typ.Enum(), NodeId: &change.ID}
-}
-
 // AddMember implements rpc.Membership.
 func (b backend) AddMember(ctx context.Context, urls []string, learner bool) (*pb.Member, []*pb.Member, error) {
 	urls, err := peerURLs(urls)
@@ -231,7 +188,7 @@ func (b backend) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, err
 	if err := b.mayRemove(id); err != nil {
 		return nil, err
 	}
-	if id == b.leader.Load() {
+	if id == b.node.Leader() {
 		b.deposeLeader(ctx, id)
 	}
 	if id == b.identity.MemberID {
@@ -285,33 +242,6 @@ func membersOf(r any, err error) ([]*pb.Member, error) {
 	return list.Members, nil
 }
 
-// deposeLeader has another member lead before the leader is removed, so that
-// nobody waits for an election. If it does not come to that, the removal goes on
-// all the same.
-func (s *Server) deposeLeader(ctx context.Context, leader uint64) {
-	if s.leading() {
-		s.handOver(ctx, "the member is being removed")
-		return
-	}
-	if s.learner.Load() {
-		return
-	}
-	changed := s.leadership.watch()
-	s.loop.do(func(r *replica.Replica) { r.TransferLeader(s.identity.MemberID) })
-	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
-	defer cancel()
-	for id := s.leader.Load(); id == leader || id == 0; id = s.leader.Load() {
-		select {
-		case <-changed:
-			changed = s.leadership.watch()
-		case <-ctx.Done():
-			return
-		case <-s.stopped.Done():
-			return
-		}
-	}
-}
-
 // newMemberID is different for every call: ids are never reused.
 func newMemberID(urls []string, now time.Time) uint64 {
 	sum := sha1.Sum(fmt.Appendf(nil, "%s %d", strings.Join(urls, ""), now.UnixNano()))
@@ -347,9 +277,23 @@ func isPeerURL(u *url.URL) bool {
 // tells of every change that is complete, if a quorum can be reached.
 func (s *Server) describeMembers(ctx context.Context) ([]byte, error) {
 	if s.HasLeader() {
-		if err := s.confirm(ctx); err != nil && ctx.Err() == nil {
+		if err := s.node.Confirm(ctx); err != nil && ctx.Err() == nil {
 			return nil, err
 		}
 	}
 	return encodeMembers(backend{s}.Members())
+}
+
+// deposeLeader has another member lead before the leader is removed, so that
+// nobody waits for an election. If it does not come to that, the removal goes on
+// all the same.
+func (s *Server) deposeLeader(ctx context.Context, leader uint64) {
+	if s.node.Leading() {
+		s.node.HandOver(ctx, "the member is being removed")
+		return
+	}
+	if s.learner.Load() {
+		return
+	}
+	s.node.TakeOver(ctx, leader)
 }

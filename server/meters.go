@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -17,21 +16,12 @@ import (
 // meters are what the member counts for its metrics. Whatever it knows anyway is
 // read when somebody asks.
 type meters struct {
-	web                     *web.Metrics
-	walSync, commit, apply  web.Histogram
-	roundTrip               func(member string) web.Histogram
-	calls                   func(kind, service, method string, took time.Duration) // nil unless metrics are extensive
-	leaderChanges, slow     atomic.Int64
-	granted, revoked        atomic.Int64 // leases
-	renewed, expired, reads atomic.Int64
-	care                    care
-}
-
-// care counts what the member's watching over itself and the others came to.
-type care struct {
-	slowSyncs, handovers atomic.Int64 // of the log's disk; of leadership, because of it
-	checks, divergences  atomic.Int64 // comparisons that all members answered; members found to differ
-	refusals             atomic.Int64 // requests refused by the quota or an alarm
+	web                    *web.Metrics
+	walSync, commit, apply web.Histogram
+	roundTrip              func(member string) web.Histogram
+	calls                  func(kind, service, method string, took time.Duration) // nil unless metrics are extensive
+	slow, reads            atomic.Int64
+	granted, revoked       atomic.Int64 // leases
 }
 
 // slowApply is how long a batch may take to be applied before it counts as slow,
@@ -83,19 +73,20 @@ func (s *Server) collect(e web.Emitter) {
 	s.collectPeers(e)
 	s.collectClients(e)
 	s.collectSafety(e)
-	s.collectCare(e)
+	s.collectMaintenance(e)
 }
 
-func (s *Server) collectCare(e web.Emitter) {
-	c := &s.meters.care
-	e.Counter("latchkey_slow_syncs_total", "Writes to the log that took longer than an election timeout.", float64(c.slowSyncs.Load()))
-	e.Counter("latchkey_slow_disk_handovers_total", "Leaderships handed over because of a slow disk.", float64(c.handovers.Load()))
-	e.Counter("latchkey_comparisons_total", "Comparisons of the members' states that all of them answered.", float64(c.checks.Load()))
-	e.Counter("latchkey_divergences_total", "Members that a comparison found to differ.", float64(c.divergences.Load()))
+func (s *Server) collectMaintenance(e web.Emitter) {
+	slowSyncs, handovers := s.watchdog.Stats()
+	checks, divergences := s.checker.Stats()
+	e.Counter("latchkey_slow_syncs_total", "Writes to the log that took longer than an election timeout.", float64(slowSyncs))
+	e.Counter("latchkey_slow_disk_handovers_total", "Leaderships handed over because of a slow disk.", float64(handovers))
+	e.Counter("latchkey_comparisons_total", "Comparisons of the members' states that all of them answered.", float64(checks))
+	e.Counter("latchkey_divergences_total", "Members that a comparison found to differ.", float64(divergences))
 	if a := s.front.audit; a != nil {
 		e.Counter("latchkey_audit_failures_total", "Lines that the audit log has not taken.", float64(a.Failed()))
 	}
-	e.Counter("latchkey_refusals_total", "Requests refused by the quota or an alarm.", float64(c.refusals.Load()))
+	e.Counter("latchkey_refusals_total", "Requests refused by the quota or an alarm.", float64(s.quota.Refusals()))
 }
 
 func flag(b bool) float64 {
@@ -106,42 +97,34 @@ func flag(b bool) float64 {
 }
 
 func (s *Server) collectRaft(e web.Emitter) {
-	var commit uint64
-	var waiting int
-	asked := make(chan struct{})
-	s.loop.do(func(r *replica.Replica) {
-		commit = r.Status().Commit
-		waiting = s.loop.waits.len()
-		close(asked)
-	})
-	select {
-	case <-asked:
-	case <-s.stopped.Done():
+	raft, ok := s.node.Stats()
+	if !ok {
 		return
 	}
 	learner := s.learner.Load()
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.HasLeader()))
-	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.leading()))
+	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.node.Leading()))
 	e.Gauge("etcd_server_is_learner", "Whether the member has no vote.", flag(learner))
-	e.Counter("etcd_server_leader_changes_seen_total", "Leaders that the member has seen come.", float64(s.meters.leaderChanges.Load()))
-	e.Gauge("etcd_server_proposals_committed_total", "Index up to which the log is committed.", float64(commit))
-	e.Gauge("etcd_server_proposals_applied_total", "Index up to which the log is applied.", float64(s.store.applied.Load()))
-	e.Gauge("etcd_server_proposals_pending", "Requests that wait for the log or for the leader.", float64(waiting))
-	e.Counter("etcd_server_proposals_failed_total", "Requests that were given up, with their outcome unknown.", float64(s.loop.failed.Load()))
+	e.Counter("etcd_server_leader_changes_seen_total", "Leaders that the member has seen come.", float64(raft.LeaderChanges))
+	e.Gauge("etcd_server_proposals_committed_total", "Index up to which the log is committed.", float64(raft.Commit))
+	e.Gauge("etcd_server_proposals_applied_total", "Index up to which the log is applied.", float64(s.store.Applied()))
+	e.Gauge("etcd_server_proposals_pending", "Requests that wait for the log or for the leader.", float64(raft.Pending))
+	e.Counter("etcd_server_proposals_failed_total", "Requests that were given up, with their outcome unknown.", float64(raft.Failed))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.meters.slow.Load()))
 	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
 	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(s.identity.MemberID))
 	e.Gauge("etcd_cluster_version", "The cluster's version.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
-	e.Gauge("latchkey_raft_term", "The term.", float64(s.term.Load()))
+	e.Gauge("latchkey_raft_term", "The term.", float64(s.node.Term()))
 	e.Counter("latchkey_checkpoints_installed_total", "Checkpoints of other members that replaced this one's data.", float64(s.installed.Load()))
 }
 
 func (s *Server) collectStore(e web.Emitter) {
-	totals := s.store.totals()
-	size, counts := totals.size, totals.counts
-	leases, auth := s.leaseCount.Load(), backend{s}.Auth().Revision()
-	total, used := s.keeper.size()
+	totals := s.store.Totals()
+	size, counts := totals.Size, totals.Counts
+	renewed, expired := s.lessor.Stats()
+	leases, auth := s.store.LeaseCount(), backend{s}.Auth().Revision()
+	total, used := s.dir.Checkpoint.Size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
 	e.Gauge("etcd_server_quota_backend_bytes", "Quota of live keys and values.", float64(max(0, s.cfg.QuotaBytes)))
@@ -151,13 +134,13 @@ func (s *Server) collectStore(e web.Emitter) {
 	e.Counter("etcd_mvcc_range_total", "Reads that were served.", float64(s.meters.reads.Load()))
 	e.Counter("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values that were put.", float64(counts.PutBytes))
 	e.Gauge("etcd_debugging_mvcc_keys_total", "Keys.", float64(size.Keys))
-	e.Gauge("etcd_debugging_mvcc_current_revision", "The revision.", float64(s.revision.Load()))
-	e.Gauge("etcd_debugging_mvcc_compact_revision", "The revision up to which history is compacted.", float64(s.compacted.Load()))
+	e.Gauge("etcd_debugging_mvcc_current_revision", "The revision.", float64(s.store.Revision()))
+	e.Gauge("etcd_debugging_mvcc_compact_revision", "The revision up to which history is compacted.", float64(s.store.CompactRevision()))
 	e.Gauge("etcd_debugging_auth_revision", "The revision of users and roles.", float64(auth))
 	e.Counter("etcd_debugging_lease_granted_total", "Leases that were granted.", float64(s.meters.granted.Load()))
 	e.Counter("etcd_debugging_lease_revoked_total", "Leases that have ended.", float64(s.meters.revoked.Load()))
-	e.Counter("etcd_debugging_lease_renewed_total", "Renewals, on the leader.", float64(s.meters.renewed.Load()))
-	e.Counter("etcd_debugging_server_lease_expired_total", "Leases whose end this member proposed as the leader.", float64(s.meters.expired.Load()))
+	e.Counter("etcd_debugging_lease_renewed_total", "Renewals, on the leader.", float64(renewed))
+	e.Counter("etcd_debugging_server_lease_expired_total", "Leases whose end this member proposed as the leader.", float64(expired))
 	e.Gauge("latchkey_live_bytes", "What counts against the quota.", float64(size.Live))
 	e.Gauge("latchkey_history_bytes", "Versions that are not current.", float64(size.History))
 	e.Gauge("latchkey_leases", "Leases.", float64(leases))
@@ -168,7 +151,7 @@ func (s *Server) collectStore(e web.Emitter) {
 		}
 		e.Gauge("latchkey_alarms", "Alarms that are raised.", float64(raised), "alarm", kind)
 	}
-	w := s.appender.log.Stats()
+	w := s.dir.WAL.Stats()
 	e.Counter("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", float64(w.Bytes))
 	e.Counter("latchkey_wal_batches_total", "Batches written to the log.", float64(w.Appends))
 	e.Counter("latchkey_wal_syncs_total", "Syncs of the log.", float64(w.Syncs))

@@ -20,8 +20,8 @@ func TestCheckpointThatNobodyWantsGoes(t *testing.T) {
 	<-m.Ready()
 	const other, index = 99, 1_000_000
 	err = peerHandler{m}.Snapshot(other, &raftpb.Message{
-		Type: raftpb.MsgSnap.Enum(), From: new(uint64(other)), To: new(m.ID()), Term: new(m.term.Load()),
-		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(index)), Term: new(m.term.Load())}},
+		Type: raftpb.MsgSnap.Enum(), From: new(uint64(other)), To: new(m.ID()), Term: new(m.node.Term()),
+		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(index)), Term: new(m.node.Term())}},
 	}, strings.NewReader("a checkpoint"))
 	require.NoError(t, err)
 	left, err := filepath.Glob(filepath.Join(m.cfg.DataDir, "member", "snap", "received", "*"))

@@ -3,11 +3,11 @@ package server
 import (
 	"context"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/peer"
 )
 
 const (
-	callPing byte = 18 // nothing -> nothing
-
 	probeInterval = 5 * time.Second // between two questions to the same member, as in etcd
 	probeTimeout  = time.Second
 )
@@ -37,7 +37,7 @@ func (s *Server) probeAll(ctx context.Context) {
 		}
 		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		began := time.Now()
-		if _, err := s.peers.Call(asking, m.ID, callPing, nil); err == nil {
+		if _, err := s.peers.Call(asking, m.ID, peer.CallPing, nil); err == nil {
 			s.meters.roundTrip(hex(m.ID)).Observe(time.Since(began).Seconds())
 		}
 		cancel()

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
@@ -101,13 +102,12 @@ func (b backend) mayRemove(id uint64) error {
 	return nil
 }
 
-// callPromote is the question of a member that was asked to promote a learner:
-// only the leader knows whether it is ready. Id -> code, members.
-const callPromote byte = 3
+// leaderRetry is the pause before a leader that was just elected, or just deposed, is asked again.
+const leaderRetry = 20 * time.Millisecond
 
 // promoteErrors are what the leader may say, by code; 0 is success.
 var promoteErrors = []error{
-	nil, errNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
+	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
 	rpc.ErrLearnerNotReady, rpc.ErrNotEnoughStarted, rpc.ErrTimeout, rpc.ErrTimeoutLeaderFailed, rpc.ErrTooManyRequests,
 }
 
@@ -133,7 +133,7 @@ func (b backend) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]*
 			if lost && errors.Is(err, state.ErrMemberNotLearner) {
 				return b.membersNow(ctx)
 			}
-			if !errors.Is(err, errNotLeading) {
+			if !errors.Is(err, node.ErrNotLeading) {
 				return list.Members, err
 			}
 		}
@@ -149,7 +149,7 @@ func (b backend) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]*
 
 // membersNow returns the members after all that was committed.
 func (b backend) membersNow(ctx context.Context) (members []*pb.Member, err error) {
-	if err := b.confirm(ctx); err != nil {
+	if err := b.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	for _, m := range b.Members() {
@@ -159,19 +159,19 @@ func (b backend) membersNow(ctx context.Context) (members []*pb.Member, err erro
 }
 
 func (b backend) promoteOnce(ctx context.Context, body []byte) ([]byte, error) {
-	switch leader := b.leader.Load(); leader {
+	switch leader := b.node.Leader(); leader {
 	case 0:
 		return nil, rpc.ErrNoLeader
 	case b.identity.MemberID:
 		return b.servePromote(ctx, body)
 	default:
-		return b.peers.Call(ctx, leader, callPromote, body)
+		return b.peers.Call(ctx, leader, peer.CallPromote, body)
 	}
 }
 
-// servePromote answers callPromote.
+// servePromote answers peer.CallPromote.
 func (s *Server) servePromote(ctx context.Context, body []byte) ([]byte, error) {
-	args, err := parseVarints(body, 1)
+	args, err := peer.ParseVarints(body, 1)
 	if err != nil || len(args) != 1 {
 		return nil, errors.New("malformed call")
 	}
@@ -190,15 +190,15 @@ func (s *Server) servePromote(ctx context.Context, body []byte) ([]byte, error) 
 // promote promotes a learner if this member leads and the learner is ready. The
 // decision is bound to the term in which it was made.
 func (s *Server) promote(ctx context.Context, id uint64) (proto.Message, error) {
-	if err := s.confirm(ctx); err != nil {
+	if err := s.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	st, err := s.status(ctx)
+	st, err := s.node.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if st.Role != replica.Leader {
-		return nil, errNotLeading
+		return nil, node.ErrNotLeading
 	}
 	match, found := st.LastIndex, id == s.identity.MemberID
 	for _, p := range st.Peers {
@@ -216,37 +216,15 @@ func (s *Server) promote(ctx context.Context, id uint64) (proto.Message, error) 
 		return nil, rpc.ErrNotEnoughStarted
 	}
 	c := state.Command{Kind: state.KindMemberPromote, Request: &state.MemberChange{ID: id}}
-	data, err := c.AppendTo(nil)
+	p, err := s.node.ProposeInTerm(c, st.Term)
 	if err != nil {
 		return nil, err
 	}
-	w := newWaiter(c, data, nil)
-	w.once, w.proposal.Term, w.proposal.Change = true, st.Term, confChange(c)
-	if err := s.loop.propose(w); err != nil {
-		return nil, err
+	response, err := p.Wait(ctx)
+	if errors.Is(err, node.ErrStale) {
+		err = node.ErrNotLeading
 	}
-	if err := w.await(ctx); err != nil {
-		w.gone.Store(true)
-		if errors.Is(err, errStale) {
-			err = errNotLeading
-		}
-		return nil, err
-	}
-	return w.response, nil
-}
-
-// status asks the replica.
-func (s *Server) status(ctx context.Context) (replica.Status, error) {
-	answer := make(chan replica.Status, 1)
-	s.loop.do(func(r *replica.Replica) { answer <- r.Status() })
-	select {
-	case st := <-answer:
-		return st, nil
-	case <-ctx.Done():
-		return replica.Status{}, context.Cause(ctx)
-	case <-s.stopped.Done():
-		return replica.Status{}, rpc.ErrStopped
-	}
+	return response, err
 }
 
 // Learner implements rpc.Node.
@@ -254,7 +232,7 @@ func (b backend) Learner() bool { return b.learner.Load() }
 
 // MoveLeader implements rpc.Mover.
 func (b backend) MoveLeader(ctx context.Context, to uint64) error {
-	if !b.leading() {
+	if !b.node.Leading() {
 		return rpc.ErrNotLeader
 	}
 	voting, _ := voters(b.Members())
@@ -265,27 +243,5 @@ func (b backend) MoveLeader(ctx context.Context, to uint64) error {
 	if !known {
 		return rpc.ErrBadLeaderTransferee
 	}
-	ctx, cancel := context.WithTimeout(ctx, b.requestTimeout)
-	defer cancel()
-	again := time.NewTicker(b.cfg.ElectionTimeout) // raft has given up by then
-	defer again.Stop()
-	changed := b.leadership.watch()
-	b.loop.do(func(r *replica.Replica) { r.TransferLeader(to) })
-	for b.leader.Load() != to {
-		select {
-		case <-changed:
-			changed = b.leadership.watch()
-		case <-again.C:
-			b.loop.do(func(r *replica.Replica) {
-				if st := r.Status(); st.Role == replica.Leader && st.Transferee == 0 {
-					r.TransferLeader(to)
-				}
-			})
-		case <-ctx.Done():
-			return rpc.ErrTimeoutLeaderTransfer
-		case <-b.stopped.Done():
-			return rpc.ErrStopped
-		}
-	}
-	return nil
+	return b.node.MoveLeader(ctx, to)
 }

@@ -1,7 +1,8 @@
 package server
 
 import (
-	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"context"
+
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -20,38 +21,44 @@ const (
 func (b backend) Hub() *watch.Hub { return b.hub }
 
 // Leaderless implements rpc.WatchBackend.
-func (b backend) Leaderless() <-chan struct{} { return b.leadership.absence() }
+func (b backend) Leaderless() <-chan struct{} { return b.node.Leaderless() }
 
 // Stopping implements rpc.WatchBackend.
 func (b backend) Stopping() <-chan struct{} { return b.stopping }
 
 // Members implements rpc.Node.
-func (b backend) Members() []state.Member {
-	var members []state.Member
-	b.store.with(func(m *state.Machine) { members = m.Members() })
-	return members
-}
+func (b backend) Members() []state.Member { return b.store.Members() }
 
 // Status implements rpc.Node.
 func (b backend) Status() rpc.Status {
 	s := b.Server
-	total, _ := s.keeper.size()
+	total, _ := s.dir.Checkpoint.Size()
 	st := rpc.Status{
-		Leader: s.leader.Load(), Term: s.term.Load(), Applied: s.store.applied.Load(),
-		FileBytes: total, LiveBytes: s.liveBytes.Load(), QuotaBytes: s.cfg.QuotaBytes,
+		Leader: s.node.Leader(), Term: s.node.Term(), Applied: s.store.Applied(),
+		FileBytes: total, LiveBytes: s.store.LiveBytes(), QuotaBytes: s.cfg.QuotaBytes,
 		EtcdVersion: etcdVersion, DataVersion: storageVersion, Learner: s.learner.Load(),
 	}
-	s.store.with(func(m *state.Machine) {
+	s.store.With(func(m *state.Machine) {
 		st.Alarms, st.Downgrade = m.Alarms(), m.Downgrade()
 		for _, member := range m.Members() {
 			st.Learner = st.Learner || member.ID == s.identity.MemberID && member.Learner
 		}
 	})
-	commit := make(chan uint64, 1)
-	s.loop.do(func(r *replica.Replica) { commit <- r.Status().Commit })
-	select {
-	case st.Commit = <-commit:
-	case <-s.stopped.Done():
+	if raft, err := s.node.Status(s.stopped); err == nil {
+		st.Commit = raft.Commit
 	}
 	return st
 }
+
+// ID returns the member's id, which is in every response header.
+func (s *Server) ID() uint64 { return s.identity.MemberID }
+
+// InstalledCheckpoints returns how many checkpoints of other members this one
+// has taken over since it started, because its log was too far behind.
+func (s *Server) InstalledCheckpoints() int64 { return s.installed.Load() }
+
+// HasLeader reports whether the member knows a leader now.
+func (s *Server) HasLeader() bool { return s.node.Leader() != 0 }
+
+// WaitLeader returns the id of the member that leads, once one does.
+func (s *Server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }

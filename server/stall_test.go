@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -38,10 +37,14 @@ func (d *stallingDisk) resume() {
 
 // stallingMembers starts three members. They hand over after slowDisk, and their election
 // timeout is long enough for a loaded machine.
-func stallingMembers(t *testing.T, slowDisk time.Duration) ([]*Server, []*stallingDisk) {
+func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *Config)) ([]*Server, []*stallingDisk) {
 	disks := []*stallingDisk{{}, {}, {}}
 	members := threeMembers(t, func(i int, cfg *Config) {
 		cfg.ElectionTimeout, cfg.Checks.slowDisk = 500*time.Millisecond, slowDisk
+		cfg.Checks.every = time.Hour // a scrub would leave a view behind
+		for _, f := range change {
+			f(i, cfg)
+		}
 		cfg.files = syncFiles{disk.OS(), func() error {
 			disks[i].gate.RLock()
 			defer disks[i].gate.RUnlock()
@@ -102,7 +105,7 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 
 	for began := time.Now(); time.Since(began) < (ttl+1)*time.Second; {
 		for _, m := range []*Server{leader, follower} {
-			got, err := backend{m}.Renew(ctx, 1)
+			got, err := m.lessor.Renew(ctx, 1)
 			require.NoError(t, err)
 			require.EqualValues(t, ttl, got)
 		}
@@ -120,8 +123,8 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 	// A lease whose grant the leader has not applied is not reported as gone.
 	_, err = backend{follower}.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
 	require.NoError(t, err)
-	time.AfterFunc(3*applyGrace, disks[at].resume)
-	got, err := backend{follower}.Renew(ctx, 2)
+	time.AfterFunc(300*time.Millisecond, disks[at].resume) // longer than a renewal usually waits for the applier
+	got, err := follower.lessor.Renew(ctx, 2)
 	require.NoError(t, err)
 	require.EqualValues(t, 60, got)
 }
@@ -139,8 +142,9 @@ func TestLongApplyBlocksNoReader(t *testing.T) {
 	renewals, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
 	require.NoError(t, err)
 
-	leader.store.with(func(*state.Machine) {
-		leader.store.view_.Store(nil)
+	leader.store.With(func(*state.Machine) {
+		_, cached := leader.store.TryView()
+		require.False(t, cached)
 		for _, serializable := range []bool{true, false} {
 			short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 			_, err := pb.NewKVClient(conn).Range(short, &pb.RangeRequest{Key: []byte("k"), Serializable: serializable})
@@ -166,12 +170,12 @@ func TestEveryStallIsHandedOver(t *testing.T) {
 	for range 2 {
 		require.NoError(t, putOn(ctx, slow, "k", "caught up"))
 		for _, m := range members {
-			if m != slow && m.leading() {
+			if m != slow && m.node.Leading() {
 				require.NoError(t, backend{m}.MoveLeader(ctx, slow.ID()))
 			}
 		}
 		require.NoError(t, putOn(ctx, slow, "k", "leading"))
-		changed := slow.leadership.watch()
+		changed := slow.node.Tenure().Done()
 		disks[at].stall()
 		require.NoError(t, putOn(ctx, other, "k", "stalled"))
 		select {
@@ -184,31 +188,17 @@ func TestEveryStallIsHandedOver(t *testing.T) {
 	}
 }
 
-// A follower that does not take over is passed over for the next one.
-func TestTransferTriesEachSuccessor(t *testing.T) {
-	tr := &transfer{connected: func(id uint64) bool { return id != 5 }, attempts: map[uint64]int{}}
-	peers := []replica.Peer{
-		{ID: 1, Match: 8, RecentActive: true}, {ID: 2, Match: 9, RecentActive: true},
-		{ID: 3, Match: 9, RecentActive: true, Learner: true}, {ID: 4, Match: 9}, {ID: 5, Match: 9, RecentActive: true},
-	}
-	for _, want := range []uint64{2, 1, 2} {
-		require.Equal(t, want, tr.successor(peers))
-		tr.attempts[want]++
-	}
-}
-
 // With both followers' disks stalled, heartbeats and reads work and writes do not.
 func TestHealthNeedsCommits(t *testing.T) {
 	t.Parallel()
 	ctx := boundedContext(t)
-	members, disks := stallingMembers(t, time.Hour)
+	var clock skewedClock
+	members, disks := stallingMembers(t, time.Hour, clock.install)
 	at := leaderOf(t, members)
 	leader := members[at]
 	require.NoError(t, putOn(ctx, leader, "k", "v"))
 	status := func(path string) int {
-		leader.commits.mu.Lock()
-		leader.commits.last = time.Time{} // as on an idle cluster
-		leader.commits.mu.Unlock()
+		clock.skip(time.Minute) // as on an idle cluster
 		code, _ := httpGet(t, ctx, leader, path)
 		return code
 	}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -38,7 +37,7 @@ func (s *Server) Err() error {
 func (s *Server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
 		s.inProcess.close() // while there is a member that ends its sessions
-		s.handOver(ctx, "the member stops")
+		s.node.HandOver(ctx, "the member stops")
 		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()
 		close(s.stopping)
@@ -61,27 +60,23 @@ func (s *Server) Kill() {
 	<-s.done
 }
 
-// janitor waits for the member's end and then ends its parts, from the outside
-// in: nobody can ask any more before those who answer are gone.
-func (s *Server) janitor() {
+// shutdown waits for the member's end and then stops its parts from the outside in: clients, peers, watches, the node,
+// the background workers, and last the files that all of them use.
+func (s *Server) shutdown() {
 	<-s.stopped.Done()
 	if stalled := errors.Is(context.Cause(s.stopped), ErrStalled); stalled {
-		close(s.done) // those who wait for the disk may do so for ever
+		close(s.done) // goroutines that wait for the disk may do so forever
 	} else {
 		defer close(s.done)
 	}
 	s.inProcess.close()
 	s.front.stop()
 	s.peers.Close()
-	s.leadership.close()
 	s.hub.Close()
-	s.loop.close()
-	close(s.halt)
-	<-s.appender.done
-	<-s.applier.done
+	s.node.Stop()
 	s.workers.Wait()
 	if s.graceful.Load() {
-		if err := cmp.Or(s.keeper.save(), s.keeper.store.Unpack()); err != nil {
+		if err := s.checkpointer.SaveLast(); err != nil {
 			s.log.Error("last checkpoint", "err", err)
 		}
 	}

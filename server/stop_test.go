@@ -16,13 +16,13 @@ func TestStopEndsItsClientsSessions(t *testing.T) {
 	require.NoError(t, err)
 	_, err = s.Client().Session(t.Context())
 	require.NoError(t, err)
-	require.Len(t, backend{s}.Leases(), 1)
+	require.Len(t, s.lessor.Leases(), 1)
 	require.NoError(t, s.Stop(t.Context()))
 
 	s, err = Start(t.Context(), cfg)
 	require.NoError(t, err)
 	<-s.Ready()
-	require.Empty(t, backend{s}.Leases())
+	require.Empty(t, s.lessor.Leases())
 	require.NoError(t, s.Stop(t.Context()))
 }
 

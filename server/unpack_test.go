@@ -33,8 +33,8 @@ func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
 		require.NoError(t, db.View(func(tx *bolt.Tx) error { n = tx.Bucket([]byte("key")).Stats().KeyN; return nil }))
 		return n
 	}
-	require.NoError(t, members[1].confirm(t.Context()))
-	require.NoError(t, members[1].keeper.saveNow(t.Context()))
+	require.NoError(t, members[1].node.Confirm(t.Context()))
+	require.NoError(t, members[1].checkpointer.Save(t.Context()))
 	require.NoError(t, members[0].Stop(t.Context()))
 	members[1].Kill()
 	require.Equal(t, keys*rounds, rows(members[0]))

@@ -76,7 +76,7 @@ func (s *Server) newUpgrader() upgrader {
 	return upgrader{upgraderConfig{
 		Highest: state.ClusterVersion(offeredVersions(s.cfg.Membership.MaxClusterVersion, s.clusterVersion()).Max),
 		Current: s.clusterVersion,
-		Leading: s.leading,
+		Leading: s.node.Leading,
 		Peers: func() (versions []state.ClusterVersion) {
 			s.rosterMu.Lock()
 			defer s.rosterMu.Unlock()

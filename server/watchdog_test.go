@@ -49,14 +49,15 @@ func TestStalledDisk(t *testing.T) {
 	files[bad].stall.Store(true)
 	defer close(files[bad].resume) // so that the end of what waits can be waited for
 
-	for i := 0; good.leader.Load() == members[bad].ID() || !good.HasLeader(); i++ {
+	for i := 0; good.node.Leader() == members[bad].ID() || !good.HasLeader(); i++ {
 		putCtx, cancel := context.WithTimeout(ctx, time.Second)
 		_ = putOn(putCtx, good, "during", fmt.Sprint(i)) // so that there is something to write
 		cancel()
 		require.NoError(t, ctx.Err(), "the leader does not hand over")
 	}
 	require.NoError(t, putOn(ctx, good, "after", "v"))
-	require.Positive(t, members[bad].meters.care.slowSyncs.Load())
+	slowWrites, _ := members[bad].watchdog.Stats()
+	require.Positive(t, slowWrites)
 	select {
 	case <-members[bad].Done():
 		require.ErrorIs(t, members[bad].Err(), ErrStalled)

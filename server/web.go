@@ -1,10 +1,6 @@
 package server
 
-import (
-	"context"
-
-	"github.com/latchkey-go/latchkey/server/internal/replica"
-)
+import "context"
 
 // clusterVersion is the version that the members have agreed to serve.
 const clusterVersion = "3.7.0"
@@ -28,23 +24,20 @@ func (n webNode) Versions() (server, cluster, storage string, known bool) {
 // Alarms implements web.Node.
 func (n webNode) Alarms() []string {
 	var names []string
-	for _, a := range n.alarms() {
+	for _, a := range n.alarms.List() {
 		names = append(names, a.Type.String())
 	}
 	return names
 }
 
 // Commits implements web.Node.
-func (n webNode) Commits(ctx context.Context) error {
-	probe := func() { n.loop.do((*replica.Replica).Probe) }
-	return n.commits.check(ctx, commitTimeoutBase+2*n.cfg.ElectionTimeout, probe)
-}
+func (n webNode) Commits(ctx context.Context) error { return n.node.CheckCommits(ctx) }
 
 // Read implements web.Node.
 func (n webNode) Read(ctx context.Context, linearizable bool) error {
 	if linearizable {
-		return n.confirm(ctx)
+		return n.node.Confirm(ctx)
 	}
-	_ = n.store.view()
+	_ = n.store.View()
 	return nil
 }

@@ -88,11 +88,22 @@ var Rules = map[string]Rule{
 		},
 		External: []string{raft},
 	},
+	"server/internal/node": {
+		Own:      []string{"server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/wal"},
+		External: []string{etcdAPI, raft, protobuf},
+	},
+	"server/internal/lease": {
+		Own:      []string{"server/internal/node", "server/internal/peer", "server/internal/rpc", "server/internal/state"},
+		External: []string{protobuf, btree},
+	},
+	"server/internal/maintenance": {
+		Own:      []string{"server/internal/checkpoint", "server/internal/node", "server/internal/peer", "server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/watch"},
+		External: []string{etcdAPI, raft, protobuf},
+	},
 
 	// The rest of the server.
 	"server/internal/etcddir":  {External: []string{etcdAPI, raft, protobuf}},
 	"server/internal/peer":     {External: []string{raft, protobuf, sys}},
-	"server/internal/lease":    {External: []string{btree}},
 	"server/internal/watch":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
 	"server/internal/secure":   {},
 	"server/internal/listener": {External: []string{grpc, xnet}},
@@ -114,6 +125,7 @@ var Rules = map[string]Rule{
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
 			"server/internal/contention", "server/internal/disk", "server/internal/datadir", "server/internal/listener", "api/latchkey/v1",
+			"server/internal/maintenance", "server/internal/node",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},

@@ -1,8 +1,11 @@
-// Package lease keeps the leader's clock of leases: who expires when.
+// Package lease renews and expires leases.
 //
 // # Overview
 //
-// A [Clock] is plain data. It has no goroutine, lock, timer or source of time: every method that needs the time is
+// A [Lessor] connects the leader's [Clock] to raft and to the other members, with the time and all I/O taken from its
+// [Config].
+//
+// A Clock is plain data. It has no goroutine, lock, timer or source of time: every method that needs the time is
 // handed it, so a test or a simulation can run years in a second. It is owned by one goroutine at a time.
 //
 // Only a leader runs the clock. [Clock.Promote] fills it when a member begins to lead, [Clock.Demote] empties it

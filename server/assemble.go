@@ -1,0 +1,111 @@
+package server
+
+import (
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/lease"
+	"github.com/latchkey-go/latchkey/server/internal/maintenance"
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/watch"
+)
+
+// assemble connects the parts; nothing runs yet.
+func (s *Server) assemble(rec *datadir.Recovered) error {
+	s.identity = s.dir.Identity
+	s.meters.init(s)
+	s.store = node.NewStore(rec.Machine)
+	if err := s.assembleAuth(); err != nil {
+		return err
+	}
+	if err := s.openAudit(); err != nil {
+		return err
+	}
+	s.acquaint = newAcquaintance(s)
+	s.peers = peer.New(peer.Config{
+		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
+		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
+		Standing: peer.Standing{Describe: s.describeMembers, Expelled: s.expelled, Stranger: s.acquaint.stranger},
+		Versions: offeredVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
+	})
+	if err := s.assembleNode(rec.Log); err != nil {
+		return err
+	}
+	s.lessor = lease.NewLessor(lease.Config{
+		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Now: s.cfg.now,
+		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout, MaxLeases: s.cfg.Limits.Leases,
+		Stopped: s.stopped.Done(),
+	})
+	if err := s.assembleMaintenance(); err != nil {
+		return err
+	}
+	s.hub = watch.NewHub(watch.Config{
+		Archive: s.checkpointer.Archive(), WatchersMax: s.cfg.Limits.Watches, StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
+	}, rec.Machine.History(), rec.Machine.CompactRevision())
+
+	rec.Machine.TakeLeaseEvents()
+	s.adopt(rec.Machine)
+	s.unverified.Store(rec.IsFirstStart())
+	s.logSettings(rec.Machine)
+	return s.openFronts()
+}
+
+func (s *Server) assembleNode(log replica.Recovered) (err error) {
+	s.node, err = node.New(s.stopped, node.Config{
+		ID: s.identity.MemberID, Log: log, Store: s.store, WAL: s.dir.WAL, Transport: s.peers, Now: s.cfg.now,
+		HeartbeatInterval: s.cfg.HeartbeatInterval, ElectionTimeout: s.cfg.ElectionTimeout, RequestTimeout: s.requestTimeout,
+		SlowWrite: s.cfg.Checks.slowDisk, CommandLimit: s.commandLimit, Logger: s.log,
+		Hooks: node.Hooks{
+			Lead:    func(term uint64) { s.lessor.Lead(term) },
+			Watched: func() bool { return s.hub.Stats().Watchers > 0 },
+			Woke:    func() bool { return s.hub.Woke() },
+
+			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, LogLost: s.logLost, Fail: s.fail,
+			SyncTook: s.meters.walSync.Observe, ApplyTook: s.meters.applyTook,
+		},
+	})
+	return err
+}
+
+func (s *Server) assembleMaintenance() error {
+	retention, err := maintenance.ParseRetention(s.cfg.AutoCompactionMode, s.cfg.AutoCompactionRetention)
+	if err != nil {
+		return err
+	}
+	checks := s.cfg.Checks
+	s.quota = maintenance.NewQuota(maintenance.QuotaConfig{
+		MemberID: s.identity.MemberID, Bytes: s.cfg.QuotaBytes, Hold: checks.hold,
+		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.clusterVersion,
+	})
+	compactor := maintenance.NewCompactor(maintenance.CompactorConfig{
+		Retention: retention, HistoryBytes: historyBound(s.cfg), Node: s.node, Store: s.store, Quota: s.quota, Logger: s.log,
+	})
+	s.checkpointer = maintenance.NewCheckpointer(maintenance.CheckpointerConfig{
+		File: s.dir.Checkpoint, Store: s.store, Machine: datadir.StateConfig(), Compactor: compactor, Quota: s.quota,
+		Checkpointed: s.node.Checkpointed, OnInterval: func() { s.hub.Age() },
+		SaveTook: s.meters.commit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
+	})
+	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
+		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
+		RequestTimeout: s.requestTimeout, Node: s.node, Propose: backend{s}.Propose, Call: s.peers.Call,
+		Store: s.store, Alarms: &s.alarms, Checkpointer: s.checkpointer, Ready: s.ready, Fail: s.fail, Logger: s.log,
+	})
+	s.watchdog = maintenance.NewWatchdog(maintenance.WatchdogConfig{
+		Node: s.node, SlowWrite: checks.slowDisk, StallTimeout: checks.StallTimeout, Now: s.cfg.now, Fail: s.fail, Logger: s.log,
+	})
+	return nil
+}
+
+// applied passes each applied batch to the parts that follow the machine.
+func (s *Server) applied(b node.Batch) {
+	if m := b.Membership; m != nil {
+		s.followMembers(&roster{members: m.Members, removed: m.Removed, version: m.Version})
+	}
+	s.meters.leases(b.Leases)
+	s.hub.Publish(b.Events, b.Compact)
+	s.checkpointer.NoteApplied(b.Bytes)
+	if s.alarms.Follow(b, s.log) {
+		s.checker.CheckAlarm()
+	}
+	s.lessor.Follow(b)
+}

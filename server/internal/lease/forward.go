@@ -1,0 +1,173 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// callIDsMax bounds the leases of one call.
+const callIDsMax = 10_000
+
+// ServeCall answers a follower's question.
+func (l *Lessor) ServeCall(ctx context.Context, method byte, body []byte) ([]byte, error) {
+	args, err := peer.ParseVarints(body, callIDsMax)
+	if err != nil {
+		return nil, err
+	}
+	switch method {
+	case peer.CallRenew:
+		ids := make([]int64, len(args))
+		for i, a := range args {
+			ids[i] = int64(a)
+		}
+		ttls, err := l.renew(ctx, ids)
+		if err != nil {
+			return nil, err
+		}
+		var answer []byte
+		for _, ttl := range ttls {
+			answer = protowire.AppendVarint(answer, uint64(ttl))
+		}
+		return answer, nil
+	case peer.CallRemaining:
+		if len(args) != 1 {
+			return nil, errors.New("one lease id is needed")
+		}
+		left, known, err := l.remaining(ctx, int64(args[0]))
+		if err != nil || !known {
+			return protowire.AppendVarint(nil, 0), err
+		}
+		return protowire.AppendVarint(nil, uint64(max(left, 0))+1), nil
+	default:
+		return nil, fmt.Errorf("unknown call %d", method)
+	}
+}
+
+// leaderRetry is the pause before a question is asked again of a leader that
+// did not answer for leases: it was just elected, or just deposed.
+const leaderRetry = 20 * time.Millisecond
+
+// ask answers a question about leases: here if this member leads, else by the
+// leader, until the request timeout.
+func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, l.cfg.RequestTimeout, rpc.ErrTimeout)
+	defer cancel()
+	var body []byte
+	for _, id := range ids {
+		body = protowire.AppendVarint(body, uint64(id))
+	}
+	for {
+		answer, err := l.askOnce(ctx, method, body)
+		if err == nil {
+			if v, perr := peer.ParseVarints(answer, len(ids)); perr == nil && len(v) == len(ids) {
+				return v, nil
+			}
+			return nil, fmt.Errorf("malformed answer of the leader to call %d", method)
+		}
+		if errors.Is(err, rpc.ErrTooManyRequests) || errors.Is(err, rpc.ErrStopped) {
+			return nil, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-l.cfg.Stopped:
+			return nil, rpc.ErrStopped
+		case <-time.After(leaderRetry):
+		}
+	}
+}
+
+// askOnce asks the present leader, and gives up when another takes over: the old one may
+// be stalled or cut off.
+func (l *Lessor) askOnce(ctx context.Context, method byte, body []byte) ([]byte, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.cfg.Node.Tenure(), cancel)()
+	switch leader := l.cfg.Node.Leader(); leader {
+	case 0:
+		return nil, rpc.ErrNoLeader
+	case l.cfg.MemberID:
+		return l.ServeCall(ctx, method, body)
+	default:
+		return l.cfg.Call(ctx, leader, method, body)
+	}
+}
+
+// RenewAll implements rpc.Lessor.
+func (l *Lessor) RenewAll(ctx context.Context, ids []int64) ([]int64, error) {
+	answers, err := l.ask(ctx, peer.CallRenew, ids...)
+	if err != nil {
+		return nil, err
+	}
+	ttls := make([]int64, len(answers))
+	for i, ttl := range answers {
+		ttls[i] = int64(time.Duration(ttl) / time.Second)
+	}
+	return ttls, nil
+}
+
+// Renew implements contention.Renewer.
+func (l *Lessor) Renew(ctx context.Context, id int64) (int64, error) {
+	ttls, err := l.RenewAll(ctx, []int64{id})
+	switch {
+	case err != nil:
+		return 0, err
+	case ttls[0] == 0:
+		return 0, state.ErrLeaseNotFound
+	}
+	return ttls[0], nil
+}
+
+// TimeToLive implements rpc.Lessor.
+func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (rpc.LeaseStatus, error) {
+	left, err := l.ask(ctx, peer.CallRemaining, id)
+	if err != nil {
+		return rpc.LeaseStatus{}, err
+	}
+	// The leader answered after it had applied all that was committed; this
+	// member must have as well, before it tells of the lease's keys.
+	if err := l.cfg.Node.Confirm(ctx); err != nil {
+		return rpc.LeaseStatus{}, err
+	}
+	var st rpc.LeaseStatus
+	known := false
+	l.cfg.Store.With(func(m *state.Machine) {
+		var info state.LeaseInfo
+		if info, known = m.Lease(id); known && keys {
+			st.Keys = m.LeaseKeys(id)
+		}
+		st.Granted = info.TTL
+	})
+	if left[0] == 0 || !known {
+		return rpc.LeaseStatus{}, state.ErrLeaseNotFound
+	}
+	st.Remaining = int64(time.Duration(left[0]-1) / time.Second)
+	return st, nil
+}
+
+// Leases implements rpc.Lessor. There may be a million, and heartbeats wait for the
+// machine: they are listed afterwards.
+func (l *Lessor) Leases() []int64 {
+	var leases *state.LeaseSet
+	l.cfg.Store.With(func(m *state.Machine) { leases = m.LeaseSet() })
+	return leases.IDs()
+}
+
+// Full implements rpc.Lessor. What is on its way through the log is not counted,
+// so there may be a few leases more.
+func (l *Lessor) Full() bool { return l.cfg.Store.LeaseCount() >= int64(l.cfg.MaxLeases) }
+
+// MinTTL implements rpc.Lessor: one and a half election timeouts, as in etcd,
+// so that a lease outlives the election that follows a leader's crash.
+func (l *Lessor) MinTTL() int64 {
+	timeout := l.cfg.ElectionTimeout * 3 / 2
+	return max(int64((timeout+time.Second-1)/time.Second), minTTLSeconds)
+}

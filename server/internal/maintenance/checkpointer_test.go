@@ -1,0 +1,112 @@
+package maintenance
+
+import (
+	"log/slog"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// TestManyCommandsAreCheckpointedEarly: the Checkpointer is woken once its bound is reached, and not before.
+func TestManyCommandsAreCheckpointedEarly(t *testing.T) {
+	k := &Checkpointer{full: make(chan struct{}, 1)}
+	k.NoteApplied(checkpointBytes - 1)
+	require.Empty(t, k.full)
+	k.NoteApplied(1)
+	k.NoteApplied(checkpointBytes) // it is not waited for
+	require.Len(t, k.full, 1)
+}
+
+// What a compaction is still sweeping when the checkpoint is written leaves the next one, although nothing was applied
+// in between.
+func TestSweptAfterTheCheckpoint(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "db")
+	require.NoError(t, checkpoint.Create(path, checkpoint.Meta{ClusterID: 1, MemberID: 1}, nil))
+	file, err := checkpoint.Open(path)
+	require.NoError(t, err)
+	defer file.Close()
+	m, err := file.Load(state.Config{})
+	require.NoError(t, err)
+	k := NewCheckpointer(CheckpointerConfig{File: file, Store: node.NewStore(m), SaveTook: func(float64) {}, Checkpointed: func(replica.Snapshot) {}})
+	const old = 2 // the first write's revision
+	m.Apply(1, 1, []state.Command{
+		{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a")}},
+		{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a")}},
+		{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: old + 1}},
+	})
+	require.NoError(t, k.save())
+	version, err := file.Version(state.Revision{Main: old})
+	require.NoError(t, err)
+	require.NotNil(t, version)
+	require.False(t, m.Sweep(500))
+	require.NoError(t, k.save())
+	version, err = file.Version(state.Revision{Main: old})
+	require.NoError(t, err)
+	require.Nil(t, version)
+}
+
+// idleLeader takes proposals and does nothing with them.
+type idleLeader struct{ compactions []int64 }
+
+func (*idleLeader) Leading() bool { return true }
+
+func (l *idleLeader) ProposeOnce(c state.Command) error {
+	l.compactions = append(l.compactions, c.Request.(*pb.CompactionRequest).Revision)
+	return nil
+}
+
+// overLimit returns the compactor of a leader whose history is one byte above its limit.
+func overLimit() (*Compactor, *state.Machine) {
+	const writes = 99
+	m := state.New(state.Config{})
+	for i := range uint64(writes) {
+		m.Apply(i+1, 1, []state.Command{{Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte("a")}}})
+	}
+	store := node.NewStore(m)
+	return NewCompactor(CompactorConfig{
+		HistoryBytes: m.Size().History - 1, Store: store, Logger: slog.New(slog.DiscardHandler),
+		Quota: NewQuota(QuotaConfig{Store: store, Alarms: new(Alarms)}),
+	}), m
+}
+
+// proposed returns the revisions of the compactions that are proposed now.
+func (c *Compactor) proposed() []int64 {
+	leader := new(idleLeader)
+	c.cfg.Node = leader
+	c.propose(time.Now())
+	return leader.compactions
+}
+
+// A history that is within its bounds stays whole, also that of a store which was never compacted.
+func TestNothingToCompact(t *testing.T) {
+	k, _ := overLimit()
+	k.policy.historyBytes++
+	require.Empty(t, k.proposed())
+}
+
+// A compaction that came to nothing is proposed again, although no write changes what it is to be: where there is no
+// space left, writes wait for it.
+func TestLostCompactionIsProposedAgain(t *testing.T) {
+	k, _ := overLimit()
+	require.Equal(t, []int64{49}, k.proposed())
+	require.Equal(t, []int64{49}, k.proposed())
+}
+
+// Half of a history that is too large goes, and no more, although no later batch tells that it went.
+func TestHistoryIsCutOnce(t *testing.T) {
+	k, m := overLimit()
+	require.Equal(t, []int64{49}, k.proposed())
+	index, term := m.Applied()
+	m.Apply(index+1, term, []state.Command{{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: 49}}})
+	require.Empty(t, k.proposed(), "it has not gone yet")
+	require.False(t, m.Sweep(500))
+	require.Empty(t, k.proposed())
+}

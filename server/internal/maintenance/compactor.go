@@ -1,0 +1,171 @@
+package maintenance
+
+import (
+	"fmt"
+	"log/slog"
+	"strconv"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// Retention says how much history auto compaction leaves: what was written in
+// the last period, or the last revisions. Both zero: no limit of this kind.
+type Retention struct {
+	Period    time.Duration
+	Revisions int64
+}
+
+// ParseRetention reads etcd's pair of flags. A plain number is hours in the
+// periodic mode, as in etcd.
+func ParseRetention(mode, value string) (Retention, error) {
+	n, numeric := int64(0), false
+	if v, err := strconv.ParseInt(value, 10, 64); err == nil {
+		n, numeric = v, true
+	}
+	switch mode {
+	case "periodic":
+		d, err := time.ParseDuration(value)
+		if numeric {
+			d, err = time.Duration(n)*time.Hour, nil
+		}
+		if err != nil || d < 0 {
+			return Retention{}, fmt.Errorf("auto-compaction-retention %q is not a duration such as 1h or 30m", value)
+		}
+		return Retention{Period: d}, nil
+	case "revision":
+		if !numeric || n < 0 {
+			return Retention{}, fmt.Errorf("auto-compaction-retention %q is not a number of revisions, as mode \"revision\" needs", value)
+		}
+		return Retention{Revisions: n}, nil
+	default:
+		return Retention{}, fmt.Errorf("auto-compaction-mode %q is neither \"periodic\" nor \"revision\"", mode)
+	}
+}
+
+// sample is the revision that the store had at a time.
+type sample struct {
+	at       time.Time
+	revision int64
+}
+
+// compactionPolicy decides up to which revision history may be dropped.
+type compactionPolicy struct {
+	keep         Retention
+	historyBytes int64
+	samples      []sample  // ascending; of the last period, at most samplesMax
+	retained     int64     // how far the retention alone allowed the last target to go
+	warned       time.Time // when compaction against the retention was last logged
+}
+
+// earlyCompactionLogInterval is the least time between two warnings about history that is compacted against the retention.
+const earlyCompactionLogInterval = time.Hour
+
+// warnIfEarly logs a compaction that drops history which the retention would keep.
+func (c *compactionPolicy) warnIfEarly(log *slog.Logger, now time.Time, target int64) {
+	if target <= c.retained || !c.warned.IsZero() && now.Sub(c.warned) < earlyCompactionLogInterval {
+		return
+	}
+	c.warned = now
+	log.Warn("history is compacted earlier than auto-compaction-retention asks, for lack of space; "+
+		"raise history-bytes and quota-backend-bytes to keep more", "revision", target, "history-bytes", c.historyBytes)
+}
+
+// samplesMax is how many times within a period the revision is sampled: the
+// precision of a periodic retention.
+const samplesMax = 60
+
+// target returns the revision up to which history may be compacted now, or 0.
+// history is the size of what is not current.
+func (c *compactionPolicy) target(now time.Time, revision, compacted, history int64) int64 {
+	target := int64(0)
+	if c.keep.Revisions > 0 {
+		target = revision - c.keep.Revisions
+	}
+	if c.keep.Period > 0 {
+		target = max(target, c.periodic(now, revision))
+	}
+	c.retained = target
+	if history > c.historyBytes {
+		// Half of the history goes at once, so that a store at its bound does not
+		// compact with every batch. Revisions are a fair measure of bytes.
+		target = max(target, halfway(compacted, revision))
+	}
+	if target <= max(compacted, 1) {
+		return 0
+	}
+	return target
+}
+
+// halfway returns a revision between two, and the later one if there is none: one
+// revision may have deleted all that there was.
+func halfway(compacted, revision int64) int64 {
+	if revision-compacted < 2 {
+		return revision
+	}
+	return compacted + (revision-compacted)/2
+}
+
+// periodic returns the revision of one period ago, 0 while there is none.
+func (c *compactionPolicy) periodic(now time.Time, revision int64) int64 {
+	every := c.keep.Period / samplesMax
+	if n := len(c.samples); n == 0 || now.Sub(c.samples[n-1].at) >= every {
+		c.samples = append(c.samples, sample{now, revision})
+	}
+	old := int64(0)
+	for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= c.keep.Period {
+		old = c.samples[0].revision
+		c.samples = c.samples[1:]
+	}
+	return old
+}
+
+// CompactorConfig is everything that a Compactor uses.
+type CompactorConfig struct {
+	Retention Retention
+	// HistoryBytes is the size beyond which history is dropped whatever the retention.
+	HistoryBytes int64
+
+	Node   Proposer
+	Store  *node.Store
+	Quota  *Quota
+	Logger *slog.Logger
+}
+
+// Compactor proposes compactions. Only the Checkpointer's goroutine calls it.
+type Compactor struct {
+	cfg    CompactorConfig
+	policy compactionPolicy
+}
+
+// NewCompactor returns a Compactor.
+func NewCompactor(c CompactorConfig) *Compactor {
+	return &Compactor{cfg: c, policy: compactionPolicy{keep: c.Retention, historyBytes: c.HistoryBytes}}
+}
+
+// propose proposes, on the leader, to drop the history that is past its retention or takes too much space.
+func (c *Compactor) propose(now time.Time) {
+	var revision, compacted int64
+	var sweeping bool
+	c.cfg.Store.With(func(m *state.Machine) {
+		revision, compacted = m.Revision(), m.CompactRevision()
+		sweeping = m.SweptTo() < compacted
+	})
+	c.cfg.Store.RefreshSize() // after the look at sweeping: if that is over, the size is the final one
+	target := c.policy.target(now, revision, compacted, c.cfg.Store.HistoryBytes())
+	if q := c.cfg.Quota; q.historyCrowds() || q.alarmRaised() && q.crowded() {
+		target = max(target, halfway(compacted, revision))
+	}
+	// How much the last compaction leaves is known once it is swept.
+	// A store that was never compacted has the compact revision -1, and 0 says that there is nothing to do.
+	if target <= max(compacted, 0) || sweeping || !c.cfg.Node.Leading() {
+		return
+	}
+	if err := c.cfg.Node.ProposeOnce(state.Command{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: target}}); err == nil {
+		c.policy.warnIfEarly(c.cfg.Logger, now, target)
+		c.cfg.Logger.Debug("compaction proposed", "revision", target, "current", revision)
+	}
+}

@@ -1,0 +1,80 @@
+package maintenance
+
+import (
+	"bytes"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestParseRetention(t *testing.T) {
+	for _, c := range []struct {
+		mode, value string
+		want        Retention
+		err         string
+	}{
+		{"periodic", "0", Retention{}, ""},
+		{"periodic", "2", Retention{Period: 2 * time.Hour}, ""},
+		{"periodic", "30m", Retention{Period: 30 * time.Minute}, ""},
+		{"periodic", "soon", Retention{}, "is not a duration"},
+		{"periodic", "-1h", Retention{}, "is not a duration"},
+		{"revision", "1000", Retention{Revisions: 1000}, ""},
+		{"revision", "1h", Retention{}, "is not a number of revisions"},
+		{"daily", "1", Retention{}, "neither"},
+	} {
+		got, err := ParseRetention(c.mode, c.value)
+		if c.err != "" {
+			require.ErrorContains(t, err, c.err, "%s %s", c.mode, c.value)
+			continue
+		}
+		require.NoError(t, err)
+		require.Equal(t, c.want, got)
+	}
+}
+
+func TestCompactorTargets(t *testing.T) {
+	start := time.Unix(1000, 0)
+
+	t.Run("keeps the last revisions", func(t *testing.T) {
+		c := compactionPolicy{keep: Retention{Revisions: 100}, historyBytes: 1 << 20}
+		require.Zero(t, c.target(start, 90, -1, 0), "nothing to cut yet")
+		require.EqualValues(t, 400, c.target(start, 500, -1, 0))
+		require.Zero(t, c.target(start, 500, 400, 0), "already cut")
+	})
+
+	t.Run("keeps a period", func(t *testing.T) {
+		c := compactionPolicy{keep: Retention{Period: time.Hour}, historyBytes: 1 << 20}
+		revision := int64(1)
+		for minute := range 60 {
+			require.Zero(t, c.target(start.Add(time.Duration(minute)*time.Minute), revision, -1, 0))
+			revision += 10
+		}
+		got := c.target(start.Add(61*time.Minute), revision, -1, 0)
+		require.EqualValues(t, 11, got, "the revision of one hour ago, not a later one")
+		require.LessOrEqual(t, len(c.samples), samplesMax+1)
+	})
+
+	t.Run("cuts half when history is too large", func(t *testing.T) {
+		c := compactionPolicy{historyBytes: 1000}
+		require.Zero(t, c.target(start, 500, 100, 1000))
+		require.EqualValues(t, 300, c.target(start, 500, 100, 1001))
+	})
+}
+
+func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
+	var out bytes.Buffer
+	log, start := slog.New(slog.NewTextHandler(&out, nil)), time.Now()
+	c := compactionPolicy{keep: Retention{Revisions: 900}, historyBytes: 100}
+	compact := func(after time.Duration, history int64) (warnings int) {
+		now := start.Add(after)
+		c.warnIfEarly(log, now, c.target(now, 1000, 0, history))
+		return strings.Count(out.String(), "WARN")
+	}
+	require.Equal(t, 0, compact(0, 100))
+	require.Equal(t, 1, compact(0, 101))
+	require.Equal(t, 1, compact(time.Minute, 101))
+	require.Equal(t, 2, compact(time.Hour, 101))
+}

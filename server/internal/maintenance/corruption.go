@@ -1,0 +1,393 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+const (
+	// initialCheckWait bounds how long a member that starts waits for the others
+	// to answer with their hashes.
+	initialCheckWait  = 5 * time.Second
+	initialCheckRetry = 50 * time.Millisecond
+	// scrubCost is how much is compared with its checksums at one time: one for
+	// each value, and one more for each KiB.
+	scrubCost = 20_000
+)
+
+// ErrDiverged means that the member's data is not that of the others.
+var ErrDiverged = errors.New("this member's data differs from that of the other members: " +
+	"remove the member, delete its data-dir, and add it anew")
+
+// CheckerConfig is everything that a Checker uses.
+type CheckerConfig struct {
+	MemberID uint64
+	// Interval is the time between comparisons of fingerprints, HashInterval between those of checkpoints (0: never).
+	Interval, HashInterval time.Duration
+	// Initial compares the checkpoints before the member serves clients.
+	Initial        bool
+	RequestTimeout time.Duration
+
+	Node interface {
+		Proposer
+		Confirm(ctx context.Context) error
+	}
+	// Propose returns once the command is applied here.
+	Propose func(context.Context, state.Command) (proto.Message, error)
+	// Call reaches ServeCall of another member.
+	Call         func(ctx context.Context, to uint64, method byte, body []byte) ([]byte, error)
+	Store        *node.Store
+	Alarms       *Alarms
+	Checkpointer *Checkpointer
+
+	// Ready is closed once the member has joined its cluster.
+	Ready  <-chan struct{}
+	Fail   func(error)
+	Logger *slog.Logger
+}
+
+// Checker detects corruption. All members apply the same log, so their states are equal at every index. The leader
+// proposes an entry at which every member records the fingerprint of its state, and then collects them. A member that
+// differs from the majority is named by a CORRUPT alarm, and ends. Without a majority the alarm stops the whole
+// cluster, as in etcd.
+type Checker struct {
+	cfg                      CheckerConfig
+	dismissed                atomic.Uint64 // the count of accusations that are not about this member's current data
+	checked                  chan struct{} // closed once CheckInitially has passed
+	comparisons, divergences atomic.Int64
+}
+
+// NewChecker returns a Checker that does not run yet.
+func NewChecker(c CheckerConfig) *Checker { return &Checker{cfg: c, checked: make(chan struct{})} }
+
+// Stats returns the number of comparisons that all members answered, and of members found to differ.
+func (c *Checker) Stats() (comparisons, divergences int64) {
+	return c.comparisons.Load(), c.divergences.Load()
+}
+
+// Dismiss says that the first so many accusations are about data that a snapshot replaces.
+func (c *Checker) Dismiss(accusations uint64) { c.dismissed.Store(accusations) }
+
+// Run scrubs this member's values and, while it leads, compares the members, until ctx ends.
+func (c *Checker) Run(ctx context.Context) {
+	ticker := time.NewTicker(c.cfg.Interval)
+	defer ticker.Stop()
+	var hashes <-chan time.Time
+	if c.cfg.HashInterval > 0 {
+		t := time.NewTicker(c.cfg.HashInterval)
+		defer t.Stop()
+		hashes = t.C
+	}
+	last := uint64(0) // index of the last comparison's entry
+	scrubbed := ""    // key up to which values were compared with their checksums
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			scrubbed = c.scrub(scrubbed)
+			if c.cfg.Node.Leading() && c.cfg.Store.Applied() != last {
+				last = c.compareStates(ctx, last)
+			}
+		case <-hashes:
+			if c.cfg.Node.Leading() {
+				c.CompareHashes(ctx)
+			}
+		}
+	}
+}
+
+// scrub compares some values in memory with their checksums, which is all that fingerprints cover. A mismatch ends the
+// member; its disk and the other members have the right value.
+func (c *Checker) scrub(after string) string {
+	next, err := c.cfg.Store.View().Scrub(after, scrubCost)
+	if err != nil {
+		c.cfg.Fail(err)
+	}
+	return next
+}
+
+// compareStates compares the members' states now, and returns the index of the
+// entry for that, or before when there was no comparison.
+func (c *Checker) compareStates(ctx context.Context, before uint64) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
+	defer cancel()
+	others := c.others()
+	if len(others) == 0 {
+		return before
+	}
+	response, err := c.cfg.Propose(ctx, state.Command{
+		Kind: state.KindFingerprint, Request: &pb.HashKVRequest{Revision: state.FingerprintVersion},
+	})
+	r, ok := response.(*pb.HashKVResponse)
+	if err != nil || !ok {
+		c.cfg.Logger.Debug("members were not compared", "err", err)
+		return before
+	}
+	index := uint64(r.HashRevision)
+	mine := c.fingerprint(index)
+	votes := c.poll(ctx, others, peer.CallFingerprint, protowire.AppendVarint(nil, index))
+	votes[c.cfg.MemberID] = mine
+	c.raiseOrClear(votes, len(others)+1, func(member uint64, right string) state.Command {
+		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member, Index: index, Sum: []byte(right)}}
+	})
+	return index
+}
+
+// CompareHashes compares what the members' checkpoints hold, up to the leader's
+// revision, as etcd's corrupt-check-time does.
+func (c *Checker) CompareHashes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
+	defer cancel()
+	h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
+	if err != nil {
+		c.cfg.Logger.Warn("hashes were not compared", "err", err)
+		return
+	}
+	others := c.others()
+	votes := c.poll(ctx, others, peer.CallHashKV, protowire.AppendVarint(nil, uint64(h.Revision)))
+	mine := encodeHash(h)
+	for member, vote := range votes {
+		if !sameCompact(vote, mine) {
+			delete(votes, member) // compacted in between: not comparable
+		}
+	}
+	votes[c.cfg.MemberID] = mine
+	c.raiseOrClear(votes, len(others)+1, func(member uint64, _ string) state.Command {
+		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member}}
+	})
+}
+
+// raiseOrClear raises the CORRUPT alarm for each member that differs from the majority, and clears the alarms once all
+// members agree.
+func (c *Checker) raiseOrClear(votes map[uint64]string, members int, accuse func(member uint64, right string) state.Command) {
+	right, wrong := majorityOf(votes, members)
+	if len(wrong) > 0 {
+		c.divergences.Add(int64(len(wrong)))
+	}
+	for _, member := range wrong {
+		c.cfg.Logger.Error("members differ", "about", hex(member), "answers", len(votes), "members", members)
+		if err := c.cfg.Node.ProposeOnce(accuse(member, right)); err != nil {
+			c.cfg.Logger.Warn("the alarm was not raised", "err", err)
+		}
+	}
+	if len(votes) < members {
+		return
+	}
+	c.comparisons.Add(1)
+	if len(wrong) > 0 {
+		return
+	}
+	for _, a := range c.cfg.Alarms.List() {
+		if a.Type == pb.AlarmType_CORRUPT && a.Raised && a.Member != 0 {
+			clearAlarm(c.cfg.Node, a)
+		}
+	}
+}
+
+// majorityOf returns the majority's value and the members that differ from it. If the responses differ without a
+// majority, wrong is member 0.
+func majorityOf(votes map[uint64]string, members int) (right string, wrong []uint64) {
+	counts := make(map[string]int)
+	for _, v := range votes {
+		counts[v]++
+	}
+	if len(counts) < 2 {
+		return "", nil
+	}
+	for v, n := range counts {
+		if n <= members/2 {
+			continue
+		}
+		for member, other := range votes {
+			if other != v {
+				wrong = append(wrong, member)
+			}
+		}
+		return v, wrong
+	}
+	return "", []uint64{0}
+}
+
+// others returns the ids of the other members.
+func (c *Checker) others() (ids []uint64) {
+	for _, m := range c.cfg.Store.Members() {
+		if m.ID != c.cfg.MemberID {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// poll asks members and returns their answers; of those that have none, or do
+// not answer, nothing.
+func (c *Checker) poll(ctx context.Context, members []uint64, method byte, question []byte) map[uint64]string {
+	var mu sync.Mutex // protects votes
+	votes := make(map[uint64]string)
+	var wg sync.WaitGroup
+	for _, id := range members {
+		wg.Go(func() {
+			answer, err := c.cfg.Call(ctx, id, method, question)
+			if err != nil || len(answer) == 0 {
+				c.cfg.Logger.Debug("a member did not answer a comparison", "member", hex(id), "err", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			votes[id] = string(answer)
+		})
+	}
+	wg.Wait()
+	return votes
+}
+
+// ServeCall answers another member.
+func (c *Checker) ServeCall(ctx context.Context, method byte, body []byte) ([]byte, error) {
+	args, err := peer.ParseVarints(body, 1)
+	if err != nil || len(args) != 1 {
+		return nil, errors.Join(err, errors.New("one number is needed"))
+	}
+	if method == peer.CallFingerprint {
+		// The entry is committed; this member has it once it has caught up.
+		if err := c.cfg.Node.Confirm(ctx); err != nil {
+			return nil, err
+		}
+		return []byte(c.fingerprint(args[0])), nil
+	}
+	if args[0] > math.MaxInt64 {
+		return nil, state.ErrFutureRevision
+	}
+	h, err := c.cfg.Checkpointer.hashKV(ctx, int64(args[0]))
+	if err != nil {
+		return nil, err
+	}
+	return []byte(encodeHash(h)), nil
+}
+
+// fingerprint returns what the entry at index asked for, empty if that is not
+// remembered.
+func (c *Checker) fingerprint(index uint64) (sum string) {
+	c.cfg.Store.With(func(m *state.Machine) {
+		if f, ok := m.Fingerprint(index); ok {
+			sum = string(f.Sum[:])
+		}
+	})
+	return sum
+}
+
+func encodeHash(h checkpoint.KVHash) string {
+	b := protowire.AppendVarint(nil, uint64(h.Compact+1))
+	return string(protowire.AppendVarint(b, uint64(h.Hash)))
+}
+
+// sameCompact reports whether two hashes are of the same stretch of history.
+func sameCompact(a, b string) bool {
+	x, n := protowire.ConsumeVarint([]byte(a))
+	y, k := protowire.ConsumeVarint([]byte(b))
+	return n > 0 && k > 0 && x == y
+}
+
+// CheckAlarm ends this member if the log says that its data is wrong. It is called when the alarms change, and once
+// when the member is ready: until then the alarms are those of a replayed log, which CheckInitially deals with.
+func (c *Checker) CheckAlarm() {
+	select {
+	case <-c.cfg.Ready:
+	default:
+		return
+	}
+	if c.accused() && c.cfg.Alarms.accusations.Load() != c.dismissed.Load() && !c.acquitted() {
+		c.cfg.Fail(ErrDiverged)
+	}
+}
+
+// accused reports whether an alarm that members raised names this member.
+func (c *Checker) accused() bool {
+	for _, a := range c.cfg.Alarms.List() {
+		if a.Type == pb.AlarmType_CORRUPT && a.Raised && a.Member == c.cfg.MemberID {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Checker) acquitted() (ok bool) {
+	c.cfg.Store.With(func(m *state.Machine) { ok = m.Acquitted(c.cfg.MemberID) })
+	return ok
+}
+
+// CheckInitially compares this member's data with that of the others if it is
+// to, or if it was found to differ before it was stopped and the log that it has
+// just read again does not say that all is well. It is called when the member
+// has joined.
+func (c *Checker) CheckInitially(ctx context.Context) error {
+	accusations := c.cfg.Alarms.accusations.Load()
+	suspect := c.accused() && !c.acquitted()
+	if suspect || c.cfg.Initial {
+		agreed, err := c.agrees(ctx)
+		if err != nil || suspect && !agreed {
+			return errors.Join(ErrDiverged, err)
+		}
+	}
+	c.dismissed.Store(min(accusations, c.cfg.Alarms.accusations.Load())) // fewer if a checkpoint came meanwhile
+	close(c.checked)
+	return nil
+}
+
+// agrees compares hashes with the other members, and waits for their answers,
+// though not long: they may all be starting. It returns an error if some differ,
+// and whether a majority is known to have the same.
+func (c *Checker) agrees(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, initialCheckWait)
+	defer cancel()
+	others := c.others()
+	for {
+		h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
+		if err != nil {
+			return false, nil // the member stops, or its checkpoint fails: others report that
+		}
+		mine, same := encodeHash(h), 1
+		for member, vote := range c.poll(ctx, others, peer.CallHashKV, protowire.AppendVarint(nil, uint64(h.Revision))) {
+			if vote == mine {
+				same++
+			} else if sameCompact(vote, mine) {
+				return false, fmt.Errorf("at revision %d it does not have what %s has", h.Revision, hex(member))
+			}
+		}
+		if same == len(others)+1 {
+			return true, nil
+		}
+		if !backoff.Sleep(ctx, initialCheckRetry) {
+			return same > (len(others)+1)/2, nil
+		}
+	}
+}
+
+// AwaitInitialCheck returns once clients may be served, false if the member
+// ends before.
+func (c *Checker) AwaitInitialCheck(ctx context.Context) bool {
+	if !c.cfg.Initial && !c.accused() {
+		return true
+	}
+	select {
+	case <-c.checked:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,149 @@
+package maintenance
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+const (
+	// quotaClearPercent of the quota is what the data must be below for a
+	// NOSPACE alarm that a member raised to go by itself. The gap keeps the
+	// alarm from coming and going with every delete. It is above the 90 % at which
+	// the recipes' producers stop, so that a backlog alone cannot keep the alarm on.
+	quotaClearPercent = 95
+	// The reserve above the quota, for writes that free space, is this part of the
+	// quota, but no less than reserveFloorBytes.
+	reserveQuotaShare = 10
+	reserveFloorBytes = 4 << 20
+	// historyQuotaShare bounds the history to this part of the quota, if that is
+	// less than HistoryBytes, but to no less than historyFloorBytes.
+	historyQuotaShare = 4
+	historyFloorBytes = 1 << 20
+	// noSpaceInterval is the time between two looks for space while a member has
+	// run out of it.
+	noSpaceInterval = 100 * time.Millisecond
+)
+
+// QuotaConfig is everything that a Quota uses.
+type QuotaConfig struct {
+	MemberID uint64
+	// Bytes is the quota; negative for none.
+	Bytes int64
+	// Hold is the least time that a raised NOSPACE alarm is on.
+	Hold time.Duration
+
+	Node           Proposer
+	Store          *node.Store
+	Alarms         *Alarms
+	ClusterVersion func() state.ClusterVersion
+}
+
+// Quota keeps the data within its limit.
+type Quota struct {
+	cfg       QuotaConfig
+	refusals  atomic.Int64
+	fullSince time.Time // when clearIfRoom first saw the alarm; zero while it is off
+}
+
+// NewQuota returns a Quota.
+func NewQuota(c QuotaConfig) *Quota { return &Quota{cfg: c} }
+
+// Refusals returns how many requests Admit has refused.
+func (q *Quota) Refusals() int64 { return q.refusals.Load() }
+
+// Admit checks a command against the alarms and the quota. If it reports full, the caller proposes Alarm instead. A
+// command that passes may still be refused when it is applied, by an alarm that is ahead of it in the log. A request
+// to use the reserve is removed from the command unless it is granted.
+func (q *Quota) Admit(c *state.Command) (full bool, err error) {
+	c.Reserve = c.Reserve && q.grantsReserve(state.Cost(c))
+	if alarms := q.cfg.Alarms.List(); len(alarms) > 0 {
+		if err := state.Barred(alarms, c); err != nil {
+			q.refusals.Add(1)
+			return false, err
+		}
+	}
+	cost := state.Cost(c)
+	if cost == 0 || c.Reserve || q.cfg.Bytes < 0 || q.usedBytes()+cost <= q.cfg.Bytes {
+		return false, nil
+	}
+	q.refusals.Add(1)
+	return true, nil
+}
+
+// alarmRaised reports whether a member ran out of space.
+func (q *Quota) alarmRaised() bool {
+	return slices.ContainsFunc(q.cfg.Alarms.List(), func(a state.Alarm) bool { return isNoSpace(a) && a.Raised })
+}
+
+// grantsReserve reports whether a command that adds cost bytes may pass the NOSPACE
+// alarm that is on. The reserve starts at the quota, or at the size that the data had
+// when the alarm came on if that is more, as after the quota was lowered. History does
+// not count, since it is compacted as needed.
+func (q *Quota) grantsReserve(cost int64) bool {
+	if cost == 0 || q.cfg.ClusterVersion() < state.ClusterVersion2 || !slices.ContainsFunc(q.cfg.Alarms.List(), isNoSpace) {
+		return false
+	}
+	limit := max(q.cfg.Bytes, q.cfg.Alarms.liveAtNoSpace.Load()) + max(q.cfg.Bytes/reserveQuotaShare, reserveFloorBytes)
+	return q.cfg.Store.LiveBytes()+cost <= limit
+}
+
+func isNoSpace(a state.Alarm) bool { return a.Type == pb.AlarmType_NOSPACE }
+
+// historyCrowds reports whether history takes more than half of the room that live
+// data leaves in a store that is more than half full. Compacting it then keeps history
+// from raising the alarm while the live data fits.
+func (q *Quota) historyCrowds() bool {
+	quota, live := q.cfg.Bytes, q.cfg.Store.LiveBytes()
+	return quota > 0 && live > quota/2 && q.cfg.Store.HistoryBytes() > max(0, quota-live)/2
+}
+
+// usedBytes is what the quota counts: live keys and values, and the history
+// that is not compacted. Free pages of the checkpoint do not count.
+func (q *Quota) usedBytes() int64 { return q.cfg.Store.LiveBytes() + q.cfg.Store.HistoryBytes() }
+
+// HistoryLimit is what history may take before it is cut whatever the retention.
+func HistoryLimit(historyBytes, quota int64) int64 {
+	if quota < 0 {
+		return historyBytes
+	}
+	return min(historyBytes, max(quota/historyQuotaShare, historyFloorBytes))
+}
+
+// Alarm is the command that says that this member is over its quota.
+func (q *Quota) Alarm() state.Command {
+	return state.Command{Kind: state.KindRaise, Request: &pb.AlarmRequest{
+		Action: pb.AlarmRequest_ACTIVATE, MemberID: q.cfg.MemberID, Alarm: pb.AlarmType_NOSPACE,
+	}}
+}
+
+// clearIfRoom ends, on the leader, the alarms about space that members raised once
+// there is enough again, and they were on long enough to be seen. It does not
+// wait, and returns when to look again.
+func (q *Quota) clearIfRoom(now time.Time) time.Duration {
+	if !q.alarmRaised() {
+		q.fullSince = time.Time{}
+		return checkpointInterval
+	}
+	if q.fullSince.IsZero() {
+		q.fullSince = now
+	}
+	if !q.crowded() && now.Sub(q.fullSince) >= q.cfg.Hold {
+		for _, a := range q.cfg.Alarms.List() {
+			if a.Type == pb.AlarmType_NOSPACE && a.Raised {
+				clearAlarm(q.cfg.Node, a)
+			}
+		}
+	}
+	return noSpaceInterval
+}
+
+// crowded reports whether too much of the quota is in use for the alarm to go.
+func (q *Quota) crowded() bool {
+	return q.cfg.Bytes >= 0 && q.usedBytes() >= q.cfg.Bytes/100*quotaClearPercent
+}

@@ -1,0 +1,224 @@
+package node
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
+)
+
+// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync. Its own goroutine does
+// that, or a peer's reader: see tryRun.
+type appender struct {
+	inbox *mailbox[*replica.Append]
+	log   WAL
+	// install puts a received checkpoint in place of the member's state and
+	// returns when it is durable.
+	install func(s *raftpb.Snapshot) error
+	// synced hands what is durable back to the loop.
+	synced func([]*replica.Append)
+	fail   func(error)
+	stop   chan struct{}
+
+	// busy is held by the goroutine that writes (invariant 1).
+	busy   sync.Mutex
+	spare  []*replica.Append // protected by busy
+	failed bool              // protected by busy: the member ends, and nothing more is written
+
+	// release is the index up to which the log may be cut, set by Checkpointed.
+	release  atomic.Uint64
+	released uint64 // protected by busy
+	// retain is how many bytes of the WAL stay for followers although they may be cut.
+	retain atomic.Int64
+	disk   diskWatch
+	// later is a hard state that is to be written with the next batch.
+	later atomic.Pointer[raftpb.HardState]
+}
+
+func (a *appender) run() {
+	for {
+		select {
+		case <-a.stop:
+			return
+		case <-a.inbox.wake:
+		}
+		a.busy.Lock()
+		a.iterate()
+		a.busy.Unlock()
+		a.inbox.signal() // for what was added and not announced: see wake
+	}
+}
+
+// tryRun writes on the caller's goroutine unless a write is under way. It is for a peer's reader that has read all
+// input; a goroutine that must not wait for a suddenly slow disk must not call it.
+func (a *appender) tryRun() {
+	if a.busy.TryLock() {
+		a.iterate()
+		a.busy.Unlock()
+		a.inbox.signal()
+	}
+}
+
+// wake wakes the appender's goroutine, unless a write is under way: the writer checks the mailbox afterwards (invariant 2).
+func (a *appender) wake() {
+	if a.busy.TryLock() {
+		a.busy.Unlock()
+		a.inbox.signal()
+	}
+}
+
+// eager reports whether a peer's reader may write what waits itself: the disk is
+// quick, and there is no checkpoint to install, which may take seconds.
+func (a *appender) eager() bool {
+	return a.disk.quick() && !a.inbox.has(func(w *replica.Append) bool { return w.Snapshot != nil })
+}
+
+// iterate writes what waits. The caller holds busy.
+func (a *appender) iterate() {
+	work := a.inbox.take(a.spare)
+	a.spare = work
+	if len(work) == 0 || a.failed {
+		return
+	}
+	if err := a.append(work); err != nil {
+		// Nothing of this batch is acknowledged, now or later: after a failed
+		// sync the kernel may have dropped the pages and marked them clean, so
+		// a second sync that succeeds would prove nothing.
+		a.failed = true
+		a.fail(fmt.Errorf("write-ahead log: %w", err))
+		return
+	}
+	if err := a.cut(); err != nil {
+		a.failed = true
+		a.fail(fmt.Errorf("cut write-ahead log: %w", err))
+	}
+}
+
+// cut releases segments that a durable checkpoint covers.
+func (a *appender) cut() error {
+	index := a.release.Load()
+	if index == a.released {
+		return nil
+	}
+	a.released = index
+	return a.log.ReleaseBeyond(index, a.retain.Load())
+}
+
+// append makes work durable, in order, and reports it. A snapshot divides the
+// batch: what stands before it must be in the log before the log restarts
+// behind it.
+func (a *appender) append(work []*replica.Append) error {
+	for len(work) > 0 {
+		n := 0
+		for n < len(work) && work[n].Snapshot == nil {
+			n++
+		}
+		if n > 0 {
+			if err := a.appendGroup(work[:n]); err != nil {
+				return err
+			}
+			work = work[n:]
+			continue
+		}
+		if err := a.appendSnapshot(work[0]); err != nil {
+			return err
+		}
+		work = work[1:]
+	}
+	return nil
+}
+
+// appendGroup writes several appends as one batch. Later entries replace
+// earlier ones of the same index, as in the log itself, and the last hard
+// state stands for all: it is the newest.
+func (a *appender) appendGroup(work []*replica.Append) error {
+	b := wal.Batch{HardState: a.later.Swap(nil)} // older than any in work
+	sync := false
+	for _, w := range work {
+		b.Entries = joinEntries(b.Entries, w.Entries)
+		if w.HardState != nil {
+			b.HardState = w.HardState
+		}
+		sync = sync || w.Sync
+	}
+	// There may be nothing to write, but something that was written before to sync.
+	if err := a.writeInParts(b, sync); err != nil {
+		return err
+	}
+	a.synced(work)
+	return nil
+}
+
+// batchBytesMax limits the entries of one WAL batch, unless one alone is larger. What
+// gathers behind a slow sync may be more than the WAL takes at once.
+const batchBytesMax = 16 << 20
+
+// writeInParts writes b as one batch, or as several if it is large. Each has the hard
+// state, with a commit index that is not above its entries.
+func (a *appender) writeInParts(b wal.Batch, sync bool) error {
+	for {
+		n, bytes := 0, 0
+		for ; n < len(b.Entries); n++ {
+			if bytes += len(b.Entries[n].GetData()); n > 0 && bytes > batchBytesMax {
+				break
+			}
+		}
+		if n == len(b.Entries) {
+			return a.write(b, sync)
+		}
+		part := wal.Batch{Reset: b.Reset, Entries: b.Entries[:n]}
+		if hs := b.HardState; hs != nil {
+			commit := min(hs.GetCommit(), b.Entries[n-1].GetIndex())
+			part.HardState = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: &commit}
+		}
+		if err := a.write(part, true); err != nil {
+			return err
+		}
+		b.Reset, b.Entries = nil, b.Entries[n:]
+	}
+}
+
+// appendSnapshot installs a received checkpoint. The order makes every crash
+// harmless: until the checkpoint's rename the old state and the old log are
+// whole; after it the log is behind the checkpoint, which start-up takes as
+// this same reset (see datadir.Open).
+func (a *appender) appendSnapshot(w *replica.Append) error {
+	if err := a.install(w.Snapshot); err != nil {
+		return fmt.Errorf("install snapshot: %w", err)
+	}
+	meta := w.Snapshot.GetMetadata()
+	if hs := a.later.Swap(nil); w.HardState == nil {
+		w.HardState = hs
+	}
+	b := wal.Batch{
+		Reset:     &wal.Base{Index: meta.GetIndex(), Term: meta.GetTerm()},
+		Entries:   w.Entries,
+		HardState: w.HardState,
+	}
+	if err := a.writeInParts(b, true); err != nil {
+		return err
+	}
+	a.synced([]*replica.Append{w})
+	return nil
+}
+
+// joinEntries appends next to entries; where they overlap, next replaces the
+// tail: a new leader's entries take the place of those that lost.
+func joinEntries(entries, next []*raftpb.Entry) []*raftpb.Entry {
+	if len(entries) == 0 || len(next) == 0 {
+		return append(entries, next...)
+	}
+	first := entries[0].GetIndex()
+	start := next[0].GetIndex()
+	if start <= first {
+		return append(entries[:0], next...)
+	}
+	if keep := start - first; keep < uint64(len(entries)) {
+		entries = entries[:keep]
+	}
+	return append(entries, next...)
+}

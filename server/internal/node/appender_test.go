@@ -1,0 +1,77 @@
+package node
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
+)
+
+// A peer's reader writes the WAL itself only if that is quick.
+func TestWhoWrites(t *testing.T) {
+	a := &appender{inbox: newMailbox[*replica.Append]()}
+	a.inbox.add(&replica.Append{Entries: []*raftpb.Entry{{}}})
+	require.True(t, a.eager())
+	a.disk.last.Store(int64(quickSync))
+	require.False(t, a.eager(), "a slow disk")
+	a.disk.last.Store(0)
+	a.inbox.add(&replica.Append{Snapshot: &raftpb.Snapshot{}})
+	require.False(t, a.eager(), "a checkpoint")
+}
+
+// What gathers behind a slow sync is written in parts that the WAL takes.
+func TestLargeAppendsAreSplit(t *testing.T) {
+	config := wal.Config{Dir: t.TempDir(), Inline: true}
+	log, err := wal.Create(config, wal.Base{})
+	require.NoError(t, err)
+	w := &replica.Append{HardState: &raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(3))}, Sync: true}
+	for i := range uint64(3) {
+		w.Entries = append(w.Entries, &raftpb.Entry{Index: new(i + 1), Term: new(uint64(1)), Data: make([]byte, batchBytesMax/2)})
+	}
+	a := &appender{log: log, disk: diskWatch{elapsed: func() time.Duration { return 0 }}, synced: func([]*replica.Append) {}}
+	require.NoError(t, a.append([]*replica.Append{w}))
+	require.EqualValues(t, 2, log.Stats().Appends)
+	require.NoError(t, log.Close())
+
+	log, found, err := wal.Open(config)
+	require.NoError(t, err)
+	require.Len(t, found.Entries, 3)
+	require.EqualValues(t, 3, found.HardState.GetCommit())
+	require.NoError(t, log.Close())
+}
+
+// A wake wakes the appender's goroutine unless somebody writes, who looks again.
+func TestWake(t *testing.T) {
+	a := &appender{inbox: newMailbox[*replica.Append]()}
+	a.inbox.add(&replica.Append{})
+	a.busy.Lock()
+	a.wake()
+	require.Empty(t, a.inbox.wake)
+	a.busy.Unlock()
+	a.wake()
+	require.Len(t, a.inbox.wake, 1)
+}
+
+// An answer that tells others of a new term waits until the term is durable, even if
+// it was written before, without a sync, and there is nothing else to write.
+func TestAnswerWaitsForWhatWasWrittenBefore(t *testing.T) {
+	for seed := range uint64(16) { // an unsynced sector survives half of the crashes
+		files := disk.NewMem(seed)
+		config := wal.Config{FS: files, Dir: "wal", SegmentBytes: 1 << 16, Inline: true}
+		log, err := wal.Create(config, wal.Base{})
+		require.NoError(t, err)
+		a := &appender{log: log, disk: diskWatch{elapsed: func() time.Duration { return 0 }}, synced: func([]*replica.Append) {}}
+		require.NoError(t, a.append([]*replica.Append{{HardState: &raftpb.HardState{Term: new(uint64(7))}}}))
+		require.NoError(t, a.append([]*replica.Append{{Sync: true}}))
+
+		files.Crash()
+		_, found, err := wal.Open(config)
+		require.NoError(t, err)
+		require.EqualValues(t, 7, found.HardState.GetTerm())
+	}
+}

@@ -1,0 +1,411 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// applier is the goroutine that applies committed entries to the machine,
+// publishes what changed and answers those who wait.
+type applier struct {
+	inbox *mailbox[applyWork]
+	store *Store
+	// published is told of each batch after it is applied and before any request
+	// is answered: watchers, the leases' clock and the counters follow it.
+	published func(b Batch)
+	// tokens is told what a batch said of them before a reader can see the batch.
+	tokens  func([]state.AuthEvent)
+	applied func(*replica.Apply)
+	fail    func(error)
+	took    func(time.Duration) // is told how long each batch took to apply
+	stop    chan struct{}
+
+	// busy is held by the goroutine that applies: run, or the loop for a short batch (invariant 1).
+	busy     sync.Mutex
+	later    completions // owned by run
+	answers  []answer    // protected by busy: working space
+	sweeping bool        // protected by busy: a compaction has versions left to remove
+	failed   bool        // protected by busy: the member ends, and nothing more is applied
+
+	mu    sync.Mutex // protects waits
+	waits []sweepWait
+}
+
+// applyWork is one thing for the applier: entries to apply, or a function to
+// run between two batches, when no entry is half applied.
+type applyWork struct {
+	apply *replica.Apply
+	do    func()
+}
+
+// Batch describes the machine after a batch of entries was applied.
+type Batch struct {
+	Index, Term       uint64
+	Revision, Compact int64
+	Live, History     int64 // bytes
+	Bytes             int64 // of the commands
+	LeaseCount        int
+	Events            state.History
+	Alarms            []state.Alarm
+	Accusations       uint64
+	Leases            []state.LeaseEvent
+	Membership        *Membership // nil if it is unchanged
+}
+
+// Membership is the current and former members of the cluster. It is immutable.
+type Membership struct {
+	Members []state.Member
+	Removed []uint64
+	Version state.ClusterVersion
+}
+
+func membershipOf(m *state.Machine) *Membership {
+	return &Membership{Members: m.Members(), Removed: m.RemovedMembers(), Version: m.ClusterVersion()}
+}
+
+// changesMembership tells whether applying the commands may have changed the membership.
+func changesMembership(entries [][]state.Command) bool {
+	return slices.ContainsFunc(entries, func(commands []state.Command) bool {
+		return slices.ContainsFunc(commands, func(c state.Command) bool {
+			return c.Kind == state.KindMember || c.Kind == state.KindClusterVersion || c.Kind.ChangesMembers()
+		})
+	})
+}
+
+// sweepWait is a caller that waits for a compaction's removal of versions.
+type sweepWait struct {
+	revision int64
+	done     chan struct{} // closed when swept
+}
+
+// sweepSlice is how many keys one slice of a compaction visits: well under a
+// millisecond, so that a put is not held up.
+const sweepSlice = 500
+
+func (a *applier) run() {
+	var spare []applyWork
+	for {
+		sweeping, ok := a.iterate(&spare)
+		if !ok {
+			return
+		}
+		if sweeping { // go on at once, but release busy in between
+			select {
+			case <-a.stop:
+				return
+			default:
+				continue
+			}
+		}
+		select {
+		case <-a.stop:
+			return
+		case <-a.inbox.wake:
+		}
+	}
+}
+
+// iterate applies what waits and removes one slice of what a compaction left.
+func (a *applier) iterate(spare *[]applyWork) (sweeping, ok bool) {
+	a.busy.Lock()
+	defer a.busy.Unlock()
+	if a.failed {
+		return false, false
+	}
+	work := a.inbox.take(*spare)
+	for i := range work {
+		if work[i].do != nil {
+			work[i].do()
+			continue
+		}
+		if err := a.apply(work[i].apply); err != nil {
+			a.failed = true
+			a.fail(fmt.Errorf("apply: %w", err))
+			return false, false
+		}
+	}
+	*spare = work
+	if a.sweeping {
+		a.sweep()
+	}
+	return a.sweeping, true
+}
+
+// tryNow applies w on the caller's goroutine if that is sure to be short and
+// no batch is queued, which saves two goroutine switches
+// per write. It never waits.
+func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
+	if !few(w) || !a.busy.TryLock() {
+		return false
+	}
+	defer a.busy.Unlock()
+	if a.sweeping || a.failed || !a.inbox.empty() {
+		return false
+	}
+	commands, err := decodeEntries(w)
+	if err == nil {
+		if !a.store.mu.TryLock() {
+			return false
+		}
+		if !a.short(commands) {
+			a.store.mu.Unlock()
+			return false
+		}
+		err = a.applyAndUnlock(w, commands, later)
+	}
+	if err != nil {
+		a.failed = true
+		a.fail(fmt.Errorf("apply: %w", err))
+		return false
+	}
+	if a.sweeping {
+		a.inbox.put(applyWork{do: func() {}}) // wakes run
+	}
+	return true
+}
+
+// shortCommands is how many commands the loop may apply itself: a fifth of a
+// millisecond.
+const shortCommands = 128
+
+// few reports whether w has few commands, and some: an election's empty entry
+// may start the leases' clock, which takes long.
+func few(w *replica.Apply) bool {
+	n := 0
+	for i := range w.Entries {
+		n += len(w.Entries[i].Commands)
+		if n > shortCommands || len(w.Entries[i].Commands) == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// shortKeys is how many keys the ranges of the commands that the loop applies
+// itself may have in all.
+const shortKeys = 128
+
+// shortOps is how many compares and operations their transactions may have in all,
+// with those nested in them.
+const shortOps = 512
+
+// short reports whether applying the commands is sure to take little time: each
+// touches single keys, or reads a range that has few. Any other may visit every
+// key there is. The caller holds busy and the store's lock.
+func (a *applier) short(entries [][]state.Command) bool {
+	ops, keys := shortOps, shortKeys
+	for _, commands := range entries {
+		for _, c := range commands {
+			switch r := c.Request.(type) {
+			case *pb.PutRequest, *pb.LeaseGrantRequest:
+			case *pb.DeleteRangeRequest:
+				if len(r.GetRangeEnd()) > 0 {
+					return false
+				}
+			case *pb.TxnRequest:
+				if !a.shortTxn(r, &ops, &keys) {
+					return false
+				}
+			default:
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// shortTxn takes the operations of r, and the keys of its ranges, off those that are
+// allowed.
+func (a *applier) shortTxn(r *pb.TxnRequest, ops, keys *int) bool {
+	if *ops -= len(r.GetCompare()) + len(r.GetSuccess()) + len(r.GetFailure()); *ops < 0 {
+		return false
+	}
+	for _, c := range r.GetCompare() {
+		if !a.fewKeys(c.GetKey(), c.GetRangeEnd(), keys) {
+			return false
+		}
+	}
+	for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+		for _, op := range branch {
+			if len(op.GetRequestDeleteRange().GetRangeEnd()) > 0 || !a.shortRange(op.GetRequestRange(), keys) {
+				return false
+			}
+			if nested := op.GetRequestTxn(); nested != nil && !a.shortTxn(nested, ops, keys) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// shortRange takes the keys of r, which may be nil, off those that are allowed. What
+// is read of the past may be on the disk.
+func (a *applier) shortRange(r *pb.RangeRequest, keys *int) bool {
+	return r.GetRevision() <= 0 && a.fewKeys(r.GetKey(), r.GetRangeEnd(), keys)
+}
+
+func (a *applier) fewKeys(key, rangeEnd []byte, keys *int) bool {
+	if len(rangeEnd) > 0 {
+		*keys -= a.store.machine.CountTo(*keys, key, rangeEnd)
+	}
+	return *keys > 0
+}
+
+// answer is one finished proposal.
+type answer struct {
+	to       *waiter
+	response proto.Message
+	err      error
+}
+
+// partCommands is how many commands are decoded and applied together, in whole
+// entries: they stay in the CPU cache, and readers get their turn.
+const partCommands = 256
+
+func (a *applier) apply(w *replica.Apply) error {
+	for rest := w.Entries; len(rest) > 0; {
+		n := 0
+		for commands := 0; n < len(rest) && commands < partCommands; n++ {
+			commands += len(rest[n].Commands)
+		}
+		if err := a.applyPart(&replica.Apply{Entries: rest[:n]}); err != nil {
+			return err
+		}
+		rest = rest[n:]
+	}
+	a.applied(w)
+	a.later.tell()
+	return nil
+}
+
+func (a *applier) applyPart(w *replica.Apply) error {
+	commands, err := decodeEntries(w)
+	if err != nil {
+		return err
+	}
+	return a.applyDecoded(w, commands, &a.later)
+}
+
+func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, later *completions) error {
+	a.store.mu.Lock()
+	return a.applyAndUnlock(w, commands, later)
+}
+
+// applyAndUnlock is called with the store's lock held, and releases it before it
+// publishes the batch.
+func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, later *completions) error {
+	answers := a.answers[:0]
+	var info Batch
+	s := a.store
+	began := time.Now()
+	m := s.machine
+	for i := range w.Entries {
+		e := &w.Entries[i]
+		results := m.Apply(e.Index, e.Term, commands[i])
+		for _, c := range e.Commands {
+			info.Bytes += int64(len(c))
+		}
+		if e.ConfChange != nil {
+			e.Refused = e.Refused || results[0].Err != nil
+		}
+		for k := range e.Proposals {
+			if errors.Is(results[k].Err, state.ErrArchive) {
+				s.mu.Unlock()
+				return results[k].Err
+			}
+			answers = append(answers, answer{
+				e.Proposals[k].Value.(*waiter), results[k].Response, results[k].Err,
+			})
+		}
+	}
+	info.Index, info.Term = m.Applied()
+	info.Revision, info.Compact = m.Revision(), m.CompactRevision()
+	a.sweeping = m.SweptTo() < info.Compact
+	size := m.Size()
+	info.Live, info.History, info.LeaseCount = size.Live, size.History, m.LeaseCount()
+	info.Events = m.History()
+	info.Leases = m.TakeLeaseEvents()
+	if changesMembership(commands) {
+		info.Membership = membershipOf(m)
+	}
+	a.tokens(m.TakeAuthEvents())
+	info.Alarms, info.Accusations = m.Alarms(), m.Accusations()
+	s.advanced()
+	s.mu.Unlock()
+	a.took(time.Since(began))
+
+	a.published(info)
+	s.release(info.Index, later)
+	for _, ans := range answers {
+		ans.to.finish(ans.response, ans.err, later)
+	}
+	if clear(answers); cap(answers) <= answersKept {
+		a.answers = answers
+	}
+	return nil
+}
+
+// sweep removes one slice of what the last compaction left behind. It runs
+// between batches, on the goroutine that applies, so it needs no more locking
+// than a batch and a put waits for one slice at most.
+func (a *applier) sweep() {
+	var more bool
+	var compact int64
+	a.store.With(func(m *state.Machine) {
+		more = m.Sweep(sweepSlice)
+		compact = m.CompactRevision()
+		a.store.publishTotals()
+	})
+	if more {
+		return
+	}
+	a.sweeping = false
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	rest := a.waits[:0]
+	for _, w := range a.waits {
+		if w.revision <= compact {
+			close(w.done)
+		} else {
+			rest = append(rest, w)
+		}
+	}
+	a.waits = rest
+}
+
+// sweepWaitsMax bounds those who wait for a physical compaction.
+const sweepWaitsMax = 1000
+
+var errTooManySweepWaits = fmt.Errorf("%w: %d wait for a physical compaction", rpc.ErrTooManyRequests, sweepWaitsMax)
+
+// swept returns a channel that is closed once the versions that a compaction
+// at revision removes are gone from memory.
+func (a *applier) swept(revision int64) (<-chan struct{}, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	w := sweepWait{revision, make(chan struct{})}
+	var done int64
+	a.store.With(func(m *state.Machine) { done = m.SweptTo() })
+	if done >= revision {
+		close(w.done)
+		return w.done, nil
+	}
+	if len(a.waits) >= sweepWaitsMax {
+		return nil, errTooManySweepWaits
+	}
+	a.waits = append(a.waits, w)
+	return w.done, nil
+}
+
+// answersKept is for how many answers the working space of one batch is kept for the next.
+const answersKept = 4096

@@ -1,0 +1,41 @@
+// Package node drives one member's replica and state machine: the raft loop, the WAL appender, the applier,
+// proposals, reads and leadership.
+//
+// # The commit pipeline
+//
+//	Propose -> loop -> Transport.Send         (followers do the same from Step)
+//	            |----> appender -> WAL -> loop
+//	            '----> applier -> Store -> Hooks.Applied -> response
+//
+// A write takes these steps:
+//
+//  1. Propose adds it to the loop's mailbox.
+//  2. The next loop iteration packs everything in the mailbox into one raft entry, sends it to the followers and
+//     hands it to the appender.
+//  3. The appender writes everything in its mailbox as one WAL batch with one sync (group commit), and reports it
+//     to the loop. Raft counts this member's copy, or acknowledges it to the leader, only then.
+//  4. Once a quorum has the entry, the loop hands it to the applier, which applies it under the Store's lock.
+//  5. The applier calls Hooks.Applied, advances the applied index, and completes the reads and proposals.
+//
+// Each stage has a goroutine and a mutex. A caller that finds the mutex free may run the stage itself, which saves
+// a goroutine switch: any caller runs the loop, a peer's reader appends if syncs are fast, and the loop applies
+// short batches. Nothing waits for a batch to fill, except for the two limited delays deferMax and expectMax.
+//
+// The invariants:
+//
+//  1. A stage's mutex is taken before its mailbox is read, so entries are written and applied in log order
+//     whichever goroutine does it.
+//  2. No input is stranded: it is added before the TryLock, and the holder of the mutex checks the mailbox after
+//     unlocking.
+//  3. The loop never waits for the WAL, a peer or the Store's lock, so heartbeats and elections keep their time.
+//  4. A proposal or read completes exactly once, and successfully only after Hooks.Applied has seen its index: a
+//     client that has a response finds the change in watches and leases too.
+//  5. An entry takes effect only in the term in which it was proposed. A proposal that a later term has dropped is
+//     therefore safe to propose again.
+//  6. After a failed WAL write or apply, that stage does nothing more, and nothing of its batch is acknowledged.
+//
+// # Time and I/O
+//
+// The WAL, the transport and the clock come from [Config]. Raft's time advances only in loop.onTick, which is
+// given the time. The run methods, leadership transfer and the wait for a leader use the runtime's timers.
+package node

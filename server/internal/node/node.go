@@ -1,0 +1,306 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+	"github.com/latchkey-go/latchkey/server/internal/wal"
+)
+
+// WAL is the write-ahead log. Read may be called while another goroutine appends.
+type WAL interface {
+	Append(b wal.Batch, sync bool) error
+	ReleaseBeyond(index uint64, retain int64) error
+	Read(after, last uint64, maxBytes int) (term uint64, entries []*raftpb.Entry, err error)
+}
+
+// Transport carries raft's messages. Neither method may block.
+type Transport interface {
+	Send([]*raftpb.Message)
+	// Active reports whether a member is connected, and since when.
+	Active(id uint64) (since time.Time, ok bool)
+}
+
+// Config is everything that a Node uses. All fields are required.
+type Config struct {
+	ID uint64
+	// Log is what was recovered, and Store holds the machine at the index of its snapshot.
+	Log   replica.Recovered
+	Store *Store
+
+	WAL       WAL
+	Transport Transport
+	// Now times WAL writes and the last commit.
+	Now func() time.Time
+
+	HeartbeatInterval, ElectionTimeout time.Duration
+	// RequestTimeout is how long a proposal or read may wait.
+	RequestTimeout time.Duration
+	// SlowWrite is the duration from which a WAL write is reported on SlowWrites.
+	SlowWrite time.Duration
+	// CommandLimit returns the size of the largest command that every member can receive.
+	CommandLimit func() int
+
+	Hooks  Hooks
+	Logger *slog.Logger
+}
+
+// Hooks are a Node's calls to the rest of the member.
+type Hooks struct {
+	// Lead is told the term in which this member leads, or 0, before any entry of that term is applied.
+	Lead func(term uint64)
+	// AuthEvents gets a batch's events about tokens while the store is still locked.
+	AuthEvents func([]state.AuthEvent)
+	// Applied gets each batch, in order, before any proposal or read of it completes.
+	Applied func(Batch)
+	// Install makes a received snapshot the durable checkpoint, by way of Node.Replace.
+	Install func(*raftpb.Snapshot) error
+	// Watched reports whether the member has watchers; Woke whether any got events since the last call.
+	Watched, Woke func() bool
+	// LogLost is called when the WAL lacks entries that this member has acknowledged.
+	LogLost func(error)
+	// Fail must end the member: the WAL or the machine has failed.
+	Fail func(error)
+	// SyncTook and ApplyTook feed the metrics.
+	SyncTook  func(seconds float64)
+	ApplyTook func(time.Duration)
+}
+
+// Node runs one member's replica and state machine. Its methods are safe for concurrent use.
+type Node struct {
+	cfg     Config
+	log     *slog.Logger
+	stopped context.Context // ends with the member
+
+	store     *Store
+	loop      *loop
+	appender  *appender
+	applier   *applier
+	walReader *walReader
+	halt      chan struct{} // ends the three workers above
+	workers   sync.WaitGroup
+
+	leader, term  atomic.Uint64
+	leaderChanges atomic.Int64
+	leadership    leadership
+	commits       commitMonitor
+}
+
+// New returns a Node that does not run yet. Calls that wait for it fail once stopped has ended.
+func New(stopped context.Context, c Config) (*Node, error) {
+	r, err := newReplica(c)
+	if err != nil {
+		return nil, fmt.Errorf("start replica: %w", err)
+	}
+	n := &Node{cfg: c, log: c.Logger, stopped: stopped, store: c.Store, halt: make(chan struct{})}
+	n.commits.now = c.Now
+	n.leadership.init(leaderlessTimeouts * c.ElectionTimeout)
+	epoch := c.Now()
+	n.appender = &appender{
+		inbox: newMailbox[*replica.Append](), log: c.WAL, install: c.Hooks.Install, fail: c.Hooks.Fail, stop: n.halt,
+		synced: func(work []*replica.Append) { n.loop.appended(work) },
+		disk:   diskWatch{elapsed: func() time.Duration { return c.Now().Sub(epoch) }, took: c.Hooks.SyncTook},
+	}
+	n.applier = &applier{
+		inbox: newMailbox[applyWork](), store: c.Store, published: n.publish, tokens: c.Hooks.AuthEvents,
+		applied: func(a *replica.Apply) { n.loop.inbox.leave(input{applied: a}) },
+		took:    c.Hooks.ApplyTook, fail: c.Hooks.Fail, stop: n.halt,
+	}
+	n.walReader = &walReader{
+		inbox: newMailbox[*replica.Load](), wal: c.WAL, log: c.Logger,
+		loaded: func(l *replica.Load, term uint64, entries []*raftpb.Entry) {
+			n.loop.do(func(r *replica.Replica) { r.Loaded(l, term, entries) })
+		},
+	}
+	n.loop = newLoop(r, outputs{
+		appender: n.appender, applier: n.applier, store: c.Store, send: c.Transport.Send, load: n.walReader.inbox.put,
+		changed: n.leaderChanged, logLost: c.Hooks.LogLost, watched: c.Hooks.Watched, woke: c.Hooks.Woke,
+	}, c.HeartbeatInterval/ticksPerHeartbeat, c.Logger)
+	n.loop.slowAfter = c.SlowWrite
+	n.loop.timeoutTicks = uint64(c.RequestTimeout / n.loop.tick)
+	n.loop.suspect = failureDetector{alive: n.connected}
+	return n, nil
+}
+
+// ticksPerHeartbeat makes raft's clock finer than a heartbeat: followers draw
+// their election timeouts in ticks, and with few to draw from they collide. A
+// tick also costs an idle member a wake-up, which is most of what it costs at
+// all.
+const ticksPerHeartbeat = 2
+
+// electionBackoffMax is the election timeout up to which failed elections double it.
+const electionBackoffMax = 3200 * time.Millisecond
+
+// catchUpBytes bounds the entries kept in memory for followers that are behind,
+// beyond those that no checkpoint holds; one further behind is served from the WAL.
+const catchUpBytes = 2 << 20
+
+func newReplica(c Config) (*replica.Replica, error) {
+	var origin [8]byte
+	if _, err := rand.Read(origin[:]); err != nil {
+		return nil, err
+	}
+	return replica.New(replica.Config{
+		ID:              c.ID,
+		Origin:          binary.BigEndian.Uint64(origin[:]),
+		ElectionTicks:   int(c.ElectionTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
+		HeartbeatTicks:  ticksPerHeartbeat,
+		ElectionBackoff: int(electionBackoffMax / c.ElectionTimeout),
+		CatchUpFromWAL:  true,
+		Log:             c.Log,
+		MaxLogBytes:     catchUpBytes,
+		PatienceTicks:   int(c.RequestTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
+		BusyAppends:     max(2, int(2*c.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
+		Applied:         c.Log.Snapshot.Index,
+		Logger:          newRaftLogger(c.Logger),
+	})
+}
+
+// Start starts the node's goroutines.
+func (n *Node) Start() {
+	go n.loop.run()
+	n.workers.Go(n.appender.run)
+	n.workers.Go(n.applier.run)
+	n.workers.Go(func() { n.walReader.run(n.halt) })
+	n.loop.do(n.leadAlone)
+}
+
+// Stop ends the loop, then the workers that it feeds, and waits for them. The context of New must have ended.
+func (n *Node) Stop() {
+	n.loop.close()
+	n.leadership.close()
+	close(n.halt)
+	n.workers.Wait()
+}
+
+// Step hands over messages of a peer; more says that further ones have already arrived. The reader of a leader's bulk
+// connection may write the entries to the WAL itself, since only further entries wait behind it.
+func (n *Node) Step(ms []*raftpb.Message, more bool) {
+	if n.Leader() == 0 {
+		n.leadership.contact.Store(true)
+	}
+	n.loop.step(ms, !more && ms[len(ms)-1].GetType() == raftpb.MsgApp)
+}
+
+// ReportUnreachable says that messages to a peer may be lost: raft probes it, and suspects it if it leads.
+func (n *Node) ReportUnreachable(id uint64) {
+	broken := !n.connected(id)
+	n.loop.do(func(r *replica.Replica) {
+		r.ReportUnreachable(id)
+		if broken {
+			n.loop.suspect.broken(r, id)
+		}
+	})
+}
+
+// ReportSnapshot says whether a snapshot has reached a peer.
+func (n *Node) ReportSnapshot(id uint64, ok bool) {
+	n.loop.do(func(r *replica.Replica) { r.ReportSnapshot(id, ok) })
+}
+
+func (n *Node) connected(id uint64) bool {
+	_, ok := n.cfg.Transport.Active(id)
+	return ok
+}
+
+// Checkpointed says that a durable checkpoint covers the log up to at, so that memory and WAL may be released.
+func (n *Node) Checkpointed(at replica.Snapshot) {
+	n.loop.do(func(r *replica.Replica) { r.Checkpointed(at) })
+	n.appender.retain.Store(walRetention(n.store.LiveBytes(), len(at.ConfState.GetVoters())+len(at.ConfState.GetLearners())))
+	n.appender.release.Store(at.Index)
+}
+
+// Replace runs f, which calls Adopt, on the applier between two batches, so that nothing is applied to the old machine.
+func (n *Node) Replace(f func() error) error {
+	done := make(chan error, 1)
+	n.applier.inbox.put(applyWork{do: func() {
+		err := f()
+		n.applier.sweeping = n.applier.sweeping || err == nil // the snapshot may be from the middle of a sweep
+		done <- err
+	}})
+	select {
+	case err := <-done:
+		return err
+	case <-n.stopped.Done():
+		return context.Cause(n.stopped)
+	}
+}
+
+// Adopt puts m in place and publishes it like a batch. It is called before Start, or inside Replace.
+func (n *Node) Adopt(m *state.Machine) {
+	n.store.replace(m)
+	size := m.Size()
+	index, term := m.Applied()
+	n.publish(Batch{
+		Index: index, Term: term, Revision: m.Revision(), Compact: m.CompactRevision(),
+		Live: size.Live, History: size.History, LeaseCount: m.LeaseCount(),
+		Events: m.History(), Membership: membershipOf(m), Alarms: m.Alarms(), Accusations: m.Accusations(),
+	})
+	later := new(completions)
+	n.store.release(index, later)
+	later.tell()
+}
+
+// publish shows an applied batch to the rest of the member.
+func (n *Node) publish(b Batch) {
+	if b.Membership != nil {
+		n.followVoters(b.Membership.Members)
+	}
+	n.store.publish(b)
+	n.cfg.Hooks.Applied(b)
+	n.commits.applied()
+}
+
+// followVoters tells the failure detector in which order the voters campaign.
+func (n *Node) followVoters(members []state.Member) {
+	var before []uint64
+	voters := 0
+	for _, m := range members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		if m.ID < n.cfg.ID {
+			before = append(before, m.ID)
+		}
+	}
+	n.loop.do(func(*replica.Replica) { n.loop.suspect.before, n.loop.suspect.voters = before, voters })
+}
+
+// Swept returns a channel that is closed once the versions that a compaction at revision removes are gone from memory.
+func (n *Node) Swept(revision int64) (<-chan struct{}, error) { return n.applier.swept(revision) }
+
+// Stats are a node's figures for the metrics.
+type Stats struct {
+	Commit        uint64
+	Pending       int   // proposals and reads that are not finished
+	Failed        int64 // requests that were given up with an unknown outcome
+	LeaderChanges int64
+}
+
+// Stats returns the current figures, or false if the member has ended.
+func (n *Node) Stats() (Stats, bool) {
+	answer := make(chan Stats, 1)
+	n.loop.do(func(r *replica.Replica) {
+		answer <- Stats{Commit: r.Status().Commit, Pending: n.loop.waits.len(), Failed: n.loop.failed.Load(), LeaderChanges: n.leaderChanges.Load()}
+	})
+	select {
+	case st := <-answer:
+		return st, true
+	case <-n.stopped.Done():
+		return Stats{}, false
+	}
+}
+
+func hex(id uint64) string { return strconv.FormatUint(id, 16) }

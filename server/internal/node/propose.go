@@ -1,0 +1,145 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// ErrStale is the outcome of a proposal that is not in the log and never will be, because its term has passed.
+var ErrStale = errors.New("decided in a term that has passed")
+
+// ErrNotLeading means that this member cannot answer as the leader now.
+var ErrNotLeading = errors.New("not leading")
+
+// Pending is a proposal whose outcome one goroutine waits for, through either Wait or Done.
+type Pending interface {
+	// Wait returns the response once the command is applied here. If ctx ends first the outcome is unknown.
+	Wait(ctx context.Context) (proto.Message, error)
+	// Done delivers one value when the outcome is known; Err is valid from then on.
+	Done() <-chan struct{}
+	Err() error
+}
+
+// Propose sends c through the log, again in a later term if a change of leader drops it. With a nil to, the caller
+// waits on the result. Otherwise to gets the outcome, and the caller must call Flush after its last proposal.
+func (n *Node) Propose(c state.Command, to rpc.Completion) (Pending, error) {
+	data, err := c.Encode()
+	if err != nil {
+		return nil, fmt.Errorf("encode command: %w", err)
+	}
+	if len(data) > n.cfg.CommandLimit() {
+		return nil, rpc.ErrRequestTooLarge
+	}
+	w := newWaiter(c, data, to)
+	w.proposal.Change, w.proposal.Patient = confChange(c), n.deferrable(c)
+	return w, n.loop.propose(w)
+}
+
+// ProposeOnce proposes a decision of the leader without waiting. A change of leader may drop it.
+func (n *Node) ProposeOnce(c state.Command) error {
+	data, err := c.AppendTo(nil)
+	if err != nil {
+		return err
+	}
+	w := newWaiter(c, data, nil)
+	w.once = true
+	return n.loop.propose(w)
+}
+
+// ProposeInTerm proposes a command that takes effect in the given term or not at all (ErrStale). It does not run the
+// loop, so the caller may hold a lock that a hook needs.
+func (n *Node) ProposeInTerm(c state.Command, term uint64) (Pending, error) {
+	data, err := c.AppendTo(nil)
+	if err != nil {
+		return nil, err
+	}
+	w := newWaiter(c, data, nil)
+	w.once, w.proposal.Term, w.proposal.Change = true, term, confChange(c)
+	return w, n.loop.proposeLater(w)
+}
+
+// Flush starts the work on everything that was proposed or read with a Completion, as one batch.
+func (n *Node) Flush() { n.loop.tryRunIfDue() }
+
+// ConfirmTo is Confirm for a caller that does not wait. Flush must follow.
+func (n *Node) ConfirmTo(to rpc.Completion) error {
+	r := newOutcome(to)
+	return n.loop.read(&r)
+}
+
+// Confirm returns once this member has applied all that was committed before
+// the call, and, on the leader, once a quorum has said that it still leads.
+func (n *Node) Confirm(ctx context.Context) error {
+	r := newOutcome(nil)
+	if err := n.loop.read(&r); err != nil {
+		return err
+	}
+	return r.await(ctx)
+}
+
+// ConfirmQuorum is Confirm without the wait for this member's disk and applier. It
+// returns the index that Confirm would wait for.
+func (n *Node) ConfirmQuorum(ctx context.Context) (index uint64, err error) {
+	r := &quorumCheck{outcome: newOutcome(nil)}
+	if err := n.loop.enter(input{check: r}, false); err != nil {
+		return 0, err
+	}
+	if err := r.await(ctx); err != nil {
+		return 0, err
+	}
+	return r.index, nil
+}
+
+// deferrable reports whether c requests a lock for which two others are already queued. The leader may delay it:
+// committed alone, it would hold up the release that is on its way.
+func (n *Node) deferrable(c state.Command) bool {
+	txn, _ := c.Request.(*pb.TxnRequest)
+	line := state.JoinsLine(txn)
+	if line == nil || !n.store.mu.TryLock() { // a connection's reader does not wait for the applier
+		return false
+	}
+	defer n.store.mu.Unlock()
+	return n.store.machine.InLine(line) >= 2
+}
+
+// confChange returns the step of raft's configuration that goes with a command,
+// nil for none.
+func confChange(c state.Command) *raftpb.ConfChange {
+	change, ok := c.Request.(*state.MemberChange)
+	if !ok {
+		return nil
+	}
+	typ := raftpb.ConfChangeAddNode
+	switch {
+	case c.Kind == state.KindMemberUpdate:
+		return nil
+	case c.Kind == state.KindMemberRemove:
+		typ = raftpb.ConfChangeRemoveNode
+	case c.Kind == state.KindMemberAdd && change.Learner:
+		typ = raftpb.ConfChangeAddLearnerNode
+	}
+	return &raftpb.ConfChange{Type: typ.Enum(), NodeId: &change.ID}
+}
+
+// Status returns raft's state.
+func (n *Node) Status(ctx context.Context) (replica.Status, error) {
+	answer := make(chan replica.Status, 1)
+	n.loop.do(func(r *replica.Replica) { answer <- r.Status() })
+	select {
+	case st := <-answer:
+		return st, nil
+	case <-ctx.Done():
+		return replica.Status{}, context.Cause(ctx)
+	case <-n.stopped.Done():
+		return replica.Status{}, rpc.ErrStopped
+	}
+}
