@@ -3,7 +3,7 @@ module github.com/latchkey-go/latchkey
 go 1.26.0
 
 // For `./...` only. Its profile has the compiler make everything below it anew, and it
-// is one call of internal/latchkey, which has the tests.
+// is one call of internal/cli, which has the tests.
 ignore ./cmd/latchkey
 
 require (

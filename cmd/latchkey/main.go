@@ -5,7 +5,7 @@
 //	latchkey lock NAME -- COMMAND       run a command while holding a lock
 //	latchkey status, health, member     look at the cluster
 //	latchkey snapshot, latchkey backup  save and restore all data
-//	latchkey doctor DATA-DIR            what is wrong with a data folder
+//	latchkey doctor DATA-DIR            what is wrong with a data directory
 //
 // `latchkey help` has the rest. The server takes etcd's flags and environment
 // variables. The client commands work on a cluster of etcd as well.
@@ -14,8 +14,8 @@
 //
 //	0    done
 //	1    the command could not do what it was asked; one line on stderr says why
-//	2    it was asked in a wrong way
-//	3    nobody knows whether the change was made: the answer got lost
+//	2    the command line is invalid
+//	3    the outcome is unknown: the response was lost
 //	130  interrupted by SIGINT, 143 by SIGTERM, 129 by SIGHUP
 //
 // `latchkey lock` passes on the exit code of its command, and has a few of its
@@ -25,7 +25,7 @@ package main
 import (
 	"os"
 
-	"github.com/latchkey-go/latchkey/internal/latchkey"
+	"github.com/latchkey-go/latchkey/internal/cli"
 )
 
-func main() { os.Exit(latchkey.Main()) }
+func main() { os.Exit(cli.Main()) }

@@ -196,10 +196,20 @@ var Rules = map[string]Rule{
 	"internal/readable": {Own: []string{"client"}},
 
 	// Programs.
-	"cmd/latchkey": {Own: []string{"internal/latchkey"}},
-	"internal/latchkey": {
-		Own:      []string{"client", "console", "internal/demo", "internal/gateway", "recipes/...", "server"},
-		External: []string{etcdAPI, grpc, cobra, pflag, yaml, sys, otel, otelgrpc, "golang.org/x/term", "golang.org/x/text"},
+	"cmd/latchkey": {Own: []string{"internal/cli"}},
+	"internal/cli": {
+		Own:      []string{"internal/cli/admin", "internal/cli/cmdutil", "internal/cli/kv", "internal/cli/recipes", "internal/daemon"},
+		External: []string{cobra, pflag},
+	},
+	"internal/cli/cmdutil": {Own: []string{"client"}, External: []string{grpc, cobra, pflag, "golang.org/x/term", "golang.org/x/text"}},
+	"internal/cli/child":   {Own: []string{"internal/cli/cmdutil"}, External: []string{sys}},
+	"internal/cli/clitest": {Own: []string{"internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify"}},
+	"internal/cli/kv":      {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil"}, External: []string{cobra, pflag}},
+	"internal/cli/recipes": {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil", "recipes/..."}, External: []string{cobra, pflag}},
+	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "server"}, External: []string{cobra, pflag}},
+	"internal/daemon": {
+		Own:      []string{"client", "internal/cli/cmdutil", "internal/gateway", "server"},
+		External: []string{grpc, cobra, yaml, otel, otelgrpc},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},

@@ -1,0 +1,151 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+)
+
+func newStatusCommand(a *app) *cobra.Command {
+	var all bool
+	c := &cobra.Command{
+		Use:   "status",
+		Short: "print how each endpoint is",
+		Long: `Ask each of the endpoints how it is, and print what they say. Those that do not answer get a line on standard error,
+and make the exit code 1, as do two leaders or two cluster ids.
+With --cluster the endpoints are taken from the list of members.`,
+		Example: `  latchkey status
+  latchkey status --cluster
+  latchkey status --endpoints=10.0.0.1:2379,10.0.0.2:2379 --output=json`,
+		Args: cmdutil.Exactly(),
+		RunE: func(c *cobra.Command, _ []string) error {
+			if all {
+				if err := a.useMembers(c.Context()); err != nil {
+					return err
+				}
+			}
+			return a.WithClient(func(cl *client.Client) error { return a.status(c.Context(), cl) })
+		},
+	}
+	c.Flags().BoolVar(&all, "cluster", false, "ask all members, not only the endpoints given")
+	return a.AddGlobals(c)
+}
+
+// useMembers makes the endpoints those of all members.
+func (a *app) useMembers(ctx context.Context) error {
+	return a.WithClient(func(cl *client.Client) error {
+		members, err := cl.Members(ctx)
+		if err != nil {
+			return err
+		}
+		a.Endpoints = nil
+		for _, m := range members {
+			a.Endpoints = append(a.Endpoints, m.ClientURLs...)
+		}
+		return nil
+	})
+}
+
+func (a *app) status(ctx context.Context, cl *client.Client) error {
+	endpoints := a.Endpoints
+	statuses := make([]client.Status, len(endpoints))
+	errs := make([]error, len(endpoints))
+	var asking sync.WaitGroup
+	for i, endpoint := range endpoints {
+		asking.Go(func() { statuses[i], errs[i] = cl.Status(ctx, endpoint) })
+	}
+	asking.Wait()
+	var answered []client.Status
+	for i, err := range errs {
+		if err != nil {
+			a.Notef("%s: %s", endpoints[i], cmdutil.MessageOf(err))
+			continue
+		}
+		answered = append(answered, statuses[i])
+	}
+	if len(answered) > 0 {
+		if err := a.Print(statusAnswer(answered)); err != nil {
+			return err
+		}
+	}
+	if err := a.checkNotSplit(ctx, answered); err != nil {
+		return err
+	}
+	if silent := len(endpoints) - len(answered); silent > 0 {
+		return fmt.Errorf("%d of %d endpoints did not answer", silent, len(endpoints))
+	}
+	return nil
+}
+
+func membersAnswer(members []client.Member) cmdutil.Answer {
+	type memberJSON struct {
+		ID         cmdutil.HexID `json:"id"`
+		Name       string        `json:"name"`
+		PeerURLs   []string      `json:"peer_urls"`
+		ClientURLs []string      `json:"client_urls"`
+		Learner    bool          `json:"learner"`
+	}
+	object := []memberJSON{}
+	t := &cmdutil.Table{Header: []string{"ID", "STATUS", "NAME", "PEER URLS", "CLIENT URLS", "LEARNER"}}
+	for _, m := range members {
+		object = append(object, memberJSON{
+			cmdutil.HexID(m.ID), m.Name, append([]string{}, m.PeerURLs...), append([]string{}, m.ClientURLs...), m.Learner,
+		})
+		status := "started"
+		if m.Name == "" {
+			status = "unstarted"
+		}
+		t.Add(cmdutil.HexID(m.ID).String(), status, m.Name, strings.Join(m.PeerURLs, ","),
+			strings.Join(m.ClientURLs, ","), strconv.FormatBool(m.Learner))
+	}
+	return cmdutil.Answer{Simple: t.Commas, Table: t, JSON: map[string]any{"members": object}}
+}
+
+func statusAnswer(statuses []client.Status) cmdutil.Answer {
+	type statusJSON struct {
+		Endpoint  string          `json:"endpoint"`
+		ClusterID cmdutil.HexID   `json:"cluster_id"`
+		MemberID  cmdutil.HexID   `json:"member_id"`
+		Leader    cmdutil.HexID   `json:"leader"`
+		Version   string          `json:"version"`
+		Learner   bool            `json:"learner"`
+		Revision  client.Revision `json:"revision"`
+		Term      uint64          `json:"raft_term"`
+		Index     uint64          `json:"raft_index"`
+		Applied   uint64          `json:"raft_applied_index"`
+		Size      int64           `json:"size_bytes"`
+		SizeInUse int64           `json:"size_in_use_bytes"`
+		Errors    []string        `json:"errors"`
+	}
+	object := []statusJSON{}
+	t := &cmdutil.Table{Header: []string{"ENDPOINT", "ID", "VERSION", "SIZE", "ROLE", "REVISION", "RAFT TERM", "RAFT INDEX", "APPLIED", "ERRORS"}}
+	for _, s := range statuses {
+		object = append(object, statusJSON{
+			s.Endpoint, cmdutil.HexID(s.ClusterID), cmdutil.HexID(s.MemberID), cmdutil.HexID(s.Leader), s.Version, s.Learner, s.Revision,
+			s.Term, s.Index, s.Applied, s.Size, s.SizeInUse, append([]string{}, s.Errors...),
+		})
+		t.Add(s.Endpoint, cmdutil.HexID(s.MemberID).String(), s.Version, cmdutil.BytesOf(s.Size), roleOf(s), cmdutil.Decimal(s.Revision),
+			cmdutil.Decimal(s.Term), cmdutil.Decimal(s.Index), cmdutil.Decimal(s.Applied), strings.Join(s.Errors, "; "))
+	}
+	return cmdutil.Answer{Simple: t.Commas, Table: t, JSON: map[string]any{"members": object}}
+}
+
+func roleOf(s client.Status) string {
+	switch {
+	case s.Learner:
+		return "learner"
+	case s.Leader == 0:
+		return "no leader"
+	case s.Leader == s.MemberID:
+		return "leader"
+	default:
+		return "follower"
+	}
+}

@@ -1,0 +1,96 @@
+package cmdutil
+
+import (
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// App is one run of the program: its streams, and what the flags that all
+// client commands share were set to.
+type App struct {
+	In      io.Reader
+	Out     io.Writer
+	ErrOut  io.Writer
+	Environ []string // "NAME=value"
+
+	Interrupt <-chan struct{} // closed by a signal
+
+	Endpoints []string
+	namespace string
+	Output    string
+	Timeout   time.Duration
+	security  security
+	Login     Login
+}
+
+// The defaults of --endpoints and --timeout.
+const (
+	DefaultEndpoint = "127.0.0.1:2379"
+	defaultTimeout  = 5 * time.Second
+)
+
+// Outputs are what --output takes.
+var Outputs = []string{"simple", "table", "json"}
+
+// AddGlobals gives a client command the flags that all of them share.
+func (a *App) AddGlobals(c *cobra.Command) *cobra.Command {
+	f := c.Flags()
+	ListVar(f, &a.Endpoints, "endpoints", a.defaultEndpoints(), "members, HOST:PORT,... (or LATCHKEY_ENDPOINTS, ETCDCTL_ENDPOINTS)")
+	f.StringVar(&a.namespace, "namespace", CleanValue(a.Getenv("LATCHKEY_NAMESPACE")), "put this `PREFIX` before every key and name (or LATCHKEY_NAMESPACE)")
+	a.AddOutput(c)
+	f.DurationVar(&a.Timeout, "timeout", defaultTimeout, "how long to wait for a response (or --command-timeout)")
+	a.Login.addTo(f)
+	a.security.addTo(f, a)
+	return c
+}
+
+// AddOutput gives a command the flag --output.
+func (a *App) AddOutput(c *cobra.Command) *cobra.Command {
+	f := c.Flags()
+	f.SetNormalizeFunc(etcdctlNames)
+	f.StringVarP(&a.Output, "output", "w", "simple", "how to print results: simple, table or json (or --write-out)")
+	f.SortFlags = false
+	// It fails only for a flag that is not there.
+	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(Outputs, cobra.ShellCompDirectiveNoFileComp))
+	return c
+}
+
+// defaultEndpoints is what holds without --endpoints. Our variable wins.
+func (a *App) defaultEndpoints() []string {
+	for _, name := range []string{"LATCHKEY_ENDPOINTS", "ETCDCTL_ENDPOINTS"} {
+		if list := SplitList(a.Getenv(name)); len(list) > 0 {
+			return list
+		}
+	}
+	return []string{DefaultEndpoint}
+}
+
+// Getenv returns the last value that the environment has for name.
+func (a *App) Getenv(name string) string {
+	value := ""
+	for _, entry := range a.Environ {
+		if v, ok := strings.CutPrefix(entry, name+"="); ok {
+			value = v
+		}
+	}
+	return value
+}
+
+// CheckGlobals validates the shared flags after they were parsed.
+func (a *App) CheckGlobals() error {
+	switch a.Output = strings.ToLower(a.Output); a.Output {
+	case "", "simple", "table", "json":
+	default:
+		return UsageErrorf("--output %q: choose simple, table or json", a.Output)
+	}
+	switch {
+	case a.Timeout < 0:
+		return UsageErrorf("--timeout %s is negative", a.Timeout)
+	case a.Timeout == 0:
+		a.Timeout = defaultTimeout // as for the client
+	}
+	return nil
+}

@@ -1,0 +1,103 @@
+package cmdutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+// ConnectAs returns a client for conf and the flags. The caller closes it.
+func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
+	if conf.SessionTTL < 0 {
+		return nil, UsageErrorf("--ttl %s is negative", conf.SessionTTL)
+	}
+	var err error
+	if conf.TLS, err = a.security.config(a.Endpoints); err != nil {
+		return nil, err
+	}
+	conf.Endpoints, conf.Namespace, conf.RequestTimeout = a.Endpoints, a.namespace, a.Timeout
+	conf.Username, conf.Password = a.Login.User, a.Login.Password
+	c, err := client.New(conf)
+	if err != nil {
+		return nil, UsageErrorf("--endpoints %s: %w", strings.Join(a.Endpoints, ","), err)
+	}
+	return c, nil
+}
+
+// WithClient runs f with a client, and closes it afterwards.
+func (a *App) WithClient(f func(*client.Client) error) error {
+	return a.WithClientAs(client.Config{}, f)
+}
+
+// WithClientAs is WithClient with settings beyond those of the flags.
+func (a *App) WithClientAs(conf client.Config, f func(*client.Client) error) error {
+	c, err := a.ConnectAs(conf)
+	if err != nil {
+		return err
+	}
+	return errors.Join(a.Explain(f(c)), c.Close())
+}
+
+// WithMember is WithClient for what waits for a member however long there is none. It fails
+// if there is none to begin with: most likely the endpoints are wrong, and nobody would know.
+func (a *App) WithMember(ctx context.Context, f func(*client.Client) error) error {
+	return a.WithClient(func(c *client.Client) error {
+		if err := a.Reach(ctx, c); err != nil {
+			return err
+		}
+		return f(c)
+	})
+}
+
+// Reach returns an error if no member answers. What one says does not matter.
+func (a *App) Reach(ctx context.Context, c *client.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	if _, err := c.Members(ctx); errors.Is(err, client.ErrUnavailable) {
+		return err
+	}
+	return nil
+}
+
+// Explain adds what to do about an error, where that is known.
+func (a *App) Explain(err error) error {
+	var failed *client.Error
+	switch {
+	case errors.Is(err, client.ErrUncertain):
+		return ExitCode{exitUncertain, fmt.Errorf("%w: check whether it took effect before you repeat it", err)}
+	case errors.Is(err, client.ErrUnauthenticated) && a.Login.User == "":
+		return fmt.Errorf("%w: log in with --user NAME[:PASSWORD]", err)
+	case errors.Is(err, client.ErrPermissionDenied) && errors.As(err, &failed) && failed.Key != "" && a.namespace == "":
+		return fmt.Errorf("%w: if the user is limited to a prefix, pass it as --namespace", err)
+	case errors.Is(err, client.ErrNoSpace):
+		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
+	case errors.Is(err, client.ErrNoLeader):
+		return fmt.Errorf("%w: is a majority of the members running? (latchkey status --cluster)", err)
+	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
+		return fmt.Errorf("%w: check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)", err)
+	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
+		return err // a member was reached, and was too slow
+	case errors.Is(err, client.ErrUnavailable):
+		return fmt.Errorf("%w: is a member running at %s? (latchkey server starts one, --endpoints chooses others)",
+			err, strings.Join(a.Endpoints, ","))
+	}
+	return err
+}
+
+// isSecurity reports whether something answered, and TLS is why nothing came of
+// it. What a dial fails with has no type behind gRPC, only a text.
+func isSecurity(err error) bool {
+	return strings.Contains(err.Error(), "handshake failed") || strings.Contains(err.Error(), "reading server preface")
+}
+
+// WithEndpoint is WithClient for a client that talks to one endpoint and no other member.
+func (a *App) WithEndpoint(endpoint string, f func(*client.Client) error) error {
+	alone := *a
+	alone.Endpoints = []string{endpoint}
+	return alone.WithClientAs(client.Config{DisableFallback: true}, f)
+}

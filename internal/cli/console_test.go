@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// consolePage waits for the URL that a command prints, and returns a page below it.
+func consolePage(t *testing.T, lines *bufio.Scanner, page string) string {
+	for !strings.HasPrefix(lines.Text(), "Console: ") {
+		require.True(t, lines.Scan(), "no URL was printed")
+	}
+	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	res, err := web.Get(strings.TrimPrefix(lines.Text(), "Console: ") + page)
+	require.NoError(t, err)
+	body, err := io.ReadAll(res.Body)
+	require.NoError(t, err)
+	require.NoError(t, res.Body.Close())
+	return string(body)
+}
+
+func TestConsoleCommand(t *testing.T) {
+	s := newShell(t)
+	s.must("", "put", "app/greeting", "hello")
+	lines, stop := s.begin("console", "--listen=127.0.0.1:0", "--namespace=app/", "--read-only")
+	page := consolePage(t, lines, "key?key=greeting")
+	require.Contains(t, page, "hello")
+	require.Contains(t, page, "read-only")
+	require.Zero(t, stop())
+
+	code, _, errOut := s.run("", "console", "--listen=2390")
+	require.Equal(t, 2, code)
+	require.Contains(t, errOut, "HOST:PORT")
+}
+
+func TestDemoCleansUp(t *testing.T) {
+	dir := t.TempDir()
+	s := newShell(t)
+	t.Setenv("TMPDIR", dir)
+	lines, stop := s.begin("demo", "--listen=127.0.0.1:0")
+	require.Contains(t, consolePage(t, lines, "metrics"), `latchkey_queue_jobs{queue="thumbnails",state="ready"}`)
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Len(t, files, 1)
+	require.Zero(t, stop())
+	files, err = os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Empty(t, files)
+}

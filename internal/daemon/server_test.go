@@ -1,0 +1,26 @@
+package daemon
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+)
+
+func TestNotifyWithoutASocket(t *testing.T) {
+	require.NoError(t, (&app{&cmdutil.App{}}).notify(notifyReady))
+	require.Error(t, (&app{&cmdutil.App{Environ: []string{"NOTIFY_SOCKET=/no/such"}}}).notify(notifyReady))
+}
+
+// What can not be written to one output is still in the others.
+func TestServerLogOnAFullDisk(t *testing.T) {
+	var errOut bytes.Buffer
+	a := &app{&cmdutil.App{ErrOut: &errOut}}
+	log, closeLog, err := a.newLogger(Options{logOutput: []string{"/dev/full", "stderr"}})
+	require.NoError(t, err)
+	log.Error("no space")
+	require.Contains(t, errOut.String(), "no space")
+	require.NoError(t, closeLog())
+}
