@@ -1,6 +1,9 @@
 package server
 
 import (
+	"context"
+
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
@@ -21,16 +24,20 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	if err := s.openAudit(); err != nil {
 		return err
 	}
-	s.acquaint = newAcquaintance(s)
 	s.peers = peer.New(peer.Config{
 		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
-		Standing: peer.Standing{Describe: s.describeMembers, Expelled: s.expelled, Stranger: s.acquaint.stranger},
-		Versions: offeredVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
+		Standing: peer.Standing{
+			Describe: func(ctx context.Context) ([]byte, error) { return s.cluster.Describe(ctx) },
+			Expelled: func(by uint64) { s.cluster.Expelled(by) },
+			Stranger: func(id uint64) { s.cluster.NoteUnknown(id) },
+		},
+		Versions: cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
 	})
 	if err := s.assembleNode(rec.Log); err != nil {
 		return err
 	}
+	s.assembleCluster(rec.IsFirstStart())
 	s.lessor = lease.NewLessor(lease.Config{
 		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Now: s.cfg.now,
 		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout, MaxLeases: s.cfg.Limits.Leases,
@@ -45,7 +52,6 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 
 	rec.Machine.TakeLeaseEvents()
 	s.adopt(rec.Machine)
-	s.unverified.Store(rec.IsFirstStart())
 	s.logSettings(rec.Machine)
 	return s.openFronts()
 }
@@ -58,13 +64,31 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 		Hooks: node.Hooks{
 			Lead:    func(term uint64) { s.lessor.Lead(term) },
 			Watched: func() bool { return s.hub.Stats().Watchers > 0 },
+			LogLost: func(err error) { s.cluster.LogLost(err) },
 			Woke:    func() bool { return s.hub.Woke() },
 
-			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, LogLost: s.logLost, Fail: s.fail,
+			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
 			SyncTook: s.meters.walSync.Observe, ApplyTook: s.meters.applyTook,
 		},
 	})
 	return err
+}
+
+func (s *Server) assembleCluster(firstStart bool) {
+	m := s.cfg.Membership
+	s.cluster = cluster.New(s.stopped, cluster.Config{
+		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: firstStart,
+		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
+		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
+		Propose: backend{s}.Propose, ProposeAsMember: backend{s}.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
+		Removed: func(applied bool) {
+			if applied { // the last checkpoint tells the next start
+				s.graceful.Store(true)
+			}
+			s.fail(ErrRemoved)
+		},
+		RoundTrip: func(member string, seconds float64) { s.meters.roundTrip(member).Observe(seconds) },
+	})
 }
 
 func (s *Server) assembleMaintenance() error {
@@ -75,7 +99,7 @@ func (s *Server) assembleMaintenance() error {
 	checks := s.cfg.Checks
 	s.quota = maintenance.NewQuota(maintenance.QuotaConfig{
 		MemberID: s.identity.MemberID, Bytes: s.cfg.QuotaBytes, Hold: checks.hold,
-		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.clusterVersion,
+		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.cluster.Version,
 	})
 	compactor := maintenance.NewCompactor(maintenance.CompactorConfig{
 		Retention: retention, HistoryBytes: historyBound(s.cfg), Node: s.node, Store: s.store, Quota: s.quota, Logger: s.log,
@@ -98,8 +122,8 @@ func (s *Server) assembleMaintenance() error {
 
 // applied passes each applied batch to the parts that follow the machine.
 func (s *Server) applied(b node.Batch) {
-	if m := b.Membership; m != nil {
-		s.followMembers(&roster{members: m.Members, removed: m.Removed, version: m.Version})
+	if b.Membership != nil {
+		s.cluster.Follow(b.Membership)
 	}
 	s.meters.leases(b.Leases)
 	s.hub.Publish(b.Events, b.Compact)

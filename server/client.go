@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
 // lazyClient is the member's own client, made when it is first asked for.
@@ -29,8 +30,8 @@ func (s *Server) Client() *client.Client {
 	}
 	conf := client.Config{Logger: s.log}
 	for i, u := range s.listeners.advertiseClients(Config{ListenClientURLs: s.cfg.ListenClientURLs}) {
-		if !isSecure(u) {
-			conf.Endpoints = append(conf.Endpoints, urlOf(s.listeners.client[i]))
+		if !endpoint.IsSecure(u) {
+			conf.Endpoints = append(conf.Endpoints, endpoint.Of(s.listeners.client[i]))
 		}
 	}
 	if len(conf.Endpoints) == 0 { // the member can not tell which certificate its own listener wants

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
@@ -172,6 +171,9 @@ func (c Config) withDefaults() Config {
 	c.Auth = c.Auth.withDefaults()
 	c = c.withCheckDefaults()
 	c.Limits = c.Limits.withDefaults()
+	if c.Membership.resolver == nil {
+		c.Membership.resolver = net.DefaultResolver
+	}
 	if c.now == nil {
 		c.now = time.Now
 	}
@@ -196,7 +198,7 @@ func (c Config) Validate() error {
 		{"initial-advertise-peer-urls", c.AdvertisePeerURLs},
 	} {
 		for _, u := range list.urls {
-			if err := checkListenURL(u); err != nil {
+			if err := endpoint.Check(u); err != nil {
 				return fmt.Errorf("%s: %w", list.field, err)
 			}
 		}
@@ -256,44 +258,6 @@ const listenersMax = 16
 // RequestBytesLimit is the highest Config.MaxRequestBytes: a request must fit a log entry and a peer's message.
 const RequestBytesLimit = peer.MaxCommandBytes
 
-func checkURL(raw string) error {
-	u, err := url.Parse(raw)
-	switch {
-	case err != nil:
-		return fmt.Errorf("%q is not a URL such as http://127.0.0.1:2379", raw)
-	case u.Scheme != "http" && u.Scheme != "https":
-		return fmt.Errorf("%q: only http:// and https:// URLs are supported, and unix:// and unixs:// for sockets", raw)
-	case u.Host == "" || u.Port() == "":
-		return fmt.Errorf("%q needs a host and a port, as in http://127.0.0.1:2379", raw)
-	case u.Path != "" && u.Path != "/":
-		return fmt.Errorf("%q must not have a path", raw)
-	}
-	return nil
-}
-
-// parseCluster reads "name=url,name=url".
-func parseCluster(s string) (map[string][]string, error) {
-	cluster := make(map[string][]string)
-	for part := range strings.SplitSeq(s, ",") {
-		part = strings.TrimSpace(part)
-		if part == "" {
-			continue
-		}
-		name, u, ok := strings.Cut(part, "=")
-		if !ok || name == "" {
-			return nil, fmt.Errorf("initial-cluster: %q is not name=peer-url", part)
-		}
-		if err := checkListenURL(u); err != nil {
-			return nil, fmt.Errorf("initial-cluster: %w", err)
-		}
-		cluster[name] = append(cluster[name], u)
-	}
-	if len(cluster) == 0 {
-		return nil, errors.New("initial-cluster names no member")
-	}
-	return cluster, nil
-}
-
 // withCheckDefaults fills in what concerns checks.
 func (c Config) withCheckDefaults() Config {
 	if c.Checks.StallTimeout == 0 {
@@ -335,3 +299,29 @@ const (
 )
 
 func historyBound(c Config) int64 { return maintenance.HistoryLimit(c.HistoryBytes, c.QuotaBytes) }
+
+// checkClientURLs checks all addresses of clients.
+func (c Config) checkClientURLs() error {
+	for _, list := range []struct {
+		field string
+		urls  []string
+	}{
+		{"listen-client-urls", c.ListenClientURLs},
+		{"advertise-client-urls", c.AdvertiseClientURLs},
+		{"listen-client-http-urls", c.Web.ListenClientHTTPURLs},
+		{"listen-metrics-urls", c.Web.ListenMetricsURLs},
+	} {
+		if len(list.urls) > listenersMax {
+			return fmt.Errorf("%s takes at most %d addresses", list.field, listenersMax)
+		}
+		for _, u := range list.urls {
+			if err := endpoint.Check(u); err != nil {
+				return fmt.Errorf("%s: %w", list.field, err)
+			}
+		}
+	}
+	return nil
+}
+
+// defaultMaxLearners is etcd's.
+const defaultMaxLearners = 1

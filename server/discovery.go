@@ -3,11 +3,8 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,24 +12,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/latchkey-go/latchkey/client"
-)
-
-// ErrDiscovery: the discovery service has no place for this member.
-var ErrDiscovery = errors.New("discovery failed")
-
-const (
-	// discoveryRoot is where a discovery service keeps the clusters to be. Below it,
-	// "<token>/_config/size" is how many members a cluster shall have, and
-	// "<token>/members/<id>" one that has come, as "name=peer-url,...".
-	discoveryRoot = "/_etcd/registry"
-	// discoveryMembersMax bounds the members that are read, the first ones first.
-	discoveryMembersMax = 1000
-	// The pause before the service is asked again after a failure.
-	discoveryRetryMin = 100 * time.Millisecond
-	discoveryRetryMax = 10 * time.Second
-	// What holds for a Discovery that does not say, as in etcd.
-	discoveryDialTimeout    = 2 * time.Second
-	discoveryRequestTimeout = 5 * time.Second
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 )
 
 // Discovery lets the members of a new cluster find each other through another
@@ -101,155 +82,55 @@ func (d Discovery) client(log *slog.Logger) (*client.Client, error) {
 	return client.New(cfg)
 }
 
-// discover registers this member and waits until as many have come as the cluster
-// shall have. It returns the configuration with what was found. known says that the
-// service knew the member already: it may have run before.
-func (s *Server) discover(ctx context.Context, advertised []string) (cfg Config, known bool, err error) {
-	cfg, d := s.cfg, s.cfg.Membership.Discovery
-	c, err := d.client(s.log)
-	if err != nil {
-		return cfg, false, fmt.Errorf("discovery: %w", err)
-	}
-	defer c.Close()
-	parts := make([]string, len(advertised))
-	for i, u := range advertised {
-		parts[i] = cfg.Name + "=" + u
-	}
-	r := &registry{
-		client: c, log: s.log.With("discovery-token", d.Token), root: path.Join(discoveryRoot, d.Token),
-		self: hex(memberID(advertised, d.Token)), value: strings.Join(parts, ","),
-	}
-	spec, known, err := r.join(ctx)
-	if err != nil {
-		return cfg, known, fmt.Errorf("discovery of %q at %s: %w", d.Token, strings.Join(d.Endpoints, ","), err)
-	}
-	s.log.Info("discovery has found the members", "initial-cluster", spec)
-	cfg.InitialCluster, cfg.InitialClusterToken = spec, d.Token
-	return cfg, known, nil
+// DNS lets the members of a new cluster find each other, or one that joins find
+// those that are there, by SRV records instead of by InitialCluster. Like this, it
+// counts for a member without data only. Its zero value asks for nothing.
+type DNS struct {
+	// Domain is where the records are: those of the service "etcd-server-ssl" are
+	// members that are reached by https, those of "etcd-server" the ones by http.
+	// All count together, and all must be there before the first member starts.
+	Domain string
+	// Service, if not empty, makes the services "etcd-server-ssl-<Service>" and
+	// "etcd-server-<Service>".
+	Service string
 }
 
-// registry is a token's part of a discovery service, as one member uses it.
-type registry struct {
-	client *client.Client
-	log    *slog.Logger
-	root   string
-	self   string // the member's id
-	value  string // what it registers
+func (d DNS) wanted() bool { return d.Domain != "" }
+
+// validate has etcd's words.
+func (m Membership) validate(initialCluster string) error {
+	set := 0
+	for _, is := range []bool{initialCluster != "", m.Discovery.wanted(), m.DNS.wanted()} {
+		if is {
+			set++
+		}
+	}
+	switch {
+	case set > 1:
+		return errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`)
+	case m.DNS.Service != "" && !m.DNS.wanted():
+		return errors.New("discovery-srv-name is set without discovery-srv")
+	}
+	return m.Discovery.validate()
 }
 
-// arrivals are what a registry has at one revision.
-type arrivals struct {
-	size    int
-	members []client.KV // the oldest first
-	rev     client.Revision
-}
+// What holds for a Discovery that does not say, as in etcd.
+const (
+	discoveryDialTimeout    = 2 * time.Second
+	discoveryRequestTimeout = 5 * time.Second
+)
 
-// join is etcd's protocol: whoever finds the cluster full goes away; others register
-// and wait; the first ones to have come, by the create revisions of their keys, are
-// the cluster.
-func (r *registry) join(ctx context.Context) (spec string, known bool, err error) {
-	before, err := r.look(ctx)
-	if err != nil {
-		return "", false, err
-	}
-	if known, err = r.place(before); err != nil {
-		return "", known, err
-	}
-	if err := r.retry(ctx, "register", func() error {
-		_, err := r.client.Put(ctx, r.key(r.self), []byte(r.value))
-		return err
-	}); err != nil {
-		return "", known, err
-	}
-	for {
-		now, err := r.look(ctx)
-		if err != nil {
-			return "", known, err
-		}
-		if _, err := r.place(now); err != nil {
-			return "", known, err
-		}
-		if len(now.members) >= now.size {
-			return now.spec(), known, nil
-		}
-		r.log.Info("waiting for members to come to the discovery service", "size", now.size, "found", len(now.members))
-		// Whatever happens, or if the watch ends: look again.
-		for _, err := range r.client.Watch(ctx, r.key(""), client.Prefix(), client.FromRevision(now.rev+1)) {
-			if err != nil {
-				sleep(ctx, discoveryRetryMin)
-			}
-			break
-		}
-	}
-}
-
-func (r *registry) key(id string) string { return path.Join(r.root, "members") + "/" + id }
-
-// look reads the size and the members.
-func (r *registry) look(ctx context.Context) (found arrivals, err error) {
-	err = r.retry(ctx, "read", func() error {
-		size, err := r.client.GetOne(ctx, path.Join(r.root, "_config/size"))
-		if errors.Is(err, client.ErrNotFound) {
-			return fmt.Errorf("%w: size key not found: put the number of members under %s", ErrDiscovery, path.Join(r.root, "_config/size"))
-		} else if err != nil {
-			return err
-		}
-		if found.size, err = strconv.Atoi(string(size.Value)); err != nil || found.size <= 0 || found.size > discoveryMembersMax {
-			return fmt.Errorf("%w: size key is bad: %q", ErrDiscovery, size.Value)
-		}
-		res, err := r.client.Get(ctx, r.key(""), client.Prefix(),
-			client.Ascending(client.ByCreateRevision), client.Limit(discoveryMembersMax))
-		if err != nil {
-			return err
-		}
-		found.rev, found.members = res.Revision, nil
-		for _, kv := range res.KVs {
-			if strings.Contains(string(kv.Value), "=") {
-				found.members = append(found.members, kv)
-				continue
-			}
-			r.log.Warn("the discovery service has something that is no member", "key", kv.Key)
-		}
-		return nil
+// bootstrap finds out who a member without data is. A discovered initial-cluster takes the place of the configured one.
+func (s *Server) bootstrap(ctx context.Context) (seed datadir.Seed, err error) {
+	c, m := s.cfg, s.cfg.Membership
+	seed, s.cfg.InitialCluster, err = cluster.Bootstrap(ctx, cluster.BootstrapConfig{
+		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
+		Existing: c.InitialClusterState == "existing", PeersBound: c.Sockets.Peer != nil,
+		DNS:       m.DNS.records(),
+		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
+		Resolver:  m.resolver, Secure: s.peerSecure(), Logger: s.log,
 	})
-	return found, err
+	return seed, err
 }
 
-// place says whether this member is among those who have come, and fails when it
-// is not and there is no place left.
-func (r *registry) place(found arrivals) (known bool, err error) {
-	i := slices.IndexFunc(found.members, func(kv client.KV) bool { return kv.Key == r.key(r.self) })
-	if i < 0 && len(found.members) >= found.size || i >= found.size {
-		return i >= 0, fmt.Errorf("%w: cluster is full: it shall have %d members, and others came first", ErrDiscovery, found.size)
-	}
-	return i >= 0, nil
-}
-
-// spec returns the members as Config.InitialCluster has them.
-func (found arrivals) spec() string {
-	parts := make([]string, found.size)
-	for i := range parts {
-		parts[i] = strings.TrimSpace(string(found.members[i].Value))
-	}
-	return strings.Join(parts, ",")
-}
-
-// retry calls f until it succeeds, or fails in a way that time does not mend.
-func (r *registry) retry(ctx context.Context, what string, f func() error) error {
-	for pause := discoveryRetryMin; ; pause = min(2*pause, discoveryRetryMax) {
-		err := f()
-		if err == nil || ctx.Err() != nil || errors.Is(err, ErrDiscovery) || errors.Is(err, client.ErrPermissionDenied) ||
-			errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrInvalid) {
-			return err
-		}
-		r.log.Warn("the discovery service does not answer; it is asked again", "what", what, "pause", pause, "err", err)
-		sleep(ctx, pause)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
+func (d DNS) records() cluster.DNS { return cluster.DNS{Domain: d.Domain, Service: d.Service} }

@@ -9,17 +9,12 @@
 //
 // # One member
 //
-// A member is a pure core (internal/replica decides, internal/state applies)
-// with goroutines around it, each owning one thing:
+// This package is the configuration, Start and Stop, and the wiring of the parts below internal/:
 //
-//	handlers -> loop -> appender (log, sync)  -> loop
-//	                 -> applier  (machine)    -> handlers, watchers, leases
-//	                 -> peers    (streams)
-//	keeper: machine -> checkpoint;  lessor: clock -> loop
+//	listener -> rpc -> node -> wal, peer
+//	                    '----> state -> watch, lease, cluster, maintenance -> checkpoint
 //
-// They hand over through mailboxes: what waits while the receiver works is its
-// next batch, so a loaded member packs many requests in one log entry, one
-// write, one sync and one message a follower, and an idle one answers at once.
+// datadir opens the files before any of them runs. Package node describes the commit pipeline.
 //
 // # What an answer means
 //

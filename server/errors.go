@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 )
@@ -44,4 +45,14 @@ var (
 	ErrSnapshotUnhashed = datadir.ErrSnapshotUnhashed
 	// ErrSnapshotInUse: a running member has the file open.
 	ErrSnapshotInUse = datadir.ErrSnapshotInUse
+)
+
+// Errors of a member that has no data directory yet.
+var (
+	// ErrNotAdded: the running cluster does not expect this member.
+	ErrNotAdded = cluster.ErrNotAdded
+	// ErrStartedBefore: a member of this id has run already, and must not come back without its data.
+	ErrStartedBefore = cluster.ErrStartedBefore
+	// ErrDiscovery: the discovery service has no place for this member.
+	ErrDiscovery = cluster.ErrDiscovery
 )

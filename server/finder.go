@@ -6,6 +6,8 @@ import (
 	"net"
 	"slices"
 
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
@@ -22,7 +24,7 @@ type MemberFinder struct {
 func NewMemberFinder(c Config) (*MemberFinder, error) {
 	f := &MemberFinder{cfg: c.withDefaults()}
 	if !c.Membership.DNS.wanted() {
-		if _, err := parseCluster(c.InitialCluster); err != nil {
+		if _, err := cluster.Parse(c.InitialCluster); err != nil {
 			return nil, err
 		}
 	}
@@ -40,11 +42,11 @@ func NewMemberFinder(c Config) (*MemberFinder, error) {
 // ClientURLs returns the client URLs of all members that have started. It asks the members of its last answer and the
 // configured ones, so it follows a cluster whose members are all replaced over time.
 func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
-	answer, err := firstAnswer(ctx, f.learned, f.secure)
+	members, err := cluster.Ask(ctx, f.learned, f.secure)
 	if err != nil {
 		var urls []string
 		if urls, err = f.configured(ctx); err == nil {
-			answer, err = firstAnswer(ctx, urls, f.secure)
+			members, err = cluster.Ask(ctx, urls, f.secure)
 		}
 	}
 	if err != nil {
@@ -52,7 +54,7 @@ func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
 	}
 	var clients []string
 	f.learned = nil
-	for _, m := range answer.members {
+	for _, m := range members {
 		f.learned = append(f.learned, m.PeerURLs...)
 		clients = append(clients, m.ClientURLs...)
 	}
@@ -61,13 +63,13 @@ func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
 
 func (f *MemberFinder) configured(ctx context.Context) ([]string, error) {
 	if dns := f.cfg.Membership.DNS; dns.wanted() {
-		return dns.records(ctx, f.cfg.resolver())
+		return dns.records().Records(ctx, f.cfg.Membership.resolver)
 	}
-	cluster, err := parseCluster(f.cfg.InitialCluster)
-	return slices.Concat(slices.Collect(maps.Values(cluster))...), err
+	initial, err := cluster.Parse(f.cfg.InitialCluster)
+	return slices.Concat(slices.Collect(maps.Values(initial))...), err
 }
 
 // ListenForClients opens the sockets of c.ListenClientURLs, without TLS, as a member would. The caller closes them.
 func ListenForClients(ctx context.Context, c Config) ([]net.Listener, error) {
-	return listenAll(ctx, "client", distinct(c.withDefaults().ListenClientURLs), nil)
+	return endpoint.Listen(ctx, "client", endpoint.Distinct(c.withDefaults().ListenClientURLs), nil)
 }

@@ -2,69 +2,15 @@ package server
 
 import (
 	"fmt"
-	"maps"
-	"net/url"
-	"slices"
-	"strings"
 
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Cluster returns the members and their peer URLs as this member knows them, in the form of Config.InitialCluster. A
 // member that has no name yet is listed by its id.
-func (s *Server) Cluster() string { return formatCluster(backend{s}.Members()) }
-
-func formatCluster(members []state.Member) string {
-	var parts []string
-	for _, m := range members {
-		name := m.Name
-		if name == "" {
-			name = hex(m.ID)
-		}
-		for _, u := range m.PeerURLs {
-			parts = append(parts, name+"="+u)
-		}
-	}
-	slices.Sort(parts)
-	return strings.Join(parts, ",")
-}
-
-// contradictions returns a warning for each setting that disagrees with the stored membership, which is what counts.
-func contradictions(c Config, members []state.Member, self state.Member) (warnings []string) {
-	initial, _ := parseCluster(c.InitialCluster) // nil if there is none
-	var stored []string
-	for _, m := range members {
-		stored = append(stored, m.PeerURLs...)
-	}
-	if initial != nil && !sameURLs(slices.Concat(slices.Collect(maps.Values(initial))...), stored) {
-		warnings = append(warnings, fmt.Sprintf("initial-cluster has no effect: the data directory holds the members %s", formatCluster(members)))
-	}
-	// The stored URL may name the host whose address is advertised, if initial-cluster or the DNS said so.
-	aliased := (c.Membership.DNS.wanted() || sameURLs(initial[c.Name], self.PeerURLs)) && sameURLs(ports(c.AdvertisePeerURLs), ports(self.PeerURLs))
-	update := fmt.Sprintf("the other members connect to %s, unless `latchkey member update %s --peer-urls=...` has changed that",
-		strings.Join(self.PeerURLs, ","), hex(self.ID))
-	listening := ports(c.ListenPeerURLs)
-	switch {
-	case len(c.AdvertisePeerURLs) > 0:
-		if !aliased && !sameURLs(c.AdvertisePeerURLs, self.PeerURLs) {
-			warnings = append(warnings, "initial-advertise-peer-urls has no effect: "+update)
-		}
-	case len(members) > 1 && !slices.ContainsFunc(ports(self.PeerURLs), func(p string) bool { return slices.Contains(listening, p) }):
-		warnings = append(warnings, fmt.Sprintf("listen-peer-urls is %s, but %s", strings.Join(c.ListenPeerURLs, ","), update))
-	}
-	return warnings
-}
-
-// ports returns the URLs without their hosts.
-func ports(urls []string) (out []string) {
-	for _, raw := range urls {
-		if u, err := url.Parse(raw); err == nil {
-			out = append(out, u.Scheme+":"+u.Port())
-		}
-	}
-	return out
-}
+func (s *Server) Cluster() string { return cluster.Format(backend{s}.Members()) }
 
 // quotaWarnPercent is the share of the quota above which a start warns.
 const quotaWarnPercent = 80
@@ -85,8 +31,12 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 // logSettings logs what is in force, and warns about settings that are not.
 func (s *Server) logSettings(m *state.Machine) {
 	s.log.Info("membership in force", "cluster-id", hex(s.identity.ClusterID), "cluster-version", m.ClusterVersion(),
-		"members", formatCluster(m.Members()))
-	warnings := append(contradictions(s.cfg, m.Members(), s.self()), spaceWarnings(s.cfg, m.Size())...)
+		"members", cluster.Format(m.Members()))
+	flags := cluster.Settings{
+		Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, ByDNS: s.cfg.Membership.DNS.wanted(),
+		ListenPeerURLs: s.cfg.ListenPeerURLs, AdvertisePeerURLs: s.cfg.AdvertisePeerURLs,
+	}
+	warnings := append(cluster.Contradictions(flags, m.Members(), s.cluster.Self()), spaceWarnings(s.cfg, m.Size())...)
 	if limit := s.cfg.Membership.MaxClusterVersion; limit > 0 && limit < int(m.ClusterVersion()) {
 		warnings = append(warnings, fmt.Sprintf("max-cluster-version %d comes too late: the cluster is at version %d", limit, m.ClusterVersion()))
 	}

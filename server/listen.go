@@ -2,13 +2,12 @@ package server
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net"
-	"net/url"
 	"slices"
 	"strings"
-	"syscall"
+
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
 // listeners are the sockets of a member.
@@ -19,10 +18,10 @@ type listeners struct{ client, peer, http, metrics []net.Listener }
 func listen(ctx context.Context, c Config) (listeners, error) {
 	var l listeners
 	var err error
-	if l.client, err = listenAll(ctx, "client", distinct(c.ListenClientURLs), c.Sockets.Client); err != nil {
+	if l.client, err = endpoint.Listen(ctx, "client", endpoint.Distinct(c.ListenClientURLs), c.Sockets.Client); err != nil {
 		return l, err
 	}
-	if l.peer, err = listenAll(ctx, "peer", c.ListenPeerURLs, c.Sockets.Peer); err != nil {
+	if l.peer, err = endpoint.Listen(ctx, "peer", c.ListenPeerURLs, c.Sockets.Peer); err != nil {
 		l.close()
 		return l, err
 	}
@@ -31,31 +30,6 @@ func listen(ctx context.Context, c Config) (listeners, error) {
 		return l, err
 	}
 	return l, nil
-}
-
-func listenAll(ctx context.Context, kind string, urls []string, given net.Listener) ([]net.Listener, error) {
-	if given != nil {
-		return []net.Listener{given}, nil
-	}
-	var open []net.Listener
-	for _, raw := range urls {
-		u, err := url.Parse(raw)
-		if err == nil {
-			var l net.Listener
-			if l, err = openSocket(ctx, u); err == nil {
-				open = append(open, l)
-				continue
-			}
-		}
-		for _, l := range open {
-			_ = l.Close()
-		}
-		if errors.Is(err, syscall.EADDRINUSE) {
-			return nil, fmt.Errorf("%s is in use by another process: stop it or change listen-%s-urls", socketName(u), kind)
-		}
-		return nil, fmt.Errorf("listen for %ss on %s: %w", kind, raw, err)
-	}
-	return open, nil
 }
 
 func (l listeners) close() {
@@ -72,8 +46,8 @@ func (l listeners) advertisePeers(c Config) []string {
 		a, ok := each.Addr().(*net.TCPAddr)
 		return ok && a.IP.IsUnspecified()
 	})
-	initial, _ := parseCluster(c.InitialCluster) // nil if there is none
-	if mine := initial[c.Name]; wildcard && len(c.AdvertisePeerURLs) == 0 && sameURLs(ports(mine), ports(urls)) {
+	initial, _ := cluster.Parse(c.InitialCluster) // nil if there is none
+	if mine := initial[c.Name]; wildcard && len(c.AdvertisePeerURLs) == 0 && endpoint.Same(endpoint.Ports(mine), endpoint.Ports(urls)) {
 		return mine
 	}
 	return urls
@@ -81,7 +55,7 @@ func (l listeners) advertisePeers(c Config) []string {
 
 // advertiseClients returns what clients are told to connect to.
 func (l listeners) advertiseClients(c Config) []string {
-	return advertised(c.AdvertiseClientURLs, distinct(c.ListenClientURLs), l.client)
+	return advertised(c.AdvertiseClientURLs, endpoint.Distinct(c.ListenClientURLs), l.client)
 }
 
 func advertised(given, listened []string, open []net.Listener) []string {
@@ -93,7 +67,16 @@ func advertised(given, listened []string, open []net.Listener) []string {
 		return urls
 	}
 	for i, each := range open {
-		urls = append(urls, asSecure(urlOf(each), listened[min(i, len(listened)-1)]))
+		urls = append(urls, endpoint.AsSecure(endpoint.Of(each), listened[min(i, len(listened)-1)]))
 	}
 	return urls
+}
+
+// listenWeb opens the sockets that serve plain HTTP alone.
+func (l *listeners) listenWeb(ctx context.Context, c Web) (err error) {
+	if l.http, err = endpoint.Listen(ctx, "client-http", endpoint.Distinct(c.ListenClientHTTPURLs), nil); err != nil {
+		return err
+	}
+	l.metrics, err = endpoint.Listen(ctx, "metrics", endpoint.Distinct(c.ListenMetricsURLs), nil)
+	return err
 }

@@ -101,7 +101,7 @@ func (s *Server) collectRaft(e web.Emitter) {
 	if !ok {
 		return
 	}
-	learner := s.learner.Load()
+	learner := s.cluster.Learner()
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.HasLeader()))
 	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.node.Leading()))
 	e.Gauge("etcd_server_is_learner", "Whether the member has no vote.", flag(learner))
@@ -168,10 +168,7 @@ func (s *Server) collectWatches(e web.Emitter) {
 func (s *Server) collectPeers(e web.Emitter) {
 	p := s.peers.Stats()
 	me := hex(s.identity.MemberID)
-	s.rosterMu.Lock()
-	members := s.roster.members
-	s.rosterMu.Unlock()
-	for _, m := range members {
+	for _, m := range s.cluster.Members() {
 		if m.ID == s.identity.MemberID {
 			continue
 		}

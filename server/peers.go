@@ -19,19 +19,13 @@ var _ peer.Handler = peerHandler{}
 
 // Messages implements peer.Handler.
 func (h peerHandler) Messages(_ uint64, ms []*raftpb.Message, more bool) {
-	if !h.s.unverified.Load() {
+	if h.s.cluster.Verified() {
 		h.s.node.Step(ms, more)
 	}
 }
 
 // Unreachable implements peer.Handler.
 func (h peerHandler) Unreachable(id uint64) { h.s.node.ReportUnreachable(id) }
-
-// alive reports whether a session with the peer is up.
-func (s *Server) alive(id uint64) bool {
-	_, ok := s.peers.Active(id)
-	return ok
-}
 
 func (h peerHandler) Connected(id uint64) { h.s.log.Debug("peer connected", "peer", hex(id)) }
 
@@ -42,7 +36,7 @@ func (h peerHandler) Call(ctx context.Context, _ uint64, method byte, body []byt
 		return nil, nil
 	}
 	if method == peer.CallPromote {
-		return h.s.servePromote(ctx, body)
+		return h.s.cluster.ServePromote(ctx, body)
 	}
 	if method == peer.CallFingerprint || method == peer.CallHashKV {
 		return h.s.checker.ServeCall(ctx, method, body)
@@ -54,7 +48,7 @@ func (h peerHandler) Call(ctx context.Context, _ uint64, method byte, body []byt
 // the replica the message that announces it: when raft asks for it to be
 // installed, it is here and durable.
 func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error {
-	if h.s.unverified.Load() {
+	if !h.s.cluster.Verified() {
 		return errors.New("this member is not verified yet")
 	}
 	index := m.GetSnapshot().GetMetadata().GetIndex()
@@ -120,3 +114,10 @@ func (s *Server) adopt(m *state.Machine) {
 }
 
 func hex(id uint64) string { return fmt.Sprintf("%x", id) }
+
+func (s *Server) refuseLostData(reason error) {
+	if err := s.dir.MarkDataLost(reason); err != nil {
+		s.log.Error("cannot mark the data directory", "err", err)
+	}
+	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))
+}

@@ -17,11 +17,11 @@ func TestRoundTripsAreMeasured(t *testing.T) {
 	members := threeMembers(t)
 	m := members[0]
 	for _, other := range members[1:] {
-		for !m.alive(other.ID()) { // the last of the connections may still be on its way
+		for up := false; !up; _, up = m.peers.Active(other.ID()) { // the last of the connections may still be on its way
 			require.NoError(t, ctx.Err())
 		}
 	}
-	m.probeAll(ctx)
+	m.cluster.ProbeAll(ctx)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.listeners.client[0].Addr().String()+"/metrics", nil)
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(request)

@@ -17,8 +17,6 @@ var (
 	_ rpc.Async        = backend{}
 	_ rpc.Node         = backend{}
 	_ rpc.WatchBackend = backend{}
-	_ rpc.Membership   = backend{}
-	_ rpc.Mover        = backend{}
 )
 
 // backend is the Server as the rpc services see it; it keeps their methods out
@@ -75,7 +73,7 @@ func (b backend) ProposeTo(c state.Command, to rpc.Completion) error {
 
 // commandLimit is the size of the largest command that every member can receive.
 func (s *Server) commandLimit() int {
-	if s.clusterVersion() < state.ClusterVersion2 {
+	if s.cluster.Version() < state.ClusterVersion2 {
 		return min(s.cfg.MaxRequestBytes, peer.MaxCommandBytesV1)
 	}
 	return s.cfg.MaxRequestBytes

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 )
 
@@ -76,8 +77,8 @@ func restore(c RestoreConfig) (Restored, error) {
 		Name: c.Name, DataDir: c.DataDir, InitialCluster: c.InitialCluster,
 		InitialClusterToken: c.InitialClusterToken, AdvertisePeerURLs: c.AdvertisePeerURLs,
 	}.withDefaults()
-	if cluster, err := parseCluster(conf.InitialCluster); err == nil && len(conf.AdvertisePeerURLs) == 0 {
-		conf.AdvertisePeerURLs = cluster[conf.Name]
+	if initial, err := cluster.Parse(conf.InitialCluster); err == nil && len(conf.AdvertisePeerURLs) == 0 {
+		conf.AdvertisePeerURLs = initial[conf.Name]
 	}
 	if len(conf.AdvertisePeerURLs) == 0 {
 		conf.AdvertisePeerURLs = conf.ListenPeerURLs
@@ -88,7 +89,7 @@ func restore(c RestoreConfig) (Restored, error) {
 	out, err := datadir.Restore(datadir.RestoreConfig{
 		Snapshot: c.Snapshot, NeedHash: !c.SkipHashCheck, Path: conf.DataDir, Bump: max(cmp.Or(c.BumpRevision, DefaultBumpRevision), 0),
 		Member:   datadir.Founder{Name: conf.Name, PeerURLs: conf.AdvertisePeerURLs, InitialCluster: conf.InitialCluster, Token: conf.InitialClusterToken},
-		Founders: founders,
+		Founders: cluster.Founders,
 	})
 	return Restored{
 		Name: conf.Name, DataDir: conf.DataDir, ClusterID: out.Identity.ClusterID, MemberID: out.Identity.MemberID,

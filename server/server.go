@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
@@ -34,6 +36,7 @@ type Server struct {
 
 	store        *node.Store
 	node         *node.Node
+	cluster      *cluster.Cluster
 	lessor       *lease.Lessor
 	alarms       maintenance.Alarms
 	quota        *maintenance.Quota
@@ -46,7 +49,6 @@ type Server struct {
 	inProcess    lazyClient
 	safety       safety
 
-	belonging
 	meters    meters
 	installed atomic.Int64 // snapshots of other members
 	life
@@ -80,7 +82,6 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
 	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
 	s.stopped, s.end = context.WithCancelCause(context.Background())
-	s.expulsion, s.expel = context.WithCancel(context.Background())
 	s.ready, s.done, s.stopping = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	if err := s.secureIt(); err != nil {
 		return nil, err
@@ -120,7 +121,7 @@ func (s *Server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 	}
 	s.dir, rec, err = datadir.Open(datadir.Config{
 		Path: s.cfg.DataDir, FS: s.cfg.files, ForceNewCluster: m.ForceNewCluster, Logger: s.log,
-		Bootstrap: func() (datadir.Seed, error) { return s.birth(ctx) }, Founders: founders,
+		Bootstrap: func() (datadir.Seed, error) { return s.bootstrap(ctx) }, Founders: cluster.Founders,
 	})
 	return rec, err
 }
@@ -132,10 +133,8 @@ func (s *Server) run() {
 	s.workers.Go(s.lessor.Run)
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
 	s.workers.Go(func() { s.watchdog.Run(s.stopped) })
-	s.workers.Go(func() { s.probe(s.stopped.Done()) })
+	s.workers.Go(s.cluster.Run)
 	s.workers.Go(func() { s.join() })
-	s.workers.Go(s.checkFirstStart)
-	s.workers.Go(func() { s.acquaint.run(s.stopped.Done()) })
 	for i, l := range s.listeners.peer {
 		s.workers.Go(func() { s.servePeers(l, s.cfg.ListenPeerURLs[i]) })
 	}
@@ -163,7 +162,7 @@ func (s *Server) serve(f *listener.Server, l net.Listener) {
 
 func (s *Server) servePeers(l net.Listener, url string) {
 	serve := s.peers.ServePlain
-	if isSecure(url) {
+	if endpoint.IsSecure(url) {
 		serve = s.peers.Serve
 	}
 	if err := serve(l); err != nil {
@@ -196,11 +195,10 @@ func (s *Server) join() {
 				s.fail(err)
 				return
 			}
-			upgrader := s.newUpgrader()
-			upgrader.raise(s.stopped)
+			s.cluster.RaiseVersion()
 			close(s.ready)
 			s.checker.CheckAlarm()
-			upgrader.run(s.stopped)
+			s.cluster.RunUpgrader()
 			return
 		case s.stopped.Err() != nil, errors.Is(err, state.ErrMemberNotFound): // it was removed, and ends soon
 			return

@@ -36,7 +36,7 @@ func (b backend) Status() rpc.Status {
 	st := rpc.Status{
 		Leader: s.node.Leader(), Term: s.node.Term(), Applied: s.store.Applied(),
 		FileBytes: total, LiveBytes: s.store.LiveBytes(), QuotaBytes: s.cfg.QuotaBytes,
-		EtcdVersion: etcdVersion, DataVersion: storageVersion, Learner: s.learner.Load(),
+		EtcdVersion: etcdVersion, DataVersion: storageVersion, Learner: s.cluster.Learner(),
 	}
 	s.store.With(func(m *state.Machine) {
 		st.Alarms, st.Downgrade = m.Alarms(), m.Downgrade()
@@ -62,3 +62,10 @@ func (s *Server) HasLeader() bool { return s.node.Leader() != 0 }
 
 // WaitLeader returns the id of the member that leads, once one does.
 func (s *Server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }
+
+// ClusterVersion returns the highest version of commands and file formats that all members of the cluster support, as
+// far as this member has applied the log. It only rises; a build that does not support it cannot be a member any more.
+func (s *Server) ClusterVersion() int { return int(s.cluster.Version()) }
+
+// Learner implements rpc.Node.
+func (b backend) Learner() bool { return b.cluster.Learner() }

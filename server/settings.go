@@ -1,6 +1,10 @@
 package server
 
-import "time"
+import (
+	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
+)
 
 // TLS says how connections of one kind, of clients or of members, are secured.
 // Its zero value is no TLS. Certificate, key, CA and revocation list are read
@@ -141,7 +145,7 @@ type Membership struct {
 	Discovery Discovery
 	DNS       DNS
 
-	resolver resolver // net.DefaultResolver but in tests
+	resolver cluster.Resolver // net.DefaultResolver but in tests
 }
 
 // Checks configures how a member watches over itself and the others.

@@ -171,7 +171,7 @@ func TestEveryStallIsHandedOver(t *testing.T) {
 		require.NoError(t, putOn(ctx, slow, "k", "caught up"))
 		for _, m := range members {
 			if m != slow && m.node.Leading() {
-				require.NoError(t, backend{m}.MoveLeader(ctx, slow.ID()))
+				require.NoError(t, m.cluster.MoveLeader(ctx, slow.ID()))
 			}
 		}
 		require.NoError(t, putOn(ctx, slow, "k", "leading"))

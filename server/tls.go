@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
-	"strings"
 
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
@@ -70,21 +70,6 @@ func (c Config) clientURLs() []string {
 
 func (c Config) peerURLs() []string { return slices.Concat(c.ListenPeerURLs, c.AdvertisePeerURLs) }
 
-// isSecure reports whether TLS is spoken at a URL.
-func isSecure(raw string) bool {
-	u, err := url.Parse(raw)
-	return err == nil && (u.Scheme == "https" || u.Scheme == "unixs")
-}
-
-// asSecure gives a URL the scheme of TLS if that is spoken at another.
-func asSecure(raw, as string) string {
-	scheme, rest, ok := strings.Cut(raw, "://")
-	if !ok || !isSecure(as) || isSecure(raw) {
-		return raw
-	}
-	return scheme + "s://" + rest
-}
-
 // checkSafety reports what contradicts itself in the settings of TLS. It reads
 // no file.
 func (c Config) checkSafety() error {
@@ -100,7 +85,7 @@ func (c Config) checkSafety() error {
 		{"listen-peer-urls", c.ListenPeerURLs, c.peerSecurity(), "peer-auto-tls"},
 	} {
 		s := each.settings
-		if i := slices.IndexFunc(each.urls, isSecure); i >= 0 && !s.Configured() {
+		if i := slices.IndexFunc(each.urls, endpoint.IsSecure); i >= 0 && !s.Configured() {
 			return fmt.Errorf("%s: %s needs a certificate: set %scert-file and %skey-file, or %s", each.list, each.urls[i], s.Flag, s.Flag, each.auto)
 		}
 	}
@@ -108,7 +93,7 @@ func (c Config) checkSafety() error {
 		urls     []string
 		settings secure.Settings
 	}{{c.clientURLs(), c.clientSecurity()}, {c.peerURLs(), c.peerSecurity()}} {
-		if slices.ContainsFunc(each.urls, isSecure) && each.settings.Configured() {
+		if slices.ContainsFunc(each.urls, endpoint.IsSecure) && each.settings.Configured() {
 			if err := each.settings.Check(); err != nil {
 				return err
 			}
@@ -139,14 +124,14 @@ func (s *Server) secureIt() error {
 			s.log.Warn("a certificate is given: no other one is made", "ignored", settings.Flag+"auto-tls")
 		}
 		settings.Logger = s.log
-		if !slices.ContainsFunc(each.urls, isSecure) {
+		if !slices.ContainsFunc(each.urls, endpoint.IsSecure) {
 			if settings.Flag == flagsOfMembers {
 				s.secureDialing(settings)
 			}
 			continue
 		}
 		for _, u := range each.urls {
-			if !isSecure(u) {
+			if !endpoint.IsSecure(u) {
 				s.log.Warn("the URL is not for TLS: its connections do not use the certificate, and are not asked for one", "url", u)
 			}
 		}
@@ -170,38 +155,18 @@ func (s *Server) secureDialing(settings secure.Settings) {
 	s.safety.members = p
 }
 
-// distinct returns the URLs without those of an address that is listed before,
-// with or without TLS: they share its listener.
-func distinct(urls []string) []string {
-	var all []string
-	for i, u := range urls {
-		if !slices.ContainsFunc(urls[:i], func(v string) bool { return shared(u, v) || u == v && !strings.HasSuffix(u, ":0") }) {
-			all = append(all, u)
-		}
-	}
-	return all
-}
-
-// shared reports whether two URLs are the same address, once with TLS and once
-// without.
-func shared(a, b string) bool {
-	u, err := url.Parse(a)
-	v, verr := url.Parse(b)
-	return err == nil && verr == nil && u.Host == v.Host && u.Path == v.Path && u.Port() != "0" && isSecure(a) != isSecure(b)
-}
-
 // guard puts TLS and the bounds of connections over listeners for clients that
 // were opened for the distinct ones of urls. It takes them over.
 func (s *Server) guard(g *listener.Gate, open []net.Listener, urls []string) {
-	each := distinct(urls)
+	each := endpoint.Distinct(urls)
 	for i, l := range open {
 		u := each[min(i, len(each)-1)]
 		switch {
 		case s.safety.clients == nil:
 			open[i] = g.Listen(l, listener.Plain, nil)
-		case slices.ContainsFunc(urls, func(v string) bool { return shared(u, v) }):
+		case slices.ContainsFunc(urls, func(v string) bool { return endpoint.Shared(u, v) }):
 			open[i] = g.Listen(l, listener.Both, s.safety.clients.Server())
-		case isSecure(u):
+		case endpoint.IsSecure(u):
 			open[i] = g.Listen(l, listener.Secure, s.safety.clients.Server())
 		default:
 			open[i] = g.Listen(l, listener.Plain, nil)
@@ -224,7 +189,7 @@ func (s *Server) peerSecure() peer.Secure {
 		return peer.Secure{}
 	}
 	hooks := peer.Secure{Client: dialTLS(p)}
-	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, isSecure) {
+	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, endpoint.IsSecure) {
 		return hooks
 	}
 	conf := p.Server()

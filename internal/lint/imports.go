@@ -92,6 +92,13 @@ var Rules = map[string]Rule{
 		Own:      []string{"server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/wal"},
 		External: []string{etcdAPI, raft, protobuf},
 	},
+	"server/internal/cluster": {
+		Own: []string{
+			"client", "server/internal/datadir", "server/internal/endpoint", "server/internal/node", "server/internal/peer",
+			"server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/wal",
+		},
+		External: []string{etcdAPI, protobuf},
+	},
 	"server/internal/lease": {
 		Own:      []string{"server/internal/node", "server/internal/peer", "server/internal/rpc", "server/internal/state"},
 		External: []string{protobuf, btree},
@@ -106,6 +113,7 @@ var Rules = map[string]Rule{
 	"server/internal/peer":     {External: []string{raft, protobuf, sys}},
 	"server/internal/watch":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
 	"server/internal/secure":   {},
+	"server/internal/endpoint": {},
 	"server/internal/listener": {External: []string{grpc, xnet}},
 	"server/internal/auth":     {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
 	"server/internal/audit":    {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
@@ -125,7 +133,7 @@ var Rules = map[string]Rule{
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
 			"server/internal/contention", "server/internal/disk", "server/internal/datadir", "server/internal/listener", "api/latchkey/v1",
-			"server/internal/maintenance", "server/internal/node",
+			"server/internal/cluster", "server/internal/endpoint", "server/internal/maintenance", "server/internal/node",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},

@@ -1,4 +1,4 @@
-package server
+package cluster
 
 import (
 	"cmp"
@@ -55,41 +55,38 @@ func (u upgrader) raise(ctx context.Context) {
 	}
 }
 
-// ClusterVersion returns the highest version of commands and file formats that all members of the cluster support, as
-// far as this member has applied the log. It only rises; a build that does not support it cannot be a member any more.
-func (s *Server) ClusterVersion() int { return int(s.clusterVersion()) }
-
-// clusterVersion is the gate for proposing a command, or writing a format, that is new in some version.
-func (s *Server) clusterVersion() state.ClusterVersion {
-	return state.ClusterVersion(s.version.Load())
-}
-
-// offeredVersions is the range that a member offers to its peers: up to what the build supports and the operator
+// OfferedVersions is the range that a member offers to its peers: up to what the build supports and the operator
 // allows, but never less than the cluster has reached.
-func offeredVersions(limit int, reached state.ClusterVersion) peer.Versions {
+func OfferedVersions(limit int, reached state.ClusterVersion) peer.Versions {
 	latest := int(state.LatestClusterVersion)
 	highest := max(min(cmp.Or(limit, latest), latest), int(reached))
 	return peer.Versions{Min: uint32(state.ClusterVersion1), Max: uint32(highest)}
 }
 
-func (s *Server) newUpgrader() upgrader {
+func (c *Cluster) newUpgrader() upgrader {
 	return upgrader{upgraderConfig{
-		Highest: state.ClusterVersion(offeredVersions(s.cfg.Membership.MaxClusterVersion, s.clusterVersion()).Max),
-		Current: s.clusterVersion,
-		Leading: s.node.Leading,
+		Highest: state.ClusterVersion(OfferedVersions(c.cfg.MaxVersion, c.Version()).Max),
+		Current: c.Version,
+		Leading: c.leading,
 		Peers: func() (versions []state.ClusterVersion) {
-			s.rosterMu.Lock()
-			defer s.rosterMu.Unlock()
-			for _, m := range s.roster.all() {
-				if m.ID != s.identity.MemberID {
-					versions = append(versions, state.ClusterVersion(s.peers.Version(m.ID)))
+			c.rosterMu.Lock()
+			defer c.rosterMu.Unlock()
+			for _, m := range c.roster.all() {
+				if m.ID != c.cfg.Identity.MemberID {
+					versions = append(versions, state.ClusterVersion(c.cfg.Transport.Version(m.ID)))
 				}
 			}
 			return versions
 		},
-		Propose: func(ctx context.Context, c state.Command) error {
-			_, err := backend{s}.proposeAndWait(ctx, c)
+		Propose: func(ctx context.Context, command state.Command) error {
+			_, err := c.cfg.ProposeAsMember(ctx, command)
 			return err
 		},
 	}}
 }
+
+// RaiseVersion raises the cluster version now, if this member leads and all members support a higher one.
+func (c *Cluster) RaiseVersion() { c.newUpgrader().raise(c.stopped) }
+
+// RunUpgrader repeats RaiseVersion until the cluster has this member's highest version, or the member ends.
+func (c *Cluster) RunUpgrader() { c.newUpgrader().run(c.stopped) }

@@ -1,15 +1,17 @@
-package server
+package cluster
 
 import (
 	"context"
 	"crypto/sha1"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -18,16 +20,16 @@ import (
 // member is the hash of its peer URLs and the token, the cluster the hash of
 // its members. Equal flags give equal ids on every member. This member's URLs may
 // be named there and advertised as addresses, if same says that they are the same.
-func initialMembers(c Config, advertisePeers []string, same func(a, b []string) bool) ([]state.Member, wal.Identity, error) {
+func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.Member, wal.Identity, error) {
 	spec := c.InitialCluster
 	if spec == "" {
-		parts := make([]string, len(advertisePeers))
-		for i, u := range advertisePeers {
+		parts := make([]string, len(c.PeerURLs))
+		for i, u := range c.PeerURLs {
 			parts[i] = c.Name + "=" + u
 		}
 		spec = strings.Join(parts, ",")
 	}
-	cluster, err := parseCluster(spec)
+	cluster, err := Parse(spec)
 	if err != nil {
 		return nil, wal.Identity{}, err
 	}
@@ -35,14 +37,14 @@ func initialMembers(c Config, advertisePeers []string, same func(a, b []string) 
 	if !ok {
 		return nil, wal.Identity{}, fmt.Errorf("initial-cluster does not name this member, %q", c.Name)
 	}
-	if !same(mine, advertisePeers) {
+	if !same(mine, c.PeerURLs) {
 		return nil, wal.Identity{}, fmt.Errorf("initial-cluster says %q is at %s, but initial-advertise-peer-urls is %s",
-			c.Name, strings.Join(mine, ","), strings.Join(advertisePeers, ","))
+			c.Name, strings.Join(mine, ","), strings.Join(c.PeerURLs, ","))
 	}
 	var members []state.Member
 	var id wal.Identity
 	for name, urls := range cluster {
-		m := state.Member{ID: memberID(urls, c.InitialClusterToken), Name: name, PeerURLs: urls}
+		m := state.Member{ID: memberID(urls, c.Token), Name: name, PeerURLs: urls}
 		if name == c.Name {
 			id.MemberID = m.ID
 		}
@@ -71,20 +73,31 @@ func memberID(urls []string, token string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func sameURLs(a, b []string) bool {
-	trim := func(urls []string) []string {
-		out := make([]string, len(urls))
-		for i, u := range urls {
-			out[i] = strings.TrimSuffix(u, "/")
-		}
-		slices.Sort(out)
-		return out
-	}
-	return slices.Equal(trim(a), trim(b))
+// Founders implements datadir.Founders.
+func Founders(f datadir.Founder) (seed datadir.Seed, err error) {
+	seed.Members, seed.Identity, err = initialMembers(f, newHostMatcher(context.Background(), net.DefaultResolver).sameURLs)
+	return seed, err
 }
 
-func founders(f datadir.Founder) (seed datadir.Seed, err error) {
-	c := Config{Name: f.Name, InitialCluster: f.InitialCluster, InitialClusterToken: f.Token}
-	seed.Members, seed.Identity, err = initialMembers(c, f.PeerURLs, newPlaces(context.Background(), net.DefaultResolver).sameURLs)
-	return seed, err
+// Parse reads "name=url,name=url".
+func Parse(s string) (map[string][]string, error) {
+	cluster := make(map[string][]string)
+	for part := range strings.SplitSeq(s, ",") {
+		part = strings.TrimSpace(part)
+		if part == "" {
+			continue
+		}
+		name, u, ok := strings.Cut(part, "=")
+		if !ok || name == "" {
+			return nil, fmt.Errorf("initial-cluster: %q is not name=peer-url", part)
+		}
+		if err := endpoint.Check(u); err != nil {
+			return nil, fmt.Errorf("initial-cluster: %w", err)
+		}
+		cluster[name] = append(cluster[name], u)
+	}
+	if len(cluster) == 0 {
+		return nil, errors.New("initial-cluster names no member")
+	}
+	return cluster, nil
 }

@@ -1,4 +1,4 @@
-package server
+package cluster
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -26,7 +27,7 @@ import (
 // firstStartBackoff paces the rounds of a firstStartCheck.
 var firstStartBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// replacement is the cure for a member that has lost data.
+// replacement says how to replace a member that has lost data.
 func replacement(m state.Member) string {
 	return fmt.Sprintf("remove it with `latchkey member remove %s`, add it again with `latchkey member add %s --peer-urls=%s`, "+
 		"and start it with an empty data-dir and initial-cluster-state existing", hex(m.ID), m.Name, strings.Join(m.PeerURLs, ","))
@@ -59,7 +60,7 @@ func (n newcomer) objection(f found) error {
 		switch {
 		case f.cluster == n.ClusterID && m.ID == n.MemberID:
 			return started(m)
-		case f.cluster != n.ClusterID && !n.restored && hasRun(m) && sameURLs(m.PeerURLs, n.peerURLs):
+		case f.cluster != n.ClusterID && !n.restored && hasRun(m) && endpoint.Same(m.PeerURLs, n.peerURLs):
 			return fmt.Errorf("%w; to replace cluster %s by a new one, stop all of its members first", started(m), hex(f.cluster))
 		}
 	}
@@ -89,7 +90,7 @@ func (c firstStartCheck) run(ctx context.Context) error {
 	}
 }
 
-// round waits for every peer unless one is decisive: the first answer may be that of another emptied member.
+// round waits forevery peer unless one is decisive: the first answer may be that of another emptied member.
 func (c firstStartCheck) round(ctx context.Context) (passed bool, objection error) {
 	agreeing, running := 0, false
 	_ = askPeers(ctx, c.peerURLs(), c.secure, func(f found) bool { // a peer that does not answer is asked again
@@ -103,35 +104,28 @@ func (c firstStartCheck) round(ctx context.Context) (passed bool, objection erro
 }
 
 // checkFirstStart opens the member to raft messages, or ends it.
-func (s *Server) checkFirstStart() {
-	if !s.unverified.Load() {
+func (c *Cluster) checkFirstStart() {
+	if !c.unverified.Load() {
 		return
 	}
 	check := firstStartCheck{
-		self:     newcomer{Identity: s.identity, peerURLs: s.self().PeerURLs, restored: s.store.Revision() > 1},
-		needed:   quorum(len(backend{s}.Members())) - 1,
-		peerURLs: s.otherPeerURLs,
-		secure:   s.peerSecure(),
+		self:     newcomer{Identity: c.cfg.Identity, peerURLs: c.Self().PeerURLs, restored: c.cfg.Store.Revision() > 1},
+		needed:   quorum(len(c.cfg.Store.Members())) - 1,
+		peerURLs: c.otherPeerURLs,
+		secure:   c.cfg.Secure,
 	}
-	switch err := check.run(s.stopped); {
+	switch err := check.run(c.stopped); {
 	case err == nil:
-		s.unverified.Store(false)
+		c.unverified.Store(false)
 	case errors.Is(err, ErrStartedBefore):
-		s.refuseLostData(err)
+		c.cfg.DataLost(err)
 	}
 }
 
-// logLost is called by the loop when the leader knows of more than the WAL holds.
-func (s *Server) logLost(evidence error) {
-	if s.unverified.Swap(true) {
+// LogLost is called by the loop when the leader knows of more than the WAL holds.
+func (c *Cluster) LogLost(evidence error) {
+	if c.unverified.Swap(true) {
 		return
 	}
-	s.refuseLostData(fmt.Errorf("its data directory was emptied or rolled back (%w); %s", evidence, replacement(s.self())))
-}
-
-func (s *Server) refuseLostData(reason error) {
-	if err := s.dir.MarkDataLost(reason); err != nil {
-		s.log.Error("cannot mark the data directory", "err", err)
-	}
-	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))
+	c.cfg.DataLost(fmt.Errorf("its data directory was emptied or rolled back (%w); %s", evidence, replacement(c.Self())))
 }

@@ -1,4 +1,4 @@
-package server
+package cluster
 
 import (
 	"context"
@@ -14,31 +14,29 @@ const (
 
 // probe measures, for the metrics, how long the other members take to answer:
 // there and back on the connection that also carries heartbeats and votes.
-func (s *Server) probe(stop <-chan struct{}) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	defer context.AfterFunc(s.stopped, cancel)()
+func (c *Cluster) probe() {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
 	for {
 		select {
-		case <-stop:
+		case <-c.stopped.Done():
 			return
 		case <-ticker.C:
-			s.probeAll(ctx)
+			c.ProbeAll(c.stopped)
 		}
 	}
 }
 
-func (s *Server) probeAll(ctx context.Context) {
-	for _, m := range (backend{s}).Members() {
-		if m.ID == s.identity.MemberID || !s.alive(m.ID) {
+// ProbeAll measures the round trip to each connected member once.
+func (c *Cluster) ProbeAll(ctx context.Context) {
+	for _, m := range c.cfg.Store.Members() {
+		if m.ID == c.cfg.Identity.MemberID || !c.connected(m.ID) {
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, probeTimeout)
 		began := time.Now()
-		if _, err := s.peers.Call(asking, m.ID, peer.CallPing, nil); err == nil {
-			s.meters.roundTrip(hex(m.ID)).Observe(time.Since(began).Seconds())
+		if _, err := c.cfg.Transport.Call(asking, m.ID, peer.CallPing, nil); err == nil {
+			c.cfg.RoundTrip(hex(m.ID), time.Since(began).Seconds())
 		}
 		cancel()
 	}

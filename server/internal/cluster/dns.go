@@ -1,4 +1,4 @@
-package server
+package cluster
 
 import (
 	"cmp"
@@ -12,87 +12,51 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
 // lookupTimeout bounds one question to the DNS.
 const lookupTimeout = 5 * time.Second
 
-// DNS lets the members of a new cluster find each other, or one that joins find
-// those that are there, by SRV records instead of by InitialCluster. Like this, it
-// counts for a member without data only. Its zero value asks for nothing.
-type DNS struct {
-	// Domain is where the records are: those of the service "etcd-server-ssl" are
-	// members that are reached by https, those of "etcd-server" the ones by http.
-	// All count together, and all must be there before the first member starts.
-	Domain string
-	// Service, if not empty, makes the services "etcd-server-ssl-<Service>" and
-	// "etcd-server-<Service>".
-	Service string
-}
+// DNS says where the SRV records of the members are. Without a domain there are none.
+type DNS struct{ Domain, Service string }
 
-func (d DNS) wanted() bool { return d.Domain != "" }
-
-// validate has etcd's words.
-func (m Membership) validate(initialCluster string) error {
-	set := 0
-	for _, is := range []bool{initialCluster != "", m.Discovery.wanted(), m.DNS.wanted()} {
-		if is {
-			set++
-		}
-	}
-	switch {
-	case set > 1:
-		return errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`)
-	case m.DNS.Service != "" && !m.DNS.wanted():
-		return errors.New("discovery-srv-name is set without discovery-srv")
-	}
-	return m.Discovery.validate()
-}
-
-// resolver is what the member asks the DNS by: net.DefaultResolver but in tests.
-type resolver interface {
+// Resolver is what the member asks the DNS by: net.DefaultResolver but in tests.
+type Resolver interface {
 	LookupSRV(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// resolver returns the one that is configured.
-func (c Config) resolver() resolver {
-	if c.Membership.resolver != nil {
-		return c.Membership.resolver
-	}
-	return net.DefaultResolver
-}
-
-// findByDNS returns the configuration with what the records say, and the peer URL
-// by which they name this member: it is known to the others by that, even if it
-// advertises the address that the name stands for.
-func (s *Server) findByDNS(ctx context.Context, advertised []string) (Config, string, error) {
-	cfg := s.cfg
-	d := cfg.Membership.DNS
-	names := cfg.resolver()
-	urls, err := d.records(ctx, names)
+// findByDNS sets initial-cluster from the records, and the peer URL by which they name this member: the others know it
+// by that, even if it advertises the address that the name resolves to.
+func (b *bootstrapper) findByDNS(ctx context.Context) error {
+	cfg := &b.cfg
+	d, names := cfg.DNS, cfg.Resolver
+	urls, err := d.Records(ctx, names)
 	if err == nil {
 		var mine string
-		if mine, err = pickMine(newPlaces(ctx, names), urls, advertised, cfg.Name); err == nil {
+		if mine, err = pickMine(newHostMatcher(ctx, names), urls, cfg.PeerURLs, cfg.Name); err == nil {
 			parts := make([]string, len(urls))
 			for i, u := range urls {
-				parts[i] = u + "=" + u // nobody knows the others' names
+				parts[i] = u + "=" + u // the others' names are not known
 				if u == mine {
 					parts[i] = cfg.Name + "=" + u
 				}
 			}
 			cfg.InitialCluster = strings.Join(parts, ",")
-			s.log.Info("the DNS has the members", "domain", d.Domain, "initial-cluster", cfg.InitialCluster)
-			return cfg, mine, nil
+			b.cfg.Logger.Info("the DNS has the members", "domain", d.Domain, "initial-cluster", cfg.InitialCluster)
+			cfg.PeerURLs = []string{mine}
+			return nil
 		}
 	}
-	return cfg, "", fmt.Errorf("discovery by SRV records of %s: %w", d.Domain, err)
+	return fmt.Errorf("discovery by SRV records of %s: %w", d.Domain, err)
 }
 
-// records returns the peer URLs that the records stand for, in order. That one of
-// the services has no records is as good as any number; that one can not be asked
+// Records returns the peer URLs that the records stand for, in order. That one of
+// the services has no records is as good as any number; that one cannot be asked
 // for is an error, as its members would be left out.
-func (d DNS) records(ctx context.Context, names resolver) ([]string, error) {
+func (d DNS) Records(ctx context.Context, names Resolver) ([]string, error) {
 	var urls []string
 	var missing []error
 	for _, each := range []struct{ scheme, service string }{{"https", "etcd-server-ssl"}, {"http", "etcd-server"}} {
@@ -125,7 +89,7 @@ func (d DNS) records(ctx context.Context, names resolver) ([]string, error) {
 }
 
 // pickMine returns which of the URLs is this member's.
-func pickMine(p *places, urls, advertised []string, name string) (string, error) {
+func pickMine(p *hostMatcher, urls, advertised []string, name string) (string, error) {
 	if len(advertised) != 1 {
 		return "", fmt.Errorf("%w: each record is a member, and this one has several initial-advertise-peer-urls", ErrDiscovery)
 	}
@@ -149,17 +113,16 @@ func pickMine(p *places, urls, advertised []string, name string) (string, error)
 	}
 }
 
-// places tells which URLs are the same place, by their hosts' names or addresses.
-// Owned by one goroutine.
-type places struct {
+// hostMatcher tells whether URLs lead to the same socket, by name or by address. One goroutine owns it.
+type hostMatcher struct {
 	lookup func(host string) ([]netip.Addr, error)
 	known  map[string][]netip.Addr
 	failed error // the last lookup that did, if any
 }
 
-// newPlaces returns places that ask until ctx is done.
-func newPlaces(ctx context.Context, names resolver) *places {
-	return &places{known: make(map[string][]netip.Addr), lookup: func(host string) ([]netip.Addr, error) {
+// newHostMatcher returns a hostMatcher whose lookups end with ctx.
+func newHostMatcher(ctx context.Context, names Resolver) *hostMatcher {
+	return &hostMatcher{known: make(map[string][]netip.Addr), lookup: func(host string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
 		return names.LookupNetIP(ctx, "ip", host)
@@ -168,7 +131,7 @@ func newPlaces(ctx context.Context, names resolver) *places {
 
 // same reports whether two URLs have the same host and port, and scheme whether
 // they have the same scheme as well.
-func (p *places) same(a, b string) (same, scheme bool) {
+func (p *hostMatcher) same(a, b string) (same, scheme bool) {
 	u, errU := url.Parse(a)
 	v, errV := url.Parse(b)
 	if cmp.Or(errU, errV) != nil || u.Port() != v.Port() {
@@ -180,9 +143,8 @@ func (p *places) same(a, b string) (same, scheme bool) {
 	return same, u.Scheme == v.Scheme
 }
 
-// addresses returns those of a host, none if nobody knows. Once nobody has answered
-// in time, nobody is asked again.
-func (p *places) addresses(host string) []netip.Addr {
+// addresses resolves a host; nil if that fails. After one timeout no further lookup is made.
+func (p *hostMatcher) addresses(host string) []netip.Addr {
 	found, ok := p.known[host]
 	if no := (*net.DNSError)(nil); ok || errors.As(p.failed, &no) && no.IsTimeout || errors.Is(p.failed, context.DeadlineExceeded) {
 		return found
@@ -199,8 +161,8 @@ func (p *places) addresses(host string) []netip.Addr {
 }
 
 // sameURLs reports whether two lists have the same URLs, or URLs of the same places.
-func (p *places) sameURLs(a, b []string) bool {
-	if sameURLs(a, b) {
+func (p *hostMatcher) sameURLs(a, b []string) bool {
+	if endpoint.Same(a, b) {
 		return true
 	}
 	if len(a) != len(b) {

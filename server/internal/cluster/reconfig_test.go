@@ -1,12 +1,14 @@
-package server
+package cluster
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -14,19 +16,15 @@ import (
 // A leader that promoted a learner and could not say so is asked again, and says that
 // the member is none. That is no error then, and one otherwise.
 func TestPromotionWhoseAnswerGotLost(t *testing.T) {
-	m, err := Start(t.Context(), Config{
-		DataDir:          t.TempDir(),
-		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-	})
-	require.NoError(t, err)
-	defer m.Kill()
-	<-m.Ready()
+	m := state.New(state.Config{})
+	m.Apply(1, 1, []state.Command{{Kind: state.KindMemberAdd, Request: &state.MemberChange{ID: 1, PeerURLs: []string{"http://a:2380"}}}})
+	c := New(t.Context(), Config{Node: caughtUp{}, Store: node.NewStore(m)})
 	for first, want := range map[error]error{
 		errors.New("the session broke"): nil,
 		rpc.ErrNoLeader:                 state.ErrMemberNotLearner,
 	} {
 		asked := false
-		members, err := backend{m}.promoteBy(t.Context(), func() ([]byte, error) {
+		members, err := c.promoteBy(t.Context(), func() ([]byte, error) {
 			if !asked {
 				asked = true
 				return nil, first
@@ -37,3 +35,8 @@ func TestPromotionWhoseAnswerGotLost(t *testing.T) {
 		require.Equal(t, want == nil, len(members) == 1)
 	}
 }
+
+// caughtUp is a node that has applied everything.
+type caughtUp struct{ Node }
+
+func (caughtUp) Confirm(context.Context) error { return nil }

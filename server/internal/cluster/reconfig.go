@@ -1,0 +1,365 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha1"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+const (
+	// healthInterval is how long a member must have been connected to count as
+	// healthy when members change, as in etcd.
+	healthInterval = 5 * time.Second
+	// readyPercent of the leader's log is what a learner must have before it is
+	// promoted, as in etcd.
+	readyPercent = 90
+)
+
+// voters returns the voting members, and how many of them have ever started.
+func voters(members []state.Member) (voting []state.Member, started int) {
+	for _, m := range members {
+		if m.Learner {
+			continue
+		}
+		voting = append(voting, m)
+		if m.Name != "" {
+			started++
+		}
+	}
+	return voting, started
+}
+
+func quorum(n int) int { return n/2 + 1 }
+
+// healthy counts the members that this one is connected to for long enough,
+// itself included.
+func (c *Cluster) healthy(members []state.Member) int {
+	n := 0
+	for _, m := range members {
+		since, ok := c.cfg.Transport.Active(m.ID)
+		if m.ID == c.cfg.Identity.MemberID || ok && time.Since(since) > healthInterval {
+			n++
+		}
+	}
+	return n
+}
+
+// mayAdd refuses, as etcd does, an addition that could cost the quorum: the new
+// member counts as one that is down.
+func (c *Cluster) mayAdd(learner bool) error {
+	if c.cfg.LooseReconfigCheck {
+		return nil
+	}
+	voting, started := voters(c.cfg.Store.Members())
+	// One member may get a second: that is how a lost cluster is rebuilt.
+	if !learner && started < quorum(len(voting)+1) && (started != 1 || len(voting) != 1) {
+		return rpc.ErrNotEnoughStarted
+	}
+	if len(voting) > 1 && c.healthy(voting) < quorum(len(voting)+1) {
+		return rpc.ErrUnhealthy
+	}
+	return nil
+}
+
+// mayRemove refuses, as etcd does, a removal after which the healthy members
+// would be no quorum.
+func (c *Cluster) mayRemove(id uint64) error {
+	if c.cfg.LooseReconfigCheck {
+		return nil
+	}
+	members := c.cfg.Store.Members()
+	rest := members[:0:0]
+	for _, m := range members {
+		if m.ID == id && m.Learner {
+			return nil
+		}
+		if m.ID != id {
+			rest = append(rest, m)
+		}
+	}
+	left, started := voters(rest)
+	if started < quorum(len(left)) {
+		return rpc.ErrNotEnoughStarted
+	}
+	if id != c.cfg.Identity.MemberID && !c.connected(id) {
+		return nil // it is not part of the quorum that there is
+	}
+	voting, _ := voters(members)
+	if c.healthy(voting)-1 < quorum(len(voting)-1) {
+		return rpc.ErrUnhealthy
+	}
+	return nil
+}
+
+// leaderRetry is the pause before a leader that was just elected, or just deposed, is asked again.
+const leaderRetry = 20 * time.Millisecond
+
+// promoteErrors are what the leader may say, by code; 0 is success.
+var promoteErrors = []error{
+	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
+	rpc.ErrLearnerNotReady, rpc.ErrNotEnoughStarted, rpc.ErrTimeout, rpc.ErrTimeoutLeaderFailed, rpc.ErrTooManyRequests,
+}
+
+// PromoteMember implements rpc.Membership.
+func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, rpc.ErrTimeout)
+	defer cancel()
+	body := protowire.AppendVarint(nil, id)
+	return c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) })
+}
+
+// promoteBy asks until a leader responds. After a lost response, a
+// member that is no learner is one that was promoted.
+func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]*pb.Member, error) {
+	for lost := false; ; {
+		answer, err := ask()
+		lost = lost || err != nil && !errors.Is(err, rpc.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
+		if err == nil && len(answer) > 0 && int(answer[0]) < len(promoteErrors) {
+			list := &pb.MemberListResponse{}
+			if err = promoteErrors[answer[0]]; err == nil {
+				err = proto.Unmarshal(answer[1:], list)
+			}
+			if lost && errors.Is(err, state.ErrMemberNotLearner) {
+				return c.membersNow(ctx)
+			}
+			if !errors.Is(err, node.ErrNotLeading) {
+				return list.Members, err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-c.stopped.Done():
+			return nil, rpc.ErrStopped
+		case <-time.After(leaderRetry):
+		}
+	}
+}
+
+// membersNow returns the members after all that was committed.
+func (c *Cluster) membersNow(ctx context.Context) (members []*pb.Member, err error) {
+	if err := c.cfg.Node.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	for _, m := range c.cfg.Store.Members() {
+		members = append(members, m.Proto())
+	}
+	return members, nil
+}
+
+func (c *Cluster) promoteOnce(ctx context.Context, body []byte) ([]byte, error) {
+	switch leader := c.cfg.Node.Leader(); leader {
+	case 0:
+		return nil, rpc.ErrNoLeader
+	case c.cfg.Identity.MemberID:
+		return c.ServePromote(ctx, body)
+	default:
+		return c.cfg.Transport.Call(ctx, leader, peer.CallPromote, body)
+	}
+}
+
+// ServePromote answers peer.CallPromote.
+func (c *Cluster) ServePromote(ctx context.Context, body []byte) ([]byte, error) {
+	args, err := peer.ParseVarints(body, 1)
+	if err != nil || len(args) != 1 {
+		return nil, errors.New("malformed call")
+	}
+	response, err := c.promote(ctx, args[0])
+	for code, known := range promoteErrors {
+		if code > 0 && errors.Is(err, known) {
+			return []byte{byte(code)}, nil
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("promote: %w", err)
+	}
+	return proto.MarshalOptions{}.MarshalAppend([]byte{0}, response)
+}
+
+// promote promotes a learner if this member leads and the learner is ready. The
+// decision is bound to the term in which it was made.
+func (c *Cluster) promote(ctx context.Context, id uint64) (proto.Message, error) {
+	if err := c.cfg.Node.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	st, err := c.cfg.Node.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if st.Role != replica.Leader {
+		return nil, node.ErrNotLeading
+	}
+	match, found := st.LastIndex, id == c.cfg.Identity.MemberID
+	for _, p := range st.Peers {
+		if p.ID == id {
+			match, found = p.Match, true
+		}
+	}
+	voting, started := voters(c.cfg.Store.Members())
+	switch {
+	case !found:
+		return nil, state.ErrMemberNotFound
+	case match*100 < st.LastIndex*readyPercent:
+		return nil, rpc.ErrLearnerNotReady
+	case !c.cfg.LooseReconfigCheck && started+1 < quorum(len(voting)+1):
+		return nil, rpc.ErrNotEnoughStarted
+	}
+	command := state.Command{Kind: state.KindMemberPromote, Request: &state.MemberChange{ID: id}}
+	p, err := c.cfg.Node.ProposeInTerm(command, st.Term)
+	if err != nil {
+		return nil, err
+	}
+	response, err := p.Wait(ctx)
+	if errors.Is(err, node.ErrStale) {
+		err = node.ErrNotLeading
+	}
+	return response, err
+}
+
+// Learner reports whether this member has no vote.
+func (c *Cluster) Learner() bool { return c.learner.Load() }
+
+// MoveLeader implements rpc.Mover.
+func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
+	if !c.leading() {
+		return rpc.ErrNotLeader
+	}
+	voting, _ := voters(c.cfg.Store.Members())
+	known := false
+	for _, m := range voting {
+		known = known || m.ID == to
+	}
+	if !known {
+		return rpc.ErrBadLeaderTransferee
+	}
+	return c.cfg.Leadership.MoveLeader(ctx, to)
+}
+
+// AddMember implements rpc.Membership.
+func (c *Cluster) AddMember(ctx context.Context, urls []string, learner bool) (*pb.Member, []*pb.Member, error) {
+	urls, err := peerURLs(urls)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := c.mayAdd(learner); err != nil {
+		return nil, nil, err
+	}
+	change := &state.MemberChange{
+		ID: newMemberID(urls, time.Now()), PeerURLs: urls, Learner: learner, MaxLearners: c.cfg.MaxLearners,
+	}
+	members, err := c.changeMembers(ctx, state.KindMemberAdd, change)
+	return &pb.Member{ID: change.ID, PeerURLs: urls, IsLearner: learner}, members, err
+}
+
+// RemoveMember implements rpc.Membership.
+func (c *Cluster) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, error) {
+	if err := c.mayRemove(id); err != nil {
+		return nil, err
+	}
+	if id == c.cfg.Node.Leader() {
+		c.deposeLeader(ctx, id)
+	}
+	if id == c.cfg.Identity.MemberID {
+		return c.removeItself(ctx)
+	}
+	return c.changeMembers(ctx, state.KindMemberRemove, &state.MemberChange{ID: id})
+}
+
+// removeItself removes this member. It need not hear that this was committed: a
+// leader tells those who are removed no more, and the last that it told them may be
+// older. Then a peer that refuses the next connection says so.
+func (c *Cluster) removeItself(ctx context.Context) ([]*pb.Member, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.expulsion, cancel)()
+	id := c.cfg.Identity.MemberID
+	members, err := c.changeMembers(ctx, state.KindMemberRemove, &state.MemberChange{ID: id})
+	if err == nil || c.expulsion.Err() == nil {
+		return members, err
+	}
+	for _, m := range c.cfg.Store.Members() {
+		if m.ID != id {
+			members = append(members, m.Proto())
+		}
+	}
+	return members, nil
+}
+
+// UpdateMember implements rpc.Membership.
+func (c *Cluster) UpdateMember(ctx context.Context, id uint64, urls []string) ([]*pb.Member, error) {
+	urls, err := peerURLs(urls)
+	if err != nil {
+		return nil, err
+	}
+	return c.changeMembers(ctx, state.KindMemberUpdate, &state.MemberChange{ID: id, PeerURLs: urls})
+}
+
+func (c *Cluster) changeMembers(ctx context.Context, kind state.Kind, change *state.MemberChange) ([]*pb.Member, error) {
+	r, err := c.cfg.Propose(ctx, state.Command{Kind: kind, Request: change})
+	return membersOf(r, err)
+}
+
+func membersOf(r proto.Message, err error) ([]*pb.Member, error) {
+	if err != nil {
+		return nil, err
+	}
+	list, ok := r.(*pb.MemberListResponse)
+	if !ok {
+		return nil, fmt.Errorf("change of members was answered with %T", r)
+	}
+	return list.Members, nil
+}
+
+// deposeLeader has another member lead before the leader is removed, so that
+// no request waits for an election. If it does not come to that, the removal goes on
+// all the same.
+func (c *Cluster) deposeLeader(ctx context.Context, leader uint64) {
+	if c.leading() {
+		c.cfg.Leadership.HandOver(ctx, "the member is being removed")
+		return
+	}
+	if c.learner.Load() {
+		return
+	}
+	c.cfg.Leadership.TakeOver(ctx, leader)
+}
+
+// newMemberID is different forevery call: ids are never reused.
+func newMemberID(urls []string, now time.Time) uint64 {
+	sum := sha1.Sum(fmt.Appendf(nil, "%s %d", strings.Join(urls, ""), now.UnixNano()))
+	return max(1, binary.BigEndian.Uint64(sum[:])&^(1<<63|3)) // the highest are raft's own
+}
+
+// peerURLs checks and sorts URLs as etcd does.
+func peerURLs(raw []string) ([]string, error) {
+	if len(raw) == 0 {
+		return nil, rpc.ErrMemberBadURLs
+	}
+	urls := make([]string, len(raw))
+	for i, r := range raw {
+		u, err := url.Parse(strings.TrimSpace(r))
+		if err != nil || !endpoint.IsPeer(u) {
+			return nil, rpc.ErrMemberBadURLs
+		}
+		urls[i] = u.String()
+	}
+	slices.Sort(urls)
+	return urls, nil
+}
