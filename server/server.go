@@ -134,7 +134,7 @@ func (s *Server) run() {
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
 	s.workers.Go(func() { s.watchdog.Run(s.stopped) })
 	s.workers.Go(s.cluster.Run)
-	s.workers.Go(func() { s.join() })
+	s.workers.Go(s.join)
 	for i, l := range s.listeners.peer {
 		s.workers.Go(func() { s.servePeers(l, s.cfg.ListenPeerURLs[i]) })
 	}
@@ -171,7 +171,7 @@ func (s *Server) servePeers(l net.Listener, url string) {
 }
 
 // fail ends the member at once: its disk can not be trusted any more. Nothing
-// is flushed and nothing is acknowledged after it .
+// is flushed and nothing is acknowledged after it.
 func (s *Server) fail(err error) {
 	s.log.Error("the member stops", "err", err)
 	s.end(err)

@@ -30,7 +30,7 @@ const (
 	joinTimeout  = 10 * time.Second
 	inquireRetry = 100 * time.Millisecond
 	// returnCheckTimeout bounds how long a member of a new cluster waits for signs
-	// that it is not new. Normally the connection is refused: nobody is there yet.
+	// that it is not new. Normally the connection is refused: no peer is up yet.
 	returnCheckTimeout = 2 * time.Second
 	boundTimeout       = 50 * time.Millisecond
 )
@@ -133,7 +133,7 @@ func (b *bootstrapper) refuseReturn(ctx context.Context, id wal.Identity) error 
 		return nil
 	}
 	timeout := returnCheckTimeout
-	if b.cfg.PeersBound { // the others' may be bound already while nobody serves them
+	if b.cfg.PeersBound { // the others' may be bound already and not served yet
 		timeout = boundTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

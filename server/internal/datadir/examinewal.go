@@ -119,8 +119,8 @@ func (x *examiner) space() {
 	x.report(SeverityOK, "disk", "%d MiB are free", free>>20)
 }
 
-// permissions looks at who may do what. The member needs to write, and nobody
-// else needs to read: values may be secrets.
+// permissions checks that this user can write and that other users
+// cannot read: values may be secrets.
 func (x *examiner) permissions() {
 	bad := false
 	for _, path := range []string{x.l.root, x.l.member(), x.l.wal(), x.l.snap(), x.l.db()} {

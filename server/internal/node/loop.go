@@ -470,7 +470,7 @@ func (l *loop) retry(p *replica.Proposal) {
 	w := p.Value.(*waiter)
 	switch {
 	case w.Abandoned():
-		w.finish(nil, ErrStale, l.later) // which nobody reads, but it frees what is kept for the call
+		w.finish(nil, ErrStale, l.later) // the caller is gone, but this frees what is kept for the call
 	case w.once:
 		w.finish(nil, ErrStale, l.later)
 	default:

@@ -13,7 +13,7 @@ import (
 //
 // A view is taken lazily, when a reader asks and something was applied since
 // the last one: taking one makes later writes copy the tree nodes that they
-// touch, so none is taken while nobody reads.
+// touch, so none is taken while there are no reads.
 type Store struct {
 	applied atomic.Uint64 // index; stored once all who follow the machine were told of it
 	current atomic.Pointer[state.View]
@@ -124,7 +124,7 @@ func (s *Store) FirstInLine(prefix string) int64 {
 
 // advanced lets readers see what the machine has applied; the caller holds mu.
 // The stale view is dropped rather than kept for the next reader to replace:
-// nobody may come, and it would hold on to all that was written since.
+// there may be none, and it would hold on to all that was written since.
 func (s *Store) advanced() {
 	s.current.Store(nil)
 	s.auth.set(s.machine.Auth())

@@ -53,8 +53,8 @@ func (s *failureDetector) campaignTick() int {
 }
 
 // outranks reports whether this member need not wait for its turn, given the messages
-// that it sends: it refuses the only other voter that is left, as it does one that a
-// busy leader has spared the last entries. Among more voters two might do so at once,
+// that it sends: it refuses the only other voter that is left, as it does one that
+// lacks the last entries because of lazy replication. Among more voters two might do so at once,
 // and split the vote.
 func (s *failureDetector) outranks(sent []*raftpb.Message) bool {
 	return s.any() && s.ticks >= forgetTicks && s.voters == 3 && slices.ContainsFunc(sent, func(m *raftpb.Message) bool {
