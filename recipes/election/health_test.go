@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,9 +51,9 @@ func TestHealthIsAwaitedWithinTheContext(t *testing.T) {
 func TestHealthIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		told := make(chan error, 2)
-		n := 0
+		var n atomic.Int32 // a check that times out is not waited for
 		health{check: func(ctx context.Context) error {
-			if n++; n == 4 {
+			if n.Add(1) == 4 {
 				<-ctx.Done()
 				return ctx.Err()
 			}
@@ -64,7 +65,7 @@ func TestHealthIsWatched(t *testing.T) {
 		require.ErrorContains(t, err, context.DeadlineExceeded.Error())
 		require.Equal(t, 5*healthInterval, time.Since(begin), "the fourth check, and the time it had")
 		time.Sleep(time.Hour)
-		require.Equal(t, 4, n, "nobody asks any more")
+		require.EqualValues(t, 4, n.Load(), "nobody asks any more")
 		require.Empty(t, told)
 	})
 }
