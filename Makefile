@@ -1,7 +1,7 @@
 # Everything here is a short name for a command that works without make.
 
 .DEFAULT_GOAL := help
-.PHONY: help build image test race sim fuzz lint fmt bench bench-scale pgo interop regressions chaos fleet stall nats etcd-common tour generate ci
+.PHONY: help build dist image test race sim fuzz lint fmt bench bench-scale pgo interop regressions chaos fleet stall nats etcd-common tour generate ci
 
 SEEDS ?= 200
 FIRST ?= 1
@@ -14,6 +14,9 @@ help: ## list the targets
 
 build: ## build bin/latchkey
 	CGO_ENABLED=0 go build -trimpath -o bin/latchkey ./cmd/latchkey
+
+dist: ## build archives with checksums for Linux, macOS and Windows in bin/dist
+	.ci/dist
 
 image: ## build the container image latchkey
 	mkdir -p bin/image/data

@@ -5,10 +5,21 @@ import (
 	"io"
 	"runtime"
 	"runtime/debug"
+	"strings"
 )
 
-// Version is that of the last entry in CHANGELOG.md.
-const Version = "0.1.0-dev"
+// Version is the module version that the go command recorded in the program, without its "v".
+var Version = versionOf(debug.ReadBuildInfo())
+
+// develVersion stands in for the version in builds that record none, such as those of go run.
+const develVersion = "0.1.0-dev"
+
+func versionOf(info *debug.BuildInfo, ok bool) string {
+	if !ok || !strings.HasPrefix(info.Main.Version, "v") {
+		return develVersion
+	}
+	return info.Main.Version[1:]
+}
 
 // EtcdVersion is the release of etcd whose API and flags these are; the members
 // report it as well.
