@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/hex"
 	"net"
-	"os"
 	"sync"
 	"syscall"
 	"testing"
@@ -65,7 +64,7 @@ func TestServerTracesWhatIsSampled(t *testing.T) {
 		_, err = pb.NewKVClient(conn).DeleteRange(sampled, &pb.DeleteRangeRequest{Key: []byte("k")})
 		require.NoError(t, err)
 		require.NoError(t, conn.Close())
-		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+		signalSelf(t, syscall.SIGTERM)
 		for lines.Scan() { // to its end
 		}
 		require.Equal(t, cmdutil.ExitOK, <-code)

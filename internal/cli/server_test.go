@@ -65,7 +65,7 @@ func TestServerCommand(t *testing.T) {
 		sh.must("", "put", "k", "v")
 		require.Contains(t, sh.must("", "status"), ", "+cmdutil.EtcdVersion+", ")
 		require.Contains(t, sh.must("", "health"), address+" is healthy: ")
-		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+		signalSelf(t, syscall.SIGTERM)
 		for lines.Scan() { // to its end
 		}
 		require.Equal(t, cmdutil.ExitOK, <-code)
@@ -78,7 +78,7 @@ func TestServerLog(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "log")
 	_, lines, code := startServer(t, "--data-dir="+filepath.Join(dir, "data"), "--name=a", "--max-wals=5", "--log-outputs=stderr,"+file)
-	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+	signalSelf(t, syscall.SIGTERM)
 	for lines.Scan() {
 	}
 	require.Equal(t, cmdutil.ExitOK, <-code)
@@ -125,7 +125,7 @@ func TestServerThatCanNotStart(t *testing.T) {
 			require.NotContains(t, errOut.String(), "goroutine")
 		})
 	}
-	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+	signalSelf(t, syscall.SIGTERM)
 	for lines.Scan() {
 	}
 	require.Equal(t, cmdutil.ExitOK, <-code)
