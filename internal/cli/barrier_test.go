@@ -81,7 +81,7 @@ func TestBarrierEnterBreaks(t *testing.T) {
 func TestBarrierEnterUsage(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"barrier enter job -- true", "--count 0: say how many processes there are"},
-		{"barrier enter job --count=2", "a command behind --"},
+		{"barrier enter job --count=2", "a command after --"},
 		{"barrier enter job --count=2 --on-loss=cry -- true", `--on-loss "cry": choose break, wait or shrink`},
 		{"counter add", "takes a name and at most one number, not 0 arguments"},
 		{"counter add a x", `"x" is not a number of 64 bits`},

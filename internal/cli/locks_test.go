@@ -30,7 +30,7 @@ func TestLocksCommand(t *testing.T) {
 
 	code, _, errOut := sh.run("", "locks", "break", "jobs/a", "--token=1")
 	require.Equal(t, cmdutil.ExitError, code)
-	require.Equal(t, "latchkey: nobody in the queue of lock jobs/a has the token 1\n", errOut)
+	require.Equal(t, "latchkey: no holder or waiter of lock jobs/a has the token 1\n", errOut)
 	out = sh.must("", "locks", "break", "jobs/a")
 	require.Regexp(t, `^lock jobs/a: w1 \(token [0-9]+\) has lost it\n$`, out)
 	require.True(t, lines.Scan())

@@ -104,7 +104,7 @@ func TestQueueCommandPauses(t *testing.T) {
 
 	code, _, errOut = sh.run("", "queue", "work", "mail")
 	require.Equal(t, cmdutil.ExitUsage, code)
-	require.Contains(t, errOut, "behind --")
+	require.Contains(t, errOut, "after --")
 	code, _, errOut = sh.run("", "queue", "psuh", "mail")
 	require.Equal(t, cmdutil.ExitUsage, code)
 	require.Contains(t, errOut, `did you mean "push"?`)

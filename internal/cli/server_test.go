@@ -109,7 +109,7 @@ func TestServerThatCanNotStart(t *testing.T) {
 	}{
 		{"a used port", taken.Addr().String(), []string{"--listen-client-urls=http://" + taken.Addr().String(), "--data-dir=" + t.TempDir()}},
 		{"a file for a folder", file, []string{"--data-dir=" + file}},
-		{"a log that can not be opened", "log-outputs: open " + file + "/x", []string{"--log-outputs=" + file + "/x"}},
+		{"a log that cannot be opened", "log-outputs: open " + file + "/x", []string{"--log-outputs=" + file + "/x"}},
 		{"a folder in use", busy, []string{"--data-dir=" + busy}},
 		{"not in the cluster", "initial-cluster", []string{"--data-dir=" + filepath.Join(t.TempDir(), "d"), "--initial-cluster=other=http://127.0.0.1:1"}},
 	}

@@ -40,7 +40,7 @@ func TestRWLockCommand(t *testing.T) {
 
 	code, _, errOut = sh.run("", "rwlock", "jobs/a")
 	require.Equal(t, cmdutil.ExitUsage, code)
-	require.Contains(t, errOut, "a command behind --")
+	require.Contains(t, errOut, "a command after --")
 }
 
 func TestSemaphoreCommand(t *testing.T) {

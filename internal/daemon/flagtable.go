@@ -10,7 +10,7 @@ var memberFlags = []flagGroup{
 	{"The first ones to set", []serverFlag{
 		{"name", "NAME", "default", "name of this member, unique in the cluster",
 			into(parseText, func(c *server.Config) *string { return &c.Name })},
-		{"data-dir", "DIR", "NAME.latchkey", "folder for everything that the member keeps",
+		{"data-dir", "DIR", "NAME.latchkey", "directory for everything that the member keeps",
 			into(parseText, func(c *server.Config) *string { return &c.DataDir })},
 		{"listen-client-urls", "URL,...", "http://127.0.0.1:2379", "where to listen for clients",
 			into(parseList, func(c *server.Config) *[]string { return &c.ListenClientURLs })},
@@ -50,7 +50,7 @@ var memberFlags = []flagGroup{
 
 var operationFlags = []flagGroup{
 	{"History and space", []serverFlag{
-		{"quota-backend-bytes", "BYTES", "2147483648", "live data beyond which puts are refused; negative for no bound",
+		{"quota-backend-bytes", "BYTES", "2147483648", "live data beyond which puts are refused; negative for no limit",
 			into(parseInteger, func(c *server.Config) *int64 { return &c.QuotaBytes })},
 		{"auto-compaction-mode", "periodic|revision", "periodic", "how auto-compaction-retention is read",
 			into(parseKeyword, func(c *server.Config) *string { return &c.AutoCompactionMode })},
@@ -117,7 +117,7 @@ var operationFlags = []flagGroup{
 		{"log-format", "FORMAT", "text", "text or json", setFormat},
 		{"log-outputs", "OUTPUT,...", "stderr", "stderr, stdout or files to append to", setOutputs},
 		{"logger", "NAME", "zap", "zap, as etcd has no other any more", setLogger},
-		{"audit-log", "FILE", "", "append a line to this file for each change, and each refusal for want of rights",
+		{"audit-log", "FILE", "", "append a line to this file for each change, and each refusal for lack of permission",
 			into(parseText, func(c *server.Config) *string { return &c.Audit.File })},
 		{"audit-log-reads", "", "false", "and for all other requests",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.Audit.Reads })},

@@ -14,7 +14,7 @@ func TestNotifyWithoutASocket(t *testing.T) {
 	require.Error(t, (&app{&cmdutil.App{Environ: []string{"NOTIFY_SOCKET=/no/such"}}}).notify(notifyReady))
 }
 
-// What can not be written to one output is still in the others.
+// What cannot be written to one output is still in the others.
 func TestServerLogOnAFullDisk(t *testing.T) {
 	var errOut bytes.Buffer
 	a := &app{&cmdutil.App{ErrOut: &errOut}}

@@ -160,7 +160,7 @@ func into[T any](parse func(string) (T, error), field func(*server.Config) *T) f
 	}
 }
 
-// refusal is why the member can not obey a flag and must not ignore it.
+// refusal is why the member cannot obey a flag and must not ignore it.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }

@@ -96,7 +96,7 @@ func TestParseServer(t *testing.T) {
 				o.Config.ListenClientURLs = []string{"http://0.0.0.0:2379"}
 				o.warnings = []string{
 					"listen-client-urls http://0.0.0.0:2379 is not an address that others can connect to: set --advertise-client-urls",
-					"listen-client-urls http://0.0.0.0:2379 has no TLS: whoever is on that network can read, and without users also change, all data",
+					"listen-client-urls http://0.0.0.0:2379 has no TLS: anyone on that network can read, and without users also change, all data",
 				}
 			})},
 	}

@@ -68,6 +68,6 @@ func (e everywhere) Write(line []byte) (int, error) {
 func announce(ctx context.Context, log *slog.Logger, message string, attrs ...slog.Attr) {
 	record := slog.NewRecord(time.Now(), slog.LevelInfo, message, 0)
 	record.AddAttrs(attrs...)
-	// A log that can not be written is no reason to stop serving.
+	// A log that cannot be written is no reason to stop serving.
 	_ = log.Handler().Handle(ctx, record)
 }

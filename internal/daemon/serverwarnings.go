@@ -44,16 +44,16 @@ func warnOpen(c server.Config) []string {
 	}
 	for _, u := range c.ListenClientURLs {
 		if isExposed(u) && !isSecure(u) {
-			warn("listen-client-urls", u, "has no TLS: whoever is on that network can read, and without users also change, all data")
+			warn("listen-client-urls", u, "has no TLS: anyone on that network can read, and without users also change, all data")
 		}
 	}
 	for _, u := range c.ListenPeerURLs {
 		switch {
 		case !isExposed(u):
 		case !isSecure(u):
-			warn("listen-peer-urls", u, "has no TLS: whoever reaches it can act as a member")
+			warn("listen-peer-urls", u, "has no TLS: anyone who reaches it can act as a member")
 		case !asksForCertificates(c.PeerTLS):
-			warn("listen-peer-urls", u, "asks for no certificate, so whoever reaches it can act as a member: set --peer-trusted-ca-file")
+			warn("listen-peer-urls", u, "asks for no certificate, so anyone who reaches it can act as a member: set --peer-trusted-ca-file")
 		}
 	}
 	return warnings

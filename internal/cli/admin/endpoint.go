@@ -159,7 +159,7 @@ func newClusterHealthCommand(a *app) *cobra.Command {
 		Use:   "cluster-health",
 		Short: "tell whether each member serves, and so whether the cluster does",
 		Long: `Ask each member at its own addresses whether it serves. The cluster is healthy if all do, degraded if a majority does,
-and unhealthy otherwise, or if there is nobody who could say who the members are. The exit code is 0 only for a healthy
+and unhealthy otherwise, or if no member returns the member list. The exit code is 0 only for a healthy
 one.`,
 		Example: "  latchkey cluster-health",
 		Args:    cmdutil.Exactly(),

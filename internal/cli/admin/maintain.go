@@ -114,7 +114,7 @@ func newDefragCommand(a *app) *cobra.Command {
 		Short: "give free space of etcd's data file back; Latchkey has it used again",
 		Long: `Have each of the endpoints, one after the other, clear its data file. A member of Latchkey writes a checkpoint and
 serves on meanwhile: free space in the file is used again anyway, and the file never shrinks. A member of etcd gives
-the free space back to the file system, and answers nobody until it is done.`,
+the free space back to the file system, and serves no client until it is done.`,
 		Example: "  latchkey defrag\n  latchkey defrag --cluster --timeout=2m",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {

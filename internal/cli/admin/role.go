@@ -93,7 +93,7 @@ type keysFlags struct{ prefix, fromKey bool }
 
 func (k *keysFlags) bind(c *cobra.Command) {
 	c.Flags().BoolVar(&k.prefix, "prefix", false, "all keys that begin with KEY; an empty KEY means all keys")
-	c.Flags().BoolVar(&k.fromKey, "from-key", false, "KEY and all keys behind it")
+	c.Flags().BoolVar(&k.fromKey, "from-key", false, "KEY and all keys after it")
 }
 
 // options returns what makes a range of the key. args are KEY, and END perhaps.

@@ -70,7 +70,7 @@ and stays in the shell's history: better leave it to be asked for.`,
 			})
 		},
 	}
-	c.Flags().BoolVar(&none, "no-password", false, "one who can not log in with a password")
+	c.Flags().BoolVar(&none, "no-password", false, "a user who cannot log in with a password")
 	c.Flags().StringVar(&given, "new-user-password", "", "the password, as in etcdctl")
 	return a.AddGlobals(c)
 }

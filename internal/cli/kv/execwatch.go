@@ -29,13 +29,13 @@ environment, under the names that etcdctl of v2 and of v3 used:
   ETCD_WATCH_VALUE            the value; not set if it is larger than 64 KiB or has a zero byte
   ETCD_WATCH_MODIFIED_INDEX   the revision of the change; ETCD_WATCH_REVISION as well
 
-When the command fails, exec-watch ends with its exit code; 126 and 127 mean that it can not be executed or does not
+When the command fails, exec-watch ends with its exit code; 126 and 127 mean that it cannot be executed or does not
 exist. Otherwise it goes on until it is interrupted, which is passed on to the command.`,
 		Example: `  latchkey exec-watch config --recursive -- systemctl reload app
   latchkey exec-watch greeting -- sh -c 'echo "$ETCD_WATCH_KEY is $ETCD_WATCH_VALUE"'`,
 		Args: func(c *cobra.Command, args []string) error {
 			if c.ArgsLenAtDash() != 1 || len(args) < 2 {
-				return cmdutil.UsageErrorf("latchkey exec-watch takes a key, and a command behind --: latchkey exec-watch KEY -- COMMAND [ARGS]")
+				return cmdutil.UsageErrorf("latchkey exec-watch takes a key, and a command after --: latchkey exec-watch KEY -- COMMAND [ARGS]")
 			}
 			return nil
 		},

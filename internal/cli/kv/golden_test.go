@@ -64,7 +64,7 @@ func TestDirectoryOutput(t *testing.T) {
 	}
 }
 
-// What an environment can not hold is left out of it.
+// What an environment cannot hold is left out of it.
 func TestEventEnv(t *testing.T) {
 	env := eventEnv([]string{"A=b", "ETCD_WATCH_VALUE=old"}, client.Event{KV: client.KV{
 		Key: "k", Value: []byte("a\x00b"), ModRevision: 7,

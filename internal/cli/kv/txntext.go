@@ -135,12 +135,12 @@ func parseCompare(line string) (txnCompare, error) {
 	c := txnCompare{target: target, key: key}
 	rest, ok = strings.CutPrefix(strings.TrimSpace(rest), ")")
 	if !ok {
-		return txnCompare{}, fmt.Errorf("%q: no ) behind the key: %s", line, compareForm)
+		return txnCompare{}, fmt.Errorf("%q: no ) after the key: %s", line, compareForm)
 	}
 	rest = strings.TrimSpace(rest)
 	i := slices.IndexFunc(txnRelations, func(r string) bool { return strings.HasPrefix(rest, r) })
 	if i < 0 {
-		return txnCompare{}, fmt.Errorf("%q: none of = != < > behind the key: %s", line, compareForm)
+		return txnCompare{}, fmt.Errorf("%q: none of = != < > after the key: %s", line, compareForm)
 	}
 	c.relation = txnRelations[i]
 	words, err := splitWords(rest[len(c.relation):])
@@ -148,7 +148,7 @@ func parseCompare(line string) (txnCompare, error) {
 		return txnCompare{}, fmt.Errorf("%q: %w", line, err)
 	}
 	if len(words) != 1 {
-		return txnCompare{}, fmt.Errorf("%q: not one value behind %s: %s", line, c.relation, compareForm)
+		return txnCompare{}, fmt.Errorf("%q: not one value after %s: %s", line, c.relation, compareForm)
 	}
 	if target == "value" {
 		c.text = words[0]

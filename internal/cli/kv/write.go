@@ -113,7 +113,7 @@ func newPutCommand(a *app) *cobra.Command {
 		Use:     "put KEY VALUE|-",
 		Aliases: []string{"set"},
 		Short:   "write a key",
-		Long: `Write a key. A VALUE of - is read from standard input, as it is. Behind -- a value may begin with a dash.
+		Long: `Write a key. A VALUE of - is read from standard input, as it is. After -- a value may begin with a dash.
 
 The key has no lease afterwards unless --lease or --ttl gives it one. What --swap-with-index compares is a revision: the
 store has one count for all keys, and each key remembers the one of its last change (get --output=json shows it).

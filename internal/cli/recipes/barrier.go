@@ -18,7 +18,7 @@ import (
 
 const barrierLong = `Make processes wait for each other.
 
-A gate holds everybody back from hold to open; it stays closed until somebody opens it. A barrier that is entered holds
+A gate holds everybody back from hold to open; it stays closed until it is opened. A barrier that is entered holds
 a number of processes back until all have come, and again until all have finished.`
 
 func newBarrierCommand(a *app) *cobra.Command {
@@ -67,7 +67,7 @@ func newGateWait(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "wait NAME",
 		Short: "wait until a gate is open",
-		Long: `Wait until a gate is open, which it is if nobody has closed it. The exit code is 124 when the time to wait is over
+		Long: `Wait until a gate is open, which it is unless it was closed. The exit code is 124 when the time to wait is over
 before.`,
 		Example: "  latchkey barrier wait deploy/ready --wait=10m",
 		Args:    cmdutil.Exactly("NAME"),
@@ -85,7 +85,7 @@ before.`,
 			return a.waited(c.Context(), a.withGate(args[0], "open", ctx, await))
 		},
 	}
-	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait at most (no bound)")
+	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait at most (no limit)")
 	return a.AddGlobals(c)
 }
 
@@ -125,7 +125,7 @@ func (a *app) withGate(name, state string, ctx context.Context, do func(*barrier
 const enterLong = `Wait until as many processes as --count says have come, run a command, and wait until the commands of all have ended.
 
 With --on-loss=break (the default) a process that dies takes the others along: their commands are stopped, with SIGTERM
-and, after the grace, with SIGKILL. With wait, somebody else takes its place if the commands have not begun yet, and
+and, after the grace, with SIGKILL. With wait, another party takes its place if the commands have not begun yet, and
 with shrink the others go on without it. All must say the same.
 
 The command finds its number, from 0, in LATCHKEY_BARRIER_INDEX, how many there are in LATCHKEY_BARRIER_PARTIES, which
@@ -135,7 +135,7 @@ before, in LATCHKEY_BARRIER_TOKEN. SIGINT, SIGTERM and SIGHUP are passed on to i
 Exit codes: that of the command, 128 and the number for one that a signal ended, and
   124  the time to wait is over, and not all have come
   125  the barrier broke, or this process was cut off
-  126  the command can not be executed
+  126  the command cannot be executed
   127  there is no such command
   2    wrong use`
 
@@ -175,7 +175,7 @@ func newBarrierEnter(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.IntVar(&o.count, "count", 0, "how many processes there are")
-	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others to come at most (no bound)")
+	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others to come at most (no limit)")
 	f.StringVar(&o.onLoss, "on-loss", "break", "what a process that dies means: break, wait or shrink")
 	f.StringVar(&o.member, "member", "", "name of this process, for others to see (host and process)")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long it takes others to notice that this process was cut off")

@@ -55,7 +55,7 @@ func newCounterAdd(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add NAME [NUMBER]",
 		Short: "add a number, exactly once, and print the sum",
-		Long:  "Add a number, 1 if none is given, exactly once, and print the sum. A negative one stands behind --.",
+		Long:  "Add a number, 1 if none is given, exactly once, and print the sum. A negative one goes after --.",
 		Example: `  latchkey counter add orders
   latchkey counter add stock/4711 -- -3`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -140,12 +140,12 @@ func newCounterNext(a *app) *cobra.Command {
 	n := int64(1)
 	c := &cobra.Command{
 		Use:   "next NAME [flags] [-- COMMAND [ARGS]]",
-		Short: "print numbers that nobody else gets",
-		Long: `Print a number that nobody else gets, or several, one to a line. NAME is a sequence: programs that use one of that name
+		Short: "print numbers that no other caller gets",
+		Long: `Print a unique number, or several, one to a line. NAME is a sequence: programs that use one of that name
 get other numbers.
 
 With a command, that is run instead, with the first and the last number in LATCHKEY_COUNTER_FIRST and
-LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers can not be lost, so nothing stops it.`,
+LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers cannot be lost, so nothing stops it.`,
 		Example: `  latchkey counter next invoice-ids
   latchkey counter next invoice-ids --count=10
   latchkey counter next builds -- sh -c 'make release BUILD=$LATCHKEY_COUNTER_FIRST'`,

@@ -17,7 +17,7 @@ import (
 const electLong = `Stand for an election, run a command while leading, and resign when it ends.
 
 The command is stopped when the leadership is lost, because no member could be reached for the time to live or because
-somebody deleted its key, and when the leader is asked to step down, by step-down or by a candidate that preempts: with
+its key was deleted, and when the leader is asked to step down, by step-down or by a candidate that preempts: with
 SIGTERM and, after the grace, with SIGKILL, and all that it started with it. (On a terminal, only the command itself.)
 Who is asked to step down leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the command.
 
@@ -25,9 +25,9 @@ Everybody sees the leader's VALUE. The command finds the fencing token of its te
 grows from leader to leader, and the key in LATCHKEY_ELECTION_KEY. etcdctl elect and concurrency.Election take part.
 
 Exit codes: that of the command, 128 and the number for one that a signal ended, and
-  124  somebody else leads, and the time to wait is over
-  125  nobody could be elected, or the leadership ended before the command did
-  126  the command can not be executed
+  124  another candidate leads, and the time to wait is over
+  125  the campaign failed, or the leadership ended before the command did
+  126  the command cannot be executed
   127  there is no such command
   2    wrong use`
 
@@ -61,7 +61,7 @@ func newElectCommand(a *app) *cobra.Command {
 			case o.listen && len(args) == 1:
 				return nil
 			case c.ArgsLenAtDash() != 2 || len(args) < 3:
-				return cmdutil.UsageErrorf("latchkey elect takes a name, a value, and a command behind --: latchkey elect NAME VALUE -- COMMAND [ARGS]")
+				return cmdutil.UsageErrorf("latchkey elect takes a name, a value, and a command after --: latchkey elect NAME VALUE -- COMMAND [ARGS]")
 			}
 			return nil
 		},
@@ -74,8 +74,8 @@ func newElectCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the leadership at most (no bound)")
-	f.BoolVar(&o.again, "again", false, "when the leadership ends before the command, stand again and run it anew")
+	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the leadership at most (no limit)")
+	f.BoolVar(&o.again, "again", false, "when the leadership ends before the command, campaign and run it again")
 	f.StringVar(&o.identity, "identity", "", "name of the candidate; after a restart it takes its former place at once")
 	f.IntVar(&o.priority, "priority", 0, "candidates with a higher priority lead next")
 	f.BoolVar(&o.preempt, "preempt", false, "ask a leader of lower priority to step down")

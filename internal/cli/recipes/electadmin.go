@@ -33,7 +33,7 @@ func newElectObserve(a *app) *cobra.Command {
 		Args:    cmdutil.Exactly("NAME"),
 		RunE:    func(c *cobra.Command, args []string) error { return a.observeElection(c.Context(), args[0], once) },
 	}
-	c.Flags().BoolVar(&once, "once", false, "print who leads now, and end; an error if nobody does")
+	c.Flags().BoolVar(&once, "once", false, "print who leads now, and end; an error if there is no leader")
 	return a.AddGlobals(c)
 }
 

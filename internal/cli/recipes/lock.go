@@ -19,7 +19,7 @@ const defaultLockTTL = 10 * time.Second
 
 const lockLong = `Wait for a lock, run a command while holding it, and release it.
 
-If the lock is lost, because no member could be reached for the time to live or because somebody deleted its key, the
+If the lock is lost, because no member could be reached for the time to live or because its key was deleted, the
 command is stopped: with SIGTERM and, after the grace, with SIGKILL, and all that it started with it. (On a terminal,
 only the command itself.) SIGINT, SIGTERM and SIGHUP are passed on to the command, and the lock is kept until it ends.
 
@@ -29,12 +29,12 @@ LATCHKEY_LOCK_KEY. etcdctl lock and concurrency.Mutex take the same locks.
 
 Others see with latchkey locks who holds the lock, and can ask for its release: what they say is printed to standard
 error, and with --yield the command is stopped as if the lock were lost. With --delay, which all that use the lock must
-give, nobody gets it for that time after a holder was cut off; after a normal end there is no delay.
+give, no client gets it for that time after a holder was cut off; after a normal end there is no delay.
 
 Exit codes: that of the command, 128 and the number for one that a signal ended, and
-  124  somebody else holds the lock, and the time to wait is over
+  124  another client holds the lock, and the time to wait is over
   125  the lock could not be taken, or was lost
-  126  the command can not be executed
+  126  the command cannot be executed
   127  there is no such command
   2    wrong use`
 
@@ -83,12 +83,12 @@ func newLockCommand(a *app) *cobra.Command {
 // bind adds the flags to a command that holds a what.
 func (o *lockOptions) bind(c *cobra.Command, what string) {
 	f := c.Flags()
-	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the "+what+" at most (no bound)")
+	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the "+what+" at most (no limit)")
 	f.BoolVar(&o.try, "try", false, "do not wait at all")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long others wait for the "+what+" after this command was cut off")
 	f.StringVar(&o.owner, "owner", "", "who holds the "+what+", for others to see (host and process)")
 	f.StringVar(&o.info, "info", "", "what for, for others to see")
-	f.BoolVar(&o.yield, "yield", false, "stop the command when somebody asks it to release the "+what)
+	f.BoolVar(&o.yield, "yield", false, "stop the command when it is asked to release the "+what)
 	f.DurationVar(&o.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when the "+what+" is lost")
 }
 
@@ -96,7 +96,7 @@ func (o *lockOptions) bind(c *cobra.Command, what string) {
 func commandBehindName(use string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if c.ArgsLenAtDash() != 1 || len(args) < 2 {
-			return cmdutil.UsageErrorf("%s takes a name, and a command behind --: %s", c.CommandPath(), use)
+			return cmdutil.UsageErrorf("%s takes a name, and a command after --: %s", c.CommandPath(), use)
 		}
 		return nil
 	}

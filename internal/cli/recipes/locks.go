@@ -155,7 +155,7 @@ func (a *app) locksBreak() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "break NAME",
 		Short: "take a lock away from its holder",
-		Long: `Take a lock away from its holder, or from whoever has the token. The next in the queue has it at once. The old holder
+		Long: `Take a lock away from its holder, or from the waiter with the token. The next waiter gets it at once. The old holder
 is told, but until it notices, it may go on with what it does. Ask first: latchkey locks request-release.`,
 		Example: "  latchkey locks break jobs/nightly\n  latchkey locks break jobs/nightly --token=4711",
 		Args:    cmdutil.Exactly("NAME"),
@@ -191,7 +191,7 @@ func contenderWith(ctx context.Context, cl *client.Client, name string, token fe
 	if token == 0 {
 		return lock.Contender{}, errors.New("nobody holds the lock " + name)
 	}
-	return lock.Contender{}, fmt.Errorf("nobody in the queue of lock %s has the token %d", name, token)
+	return lock.Contender{}, fmt.Errorf("no holder or waiter of lock %s has the token %d", name, token)
 }
 
 // contenderJSON is a holder or waiter in JSON.

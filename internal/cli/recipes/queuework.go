@@ -57,7 +57,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
   latchkey queue work mail --max=1 -- cat                 # one job, and end`,
 		Args: func(c *cobra.Command, args []string) error {
 			if c.ArgsLenAtDash() != 1 || len(args) < 2 {
-				return cmdutil.UsageErrorf("latchkey queue work takes a queue, and a command behind --: latchkey queue work QUEUE -- COMMAND [ARGS]")
+				return cmdutil.UsageErrorf("latchkey queue work takes a queue, and a command after --: latchkey queue work QUEUE -- COMMAND [ARGS]")
 			}
 			return nil
 		},

@@ -15,7 +15,7 @@ const rwlockLong = `Wait for a read-write lock, run a command while holding it, 
 with --shared; without, one has it alone. Who comes first is served first: with --shared as well, a command waits for
 one that came earlier and wants the lock alone.
 
-Everything else, the exit codes too, is as with latchkey lock, but a name can not be that of both kinds of lock.`
+Everything else, the exit codes too, is as with latchkey lock, but a name cannot be that of both kinds of lock.`
 
 func newRWLockCommand(a *app) *cobra.Command {
 	var o lockOptions

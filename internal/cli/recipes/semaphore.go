@@ -17,7 +17,7 @@ import (
 var errPermitsLost = errors.New("the permits were lost while the command ran")
 
 const semaphoreLong = `Wait for permits of a semaphore, run a command while holding them, and release them. No more permits are out than the
-limit, which is kept in the cluster: whoever comes first says with --limit what it is, and another number is refused.
+limit, which is kept in the cluster: the first client sets it with --limit, and another number is refused.
 Without --limit the command takes what is there. latchkey semaphore limit changes it, for good.
 
 Who comes first is served first, so that a command which wants many permits is not overtaken by those that want few,
@@ -110,8 +110,8 @@ func newSemaphoreLimitCommand(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:   "limit NAME N",
 		Short: "change the limit of a semaphore",
-		Long: `Change the limit of a semaphore, for good: from then on it counts, whatever programs come with. Nobody loses permits. If
-more are out than that, nobody gets any until enough were released; with 0, until it is changed again.`,
+		Long: `Change the limit of a semaphore, permanently: it overrides what programs pass. No holder loses permits. If
+more are out than that, none are granted until enough were released; with 0, until it is changed again.`,
 		Example: "  latchkey semaphore limit builds 8",
 		Args:    cmdutil.Exactly("NAME", "N"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -31,7 +31,7 @@ The registration comes back by itself after a loss of the connection, of the lea
 one time to live after this command was cut off that the instance is lost. With --check, the instance is registered only
 while ADDR accepts connections.
 
-At SIGINT, SIGTERM, SIGHUP, and when somebody drains the instance (latchkey service drain), watchers are told first;
+At SIGINT, SIGTERM, SIGHUP, and when the instance is drained (latchkey service drain), watchers are told first;
 after the time of --drain the command gets the signal, or SIGTERM. The instance is taken out of the service when it has
 ended. If another instance takes the id, the command is stopped, with SIGKILL after the grace. Without a command, the id
 is printed.
@@ -41,7 +41,7 @@ the instance.
 
 Exit codes: that of the command, 128 and the number for one that a signal ended, and
   125  the instance could not be registered, or another one has taken its id
-  126  the command can not be executed
+  126  the command cannot be executed
   127  there is no such command
   2    wrong use`
 
@@ -155,7 +155,7 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 	k := newRegistrar(ctx)
 	go k.keep(ctx, c, o.instance(name, addr), o.options(addr), a.Timeout)
 	code, err := cmdutil.ExitFailed, error(nil)
-	// What is not there before it listens can not be waited for before it is started.
+	// What is not there before it listens cannot be waited for before it is started.
 	if o.check && len(argv) > 0 {
 		code, err = a.runBeside(k, argv, o)
 	} else if err = <-k.registered; err == nil {
@@ -256,7 +256,7 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 		k.lose(context.Cause(r.Context()))
 	case <-ctx.Done():
 		why, _ = cmdutil.SignalOf(ctx)
-		_ = r.Drain(k.stop) // who can not be told finds out when the key is gone
+		_ = r.Drain(k.stop) // who cannot be told finds out when the key is gone
 	case <-r.Draining():
 		k.drained = true
 		_ = r.Drain(k.stop)

@@ -44,7 +44,7 @@ type startFlags struct {
 
 func (s *startFlags) bind(f *pflag.FlagSet) {
 	f.BoolVar(&s.earliest, "earliest", false, "begin with the oldest message")
-	f.StringVar(&s.after, "after", "", "begin behind this offset, or this revision")
+	f.StringVar(&s.after, "after", "", "begin after this offset, or this revision")
 	f.StringVar(&s.since, "since", "", "begin with what is as young as this, such as 1h, or 2026-01-02T15:04:05Z")
 }
 
@@ -125,7 +125,7 @@ func newTopicGroups(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:   "groups TOPIC",
 		Short: "tell how far the groups of a topic are",
-		Long: `Print the consumer groups of a topic, and how many messages are behind their cursors. In the table and in JSON, also
+		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
 who has which partition.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
