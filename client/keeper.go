@@ -152,6 +152,9 @@ func (k *keeper) whyLocked() error {
 	if errors.Is(k.failure, ErrUnauthenticated) {
 		return k.failure
 	}
+	if e := k.core.monitor.refusal.Load(); e != nil && errors.Is(e, ErrUnauthenticated) {
+		return e // a login can take longer than a stream may take to open
+	}
 	return cmp.Or(k.core.monitor.why(), k.failure)
 }
 

@@ -34,6 +34,7 @@ type monitor struct {
 	wake    chan struct{}         // capacity 1: check now
 	demand  atomic.Bool           // a caller has failed since the monitor last looked for other members
 	failure atomic.Pointer[Error] // of the last check; nil if it succeeded
+	refusal atomic.Pointer[Error] // the permanent error of the last check that got a response; nil if it had none
 	outage  atomic.Pointer[Error] // why the cluster was lost; nil while it is not
 
 	// Owned by run.
@@ -85,6 +86,7 @@ func (m *monitor) run() {
 			}
 			waitFor(ctx, recheckInterval, connected)
 		default:
+			m.refusal.Store(failure)
 			m.regained(healthy)
 			next := checkInterval
 			if failure != nil {

@@ -59,8 +59,12 @@ type Staged struct {
 func (s *Staged) Result() OpResult { return s.result }
 
 func newTx(ctx context.Context, c *Client) *Tx {
+	var epoch uint64
+	if c.core != nil { // see NewMemoryTx
+		epoch = c.Epoch()
+	}
 	return &Tx{ns: c.ns, run: &txRun{
-		client: &Client{core: c.core}, ctx: ctx, epoch: c.Epoch(),
+		client: &Client{core: c.core}, ctx: ctx, epoch: epoch,
 		read: make(map[string]KV), written: make(map[string]*pb.PutRequest),
 	}}
 }

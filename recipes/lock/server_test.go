@@ -128,7 +128,7 @@ func TestOutageAndRecreatedCluster(t *testing.T) {
 
 func TestLossByChangedPassword(t *testing.T) {
 	t.Parallel()
-	cluster, ctx := servertest.One(t), t.Context()
+	cluster, ctx := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Auth.BcryptCost = 4 })), t.Context()
 	admin := newClient(t, cluster, client.Config{Username: "root", Password: "secret"})
 	for _, user := range []string{"root", "app"} {
 		require.NoError(t, admin.AddUser(ctx, user, "secret"))
