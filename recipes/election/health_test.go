@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"

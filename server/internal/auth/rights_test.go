@@ -118,6 +118,12 @@ func TestEveryMethodAndFieldHasRights(t *testing.T) {
 	// The stream that carries requests of others is open: they are looked at one by one.
 	require.True(t, rights["/latchkey.v1.Pipe/Carry"].Open)
 	methods++
+	// Reflection shows no keys, so any user may call it, whatever the request says.
+	for _, version := range []string{"v1", "v1alpha"} {
+		row, ok := RowOf("/grpc.reflection." + version + ".ServerReflection/ServerReflectionInfo")
+		require.True(t, ok && !row.Open, version)
+		methods++
+	}
 	require.Len(t, rights, methods, "a row for a method that there is not")
 	require.Error(t, CheckMethods([]string{"/etcdserverpb.KV/Range", "/etcdserverpb.KV/Other"}))
 }
