@@ -30,7 +30,7 @@ func TestParseServer(t *testing.T) {
 		want Options
 	}{
 		{"nothing at all", nil, []string{"HOME=/root", "PATH=/bin"},
-			options(func(o *Options) {})},
+			options(func(*Options) {})},
 		{"one dash, two dashes, = and space", []string{"-name", "a", "--data-dir=/d", "-max-txn-ops=7", "--max-request-bytes", "9"}, nil,
 			options(func(o *Options) {
 				o.Config = server.Config{Name: "a", DataDir: "/d", MaxTxnOps: 7, MaxRequestBytes: 9}
@@ -83,7 +83,7 @@ func TestParseServer(t *testing.T) {
 				o.help, o.version, o.Config.ElectionTimeout = true, true, time.Millisecond
 			})},
 		{"a switch that is off", []string{"--help=false"}, nil,
-			options(func(o *Options) {})},
+			options(func(*Options) {})},
 		{"a variable with a slip", nil, []string{"ETCD_DATADIR=/d", "ETCD_PORT_2379_TCP=x", "ETCD_UNSUPPORTED_ARCH=x", "LATCHKEY_ENDPOINTS=x", "LATCHKEY_CERT=x", "LATCHKEY_CACERT=x", "LATCHKEY_PASSWORD=x", "LATCHKEY_PORT=x"},
 			options(func(o *Options) {
 				o.warnings = []string{

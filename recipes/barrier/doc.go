@@ -34,6 +34,7 @@
 // [Shrink] goes on without it. That holds at each moment: while the others gather, while
 // they work, and while they wait for the last. A member that was there and died is never
 // forgotten, also by those who could not see it: the store counts how many came.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // Action: it runs when all have arrived and before anybody goes on; once, unless the
 // process that runs it dies. Its fencing token and its transactions then make the first

@@ -81,6 +81,7 @@
 //
 // The process dies: nothing of the cache is left; a Persistent's key ends with the
 // lease, at most one TTL later.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // Answers to the writes of a Persistent get lost: a write names what it replaces, or
 // that there is nothing, so it is repeated until its outcome is known. A write that

@@ -37,6 +37,7 @@
 // Lost: an instance that dies, or is cut off, is gone at most one TTL after the
 // last renewal that the cluster has acknowledged, and those who watch are told at
 // once, with what it was.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // Watched: each snapshot is the service at one revision, and none is older than
 // the one before, unless the cluster was re-created or restored. Changes of one

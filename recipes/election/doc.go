@@ -94,6 +94,7 @@
 // The process dies: the keys end with its lease, at most one TTL after the last
 // renewal, and the next in line leads. If it is restarted before that, and has an
 // identity, it takes the place of its former life at once.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // The session ends, or somebody deletes a key: the leader sees its context end
 // with a [*LostError] as its cause, at once for a deleted key, and candidates

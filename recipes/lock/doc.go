@@ -78,6 +78,7 @@
 //
 // The process dies: the key ends with its lease, at most one TTL after the last
 // renewal, and the next in the queue has the lock; with WithDelay, after the delay.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // The session ends, or somebody deletes the key: holders see their context end
 // with a [*LostError] as its cause, at once for a deleted key, and waiters return

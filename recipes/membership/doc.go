@@ -19,6 +19,7 @@
 // Leave or with the lease of the session. One id has one member: who comes second is
 // refused. A membership whose session or key is lost comes back by itself. Who dies
 // is gone at most one TTL after the last renewal that the cluster acknowledged.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // View: the group at one revision, never an older one than before, unless the cluster
 // was re-created or restored.

@@ -37,6 +37,7 @@
 //
 // Given back: within the TTL of the session of a worker that dies (10 s by default), at once when
 // it ends in order.
+// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
 //
 // Order: within a shard, jobs of one priority are claimed in the order of their
 // commits. Jobs of a group run one at a time, in that order, over priorities, delays,

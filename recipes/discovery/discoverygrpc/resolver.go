@@ -148,6 +148,7 @@ func stateOf(s discovery.Snapshot[json.RawMessage]) resolver.State {
 		attrs := attributes.New(instanceKey{}, attribute{in})
 		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: in.Addr}}, Attributes: attrs})
 		// BalancerAttributes, unlike Attributes, are not part of a connection's identity.
+		//lint:ignore SA1019 balancers built on base have nothing else
 		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.Addr, BalancerAttributes: attrs}) //nolint:staticcheck // base has nothing else
 	}
 	return state
@@ -157,6 +158,7 @@ func stateOf(s discovery.Snapshot[json.RawMessage]) resolver.State {
 // balancer/base keeps the address that it saw first, so it does not show later updates
 // of the instance.
 func FromAddress(a resolver.Address) (discovery.Instance[json.RawMessage], bool) {
+	//lint:ignore SA1019 see stateOf
 	return FromEndpoint(resolver.Endpoint{Attributes: a.BalancerAttributes}) //nolint:staticcheck // see stateOf
 }
 

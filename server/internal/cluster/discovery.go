@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-// ErrDiscovery: the discovery service has no place for this member.
+// ErrDiscovery says that the discovery service has no place for this member.
 var ErrDiscovery = errors.New("discovery failed")
 
 const (
@@ -46,7 +46,7 @@ func (b *bootstrapper) discover(ctx context.Context) (known bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("discovery: %w", err)
 	}
-	defer c.Close()
+	defer func() { _ = c.Close() }()
 	parts := make([]string, len(advertised))
 	for i, u := range advertised {
 		parts[i] = cfg.Name + "=" + u

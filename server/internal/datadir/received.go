@@ -45,7 +45,7 @@ func (r *Received) Receive(index uint64, content io.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer os.Remove(f.Name()) // after the rename there is nothing of that name
+	defer func() { _ = os.Remove(f.Name()) }() // after the rename there is nothing of that name
 	_, err = io.Copy(f, content)
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err != nil {
