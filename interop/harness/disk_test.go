@@ -13,6 +13,8 @@ import (
 // A write takes at least a sync and a round trip, and none commits while all disks stall.
 func TestDelays(t *testing.T) {
 	const delay = 50 * time.Millisecond
+	_, err := harness.Build(t.Context(), harness.ToolLatchkey) // from an empty cache that takes minutes
+	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	c, err := harness.Start(ctx, harness.Config{
