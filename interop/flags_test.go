@@ -27,7 +27,7 @@ var mainFlags = []string{
 func TestListOfEtcdsFlags(t *testing.T) {
 	dir, err := harness.ModuleDir()
 	require.NoError(t, err)
-	want, err := os.ReadFile(filepath.Join(dir, "..", "internal", "latchkey", "testdata", "etcd-flags.txt"))
+	want, err := os.ReadFile(filepath.Join(dir, "..", "internal", "daemon", "testdata", "etcd-flags.txt"))
 	require.NoError(t, err)
 
 	flags := flag.NewFlagSet("etcd", flag.ContinueOnError)

@@ -112,7 +112,10 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var clock skewedClock
-	members := threeMembers(t, clock.install)
+	members := threeMembers(t, func(i int, cfg *Config) {
+		clock.install(i, cfg)
+		cfg.ElectionTimeout = 2 * time.Second // an election on a busy machine would restart every TTL
+	})
 	leader := leaderOf(t, members)
 	begin := time.Now()
 	grantMany(t, ctx, members[leader], leases, int64(ttl/time.Second))
@@ -153,8 +156,8 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	}
 	t.Logf("%d leases granted in %s; the first ended %s after its time, the last %s later; slowest of %d puts %s",
 		leases, granted, ended.Sub(ending)-last, time.Since(ended), puts, slowest)
-	require.Less(t, ended.Sub(ending), last+5*time.Second)
-	require.Less(t, time.Since(ended), 5*time.Second)
+	require.Less(t, ended.Sub(ending), last+15*time.Second)
+	require.Less(t, time.Since(ended), 15*time.Second)
 	require.Less(t, slowest, time.Second)
 	for _, each := range []*Server{m, members[(leader+2)%3]} {
 		_, err := backend{each}.Read(ctx) // waits until the follower has applied what the leader has

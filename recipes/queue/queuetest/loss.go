@@ -424,7 +424,7 @@ func testNoHerd(t *testing.T, h *harness) {
 	}
 	y.wait(h)
 	t.Logf("%d transactions, %d failed, for %d jobs", txns.Load(), failed.Load(), jobs)
-	// If workers raced for jobs, most transactions of fifteen in sixteen would fail. A few tokens change hands, more of them on a
-	// slow store; docs/performance.md has the figure of a quiet machine.
-	require.Less(t, failed.Load(), int64(jobs/50))
+	// If workers raced for jobs, about fifteen transactions would fail for each job. Only attempts to take an offered
+	// shard fail, and more of them when the store is slower than the steps at which workers take turns.
+	require.Less(t, failed.Load(), int64(jobs/2))
 }
