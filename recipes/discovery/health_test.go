@@ -56,9 +56,9 @@ func TestHealthTimeout(t *testing.T) {
 // One failure between successes is none.
 func TestHealthBlip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := 0
+		var n atomic.Int32 // the last check is not waited for
 		h := Health{Check: func(context.Context) error {
-			if n++; n%2 == 0 {
+			if n.Add(1)%2 == 0 {
 				return errors.New("blip")
 			}
 			return nil
@@ -66,7 +66,7 @@ func TestHealthBlip(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		h.run(ctx, func(error) { t.Error("nothing to tell") })
-		require.InDelta(t, 720, n, 1)
+		require.InDelta(t, 720, n.Load(), 1)
 	})
 }
 

@@ -257,9 +257,18 @@ func TestBadURL(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotConnected)
 }
 
+// steadyPair is pair for a test that must lose no message: its session outlasts the pauses of a busy machine.
+func steadyPair(t *testing.T) (a, b *node) {
+	t.Helper()
+	steady := withTiming(func(d *timing) { d.silence = patience })
+	a, b = start(t, 1, "", steady), start(t, 2, "", steady)
+	join(t, a, b)
+	return a, b
+}
+
 // Messages that are too large are dropped by the sender, and the stream goes on.
 func TestOversizedMessage(t *testing.T) {
-	a, b := pair(t)
+	a, b := steadyPair(t)
 	a.Send([]*raftpb.Message{
 		message(raftpb.MsgApp, 1, 2, 1, make([]byte, MaxMessageBytes)),
 		message(raftpb.MsgApp, 1, 2, 2, make([]byte, MaxMessageBytes-100)),
@@ -273,7 +282,7 @@ func TestOversizedMessage(t *testing.T) {
 
 // Messages that must not reach raft are dropped; the ones beside them are delivered.
 func TestRejectedMessages(t *testing.T) {
-	a, b := pair(t)
+	a, b := steadyPair(t)
 	peers := map[uint64][]string{1: a.url, 2: b.url, 3: nil}
 	b.SetPeers(peers)
 	bad := []*raftpb.Message{
