@@ -296,6 +296,7 @@ func TestRejectedMessages(t *testing.T) {
 		message(raftpb.MsgProp, 3, 2, 1, []byte("forwarded")),
 		message(raftpb.MsgApp, 1, 2, 2),
 	}
+	before := b.Stats().Rejected // connections that came before b knew its peer
 	a.Send(append(slices.Clone(bad), good...))
 	for range good {
 		got := wait(t, b.messages)
@@ -304,7 +305,7 @@ func TestRejectedMessages(t *testing.T) {
 	// The control stream is its own; one more message on it tells that the bad ones on it were seen.
 	a.Send([]*raftpb.Message{message(raftpb.MsgHeartbeat, 1, 2, 3)})
 	require.Equal(t, uint64(3), wait(t, b.messages).GetIndex())
-	require.Equal(t, uint64(len(bad)), b.Stats().Rejected)
+	require.Equal(t, uint64(len(bad)), b.Stats().Rejected-before)
 
 	misdirected := message(raftpb.MsgHeartbeat, 1, 3, 0)
 	require.ErrorContains(t, b.checkMessage(1, misdirected), "addressed to member 3")
