@@ -275,7 +275,7 @@ func (c Config) withCheckDefaults() Config {
 	return c
 }
 
-// validateChecks reports what can not be used of the checks.
+// validateChecks reports the first invalid field of the checks.
 func (c Config) validateChecks() error {
 	if c.Checks.StallTimeout < c.ElectionTimeout {
 		return fmt.Errorf("stall timeout %s must not be below election-timeout %s", c.Checks.StallTimeout, c.ElectionTimeout)

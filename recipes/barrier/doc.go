@@ -91,5 +91,5 @@
 //
 // The cluster can not be reached: waiting goes on until the context or the session ends.
 // Gates, latches and [Phaser.AwaitAdvance] need no session, and wait on. While the store is
-// full, members wait too. History is compacted while somebody waits: it reads again.
+// full, members wait too. History is compacted while a member waits: it reads again.
 package barrier

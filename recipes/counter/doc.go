@@ -30,7 +30,7 @@
 // Watch yields the value now, and then each change, in order, each once, until the loop
 // or ctx ends. Changes that were compacted away before they could be seen are left out;
 // the value that is yielded then is newer than the one before. A watch waits out outages,
-// and yields the value anew after the cluster was re-created or restored.
+// and yields the value again after the cluster was re-created or restored.
 //
 // Sequence: no number is given out twice, by whichever process. In one process they grow;
 // over all, blocks do. A process that ends leaves the rest of its block unused, so there

@@ -166,5 +166,5 @@
 // the owner, the permits and, while it is so, that it waits: the first in the queue
 // watches those that have permits, and each other waiter the one before it. The
 // limit is in "<name>.limit". It is deleted when the last one releases, unless
-// somebody has set it; after a crash, the next program replaces it with its own.
+// SetLimit has set it; after a crash, the next program replaces it with its own.
 package lock

@@ -15,7 +15,7 @@ import (
 // limitKey is outside of "<name>/", where it would be a contender.
 func (s *Semaphore) limitKey() string { return s.Name() + ".limit" }
 
-// farewell deletes the limit when the last one leaves, unless somebody has set it,
+// farewell deletes the limit when the last one leaves, unless SetLimit has set it,
 // so that a semaphore that nobody uses leaves nothing behind.
 func (s *Semaphore) farewell(c *contender.Claim) []client.Op {
 	if s.limit == 0 {

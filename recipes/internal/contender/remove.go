@@ -106,7 +106,7 @@ func sweep(c *client.Client, s *client.Session, id slotID) {
 		wait, cancel := context.WithDeadline(ctx, until)
 		for _, err := range c.Watch(wait, key, client.FromRevision(rev+1), client.WithoutDeletes()) {
 			if err != nil {
-				retry.Pause(wait, n) // it is time, or the watch has to be made anew
+				retry.Pause(wait, n) // it is time, or the watch has to be opened again
 			}
 			break
 		}

@@ -59,7 +59,7 @@ func (h *harness) sendAll(q *queue.Queue[string], n int, opts ...queue.EnqueueOp
 	return p
 }
 
-// Stats counts jobs, whatever keys they are in and whoever has claimed them.
+// Stats counts jobs, whatever keys they are in and whichever worker has claimed them.
 func testStats(t *testing.T, h *harness) {
 	const packed, slots = 6000, 4
 	q := h.open(queue.WithShards(1))
