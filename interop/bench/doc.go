@@ -4,6 +4,7 @@
 //	go run ./bench                                  # official and failover, 10 pairs of 5 s runs
 //	go run ./bench -scenario recipes,typed          # the other groups of scenarios
 //	go run ./bench -scenario put64,cas64 -pairs 3   # some scenarios, quickly
+//	go run ./bench -cloud                           # with 2 ms syncs, and a round trip of 1 ms between members
 //	go run ./bench -scenario scale -pairs 1         # a million keys, leases and watches
 //	go run ./bench -scenario put512 -rate 7000      # latency at a fixed rate of arrivals
 //	go run ./bench -only etcd                       # one side alone

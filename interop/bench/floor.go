@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
 // floor is what a replicated write costs on this machine without a server around it. Three processes of this program do
@@ -26,7 +28,7 @@ type floor struct {
 
 const (
 	floorArg     = "floor-member" // first argument of the processes; the others are followers to connect to
-	floorWrites  = 3000
+	floorFor     = 1500 * time.Millisecond
 	floorRequest = 300
 	floorAnswer  = 64
 	floorFile    = 1 << 20 // bytes of the log, which is written in a circle
@@ -34,7 +36,7 @@ const (
 )
 
 // measureFloor returns the zero floor with an error.
-func measureFloor() (f floor, err error) {
+func measureFloor(delays harness.Delays) (f floor, err error) {
 	dir, err := os.MkdirTemp("", "interop-floor-")
 	if err != nil {
 		return f, err
@@ -62,34 +64,49 @@ func measureFloor() (f floor, err error) {
 		if err != nil {
 			return f, err
 		}
-		if err := m.Start(); err != nil {
+		release, err := delays.Start(m)
+		if err != nil {
 			return f, err
 		}
+		defer release()
 		members = append(members, m)
 		address, err := bufio.NewReader(out).ReadString('\n')
 		if err != nil {
 			return f, fmt.Errorf("floor: member %d: %w", i, err)
 		}
-		addresses = append(addresses, strings.TrimSpace(address))
+		if address = strings.TrimSpace(address); i < 2 { // the client is beside the leader
+			var stop func()
+			if address, stop, err = delays.Relay(address); err != nil {
+				return f, err
+			}
+			defer stop()
+		}
+		addresses = append(addresses, address)
 	}
-	c, err := net.Dial("tcp", addresses[2])
+	writes, took, err := floorClient(addresses[2])
 	if err != nil {
 		return f, err
 	}
+	return floor{Latency: took / time.Duration(writes), CPU: end() / time.Duration(writes)}, nil
+}
+
+// floorClient writes for floorFor, one write at a time.
+func floorClient(leader string) (writes int, took time.Duration, err error) {
+	c, err := net.Dial("tcp", leader)
+	if err != nil {
+		return 0, 0, err
+	}
 	defer c.Close()
 	buf := make([]byte, floorRequest)
-	start := time.Now()
-	for range floorWrites {
+	for start := time.Now(); took < floorFor; writes, took = writes+1, time.Since(start) {
 		if _, err := c.Write(buf); err != nil {
-			return f, err
+			return 0, 0, err
 		}
 		if _, err := io.ReadFull(c, buf[:floorAnswer]); err != nil {
-			return f, err
+			return 0, 0, err
 		}
 	}
-	f.Latency = time.Since(start) / floorWrites
-	f.CPU = end() / floorWrites
-	return f, nil
+	return writes, took, nil
 }
 
 // floorMember is one of the processes, until its client has gone.

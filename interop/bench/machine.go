@@ -11,26 +11,30 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
 // Machine describes where the figures were taken.
 type Machine struct {
-	Date     string        `json:"date"`
-	CPU      string        `json:"cpu"`
-	Cores    int           `json:"cores"`
-	MemoryMB int64         `json:"memory_mb"`
-	Kernel   string        `json:"kernel"`
-	Go       string        `json:"go"`
-	Sync     time.Duration `json:"fdatasync_ns"` // median of an idle disk's fdatasync after a 4 KiB write
-	Spin     time.Duration `json:"spin_ns"`      // a fixed amount of arithmetic
-	Floor    floor         `json:"floor"`        // of a replicated write; zero when it could not be measured
+	Date     string         `json:"date"`
+	CPU      string         `json:"cpu"`
+	Cores    int            `json:"cores"`
+	MemoryMB int64          `json:"memory_mb"`
+	Kernel   string         `json:"kernel"`
+	Go       string         `json:"go"`
+	Sync     time.Duration  `json:"fdatasync_ns"` // median of an idle disk's fdatasync after a 4 KiB write
+	Spin     time.Duration  `json:"spin_ns"`      // a fixed amount of arithmetic
+	Delays   harness.Delays `json:"delays"`       // added to the members and to the floor
+	Floor    floor          `json:"floor"`        // of a replicated write; zero when it could not be measured
 }
 
-func describeMachine() Machine {
+func describeMachine(delays harness.Delays) Machine {
 	m := Machine{
-		Date:  time.Now().UTC().Format(time.RFC3339),
-		Cores: runtime.NumCPU(),
-		Go:    runtime.Version(),
+		Date:   time.Now().UTC().Format(time.RFC3339),
+		Cores:  runtime.NumCPU(),
+		Go:     runtime.Version(),
+		Delays: delays,
 	}
 	if data, err := os.ReadFile("/proc/cpuinfo"); err == nil {
 		for line := range strings.Lines(string(data)) {
@@ -48,7 +52,7 @@ func describeMachine() Machine {
 		m.Kernel = strings.TrimSpace(string(data))
 	}
 	m.Spin, m.Sync = calibrate()
-	m.Floor, _ = measureFloor() // a report without it is a report
+	m.Floor, _ = measureFloor(delays) // a report without it is a report
 	return m
 }
 
@@ -137,7 +141,8 @@ func ownCPU() time.Duration {
 
 func (m Machine) String() string {
 	return fmt.Sprintf("%s, %d cores, %d MB, Linux %s, %s; fdatasync %v; three members and the client share the cores\n"+
-		"a replicated write by three processes that do nothing else: %v, with %v of processor time",
-		m.CPU, m.Cores, m.MemoryMB, m.Kernel, m.Go, m.Sync.Round(time.Microsecond),
+		"added: %v to each sync, %v to each message between members\n"+
+		"a replicated write by three processes that do nothing else: %v, with %v of CPU time",
+		m.CPU, m.Cores, m.MemoryMB, m.Kernel, m.Go, m.Sync.Round(time.Microsecond), m.Delays.Sync, m.Delays.Link,
 		m.Floor.Latency.Round(time.Microsecond), m.Floor.CPU.Round(time.Microsecond))
 }

@@ -39,6 +39,7 @@ type options struct {
 	flags     map[harness.Kind][]string
 	jsonPath  string
 	profiles  string
+	delays    harness.Delays
 }
 
 func main() {
@@ -73,7 +74,7 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	report := &Report{
-		Machine:  describeMachine(),
+		Machine:  describeMachine(opts.delays),
 		Versions: make(map[string]string),
 		Command:  "go run ./bench " + strings.Join(args, " "),
 		Pairs:    opts.pairs,
@@ -123,6 +124,7 @@ func parse(args []string) (*options, error) {
 	fs.Float64Var(&o.scale, "scale", 1, "`factor` for the numbers of the scenarios of scale")
 	fs.StringVar(&o.jsonPath, "json", "", "write everything measured to this `file`")
 	fs.StringVar(&o.profiles, "profile", "", "write profiles of latchkey's members to this `directory`: of the CPU over all scenarios, and of the memory after them")
+	cloud := fs.Bool("cloud", false, "the cloud profile: add 2 ms to each sync, and 1 ms to each round trip between members")
 	etcdFlags := fs.String("etcd-flags", "", "further server `flags` for etcd")
 	ourFlags := fs.String("latchkey-flags", "", "further server `flags` for latchkey")
 	if err := fs.Parse(args); err != nil {
@@ -131,6 +133,9 @@ func parse(args []string) (*options, error) {
 	o.flags = map[harness.Kind][]string{
 		harness.Etcd:     strings.Fields(*etcdFlags),
 		harness.Latchkey: strings.Fields(*ourFlags),
+	}
+	if *cloud {
+		o.delays = harness.Cloud
 	}
 	if o.profiles != "" {
 		o.flags[harness.Latchkey] = append(o.flags[harness.Latchkey], profileFlag)
@@ -190,7 +195,7 @@ func startAll(ctx context.Context, o *options, network bool) (clusters []*harnes
 		return errors.Join(errs...)
 	}
 	for _, kind := range o.kinds {
-		c, err := harness.Start(ctx, harness.Config{Kind: kind, Members: o.members, Flags: o.flags[kind], Network: network})
+		c, err := harness.Start(ctx, harness.Config{Kind: kind, Members: o.members, Flags: o.flags[kind], Network: network, Delays: o.delays})
 		if err != nil {
 			return nil, nil, errors.Join(err, closeAll())
 		}

@@ -44,6 +44,8 @@ type Config struct {
 	Network bool
 	// Disks lets the members' syncs be delayed and stalled, see [Member.DelaySyncs]. Linux only.
 	Disks bool
+	// Delays are in force from the start. They imply Network and Disks.
+	Delays Delays
 }
 
 // Cluster is a set of running members of one kind.
@@ -75,6 +77,7 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 
 func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 	n := max(cfg.Members, 1)
+	cfg.Network, cfg.Disks = cfg.Network || cfg.Delays.Link > 0, cfg.Disks || cfg.Delays.Sync > 0
 	tool := ToolEtcd
 	if cfg.Kind == Latchkey {
 		tool = ToolLatchkey
@@ -111,7 +114,7 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 			m.listenURL = "http://" + addrs[2*n+i]
 		}
 		if cfg.Disks {
-			m.disk = new(disk)
+			m.disk = &disk{delay: cfg.Delays.Sync}
 		}
 		m.DataDir = filepath.Join(c.dir, m.Name)
 		initial = append(initial, m.Name+"="+m.PeerURL)
@@ -137,7 +140,7 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 		m.args = append(m.args, cfg.Flags...)
 	}
 	if cfg.Network {
-		if err := c.connect(); err != nil {
+		if err := c.connect(cfg.Delays.Link); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}
@@ -145,7 +148,7 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 }
 
 // connect opens the network between the members.
-func (c *Cluster) connect() (err error) {
+func (c *Cluster) connect(oneWay time.Duration) (err error) {
 	var doors []string
 	for _, m := range c.Members {
 		doors = append(doors, strings.TrimPrefix(m.PeerURL, "http://"))
@@ -156,6 +159,7 @@ func (c *Cluster) connect() (err error) {
 	for _, m := range c.Members {
 		m.network = c.network
 	}
+	c.DelayLinks(oneWay)
 	return nil
 }
 

@@ -98,12 +98,7 @@ func (d *disk) wait(gone <-chan struct{}) {
 		case <-gone:
 		}
 	}
-	if delay > 0 {
-		select {
-		case <-time.After(delay):
-		case <-gone:
-		}
-	}
+	sleep(delay, gone)
 }
 
 func ioctl(fd int, request uintptr, arg unsafe.Pointer) error {

@@ -126,14 +126,7 @@ func (n *network) carry(from io.Reader, to io.Writer, parties *parties, over <-c
 	packets := make(chan packet, packetsMax)
 	n.running.Go(func() { n.receive(from, packets, over) })
 	for p := range packets {
-		if wait := time.Until(p.due); wait > 0 {
-			select {
-			case <-time.After(wait):
-			case <-over:
-				return
-			}
-		}
-		if !n.pass(parties, over) {
+		if !sleep(time.Until(p.due), over) || !n.pass(parties, over) {
 			return
 		}
 		if _, err := to.Write(p.data); err != nil {
