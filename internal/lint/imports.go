@@ -76,9 +76,10 @@ var Rules = map[string]Rule{
 	"server/internal/replica": {Pure: true, External: []string{raft, protobuf}},
 
 	// The disk, bottom up.
-	"server/internal/disk":       {External: []string{sys}},
-	"server/internal/wal":        {Own: []string{"server/internal/disk"}, External: []string{raft, protobuf}},
-	"server/internal/checkpoint": {Own: []string{"server/internal/disk", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
+	"server/internal/disk":          {External: []string{sys}},
+	"server/internal/disk/disktest": {Own: []string{"server/internal/disk"}},
+	"server/internal/wal":           {Own: []string{"server/internal/disk"}, External: []string{raft, protobuf}},
+	"server/internal/checkpoint":    {Own: []string{"server/internal/disk", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
 
 	// The parts of a member. None imports package server.
 	"server/internal/datadir": {
@@ -142,7 +143,7 @@ var Rules = map[string]Rule{
 	"server/servertest": {Own: []string{"client", "server"}, External: []string{grpc}},
 	"server/internal/sim": {
 		Own: []string{
-			"server/internal/disk", "server/internal/lease", "server/internal/replica", "server/internal/state",
+			"server/internal/disk", "server/internal/disk/disktest", "server/internal/lease", "server/internal/replica", "server/internal/state",
 			"server/internal/wal",
 		},
 		External: []string{etcdAPI, raft, protobuf, checker},

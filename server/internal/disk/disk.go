@@ -1,6 +1,6 @@
 // Package disk is the small part of a file system that the log stands on, and says which promises the log relies on:
 // bytes are durable after Sync of their file, names are durable after SyncDir of their directory, and nothing else is.
-// OS is the real one. Mem keeps everything in memory, can lose power at any operation and can fail any operation.
+// OS is the real one. Package disktest has one in memory.
 package disk
 
 import "io"

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -61,7 +61,7 @@ func TestWake(t *testing.T) {
 // it was written before, without a sync, and there is nothing else to write.
 func TestAnswerWaitsForWhatWasWrittenBefore(t *testing.T) {
 	for seed := range uint64(16) { // an unsynced sector survives half of the crashes
-		files := disk.NewMem(seed)
+		files := disktest.NewMem(seed)
 		config := wal.Config{FS: files, Dir: "wal", SegmentBytes: 1 << 16, Inline: true}
 		log, err := wal.Create(config, wal.Base{})
 		require.NoError(t, err)

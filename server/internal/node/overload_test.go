@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -67,7 +67,7 @@ func (noPeers) Active(uint64) (time.Time, bool) { return time.Time{}, false }
 
 // startAlone starts the only voter of a cluster, on a disk in memory, and waits until it leads.
 func startAlone(t *testing.T) *Node {
-	log, err := wal.Create(wal.Config{FS: disk.NewMem(1), Dir: "wal", SegmentBytes: 1 << 16, Inline: true}, wal.Base{Index: 1, Term: 1})
+	log, err := wal.Create(wal.Config{FS: disktest.NewMem(1), Dir: "wal", SegmentBytes: 1 << 16, Inline: true}, wal.Base{Index: 1, Term: 1})
 	require.NoError(t, err)
 	m := state.New(state.Config{})
 	m.Apply(1, 1, nil)

@@ -4,7 +4,7 @@
 // # What is real
 //
 // Each member is the real replica.Replica, the real state.Machine, the real write-ahead log with its codec and its
-// recovery, on a disk.Mem that forgets what was not synced, and on the leader the real lease.Clock. Simulated are the
+// recovery, on a disktest.Mem that forgets what was not synced, and on the leader the real lease.Clock. Simulated are the
 // glue between them (node.go, which follows the same rules as the server's loop), the checkpoint (a sorted list of rows,
 // replaced atomically), the network and the clients.
 //

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -92,8 +92,8 @@ func (n *node) appendNext() {
 
 func (n *node) appendDone() {
 	if n.failSync {
-		n.disk.SetFault(func(op disk.Op) error {
-			if op.Kind == disk.OpSync {
+		n.disk.SetFault(func(op disktest.Op) error {
+			if op.Kind == disktest.OpSync {
 				n.s.counts.SyncFailures++
 				return errSync
 			}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -25,7 +25,7 @@ type node struct {
 	rate float64 // of its clock, for ever
 
 	// Survives everything.
-	disk     *disk.Mem
+	disk     *disktest.Mem
 	store    *checkpoint
 	readID   []byte                 // of its last read index, for a mutant
 	received map[uint64]*checkpoint // transferred and durable, not installed, by index
@@ -96,7 +96,7 @@ type confirmed struct {
 
 func newNode(s *sim, id uint64) *node {
 	rate := 1 + s.ClockSpread*(2*s.rng.Float64()-1)
-	return &node{s: s, id: id, rate: rate, slow: 1, late: 1, disk: disk.NewMem(s.rng.Uint64()), received: make(map[uint64]*checkpoint)}
+	return &node{s: s, id: id, rate: rate, slow: 1, late: 1, disk: disktest.NewMem(s.rng.Uint64()), received: make(map[uint64]*checkpoint)}
 }
 
 // local is the node's clock.
@@ -173,8 +173,8 @@ func (n *node) powerCut() {
 	if len(n.appending) > 0 && s.chance(0.7) {
 		s.counts.TornWrites++
 		left := s.rng.IntN(4)
-		n.disk.SetFault(func(op disk.Op) error {
-			if op.Kind != disk.OpWrite && op.Kind != disk.OpSync {
+		n.disk.SetFault(func(op disktest.Op) error {
+			if op.Kind != disktest.OpWrite && op.Kind != disktest.OpSync {
 				return nil
 			}
 			if left--; left < 0 {

@@ -9,12 +9,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // rot is damage to a member's log that nobody has found yet.
 type rot struct {
-	sound  *disk.Mem // the disk as it was
+	sound  *disktest.Mem // the disk as it was
 	file   string
 	offset int64
 }

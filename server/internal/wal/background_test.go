@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // onSpare calls f before every write to a spare segment.
-func onSpare(m *disk.Mem, f func() error) {
-	m.SetFault(func(op disk.Op) error {
-		if op.Kind == disk.OpWrite && path.Base(op.Name) == "spare.tmp" {
+func onSpare(m *disktest.Mem, f func() error) {
+	m.SetFault(func(op disktest.Op) error {
+		if op.Kind == disktest.OpWrite && path.Base(op.Name) == "spare.tmp" {
 			return f()
 		}
 		return nil
@@ -27,7 +27,7 @@ func onSpare(m *disk.Mem, f func() error) {
 // TestBackgroundWork: appending, releasing and asking for figures at once, with the stock kept by its goroutine.
 func TestBackgroundWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := disk.NewMem(1)
+		m := disktest.NewMem(1)
 		c := config(m, 8192)
 		c.Inline = false
 		l := mustCreate(t, c, wal.Base{})
@@ -66,7 +66,7 @@ func TestBackgroundWork(t *testing.T) {
 func TestRotationWaitsForTheSpare(t *testing.T) {
 	for _, fail := range []error{nil, errors.New("no room")} {
 		synctest.Test(t, func(t *testing.T) {
-			m := disk.NewMem(1)
+			m := disktest.NewMem(1)
 			c := config(m, 4096)
 			c.Inline = false
 			l := mustCreate(t, c, wal.Base{})
@@ -102,7 +102,7 @@ func TestRotationWaitsForTheSpare(t *testing.T) {
 // TestCloseStopsTheBackgroundWork in the middle of a segment, and leaves nothing of it.
 func TestCloseStopsTheBackgroundWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := disk.NewMem(1)
+		m := disktest.NewMem(1)
 		c := config(m, 64<<20)
 		c.Inline = false
 		l := mustCreate(t, c, wal.Base{})
@@ -130,7 +130,7 @@ func TestCloseStopsTheBackgroundWork(t *testing.T) {
 // too late, and the log is closed as it is.
 func TestCloseWhileAppendWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := disk.NewMem(1)
+		m := disktest.NewMem(1)
 		c := config(m, 1<<20)
 		c.Inline = false
 		l := mustCreate(t, c, wal.Base{})

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -114,7 +115,7 @@ func BenchmarkEncode(b *testing.B) {
 
 // BenchmarkOpen reads a log of 64 MiB in batches of one 300 B entry.
 func BenchmarkOpen(b *testing.B) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 32<<20)
 	l, err := wal.Create(c, wal.Base{})
 	require.NoError(b, err)

@@ -10,16 +10,16 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 const crashSteps = 30 // of a random program that is cut off at every operation
 
 // at makes the disk fail from operation n on, counted from now, by calling f.
-func at(m *disk.Mem, n uint64, f func(op disk.Op) error) {
+func at(m *disktest.Mem, n uint64, f func(op disktest.Op) error) {
 	n += m.Ops()
-	m.SetFault(func(op disk.Op) error {
+	m.SetFault(func(op disktest.Op) error {
 		if op.N < n {
 			return nil
 		}
@@ -28,27 +28,27 @@ func at(m *disk.Mem, n uint64, f func(op disk.Op) error) {
 }
 
 // powerCut is a fault that cuts the power once, and fails all that comes after.
-func powerCut(m *disk.Mem) func(disk.Op) error {
+func powerCut(m *disktest.Mem) func(disktest.Op) error {
 	cut := false
-	return func(disk.Op) error {
+	return func(disktest.Op) error {
 		if !cut {
 			cut = true
 			m.Crash()
 		}
-		return disk.ErrPowerCut
+		return disktest.ErrPowerCut
 	}
 }
 
 // opsOf counts the operations of a driver's program on a disk without faults.
 func opsOf(t *testing.T, seed uint64, steps int) uint64 {
-	m := disk.NewMem(seed)
+	m := disktest.NewMem(seed)
 	require.NoError(t, newDriver(m, seed).run(steps))
 	return m.Ops()
 }
 
 // reopen opens the log after a failure, checks what it has, and goes on with it: more batches, a clean or an unclean stop,
 // and another look.
-func (d *driver) reopen(m *disk.Mem) error {
+func (d *driver) reopen(m *disktest.Mem) error {
 	l, rec, err := wal.Open(d.config)
 	if errors.Is(err, wal.ErrNotFound) && !d.created {
 		return nil
@@ -90,10 +90,10 @@ func TestPowerCutAtEveryOperation(t *testing.T) {
 	for seed := range fewer(25) {
 		ops := opsOf(t, seed, crashSteps)
 		for n := uint64(1); n <= ops; n++ {
-			m := disk.NewMem(seed*1000 + n)
+			m := disktest.NewMem(seed*1000 + n)
 			d := newDriver(m, seed)
 			at(m, n, powerCut(m))
-			require.ErrorIs(t, d.run(crashSteps), disk.ErrPowerCut, "seed %d op %d", seed, n)
+			require.ErrorIs(t, d.run(crashSteps), disktest.ErrPowerCut, "seed %d op %d", seed, n)
 			m.SetFault(nil)
 			cuts++
 			look := m.Clone(1)
@@ -123,7 +123,7 @@ func TestPowerCutInsideRecovery(t *testing.T) {
 		ops := opsOf(t, seed, crashSteps)
 		for n := 3 + seed; n <= ops; n += 11 {
 			for again := uint64(1); ; again++ {
-				m := disk.NewMem(seed*1000 + n + again<<32)
+				m := disktest.NewMem(seed*1000 + n + again<<32)
 				d := newDriver(m, seed)
 				at(m, n, powerCut(m))
 				require.Error(t, d.run(crashSteps))
@@ -141,7 +141,7 @@ func TestPowerCutInsideRecovery(t *testing.T) {
 					case errors.Is(err, wal.ErrNotFound) && !d.created:
 						done = true
 					default:
-						require.ErrorIs(t, err, disk.ErrPowerCut, "seed %d op %d again %d", seed, n, again)
+						require.ErrorIs(t, err, disktest.ErrPowerCut, "seed %d op %d again %d", seed, n, again)
 						cuts++
 					}
 				}
@@ -162,15 +162,15 @@ func TestPowerCutInsideRecovery(t *testing.T) {
 // pages behind that look written.
 func TestEveryFailure(t *testing.T) {
 	fault := errors.New("injected")
-	failed := map[disk.OpKind]int{}
+	failed := map[disktest.OpKind]int{}
 	for seed := range fewer(12) {
 		ops := opsOf(t, seed, crashSteps)
 		for n := uint64(1); n <= ops; n++ {
 			for _, lost := range []bool{false, true} {
-				m := disk.NewMem(seed*1000 + n)
+				m := disktest.NewMem(seed*1000 + n)
 				d := newDriver(m, seed)
-				var kind disk.OpKind
-				at(m, n, func(op disk.Op) error {
+				var kind disktest.OpKind
+				at(m, n, func(op disktest.Op) error {
 					if kind == 0 {
 						kind = op.Kind
 						return fault
@@ -192,13 +192,13 @@ func TestEveryFailure(t *testing.T) {
 		}
 	}
 	t.Log(failed)
-	for _, k := range []disk.OpKind{disk.OpCreate, disk.OpRename, disk.OpRemove, disk.OpSyncDir, disk.OpWrite, disk.OpSync} {
+	for _, k := range []disktest.OpKind{disktest.OpCreate, disktest.OpRename, disktest.OpRemove, disktest.OpSyncDir, disktest.OpWrite, disktest.OpSync} {
 		require.Greater(t, failed[k], int(fewer(50))/2, k)
 	}
 }
 
 // requireFinal: a log that failed stays failed and leaves the disk alone. One that failed while it was closed is closed.
-func requireFinal(t *testing.T, m *disk.Mem, l *wal.Log, fault error) {
+func requireFinal(t *testing.T, m *disktest.Mem, l *wal.Log, fault error) {
 	before := m.Ops()
 	err := l.Append(wal.Batch{HardState: hard(9, 9, 9)}, true)
 	require.Error(t, err)
@@ -222,12 +222,12 @@ func TestFailuresInsideRecovery(t *testing.T) {
 		ops := opsOf(t, seed, crashSteps)
 		for n := 4 + seed; n <= ops; n += 13 {
 			for op := uint64(1); ; op++ {
-				m := disk.NewMem(seed*1000 + n + op<<32)
+				m := disktest.NewMem(seed*1000 + n + op<<32)
 				d := newDriver(m, seed)
 				at(m, n, powerCut(m))
 				require.Error(t, d.run(crashSteps))
 				once := false
-				at(m, op, func(disk.Op) error {
+				at(m, op, func(disktest.Op) error {
 					if once {
 						return nil
 					}
@@ -263,7 +263,7 @@ func TestFailuresInsideRecovery(t *testing.T) {
 func TestZerosThatWereNotSynced(t *testing.T) {
 	fault := errors.New("injected")
 	for seed := range uint64(40) {
-		m := disk.NewMem(seed)
+		m := disktest.NewMem(seed)
 		c := config(m, 16384)
 		l := mustCreate(t, c, wal.Base{})
 		for i := range uint64(2) { // three sectors each; the second one loses its last
@@ -273,8 +273,8 @@ func TestZerosThatWereNotSynced(t *testing.T) {
 		b, err := m.ReadFile(name)
 		require.NoError(t, err)
 		require.NoError(t, m.WriteFile(name, append(b[:7*sector:7*sector], make([]byte, len(b)-7*sector)...)))
-		m.SetFault(func(op disk.Op) error {
-			if op.Kind == disk.OpSync && op.Name == name {
+		m.SetFault(func(op disktest.Op) error {
+			if op.Kind == disktest.OpSync && op.Name == name {
 				return fault
 			}
 			return nil
@@ -293,12 +293,12 @@ func TestZerosThatWereNotSynced(t *testing.T) {
 
 // TestShortRead: a file that ends before its length is an error, not damage and not an end.
 func TestShortRead(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	d := newDriver(m, 1)
 	require.NoError(t, d.run(20))
 	reads := 0
-	m.SetFault(func(op disk.Op) error {
-		if op.Kind == disk.OpRead {
+	m.SetFault(func(op disktest.Op) error {
+		if op.Kind == disktest.OpRead {
 			reads++
 			return io.ErrUnexpectedEOF
 		}

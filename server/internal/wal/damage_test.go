@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -21,7 +22,7 @@ const sector = disk.SectorBytes
 // sample is a log of 20 batches in several segments, on a disk that tests damage.
 type sample struct {
 	config wal.Config
-	disk   *disk.Mem         // as it was left; never opened
+	disk   *disktest.Mem     // as it was left; never opened
 	files  map[string][]byte // the log's
 	names  []string          // sorted: the mark, if any, comes last
 	states []model           // after each batch
@@ -43,7 +44,7 @@ const (
 )
 
 func newSample(t *testing.T, how ending) *sample {
-	s := &sample{disk: disk.NewMem(1), files: map[string][]byte{}, states: []model{{}}, acked: 20, group: 19}
+	s := &sample{disk: disktest.NewMem(1), files: map[string][]byte{}, states: []model{{}}, acked: 20, group: 19}
 	s.config = config(s.disk, 12*sector)
 	l, err := wal.Create(s.config, wal.Base{})
 	require.NoError(t, err)
@@ -140,7 +141,7 @@ type outcome struct {
 }
 
 // open opens the log with one file replaced; nil removes it. A log that was refused must not have been touched.
-func (s *sample) open(t *testing.T, m *disk.Mem, name string, b []byte) outcome {
+func (s *sample) open(t *testing.T, m *disktest.Mem, name string, b []byte) outcome {
 	if b == nil {
 		require.NoError(t, m.Remove(name))
 		require.NoError(t, m.SyncDir("/wal"))
@@ -148,9 +149,9 @@ func (s *sample) open(t *testing.T, m *disk.Mem, name string, b []byte) outcome 
 		require.NoError(t, m.WriteFile(name, b))
 	}
 	touched := 0
-	m.SetFault(func(op disk.Op) error {
+	m.SetFault(func(op disktest.Op) error {
 		switch op.Kind {
-		case disk.OpList, disk.OpOpen, disk.OpSize, disk.OpRead, disk.OpClose:
+		case disktest.OpList, disktest.OpOpen, disktest.OpSize, disktest.OpRead, disktest.OpClose:
 		default:
 			touched++
 		}
@@ -331,7 +332,7 @@ func TestEveryZeroedSector(t *testing.T) {
 // With a mark it is not.
 func TestVanishedBatch(t *testing.T) {
 	for _, how := range []ending{closed, killed} {
-		m := disk.NewMem(1)
+		m := disktest.NewMem(1)
 		c := config(m, 4096)
 		l := mustCreate(t, c, wal.Base{})
 		appendRun(t, l, 1, 3, 1, 100)
@@ -426,9 +427,9 @@ func TestMisplacedSectors(t *testing.T) {
 func TestBatchOfAnotherHistory(t *testing.T) {
 	name := "/wal/0000000000000001.wal"
 	var logs [2][]byte
-	var m *disk.Mem
+	var m *disktest.Mem
 	for i := range logs {
-		m = disk.NewMem(1)
+		m = disktest.NewMem(1)
 		l := mustCreate(t, config(m, 8192), wal.Base{})
 		appendRun(t, l, 1, 3, 1, 100)
 		appendRun(t, l, 4, 4, uint64(2+i), 100)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -48,7 +48,7 @@ func refit(b []byte) {
 // is there again the next time. It allocates no more than the file's length allows: lengths that the bytes claim count
 // for nothing until they verify.
 func FuzzOpen(f *testing.F) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l, err := wal.Create(c, wal.Base{})
 	require.NoError(f, err)

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -30,7 +31,7 @@ func (l lookOnly) SyncDir(dir string) error     { l.t.Errorf("syncs %s", dir); r
 func TestInspectFindsWhatOpenFinds(t *testing.T) {
 	for _, how := range []string{"closed", "crashed", "torn", "damaged", "empty"} {
 		t.Run(how, func(t *testing.T) {
-			m := disk.NewMem(1)
+			m := disktest.NewMem(1)
 			c := config(m, 4096)
 			l, err := wal.Create(c, wal.Base{})
 			require.NoError(t, err)

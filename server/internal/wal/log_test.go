@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -50,7 +50,7 @@ func spans(r wal.Recovery) string {
 }
 
 func TestCreateAndOpenSayWhatIsThere(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	_, _, err := wal.Open(c)
 	require.ErrorIs(t, err, wal.ErrNotFound, "no directory")
@@ -84,7 +84,7 @@ func TestCreateAndOpenSayWhatIsThere(t *testing.T) {
 
 func TestForeignLogAndUnknownVersionAreRefused(t *testing.T) {
 	for _, file := range []string{"/wal/0000000000000001.wal", "/wal/closed"} {
-		m := disk.NewMem(1)
+		m := disktest.NewMem(1)
 		c := config(m, 4096)
 		require.NoError(t, mustCreate(t, c, wal.Base{}).Close())
 		if file != "/wal/closed" {
@@ -111,7 +111,7 @@ func TestForeignLogAndUnknownVersionAreRefused(t *testing.T) {
 // TestOverlap: entries at or below the last index replace the tail, within a batch's segment, across segments, and from
 // right after the base.
 func TestOverlap(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{Index: 2, Term: 1})
 	appendRun(t, l, 3, 10, 1, 100) // two segments: 3-8 and 9-10
@@ -138,7 +138,7 @@ func TestOverlap(t *testing.T) {
 }
 
 // reopened cuts the power and opens the log. The old one is gone: to close it would be to come back from the dead.
-func reopened(t testing.TB, c wal.Config, m *disk.Mem) (*wal.Log, wal.Recovery) {
+func reopened(t testing.TB, c wal.Config, m *disktest.Mem) (*wal.Log, wal.Recovery) {
 	t.Helper()
 	m.Crash()
 	require.NotContains(t, m.Names(), "/wal/closed")
@@ -160,7 +160,7 @@ func TestEntriesThatDoNotJoinAreRefused(t *testing.T) {
 		"type":         {Entries: []*raftpb.Entry{{Index: ptr(uint64(6)), Type: bad}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := disk.NewMem(1)
+			m := disktest.NewMem(1)
 			c := config(m, 4096)
 			l := mustCreate(t, c, wal.Base{Index: 3, Term: 1})
 			appendRun(t, l, 4, 5, 1, 10)
@@ -177,7 +177,7 @@ func TestEntriesThatDoNotJoinAreRefused(t *testing.T) {
 
 // TestEntriesComeBackAsTheyWere: all types, empty and large data, extreme numbers.
 func TestEntriesComeBackAsTheyWere(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	base := wal.Base{Index: math.MaxUint64 - 10, Term: math.MaxUint64 - 1}
 	l := mustCreate(t, c, base)
@@ -198,7 +198,7 @@ func TestEntriesComeBackAsTheyWere(t *testing.T) {
 
 // TestBatchLargerThanASegment gets one of its own, and the next ones are of the usual length again.
 func TestBatchLargerThanASegment(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{})
 	appendRun(t, l, 1, 4, 1, 100) // past the middle: a spare is ready, and too short
@@ -220,7 +220,7 @@ func TestBatchLargerThanASegment(t *testing.T) {
 
 // TestSegmentsGrow from a size that costs little to the one that is configured.
 func TestSegmentsGrow(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	l := mustCreate(t, config(m, 5<<20), wal.Base{})
 	for i := uint64(1); l.Stats().Segments < 5; i++ {
 		appendRun(t, l, i, i, 1, 300_000)
@@ -238,7 +238,7 @@ func TestSegmentsGrow(t *testing.T) {
 // TestReleaseKeepsWhatIsNeeded: two segments, every segment with an entry above the index, and the HardState although it
 // was written to a segment that is gone.
 func TestReleaseKeepsWhatIsNeeded(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{})
 	require.NoError(t, l.Append(wal.Batch{HardState: hard(4, 5, 6)}, true))
@@ -263,7 +263,7 @@ func TestReleaseKeepsWhatIsNeeded(t *testing.T) {
 // TestResetMakesRoom: a reset forgets entries above and below, takes its HardState along or the last one, and what is
 // before it is released whatever its indices.
 func TestResetMakesRoom(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{})
 	require.NoError(t, l.Append(wal.Batch{HardState: hard(4, 5, 6)}, true))
@@ -286,7 +286,7 @@ func TestResetMakesRoom(t *testing.T) {
 // TestTornBytesAreKeptAside: what Open cuts off is in a file, the place is zero afterwards, the next batch goes there, and
 // the number of such files is bounded.
 func TestTornBytesAreKeptAside(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 16384)
 	l := mustCreate(t, c, wal.Base{})
 	appendRun(t, l, 1, 2, 1, 100)
@@ -329,7 +329,7 @@ func TestTornBytesAreKeptAside(t *testing.T) {
 // TestUnsyncedBatches: a sync covers all batches before it, an empty batch can ask for it, and what is not synced costs no
 // sync.
 func TestUnsyncedBatches(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 16384)
 	l := mustCreate(t, c, wal.Base{})
 	require.Equal(t, wal.Stats{Segments: 1}, l.Stats())
@@ -351,13 +351,13 @@ func TestUnsyncedBatches(t *testing.T) {
 // TestRecycledSegments: a released segment becomes the next one, is zero but for its new content, and what an old one held
 // is rejected when it turns up in a new one all the same: as frames of their own, as the next batch, as the whole segment.
 func TestRecycledSegments(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{})
 	var old [][]byte // segments as they were before they were used again
 	renamed := 0
-	m.SetFault(func(op disk.Op) error {
-		if op.Kind == disk.OpRename && path.Base(op.To) == "spare.tmp" {
+	m.SetFault(func(op disktest.Op) error {
+		if op.Kind == disktest.OpRename && path.Base(op.To) == "spare.tmp" {
 			renamed++
 			b, err := m.ReadFile(op.Name)
 			require.NoError(t, err)
@@ -388,7 +388,7 @@ func TestRecycledSegments(t *testing.T) {
 
 // plantStale puts every sector of a segment that was released, and then the whole of it, in the place of the newest one,
 // and counts the sectors that Open refused.
-func plantStale(t *testing.T, m *disk.Mem, c wal.Config, state model, o []byte) (refused int) {
+func plantStale(t *testing.T, m *disktest.Mem, c wal.Config, state model, o []byte) (refused int) {
 	newest := ""
 	for _, n := range m.Names() {
 		if strings.HasSuffix(n, ".wal") {
@@ -435,7 +435,7 @@ func plantStale(t *testing.T, m *disk.Mem, c wal.Config, state model, o []byte) 
 
 // TestMarkOfAnotherTime: a mark that does not fit the log is damage of the log, wherever they differ.
 func TestMarkOfAnotherTime(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	c := config(m, 4096)
 	l := mustCreate(t, c, wal.Base{})
 	var marks [][]byte
@@ -466,7 +466,7 @@ func TestMarkOfAnotherTime(t *testing.T) {
 
 // TestAppendAllocatesNothing once its buffer is as long as the batches are.
 func TestAppendAllocatesNothing(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	l := mustCreate(t, config(m, 1<<20), wal.Base{})
 	e := entry(0, 1, make([]byte, 300))
 	b := wal.Batch{Entries: []*raftpb.Entry{e}, HardState: hard(1, 1, 1)}
@@ -482,12 +482,12 @@ func TestAppendAllocatesNothing(t *testing.T) {
 
 // TestFailureIsTheFirstOne: later calls say what went wrong first.
 func TestFailureIsTheFirstOne(t *testing.T) {
-	m := disk.NewMem(1)
+	m := disktest.NewMem(1)
 	l := mustCreate(t, config(m, 4096), wal.Base{})
 	first := errors.New("first")
-	m.SetFault(func(disk.Op) error { return first })
+	m.SetFault(func(disktest.Op) error { return first })
 	require.ErrorIs(t, l.Append(wal.Batch{HardState: hard(1, 1, 1)}, true), first)
-	m.SetFault(func(disk.Op) error { return errors.New("second") })
+	m.SetFault(func(disktest.Op) error { return errors.New("second") })
 	require.ErrorIs(t, l.Append(wal.Batch{HardState: hard(1, 1, 1)}, true), first)
 	require.ErrorIs(t, l.Release(1), first)
 	require.ErrorIs(t, l.Close(), first)

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -33,7 +33,7 @@ func fewer(n uint64) uint64 {
 var me = wal.Identity{ClusterID: 0xc1, MemberID: 0xe1}
 
 // config is a log in memory that does everything in the calling goroutine.
-func config(m *disk.Mem, segmentBytes int64) wal.Config {
+func config(m *disktest.Mem, segmentBytes int64) wal.Config {
 	salts := rand.New(rand.NewPCG(7, 7))
 	return wal.Config{FS: m, Dir: "/wal", Identity: me, SegmentBytes: segmentBytes, Inline: true, Salt: salts.Uint64}
 }
@@ -130,7 +130,7 @@ type driver struct {
 	did      map[string]int
 }
 
-func newDriver(m *disk.Mem, seed uint64) *driver {
+func newDriver(m *disktest.Mem, seed uint64) *driver {
 	rng := rand.New(rand.NewPCG(seed, 99))
 	c := config(m, []int64{4096, 6144, 16384}[rng.IntN(3)])
 	c.Salt = rng.Uint64
@@ -263,7 +263,7 @@ func (d *driver) check(r wal.Recovery) error {
 func TestRandomProgramsWithoutFaults(t *testing.T) {
 	did := map[string]int{}
 	for seed := range fewer(150) {
-		d := newDriver(disk.NewMem(seed), seed)
+		d := newDriver(disktest.NewMem(seed), seed)
 		require.NoError(t, d.run(80), "seed %d", seed)
 		l, rec, err := wal.Open(d.config)
 		require.NoError(t, err, "seed %d", seed)

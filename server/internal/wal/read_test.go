@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestReadFindsTheEntriesThatCount(t *testing.T) {
 	const keep = 64 << 10
 	rng := rand.New(rand.NewPCG(1, 1))
-	log, err := wal.Create(config(disk.NewMem(1), 8<<10), wal.Base{})
+	log, err := wal.Create(config(disktest.NewMem(1), 8<<10), wal.Base{})
 	require.NoError(t, err)
 	want := []*raftpb.Entry{entry(0, 0, nil)}
 	for term, batch := uint64(1), 0; batch < 400; batch++ {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -21,13 +21,13 @@ var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 // After a change that is meant: go test ./server/internal/wal -run Trace -rewrite, and read the difference.
 func TestTrace(t *testing.T) {
 	var out strings.Builder
-	m := disk.NewMem(1)
-	m.SetFault(func(op disk.Op) error {
+	m := disktest.NewMem(1)
+	m.SetFault(func(op disktest.Op) error {
 		fmt.Fprintf(&out, "%s %s", op.Kind, path.Base(op.Name))
 		switch op.Kind {
-		case disk.OpRename:
+		case disktest.OpRename:
 			fmt.Fprintf(&out, " -> %s", path.Base(op.To))
-		case disk.OpRead, disk.OpWrite:
+		case disktest.OpRead, disktest.OpWrite:
 			fmt.Fprintf(&out, " %d+%d", op.Offset, op.Length)
 		}
 		fmt.Fprintln(&out)

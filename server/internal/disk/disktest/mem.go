@@ -1,4 +1,6 @@
-package disk
+// Package disktest has a disk.FS in memory, for tests and the simulator. It can lose power at any operation, and fail
+// any operation.
+package disktest
 
 import (
 	"errors"
@@ -9,6 +11,8 @@ import (
 	"path"
 	"slices"
 	"sync"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 // ErrPowerCut is what a file that was open when the power was cut answers.
@@ -196,8 +200,8 @@ func (m *Mem) begin(op Op, f *inode) error {
 	return fault(op)
 }
 
-// Create implements FS.
-func (m *Mem) Create(name string) (File, error) {
+// Create implements disk.FS.
+func (m *Mem) Create(name string) (disk.File, error) {
 	name = path.Clean(name)
 	if err := m.begin(Op{Kind: OpCreate, Name: name}, nil); err != nil {
 		return nil, pathError("create", name, err)
@@ -214,8 +218,8 @@ func (m *Mem) Create(name string) (File, error) {
 	return &memFile{mem: m, file: f, generation: m.generation}, nil
 }
 
-// Open implements FS.
-func (m *Mem) Open(name string) (File, error) {
+// Open implements disk.FS.
+func (m *Mem) Open(name string) (disk.File, error) {
 	name = path.Clean(name)
 	if err := m.begin(Op{Kind: OpOpen, Name: name}, nil); err != nil {
 		return nil, pathError("open", name, err)
@@ -229,7 +233,7 @@ func (m *Mem) Open(name string) (File, error) {
 	return &memFile{mem: m, file: f, generation: m.generation}, nil
 }
 
-// Rename implements FS, within one directory.
+// Rename implements disk.FS, within one directory.
 func (m *Mem) Rename(oldname, newname string) error {
 	oldname, newname = path.Clean(oldname), path.Clean(newname)
 	if err := m.begin(Op{Kind: OpRename, Name: oldname, To: newname}, nil); err != nil {
@@ -249,7 +253,7 @@ func (m *Mem) Rename(oldname, newname string) error {
 	return nil
 }
 
-// Remove implements FS.
+// Remove implements disk.FS.
 func (m *Mem) Remove(name string) error {
 	name = path.Clean(name)
 	if err := m.begin(Op{Kind: OpRemove, Name: name}, nil); err != nil {
@@ -264,7 +268,7 @@ func (m *Mem) Remove(name string) error {
 	return nil
 }
 
-// List implements FS.
+// List implements disk.FS.
 func (m *Mem) List(dir string) ([]string, error) {
 	dir = path.Clean(dir)
 	if err := m.begin(Op{Kind: OpList, Name: dir}, nil); err != nil {
@@ -279,7 +283,7 @@ func (m *Mem) List(dir string) ([]string, error) {
 	return slices.Sorted(maps.Keys(d.now)), nil
 }
 
-// MkdirAll implements FS.
+// MkdirAll implements disk.FS.
 func (m *Mem) MkdirAll(dir string) error {
 	dir = path.Clean(dir)
 	if err := m.begin(Op{Kind: OpMkdirAll, Name: dir}, nil); err != nil {
@@ -293,7 +297,7 @@ func (m *Mem) MkdirAll(dir string) error {
 	return nil
 }
 
-// SyncDir implements FS.
+// SyncDir implements disk.FS.
 func (m *Mem) SyncDir(dir string) error {
 	dir = path.Clean(dir)
 	if err := m.begin(Op{Kind: OpSyncDir, Name: dir}, nil); err != nil {

@@ -1,4 +1,4 @@
-package disk
+package disktest
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 // maxIdleImages bounds the images that a file keeps room for between syncs (16 KiB); filling a file with zeros would
@@ -26,7 +28,7 @@ type inode struct {
 // image is what a sector held before a write.
 type image struct {
 	sector int64
-	bytes  [SectorBytes]byte
+	bytes  [disk.SectorBytes]byte
 }
 
 func (f *inode) clone() *inode {
@@ -40,9 +42,9 @@ func (f *inode) settle() {
 
 func (f *inode) write(b []byte, off int64) {
 	end := off + int64(len(b))
-	for s := off / SectorBytes; s*SectorBytes < end; s++ {
+	for s := off / disk.SectorBytes; s*disk.SectorBytes < end; s++ {
 		f.pending = append(f.pending, image{sector: s})
-		if at := s * SectorBytes; at < int64(len(f.data)) {
+		if at := s * disk.SectorBytes; at < int64(len(f.data)) {
 			copy(f.pending[len(f.pending)-1].bytes[:], f.data[at:])
 		}
 	}
@@ -100,7 +102,7 @@ func (f *inode) crash(rng *rand.Rand) {
 			continue
 		}
 		old := states[s]
-		if at := s * SectorBytes; at < int64(len(f.data)) {
+		if at := s * disk.SectorBytes; at < int64(len(f.data)) {
 			copy(f.data[at:], old[rng.IntN(len(old))].bytes[:])
 		}
 	}
@@ -144,7 +146,7 @@ func (f *memFile) usable(kind OpKind) error {
 	}
 }
 
-// ReadAt implements File.
+// ReadAt implements disk.File.
 func (f *memFile) ReadAt(b []byte, off int64) (int, error) {
 	err := f.begin(OpRead, off, len(b))
 	defer f.mem.mu.Unlock()
@@ -163,7 +165,7 @@ func (f *memFile) ReadAt(b []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// WriteAt implements File.
+// WriteAt implements disk.File.
 func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 	err := f.begin(OpWrite, off, len(b))
 	defer f.mem.mu.Unlock()
@@ -172,7 +174,7 @@ func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 			return 0, err
 		}
 		n := f.mem.rng.IntN(len(b))
-		n -= int((off + int64(n)) % SectorBytes) // a short write ends with a sector
+		n -= int((off + int64(n)) % disk.SectorBytes) // a short write ends with a sector
 		n = max(n, 0)
 		f.file.write(b[:n], off)
 		return n, err
@@ -184,14 +186,14 @@ func (f *memFile) WriteAt(b []byte, off int64) (int, error) {
 	return len(b), nil
 }
 
-// Size implements File.
+// Size implements disk.File.
 func (f *memFile) Size() (int64, error) {
 	err := f.begin(OpSize, 0, 0)
 	defer f.mem.mu.Unlock()
 	return int64(len(f.file.data)), err
 }
 
-// Sync implements File.
+// Sync implements disk.File.
 func (f *memFile) Sync() error {
 	err := f.begin(OpSync, 0, 0)
 	defer f.mem.mu.Unlock()
@@ -205,7 +207,7 @@ func (f *memFile) Sync() error {
 	return nil
 }
 
-// Close implements File. Like the operating system's it makes nothing durable.
+// Close implements disk.File. Like the operating system's it makes nothing durable.
 func (f *memFile) Close() error {
 	err := f.begin(OpClose, 0, 0)
 	defer f.mem.mu.Unlock()
