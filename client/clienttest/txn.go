@@ -11,11 +11,11 @@ import (
 )
 
 func testCompares(t *testing.T, h *harness) {
-	lease, err := h.c.Grant(h.ctx, testTimeout)
+	lease, err := h.Client.Grant(h.Ctx, caseTimeout)
 	require.NoError(t, err)
-	defer func() { require.NoError(t, h.c.Revoke(h.ctx, lease.ID)) }()
-	ra := h.put("a/1", "x")
-	rb := h.put("a/2", "y", client.WithLease(lease.ID))
+	defer func() { require.NoError(t, h.Client.Revoke(h.Ctx, lease.ID)) }()
+	ra := h.Put("a/1", "x")
+	rb := h.Put("a/2", "y", client.WithLease(lease.ID))
 	over := client.Prefix()
 	for _, c := range []struct {
 		name string
@@ -42,7 +42,7 @@ func testCompares(t *testing.T, h *harness) {
 		{"range empty", client.Missing("b/", over), true},
 		{"range not empty", client.Missing("a/", over), false},
 	} {
-		res, err := h.c.Txn().If(c.cmp).Commit(h.ctx)
+		res, err := h.Client.Txn().If(c.cmp).Commit(h.Ctx)
 		require.NoError(t, err, c.name)
 		require.Equal(t, c.want, res.Succeeded, c.name)
 		require.Empty(t, res.Results, c.name)
@@ -50,11 +50,11 @@ func testCompares(t *testing.T, h *harness) {
 }
 
 func testNested(t *testing.T, h *harness) {
-	h.put("a", "1")
+	h.Put("a", "1")
 	inner := client.OpTxn([]client.Compare{client.Exists("b")},
 		[]client.Op{client.OpGet("b")}, []client.Op{client.OpPut("b", []byte("2")), client.OpGet("b")})
-	txn := h.c.Txn().If(client.Exists("a")).Then(client.OpDelete("a", client.PrevKV()), inner).Else(client.OpGet("a"))
-	res, err := txn.Commit(h.ctx)
+	txn := h.Client.Txn().If(client.Exists("a")).Then(client.OpDelete("a", client.PrevKV()), inner).Else(client.OpGet("a"))
+	res, err := txn.Commit(h.Ctx)
 	require.NoError(t, err)
 	require.True(t, res.Succeeded)
 	require.Equal(t, "1", string(res.Results[0].Delete.Prev[0].Value))
@@ -63,7 +63,7 @@ func testNested(t *testing.T, h *harness) {
 	require.Equal(t, "2", string(nested.Results[1].Get.KVs[0].Value), "an operation sees those before it")
 	require.Equal(t, res.Revision, nested.Results[1].Get.KVs[0].ModRevision)
 
-	res, err = txn.Commit(h.ctx)
+	res, err = txn.Commit(h.Ctx)
 	require.NoError(t, err)
 	require.False(t, res.Succeeded)
 	require.Empty(t, res.Results[0].Get.KVs)
@@ -71,11 +71,11 @@ func testNested(t *testing.T, h *harness) {
 
 func testGuarded(t *testing.T, h *harness) {
 	lost := errors.New("lock is lost")
-	token := h.put("lock", "me")
+	token := h.Put("lock", "me")
 	guard := client.CreateRevision("lock").Equal(token)
 	write := func() (*client.TxnResult, error) {
-		return h.c.Guarded(lost, guard).If(client.Missing("a")).
-			Then(client.OpPut("a", []byte("1"))).Else(client.OpGet("a")).Commit(h.ctx)
+		return h.Client.Guarded(lost, guard).If(client.Missing("a")).
+			Then(client.OpPut("a", []byte("1"))).Else(client.OpGet("a")).Commit(h.Ctx)
 	}
 	res, err := write()
 	require.NoError(t, err)
@@ -85,38 +85,38 @@ func testGuarded(t *testing.T, h *harness) {
 	require.NoError(t, err, "that the user's own compare fails does not mean that the lock is lost")
 	require.False(t, res.Succeeded)
 	require.Equal(t, "1", string(res.Results[0].Get.KVs[0].Value))
-	_, err = h.c.Guarded(lost, guard).Commit(h.ctx)
+	_, err = h.Client.Guarded(lost, guard).Commit(h.Ctx)
 	require.NoError(t, err, "a check of the guard alone")
 
-	_, err = h.c.Delete(h.ctx, "lock")
+	_, err = h.Client.Delete(h.Ctx, "lock")
 	require.NoError(t, err)
-	h.put("lock", "somebody else")
-	_, err = h.c.Delete(h.ctx, "a")
+	h.Put("lock", "somebody else")
+	_, err = h.Client.Delete(h.Ctx, "a")
 	require.NoError(t, err)
 	_, err = write()
 	require.ErrorIs(t, err, lost)
 	require.ErrorIs(t, err, client.ErrGuardFailed)
-	require.Equal(t, "", h.value("a"))
+	require.Equal(t, "", h.Value("a"))
 }
 
 func testTxnErrors(t *testing.T, h *harness) {
-	_, err := h.c.Txn().Then(client.OpPut("a", nil), client.OpPut("a", nil)).Commit(h.ctx)
+	_, err := h.Client.Txn().Then(client.OpPut("a", nil), client.OpPut("a", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrDuplicateKey)
-	_, err = h.c.Txn().Then(client.OpPut("a", nil), client.OpDelete("", client.Prefix())).Commit(h.ctx)
+	_, err = h.Client.Txn().Then(client.OpPut("a", nil), client.OpDelete("", client.Prefix())).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrDuplicateKey)
-	_, err = h.c.Txn().Then(client.OpPut("", nil)).Commit(h.ctx)
+	_, err = h.Client.Txn().Then(client.OpPut("", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrEmptyKey)
-	_, err = h.c.Txn().If(client.Exists("")).Commit(h.ctx)
+	_, err = h.Client.Txn().If(client.Exists("")).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrEmptyKey)
-	_, err = h.c.Txn().Then(client.Op{}).Commit(h.ctx)
+	_, err = h.Client.Txn().Then(client.Op{}).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrInvalid)
-	_, err = h.c.Txn().Then(client.OpPut("a", nil, client.WithLease(1))).Commit(h.ctx)
+	_, err = h.Client.Txn().Then(client.OpPut("a", nil, client.WithLease(1))).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrLeaseNotFound)
 	var many []client.Op
 	for i := range 200 {
 		many = append(many, client.OpPut(fmt.Sprint(i), nil))
 	}
-	_, err = h.c.Txn().Then(many...).Commit(h.ctx)
+	_, err = h.Client.Txn().Then(many...).Commit(h.Ctx)
 	require.ErrorIs(t, err, client.ErrTooManyOps)
 	require.NotErrorIs(t, err, client.ErrUncertain)
 	require.Equal(t, "", h.keys("", client.Prefix()))

@@ -27,55 +27,55 @@ func (upper) Decode(b []byte) (string, error) {
 }
 
 func testTyped(t *testing.T, h *harness) {
-	stock := client.NewTyped[int](h.c, "stock/")
-	_, err := stock.Get(h.ctx, "x")
+	stock := client.NewTyped[int](h.Client, "stock/")
+	_, err := stock.Get(h.Ctx, "x")
 	require.ErrorIs(t, err, client.ErrNotFound)
-	r1, err := stock.Create(h.ctx, "x", 5)
+	r1, err := stock.Create(h.Ctx, "x", 5)
 	require.NoError(t, err)
-	require.Equal(t, "5", h.value("stock/x"))
-	_, err = stock.Create(h.ctx, "x", 6)
+	require.Equal(t, "5", h.Value("stock/x"))
+	_, err = stock.Create(h.Ctx, "x", 6)
 	require.ErrorIs(t, err, client.ErrExists)
-	r2, err := stock.CompareAndSwap(h.ctx, "x", r1, 7)
+	r2, err := stock.CompareAndSwap(h.Ctx, "x", r1, 7)
 	require.NoError(t, err)
-	_, err = stock.CompareAndSwap(h.ctx, "x", r1, 8)
+	_, err = stock.CompareAndSwap(h.Ctx, "x", r1, 8)
 	require.ErrorIs(t, err, client.ErrConflict)
-	item, err := stock.Get(h.ctx, "x")
+	item, err := stock.Get(h.Ctx, "x")
 	require.NoError(t, err)
 	require.Equal(t, client.Item[int]{Key: "x", Value: 7, Revision: r2, CreateRevision: r1}, item)
 
 	// Update keeps the lease, and makes a value where there is none.
-	s, err := h.c.Session(h.ctx)
+	s, err := h.Client.Session(h.Ctx)
 	require.NoError(t, err)
-	_, err = stock.Put(h.ctx, "leased", 1, client.WithLease(s.ID()))
+	_, err = stock.Put(h.Ctx, "leased", 1, client.WithLease(s.ID()))
 	require.NoError(t, err)
 	add := func(old int, exists bool) (int, error) { return old + 10, nil }
-	item, err = stock.Update(h.ctx, "leased", add)
+	item, err = stock.Update(h.Ctx, "leased", add)
 	require.NoError(t, err)
 	require.Equal(t, 11, item.Value)
 	require.Equal(t, s.ID(), item.Lease)
-	again, err := stock.Get(h.ctx, "leased")
+	again, err := stock.Get(h.Ctx, "leased")
 	require.NoError(t, err)
 	require.Equal(t, item, again)
-	item, err = stock.Update(h.ctx, "new", add, client.ExactlyOnce())
+	item, err = stock.Update(h.Ctx, "new", add, client.ExactlyOnce())
 	require.NoError(t, err)
 	require.Equal(t, client.Item[int]{Key: "new", Value: 10, Revision: item.Revision, CreateRevision: item.Revision}, item)
-	_, err = stock.Update(h.ctx, "new", func(int, bool) (int, error) { return 0, errStop })
+	_, err = stock.Update(h.Ctx, "new", func(int, bool) (int, error) { return 0, errStop })
 	require.Equal(t, errStop, err)
 
-	items, rev, err := stock.List(h.ctx)
+	items, rev, err := stock.List(h.Ctx)
 	require.NoError(t, err)
 	require.Len(t, items, 3)
 	require.Equal(t, "leased", items[0].Key)
 	require.GreaterOrEqual(t, rev, item.Revision)
-	require.ErrorIs(t, stock.CompareAndDelete(h.ctx, "x", r1), client.ErrConflict)
-	require.NoError(t, stock.CompareAndDelete(h.ctx, "x", r2))
-	existed, err := stock.Delete(h.ctx, "x")
+	require.ErrorIs(t, stock.CompareAndDelete(h.Ctx, "x", r1), client.ErrConflict)
+	require.NoError(t, stock.CompareAndDelete(h.Ctx, "x", r2))
+	existed, err := stock.Delete(h.Ctx, "x")
 	require.NoError(t, err)
 	require.False(t, existed)
 
 	// One transaction over values of two types.
-	names := client.NewTyped(h.c, "names/", client.Codec[string](upper{}))
-	require.NoError(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	names := client.NewTyped(h.Client, "names/", client.Codec[string](upper{}))
+	require.NoError(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		all, err := stock.ListTx(tx, client.Limit(1))
 		require.NoError(t, err)
 		n, err := stock.GetTx(tx, all[0].Key)
@@ -84,29 +84,29 @@ func testTyped(t *testing.T, h *harness) {
 		stock.DeleteTx(tx, "leased")
 		return names.PutTx(tx, "n", "ada")
 	}))
-	require.Equal(t, "12", h.value("stock/new"))
-	require.Equal(t, ">ada", h.value("names/n"))
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error { _ = names.PutTx(tx, "n", ""); return nil })
+	require.Equal(t, "12", h.Value("stock/new"))
+	require.Equal(t, ">ada", h.Value("names/n"))
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error { _ = names.PutTx(tx, "n", ""); return nil })
 	require.ErrorContains(t, err, `encode value of key "n": empty`)
-	other := h.client(client.Config{})
-	err = other.Update(h.ctx, func(tx *client.Tx) error { stock.DeleteTx(tx, "new"); return nil })
+	other := h.NewClient(client.Config{})
+	err = other.Update(h.Ctx, func(tx *client.Tx) error { stock.DeleteTx(tx, "new"); return nil })
 	require.ErrorContains(t, err, "another client")
 }
 
 func testTypedWatch(t *testing.T, h *harness) {
-	names := client.NewTyped(h.c, "names/", client.Codec[string](upper{}))
-	rev, err := names.Put(h.ctx, "a", "ada")
+	names := client.NewTyped(h.Client, "names/", client.Codec[string](upper{}))
+	rev, err := names.Put(h.Ctx, "a", "ada")
 	require.NoError(t, err)
-	h.put("names/b", "damaged")
-	_, err = names.Delete(h.ctx, "a")
+	h.Put("names/b", "damaged")
+	_, err = names.Delete(h.Ctx, "a")
 	require.NoError(t, err)
-	_, err = names.Get(h.ctx, "b")
+	_, err = names.Get(h.Ctx, "b")
 	var decode *client.DecodeError
 	require.ErrorAs(t, err, &decode)
 	require.Equal(t, "b", decode.Key)
 
 	n := 0
-	for ev, err := range names.Watch(h.ctx, "", client.Prefix(), client.FromRevision(rev)) {
+	for ev, err := range names.Watch(h.Ctx, "", client.Prefix(), client.FromRevision(rev)) {
 		switch n++; n {
 		case 1:
 			require.NoError(t, err)

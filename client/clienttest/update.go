@@ -1,15 +1,17 @@
 package clienttest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -29,7 +31,7 @@ func increment(tx *client.Tx, key string) error {
 func testUpdateCounter(t *testing.T, h *harness) {
 	const workers, rounds = 4, 20
 	for _, opts := range [][]client.UpdateOption{nil, {client.ExactlyOnce()}} {
-		_, err := h.c.Delete(h.ctx, "", client.Prefix())
+		_, err := h.Client.Delete(h.Ctx, "", client.Prefix())
 		require.NoError(t, err)
 		var wg sync.WaitGroup
 		errs := make(chan error, workers)
@@ -37,7 +39,7 @@ func testUpdateCounter(t *testing.T, h *harness) {
 			wg.Go(func() {
 				var err error
 				for i := 0; i < rounds && err == nil; i++ {
-					err = h.c.Update(h.ctx, func(tx *client.Tx) error { return increment(tx, "n") }, opts...)
+					err = h.Client.Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "n") }, opts...)
 				}
 				errs <- err
 			})
@@ -46,9 +48,9 @@ func testUpdateCounter(t *testing.T, h *harness) {
 		for range workers {
 			require.NoError(t, <-errs)
 		}
-		require.Equal(t, fmt.Sprint(workers*rounds), h.value("n"))
+		require.Equal(t, fmt.Sprint(workers*rounds), h.Value("n"))
 	}
-	res, err := h.c.Get(h.ctx, "latchkey.tx/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "latchkey.tx/", client.Prefix())
 	require.NoError(t, err)
 	require.NotEmpty(t, res.KVs)
 	require.LessOrEqual(t, len(res.KVs), workers, "markers are used again")
@@ -68,10 +70,10 @@ func testUpdatePhantoms(t *testing.T, h *harness) {
 			return nil
 		}
 	}
-	put := func(key string) func() { return func() { h.put(key, "changed") } }
+	put := func(key string) func() { return func() { h.Put(key, "changed") } }
 	del := func(key string) func() {
 		return func() {
-			_, err := h.c.Delete(h.ctx, key)
+			_, err := h.Client.Delete(h.Ctx, key)
 			require.NoError(t, err)
 		}
 	}
@@ -95,13 +97,13 @@ func testUpdatePhantoms(t *testing.T, h *harness) {
 		{"key behind a limited list", list(client.Limit(2)), put("l/3"), 1},
 		{"limit not reached", list(client.Limit(4)), put("l/4"), 2},
 	} {
-		_, err := h.c.Delete(h.ctx, "", client.Prefix())
+		_, err := h.Client.Delete(h.Ctx, "", client.Prefix())
 		require.NoError(t, err)
 		for _, key := range []string{"l/1", "l/2", "l/3"} {
-			h.put(key, "")
+			h.Put(key, "")
 		}
 		runs := 0
-		err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+		err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 			if err := c.read(tx); err != nil {
 				return err
 			}
@@ -113,14 +115,14 @@ func testUpdatePhantoms(t *testing.T, h *harness) {
 		})
 		require.NoError(t, err, c.name)
 		require.Equal(t, c.runs, runs, c.name)
-		require.Equal(t, strconv.Itoa(c.runs), h.value("result"), c.name)
+		require.Equal(t, strconv.Itoa(c.runs), h.Value("result"), c.name)
 	}
 }
 
 func testUpdateOwnWrites(t *testing.T, h *harness) {
-	r1 := h.put("a/1", "one")
-	h.put("a/2", "two")
-	h.put("a/3", "three")
+	r1 := h.Put("a/1", "one")
+	h.Put("a/2", "two")
+	h.Put("a/3", "three")
 	show := func(kvs []client.KV) string {
 		var out []string
 		for _, kv := range kvs {
@@ -128,15 +130,15 @@ func testUpdateOwnWrites(t *testing.T, h *harness) {
 		}
 		return strings.Join(out, " ")
 	}
-	sub := h.c.Namespace("a/")
+	sub := h.Client.Namespace("a/")
 	runs := 0
-	err := h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err := h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		kv, err := tx.Get("a/1")
 		require.NoError(t, err)
 		require.Equal(t, r1, kv.ModRevision)
 		if runs++; runs == 1 {
 			require.Equal(t, r1+2, tx.Revision(), "the first read sees everything before it")
-			h.put("elsewhere", "") // reads go on at the revision of the first
+			h.Put("elsewhere", "") // reads go on at the revision of the first
 		}
 		tx.Put("a/1", []byte("uno"))
 		tx.Delete("a/2")
@@ -165,10 +167,10 @@ func testUpdateOwnWrites(t *testing.T, h *harness) {
 	})
 	require.NoError(t, err)
 	require.Equal(t, 2, runs)
-	require.Equal(t, "uno", h.value("a/1"))
-	require.Equal(t, "quattro", h.value("a/4"))
+	require.Equal(t, "uno", h.Value("a/1"))
+	require.Equal(t, "quattro", h.Value("a/4"))
 
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		tx.Put("a/1", []byte("uno"))
 		tx.Delete("a/2")
 		tx.Put("a/2", []byte("due"))
@@ -177,7 +179,7 @@ func testUpdateOwnWrites(t *testing.T, h *harness) {
 		return nil
 	})
 	require.NoError(t, err)
-	res, err := h.c.Get(h.ctx, "a/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "a/", client.Prefix())
 	require.NoError(t, err)
 	require.Equal(t, "a/1=uno a/2=due a/4=quattro", show(res.KVs))
 }
@@ -187,7 +189,7 @@ func testUpdateHooks(t *testing.T, h *harness) {
 	var staged *client.Staged
 	var committed client.Revision
 	runs := 0
-	err := h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err := h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		runs++
 		if _, err := tx.Get("a"); !errors.Is(err, client.ErrNotFound) && runs == 1 {
 			return err
@@ -203,7 +205,7 @@ func testUpdateHooks(t *testing.T, h *harness) {
 		})
 		staged = tx.Stage(client.OpGet("hook"))
 		if runs == 1 {
-			h.put("a", "conflict")
+			h.Put("a", "conflict")
 		}
 		return nil
 	})
@@ -213,22 +215,22 @@ func testUpdateHooks(t *testing.T, h *harness) {
 
 	// An error of the function, or of a hook, commits nothing and is returned as it is.
 	stop := errors.New("stop")
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error { tx.Put("none", nil); return stop })
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error { tx.Put("none", nil); return stop })
 	require.Equal(t, stop, err)
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		tx.Put("none", nil)
 		tx.BeforeCommit(func() error { return stop })
 		return nil
 	})
 	require.Equal(t, stop, err)
 	// So does a read that failed, when the function overlooks it.
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		tx.Put("none", nil)
 		tx.Put("", nil)
 		return nil
 	})
 	require.ErrorIs(t, err, client.ErrEmptyKey)
-	require.Equal(t, "", h.value("none"))
+	require.Equal(t, "", h.Value("none"))
 
 	checkUpdateGuards(t, h)
 }
@@ -239,19 +241,19 @@ func checkUpdateGuards(t *testing.T, h *harness) {
 	runs := 0
 	guarded := func(tx *client.Tx) error {
 		if runs++; runs == 2 {
-			h.put("ready", "")
+			h.Put("ready", "")
 		}
 		tx.Require(lost, client.Exists("hook"))
 		tx.If(client.Exists("ready"))
 		tx.Put("guarded", nil)
 		return nil
 	}
-	require.NoError(t, h.c.Update(h.ctx, guarded))
+	require.NoError(t, h.Client.Update(h.Ctx, guarded))
 	require.Equal(t, 2, runs)
-	_, err := h.c.Delete(h.ctx, "hook")
+	_, err := h.Client.Delete(h.Ctx, "hook")
 	require.NoError(t, err)
 	for _, opts := range [][]client.UpdateOption{nil, {client.ExactlyOnce()}} {
-		err = h.c.Update(h.ctx, guarded, opts...)
+		err = h.Client.Update(h.Ctx, guarded, opts...)
 		require.ErrorIs(t, err, lost)
 		require.ErrorIs(t, err, client.ErrGuardFailed)
 	}
@@ -262,11 +264,22 @@ func checkUpdateGuards(t *testing.T, h *harness) {
 // update that returns has been executed once.
 func testUpdateLostAnswers(t *testing.T, h *harness) {
 	const rounds = 60
-	loss := &answerLoss{method: "/Txn", every: 3}
-	c := h.client(client.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(loss.intercept)}})
+	// Every third transaction fails, and every second of those does not reach the server.
+	var w Wire
+	var txns, lost atomic.Int64
+	w.Before(func(_ context.Context, c *Call) Fate {
+		if _, isTxn := c.Req.(*pb.TxnRequest); !isTxn || txns.Add(1)%3 != 0 {
+			return Arrives
+		}
+		if lost.Add(1)%2 == 0 {
+			return RequestLost
+		}
+		return AnswerDropped
+	})
+	c := h.NewClient(w.Config())
 	uncertain := 0
 	for range rounds {
-		err := c.Update(h.ctx, func(tx *client.Tx) error { return increment(tx, "plain") })
+		err := c.Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "plain") })
 		if errors.Is(err, client.ErrUncertain) {
 			uncertain++
 			continue
@@ -274,14 +287,14 @@ func testUpdateLostAnswers(t *testing.T, h *harness) {
 		require.NoError(t, err)
 	}
 	require.Equal(t, rounds/3, uncertain)
-	n, err := strconv.Atoi(h.value("plain"))
+	n, err := strconv.Atoi(h.Value("plain"))
 	require.NoError(t, err)
 	require.Equal(t, rounds-uncertain/2, n, "half of the uncertain ones were executed")
 
-	loss.lost.Store(0)
+	lost.Store(0)
 	for range rounds {
-		require.NoError(t, c.Update(h.ctx, func(tx *client.Tx) error { return increment(tx, "exact") }, client.ExactlyOnce()))
+		require.NoError(t, c.Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "exact") }, client.ExactlyOnce()))
 	}
-	require.Equal(t, fmt.Sprint(rounds), h.value("exact"))
-	require.GreaterOrEqual(t, loss.lost.Load(), int64(rounds/3), "too little was lost to prove anything")
+	require.Equal(t, fmt.Sprint(rounds), h.Value("exact"))
+	require.GreaterOrEqual(t, lost.Load(), int64(rounds/3), "too little was lost to prove anything")
 }

@@ -13,15 +13,15 @@ import (
 )
 
 func testWatchOrder(t *testing.T, h *harness) {
-	r0 := h.put("a", "0")
-	r1 := h.put("a", "1")
-	txn, err := h.c.Txn().Then(client.OpPut("b", []byte("2")), client.OpDelete("a")).Commit(h.ctx)
+	r0 := h.Put("a", "0")
+	r1 := h.Put("a", "1")
+	txn, err := h.Client.Txn().Then(client.OpPut("b", []byte("2")), client.OpDelete("a")).Commit(h.Ctx)
 	require.NoError(t, err)
-	h.put("other", "")
-	r3 := h.put("a", "3")
+	h.Put("other", "")
+	r3 := h.Put("a", "3")
 	var got []string
 	var batches []client.WatchBatch
-	for b, err := range h.c.WatchBatches(h.ctx, "", client.Range("c"), client.FromRevision(r0+1)) {
+	for b, err := range h.Client.WatchBatches(h.Ctx, "", client.Range("c"), client.FromRevision(r0+1)) {
 		require.NoError(t, err)
 		batches = append(batches, b)
 		for _, ev := range b.Events {
@@ -41,25 +41,25 @@ func testWatchOrder(t *testing.T, h *harness) {
 }
 
 func testWatchFromRevision(t *testing.T, h *harness) {
-	r := h.put("a", "1")
+	r := h.Put("a", "1")
 	// From now: what is written once the watch is established is seen.
-	for b, err := range h.c.WatchBatches(h.ctx, "a") {
+	for b, err := range h.Client.WatchBatches(h.Ctx, "a") {
 		require.NoError(t, err)
 		if b.Created {
 			require.GreaterOrEqual(t, b.Revision, r)
-			h.put("a", "2")
+			h.Put("a", "2")
 			continue
 		}
 		require.Equal(t, "2", string(b.Events[0].KV.Value))
 		break
 	}
 	// From the future: what comes before is not seen.
-	for b, err := range h.c.WatchBatches(h.ctx, "a", client.FromRevision(r+4)) {
+	for b, err := range h.Client.WatchBatches(h.Ctx, "a", client.FromRevision(r+4)) {
 		require.NoError(t, err)
 		if b.Created {
-			h.put("a", "3")
-			h.put("a", "4")
-			h.put("a", "5")
+			h.Put("a", "3")
+			h.Put("a", "4")
+			h.Put("a", "5")
 			continue
 		}
 		require.Equal(t, "5", string(b.Events[0].KV.Value))
@@ -68,14 +68,14 @@ func testWatchFromRevision(t *testing.T, h *harness) {
 }
 
 func testWatchOptions(t *testing.T, h *harness) {
-	r := h.put("a", "1")
-	h.put("a", "2")
-	_, err := h.c.Delete(h.ctx, "a")
+	r := h.Put("a", "1")
+	h.Put("a", "2")
+	_, err := h.Client.Delete(h.Ctx, "a")
 	require.NoError(t, err)
-	end := h.put("end", "")
+	end := h.Put("end", "")
 	collect := func(opts ...client.WatchOption) (out []string) {
 		opts = append(opts, client.Prefix(), client.FromRevision(r))
-		for ev, err := range h.c.Watch(h.ctx, "", opts...) {
+		for ev, err := range h.Client.Watch(h.Ctx, "", opts...) {
 			require.NoError(t, err)
 			if ev.KV.ModRevision == end {
 				break
@@ -91,7 +91,7 @@ func testWatchOptions(t *testing.T, h *harness) {
 	require.Equal(t, []string{"put1", "put2", "delete"}, collect())
 	require.Equal(t, []string{"put1", "put2<1", "delete<2"}, collect(client.PrevKV()))
 	require.Equal(t, []string{"put1", "put2"}, collect(client.WithoutDeletes(), client.WithoutLeader()))
-	for ev, err := range h.c.Watch(h.ctx, "a", client.FromRevision(r), client.WithoutPuts()) {
+	for ev, err := range h.Client.Watch(h.Ctx, "a", client.FromRevision(r), client.WithoutPuts()) {
 		require.NoError(t, err)
 		require.Equal(t, client.EventDelete, ev.Type)
 		break
@@ -99,12 +99,12 @@ func testWatchOptions(t *testing.T, h *harness) {
 }
 
 func testWatchCompacted(t *testing.T, h *harness) {
-	r := h.put("a", "1")
-	h.put("a", "2")
-	last := h.put("a", "3")
-	require.NoError(t, h.c.Compact(h.ctx, last))
+	r := h.Put("a", "1")
+	h.Put("a", "2")
+	last := h.Put("a", "3")
+	require.NoError(t, h.Client.Compact(h.Ctx, last))
 	var failure error
-	for _, err := range h.c.Watch(h.ctx, "a", client.FromRevision(r)) {
+	for _, err := range h.Client.Watch(h.Ctx, "a", client.FromRevision(r)) {
 		require.Error(t, err)
 		require.NoError(t, failure, "only one error")
 		failure = err
@@ -113,7 +113,7 @@ func testWatchCompacted(t *testing.T, h *harness) {
 	var compacted *client.CompactedError
 	require.ErrorAs(t, failure, &compacted)
 	require.Equal(t, client.CompactedError{Wanted: r, Revision: last}, *compacted)
-	for ev, err := range h.c.Watch(h.ctx, "a", client.FromRevision(last)) {
+	for ev, err := range h.Client.Watch(h.Ctx, "a", client.FromRevision(last)) {
 		require.NoError(t, err)
 		require.Equal(t, "3", string(ev.KV.Value), "the revision of the compaction can be watched")
 		break
@@ -122,13 +122,13 @@ func testWatchCompacted(t *testing.T, h *harness) {
 
 func testWatchMany(t *testing.T, h *harness) {
 	const n = 200
-	start := h.put("start", "")
+	start := h.Put("start", "")
 	var wg sync.WaitGroup
 	errs := make(chan error, n)
 	for i := range n {
 		key := fmt.Sprintf("k%03d", i)
 		wg.Go(func() {
-			for ev, err := range h.c.Watch(h.ctx, key, client.FromRevision(start+1)) {
+			for ev, err := range h.Client.Watch(h.Ctx, key, client.FromRevision(start+1)) {
 				if err == nil && ev.KV.Key != key {
 					err = fmt.Errorf("watch of %s got %s", key, ev.KV.Key)
 				}
@@ -138,7 +138,7 @@ func testWatchMany(t *testing.T, h *harness) {
 		})
 	}
 	for i := range n {
-		h.put(fmt.Sprintf("k%03d", n-1-i), "")
+		h.Put(fmt.Sprintf("k%03d", n-1-i), "")
 	}
 	wg.Wait()
 	for range n {
@@ -149,15 +149,15 @@ func testWatchMany(t *testing.T, h *harness) {
 // testWatchSlowLoop makes a loop stand still while more arrives than its queue takes, and counts that nothing is missing.
 func testWatchSlowLoop(t *testing.T, h *harness) {
 	const n, size = 150, 100_000 // 15 MB; the queue takes 4
-	r := h.put("a", "start")
+	r := h.Put("a", "start")
 	value := make([]byte, size)
 	seen := 0
-	for ev, err := range h.c.Watch(h.ctx, "a", client.FromRevision(r)) {
+	for ev, err := range h.Client.Watch(h.Ctx, "a", client.FromRevision(r)) {
 		require.NoError(t, err)
 		require.Equal(t, r+client.Revision(seen), ev.KV.ModRevision)
 		if seen == 0 {
 			for range n {
-				_, err := h.c.Put(h.ctx, "a", value)
+				_, err := h.Client.Put(h.Ctx, "a", value)
 				require.NoError(t, err)
 			}
 		}
@@ -170,10 +170,10 @@ func testWatchSlowLoop(t *testing.T, h *harness) {
 
 func testWatchEnds(t *testing.T, h *harness) {
 	stop := errors.New("enough")
-	ctx, cancel := context.WithCancelCause(h.ctx)
+	ctx, cancel := context.WithCancelCause(h.Ctx)
 	defer cancel(nil)
 	var failure error
-	for b, err := range h.c.WatchBatches(ctx, "a") {
+	for b, err := range h.Client.WatchBatches(ctx, "a") {
 		if failure = err; err == nil && b.Created {
 			cancel(stop)
 		}
@@ -181,18 +181,18 @@ func testWatchEnds(t *testing.T, h *harness) {
 	require.ErrorIs(t, failure, context.Canceled)
 	require.ErrorIs(t, failure, stop, "the cause stays visible")
 
-	closing := h.client(client.Config{})
-	for b, err := range closing.WatchBatches(h.ctx, "a") {
+	closing := h.NewClient(client.Config{})
+	for b, err := range closing.WatchBatches(h.Ctx, "a") {
 		if failure = err; err == nil && b.Created {
 			require.NoError(t, closing.Close())
 		}
 	}
 	require.ErrorIs(t, failure, client.ErrClosed)
-	for _, err := range h.c.Watch(h.ctx, "") {
+	for _, err := range h.Client.Watch(h.Ctx, "") {
 		failure = err
 	}
 	require.ErrorIs(t, failure, client.ErrEmptyKey)
-	for _, err := range h.c.Watch(h.ctx, "b", client.Range("a")) {
+	for _, err := range h.Client.Watch(h.Ctx, "b", client.Range("a")) {
 		failure = err
 	}
 	require.ErrorIs(t, failure, client.ErrInvalid, "an empty range")
@@ -206,15 +206,15 @@ func testWatchReconnect(t *testing.T, h *harness) {
 	parts <- struct{}{}
 	parts <- struct{}{}
 	link, hits := NewLink(), 0
-	watching := h.client(client.Config{Dialer: link.Dial})
-	r := h.put("a", "start")
+	watching := h.NewClient(client.Config{Dialer: link.Dial})
+	r := h.Put("a", "start")
 	done := make(chan error, 1)
 	go func() {
 		for i := range n {
 			if i%(n/cuts) == 0 {
 				<-parts
 			}
-			if _, err := h.c.Put(h.ctx, "a", []byte(fmt.Sprint(i))); err != nil {
+			if _, err := h.Client.Put(h.Ctx, "a", []byte(fmt.Sprint(i))); err != nil {
 				done <- err
 				return
 			}
@@ -222,7 +222,7 @@ func testWatchReconnect(t *testing.T, h *harness) {
 		done <- nil
 	}()
 	seen := 0
-	for ev, err := range watching.Watch(h.ctx, "a", client.FromRevision(r+1)) {
+	for ev, err := range watching.Watch(h.Ctx, "a", client.FromRevision(r+1)) {
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint(seen), string(ev.KV.Value))
 		if seen++; seen == n {

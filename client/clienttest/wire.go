@@ -2,21 +2,18 @@ package clienttest
 
 import (
 	"context"
-	"net"
 	"slices"
 	"sync"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 )
 
 // Call is one unary RPC on its way over a Wire.
@@ -156,11 +153,5 @@ func (w *Wire) intercept(ctx context.Context, method string, req, reply any, cc 
 	if what == Arrives || err != nil {
 		return err
 	}
-	// The client learns from the peer's address that the request has left.
-	for _, opt := range opts {
-		if p, ok := opt.(grpc.PeerCallOption); ok {
-			p.PeerAddr.Addr = &net.IPAddr{}
-		}
-	}
-	return status.Error(codes.Unavailable, "clienttest: the connection broke")
+	return conformance.BrokenConnection(opts)
 }

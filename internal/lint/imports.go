@@ -151,7 +151,7 @@ var Rules = map[string]Rule{
 
 	// What users import: no server, no raft, no bbolt, no cobra.
 	"client":                        {Own: []string{"api/latchkey/v1"}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
-	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client", "internal/conformance"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 	"client/hooks":                  {},
 	"recipes/internal/report":       {Own: []string{"client"}},
 	"recipes/fence":                 {},
@@ -160,19 +160,18 @@ var Rules = map[string]Rule{
 	"recipes/fence/fencegrpc":       {Own: []string{"recipes/fence"}, External: []string{grpc}},
 	"recipes/internal/contender":    {Own: []string{"client", "recipes/internal/retry", "recipes/internal/naming"}},
 	"recipes/lock":                  {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
-	"recipes/lock/locktest":         {Own: []string{"api/latchkey/v1", "client", "client/clienttest", "recipes/fence", "recipes/lock", "recipes/internal/suite"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"recipes/lock/locktest":         {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/fence", "recipes/lock"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/election":              {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
-	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "recipes/election", "recipes/fence", "recipes/internal/suite"}, External: []string{etcdAPI, testify}},
+	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/election", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/cache":                 {Own: []string{"client", "recipes/internal/ephemeral"}},
-	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "recipes/cache"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/cache"}, External: []string{etcdAPI, protobuf, testify}},
 
 	"recipes/barrier":             {Own: []string{"client", "recipes/fence", "recipes/internal/retry", "recipes/internal/naming"}},
-	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "recipes/barrier", "recipes/fence", "recipes/internal/suite"}, External: []string{etcdAPI, testify}},
+	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/counter":             {Own: []string{"client", "recipes/internal/retry"}},
-	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "recipes/counter", "recipes/internal/suite"}, External: []string{etcdAPI, testify}},
+	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/counter"}, External: []string{etcdAPI, testify}},
 
 	"recipes/internal/ephemeral":        {Own: []string{"client"}},
-	"recipes/internal/suite":            {},
 	"recipes/internal/space":            {Own: []string{"client", "internal/backoff"}},
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/callback":         {},
@@ -181,15 +180,19 @@ var Rules = map[string]Rule{
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},
 	"recipes/discovery/discoverygrpc":   {Own: []string{"client", "recipes/discovery", "recipes/internal/naming"}, External: []string{grpc}},
-	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "recipes/discovery", "recipes/discovery/discoverygrpc", "recipes/internal/suite"}, External: []string{etcdAPI, grpc, testify}},
+	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/discovery", "recipes/discovery/discoverygrpc"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/membership":                {Own: []string{"client", "recipes/fence", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous", "recipes/lock"}, External: []string{uuid}},
-	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "recipes/fence", "recipes/internal/rendezvous", "recipes/lock", "recipes/membership"}, External: []string{testify}},
+	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/fence", "recipes/internal/rendezvous", "recipes/lock", "recipes/membership"}, External: []string{testify}},
 	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/naming", "recipes/internal/sequence", "recipes/internal/space"}, External: []string{uuid}},
-	"recipes/pubsub/pubsubtest":         {Own: []string{"client", "client/clienttest", "recipes/pubsub"}, External: []string{etcdAPI, testify}},
+	"recipes/pubsub/pubsubtest":         {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/pubsub"}, External: []string{etcdAPI, testify}},
 	"recipes/internal/sequence":         {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/queue":                     {Own: []string{"client", "internal/backoff", "recipes/internal/follow", "recipes/internal/naming", "recipes/internal/space", "recipes/internal/retry", "recipes/internal/sequence", "recipes/queue/internal/shard"}, External: []string{uuid}},
 	"recipes/queue/internal/shard":      {Pure: true},
-	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+
+	// The harness of the *test packages above.
+	"internal/conformance":       {Own: []string{"client", "recipes/fence"}, External: []string{etcdAPI, grpc, testify}},
+	"internal/conformance/fault": {Own: []string{"client/clienttest", "internal/conformance"}, External: []string{testify}},
 
 	// What shows a cluster, on the public API alone.
 	"observe/metrics":        {External: []string{prometheus}},

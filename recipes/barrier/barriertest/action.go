@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -40,7 +41,7 @@ func testActionOnce(t *testing.T, h *harness) {
 		party := h.joinCyclic(h.process(), "job", members, barrier.WithAction(act))
 		wg.Go(func() {
 			for range rounds {
-				a, err := party.Await(h.ctx)
+				a, err := party.Await(h.Ctx)
 				mu.Lock()
 				if err == nil && runs[a.Generation] != 1 {
 					err = fmt.Errorf("generation %d: went on after %d runs", a.Generation, runs[a.Generation])
@@ -56,7 +57,7 @@ func testActionOnce(t *testing.T, h *harness) {
 	for i := 1; i < len(tokens); i++ {
 		require.Greater(t, tokens[i], tokens[i-1])
 	}
-	h.awaitKeys("round", rounds)
+	h.AwaitKeys("round", rounds)
 }
 
 // The process that runs the action dies: another one runs it again, with a larger token,
@@ -70,7 +71,7 @@ func testActionActorDies(t *testing.T, h *harness) {
 	running := make(chan run, 3)
 	proceed := make(chan struct{})
 	processes := make([]*process, 3)
-	awaits := make([]*call[barrier.Arrival], 3)
+	awaits := make([]*conformance.Task[barrier.Arrival], 3)
 	for i := range processes {
 		processes[i] = h.process()
 		act := func(ctx context.Context, tr *barrier.Trip) error {
@@ -82,35 +83,35 @@ func testActionActorDies(t *testing.T, h *harness) {
 	}
 	first := <-running
 	for _, a := range awaits {
-		a.stillWaits()
+		a.MustBePending()
 	}
 	processes[first.who].die()
 	second := <-running
 	require.NotEqual(t, first.who, second.who)
 	require.Greater(t, second.trip.Token, first.trip.Token)
 	require.Equal(t, first.trip.Members, second.trip.Members)
-	require.Error(t, h.ended(first.ctx))
-	_, err := first.trip.Txn().Then(client.OpPut("by-the-dead", nil)).Commit(h.ctx)
+	require.Error(t, h.AwaitDone(first.ctx))
+	_, err := first.trip.Txn().Then(client.OpPut("by-the-dead", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, barrier.ErrLost)
-	_, err = second.trip.Txn().Then(client.OpPut("by-the-living", nil)).Commit(h.ctx)
+	_, err = second.trip.Txn().Then(client.OpPut("by-the-living", nil)).Commit(h.Ctx)
 	require.NoError(t, err)
 	// Before the generation is complete: the dead one is in it, and would pass if it heard of
 	// that before it hears of its loss, which another watch tells.
-	require.ErrorIs(t, awaits[first.who].failure(), barrier.ErrLost)
+	require.ErrorIs(t, awaits[first.who].MustFail(), barrier.ErrLost)
 	close(proceed)
 	for i, a := range awaits {
 		if i == first.who {
 			continue
 		}
-		require.Equal(t, 3, a.success().Parties, "who was there when the action began has been there")
+		require.Equal(t, 3, a.MustSucceed().Parties, "who was there when the action began has been there")
 	}
-	h.awaitKeys("by-", 1)
+	h.AwaitKeys("by-", 1)
 }
 
 // An action that fails breaks the generation, for all.
 func testActionFails(t *testing.T, h *harness) {
 	act := func(context.Context, *barrier.Trip) error { return errors.New("no paper") }
-	var awaits []*call[barrier.Arrival]
+	var awaits []*conformance.Task[barrier.Arrival]
 	var parties []*barrier.Party
 	for range 2 {
 		party := h.joinCyclic(h.process(), "job", 2, barrier.WithAction(act), barrier.WithOnLoss(barrier.Wait))
@@ -118,13 +119,13 @@ func testActionFails(t *testing.T, h *harness) {
 		awaits = append(awaits, h.awaitTrip(party))
 	}
 	for _, a := range awaits {
-		err := a.failure()
+		err := a.MustFail()
 		require.ErrorIs(t, err, barrier.ErrBroken)
 		require.ErrorIs(t, err, barrier.ErrAction)
 		require.ErrorContains(t, err, "no paper")
 	}
 	for _, p := range parties {
-		require.ErrorIs(t, p.Leave(h.ctx), barrier.ErrAction)
+		require.ErrorIs(t, p.Leave(h.Ctx), barrier.ErrAction)
 	}
 	h.joinCyclic(h.process(), "job", 2, barrier.WithAction(act), barrier.WithOnLoss(barrier.Wait))
 }
@@ -144,7 +145,7 @@ func testActionStoreFull(t *testing.T, h *harness) {
 		})
 		return nil
 	}
-	_, err := h.joinCyclic(h.processOn(w.Config()), "job", 1, barrier.WithAction(act)).Await(h.ctx)
+	_, err := h.joinCyclic(h.processOn(w.Config()), "job", 1, barrier.WithAction(act)).Await(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 3, refused)
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
-	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 )
 
 const (
@@ -20,7 +20,7 @@ const (
 	chaosKillPart = 12
 )
 
-var chaosGenerations = suite.Size(60, 1000)
+var chaosGenerations = conformance.Size(60, 1000)
 
 // ledger is what the members of a cyclic barrier have done, to be compared with what they
 // were told.
@@ -78,13 +78,13 @@ func testCyclicKills(t *testing.T, h *harness) {
 		l := &ledger{began: make(map[string]int), rosters: make(map[uint64][]string), trips: make(map[string]int)}
 		var wg sync.WaitGroup
 		errs := make([]error, chaosMembers)
-		l.ctx, l.stop = context.WithCancel(h.ctx)
+		l.ctx, l.stop = context.WithCancel(h.Ctx)
 		for i := range chaosMembers {
 			seed := rand.New(rand.NewPCG(uint64(i), uint64(policy)))
 			wg.Go(func() { errs[i] = h.live(l, seed, i, policy) })
 		}
 		wg.Wait()
-		require.NoError(t, h.ctx.Err(), "policy %s: stuck after %d generations", policy, len(l.rosters))
+		require.NoError(t, h.Ctx.Err(), "policy %s: stuck after %d generations", policy, len(l.rosters))
 		require.NoError(t, errors.Join(append(errs, l.fault)...), "policy %s", policy)
 		require.Greater(t, l.kills, 4, "policy %s", policy)
 		t.Logf("%s: %d generations, %d killed", policy, len(l.rosters), l.kills)
@@ -95,7 +95,7 @@ func testCyclicKills(t *testing.T, h *harness) {
 func (h *harness) live(l *ledger, r *rand.Rand, worker int, policy barrier.LossPolicy) error {
 	c := h.process().c
 	for life := 0; l.ctx.Err() == nil; life++ {
-		s, err := c.NewSession(h.ctx)
+		s, err := c.NewSession(h.Ctx)
 		if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (h *harness) live(l *ledger, r *rand.Rand, worker int, policy barrier.LossP
 		if l.ctx.Err() == nil && !errors.Is(err, barrier.ErrLost) && !errors.Is(err, barrier.ErrBroken) {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		_ = s.Close(h.ctx) // it may be dead
+		_ = s.Close(h.Ctx) // it may be dead
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (h *harness) work(l *ledger, r *rand.Rand, p *process, name string, policy 
 		l.mu.Unlock()
 		a, err := party.Await(l.ctx)
 		if err != nil {
-			_ = party.Leave(h.ctx) // what it says is known
+			_ = party.Leave(h.Ctx) // what it says is known
 			return err
 		}
 		l.saw(name, a)

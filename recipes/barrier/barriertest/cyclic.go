@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -26,7 +27,7 @@ func testCyclicGenerations(t *testing.T, h *harness) {
 		party := h.joinCyclic(h.process(), "job", members, barrier.WithMember(fmt.Sprint("m", i)))
 		wg.Go(func() {
 			for round := range rounds {
-				a, err := party.Await(h.ctx)
+				a, err := party.Await(h.Ctx)
 				if err != nil {
 					errs[i] = err
 					return
@@ -41,13 +42,13 @@ func testCyclicGenerations(t *testing.T, h *harness) {
 				}
 				mu.Unlock()
 			}
-			errs[i] = errors.Join(errs[i], party.Leave(h.ctx))
+			errs[i] = errors.Join(errs[i], party.Leave(h.Ctx))
 		})
 	}
 	wg.Wait()
 	require.NoError(t, errors.Join(errs...))
 	require.Len(t, rosters, rounds)
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // A caller stops waiting: the member has arrived all the same, and the next call goes on
@@ -55,23 +56,23 @@ func testCyclicGenerations(t *testing.T, h *harness) {
 func testCyclicAwaitGoesOn(t *testing.T, h *harness) {
 	one, two := h.joinCyclic(h.process(), "job", 2), h.joinCyclic(h.process(), "job", 2)
 	impatient := func() {
-		ctx, cancel := context.WithCancel(h.ctx)
-		a := start(h, func() (barrier.Arrival, error) { return one.Await(ctx) })
-		h.awaitKeys("job/g/a/", 1)
+		ctx, cancel := context.WithCancel(h.Ctx)
+		a := conformance.Start(h.Env, func() (barrier.Arrival, error) { return one.Await(ctx) })
+		h.AwaitKeys("job/g/a/", 1)
 		cancel()
-		require.ErrorIs(t, a.failure(), context.Canceled)
+		require.ErrorIs(t, a.MustFail(), context.Canceled)
 	}
 	impatient()
 	a := h.awaitTrip(one)
-	a.stillWaits()
-	b, err := two.Await(h.ctx)
+	a.MustBePending()
+	b, err := two.Await(h.Ctx)
 	require.NoError(t, err)
-	require.Equal(t, b.Generation, a.success().Generation)
+	require.Equal(t, b.Generation, a.MustSucceed().Generation)
 
 	impatient()
-	b, err = two.Await(h.ctx)
+	b, err = two.Await(h.Ctx)
 	require.NoError(t, err)
-	got, err := one.Await(h.ctx)
+	got, err := one.Await(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, b.Generation, got.Generation)
 	require.Equal(t, uint64(1), got.Generation)
@@ -81,14 +82,14 @@ func testCyclicAwaitGoesOn(t *testing.T, h *harness) {
 func testCyclicBusy(t *testing.T, h *harness) {
 	one := h.joinCyclic(h.process(), "job", 2)
 	a := h.awaitTrip(one)
-	h.awaitKeys("job/g/a/", 1)
-	_, err := one.Await(h.ctx)
+	h.AwaitKeys("job/g/a/", 1)
+	_, err := one.Await(h.Ctx)
 	require.ErrorIs(t, err, barrier.ErrBusy)
-	a.stillWaits()
+	a.MustBePending()
 	two := h.joinCyclic(h.process(), "job", 2)
-	_, err = two.Await(h.ctx)
+	_, err = two.Await(h.Ctx)
 	require.NoError(t, err)
-	a.success()
+	a.MustSucceed()
 }
 
 // A member leaves while another goroutine waits with its handle: that one is told, however
@@ -98,11 +99,11 @@ func testCyclicLeaveEndsAwait(t *testing.T, h *harness) {
 	for range 20 {
 		two := h.joinCyclic(h.process(), "job", 2)
 		a := h.awaitTrip(two)
-		h.awaitKeys("job/g/a/", 1)
-		require.NoError(t, two.Leave(h.ctx))
-		require.ErrorIs(t, a.failure(), barrier.ErrLeft)
+		h.AwaitKeys("job/g/a/", 1)
+		require.NoError(t, two.Leave(h.Ctx))
+		require.ErrorIs(t, a.MustFail(), barrier.ErrLeft)
 	}
-	require.NoError(t, one.Leave(h.ctx))
+	require.NoError(t, one.Leave(h.Ctx))
 }
 
 // There are as many members as parties; one more waits until somebody leaves.
@@ -110,50 +111,50 @@ func testCyclicFull(t *testing.T, h *harness) {
 	one, two := h.joinCyclic(h.process(), "job", 2), h.joinCyclic(h.process(), "job", 2)
 	p := h.process()
 	b := barrier.NewCyclic(p.c, "job", 2)
-	ctx, cancel := context.WithCancel(h.ctx)
-	join := start(h, func() (*barrier.Party, error) { return b.Join(ctx) })
+	ctx, cancel := context.WithCancel(h.Ctx)
+	join := conformance.Start(h.Env, func() (*barrier.Party, error) { return b.Join(ctx) })
 	// It has been in and out, so it knows.
-	h.await("job/g/c/", func(kvs []client.KV) bool {
+	h.Await("job/g/c/", func(kvs []client.KV) bool {
 		return len(kvs) == 2 && kvs[0].Version == 3 && kvs[1].Version == 1
 	})
-	join.stillWaits()
+	join.MustBePending()
 	cancel()
-	require.ErrorIs(t, join.failure(), context.Canceled)
+	require.ErrorIs(t, join.MustFail(), context.Canceled)
 
-	join = start(h, func() (*barrier.Party, error) { return b.Join(h.ctx) })
+	join = conformance.Start(h.Env, func() (*barrier.Party, error) { return b.Join(h.Ctx) })
 	a := h.awaitTrip(one)
-	require.NoError(t, two.Leave(h.ctx))
-	three := join.success()
-	got, err := three.Await(h.ctx)
+	require.NoError(t, two.Leave(h.Ctx))
+	three := join.MustSucceed()
+	got, err := three.Await(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 2, got.Parties)
-	a.success()
+	a.MustSucceed()
 }
 
 func testCyclicReset(t *testing.T, h *harness) {
 	p, q := h.process(), h.process()
 	one, two := h.joinCyclic(p, "job", 2), h.joinCyclic(q, "job", 2)
 	a := h.awaitTrip(one)
-	h.awaitKeys("job/g/a/", 1)
-	b := barrier.NewCyclic(h.c, "job", 2)
-	require.NoError(t, b.Reset(h.ctx))
-	err := a.failure()
+	h.AwaitKeys("job/g/a/", 1)
+	b := barrier.NewCyclic(h.Client, "job", 2)
+	require.NoError(t, b.Reset(h.Ctx))
+	err := a.MustFail()
 	require.ErrorIs(t, err, barrier.ErrBroken)
 	var broken *barrier.BrokenError
 	require.ErrorAs(t, err, &broken)
 	require.Equal(t, uint64(0), broken.Generation)
-	require.ErrorIs(t, h.ended(two.Context()), barrier.ErrBroken)
-	_, err = two.Await(h.ctx)
+	require.ErrorIs(t, h.AwaitDone(two.Context()), barrier.ErrBroken)
+	_, err = two.Await(h.Ctx)
 	require.ErrorIs(t, err, barrier.ErrBroken)
-	require.ErrorIs(t, two.Leave(h.ctx), barrier.ErrBroken)
+	require.ErrorIs(t, two.Leave(h.Ctx), barrier.ErrBroken)
 
 	one, two = h.joinCyclic(p, "job", 2), h.joinCyclic(q, "job", 2)
 	a = h.awaitTrip(one)
-	got, err := two.Await(h.ctx)
+	got, err := two.Await(h.Ctx)
 	require.NoError(t, err)
 	require.NotZero(t, got.Generation)
-	a.success()
-	require.NoError(t, barrier.NewCyclic(h.c, "never", 2).Reset(h.ctx))
+	a.MustSucceed()
+	require.NoError(t, barrier.NewCyclic(h.Client, "never", 2).Reset(h.Ctx))
 }
 
 // The last member of all is lost, and nobody is there to see to what it leaves behind.
@@ -163,12 +164,12 @@ func testCyclicLastOneLost(t *testing.T, h *harness) {
 	for _, policy := range policies {
 		name := "job-" + policy.String()
 		first := h.process()
-		party, err := barrier.NewCyclic(first.c, name, 2, barrier.WithOnLoss(policy)).Join(h.ctx)
+		party, err := barrier.NewCyclic(first.c, name, 2, barrier.WithOnLoss(policy)).Join(h.Ctx)
 		require.NoError(t, err)
-		require.NoError(t, party.Leave(h.ctx))
-		h.awaitKeys(name+"/g/", 0)
+		require.NoError(t, party.Leave(h.Ctx))
+		h.AwaitKeys(name+"/g/", 0)
 		require.NoError(t, first.c.Close())
-		_, err = h.c.Put(h.ctx, name+"/g/c/came", nil)
+		_, err = h.Client.Put(h.Ctx, name+"/g/c/came", nil)
 		require.NoError(t, err)
 
 		var w clienttest.Wire
@@ -180,12 +181,12 @@ func testCyclicLastOneLost(t *testing.T, h *harness) {
 			}
 			return clienttest.Arrives
 		})
-		party, err = barrier.NewCyclic(h.processOn(w.Config()).c, name, 2, barrier.WithOnLoss(policy)).Join(h.ctx)
+		party, err = barrier.NewCyclic(h.processOn(w.Config()).c, name, 2, barrier.WithOnLoss(policy)).Join(h.Ctx)
 		require.NoError(t, err)
 		require.NoError(t, party.Context().Err())
 		require.Equal(t, 3, lost)
 		w.Before(nil)
-		require.NoError(t, party.Leave(h.ctx))
-		h.awaitKeys(name+"/g/", 0)
+		require.NoError(t, party.Leave(h.Ctx))
+		h.AwaitKeys(name+"/g/", 0)
 	}
 }

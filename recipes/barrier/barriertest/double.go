@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -30,14 +31,14 @@ func testDoubleRounds(t *testing.T, h *harness) {
 			d := barrier.NewDouble(p.c, "job", members, barrier.WithMember(fmt.Sprint("m", i)))
 			for round := range rounds {
 				came[round].Add(1)
-				in, err := d.Enter(h.ctx)
+				in, err := d.Enter(h.Ctx)
 				if err == nil && came[round].Load() != members {
 					err = errors.New("began too early")
 				}
 				if err == nil {
 					arrivals[i] = append(arrivals[i], in.Arrival())
 					left[round].Add(1)
-					err = in.Leave(h.ctx)
+					err = in.Leave(h.Ctx)
 				}
 				if err == nil && left[round].Load() != members {
 					err = errors.New("went on too early")
@@ -68,7 +69,7 @@ func testDoubleRounds(t *testing.T, h *harness) {
 			require.Greater(t, first.Token, arrivals[0][round-1].Token)
 		}
 	}
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // More members than parties: etcd's barrier counted a waiter too many again and again
@@ -84,12 +85,12 @@ func testDoubleTooMany(t *testing.T, h *harness) {
 	for i := range errs {
 		d := barrier.NewDouble(processes[i%3].c, "job", parties)
 		wg.Go(func() {
-			in, err := d.Enter(h.ctx)
+			in, err := d.Enter(h.Ctx)
 			if err == nil {
 				mu.Lock()
 				byGeneration[in.Arrival().Generation]++
 				mu.Unlock()
-				err = in.Leave(h.ctx)
+				err = in.Leave(h.Ctx)
 			}
 			errs[i] = err
 		})
@@ -100,7 +101,7 @@ func testDoubleTooMany(t *testing.T, h *harness) {
 	for generation, n := range byGeneration {
 		require.Equal(t, parties, n, "generation %d", generation)
 	}
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // A fast member comes again while the others are still inside: it waits for them to
@@ -109,23 +110,23 @@ func testDoubleTooMany(t *testing.T, h *harness) {
 func testDoubleFastMember(t *testing.T, h *harness) {
 	a, b := h.process(), h.process()
 	fast, slow := h.enter(a, "job", 2), h.enter(b, "job", 2)
-	in, slowIn := fast.success(), slow.success()
-	ctx, cancel := context.WithCancel(h.ctx)
+	in, slowIn := fast.MustSucceed(), slow.MustSucceed()
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	require.ErrorIs(t, in.Leave(ctx), context.Canceled)
 	again := h.enter(a, "job", 2)
-	h.await("job/g/a/", func(kvs []client.KV) bool { return len(kvs) == 1 })
-	again.stillWaits()
+	h.Await("job/g/a/", func(kvs []client.KV) bool { return len(kvs) == 1 })
+	again.MustBePending()
 	require.True(t, slowIn.Valid())
-	require.NoError(t, slowIn.Leave(h.ctx))
-	require.NoError(t, in.Leave(h.ctx))
-	again.stillWaits()
+	require.NoError(t, slowIn.Leave(h.Ctx))
+	require.NoError(t, in.Leave(h.Ctx))
+	again.MustBePending()
 	other := h.enter(b, "job", 2)
-	first, second := again.success(), other.success()
+	first, second := again.MustSucceed(), other.MustSucceed()
 	require.Equal(t, uint64(1), first.Arrival().Generation)
 	require.Equal(t, first.Arrival().Members, second.Arrival().Members)
 	h.leave(first)
-	h.leave(second).success()
+	h.leave(second).MustSucceed()
 }
 
 // Waiters whose connections break and come back are woken for nothing. Curator's then
@@ -134,21 +135,21 @@ func testDoubleNeverEarly(t *testing.T, h *harness) {
 	l := clienttest.NewLink()
 	p := h.processOn(client.Config{Dialer: l.Dial})
 	one, two := h.enter(p, "job", 3), h.enter(p, "job", 3)
-	h.awaitKeys("job/g/m/", 2)
+	h.AwaitKeys("job/g/m/", 2)
 	cuts := 0
 	for range 5 {
 		cuts += l.Cut()
-		_, err := p.c.GetOne(h.ctx, "job.gen")
+		_, err := p.c.GetOne(h.Ctx, "job.gen")
 		require.NoError(t, err)
-		one.stillWaits()
-		two.stillWaits()
+		one.MustBePending()
+		two.MustBePending()
 	}
 	require.GreaterOrEqual(t, cuts, 5)
 	three := h.enter(h.process(), "job", 3)
-	for _, a := range []*call[*barrier.Inside]{one, two, three} {
-		h.leave(a.success())
+	for _, a := range []*conformance.Task[*barrier.Inside]{one, two, three} {
+		h.leave(a.MustSucceed())
 	}
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // All members die inside. Nothing that they leave behind lets the next one pass: with
@@ -158,19 +159,19 @@ func testDoubleAllDie(t *testing.T, h *harness) {
 		name := "job-" + policy.String()
 		a, b := h.process(), h.process()
 		one, two := h.enter(a, name, 2, barrier.WithOnLoss(policy)), h.enter(b, name, 2, barrier.WithOnLoss(policy))
-		old := one.success().Arrival()
-		two.success()
+		old := one.MustSucceed().Arrival()
+		two.MustSucceed()
 		a.die()
 		b.die()
 		next := h.enter(h.process(), name, 2, barrier.WithOnLoss(policy))
-		h.awaitKeys(name+"/g/m/", 1)
-		next.stillWaits()
+		h.AwaitKeys(name+"/g/m/", 1)
+		next.MustBePending()
 		last := h.enter(h.process(), name, 2, barrier.WithOnLoss(policy))
-		in := next.success()
+		in := next.MustSucceed()
 		require.Greater(t, in.Arrival().Generation, old.Generation)
 		require.Greater(t, in.Token(), old.Token)
 		h.leave(in)
-		h.leave(last.success()).success()
+		h.leave(last.MustSucceed()).MustSucceed()
 	}
 }
 
@@ -180,24 +181,24 @@ func testDoubleAllDie(t *testing.T, h *harness) {
 func testDoubleLeaveTimeout(t *testing.T, h *harness) {
 	p := h.process()
 	one, two := h.enter(p, "job", 2), h.enter(h.process(), "job", 2)
-	in, other := one.success(), two.success()
-	ctx, cancel := context.WithTimeout(h.ctx, 1)
+	in, other := one.MustSucceed(), two.MustSucceed()
+	ctx, cancel := context.WithTimeout(h.Ctx, 1)
 	defer cancel()
 	require.ErrorIs(t, in.Leave(ctx), context.DeadlineExceeded)
 	require.ErrorIs(t, context.Cause(in.Context()), barrier.ErrLeft)
 	waiting := h.leave(in)
-	h.awaitKeys("job/g/a/", 1)
-	waiting.stillWaits()
-	require.NoError(t, other.Leave(h.ctx))
-	waiting.success()
-	require.NoError(t, in.Leave(h.ctx))
+	h.AwaitKeys("job/g/a/", 1)
+	waiting.MustBePending()
+	require.NoError(t, other.Leave(h.Ctx))
+	waiting.MustSucceed()
+	require.NoError(t, in.Leave(h.Ctx))
 }
 
 func testDoubleHandle(t *testing.T, h *harness) {
 	type key struct{}
 	p := h.process()
 	d := barrier.NewDouble(p.c, "job", 1, barrier.WithMember("me"))
-	ctx, cancel := context.WithCancel(context.WithValue(h.ctx, key{}, "value"))
+	ctx, cancel := context.WithCancel(context.WithValue(h.Ctx, key{}, "value"))
 	in, err := d.Enter(ctx)
 	require.NoError(t, err)
 	cancel()
@@ -208,32 +209,32 @@ func testDoubleHandle(t *testing.T, h *harness) {
 	require.Equal(t, in.Token(), token)
 	require.Equal(t, []string{"me"}, in.Arrival().Members)
 	require.True(t, in.Valid())
-	require.Equal(t, in.Key(), h.awaitKeys("job/g/m/", 1)[0].Key)
+	require.Equal(t, in.Key(), h.AwaitKeys("job/g/m/", 1)[0].Key)
 
-	res, err := in.Txn().If(client.Exists("nothing")).Then(client.OpPut("data", nil)).Commit(h.ctx)
+	res, err := in.Txn().If(client.Exists("nothing")).Then(client.OpPut("data", nil)).Commit(h.Ctx)
 	require.NoError(t, err)
 	require.False(t, res.Succeeded, "a condition of one's own is a result")
-	_, err = in.Txn().Then(client.OpPut("data", nil)).Commit(h.ctx)
+	_, err = in.Txn().Then(client.OpPut("data", nil)).Commit(h.Ctx)
 	require.NoError(t, err)
 
-	require.NoError(t, in.Leave(h.ctx))
-	require.NoError(t, in.Leave(h.ctx))
+	require.NoError(t, in.Leave(h.Ctx))
+	require.NoError(t, in.Leave(h.Ctx))
 	require.False(t, in.Valid())
 	require.ErrorIs(t, context.Cause(in.Context()), barrier.ErrLeft)
-	_, err = in.Txn().Then(client.OpPut("data", nil)).Commit(h.ctx)
+	_, err = in.Txn().Then(client.OpPut("data", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, barrier.ErrLost)
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 
-	again, err := d.Enter(h.ctx)
+	again, err := d.Enter(h.Ctx)
 	require.NoError(t, err)
 	require.Greater(t, again.Token(), in.Token())
-	require.NoError(t, again.Leave(h.ctx))
+	require.NoError(t, again.Leave(h.Ctx))
 }
 
 // A barrier of a thousand, which is far more than a transaction has room for.
 func testDoubleThousand(t *testing.T, h *harness) {
 	const members, perProcess = 1000, 250
-	var calls []*call[*barrier.Inside]
+	var calls []*conformance.Task[*barrier.Inside]
 	for range members / perProcess {
 		p := h.process()
 		for range perProcess {
@@ -244,13 +245,13 @@ func testDoubleThousand(t *testing.T, h *harness) {
 	}
 	h.awaitMany("job/g/m/", members-1)
 	for _, a := range calls {
-		a.stillWaits()
+		a.MustBePending()
 	}
 	calls = append(calls, h.enter(h.process(), "job", members))
 	indexes := make(map[int]bool)
-	var leaving []*call[struct{}]
+	var leaving []*conformance.Task[struct{}]
 	for _, a := range calls {
-		in := a.success()
+		in := a.MustSucceed()
 		require.Equal(t, members, in.Arrival().Parties)
 		require.Len(t, in.Arrival().Members, members)
 		indexes[in.Arrival().Index] = true
@@ -258,23 +259,23 @@ func testDoubleThousand(t *testing.T, h *harness) {
 	}
 	require.Len(t, indexes, members)
 	for _, l := range leaving {
-		l.success()
+		l.MustSucceed()
 	}
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // awaitMany waits until there are n keys below a prefix, and does not read all of them
 // each time.
 func (h *harness) awaitMany(prefix string, n int64) {
-	h.t.Helper()
-	res, err := h.c.Get(h.ctx, prefix, client.Prefix(), client.CountOnly())
-	require.NoError(h.t, err)
+	h.T.Helper()
+	res, err := h.Client.Get(h.Ctx, prefix, client.Prefix(), client.CountOnly())
+	require.NoError(h.T, err)
 	have := res.Count
 	if have == n {
 		return
 	}
-	for ev, err := range h.c.Watch(h.ctx, prefix, client.Prefix(), client.FromRevision(res.Revision+1)) {
-		require.NoError(h.t, err)
+	for ev, err := range h.Client.Watch(h.Ctx, prefix, client.Prefix(), client.FromRevision(res.Revision+1)) {
+		require.NoError(h.T, err)
 		switch {
 		case ev.Created():
 			have++

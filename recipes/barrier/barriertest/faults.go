@@ -11,6 +11,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -30,12 +32,12 @@ func (h *harness) mortal(k int, executed bool) (*process, <-chan struct{}) {
 			return clienttest.Arrives
 		case c.N-first == k:
 			if executed {
-				if _, err := c.Deliver(); err != nil && h.ctx.Err() == nil {
-					h.t.Error(err)
+				if _, err := c.Deliver(); err != nil && h.Ctx.Err() == nil {
+					h.T.Error(err)
 				}
 			}
-			if err := h.c.Revoke(h.ctx, p.s.ID()); err != nil && h.ctx.Err() == nil {
-				h.t.Error(err)
+			if err := h.Client.Revoke(h.Ctx, p.s.ID()); err != nil && h.Ctx.Err() == nil {
+				h.T.Error(err)
 			}
 			close(died)
 		}
@@ -45,9 +47,9 @@ func (h *harness) mortal(k int, executed bool) (*process, <-chan struct{}) {
 }
 
 // round is one round of a double barrier; its result is how many were inside.
-func (h *harness) round(p *process, name string, n int, policy barrier.LossPolicy) *call[int] {
+func (h *harness) round(p *process, name string, n int, policy barrier.LossPolicy) *conformance.Task[int] {
 	d := barrier.NewDouble(p.c, name, n, barrier.WithOnLoss(policy), barrier.WithSession(p.s))
-	return start(h, func() (int, error) { return h.goThrough(h.ctx, d) })
+	return conformance.Start(h.Env, func() (int, error) { return h.goThrough(h.Ctx, d) })
 }
 
 func (h *harness) goThrough(ctx context.Context, d *barrier.Double) (int, error) {
@@ -55,21 +57,21 @@ func (h *harness) goThrough(ctx context.Context, d *barrier.Double) (int, error)
 	if err != nil {
 		return 0, err
 	}
-	return in.Arrival().Parties, in.Leave(h.ctx)
+	return in.Arrival().Parties, in.Leave(h.Ctx)
 }
 
 // substitute takes the place of a member that may not be there. When the others are
 // through without it, it goes, and its result is 0.
-func (h *harness) substitute(name string, n int, policy barrier.LossPolicy, others ...*call[int]) *call[int] {
-	ctx, cancel := context.WithCancel(h.ctx)
-	d := barrier.NewDouble(h.c, name, n, barrier.WithOnLoss(policy))
+func (h *harness) substitute(name string, n int, policy barrier.LossPolicy, others ...*conformance.Task[int]) *conformance.Task[int] {
+	ctx, cancel := context.WithCancel(h.Ctx)
+	d := barrier.NewDouble(h.Client, name, n, barrier.WithOnLoss(policy))
 	go func() {
 		defer cancel()
 		for _, o := range others {
-			<-o.done
+			<-o.Done()
 		}
 	}()
-	return start(h, func() (int, error) {
+	return conformance.Start(h.Env, func() (int, error) {
 		n, err := h.goThrough(ctx, d)
 		if errors.Is(err, context.Canceled) {
 			return 0, nil
@@ -79,14 +81,14 @@ func (h *harness) substitute(name string, n int, policy barrier.LossPolicy, othe
 }
 
 // leaveAll lets all that were let in leave, at once, and waits until they have.
-func (h *harness) leaveAll(entered ...*call[*barrier.Inside]) {
-	h.t.Helper()
-	var leaving []*call[struct{}]
+func (h *harness) leaveAll(entered ...*conformance.Task[*barrier.Inside]) {
+	h.T.Helper()
+	var leaving []*conformance.Task[struct{}]
 	for _, a := range entered {
-		leaving = append(leaving, h.leave(a.success()))
+		leaving = append(leaving, h.leave(a.MustSucceed()))
 	}
 	for _, l := range leaving {
-		l.success()
+		l.MustSucceed()
 	}
 }
 
@@ -96,28 +98,28 @@ func testCancelEnter(t *testing.T, h *harness) {
 	for _, policy := range policies {
 		name, opt := "job-"+policy.String(), barrier.WithOnLoss(policy)
 		p := h.process()
-		ctx, cancel := context.WithCancelCause(h.ctx)
+		ctx, cancel := context.WithCancelCause(h.Ctx)
 		one := h.enter(h.process(), name, 3, opt)
-		gone := start(h, func() (*barrier.Inside, error) { return barrier.NewDouble(p.c, name, 3, opt).Enter(ctx) })
-		h.awaitKeys(name+"/g/m/", 2)
+		gone := conformance.Start(h.Env, func() (*barrier.Inside, error) { return barrier.NewDouble(p.c, name, 3, opt).Enter(ctx) })
+		h.AwaitKeys(name+"/g/m/", 2)
 		why := errors.New("had enough")
 		cancel(why)
-		err := gone.failure()
+		err := gone.MustFail()
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, why)
 		switch policy {
 		case barrier.Break:
-			require.ErrorIs(t, one.failure(), barrier.ErrBroken)
-			h.awaitKeys(name+"/", 0)
+			require.ErrorIs(t, one.MustFail(), barrier.ErrBroken)
+			h.AwaitKeys(name+"/", 0)
 			continue
 		case barrier.Wait:
-			h.awaitKeys(name+"/g/m/", 1)
+			h.AwaitKeys(name+"/g/m/", 1)
 			h.enter(p, name, 3, opt)
 		case barrier.Shrink:
-			h.awaitKeys(name+"/g/m/", 1)
+			h.AwaitKeys(name+"/g/m/", 1)
 		}
 		two := h.enter(p, name, 3, opt)
-		require.Equal(t, one.success().Arrival().Members, two.success().Arrival().Members)
+		require.Equal(t, one.MustSucceed().Arrival().Members, two.MustSucceed().Arrival().Members)
 	}
 }
 
@@ -128,8 +130,8 @@ func testCancelAnywhere(t *testing.T, h *harness) {
 	for k := 1; ; k++ {
 		name, opt := fmt.Sprintf("job%d", k), barrier.WithOnLoss(barrier.Wait)
 		other := h.round(h.process(), name, 2, barrier.Wait)
-		h.awaitKeys(name+"/g/m/", 1)
-		ctx, cancel := context.WithCancel(h.ctx)
+		h.AwaitKeys(name+"/g/m/", 1)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		var w clienttest.Wire
 		reached := make(chan struct{})
 		p := h.processOn(w.Config())
@@ -145,10 +147,10 @@ func testCancelAnywhere(t *testing.T, h *harness) {
 		if err != nil {
 			// Either it is gone without a trace, or it had been let in, and has left.
 			require.ErrorIs(t, err, context.Canceled)
-			h.substitute(name, 2, barrier.Wait, other).success()
+			h.substitute(name, 2, barrier.Wait, other).MustSucceed()
 		}
-		require.Equal(t, 2, other.success())
-		h.awaitKeys(name+"/", 0)
+		require.Equal(t, 2, other.MustSucceed())
+		h.AwaitKeys(name+"/", 0)
 		cancel()
 		select {
 		case <-reached:
@@ -164,55 +166,39 @@ func testCancelAnywhere(t *testing.T, h *harness) {
 // Every answer in turn is lost, and every request: rounds go on all the same, each
 // member is counted once, and nothing stays behind.
 func testEveryAnswerDropped(t *testing.T, h *harness) {
-	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w clienttest.Wire
-			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-				if c.N != k {
-					return clienttest.Arrives
-				}
-				lost = true
-				return f
-			})
-			p := h.processOn(w.Config())
-			h.everyKindOfCall(p)
-			h.awaitKeys("job/", 0)
-			h.awaitKeys("rounds/", 0)
-			require.NoError(t, p.c.Close())
-			if !lost {
-				t.Logf("%d requests", k-1)
-				require.Greater(t, k, 10)
-				break
-			}
-		}
-	}
+	fault.LoseEach(h.Env, 10, func(w *clienttest.Wire, _ int) {
+		p := h.processOn(w.Config())
+		h.everyKindOfCall(p)
+		h.AwaitKeys("job/", 0)
+		h.AwaitKeys("rounds/", 0)
+		require.NoError(t, p.c.Close())
+	})
 }
 
 // everyKindOfCall goes through a double barrier and two rounds of a cyclic one.
 func (h *harness) everyKindOfCall(p *process) {
-	h.t.Helper()
-	ours := &process{h: h, c: h.c}
-	ours.s, _ = h.c.Session(h.ctx)
+	h.T.Helper()
+	ours := &process{h: h, c: h.Client}
+	ours.s, _ = h.Client.Session(h.Ctx)
 	a, b := h.enter(ours, "job", 2), h.enter(p, "job", 2)
-	one, two := a.success(), b.success()
-	require.Equal(h.t, one.Arrival().Members, two.Arrival().Members)
+	one, two := a.MustSucceed(), b.MustSucceed()
+	require.Equal(h.T, one.Arrival().Members, two.Arrival().Members)
 	l := h.leave(one)
-	require.NoError(h.t, two.Leave(h.ctx))
-	l.success()
+	require.NoError(h.T, two.Leave(h.Ctx))
+	l.MustSucceed()
 
 	runs := 0 // the barrier protects it
 	act := barrier.WithAction(func(context.Context, *barrier.Trip) error { runs++; return nil })
 	mine, theirs := h.joinCyclic(ours, "rounds", 2, act), h.joinCyclic(p, "rounds", 2, act)
 	for range 2 {
 		c := h.awaitTrip(mine)
-		got, err := theirs.Await(h.ctx)
-		require.NoError(h.t, err)
-		require.Equal(h.t, 2, got.Parties)
-		c.success()
+		got, err := theirs.Await(h.Ctx)
+		require.NoError(h.T, err)
+		require.Equal(h.T, 2, got.Parties)
+		c.MustSucceed()
 	}
-	require.Equal(h.t, 2, runs)
-	require.NoError(h.t, errors.Join(mine.Leave(h.ctx), theirs.Leave(h.ctx)))
+	require.Equal(h.T, 2, runs)
+	require.NoError(h.T, errors.Join(mine.Leave(h.Ctx), theirs.Leave(h.Ctx)))
 }
 
 // The request that makes a member is lost, and its caller gives up; it arrives when
@@ -221,8 +207,8 @@ func testEnterLate(t *testing.T, h *harness) {
 	for _, abandon := range []bool{true, false} {
 		name, opt := fmt.Sprintf("job-%t", abandon), barrier.WithOnLoss(barrier.Wait)
 		other := h.enter(h.process(), name, 2, opt)
-		h.awaitKeys(name+"/g/m/", 1)
-		ctx, cancel := context.WithCancel(h.ctx)
+		h.AwaitKeys(name+"/g/m/", 1)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		var late *clienttest.Call
 		var w clienttest.Wire
 		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
@@ -239,23 +225,23 @@ func testEnterLate(t *testing.T, h *harness) {
 		in, err := barrier.NewDouble(p.c, name, 2, opt).Enter(ctx)
 		if abandon {
 			require.ErrorIs(t, err, context.Canceled)
-			h.awaitKeys("latchkey.tx/"+p.s.ID().String(), 1) // it was found out what became of it
+			h.AwaitKeys("latchkey.tx/"+p.s.ID().String(), 1) // it was found out what became of it
 		} else {
 			require.NoError(t, err)
 			l := h.leave(in)
 			h.leaveAll(other)
-			l.success()
+			l.MustSucceed()
 		}
 		resp, err := late.Deliver()
 		require.NoError(t, err)
 		require.False(t, resp.(*pb.TxnResponse).Succeeded)
 		cancel()
 		if abandon {
-			other.stillWaits()
+			other.MustBePending()
 			last := h.enter(h.process(), name, 2, opt)
 			h.leaveAll(other, last)
 		}
-		h.awaitKeys(name+"/", 0)
+		h.AwaitKeys(name+"/", 0)
 	}
 }
 
@@ -264,11 +250,11 @@ func testEnterLate(t *testing.T, h *harness) {
 // barrier's session, and nobody must wait for one who does not know of that.
 func testEnterWithoutOwnSession(t *testing.T, h *harness) {
 	other := h.enter(h.process(), "job", 2)
-	h.awaitKeys("job/g/m/", 1)
+	h.AwaitKeys("job/g/m/", 1)
 	var w clienttest.Wire
 	p := h.processOn(w.Config())
 	own := p.s
-	s, err := p.c.NewSession(h.ctx)
+	s, err := p.c.NewSession(h.Ctx)
 	require.NoError(t, err)
 	p.s = s
 	lost := false
@@ -280,15 +266,15 @@ func testEnterWithoutOwnSession(t *testing.T, h *harness) {
 		if _, err := c.Deliver(); err != nil {
 			t.Error(err)
 		}
-		if err := h.c.Revoke(h.ctx, own.ID()); err != nil {
+		if err := h.Client.Revoke(h.Ctx, own.ID()); err != nil {
 			t.Error(err)
 		}
 		return clienttest.RequestLost
 	})
-	in := h.enter(p, "job", 2).success()
+	in := h.enter(p, "job", 2).MustSucceed()
 	require.True(t, lost)
-	h.leaveAll(other, start(h, func() (*barrier.Inside, error) { return in, nil }))
-	h.awaitKeys("job/", 0)
+	h.leaveAll(other, conformance.Start(h.Env, func() (*barrier.Inside, error) { return in, nil }))
+	h.AwaitKeys("job/", 0)
 }
 
 // The answer to the arrival of the last one to leave is lost; when the request is repeated,
@@ -301,12 +287,12 @@ func testLeaveAnswerLost(t *testing.T, h *harness) {
 	cfg.Dialer = l.Dial
 	p, q, next := h.processOn(cfg), h.process(), h.process()
 	a, b := h.enter(p, "job", 2), h.enter(q, "job", 2)
-	in, other := a.success(), b.success()
+	in, other := a.MustSucceed(), b.MustSucceed()
 	left := h.leave(other)
-	h.awaitKeys("job/g/a/", 1)
+	h.AwaitKeys("job/g/a/", 1)
 	lost := false
-	ctx, cancel := context.WithCancel(h.ctx)
-	var early *call[*barrier.Inside]
+	ctx, cancel := context.WithCancel(h.Ctx)
+	var early *conformance.Task[*barrier.Inside]
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if lost || !c.Puts() {
 			return clienttest.Arrives
@@ -316,17 +302,17 @@ func testLeaveAnswerLost(t *testing.T, h *harness) {
 			t.Error(err)
 		}
 		restore := l.Down() // so that the watch is not the first to tell
-		early = start(h, func() (*barrier.Inside, error) { return barrier.NewDouble(next.c, "job", 2).Enter(ctx) })
-		<-left.done
+		early = conformance.Start(h.Env, func() (*barrier.Inside, error) { return barrier.NewDouble(next.c, "job", 2).Enter(ctx) })
+		<-left.Done()
 		restore()
 		return clienttest.RequestLost
 	})
-	require.NoError(t, in.Leave(h.ctx))
-	left.success()
+	require.NoError(t, in.Leave(h.Ctx))
+	left.MustSucceed()
 	require.True(t, lost)
 	cancel()
-	require.ErrorIs(t, early.failure(), context.Canceled)
-	h.awaitKeys("job/", 0)
+	require.ErrorIs(t, early.MustFail(), context.Canceled)
+	h.AwaitKeys("job/", 0)
 }
 
 // The store is full when a member leaves: Leave returns when there is space again and the
@@ -342,15 +328,15 @@ func testLeaveStoreFull(t *testing.T, h *harness) {
 		refused++
 		return clienttest.StoreFull
 	})
-	require.NoError(t, two.Leave(h.ctx))
+	require.NoError(t, two.Leave(h.Ctx))
 	require.Equal(t, 3, refused)
-	res, err := h.c.Get(h.ctx, "job/g/m/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "job/g/m/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, 1)
 	a := h.awaitTrip(one)
-	_, err = h.joinCyclic(h.process(), "job", 2).Await(h.ctx)
+	_, err = h.joinCyclic(h.process(), "job", 2).Await(h.Ctx)
 	require.NoError(t, err)
-	a.success()
+	a.MustSucceed()
 }
 
 // The network breaks again and again in the middle of rounds: nothing is lost as long as
@@ -364,7 +350,7 @@ func testNetworkCut(t *testing.T, h *harness) {
 		parties = append(parties, h.joinCyclic(h.processOn(client.Config{Dialer: l.Dial}), "job", members))
 	}
 	for round := range rounds {
-		var awaits []*call[barrier.Arrival]
+		var awaits []*conformance.Task[barrier.Arrival]
 		for i, p := range parties {
 			awaits = append(awaits, h.awaitTrip(p))
 			if i == round%members {
@@ -373,7 +359,7 @@ func testNetworkCut(t *testing.T, h *harness) {
 		}
 		cuts += l.Cut()
 		for _, a := range awaits {
-			got := a.success()
+			got := a.MustSucceed()
 			require.Equal(t, uint64(round), got.Generation)
 			require.Equal(t, members, got.Parties)
 		}

@@ -10,49 +10,50 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
 func testGate(t *testing.T, h *harness) {
-	g := barrier.NewGate(h.c, "gate")
-	require.NoError(t, g.Wait(h.ctx), "a gate that nobody holds is open")
-	require.NoError(t, g.Open(h.ctx))
-	require.NoError(t, g.Hold(h.ctx))
-	first := h.awaitKeys("gate", 1)[0]
-	require.NoError(t, g.Hold(h.ctx), "it is closed already")
-	require.Equal(t, first.ModRevision, h.awaitKeys("gate", 1)[0].ModRevision, "and stays as it was")
-	closed, err := g.Closed(h.ctx)
+	g := barrier.NewGate(h.Client, "gate")
+	require.NoError(t, g.Wait(h.Ctx), "a gate that nobody holds is open")
+	require.NoError(t, g.Open(h.Ctx))
+	require.NoError(t, g.Hold(h.Ctx))
+	first := h.AwaitKeys("gate", 1)[0]
+	require.NoError(t, g.Hold(h.Ctx), "it is closed already")
+	require.Equal(t, first.ModRevision, h.AwaitKeys("gate", 1)[0].ModRevision, "and stays as it was")
+	closed, err := g.Closed(h.Ctx)
 	require.NoError(t, err)
 	require.True(t, closed)
 
-	var waiters []*call[struct{}]
+	var waiters []*conformance.Task[struct{}]
 	for range 5 {
-		waiters = append(waiters, start(h, none(barrier.NewGate(h.client(client.Config{}), "gate").Wait, h.ctx)))
+		waiters = append(waiters, h.Go(h.Ctx, barrier.NewGate(h.NewClient(client.Config{}), "gate").Wait))
 	}
-	ctx, cancel := context.WithCancel(h.ctx)
-	gaveUp := start(h, none(g.Wait, ctx))
+	ctx, cancel := context.WithCancel(h.Ctx)
+	gaveUp := h.Go(ctx, g.Wait)
 	cancel()
-	require.ErrorIs(t, gaveUp.failure(), context.Canceled)
+	require.ErrorIs(t, gaveUp.MustFail(), context.Canceled)
 	for _, w := range waiters {
-		w.stillWaits()
+		w.MustBePending()
 	}
-	require.NoError(t, barrier.NewGate(h.client(client.Config{}), "gate").Open(h.ctx))
+	require.NoError(t, barrier.NewGate(h.NewClient(client.Config{}), "gate").Open(h.Ctx))
 	for _, w := range waiters {
-		w.success()
+		w.MustSucceed()
 	}
-	h.awaitKeys("gate", 0)
+	h.AwaitKeys("gate", 0)
 }
 
 // A gate that is bound to a session opens with its end.
 func testGateSession(t *testing.T, h *harness) {
 	p := h.processOn(client.Config{SessionTTL: 2 * time.Second})
 	g := barrier.NewGate(p.c, "gate", barrier.WithSession(p.s))
-	require.NoError(t, g.Hold(h.ctx))
-	w := start(h, none(barrier.NewGate(h.c, "gate").Wait, h.ctx))
+	require.NoError(t, g.Hold(h.Ctx))
+	w := h.Go(h.Ctx, barrier.NewGate(h.Client, "gate").Wait)
 	p.die()
-	w.success()
-	require.ErrorIs(t, h.ended(p.s.Context()), client.ErrSessionLost)
-	require.ErrorIs(t, g.Hold(h.ctx), barrier.ErrLost)
+	w.MustSucceed()
+	require.ErrorIs(t, h.AwaitDone(p.s.Context()), client.ErrSessionLost)
+	require.ErrorIs(t, g.Hold(h.Ctx), barrier.ErrLost)
 }
 
 // A hold and an opening whose answers are lost are repeated; the first ones, should they
@@ -61,10 +62,10 @@ func testGateLate(t *testing.T, h *harness) {
 	for _, hold := range []bool{true, false} {
 		var late *clienttest.Call
 		var w clienttest.Wire
-		g := barrier.NewGate(h.client(w.Config()), "gate")
-		other := barrier.NewGate(h.c, "gate")
+		g := barrier.NewGate(h.NewClient(w.Config()), "gate")
+		other := barrier.NewGate(h.Client, "gate")
 		if !hold {
-			require.NoError(t, g.Hold(h.ctx))
+			require.NoError(t, g.Hold(h.Ctx))
 		}
 		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 			if late == nil && (hold && c.Puts() || !hold && c.Deletes()) {
@@ -74,27 +75,27 @@ func testGateLate(t *testing.T, h *harness) {
 			return clienttest.Arrives
 		})
 		if hold {
-			require.NoError(t, g.Hold(h.ctx))
-			require.NoError(t, other.Open(h.ctx))
+			require.NoError(t, g.Hold(h.Ctx))
+			require.NoError(t, other.Open(h.Ctx))
 		} else {
-			require.NoError(t, g.Open(h.ctx))
-			require.NoError(t, other.Hold(h.ctx))
+			require.NoError(t, g.Open(h.Ctx))
+			require.NoError(t, other.Hold(h.Ctx))
 		}
 		resp, err := late.Deliver()
 		require.NoError(t, err)
 		require.False(t, resp.(*pb.TxnResponse).Succeeded)
-		closed, err := other.Closed(h.ctx)
+		closed, err := other.Closed(h.Ctx)
 		require.NoError(t, err)
 		require.Equal(t, !hold, closed)
-		require.NoError(t, other.Open(h.ctx))
+		require.NoError(t, other.Open(h.Ctx))
 	}
 }
 
 // The answer to an opening is lost, and the caller gives up when it is tried again: he is
 // told that the gate may be open.
 func testGateOpenGivenUp(t *testing.T, h *harness) {
-	require.NoError(t, barrier.NewGate(h.c, "gate").Hold(h.ctx))
-	ctx, cancel := context.WithCancel(h.ctx)
+	require.NoError(t, barrier.NewGate(h.Client, "gate").Hold(h.Ctx))
+	ctx, cancel := context.WithCancel(h.Ctx)
 	opened := false
 	var w clienttest.Wire
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
@@ -107,32 +108,32 @@ func testGateOpenGivenUp(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	err := barrier.NewGate(h.client(w.Config()), "gate").Open(ctx)
+	err := barrier.NewGate(h.NewClient(w.Config()), "gate").Open(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, err, client.ErrUncertain)
-	h.awaitKeys("gate", 0)
+	h.AwaitKeys("gate", 0)
 }
 
 // etcd's barrier watched from the revision of the key, not of the read, and so waited
 // for an event that had passed: whatever else happens in between, a release is seen.
 func testGateMissedEvent(t *testing.T, h *harness) {
 	var w clienttest.Wire
-	c := h.client(w.Config())
-	g := barrier.NewGate(h.c, "gate")
+	c := h.NewClient(w.Config())
+	g := barrier.NewGate(h.Client, "gate")
 	for _, others := range []int{0, 3} {
-		require.NoError(t, g.Hold(h.ctx))
+		require.NoError(t, g.Hold(h.Ctx))
 		for range others {
-			_, err := h.c.Put(h.ctx, "other", nil)
+			_, err := h.Client.Put(h.Ctx, "other", nil)
 			require.NoError(t, err)
 		}
 		opened := make(chan error, 1)
 		w.After = func(c *clienttest.Call, _ error) {
 			// The gate opens between the read and the watch of whoever waits.
 			if _, read := c.Req.(*pb.RangeRequest); read {
-				opened <- g.Open(h.ctx)
+				opened <- g.Open(h.Ctx)
 			}
 		}
-		require.NoError(t, barrier.NewGate(c, "gate").Wait(h.ctx))
+		require.NoError(t, barrier.NewGate(c, "gate").Wait(h.Ctx))
 		require.NoError(t, <-opened)
 	}
 }
@@ -141,29 +142,29 @@ func testGateMissedEvent(t *testing.T, h *harness) {
 // because the client was closed.
 func testGateCompacted(t *testing.T, h *harness) {
 	l := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: l.Dial})
-	g := barrier.NewGate(h.c, "gate")
-	require.NoError(t, g.Hold(h.ctx))
-	w := start(h, none(barrier.NewGate(c, "gate").Wait, h.ctx))
+	c := h.NewClient(client.Config{Dialer: l.Dial})
+	g := barrier.NewGate(h.Client, "gate")
+	require.NoError(t, g.Hold(h.Ctx))
+	w := h.Go(h.Ctx, barrier.NewGate(c, "gate").Wait)
 	restore := l.Down()
-	h.forget()
-	h.forget()
+	h.Compact()
+	h.Compact()
 	restore()
-	_, err := c.GetOne(h.ctx, "other")
+	_, err := c.GetOne(h.Ctx, "other")
 	require.NoError(t, err)
-	w.stillWaits()
+	w.MustBePending()
 
 	restore = l.Down()
-	require.NoError(t, g.Open(h.ctx))
-	h.forget()
+	require.NoError(t, g.Open(h.Ctx))
+	h.Compact()
 	restore()
-	w.success()
+	w.MustSucceed()
 
-	require.NoError(t, g.Hold(h.ctx))
-	other, err := client.New(client.Config{Endpoints: h.endpoints, Namespace: h.namespace})
+	require.NoError(t, g.Hold(h.Ctx))
+	other, err := client.New(client.Config{Endpoints: h.Endpoints, Namespace: h.Namespace})
 	require.NoError(t, err)
-	w = start(h, none(barrier.NewGate(other, "gate").Wait, h.ctx))
+	w = h.Go(h.Ctx, barrier.NewGate(other, "gate").Wait)
 	require.NoError(t, other.Close())
-	require.ErrorIs(t, w.failure(), client.ErrClosed)
-	require.NoError(t, g.Open(h.ctx))
+	require.ErrorIs(t, w.MustFail(), client.ErrClosed)
+	require.NoError(t, g.Open(h.Ctx))
 }

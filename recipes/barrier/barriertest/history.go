@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -22,42 +23,42 @@ func testCompacted(t *testing.T, h *harness) {
 	p := h.processOn(client.Config{Dialer: l.Dial, SessionTTL: 30e9})
 	dead := h.process()
 	one, lost := h.enter(p, "job", 3), h.enter(dead, "job", 3)
-	h.awaitKeys("job/g/m/", 2)
-	_, err := p.c.GetOne(h.ctx, "job.gen") // it has its answer, as have those before this
+	h.AwaitKeys("job/g/m/", 2)
+	_, err := p.c.GetOne(h.Ctx, "job.gen") // it has its answer, as have those before this
 	require.NoError(t, err)
 	unseen := func(what func()) {
 		restore := l.Down()
 		what()
-		h.forget()
+		h.Compact()
 		restore()
 	}
 	unseen(func() {})
-	_, err = p.c.GetOne(h.ctx, "job.gen")
+	_, err = p.c.GetOne(h.Ctx, "job.gen")
 	require.NoError(t, err)
-	one.stillWaits()
+	one.MustBePending()
 	unseen(dead.die)
-	require.ErrorIs(t, one.failure(), barrier.ErrBroken)
-	require.Error(t, lost.failure())
+	require.ErrorIs(t, one.MustFail(), barrier.ErrBroken)
+	require.Error(t, lost.MustFail())
 
 	q := h.process()
 	two, first := h.enter(q, "job", 2, barrier.WithOnLoss(barrier.Wait)), h.enter(p, "job", 2, barrier.WithOnLoss(barrier.Wait))
-	in, other := first.success(), two.success()
+	in, other := first.MustSucceed(), two.MustSucceed()
 	waiting := h.leave(in)
-	h.awaitKeys("job/g/a/", 1)
-	unseen(func() { require.NoError(t, other.Leave(h.ctx)) })
-	waiting.success()
+	h.AwaitKeys("job/g/a/", 1)
+	unseen(func() { require.NoError(t, other.Leave(h.Ctx)) })
+	waiting.MustSucceed()
 
 	third := h.enter(p, "job", 2, barrier.WithOnLoss(barrier.Wait))
-	h.awaitKeys("job/g/m/", 1)
-	unseen(func() { other = h.enter(q, "job", 2, barrier.WithOnLoss(barrier.Wait)).success() })
-	in = third.success()
+	h.AwaitKeys("job/g/m/", 1)
+	unseen(func() { other = h.enter(q, "job", 2, barrier.WithOnLoss(barrier.Wait)).MustSucceed() })
+	in = third.MustSucceed()
 	require.Equal(t, other.Token(), in.Token())
 
 	unseen(func() {
-		_, err := h.c.Delete(h.ctx, in.Key())
+		_, err := h.Client.Delete(h.Ctx, in.Key())
 		require.NoError(t, err)
 	})
-	require.ErrorIs(t, h.ended(in.Context()), barrier.ErrDeleted)
+	require.ErrorIs(t, h.AwaitDone(in.Context()), barrier.ErrDeleted)
 }
 
 // looksForKeys says that a call is the read of a process that has missed events, and looks
@@ -96,18 +97,18 @@ func testCompactedBeforeKnown(t *testing.T, h *harness) {
 	cfg.Dialer = l.Dial
 	p := h.processOn(cfg)
 	h.enter(h.process(), "job", 3, barrier.WithOnLoss(barrier.Wait))
-	h.awaitKeys("job/g/m/", 1)
+	h.AwaitKeys("job/g/m/", 1)
 	one := h.enter(p, "job", 3, barrier.WithOnLoss(barrier.Wait))
-	h.happened(created)
+	conformance.Receive(h.Env, created)
 	restore := l.Down()
-	_, err := h.c.Delete(h.ctx, "job/g/m/"+p.s.ID().String(), client.Prefix())
+	_, err := h.Client.Delete(h.Ctx, "job/g/m/"+p.s.ID().String(), client.Prefix())
 	require.NoError(t, err)
-	h.forget()
+	h.Compact()
 	restore()
-	h.happened(looked)
-	one.stillWaits()
+	conformance.Receive(h.Env, looked)
+	one.MustBePending()
 	release()
-	require.ErrorIs(t, one.failure(), barrier.ErrDeleted)
+	require.ErrorIs(t, one.MustFail(), barrier.ErrDeleted)
 }
 
 // A process has missed events and looks which keys are there, and gets no answer for so
@@ -135,17 +136,17 @@ func testCompactedWhileLooking(t *testing.T, h *harness) {
 	p := h.processOn(cfg)
 	first := h.joinCyclic(p, "job", 3, barrier.WithOnLoss(barrier.Wait))
 	restore := l.Down()
-	h.forget()
-	h.forget() // beyond what the watch goes on from
+	h.Compact()
+	h.Compact() // beyond what the watch goes on from
 	restore()
-	h.happened(looks)
+	conformance.Receive(h.Env, looks)
 	second := h.joinCyclic(p, "job", 3, barrier.WithOnLoss(barrier.Wait))
-	_, err := h.c.Delete(h.ctx, second.Key())
+	_, err := h.Client.Delete(h.Ctx, second.Key())
 	require.NoError(t, err)
-	h.forget()
+	h.Compact()
 	unheard.Store(false)
-	require.ErrorIs(t, h.ended(second.Context()), barrier.ErrDeleted)
+	require.ErrorIs(t, h.AwaitDone(second.Context()), barrier.ErrDeleted)
 	require.NoError(t, first.Context().Err())
-	require.ErrorIs(t, second.Leave(h.ctx), barrier.ErrDeleted)
-	require.NoError(t, first.Leave(h.ctx))
+	require.ErrorIs(t, second.Leave(h.Ctx), barrier.ErrDeleted)
+	require.NoError(t, first.Leave(h.Ctx))
 }

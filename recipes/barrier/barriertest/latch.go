@@ -16,35 +16,35 @@ import (
 )
 
 func (h *harness) countDown(l *barrier.Latch, id string) int {
-	h.t.Helper()
-	left, err := l.CountDown(h.ctx, id)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	left, err := l.CountDown(h.Ctx, id)
+	require.NoError(h.T, err)
 	return left
 }
 
 func testLatch(t *testing.T, h *harness) {
-	l := barrier.NewLatch(h.c, "latch")
-	_, err := l.CountDown(h.ctx, "a")
+	l := barrier.NewLatch(h.Client, "latch")
+	_, err := l.CountDown(h.Ctx, "a")
 	require.ErrorIs(t, err, client.ErrNotFound)
-	early := start(h, none(l.Wait, h.ctx))
-	made, err := l.Init(h.ctx, 3)
+	early := h.Go(h.Ctx, l.Wait)
+	made, err := l.Init(h.Ctx, 3)
 	require.NoError(t, err)
 	require.True(t, made)
-	made, err = l.Init(h.ctx, 7)
+	made, err = l.Init(h.Ctx, 7)
 	require.NoError(t, err)
 	require.False(t, made)
 
 	require.Equal(t, 2, h.countDown(l, "a"))
 	require.Equal(t, 2, h.countDown(l, "a"), "an id counts once")
-	require.Equal(t, 1, h.countDown(barrier.NewLatch(h.client(client.Config{}), "latch"), "b"))
-	early.stillWaits()
+	require.Equal(t, 1, h.countDown(barrier.NewLatch(h.NewClient(client.Config{}), "latch"), "b"))
+	early.MustBePending()
 	require.Equal(t, 1, h.countDown(l, "b"))
 	require.Equal(t, 0, h.countDown(l, "c"))
-	early.success()
-	require.NoError(t, l.Wait(h.ctx), "it stays open")
+	early.MustSucceed()
+	require.NoError(t, l.Wait(h.Ctx), "it stays open")
 	require.Equal(t, 0, h.countDown(l, "d"), "one more makes no difference")
 	for _, id := range []string{"", "a/b", string(make([]byte, 600))} {
-		_, err := l.CountDown(h.ctx, id)
+		_, err := l.CountDown(h.Ctx, id)
 		require.ErrorIs(t, err, barrier.ErrName)
 	}
 }
@@ -54,8 +54,8 @@ func testLatch(t *testing.T, h *harness) {
 func testLatchLostAnswers(t *testing.T, h *harness) {
 	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
 		name := fmt.Sprintf("latch%d", f)
-		plain := barrier.NewLatch(h.c, name)
-		_, err := plain.Init(h.ctx, 4)
+		plain := barrier.NewLatch(h.Client, name)
+		_, err := plain.Init(h.Ctx, 4)
 		require.NoError(t, err)
 		var lost []*clienttest.Call
 		var w clienttest.Wire
@@ -66,7 +66,7 @@ func testLatchLostAnswers(t *testing.T, h *harness) {
 			}
 			return clienttest.Arrives
 		})
-		l := barrier.NewLatch(h.client(w.Config()), name)
+		l := barrier.NewLatch(h.NewClient(w.Config()), name)
 		require.Equal(t, 3, h.countDown(l, "a"))
 		require.Equal(t, 2, h.countDown(l, "b"))
 		require.Len(t, lost, 3)
@@ -74,25 +74,25 @@ func testLatchLostAnswers(t *testing.T, h *harness) {
 			_, err := c.Deliver()
 			require.NoError(t, err)
 		}
-		left, err := plain.Left(h.ctx)
+		left, err := plain.Left(h.Ctx)
 		require.NoError(t, err)
 		require.Equal(t, 2, left)
 	}
 }
 
 func testLatchReset(t *testing.T, h *harness) {
-	l := barrier.NewLatch(h.c, "latch")
-	require.ErrorIs(t, l.Reset(h.ctx), client.ErrNotFound)
-	_, err := l.Init(h.ctx, 2)
+	l := barrier.NewLatch(h.Client, "latch")
+	require.ErrorIs(t, l.Reset(h.Ctx), client.ErrNotFound)
+	_, err := l.Init(h.Ctx, 2)
 	require.NoError(t, err)
 	h.countDown(l, "a")
 	h.countDown(l, "b")
-	require.NoError(t, l.Wait(h.ctx))
+	require.NoError(t, l.Wait(h.Ctx))
 
 	// A count of before that arrives after the reset does not count any more.
 	var late *clienttest.Call
 	var w clienttest.Wire
-	require.NoError(t, l.Reset(h.ctx))
+	require.NoError(t, l.Reset(h.Ctx))
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if txn, ok := c.Req.(*pb.TxnRequest); ok && len(txn.Compare) > 0 && late == nil {
 			late = c
@@ -100,33 +100,33 @@ func testLatchReset(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	require.Equal(t, 1, h.countDown(barrier.NewLatch(h.client(w.Config()), "latch"), "c"))
-	require.NoError(t, l.Reset(h.ctx))
+	require.Equal(t, 1, h.countDown(barrier.NewLatch(h.NewClient(w.Config()), "latch"), "c"))
+	require.NoError(t, l.Reset(h.Ctx))
 	_, err = late.Deliver()
 	require.NoError(t, err)
-	left, err := l.Left(h.ctx)
+	left, err := l.Left(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 2, left)
 
-	waiter := start(h, none(l.Wait, h.ctx))
+	waiter := h.Go(h.Ctx, l.Wait)
 	require.Equal(t, 1, h.countDown(l, "a"))
-	waiter.stillWaits()
+	waiter.MustBePending()
 	require.Equal(t, 0, h.countDown(l, "b"))
-	waiter.success()
+	waiter.MustSucceed()
 }
 
 // The latch is reset again and again between the two requests of a count, until the caller
 // has had enough: he is told so, and not that the latch is open.
 func testLatchResetWhileCounting(t *testing.T, h *harness) {
-	l := barrier.NewLatch(h.c, "latch")
-	_, err := l.Init(h.ctx, 2)
+	l := barrier.NewLatch(h.Client, "latch")
+	_, err := l.Init(h.Ctx, 2)
 	require.NoError(t, err)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	tries := 0
 	var w clienttest.Wire
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if c.Adds() {
-			if err := l.Reset(h.ctx); err != nil {
+			if err := l.Reset(h.Ctx); err != nil {
 				t.Error(err)
 			}
 			tries++
@@ -138,9 +138,9 @@ func testLatchResetWhileCounting(t *testing.T, h *harness) {
 			cancel()
 		}
 	}
-	_, err = barrier.NewLatch(h.client(w.Config()), "latch").CountDown(ctx, "a")
+	_, err = barrier.NewLatch(h.NewClient(w.Config()), "latch").CountDown(ctx, "a")
 	require.ErrorIs(t, err, context.Canceled)
-	left, err := l.Left(h.ctx)
+	left, err := l.Left(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 2, left)
 }
@@ -148,17 +148,17 @@ func testLatchResetWhileCounting(t *testing.T, h *harness) {
 // Many count at once, each of them twice: the latch opens exactly once, with the last.
 func testLatchConcurrent(t *testing.T, h *harness) {
 	const n = 40
-	_, err := barrier.NewLatch(h.c, "latch").Init(h.ctx, n)
+	_, err := barrier.NewLatch(h.Client, "latch").Init(h.Ctx, n)
 	require.NoError(t, err)
-	waiter := start(h, none(barrier.NewLatch(h.c, "latch").Wait, h.ctx))
-	clients := []*client.Client{h.c, h.client(client.Config{})}
+	waiter := h.Go(h.Ctx, barrier.NewLatch(h.Client, "latch").Wait)
+	clients := []*client.Client{h.Client, h.NewClient(client.Config{})}
 	var wg sync.WaitGroup
 	errs := make([]error, 2*n)
 	zeros := make(chan int, 2*n)
 	for i := range 2 * n {
 		wg.Go(func() {
 			var left int
-			left, errs[i] = barrier.NewLatch(clients[i%2], "latch").CountDown(h.ctx, fmt.Sprint("id-", i/2))
+			left, errs[i] = barrier.NewLatch(clients[i%2], "latch").CountDown(h.Ctx, fmt.Sprint("id-", i/2))
 			if left == 0 {
 				zeros <- i
 			}
@@ -167,6 +167,6 @@ func testLatchConcurrent(t *testing.T, h *harness) {
 	wg.Wait()
 	require.NoError(t, errors.Join(errs...))
 	require.NotEmpty(t, zeros)
-	waiter.success()
-	require.Equal(t, int64(1), h.awaitKeys("latch.open", 1)[0].Version)
+	waiter.MustSucceed()
+	require.Equal(t, int64(1), h.AwaitKeys("latch.open", 1)[0].Version)
 }

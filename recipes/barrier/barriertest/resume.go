@@ -15,29 +15,32 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
 // A restarted process holds the gate that its former session has closed.
 func testGateTakenOver(t *testing.T, h *harness) {
-	hold := func(opts ...barrier.Option) { require.NoError(t, barrier.NewGate(h.c, "gate", opts...).Hold(h.ctx)) }
+	hold := func(opts ...barrier.Option) {
+		require.NoError(t, barrier.NewGate(h.Client, "gate", opts...).Hold(h.Ctx))
+	}
 	former, restarted := h.process(), h.process()
 	hold(barrier.WithSession(former.s))
-	closed := h.awaitKeys("gate", 1)[0].CreateRevision
-	w := start(h, none(barrier.NewGate(h.c, "gate").Wait, h.ctx))
+	closed := h.AwaitKeys("gate", 1)[0].CreateRevision
+	w := h.Go(h.Ctx, barrier.NewGate(h.Client, "gate").Wait)
 	hold(barrier.WithSession(restarted.s))
 	former.die()
-	require.Equal(t, closed, h.awaitKeys("gate", 1)[0].CreateRevision, "it was never open")
-	w.stillWaits()
+	require.Equal(t, closed, h.AwaitKeys("gate", 1)[0].CreateRevision, "it was never open")
+	w.MustBePending()
 	restarted.die()
-	w.success()
+	w.MustSucceed()
 
 	// A hold without a session outlasts those with one, before and after it.
 	before, after := h.process(), h.process()
 	hold(barrier.WithSession(before.s))
 	hold()
 	hold(barrier.WithSession(after.s))
-	require.Zero(t, h.awaitKeys("gate", 1)[0].Lease)
+	require.Zero(t, h.AwaitKeys("gate", 1)[0].Lease)
 }
 
 func testActionMisbehaves(t *testing.T, h *harness) {
@@ -46,7 +49,7 @@ func testActionMisbehaves(t *testing.T, h *harness) {
 		"Goexit":   func(context.Context, *barrier.Trip) error { runtime.Goexit(); return nil },
 		"xxx":      func(context.Context, *barrier.Trip) error { return errors.New(strings.Repeat("x", 8<<20)) },
 	} {
-		_, err := h.joinCyclic(h.process(), what, 1, barrier.WithAction(act)).Await(h.ctx)
+		_, err := h.joinCyclic(h.process(), what, 1, barrier.WithAction(act)).Await(h.Ctx)
 		require.ErrorIs(t, err, barrier.ErrAction)
 		require.ErrorContains(t, err, what)
 	}
@@ -57,13 +60,13 @@ func testActionMisbehaves(t *testing.T, h *harness) {
 	party = h.joinCyclic(h.process(), "job", 1, barrier.WithAction(func(ctx context.Context, _ *barrier.Trip) error {
 		_, err := party.Await(ctx)
 		called <- err
-		<-h.ctx.Done()
+		<-h.Ctx.Done()
 		return nil
 	}))
 	a := h.awaitTrip(party)
 	require.ErrorIs(t, <-called, barrier.ErrBusy)
-	require.NoError(t, party.Leave(h.ctx))
-	require.ErrorIs(t, a.failure(), barrier.ErrLeft)
+	require.NoError(t, party.Leave(h.Ctx))
+	require.ErrorIs(t, a.MustFail(), barrier.ErrLeft)
 }
 
 // Each write is refused once, as by a store that is full for a moment.
@@ -77,13 +80,13 @@ func testStoreFull(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	h.leave(h.enter(p, "double", 1).success()).success()
+	h.leave(h.enter(p, "double", 1).MustSucceed()).MustSucceed()
 	party := h.joinCyclic(p, "cyclic", 1)
 	phaser := barrier.NewPhaser(p.c, "phaser")
 	member := h.register(phaser)
 	for round := range uint64(2) {
-		require.Equal(t, round, h.awaitTrip(party).success().Generation)
-		require.Equal(t, round+1, h.advance(phaser, h.arrive(member)).success())
+		require.Equal(t, round, h.awaitTrip(party).MustSucceed().Generation)
+		require.Equal(t, round+1, h.advance(phaser, h.arrive(member)).MustSucceed())
 	}
 	require.Greater(t, writes.Load(), int32(20))
 }
@@ -94,8 +97,8 @@ func testAwaitGivenUp(t *testing.T, h *harness) {
 	var w clienttest.Wire
 	one, two := h.joinCyclic(h.process(), "job", 2), h.joinCyclic(h.processOn(w.Config()), "job", 2)
 	other := h.awaitTrip(one)
-	h.awaitKeys("job/g/a/", 1)
-	ctx, cancel := context.WithCancel(h.ctx)
+	h.AwaitKeys("job/g/a/", 1)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if c.Deletes() {
 			cancel()
@@ -106,11 +109,11 @@ func testAwaitGivenUp(t *testing.T, h *harness) {
 	_, err := two.Await(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 	w.Before(nil)
-	require.Equal(t, other.success().Token, h.awaitTrip(two).success().Token)
+	require.Equal(t, other.MustSucceed().Token, h.awaitTrip(two).MustSucceed().Token)
 }
 
 func testObserverOutlivesSession(t *testing.T, h *harness) {
-	member := h.register(barrier.NewPhaser(h.c, "job"))
+	member := h.register(barrier.NewPhaser(h.Client, "job"))
 	var w clienttest.Wire
 	looked := make(chan struct{})
 	var once sync.Once
@@ -122,12 +125,12 @@ func testObserverOutlivesSession(t *testing.T, h *harness) {
 	p := h.processOn(w.Config())
 	own := h.advance(barrier.NewPhaser(p.c, "job"), 0)
 	bound := h.advance(barrier.NewPhaser(p.c, "job", barrier.WithSession(p.s)), math.MaxUint32)
-	h.happened(looked)
+	conformance.Receive(h.Env, looked)
 	p.die()
 	p.s.Doubt()
-	require.ErrorIs(t, bound.failure(), barrier.ErrLost)
+	require.ErrorIs(t, bound.MustFail(), barrier.ErrLost)
 	h.arrive(member)
-	require.Equal(t, uint64(1), own.success())
+	require.Equal(t, uint64(1), own.MustSucceed())
 }
 
 // A version dies in the middle of a round, and the next one comes with other terms.
@@ -135,45 +138,45 @@ func testDeploy(t *testing.T, h *harness) {
 	old := h.process()
 	waits := h.awaitTrip(h.joinCyclic(old, "cyclic", 2))
 	h.register(barrier.NewPhaser(old.c, "phaser", barrier.WithOnLoss(barrier.Break)))
-	made, err := barrier.NewLatch(old.c, "latch").Init(h.ctx, 2)
+	made, err := barrier.NewLatch(old.c, "latch").Init(h.Ctx, 2)
 	require.NoError(t, err)
 	require.True(t, made)
-	_, err = barrier.NewLatch(old.c, "latch").CountDown(h.ctx, "a")
+	_, err = barrier.NewLatch(old.c, "latch").CountDown(h.Ctx, "a")
 	require.NoError(t, err)
-	h.awaitKeys("cyclic/g/a/", 1)
+	h.AwaitKeys("cyclic/g/a/", 1)
 	old.die()
-	require.Error(t, waits.failure())
+	require.Error(t, waits.MustFail())
 
 	next := h.process()
-	require.Equal(t, 1, h.awaitTrip(h.joinCyclic(next, "cyclic", 1)).success().Parties)
+	require.Equal(t, 1, h.awaitTrip(h.joinCyclic(next, "cyclic", 1)).MustSucceed().Parties)
 	phaser := barrier.NewPhaser(next.c, "phaser")
-	h.advance(phaser, h.arrive(h.register(phaser))).success()
+	h.advance(phaser, h.arrive(h.register(phaser))).MustSucceed()
 	latch := barrier.NewLatch(next.c, "latch")
 	for i, id := range []string{"a", "b"} {
-		left, err := latch.CountDown(h.ctx, id)
+		left, err := latch.CountDown(h.Ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, 1-i, left)
 	}
-	require.NoError(t, latch.Wait(h.ctx))
+	require.NoError(t, latch.Wait(h.Ctx))
 }
 
 // Waiters beyond the parties do not all try again in each generation.
 func testManyWaiters(t *testing.T, h *harness) {
 	const waiters = 60
 	var w clienttest.Wire
-	d := barrier.NewDouble(h.client(w.Config()), "job", 2)
-	var all []*call[struct{}]
+	d := barrier.NewDouble(h.NewClient(w.Config()), "job", 2)
+	var all []*conformance.Task[struct{}]
 	for range waiters {
-		all = append(all, start(h, none(func(ctx context.Context) error {
+		all = append(all, h.Go(h.Ctx, func(ctx context.Context) error {
 			in, err := d.Enter(ctx)
 			if err != nil {
 				return err
 			}
 			return in.Leave(ctx)
-		}, h.ctx)))
+		}))
 	}
 	for _, a := range all {
-		a.success()
+		a.MustSucceed()
 	}
 	require.Less(t, w.Calls(), 10*waiters)
 }
@@ -181,16 +184,16 @@ func testManyWaiters(t *testing.T, h *harness) {
 // Each caller that gives up for want of a place is told so.
 func testFullIsTold(t *testing.T, h *harness) {
 	p := h.process()
-	in := h.enter(p, "job", 1).success()
-	ctx, cancel := context.WithTimeout(h.ctx, 500*time.Millisecond)
+	in := h.enter(p, "job", 1).MustSucceed()
+	ctx, cancel := context.WithTimeout(h.Ctx, 500*time.Millisecond)
 	defer cancel()
-	var all []*call[*barrier.Inside]
+	var all []*conformance.Task[*barrier.Inside]
 	for range 3 {
-		all = append(all, start(h, func() (*barrier.Inside, error) { return barrier.NewDouble(p.c, "job", 1).Enter(ctx) }))
+		all = append(all, conformance.Start(h.Env, func() (*barrier.Inside, error) { return barrier.NewDouble(p.c, "job", 1).Enter(ctx) }))
 	}
 	for _, a := range all {
-		require.ErrorIs(t, a.failure(), barrier.ErrFull)
-		require.ErrorIs(t, a.failure(), context.DeadlineExceeded)
+		require.ErrorIs(t, a.MustFail(), barrier.ErrFull)
+		require.ErrorIs(t, a.MustFail(), context.DeadlineExceeded)
 	}
-	h.leave(in).success()
+	h.leave(in).MustSucceed()
 }

@@ -4,15 +4,15 @@
 package cachetest
 
 import (
-	"context"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 )
 
@@ -23,142 +23,102 @@ const caseTimeout = 45 * time.Second
 // its own, named after it, and leaves other keys alone; history is compacted on
 // the way.
 func Run(t *testing.T, endpoints []string) {
-	for _, c := range []struct {
-		name string
-		run  func(t *testing.T, h *harness)
-	}{
-		{"Read/Content", testContent},
-		{"Read/Pages", testPages},
-		{"Read/Indexes", testIndexes},
-		{"Read/Filter", testFilter},
-		{"Read/WholeTransactions", testWholeTransactions},
-		{"Read/Rejected", testRejected},
-		{"Rev/ReadYourWrites", testReadYourWrites},
-		{"Rev/QuietPrefix", testQuietPrefix},
-		{"Rev/WatchAtTheEnd", testWatchAtTheEnd},
-		{"Events/OldAndNew", testEvents},
-		{"Events/SlowLoop", testSlowLoop},
-		{"Events/ManyLoops", testManyLoops},
-		{"Faults/Compacted", testCompacted},
-		{"Faults/CompactedWhileReading", testCompactedWhileReading},
-		{"Faults/NetworkCut", testNetworkCut},
-		{"Faults/AnswersLost", testAnswersLost},
-		{"Faults/MemberBehind", testMemberBehind},
-		{"Faults/Refused", testRefused},
-		{"Faults/WatchRefused", testWatchRefused},
-		{"Faults/Outage", testOutage},
-		{"Callbacks/FilterFails", testFilterFails},
-		{"Callbacks/FilterCloses", testFilterCloses},
-		{"Property/EqualsTheStore", testEqualsTheStore},
-		{"Ends/Closed", testClosed},
-		{"Ends/Contexts", testContexts},
-		{"Persistent/Life", testPersistentLife},
-		{"Persistent/Heals", testPersistentHeals},
-		{"Persistent/Unwatched", testPersistentUnwatched},
-		{"Persistent/Taken", testPersistentTaken},
-		{"Persistent/OfASession", testPersistentOfASession},
-		{"Persistent/AnswersLost", testPersistentAnswersLost},
-		{"Persistent/Refused", testPersistentRefused},
-		{"Persistent/LateCreate", testPersistentLateCreate},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			c.run(t, newHarness(t, endpoints))
-		})
-	}
+	suite.Run(t, endpoints)
 }
 
-// harness is what a case works with.
-type harness struct {
-	t         *testing.T
-	ctx       context.Context
-	endpoints []string
-	namespace string
-	c         *client.Client // the case's first client
+var suite = conformance.Suite[harness]{
+	Name:    "cachetest",
+	Timeout: caseTimeout,
+	Serial: []conformance.Case[harness]{
+		{Name: "Read/Content", Run: testContent},
+		{Name: "Read/Pages", Run: testPages},
+		{Name: "Read/Indexes", Run: testIndexes},
+		{Name: "Read/Filter", Run: testFilter},
+		{Name: "Read/WholeTransactions", Run: testWholeTransactions},
+		{Name: "Read/Rejected", Run: testRejected},
+		{Name: "Rev/ReadYourWrites", Run: testReadYourWrites},
+		{Name: "Rev/QuietPrefix", Run: testQuietPrefix},
+		{Name: "Rev/WatchAtTheEnd", Run: testWatchAtTheEnd},
+		{Name: "Events/OldAndNew", Run: testEvents},
+		{Name: "Events/SlowLoop", Run: testSlowLoop},
+		{Name: "Events/ManyLoops", Run: testManyLoops},
+		{Name: "Faults/Compacted", Run: testCompacted},
+		{Name: "Faults/CompactedWhileReading", Run: testCompactedWhileReading},
+		{Name: "Faults/NetworkCut", Run: testNetworkCut},
+		{Name: "Faults/AnswersLost", Run: testAnswersLost},
+		{Name: "Faults/MemberBehind", Run: testMemberBehind},
+		{Name: "Faults/Refused", Run: testRefused},
+		{Name: "Faults/WatchRefused", Run: testWatchRefused},
+		{Name: "Faults/Outage", Run: testOutage},
+		{Name: "Callbacks/FilterFails", Run: testFilterFails},
+		{Name: "Callbacks/FilterCloses", Run: testFilterCloses},
+		{Name: "Property/EqualsTheStore", Run: testEqualsTheStore},
+		{Name: "Ends/Closed", Run: testClosed},
+		{Name: "Ends/Contexts", Run: testContexts},
+		{Name: "Persistent/Life", Run: testPersistentLife},
+		{Name: "Persistent/Heals", Run: testPersistentHeals},
+		{Name: "Persistent/Unwatched", Run: testPersistentUnwatched},
+		{Name: "Persistent/Taken", Run: testPersistentTaken},
+		{Name: "Persistent/OfASession", Run: testPersistentOfASession},
+		{Name: "Persistent/AnswersLost", Run: testPersistentAnswersLost},
+		{Name: "Persistent/Refused", Run: testPersistentRefused},
+		{Name: "Persistent/LateCreate", Run: testPersistentLateCreate},
+	},
 }
 
-func newHarness(t *testing.T, endpoints []string) *harness {
-	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
-	t.Cleanup(cancel)
-	h := &harness{
-		t:         t,
-		ctx:       ctx,
-		endpoints: endpoints,
-		namespace: "cachetest/" + strings.TrimPrefix(t.Name(), "Test") + "/",
-	}
-	h.c = h.client(client.Config{})
-	_, err := h.c.Delete(ctx, "", client.Prefix())
-	require.NoError(t, err)
-	return h
-}
-
-// client returns another client of the cluster, in the case's namespace.
-func (h *harness) client(cfg client.Config) *client.Client {
-	cfg.Endpoints = h.endpoints
-	cfg.Namespace = h.namespace
-	c, err := client.New(cfg)
-	require.NoError(h.t, err)
-	h.t.Cleanup(func() { require.NoError(h.t, c.Close()) })
-	return c
-}
-
-// raw writes bytes and returns the revision.
-func (h *harness) raw(key, value string, opts ...client.PutOption) client.Revision {
-	h.t.Helper()
-	res, err := h.c.Put(h.ctx, key, []byte(value), opts...)
-	require.NoError(h.t, err)
-	return res.Revision
-}
+// harness adds this suite's helpers to the environment of a case.
+type harness struct{ *conformance.Env }
 
 // put writes a number as a cache of numbers reads it.
 func (h *harness) put(key string, n int) client.Revision {
-	h.t.Helper()
-	return h.raw(key, fmt.Sprint(n))
+	h.T.Helper()
+	return h.Put(key, fmt.Sprint(n))
 }
 
 func (h *harness) delete(key string, opts ...client.DeleteOption) client.Revision {
-	h.t.Helper()
-	res, err := h.c.Delete(h.ctx, key, opts...)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	res, err := h.Client.Delete(h.Ctx, key, opts...)
+	require.NoError(h.T, err)
 	return res.Revision
 }
 
 func (h *harness) txn(ops ...client.Op) client.Revision {
-	h.t.Helper()
-	res, err := h.c.Txn().Then(ops...).Commit(h.ctx)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	res, err := h.Client.Txn().Then(ops...).Commit(h.Ctx)
+	require.NoError(h.T, err)
 	return res.Revision
 }
 
 // numbers returns a cache of the numbers below "n/", read by the client.
 func (h *harness) numbers(c *client.Client, opts ...cache.Option[int]) *cache.Cache[int] {
-	h.t.Helper()
+	h.T.Helper()
 	return open(h, c, "n/", opts...)
 }
 
 // open returns a cache that has been read.
 func open[T any](h *harness, c *client.Client, prefix string, opts ...cache.Option[T]) *cache.Cache[T] {
-	h.t.Helper()
+	h.T.Helper()
 	ca, err := cache.New(c, prefix, opts...)
-	require.NoError(h.t, err)
-	h.t.Cleanup(func() { require.NoError(h.t, ca.Close()) })
-	require.NoError(h.t, ca.WaitSynced(h.ctx))
+	require.NoError(h.T, err)
+	h.T.Cleanup(func() { require.NoError(h.T, ca.Close()) })
+	require.NoError(h.T, ca.WaitSynced(h.Ctx))
 	return ca
 }
 
 // reached waits until the cache has a revision.
 func (h *harness) reached(ca *cache.Cache[int], rev client.Revision) {
-	h.t.Helper()
-	require.NoError(h.t, ca.WaitRev(h.ctx, rev))
-	require.GreaterOrEqual(h.t, ca.Rev(), rev)
+	h.T.Helper()
+	require.NoError(h.T, ca.WaitRev(h.Ctx, rev))
+	require.GreaterOrEqual(h.T, ca.Rev(), rev)
 }
 
 // equalsStore compares a view with what the store has at the view's revision, as
 // the client's own reads tell it. It is false when that revision is compacted.
 func (h *harness) equalsStore(v *cache.View[int]) bool {
-	h.t.Helper()
-	want, _, err := client.NewTyped[int](h.c, "n/").List(h.ctx, client.AtRevision(v.Rev()))
+	h.T.Helper()
+	want, _, err := client.NewTyped[int](h.Client, "n/").List(h.Ctx, client.AtRevision(v.Rev()))
 	if err != nil {
-		require.ErrorIs(h.t, err, client.ErrCompacted)
+		require.ErrorIs(h.T, err, client.ErrCompacted)
 		return false
 	}
 	var got []client.Item[int]
@@ -166,9 +126,9 @@ func (h *harness) equalsStore(v *cache.View[int]) bool {
 		got = append(got, item)
 	}
 	if len(want) > 0 || len(got) > 0 {
-		require.Equal(h.t, want, got, "at revision %d", v.Rev())
+		require.Equal(h.T, want, got, "at revision %d", v.Rev())
 	}
-	require.Equal(h.t, len(want), v.Len())
+	require.Equal(h.T, len(want), v.Len())
 	return true
 }
 
@@ -192,14 +152,14 @@ func newMirror(h *harness) *mirror {
 
 // take carries out an event, after it was checked against what is known.
 func (m *mirror) take(ev cache.Event[int]) {
-	m.h.t.Helper()
-	require.GreaterOrEqual(m.h.t, ev.Rev, m.rev, "revisions grow")
+	m.h.T.Helper()
+	require.GreaterOrEqual(m.h.T, ev.Rev, m.rev, "revisions grow")
 	m.rev = ev.Rev
 	if ev.Type == cache.Resynced {
 		m.resync++
 		last := ""
 		for _, d := range ev.Diff {
-			require.Less(m.h.t, last, d.Key, "in order, each key once")
+			require.Less(m.h.T, last, d.Key, "in order, each key once")
 			last = d.Key
 			m.change(d)
 		}
@@ -210,22 +170,22 @@ func (m *mirror) take(ev cache.Event[int]) {
 }
 
 func (m *mirror) change(ev cache.Event[int]) {
-	m.h.t.Helper()
+	m.h.T.Helper()
 	old, had := m.items[ev.Key]
-	require.Equal(m.h.t, had, ev.Type == cache.Modified || ev.Type == cache.Deleted, "%v %s", ev.Type, ev.Key)
-	require.Equal(m.h.t, old, ev.Old)
+	require.Equal(m.h.T, had, ev.Type == cache.Modified || ev.Type == cache.Deleted, "%v %s", ev.Type, ev.Key)
+	require.Equal(m.h.T, old, ev.Old)
 	if ev.Type == cache.Deleted {
 		delete(m.items, ev.Key)
 		return
 	}
-	require.Equal(m.h.t, ev.Key, ev.New.Key)
-	require.Greater(m.h.t, ev.New.Revision, old.Revision)
+	require.Equal(m.h.T, ev.Key, ev.New.Key)
+	require.Greater(m.h.T, ev.New.Revision, old.Revision)
 	m.items[ev.Key] = ev.New
 }
 
 // listen carries out events until one of the key named "end" comes.
 func (m *mirror) listen(ca *cache.Cache[int]) error {
-	for ev, err := range ca.Events(m.h.ctx) {
+	for ev, err := range ca.Events(m.h.Ctx) {
 		if err != nil {
 			return err
 		}
@@ -233,6 +193,14 @@ func (m *mirror) listen(ca *cache.Cache[int]) error {
 		if _, ok := m.items["end"]; ok {
 			return nil
 		}
+	}
+	return nil
+}
+
+// page returns req if it reads a range of keys, and nil otherwise.
+func page(req any) *pb.RangeRequest {
+	if r, ok := req.(*pb.RangeRequest); ok && len(r.RangeEnd) > 0 {
+		return r
 	}
 	return nil
 }

@@ -18,16 +18,16 @@ import (
 // writers at once.
 func testReadYourWrites(t *testing.T, h *harness) {
 	const writers, rounds = 8, 25
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	var group sync.WaitGroup
 	errs := make(chan error, writers)
 	for w := range writers {
 		key := fmt.Sprintf("k%d", w)
 		group.Go(func() {
 			for i := range rounds {
-				res, err := h.c.Put(h.ctx, "n/"+key, []byte(fmt.Sprint(i)))
+				res, err := h.Client.Put(h.Ctx, "n/"+key, []byte(fmt.Sprint(i)))
 				if err == nil {
-					err = ca.WaitRev(h.ctx, res.Revision)
+					err = ca.WaitRev(h.Ctx, res.Revision)
 				}
 				if err != nil {
 					errs <- err
@@ -50,7 +50,7 @@ func testReadYourWrites(t *testing.T, h *harness) {
 // Sync covers what others have written.
 func testQuietPrefix(t *testing.T, h *harness) {
 	a := h.put("n/a", 1)
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	start := time.Now()
 	for i := range 10 {
 		h.reached(ca, h.put("elsewhere", i))
@@ -60,11 +60,11 @@ func testQuietPrefix(t *testing.T, h *harness) {
 	got, _ := ca.Get("a")
 	require.Equal(t, item("a", 1, a, a), got)
 
-	other := h.client(client.Config{})
+	other := h.NewClient(client.Config{})
 	for i := range 10 {
-		res, err := other.Put(h.ctx, "n/a", []byte(fmt.Sprint(i)))
+		res, err := other.Put(h.Ctx, "n/a", []byte(fmt.Sprint(i)))
 		require.NoError(t, err)
-		require.NoError(t, ca.Sync(h.ctx))
+		require.NoError(t, ca.Sync(h.Ctx))
 		got, _ := ca.Get("a")
 		require.Equal(t, i, got.Value)
 		require.GreaterOrEqual(t, ca.Rev(), res.Revision)
@@ -73,7 +73,7 @@ func testQuietPrefix(t *testing.T, h *harness) {
 	// A revision of the future is waited for.
 	future := make(chan error, 1)
 	rev := ca.Rev() + 2
-	go func() { future <- ca.WaitRev(h.ctx, rev) }()
+	go func() { future <- ca.WaitRev(h.Ctx, rev) }()
 	h.put("elsewhere", 0)
 	h.put("elsewhere", 0)
 	require.NoError(t, <-future)
@@ -83,37 +83,37 @@ func testQuietPrefix(t *testing.T, h *harness) {
 // keep a cache from learning that it is up to date, though nothing is written any
 // more that would move either of them. Nor does one that was compacted away.
 func testWatchAtTheEnd(t *testing.T, h *harness) {
-	ca := h.numbers(h.c)
-	last := h.raw("elsewhere", "")
-	ctx, cancel := context.WithCancel(h.ctx)
+	ca := h.numbers(h.Client)
+	last := h.Put("elsewhere", "")
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	defer cancel()
 	established := make(chan struct{})
 	watch.Go(func() {
-		for batch, err := range h.c.WatchBatches(ctx, "elsewhere", client.FromRevision(last+1)) {
+		for batch, err := range h.Client.WatchBatches(ctx, "elsewhere", client.FromRevision(last+1)) {
 			if err == nil && batch.Created {
 				close(established)
 			}
 		}
 	})
 	<-established
-	require.NoError(t, ca.Sync(h.ctx))
+	require.NoError(t, ca.Sync(h.Ctx))
 	require.Equal(t, last, ca.Rev())
 
-	require.NoError(t, h.c.Compact(h.ctx, last))
-	for _, err := range h.c.Watch(h.ctx, "elsewhere", client.FromRevision(last-1)) {
+	require.NoError(t, h.Client.Compact(h.Ctx, last))
+	for _, err := range h.Client.Watch(h.Ctx, "elsewhere", client.FromRevision(last-1)) {
 		require.ErrorIs(t, err, client.ErrCompacted)
 	}
-	h.reached(ca, h.raw("elsewhere", ""))
+	h.reached(ca, h.Put("elsewhere", ""))
 }
 
 // A loop sees the content first, then each change with the item before and after.
 func testEvents(t *testing.T, h *harness) {
 	a1 := h.put("n/a", 1)
-	ca := h.numbers(h.c)
-	next, stop := iter.Pull2(ca.Events(h.ctx))
+	ca := h.numbers(h.Client)
+	next, stop := iter.Pull2(ca.Events(h.Ctx))
 	defer stop()
 	take := func() cache.Event[int] {
 		t.Helper()
@@ -150,9 +150,9 @@ func testSlowLoop(t *testing.T, h *harness) {
 	h.put("n/gone", 1)
 	h.put("n/stays", 1)
 	h.put("n/changes", 1)
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	slow, fast := newMirror(h), newMirror(h)
-	next, stop := iter.Pull2(ca.Events(h.ctx))
+	next, stop := iter.Pull2(ca.Events(h.Ctx))
 	defer stop()
 	pull := func() {
 		t.Helper()
@@ -167,7 +167,7 @@ func testSlowLoop(t *testing.T, h *harness) {
 	// The other loop keeps pace: it says when it has seen each transaction.
 	seen := make(chan client.Revision)
 	done := make(chan error, 1)
-	listening, end := context.WithCancel(h.ctx)
+	listening, end := context.WithCancel(h.Ctx)
 	defer end()
 	go func() {
 		for ev, err := range ca.Events(listening) {
@@ -210,7 +210,7 @@ func testSlowLoop(t *testing.T, h *harness) {
 // Many loops that come and go, with writes all the time, all end with the same.
 func testManyLoops(t *testing.T, h *harness) {
 	const loops, writes = 12, 400
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	var group sync.WaitGroup
 	errs := make(chan error, loops)
 	mirrors := make([]*mirror, loops)
@@ -229,7 +229,7 @@ func testManyLoops(t *testing.T, h *harness) {
 			h.put(key, i)
 		}
 		if i%50 == 0 { // one that does not stay
-			for _, err := range ca.Events(h.ctx) {
+			for _, err := range ca.Events(h.Ctx) {
 				require.NoError(t, err)
 				break
 			}

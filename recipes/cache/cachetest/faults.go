@@ -14,11 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 )
 
@@ -30,8 +30,8 @@ func testCompacted(t *testing.T, h *harness) {
 	h.put("n/c", 1)
 	h.put("n/again", 1)
 	link := clienttest.NewLink()
-	ca := h.numbers(h.client(client.Config{Dialer: link.Dial}))
-	next, stop := iter.Pull2(ca.Events(h.ctx))
+	ca := h.numbers(h.NewClient(client.Config{Dialer: link.Dial}))
+	next, stop := iter.Pull2(ca.Events(h.Ctx))
 	defer stop()
 	take := func() cache.Event[int] {
 		t.Helper()
@@ -50,7 +50,7 @@ func testCompacted(t *testing.T, h *harness) {
 		again := h.put("n/again", 1)
 		d := h.put(fmt.Sprintf("n/d%d", round), 1)
 		last := h.delete("n/none") // nothing, but the revision
-		require.NoError(t, h.c.Compact(h.ctx, d))
+		require.NoError(t, h.Client.Compact(h.Ctx, d))
 		require.Equal(t, before, ca.Rev(), "it has seen nothing of that")
 		restore()
 		ev := take()
@@ -87,14 +87,14 @@ func testCompactedWhileReading(t *testing.T, h *harness) {
 		h.txn(ops...)
 	}
 	compactions := 0
-	w := &tap{}
-	w.after = func(c *call, err error) {
-		if r := c.page(); r != nil && r.Revision == 0 && compactions < 3 && err == nil {
+	var w clienttest.Wire
+	w.After = func(c *clienttest.Call, err error) {
+		if r := page(c.Req); r != nil && r.Revision == 0 && compactions < 3 && err == nil {
 			compactions++
-			assertNoError(t, h.c.Compact(h.ctx, h.put("n/0", compactions+1)))
+			assertNoError(t, h.Client.Compact(h.Ctx, h.put("n/0", compactions+1)))
 		}
 	}
-	ca := h.numbers(h.client(w.config()))
+	ca := h.numbers(h.NewClient(w.Config()))
 	require.Equal(t, 3, compactions)
 	require.Equal(t, 600, ca.Len())
 	first, _ := ca.Get("0")
@@ -114,7 +114,7 @@ func assertNoError(t *testing.T, err error) {
 func testNetworkCut(t *testing.T, h *harness) {
 	const writes, every = 300, 25
 	link := clienttest.NewLink()
-	ca := h.numbers(h.client(client.Config{Dialer: link.Dial}))
+	ca := h.numbers(h.NewClient(client.Config{Dialer: link.Dial}))
 	m := newMirror(h)
 	done := make(chan error, 1)
 	go func() { done <- m.listen(ca) }()
@@ -142,32 +142,33 @@ func testNetworkCut(t *testing.T, h *harness) {
 func testAnswersLost(t *testing.T, h *harness) {
 	h.put("n/a", 1)
 	lost, n := 0, 0
-	w := &tap{lose: func(c *call) fate {
-		if c.page() == nil {
-			return arrives
+	var w clienttest.Wire
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if page(c.Req) == nil {
+			return clienttest.Arrives
 		}
 		n++
 		switch {
 		case n%2 == 1:
 			lost++
-			return answerDropped
+			return clienttest.AnswerDropped
 		case n%3 == 1:
 			lost++
-			return requestLost
+			return clienttest.RequestLost
 		}
-		return arrives
-	}}
+		return clienttest.Arrives
+	})
 	link := clienttest.NewLink()
-	cfg := w.config()
+	cfg := w.Config()
 	cfg.Dialer = link.Dial
-	ca := h.numbers(h.client(cfg))
+	ca := h.numbers(h.NewClient(cfg))
 	got, _ := ca.Get("a")
 	require.Equal(t, 1, got.Value)
 	restore := link.Down()
 	h.put("n/a", 2)
 	h.delete("n/a")
 	rev := h.put("n/a", 3)
-	require.NoError(t, h.c.Compact(h.ctx, rev))
+	require.NoError(t, h.Client.Compact(h.Ctx, rev))
 	restore()
 	h.reached(ca, rev)
 	got, _ = ca.Get("a")
@@ -183,29 +184,28 @@ func testMemberBehind(t *testing.T, h *harness) {
 	var old *pb.RangeResponse
 	var lag atomic.Bool
 	replayed := 0
-	w := &tap{}
-	w.after = func(c *call, err error) {
-		if c.page() == nil || err != nil {
-			return
+	cfg := conformance.Intercept(func(_ context.Context, req, reply any, send func() error) error {
+		if err := send(); err != nil || page(req) == nil {
+			return err
 		}
-		reply := c.reply.(*pb.RangeResponse)
+		res := reply.(*pb.RangeResponse)
 		if old == nil {
-			old = proto.CloneOf(reply)
+			old = proto.CloneOf(res)
 		}
 		if lag.Load() {
 			replayed++
-			proto.Reset(reply)
-			proto.Merge(reply, old)
+			proto.Reset(res)
+			proto.Merge(res, old)
 			if replayed == 3 {
 				lag.Store(false)
 			}
 		}
-	}
+		return nil
+	})
 	link := clienttest.NewLink()
-	cfg := w.config()
 	cfg.Dialer = link.Dial
-	ca := h.numbers(h.client(cfg))
-	next, stop := iter.Pull2(ca.Events(h.ctx))
+	ca := h.numbers(h.NewClient(cfg))
+	next, stop := iter.Pull2(ca.Events(h.Ctx))
 	defer stop()
 	_, err, _ := next()
 	require.NoError(t, err)
@@ -218,7 +218,7 @@ func testMemberBehind(t *testing.T, h *harness) {
 	restore := link.Down()
 	h.put("n/a", 3)
 	rev := h.put("n/a", 4)
-	require.NoError(t, h.c.Compact(h.ctx, rev))
+	require.NoError(t, h.Client.Compact(h.Ctx, rev))
 	restore()
 	// This waits while the replays come, and nothing is said meanwhile.
 	ev, err, _ := next()
@@ -236,25 +236,24 @@ func testRefused(t *testing.T, h *harness) {
 	var refuse atomic.Bool
 	refuse.Store(true)
 	h.put("n/a", 1)
-	cfg := client.Config{DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(
-		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			if refuse.Load() {
-				return rpctypes.ErrGRPCPermissionDenied
-			}
-			return invoke(ctx, method, req, reply, cc, opts...)
-		})}}
-	ca, err := cache.New[int](h.client(cfg), "n/")
+	cfg := conformance.Intercept(func(_ context.Context, _, _ any, send func() error) error {
+		if refuse.Load() {
+			return rpctypes.ErrGRPCPermissionDenied
+		}
+		return send()
+	})
+	ca, err := cache.New[int](h.NewClient(cfg), "n/")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, ca.Close()) }()
-	require.ErrorIs(t, ca.WaitSynced(h.ctx), client.ErrPermissionDenied)
+	require.ErrorIs(t, ca.WaitSynced(h.Ctx), client.ErrPermissionDenied)
 	require.ErrorIs(t, ca.Err(), client.ErrPermissionDenied)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	err = ca.WaitRev(ctx, 1)
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, err, client.ErrPermissionDenied, "the reason stays visible")
 	refuse.Store(false)
-	require.NoError(t, ca.WaitRev(h.ctx, 1))
+	require.NoError(t, ca.WaitRev(h.Ctx, 1))
 	require.NoError(t, ca.Err())
 	require.Equal(t, 1, ca.Len())
 }
@@ -262,17 +261,19 @@ func testRefused(t *testing.T, h *harness) {
 // The prefix can be read and not watched: it is read again less and less often.
 func testWatchRefused(t *testing.T, h *harness) {
 	reads, enough := 0, make(chan struct{})
-	w := &tap{before: func(c *call) {
-		if c.page() != nil {
+	var w clienttest.Wire
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if page(c.Req) != nil {
 			if reads++; reads == 5 {
 				close(enough)
 			}
 		}
-	}}
-	cfg := w.config()
+		return clienttest.Arrives
+	})
+	cfg := w.Config()
 	cfg.DialOptions = append(cfg.DialOptions, clienttest.WithoutWatches())
 	begin := time.Now()
-	h.numbers(h.client(cfg))
+	h.numbers(h.NewClient(cfg))
 	<-enough
 	require.Greater(t, time.Since(begin), 700*time.Millisecond, "50 ms, and each pause twice the one before")
 }
@@ -283,12 +284,12 @@ func testWatchRefused(t *testing.T, h *harness) {
 func testEqualsTheStore(t *testing.T, h *harness) {
 	const writers, keys, comparisons = 3, 25, 100
 	link := clienttest.NewLink()
-	ca := h.numbers(h.client(client.Config{Dialer: link.Dial}),
+	ca := h.numbers(h.NewClient(client.Config{Dialer: link.Dial}),
 		cache.WithIndex("mod", func(n int) []string { return []string{fmt.Sprint(n % 3), "all"} }))
 	m := newMirror(h)
 	listening := make(chan error, 1)
 	go func() { listening <- m.listen(ca) }()
-	writing, stop := context.WithCancel(h.ctx)
+	writing, stop := context.WithCancel(h.Ctx)
 	defer stop()
 	var group errgroup
 	for w := range writers {
@@ -368,14 +369,14 @@ func (h *harness) writeRandomly(ctx context.Context, seed uint64, keys int) erro
 
 // compactNow forgets all history but that of the last two revisions.
 func (h *harness) compactNow() error {
-	res, err := h.c.Put(h.ctx, "other", nil)
+	res, err := h.Client.Put(h.Ctx, "other", nil)
 	if err != nil {
 		return err
 	}
-	if _, err = h.c.Put(h.ctx, "n/compacted", []byte("1")); err != nil {
+	if _, err = h.Client.Put(h.Ctx, "n/compacted", []byte("1")); err != nil {
 		return err
 	}
-	if err = h.c.Compact(h.ctx, res.Revision+1); errors.Is(err, client.ErrCompacted) {
+	if err = h.Client.Compact(h.Ctx, res.Revision+1); errors.Is(err, client.ErrCompacted) {
 		return nil
 	}
 	return err
@@ -387,22 +388,22 @@ func (h *harness) randomWrite(random *rand.Rand, keys int) error {
 	value := func() []byte { return []byte(fmt.Sprint(random.IntN(1000))) }
 	switch random.IntN(6) {
 	case 0:
-		_, err := h.c.Delete(h.ctx, key())
+		_, err := h.Client.Delete(h.Ctx, key())
 		return err
 	case 1:
 		first := random.IntN(keys)
-		_, err := h.c.Delete(h.ctx, fmt.Sprintf("n/%02d", first), client.Range(fmt.Sprintf("n/%02d", first+3)))
+		_, err := h.Client.Delete(h.Ctx, fmt.Sprintf("n/%02d", first), client.Range(fmt.Sprintf("n/%02d", first+3)))
 		return err
 	case 2:
 		a := random.IntN(keys)
-		_, err := h.c.Txn().Then(
+		_, err := h.Client.Txn().Then(
 			client.OpPut(fmt.Sprintf("n/%02d", a), value()),
 			client.OpDelete(fmt.Sprintf("n/%02d", (a+1)%keys)),
 			client.OpPut(fmt.Sprintf("n/%02d", (a+2)%keys), value()),
-		).Commit(h.ctx)
+		).Commit(h.Ctx)
 		return err
 	}
-	_, err := h.c.Put(h.ctx, key(), value())
+	_, err := h.Client.Put(h.Ctx, key(), value())
 	return err
 }
 
@@ -436,11 +437,11 @@ func indexed(v *cache.View[int]) error {
 func testClosed(t *testing.T, h *harness) {
 	h.put("n/a", 1)
 	for _, closing := range []string{"cache", "client"} {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		ca := h.numbers(c)
 		errs := make(chan error, 3)
 		for _, wait := range []func() error{
-			func() error { return ca.WaitRev(h.ctx, 1<<40) },
+			func() error { return ca.WaitRev(h.Ctx, 1<<40) },
 			func() error { return newMirror(h).listen(ca) },
 		} {
 			go func() { errs <- wait() }()
@@ -460,7 +461,7 @@ func testClosed(t *testing.T, h *harness) {
 		got, ok := ca.Get("a")
 		require.True(t, ok)
 		require.Equal(t, 1, got.Value)
-		require.NoError(t, ca.WaitSynced(h.ctx), "it was")
+		require.NoError(t, ca.WaitSynced(h.Ctx), "it was")
 		require.NoError(t, ca.Close())
 	}
 }
@@ -470,11 +471,11 @@ func testClosed(t *testing.T, h *harness) {
 func testContexts(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
 	restore := link.Down()
-	ca, err := cache.New[int](h.client(client.Config{Dialer: link.Dial}), "n/")
+	ca, err := cache.New[int](h.NewClient(client.Config{Dialer: link.Dial}), "n/")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, ca.Close()) }()
 	enough := errors.New("enough")
-	ctx, cancel := context.WithCancelCause(h.ctx)
+	ctx, cancel := context.WithCancelCause(h.Ctx)
 	cancel(enough)
 	for name, wait := range map[string]func() error{
 		"WaitSynced": func() error { return ca.WaitSynced(ctx) },

@@ -1,6 +1,7 @@
 package cachetest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 )
 
@@ -22,7 +24,7 @@ func testContent(t *testing.T, h *harness) {
 	before := h.put("n/a", 1)
 	h.put("m/a", 0)
 	h.put("n0", 0)
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	got, ok := ca.Get("a")
 	require.True(t, ok)
 	require.Equal(t, item("a", 1, before, before), got)
@@ -30,9 +32,9 @@ func testContent(t *testing.T, h *harness) {
 	_, ok = ca.Get("b")
 	require.False(t, ok)
 
-	s, err := h.c.Session(h.ctx)
+	s, err := h.Client.Session(h.Ctx)
 	require.NoError(t, err)
-	b := h.raw("n/b", "2", client.WithLease(s.ID()))
+	b := h.Put("n/b", "2", client.WithLease(s.ID()))
 	c := h.put("n/", 3) // the prefix itself is a key like any other
 	a := h.put("n/a", 4)
 	h.reached(ca, a)
@@ -70,19 +72,21 @@ func testPages(t *testing.T, h *harness) {
 	}
 	var revs []int64
 	var first atomic.Bool
-	tap := &tap{before: func(c *call) {
-		r := c.page()
+	var w clienttest.Wire
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		r := page(c.Req)
 		if r == nil {
-			return
+			return clienttest.Arrives
 		}
 		revs = append(revs, r.Revision)
 		if first.CompareAndSwap(false, true) {
-			return
+			return clienttest.Arrives
 		}
 		h.delete("n/0000")
-		h.raw("n/0699", `"newer"`)
-	}}
-	ca := open[string](h, h.client(tap.config()), "n/")
+		h.Put("n/0699", `"newer"`)
+		return clienttest.Arrives
+	})
+	ca := open[string](h, h.NewClient(w.Config()), "n/")
 	require.GreaterOrEqual(t, len(revs), 3, "pages")
 	require.Less(t, len(revs), 20)
 	require.Zero(t, revs[0])
@@ -91,7 +95,7 @@ func testPages(t *testing.T, h *harness) {
 		require.Equal(t, revs[1], rev)
 	}
 	end := h.delete("n/0698")
-	require.NoError(t, ca.WaitRev(h.ctx, end))
+	require.NoError(t, ca.WaitRev(h.Ctx, end))
 	require.Equal(t, keys-2, ca.Len())
 	last, _ := ca.Get("0699")
 	require.Equal(t, "newer", last.Value)
@@ -104,10 +108,10 @@ type user struct {
 
 // Items are found by any of the terms of their newest values.
 func testIndexes(t *testing.T, h *harness) {
-	h.raw("u/ada", `{"team":"core","roles":["admin","dev","admin"]}`)
-	h.raw("u/bob", `{"team":"core","roles":["dev"]}`)
-	h.raw("u/cy", `{"team":"ops"}`)
-	ca := open(h, h.c, "u/",
+	h.Put("u/ada", `{"team":"core","roles":["admin","dev","admin"]}`)
+	h.Put("u/bob", `{"team":"core","roles":["dev"]}`)
+	h.Put("u/cy", `{"team":"ops"}`)
+	ca := open(h, h.Client, "u/",
 		cache.WithIndex("team", func(u user) []string { return []string{u.Team} }),
 		cache.WithIndex("role", func(u user) []string { return u.Roles }))
 	keys := func(name, term string) string {
@@ -122,16 +126,16 @@ func testIndexes(t *testing.T, h *harness) {
 	require.Equal(t, "ada", keys("role", "admin"))
 	require.Equal(t, "ada bob", keys("role", "dev"))
 	require.Equal(t, "", keys("role", "none"))
-	h.raw("u/ada", `{"team":"ops","roles":["dev"]}`)
+	h.Put("u/ada", `{"team":"ops","roles":["dev"]}`)
 	h.delete("u/bob")
-	require.NoError(t, ca.WaitRev(h.ctx, h.raw("u/dee", `{"team":"core"}`)))
+	require.NoError(t, ca.WaitRev(h.Ctx, h.Put("u/dee", `{"team":"core"}`)))
 	require.Equal(t, "dee", keys("team", "core"))
 	require.Equal(t, "ada cy", keys("team", "ops"))
 	require.Equal(t, "", keys("role", "admin"))
 	require.Equal(t, "ada", keys("role", "dev"))
 	require.PanicsWithValue(t, "cache: there is no index mail", func() { ca.ByIndex("mail", "") })
 	same := cache.WithIndex("team", func(user) []string { return nil })
-	_, err := cache.New(h.c, "u/", same, same)
+	_, err := cache.New(h.Client, "u/", same, same)
 	require.ErrorContains(t, err, `index "team"`)
 }
 
@@ -141,7 +145,7 @@ func testFilter(t *testing.T, h *harness) {
 	h.put("n/b", 2)
 	even := cache.WithFilter(func(i client.Item[int]) bool { return i.Value%2 == 0 })
 	notZ := cache.WithFilter(func(i client.Item[int]) bool { return i.Key != "z" })
-	ca := h.numbers(h.c, even, notZ)
+	ca := h.numbers(h.Client, even, notZ)
 	m := newMirror(h)
 	done := make(chan error, 1)
 	go func() { done <- m.listen(ca) }()
@@ -165,12 +169,12 @@ func testFilter(t *testing.T, h *harness) {
 func testWholeTransactions(t *testing.T, h *harness) {
 	const rounds, readers = 300, 4
 	h.txn(client.OpPut("n/a", []byte("0")), client.OpPut("n/b", []byte("0")))
-	ca := h.numbers(h.c)
+	ca := h.numbers(h.Client)
 	errs := make(chan error, readers)
 	for range readers {
 		go func() {
 			last := 0
-			for _, err := range ca.Events(h.ctx) {
+			for _, err := range ca.Events(h.Ctx) {
 				if err != nil {
 					errs <- err
 					return
@@ -215,9 +219,9 @@ func (shout) Decode(b []byte) (string, error) {
 // A value that is no T is kept out and told of, from the beginning and later, and
 // the cache goes on.
 func testRejected(t *testing.T, h *harness) {
-	h.raw("s/a", "hello!")
-	h.raw("s/b", "quiet")
-	ca := open(h, h.c, "s/", cache.WithCodec(client.Codec[string](shout{})))
+	h.Put("s/a", "hello!")
+	h.Put("s/b", "quiet")
+	ca := open(h, h.Client, "s/", cache.WithCodec(client.Codec[string](shout{})))
 	rejected := func() string {
 		var out []string
 		for key, err := range ca.View().Rejected() {
@@ -236,7 +240,7 @@ func testRejected(t *testing.T, h *harness) {
 
 	var got []string
 	step := 0
-	for ev, err := range ca.Events(h.ctx) {
+	for ev, err := range ca.Events(h.Ctx) {
 		require.NoError(t, err)
 		got = append(got, fmt.Sprintf("%v %s %q %q %v", ev.Type, ev.Key, ev.Old.Value, ev.New.Value, ev.Err != nil))
 		for _, d := range ev.Diff {
@@ -244,11 +248,11 @@ func testRejected(t *testing.T, h *harness) {
 		}
 		switch step++; step {
 		case 1:
-			h.raw("s/a", "now quiet")
-			h.raw("s/b", "now loud!")
-			h.raw("s/a", "quiet still")
-			h.raw("s/a", "loud!")
-			h.raw("s/b", "quiet")
+			h.Put("s/a", "now quiet")
+			h.Put("s/b", "now loud!")
+			h.Put("s/a", "quiet still")
+			h.Put("s/a", "loud!")
+			h.Put("s/b", "quiet")
 			h.delete("s/b")
 			continue
 		case 7:

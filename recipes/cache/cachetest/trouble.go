@@ -19,7 +19,7 @@ func testFilterFails(t *testing.T, h *harness) {
 		return h.txn(client.OpPut(prefix+"1", []byte("1")), client.OpPut(prefix+"2", []byte("2")), client.OpPut(prefix+"3", []byte("3")))
 	}
 	write("n/a")
-	ca := h.numbers(h.c, cache.WithFilter(func(item client.Item[int]) bool {
+	ca := h.numbers(h.Client, cache.WithFilter(func(item client.Item[int]) bool {
 		switch item.Value {
 		case 1:
 			panic("broken")
@@ -43,22 +43,22 @@ func testFilterFails(t *testing.T, h *harness) {
 // A filter closes its own cache, and then hangs.
 func testFilterCloses(t *testing.T, h *harness) {
 	self, closed := make(chan *cache.Cache[int], 1), make(chan error, 1)
-	ca := h.numbers(h.c, cache.WithFilter(func(client.Item[int]) bool {
+	ca := h.numbers(h.Client, cache.WithFilter(func(client.Item[int]) bool {
 		closed <- (<-self).Close()
-		<-h.ctx.Done()
+		<-h.Ctx.Done()
 		return true
 	}))
 	self <- ca
-	require.ErrorIs(t, ca.WaitRev(h.ctx, h.put("n/a", 1)), cache.ErrClosed)
+	require.ErrorIs(t, ca.WaitRev(h.Ctx, h.put("n/a", 1)), cache.ErrClosed)
 	require.NoError(t, <-closed)
 }
 
 // Err reports an outage of an established watch, and not longer than it lasts.
 func testOutage(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial})
+	c := h.NewClient(client.Config{Dialer: link.Dial})
 	ca := h.numbers(c)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var restore func()
 	for _, err := range c.WatchBatches(ctx, "other", client.OnTrouble(func(error) { cancel() })) {
@@ -71,7 +71,7 @@ func testOutage(t *testing.T, h *harness) {
 	require.ErrorIs(t, ca.WaitRev(ctx, rev), client.ErrUnavailable, "the error keeps the cause")
 	restore()
 	h.reached(ca, rev)
-	require.NoError(t, ca.Sync(h.ctx))
+	require.NoError(t, ca.Sync(h.Ctx))
 	require.NoError(t, ca.Err())
 }
 
@@ -86,11 +86,11 @@ func testPersistentRefused(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	p, err := cache.NewPersistent(h.client(w.Config()), "n/p", "small")
+	p, err := cache.NewPersistent(h.NewClient(w.Config()), "n/p", "small")
 	require.NoError(t, err)
-	require.NoError(t, p.Wait(h.ctx))
-	require.ErrorIs(t, p.Set(h.ctx, strings.Repeat("x", 1_700_000)), client.ErrTooLarge)
+	require.NoError(t, p.Wait(h.Ctx))
+	require.ErrorIs(t, p.Set(h.Ctx, strings.Repeat("x", 1_700_000)), client.ErrTooLarge)
 	require.NotZero(t, p.Rev(), "the previous value is still there")
-	require.NoError(t, p.Set(h.ctx, "small again"))
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Set(h.Ctx, "small again"))
+	require.NoError(t, p.Close(h.Ctx))
 }

@@ -16,75 +16,77 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 )
 
 func (h *harness) add(n *counter.Int64, d int64) int64 {
-	h.t.Helper()
-	v, err := n.Add(h.ctx, d)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	v, err := n.Add(h.Ctx, d)
+	require.NoError(h.T, err)
 	return v
 }
 
 func testOperations(t *testing.T, h *harness) {
-	n := counter.NewInt64(h.c, "n")
-	v, rev, err := n.Get(h.ctx)
+	n := counter.NewInt64(h.Client, "n")
+	v, rev, err := n.Get(h.Ctx)
 	require.NoError(t, err)
 	require.Zero(t, v)
 	require.Zero(t, rev)
 	require.Equal(t, int64(5), h.add(n, 5))
-	require.Equal(t, int64(-2), h.add(counter.NewInt64(h.client(client.Config{}), "n"), -7))
+	require.Equal(t, int64(-2), h.add(counter.NewInt64(h.NewClient(client.Config{}), "n"), -7))
 	require.Equal(t, int64(-2), h.add(n, 0))
-	require.Equal(t, "-2", h.value("n"))
-	_, rev, err = n.Get(h.ctx)
+	require.Equal(t, "-2", h.Value("n"))
+	_, rev, err = n.Get(h.Ctx)
 	require.NoError(t, err)
 	require.NotZero(t, rev)
 
-	swapped, err := n.CompareAndSwap(h.ctx, 7, 1)
+	swapped, err := n.CompareAndSwap(h.Ctx, 7, 1)
 	require.NoError(t, err)
 	require.False(t, swapped)
-	swapped, err = n.CompareAndSwap(h.ctx, -2, 40)
+	swapped, err = n.CompareAndSwap(h.Ctx, -2, 40)
 	require.NoError(t, err)
 	require.True(t, swapped)
-	v, err = n.Update(h.ctx, func(v int64) (int64, error) { return v / 2, nil })
+	v, err = n.Update(h.Ctx, func(v int64) (int64, error) { return v / 2, nil })
 	require.NoError(t, err)
 	require.Equal(t, int64(20), v)
 	why := errors.New("no")
-	_, err = n.Update(h.ctx, func(int64) (int64, error) { return 0, why })
+	_, err = n.Update(h.Ctx, func(int64) (int64, error) { return 0, why })
 	require.ErrorIs(t, err, why)
-	require.Equal(t, "20", h.value("n"))
-	swapped, err = counter.NewInt64(h.c, "new").CompareAndSwap(h.ctx, 0, 3)
+	require.Equal(t, "20", h.Value("n"))
+	swapped, err = counter.NewInt64(h.Client, "new").CompareAndSwap(h.Ctx, 0, 3)
 	require.NoError(t, err)
 	require.True(t, swapped, "a counter that does not exist is 0")
-	_, err = counter.NewInt64(h.c, "").Add(h.ctx, 1)
+	_, err = counter.NewInt64(h.Client, "").Add(h.Ctx, 1)
 	require.ErrorIs(t, err, counter.ErrName)
 }
 
 func testOverflow(t *testing.T, h *harness) {
-	n := counter.NewInt64(h.c, "n")
+	n := counter.NewInt64(h.Client, "n")
 	h.add(n, math.MaxInt64-1)
 	h.add(n, 1)
-	_, err := n.Add(h.ctx, 1)
+	_, err := n.Add(h.Ctx, 1)
 	require.ErrorIs(t, err, counter.ErrOverflow)
-	require.Equal(t, fmt.Sprint(math.MaxInt64), h.value("n"))
-	_, err = n.CompareAndSwap(h.ctx, math.MaxInt64, math.MinInt64)
+	require.Equal(t, fmt.Sprint(math.MaxInt64), h.Value("n"))
+	_, err = n.CompareAndSwap(h.Ctx, math.MaxInt64, math.MinInt64)
 	require.NoError(t, err)
-	_, err = n.Add(h.ctx, -1)
+	_, err = n.Add(h.Ctx, -1)
 	require.ErrorIs(t, err, counter.ErrOverflow)
 	require.Equal(t, int64(-1), h.add(n, math.MaxInt64))
 }
 
 func testNotNumber(t *testing.T, h *harness) {
-	h.put("n", "seven")
-	n := counter.NewInt64(h.c, "n")
-	_, _, err := n.Get(h.ctx)
+	h.Put("n", "seven")
+	n := counter.NewInt64(h.Client, "n")
+	_, _, err := n.Get(h.Ctx)
 	require.ErrorIs(t, err, counter.ErrNotNumber)
-	_, err = n.Add(h.ctx, 1)
+	_, err = n.Add(h.Ctx, 1)
 	require.ErrorIs(t, err, counter.ErrNotNumber)
 	var wrong *counter.ValueError
 	require.ErrorAs(t, err, &wrong)
 	require.Equal(t, "seven", string(wrong.Value))
-	require.Equal(t, "seven", h.value("n"))
+	require.Equal(t, "seven", h.Value("n"))
 }
 
 // Several processes add at once: the sum is right, and no two see the same.
@@ -95,11 +97,11 @@ func testConcurrent(t *testing.T, h *harness) {
 	var wg sync.WaitGroup
 	errs := make([]error, clients*callers)
 	for i := range clients {
-		n := counter.NewInt64(h.client(client.Config{}), "n")
+		n := counter.NewInt64(h.NewClient(client.Config{}), "n")
 		for j := range callers {
 			wg.Go(func() {
 				for range each {
-					v, err := n.Add(h.ctx, 1)
+					v, err := n.Add(h.Ctx, 1)
 					errs[i*callers+j] = errors.Join(errs[i*callers+j], err)
 					mu.Lock()
 					seen[v] = true
@@ -111,52 +113,39 @@ func testConcurrent(t *testing.T, h *harness) {
 	wg.Wait()
 	require.NoError(t, errors.Join(errs...))
 	require.Len(t, seen, clients*callers*each)
-	require.Equal(t, fmt.Sprint(clients*callers*each), h.value("n"))
+	require.Equal(t, fmt.Sprint(clients*callers*each), h.Value("n"))
 }
 
 // What a counter has seen last is out of date: nothing is decided by it.
 func testStaleGuess(t *testing.T, h *harness) {
-	n := counter.NewInt64(h.c, "n")
+	n := counter.NewInt64(h.Client, "n")
 	h.add(n, 1)
-	h.put("n", "2")
-	swapped, err := n.CompareAndSwap(h.ctx, 2, 3)
+	h.Put("n", "2")
+	swapped, err := n.CompareAndSwap(h.Ctx, 2, 3)
 	require.NoError(t, err)
 	require.True(t, swapped)
-	h.put("n", "5")
-	swapped, err = n.CompareAndSwap(h.ctx, 3, 4)
+	h.Put("n", "5")
+	swapped, err = n.CompareAndSwap(h.Ctx, 3, 4)
 	require.NoError(t, err)
 	require.False(t, swapped)
-	_, err = h.c.Delete(h.ctx, "n")
+	_, err = h.Client.Delete(h.Ctx, "n")
 	require.NoError(t, err)
 	require.Equal(t, int64(1), h.add(n, 1))
 }
 
 // Every request and every answer in turn is lost.
 func testEveryAnswerDropped(t *testing.T, h *harness) {
-	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w clienttest.Wire
-			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-				if c.N != k {
-					return clienttest.Arrives
-				}
-				lost = true
-				return f
-			})
-			n := counter.NewInt64(h.client(w.Config()), fmt.Sprintf("n%d-%d", f, k))
-			require.Equal(t, int64(3), h.add(n, 3))
-			swapped, err := n.CompareAndSwap(h.ctx, 3, 8)
-			require.NoError(t, err)
-			require.True(t, swapped, "that it was this call which swapped is known")
-			require.Equal(t, int64(7), h.add(n, -1))
-			require.Equal(t, "7", h.value(n.Name()))
-			if !lost {
-				require.Greater(t, k, 3)
-				break
-			}
-		}
-	}
+	round := 0
+	fault.LoseEach(h.Env, 3, func(w *clienttest.Wire, _ int) {
+		round++
+		n := counter.NewInt64(h.NewClient(w.Config()), fmt.Sprint("n", round))
+		require.Equal(t, int64(3), h.add(n, 3))
+		swapped, err := n.CompareAndSwap(h.Ctx, 3, 8)
+		require.NoError(t, err)
+		require.True(t, swapped, "that it was this call which swapped is known")
+		require.Equal(t, int64(7), h.add(n, -1))
+		require.Equal(t, "7", h.Value(n.Name()))
+	})
 }
 
 // A third of all answers is lost: of some the request was executed before, of some it is
@@ -186,12 +175,12 @@ func testExactSum(t *testing.T, h *harness) {
 			late = append(late, c)
 			return clienttest.RequestLost
 		})
-		n := counter.NewInt64(h.client(w.Config()), "n")
+		n := counter.NewInt64(h.NewClient(w.Config()), "n")
 		numbers := rand.New(rand.NewPCG(82, uint64(i)))
 		wg.Go(func() {
 			for range each {
 				d := numbers.Int64N(1000) - 500
-				if _, err := n.Add(h.ctx, d); err != nil {
+				if _, err := n.Add(h.Ctx, d); err != nil {
 					errs[i] = err
 					return
 				}
@@ -215,7 +204,7 @@ func testExactSum(t *testing.T, h *harness) {
 		require.NoError(t, err)
 	}
 	require.Greater(t, dropped, clients*each/10)
-	require.Equal(t, fmt.Sprint(sum), h.value("n"))
+	require.Equal(t, fmt.Sprint(sum), h.Value("n"))
 	t.Logf("%d additions, %d answers lost", clients*each, dropped)
 }
 
@@ -231,19 +220,19 @@ func testLateAddition(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	n := counter.NewInt64(h.client(w.Config()), "n")
+	n := counter.NewInt64(h.NewClient(w.Config()), "n")
 	require.Equal(t, int64(4), h.add(n, 4))
-	_, err := h.c.Delete(h.ctx, "n")
+	_, err := h.Client.Delete(h.Ctx, "n")
 	require.NoError(t, err)
 	resp, err := late.Deliver()
 	require.NoError(t, err)
 	require.False(t, resp.(*pb.TxnResponse).Succeeded)
-	require.Empty(t, h.value("n"))
+	require.Empty(t, h.Value("n"))
 }
 
 // The caller gives up before it is known what became of his addition, and is told so.
 func testGivenUp(t *testing.T, h *harness) {
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	var w clienttest.Wire
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if ctx.Err() == nil && c.Puts() {
@@ -256,39 +245,30 @@ func testGivenUp(t *testing.T, h *harness) {
 			cancel()
 		}
 	}
-	n := counter.NewInt64(h.client(w.Config()), "n")
+	n := counter.NewInt64(h.NewClient(w.Config()), "n")
 	_, err := n.Add(ctx, 1)
 	require.ErrorIs(t, err, client.ErrUncertain)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, int64(11), h.add(n, 10))
 }
 
-// next pulls one element of a stream.
-func next[T any](h *harness, pull func() (T, error, bool)) T {
-	h.t.Helper()
-	v, err, ok := pull()
-	require.NoError(h.t, err)
-	require.True(h.t, ok)
-	return v
-}
-
 func testWatch(t *testing.T, h *harness) {
-	n := counter.NewInt64(h.c, "n")
-	ctx, cancel := context.WithCancel(h.ctx)
-	pull, stop := iter.Pull2(counter.NewInt64(h.client(client.Config{}), "n").Watch(ctx))
+	n := counter.NewInt64(h.Client, "n")
+	ctx, cancel := context.WithCancel(h.Ctx)
+	pull, stop := iter.Pull2(counter.NewInt64(h.NewClient(client.Config{}), "n").Watch(ctx))
 	defer stop()
-	require.Equal(t, int64(0), next(h, pull))
+	require.Equal(t, int64(0), conformance.Next(h.Env, pull))
 	for v := int64(1); v < 20; v++ {
 		h.add(n, 1)
-		require.Equal(t, v, next(h, pull))
+		require.Equal(t, v, conformance.Next(h.Env, pull))
 	}
-	h.put("n", "many")
+	h.Put("n", "many")
 	_, err, ok := pull()
 	require.True(t, ok)
 	require.ErrorIs(t, err, counter.ErrNotNumber)
-	_, err = h.c.Delete(h.ctx, "n")
+	_, err = h.Client.Delete(h.Ctx, "n")
 	require.NoError(t, err)
-	require.Equal(t, int64(0), next(h, pull))
+	require.Equal(t, int64(0), conformance.Next(h.Env, pull))
 	cancel()
 	_, err, ok = pull()
 	require.True(t, ok)
@@ -301,21 +281,21 @@ func testWatch(t *testing.T, h *harness) {
 // nothing twice.
 func testWatchCompacted(t *testing.T, h *harness) {
 	l := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: l.Dial, SessionTTL: time.Minute})
-	n := counter.NewInt64(h.c, "n")
+	c := h.NewClient(client.Config{Dialer: l.Dial, SessionTTL: time.Minute})
+	n := counter.NewInt64(h.Client, "n")
 	h.add(n, 1)
-	pull, stop := iter.Pull2(counter.NewInt64(c, "n").Watch(h.ctx))
+	pull, stop := iter.Pull2(counter.NewInt64(c, "n").Watch(h.Ctx))
 	defer stop()
-	require.Equal(t, int64(1), next(h, pull))
+	require.Equal(t, int64(1), conformance.Next(h.Env, pull))
 	unseen := func(what func()) {
 		restore := l.Down()
 		what()
-		require.NoError(t, h.c.Compact(h.ctx, h.put("other", "")))
+		require.NoError(t, h.Client.Compact(h.Ctx, h.Put("other", "")))
 		restore()
 	}
 	unseen(func() { h.add(n, 1); h.add(n, 1) })
-	require.Equal(t, int64(3), next(h, pull))
+	require.Equal(t, int64(3), conformance.Next(h.Env, pull))
 	unseen(func() {})
 	h.add(n, 1)
-	require.Equal(t, int64(4), next(h, pull))
+	require.Equal(t, int64(4), conformance.Next(h.Env, pull))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 )
 
@@ -23,32 +24,32 @@ type limits struct {
 }
 
 func testValue(t *testing.T, h *harness) {
-	v := counter.NewValue[limits](h.c, "limits")
-	_, _, err := v.Get(h.ctx)
+	v := counter.NewValue[limits](h.Client, "limits")
+	_, _, err := v.Get(h.Ctx)
 	require.ErrorIs(t, err, client.ErrNotFound)
-	first, err := v.Set(h.ctx, limits{Rate: 1})
+	first, err := v.Set(h.Ctx, limits{Rate: 1})
 	require.NoError(t, err)
-	got, rev, err := counter.NewValue[limits](h.client(client.Config{}), "limits").Get(h.ctx)
+	got, rev, err := counter.NewValue[limits](h.NewClient(client.Config{}), "limits").Get(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, limits{Rate: 1}, got)
 	require.Equal(t, first, rev)
-	require.Equal(t, `{"rate":1}`, h.value("limits"))
+	require.Equal(t, `{"rate":1}`, h.Value("limits"))
 
-	second, err := v.TrySet(h.ctx, limits{Rate: 2}, first)
+	second, err := v.TrySet(h.Ctx, limits{Rate: 2}, first)
 	require.NoError(t, err)
 	require.Greater(t, second, first)
 	for _, stale := range []client.Revision{0, first} {
-		_, err = v.TrySet(h.ctx, limits{Rate: 3}, stale)
+		_, err = v.TrySet(h.Ctx, limits{Rate: 3}, stale)
 		require.ErrorIs(t, err, client.ErrConflict)
 	}
-	_, err = counter.NewValue[limits](h.c, "new").TrySet(h.ctx, limits{}, 0)
+	_, err = counter.NewValue[limits](h.Client, "new").TrySet(h.Ctx, limits{}, 0)
 	require.NoError(t, err)
-	h.put("limits", "{")
-	_, rev, err = v.Get(h.ctx)
+	h.Put("limits", "{")
+	_, rev, err = v.Get(h.Ctx)
 	var decode *client.DecodeError
 	require.ErrorAs(t, err, &decode)
 	require.NotZero(t, rev)
-	_, err = counter.NewValue[limits](h.c, "").Set(h.ctx, limits{})
+	_, err = counter.NewValue[limits](h.Client, "").Set(h.Ctx, limits{})
 	require.ErrorIs(t, err, counter.ErrName)
 }
 
@@ -56,29 +57,29 @@ func testValue(t *testing.T, h *harness) {
 // never updated again. The version of a key that was deleted and made anew is smaller than
 // before, too: here that is a change like any other.
 func testValueVersion(t *testing.T, h *harness) {
-	v := counter.NewValue[int](h.c, "v")
-	pull, stop := iter.Pull2(v.Watch(h.ctx))
+	v := counter.NewValue[int](h.Client, "v")
+	pull, stop := iter.Pull2(v.Watch(h.Ctx))
 	defer stop()
-	require.Zero(t, next(h, pull).Revision)
+	require.Zero(t, conformance.Next(h.Env, pull).Revision)
 	var last client.Revision
 	for i := range 10 {
-		rev, err := v.TrySet(h.ctx, i, last)
+		rev, err := v.TrySet(h.Ctx, i, last)
 		require.NoError(t, err)
 		last = rev
-		require.Equal(t, counter.Version[int]{Value: i, Revision: rev}, next(h, pull))
+		require.Equal(t, counter.Version[int]{Value: i, Revision: rev}, conformance.Next(h.Env, pull))
 	}
-	_, err := h.c.Delete(h.ctx, "v")
+	_, err := h.Client.Delete(h.Ctx, "v")
 	require.NoError(t, err)
-	require.Zero(t, next(h, pull))
-	_, err = v.TrySet(h.ctx, 99, last)
+	require.Zero(t, conformance.Next(h.Env, pull))
+	_, err = v.TrySet(h.Ctx, 99, last)
 	require.ErrorIs(t, err, client.ErrConflict)
-	rev, err := v.TrySet(h.ctx, 100, 0)
+	rev, err := v.TrySet(h.Ctx, 100, 0)
 	require.NoError(t, err)
-	require.Equal(t, counter.Version[int]{Value: 100, Revision: rev}, next(h, pull))
-	kv, err := h.c.GetOne(h.ctx, "v")
+	require.Equal(t, counter.Version[int]{Value: 100, Revision: rev}, conformance.Next(h.Env, pull))
+	kv, err := h.Client.GetOne(h.Ctx, "v")
 	require.NoError(t, err)
 	require.Equal(t, int64(1), kv.Version)
-	_, err = v.TrySet(h.ctx, 101, rev)
+	_, err = v.TrySet(h.Ctx, 101, rev)
 	require.NoError(t, err)
 }
 
@@ -94,38 +95,38 @@ func testLateSet(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	_, err := counter.NewValue[int](h.client(w.Config()), "v").Set(h.ctx, 1)
+	_, err := counter.NewValue[int](h.NewClient(w.Config()), "v").Set(h.Ctx, 1)
 	require.NoError(t, err)
-	_, err = counter.NewValue[int](h.c, "v").Set(h.ctx, 2)
+	_, err = counter.NewValue[int](h.Client, "v").Set(h.Ctx, 2)
 	require.NoError(t, err)
 	resp, err := late.Deliver()
 	require.NoError(t, err)
 	require.False(t, resp.(*pb.TxnResponse).Succeeded)
-	require.Equal(t, "2", h.value("v"))
+	require.Equal(t, "2", h.Value("v"))
 }
 
 func testValueWatch(t *testing.T, h *harness) {
-	v := counter.NewValue[limits](h.c, "limits")
-	pull, stop := iter.Pull2(v.Watch(h.ctx))
+	v := counter.NewValue[limits](h.Client, "limits")
+	pull, stop := iter.Pull2(v.Watch(h.Ctx))
 	defer stop()
-	require.Zero(t, next(h, pull))
-	_, err := v.Set(h.ctx, limits{Rate: 1})
+	require.Zero(t, conformance.Next(h.Env, pull))
+	_, err := v.Set(h.Ctx, limits{Rate: 1})
 	require.NoError(t, err)
-	require.Equal(t, 1, next(h, pull).Value.Rate)
-	h.put("limits", "{")
+	require.Equal(t, 1, conformance.Next(h.Env, pull).Value.Rate)
+	h.Put("limits", "{")
 	_, err, ok := pull()
 	require.True(t, ok)
 	var decode *client.DecodeError
 	require.ErrorAs(t, err, &decode)
-	_, err = v.Set(h.ctx, limits{Rate: 2})
+	_, err = v.Set(h.Ctx, limits{Rate: 2})
 	require.NoError(t, err)
-	require.Equal(t, 2, next(h, pull).Value.Rate)
+	require.Equal(t, 2, conformance.Next(h.Env, pull).Value.Rate)
 }
 
 // sequences draws numbers from several objects at once, and checks that no two are the
 // same and that each object's grow.
 func (h *harness) sequences(n int, all ...*counter.Sequence) map[int64]bool {
-	h.t.Helper()
+	h.T.Helper()
 	var mu sync.Mutex
 	seen := make(map[int64]bool)
 	var wg sync.WaitGroup
@@ -134,7 +135,7 @@ func (h *harness) sequences(n int, all ...*counter.Sequence) map[int64]bool {
 		wg.Go(func() {
 			last := int64(0)
 			for range n {
-				v, err := s.Next(h.ctx)
+				v, err := s.Next(h.Ctx)
 				mu.Lock()
 				if err == nil && (seen[v] || v <= last) {
 					err = errors.New("a number was given out twice, or does not grow")
@@ -149,17 +150,17 @@ func (h *harness) sequences(n int, all ...*counter.Sequence) map[int64]bool {
 		})
 	}
 	wg.Wait()
-	require.NoError(h.t, errors.Join(errs...))
+	require.NoError(h.T, errors.Join(errs...))
 	return seen
 }
 
 func testSequence(t *testing.T, h *harness) {
-	one := counter.NewSequence(h.c, "ids", 10)
-	first, err := one.Next(h.ctx)
+	one := counter.NewSequence(h.Client, "ids", 10)
+	first, err := one.Next(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, int64(1), first)
-	require.Equal(t, "10", h.value("ids"), "what stands in the store is the end of the block")
-	seen := h.sequences(95, one, counter.NewSequence(h.client(client.Config{}), "ids", 7), counter.NewSequence(h.c, "ids", 1))
+	require.Equal(t, "10", h.Value("ids"), "what stands in the store is the end of the block")
+	seen := h.sequences(95, one, counter.NewSequence(h.NewClient(client.Config{}), "ids", 7), counter.NewSequence(h.Client, "ids", 1))
 	require.Len(t, seen, 285)
 
 	// Many goroutines may draw from one object.
@@ -167,7 +168,7 @@ func testSequence(t *testing.T, h *harness) {
 	numbers := make(chan int64, 50)
 	for range 50 {
 		wg.Go(func() {
-			v, err := one.Next(h.ctx)
+			v, err := one.Next(h.Ctx)
 			if err == nil {
 				numbers <- v
 			}
@@ -206,7 +207,7 @@ func testSequenceLostAnswers(t *testing.T, h *harness) {
 			}
 			return clienttest.Arrives
 		})
-		all = append(all, counter.NewSequence(h.client(w.Config()), "ids", int64(i+1)))
+		all = append(all, counter.NewSequence(h.NewClient(w.Config()), "ids", int64(i+1)))
 	}
 	require.Len(t, h.sequences(30, all...), 90)
 	require.Greater(t, lost.Load(), int64(20))
@@ -214,24 +215,24 @@ func testSequenceLostAnswers(t *testing.T, h *harness) {
 
 func testSequenceErrors(t *testing.T, h *harness) {
 	for _, size := range []int64{-1, 0, 1_000_001} {
-		_, err := counter.NewSequence(h.c, "ids", size).Next(h.ctx)
+		_, err := counter.NewSequence(h.Client, "ids", size).Next(h.Ctx)
 		require.ErrorIs(t, err, counter.ErrBlock)
 	}
-	h.put("ids", "x")
-	s := counter.NewSequence(h.c, "ids", 5)
-	_, err := s.Next(h.ctx)
+	h.Put("ids", "x")
+	s := counter.NewSequence(h.Client, "ids", 5)
+	_, err := s.Next(h.Ctx)
 	require.ErrorIs(t, err, counter.ErrNotNumber)
-	h.put("ids", "9223372036854775800")
-	_, err = s.Next(h.ctx)
+	h.Put("ids", "9223372036854775800")
+	_, err = s.Next(h.Ctx)
 	require.NoError(t, err)
 	for range 4 {
-		_, err = s.Next(h.ctx)
+		_, err = s.Next(h.Ctx)
 		require.NoError(t, err)
 	}
-	_, err = s.Next(h.ctx)
+	_, err = s.Next(h.Ctx)
 	require.ErrorIs(t, err, counter.ErrOverflow)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
-	_, err = counter.NewSequence(h.c, "other", 5).Next(ctx)
+	_, err = counter.NewSequence(h.Client, "other", 5).Next(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 }

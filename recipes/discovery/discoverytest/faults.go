@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -32,12 +33,12 @@ func testCancelInFlight(t *testing.T, h *harness) {
 			executed <- struct{}{}
 		}
 	}
-	c := h.client(w.Config())
-	_, err := c.Session(h.ctx)
+	c := h.NewClient(w.Config())
+	_, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	for round = range rounds {
 		var ctx context.Context
-		ctx, cancel = context.WithCancel(h.ctx)
+		ctx, cancel = context.WithCancel(h.Ctx)
 		r, err := discovery.Register(ctx, c, at("a", "h:1"))
 		<-executed
 		cancel()
@@ -47,7 +48,7 @@ func testCancelInFlight(t *testing.T, h *harness) {
 		} else {
 			require.ErrorIs(t, err, context.Canceled)
 		}
-		h.awaitKeys("api/", 0)
+		h.AwaitKeys("api/", 0)
 	}
 }
 
@@ -66,13 +67,13 @@ func testCreateDropped(t *testing.T, h *harness) {
 			}
 			return clienttest.Arrives
 		})
-		c := h.client(w.Config())
-		r, err := discovery.Register(h.ctx, c, at("a", "h:1"))
+		c := h.NewClient(w.Config())
+		r, err := discovery.Register(h.Ctx, c, at("a", "h:1"))
 		require.NoError(t, err)
 		require.Equal(t, 2, creates)
-		require.Equal(t, r.Key(), h.awaitKeys("api/", 1)[0].Key)
+		require.Equal(t, r.Key(), h.AwaitKeys("api/", 1)[0].Key)
 		h.close(r)
-		h.awaitKeys("api/", 0)
+		h.AwaitKeys("api/", 0)
 		require.NoError(t, c.Close())
 	}
 }
@@ -83,7 +84,7 @@ func testCreateLate(t *testing.T, h *harness) {
 	for _, abandon := range []bool{false, true} {
 		var late *clienttest.Call
 		var w clienttest.Wire
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 			if late != nil || !c.Puts() {
 				return clienttest.Arrives
@@ -94,7 +95,7 @@ func testCreateLate(t *testing.T, h *harness) {
 			}
 			return clienttest.RequestLost
 		})
-		c := h.client(w.Config())
+		c := h.NewClient(w.Config())
 		r, err := discovery.Register(ctx, c, at("a", "h:1"))
 		if abandon {
 			require.ErrorIs(t, err, context.Canceled)
@@ -103,11 +104,11 @@ func testCreateLate(t *testing.T, h *harness) {
 			h.close(r)
 		}
 		cancel()
-		h.awaitKeys("api/", 0)
+		h.AwaitKeys("api/", 0)
 		resp, err := late.Deliver()
 		require.NoError(t, err)
 		require.True(t, resp.(*pb.TxnResponse).Succeeded, "the key was created late")
-		h.awaitKeys("api/", 0)
+		h.AwaitKeys("api/", 0)
 		require.NoError(t, c.Close())
 	}
 }
@@ -124,7 +125,7 @@ func testCloseLate(t *testing.T, h *harness) {
 		late = c
 		return clienttest.RequestLost
 	})
-	c := h.client(w.Config())
+	c := h.NewClient(w.Config())
 	h.close(h.register(c, at("a", "h:1")))
 	again := h.register(c, at("a", "h:1"))
 	resp, err := late.Deliver()
@@ -137,43 +138,27 @@ func testCloseLate(t *testing.T, h *harness) {
 
 // Every answer in turn is lost, and every request: all is as if nothing had been.
 func testEveryAnswerDropped(t *testing.T, h *harness) {
-	for _, fate := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w clienttest.Wire
-			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-				if c.N != k {
-					return clienttest.Arrives
-				}
-				lost = true
-				return fate
-			})
-			c := h.client(w.Config())
-			r := h.register(c, at("a", "h:1"), discovery.WithDrainTimeout(0))
-			for range 3 {
-				require.NoError(t, r.Update(h.ctx, func(in *instance) error { in.Weight++; return nil }))
-			}
-			s, err := discovery.List[tags](h.ctx, c, "api")
-			require.NoError(t, err)
-			require.EqualValues(t, 4, s.Instances[0].Weight, "each update once")
-			require.NoError(t, r.Drain(h.ctx))
-			h.close(r)
-			h.awaitKeys("api/", 0)
-			require.NoError(t, c.Close())
-			if !lost {
-				t.Logf("%d requests", k-1)
-				require.Greater(t, k, 7)
-				break
-			}
+	fault.LoseEach(h.Env, 7, func(w *clienttest.Wire, _ int) {
+		c := h.NewClient(w.Config())
+		r := h.register(c, at("a", "h:1"), discovery.WithDrainTimeout(0))
+		for range 3 {
+			require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight++; return nil }))
 		}
-	}
+		s, err := discovery.List[tags](h.Ctx, c, "api")
+		require.NoError(t, err)
+		require.EqualValues(t, 4, s.Instances[0].Weight, "each update once")
+		require.NoError(t, r.Drain(h.Ctx))
+		h.close(r)
+		h.AwaitKeys("api/", 0)
+		require.NoError(t, c.Close())
+	})
 }
 
 // The answer to an update is lost, and when it is repeated, the store is full: that says
 // nothing about the first time.
 func testUpdateRefused(t *testing.T, h *harness) {
 	var w clienttest.Wire
-	r := h.register(h.client(w.Config()), at("a", "h:1"))
+	r := h.register(h.NewClient(w.Config()), at("a", "h:1"))
 	fate := clienttest.AnswerDropped
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if !c.Adds() {
@@ -182,13 +167,13 @@ func testUpdateRefused(t *testing.T, h *harness) {
 		defer func() { fate = clienttest.StoreFull }()
 		return fate
 	})
-	err := r.Update(h.ctx, func(in *instance) error { in.Weight = 5; return nil })
+	err := r.Update(h.Ctx, func(in *instance) error { in.Weight = 5; return nil })
 	require.ErrorIs(t, err, client.ErrNoSpace)
 	require.ErrorIs(t, err, client.ErrUncertain)
-	s, err := discovery.List[tags](h.ctx, h.c, "api")
+	s, err := discovery.List[tags](h.Ctx, h.Client, "api")
 	require.NoError(t, err)
 	require.EqualValues(t, 5, s.Instances[0].Weight)
 	w.Before(nil)
 	h.close(r)
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }

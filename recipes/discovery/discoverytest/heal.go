@@ -10,25 +10,26 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
 // A key that somebody deletes comes back, as it was.
 func testKeyDeleted(t *testing.T, h *harness) {
-	r := h.register(h.c, at("a", "h:1"))
-	require.NoError(t, r.Update(h.ctx, func(in *instance) error { in.Meta.Color = "red"; return nil }))
+	r := h.register(h.Client, at("a", "h:1"))
+	require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Meta.Color = "red"; return nil }))
 	for range 3 {
-		res, err := h.c.Delete(h.ctx, r.Key())
+		res, err := h.Client.Delete(h.Ctx, r.Key())
 		require.NoError(t, err)
-		h.awaitPut(r.Key(), res.Revision)
-		s, err := discovery.List[tags](h.ctx, h.c, "api")
+		h.AwaitPut(r.Key(), res.Revision)
+		s, err := discovery.List[tags](h.Ctx, h.Client, "api")
 		require.NoError(t, err)
 		require.Equal(t, []instance{r.Instance()}, s.Instances)
 		require.Equal(t, "red", s.Instances[0].Meta.Color)
 	}
 	require.NoError(t, r.Context().Err())
 	h.close(r)
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }
 
 // A key that can not be watched, such as by a client that has too many watches, is
@@ -37,7 +38,7 @@ func testUnwatched(t *testing.T, h *harness) {
 	var w clienttest.Wire
 	cfg := w.Config()
 	cfg.DialOptions = append(cfg.DialOptions, clienttest.WithoutWatches())
-	r := h.register(h.client(cfg), at("a", "h:1"))
+	r := h.register(h.NewClient(cfg), at("a", "h:1"))
 	begin, looks, enough := time.Now(), 0, make(chan struct{})
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if _, ok := c.Req.(*pb.RangeRequest); ok {
@@ -55,26 +56,26 @@ func testUnwatched(t *testing.T, h *harness) {
 // The server ends the lease, as it does when renewals stay out: the instance comes
 // back at once under the client's next session, not at the next renewal.
 func testLeaseRevoked(t *testing.T, h *harness) {
-	c := h.client(client.Config{SessionTTL: 4 * caseTimeout})
+	c := h.NewClient(client.Config{SessionTTL: 4 * caseTimeout})
 	r := h.register(c, at("a", "h:1"))
-	s, err := c.Session(h.ctx)
+	s, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	h.revoke(s, r.Key())
 	require.NoError(t, r.Context().Err())
 	h.close(r)
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }
 
 // What others make of the value is kept, as long as the incarnation is in it; a key
 // that they have taken off its lease is put back on it.
 func testEdited(t *testing.T, h *harness) {
-	r := h.register(h.c, at("a", "h:1"))
-	kv, err := h.c.GetOne(h.ctx, r.Key())
+	r := h.register(h.Client, at("a", "h:1"))
+	kv, err := h.Client.GetOne(h.Ctx, r.Key())
 	require.NoError(t, err)
 	edited := []byte(string(kv.Value[:len(kv.Value)-1]) + `,"weight":5}`)
-	put, err := h.c.Put(h.ctx, r.Key(), edited)
+	put, err := h.Client.Put(h.Ctx, r.Key(), edited)
 	require.NoError(t, err)
-	back := h.awaitPut(r.Key(), put.Revision)
+	back := h.AwaitPut(r.Key(), put.Revision)
 	require.Equal(t, kv.Lease, back.Lease)
 	require.Equal(t, string(edited), string(back.Value))
 	require.EqualValues(t, 5, r.Instance().Weight)
@@ -85,52 +86,52 @@ func testEdited(t *testing.T, h *harness) {
 // compacted before it can.
 func testDeletionUnseen(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial})
+	c := h.NewClient(client.Config{Dialer: link.Dial})
 	r := h.register(c, at("a", "h:1"))
 	for range 2 {
 		restore := link.Down()
-		_, err := h.c.Delete(h.ctx, r.Key())
+		_, err := h.Client.Delete(h.Ctx, r.Key())
 		require.NoError(t, err)
-		h.compact()
+		h.Compact()
 		require.Empty(t, h.ids())
 		restore()
-		h.awaitKeys("api/", 1)
+		h.AwaitKeys("api/", 1)
 	}
 	// Nothing has happened to it, but what was seen last is compacted all the same.
 	restore := link.Down()
-	before := h.awaitKeys("api/", 1)
-	h.compact()
+	before := h.AwaitKeys("api/", 1)
+	h.Compact()
 	restore()
-	require.NoError(t, r.Update(h.ctx, func(in *instance) error { in.Weight = 2; return nil }))
-	require.Equal(t, before[0].CreateRevision, h.awaitKeys("api/", 1)[0].CreateRevision)
+	require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight = 2; return nil }))
+	require.Equal(t, before[0].CreateRevision, h.AwaitKeys("api/", 1)[0].CreateRevision)
 	h.close(r)
 }
 
 // Somebody else has the id now: the registration ends, and leaves the other alone.
 func testIDTaken(t *testing.T, h *harness) {
-	r := h.register(h.c, at("a", "h:1"))
-	_, err := h.c.Put(h.ctx, r.Key(), []byte(`{"Op":0,"Addr":"h:2"}`))
+	r := h.register(h.Client, at("a", "h:1"))
+	_, err := h.Client.Put(h.Ctx, r.Key(), []byte(`{"Op":0,"Addr":"h:2"}`))
 	require.NoError(t, err)
-	cause := h.ended(r)
+	cause := h.AwaitDone(r.Context())
 	require.ErrorIs(t, cause, discovery.ErrDuplicateID)
 	var dup *discovery.DuplicateError
 	require.ErrorAs(t, cause, &dup)
 	require.Equal(t, "h:2", dup.Addr)
 	require.False(t, r.Registered())
-	require.ErrorIs(t, r.Update(h.ctx, func(*instance) error { return nil }), discovery.ErrDuplicateID)
+	require.ErrorIs(t, r.Update(h.Ctx, func(*instance) error { return nil }), discovery.ErrDuplicateID)
 	h.close(r)
 	require.Equal(t, "a", h.ids())
 }
 
 func testSessionClosed(t *testing.T, h *harness) {
-	s, err := h.c.NewSession(h.ctx)
+	s, err := h.Client.NewSession(h.Ctx)
 	require.NoError(t, err)
-	r := h.register(h.c, at("a", "h:1"), discovery.WithSession(s))
-	require.NoError(t, s.Close(h.ctx))
-	require.ErrorIs(t, h.ended(r), client.ErrSessionClosed)
-	h.awaitKeys("api/", 0)
-	require.ErrorIs(t, r.Close(h.ctx), client.ErrSessionClosed)
-	_, err = discovery.Register(h.ctx, h.c, at("a", "h:1"), discovery.WithSession(s))
+	r := h.register(h.Client, at("a", "h:1"), discovery.WithSession(s))
+	require.NoError(t, s.Close(h.Ctx))
+	require.ErrorIs(t, h.AwaitDone(r.Context()), client.ErrSessionClosed)
+	h.AwaitKeys("api/", 0)
+	require.ErrorIs(t, r.Close(h.Ctx), client.ErrSessionClosed)
+	_, err = discovery.Register(h.Ctx, h.Client, at("a", "h:1"), discovery.WithSession(s))
 	require.ErrorIs(t, err, client.ErrSessionClosed)
 }
 
@@ -139,15 +140,15 @@ func testSessionClosed(t *testing.T, h *harness) {
 func testLossWithinTTL(t *testing.T, h *harness) {
 	const moment = 1500 * time.Millisecond
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	h.register(c, at("a", "h:1"))
-	stays := h.register(h.c, at("b", "h:2"))
-	ctx, cancel := context.WithCancel(h.ctx)
+	stays := h.register(h.Client, at("b", "h:2"))
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	acted := make(chan instance)
 	go func() {
 		defer close(acted)
-		for in, err := range discovery.Losses[tags](ctx, h.client(client.Config{}), "api") {
+		for in, err := range discovery.Losses[tags](ctx, h.NewClient(client.Config{}), "api") {
 			if err == nil {
 				acted <- in // the health action
 			}
@@ -157,16 +158,16 @@ func testLossWithinTTL(t *testing.T, h *harness) {
 	start := time.Now()
 	lost := <-acted
 	took := time.Since(start)
-	t.Logf("lost after %v of a TTL of %v", took, shortTTL)
+	t.Logf("lost after %v of a TTL of %v", took, conformance.ShortTTL)
 	require.Equal(t, "a", lost.ID)
 	require.Equal(t, "h:1", lost.Addr)
-	require.Less(t, took, shortTTL+moment)
+	require.Less(t, took, conformance.ShortTTL+moment)
 	require.Equal(t, "b", h.ids())
 	cancel()
 	_, open := <-acted
 	require.False(t, open, "nothing else was lost")
 	restore()
-	h.awaitKeys("api/", 2)
+	h.AwaitKeys("api/", 2)
 	h.close(stays)
 }
 
@@ -174,35 +175,30 @@ func testLossWithinTTL(t *testing.T, h *harness) {
 // that is until the session has ended, and the key with it, not until the cluster is back.
 func testClosedWhileUnreachable(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	r := h.register(c, at("a", "h:1"))
 	restore := link.Down()
 	closed := make(chan error, 1)
-	go func() { closed <- r.Close(context.WithoutCancel(h.ctx)) }()
-	select {
-	case err := <-closed:
-		require.ErrorIs(t, err, client.ErrSessionLost)
-	case <-h.ctx.Done():
-		t.Fatal("Close did not return")
-	}
+	go func() { closed <- r.Close(context.WithoutCancel(h.Ctx)) }()
+	require.ErrorIs(t, conformance.Receive(h.Env, closed), client.ErrSessionLost)
 	restore()
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }
 
 // etcd's AddEndpoint is gone for good after an outage that is longer than its lease.
 // Ours is back when the cluster is.
 func testBackAfterOutage(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	r := h.register(c, at("a", "h:1"))
-	s, err := c.Session(h.ctx)
+	s, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	restore := link.Down()
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 	<-s.Context().Done()
 	require.NoError(t, r.Context().Err())
 	restore()
-	h.awaitKeys("api/", 1)
+	h.AwaitKeys("api/", 1)
 	h.close(r)
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }

@@ -16,54 +16,54 @@ import (
 
 // awaitPickable waits until the provider has these instances.
 func (h *harness) awaitPickable(p *discovery.Provider[tags], ids string, stale bool) {
-	h.t.Helper()
-	require.NoError(h.t, p.Wait(h.ctx, func(instances []instance, old bool) bool {
+	h.T.Helper()
+	require.NoError(h.T, p.Wait(h.Ctx, func(instances []instance, old bool) bool {
 		return idsOf(instances) == ids && old == stale
 	}))
 }
 
 func (h *harness) pick(p *discovery.Provider[tags]) string {
-	h.t.Helper()
-	in, done, err := p.Pick(h.ctx)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	in, done, err := p.Pick(h.Ctx)
+	require.NoError(h.T, err)
 	done(nil)
 	return in.ID
 }
 
 func testBalances(t *testing.T, h *harness) {
-	p := discovery.NewProvider(h.client(client.Config{}), "api", discovery.RoundRobin[tags]())
+	p := discovery.NewProvider(h.NewClient(client.Config{}), "api", discovery.RoundRobin[tags]())
 	defer p.Close()
-	_, _, err := p.Pick(h.ctx)
+	_, _, err := p.Pick(h.Ctx)
 	require.ErrorIs(t, err, discovery.ErrNoInstance)
-	a, b := h.register(h.c, at("a", "h:1")), h.register(h.c, instance{Service: "api", ID: "b", Addr: "h:2", Weight: 3})
+	a, b := h.register(h.Client, at("a", "h:1")), h.register(h.Client, instance{Service: "api", ID: "b", Addr: "h:2", Weight: 3})
 	h.awaitPickable(p, "a b", false)
 	count := make(map[string]int)
 	for range 400 {
 		count[h.pick(p)]++
 	}
 	require.Equal(t, map[string]int{"a": 100, "b": 300}, count)
-	require.NoError(t, discovery.Drain(h.ctx, h.c, "api", "b"))
+	require.NoError(t, discovery.Drain(h.Ctx, h.Client, "api", "b"))
 	h.awaitPickable(p, "a", false)
 	h.close(a)
 	h.awaitPickable(p, "b", false) // draining, and better than nothing
 	h.close(b)
 	h.awaitPickable(p, "", false) // all have said goodbye
-	_, _, err = p.Pick(h.ctx)
+	_, _, err = p.Pick(h.Ctx)
 	require.ErrorIs(t, err, discovery.ErrNoInstance)
 
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	never := func([]instance, bool) bool { return false }
 	require.ErrorIs(t, p.Wait(ctx, never), context.Canceled)
 	p.Close()
-	require.ErrorIs(t, p.Wait(h.ctx, never), discovery.ErrClosed)
+	require.ErrorIs(t, p.Wait(h.Ctx, never), discovery.ErrClosed)
 }
 
 // The cluster can not be reached: what was known is used.
 func testUnreachable(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial})
-	r := h.register(h.c, at("a", "h:1"))
+	c := h.NewClient(client.Config{Dialer: link.Dial})
+	r := h.register(h.Client, at("a", "h:1"))
 	p := discovery.NewProvider(c, "api", discovery.LeastLoaded[tags]())
 	defer p.Close()
 	require.Equal(t, "a", h.pick(p))
@@ -72,7 +72,7 @@ func testUnreachable(t *testing.T, h *harness) {
 		require.Equal(t, "a", h.pick(p))
 	}
 	restore()
-	other := h.register(h.c, at("b", "h:2"))
+	other := h.register(h.Client, at("b", "h:2"))
 	h.awaitPickable(p, "a b", false)
 	h.close(other)
 	h.close(r)
@@ -82,7 +82,7 @@ func testUnreachable(t *testing.T, h *harness) {
 	defer restore()
 	late := discovery.NewProvider(c, "api", discovery.LeastLoaded[tags]())
 	defer late.Close()
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	_, _, err := late.Pick(ctx)
 	require.ErrorIs(t, err, context.Canceled)
@@ -90,31 +90,31 @@ func testUnreachable(t *testing.T, h *harness) {
 
 // All instances lose their sessions at once: they are used until one is back.
 func testAllLost(t *testing.T, h *harness) {
-	c := h.client(client.Config{})
-	s, err := c.NewSession(h.ctx)
+	c := h.NewClient(client.Config{})
+	s, err := c.NewSession(h.Ctx)
 	require.NoError(t, err)
 	h.register(c, at("a", "h:1"), discovery.WithSession(s))
 	h.register(c, at("b", "h:2"), discovery.WithSession(s))
-	p := discovery.NewProvider(h.c, "api", discovery.RoundRobin[tags]())
+	p := discovery.NewProvider(h.Client, "api", discovery.RoundRobin[tags]())
 	defer p.Close()
 	h.pick(p)
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
 	h.awaitPickable(p, "a b", true)
 	seen := make(map[string]bool)
 	for range 10 {
 		seen[h.pick(p)] = true
 	}
 	require.Equal(t, map[string]bool{"a": true, "b": true}, seen)
-	r := h.register(h.c, at("c", "h:3"))
+	r := h.register(h.Client, at("c", "h:3"))
 	h.awaitPickable(p, "c", false)
 	h.close(r)
 	h.awaitPickable(p, "a b", true) // they never said goodbye
 }
 
 func testProviderClosed(t *testing.T, h *harness) {
-	p := discovery.NewProvider(h.c, "api", discovery.RoundRobin[tags]())
+	p := discovery.NewProvider(h.Client, "api", discovery.RoundRobin[tags]())
 	p.Close()
-	_, _, err := p.Pick(h.ctx)
+	_, _, err := p.Pick(h.Ctx)
 	require.ErrorIs(t, err, discovery.ErrClosed)
 	p.Close()
 }
@@ -122,14 +122,14 @@ func testProviderClosed(t *testing.T, h *harness) {
 // A key stays with its instance until that has failed as often as was configured.
 func testByKey(t *testing.T, h *harness) {
 	const errorsMax = 5
-	p := discovery.NewProvider(h.c, "api", discovery.ConsistentHash[tags](),
+	p := discovery.NewProvider(h.Client, "api", discovery.ConsistentHash[tags](),
 		discovery.WithEjection(discovery.Ejection{Errors: errorsMax, Window: time.Hour}))
 	defer p.Close()
-	h.register(h.c, at("a", "h:1"))
-	h.register(h.c, at("b", "h:2"))
+	h.register(h.Client, at("a", "h:1"))
+	h.register(h.Client, at("b", "h:2"))
 	h.awaitPickable(p, "a b", false)
 	pick := func(key string, outcome error) string {
-		in, done, err := p.PickKey(h.ctx, key)
+		in, done, err := p.PickKey(h.Ctx, key)
 		require.NoError(t, err)
 		done(outcome)
 		return in.ID

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -17,9 +18,9 @@ func testLife(t *testing.T, h *harness) {
 	in := instance{
 		Service: "api", ID: "a", Addr: "10.0.0.1:80", Zone: "east", Version: "1.2", Weight: 3, Meta: tags{Color: "red"},
 	}
-	w := h.watch(h.c)
+	w := h.watch(h.Client)
 	require.Empty(t, w.step().Instances, "an empty service is reported")
-	r := h.register(h.c, in)
+	r := h.register(h.Client, in)
 	require.Equal(t, "a", r.ID())
 	require.Equal(t, "api/a", r.Key())
 	require.True(t, r.Registered())
@@ -27,16 +28,16 @@ func testLife(t *testing.T, h *harness) {
 	s := w.step()
 	require.Equal(t, []instance{in}, s.Instances)
 	require.Equal(t, []instance{in}, s.Joined)
-	own, err := h.c.Session(h.ctx)
+	own, err := h.Client.Session(h.Ctx)
 	require.NoError(t, err)
-	kv, err := h.c.GetOne(h.ctx, r.Key())
+	kv, err := h.Client.GetOne(h.Ctx, r.Key())
 	require.NoError(t, err)
 	require.Equal(t, own.ID(), kv.Lease, "the client's own session")
 
 	h.close(r)
 	require.False(t, r.Registered())
-	require.ErrorIs(t, h.ended(r), discovery.ErrClosed)
-	require.ErrorIs(t, r.Update(h.ctx, func(*instance) error { return nil }), discovery.ErrClosed)
+	require.ErrorIs(t, h.AwaitDone(r.Context()), discovery.ErrClosed)
+	require.ErrorIs(t, r.Update(h.Ctx, func(*instance) error { return nil }), discovery.ErrClosed)
 	s = w.untilIDs("")
 	require.Equal(t, "a", idsOf(s.Left), "it has said goodbye")
 	require.Empty(t, s.Lost)
@@ -44,7 +45,7 @@ func testLife(t *testing.T, h *harness) {
 	require.NoError(t, own.Err(), "the session is not the registration's to end")
 
 	// Without an id, each gets one of its own.
-	x, y := h.register(h.c, at("", "a:1")), h.register(h.c, at("", "a:1"))
+	x, y := h.register(h.Client, at("", "a:1")), h.register(h.Client, at("", "a:1"))
 	require.NotEqual(t, x.ID(), y.ID())
 	require.Regexp(t, `^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, x.ID())
 	h.close(x)
@@ -54,8 +55,8 @@ func testLife(t *testing.T, h *harness) {
 
 // The value is the one of etcd's naming package, with fields that it skips.
 func testFormat(t *testing.T, h *harness) {
-	r := h.register(h.c, instance{Service: "api", ID: "a", Addr: "h:1", Zone: "east", Weight: 2, Meta: tags{"red"}})
-	kv, err := h.c.GetOne(h.ctx, "api/a")
+	r := h.register(h.Client, instance{Service: "api", ID: "a", Addr: "h:1", Zone: "east", Weight: 2, Meta: tags{"red"}})
+	kv, err := h.Client.GetOne(h.Ctx, "api/a")
 	require.NoError(t, err)
 	require.Regexp(t, `^\{"Op":0,"Addr":"h:1","Metadata":\{"Color":"red"\},"zone":"east","weight":2,"by":"[0-9a-f-]{36}"\}$`, string(kv.Value))
 	h.close(r)
@@ -64,16 +65,16 @@ func testFormat(t *testing.T, h *harness) {
 	for _, value := range []string{
 		`{"Op":0,"Addr":"h:2","Metadata":null}`, `{"Op":0,"Addr":"h:2","Metadata":{"Color":"blue"}}`,
 	} {
-		_, err = h.c.Put(h.ctx, "api/old", []byte(value))
+		_, err = h.Client.Put(h.Ctx, "api/old", []byte(value))
 		require.NoError(t, err)
-		s, err := discovery.List[tags](h.ctx, h.c, "api")
+		s, err := discovery.List[tags](h.Ctx, h.Client, "api")
 		require.NoError(t, err)
 		require.Empty(t, s.Invalid)
 		require.Equal(t, "old", idsOf(s.Instances))
 		require.Equal(t, "h:2", s.Instances[0].Addr)
 		require.EqualValues(t, 1, s.Instances[0].Weight)
 	}
-	s, err := discovery.List[tags](h.ctx, h.c, "api")
+	s, err := discovery.List[tags](h.Ctx, h.Client, "api")
 	require.NoError(t, err)
 	require.Equal(t, "blue", s.Instances[0].Meta.Color)
 }
@@ -83,24 +84,24 @@ func testNames(t *testing.T, h *harness) {
 		{Service: "", ID: "a", Addr: "h:1"}, {Service: "api/", ID: "a", Addr: "h:1"},
 		{Service: "a//b", ID: "a", Addr: "h:1"}, {Service: "api", ID: "a/b", Addr: "h:1"},
 	} {
-		_, err := discovery.Register(h.ctx, h.c, in)
+		_, err := discovery.Register(h.Ctx, h.Client, in)
 		require.ErrorIs(t, err, discovery.ErrName, "%+v", in)
 	}
-	_, err := discovery.Register(h.ctx, h.c, instance{Service: "api", ID: "a"})
+	_, err := discovery.Register(h.Ctx, h.Client, instance{Service: "api", ID: "a"})
 	require.ErrorIs(t, err, client.ErrInvalid, "without an address")
-	_, err = discovery.List[tags](h.ctx, h.c, "api/")
+	_, err = discovery.List[tags](h.Ctx, h.Client, "api/")
 	require.ErrorIs(t, err, discovery.ErrName)
-	for _, err := range discovery.Watch[tags](h.ctx, h.c, "") {
+	for _, err := range discovery.Watch[tags](h.Ctx, h.Client, "") {
 		require.ErrorIs(t, err, discovery.ErrName)
 	}
-	h.awaitKeys("", 0)
+	h.AwaitKeys("", 0)
 }
 
 func testUpdate(t *testing.T, h *harness) {
-	r := h.register(h.c, at("a", "h:1"))
-	w := h.watch(h.c)
+	r := h.register(h.Client, at("a", "h:1"))
+	w := h.watch(h.Client)
 	w.step()
-	require.NoError(t, r.Update(h.ctx, func(in *instance) error {
+	require.NoError(t, r.Update(h.Ctx, func(in *instance) error {
 		in.Weight, in.Meta.Color = 7, "green"
 		in.State, in.ID = discovery.Draining, "b" // these are not its to change
 		return nil
@@ -113,9 +114,9 @@ func testUpdate(t *testing.T, h *harness) {
 	require.Equal(t, s.Instances[0], r.Instance())
 
 	refused := errors.New("no")
-	require.Equal(t, refused, r.Update(h.ctx, func(*instance) error { return refused }))
-	require.ErrorIs(t, r.Update(h.ctx, func(in *instance) error { in.Addr = ""; return nil }), client.ErrInvalid)
-	ctx, cancel := context.WithCancel(h.ctx)
+	require.Equal(t, refused, r.Update(h.Ctx, func(*instance) error { return refused }))
+	require.ErrorIs(t, r.Update(h.Ctx, func(in *instance) error { in.Addr = ""; return nil }), client.ErrInvalid)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	require.ErrorIs(t, r.Update(ctx, func(in *instance) error { in.Weight = 9; return nil }), context.Canceled)
 	require.True(t, r.Registered())
@@ -123,13 +124,13 @@ func testUpdate(t *testing.T, h *harness) {
 }
 
 func testDuplicate(t *testing.T, h *harness) {
-	first := h.register(h.c, at("a", "h:1"))
-	other := h.client(client.Config{})
-	_, err := discovery.Register(h.ctx, other, at("a", "h:2"))
+	first := h.register(h.Client, at("a", "h:1"))
+	other := h.NewClient(client.Config{})
+	_, err := discovery.Register(h.Ctx, other, at("a", "h:2"))
 	require.ErrorIs(t, err, discovery.ErrDuplicateID)
 	var dup *discovery.DuplicateError
 	require.ErrorAs(t, err, &dup)
-	own, err := h.c.Session(h.ctx)
+	own, err := h.Client.Session(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, discovery.DuplicateError{Service: "api", ID: "a", Addr: "h:1", Lease: own.ID()}, *dup)
 	require.True(t, first.Registered())
@@ -137,52 +138,52 @@ func testDuplicate(t *testing.T, h *harness) {
 	h.close(h.register(other, at("a", "h:2")))
 
 	// One of etcd's counts as well.
-	_, err = h.c.Put(h.ctx, "api/a", []byte(`{"Op":0,"Addr":"h:3"}`))
+	_, err = h.Client.Put(h.Ctx, "api/a", []byte(`{"Op":0,"Addr":"h:3"}`))
 	require.NoError(t, err)
-	_, err = discovery.Register(h.ctx, other, at("a", "h:2"))
+	_, err = discovery.Register(h.Ctx, other, at("a", "h:2"))
 	require.ErrorIs(t, err, discovery.ErrDuplicateID)
 }
 
 // Curator's GroupMember says that ids must be unique, and lets two have the same.
 // A session that both share is no excuse.
 func testDuplicateSameSession(t *testing.T, h *harness) {
-	first := h.register(h.c, at("a", "h:1"))
-	_, err := discovery.Register(h.ctx, h.c, at("a", "h:1"))
+	first := h.register(h.Client, at("a", "h:1"))
+	_, err := discovery.Register(h.Ctx, h.Client, at("a", "h:1"))
 	require.ErrorIs(t, err, discovery.ErrDuplicateID)
-	kvs := h.awaitKeys("api/", 1)
+	kvs := h.AwaitKeys("api/", 1)
 	h.close(first)
-	again := h.register(h.c, at("a", "h:1"))
-	require.Greater(t, h.awaitKeys("api/", 1)[0].CreateRevision, kvs[0].CreateRevision)
+	again := h.register(h.Client, at("a", "h:1"))
+	require.Greater(t, h.AwaitKeys("api/", 1)[0].CreateRevision, kvs[0].CreateRevision)
 	h.close(again)
 }
 
 // Who is restarted with the same id may wait for its former self to end.
 func testWait(t *testing.T, h *harness) {
-	old := h.client(client.Config{})
-	s, err := old.NewSession(h.ctx)
+	old := h.NewClient(client.Config{})
+	s, err := old.NewSession(h.Ctx)
 	require.NoError(t, err)
 	first := h.register(old, at("a", "h:1"), discovery.WithSession(s))
 
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
-	_, err = discovery.Register(ctx, h.c, at("a", "h:1"), discovery.WithWait())
+	_, err = discovery.Register(ctx, h.Client, at("a", "h:1"), discovery.WithWait())
 	require.ErrorIs(t, err, context.Canceled)
 
 	result := make(chan *registration, 1)
 	go func() {
-		r, err := discovery.Register(h.ctx, h.c, at("a", "h:2"), discovery.WithWait())
+		r, err := discovery.Register(h.Ctx, h.Client, at("a", "h:2"), discovery.WithWait())
 		if err == nil {
 			result <- r
 		}
 		close(result)
 	}()
-	h.compact() // what it waits for may be compacted away meanwhile
+	h.Compact() // what it waits for may be compacted away meanwhile
 	require.True(t, first.Registered())
-	require.NoError(t, s.Close(h.ctx))
+	require.NoError(t, s.Close(h.Ctx))
 	second, ok := <-result
 	require.True(t, ok)
 	require.Equal(t, "h:2", second.Instance().Addr)
-	require.ErrorIs(t, h.ended(first), client.ErrSessionClosed)
+	require.ErrorIs(t, h.AwaitDone(first.Context()), client.ErrSessionClosed)
 	h.close(second)
 }
 
@@ -197,22 +198,22 @@ func testHealth(t *testing.T, h *harness) {
 		}
 		return nil
 	}}
-	ctx, cancel := context.WithTimeout(h.ctx, 20*time.Millisecond)
+	ctx, cancel := context.WithTimeout(h.Ctx, 20*time.Millisecond)
 	defer cancel()
-	_, err := discovery.Register(ctx, h.c, at("a", "h:1"), discovery.WithHealth(health))
+	_, err := discovery.Register(ctx, h.Client, at("a", "h:1"), discovery.WithHealth(health))
 	require.ErrorIs(t, err, failure)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Empty(t, h.ids())
 
 	sick.Store(false)
-	r := h.register(h.c, at("a", "h:1"), discovery.WithHealth(health))
-	w := h.watch(h.c)
+	r := h.register(h.Client, at("a", "h:1"), discovery.WithHealth(health))
+	w := h.watch(h.Client)
 	require.Equal(t, "a", idsOf(w.step().Instances))
 	for range 3 {
 		sick.Store(true)
 		require.Equal(t, "a", idsOf(w.untilIDs("").Lost)) // and stays so: it is sick until told otherwise
 		require.NoError(t, r.Context().Err())
-		require.NoError(t, r.Update(h.ctx, func(in *instance) error { in.Weight++; return nil }), "while it is not there")
+		require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight++; return nil }), "while it is not there")
 		require.Empty(t, h.ids())
 		sick.Store(false)
 		s := w.untilIDs("a")
@@ -222,23 +223,23 @@ func testHealth(t *testing.T, h *harness) {
 	sick.Store(true)
 	w.untilIDs("")
 	h.close(r)
-	h.awaitKeys("api/", 0)
+	h.AwaitKeys("api/", 0)
 }
 
 func testDrain(t *testing.T, h *harness) {
-	r := h.register(h.c, at("a", "h:1"), discovery.WithDrainTimeout(0))
-	w := h.watch(h.c)
+	r := h.register(h.Client, at("a", "h:1"), discovery.WithDrainTimeout(0))
+	w := h.watch(h.Client)
 	w.step()
-	require.NoError(t, r.Drain(h.ctx))
+	require.NoError(t, r.Drain(h.Ctx))
 	<-r.Draining()
 	require.Equal(t, discovery.Draining, w.step().Instances[0].State)
-	require.NoError(t, r.Update(h.ctx, func(in *instance) error { in.Weight = 2; return nil }))
+	require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight = 2; return nil }))
 	require.Equal(t, discovery.Draining, w.step().Instances[0].State)
 	h.close(r)
 	require.Equal(t, "a", idsOf(w.untilIDs("").Left))
 
-	slow := h.register(h.c, at("a", "h:1"), discovery.WithDrainTimeout(time.Hour))
-	ctx, cancel := context.WithCancel(h.ctx)
+	slow := h.register(h.Client, at("a", "h:1"), discovery.WithDrainTimeout(time.Hour))
+	ctx, cancel := context.WithCancel(h.Ctx)
 	go func() { <-slow.Draining(); cancel() }()
 	require.ErrorIs(t, slow.Drain(ctx), context.Canceled)
 	h.close(slow)
@@ -247,9 +248,9 @@ func testDrain(t *testing.T, h *harness) {
 // An operator tells an instance to drain; it learns of it, and stays so after a
 // loss of its session.
 func testRemoteDrain(t *testing.T, h *harness) {
-	require.ErrorIs(t, discovery.Drain(h.ctx, h.c, "api", "a"), discovery.ErrNoInstance)
-	c := h.client(client.Config{SessionTTL: shortTTL})
-	s, err := c.Session(h.ctx)
+	require.ErrorIs(t, discovery.Drain(h.Ctx, h.Client, "api", "a"), discovery.ErrNoInstance)
+	c := h.NewClient(client.Config{SessionTTL: conformance.ShortTTL})
+	s, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	r := h.register(c, at("a", "h:1"))
 	select {
@@ -257,22 +258,22 @@ func testRemoteDrain(t *testing.T, h *harness) {
 		t.Fatal("nobody has asked for that")
 	default:
 	}
-	require.NoError(t, discovery.Drain(h.ctx, h.c, "api", "a"))
+	require.NoError(t, discovery.Drain(h.Ctx, h.Client, "api", "a"))
 	<-r.Draining()
 	require.Equal(t, discovery.Draining, r.Instance().State)
-	kv, err := h.c.GetOne(h.ctx, "api/a")
+	kv, err := h.Client.GetOne(h.Ctx, "api/a")
 	require.NoError(t, err)
 	require.Equal(t, s.ID(), kv.Lease, "it still ends with the session")
 	h.revoke(s, r.Key())
-	back, err := discovery.List[tags](h.ctx, h.c, "api")
+	back, err := discovery.List[tags](h.Ctx, h.Client, "api")
 	require.NoError(t, err)
 	require.Equal(t, discovery.Draining, back.Instances[0].State)
 	h.close(r)
 
-	_, err = h.c.Put(h.ctx, "api/old", []byte(`{"Op":0,"Addr":"h:3","Metadata":{"Color":"red"},"x":1}`))
+	_, err = h.Client.Put(h.Ctx, "api/old", []byte(`{"Op":0,"Addr":"h:3","Metadata":{"Color":"red"},"x":1}`))
 	require.NoError(t, err)
-	require.NoError(t, discovery.Drain(h.ctx, h.c, "api", "old"))
-	kv, err = h.c.GetOne(h.ctx, "api/old")
+	require.NoError(t, discovery.Drain(h.Ctx, h.Client, "api", "old"))
+	kv, err = h.Client.GetOne(h.Ctx, "api/old")
 	require.NoError(t, err)
 	require.JSONEq(t, `{"Op":0,"Addr":"h:3","Metadata":{"Color":"red"},"x":1,"state":"draining"}`, string(kv.Value))
 }

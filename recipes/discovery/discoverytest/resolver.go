@@ -22,6 +22,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 )
@@ -43,39 +44,33 @@ func (c *conn) ParseServiceConfig(string) *serviceconfig.ParseResult { panic("no
 
 // resolve starts a resolver of the service "api".
 func (h *harness) resolve(c *client.Client, opts ...discoverygrpc.Option) *conn {
-	h.t.Helper()
+	h.T.Helper()
 	target, err := url.Parse("latchkey:///api")
-	require.NoError(h.t, err)
+	require.NoError(h.T, err)
 	to := &conn{reports: make(chan report, 100)}
 	r, err := discoverygrpc.NewBuilder(c, opts...).Build(resolver.Target{URL: *target}, to, resolver.BuildOptions{})
-	require.NoError(h.t, err)
-	h.t.Cleanup(r.Close)
+	require.NoError(h.T, err)
+	h.T.Cleanup(r.Close)
 	return to
 }
 
 // state waits for the next report, which has to be a state.
 func (c *conn) state(h *harness) []resolver.Endpoint {
-	h.t.Helper()
+	h.T.Helper()
 	r := c.next(h)
-	require.NoError(h.t, r.err)
-	require.NotNil(h.t, r.state.Endpoints)
+	require.NoError(h.T, r.err)
+	require.NotNil(h.T, r.state.Endpoints)
 	return r.state.Endpoints
 }
 
 func (c *conn) next(h *harness) report {
-	h.t.Helper()
-	select {
-	case r := <-c.reports:
-		return r
-	case <-h.ctx.Done():
-		h.t.Fatal("the resolver is silent")
-	}
-	return report{}
+	h.T.Helper()
+	return conformance.Receive(h.Env, c.reports)
 }
 
 // until waits for a state with these addresses.
 func (c *conn) until(h *harness, addresses string) []resolver.Endpoint {
-	h.t.Helper()
+	h.T.Helper()
 	for {
 		if e := c.state(h); addressesOf(e) == addresses {
 			return e
@@ -94,9 +89,9 @@ func addressesOf(endpoints []resolver.Endpoint) string {
 // etcd's resolver says nothing of an empty service, orders by chance, and drops
 // the metadata.
 func testResolverStates(t *testing.T, h *harness) {
-	to := h.resolve(h.c)
+	to := h.resolve(h.Client)
 	require.Empty(t, to.state(h), "none, and said so")
-	b := h.register(h.c, instance{Service: "api", ID: "b", Addr: "h:1", Zone: "east", Weight: 4, Meta: tags{"red"}})
+	b := h.register(h.Client, instance{Service: "api", ID: "b", Addr: "h:1", Zone: "east", Weight: 4, Meta: tags{"red"}})
 	e := to.state(h)
 	require.Equal(t, "h:1", addressesOf(e))
 	in, ok := discoverygrpc.FromEndpoint(e[0])
@@ -111,14 +106,14 @@ func testResolverStates(t *testing.T, h *harness) {
 	require.ErrorIs(t, err, discoverygrpc.ErrMetadata)
 	require.True(t, e[0].Attributes.Equal(e[0].Attributes))
 
-	a := h.register(h.c, at("a", "h:2"))
+	a := h.register(h.Client, at("a", "h:2"))
 	again := to.state(h)
 	require.Equal(t, "h:2 h:1", addressesOf(again), "in the order of ids")
 	require.True(t, e[0].Attributes.Equal(again[1].Attributes))
-	require.NoError(t, b.Update(h.ctx, func(in *instance) error { in.Meta.Color = "blue"; return nil }))
+	require.NoError(t, b.Update(h.Ctx, func(in *instance) error { in.Meta.Color = "blue"; return nil }))
 	require.False(t, e[0].Attributes.Equal(to.state(h)[1].Attributes))
 
-	require.NoError(t, discovery.Drain(h.ctx, h.c, "api", "b"))
+	require.NoError(t, discovery.Drain(h.Ctx, h.Client, "api", "b"))
 	require.Equal(t, "h:2", addressesOf(to.state(h)))
 	h.close(a)
 	to.until(h, "h:1") // draining, and better than none
@@ -131,19 +126,19 @@ func testResolverStates(t *testing.T, h *harness) {
 // etcd's resolver ends for ever at the first error of its watch.
 func testResolverCompaction(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	to := h.resolve(h.client(client.Config{Dialer: link.Dial}))
+	to := h.resolve(h.NewClient(client.Config{Dialer: link.Dial}))
 	to.state(h)
-	a := h.register(h.c, at("a", "h:1"))
+	a := h.register(h.Client, at("a", "h:1"))
 	to.until(h, "h:1")
 	for range 3 {
 		restore := link.Down()
 		h.close(a)
-		b := h.register(h.c, at("b", "h:2"))
-		h.compact()
+		b := h.register(h.Client, at("b", "h:2"))
+		h.Compact()
 		restore()
 		to.until(h, "h:2")
 		h.close(b)
-		a = h.register(h.c, at("a", "h:1"))
+		a = h.register(h.Client, at("a", "h:1"))
 		to.until(h, "h:1")
 	}
 	h.close(a)
@@ -154,8 +149,8 @@ func testResolverCompaction(t *testing.T, h *harness) {
 func testResolverUnreachable(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
 	restore := link.Down()
-	r := h.register(h.c, at("a", "h:1"))
-	to := h.resolve(h.client(client.Config{Dialer: link.Dial, RequestTimeout: 50 * time.Millisecond}))
+	r := h.register(h.Client, at("a", "h:1"))
+	to := h.resolve(h.NewClient(client.Config{Dialer: link.Dial, RequestTimeout: 50 * time.Millisecond}))
 	require.ErrorIs(t, to.next(h).err, client.ErrUnavailable)
 	restore()
 	for {
@@ -175,20 +170,20 @@ func testResolverUnreachable(t *testing.T, h *harness) {
 
 // All instances are lost at once: who wants to keep them does.
 func testResolverKeepsLost(t *testing.T, h *harness) {
-	s, err := h.c.NewSession(h.ctx)
+	s, err := h.Client.NewSession(h.Ctx)
 	require.NoError(t, err)
-	h.register(h.c, at("a", "h:1"), discovery.WithSession(s))
-	keeps := h.resolve(h.c, discoverygrpc.Watching(discovery.KeepLost(time.Minute)))
-	reports := h.resolve(h.c)
+	h.register(h.Client, at("a", "h:1"), discovery.WithSession(s))
+	keeps := h.resolve(h.Client, discoverygrpc.Watching(discovery.KeepLost(time.Minute)))
+	reports := h.resolve(h.Client)
 	keeps.until(h, "h:1")
 	reports.until(h, "h:1")
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
 	reports.until(h, "")
 	e := keeps.until(h, "h:1")
 	in, ok := discoverygrpc.FromEndpoint(e[0])
 	require.True(t, ok)
 	require.Equal(t, discovery.Lost, in.State)
-	b := h.register(h.c, at("b", "h:2"))
+	b := h.register(h.Client, at("b", "h:2"))
 	keeps.until(h, "h:2")
 	h.close(b)
 }
@@ -201,13 +196,13 @@ type who struct {
 }
 
 func (h *harness) serve() *who {
-	h.t.Helper()
+	h.T.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(h.t, err)
+	require.NoError(h.T, err)
 	w := &who{addr: l.Addr().String(), s: grpc.NewServer(), done: make(chan struct{})}
 	healthpb.RegisterHealthServer(w.s, healthyServer{})
 	go func() { defer close(w.done); _ = w.s.Serve(l) }()
-	h.t.Cleanup(w.stop)
+	h.T.Cleanup(w.stop)
 	return w
 }
 
@@ -230,11 +225,11 @@ type callers struct {
 }
 
 func (h *harness) dial(target string, opts ...discoverygrpc.Option) *callers {
-	h.t.Helper()
+	h.T.Helper()
 	c := &callers{h: h, dials: make(map[string]int)}
 	var err error
 	c.conn, err = grpc.NewClient(target,
-		grpc.WithResolvers(discoverygrpc.NewBuilder(h.c, opts...)),
+		grpc.WithResolvers(discoverygrpc.NewBuilder(h.Client, opts...)),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
@@ -243,15 +238,15 @@ func (h *harness) dial(target string, opts ...discoverygrpc.Option) *callers {
 			c.mu.Unlock()
 			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 		}))
-	require.NoError(h.t, err)
-	h.t.Cleanup(func() { _ = c.conn.Close() })
+	require.NoError(h.T, err)
+	h.T.Cleanup(func() { _ = c.conn.Close() })
 	return c
 }
 
 // call makes one and returns who answered.
 func (c *callers) call(opts ...grpc.CallOption) (string, error) {
 	var p peer.Peer
-	_, err := healthpb.NewHealthClient(c.conn).Check(c.h.ctx, &healthpb.HealthCheckRequest{}, append(opts, grpc.Peer(&p))...)
+	_, err := healthpb.NewHealthClient(c.conn).Check(c.h.Ctx, &healthpb.HealthCheckRequest{}, append(opts, grpc.Peer(&p))...)
 	if err != nil {
 		return "", err
 	}
@@ -261,7 +256,7 @@ func (c *callers) call(opts ...grpc.CallOption) (string, error) {
 // untilOnly makes calls until n in a row, each of them without error, were answered
 // by these servers, all of them.
 func (c *callers) untilOnly(servers ...*who) {
-	c.h.t.Helper()
+	c.h.T.Helper()
 	const n = 20
 	want := make(map[string]bool)
 	for _, s := range servers {
@@ -270,7 +265,7 @@ func (c *callers) untilOnly(servers ...*who) {
 	seen := make(map[string]bool)
 	for row := 0; row < n || len(seen) < len(want); row++ {
 		addr, err := c.call(grpc.WaitForReady(true))
-		require.NoError(c.h.t, err)
+		require.NoError(c.h.T, err)
 		seen[addr] = true
 		if !want[addr] {
 			row, seen = -1, make(map[string]bool)
@@ -285,13 +280,13 @@ func testGRPC(t *testing.T, h *harness) {
 	require.Equal(t, codes.Unavailable, status.Code(err), "no instance: said at once")
 
 	one, two := h.serve(), h.serve()
-	r1, r2 := h.register(h.c, at("1", one.addr)), h.register(h.c, at("2", two.addr))
+	r1, r2 := h.register(h.Client, at("1", one.addr)), h.register(h.Client, at("2", two.addr))
 	c.untilOnly(one, two)
-	require.NoError(t, r1.Update(h.ctx, func(in *instance) error { in.Weight, in.Meta.Color = 7, "red"; return nil }))
-	require.NoError(t, discovery.Drain(h.ctx, h.c, "api", "2"))
+	require.NoError(t, r1.Update(h.Ctx, func(in *instance) error { in.Weight, in.Meta.Color = 7, "red"; return nil }))
+	require.NoError(t, discovery.Drain(h.Ctx, h.Client, "api", "2"))
 	c.untilOnly(one)
 	three := h.serve()
-	r3 := h.register(h.c, at("3", three.addr))
+	r3 := h.register(h.Client, at("3", three.addr))
 	c.untilOnly(one, three)
 	h.close(r1)
 	c.untilOnly(three)
@@ -306,15 +301,15 @@ func testGRPC(t *testing.T, h *harness) {
 	require.NoError(t, c.conn.Close())
 
 	// The targets of etcd's resolver, and its registrations.
-	_, err = h.c.Put(h.ctx, "api/old", []byte(`{"Op":0,"Addr":"`+three.addr+`","Metadata":null}`))
+	_, err = h.Client.Put(h.Ctx, "api/old", []byte(`{"Op":0,"Addr":"`+three.addr+`","Metadata":null}`))
 	require.NoError(t, err)
 	old := h.dial("etcd:///api", discoverygrpc.Scheme("etcd"))
 	old.untilOnly(three)
 	require.NoError(t, old.conn.Close())
-	bad, err := grpc.NewClient("latchkey:///", grpc.WithResolvers(discoverygrpc.NewBuilder(h.c)),
+	bad, err := grpc.NewClient("latchkey:///", grpc.WithResolvers(discoverygrpc.NewBuilder(h.Client)),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err == nil {
-		_, err = healthpb.NewHealthClient(bad).Check(h.ctx, &healthpb.HealthCheckRequest{})
+		_, err = healthpb.NewHealthClient(bad).Check(h.Ctx, &healthpb.HealthCheckRequest{})
 		err = errors.Join(err, bad.Close())
 	}
 	require.Error(t, err, "a target without a name")

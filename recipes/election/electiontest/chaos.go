@@ -50,18 +50,18 @@ func testChaos(t *testing.T, h *harness) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	ctx, stop := context.WithCancel(h.ctx)
+	ctx, stop := context.WithCancel(h.Ctx)
 	var wg sync.WaitGroup
 	errs := make([]error, nodes)
 	all := make([]*chaosNode, nodes)
 	for i := range nodes {
 		n := &chaosNode{link: clienttest.NewLink()}
-		n.c = h.client(client.Config{Dialer: n.link.Dial})
+		n.c = h.NewClient(client.Config{Dialer: n.link.Dial})
 		all[i] = n
 		e := election.New[string](n.c, "job", election.WithPriority(i/2), election.WithIdentity(strconv.Itoa(i)))
 		wg.Go(func() { errs[i] = e.Run(ctx, strconv.Itoa(i), n.lead) })
 	}
-	o := h.observe(h.ctx, h.node())
+	o := h.observe(h.Ctx, h.node())
 	seen := make(map[uint64]bool)
 	now := leader{Candidate: election.Candidate{}, Vacant: true}
 	follow := func() leader { // until somebody leads that has not led before
@@ -92,47 +92,47 @@ func testChaos(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, context.Canceled)
 	}
 	require.Len(t, kinds, 6, "every kind of disaster")
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 	h.checkLog(seen)
 }
 
 // disaster ends the leadership in one way or another.
 func (h *harness) disaster(kind int, now leader, bystander *chaosNode) {
-	h.t.Helper()
+	h.T.Helper()
 	e := h.node()
 	switch kind {
 	case 0:
-		_, err := h.c.Delete(h.ctx, now.Key)
-		require.NoError(h.t, err)
+		_, err := h.Client.Delete(h.Ctx, now.Key)
+		require.NoError(h.T, err)
 	case 1:
-		if err := h.c.Revoke(h.ctx, now.Lease); err != nil {
-			require.ErrorIs(h.t, err, client.ErrLeaseNotFound)
+		if err := h.Client.Revoke(h.Ctx, now.Lease); err != nil {
+			require.ErrorIs(h.T, err, client.ErrLeaseNotFound)
 		}
 	case 2:
-		err := e.RequestStepDown(h.ctx, "chaos")
-		require.True(h.t, err == nil || errors.Is(err, election.ErrNoLeader), "%v", err)
+		err := e.RequestStepDown(h.Ctx, "chaos")
+		require.True(h.T, err == nil || errors.Is(err, election.ErrNoLeader), "%v", err)
 	case 3:
-		err := e.RequestHandOver(h.ctx, strconv.Itoa((int(now.Value[0]-'0')+1)%4), "chaos")
+		err := e.RequestHandOver(h.Ctx, strconv.Itoa((int(now.Value[0]-'0')+1)%4), "chaos")
 		if errors.Is(err, election.ErrNoCandidate) || errors.Is(err, election.ErrNoLeader) {
 			h.disaster(0, now, bystander)
 			return
 		}
-		require.NoError(h.t, err)
+		require.NoError(h.T, err)
 	case 4: // and the connections of one break as well
 		bystander.link.Cut()
 		h.disaster(2, now, bystander)
 	case 5: // and history is forgotten
 		h.disaster(1, now, bystander)
-		h.compact()
+		h.Compact()
 	}
 }
 
 // checkLog reads what the leaders have written: no term has written anything after a
 // later one has.
 func (h *harness) checkLog(seen map[uint64]bool) {
-	h.t.Helper()
-	res, err := h.c.Get(h.ctx, "log/", client.Prefix())
-	require.NoError(h.t, err)
+	h.T.Helper()
+	res, err := h.Client.Get(h.Ctx, "log/", client.Prefix())
+	require.NoError(h.T, err)
 	var before, last client.Revision // of the terms before, and of all so far
 	terms := 0
 	var term uint64
@@ -142,9 +142,9 @@ func (h *harness) checkLog(seen map[uint64]bool) {
 			terms++
 		}
 		// Within a term, a write whose answer was lost may come after the next one.
-		require.Greater(h.t, kv.ModRevision, before, "%s was written before an earlier term had ended", kv.Key)
+		require.Greater(h.T, kv.ModRevision, before, "%s was written before an earlier term had ended", kv.Key)
 		last = max(last, kv.ModRevision)
 	}
-	h.t.Logf("%d entries of %d terms, %d terms observed", len(res.KVs), terms, len(seen))
-	require.Greater(h.t, terms, len(seen)/4, "leaders had the time to write")
+	h.T.Logf("%d entries of %d terms, %d terms observed", len(res.KVs), terms, len(seen))
+	require.Greater(h.T, terms, len(seen)/4, "leaders had the time to write")
 }

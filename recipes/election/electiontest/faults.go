@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -17,62 +18,45 @@ import (
 // Every answer in turn is lost, and every request: all works the same, and
 // nothing stays behind.
 func testEveryAnswerDropped(t *testing.T, h *harness) {
-	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w clienttest.Wire
-			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-				if c.N != k {
-					return clienttest.Arrives
-				}
-				lost = true
-				return f
-			})
-			c := h.client(w.Config())
-			h.everyKindOfCall(c)
-			h.nothingLeft()
-			require.NoError(t, c.Close())
-			if !lost {
-				require.Less(t, w.Calls(), k)
-				t.Logf("%d requests", k-1)
-				require.Greater(t, k, 12)
-				break
-			}
-		}
-	}
+	fault.LoseEach(h.Env, 12, func(w *clienttest.Wire, _ int) {
+		c := h.NewClient(w.Config())
+		h.everyKindOfCall(c)
+		h.nothingLeft()
+		require.NoError(t, c.Close())
+	})
 }
 
 // everyKindOfCall waits in line and passes its turn, leads, proclaims, looks,
 // is asked to step down by itself, and hands over.
 func (h *harness) everyKindOfCall(c *client.Client) {
-	h.t.Helper()
-	t, e := h.t, election.New[string](c, "job")
-	first := h.campaign(election.New[string](h.c, "job"), "first")
-	mine := h.stand(h.ctx, e, "mine", 2)
-	strong := h.stand(h.ctx, h.node(election.WithPriority(1), election.WithIdentity("strong")), "strong", 3)
+	h.T.Helper()
+	t, e := h.T, election.New[string](c, "job")
+	first := h.campaign(election.New[string](h.Client, "job"), "first")
+	mine := h.stand(h.Ctx, e, "mine", 2)
+	strong := h.stand(h.Ctx, h.node(election.WithPriority(1), election.WithIdentity("strong")), "strong", 3)
 	h.resign(first)
-	l := strong.success()
-	h.awaitKeys("job/", 2)
-	mine.stillWaits()
+	l := strong.MustSucceed()
+	h.AwaitKeys("job/", 2)
+	mine.MustBePending()
 	h.resign(l)
-	l = mine.success()
+	l = mine.MustSucceed()
 
-	require.NoError(t, l.Proclaim(h.ctx, "mine still"))
-	now, err := e.Leader(h.ctx)
+	require.NoError(t, l.Proclaim(h.Ctx, "mine still"))
+	now, err := e.Leader(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, "mine still", now.Value)
 	require.Equal(t, l.Term(), now.Term)
-	next := h.stand(h.ctx, h.node(election.WithIdentity("next")), "next", 2)
-	asks := start(h, func() (any, error) { return nil, e.RequestStepDown(h.ctx, "enough") })
+	next := h.stand(h.Ctx, h.node(election.WithIdentity("next")), "next", 2)
+	asks := conformance.Start(h.Env, func() (any, error) { return nil, e.RequestStepDown(h.Ctx, "enough") })
 	require.Equal(t, "enough", h.asked(l).Reason)
-	require.NoError(t, l.HandOver(h.ctx, "next"))
-	asks.success()
-	h.resign(next.success())
+	require.NoError(t, l.HandOver(h.Ctx, "next"))
+	asks.MustSucceed()
+	h.resign(next.MustSucceed())
 
 	reborn := election.New[string](c, "job", election.WithIdentity("me"))
 	former := h.campaign(h.node(election.WithIdentity("me")), "former")
 	l = h.campaign(reborn, "reborn")
-	require.ErrorIs(t, h.ended(former), election.ErrLost)
+	require.ErrorIs(t, h.AwaitDone(former.Context()), election.ErrLost)
 	h.resign(l)
 }
 
@@ -82,7 +66,7 @@ func testCreateLate(t *testing.T, h *harness) {
 	for _, abandon := range []bool{false, true} {
 		var late *clienttest.Call
 		var w clienttest.Wire
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 			if late != nil || !c.Puts() {
 				return clienttest.Arrives
@@ -93,7 +77,7 @@ func testCreateLate(t *testing.T, h *harness) {
 			}
 			return clienttest.RequestLost
 		})
-		c := h.client(w.Config())
+		c := h.NewClient(w.Config())
 		e := election.New[string](c, "job")
 		l, err := e.Campaign(ctx, "me")
 		if abandon {
@@ -127,7 +111,7 @@ func testResignLate(t *testing.T, h *harness) {
 		late = c
 		return clienttest.RequestLost
 	})
-	e := election.New[string](h.client(w.Config()), "job")
+	e := election.New[string](h.NewClient(w.Config()), "job")
 	old := h.campaign(e, "old")
 	h.resign(old)
 	l := h.campaign(e, "new")
@@ -136,7 +120,7 @@ func testResignLate(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	require.False(t, resp.(*pb.TxnResponse).Succeeded)
 	require.True(t, l.Valid())
-	kvs := h.awaitKeys("job/", 1)
+	kvs := h.AwaitKeys("job/", 1)
 	require.Equal(t, l.Term(), fence.Token(kvs[0].CreateRevision))
 	h.resign(l)
 }
@@ -145,7 +129,7 @@ func testResignLate(t *testing.T, h *harness) {
 // says nothing about the first time.
 func testProclaimRefused(t *testing.T, h *harness) {
 	var w clienttest.Wire
-	e := election.New[string](h.client(w.Config()), "job")
+	e := election.New[string](h.NewClient(w.Config()), "job")
 	l := h.campaign(e, "old")
 	fate := clienttest.AnswerDropped
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
@@ -155,10 +139,10 @@ func testProclaimRefused(t *testing.T, h *harness) {
 		defer func() { fate = clienttest.StoreFull }()
 		return fate
 	})
-	err := l.Proclaim(h.ctx, "new")
+	err := l.Proclaim(h.Ctx, "new")
 	require.ErrorIs(t, err, client.ErrNoSpace)
 	require.ErrorIs(t, err, client.ErrUncertain)
-	now, err := e.Leader(h.ctx)
+	now, err := e.Leader(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, "new", now.Value)
 	h.resign(l)
@@ -168,36 +152,36 @@ func testProclaimRefused(t *testing.T, h *harness) {
 // and nobody takes a compaction for an event.
 func testCompacted(t *testing.T, h *harness) {
 	l := h.campaign(h.node(), "first")
-	waiter := h.stand(h.ctx, h.node(), "waiter", 2)
-	o := h.observe(h.ctx, h.node())
+	waiter := h.stand(h.Ctx, h.node(), "waiter", 2)
+	o := h.observe(h.Ctx, h.node())
 	o.leads(l, "first")
 	for range 5 {
-		h.compact()
+		h.Compact()
 	}
-	waiter.stillWaits()
+	waiter.MustBePending()
 	require.True(t, l.Valid())
 	h.resign(l)
-	l = waiter.success()
+	l = waiter.MustSucceed()
 	o.leads(l, "waiter")
-	_, err := h.c.Delete(h.ctx, l.Key())
+	_, err := h.Client.Delete(h.Ctx, l.Key())
 	require.NoError(t, err)
-	require.Equal(t, election.ErrDeleted, h.lostReason(h.ended(l)))
+	require.Equal(t, election.ErrDeleted, h.lostReason(h.AwaitDone(l.Context())))
 	o.vacant()
 }
 
 func testInvalidNames(t *testing.T, h *harness) {
 	for _, name := range []string{"", "a/", "a//b", "a/read", "write", "g", "a/d"} {
-		e := election.New[string](h.c, name)
+		e := election.New[string](h.Client, name)
 		require.Equal(t, name, e.Name())
-		_, err := e.Campaign(h.ctx, "x")
+		_, err := e.Campaign(h.Ctx, "x")
 		require.ErrorIs(t, err, election.ErrName, "%q", name)
-		_, err = e.Leader(h.ctx)
+		_, err = e.Leader(h.Ctx)
 		require.ErrorIs(t, err, election.ErrName)
-		_, err = e.Candidates(h.ctx)
+		_, err = e.Candidates(h.Ctx)
 		require.ErrorIs(t, err, election.ErrName)
-		require.ErrorIs(t, e.RequestStepDown(h.ctx, ""), election.ErrName)
-		require.ErrorIs(t, e.Run(h.ctx, "x", nil), election.ErrName)
-		for _, err := range e.Observe(h.ctx) {
+		require.ErrorIs(t, e.RequestStepDown(h.Ctx, ""), election.ErrName)
+		require.ErrorIs(t, e.Run(h.Ctx, "x", nil), election.ErrName)
+		for _, err := range e.Observe(h.Ctx) {
 			require.ErrorIs(t, err, election.ErrName)
 		}
 	}
@@ -205,17 +189,17 @@ func testInvalidNames(t *testing.T, h *harness) {
 
 // Elections below one's name, and beside it, are others.
 func testNested(t *testing.T, h *harness) {
-	below := h.campaign(election.New[string](h.c, "job/eu"), "below")
-	beside := h.campaign(election.New[string](h.c, "job.eu"), "beside")
-	o := h.observe(h.ctx, h.node())
+	below := h.campaign(election.New[string](h.Client, "job/eu"), "below")
+	beside := h.campaign(election.New[string](h.Client, "job.eu"), "beside")
+	o := h.observe(h.Ctx, h.node())
 	o.vacant()
 	for i := range 50 { // more than are read at first
-		_, err := h.c.Put(h.ctx, "job/eu/x/"+string(rune('a'+i)), nil)
+		_, err := h.Client.Put(h.Ctx, "job/eu/x/"+string(rune('a'+i)), nil)
 		require.NoError(t, err)
 	}
 	l := h.campaign(h.node(), "me")
 	o.leads(l, "me")
-	line, err := h.node().Candidates(h.ctx)
+	line, err := h.node().Candidates(h.Ctx)
 	require.NoError(t, err)
 	require.Len(t, line, 1)
 	h.resign(l)
@@ -225,19 +209,19 @@ func testNested(t *testing.T, h *harness) {
 }
 
 func testConflicts(t *testing.T, h *harness) {
-	lease := h.session(h.c).ID()
+	lease := h.NewSession(h.Client).ID()
 	for key, recipe := range map[string]string{
 		"job/read/1": "read-write lock", "job/g/1/m/1": "barrier", "job/" + lease.String() + ".0": "semaphore", "job/xyz": "unknown",
 	} {
-		_, err := h.c.Put(h.ctx, key, nil, client.WithLease(lease))
+		_, err := h.Client.Put(h.Ctx, key, nil, client.WithLease(lease))
 		require.NoError(t, err)
-		_, err = h.node().Campaign(h.ctx, "me")
+		_, err = h.node().Campaign(h.Ctx, "me")
 		require.ErrorIs(t, err, election.ErrConflict, key)
 		var conflict *election.ConflictError
 		require.ErrorAs(t, err, &conflict)
 		require.Equal(t, key, conflict.Key)
 		require.Equal(t, recipe, conflict.Recipe)
-		_, err = h.c.Delete(h.ctx, key)
+		_, err = h.Client.Delete(h.Ctx, key)
 		require.NoError(t, err)
 		h.nothingLeft()
 	}

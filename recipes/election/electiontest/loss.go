@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
@@ -19,8 +20,6 @@ const (
 	// noticedWithin is how soon a loss that the server tells of must be known. It
 	// leaves room for a busy machine; a quiet one needs a few milliseconds.
 	noticedWithin = 2 * time.Second
-	// shortTTL is the shortest that etcd grants.
-	shortTTL = 2 * time.Second
 	// expiryWithin is how late a server may end a lease, on a busy machine.
 	expiryWithin = 5 * time.Second
 )
@@ -31,9 +30,9 @@ func testKeyDeleted(t *testing.T, h *harness) {
 	e := h.node()
 	l := h.campaign(e, "me")
 	begin := time.Now()
-	_, err := h.c.Delete(h.ctx, l.Key())
+	_, err := h.Client.Delete(h.Ctx, l.Key())
 	require.NoError(t, err)
-	cause := h.ended(l)
+	cause := h.AwaitDone(l.Context())
 	took := time.Since(begin)
 	t.Logf("noticed after %v", took)
 	require.Less(t, took, noticedWithin)
@@ -47,7 +46,7 @@ func testKeyDeleted(t *testing.T, h *harness) {
 
 	// It can lead again, before the old handle is let go.
 	again := h.campaign(e, "me")
-	require.ErrorIs(t, l.Resign(h.ctx), election.ErrLost)
+	require.ErrorIs(t, l.Resign(h.Ctx), election.ErrLost)
 	require.True(t, again.Valid())
 	h.resign(again)
 	h.nothingLeft()
@@ -56,24 +55,24 @@ func testKeyDeleted(t *testing.T, h *harness) {
 // The record belongs to the candidacy: who loses it does not stand on.
 func testRecordDeleted(t *testing.T, h *harness) {
 	l := h.campaign(h.node(), "me")
-	res, err := h.c.Delete(h.ctx, "job.prio/", client.Prefix())
+	res, err := h.Client.Delete(h.Ctx, "job.prio/", client.Prefix())
 	require.NoError(t, err)
 	require.EqualValues(t, 1, res.Deleted)
-	require.Equal(t, election.ErrDeleted, h.lostReason(h.ended(l)))
+	require.Equal(t, election.ErrDeleted, h.lostReason(h.AwaitDone(l.Context())))
 	h.nothingLeft()
 }
 
 func testSessionClosed(t *testing.T, h *harness) {
-	c := h.client(client.Config{})
-	s := h.session(c)
+	c := h.NewClient(client.Config{})
+	s := h.NewSession(c)
 	e := election.New[string](c, "job", election.WithSession(s))
 	l := h.campaign(e, "me")
-	next := h.stand(h.ctx, h.node(), "next", 2)
-	require.NoError(t, s.Close(h.ctx))
-	require.ErrorIs(t, h.lostReason(h.ended(l)), client.ErrSessionClosed)
-	require.ErrorIs(t, l.Resign(h.ctx), client.ErrSessionClosed)
-	h.resign(next.success())
-	_, err := e.Campaign(h.ctx, "me")
+	next := h.stand(h.Ctx, h.node(), "next", 2)
+	require.NoError(t, s.Close(h.Ctx))
+	require.ErrorIs(t, h.lostReason(h.AwaitDone(l.Context())), client.ErrSessionClosed)
+	require.ErrorIs(t, l.Resign(h.Ctx), client.ErrSessionClosed)
+	h.resign(next.MustSucceed())
+	_, err := e.Campaign(h.Ctx, "me")
 	require.ErrorIs(t, err, election.ErrLost)
 	require.ErrorIs(t, err, client.ErrSessionClosed)
 }
@@ -82,20 +81,20 @@ func testSessionClosed(t *testing.T, h *harness) {
 // and the leader, should it live, has ceased to believe in itself before.
 func testProcessDies(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	dead := h.campaign(election.New[string](c, "job"), "dead")
-	next := h.stand(h.ctx, h.node(), "next", 2)
+	next := h.stand(h.Ctx, h.node(), "next", 2)
 	begin := time.Now()
 	restore := link.Down()
-	l := next.success()
+	l := next.MustSucceed()
 	took := time.Since(begin)
 	require.False(t, dead.Valid(), "two leaders at once")
-	t.Logf("the next one led after %v; the TTL is %v", took, shortTTL)
-	require.Less(t, took, shortTTL+expiryWithin)
-	require.ErrorIs(t, h.lostReason(h.ended(dead)), client.ErrSessionLost)
+	t.Logf("the next one led after %v; the TTL is %v", took, conformance.ShortTTL)
+	require.Less(t, took, conformance.ShortTTL+expiryWithin)
+	require.ErrorIs(t, h.lostReason(h.AwaitDone(dead.Context())), client.ErrSessionLost)
 	require.Greater(t, l.Term(), dead.Term())
 	restore()
-	_, err := dead.Txn().Then(client.OpPut("state", nil)).Commit(h.ctx)
+	_, err := dead.Txn().Then(client.OpPut("state", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, election.ErrLost)
 	h.resign(l)
 }
@@ -105,19 +104,19 @@ func testProcessDies(t *testing.T, h *harness) {
 // replicas of one database were primaries.
 func testPhantom(t *testing.T, h *harness) {
 	first := h.campaign(h.node(), "first")
-	c := h.client(client.Config{})
-	s := h.session(c)
-	zombie := h.stand(h.ctx, election.New[string](c, "job", election.WithSession(s)), "zombie", 2)
-	behind := h.stand(h.ctx, h.node(), "behind", 3)
-	local := start(h, func() (*leadership, error) {
-		return election.New[string](c, "job", election.WithSession(s)).Campaign(h.ctx, "local")
+	c := h.NewClient(client.Config{})
+	s := h.NewSession(c)
+	zombie := h.stand(h.Ctx, election.New[string](c, "job", election.WithSession(s)), "zombie", 2)
+	behind := h.stand(h.Ctx, h.node(), "behind", 3)
+	local := conformance.Start(h.Env, func() (*leadership, error) {
+		return election.New[string](c, "job", election.WithSession(s)).Campaign(h.Ctx, "local")
 	})
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
-	require.ErrorIs(t, zombie.failure(), election.ErrLost)
-	require.ErrorIs(t, local.failure(), election.ErrLost, "one that waited for its turn in that process")
-	behind.stillWaits()
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
+	require.ErrorIs(t, zombie.MustFail(), election.ErrLost)
+	require.ErrorIs(t, local.MustFail(), election.ErrLost, "one that waited for its turn in that process")
+	behind.MustBePending()
 	h.resign(first)
-	h.resign(behind.success())
+	h.resign(behind.MustSucceed())
 	h.nothingLeft()
 }
 
@@ -125,25 +124,25 @@ func testPhantom(t *testing.T, h *harness) {
 func testLostWhileCampaigning(t *testing.T, h *harness) {
 	first := h.campaign(h.node(), "first")
 	e := h.node()
-	waiter := h.stand(h.ctx, e, "waiter", 2)
-	kvs := h.awaitKeys("job/", 2)
-	_, err := h.c.Delete(h.ctx, kvs[1].Key)
+	waiter := h.stand(h.Ctx, e, "waiter", 2)
+	kvs := h.AwaitKeys("job/", 2)
+	_, err := h.Client.Delete(h.Ctx, kvs[1].Key)
 	require.NoError(t, err)
-	require.Equal(t, election.ErrDeleted, h.lostReason(waiter.failure()))
-	again := h.stand(h.ctx, e, "again", 2)
+	require.Equal(t, election.ErrDeleted, h.lostReason(waiter.MustFail()))
+	again := h.stand(h.Ctx, e, "again", 2)
 	h.resign(first)
-	h.resign(again.success())
+	h.resign(again.MustSucceed())
 }
 
 // A key under our name that is not ours, such as one from a session that is
 // about to end, is not taken for ours.
 func testForeignKey(t *testing.T, h *harness) {
-	c := h.client(client.Config{})
-	s := h.session(c)
-	other := h.session(h.c)
-	_, err := h.c.Put(h.ctx, "job/"+s.ID().String(), nil, client.WithLease(other.ID()))
+	c := h.NewClient(client.Config{})
+	s := h.NewSession(c)
+	other := h.NewSession(h.Client)
+	_, err := h.Client.Put(h.Ctx, "job/"+s.ID().String(), nil, client.WithLease(other.ID()))
 	require.NoError(t, err)
-	_, err = election.New[string](c, "job", election.WithSession(s)).Campaign(h.ctx, "me")
+	_, err = election.New[string](c, "job", election.WithSession(s)).Campaign(h.Ctx, "me")
 	require.ErrorIs(t, err, election.ErrConflict)
 }
 
@@ -163,85 +162,43 @@ func testBothGoneUnseen(t *testing.T, h *harness) {
 	}}
 	cfg := w.Config()
 	cfg.Dialer = link.Dial
-	c := h.client(cfg)
-	_, err := c.Session(h.ctx)
+	c := h.NewClient(cfg)
+	_, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	first := h.campaign(h.node(), "first")
-	waiter := start(h, func() (*leadership, error) {
-		return election.New[string](c, "job").Campaign(h.ctx, "waiter")
+	waiter := conformance.Start(h.Env, func() (*leadership, error) {
+		return election.New[string](c, "job").Campaign(h.Ctx, "waiter")
 	})
 	<-created
 	restore := link.Down()
-	_, err = h.c.Delete(h.ctx, "job", client.Prefix())
+	_, err = h.Client.Delete(h.Ctx, "job", client.Prefix())
 	require.NoError(t, err)
-	h.compact()
+	h.Compact()
 	restore()
-	err = waiter.failure()
+	err = waiter.MustFail()
 	close(returned)
 	require.Equal(t, election.ErrDeleted, h.lostReason(err))
-	require.ErrorIs(t, h.ended(first), election.ErrLost)
+	require.ErrorIs(t, h.AwaitDone(first.Context()), election.ErrLost)
 }
 
 // The caller gives up at the k-th request, whatever that is, for every k until
 // none is left to give up at: nobody stands for it afterwards.
 func testCancelAnywhere(t *testing.T, h *harness) {
-	for k := 1; ; k++ {
+	fault.CancelEach(h.Env, 3, func(ctx context.Context, w *clienttest.Wire, k int) error {
 		name := fmt.Sprintf("job%d", k)
-		first := h.campaign(election.New[string](h.c, name), "first")
-		ctx, cancel := context.WithCancel(h.ctx)
-		reached := false
-		var w clienttest.Wire
-		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if c.N == k {
-				reached = true
-				cancel()
-			}
-			return clienttest.Arrives
-		})
-		c := h.client(w.Config())
-		waiter := start(h, func() (*leadership, error) { return election.New[string](c, name).Campaign(ctx, "waiter") })
-		waiter.inLineOrDone(name+"/", 2)
+		first := h.campaign(election.New[string](h.Client, name), "first")
+		c := h.NewClient(w.Config())
+		waiter := conformance.Start(h.Env, func() (*leadership, error) { return election.New[string](c, name).Campaign(ctx, "waiter") })
+		waiter.AwaitKeysOrDone(name+"/", 2)
 		h.resign(first)
-		l, err := waiter.wait()
+		l, err := waiter.Wait()
 		if err == nil {
 			h.resign(l)
-		} else {
-			require.ErrorIs(t, err, context.Canceled)
 		}
-		h.awaitKeys(name, 0)
+		h.AwaitKeys(name, 0)
 		require.NoError(t, c.Close())
-		cancel()
-		if !reached {
-			require.NoError(t, err)
-			t.Logf("%d requests", k-1)
-			require.Greater(t, k, 3)
-			return
-		}
-	}
-}
-
-// inLineOrDone waits until there are n keys below a prefix, or the call has
-// returned.
-func (a *task[T]) inLineOrDone(prefix string, n int) {
-	ctx, cancel := context.WithCancel(a.h.ctx)
-	defer cancel()
-	go func() {
-		select {
-		case <-a.done:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	for ctx.Err() == nil {
-		res, err := a.h.c.Get(a.h.ctx, prefix, client.Prefix())
-		require.NoError(a.h.t, err)
-		if len(res.KVs) == n {
-			return
-		}
-		for range a.h.c.Watch(ctx, prefix, client.Prefix(), client.FromRevision(res.Revision+1)) {
-			break
-		}
-	}
+		return err
+	})
 }
 
 // The caller gives up while the create is under way: before it has reached the
@@ -263,13 +220,13 @@ func testCancelInFlight(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	c := h.client(w.Config())
-	_, err := c.Session(h.ctx)
+	c := h.NewClient(w.Config())
+	_, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	e := election.New[string](c, "job")
 	for round = range rounds {
 		var ctx context.Context
-		ctx, cancel = context.WithCancel(h.ctx)
+		ctx, cancel = context.WithCancel(h.Ctx)
 		_, err := e.Campaign(ctx, "me")
 		cancel()
 		require.ErrorIs(t, err, context.Canceled)
@@ -286,17 +243,17 @@ func testResignWhileCampaigning(t *testing.T, h *harness) {
 	e := h.node()
 	for range 10 {
 		l := h.campaign(e, "me")
-		next := start(h, func() (*leadership, error) { return e.Campaign(h.ctx, "next") })
-		looks := start(h, func() (leader, error) { return e.Leader(h.ctx) })
-		proclaims := start(h, func() (any, error) { return nil, l.Proclaim(h.ctx, "still me") })
-		resigns := start(h, func() (any, error) { return nil, l.Resign(h.ctx) })
+		next := conformance.Start(h.Env, func() (*leadership, error) { return e.Campaign(h.Ctx, "next") })
+		looks := conformance.Start(h.Env, func() (leader, error) { return e.Leader(h.Ctx) })
+		proclaims := conformance.Start(h.Env, func() (any, error) { return nil, l.Proclaim(h.Ctx, "still me") })
+		resigns := conformance.Start(h.Env, func() (any, error) { return nil, l.Resign(h.Ctx) })
 		h.resign(l)
-		resigns.success()
-		h.resign(next.success())
-		if _, err := proclaims.wait(); err != nil {
+		resigns.MustSucceed()
+		h.resign(next.MustSucceed())
+		if _, err := proclaims.Wait(); err != nil {
 			require.ErrorIs(t, err, election.ErrLost)
 		}
-		if _, err := looks.wait(); err != nil {
+		if _, err := looks.Wait(); err != nil {
 			require.ErrorIs(t, err, election.ErrNoLeader)
 		}
 	}

@@ -12,22 +12,23 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
 // The highest priority leads next, whatever the line, and equals keep it.
 func testPriority(t *testing.T, h *harness) {
 	last := h.campaign(h.node(), "first")
-	wanted := make([]*task[*leadership], 5)
+	wanted := make([]*conformance.Task[*leadership], 5)
 	for i, c := range []struct{ priority, rank int }{{1, 3}, {5, 0}, {3, 1}, {3, 2}, {-1, 4}} {
-		wanted[c.rank] = h.stand(h.ctx, h.node(election.WithPriority(c.priority)), "x", i+2)
+		wanted[c.rank] = h.stand(h.Ctx, h.node(election.WithPriority(c.priority)), "x", i+2)
 	}
 	for i, a := range wanted {
-		a.stillWaits()
+		a.MustBePending()
 		h.resign(last)
-		l := a.success()
+		l := a.MustSucceed()
 		require.Greater(t, l.Term(), last.Term())
-		h.awaitKeys("job/", len(wanted)-i)
+		h.AwaitKeys("job/", len(wanted)-i)
 		last = l
 	}
 	h.resign(last)
@@ -36,30 +37,30 @@ func testPriority(t *testing.T, h *harness) {
 
 // A candidate of higher priority has the leader step down, in its own time.
 func testPreempt(t *testing.T, h *harness) {
-	a := h.run(h.ctx, h.node(election.WithPriority(1)), "a")
+	a := h.run(h.Ctx, h.node(election.WithPriority(1)), "a")
 	now := a.lead()
 	for _, e := range []*elections{
 		h.node(election.WithPriority(9)),                         // does not preempt
 		h.node(election.WithPriority(1), election.WithPreempt()), // is not higher
 	} {
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		waiter := h.stand(ctx, e, "waiter", 2)
 		cancel()
-		require.ErrorIs(t, waiter.failure(), context.Canceled)
-		h.awaitKeys("job/", 1)
+		require.ErrorIs(t, waiter.MustFail(), context.Canceled)
+		h.AwaitKeys("job/", 1)
 	}
 	// Those were seen before this one: events come in order.
-	b := h.stand(h.ctx, h.node(election.WithPriority(2), election.WithPreempt(), election.WithIdentity("b")), "b", 2)
+	b := h.stand(h.Ctx, h.node(election.WithPriority(2), election.WithPreempt(), election.WithIdentity("b")), "b", 2)
 	var why *election.StepDown
-	require.ErrorAs(t, h.stopped(now), &why)
+	require.ErrorAs(t, h.AwaitDone(now.ctx), &why)
 	require.Equal(t, election.StepDown{Kind: election.ErrPreempted, Reason: "candidate b"}, *why)
-	b.stillWaits()
+	b.MustBePending()
 	now.result <- nil
-	l := b.success()
-	h.awaitKeys("job/", 2)
+	l := b.MustSucceed()
+	h.AwaitKeys("job/", 2)
 	h.resign(l)
 	a.lead().result <- election.ErrStop
-	a.success()
+	a.MustSucceed()
 	h.nothingLeft()
 }
 
@@ -67,40 +68,40 @@ func testPreempt(t *testing.T, h *harness) {
 func testNamedIsNotPreempted(t *testing.T, h *harness) {
 	strong := h.node(election.WithPriority(5), election.WithPreempt(), election.WithIdentity("strong"))
 	l := h.campaign(strong, "strong")
-	weak := h.stand(h.ctx, h.node(election.WithIdentity("weak")), "weak", 2)
-	require.NoError(t, l.HandOver(h.ctx, "weak"))
-	named := weak.success()
-	again := h.stand(h.ctx, strong, "strong again", 2)
-	asks := h.request(h.ctx, "please")
+	weak := h.stand(h.Ctx, h.node(election.WithIdentity("weak")), "weak", 2)
+	require.NoError(t, l.HandOver(h.Ctx, "weak"))
+	named := weak.MustSucceed()
+	again := h.stand(h.Ctx, strong, "strong again", 2)
+	asks := h.request(h.Ctx, "please")
 	require.Equal(t, election.ErrAsked, h.asked(named).Kind, "what comes first")
 	h.resign(named)
-	asks.success()
-	h.resign(again.success())
+	asks.MustSucceed()
+	h.resign(again.MustSucceed())
 	h.nothingLeft()
 }
 
 // An observer does not see those lead who pass their turns on.
 func testPriorityObserved(t *testing.T, h *harness) {
-	o := h.observe(h.ctx, h.node())
+	o := h.observe(h.Ctx, h.node())
 	o.vacant()
 	first := h.campaign(h.node(), "first")
 	o.leads(first, "first")
-	a := h.stand(h.ctx, h.node(), "a", 2)
-	b := h.stand(h.ctx, h.node(election.WithPriority(1)), "b", 3)
-	c := h.stand(h.ctx, h.node(election.WithPriority(2)), "c", 4)
+	a := h.stand(h.Ctx, h.node(), "a", 2)
+	b := h.stand(h.Ctx, h.node(election.WithPriority(1)), "b", 3)
+	c := h.stand(h.Ctx, h.node(election.WithPriority(2)), "c", 4)
 	h.resign(first)
-	l := c.success()
+	l := c.MustSucceed()
 	o.vacant()
 	o.leads(l, "c")
-	h.awaitKeys("job/", 3)
+	h.AwaitKeys("job/", 3)
 	h.resign(l)
-	l = b.success()
+	l = b.MustSucceed()
 	for step := o.next(); step.Term != l.Term(); step = o.next() {
 		require.True(t, step.Vacant) // if a had come before b
 	}
-	h.awaitKeys("job/", 2)
+	h.AwaitKeys("job/", 2)
 	h.resign(l)
-	l = a.success()
+	l = a.MustSucceed()
 	o.leads(l, "a")
 	h.resign(l)
 	o.vacant()
@@ -122,30 +123,30 @@ func testHealth(t *testing.T, h *harness) {
 	}, 10*time.Millisecond)
 	sick.Store(true)
 	e := h.node(checked)
-	waiter := start(h, func() (*leadership, error) { return e.Campaign(h.ctx, "me") })
+	waiter := conformance.Start(h.Env, func() (*leadership, error) { return e.Campaign(h.Ctx, "me") })
 	for range 3 {
 		<-checks
 	}
-	waiter.stillWaits()
-	h.awaitKeys("job", 0)
+	waiter.MustBePending()
+	h.AwaitKeys("job", 0)
 	first := h.campaign(h.node(), "first")
 
 	sick.Store(false)
-	h.awaitKeys("job/", 2)
+	h.AwaitKeys("job/", 2)
 	sick.Store(true)
-	h.awaitKeys("job/", 1)
-	waiter.stillWaits()
+	h.AwaitKeys("job/", 1)
+	waiter.MustBePending()
 	sick.Store(false)
-	h.awaitKeys("job/", 2)
+	h.AwaitKeys("job/", 2)
 	h.resign(first)
-	l := waiter.success()
+	l := waiter.MustSucceed()
 	sick.Store(true)
 	s := h.asked(l)
 	require.Equal(t, election.StepDown{Kind: election.ErrUnhealthy, Reason: "disk is full"}, *s)
 	require.ErrorIs(t, s, election.ErrUnhealthy)
 	h.resign(l)
 
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	_, err := e.Campaign(ctx, "me")
 	require.ErrorIs(t, err, context.Canceled)
@@ -157,11 +158,11 @@ func testHealth(t *testing.T, h *harness) {
 // once, with a new term, though others wait.
 func testRestart(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: 10 * caseTimeout})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: 10 * caseTimeout})
 	identity := "a" + strings.Repeat("é", 200) // of which an odd number of bytes is kept
 	former := h.campaign(election.New[string](c, "job", election.WithIdentity(identity)), "former")
-	b := h.stand(h.ctx, h.node(election.WithIdentity("b")), "b", 2)
-	o := h.observe(h.ctx, h.node())
+	b := h.stand(h.Ctx, h.node(election.WithIdentity("b")), "b", 2)
+	o := h.observe(h.Ctx, h.node())
 	o.leads(former, "former")
 
 	restore := link.Down()
@@ -169,12 +170,12 @@ func testRestart(t *testing.T, h *harness) {
 	require.Greater(t, l.Term(), former.Term())
 	o.vacant()
 	o.leads(l, "restarted")
-	b.stillWaits()
-	h.awaitKeys("job/", 2)
+	b.MustBePending()
+	h.AwaitKeys("job/", 2)
 	restore()
-	require.Equal(t, election.ErrDeleted, h.lostReason(h.ended(former)), "should it live after all")
+	require.Equal(t, election.ErrDeleted, h.lostReason(h.AwaitDone(former.Context())), "should it live after all")
 	h.resign(l)
-	h.resign(b.success())
+	h.resign(b.MustSucceed())
 	h.nothingLeft()
 }
 
@@ -184,12 +185,12 @@ func testIdentityTwice(t *testing.T, h *harness) {
 	one, two := h.node(election.WithIdentity("a")), h.node(election.WithIdentity("a"))
 	first := h.campaign(one, "one")
 	second := h.campaign(two, "two")
-	require.Equal(t, election.ErrDeleted, h.lostReason(h.ended(first)))
-	again := h.stand(h.ctx, one, "one again", 2)
-	h.awaitKeys("job/", 2)
-	again.stillWaits()
+	require.Equal(t, election.ErrDeleted, h.lostReason(h.AwaitDone(first.Context())))
+	again := h.stand(h.Ctx, one, "one again", 2)
+	h.AwaitKeys("job/", 2)
+	again.MustBePending()
 	require.True(t, second.Valid())
 	h.resign(second)
-	h.resign(again.success())
+	h.resign(again.MustSucceed())
 	h.nothingLeft()
 }

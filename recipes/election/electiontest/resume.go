@@ -13,20 +13,21 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
 func testRunGoexitAndResign(t *testing.T, h *harness) {
 	terms := 0
-	start(h, func() (struct{}, error) {
-		return struct{}{}, h.node().Run(h.ctx, "a", func(_ context.Context, l *leadership) error {
+	conformance.Start(h.Env, func() (struct{}, error) {
+		return struct{}{}, h.node().Run(h.Ctx, "a", func(_ context.Context, l *leadership) error {
 			if terms++; terms == 1 {
-				return l.Resign(h.ctx)
+				return l.Resign(h.Ctx)
 			}
 			runtime.Goexit()
 			return nil
 		})
-	}).success()
+	}).MustSucceed()
 	require.Equal(t, 2, terms)
 	h.nothingLeft()
 }
@@ -46,21 +47,21 @@ func testRunStoreFull(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	e := election.New[string](h.client(w.Config()), "job")
-	require.NoError(t, e.Run(h.ctx, "a", func(context.Context, *leadership) error { return election.ErrStop }))
+	e := election.New[string](h.NewClient(w.Config()), "job")
+	require.NoError(t, e.Run(h.Ctx, "a", func(context.Context, *leadership) error { return election.ErrStop }))
 	require.Equal(t, []int{2, 2}, []int{grants, writes})
 }
 
 // The function learns of the loss from its own transaction, and returns that error.
 func testRunLossSeenFirst(t *testing.T, h *harness) {
 	terms := 0
-	require.NoError(t, h.node().Run(h.ctx, "a", func(_ context.Context, l *leadership) error {
+	require.NoError(t, h.node().Run(h.Ctx, "a", func(_ context.Context, l *leadership) error {
 		if terms++; terms == 5 {
 			return election.ErrStop
 		}
-		_, err := h.c.Delete(h.ctx, l.Key())
+		_, err := h.Client.Delete(h.Ctx, l.Key())
 		require.NoError(t, err)
-		_, err = l.Txn().Then(client.OpPut("state", nil)).Commit(h.ctx)
+		_, err = l.Txn().Then(client.OpPut("state", nil)).Commit(h.Ctx)
 		require.ErrorIs(t, err, election.ErrLost)
 		return err
 	}))
@@ -69,7 +70,7 @@ func testRunLossSeenFirst(t *testing.T, h *harness) {
 // A check that hangs, panics or exits has failed, and the candidate recovers from it.
 func testHealthMisbehaves(t *testing.T, h *harness) {
 	for what, misbehave := range map[string]func(){
-		"deadline exceeded": func() { <-h.ctx.Done() },
+		"deadline exceeded": func() { <-h.Ctx.Done() },
 		"out of paper":      func() { panic("out of paper") },
 		"Goexit":            runtime.Goexit,
 	} {
@@ -95,25 +96,25 @@ func testHealthMisbehaves(t *testing.T, h *harness) {
 func testLongIdentities(t *testing.T, h *harness) {
 	long := strings.Repeat("x", 300)
 	a := h.campaign(h.node(election.WithIdentity(long+"a")), "a")
-	b := h.stand(h.ctx, h.node(election.WithIdentity(long+"b")), "b", 2)
-	c := h.stand(h.ctx, h.node(election.WithIdentity("c\xff")), "c", 3)
-	require.NoError(t, a.HandOver(h.ctx, "c\xff"))
-	h.resign(c.success())
-	h.resign(b.success())
+	b := h.stand(h.Ctx, h.node(election.WithIdentity(long+"b")), "b", 2)
+	c := h.stand(h.Ctx, h.node(election.WithIdentity("c\xff")), "c", 3)
+	require.NoError(t, a.HandOver(h.Ctx, "c\xff"))
+	h.resign(c.MustSucceed())
+	h.resign(b.MustSucceed())
 }
 
 func testDataIsNoCandidate(t *testing.T, h *harness) {
 	e := h.node()
-	o := h.observe(h.ctx, e)
+	o := h.observe(h.Ctx, e)
 	o.vacant()
-	_, err := h.c.Put(h.ctx, "job/4711", []byte("250"))
+	_, err := h.Client.Put(h.Ctx, "job/4711", []byte("250"))
 	require.NoError(t, err)
-	_, err = e.Leader(h.ctx)
+	_, err = e.Leader(h.Ctx)
 	require.ErrorIs(t, err, election.ErrNoLeader)
-	candidates, err := e.Candidates(h.ctx)
+	candidates, err := e.Candidates(h.Ctx)
 	require.NoError(t, err)
 	require.Empty(t, candidates)
-	require.ErrorIs(t, e.Run(h.ctx, "a", nil), election.ErrConflict)
+	require.ErrorIs(t, e.Run(h.Ctx, "a", nil), election.ErrConflict)
 	require.NotEqual(t, "250", o.next().Value)
-	require.Equal(t, "250", string(h.awaitKeys("job", 1)[0].Value))
+	require.Equal(t, "250", string(h.AwaitKeys("job", 1)[0].Value))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -21,20 +22,21 @@ type term struct {
 
 // runner is a Run whose terms the case ends one by one.
 type runner struct {
-	*task[any]
+	*conformance.Task[any]
+	h     *harness
 	terms chan term
 }
 
 func (h *harness) run(ctx context.Context, e *elections, value string) *runner {
-	r := &runner{terms: make(chan term)}
-	r.task = start(h, func() (any, error) {
+	r := &runner{h: h, terms: make(chan term)}
+	r.Task = conformance.Start(h.Env, func() (any, error) {
 		return nil, e.Run(ctx, value, func(ctx context.Context, l *leadership) error {
 			now := term{ctx: ctx, l: l, result: make(chan error)}
 			select {
 			case r.terms <- now:
 				return <-now.result
-			case <-h.ctx.Done():
-				return h.ctx.Err()
+			case <-h.Ctx.Done():
+				return h.Ctx.Err()
 			}
 		})
 	})
@@ -43,76 +45,66 @@ func (h *harness) run(ctx context.Context, e *elections, value string) *runner {
 
 // lead waits until the runner leads.
 func (r *runner) lead() term {
-	r.h.t.Helper()
+	r.h.T.Helper()
 	select {
 	case now := <-r.terms:
 		return now
-	case <-r.done:
-		r.h.t.Fatalf("Run returned: %v", r.err)
-	case <-r.h.ctx.Done():
-		r.h.t.Fatal("nobody leads")
+	case <-r.Done():
+		_, err := r.Wait()
+		r.h.T.Fatalf("Run returned: %v", err)
+	case <-r.h.Ctx.Done():
+		r.h.T.Fatal("nobody leads")
 	}
 	return term{}
 }
 
-// stopped waits until the function is told to stop, and returns why.
-func (h *harness) stopped(now term) error {
-	h.t.Helper()
-	select {
-	case <-now.ctx.Done():
-	case <-h.ctx.Done():
-		h.t.Fatal("the function was not told to stop")
-	}
-	return context.Cause(now.ctx)
-}
-
 // Who returns nil stands again, behind the others; ErrStop ends.
 func testRunRequeue(t *testing.T, h *harness) {
-	a := h.run(h.ctx, h.node(), "a")
+	a := h.run(h.Ctx, h.node(), "a")
 	now := a.lead()
 	require.True(t, now.l.Valid())
 	carried, ok := fence.FromContext(now.ctx, "job")
 	require.True(t, ok)
 	require.Equal(t, now.l.Term(), carried)
-	b := h.run(h.ctx, h.node(), "b")
-	h.awaitKeys("job/", 2)
+	b := h.run(h.Ctx, h.node(), "b")
+	h.AwaitKeys("job/", 2)
 	for range 3 {
 		now.result <- nil
 		other := b.lead()
 		require.Greater(t, other.l.Term(), now.l.Term())
-		require.Equal(t, election.ErrResigned, h.ended(now.l))
-		h.awaitKeys("job/", 2)
+		require.Equal(t, election.ErrResigned, h.AwaitDone(now.l.Context()))
+		h.AwaitKeys("job/", 2)
 		other.result <- nil
 		now = a.lead()
-		h.awaitKeys("job/", 2)
+		h.AwaitKeys("job/", 2)
 	}
 	now.result <- election.ErrStop
-	a.success()
+	a.MustSucceed()
 	now = b.lead()
 	now.result <- errors.Join(errors.New("enough"), election.ErrStop)
-	b.success()
+	b.MustSucceed()
 	h.nothingLeft()
 }
 
 // The function runs on after its context has ended: the leadership is not given
 // up, and nobody else leads, until it has returned.
 func testRunWaits(t *testing.T, h *harness) {
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	a := h.run(ctx, h.node(), "a")
 	now := a.lead()
-	b := h.stand(h.ctx, h.node(), "b", 2)
+	b := h.stand(h.Ctx, h.node(), "b", 2)
 	cancel()
-	require.ErrorIs(t, h.stopped(now), context.Canceled)
-	res, err := now.l.Txn().Then(client.OpPut("state", []byte("tidied up"))).Commit(h.ctx)
+	require.ErrorIs(t, h.AwaitDone(now.ctx), context.Canceled)
+	res, err := now.l.Txn().Then(client.OpPut("state", []byte("tidied up"))).Commit(h.Ctx)
 	require.NoError(t, err)
 	require.True(t, res.Succeeded)
 	require.True(t, now.l.Valid())
-	b.stillWaits()
-	a.stillWaits()
-	h.awaitKeys("job/", 2)
+	b.MustBePending()
+	a.MustBePending()
+	h.AwaitKeys("job/", 2)
 	now.result <- nil
-	require.ErrorIs(t, a.failure(), context.Canceled)
-	l := b.success()
+	require.ErrorIs(t, a.MustFail(), context.Canceled)
+	l := b.MustSucceed()
 	require.Greater(t, l.Term(), now.l.Term())
 	h.resign(l)
 	h.nothingLeft()
@@ -131,14 +123,14 @@ func testRunResults(t *testing.T, h *harness) {
 		{failed, true, failed},
 		{nil, true, context.Canceled},
 	} {
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		a := h.run(ctx, h.node(), "a")
 		now := a.lead()
 		if c.ended {
 			cancel()
 		}
 		now.result <- c.returns
-		_, err := a.wait()
+		_, err := a.Wait()
 		if c.wanted == nil {
 			require.NoError(t, err)
 		} else {
@@ -147,49 +139,49 @@ func testRunResults(t *testing.T, h *harness) {
 		h.nothingLeft()
 		cancel()
 	}
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
-	require.ErrorIs(t, h.run(ctx, h.node(), "a").failure(), context.Canceled)
+	require.ErrorIs(t, h.run(ctx, h.node(), "a").MustFail(), context.Canceled)
 }
 
 // Whoever loses the leadership is told why, and stands again; what it returns is
 // a consequence.
 func testRunLoss(t *testing.T, h *harness) {
-	a := h.run(h.ctx, h.node(), "a")
+	a := h.run(h.Ctx, h.node(), "a")
 	first := a.lead()
-	_, err := h.c.Delete(h.ctx, first.l.Key())
+	_, err := h.Client.Delete(h.Ctx, first.l.Key())
 	require.NoError(t, err)
-	require.Equal(t, election.ErrDeleted, h.lostReason(h.stopped(first)))
+	require.Equal(t, election.ErrDeleted, h.lostReason(h.AwaitDone(first.ctx)))
 	first.result <- errors.New("write refused")
 	second := a.lead()
 	require.Greater(t, second.l.Term(), first.l.Term())
 	second.result <- election.ErrStop
-	a.success()
+	a.MustSucceed()
 	h.nothingLeft()
 }
 
 // A session that is lost is replaced by the next, unless it was given.
 func testRunSession(t *testing.T, h *harness) {
-	c := h.client(client.Config{})
-	a := h.run(h.ctx, election.New[string](c, "job"), "a")
+	c := h.NewClient(client.Config{})
+	a := h.run(h.Ctx, election.New[string](c, "job"), "a")
 	first := a.lead()
-	s, err := c.Session(h.ctx)
+	s, err := c.Session(h.Ctx)
 	require.NoError(t, err)
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
-	require.ErrorIs(t, h.stopped(first), election.ErrLost)
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
+	require.ErrorIs(t, h.AwaitDone(first.ctx), election.ErrLost)
 	first.result <- nil
 	second := a.lead()
 	require.NotEqual(t, first.l.Key(), second.l.Key())
 	second.result <- election.ErrStop
-	a.success()
+	a.MustSucceed()
 
-	given := h.session(c)
-	b := h.run(h.ctx, election.New[string](c, "job", election.WithSession(given)), "b")
+	given := h.NewSession(c)
+	b := h.run(h.Ctx, election.New[string](c, "job", election.WithSession(given)), "b")
 	now := b.lead()
-	require.NoError(t, given.Close(h.ctx))
-	require.ErrorIs(t, h.stopped(now), client.ErrSessionClosed)
+	require.NoError(t, given.Close(h.Ctx))
+	require.ErrorIs(t, h.AwaitDone(now.ctx), client.ErrSessionClosed)
 	now.result <- nil
-	err = b.failure()
+	err = b.MustFail()
 	require.ErrorIs(t, err, election.ErrLost)
 	require.ErrorIs(t, err, client.ErrSessionClosed)
 	h.nothingLeft()
@@ -197,7 +189,7 @@ func testRunSession(t *testing.T, h *harness) {
 
 func testRunPanic(t *testing.T, h *harness) {
 	require.PanicsWithValue(t, "out of paper", func() {
-		_ = h.node().Run(h.ctx, "a", func(context.Context, *leadership) error { panic("out of paper") })
+		_ = h.node().Run(h.Ctx, "a", func(context.Context, *leadership) error { panic("out of paper") })
 	})
 	h.nothingLeft()
 }

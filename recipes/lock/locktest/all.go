@@ -10,8 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -19,10 +21,10 @@ import (
 // the locks is taken for those who want it alone.
 func testAllTogether(t *testing.T, h *harness) {
 	names := []string{"b", "a", "c", "a"}
-	set, err := lock.AcquireAll(h.ctx, h.c, names, lock.WithInfo("three"))
+	set, err := lock.AcquireAll(h.Ctx, h.Client, names, lock.WithInfo("three"))
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, set.Names())
-	kvs := h.awaitKeys("", 3)
+	kvs := h.AwaitKeys("", 3)
 	for i, name := range set.Names() {
 		require.Equal(t, set.Key(name), kvs[i].Key)
 		require.Equal(t, set.Token(), fence.Token(kvs[i].CreateRevision))
@@ -32,33 +34,33 @@ func testAllTogether(t *testing.T, h *harness) {
 	}
 	require.Empty(t, set.Key("d"))
 	require.True(t, set.Valid())
-	require.NoError(t, set.Check(h.ctx))
+	require.NoError(t, set.Check(h.Ctx))
 	require.Len(t, set.Guard(), 3)
 
-	other := h.client(client.Config{})
-	_, err = lock.New(other, "b").TryAcquire(h.ctx)
+	other := h.NewClient(client.Config{})
+	_, err = lock.New(other, "b").TryAcquire(h.Ctx)
 	var held *lock.HeldError
 	require.ErrorAs(t, err, &held)
 	require.Equal(t, "three", held.Holder.Info)
-	_, err = lock.New(h.c, "b").TryAcquire(h.ctx)
+	_, err = lock.New(h.Client, "b").TryAcquire(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrHeld, "the same session")
-	waiter := h.start(h.ctx, lock.New(other, "c"))
-	h.awaitKeys("c/", 2)
-	local := h.start(h.ctx, lock.New(h.c, "a"))
-	require.NoError(t, set.Release(h.ctx))
-	next := waiter.success()
+	waiter := h.start(h.Ctx, lock.New(other, "c"))
+	h.AwaitKeys("c/", 2)
+	local := h.start(h.Ctx, lock.New(h.Client, "a"))
+	require.NoError(t, set.Release(h.Ctx))
+	next := waiter.MustSucceed()
 	require.Greater(t, next.Token(), set.Token())
 	h.release(next)
-	h.release(local.success())
-	h.awaitKeys("", 0)
+	h.release(local.MustSucceed())
+	h.AwaitKeys("", 0)
 
 	for _, names := range [][]string{nil, {"a", "b/"}, make([]string, 0, 3), tooMany()} {
-		_, err = lock.AcquireAll(h.ctx, h.c, names)
+		_, err = lock.AcquireAll(h.Ctx, h.Client, names)
 		require.ErrorIs(t, err, lock.ErrName)
 	}
-	set, err = lock.TryAcquireAll(h.ctx, h.c, tooMany()[:40], lock.WithDelay(1))
+	set, err = lock.TryAcquireAll(h.Ctx, h.Client, tooMany()[:40], lock.WithDelay(1))
 	require.NoError(t, err, "as many as are allowed")
-	require.NoError(t, set.Release(h.ctx))
+	require.NoError(t, set.Release(h.Ctx))
 }
 
 func tooMany() []string {
@@ -73,47 +75,47 @@ func tooMany() []string {
 // trace. Jobs that ask for several locks one by one, as Curator's
 // InterProcessMultiLock does, are left with a part of them.
 func testAllOrNone(t *testing.T, h *harness) {
-	other := h.client(client.Config{})
+	other := h.NewClient(client.Config{})
 	holder := h.acquire(lock.New(other, "b"))
-	_, err := lock.TryAcquireAll(h.ctx, h.c, []string{"a", "b", "c"})
+	_, err := lock.TryAcquireAll(h.Ctx, h.Client, []string{"a", "b", "c"})
 	var held *lock.HeldError
 	require.ErrorAs(t, err, &held)
 	require.Equal(t, "b", held.Name)
 	require.Equal(t, holder.Key(), held.Holder.Key)
-	h.awaitKeys("", 1)
+	h.AwaitKeys("", 1)
 
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	gaveUp := make(chan error, 1)
 	go func() {
-		_, err := lock.AcquireAll(ctx, h.c, []string{"a", "b", "c"})
+		_, err := lock.AcquireAll(ctx, h.Client, []string{"a", "b", "c"})
 		gaveUp <- err
 	}()
-	h.awaitKeys("", 4)
+	h.AwaitKeys("", 4)
 	cancel()
 	require.ErrorIs(t, <-gaveUp, context.Canceled)
-	h.awaitKeys("", 1)
+	h.AwaitKeys("", 1)
 	h.release(holder)
-	require.NoError(t, lock.DoAll(h.ctx, h.c, []string{"a", "b", "c"}, func(ctx context.Context, s *lock.HeldSet) error {
+	require.NoError(t, lock.DoAll(h.Ctx, h.Client, []string{"a", "b", "c"}, func(ctx context.Context, s *lock.HeldSet) error {
 		_, ok := fence.FromContext(ctx, "c")
 		require.True(t, ok)
 		return s.Check(ctx)
 	}))
-	h.awaitKeys("", 0)
+	h.AwaitKeys("", 0)
 }
 
 // One lost, all lost: the others are given back without being asked to.
 func testAllLost(t *testing.T, h *harness) {
-	set, err := lock.AcquireAll(h.ctx, h.c, []string{"a", "b", "c"})
+	set, err := lock.AcquireAll(h.Ctx, h.Client, []string{"a", "b", "c"})
 	require.NoError(t, err)
-	_, err = h.c.Delete(h.ctx, set.Key("b"))
+	_, err = h.Client.Delete(h.Ctx, set.Key("b"))
 	require.NoError(t, err)
 	<-set.Context().Done()
 	cause := context.Cause(set.Context())
 	require.Equal(t, lock.ErrDeleted, lostReason(t, cause))
 	require.ErrorContains(t, cause, "a, b, c")
-	h.awaitKeys("", 0)
-	require.ErrorIs(t, set.Release(h.ctx), lock.ErrLost)
-	_, err = set.Txn().Then(client.OpPut("x", nil)).Commit(h.ctx)
+	h.AwaitKeys("", 0)
+	require.ErrorIs(t, set.Release(h.Ctx), lock.ErrLost)
+	_, err = set.Txn().Then(client.OpPut("x", nil)).Commit(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrLost)
 }
 
@@ -123,14 +125,14 @@ func testAllLost(t *testing.T, h *harness) {
 // stand still here.
 func testAllRandom(t *testing.T, h *harness) {
 	const clients, locks = 4, 5
-	rounds := suite.Size(240, 100_000) / (2 * clients)
+	rounds := conformance.Size(240, 100_000) / (2 * clients)
 	names := []string{"k", "l", "m", "n", "o"}
-	witnesses := make([]witness, locks)
+	witnesses := make([]conformance.Exclusion, locks)
 	var wg sync.WaitGroup
 	errs := make(chan error, clients*2)
 	total := make([]int, locks)
 	for i := range clients {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		for j := range 2 { // two goroutines share a session
 			r := rand.New(rand.NewPCG(uint64(i), uint64(j)))
 			var plan [][]int
@@ -143,7 +145,7 @@ func testAllRandom(t *testing.T, h *harness) {
 			}
 			wg.Go(func() {
 				for _, set := range plan {
-					if err := takeSet(h.ctx, c, names, set, witnesses); err != nil {
+					if err := takeSet(h.Ctx, c, names, set, witnesses); err != nil {
 						errs <- err
 						return
 					}
@@ -157,12 +159,12 @@ func testAllRandom(t *testing.T, h *harness) {
 		require.NoError(t, err)
 	}
 	for k := range witnesses {
-		witnesses[k].check(t, total[k])
+		witnesses[k].Check(t, total[k])
 	}
-	h.awaitKeys("", 0)
+	h.AwaitKeys("", 0)
 }
 
-func takeSet(ctx context.Context, c *client.Client, names []string, set []int, witnesses []witness) error {
+func takeSet(ctx context.Context, c *client.Client, names []string, set []int, witnesses []conformance.Exclusion) error {
 	var wanted []string
 	for _, k := range set {
 		wanted = append(wanted, names[k])
@@ -171,7 +173,7 @@ func takeSet(ctx context.Context, c *client.Client, names []string, set []int, w
 		work := func() error { return nil }
 		for _, k := range set {
 			inner := work
-			work = func() error { return witnesses[k].holdToken(s.Token(), inner) }
+			work = func() error { return witnesses[k].Hold(s.Token(), inner) }
 		}
 		return work()
 	})
@@ -180,34 +182,18 @@ func takeSet(ctx context.Context, c *client.Client, names []string, set []int, w
 // Every answer in turn is lost, and every request: the locks are got and given
 // back all the same, and nothing stays behind.
 func testAllAnswersDropped(t *testing.T, h *harness) {
-	for _, f := range []fate{answerDropped, requestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w wire
-			w.before = func(_ context.Context, c *call) fate {
-				if c.n != k {
-					return arrives
-				}
-				lost = true
-				return f
-			}
-			c := h.client(w.config())
-			names := []string{"a", "b"}
-			set, err := lock.AcquireAll(h.ctx, c, names)
-			require.NoError(t, err)
-			_, err = lock.TryAcquireAll(h.ctx, h.c, names)
-			require.ErrorIs(t, err, lock.ErrHeld)
-			require.NoError(t, set.Release(h.ctx))
-			set, err = lock.TryAcquireAll(h.ctx, c, names)
-			require.NoError(t, err)
-			require.NoError(t, set.Release(h.ctx))
-			h.awaitKeys("", 0)
-			require.NoError(t, c.Close())
-			if !lost {
-				t.Logf("%d requests", k-1)
-				require.Greater(t, k, 4)
-				break
-			}
-		}
-	}
+	fault.LoseEach(h.Env, 4, func(w *clienttest.Wire, _ int) {
+		c := h.NewClient(w.Config())
+		names := []string{"a", "b"}
+		set, err := lock.AcquireAll(h.Ctx, c, names)
+		require.NoError(t, err)
+		_, err = lock.TryAcquireAll(h.Ctx, h.Client, names)
+		require.ErrorIs(t, err, lock.ErrHeld)
+		require.NoError(t, set.Release(h.Ctx))
+		set, err = lock.TryAcquireAll(h.Ctx, c, names)
+		require.NoError(t, err)
+		require.NoError(t, set.Release(h.Ctx))
+		h.AwaitKeys("", 0)
+		require.NoError(t, c.Close())
+	})
 }

@@ -7,45 +7,31 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // meter counts what a client sends: calls, and what it asks of the watch stream.
 type meter struct {
-	wire
+	clienttest.Wire
 	watches atomic.Int64
 }
 
 func (m *meter) config() client.Config {
-	return client.Config{DialOptions: []grpc.DialOption{
-		grpc.WithUnaryInterceptor(m.intercept), grpc.WithStreamInterceptor(m.interceptStream),
-	}}
-}
-
-func (m *meter) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	stream, err := open(ctx, desc, cc, method, opts...)
-	return &meteredStream{stream, m}, err
-}
-
-type meteredStream struct {
-	grpc.ClientStream
-	meter *meter
-}
-
-func (s *meteredStream) SendMsg(m any) error {
-	if r, ok := m.(*pb.WatchRequest); ok && r.GetProgressRequest() == nil {
-		s.meter.watches.Add(1)
-	}
-	return s.ClientStream.SendMsg(m)
+	return conformance.OnWatchRequest(m.Config(), func(r *pb.WatchRequest) {
+		if r.GetProgressRequest() == nil {
+			m.watches.Add(1)
+		}
+	})
 }
 
 // sent is what one client has sent.
 type sent struct{ calls, watches int }
 
-func (m *meter) sent() sent { return sent{m.calls(), int(m.watches.Load())} }
+func (m *meter) sent() sent { return sent{m.Calls(), int(m.watches.Load())} }
 
 // since returns what was sent after an earlier count.
 func (m *meter) since(before sent) sent {
@@ -58,7 +44,7 @@ func (m *meter) since(before sent) sent {
 func testCostUncontended(t *testing.T, h *harness) {
 	const rounds = 50
 	var m meter
-	c := h.client(m.config())
+	c := h.NewClient(m.config())
 	l := lock.New(c, "job")
 	h.release(h.acquire(l)) // makes the session
 	start := m.sent()
@@ -77,22 +63,22 @@ func testCostUncontended(t *testing.T, h *harness) {
 
 	// TryAcquire costs the same, and one call to find somebody else's.
 	before := m.sent()
-	held, err := l.TryAcquire(h.ctx)
+	held, err := l.TryAcquire(h.Ctx)
 	require.NoError(t, err)
 	h.release(held)
 	require.Equal(t, 2, m.since(before).calls)
-	other := h.acquire(lock.New(h.c, "job"))
+	other := h.acquire(lock.New(h.Client, "job"))
 	before = m.sent()
-	_, err = l.TryAcquire(h.ctx)
+	_, err = l.TryAcquire(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrHeld)
 	require.Equal(t, 1, m.since(before).calls)
 	h.release(other)
 
 	// Any number of locks together cost what one does.
 	before = m.sent()
-	set, err := lock.AcquireAll(h.ctx, c, []string{"k", "l", "m", "n"})
+	set, err := lock.AcquireAll(h.Ctx, c, []string{"k", "l", "m", "n"})
 	require.NoError(t, err)
-	require.NoError(t, set.Release(h.ctx))
+	require.NoError(t, set.Release(h.Ctx))
 	require.Equal(t, 2, m.since(before).calls)
 }
 
@@ -102,29 +88,29 @@ func testCostUncontended(t *testing.T, h *harness) {
 // before the event: etcd tells of a change a moment before it shows it.
 func testCostWaiting(t *testing.T, h *harness) {
 	var m meter
-	c := h.client(m.config())
-	_, err := c.Session(h.ctx)
+	c := h.NewClient(m.config())
+	_, err := c.Session(h.Ctx)
 	require.NoError(t, err)
-	holder := h.acquire(lock.New(h.c, "job"))
+	holder := h.acquire(lock.New(h.Client, "job"))
 	start := m.sent()
-	waiter := h.start(h.ctx, lock.New(c, "job"))
-	h.awaitKeys("job/", 2)
-	behind := h.client(client.Config{})
+	waiter := h.start(h.Ctx, lock.New(c, "job"))
+	h.AwaitKeys("job/", 2)
+	behind := h.NewClient(client.Config{})
 	for range 20 {
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		a := h.start(ctx, lock.New(behind, "job"))
-		h.awaitKeys("job/", 3)
+		h.AwaitKeys("job/", 3)
 		cancel()
-		require.ErrorIs(t, a.failure(), context.Canceled)
-		h.awaitKeys("job/", 2)
-		h.release(h.acquire(lock.New(h.c, "other")))
+		require.ErrorIs(t, a.MustFail(), context.Canceled)
+		h.AwaitKeys("job/", 2)
+		h.release(h.acquire(lock.New(h.Client, "other")))
 	}
 	cost := m.since(start)
 	require.Equal(t, 1, cost.calls, "the creation of its key")
 	require.LessOrEqual(t, cost.watches, 2, "of the key before it, and of its own")
 	before := m.sent()
 	h.release(holder)
-	held := waiter.success()
+	held := waiter.MustSucceed()
 	turn := m.since(before).calls
 	require.Contains(t, []int{0, 1, 2}, turn)
 	h.release(held)
@@ -136,18 +122,18 @@ func testCostWaiting(t *testing.T, h *harness) {
 func testCostTurns(t *testing.T, h *harness) {
 	const rounds = 50
 	var m meter
-	mine, other := lock.New(h.client(m.config()), "job"), lock.New(h.c, "job")
+	mine, other := lock.New(h.NewClient(m.config()), "job"), lock.New(h.Client, "job")
 	h.release(h.acquire(mine))
 	start := m.sent()
 	held := h.acquire(other)
 	for range rounds {
-		turn := h.start(h.ctx, mine)
-		h.awaitKeys("job/", 2)
+		turn := h.start(h.Ctx, mine)
+		h.AwaitKeys("job/", 2)
 		h.release(held)
-		next := h.start(h.ctx, other)
-		h.awaitKeys("job/", 2)
-		h.release(turn.success())
-		held = next.success()
+		next := h.start(h.Ctx, other)
+		h.AwaitKeys("job/", 2)
+		h.release(turn.MustSucceed())
+		held = next.MustSucceed()
 	}
 	h.release(held)
 	cost := m.since(start)

@@ -10,47 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
-
-// witness is what a lock protects: it notices two holders at once, and a token
-// that does not grow.
-type witness struct {
-	mu     sync.Mutex
-	inside int           // protected by mu
-	tokens []fence.Token // protected by mu; in the order of holding
-}
-
-func (w *witness) hold(held *lock.Held, work func() error) error {
-	return w.holdToken(held.Token(), work)
-}
-
-func (w *witness) holdToken(token fence.Token, work func() error) error {
-	w.mu.Lock()
-	w.inside++
-	alone := w.inside == 1
-	w.tokens = append(w.tokens, token)
-	w.mu.Unlock()
-	err := work()
-	w.mu.Lock()
-	w.inside--
-	w.mu.Unlock()
-	if !alone {
-		return errors.New("two holders at once")
-	}
-	return err
-}
-
-func (w *witness) check(t *testing.T, n int) {
-	t.Helper()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	require.Len(t, w.tokens, n)
-	for i := 1; i < len(w.tokens); i++ {
-		require.Greater(t, w.tokens[i], w.tokens[i-1], "tokens grow from holder to holder")
-	}
-}
 
 // increment adds one to a counter by reading and writing it: without mutual
 // exclusion, additions get lost.
@@ -71,26 +33,26 @@ func (h *harness) increment(ctx context.Context, c *client.Client) error {
 
 func testExclusionOfClients(t *testing.T, h *harness) {
 	const clients, rounds = 5, 6
-	var w witness
+	var w conformance.Exclusion
 	var wg sync.WaitGroup
 	errs := make([]error, clients)
 	for i := range clients {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		wg.Go(func() {
 			for range rounds {
-				errs[i] = errors.Join(errs[i], lock.New(c, "job").Do(h.ctx, func(ctx context.Context, held *lock.Held) error {
-					return w.hold(held, func() error { return h.increment(ctx, c) })
+				errs[i] = errors.Join(errs[i], lock.New(c, "job").Do(h.Ctx, func(ctx context.Context, held *lock.Held) error {
+					return w.Hold(held.Token(), func() error { return h.increment(ctx, c) })
 				}))
 			}
 		})
 	}
 	wg.Wait()
 	require.NoError(t, errors.Join(errs...))
-	w.check(t, clients*rounds)
-	kv, err := h.c.GetOne(h.ctx, "counter")
+	w.Check(t, clients*rounds)
+	kv, err := h.Client.GetOne(h.Ctx, "counter")
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprint(clients*rounds), string(kv.Value))
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // All goroutines of a client share its session, and so one key; still, one at a
@@ -98,25 +60,25 @@ func testExclusionOfClients(t *testing.T, h *harness) {
 // whether they share the Lock object.
 func testExclusionOfGoroutines(t *testing.T, h *harness) {
 	const goroutines = 100
-	shared := lock.New(h.c, "job")
-	var w witness
+	shared := lock.New(h.Client, "job")
+	var w conformance.Exclusion
 	var wg sync.WaitGroup
 	errs := make([]error, goroutines)
 	for i := range goroutines {
 		wg.Go(func() {
 			l := shared
 			if i%2 == 1 {
-				l = lock.New(h.c, "job")
+				l = lock.New(h.Client, "job")
 			}
-			errs[i] = l.Do(h.ctx, func(_ context.Context, held *lock.Held) error {
-				return w.hold(held, func() error { return nil })
+			errs[i] = l.Do(h.Ctx, func(_ context.Context, held *lock.Held) error {
+				return w.Hold(held.Token(), func() error { return nil })
 			})
 		})
 	}
 	wg.Wait()
 	require.NoError(t, errors.Join(errs...))
-	w.check(t, goroutines)
-	h.awaitKeys("job/", 0)
+	w.Check(t, goroutines)
+	h.AwaitKeys("job/", 0)
 }
 
 // telling is a context that tells when somebody begins to wait for it.
@@ -132,18 +94,18 @@ func (c telling) Done() <-chan struct{} {
 
 // The goroutines of one session are served in the order of their calls.
 func testOrderOfGoroutines(t *testing.T, h *harness) {
-	l := lock.New(h.c, "job", lock.WithSession(h.session(h.c)))
+	l := lock.New(h.Client, "job", lock.WithSession(h.NewSession(h.Client)))
 	held := h.acquire(l)
-	var attempts []*attempt
+	var attempts []*conformance.Task[*lock.Held]
 	for range 100 {
-		queued, waits := context.WithCancel(h.ctx)
-		attempts = append(attempts, h.start(telling{h.ctx, waits}, l))
+		queued, waits := context.WithCancel(h.Ctx)
+		attempts = append(attempts, h.start(telling{h.Ctx, waits}, l))
 		<-queued.Done()
 	}
 	for _, a := range attempts {
-		a.stillWaits()
+		a.MustBePending()
 		h.release(held)
-		held = a.success()
+		held = a.MustSucceed()
 	}
 	h.release(held)
 }
@@ -151,17 +113,17 @@ func testOrderOfGoroutines(t *testing.T, h *harness) {
 // The queue is served in the order in which the keys were created.
 func testQueueOrder(t *testing.T, h *harness) {
 	const waiters = 6
-	first := h.acquire(lock.New(h.c, "job"))
-	var attempts []*attempt
+	first := h.acquire(lock.New(h.Client, "job"))
+	var attempts []*conformance.Task[*lock.Held]
 	for i := range waiters {
-		attempts = append(attempts, h.start(h.ctx, lock.New(h.client(client.Config{}), "job")))
-		h.awaitKeys("job/", i+2)
+		attempts = append(attempts, h.start(h.Ctx, lock.New(h.NewClient(client.Config{}), "job")))
+		h.AwaitKeys("job/", i+2)
 	}
 	last := first
 	for _, a := range attempts {
-		a.stillWaits()
+		a.MustBePending()
 		h.release(last)
-		held := a.success()
+		held := a.MustSucceed()
 		require.Greater(t, held.Token(), last.Token())
 		last = held
 	}
@@ -169,9 +131,9 @@ func testQueueOrder(t *testing.T, h *harness) {
 }
 
 func testTry(t *testing.T, h *harness) {
-	other := h.client(client.Config{})
-	mine := lock.New(h.c, "job", lock.WithOwner("me"))
-	held, err := mine.TryAcquire(h.ctx)
+	other := h.NewClient(client.Config{})
+	mine := lock.New(h.Client, "job", lock.WithOwner("me"))
+	held, err := mine.TryAcquire(h.Ctx)
 	require.NoError(t, err)
 	require.True(t, held.Valid())
 	require.NotZero(t, held.Token())
@@ -185,14 +147,14 @@ func testTry(t *testing.T, h *harness) {
 		require.Equal(t, held.Token(), who.Holder.Token)
 		require.Equal(t, "me", who.Holder.Owner)
 	}
-	_, err = lock.New(other, "job").TryAcquire(h.ctx)
+	_, err = lock.New(other, "job").TryAcquire(h.Ctx)
 	check(err)
-	_, err = mine.TryAcquire(h.ctx)
+	_, err = mine.TryAcquire(h.Ctx)
 	check(err)
-	h.awaitKeys("job/", 1)
+	h.AwaitKeys("job/", 1)
 
 	h.release(held)
-	again, err := lock.New(other, "job").TryAcquire(h.ctx)
+	again, err := lock.New(other, "job").TryAcquire(h.Ctx)
 	require.NoError(t, err)
 	require.Greater(t, again.Token(), held.Token())
 	h.release(again)
@@ -202,7 +164,7 @@ func testTry(t *testing.T, h *harness) {
 // trace in the queue: the watch sees the winners' keys only.
 func testTryContended(t *testing.T, h *harness) {
 	const clients, rounds = 4, 5
-	res, err := h.c.Get(h.ctx, "job/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "job/", client.Prefix())
 	require.NoError(t, err)
 	won := 0
 	for range rounds {
@@ -210,8 +172,8 @@ func testTryContended(t *testing.T, h *harness) {
 		held := make([]*lock.Held, clients)
 		errs := make([]error, clients)
 		for i := range clients {
-			c := h.client(client.Config{})
-			wg.Go(func() { held[i], errs[i] = lock.New(c, "job").TryAcquire(h.ctx) })
+			c := h.NewClient(client.Config{})
+			wg.Go(func() { held[i], errs[i] = lock.New(c, "job").TryAcquire(h.Ctx) })
 		}
 		wg.Wait()
 		winners := 0
@@ -226,10 +188,10 @@ func testTryContended(t *testing.T, h *harness) {
 		require.Equal(t, 1, winners)
 		won += winners
 	}
-	_, err = h.c.Put(h.ctx, "job/end", nil)
+	_, err = h.Client.Put(h.Ctx, "job/end", nil)
 	require.NoError(t, err)
 	created := 0
-	for ev, err := range h.c.Watch(h.ctx, "job/", client.Prefix(), client.FromRevision(res.Revision+1), client.WithoutDeletes()) {
+	for ev, err := range h.Client.Watch(h.Ctx, "job/", client.Prefix(), client.FromRevision(res.Revision+1), client.WithoutDeletes()) {
 		require.NoError(t, err)
 		if ev.KV.Key == "job/end" {
 			break

@@ -10,37 +10,38 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/suite"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // The caller gives up while the create is under way: before it has reached the
 // server, and after it was executed but before the answer came. No key is left.
 func testCancelInFlight(t *testing.T, h *harness) {
-	rounds := suite.Size(200, 10_000)
+	rounds := conformance.Size(200, 10_000)
 	var cancel context.CancelFunc
-	var w wire
+	var w clienttest.Wire
 	round, created := 0, 0
 	// One round at a time: the slot is given back before the next one begins.
-	w.before = func(_ context.Context, c *call) fate {
-		if c.isCreate() && round%2 == 0 {
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if c.Puts() && round%2 == 0 {
 			cancel()
 		}
-		return arrives
-	}
-	w.after = func(c *call, err error) {
-		if c.isCreate() && err == nil {
+		return clienttest.Arrives
+	})
+	w.After = func(c *clienttest.Call, err error) {
+		if c.Puts() && err == nil {
 			created++
 			cancel()
 		}
 	}
-	c := h.client(w.config())
-	_, err := c.Session(h.ctx)
+	c := h.NewClient(w.Config())
+	_, err := c.Session(h.Ctx)
 	require.NoError(t, err)
 	for round = range rounds {
 		var ctx context.Context
-		ctx, cancel = context.WithCancel(h.ctx)
+		ctx, cancel = context.WithCancel(h.Ctx)
 		enter := lock.New(c, "job").Acquire
 		if round%4 > 1 {
 			enter = lock.New(c, "job").TryAcquire
@@ -48,7 +49,7 @@ func testCancelInFlight(t *testing.T, h *harness) {
 		_, err := enter(ctx)
 		cancel()
 		require.ErrorIs(t, err, context.Canceled)
-		h.awaitKeys("job/", 0)
+		h.AwaitKeys("job/", 0)
 		// This waits until the round's claim is undone: the slot is in use until then.
 		h.release(h.acquire(lock.New(c, "job")))
 	}
@@ -58,70 +59,52 @@ func testCancelInFlight(t *testing.T, h *harness) {
 // The caller gives up at the k-th request, whatever that is, for every k until
 // none is left to give up at.
 func testCancelAnywhere(t *testing.T, h *harness) {
-	for k := 1; ; k++ {
+	fault.CancelEach(h.Env, 3, func(ctx context.Context, w *clienttest.Wire, k int) error {
 		name := fmt.Sprintf("job%d", k)
-		holder := h.acquire(lock.New(h.c, name))
-		ctx, cancel := context.WithCancel(h.ctx)
-		reached := false
-		var w wire
-		w.before = func(_ context.Context, c *call) fate {
-			if c.n == k {
-				reached = true
-				cancel()
-			}
-			return arrives
-		}
-		c := h.client(w.config())
+		holder := h.acquire(lock.New(h.Client, name))
+		c := h.NewClient(w.Config())
 		a := h.start(ctx, lock.New(c, name))
-		a.queuedOrDone(name+"/", 2)
+		a.AwaitKeysOrDone(name+"/", 2)
 		h.release(holder)
-		held, err := a.wait()
+		held, err := a.Wait()
 		if err == nil {
 			h.release(held)
-		} else {
-			require.ErrorIs(t, err, context.Canceled)
 		}
-		h.awaitKeys(name+"/", 0)
+		h.AwaitKeys(name+"/", 0)
 		require.NoError(t, c.Close())
-		cancel()
-		if !reached {
-			require.NoError(t, err)
-			t.Logf("%d requests", k-1)
-			require.Greater(t, k, 3)
-			return
-		}
-	}
+		return err
+	})
 }
 
 // The answer to the create is lost, or the create itself: the retry finds or
 // makes the one key, and the handle has its token.
 func testCreateDropped(t *testing.T, h *harness) {
-	for _, f := range []fate{answerDropped, requestLost} {
+	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
 		for _, try := range []bool{false, true} {
 			creates := 0
-			var w wire
-			w.before = func(_ context.Context, c *call) fate {
-				if !c.isCreate() {
-					return arrives
+			var w clienttest.Wire
+			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+				if !c.Puts() {
+					return clienttest.Arrives
 				}
 				if creates++; creates == 1 {
 					return f
 				}
-				return arrives
-			}
-			c := h.client(w.config())
+				return clienttest.Arrives
+			})
+			c := h.NewClient(w.Config())
 			enter := lock.New(c, "job").Acquire
 			if try {
 				enter = lock.New(c, "job").TryAcquire
 			}
-			held, err := enter(h.ctx)
+			held, err := enter(h.Ctx)
 			require.NoError(t, err)
 			require.Equal(t, 2, creates)
-			kvs := h.awaitKeys("job/", 1)
+			kvs := h.AwaitKeys("job/", 1)
 			require.Equal(t, held.Key(), kvs[0].Key)
 			require.Equal(t, held.Token(), fence.Token(kvs[0].CreateRevision))
 			h.release(held)
-			h.awaitKeys("job/", 0)
+			h.AwaitKeys("job/", 0)
 		}
 	}
 }
@@ -130,22 +113,22 @@ func testCreateDropped(t *testing.T, h *harness) {
 // that nobody knows of is swept away.
 func testCreateAbandoned(t *testing.T, h *harness) {
 	for _, try := range []bool{false, true} {
-		ctx, cancel := context.WithCancel(h.ctx)
+		ctx, cancel := context.WithCancel(h.Ctx)
 		creates := 0
-		var w wire
-		w.before = func(_ context.Context, c *call) fate {
-			if !c.isCreate() {
-				return arrives
+		var w clienttest.Wire
+		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+			if !c.Puts() {
+				return clienttest.Arrives
 			}
 			creates++
-			return answerDropped
-		}
-		w.after = func(c *call, _ error) {
-			if c.isCreate() {
+			return clienttest.AnswerDropped
+		})
+		w.After = func(c *clienttest.Call, _ error) {
+			if c.Puts() {
 				cancel()
 			}
 		}
-		c := h.client(w.config())
+		c := h.NewClient(w.Config())
 		enter := lock.New(c, "job").Acquire
 		if try {
 			enter = lock.New(c, "job").TryAcquire
@@ -153,8 +136,8 @@ func testCreateAbandoned(t *testing.T, h *harness) {
 		_, err := enter(ctx)
 		require.ErrorIs(t, err, context.Canceled)
 		require.Equal(t, 1, creates)
-		h.awaitKeys("job/", 0)
-		h.release(h.acquire(lock.New(h.c, "job")))
+		h.AwaitKeys("job/", 0)
+		h.release(h.acquire(lock.New(h.Client, "job")))
 		require.NoError(t, c.Close())
 	}
 }
@@ -164,20 +147,20 @@ func testCreateAbandoned(t *testing.T, h *harness) {
 // ends.
 func testCreateLate(t *testing.T, h *harness) {
 	for _, abandon := range []bool{false, true} {
-		var late *call
-		var w wire
-		ctx, cancel := context.WithCancel(h.ctx)
-		w.before = func(_ context.Context, c *call) fate {
-			if late != nil || !c.isCreate() {
-				return arrives
+		var late *clienttest.Call
+		var w clienttest.Wire
+		ctx, cancel := context.WithCancel(h.Ctx)
+		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+			if late != nil || !c.Puts() {
+				return clienttest.Arrives
 			}
 			late = c
 			if abandon {
 				cancel()
 			}
-			return requestLost
-		}
-		c := h.client(w.config())
+			return clienttest.RequestLost
+		})
+		c := h.NewClient(w.Config())
 		held, err := lock.New(c, "job").Acquire(ctx)
 		if abandon {
 			require.ErrorIs(t, err, context.Canceled)
@@ -188,12 +171,12 @@ func testCreateLate(t *testing.T, h *harness) {
 			h.release(held)
 		}
 		cancel()
-		resp, err := late.deliver()
+		resp, err := late.Deliver()
 		require.NoError(t, err)
 		txn := resp.(*pb.TxnResponse)
 		require.True(t, txn.Succeeded, "the key was created late")
-		h.awaitKeys("job/", 0)
-		h.release(h.acquire(lock.New(h.c, "job")))
+		h.AwaitKeys("job/", 0)
+		h.release(h.acquire(lock.New(h.Client, "job")))
 		h.release(h.acquire(lock.New(c, "job")))
 		require.NoError(t, c.Close())
 	}
@@ -203,25 +186,25 @@ func testCreateLate(t *testing.T, h *harness) {
 // on, the lock can be had again afterwards, and calling Release once more does
 // it no harm.
 func testReleaseDropped(t *testing.T, h *harness) {
-	var w wire
-	c := h.client(w.config())
+	var w clienttest.Wire
+	c := h.NewClient(w.Config())
 	l := lock.New(c, "job")
 	old := h.acquire(l)
 
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	dropped := 0
-	w.set(func(_ context.Context, c *call) fate {
-		if !c.isDelete() {
-			return arrives
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if !c.Deletes() {
+			return clienttest.Arrives
 		}
 		dropped++
 		if dropped > 2 {
 			cancel()
 		}
 		if dropped > 3 {
-			return arrives
+			return clienttest.Arrives
 		}
-		return answerDropped
+		return clienttest.AnswerDropped
 	})
 	err := old.Release(ctx)
 	if err != nil { // the caller may have given up, or the background been faster
@@ -230,9 +213,9 @@ func testReleaseDropped(t *testing.T, h *harness) {
 	}
 	held := h.acquire(l)
 	require.Greater(t, held.Token(), old.Token())
-	require.NoError(t, old.Release(h.ctx))
+	require.NoError(t, old.Release(h.Ctx))
 	require.True(t, held.Valid())
-	kvs := h.awaitKeys("job/", 1)
+	kvs := h.AwaitKeys("job/", 1)
 	require.Equal(t, held.Token(), fence.Token(kvs[0].CreateRevision))
 	h.release(held)
 }
@@ -240,26 +223,26 @@ func testReleaseDropped(t *testing.T, h *harness) {
 // A release arrives once more, late, when the session has the lock again: it
 // names the key by its create revision, and deletes nothing.
 func testReleaseLate(t *testing.T, h *harness) {
-	var late *call
-	var w wire
-	w.before = func(_ context.Context, c *call) fate {
-		if late != nil || !c.isDelete() {
-			return arrives
+	var late *clienttest.Call
+	var w clienttest.Wire
+	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
+		if late != nil || !c.Deletes() {
+			return clienttest.Arrives
 		}
 		late = c
-		return requestLost
-	}
-	c := h.client(w.config())
+		return clienttest.RequestLost
+	})
+	c := h.NewClient(w.Config())
 	l := lock.New(c, "job")
 	old := h.acquire(l)
 	h.release(old)
 	held := h.acquire(l)
 	require.Equal(t, old.Key(), held.Key())
-	resp, err := late.deliver()
+	resp, err := late.Deliver()
 	require.NoError(t, err)
 	require.False(t, resp.(*pb.TxnResponse).Succeeded)
 	require.True(t, held.Valid())
-	kvs := h.awaitKeys("job/", 1)
+	kvs := h.AwaitKeys("job/", 1)
 	require.Equal(t, held.Token(), fence.Token(kvs[0].CreateRevision))
 	h.release(held)
 }
@@ -267,49 +250,35 @@ func testReleaseLate(t *testing.T, h *harness) {
 // Every answer in turn is lost, and every request: the lock is got and given
 // back all the same, and nothing stays behind.
 func testEveryAnswerDropped(t *testing.T, h *harness) {
-	for _, f := range []fate{answerDropped, requestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w wire
-			w.before = func(_ context.Context, c *call) fate {
-				if c.n != k {
-					return arrives
-				}
-				lost = true
-				return f
-			}
-			c := h.client(w.config())
-			h.everyKindOfCall(c)
-			h.awaitKeys("job/", 0)
-			require.NoError(t, c.Close())
-			if !lost {
-				require.Equal(t, k-1, w.calls())
-				t.Logf("%d requests", k-1)
-				require.Greater(t, k, 6)
-				break
-			}
+	fault.LoseEach(h.Env, 6, func(w *clienttest.Wire, k int) {
+		c := h.NewClient(w.Config())
+		h.everyKindOfCall(c)
+		h.AwaitKeys("job/", 0)
+		require.NoError(t, c.Close())
+		if w.Calls() < k { // the round without a loss
+			require.Equal(t, k-1, w.Calls())
 		}
-	}
+	})
 }
 
 // everyKindOfCall waits for a lock, has it, tries and inspects it.
 func (h *harness) everyKindOfCall(c *client.Client) {
-	h.t.Helper()
+	h.T.Helper()
 	mine := lock.New(c, "job")
-	holder := h.acquire(lock.New(h.c, "job"))
-	_, err := mine.TryAcquire(h.ctx)
-	require.ErrorIs(h.t, err, lock.ErrHeld)
-	a := h.start(h.ctx, mine)
-	h.awaitKeys("job/", 2)
+	holder := h.acquire(lock.New(h.Client, "job"))
+	_, err := mine.TryAcquire(h.Ctx)
+	require.ErrorIs(h.T, err, lock.ErrHeld)
+	a := h.start(h.Ctx, mine)
+	h.AwaitKeys("job/", 2)
 	h.release(holder)
-	held := a.success()
-	require.Greater(h.t, held.Token(), holder.Token())
-	_, err = lock.New(h.c, "job").TryAcquire(h.ctx)
-	require.ErrorIs(h.t, err, lock.ErrHeld)
+	held := a.MustSucceed()
+	require.Greater(h.T, held.Token(), holder.Token())
+	_, err = lock.New(h.Client, "job").TryAcquire(h.Ctx)
+	require.ErrorIs(h.T, err, lock.ErrHeld)
 	h.release(held)
-	again, err := mine.TryAcquire(h.ctx)
-	require.NoError(h.t, err)
-	require.Greater(h.t, again.Token(), held.Token())
+	again, err := mine.TryAcquire(h.Ctx)
+	require.NoError(h.T, err)
+	require.Greater(h.T, again.Token(), held.Token())
 	h.release(again)
 }
 
@@ -318,25 +287,25 @@ func (h *harness) everyKindOfCall(c *client.Client) {
 func testNetworkCut(t *testing.T, h *harness) {
 	const waiters = 4
 	l := clienttest.NewLink()
-	var w witness
-	holder := h.acquire(lock.New(h.client(client.Config{Dialer: l.Dial}), "job"))
-	var attempts []*attempt
+	var w conformance.Exclusion
+	holder := h.acquire(lock.New(h.NewClient(client.Config{Dialer: l.Dial}), "job"))
+	var attempts []*conformance.Task[*lock.Held]
 	for i := range waiters {
-		attempts = append(attempts, h.start(h.ctx, lock.New(h.client(client.Config{Dialer: l.Dial}), "job")))
-		h.awaitKeys("job/", i+2)
+		attempts = append(attempts, h.start(h.Ctx, lock.New(h.NewClient(client.Config{Dialer: l.Dial}), "job")))
+		h.AwaitKeys("job/", i+2)
 	}
 	cuts := 0
 	for _, a := range attempts {
 		cuts += l.Cut()
 		require.True(t, holder.Valid())
-		a.stillWaits()
-		require.NoError(t, w.hold(holder, func() error { return nil }))
+		a.MustBePending()
+		require.NoError(t, w.Hold(holder.Token(), func() error { return nil }))
 		h.release(holder)
-		holder = a.success()
+		holder = a.MustSucceed()
 	}
 	cuts += l.Cut()
-	require.NoError(t, w.hold(holder, func() error { return nil }))
+	require.NoError(t, w.Hold(holder.Token(), func() error { return nil }))
 	h.release(holder)
-	w.check(t, waiters+1)
+	w.Check(t, waiters+1)
 	require.Greater(t, cuts, waiters, "connections that were cut")
 }

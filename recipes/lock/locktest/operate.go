@@ -9,147 +9,124 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
-
-func receive(t *testing.T, h *harness, ch <-chan lock.Request) lock.Request {
-	t.Helper()
-	select {
-	case r := <-ch:
-		return r
-	case <-h.ctx.Done():
-		t.Fatal("no request came")
-	}
-	panic("unreachable")
-}
 
 // The holder is asked, others see the request, and nothing is taken from it: not
 // its place, its token, nor what it said about itself.
 func testRequestRelease(t *testing.T, h *harness) {
-	operator := h.client(client.Config{})
-	require.ErrorIs(t, lock.RequestRelease(h.ctx, operator, "job", lock.Request{}), lock.ErrNotHeld)
-	held := h.acquire(lock.New(h.c, "job", lock.WithOwner("holder"), lock.WithInfo("nightly")))
-	waiter := h.start(h.ctx, lock.New(h.client(client.Config{}), "job"))
-	h.awaitKeys("job/", 2)
+	operator := h.NewClient(client.Config{})
+	require.ErrorIs(t, lock.RequestRelease(h.Ctx, operator, "job", lock.Request{}), lock.ErrNotHeld)
+	held := h.acquire(lock.New(h.Client, "job", lock.WithOwner("holder"), lock.WithInfo("nightly")))
+	waiter := h.start(h.Ctx, lock.New(h.NewClient(client.Config{}), "job"))
+	h.AwaitKeys("job/", 2)
 	want := lock.Request{By: "operator", Reason: "upgrade"}
-	require.NoError(t, lock.RequestRelease(h.ctx, operator, "job", want))
-	require.Equal(t, want, receive(t, h, held.ReleaseRequested()))
-	info, err := lock.Inspect(h.ctx, operator, "job")
+	require.NoError(t, lock.RequestRelease(h.Ctx, operator, "job", want))
+	require.Equal(t, want, conformance.Receive(h.Env, held.ReleaseRequested()))
+	info, err := lock.Inspect(h.Ctx, operator, "job")
 	require.NoError(t, err)
 	require.Equal(t, lock.Contender{
 		Key: held.Key(), Lease: info.Holders[0].Lease, Token: held.Token(), Owner: "holder", Info: "nightly", Request: &want,
 	}, info.Holders[0])
-	require.NoError(t, held.Check(h.ctx))
-	waiter.stillWaits()
+	require.NoError(t, held.Check(h.Ctx))
+	waiter.MustBePending()
 
 	// Only the latest counts, and by default it tells who asks.
-	require.NoError(t, lock.RequestRelease(h.ctx, operator, "job", lock.Request{Reason: strings.Repeat("x", 1000)}))
-	last := receive(t, h, held.ReleaseRequested())
+	require.NoError(t, lock.RequestRelease(h.Ctx, operator, "job", lock.Request{Reason: strings.Repeat("x", 1000)}))
+	last := conformance.Receive(h.Env, held.ReleaseRequested())
 	require.NotEmpty(t, last.By)
 	require.Len(t, last.Reason, 256)
 	h.release(held)
-	next := waiter.success()
+	next := waiter.MustSucceed()
 	require.Empty(t, next.ReleaseRequested(), "the request was not for it")
 	h.release(next)
 }
 
 // A holder that is broken learns by whom; the next one has the lock at once.
 func testBreak(t *testing.T, h *harness) {
-	operator := h.client(client.Config{})
-	held := h.acquire(lock.New(h.c, "job"))
-	middle := h.start(h.ctx, lock.New(h.client(client.Config{}), "job"))
-	kvs := h.awaitKeys("job/", 2)
-	last := h.start(h.ctx, lock.New(h.client(client.Config{}), "job"))
-	h.awaitKeys("job/", 3)
+	operator := h.NewClient(client.Config{})
+	held := h.acquire(lock.New(h.Client, "job"))
+	middle := h.start(h.Ctx, lock.New(h.NewClient(client.Config{}), "job"))
+	kvs := h.AwaitKeys("job/", 2)
+	last := h.start(h.Ctx, lock.New(h.NewClient(client.Config{}), "job"))
+	h.AwaitKeys("job/", 3)
 
-	info, err := lock.Inspect(h.ctx, operator, "job")
+	info, err := lock.Inspect(h.Ctx, operator, "job")
 	require.NoError(t, err)
 	require.Equal(t, kvs[1].Key, info.Waiters[0].Key)
-	require.NoError(t, lock.Break(h.ctx, operator, "job", info.Waiters[0].Token))
-	err = middle.failure()
+	require.NoError(t, lock.Break(h.Ctx, operator, "job", info.Waiters[0].Token))
+	err = middle.MustFail()
 	require.ErrorIs(t, err, lock.ErrLost)
 	require.True(t, held.Valid())
-	last.stillWaits()
+	last.MustBePending()
 
-	require.NoError(t, lock.Break(h.ctx, operator, "job", held.Token()))
-	cause := h.ended(held)
+	require.NoError(t, lock.Break(h.Ctx, operator, "job", held.Token()))
+	cause := h.AwaitDone(held.Context())
 	require.ErrorIs(t, cause, lock.ErrLost)
 	require.ErrorIs(t, cause, lock.ErrBroken)
 	require.ErrorContains(t, cause, "by ")
-	next := last.success()
+	next := last.MustSucceed()
 	require.Greater(t, next.Token(), held.Token())
-	require.ErrorIs(t, held.Release(h.ctx), lock.ErrBroken)
-	require.ErrorIs(t, lock.Break(h.ctx, operator, "job", held.Token()), lock.ErrNotHeld)
+	require.ErrorIs(t, held.Release(h.Ctx), lock.ErrBroken)
+	require.ErrorIs(t, lock.Break(h.Ctx, operator, "job", held.Token()), lock.ErrNotHeld)
 	require.True(t, next.Valid(), "a token is broken, not whoever holds the lock")
 	h.release(next)
-	require.ErrorIs(t, lock.Break(h.ctx, operator, "a/", 1), lock.ErrName)
+	require.ErrorIs(t, lock.Break(h.Ctx, operator, "a/", 1), lock.ErrName)
 }
 
 // Every answer to an operator in turn is lost: the holder is asked, and loses the
 // lock, all the same, and nobody else does.
 func testOperateAnswersLost(t *testing.T, h *harness) {
-	l := lock.New(h.c, "job")
-	for _, f := range []fate{answerDropped, requestLost} {
-		for k := 1; ; k++ {
-			lost := false
-			var w wire
-			w.before = func(_ context.Context, c *call) fate {
-				if c.n != k {
-					return arrives
-				}
-				lost = true
-				return f
-			}
-			operator := h.client(w.config())
-			held := h.acquire(l)
-			require.NoError(t, lock.RequestRelease(h.ctx, operator, "job", lock.Request{By: "me"}))
-			require.Equal(t, "me", receive(t, h, held.ReleaseRequested()).By)
-			require.NoError(t, lock.Break(h.ctx, operator, "job", held.Token()))
-			next := h.acquire(l)
-			require.ErrorIs(t, h.ended(held), lock.ErrBroken)
-			h.release(next)
-			require.NoError(t, operator.Close())
-			if !lost {
-				require.Greater(t, k, 6)
-				break
-			}
-		}
-	}
+	l := lock.New(h.Client, "job")
+	fault.LoseEach(h.Env, 6, func(w *clienttest.Wire, _ int) {
+		operator := h.NewClient(w.Config())
+		held := h.acquire(l)
+		require.NoError(t, lock.RequestRelease(h.Ctx, operator, "job", lock.Request{By: "me"}))
+		require.Equal(t, "me", conformance.Receive(h.Env, held.ReleaseRequested()).By)
+		require.NoError(t, lock.Break(h.Ctx, operator, "job", held.Token()))
+		next := h.acquire(l)
+		require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrBroken)
+		h.release(next)
+		require.NoError(t, operator.Close())
+	})
 }
 
 // Clients of etcd can be broken, but not asked.
 func testOperateOnForeignKey(t *testing.T, h *harness) {
-	lease, err := h.c.Grant(h.ctx, time.Minute)
+	lease, err := h.Client.Grant(h.Ctx, time.Minute)
 	require.NoError(t, err)
-	_, err = h.c.Put(h.ctx, "job/"+lease.ID.String(), nil, client.WithLease(lease.ID))
+	_, err = h.Client.Put(h.Ctx, "job/"+lease.ID.String(), nil, client.WithLease(lease.ID))
 	require.NoError(t, err)
-	require.ErrorIs(t, lock.RequestRelease(h.ctx, h.c, "job", lock.Request{}), lock.ErrUnreachable)
-	kvs := h.awaitKeys("job/", 1)
+	require.ErrorIs(t, lock.RequestRelease(h.Ctx, h.Client, "job", lock.Request{}), lock.ErrUnreachable)
+	kvs := h.AwaitKeys("job/", 1)
 	require.Empty(t, kvs[0].Value)
-	info, err := lock.Inspect(h.ctx, h.c, "job")
+	info, err := lock.Inspect(h.Ctx, h.Client, "job")
 	require.NoError(t, err)
-	require.NoError(t, lock.Break(h.ctx, h.c, "job", info.Holders[0].Token))
-	h.awaitKeys("job/", 0)
-	require.NoError(t, h.c.Revoke(h.ctx, lease.ID))
+	require.NoError(t, lock.Break(h.Ctx, h.Client, "job", info.Holders[0].Token))
+	h.AwaitKeys("job/", 0)
+	require.NoError(t, h.Client.Revoke(h.Ctx, lease.ID))
 }
 
 // Somebody takes the key off its lease: it would outlive the session. The holder
 // learns of it, and the key goes.
 func testDetached(t *testing.T, h *harness) {
-	held := h.acquire(lock.New(h.c, "job"))
-	_, err := h.c.Put(h.ctx, held.Key(), []byte("mine"))
+	held := h.acquire(lock.New(h.Client, "job"))
+	_, err := h.Client.Put(h.Ctx, held.Key(), []byte("mine"))
 	require.NoError(t, err)
-	require.Equal(t, lock.ErrDetached, lostReason(t, h.ended(held)))
-	h.awaitKeys("job/", 0)
+	require.Equal(t, lock.ErrDetached, lostReason(t, h.AwaitDone(held.Context())))
+	h.AwaitKeys("job/", 0)
 }
 
 func testWatchInfo(t *testing.T, h *harness) {
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	infos := make(chan lock.Info)
 	go func() {
 		defer close(infos)
-		for info, err := range lock.Watch(ctx, h.client(client.Config{}), "job") {
+		for info, err := range lock.Watch(ctx, h.NewClient(client.Config{}), "job") {
 			if err != nil {
 				return
 			}
@@ -167,41 +144,39 @@ func testWatchInfo(t *testing.T, h *harness) {
 		panic("unreachable")
 	}
 	until(func(i lock.Info) bool { return len(i.Holders) == 0 })
-	first := h.acquire(lock.New(h.c, "job"))
+	first := h.acquire(lock.New(h.Client, "job"))
 	until(func(i lock.Info) bool { return len(i.Holders) == 1 && i.Holders[0].Key == first.Key() })
-	waiter := h.start(h.ctx, lock.New(h.client(client.Config{}), "job"))
+	waiter := h.start(h.Ctx, lock.New(h.NewClient(client.Config{}), "job"))
 	info := until(func(i lock.Info) bool { return len(i.Waiters) == 1 })
-	res, err := h.c.Put(h.ctx, "other", nil)
-	require.NoError(t, err)
-	require.NoError(t, h.c.Compact(h.ctx, res.Revision))
-	require.NoError(t, lock.RequestRelease(h.ctx, h.c, "job", lock.Request{By: "me"}))
+	h.Compact()
+	require.NoError(t, lock.RequestRelease(h.Ctx, h.Client, "job", lock.Request{By: "me"}))
 	until(func(i lock.Info) bool { return i.Holders[0].Request != nil })
 	h.release(first)
 	until(func(i lock.Info) bool {
 		return len(i.Holders) == 1 && i.Holders[0].Token == info.Waiters[0].Token && len(i.Waiters) == 0
 	})
-	h.release(waiter.success())
+	h.release(waiter.MustSucceed())
 	until(func(i lock.Info) bool { return len(i.Holders) == 0 })
 	cancel()
 	for range infos { // until the loop has ended
 	}
-	for _, err := range lock.Watch(h.ctx, h.c, "a/") {
+	for _, err := range lock.Watch(h.Ctx, h.Client, "a/") {
 		require.ErrorIs(t, err, lock.ErrName)
 	}
 }
 
 func testList(t *testing.T, h *harness) {
-	other := h.client(client.Config{})
-	set, err := lock.AcquireAll(h.ctx, h.c, []string{"x/a", "x/a/b", "x/c", "y"})
+	other := h.NewClient(client.Config{})
+	set, err := lock.AcquireAll(h.Ctx, h.Client, []string{"x/a", "x/a/b", "x/c", "y"})
 	require.NoError(t, err)
-	_, err = h.c.Put(h.ctx, "x/c/settings", []byte("1"))
+	_, err = h.Client.Put(h.Ctx, "x/c/settings", []byte("1"))
 	require.NoError(t, err)
-	_, err = h.c.Put(h.ctx, "x/77", []byte("hexadecimal, without a lease"))
+	_, err = h.Client.Put(h.Ctx, "x/77", []byte("hexadecimal, without a lease"))
 	require.NoError(t, err)
-	waiter := h.start(h.ctx, lock.New(other, "x/a"))
-	h.awaitKeys("x/a/", 3)
+	waiter := h.start(h.Ctx, lock.New(other, "x/a"))
+	h.AwaitKeys("x/a/", 3)
 	var names []string
-	for info, err := range lock.List(h.ctx, other, "x/") {
+	for info, err := range lock.List(h.Ctx, other, "x/") {
 		require.NoError(t, err)
 		names = append(names, info.Name)
 		require.Len(t, info.Holders, 1)
@@ -212,10 +187,10 @@ func testList(t *testing.T, h *harness) {
 	}
 	require.Equal(t, []string{"x/a", "x/a/b", "x/c"}, names)
 	n := 0
-	for range lock.List(h.ctx, other, "") {
+	for range lock.List(h.Ctx, other, "") {
 		n++
 	}
 	require.Equal(t, 4, n)
-	require.NoError(t, set.Release(h.ctx))
-	h.release(waiter.success())
+	require.NoError(t, set.Release(h.Ctx))
+	h.release(waiter.MustSucceed())
 }

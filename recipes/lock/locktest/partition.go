@@ -71,7 +71,7 @@ func (c *abyssConn) Close() error {
 func testBlackhole(t *testing.T, h *harness) {
 	const ttl = 3 * time.Second
 	a := &abyss{opened: make(chan struct{})}
-	c := h.client(client.Config{Dialer: a.dial, SessionTTL: ttl})
+	c := h.NewClient(client.Config{Dialer: a.dial, SessionTTL: ttl})
 	held := h.acquire(lock.New(c, "job"))
 	var endedAt time.Time
 	ended := make(chan struct{})
@@ -83,14 +83,14 @@ func testBlackhole(t *testing.T, h *harness) {
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		for state := range held.States(h.ctx) {
+		for state := range held.States(h.Ctx) {
 			states = append(states, state)
 		}
 	}()
-	waiter := h.start(h.ctx, lock.New(h.c, "job"))
-	h.awaitKeys("job/", 2)
+	waiter := h.start(h.Ctx, lock.New(h.Client, "job"))
+	h.AwaitKeys("job/", 2)
 	close(a.opened)
-	next := waiter.success()
+	next := waiter.MustSucceed()
 	granted := time.Now()
 	require.False(t, held.Valid(), "before anybody else has the lock, the old holder knows")
 	<-ended

@@ -7,22 +7,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // A context that carries the lock gets another handle of the same acquisition,
 // without a request; the lock is given back with the last one.
 func testReentrant(t *testing.T, h *harness) {
-	var w wire
-	c := h.client(w.config())
+	var w clienttest.Wire
+	c := h.NewClient(w.Config())
 	l := lock.New(c, "job", lock.WithReentrant())
 	outer := h.acquire(l)
-	before := w.calls()
+	before := w.Calls()
 	inner, err := lock.New(c, "job", lock.WithReentrant()).Acquire(outer.Context())
 	require.NoError(t, err)
 	third, err := l.TryAcquire(context.WithoutCancel(inner.Context()))
 	require.NoError(t, err)
-	require.Equal(t, before, w.calls(), "nobody had to be asked")
+	require.Equal(t, before, w.Calls(), "nobody had to be asked")
 	require.Equal(t, outer.Token(), inner.Token())
 	require.Equal(t, outer.Key(), third.Key())
 
@@ -33,9 +34,9 @@ func testReentrant(t *testing.T, h *harness) {
 	require.True(t, inner.Valid())
 	require.True(t, third.Valid())
 	h.release(third)
-	h.awaitKeys("job/", 1)
+	h.AwaitKeys("job/", 1)
 	h.release(inner)
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 
 	// One that has ended is not carried on.
 	again, err := l.Acquire(context.WithoutCancel(inner.Context()))
@@ -43,49 +44,49 @@ func testReentrant(t *testing.T, h *harness) {
 	require.Greater(t, again.Token(), inner.Token())
 	h.release(again)
 
-	require.NoError(t, l.Do(h.ctx, func(ctx context.Context, _ *lock.Held) error {
+	require.NoError(t, l.Do(h.Ctx, func(ctx context.Context, _ *lock.Held) error {
 		return l.Do(ctx, func(ctx context.Context, h *lock.Held) error { return h.Check(ctx) })
 	}))
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // Without the context, the lock is not shared: two goroutines of a session exclude
 // each other (etcd 11360: both hold it), and so do other sessions and names.
 func testReentrantOnlyByContext(t *testing.T, h *harness) {
-	l := lock.New(h.c, "job", lock.WithReentrant())
+	l := lock.New(h.Client, "job", lock.WithReentrant())
 	outer := h.acquire(l)
-	_, err := l.TryAcquire(h.ctx)
+	_, err := l.TryAcquire(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrHeld)
-	_, err = lock.New(h.c, "job").TryAcquire(outer.Context())
+	_, err = lock.New(h.Client, "job").TryAcquire(outer.Context())
 	require.ErrorIs(t, err, lock.ErrHeld, "this one does not share")
-	_, err = lock.New(h.client(client.Config{}), "job", lock.WithReentrant()).TryAcquire(outer.Context())
+	_, err = lock.New(h.NewClient(client.Config{}), "job", lock.WithReentrant()).TryAcquire(outer.Context())
 	require.ErrorIs(t, err, lock.ErrHeld, "another session")
-	other, err := lock.New(h.c, "other", lock.WithReentrant()).TryAcquire(outer.Context())
+	other, err := lock.New(h.Client, "other", lock.WithReentrant()).TryAcquire(outer.Context())
 	require.NoError(t, err)
 	h.release(other)
 	require.True(t, outer.Valid())
 	h.release(outer)
 
-	set, err := lock.AcquireAll(h.ctx, h.c, []string{"a", "b"}, lock.WithReentrant())
+	set, err := lock.AcquireAll(h.Ctx, h.Client, []string{"a", "b"}, lock.WithReentrant())
 	require.NoError(t, err)
-	alike, err := lock.New(h.c, "a, b", lock.WithReentrant()).Acquire(set.Context())
+	alike, err := lock.New(h.Client, "a, b", lock.WithReentrant()).Acquire(set.Context())
 	require.NoError(t, err)
 	require.Equal(t, "a, b", alike.Name(), "not a handle of the set")
 	h.release(alike)
-	require.NoError(t, set.Release(h.ctx))
+	require.NoError(t, set.Release(h.Ctx))
 }
 
 // All handles learn of the loss.
 func testReentrantLoss(t *testing.T, h *harness) {
-	l := lock.New(h.c, "job", lock.WithReentrant())
+	l := lock.New(h.Client, "job", lock.WithReentrant())
 	outer := h.acquire(l)
 	inner, err := l.Acquire(outer.Context())
 	require.NoError(t, err)
-	_, err = h.c.Delete(h.ctx, outer.Key())
+	_, err = h.Client.Delete(h.Ctx, outer.Key())
 	require.NoError(t, err)
-	require.Equal(t, lock.ErrDeleted, lostReason(t, h.ended(outer)))
-	require.Equal(t, lock.ErrDeleted, lostReason(t, h.ended(inner)))
-	require.ErrorIs(t, outer.Release(h.ctx), lock.ErrLost)
-	require.ErrorIs(t, inner.Release(h.ctx), lock.ErrLost)
+	require.Equal(t, lock.ErrDeleted, lostReason(t, h.AwaitDone(outer.Context())))
+	require.Equal(t, lock.ErrDeleted, lostReason(t, h.AwaitDone(inner.Context())))
+	require.ErrorIs(t, outer.Release(h.Ctx), lock.ErrLost)
+	require.ErrorIs(t, inner.Release(h.Ctx), lock.ErrLost)
 	h.release(h.acquire(l))
 }

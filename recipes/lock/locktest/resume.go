@@ -8,10 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -19,42 +19,42 @@ import (
 // even a fleet that starts all at once.
 func testLimitLeftBehind(t *testing.T, h *harness) {
 	crash := func() {
-		s := h.session(h.c)
-		h.permits(lock.NewSemaphore(h.c, "job", 4, lock.WithSession(s)), 1)
-		require.NoError(t, s.Close(h.ctx))
+		s := h.NewSession(h.Client)
+		h.permits(lock.NewSemaphore(h.Client, "job", 4, lock.WithSession(s)), 1)
+		require.NoError(t, s.Close(h.Ctx))
 	}
-	nested := h.acquire(lock.New(h.c, "job/nested"))
+	nested := h.acquire(lock.New(h.Client, "job/nested"))
 	for _, s := range []*lock.Semaphore{h.sem(8), h.sem(8, lock.WithBarging())} {
 		crash()
-		var fleet []*pending[*lock.Permit]
+		var fleet []*conformance.Task[*lock.Permit]
 		for range 8 {
-			fleet = append(fleet, begin(h, func() (*lock.Permit, error) { return s.Acquire(h.ctx, 1) }))
+			fleet = append(fleet, conformance.Start(h.Env, func() (*lock.Permit, error) { return s.Acquire(h.Ctx, 1) }))
 		}
 		for _, p := range fleet {
-			p.success()
+			p.MustSucceed()
 		}
-		require.ErrorIs(t, second(s.TryAcquire(h.ctx, 1)), lock.ErrHeld)
-		require.ErrorIs(t, second(h.sem(4).Acquire(h.ctx, 1)), lock.ErrLimitConflict, "the new limit is in use")
+		require.ErrorIs(t, second(s.TryAcquire(h.Ctx, 1)), lock.ErrHeld)
+		require.ErrorIs(t, second(h.sem(4).Acquire(h.Ctx, 1)), lock.ErrLimitConflict, "the new limit is in use")
 		for _, p := range fleet {
-			gone(h, p.success())
+			gone(h, p.MustSucceed())
 		}
 	}
 	crash()
-	p, err := h.sem(2).TryAcquire(h.ctx, 2)
+	p, err := h.sem(2).TryAcquire(h.Ctx, 2)
 	gone(h, got(h, p, err))
 	h.release(nested)
 }
 
 func testLimitUndecodable(t *testing.T, h *harness) {
 	for _, value := range []string{"250", "{}", "text"} {
-		put, err := h.c.Put(h.ctx, "job.limit", []byte(value))
+		put, err := h.Client.Put(h.Ctx, "job.limit", []byte(value))
 		require.NoError(t, err)
 		for _, limit := range []int64{0, 2} {
 			var undecodable *client.DecodeError
-			require.ErrorAs(t, second(h.sem(limit).Acquire(h.ctx, 1)), &undecodable)
+			require.ErrorAs(t, second(h.sem(limit).Acquire(h.Ctx, 1)), &undecodable)
 			require.Equal(t, "job.limit", undecodable.Key)
 		}
-		require.Equal(t, put.Revision, h.awaitKeys("job", 1)[0].ModRevision)
+		require.Equal(t, put.Revision, h.AwaitKeys("job", 1)[0].ModRevision)
 	}
 }
 
@@ -75,22 +75,22 @@ func refuse(w *clienttest.Wire, n int) *atomic.Int32 {
 func testSemaphoreStoreFull(t *testing.T, h *harness) {
 	p := h.permits(h.sem(1), 1)
 	var w clienttest.Wire
-	waiter := h.want(lock.NewSemaphore(h.client(w.Config()), "job", 1), 1, 1)
+	waiter := h.want(lock.NewSemaphore(h.NewClient(w.Config()), "job", 1), 1, 1)
 	refused := refuse(&w, 3)
 	gone(h, p)
-	gone(h, waiter.success())
+	gone(h, waiter.MustSucceed())
 	require.EqualValues(t, 3, refused.Load())
 }
 
 func testUpgradeStoreFull(t *testing.T, h *harness) {
 	var w clienttest.Wire
-	u, err := lock.NewRW(h.client(w.Config()), "job").ULock(h.ctx)
+	u, err := lock.NewRW(h.NewClient(w.Config()), "job").ULock(h.Ctx)
 	require.NoError(t, err)
 	refuse(&w, math.MaxInt)
-	require.ErrorIs(t, second(u.Upgrade(h.ctx)), client.ErrNoSpace)
+	require.ErrorIs(t, second(u.Upgrade(h.Ctx)), client.ErrNoSpace)
 	require.True(t, u.Valid())
 	w.Before(nil)
-	writer, err := u.Upgrade(h.ctx)
+	writer, err := u.Upgrade(h.Ctx)
 	gone(h, got(h, writer, err))
 }
 
@@ -98,8 +98,8 @@ func testUpgradeStoreFull(t *testing.T, h *harness) {
 func testSemaphoreLongQueue(t *testing.T, h *harness) {
 	const waiters, limit = 100, 2
 	var most atomic.Int64
-	count := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		err := invoke(ctx, method, req, reply, cc, opts...)
+	cfg := conformance.Intercept(func(_ context.Context, _, reply any, send func() error) error {
+		err := send()
 		var reads []*pb.RangeResponse
 		switch r := reply.(type) {
 		case *pb.RangeResponse:
@@ -115,19 +115,19 @@ func testSemaphoreLongQueue(t *testing.T, h *harness) {
 			}
 		}
 		return err
-	}
-	s := lock.NewSemaphore(h.client(client.Config{DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(count)}}), "job", limit)
+	})
+	s := lock.NewSemaphore(h.NewClient(cfg), "job", limit)
 	p := h.permits(s, limit)
-	var all []*pending[struct{}]
+	var all []*conformance.Task[struct{}]
 	for range waiters {
-		all = append(all, begin(h, func() (struct{}, error) {
-			return struct{}{}, s.Do(h.ctx, 1, func(context.Context, *lock.Permit) error { return nil })
+		all = append(all, conformance.Start(h.Env, func() (struct{}, error) {
+			return struct{}{}, s.Do(h.Ctx, 1, func(context.Context, *lock.Permit) error { return nil })
 		}))
 	}
 	h.awaitWaiters(waiters)
 	gone(h, p)
 	for _, w := range all {
-		w.success()
+		w.MustSucceed()
 	}
 	require.Positive(t, most.Load())
 	require.Less(t, most.Load(), int64(10))
@@ -137,13 +137,13 @@ func testSemaphoreLongQueue(t *testing.T, h *harness) {
 // right after its arrival. The waiter gets in all the same when both fit.
 func testUndecidedPredecessor(t *testing.T, h *harness) {
 	p := h.permits(h.sem(2), 2)
-	lease := h.session(h.c).ID()
+	lease := h.NewSession(h.Client).ID()
 	stalled := "job/" + lease.String() + ".1"
-	_, err := h.c.Put(h.ctx, stalled, []byte(`{"permits":1}`), client.WithLease(lease))
+	_, err := h.Client.Put(h.Ctx, stalled, []byte(`{"permits":1}`), client.WithLease(lease))
 	require.NoError(t, err)
 	look := newLookout()
-	w := h.want(lock.NewSemaphore(h.client(look.config(client.Config{})), "job", 2), 1, 1)
+	w := h.want(lock.NewSemaphore(h.NewClient(look.config(client.Config{})), "job", 2), 1, 1)
 	<-h.whenWatched(look, stalled)
 	gone(h, p)
-	gone(h, w.success())
+	gone(h, w.MustSucceed())
 }

@@ -12,35 +12,36 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // rw returns the lock on a client of its own.
 func (h *harness) rw(opts ...lock.Option) *lock.RWLock {
-	return lock.NewRW(h.client(client.Config{}), "job", opts...)
+	return lock.NewRW(h.NewClient(client.Config{}), "job", opts...)
 }
 
 // rlock begins to read and returns when that is in the queue, where there are n.
-func (h *harness) rlock(l *lock.RWLock, n int) *pending[*lock.Held] {
-	h.t.Helper()
-	p := begin(h, func() (*lock.Held, error) { return l.RLock(h.ctx) })
-	h.awaitKeys("job/", n)
+func (h *harness) rlock(l *lock.RWLock, n int) *conformance.Task[*lock.Held] {
+	h.T.Helper()
+	p := conformance.Start(h.Env, func() (*lock.Held, error) { return l.RLock(h.Ctx) })
+	h.AwaitKeys("job/", n)
 	return p
 }
 
-func (h *harness) wlock(l *lock.RWLock, n int) *pending[*lock.WriteHeld] {
-	h.t.Helper()
-	p := begin(h, func() (*lock.WriteHeld, error) { return l.Lock(h.ctx) })
-	h.awaitKeys("job/", n)
+func (h *harness) wlock(l *lock.RWLock, n int) *conformance.Task[*lock.WriteHeld] {
+	h.T.Helper()
+	p := conformance.Start(h.Env, func() (*lock.WriteHeld, error) { return l.Lock(h.Ctx) })
+	h.AwaitKeys("job/", n)
 	return p
 }
 
 // gone releases handles of any kind.
 func gone[H interface{ Release(context.Context) error }](h *harness, handles ...H) {
-	h.t.Helper()
+	h.T.Helper()
 	for _, handle := range handles {
-		require.NoError(h.t, handle.Release(h.ctx))
+		require.NoError(h.T, handle.Release(h.Ctx))
 	}
 }
 
@@ -52,10 +53,10 @@ func testRWReaders(t *testing.T, h *harness) {
 		if i%2 == 1 {
 			l = h.rw()
 		}
-		r, err := l.RLock(h.ctx)
+		r, err := l.RLock(h.Ctx)
 		readers = append(readers, got(h, r, err))
 	}
-	kvs := h.awaitKeys("job/read/", len(readers))
+	kvs := h.AwaitKeys("job/read/", len(readers))
 	for i, r := range readers {
 		require.True(t, r.Valid())
 		require.Equal(t, kvs[i].Key, r.Key())
@@ -63,13 +64,13 @@ func testRWReaders(t *testing.T, h *harness) {
 	}
 	writer := h.wlock(shared, len(readers)+1)
 	for _, r := range readers {
-		writer.stillWaits()
+		writer.MustBePending()
 		gone(h, r)
 	}
-	w := writer.success()
+	w := writer.MustSucceed()
 	require.Greater(t, w.Token(), readers[len(readers)-1].Token())
 	gone(h, w)
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // rwWitness notices a writer that is not alone.
@@ -114,14 +115,14 @@ func testRWExclusion(t *testing.T, h *harness) {
 	errs := make([]error, goroutines)
 	clients := []*lock.RWLock{h.rw(), h.rw(), h.rw(), h.rw()}
 	work := func() error {
-		_, err := h.c.Get(h.ctx, "other")
+		_, err := h.Client.Get(h.Ctx, "other")
 		return err
 	}
 	for i := range goroutines {
 		rnd := rand.New(rand.NewSource(int64(i)))
 		wg.Go(func() {
 			for range rounds {
-				errs[i] = errors.Join(errs[i], w.once(h.ctx, clients[i%len(clients)], rnd.Intn(8), work))
+				errs[i] = errors.Join(errs[i], w.once(h.Ctx, clients[i%len(clients)], rnd.Intn(8), work))
 			}
 		})
 	}
@@ -129,7 +130,7 @@ func testRWExclusion(t *testing.T, h *harness) {
 	require.NoError(t, errors.Join(errs...))
 	require.Greater(t, w.most, 1, "readers that were in together")
 	require.Greater(t, len(w.tokens), goroutines)
-	h.awaitKeys("job/", 0)
+	h.AwaitKeys("job/", 0)
 }
 
 // once takes the lock in some way, and gives it back.
@@ -183,29 +184,29 @@ func (w *rwWitness) once(ctx context.Context, l *lock.RWLock, how int, work func
 // A reader does not overtake a writer who waits, and the next writer does not
 // overtake that reader.
 func testRWReaderBehindWriter(t *testing.T, h *harness) {
-	first, err := h.rw().RLock(h.ctx)
+	first, err := h.rw().RLock(h.Ctx)
 	require.NoError(t, err)
 	w1 := h.wlock(h.rw(), 2)
 	r1 := h.rlock(h.rw(), 3)
 	r2 := h.rlock(h.rw(), 4)
 	w2 := h.wlock(h.rw(), 5)
 	r3 := h.rlock(h.rw(), 6)
-	w1.stillWaits()
-	r1.stillWaits()
+	w1.MustBePending()
+	r1.MustBePending()
 	gone(h, first)
-	writer := w1.success()
-	r1.stillWaits()
+	writer := w1.MustSucceed()
+	r1.MustBePending()
 	gone(h, writer)
-	reader1, reader2 := r1.success(), r2.success()
-	w2.stillWaits()
-	r3.stillWaits()
+	reader1, reader2 := r1.MustSucceed(), r2.MustSucceed()
+	w2.MustBePending()
+	r3.MustBePending()
 	gone(h, reader1)
-	w2.stillWaits()
+	w2.MustBePending()
 	gone(h, reader2)
-	writer = w2.success()
-	r3.stillWaits()
+	writer = w2.MustSucceed()
+	r3.MustBePending()
 	gone(h, writer)
-	gone(h, r3.success())
+	gone(h, r3.MustSucceed())
 }
 
 // Readers come without end, each before the last one has left: a writer gets in.
@@ -217,13 +218,13 @@ func testRWWriterNotStarved(t *testing.T, h *harness) {
 	var wg sync.WaitGroup
 	errs := make([]error, readers)
 	for i := range readers {
-		wg.Go(func() { errs[i] = readOn(h.ctx, l, started, stop) })
+		wg.Go(func() { errs[i] = readOn(h.Ctx, l, started, stop) })
 	}
 	for range readers {
 		<-started
 	}
 	for range 3 {
-		w, err := h.rw().Lock(h.ctx)
+		w, err := h.rw().Lock(h.Ctx)
 		gone(h, got(h, w, err))
 	}
 	close(stop)
@@ -264,56 +265,56 @@ func testRWTry(t *testing.T, h *harness) {
 		require.ErrorAs(t, err, &who)
 		require.Equal(t, key, who.Holder.Key)
 	}
-	r, err := mine.TryRLock(h.ctx)
+	r, err := mine.TryRLock(h.Ctx)
 	require.NoError(t, err)
-	again, err := other.TryRLock(h.ctx)
+	again, err := other.TryRLock(h.Ctx)
 	require.NoError(t, err)
-	_, err = other.TryLock(h.ctx)
+	_, err = other.TryLock(h.Ctx)
 	held(err, again.Key())
-	u, err := other.TryULock(h.ctx)
+	u, err := other.TryULock(h.Ctx)
 	require.NoError(t, err)
-	_, err = mine.TryULock(h.ctx)
+	_, err = mine.TryULock(h.Ctx)
 	held(err, u.Key())
-	third, err := mine.TryRLock(h.ctx) // the upgradeable one's key is among the writers'
+	third, err := mine.TryRLock(h.Ctx) // the upgradeable one's key is among the writers'
 	require.NoError(t, err)
-	h.awaitKeys("job/", 4)
+	h.AwaitKeys("job/", 4)
 	gone(h, r, again, third)
 	gone(h, u)
 
-	w, err := mine.TryLock(h.ctx)
+	w, err := mine.TryLock(h.Ctx)
 	require.NoError(t, err)
-	_, err = mine.TryRLock(h.ctx)
+	_, err = mine.TryRLock(h.Ctx)
 	held(err, w.Key())
-	_, err = other.TryLock(h.ctx)
+	_, err = other.TryLock(h.Ctx)
 	held(err, w.Key())
-	_, err = other.TryULock(h.ctx)
+	_, err = other.TryULock(h.Ctx)
 	held(err, w.Key())
-	h.awaitKeys("job/", 1)
-	reader, err := w.Downgrade(h.ctx)
+	h.AwaitKeys("job/", 1)
+	reader, err := w.Downgrade(h.Ctx)
 	require.NoError(t, err)
-	r, err = other.TryRLock(h.ctx)
+	r, err = other.TryRLock(h.Ctx)
 	require.NoError(t, err)
 	gone(h, reader, r)
 
 	// Nobody has the lock alone, but somebody waits for that.
-	r, err = mine.TryRLock(h.ctx)
+	r, err = mine.TryRLock(h.Ctx)
 	require.NoError(t, err)
 	writer := h.wlock(mine, 2)
-	_, err = other.TryRLock(h.ctx)
+	_, err = other.TryRLock(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrHeld)
 	gone(h, r)
-	gone(h, writer.success())
-	h.awaitKeys("job/", 0)
+	gone(h, writer.MustSucceed())
+	h.AwaitKeys("job/", 0)
 }
 
 func testRWHandle(t *testing.T, h *harness) {
-	s := h.session(h.c, client.SessionTTL(20*time.Second))
-	l := lock.NewRW(h.c, "job", lock.WithSession(s), lock.WithOwner("me"))
-	r, err := l.RLock(h.ctx)
+	s := h.NewSession(h.Client, client.SessionTTL(20*time.Second))
+	l := lock.NewRW(h.Client, "job", lock.WithSession(s), lock.WithOwner("me"))
+	r, err := l.RLock(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, "job", r.Name())
 	require.Contains(t, r.Key(), "job/read/"+s.ID().String()+".")
-	kv, err := h.c.GetOne(h.ctx, r.Key())
+	kv, err := h.Client.GetOne(h.Ctx, r.Key())
 	require.NoError(t, err)
 	require.Equal(t, s.ID(), kv.Lease)
 	require.JSONEq(t, `{"owner": "me", "mode": "read"}`, string(kv.Value))
@@ -321,53 +322,53 @@ func testRWHandle(t *testing.T, h *harness) {
 	token, ok := fence.FromContext(r.Context(), "job")
 	require.True(t, ok)
 	require.Equal(t, r.Token(), token)
-	_, err = r.Txn().Then(client.OpPut("data", []byte("1"))).Commit(h.ctx)
+	_, err = r.Txn().Then(client.OpPut("data", []byte("1"))).Commit(h.Ctx)
 	require.NoError(t, err)
 	gone(h, r)
 	require.ErrorIs(t, context.Cause(r.Context()), lock.ErrReleased)
 	require.False(t, r.Valid())
-	_, err = r.Txn().Then(client.OpPut("data", []byte("2"))).Commit(h.ctx)
+	_, err = r.Txn().Then(client.OpPut("data", []byte("2"))).Commit(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrLost)
 
-	w, err := l.Lock(h.ctx)
+	w, err := l.Lock(h.Ctx)
 	require.NoError(t, err)
 	require.Greater(t, w.Token(), r.Token())
-	require.NoError(t, w.Check(h.ctx))
-	_, err = w.Txn().Then(client.OpPut("data", []byte("3"))).Commit(h.ctx)
+	require.NoError(t, w.Check(h.Ctx))
+	_, err = w.Txn().Then(client.OpPut("data", []byte("3"))).Commit(h.Ctx)
 	require.NoError(t, err)
-	_, err = h.c.Delete(h.ctx, w.Key())
+	_, err = h.Client.Delete(h.Ctx, w.Key())
 	require.NoError(t, err)
-	require.Equal(t, lock.ErrDeleted, lostReason(t, h.ended(w.Held)))
+	require.Equal(t, lock.ErrDeleted, lostReason(t, h.AwaitDone(w.Context())))
 	require.False(t, w.Valid())
-	_, err = w.Txn().Then(client.OpPut("data", []byte("4"))).Commit(h.ctx)
+	_, err = w.Txn().Then(client.OpPut("data", []byte("4"))).Commit(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrLost)
-	require.ErrorIs(t, w.Check(h.ctx), lock.ErrLost)
-	_, err = w.Downgrade(h.ctx)
+	require.ErrorIs(t, w.Check(h.Ctx), lock.ErrLost)
+	_, err = w.Downgrade(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrLost)
-	require.ErrorIs(t, w.Release(h.ctx), lock.ErrLost)
+	require.ErrorIs(t, w.Release(h.Ctx), lock.ErrLost)
 }
 
 // A function that becomes a reader on the way goes on, beside others.
 func testRWDo(t *testing.T, h *harness) {
 	l := h.rw()
 	failed := errors.New("work failed")
-	err := l.Do(h.ctx, func(ctx context.Context, w *lock.WriteHeld) error {
-		_, err := h.rw().TryRLock(h.ctx)
+	err := l.Do(h.Ctx, func(ctx context.Context, w *lock.WriteHeld) error {
+		_, err := h.rw().TryRLock(h.Ctx)
 		require.ErrorIs(t, err, lock.ErrHeld)
 		require.ErrorIs(t, second(l.Lock(ctx)), lock.ErrWouldDeadlock)
 		_, err = w.Downgrade(ctx)
 		require.NoError(t, err)
 		require.NoError(t, ctx.Err())
-		require.NoError(t, h.rw().RDo(h.ctx, func(ctx context.Context, r *lock.Held) error {
+		require.NoError(t, h.rw().RDo(h.Ctx, func(ctx context.Context, r *lock.Held) error {
 			require.Greater(t, r.Token(), w.Token())
 			return ctx.Err()
 		}))
 		return failed
 	})
 	require.Equal(t, failed, err)
-	h.awaitKeys("job/", 0)
-	err = l.RDo(h.ctx, func(ctx context.Context, r *lock.Held) error {
-		_, err := h.c.Delete(h.ctx, r.Key())
+	h.AwaitKeys("job/", 0)
+	err = l.RDo(h.Ctx, func(ctx context.Context, r *lock.Held) error {
+		_, err := h.Client.Delete(h.Ctx, r.Key())
 		require.NoError(t, err)
 		<-ctx.Done()
 		return nil
@@ -378,14 +379,14 @@ func testRWDo(t *testing.T, h *harness) {
 // Who has the lock and wants it once more would wait for himself.
 func testRWWouldDeadlock(t *testing.T, h *harness) {
 	l := h.rw()
-	r, err := l.RLock(h.ctx)
+	r, err := l.RLock(h.Ctx)
 	require.NoError(t, err)
 	again, err := l.RLock(r.Context())
 	require.NoError(t, err, "nobody is in the way")
 	_, err = l.Lock(again.Context())
 	require.ErrorIs(t, err, lock.ErrWouldDeadlock)
 	gone(h, again)
-	h.awaitKeys("job/", 1)
+	h.AwaitKeys("job/", 1)
 
 	// A writer waits for r, so that a reader would wait for him, and for r.
 	writer := h.wlock(h.rw(), 2)
@@ -395,9 +396,9 @@ func testRWWouldDeadlock(t *testing.T, h *harness) {
 	}
 	_, err = l.ULock(r.Context())
 	require.ErrorIs(t, err, lock.ErrWouldDeadlock)
-	h.awaitKeys("job/", 2)
+	h.AwaitKeys("job/", 2)
 	gone(h, r)
-	w := writer.success()
+	w := writer.MustSucceed()
 	_, err = l.RLock(w.Context())
 	require.ErrorIs(t, err, lock.ErrWouldDeadlock, "whatever object it was acquired with")
 	gone(h, w)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/rendezvous"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -79,7 +80,7 @@ func (l *ledger) await(h *harness, ok func(serves map[string]string) bool) map[s
 		}
 		select {
 		case <-changed:
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 			l.t.Fatalf("the items are served like this: %v", l.serves)
 		}
 	}
@@ -134,18 +135,18 @@ func items(n int) []string {
 }
 
 func (h *harness) partake(m *member, items []string, fn func(context.Context, *membership.Share) error) *partaker {
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	p := &partaker{h: h, m: m, stop: cancel, done: make(chan error, 1)}
 	go func() { p.done <- membership.NewPartitioner(m, items).Run(ctx, fn) }()
-	h.t.Cleanup(func() { cancel() })
+	h.T.Cleanup(func() { cancel() })
 	return p
 }
 
 // end ends the run, and the membership.
 func (p *partaker) end() {
-	p.h.t.Helper()
+	p.h.T.Helper()
 	p.stop()
-	require.ErrorIs(p.h.t, <-p.done, context.Canceled)
+	require.ErrorIs(p.h.T, <-p.done, context.Canceled)
 	p.h.leave(p.m)
 }
 
@@ -154,10 +155,10 @@ func (p *partaker) end() {
 func testSpread(t *testing.T, h *harness) {
 	const n = 60
 	l := newLedger(t)
-	h.join(h.c, "spectator") // does not run a partitioner, and gets nothing
+	h.join(h.Client, "spectator") // does not run a partitioner, and gets nothing
 	var all []*partaker
 	for i, id := range []string{"a", "b", "c"} {
-		all = append(all, h.partake(h.join(h.client(client.Config{}), id), items(n), l.serve(id)))
+		all = append(all, h.partake(h.join(h.NewClient(client.Config{}), id), items(n), l.serve(id)))
 		l.await(h, by(n, []string{"a", "b", "c"}[:i+1]...))
 	}
 	count := l.await(h, by(n, "a", "b", "c"))
@@ -170,7 +171,7 @@ func testSpread(t *testing.T, h *harness) {
 	l.moves = 0
 	l.mu.Unlock()
 	require.Less(t, moved, n*3/2, "n/2 for the second, n/3 for the third")
-	h.awaitKeys("team.shares/", n)
+	h.AwaitKeys("team.shares/", n)
 
 	all[1].end()
 	l.await(h, by(n, "a", "c"))
@@ -180,14 +181,14 @@ func testSpread(t *testing.T, h *harness) {
 	all[0].end()
 	l.await(h, by(n, "c"))
 	all[2].end()
-	h.awaitKeys("team.shares/", 0)
+	h.AwaitKeys("team.shares/", 0)
 }
 
 // A member that is asked to let go takes its time: nobody has the item before.
 func testReleaseBeforeAcquire(t *testing.T, h *harness) {
 	l := newLedger(t)
 	finish, asked := make(chan struct{}), make(chan string, 10)
-	slow := h.partake(h.join(h.client(client.Config{}), "a"), items(10), func(ctx context.Context, s *membership.Share) error {
+	slow := h.partake(h.join(h.NewClient(client.Config{}), "a"), items(10), func(ctx context.Context, s *membership.Share) error {
 		l.begin("a", s)
 		defer l.over(s)
 		<-ctx.Done()
@@ -197,17 +198,17 @@ func testReleaseBeforeAcquire(t *testing.T, h *harness) {
 			if !s.Valid() {
 				t.Error("it is ours until we return")
 			}
-			if _, err := s.Txn().Then(client.OpPut("done/"+s.Item(), nil)).Commit(h.ctx); err != nil {
+			if _, err := s.Txn().Then(client.OpPut("done/"+s.Item(), nil)).Commit(h.Ctx); err != nil {
 				t.Error(err)
 			}
 		}
 		return nil
 	})
 	l.await(h, by(10, "a"))
-	quick := h.partake(h.join(h.client(client.Config{}), "b"), items(10), l.serve("b"))
+	quick := h.partake(h.join(h.NewClient(client.Config{}), "b"), items(10), l.serve("b"))
 	item := <-asked
 	l.await(h, func(serves map[string]string) bool { return serves[item] == "a" })
-	h.awaitKeys("team.shares/"+item+"/", 2) // b waits
+	h.AwaitKeys("team.shares/"+item+"/", 2) // b waits
 	l.await(h, func(serves map[string]string) bool { return serves[item] == "a" })
 	close(finish)
 	l.await(h, by(10, "a", "b"))
@@ -221,9 +222,9 @@ func testReleaseBeforeAcquire(t *testing.T, h *harness) {
 func testCrash(t *testing.T, h *harness) {
 	l := newLedger(t)
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial, SessionTTL: shortTTL})
+	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	a := h.partake(h.join(c, "a"), items(12), l.serve("a"))
-	b := h.partake(h.join(h.client(client.Config{}), "b"), items(12), l.serve("b"))
+	b := h.partake(h.join(h.NewClient(client.Config{}), "b"), items(12), l.serve("b"))
 	l.await(h, by(12, "a", "b"))
 	restore := link.Down()
 	l.await(h, by(12, "b"))
@@ -237,10 +238,10 @@ func testCrash(t *testing.T, h *harness) {
 // guard.
 func testStaleHolder(t *testing.T, h *harness) {
 	l := newLedger(t)
-	s, err := h.c.NewSession(h.ctx)
+	s, err := h.Client.NewSession(h.Ctx)
 	require.NoError(t, err)
 	suspended := make(chan struct{})
-	a := h.partake(h.join(h.c, "a", membership.WithSession(s)), items(1), func(_ context.Context, s *membership.Share) error {
+	a := h.partake(h.join(h.Client, "a", membership.WithSession(s)), items(1), func(_ context.Context, s *membership.Share) error {
 		l.begin("a", s)
 		l.over(s)
 		<-suspended
@@ -248,13 +249,13 @@ func testStaleHolder(t *testing.T, h *harness) {
 	})
 	l.await(h, func(map[string]string) bool { return l.moves == 1 })
 	old := l.share["shard-0"]
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
-	b := h.partake(h.join(h.client(client.Config{}), "b"), items(1), l.serve("b"))
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
+	b := h.partake(h.join(h.NewClient(client.Config{}), "b"), items(1), l.serve("b"))
 	l.await(h, by(1, "b"))
 	require.Greater(t, l.share["shard-0"].Token(), old.Token())
-	_, err = old.Txn().Then(client.OpPut("file", []byte("old"))).Commit(h.ctx)
+	_, err = old.Txn().Then(client.OpPut("file", []byte("old"))).Commit(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrLost)
-	_, err = l.share["shard-0"].Txn().Then(client.OpPut("file", []byte("new"))).Commit(h.ctx)
+	_, err = l.share["shard-0"].Txn().Then(client.OpPut("file", []byte("new"))).Commit(h.Ctx)
 	require.NoError(t, err)
 	close(suspended)
 	require.ErrorIs(t, <-a.done, client.ErrSessionLost)
@@ -266,14 +267,14 @@ func testStaleHolder(t *testing.T, h *harness) {
 func testChurn(t *testing.T, h *harness) {
 	const n, rounds = 16, 12
 	l := newLedger(t)
-	stays := h.partake(h.join(h.client(client.Config{}), "stays"), items(n), l.serve("stays"))
+	stays := h.partake(h.join(h.NewClient(client.Config{}), "stays"), items(n), l.serve("stays"))
 	var churn sync.WaitGroup
 	for i := range 3 {
 		id := fmt.Sprintf("comes-%d", i)
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		churn.Go(func() {
 			for range rounds {
-				m, err := membership.Join(h.ctx, c, "team", id, tags{})
+				m, err := membership.Join(h.Ctx, c, "team", id, tags{})
 				if err != nil {
 					t.Error(err)
 					return
@@ -289,7 +290,7 @@ func testChurn(t *testing.T, h *harness) {
 				})
 				p.stop()
 				<-p.done
-				if err := m.Leave(h.ctx); err != nil {
+				if err := m.Leave(h.Ctx); err != nil {
 					t.Error(err)
 				}
 			}
@@ -299,14 +300,14 @@ func testChurn(t *testing.T, h *harness) {
 	l.await(h, by(n, "stays"))
 	require.Greater(t, l.moves, n+2*rounds)
 	stays.end()
-	h.awaitKeys("team", 0)
+	h.AwaitKeys("team", 0)
 }
 
 func testEnds(t *testing.T, h *harness) {
-	m := h.join(h.c, "a")
+	m := h.join(h.Client, "a")
 	failed := errors.New("broken")
 	p := membership.NewPartitioner(m, items(3))
-	err := p.Run(h.ctx, func(ctx context.Context, s *membership.Share) error {
+	err := p.Run(h.Ctx, func(ctx context.Context, s *membership.Share) error {
 		token, ok := fence.FromContext(ctx, "team.shares/"+s.Item())
 		require.True(t, ok)
 		require.Equal(t, s.Token(), token)
@@ -317,7 +318,7 @@ func testEnds(t *testing.T, h *harness) {
 		return nil
 	})
 	require.Equal(t, failed, err)
-	h.awaitKeys("team.shares/", 0)
+	h.AwaitKeys("team.shares/", 0)
 	require.True(t, m.Present(), "the membership goes on")
 
 	// A function that has nothing more to do keeps its item, though others wait.
@@ -329,14 +330,14 @@ func testEnds(t *testing.T, h *harness) {
 	token := <-called
 	waits := make(chan error)
 	go func() {
-		held, err := lock.New(h.client(client.Config{}), "team.shares/shard-0").Acquire(h.ctx)
+		held, err := lock.New(h.NewClient(client.Config{}), "team.shares/shard-0").Acquire(h.Ctx)
 		if err == nil {
-			err = held.Release(h.ctx)
+			err = held.Release(h.Ctx)
 		}
 		waits <- err
 	}()
-	h.awaitKeys("team.shares/shard-0/", 2)
-	info, err := lock.Inspect(h.ctx, h.c, "team.shares/shard-0")
+	h.AwaitKeys("team.shares/shard-0/", 2)
+	info, err := lock.Inspect(h.Ctx, h.Client, "team.shares/shard-0")
 	require.NoError(t, err)
 	require.Equal(t, token, info.Holders[0].Token)
 	require.Equal(t, "a", info.Holders[0].Owner)
@@ -344,17 +345,17 @@ func testEnds(t *testing.T, h *harness) {
 	require.ErrorIs(t, <-part.done, membership.ErrLeft)
 	require.NoError(t, <-waits)
 	require.Empty(t, called)
-	h.awaitKeys("team", 0)
-	require.ErrorIs(t, p.Run(h.ctx, nil), membership.ErrLeft)
+	h.AwaitKeys("team", 0)
+	require.ErrorIs(t, p.Run(h.Ctx, nil), membership.ErrLeft)
 }
 
 func testItems(t *testing.T, h *harness) {
-	m := h.join(h.c, "a")
+	m := h.join(h.Client, "a")
 	for _, bad := range [][]string{{""}, {"a/b"}, {"a", "a"}} {
-		require.ErrorIs(t, membership.NewPartitioner(m, bad).Run(h.ctx, nil), membership.ErrName)
+		require.ErrorIs(t, membership.NewPartitioner(m, bad).Run(h.Ctx, nil), membership.ErrName)
 	}
-	require.ErrorIs(t, membership.NewPartitioner(m, items(1025)).Run(h.ctx, nil), membership.ErrTooManyItems)
-	require.ErrorContains(t, membership.NewPartitioner(m, []string{"a/b"}).Run(h.ctx, nil), `"a/b" must not contain "/"`)
+	require.ErrorIs(t, membership.NewPartitioner(m, items(1025)).Run(h.Ctx, nil), membership.ErrTooManyItems)
+	require.ErrorContains(t, membership.NewPartitioner(m, []string{"a/b"}).Run(h.Ctx, nil), `"a/b" must not contain "/"`)
 
 	// The segments that other recipes reserve are items like any other.
 	l := newLedger(t)

@@ -18,7 +18,7 @@ import (
 // once, and what it leaves when it breaks comes again.
 func testGroupBatches(t *testing.T, h *harness) {
 	const n, most = 300, 40
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(2))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(2))
 	h.keyed(topic, n, 6)
 	next := map[int]pubsub.Offset{}
 	seen := map[string]int{}
@@ -37,9 +37,9 @@ func testGroupBatches(t *testing.T, h *harness) {
 	loops, handled := 0, 0
 	for handled < n {
 		loops++
-		group := h.topic(h.client(client.Config{}), "a").Group("g")
+		group := h.topic(h.NewClient(client.Config{}), "a").Group("g")
 		batches := 0
-		for b, err := range group.Batches(h.ctx, most, 5*time.Millisecond) {
+		for b, err := range group.Batches(h.Ctx, most, 5*time.Millisecond) {
 			require.NoError(t, err)
 			if batches++; batches == 3 && loops == 1 {
 				break // it is left, and comes again
@@ -56,10 +56,10 @@ func testGroupBatches(t *testing.T, h *harness) {
 		require.Equal(t, 1, times, v)
 	}
 	require.Greater(t, largest, 1)
-	lag, err := topic.Group("g").Lag(h.ctx)
+	lag, err := topic.Group("g").Lag(h.Ctx)
 	require.NoError(t, err)
 	require.Zero(t, lag.Messages)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	for _, err := range topic.Group("g").Batches(ctx, most, 0) {
 		require.ErrorIs(t, err, context.Canceled)
@@ -70,12 +70,12 @@ func testGroupBatches(t *testing.T, h *harness) {
 // die behind their commits, and lose answers.
 func testGroupBatchTx(t *testing.T, h *harness) {
 	const n = 200
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(2))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(2))
 	h.keyed(topic, n, 5)
 	for round := 0; ; round++ {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		batches := 0
-		for b, err := range h.topic(c, "a").Group("g").Batches(h.ctx, 16, time.Millisecond) {
+		for b, err := range h.topic(c, "a").Group("g").Batches(h.Ctx, 16, time.Millisecond) {
 			if err != nil {
 				require.ErrorIs(t, err, client.ErrClosed)
 				break
@@ -89,7 +89,7 @@ func testGroupBatchTx(t *testing.T, h *harness) {
 				}
 				return nil
 			}))
-			res, err := h.c.Get(h.ctx, "effect/", client.Prefix(), client.CountOnly())
+			res, err := h.Client.Get(h.Ctx, "effect/", client.Prefix(), client.CountOnly())
 			require.NoError(t, err)
 			if res.Count == n {
 				return
@@ -105,12 +105,12 @@ func testGroupBatchTx(t *testing.T, h *harness) {
 // the guilty one goes to the dead letters.
 func testGroupBatchFails(t *testing.T, h *harness) {
 	const n = 30
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
-	number, err := pubsub.Open[int](h.ctx, h.c, "a")
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
+	number, err := pubsub.Open[int](h.Ctx, h.Client, "a")
 	require.NoError(t, err)
 	for i := range n {
 		if i == 11 {
-			_, err := number.Publish(h.ctx, 7)
+			_, err := number.Publish(h.Ctx, 7)
 			require.NoError(t, err)
 		}
 		h.publish(topic, fmt.Sprint(i), pubsub.Key("k"))
@@ -118,7 +118,7 @@ func testGroupBatchFails(t *testing.T, h *harness) {
 	h.publish(topic, "end", pubsub.Key("k"))
 	var got []string
 	attempts := 0
-	for b, err := range topic.Group("g").Batches(h.ctx, 8, time.Second, pubsub.MaxAttempts(3), pubsub.Backoff(func(int) time.Duration { return 0 })) {
+	for b, err := range topic.Group("g").Batches(h.Ctx, 8, time.Second, pubsub.MaxAttempts(3), pubsub.Backoff(func(int) time.Duration { return 0 })) {
 		require.NoError(t, err)
 		if slices.ContainsFunc(b.Messages, func(m *pubsub.Msg[string]) bool { return m.Value == "20" }) {
 			if len(b.Messages) == 1 {

@@ -13,21 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func succeed(context.Context, *pubsub.Msg[string]) error { return nil }
-
-// next returns the next value of a channel.
-func next[T any](h *harness, ch <-chan T) (v T) {
-	h.t.Helper()
-	select {
-	case v = <-ch:
-	case <-h.ctx.Done():
-		h.t.Fatal("nothing came")
-	}
-	return v
-}
 
 // collect returns a handler that sends its messages to a channel.
 func collect() (func(context.Context, *pubsub.Msg[string]) error, <-chan *pubsub.Msg[string]) {
@@ -38,7 +28,7 @@ func collect() (func(context.Context, *pubsub.Msg[string]) error, <-chan *pubsub
 // testGroupEven: as many members as partitions get one each.
 func testGroupEven(_ *testing.T, h *harness) {
 	const n = 8
-	h.topic(h.c, "a", pubsub.WithPartitions(n))
+	h.topic(h.Client, "a", pubsub.WithPartitions(n))
 	var members []*member
 	for range n {
 		members = append(members, h.member("a", client.Config{}, succeed))
@@ -52,8 +42,8 @@ func testGroupEven(_ *testing.T, h *harness) {
 // stuckMember starts the only member of a group of four partitions, with one slot,
 // and blocks its handler until release is called. It returns the blocked partition.
 func (h *harness) stuckMember(topic *pubsub.Topic[string]) (m *member, partition int, release func()) {
-	ctx, release := context.WithCancel(h.ctx)
-	h.t.Cleanup(release)
+	ctx, release := context.WithCancel(h.Ctx)
+	h.T.Cleanup(release)
 	begun := make(chan int, 1)
 	m = h.member("a", client.Config{}, func(_ context.Context, m *pubsub.Msg[string]) error {
 		if m.Value == "stuck" {
@@ -64,7 +54,7 @@ func (h *harness) stuckMember(topic *pubsub.Topic[string]) (m *member, partition
 	}, pubsub.Concurrency(1), pubsub.DrainTimeout(time.Hour))
 	h.members(1, 4)
 	h.publish(topic, "stuck")
-	return m, next(h, begun), release
+	return m, conformance.Receive(h.Env, begun), release
 }
 
 // othersAreServed publishes to all four partitions and starts a member, which must get the
@@ -76,19 +66,19 @@ func (h *harness) othersAreServed(topic *pubsub.Topic[string], blocked int) *mem
 	handle, got := collect()
 	heir := h.member("a", client.Config{}, handle)
 	for range 3 {
-		require.NotEqual(h.t, blocked, next(h, got).Partition)
+		require.NotEqual(h.T, blocked, conformance.Receive(h.Env, got).Partition)
 	}
 	return heir
 }
 
 // testGroupDrainingMember: a member that drains keeps only the partition of its handler.
 func testGroupDrainingMember(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(4))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(4))
 	m, blocked, release := h.stuckMember(topic)
 	m.cancel()
 	heir := h.othersAreServed(topic, blocked)
 	release()
-	require.ErrorIs(t, h.wait(m.done), context.Canceled)
+	require.ErrorIs(t, conformance.Receive(h.Env, m.done), context.Canceled)
 	h.members(1, 4)
 	h.leave(heir)
 }
@@ -96,11 +86,11 @@ func testGroupDrainingMember(t *testing.T, h *harness) {
 // testGroupHungMember: so does a member whose handlers hang, and it gets its share again
 // when they return.
 func testGroupHungMember(_ *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(4))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(4))
 	m, blocked, release := h.stuckMember(topic)
 	heir := h.othersAreServed(topic, blocked)
 	release()
-	h.await("topic/a:group/g/owner/", func(kvs []client.KV) bool {
+	h.Await("topic/a:group/g/owner/", func(kvs []client.KV) bool {
 		owned := make(map[string]int)
 		for _, kv := range kvs {
 			owned[string(kv.Value)]++
@@ -113,7 +103,7 @@ func testGroupHungMember(_ *testing.T, h *harness) {
 
 // testGroupTimeout: handlers that hang or exit fail their attempt and hold nothing up.
 func testGroupTimeout(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	h.publish(topic, "exits", pubsub.Key("k"))
 	h.publish(topic, "waits", pubsub.Key("k"), pubsub.Timeout(time.Millisecond))
 	h.publish(topic, "ignores", pubsub.Key("k"))
@@ -125,17 +115,17 @@ func testGroupTimeout(t *testing.T, h *harness) {
 			runtime.Goexit()
 		case "ignores":
 			<-wake
-			late <- m.Tx(h.ctx, func(*client.Tx) error { return nil })
+			late <- m.Tx(h.Ctx, func(*client.Tx) error { return nil })
 		case "last":
 			last <- m.Header
-			<-h.ctx.Done() // Run must return all the same
+			<-h.Ctx.Done() // Run must return all the same
 		}
 		<-ctx.Done()
 		return ctx.Err()
 	}, pubsub.MaxAttempts(1), pubsub.HandlerTimeout(200*time.Millisecond), pubsub.DrainTimeout(0))
-	require.Empty(t, next(h, last))
+	require.Empty(t, conformance.Receive(h.Env, last))
 	close(wake)
-	require.ErrorIs(t, next(h, late), pubsub.ErrLost)
+	require.ErrorIs(t, conformance.Receive(h.Env, late), pubsub.ErrLost)
 	h.leave(m)
 	letters := h.letters(topic.Group("g"))
 	require.Len(t, letters, 3)
@@ -147,13 +137,13 @@ func testGroupTimeout(t *testing.T, h *harness) {
 // testGroupFailureAfterACrash: while the messages of a dead member are probed, one that
 // fails holds up its own key only, and its attempts are counted once.
 func testGroupFailureAfterACrash(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	handle, got := collect()
 	dead := h.member("a", client.Config{}, handle)
 	h.publish(topic, "first")
-	next(h, got)
+	conformance.Receive(h.Env, got)
 	require.NoError(t, dead.c.Close())
-	require.Error(t, h.wait(dead.done))
+	require.Error(t, conformance.Receive(h.Env, dead.done))
 	for _, v := range []string{"bad", "hopeless", "bad/behind", "good"} {
 		key, _, _ := strings.Cut(v, "/")
 		h.publish(topic, v, pubsub.Key(key))
@@ -169,7 +159,7 @@ func testGroupFailureAfterACrash(t *testing.T, h *harness) {
 		}
 		return handle(ctx, m)
 	}, pubsub.Backoff(func(int) time.Duration { return time.Hour }))
-	require.Equal(t, "good", next(h, got).Value)
+	require.Equal(t, "good", conformance.Receive(h.Env, got).Value)
 	h.leave(m)
 	require.Empty(t, got)
 	require.Equal(t, 1, h.letters(topic.Group("g"))[0].Msg.Attempt)
@@ -179,11 +169,11 @@ func testGroupFailureAfterACrash(t *testing.T, h *harness) {
 // that the last could not decode.
 func testGroupBackoffOutlastsAStop(t *testing.T, h *harness) {
 	const pause = 300 * time.Millisecond
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	h.publish(topic, "not a number")
-	old, err := pubsub.Open[int](h.ctx, h.c, "a")
+	old, err := pubsub.Open[int](h.Ctx, h.Client, "a")
 	require.NoError(t, err)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var failed time.Time
 	err = old.Group("g").Run(ctx, nil, pubsub.Backoff(func(int) time.Duration {
@@ -194,7 +184,7 @@ func testGroupBackoffOutlastsAStop(t *testing.T, h *harness) {
 	require.ErrorIs(t, err, context.Canceled)
 	handle, got := collect()
 	m := h.member("a", client.Config{}, handle, pubsub.Backoff(func(int) time.Duration { return pause }))
-	require.Equal(t, 2, next(h, got).Attempt)
+	require.Equal(t, 2, conformance.Receive(h.Env, got).Attempt)
 	require.Greater(t, time.Since(failed), pause-10*time.Millisecond)
 	h.leave(m)
 }
@@ -202,7 +192,7 @@ func testGroupBackoffOutlastsAStop(t *testing.T, h *harness) {
 // testDeadLettersAreExact: a redriven message has the key and headers that it was
 // published with, whatever their bytes and size.
 func testDeadLettersAreExact(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	handle, got := collect()
 	var calls atomic.Int32
 	m := h.member("a", client.Config{}, func(ctx context.Context, m *pubsub.Msg[string]) error {
@@ -213,9 +203,9 @@ func testDeadLettersAreExact(t *testing.T, h *harness) {
 	})
 	for _, text := range []string{"plain", "\x9f\x12\xc4", strings.Repeat("\x01", 300<<10)} {
 		h.publish(topic, "v", pubsub.Key(text), pubsub.WithHeader("trace", text))
-		h.await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 1 })
-		require.NoError(t, topic.Group("g").Redrive(h.ctx, h.letters(topic.Group("g"))[0]))
-		again := next(h, got)
+		h.Await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 1 })
+		require.NoError(t, topic.Group("g").Redrive(h.Ctx, h.letters(topic.Group("g"))[0]))
+		again := conformance.Receive(h.Env, got)
 		require.True(t, again.Key == text && again.Header["trace"] == text)
 		require.Len(t, again.Header, 1, "the headers can be forwarded")
 	}
@@ -223,24 +213,24 @@ func testDeadLettersAreExact(t *testing.T, h *harness) {
 }
 
 func testKeepDead(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	h.publishAll(topic, 10, 1)
 	bury := func(context.Context, *pubsub.Msg[string]) error { return pubsub.Dead(errors.New("no")) }
 	m := h.member("a", client.Config{}, bury)
-	h.await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 10 })
+	h.Await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 10 })
 	h.leave(m)
 	m = h.member("a", client.Config{}, bury, pubsub.KeepDead(time.Hour, 3))
-	h.await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) <= 3 })
+	h.Await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) <= 3 })
 	h.leave(m)
 	require.Equal(t, "7", h.letters(topic.Group("g"))[0].Msg.Value)
 	m = h.member("a", client.Config{}, bury, pubsub.KeepDead(time.Millisecond, 0))
-	h.await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 0 })
+	h.Await("topic/a:group/g/dead/", func(kvs []client.KV) bool { return len(kvs) == 0 })
 	h.leave(m)
 }
 
 // testSeekByTime: groups and durable names begin at the first message of a time.
 func testSeekByTime(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publishAll(topic, 10, 3)
 	since := time.Now().Add(time.Millisecond)
 	<-time.After(time.Until(since))
@@ -248,8 +238,8 @@ func testSeekByTime(t *testing.T, h *harness) {
 	for i := range n {
 		h.publish(topic, fmt.Sprint(i))
 	}
-	require.NoError(t, topic.Group("g").Seek(h.ctx, pubsub.Since(since)))
-	lag, err := topic.Group("g").Lag(h.ctx)
+	require.NoError(t, topic.Group("g").Seek(h.Ctx, pubsub.Since(since)))
+	lag, err := topic.Group("g").Lag(h.Ctx)
 	require.NoError(t, err)
 	require.EqualValues(t, n, lag.Messages)
 	require.Equal(t, numbers(0, n), h.read(topic, pubsub.Durable("d", pubsub.Since(since)), n))

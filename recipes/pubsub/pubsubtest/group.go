@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -42,13 +42,13 @@ func (a *tally) add(member int, m *pubsub.Msg[string]) {
 
 // keyed publishes n messages under keys that repeat.
 func (h *harness) keyed(topic *pubsub.Topic[string], n, keys int) {
-	h.t.Helper()
+	h.T.Helper()
 	p := topic.Publisher()
 	for i := range n {
-		_, err := p.Publish(h.ctx, fmt.Sprintf("%d", i), pubsub.Key(fmt.Sprintf("k%d", i%keys)))
-		require.NoError(h.t, err)
+		_, err := p.Publish(h.Ctx, fmt.Sprintf("%d", i), pubsub.Key(fmt.Sprintf("k%d", i%keys)))
+		require.NoError(h.T, err)
 	}
-	require.NoError(h.t, p.Close(h.ctx))
+	require.NoError(h.T, p.Close(h.Ctx))
 }
 
 // member is a Run of a group on a client of its own.
@@ -59,10 +59,10 @@ type member struct {
 }
 
 func (h *harness) member(name string, cfg client.Config, f func(ctx context.Context, m *pubsub.Msg[string]) error, opts ...pubsub.RunOption) *member {
-	h.t.Helper()
-	c := h.client(cfg)
+	h.T.Helper()
+	c := h.NewClient(cfg)
 	group := h.topic(c, name).Group("g")
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	m := &member{c: c, cancel: cancel}
 	opts = append([]pubsub.RunOption{pubsub.Backoff(func(int) time.Duration { return 0 })}, opts...)
 	m.done = background(func() error { return group.Run(ctx, f, opts...) })
@@ -71,16 +71,16 @@ func (h *harness) member(name string, cfg client.Config, f func(ctx context.Cont
 
 // leave ends the member in peace.
 func (h *harness) leave(m *member) {
-	h.t.Helper()
+	h.T.Helper()
 	m.cancel()
-	require.ErrorIs(h.t, h.wait(m.done), context.Canceled)
+	require.ErrorIs(h.T, conformance.Receive(h.Env, m.done), context.Canceled)
 }
 
 // members waits until the group of topic a has so many members that own all
 // partitions.
 func (h *harness) members(n, partitions int) {
-	h.t.Helper()
-	h.await("topic/a:group/g/", func(kvs []client.KV) bool {
+	h.T.Helper()
+	h.Await("topic/a:group/g/", func(kvs []client.KV) bool {
 		var members, owned int
 		owners := make(map[string]bool)
 		for _, kv := range kvs {
@@ -98,36 +98,19 @@ func (h *harness) members(n, partitions int) {
 
 // letters returns the dead letters of a group.
 func (h *harness) letters(g *pubsub.Group[string]) (out []*pubsub.DeadLetter[string]) {
-	h.t.Helper()
-	for l, err := range g.Dead(h.ctx) {
-		require.NoError(h.t, err)
+	h.T.Helper()
+	for l, err := range g.Dead(h.Ctx) {
+		require.NoError(h.T, err)
 		out = append(out, l)
 	}
 	return out
-}
-
-func (h *harness) waitFor(ch <-chan struct{}, what string) {
-	h.t.Helper()
-	select {
-	case <-ch:
-	case <-h.ctx.Done():
-		res, err := h.c.Get(context.WithoutCancel(h.ctx), "topic/", client.Prefix())
-		if err == nil {
-			for _, kv := range res.KVs {
-				if len(kv.Value) < 2000 && !strings.Contains(kv.Key, ":log/") {
-					h.t.Logf("%s = %s", kv.Key, kv.Value)
-				}
-			}
-		}
-		h.t.Fatal(what)
-	}
 }
 
 // testGroupShares: members share the messages, each is handled once, and those of a
 // key in order, while members come and go in peace.
 func testGroupShares(t *testing.T, h *harness) {
 	const n, keys, partitions = 600, 24, 30
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(partitions))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(partitions))
 	all := newTally(3 * n)
 	running := make(map[string]bool)
 	var mu sync.Mutex
@@ -158,10 +141,10 @@ func testGroupShares(t *testing.T, h *harness) {
 	members = append(members, h.member("a", client.Config{}, handle(2)))
 	h.members(3, partitions)
 	h.keyed(topic, n, keys)
-	h.waitFor(begun, "the first member got nothing")
+	conformance.Receive(h.Env, begun)
 	h.leave(members[0])
 	h.keyed(topic, n, keys)
-	h.waitFor(all.enough, "not all was handled")
+	conformance.Receive(h.Env, all.enough)
 	for _, m := range members[1:] {
 		h.leave(m)
 	}
@@ -180,10 +163,10 @@ func testGroupShares(t *testing.T, h *harness) {
 	require.Positive(t, all.byMember[0])
 	require.Positive(t, all.byMember[1])
 	require.Positive(t, all.byMember[2])
-	lag, err := topic.Group("g").Lag(h.ctx)
+	lag, err := topic.Group("g").Lag(h.Ctx)
 	require.NoError(t, err)
 	require.Zero(t, lag.Messages)
-	groups, err := topic.Groups(h.ctx)
+	groups, err := topic.Groups(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, []string{"g"}, groups)
 }
@@ -191,7 +174,7 @@ func testGroupShares(t *testing.T, h *harness) {
 // testGroupRetries: a failure is tried again before the next message of its key.
 func testGroupRetries(t *testing.T, h *harness) {
 	const n, keys = 30, 3
-	h.keyed(h.topic(h.c, "a"), n, keys)
+	h.keyed(h.topic(h.Client, "a"), n, keys)
 	all := newTally(n)
 	attempts := make(map[string][]int)
 	m := h.member("a", client.Config{}, func(_ context.Context, m *pubsub.Msg[string]) error {
@@ -207,7 +190,7 @@ func testGroupRetries(t *testing.T, h *harness) {
 		all.add(0, m)
 		return nil
 	})
-	h.waitFor(all.enough, "not all was handled")
+	conformance.Receive(h.Env, all.enough)
 	h.leave(m)
 	for i := range n {
 		require.Equal(t, []int{1, 2, 3}, attempts[fmt.Sprint(i)])
@@ -227,12 +210,12 @@ func compareTexts(a, b string) int {
 // testGroupDead: what fails for good, or is no value, goes to the dead letters, from
 // where it can be sent to this group again.
 func testGroupDead(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
-	number, err := pubsub.Open[int](h.ctx, h.c, "a")
+	topic := h.topic(h.Client, "a")
+	number, err := pubsub.Open[int](h.Ctx, h.Client, "a")
 	require.NoError(t, err)
 	bad := h.publish(topic, "bad", pubsub.Key("k"), pubsub.WithHeader("h", "1"))
 	h.publish(topic, "hopeless", pubsub.Key("k"))
-	_, err = number.Publish(h.ctx, 7, pubsub.Key("k"))
+	_, err = number.Publish(h.Ctx, 7, pubsub.Key("k"))
 	require.NoError(t, err)
 	h.publish(topic, "good", pubsub.Key("k"))
 	good := make(chan struct{})
@@ -253,7 +236,7 @@ func testGroupDead(t *testing.T, h *harness) {
 		close(good)
 		return nil
 	}, pubsub.MaxAttempts(3))
-	h.waitFor(good, "the group is stuck")
+	conformance.Receive(h.Env, good)
 	require.Equal(t, 3, tries)
 	group := topic.Group("g")
 	letters := h.letters(group)
@@ -267,13 +250,13 @@ func testGroupDead(t *testing.T, h *harness) {
 	var decode *pubsub.DecodeError
 	require.ErrorAs(t, letters[2].Err, &decode)
 	fixed = true
-	require.NoError(t, group.Redrive(h.ctx, letters[0]))
-	require.NoError(t, group.Redrive(h.ctx, letters[0]), "twice is once")
-	require.NoError(t, group.Purge(h.ctx, letters[1]))
+	require.NoError(t, group.Redrive(h.Ctx, letters[0]))
+	require.NoError(t, group.Redrive(h.Ctx, letters[0]), "twice is once")
+	require.NoError(t, group.Purge(h.Ctx, letters[1]))
 	select {
 	case got := <-redriven:
 		require.Equal(t, "1", got.Header["h"])
-	case <-h.ctx.Done():
+	case <-h.Ctx.Done():
 		t.Fatal("it did not come again")
 	}
 	h.leave(m)
@@ -283,7 +266,7 @@ func testGroupDead(t *testing.T, h *harness) {
 	// Nobody else gets it.
 	h.publish(topic, "end")
 	var got []string
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		if err == nil {
 			got = append(got, m.Value)
 		}
@@ -297,19 +280,19 @@ func testGroupDead(t *testing.T, h *harness) {
 // testGroupSeek moves a group that runs, and one that does not.
 func testGroupSeek(t *testing.T, h *harness) {
 	const n = 20
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(2))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(2))
 	group := topic.Group("g")
-	_, err := group.Lag(h.ctx)
+	_, err := group.Lag(h.Ctx)
 	require.ErrorIs(t, err, pubsub.ErrNoTopic)
 	require.ErrorIs(t, err, pubsub.ErrNoGroup)
 	h.keyed(topic, n, 4)
-	require.NoError(t, group.Seek(h.ctx, pubsub.Earliest()))
-	lag, err := group.Lag(h.ctx)
+	require.NoError(t, group.Seek(h.Ctx, pubsub.Earliest()))
+	lag, err := group.Lag(h.Ctx)
 	require.NoError(t, err)
 	require.EqualValues(t, n, lag.Messages)
 	require.Len(t, lag.Partitions, 2)
-	require.NoError(t, group.Seek(h.ctx, pubsub.Latest()))
-	lag, err = group.Lag(h.ctx)
+	require.NoError(t, group.Seek(h.Ctx, pubsub.Latest()))
+	lag, err = group.Lag(h.Ctx)
 	require.NoError(t, err)
 	require.Zero(t, lag.Messages)
 	got := make(chan string, 10*n)
@@ -320,22 +303,22 @@ func testGroupSeek(t *testing.T, h *harness) {
 	h.members(1, 2)
 	h.publish(topic, "mark", pubsub.Key("k0"))
 	require.Equal(t, "mark", <-got)
-	require.NoError(t, group.Seek(h.ctx, pubsub.Earliest()))
+	require.NoError(t, group.Seek(h.Ctx, pubsub.Earliest()))
 	seen := make(map[string]bool)
 	for len(seen) < n+1 {
 		select {
 		case v := <-got:
 			seen[v] = true
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 			t.Fatalf("only %d came again", len(seen))
 		}
 	}
 	h.leave(m)
-	lag, err = group.Lag(h.ctx)
+	lag, err = group.Lag(h.Ctx)
 	require.NoError(t, err)
 	require.Zero(t, lag.Messages)
-	require.NoError(t, group.Delete(h.ctx))
-	_, err = group.Lag(h.ctx)
+	require.NoError(t, group.Delete(h.Ctx))
+	_, err = group.Lag(h.Ctx)
 	require.ErrorIs(t, err, pubsub.ErrNoTopic)
 }
 
@@ -343,7 +326,7 @@ func testGroupSeek(t *testing.T, h *harness) {
 // is left to others.
 func testGroupDrain(t *testing.T, h *harness) {
 	const n = 12
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	h.keyed(topic, n, n)
 	begun := make(chan string, n)
 	finish := make(chan struct{})
@@ -358,8 +341,8 @@ func testGroupDrain(t *testing.T, h *harness) {
 	}
 	m.cancel()
 	close(finish)
-	require.ErrorIs(t, h.wait(m.done), context.Canceled)
-	lag, err := topic.Group("g").Lag(h.ctx)
+	require.ErrorIs(t, conformance.Receive(h.Env, m.done), context.Canceled)
+	lag, err := topic.Group("g").Lag(h.Ctx)
 	require.NoError(t, err)
 	require.EqualValues(t, n-3-int64(len(begun)), lag.Messages)
 	for len(begun) > 0 {
@@ -378,8 +361,8 @@ func testGroupDrain(t *testing.T, h *harness) {
 	}, pubsub.DrainTimeout(0), pubsub.Concurrency(2))
 	<-begun
 	m.cancel()
-	require.ErrorIs(t, h.wait(m.done), context.Canceled)
+	require.ErrorIs(t, conformance.Receive(h.Env, m.done), context.Canceled)
 	require.Error(t, <-causes)
-	h.await("topic/a:group/g/owner/", func(kvs []client.KV) bool { return len(kvs) == 0 })
+	h.Await("topic/a:group/g/owner/", func(kvs []client.KV) bool { return len(kvs) == 0 })
 	require.Empty(t, h.letters(topic.Group("g")))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -20,7 +21,7 @@ import (
 // again: all is handled, in order of keys, and little twice.
 func testGroupCrashes(t *testing.T, h *harness) {
 	const n, keys, crashes = 400, 10, 4
-	h.keyed(h.topic(h.c, "a"), n, keys)
+	h.keyed(h.topic(h.Client, "a"), n, keys)
 	var mu sync.Mutex
 	got := make(map[string][]string)
 	handled, total := make(map[string]bool), 0
@@ -57,12 +58,12 @@ func testGroupCrashes(t *testing.T, h *harness) {
 			enough(m)
 			return nil
 		}, pubsub.Concurrency(4))
-		h.waitFor(stuck, "the member got too little")
+		conformance.Receive(h.Env, stuck)
 		require.NoError(t, m.c.Close())
-		require.Error(t, h.wait(m.done))
+		require.Error(t, conformance.Receive(h.Env, m.done))
 	}
 	m := h.member("a", client.Config{}, func(_ context.Context, m *pubsub.Msg[string]) error { enough(m); return nil })
-	h.waitFor(all, "something is missing")
+	conformance.Receive(h.Env, all)
 	h.leave(m)
 	require.GreaterOrEqual(t, total, n)
 	require.Less(t, total, n+crashes*8*64, "more was handled twice than is not stored")
@@ -83,7 +84,7 @@ func testGroupCrashes(t *testing.T, h *harness) {
 // testGroupPoison: a message that kills its process is found out and buried, and the
 // others are handled.
 func testGroupPoison(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	for i := range 10 {
 		h.publish(topic, fmt.Sprint(i), pubsub.Key(fmt.Sprint(i)))
 		if i == 5 {
@@ -115,12 +116,12 @@ func testGroupPoison(t *testing.T, h *harness) {
 		select {
 		case <-died:
 			require.NoError(t, m.c.Close())
-			require.Error(t, h.wait(m.done))
+			require.Error(t, conformance.Receive(h.Env, m.done))
 			crashes++
 		case <-behind:
 			h.leave(m)
 			over = true
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 			t.Fatal("the group is stuck")
 		}
 	}
@@ -135,8 +136,8 @@ func testGroupPoison(t *testing.T, h *harness) {
 // process and publish: each effect is there once.
 func testGroupExactlyOnce(t *testing.T, h *harness) {
 	const n, keys, crashes = 120, 8, 3
-	h.keyed(h.topic(h.c, "a"), n, keys)
-	out := h.topic(h.c, "out")
+	h.keyed(h.topic(h.Client, "a"), n, keys)
+	out := h.topic(h.Client, "out")
 	lost := 0
 	for i := range crashes {
 		lost += processOnce(t, h, i, 15, n)
@@ -144,11 +145,11 @@ func testGroupExactlyOnce(t *testing.T, h *harness) {
 	lost += processOnce(t, h, crashes, 0, n)
 	require.Greater(t, lost, n/10, "too little was lost to prove anything")
 	t.Logf("%d requests and answers lost", lost)
-	require.Empty(t, h.letters(h.topic(h.c, "a").Group("g")), "an effect was there twice")
+	require.Empty(t, h.letters(h.topic(h.Client, "a").Group("g")), "an effect was there twice")
 	h.publish(out, "end")
 	got := 0
 	byKey := make(map[string]int)
-	for m, err := range out.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range out.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		if m.Value == "end" {
 			break
@@ -169,10 +170,10 @@ func testGroupExactlyOnce(t *testing.T, h *harness) {
 // how much was lost.
 func processOnce(t *testing.T, h *harness, seed, stopAfter, n int) int {
 	var w clienttest.Wire
-	c := h.client(w.Config())
+	c := h.NewClient(w.Config())
 	in, out := h.topic(c, "a"), h.topic(c, "out")
 	lost := lossy(&w, int64(seed), 5)
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var mu sync.Mutex
 	count := 0
@@ -196,13 +197,13 @@ func processOnce(t *testing.T, h *harness, seed, stopAfter, n int) int {
 		return in.Group("g").Run(ctx, process, pubsub.Backoff(func(int) time.Duration { return time.Millisecond }))
 	})
 	if stopAfter > 0 {
-		h.waitFor(enough, "the member got too little")
+		conformance.Receive(h.Env, enough)
 		require.NoError(t, c.Close())
-		require.Error(t, h.wait(done))
+		require.Error(t, conformance.Receive(h.Env, done))
 	} else {
-		h.await("effect/", func(kvs []client.KV) bool { return len(kvs) == n })
+		h.Await("effect/", func(kvs []client.KV) bool { return len(kvs) == n })
 		cancel()
-		require.ErrorIs(t, h.wait(done), context.Canceled)
+		require.ErrorIs(t, conformance.Receive(h.Env, done), context.Canceled)
 	}
 	return lost()
 }
@@ -210,7 +211,7 @@ func processOnce(t *testing.T, h *harness, seed, stopAfter, n int) int {
 // testGroupZombie: a member whose lease has ended while it does not know goes on,
 // and commits nothing.
 func testGroupZombie(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	h.publish(topic, "0")
 	begun := make(chan struct{})
 	wake := make(chan struct{})
@@ -230,23 +231,23 @@ func testGroupZombie(t *testing.T, h *harness) {
 		close(begun)
 		<-wake
 		// Not the handler's context, which may have ended already.
-		err := effect(h.ctx, m, "zombie")
+		err := effect(h.Ctx, m, "zombie")
 		result <- err
 		return err
 	})
-	h.waitFor(begun, "nothing came")
-	s, err := zombie.c.Session(h.ctx)
+	conformance.Receive(h.Env, begun)
+	s, err := zombie.c.Session(h.Ctx)
 	require.NoError(t, err)
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
 	heir := h.member("a", client.Config{}, func(ctx context.Context, m *pubsub.Msg[string]) error {
 		err := effect(ctx, m, "heir")
 		result <- err
 		return err
 	})
-	require.NoError(t, h.wait(result))
+	require.NoError(t, conformance.Receive(h.Env, result))
 	close(wake)
-	require.ErrorIs(t, h.wait(result), pubsub.ErrLost)
-	res, err := h.c.Get(h.ctx, "effect/", client.Prefix())
+	require.ErrorIs(t, conformance.Receive(h.Env, result), pubsub.ErrLost)
+	res, err := h.Client.Get(h.Ctx, "effect/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, 1)
 	require.Equal(t, "effect/heir", res.KVs[0].Key)
@@ -256,7 +257,7 @@ func testGroupZombie(t *testing.T, h *harness) {
 
 // testGroupDeleted: a group that is deleted under its members is made anew.
 func testGroupDeleted(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	got := make(chan string, 100)
 	m := h.member("a", client.Config{}, func(_ context.Context, m *pubsub.Msg[string]) error {
 		got <- m.Value
@@ -264,13 +265,13 @@ func testGroupDeleted(t *testing.T, h *harness) {
 	})
 	h.publish(topic, "first")
 	require.Equal(t, "first", <-got)
-	require.NoError(t, topic.Group("g").Delete(h.ctx))
+	require.NoError(t, topic.Group("g").Delete(h.Ctx))
 	h.publish(topic, "second")
 	for again := false; !again; {
 		select {
 		case v := <-got:
 			again = v == "first"
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 			t.Fatal("the group does not begin again")
 		}
 	}
@@ -280,7 +281,7 @@ func testGroupDeleted(t *testing.T, h *harness) {
 // testGroupLeavesWhileItClaims: a member is told to leave before it knows that it has got a
 // partition. Others get it all the same, though its session lives on.
 func testGroupLeavesWhileItClaims(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	claims := func(c *clienttest.Call) bool {
 		return c.Puts() && strings.Contains(fmt.Sprint(c.Req), ":group/g/owner/")
 	}
@@ -298,13 +299,13 @@ func testGroupLeavesWhileItClaims(t *testing.T, h *harness) {
 		return clienttest.Arrives
 	})
 	first := h.member("a", w.Config(), func(context.Context, *pubsub.Msg[string]) error { return nil })
-	h.waitFor(claimed, "nobody has claimed the partition")
+	conformance.Receive(h.Env, claimed)
 	first.cancel()
 	close(told)
-	require.ErrorIs(t, h.wait(first.done), context.Canceled)
+	require.ErrorIs(t, conformance.Receive(h.Env, first.done), context.Canceled)
 	h.publish(topic, "0")
 	got := make(chan struct{}, 1)
 	second := h.member("a", client.Config{}, func(context.Context, *pubsub.Msg[string]) error { got <- struct{}{}; return nil })
-	h.waitFor(got, "the partition is nobody's")
+	conformance.Receive(h.Env, got)
 	h.leave(second)
 }

@@ -18,24 +18,24 @@ import (
 func testMerge(t *testing.T, h *harness) {
 	const n = 60
 	topics := []*pubsub.Topic[string]{
-		h.topic(h.c, "m/a"), h.topic(h.c, "m/b", pubsub.WithPartitions(2)), h.topic(h.c, "m/c", pubsub.WithPartitions(1)),
+		h.topic(h.Client, "m/a"), h.topic(h.Client, "m/b", pubsub.WithPartitions(2)), h.topic(h.Client, "m/c", pubsub.WithPartitions(1)),
 	}
-	h.topic(h.c, "m/d")
+	h.topic(h.Client, "m/d")
 	var want []string
 	next := func(i int) {
 		topic := topics[(i*7)%3]
 		h.publish(topic, fmt.Sprint(i))
-		h.publish(h.topic(h.c, "m/d"), "other")
+		h.publish(h.topic(h.Client, "m/d"), "other")
 		want = append(want, topic.Name()+" "+fmt.Sprint(i))
 	}
 	for i := range n {
 		next(i)
 		if i == n/2 {
-			h.compact()
+			h.Compact()
 		}
 	}
 	// One transaction, topic by topic.
-	require.NoError(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	require.NoError(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		for i := range topics {
 			for _, v := range []string{"x", "y"} {
 				if err := topics[2-i].PublishTx(tx, v); err != nil {
@@ -47,7 +47,7 @@ func testMerge(t *testing.T, h *harness) {
 	}))
 	want = append(want, "m/a x", "m/a y", "m/b x", "m/b y", "m/c x", "m/c y")
 	var got []string
-	for m, err := range pubsub.Merge(h.ctx, pubsub.Earliest(), topics...) {
+	for m, err := range pubsub.Merge(h.Ctx, pubsub.Earliest(), topics...) {
 		require.NoError(t, err)
 		got = append(got, m.Topic+" "+m.Value)
 		if len(got) == n+6 {
@@ -58,10 +58,10 @@ func testMerge(t *testing.T, h *harness) {
 		}
 	}
 	require.Equal(t, want, got)
-	for _, err := range pubsub.Merge(h.ctx, pubsub.Durable("d"), topics...) {
+	for _, err := range pubsub.Merge(h.Ctx, pubsub.Durable("d"), topics...) {
 		require.Error(t, err)
 	}
-	for _, err := range pubsub.Merge[string](h.ctx, pubsub.Latest()) {
+	for _, err := range pubsub.Merge[string](h.Ctx, pubsub.Latest()) {
 		require.Error(t, err)
 	}
 }
@@ -69,25 +69,25 @@ func testMerge(t *testing.T, h *harness) {
 // testMatch: topics that are made while the loop runs take part from their first
 // message on.
 func testMatch(t *testing.T, h *harness) {
-	h.publish(h.topic(h.c, "chat/a"), "0")
-	h.publish(h.topic(h.c, "chat/a/b"), "too deep")
-	h.publish(h.topic(h.c, "chatter"), "other")
+	h.publish(h.topic(h.Client, "chat/a"), "0")
+	h.publish(h.topic(h.Client, "chat/a/b"), "too deep")
+	h.publish(h.topic(h.Client, "chatter"), "other")
 	made := 1
 	var got []string
-	for m, err := range pubsub.Match[string](h.ctx, h.c, "chat/*", pubsub.Earliest()) {
+	for m, err := range pubsub.Match[string](h.Ctx, h.Client, "chat/*", pubsub.Earliest()) {
 		require.NoError(t, err)
 		got = append(got, m.Topic+" "+m.Value)
 		if made == 5 {
 			break
 		}
 		name := fmt.Sprintf("chat/new%d", made)
-		h.publish(h.topic(h.c, "elsewhere"), "other")
-		h.publish(h.topic(h.c, name), fmt.Sprint(made))
+		h.publish(h.topic(h.Client, "elsewhere"), "other")
+		h.publish(h.topic(h.Client, name), fmt.Sprint(made))
 		made++
 	}
 	require.Equal(t, []string{"chat/a 0", "chat/new1 1", "chat/new2 2", "chat/new3 3", "chat/new4 4"}, got)
 	got = nil
-	for m, err := range pubsub.Match[string](h.ctx, h.c, "**", pubsub.Earliest()) {
+	for m, err := range pubsub.Match[string](h.Ctx, h.Client, "**", pubsub.Earliest()) {
 		require.NoError(t, err)
 		if got = append(got, m.Value); len(got) == 11 {
 			break
@@ -99,11 +99,11 @@ func testMatch(t *testing.T, h *harness) {
 // testMatchCompacted: topics that were made since the loop has begun, and while it was
 // cut off, are read on like the others when the history in between is gone.
 func testMatchCompacted(t *testing.T, h *harness) {
-	ctx, cancel := context.WithTimeout(h.ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(h.Ctx, 30*time.Second)
 	defer cancel()
 	link := clienttest.NewLink()
-	c := h.client(client.Config{Dialer: link.Dial})
-	old := h.topic(h.c, "chat/old")
+	c := h.NewClient(client.Config{Dialer: link.Dial})
+	old := h.topic(h.Client, "chat/old")
 	before := h.publish(old, "0")
 	h.publish(old, "1")
 	var found *pubsub.Topic[string]
@@ -113,14 +113,14 @@ func testMatchCompacted(t *testing.T, h *harness) {
 		got = append(got, m.Value)
 		switch m.Value {
 		case "1":
-			found = h.topic(h.c, "chat/found")
+			found = h.topic(h.Client, "chat/found")
 			h.publish(found, "2")
 		case "2":
 			restore := link.Down()
 			h.publish(found, "3")
-			h.publish(h.topic(h.c, "chat/new"), "4")
+			h.publish(h.topic(h.Client, "chat/new"), "4")
 			h.publish(old, "5")
-			h.compact()
+			h.Compact()
 			restore()
 		}
 		if m.Value == "5" {

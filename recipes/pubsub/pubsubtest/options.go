@@ -15,11 +15,11 @@ import (
 
 // A new group begins where From says; one that exists does not go back for it.
 func testGroupFrom(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "t", pubsub.WithPartitions(1))
+	topic := h.topic(h.Client, "t", pubsub.WithPartitions(1))
 	old := h.publish(topic, "old")
 	for _, from := range []pubsub.Start{pubsub.After(old), pubsub.Earliest()} {
 		h.publish(topic, "new")
-		ctx, stop := context.WithCancel(h.ctx)
+		ctx, stop := context.WithCancel(h.Ctx)
 		first := make(chan string, 1)
 		err := topic.Group("g").Run(ctx, func(_ context.Context, m *pubsub.Msg[string]) error {
 			select {
@@ -37,9 +37,9 @@ func testGroupFrom(t *testing.T, h *harness) {
 
 // An id is remembered by a lease that outlasts the window, and ends with it.
 func testDedupWindow(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "t", pubsub.WithDedupWindow(time.Hour))
+	topic := h.topic(h.Client, "t", pubsub.WithDedupWindow(time.Hour))
 	h.publish(topic, "first", pubsub.DedupID("id"))
-	res, err := h.c.Get(h.ctx, "", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "", client.Prefix())
 	require.NoError(t, err)
 	var id client.LeaseID
 	for _, kv := range res.KVs {
@@ -47,11 +47,11 @@ func testDedupWindow(t *testing.T, h *harness) {
 			id = kv.Lease
 		}
 	}
-	lease, err := h.c.TimeToLive(h.ctx, id)
+	lease, err := h.Client.TimeToLive(h.Ctx, id)
 	require.NoError(t, err)
 	require.Greater(t, lease.TTL, time.Hour)
 	require.Less(t, lease.TTL, 2*time.Hour)
-	require.NoError(t, h.c.Revoke(h.ctx, id))
+	require.NoError(t, h.Client.Revoke(h.Ctx, id))
 	h.publish(topic, "second", pubsub.DedupID("id"))
 	require.Equal(t, []string{"first", "second"}, h.read(topic, pubsub.Earliest(), 2))
 }
@@ -60,8 +60,8 @@ func testDedupWindow(t *testing.T, h *harness) {
 func testDeliverTimeout(t *testing.T, h *harness) {
 	const timeout = 50 * time.Millisecond
 	wire := &clienttest.Wire{}
-	p := h.topic(h.client(wire.Config()), "t").Publisher(pubsub.DeliverTimeout(timeout))
-	defer p.Close(h.ctx)
+	p := h.topic(h.NewClient(wire.Config()), "t").Publisher(pubsub.DeliverTimeout(timeout))
+	defer p.Close(h.Ctx)
 	wire.Before(func(ctx context.Context, _ *clienttest.Call) clienttest.Fate {
 		if end, ok := ctx.Deadline(); !ok || time.Until(end) > timeout {
 			return clienttest.Arrives // so one that has more time succeeds
@@ -69,9 +69,9 @@ func testDeliverTimeout(t *testing.T, h *harness) {
 		<-ctx.Done()
 		return clienttest.Arrives // too late to be sent
 	})
-	pending, err := p.Publish(h.ctx, "a")
+	pending, err := p.Publish(h.Ctx, "a")
 	require.NoError(t, err)
-	_, err = pending.Wait(h.ctx)
+	_, err = pending.Wait(h.Ctx)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.NoError(t, h.ctx.Err())
+	require.NoError(t, h.Ctx.Err())
 }

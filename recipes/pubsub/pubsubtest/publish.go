@@ -14,23 +14,24 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func testSettings(t *testing.T, h *harness) {
-	_, err := pubsub.Open[string](h.ctx, h.c, "a")
+	_, err := pubsub.Open[string](h.Ctx, h.Client, "a")
 	require.ErrorIs(t, err, pubsub.ErrUnbounded)
 	opts := []pubsub.Option{pubsub.MaxAge(time.Hour), pubsub.MaxMessages(5), pubsub.WithPartitions(3), pubsub.BesideKubernetes()}
-	made, err := pubsub.Open[string](h.ctx, h.c, "a", opts...)
+	made, err := pubsub.Open[string](h.Ctx, h.Client, "a", opts...)
 	require.NoError(t, err)
 	require.Equal(t, 3, made.Partitions())
-	again, err := pubsub.Open[string](h.ctx, h.c, "a")
+	again, err := pubsub.Open[string](h.Ctx, h.Client, "a")
 	require.NoError(t, err, "what exists needs no settings")
 	require.Equal(t, 3, again.Partitions())
-	_, err = pubsub.Open[string](h.ctx, h.c, "a", opts...)
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", opts...)
 	require.NoError(t, err)
 	for _, other := range []pubsub.Option{pubsub.WithPartitions(4), pubsub.MaxAge(time.Minute), pubsub.Unlimited()} {
-		_, err = pubsub.Open[string](h.ctx, h.c, "a", other)
+		_, err = pubsub.Open[string](h.Ctx, h.Client, "a", other)
 		require.ErrorIs(t, err, pubsub.ErrConfig)
 		var config *pubsub.ConfigError
 		require.ErrorAs(t, err, &config)
@@ -38,12 +39,12 @@ func testSettings(t *testing.T, h *harness) {
 		require.Equal(t, 3, config.Partitions)
 		require.Equal(t, pubsub.Retention{Age: time.Hour, Messages: 5}, config.Retention)
 	}
-	require.NoError(t, again.SetRetention(h.ctx, pubsub.Retention{Bytes: 7}))
-	_, err = pubsub.Open[string](h.ctx, h.c, "a", pubsub.MaxBytes(7))
+	require.NoError(t, again.SetRetention(h.Ctx, pubsub.Retention{Bytes: 7}))
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.MaxBytes(7))
 	require.NoError(t, err)
-	_, err = pubsub.Open[string](h.ctx, h.c, "a", pubsub.WithCodec(pubsub.Raw()))
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.WithCodec(pubsub.Raw()))
 	require.Error(t, err, "a codec of another type")
-	_, err = pubsub.Open[string](h.ctx, h.c, "b", pubsub.Unlimited(), pubsub.WithPartitions(61))
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "b", pubsub.Unlimited(), pubsub.WithPartitions(61))
 	require.Error(t, err)
 
 	// Many who open it at once have one topic.
@@ -51,7 +52,7 @@ func testSettings(t *testing.T, h *harness) {
 	errs := make(chan error, 8)
 	for range cap(errs) {
 		wg.Go(func() {
-			_, err := pubsub.Open[string](h.ctx, h.c, "race", pubsub.Unlimited(), pubsub.BesideKubernetes())
+			_, err := pubsub.Open[string](h.Ctx, h.Client, "race", pubsub.Unlimited(), pubsub.BesideKubernetes())
 			errs <- err
 		})
 	}
@@ -59,26 +60,26 @@ func testSettings(t *testing.T, h *harness) {
 	for range cap(errs) {
 		require.NoError(t, <-errs)
 	}
-	res, err := h.c.Get(h.ctx, "topics/race")
+	res, err := h.Client.Get(h.Ctx, "topics/race")
 	require.NoError(t, err)
 	require.EqualValues(t, 1, res.KVs[0].Version)
 }
 
 func testNames(t *testing.T, h *harness) {
 	for _, name := range []string{"", "/", "a/", "/a", "a//b", "a:b", "a*", "a\nb", strings.Repeat("x", 201)} {
-		_, err := pubsub.Open[string](h.ctx, h.c, name, pubsub.Unlimited())
+		_, err := pubsub.Open[string](h.Ctx, h.Client, name, pubsub.Unlimited())
 		require.ErrorIs(t, err, pubsub.ErrName, name)
-		require.ErrorIs(t, pubsub.Delete(h.ctx, h.c, name), pubsub.ErrName, name)
+		require.ErrorIs(t, pubsub.Delete(h.Ctx, h.Client, name), pubsub.ErrName, name)
 	}
 	// Nested names, and names that begin like others, are topics of their own.
 	for _, name := range []string{"a", "a/log", "a/log/00", "a b", "a.b", "ü"} {
-		h.publish(h.topic(h.c, name), name)
+		h.publish(h.topic(h.Client, name), name)
 	}
 	for _, name := range []string{"a", "a/log", "a/log/00", "a b", "a.b", "ü"} {
-		require.Equal(t, []string{name}, h.read(h.topic(h.c, name), pubsub.Earliest(), 1))
+		require.Equal(t, []string{name}, h.read(h.topic(h.Client, name), pubsub.Earliest(), 1))
 	}
 	list := func(pattern string) (out []string) {
-		for info, err := range pubsub.List(h.ctx, h.c, pattern) {
+		for info, err := range pubsub.List(h.Ctx, h.Client, pattern) {
 			require.NoError(t, err)
 			out = append(out, info.Name)
 		}
@@ -91,43 +92,43 @@ func testNames(t *testing.T, h *harness) {
 	require.Equal(t, []string{"a/log/00"}, list("*/log/*"))
 	require.Equal(t, []string{"a"}, list("a"))
 	for _, pattern := range []string{"", "a/**/b", "a*b", "a//*"} {
-		for _, err := range pubsub.List(h.ctx, h.c, pattern) {
+		for _, err := range pubsub.List(h.Ctx, h.Client, pattern) {
 			require.ErrorIs(t, err, pubsub.ErrName, pattern)
 		}
 	}
-	topic := h.topic(h.c, "a")
-	for _, err := range topic.Subscribe(h.ctx, pubsub.Durable("a/b")) {
+	topic := h.topic(h.Client, "a")
+	for _, err := range topic.Subscribe(h.Ctx, pubsub.Durable("a/b")) {
 		require.ErrorIs(t, err, pubsub.ErrName)
 	}
-	require.ErrorIs(t, topic.Group("").Seek(h.ctx, pubsub.Latest()), pubsub.ErrName)
+	require.ErrorIs(t, topic.Group("").Seek(h.Ctx, pubsub.Latest()), pubsub.ErrName)
 }
 
 // testKubernetes looks at keys outside of the case's namespace: the refusal is about
 // the cluster.
 func testKubernetes(t *testing.T, h *harness) {
-	root, err := client.New(client.Config{Endpoints: h.endpoints})
+	root, err := client.New(client.Config{Endpoints: h.Endpoints})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, root.Close()) }()
 	const key = "/registry/pubsubtest"
-	_, err = root.Put(h.ctx, key, nil)
+	_, err = root.Put(h.Ctx, key, nil)
 	require.NoError(t, err)
-	_, err = pubsub.Open[string](h.ctx, h.c, "a", pubsub.Unlimited())
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.Unlimited())
 	require.ErrorIs(t, err, pubsub.ErrKubernetes)
-	_, err = pubsub.Open[string](h.ctx, h.c, "a", pubsub.Unlimited(), pubsub.BesideKubernetes())
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.Unlimited(), pubsub.BesideKubernetes())
 	require.NoError(t, err)
-	_, err = pubsub.Open[string](h.ctx, h.c, "a")
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a")
 	require.NoError(t, err, "who has made it has been told")
-	_, err = root.Delete(h.ctx, key)
+	_, err = root.Delete(h.Ctx, key)
 	require.NoError(t, err)
 }
 
 func testDeleted(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publish(topic, "0")
-	h.publish(h.topic(h.c, "ab"), "other")
+	h.publish(h.topic(h.Client, "ab"), "other")
 	seen := make(chan struct{})
 	done := background(func() error {
-		for _, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+		for _, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 			if err != nil {
 				return err
 			}
@@ -136,30 +137,30 @@ func testDeleted(t *testing.T, h *harness) {
 		return nil
 	})
 	<-seen
-	require.NoError(t, pubsub.Delete(h.ctx, h.c, "a"))
-	require.ErrorIs(t, h.wait(done), pubsub.ErrNoTopic)
-	_, err := topic.Publish(h.ctx, "1")
+	require.NoError(t, pubsub.Delete(h.Ctx, h.Client, "a"))
+	require.ErrorIs(t, conformance.Receive(h.Env, done), pubsub.ErrNoTopic)
+	_, err := topic.Publish(h.Ctx, "1")
 	require.ErrorIs(t, err, pubsub.ErrNoTopic)
-	require.ErrorIs(t, topic.Group("g").Run(h.ctx, nil), pubsub.ErrNoTopic)
-	require.ErrorIs(t, topic.SetRetention(h.ctx, pubsub.Retention{}), pubsub.ErrNoTopic)
-	_, err = topic.Trim(h.ctx)
+	require.ErrorIs(t, topic.Group("g").Run(h.Ctx, nil), pubsub.ErrNoTopic)
+	require.ErrorIs(t, topic.SetRetention(h.Ctx, pubsub.Retention{}), pubsub.ErrNoTopic)
+	_, err = topic.Trim(h.Ctx)
 	require.ErrorIs(t, err, pubsub.ErrNoTopic)
-	require.NoError(t, pubsub.Delete(h.ctx, h.c, "a"))
-	require.Equal(t, []string{"other"}, h.read(h.topic(h.c, "ab"), pubsub.Earliest(), 1))
+	require.NoError(t, pubsub.Delete(h.Ctx, h.Client, "a"))
+	require.Equal(t, []string{"other"}, h.read(h.topic(h.Client, "ab"), pubsub.Earliest(), 1))
 }
 
 // testOrder has several processes publish while others read in different ways: all
 // see one order, in which each publisher's messages are in order.
 func testOrder(t *testing.T, h *harness) {
 	const publishers, each = 4, 100
-	topic := h.topic(h.c, "a", pubsub.WithPartitions(3))
+	topic := h.topic(h.Client, "a", pubsub.WithPartitions(3))
 	live := make(chan []pubsub.Offset, 3)
 	for range cap(live) {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		sub := h.topic(c, "a")
 		go func() {
 			var got []pubsub.Offset
-			for m, err := range sub.Subscribe(h.ctx, pubsub.Earliest()) {
+			for m, err := range sub.Subscribe(h.Ctx, pubsub.Earliest()) {
 				if err != nil {
 					break
 				}
@@ -172,11 +173,11 @@ func testOrder(t *testing.T, h *harness) {
 	}
 	errs := make(chan error, publishers)
 	for n := range publishers {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		pub := h.topic(c, "a")
 		go func() {
 			for i := range each {
-				if _, err := pub.Publish(h.ctx, fmt.Sprintf("%d %d", n, i)); err != nil {
+				if _, err := pub.Publish(h.Ctx, fmt.Sprintf("%d %d", n, i)); err != nil {
 					errs <- err
 					return
 				}
@@ -185,11 +186,11 @@ func testOrder(t *testing.T, h *harness) {
 		}()
 	}
 	for range publishers {
-		require.NoError(t, h.wait(errs))
+		require.NoError(t, conformance.Receive(h.Env, errs))
 	}
 	var want []pubsub.Offset
 	next := make(map[int]int)
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		if len(want) > 0 {
 			require.Negative(t, want[len(want)-1].Compare(m.Offset))
@@ -211,15 +212,15 @@ func testOrder(t *testing.T, h *harness) {
 func testMessages(t *testing.T, h *harness) {
 	type order struct{ ID, Customer string }
 	before := time.Now().Add(-time.Minute)
-	topic, err := pubsub.Open[order](h.ctx, h.c, "a", pubsub.Unlimited(), pubsub.BesideKubernetes(),
+	topic, err := pubsub.Open[order](h.Ctx, h.Client, "a", pubsub.Unlimited(), pubsub.BesideKubernetes(),
 		pubsub.WithKey(func(o order) string { return o.Customer }))
 	require.NoError(t, err)
-	first, err := topic.Publish(h.ctx, order{"1", "x"}, pubsub.WithHeader("a", "1"), pubsub.WithHeader("b", ""))
+	first, err := topic.Publish(h.Ctx, order{"1", "x"}, pubsub.WithHeader("a", "1"), pubsub.WithHeader("b", ""))
 	require.NoError(t, err)
-	second, err := topic.Publish(h.ctx, order{"2", "x"}, pubsub.Key("other"))
+	second, err := topic.Publish(h.Ctx, order{"2", "x"}, pubsub.Key("other"))
 	require.NoError(t, err)
 	var got []*pubsub.Msg[order]
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		if got = append(got, m); len(got) == 2 {
 			break
@@ -234,13 +235,13 @@ func testMessages(t *testing.T, h *harness) {
 	require.Equal(t, "other", got[1].Key)
 	require.Empty(t, got[1].Header)
 	require.Equal(t, second, got[1].Offset)
-	require.ErrorIs(t, got[0].Tx(h.ctx, func(*client.Tx) error { return nil }), pubsub.ErrNoCursor)
-	_, err = topic.Publish(h.ctx, order{ID: strings.Repeat("x", pubsub.MessageBytesMax)})
+	require.ErrorIs(t, got[0].Tx(h.Ctx, func(*client.Tx) error { return nil }), pubsub.ErrNoCursor)
+	_, err = topic.Publish(h.Ctx, order{ID: strings.Repeat("x", pubsub.MessageBytesMax)})
 	require.ErrorIs(t, err, pubsub.ErrTooLarge)
 	large := strings.Repeat("x", pubsub.MessageBytesMax-1000)
-	_, err = topic.Publish(h.ctx, order{ID: large})
+	_, err = topic.Publish(h.Ctx, order{ID: large})
 	require.NoError(t, err)
-	for m, err := range topic.Subscribe(h.ctx, pubsub.After(second)) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.After(second)) {
 		require.NoError(t, err)
 		require.Equal(t, large, m.Value.ID)
 		break
@@ -250,21 +251,21 @@ func testMessages(t *testing.T, h *harness) {
 // testPublishTx: messages and the application's own state commit together or not at
 // all, in one revision over topics.
 func testPublishTx(t *testing.T, h *harness) {
-	a, b := h.topic(h.c, "a"), h.topic(h.c, "b")
+	a, b := h.topic(h.Client, "a"), h.topic(h.Client, "b")
 	stop := errors.New("stop")
-	err := h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err := h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		require.NoError(t, a.PublishTx(tx, "never"))
 		return stop
 	})
 	require.Equal(t, stop, err)
 	runs := 0
 	var at client.Revision
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		if _, err := tx.Get("stock"); !errors.Is(err, client.ErrNotFound) && runs == 0 {
 			return err
 		}
 		if runs++; runs == 1 {
-			_, err := h.c.Put(h.ctx, "stock", []byte("conflict"))
+			_, err := h.Client.Put(h.Ctx, "stock", []byte("conflict"))
 			require.NoError(t, err)
 		}
 		tx.Put("stock", []byte("9"))
@@ -279,7 +280,7 @@ func testPublishTx(t *testing.T, h *harness) {
 	require.LessOrEqual(t, runs, 2)
 	for _, topic := range []*pubsub.Topic[string]{a, b} {
 		var got []string
-		for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 			require.NoError(t, err)
 			require.Equal(t, at, m.Offset.Revision)
 			if got = append(got, m.Value); len(got) == 2 {
@@ -288,7 +289,7 @@ func testPublishTx(t *testing.T, h *harness) {
 		}
 		require.Equal(t, []string{"0", "1"}, got)
 	}
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_ = a.PublishTx(tx, strings.Repeat("x", pubsub.MessageBytesMax))
 		return nil
 	})
@@ -299,14 +300,14 @@ func testPublishTx(t *testing.T, h *harness) {
 // and publishes all the same, one request later.
 func testStaleClient(t *testing.T, h *harness) {
 	var w clienttest.Wire
-	c := h.client(w.Config())
-	topic, other := h.topic(c, "a"), h.topic(h.c, "a")
+	c := h.NewClient(w.Config())
+	topic, other := h.topic(c, "a"), h.topic(h.Client, "a")
 	n := 0
 	age := func() { // each pass raises the floor to where the one before began
 		for range 3 {
 			h.publish(other, fmt.Sprint(n))
 			n++
-			_, err := other.Trim(h.ctx)
+			_, err := other.Trim(h.Ctx)
 			require.NoError(t, err)
 		}
 	}
@@ -317,7 +318,7 @@ func testStaleClient(t *testing.T, h *harness) {
 	require.Equal(t, 2, w.Calls()-calls, "the answer to the first try tells what is new")
 	age()
 	runs := 0
-	err := c.Update(h.ctx, func(tx *client.Tx) error {
+	err := c.Update(h.Ctx, func(tx *client.Tx) error {
 		runs++
 		return topic.PublishTx(tx, fmt.Sprint(n))
 	})
@@ -328,16 +329,16 @@ func testStaleClient(t *testing.T, h *harness) {
 }
 
 func testDedup(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	first := h.publish(topic, "0", pubsub.DedupID("x"))
-	for _, other := range []*pubsub.Topic[string]{topic, h.topic(h.client(client.Config{}), "a")} {
-		_, err := other.Publish(h.ctx, "0", pubsub.DedupID("x"))
+	for _, other := range []*pubsub.Topic[string]{topic, h.topic(h.NewClient(client.Config{}), "a")} {
+		_, err := other.Publish(h.Ctx, "0", pubsub.DedupID("x"))
 		require.ErrorIs(t, err, pubsub.ErrDuplicate)
 		var dup *pubsub.DuplicateError
 		require.ErrorAs(t, err, &dup)
 		require.Equal(t, &pubsub.DuplicateError{ID: "x", Offset: first}, dup)
 	}
-	err := h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err := h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		if err := topic.PublishTx(tx, "1", pubsub.DedupID("y")); err != nil {
 			return err
 		}
@@ -347,20 +348,20 @@ func testDedup(t *testing.T, h *harness) {
 	})
 	require.NoError(t, err)
 	p := topic.Publisher()
-	dup, err := p.Publish(h.ctx, "1", pubsub.DedupID("y"))
+	dup, err := p.Publish(h.Ctx, "1", pubsub.DedupID("y"))
 	require.NoError(t, err)
-	fresh, err := p.Publish(h.ctx, "2", pubsub.DedupID("z"))
+	fresh, err := p.Publish(h.Ctx, "2", pubsub.DedupID("z"))
 	require.NoError(t, err)
-	_, err = dup.Wait(h.ctx)
+	_, err = dup.Wait(h.Ctx)
 	require.ErrorIs(t, err, pubsub.ErrDuplicate)
-	at, err := fresh.Wait(h.ctx)
+	at, err := fresh.Wait(h.Ctx)
 	require.NoError(t, err)
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	h.publish(topic, "3")
 	require.Equal(t, numbers(0, 4), h.read(topic, pubsub.Earliest(), 4))
 	require.Equal(t, []string{"3"}, h.read(topic, pubsub.After(at), 1))
 	// The ids end with a lease.
-	res, err := h.c.Get(h.ctx, "topic/a:dedup/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "topic/a:dedup/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, 3)
 	for _, kv := range res.KVs {
@@ -400,7 +401,7 @@ func lossy(w *clienttest.Wire, seed int64, every int) func() int {
 func testPublishAnswersLost(t *testing.T, h *harness) {
 	const n = 150
 	var w clienttest.Wire
-	topic := h.topic(h.client(w.Config()), "a", pubsub.WithPartitions(2))
+	topic := h.topic(h.NewClient(w.Config()), "a", pubsub.WithPartitions(2))
 	lost := lossy(&w, 1, 3)
 	var offsets []pubsub.Offset
 	for i := range n {
@@ -413,7 +414,7 @@ func testPublishAnswersLost(t *testing.T, h *harness) {
 	require.Greater(t, lost(), n/5, "too little was lost to prove anything")
 	h.publish(topic, "end")
 	var got []pubsub.Offset
-	for m, err := range h.topic(h.c, "a").Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range h.topic(h.Client, "a").Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		if m.Value == "end" {
 			break
@@ -426,26 +427,26 @@ func testPublishAnswersLost(t *testing.T, h *harness) {
 
 // testPublishCancelled: a Publish that gives up says whether it knows.
 func testPublishCancelled(t *testing.T, h *harness) {
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	dropping := false
 	w := clienttest.Wire{After: func(*clienttest.Call, error) {
 		if dropping {
 			cancel()
 		}
 	}}
-	topic := h.topic(h.client(w.Config()), "a")
+	topic := h.topic(h.NewClient(w.Config()), "a")
 	dropping = true
 	w.Before(func(context.Context, *clienttest.Call) clienttest.Fate { return clienttest.AnswerDropped })
 	_, err := topic.Publish(ctx, "0")
 	require.ErrorIs(t, err, client.ErrUncertain)
 	dropping = false
 	w.Before(nil)
-	ctx, cancel = context.WithCancel(h.ctx)
+	ctx, cancel = context.WithCancel(h.Ctx)
 	cancel()
 	_, err = topic.Publish(ctx, "never")
 	require.ErrorIs(t, err, context.Canceled)
 	h.publish(topic, "end")
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		require.NotEqual(t, "never", m.Value)
 		if m.Value == "end" {

@@ -8,19 +8,19 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 // records returns the keys of the records of topic a.
 func (h *harness) records() int {
-	h.t.Helper()
-	res, err := h.c.Get(h.ctx, "topic/a:log/", client.Prefix(), client.KeysOnly())
-	require.NoError(h.t, err)
+	h.T.Helper()
+	res, err := h.Client.Get(h.Ctx, "topic/a:log/", client.Prefix(), client.KeysOnly())
+	require.NoError(h.T, err)
 	n := 0
 	for _, kv := range res.KVs {
 		if kv.Key[len(kv.Key)-len("floor"):] != "floor" {
@@ -34,7 +34,7 @@ func (h *harness) records() int {
 // passes have been made.
 func testRetentionMessages(t *testing.T, h *harness) {
 	const bound = 50
-	topic := h.bounded(h.c, "a", pubsub.MaxMessages(bound), pubsub.WithPartitions(3))
+	topic := h.bounded(h.Client, "a", pubsub.MaxMessages(bound), pubsub.WithPartitions(3))
 	n := 0
 	var deleted int64
 	for range 12 {
@@ -42,7 +42,7 @@ func testRetentionMessages(t *testing.T, h *harness) {
 			h.publish(topic, fmt.Sprint(n))
 			n++
 		}
-		trimmed, err := topic.Trim(h.ctx)
+		trimmed, err := topic.Trim(h.Ctx)
 		require.NoError(t, err)
 		deleted += trimmed.Keys
 		require.GreaterOrEqual(t, h.records(), min(bound, n))
@@ -58,16 +58,16 @@ func testRetentionMessages(t *testing.T, h *harness) {
 // testRetentionInterest: a message goes once all groups and durable names have
 // handled it.
 func testRetentionInterest(t *testing.T, h *harness) {
-	topic := h.bounded(h.c, "a", pubsub.Interest(), pubsub.WithPartitions(2))
+	topic := h.bounded(h.Client, "a", pubsub.Interest(), pubsub.WithPartitions(2))
 	group := topic.Group("g")
-	require.NoError(t, group.Seek(h.ctx, pubsub.Earliest()))
+	require.NoError(t, group.Seek(h.Ctx, pubsub.Earliest()))
 	h.read(topic, pubsub.Durable("d", pubsub.Earliest()), 0)
-	for range topic.Subscribe(canceled(h.ctx), pubsub.Durable("d", pubsub.Earliest())) {
+	for range topic.Subscribe(h.Canceled(), pubsub.Durable("d", pubsub.Earliest())) {
 		continue // it fails, and nothing is stored
 	}
 	trim := func() {
 		for range 4 {
-			_, err := topic.Trim(h.ctx)
+			_, err := topic.Trim(h.Ctx)
 			require.NoError(t, err)
 			h.publish(topic, "more") // so that the floor has something to rise over
 		}
@@ -76,7 +76,7 @@ func testRetentionInterest(t *testing.T, h *harness) {
 	require.Equal(t, numbers(0, 5), h.read(topic, pubsub.Durable("d", pubsub.Earliest()), 5))
 	trim()
 	require.Equal(t, numbers(0, 20), h.read(topic, pubsub.Earliest(), 20), "the group has not begun")
-	ctx, cancel := context.WithCancel(h.ctx)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	seen := 0
 	done := background(func() error {
@@ -87,12 +87,12 @@ func testRetentionInterest(t *testing.T, h *harness) {
 			return nil
 		}, pubsub.Concurrency(1))
 	})
-	require.ErrorIs(t, h.wait(done), context.Canceled)
+	require.ErrorIs(t, conformance.Receive(h.Env, done), context.Canceled)
 	trim()
 	require.Equal(t, numbers(5, 20), h.read(topic, pubsub.Durable("d"), 15), "the durable name had not")
 	h.read(topic, pubsub.Durable("d"), 8)
 	handled := make(chan string, 100)
-	ctx, cancel = context.WithCancel(h.ctx)
+	ctx, cancel = context.WithCancel(h.Ctx)
 	defer cancel()
 	done = background(func() error {
 		return group.Run(ctx, func(_ context.Context, m *pubsub.Msg[string]) error { handled <- m.Value; return nil })
@@ -104,37 +104,31 @@ func testRetentionInterest(t *testing.T, h *harness) {
 		h.publish(topic, "end")
 		require.Equal(t, []string{"end"}, h.read(topic, pubsub.Durable("d"), 1))
 		<-handled
-		_, err := topic.Trim(h.ctx)
+		_, err := topic.Trim(h.Ctx)
 		require.NoError(t, err)
 	}
 	cancel()
-	require.ErrorIs(t, h.wait(done), context.Canceled)
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	require.ErrorIs(t, conformance.Receive(h.Env, done), context.Canceled)
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		require.NotEqual(t, "0", m.Value, "what all have handled is gone")
 		break
 	}
 }
 
-func canceled(ctx context.Context) context.Context {
-	ctx, cancel := context.WithCancel(ctx)
-	cancel()
-	return ctx
-}
-
 // testRetentionPartitions: all partitions are trimmed, however many there are, and what was
 // is not looked through again.
 func testRetentionPartitions(t *testing.T, h *harness) {
 	const passes = 6
-	topic := h.bounded(h.c, "a", pubsub.Interest(), pubsub.WithPartitions(60))
+	topic := h.bounded(h.Client, "a", pubsub.Interest(), pubsub.WithPartitions(60))
 	h.publishAll(topic, 600, 300)
 	for range passes {
-		_, err := topic.Trim(h.ctx)
+		_, err := topic.Trim(h.Ctx)
 		require.NoError(t, err)
 		h.publish(topic, "more") // so that the floor has something to rise over
 	}
 	require.LessOrEqual(t, h.records(), passes)
-	kv, err := h.c.GetOne(h.ctx, "topic/a:segments")
+	kv, err := h.Client.GetOne(h.Ctx, "topic/a:segments")
 	require.NoError(t, err)
 	var past struct {
 		Trimmed struct{ Floor string }
@@ -148,18 +142,18 @@ func testRetentionPartitions(t *testing.T, h *harness) {
 // without repetition, and gaps only where it was trimmed.
 func testTrimUnderReaders(t *testing.T, h *harness) {
 	const n, bound = 1500, 100
-	topic := h.bounded(h.c, "a", pubsub.MaxMessages(bound), pubsub.WithPartitions(2), pubsub.WithWindow(20, 1<<20))
+	topic := h.bounded(h.Client, "a", pubsub.MaxMessages(bound), pubsub.WithPartitions(2), pubsub.WithWindow(20, 1<<20))
 	readers := make(chan error, 3)
 	for r := range cap(readers) {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		go func() {
-			sub, err := pubsub.Open[string](h.ctx, c, "a", pubsub.WithWindow(20, 1<<20))
+			sub, err := pubsub.Open[string](h.Ctx, c, "a", pubsub.WithWindow(20, 1<<20))
 			if err != nil {
 				readers <- err
 				return
 			}
 			last := -1
-			for m, err := range sub.Subscribe(h.ctx, pubsub.Earliest()) {
+			for m, err := range sub.Subscribe(h.Ctx, pubsub.Earliest()) {
 				if err != nil {
 					readers <- err
 					return
@@ -179,25 +173,25 @@ func testTrimUnderReaders(t *testing.T, h *harness) {
 	var deleted int64
 	p := topic.Publisher(pubsub.Linger(0))
 	for i := range n {
-		_, err := p.Publish(h.ctx, fmt.Sprint(i))
+		_, err := p.Publish(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 		if i%50 == 49 {
-			require.NoError(t, p.Flush(h.ctx))
-			trimmed, err := topic.Trim(h.ctx)
+			require.NoError(t, p.Flush(h.Ctx))
+			trimmed, err := topic.Trim(h.Ctx)
 			require.NoError(t, err)
 			deleted += trimmed.Keys
 		}
 		if i%200 == 199 {
-			h.compact()
+			h.Compact()
 		}
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	for range cap(readers) {
-		require.NoError(t, h.wait(readers))
+		require.NoError(t, conformance.Receive(h.Env, readers))
 	}
 	require.Positive(t, deleted)
 	var kept []string
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		if kept = append(kept, m.Value); m.Value == fmt.Sprint(n-1) {
 			break
@@ -209,10 +203,10 @@ func testTrimUnderReaders(t *testing.T, h *harness) {
 
 // testTrimInAHurry: a Publish that trims the topic by the way returns when its context ends, and the pass goes on.
 func testTrimInAHurry(t *testing.T, h *harness) {
-	ctx, hurry := context.WithCancel(h.ctx)
+	ctx, hurry := context.WithCancel(h.Ctx)
 	returned := make(chan struct{})
 	wire := &clienttest.Wire{}
-	topic := h.bounded(h.client(wire.Config()), "a", pubsub.MaxMessages(4))
+	topic := h.bounded(h.NewClient(wire.Config()), "a", pubsub.MaxMessages(4))
 	wire.Before(func(call context.Context, c *clienttest.Call) clienttest.Fate {
 		if txn, ok := c.Req.(*pb.TxnRequest); ok && len(txn.Compare) == 0 && ctx.Err() == nil { // a pass begins
 			hurry()
@@ -233,17 +227,17 @@ func testTrimInAHurry(t *testing.T, h *harness) {
 
 // testShortLivedPublishersTrim: an object that publishes once and is dropped makes a pass.
 func testShortLivedPublishersTrim(t *testing.T, h *harness) {
-	h.publishAll(h.bounded(h.c, "a", pubsub.MaxAge(time.Millisecond)), 1, 0)
+	h.publishAll(h.bounded(h.Client, "a", pubsub.MaxAge(time.Millisecond)), 1, 0)
 	for _, publish := range []func(*pubsub.Topic[string]){
 		func(topic *pubsub.Topic[string]) { h.publish(topic, "x") },
 		func(topic *pubsub.Topic[string]) { h.publishAll(topic, 1, 0) },
 	} {
 		// The last pass was by a host whose clock is years ahead.
 		ahead := fmt.Sprintf(`{"at":%d}`, time.Now().AddDate(10, 0, 0).UnixMilli())
-		_, err := h.c.Put(h.ctx, "topic/a:segments", []byte(ahead))
+		_, err := h.Client.Put(h.Ctx, "topic/a:segments", []byte(ahead))
 		require.NoError(t, err)
-		publish(h.bounded(h.c, "a"))
-		kv, err := h.c.GetOne(h.ctx, "topic/a:segments")
+		publish(h.bounded(h.Client, "a"))
+		kv, err := h.Client.GetOne(h.Ctx, "topic/a:segments")
 		require.NoError(t, err)
 		require.Contains(t, string(kv.Value), `"segments":[{`)
 	}
@@ -251,11 +245,11 @@ func testShortLivedPublishersTrim(t *testing.T, h *harness) {
 
 // testConsumersTrim: messages expire although nothing more is published.
 func testConsumersTrim(_ *testing.T, h *harness) {
-	h.publishAll(h.bounded(h.c, "a", pubsub.MaxAge(time.Millisecond)), 10, 0)
-	ctx, cancel := context.WithCancel(h.ctx)
-	group := h.bounded(h.c, "a").Group("g")
+	h.publishAll(h.bounded(h.Client, "a", pubsub.MaxAge(time.Millisecond)), 10, 0)
+	ctx, cancel := context.WithCancel(h.Ctx)
+	group := h.bounded(h.Client, "a").Group("g")
 	done := background(func() error { return group.Run(ctx, succeed) })
-	h.await("topic/a:log/", func([]client.KV) bool { return h.records() == 0 })
+	h.Await("topic/a:log/", func([]client.KV) bool { return h.records() == 0 })
 	cancel()
-	require.ErrorIs(h.t, h.wait(done), context.Canceled)
+	require.ErrorIs(h.T, conformance.Receive(h.Env, done), context.Canceled)
 }

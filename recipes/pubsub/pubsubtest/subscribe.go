@@ -10,16 +10,16 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func testStarts(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	var offsets []pubsub.Offset
 	for i := range 6 {
 		offsets = append(offsets, h.publish(topic, fmt.Sprint(i), pubsub.Key(fmt.Sprint(i)), pubsub.WithHeader("even", fmt.Sprint(i%2 == 0))))
@@ -28,7 +28,7 @@ func testStarts(t *testing.T, h *harness) {
 	all := append(numbers(0, 6), numbers(0, 6)...)
 	for _, compact := range []bool{false, true} {
 		if compact {
-			h.compact()
+			h.Compact()
 		}
 		require.Equal(t, all, h.read(topic, pubsub.Earliest(), 12))
 		require.Equal(t, all[3:], h.read(topic, pubsub.After(offsets[2]), 9))
@@ -37,7 +37,7 @@ func testStarts(t *testing.T, h *harness) {
 	}
 	// Each offset, also within a record.
 	i := 0
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 		require.NoError(t, err)
 		text, err := pubsub.ParseOffset(m.Offset.String())
 		require.NoError(t, err)
@@ -50,7 +50,7 @@ func testStarts(t *testing.T, h *harness) {
 	// Nothing old from Latest, nor from what is in the future.
 	future := pubsub.Offset{Revision: offsets[5].Revision + 1<<40}
 	for _, from := range []pubsub.Start{pubsub.Latest(), pubsub.After(future), pubsub.Since(time.Now().Add(time.Hour))} {
-		ctx, cancel := context.WithTimeout(h.ctx, 50*time.Millisecond)
+		ctx, cancel := context.WithTimeout(h.Ctx, 50*time.Millisecond)
 		for m, err := range topic.Subscribe(ctx, from) {
 			require.Nil(t, m)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -59,7 +59,7 @@ func testStarts(t *testing.T, h *harness) {
 	}
 	var even []string
 	filter := pubsub.WithFilter(func(key string, head pubsub.Header) bool { return head["even"] == "true" && key != "2" })
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest(), filter) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest(), filter) {
 		require.NoError(t, err)
 		if even = append(even, m.Value); len(even) == 2 {
 			break
@@ -70,11 +70,11 @@ func testStarts(t *testing.T, h *harness) {
 
 // testLatestIsTheCall: what is published between the call and the loop is delivered.
 func testLatestIsTheCall(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publish(topic, "old")
 	loops := []iter.Seq2[*pubsub.Msg[string], error]{
-		topic.Subscribe(h.ctx, pubsub.Latest()), topic.Subscribe(h.ctx, pubsub.Durable("d")),
-		pubsub.Merge(h.ctx, pubsub.Latest(), topic), pubsub.Match[string](h.ctx, h.c, "*", pubsub.Latest()),
+		topic.Subscribe(h.Ctx, pubsub.Latest()), topic.Subscribe(h.Ctx, pubsub.Durable("d")),
+		pubsub.Merge(h.Ctx, pubsub.Latest(), topic), pubsub.Match[string](h.Ctx, h.Client, "*", pubsub.Latest()),
 	}
 	h.publish(topic, "new")
 	for _, loop := range loops {
@@ -90,14 +90,14 @@ func testLatestIsTheCall(t *testing.T, h *harness) {
 // while messages come.
 func testLive(t *testing.T, h *harness) {
 	const subscribers, n = 20, 300
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	errs := make(chan error, subscribers)
 	begun := make(chan struct{}, subscribers)
 	h.publish(topic, "0")
 	for s := range subscribers {
 		go func() {
 			want := 0
-			for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+			for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 				if err == nil && m.Value != fmt.Sprint(want) {
 					err = fmt.Errorf("subscriber %d got %s, not %d", s, m.Value, want)
 				}
@@ -121,12 +121,12 @@ func testLive(t *testing.T, h *harness) {
 	}
 	p := topic.Publisher(pubsub.Linger(0))
 	for i := 1; i < n; i++ {
-		_, err := p.Publish(h.ctx, fmt.Sprint(i))
+		_, err := p.Publish(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	for range subscribers {
-		require.NoError(t, h.wait(errs))
+		require.NoError(t, conformance.Receive(h.Env, errs))
 	}
 	require.Zero(t, topic.Buffered().Subscribers)
 	require.Zero(t, topic.Buffered().Messages)
@@ -135,10 +135,10 @@ func testLive(t *testing.T, h *harness) {
 // testCompacted compacts history again and again under subscribers that are slow.
 func testCompacted(t *testing.T, h *harness) {
 	const n = 1500
-	topic := h.topic(h.c, "a", pubsub.WithWindow(10, 1<<20))
+	topic := h.topic(h.Client, "a", pubsub.WithWindow(10, 1<<20))
 	done := background(func() error {
 		i := 0
-		for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest()) {
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest()) {
 			if err != nil {
 				return err
 			}
@@ -149,11 +149,11 @@ func testCompacted(t *testing.T, h *harness) {
 				return nil
 			}
 			if i%100 == 0 {
-				res, err := h.c.Put(h.ctx, "other", nil)
+				res, err := h.Client.Put(h.Ctx, "other", nil)
 				if err != nil {
 					return err
 				}
-				if err := h.c.Compact(h.ctx, res.Revision); err != nil && !errors.Is(err, client.ErrCompacted) {
+				if err := h.Client.Compact(h.Ctx, res.Revision); err != nil && !errors.Is(err, client.ErrCompacted) {
 					return err
 				}
 			}
@@ -161,26 +161,26 @@ func testCompacted(t *testing.T, h *harness) {
 		return nil
 	})
 	h.publishAll(topic, n/2, 0)
-	h.compact()
+	h.Compact()
 	p := topic.Publisher()
 	for i := n / 2; i < n; i++ {
-		_, err := p.Publish(h.ctx, fmt.Sprint(i))
+		_, err := p.Publish(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
-	require.NoError(t, h.wait(done))
+	require.NoError(t, p.Close(h.Ctx))
+	require.NoError(t, conformance.Receive(h.Env, done))
 }
 
 func testUndecodable(t *testing.T, h *harness) {
-	text := h.topic(h.c, "a")
+	text := h.topic(h.Client, "a")
 	h.publish(text, "x")
-	number, err := pubsub.Open[int](h.ctx, h.c, "a")
+	number, err := pubsub.Open[int](h.Ctx, h.Client, "a")
 	require.NoError(t, err)
-	bad, err := number.Publish(h.ctx, 7)
+	bad, err := number.Publish(h.Ctx, 7)
 	require.NoError(t, err)
 	h.publish(text, "y")
 	var got []string
-	for m, err := range text.Subscribe(h.ctx, pubsub.Earliest()) {
+	for m, err := range text.Subscribe(h.Ctx, pubsub.Earliest()) {
 		if err != nil {
 			var decode *pubsub.DecodeError
 			require.ErrorAs(t, err, &decode)
@@ -201,7 +201,7 @@ func slowly(t *testing.T, h *harness, topic *pubsub.Topic[string], n int, opts .
 	t.Helper()
 	value := strings.Repeat("x", 1000)
 	h.publish(topic, "first")
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Earliest(), opts...) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Earliest(), opts...) {
 		if err != nil {
 			return got, missed, err
 		}
@@ -209,16 +209,16 @@ func slowly(t *testing.T, h *harness, topic *pubsub.Topic[string], n int, opts .
 		case "first":
 			go func() {
 				if h.joined(topic, 1) { // so that the next one comes through the feed
-					_, _ = topic.Publish(h.ctx, "begin")
+					_, _ = topic.Publish(h.Ctx, "begin")
 				}
 			}()
 		case "begin":
 			p := topic.Publisher()
 			for i := range n {
-				_, err := p.Publish(h.ctx, fmt.Sprintf("%d %s", i, value))
+				_, err := p.Publish(h.Ctx, fmt.Sprintf("%d %s", i, value))
 				require.NoError(t, err)
 			}
-			require.NoError(t, p.Close(h.ctx))
+			require.NoError(t, p.Close(h.Ctx))
 			h.feedTo(topic, "end")
 		}
 		missed += m.Missed
@@ -236,7 +236,7 @@ func (h *harness) joined(topic *pubsub.Topic[string], n int) bool {
 	for topic.Buffered().Subscribers < n {
 		select {
 		case <-time.After(time.Millisecond):
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 			return false
 		}
 	}
@@ -245,19 +245,19 @@ func (h *harness) joined(topic *pubsub.Topic[string], n int) bool {
 
 // feedTo publishes a last message, and waits until the topic's feed has come to it.
 func (h *harness) feedTo(topic *pubsub.Topic[string], last string) {
-	h.t.Helper()
+	h.T.Helper()
 	before := topic.Buffered().Subscribers
 	done := background(func() error {
-		for m, err := range topic.Subscribe(h.ctx, pubsub.Latest()) { // which reads nothing but the feed
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.Latest()) { // which reads nothing but the feed
 			if err != nil || m.Value == last {
 				return err
 			}
 		}
 		return nil
 	})
-	require.True(h.t, h.joined(topic, before+1))
+	require.True(h.T, h.joined(topic, before+1))
 	h.publish(topic, last)
-	require.NoError(h.t, h.wait(done))
+	require.NoError(h.T, conformance.Receive(h.Env, done))
 }
 
 // testSlow: a subscriber that stands still costs a bounded buffer, whatever the
@@ -269,7 +269,7 @@ func testSlow(t *testing.T, h *harness) {
 		require.Greater(t, b.BytesPeak, 50_000, "it was not used")
 		require.LessOrEqual(t, b.BytesPeak, 100_000+256<<10+4000, "a window and a slab")
 	}
-	topic := h.topic(h.c, "drop", pubsub.WithWindow(1000, 100_000))
+	topic := h.topic(h.Client, "drop", pubsub.WithWindow(1000, 100_000))
 	got, missed, err := slowly(t, h, topic, n, pubsub.WithSlow(pubsub.DropOldest))
 	require.NoError(t, err)
 	require.Equal(t, uint64(n+2), uint64(len(got))+missed, "what is left out is counted")
@@ -278,13 +278,13 @@ func testSlow(t *testing.T, h *harness) {
 	require.Equal(t, append([]string{"first", "begin"}, numbers(n+2-len(got), n)...), got)
 	check(topic)
 
-	topic = h.topic(h.c, "lag", pubsub.WithWindow(1000, 1<<30))
+	topic = h.topic(h.Client, "lag", pubsub.WithWindow(1000, 1<<30))
 	got, missed, err = slowly(t, h, topic, 500, pubsub.WithSlow(pubsub.DropOldest), pubsub.WithLag(10))
 	require.NoError(t, err)
 	require.Equal(t, uint64(502), uint64(len(got))+missed)
 	require.Less(t, len(got), 20+2)
 
-	topic = h.topic(h.c, "error", pubsub.WithWindow(1000, 100_000))
+	topic = h.topic(h.Client, "error", pubsub.WithWindow(1000, 100_000))
 	_, _, err = slowly(t, h, topic, n, pubsub.WithSlow(pubsub.SlowError))
 	require.ErrorIs(t, err, pubsub.ErrSlow)
 	check(topic)
@@ -292,7 +292,7 @@ func testSlow(t *testing.T, h *harness) {
 
 func testSlowCatchesUp(t *testing.T, h *harness) {
 	const n = 3000
-	topic := h.topic(h.c, "a", pubsub.WithWindow(1000, 100_000))
+	topic := h.topic(h.Client, "a", pubsub.WithWindow(1000, 100_000))
 	got, missed, err := slowly(t, h, topic, n)
 	require.NoError(t, err)
 	require.Zero(t, missed)
@@ -302,9 +302,9 @@ func testSlowCatchesUp(t *testing.T, h *harness) {
 
 func testSubscribeEnds(t *testing.T, h *harness) {
 	stop := errors.New("enough")
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publish(topic, "0")
-	ctx, cancel := context.WithCancelCause(h.ctx)
+	ctx, cancel := context.WithCancelCause(h.Ctx)
 	defer cancel(nil)
 	var failure error
 	for m, err := range topic.Subscribe(ctx, pubsub.Earliest()) {
@@ -314,8 +314,8 @@ func testSubscribeEnds(t *testing.T, h *harness) {
 	}
 	require.ErrorIs(t, failure, context.Canceled)
 	require.ErrorIs(t, failure, stop)
-	closing := h.client(client.Config{})
-	for m, err := range h.topic(closing, "a").Subscribe(h.ctx, pubsub.Earliest()) {
+	closing := h.NewClient(client.Config{})
+	for m, err := range h.topic(closing, "a").Subscribe(h.Ctx, pubsub.Earliest()) {
 		if failure = err; m != nil {
 			require.NoError(t, closing.Close())
 		}
@@ -326,13 +326,13 @@ func testSubscribeEnds(t *testing.T, h *harness) {
 // testDurable reads a topic in pieces: each loop goes on behind the last.
 func testDurable(t *testing.T, h *harness) {
 	const n = 200
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publishAll(topic, n, 3)
 	var got []string
 	for len(got) < n {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		piece := 0
-		for m, err := range h.topic(c, "a").Subscribe(h.ctx, pubsub.Durable("d", pubsub.Earliest())) {
+		for m, err := range h.topic(c, "a").Subscribe(h.Ctx, pubsub.Durable("d", pubsub.Earliest())) {
 			require.NoError(t, err)
 			if piece == 37 {
 				break // not handled, so it comes again
@@ -343,20 +343,20 @@ func testDurable(t *testing.T, h *harness) {
 				break
 			}
 		}
-		h.compact()
+		h.Compact()
 	}
 	require.Equal(t, numbers(0, n), got)
 	h.publish(topic, "new")
 	require.Equal(t, []string{"new"}, h.read(topic, pubsub.Durable("d"), 1))
-	require.NoError(t, topic.DeleteDurable(h.ctx, "d"))
+	require.NoError(t, topic.DeleteDurable(h.Ctx, "d"))
 	require.Equal(t, numbers(0, 3), h.read(topic, pubsub.Durable("d", pubsub.Earliest()), 3))
 }
 
 // testDurableFilter: what a durable name leaves out counts as handled, and need not be kept.
 func testDurableFilter(t *testing.T, h *harness) {
 	const n = 100
-	topic := h.bounded(h.c, "a", pubsub.Interest(), pubsub.WithPartitions(1))
-	ctx, cancel := context.WithCancel(h.ctx)
+	topic := h.bounded(h.Client, "a", pubsub.Interest(), pubsub.WithPartitions(1))
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	for i := range n {
 		h.publish(topic, fmt.Sprint(i))
@@ -372,25 +372,25 @@ func testDurableFilter(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, context.Canceled)
 	}
 	for range 6 { // as the floor lags
-		_, err := topic.Trim(h.ctx)
+		_, err := topic.Trim(h.Ctx)
 		require.NoError(t, err)
 	}
 	require.Zero(t, h.records())
 }
 
 func testDurableTaken(t *testing.T, h *harness) {
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publishAll(topic, 100, 0)
 	first := true
 	var failure error
 	var got []string
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Durable("d", pubsub.Earliest())) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Durable("d", pubsub.Earliest())) {
 		if failure = err; err != nil {
 			break
 		}
 		if first {
 			first = false
-			got = h.read(h.topic(h.client(client.Config{}), "a"), pubsub.Durable("d"), 3)
+			got = h.read(h.topic(h.NewClient(client.Config{}), "a"), pubsub.Durable("d"), 3)
 		}
 		_ = m
 	}
@@ -402,13 +402,13 @@ func testDurableTaken(t *testing.T, h *harness) {
 // testDurableTx: the effects of a message commit with the cursor.
 func testDurableTx(t *testing.T, h *harness) {
 	const n = 20
-	topic := h.topic(h.c, "a")
+	topic := h.topic(h.Client, "a")
 	h.publishAll(topic, n, 0)
 	handled := 0
 	for handled < n {
-		for m, err := range topic.Subscribe(h.ctx, pubsub.Durable("d", pubsub.Earliest())) {
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.Durable("d", pubsub.Earliest())) {
 			require.NoError(t, err)
-			err := m.Tx(h.ctx, func(tx *client.Tx) error {
+			err := m.Tx(h.Ctx, func(tx *client.Tx) error {
 				if _, err := tx.Get("effect/" + m.Value); !errors.Is(err, client.ErrNotFound) {
 					return fmt.Errorf("%s was handled before: %w", m.Value, err)
 				}
@@ -421,19 +421,19 @@ func testDurableTx(t *testing.T, h *harness) {
 			}
 		}
 	}
-	h.await("effect/", func(kvs []client.KV) bool { return len(kvs) == n })
+	h.Await("effect/", func(kvs []client.KV) bool { return len(kvs) == n })
 }
 
 // testDurableTxInDoubt: a transaction is given up, and was executed. The loop goes on, and to try it again does nothing.
 func testDurableTxInDoubt(t *testing.T, h *harness) {
 	const n = 2
-	ctx, giveUp := context.WithCancel(h.ctx)
+	ctx, giveUp := context.WithCancel(h.Ctx)
 	wire := &clienttest.Wire{After: func(c *clienttest.Call, _ error) {
 		if hasEffect(c) {
 			giveUp()
 		}
 	}}
-	topic := h.topic(h.client(wire.Config()), "a")
+	topic := h.topic(h.NewClient(wire.Config()), "a")
 	h.publishAll(topic, n, 0)
 	wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		if hasEffect(c) && ctx.Err() == nil {
@@ -442,18 +442,18 @@ func testDurableTxInDoubt(t *testing.T, h *harness) {
 		return clienttest.Arrives
 	})
 	handled := 0
-	for m, err := range topic.Subscribe(h.ctx, pubsub.Durable("d", pubsub.Earliest())) {
+	for m, err := range topic.Subscribe(h.Ctx, pubsub.Durable("d", pubsub.Earliest())) {
 		require.NoError(t, err)
 		effect := func(tx *client.Tx) error { tx.Put("effect/"+m.Value, nil); return nil }
 		if handled == 0 {
 			require.ErrorIs(t, m.Tx(ctx, effect), client.ErrUncertain)
 		}
-		require.NoError(t, m.Tx(h.ctx, effect))
+		require.NoError(t, m.Tx(h.Ctx, effect))
 		if handled++; handled == n {
 			break
 		}
 	}
-	h.await("effect/", func(kvs []client.KV) bool { return len(kvs) == n && kvs[0].Version == 1 })
+	h.Await("effect/", func(kvs []client.KV) bool { return len(kvs) == n && kvs[0].Version == 1 })
 }
 
 func hasEffect(c *clienttest.Call) bool {

@@ -17,12 +17,12 @@ func (h *harness) cron(q *queue.Queue[string], entries ...queue.Cron[string]) {
 	for i, e := range entries {
 		entries[i].Job = func(time.Time) string { return e.Name }
 	}
-	ctx, stop := context.WithCancel(h.ctx)
+	ctx, stop := context.WithCancel(h.Ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- q.Cron(ctx, entries...) }()
-	h.t.Cleanup(func() {
+	h.T.Cleanup(func() {
 		stop()
-		require.NoError(h.t, <-ended)
+		require.NoError(h.T, <-ended)
 	})
 }
 
@@ -33,8 +33,8 @@ func lastTick(name string, tick time.Time) client.Op {
 
 // ticked waits until an entry has recorded n more ticks.
 func (h *harness) ticked(name string, n int) {
-	for _, err := range h.c.Watch(h.ctx, "q/jobs/k/"+name) {
-		require.NoError(h.t, err)
+	for _, err := range h.Client.Watch(h.Ctx, "q/jobs/k/"+name) {
+		require.NoError(h.T, err)
 		if n--; n == 0 {
 			return
 		}
@@ -43,8 +43,8 @@ func (h *harness) ticked(name string, n int) {
 
 // jobsOf returns the jobs that an entry has in the queue.
 func (h *harness) jobsOf(q *queue.Queue[string], name string) (jobs []queue.Info) {
-	for in, err := range q.Items(h.ctx, queue.Filter{}) {
-		require.NoError(h.t, err)
+	for in, err := range q.Items(h.Ctx, queue.Filter{}) {
+		require.NoError(h.T, err)
 		if in.Header["cron"] == name {
 			jobs = append(jobs, in)
 		}
@@ -55,18 +55,18 @@ func (h *harness) jobsOf(q *queue.Queue[string], name string) (jobs []queue.Info
 // A tick in the future keeps others from firing only while the process that wrote it fires on.
 func testCronWrongClock(t *testing.T, h *harness) {
 	q := h.open()
-	hold, err := h.c.Grant(h.ctx, time.Hour)
+	hold, err := h.Client.Grant(h.Ctx, time.Hour)
 	require.NoError(t, err)
 	future := time.Now().AddDate(10, 0, 0)
-	_, err = h.c.Txn().Then(
+	_, err = h.Client.Txn().Then(
 		lastTick("gone", future), lastTick("alive", future), client.OpPut("q/jobs/p/cron/alive", nil, client.WithLease(hold.ID)),
-	).Commit(h.ctx)
+	).Commit(h.Ctx)
 	require.NoError(t, err)
 	h.cron(q, queue.Cron[string]{Name: "alive", Schedule: "@every 1s"}, queue.Cron[string]{Name: "gone", Schedule: "@every 1s"})
 	h.ticked("gone", 2)
 	require.Empty(t, h.jobsOf(q, "alive"))
 	require.Zero(t, h.jobsOf(q, "gone")[0].Due, "no job depends on the clock of the host that fired it")
-	require.NoError(t, h.c.Revoke(h.ctx, hold.ID))
+	require.NoError(t, h.Client.Revoke(h.Ctx, hold.ID))
 	h.whenever(func() bool { return len(h.jobsOf(q, "alive")) > 0 })
 }
 
@@ -76,7 +76,7 @@ func testCronCatchUp(t *testing.T, h *harness) {
 	missed := time.Now().UTC().Add(-6 * time.Hour).Truncate(time.Minute)
 	daily := fmt.Sprintf("%d %d * * *", missed.Minute(), missed.Hour())
 	week := missed.AddDate(0, 0, -7)
-	_, err := h.c.Txn().Then(lastTick("default", week), lastTick("short", week), lastTick("long", week), lastTick("fired", missed)).Commit(h.ctx)
+	_, err := h.Client.Txn().Then(lastTick("default", week), lastTick("short", week), lastTick("long", week), lastTick("fired", missed)).Commit(h.Ctx)
 	require.NoError(t, err)
 	h.cron(q,
 		queue.Cron[string]{Name: "default", Schedule: daily},

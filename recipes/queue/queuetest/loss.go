@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -20,15 +19,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // A worker whose session ends is found out: others have its jobs, its handlers see
 // their contexts end, and what it commits afterwards is refused.
 func testWorkerLost(t *testing.T, h *harness) {
-	lost := h.client(client.Config{})
+	lost := h.NewClient(client.Config{})
 	q := h.openWith(lost)
-	s, err := lost.Session(h.ctx)
+	s, err := lost.Session(h.Ctx)
 	require.NoError(t, err)
 	plain, inTx := h.enqueue(h.open(), "plain"), h.enqueue(h.open(), "tx")
 	started := make(chan struct{}, 10)
@@ -43,12 +43,12 @@ func testWorkerLost(t *testing.T, h *harness) {
 		}
 		return nil
 	})
-	wait(h, started)
-	wait(h, started)
+	conformance.Receive(h.Env, started)
+	conformance.Receive(h.Env, started)
 	again := newTally(2)
-	require.NoError(t, h.c.Revoke(h.ctx, s.ID()))
-	require.ErrorIs(t, wait(h, zombie), queue.ErrClaimLost)
-	require.ErrorIs(t, wait(h, zombie), queue.ErrClaimLost)
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
+	require.ErrorIs(t, conformance.Receive(h.Env, zombie), queue.ErrClaimLost)
+	require.ErrorIs(t, conformance.Receive(h.Env, zombie), queue.ErrClaimLost)
 	second := h.work(h.open(), 1, func(_ context.Context, j *queue.Job[string]) error {
 		require.Equal(t, 1, j.Crashes)
 		require.Equal(t, 2, j.Attempt)
@@ -64,7 +64,7 @@ func testWorkerLost(t *testing.T, h *harness) {
 	close(goOn)
 	first.end()
 	second.end()
-	res, err := h.c.Get(h.ctx, "effect/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "effect/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, 1)
 	require.Equal(t, "effect/second", res.KVs[0].Key)
@@ -85,11 +85,11 @@ func testPoison(t *testing.T, h *harness) {
 	// Each of these dies with the poison, which is: its session ends, and nothing of
 	// it is heard any more.
 	live := func(h *harness) *crew {
-		c := h.client(client.Config{})
+		c := h.NewClient(client.Config{})
 		mine := h.openWith(c, queue.WithMaxCrashes(crashes))
-		s, err := c.Session(h.ctx)
+		s, err := c.Session(h.Ctx)
 		require.NoError(t, err)
-		ctx, stop := context.WithCancel(h.ctx)
+		ctx, stop := context.WithCancel(h.Ctx)
 		crew := &crew{h: h, stop: stop, done: make(chan error, 1), n: 1}
 		go func() {
 			crew.done <- mine.Run(ctx, func(ctx context.Context, j *queue.Job[string]) error {
@@ -100,7 +100,7 @@ func testPoison(t *testing.T, h *harness) {
 						t.Error(err)
 					}
 					stop()
-					if err := h.c.Revoke(h.ctx, s.ID()); err != nil {
+					if err := h.Client.Revoke(h.Ctx, s.ID()); err != nil {
 						t.Error(err)
 					}
 					<-ctx.Done()
@@ -117,7 +117,7 @@ func testPoison(t *testing.T, h *harness) {
 	}
 	go func() {
 		defer close(end)
-		_, err := q.Wait(h.ctx, poison)
+		_, err := q.Wait(h.Ctx, poison)
 		if err == nil || !strings.Contains(err.Error(), "3 workers") {
 			t.Errorf("poison: %v", err)
 		}
@@ -128,7 +128,7 @@ func testPoison(t *testing.T, h *harness) {
 		require.NoError(t, <-crews[len(crews)-1].done)
 	}
 	last := live(h)
-	wait(h, end)
+	conformance.Receive(h.Env, end)
 	done.wait(h)
 	last.end()
 	require.Equal(t, int64(crashes), died.Load())
@@ -160,27 +160,27 @@ func testAnswerThenLeaderLost(t *testing.T, h *harness) {
 				if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
 					t.Error(err)
 				}
-				return broken(opts)
+				return conformance.BrokenConnection(opts)
 			}
 			if time.Since(time.Unix(0, lost.Load())) > 2*timeout {
 				return invoke(ctx, method, req, reply, cc, opts...)
 			}
 			return status.Error(codes.Unavailable, "etcdserver: no leader")
 		})}}
-	q := h.openWith(h.client(cfg), queue.WithShards(1))
+	q := h.openWith(h.NewClient(cfg), queue.WithShards(1))
 	p, err := h.open().Producer(queue.WithPack(jobs), queue.WithLinger(time.Minute))
 	require.NoError(t, err)
 	for i := range jobs {
-		_, err := p.Send(h.ctx, fmt.Sprint(i))
+		_, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error {
 		j.Tx().Put("effect/"+j.Value, nil)
 		return nil
 	}, queue.WithConcurrency(1))
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	h.drained(q)
-	res, err := h.c.Get(h.ctx, "effect/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "effect/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, jobs)
 	for _, kv := range res.KVs {
@@ -192,7 +192,7 @@ func testAnswerThenLeaderLost(t *testing.T, h *harness) {
 // next job is not taken for that one.
 func testLateBatch(t *testing.T, h *harness) {
 	wire := &clienttest.Wire{}
-	q := h.openWith(h.client(wire.Config()))
+	q := h.openWith(h.NewClient(wire.Config()))
 	first := h.enqueue(q, "first", queue.Unique("k"))
 	var late func() (proto.Message, error)
 	wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
@@ -202,24 +202,25 @@ func testLateBatch(t *testing.T, h *harness) {
 		}
 		return clienttest.Arrives
 	})
-	_, err := q.Enqueue(h.ctx, "second", queue.Unique("k"))
+	_, err := q.Enqueue(h.Ctx, "second", queue.Unique("k"))
 	require.ErrorIs(t, err, queue.ErrDuplicate)
-	require.NoError(t, h.open().Cancel(h.ctx, first))
+	require.NoError(t, h.open().Cancel(h.Ctx, first))
 	_, err = late()
 	require.NoError(t, err)
-	_, err = q.Get(h.ctx, h.enqueue(q, "third"))
+	_, err = q.Get(h.Ctx, h.enqueue(q, "third"))
 	require.NoError(t, err)
 }
 
 // leaderless returns a client for which there is no leader, until there is one, when it asks for what concerns.
 func (h *harness) leaderless(leader *atomic.Bool, concerns func(req any) bool) *client.Client {
-	return h.client(client.Config{RequestTimeout: 200 * time.Millisecond, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(
-		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			if !leader.Load() && concerns(req) {
-				return status.Error(codes.Unavailable, "etcdserver: no leader")
-			}
-			return invoke(ctx, method, req, reply, cc, opts...)
-		})}})
+	cfg := conformance.Intercept(func(_ context.Context, req, _ any, send func() error) error {
+		if !leader.Load() && concerns(req) {
+			return status.Error(codes.Unavailable, "etcdserver: no leader")
+		}
+		return send()
+	})
+	cfg.RequestTimeout = 200 * time.Millisecond
+	return h.NewClient(cfg)
 }
 
 // There is no leader for longer than a request waits when a job is to be committed: that is no failure of the job's, and
@@ -240,22 +241,22 @@ func testLeaderLost(t *testing.T, h *harness) {
 	})
 	h.drained(q)
 	crew.end()
-	_, err := h.c.GetOne(h.ctx, "effect/0")
+	_, err := h.Client.GetOne(h.Ctx, "effect/0")
 	require.NoError(t, err)
 
 	leader.Store(false)
 	h.enqueue(q, "1")
-	for d, err := range q.Jobs(h.ctx) {
+	for d, err := range q.Jobs(h.Ctx) {
 		require.NoError(t, err)
 		d.Tx().Put("effect/1", nil)
-		err := d.Ack(h.ctx)
+		err := d.Ack(h.Ctx)
 		if leader.Swap(true) {
 			require.NoError(t, err)
 			break
 		}
 		require.ErrorIs(t, err, client.ErrNoLeader)
 	}
-	_, err = h.c.GetOne(h.ctx, "effect/1")
+	_, err = h.Client.GetOne(h.Ctx, "effect/1")
 	require.NoError(t, err)
 }
 
@@ -274,7 +275,7 @@ func testCronWithoutLeader(t *testing.T, h *harness) {
 	})
 	q := h.openWith(c)
 	since.Store(1)
-	ctx, stop := context.WithCancel(context.WithoutCancel(h.ctx)) // without a deadline, requests have one of their own
+	ctx, stop := context.WithCancel(context.WithoutCancel(h.Ctx)) // without a deadline, requests have one of their own
 	defer stop()
 	ended := make(chan error, 1)
 	go func() {
@@ -288,7 +289,7 @@ func testCronWithoutLeader(t *testing.T, h *harness) {
 		t.Fatal(err)
 	}
 	stop()
-	require.NoError(t, wait(h, ended))
+	require.NoError(t, conformance.Receive(h.Env, ended))
 }
 
 // A worker that has to begin anew while its session lives leaves nothing that others would take for a worker.
@@ -302,17 +303,17 @@ func testBeginningLost(t *testing.T, h *harness) {
 	q := h.openWith(c, queue.WithLogger(anew))
 	h.enqueue(q, "0")
 	ran, ended := make(chan string, 1), make(chan error, 1)
-	ctx, stop := context.WithCancel(context.WithoutCancel(h.ctx)) // without a deadline, requests have one of their own
+	ctx, stop := context.WithCancel(context.WithoutCancel(h.Ctx)) // without a deadline, requests have one of their own
 	defer stop()
 	go func() {
 		ended <- q.Run(ctx, func(_ context.Context, j *queue.Job[string]) error { ran <- j.Value; return nil })
 	}()
-	wait(h, ran)
-	st, err := q.Stats(h.ctx)
+	conformance.Receive(h.Env, ran)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Len(t, st.Workers, 1)
 	stop()
-	require.NoError(t, wait(h, ended))
+	require.NoError(t, conformance.Receive(h.Env, ended))
 }
 
 // writer is called for each line of a log.
@@ -332,7 +333,7 @@ func testCompaction(t *testing.T, h *harness) {
 		for j := range 50 {
 			items = append(items, queue.Item[string]{Value: fmt.Sprint(i + j)})
 		}
-		_, err := q.EnqueueBatch(h.ctx, items...)
+		_, err := q.EnqueueBatch(h.Ctx, items...)
 		require.NoError(t, err)
 	}
 	y := newTally(jobs)
@@ -340,10 +341,10 @@ func testCompaction(t *testing.T, h *harness) {
 	for i := jobs / 2; i < jobs; i++ {
 		h.enqueue(q, fmt.Sprint(i))
 		if i%10 == 0 {
-			require.NoError(t, h.c.Compact(h.ctx, h.c.Seen()))
+			require.NoError(t, h.Client.Compact(h.Ctx, h.Client.Seen()))
 		}
 		if i%50 == 0 {
-			_, err := q.Stats(h.ctx)
+			_, err := q.Stats(h.Ctx)
 			require.NoError(t, err)
 		}
 	}
@@ -362,39 +363,38 @@ func (h *harness) purgeUnderCompactions(q *queue.Queue[string]) {
 		items = append(items, queue.Item[string]{Value: "later", Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}})
 	}
 	for range jobs / len(items) {
-		_, err := q.EnqueueBatch(h.ctx, items...)
-		require.NoError(h.t, err)
+		_, err := q.EnqueueBatch(h.Ctx, items...)
+		require.NoError(h.T, err)
 	}
-	other := h.openWith(h.client(client.Config{DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(
-		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			err := invoke(ctx, method, req, reply, cc, opts...)
-			if res, ok := reply.(*pb.TxnResponse); ok && err == nil {
-				if err := h.c.Compact(ctx, client.Revision(res.Header.Revision)); err != nil && !errors.Is(err, client.ErrCompacted) {
-					h.t.Error(err)
-				}
+	other := h.openWith(h.NewClient(conformance.Intercept(func(ctx context.Context, _, reply any, send func() error) error {
+		err := send()
+		if res, ok := reply.(*pb.TxnResponse); ok && err == nil {
+			if err := h.Client.Compact(ctx, client.Revision(res.Header.Revision)); err != nil && !errors.Is(err, client.ErrCompacted) {
+				h.T.Error(err)
 			}
-			return err
-		})}}))
-	n, err := other.Purge(h.ctx, queue.Filter{State: queue.Delayed, Limit: 100})
-	require.NoError(h.t, err)
-	require.Equal(h.t, 100, n)
-	n, err = other.Purge(h.ctx, queue.Filter{})
-	require.NoError(h.t, err)
-	require.Equal(h.t, jobs-100, n)
+		}
+		return err
+	})))
+	n, err := other.Purge(h.Ctx, queue.Filter{State: queue.Delayed, Limit: 100})
+	require.NoError(h.T, err)
+	require.Equal(h.T, 100, n)
+	n, err = other.Purge(h.Ctx, queue.Filter{})
+	require.NoError(h.T, err)
+	require.Equal(h.T, jobs-100, n)
 }
 
 // Many workers do not get in each other's way: almost no transaction fails.
 func testNoHerd(t *testing.T, h *harness) {
 	const jobs, workers = 1500, 16
 	var txns, failed atomic.Int64
-	count := grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		err := invoke(ctx, method, req, reply, cc, opts...)
+	cfg := conformance.Intercept(func(_ context.Context, _, reply any, send func() error) error {
+		err := send()
 		n, bad := outcomes(reply)
 		txns.Add(n)
 		failed.Add(bad)
 		return err
 	})
-	q := h.openWith(h.client(client.Config{DialOptions: []grpc.DialOption{count}}), queue.WithShards(32))
+	q := h.openWith(h.NewClient(cfg), queue.WithShards(32))
 	y := newTally(jobs)
 	ready := newTally(workers)
 	h.work(q, workers, func(_ context.Context, j *queue.Job[string]) error {
@@ -414,13 +414,13 @@ func testNoHerd(t *testing.T, h *harness) {
 	for i := range 8 {
 		go func() {
 			for j := i; j < jobs; j += 8 {
-				_, err := q.Enqueue(h.ctx, fmt.Sprint(j))
+				_, err := q.Enqueue(h.Ctx, fmt.Sprint(j))
 				errs <- err
 			}
 		}()
 	}
 	for range jobs {
-		require.NoError(t, wait(h, errs))
+		require.NoError(t, conformance.Receive(h.Env, errs))
 	}
 	y.wait(h)
 	t.Logf("%d transactions, %d failed, for %d jobs", txns.Load(), failed.Load(), jobs)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -23,28 +24,28 @@ func testJobs(t *testing.T, h *harness) {
 	}
 	n := 0
 	var open *queue.Delivery[string]
-	for d, err := range q.Jobs(h.ctx, queue.WithConcurrency(2)) {
+	for d, err := range q.Jobs(h.Ctx, queue.WithConcurrency(2)) {
 		require.NoError(t, err)
 		require.NoError(t, d.Err)
 		switch n++; n {
 		case 1:
-			require.NoError(t, d.Ack(h.ctx))
-			require.ErrorIs(t, d.Ack(h.ctx), queue.ErrClosed)
+			require.NoError(t, d.Ack(h.Ctx))
+			require.ErrorIs(t, d.Ack(h.Ctx), queue.ErrClosed)
 		case 2:
-			require.NoError(t, d.Nack(h.ctx, errBoom, time.Millisecond))
+			require.NoError(t, d.Nack(h.Ctx, errBoom, time.Millisecond))
 		case 3:
 			d.Tx().Put("done", []byte(d.Value))
-			require.NoError(t, d.Ack(h.ctx))
+			require.NoError(t, d.Ack(h.Ctx))
 		case 4:
-			require.NoError(t, d.Dead(h.ctx, errBoom))
+			require.NoError(t, d.Dead(h.Ctx, errBoom))
 		}
 		if n == 5 {
 			open = d
 			break
 		}
 	}
-	require.Error(t, open.Ack(h.ctx), "it was given back")
-	_, err := h.c.GetOne(h.ctx, "done")
+	require.Error(t, open.Ack(h.Ctx), "it was given back")
+	_, err := h.Client.GetOne(h.Ctx, "done")
 	require.NoError(t, err)
 	y := newTally(3) // the failed one, the open one, and the last
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error {
@@ -65,7 +66,7 @@ func testReceive(t *testing.T, h *harness) {
 	for i := range 5 {
 		h.enqueue(q, fmt.Sprint(i))
 	}
-	got, closer, err := q.Receive(h.ctx, 3)
+	got, closer, err := q.Receive(h.Ctx, 3)
 	require.NoError(t, err)
 	require.NotEmpty(t, got)
 	require.LessOrEqual(t, len(got), 3)
@@ -74,18 +75,18 @@ func testReceive(t *testing.T, h *harness) {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			if err := d.Ack(h.ctx); err != nil {
+			if err := d.Ack(h.Ctx); err != nil {
 				t.Error(err)
 			}
 		}()
 	}
 	wg.Wait()
 	closer()
-	require.Error(t, got[0].Ack(h.ctx), "it was given back")
+	require.Error(t, got[0].Ack(h.Ctx), "it was given back")
 	y := newTally(5 - len(got) + 1)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil })
 	y.wait(h)
-	ctx, cancel := context.WithTimeout(h.ctx, 50*time.Millisecond)
+	ctx, cancel := context.WithTimeout(h.Ctx, 50*time.Millisecond)
 	defer cancel()
 	h.drained(q)
 	_, _, err = q.Receive(ctx, 1)
@@ -98,15 +99,15 @@ func testPause(t *testing.T, h *harness) {
 	started := make(chan string, 20)
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error { started <- j.Value; return nil })
 	h.enqueue(q, "before")
-	wait(h, started)
+	conformance.Receive(h.Env, started)
 	h.drained(q)
-	require.NoError(t, q.Pause(h.ctx))
-	res, err := h.c.Get(h.ctx, "q/jobs/m/pause")
+	require.NoError(t, q.Pause(h.Ctx))
+	res, err := h.Client.Get(h.Ctx, "q/jobs/m/pause")
 	require.NoError(t, err)
 	for i := range 10 {
 		h.enqueue(q, fmt.Sprint(i))
 	}
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.True(t, st.Paused)
 	require.Equal(t, 10, st.Ready+st.Running)
@@ -115,16 +116,16 @@ func testPause(t *testing.T, h *harness) {
 		require.LessOrEqual(t, kv.CreateRevision, res.Revision)
 	}
 	require.Empty(t, started)
-	require.NoError(t, q.Resume(h.ctx))
+	require.NoError(t, q.Resume(h.Ctx))
 	for range 10 {
-		wait(h, started)
+		conformance.Receive(h.Env, started)
 	}
 }
 
 // journals reads the claims of all workers.
 func (h *harness) journals() []client.KV {
-	res, err := h.c.Get(h.ctx, "q/jobs/j/", client.Prefix())
-	require.NoError(h.t, err)
+	res, err := h.Client.Get(h.Ctx, "q/jobs/j/", client.Prefix())
+	require.NoError(h.T, err)
 	return res.KVs
 }
 
@@ -148,19 +149,19 @@ func testCancel(t *testing.T, h *harness) {
 		causes <- context.Cause(ctx)
 		return ctx.Err()
 	})
-	wait(h, started)
-	wait(h, started)
-	require.NoError(t, q.Cancel(h.ctx, waiting))
-	require.NoError(t, q.Cancel(h.ctx, runs))
-	require.NoError(t, q.Cancel(h.ctx, commits))
-	require.ErrorIs(t, wait(h, causes), queue.ErrCancelled)
+	conformance.Receive(h.Env, started)
+	conformance.Receive(h.Env, started)
+	require.NoError(t, q.Cancel(h.Ctx, waiting))
+	require.NoError(t, q.Cancel(h.Ctx, runs))
+	require.NoError(t, q.Cancel(h.Ctx, commits))
+	require.ErrorIs(t, conformance.Receive(h.Env, causes), queue.ErrCancelled)
 	close(goOn)
-	require.ErrorIs(t, q.Cancel(h.ctx, runs), queue.ErrNotFound)
+	require.ErrorIs(t, q.Cancel(h.Ctx, runs), queue.ErrNotFound)
 	h.enqueue(q, "again", queue.Unique("k"), queue.Delay(time.Hour)) // its key is free
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 1, st.Ready+st.Delayed+st.Running)
-	_, err = h.c.GetOne(h.ctx, "effect")
+	_, err = h.Client.GetOne(h.Ctx, "effect")
 	require.ErrorIs(t, err, client.ErrNotFound, "a cancelled job commits nothing")
 }
 
@@ -173,7 +174,7 @@ func testList(t *testing.T, h *harness) {
 		for j := range 50 {
 			items = append(items, queue.Item[string]{Value: fmt.Sprint(i + j), Opts: []queue.EnqueueOption{queue.Group(fmt.Sprint(j % 5))}})
 		}
-		_, err := q.EnqueueBatch(h.ctx, items...)
+		_, err := q.EnqueueBatch(h.Ctx, items...)
 		require.NoError(t, err)
 	}
 	var late queue.ID
@@ -182,29 +183,29 @@ func testList(t *testing.T, h *harness) {
 	}
 	seen := make(map[queue.ID]bool)
 	groups := make(map[string]int)
-	for in, err := range q.Items(h.ctx, queue.Filter{State: queue.Ready}) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{State: queue.Ready}) {
 		require.NoError(t, err)
 		seen[in.ID] = true
 		groups[in.Group]++
 	}
 	require.Len(t, seen, ready)
 	require.Equal(t, map[string]int{"0": 60, "1": 60, "2": 60, "3": 60, "4": 60}, groups)
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, ready, st.Ready)
 	require.Equal(t, delayed, st.Delayed)
 	require.False(t, st.Oldest.IsZero())
-	in, err := q.Get(h.ctx, late)
+	in, err := q.Get(h.Ctx, late)
 	require.NoError(t, err)
 	require.Equal(t, queue.Delayed, in.State)
 	require.Equal(t, "v", in.Header["h"])
-	n, err := q.Purge(h.ctx, queue.Filter{State: queue.Delayed})
+	n, err := q.Purge(h.Ctx, queue.Filter{State: queue.Delayed})
 	require.NoError(t, err)
 	require.Equal(t, delayed, n)
-	n, err = q.Purge(h.ctx, queue.Filter{Limit: 10})
+	n, err = q.Purge(h.Ctx, queue.Filter{Limit: 10})
 	require.NoError(t, err)
 	require.Equal(t, 10, n)
-	n, err = q.Purge(h.ctx, queue.Filter{})
+	n, err = q.Purge(h.Ctx, queue.Filter{})
 	require.NoError(t, err)
 	require.Equal(t, ready-10, n)
 	y := newTally(1)
@@ -219,10 +220,10 @@ func testPurgeRunning(t *testing.T, h *harness) {
 	p, err := q.Producer(queue.WithPack(2), queue.WithLinger(time.Minute))
 	require.NoError(t, err)
 	for i := range 2 {
-		_, err := p.Send(h.ctx, fmt.Sprint(i))
+		_, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	started, causes := make(chan string, 3), make(chan error, 3)
 	h.work(q, 1, func(ctx context.Context, j *queue.Job[string]) error {
 		started <- j.Value
@@ -233,12 +234,12 @@ func testPurgeRunning(t *testing.T, h *harness) {
 		causes <- context.Cause(ctx)
 		return ctx.Err()
 	}, queue.WithConcurrency(1), queue.WithDrainTimeout(0))
-	require.Equal(t, "0", wait(h, started))
-	_, err = q.Purge(h.ctx, queue.Filter{State: queue.Running})
+	require.Equal(t, "0", conformance.Receive(h.Env, started))
+	_, err = q.Purge(h.Ctx, queue.Filter{State: queue.Running})
 	require.NoError(t, err)
-	require.ErrorIs(t, wait(h, causes), queue.ErrCancelled)
+	require.ErrorIs(t, conformance.Receive(h.Env, causes), queue.ErrCancelled)
 	h.enqueue(q, "last")
-	require.Equal(t, "last", wait(h, started))
+	require.Equal(t, "last", conformance.Receive(h.Env, started))
 }
 
 // A queue that is full refuses, or lets wait.
@@ -248,24 +249,24 @@ func testLength(t *testing.T, h *harness) {
 	var err error
 	for err == nil {
 		require.LessOrEqual(t, n, 10)
-		if _, err = q.Enqueue(h.ctx, fmt.Sprint(n)); err == nil {
+		if _, err = q.Enqueue(h.Ctx, fmt.Sprint(n)); err == nil {
 			n++
 		}
 	}
 	require.ErrorIs(t, err, queue.ErrFull)
 	require.Equal(t, 10, n)
-	require.ErrorIs(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	require.ErrorIs(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_, err := q.EnqueueTx(tx, "x")
 		return err
 	}), queue.ErrFull)
 	done := make(chan error, 1)
 	go func() {
-		_, err := q.Enqueue(h.ctx, "waits", queue.WaitForRoom())
+		_, err := q.Enqueue(h.Ctx, "waits", queue.WaitForRoom())
 		done <- err
 	}()
 	y := newTally(11)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil })
-	require.NoError(t, wait(h, done))
+	require.NoError(t, conformance.Receive(h.Env, done))
 	y.wait(h)
 }
 
@@ -273,7 +274,7 @@ func testLength(t *testing.T, h *harness) {
 func testReshard(t *testing.T, h *harness) {
 	const groups, each = 4, 30
 	q := h.open(queue.WithShards(2))
-	other := h.openWith(h.client(client.Config{}))
+	other := h.openWith(h.NewClient(client.Config{}))
 	y := newTally(groups * each)
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
 		if strings.HasSuffix(j.Value, "5") && j.Attempt == 1 {
@@ -285,9 +286,9 @@ func testReshard(t *testing.T, h *harness) {
 	for i := range each {
 		switch i {
 		case 10:
-			require.NoError(t, q.Reshard(h.ctx, 5))
+			require.NoError(t, q.Reshard(h.Ctx, 5))
 		case 20:
-			require.NoError(t, other.Reshard(h.ctx, 3))
+			require.NoError(t, other.Reshard(h.Ctx, 3))
 		}
 		for g := range groups {
 			h.enqueue(other, fmt.Sprintf("%d %d", g, i), queue.Group(fmt.Sprint(g)))
@@ -301,7 +302,7 @@ func testReshard(t *testing.T, h *harness) {
 		require.Equal(t, next[g], i, "group %d", g)
 		next[g]++
 	}
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 3, st.Shards)
 }
@@ -310,13 +311,13 @@ func testReshard(t *testing.T, h *harness) {
 func testForgotten(t *testing.T, h *harness) {
 	q := h.open(queue.WithShards(2))
 	for key, value := range map[string]string{"m/s/lives": "", "m/o/0000": "lives", "m/o/0001": "dead", "j/0000/dead": "", "j/0001/lives": ""} {
-		_, err := h.c.Put(h.ctx, "q/jobs/"+key, []byte(value))
+		_, err := h.Client.Put(h.Ctx, "q/jobs/"+key, []byte(value))
 		require.NoError(t, err)
 	}
-	require.NoError(t, q.Reshard(h.ctx, 3))
-	require.NoError(t, q.Reshard(h.ctx, 4)) // which forgets the first two
+	require.NoError(t, q.Reshard(h.Ctx, 3))
+	require.NoError(t, q.Reshard(h.Ctx, 4)) // which forgets the first two
 	require.Len(t, h.journals(), 1)
-	tokens, err := h.c.Get(h.ctx, "q/jobs/m/o/", client.Prefix())
+	tokens, err := h.Client.Get(h.Ctx, "q/jobs/m/o/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, tokens.KVs, 1)
 	require.Equal(t, "lives", string(tokens.KVs[0].Value))
@@ -324,30 +325,30 @@ func testForgotten(t *testing.T, h *harness) {
 
 // A store that is a Kubernetes's is refused unless allowed.
 func testKubernetes(t *testing.T, h *harness) {
-	s, err := h.c.Session(h.ctx)
+	s, err := h.Client.Session(h.Ctx)
 	require.NoError(t, err)
 	root := s.Client()
 	const key = "/registry/queuetest"
-	_, err = root.Put(h.ctx, key, []byte("pod"))
+	_, err = root.Put(h.Ctx, key, []byte("pod"))
 	require.NoError(t, err)
 	defer func() {
-		_, err := root.Delete(h.ctx, key)
+		_, err := root.Delete(h.Ctx, key)
 		require.NoError(t, err)
 	}()
-	_, err = queue.Open[string](h.ctx, h.c, "jobs")
+	_, err = queue.Open[string](h.Ctx, h.Client, "jobs")
 	require.ErrorIs(t, err, queue.ErrKubernetes)
-	_, err = queue.Open[string](h.ctx, h.c, "jobs", queue.MustExist())
+	_, err = queue.Open[string](h.Ctx, h.Client, "jobs", queue.MustExist())
 	require.ErrorIs(t, err, queue.ErrNoQueue)
 	q := h.open(queue.AllowKubernetes())
 	require.Equal(t, "jobs", q.Name())
-	_, err = queue.Open[string](h.ctx, h.c, "jobs", queue.MustExist()) // as it was allowed before
+	_, err = queue.Open[string](h.Ctx, h.Client, "jobs", queue.MustExist()) // as it was allowed before
 	require.NoError(t, err)
 	for _, name := range []string{"", "a/", "a//b", "a/x", "a/m/b", strings.Repeat("x", 300)} {
-		_, err = queue.Open[string](h.ctx, h.c, name, queue.AllowKubernetes())
+		_, err = queue.Open[string](h.Ctx, h.Client, name, queue.AllowKubernetes())
 		require.ErrorIs(t, err, queue.ErrName)
 	}
-	_, err = queue.Open[string](h.ctx, h.c, "x/a", queue.AllowKubernetes())
+	_, err = queue.Open[string](h.Ctx, h.Client, "x/a", queue.AllowKubernetes())
 	require.NoError(t, err)
-	_, err = queue.Open[string](h.ctx, h.c, "jobs", queue.AllowKubernetes(), queue.WithShards(5000))
+	_, err = queue.Open[string](h.Ctx, h.Client, "jobs", queue.AllowKubernetes(), queue.WithShards(5000))
 	require.ErrorIs(t, err, queue.ErrOption)
 }

@@ -15,7 +15,7 @@ import (
 
 // steady returns a client whose session outlasts the case, however slow the machine.
 func (h *harness) steady() *client.Client {
-	return h.client(client.Config{SessionTTL: 2 * caseTimeout})
+	return h.NewClient(client.Config{SessionTTL: 2 * caseTimeout})
 }
 
 // A job that is returned comes again, and has not used up an attempt.
@@ -23,16 +23,16 @@ func testReturn(t *testing.T, h *harness) {
 	q := h.openWith(h.steady())
 	id := h.enqueue(q, "a")
 	returned := false
-	for d, err := range q.Jobs(h.ctx) {
+	for d, err := range q.Jobs(h.Ctx) {
 		require.NoError(t, err)
 		require.Equal(t, id, d.ID)
 		require.Equal(t, 1, d.Attempt)
 		if returned {
-			require.NoError(t, d.Ack(h.ctx))
+			require.NoError(t, d.Ack(h.Ctx))
 			break
 		}
-		require.NoError(t, d.Return(h.ctx))
-		require.ErrorIs(t, d.Ack(h.ctx), queue.ErrClosed)
+		require.NoError(t, d.Return(h.Ctx))
+		require.ErrorIs(t, d.Ack(h.Ctx), queue.ErrClosed)
 		returned = true
 	}
 	h.drained(q)
@@ -57,7 +57,7 @@ func testTTL(t *testing.T, h *harness) {
 // Hooks tell of a run that fails, and of one that is lost with its session.
 func testHooks(t *testing.T, h *harness) {
 	c := h.steady()
-	s, err := c.NewSession(h.ctx)
+	s, err := c.NewSession(h.Ctx)
 	require.NoError(t, err)
 	q := h.openWith(c, queue.WithSession(s))
 	h.enqueue(q, "a")
@@ -69,14 +69,14 @@ func testHooks(t *testing.T, h *harness) {
 		},
 		Lost: func(jobs int) { told.add(fmt.Sprint("lost ", jobs)) },
 	}
-	err = q.Run(h.ctx, func(_ context.Context, j *queue.Job[string]) error {
+	err = q.Run(h.Ctx, func(_ context.Context, j *queue.Job[string]) error {
 		if j.Attempt == 1 {
 			return errors.New("not yet")
 		}
-		_ = s.Close(h.ctx) // it ends for this process, whatever the cluster answers
+		_ = s.Close(h.Ctx) // it ends for this process, whatever the cluster answers
 		select {
 		case <-told.full:
-		case <-h.ctx.Done():
+		case <-h.Ctx.Done():
 		}
 		return nil
 	}, queue.WithHooks(hooks))

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -38,10 +39,10 @@ func testSpread(t *testing.T, h *harness) {
 	p, err := q.Producer(queue.WithPack(workers*slots), queue.WithLinger(time.Minute))
 	require.NoError(t, err)
 	for i := range workers * slots {
-		_, err := p.Send(h.ctx, fmt.Sprint(i))
+		_, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	y.wait(h)
 	require.Equal(t, workers*slots, y.count())
 }
@@ -57,7 +58,7 @@ func testDrainingReleases(t *testing.T, h *harness) {
 		<-release
 		return nil
 	}, queue.WithDrainTimeout(caseTimeout))
-	wait(h, started)
+	conformance.Receive(h.Env, started)
 	first.stop()
 	h.shared(0, 0)
 	y := newTally(1)
@@ -72,7 +73,7 @@ func testBusyLoop(t *testing.T, h *harness) {
 	for i := range 4 {
 		h.enqueue(q, fmt.Sprint(i))
 	}
-	for d, err := range q.Jobs(h.ctx) {
+	for d, err := range q.Jobs(h.Ctx) {
 		require.NoError(t, err)
 		y := newTally(3)
 		h.work(q, 1, counting(y))
@@ -88,17 +89,17 @@ func testReceiveOne(t *testing.T, h *harness) {
 		h.enqueue(q, "bulk", queue.Priority(1), queue.Group(fmt.Sprint(i)))
 	}
 	h.enqueue(q, "urgent")
-	before, err := h.c.Get(h.ctx, "end")
+	before, err := h.Client.Get(h.Ctx, "end")
 	require.NoError(t, err)
-	got, done, err := q.Receive(h.ctx, 1)
+	got, done, err := q.Receive(h.Ctx, 1)
 	require.NoError(t, err)
 	require.Equal(t, "urgent", got[0].Value)
-	require.NoError(t, got[0].Ack(h.ctx))
+	require.NoError(t, got[0].Ack(h.Ctx))
 	done()
-	_, err = h.c.Put(h.ctx, "end", nil)
+	_, err = h.Client.Put(h.Ctx, "end", nil)
 	require.NoError(t, err)
 	var changed []string
-	for ev, err := range h.c.Watch(h.ctx, "", client.Prefix(), client.FromRevision(before.Revision+1)) {
+	for ev, err := range h.Client.Watch(h.Ctx, "", client.Prefix(), client.FromRevision(before.Revision+1)) {
 		require.NoError(t, err)
 		if ev.KV.Key == "end" {
 			break
@@ -112,11 +113,11 @@ func testReceiveOne(t *testing.T, h *harness) {
 func testReceiveWaits(t *testing.T, h *harness) {
 	q := h.openWith(h.steady())
 	h.enqueue(q, "later", queue.Delay(300*time.Millisecond))
-	got, done, err := q.Receive(h.ctx, 2)
+	got, done, err := q.Receive(h.Ctx, 2)
 	require.NoError(t, err)
 	defer done()
 	require.Len(t, got, 1)
-	require.NoError(t, got[0].Ack(h.ctx))
+	require.NoError(t, got[0].Ack(h.Ctx))
 }
 
 // Workers start no more jobs together than the fleet's rate allows.
@@ -131,16 +132,16 @@ func testFleetRate(t *testing.T, h *harness) {
 	h.work(q, 4, counting(y), queue.WithFleetRate(perSecond, 1))
 	y.wait(h)
 	require.Greater(t, time.Since(begin), (jobs-2)*time.Second/perSecond)
-	require.ErrorIs(t, q.Run(h.ctx, nil, queue.WithFleetRate(1, 0)), queue.ErrOption)
+	require.ErrorIs(t, q.Run(h.Ctx, nil, queue.WithFleetRate(1, 0)), queue.ErrOption)
 }
 
 // A value that one version cannot decode is tried again, and reaches the version that can.
 func testUndecodable(t *testing.T, h *harness) {
 	c := h.steady()
-	old, err := queue.Open[int](h.ctx, c, "jobs", queue.WithShards(1), queue.WithBackoff(soon), queue.WithMaxAttempts(1000))
+	old, err := queue.Open[int](h.Ctx, c, "jobs", queue.WithShards(1), queue.WithBackoff(soon), queue.WithMaxAttempts(1000))
 	require.NoError(t, err)
 	failed := newTally(1)
-	ctx, stop := context.WithCancel(h.ctx)
+	ctx, stop := context.WithCancel(h.Ctx)
 	done := make(chan error, 1)
 	go func() {
 		done <- old.Run(ctx, nil, queue.WithHooks(queue.Hooks{Ended: func(*queue.RawJob, time.Duration, error) { failed.add("") }}))
@@ -152,7 +153,7 @@ func testUndecodable(t *testing.T, h *harness) {
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.LastError); return nil })
 	require.Contains(t, y.wait(h)[0], "decode")
 	stop()
-	require.NoError(t, wait(h, done))
+	require.NoError(t, conformance.Receive(h.Env, done))
 }
 
 // An orderly stop keeps a started job whose TTL is over, and the backoff of a group's job.
@@ -170,7 +171,7 @@ func testStopKeepsState(t *testing.T, h *harness) {
 	h.enqueue(q, "waits", queue.Group("g"))
 	const ttl = 3 * time.Second
 	h.enqueue(q, "started", queue.TTL(ttl))
-	expired, cancel := context.WithTimeout(h.ctx, ttl)
+	expired, cancel := context.WithTimeout(h.Ctx, ttl)
 	defer cancel()
 	started.wait(h)
 	first.end()
@@ -197,12 +198,12 @@ func testTimeout(t *testing.T, h *harness) {
 		return err
 	})
 	for id, after := range ids {
-		res, err := q.Wait(h.ctx, id)
+		res, err := q.Wait(h.Ctx, id)
 		require.ErrorIs(t, err, queue.ErrDead)
 		require.Contains(t, res.Error, "job timed out after "+after)
 	}
 	y.wait(h)
-	_, err := q.Enqueue(h.ctx, "x", queue.Timeout(-1))
+	_, err := q.Enqueue(h.Ctx, "x", queue.Timeout(-1))
 	require.ErrorIs(t, err, queue.ErrOption)
 }
 
@@ -235,7 +236,7 @@ func testHungHandler(t *testing.T, h *harness) {
 	released.Store(true)
 	close(release)
 	running.wait(h)
-	_, err := h.c.GetOne(h.ctx, "effect")
+	_, err := h.Client.GetOne(h.Ctx, "effect")
 	require.ErrorIs(t, err, client.ErrNotFound, "an abandoned run commits nothing")
 }
 
@@ -252,11 +253,11 @@ func testHungOverSessions(t *testing.T, h *harness) {
 		<-release
 		return nil
 	}, queue.WithConcurrency(2), queue.WithDrainTimeout(0))
-	require.Zero(t, wait(h, runs))
-	s, err := c.Session(h.ctx)
+	require.Zero(t, conformance.Receive(h.Env, runs))
+	s, err := c.Session(h.Ctx)
 	require.NoError(t, err)
-	require.NoError(t, s.Close(h.ctx))
-	require.Equal(t, 1, wait(h, runs))
+	require.NoError(t, s.Close(h.Ctx))
+	require.Equal(t, 1, conformance.Receive(h.Env, runs))
 	workers.end()
 	y := newTally(1)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(fmt.Sprint(j.Attempt)); return nil })

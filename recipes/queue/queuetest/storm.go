@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -41,7 +42,7 @@ func Storm(t *testing.T, endpoints []string, seeds int, between func(seed int)) 
 			between(seed)
 		}
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			newHarness(t, endpoints).storm(uint64(seed), 40, &seen)
+			suite.NewHarness(t, endpoints).storm(uint64(seed), 40, &seen)
 		})
 		if t.Failed() {
 			return
@@ -59,8 +60,8 @@ const (
 
 // storm is one of them.
 func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
-	t := h.t
-	ctx, stop := context.WithCancel(h.ctx)
+	t := h.T
+	ctx, stop := context.WithCancel(h.Ctx)
 	defer stop()
 	done := make(chan error, 2)
 	var wires []*wire
@@ -71,8 +72,8 @@ func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
 	}
 	w := newWire(seed+1000, 0.12)
 	wires = append(wires, w)
-	q := h.openWith(h.client(w.config()))
-	_, err := q.Enqueue(h.ctx, stormPoison)
+	q := h.openWith(h.NewClient(w.config()))
+	_, err := q.Enqueue(h.Ctx, stormPoison)
 	require.NoError(t, err)
 	h.flood(q, jobs)
 	h.drained(q)
@@ -92,12 +93,12 @@ func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
 // flood enqueues jobs in all ways there are.
 func (h *harness) flood(q *queue.Queue[string], jobs int) {
 	p, err := q.Producer(queue.WithPack(5))
-	require.NoError(h.t, err)
+	require.NoError(h.T, err)
 	errs := make(chan error, jobs)
 	for g := range stormGroups {
 		go func() { // one after the other, so that there is an order to keep
 			for i := g; i < jobs; i += 3 * stormGroups {
-				_, err := q.Enqueue(h.ctx, fmt.Sprint(i), queue.Group(fmt.Sprint(g)), queue.Unique(fmt.Sprint(i)))
+				_, err := q.Enqueue(h.Ctx, fmt.Sprint(i), queue.Group(fmt.Sprint(g)), queue.Unique(fmt.Sprint(i)))
 				errs <- err
 			}
 		}()
@@ -108,35 +109,35 @@ func (h *harness) flood(q *queue.Queue[string], jobs int) {
 		case n < stormGroups: // those of groups
 		case n == stormGroups:
 			go func() {
-				_, err := q.Enqueue(h.ctx, v, queue.Delay(time.Duration(i)*time.Millisecond))
+				_, err := q.Enqueue(h.Ctx, v, queue.Delay(time.Duration(i)*time.Millisecond))
 				errs <- err
 			}()
 		case n == stormGroups+1:
 			go func() {
-				_, err := q.Enqueue(h.ctx, v)
+				_, err := q.Enqueue(h.Ctx, v)
 				errs <- err
 			}()
 		default:
 			go func() {
-				d, err := p.Send(h.ctx, v)
+				d, err := p.Send(h.Ctx, v)
 				if err == nil {
-					_, err = d.Wait(h.ctx)
+					_, err = d.Wait(h.Ctx)
 				}
 				errs <- err
 			}()
 		}
 	}
 	for range jobs {
-		require.NoError(h.t, wait(h, errs))
+		require.NoError(h.T, conformance.Receive(h.Env, errs))
 	}
-	require.NoError(h.t, p.Close(h.ctx))
+	require.NoError(h.T, p.Close(h.Ctx))
 }
 
 // haunt is a process whose workers lose their sessions again and again.
 func (h *harness) haunt(ctx context.Context, w *wire, seen *faultCounts) error {
 	n := 0
 	for ctx.Err() == nil {
-		c := h.client(w.config())
+		c := h.NewClient(w.config())
 		s, err := c.NewSession(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
@@ -153,14 +154,14 @@ func (h *harness) haunt(ctx context.Context, w *wire, seen *faultCounts) error {
 				}
 				if n++; n%17 == 0 || j.Value == stormPoison {
 					seen.zombies.Add(1)
-					if err := h.c.Revoke(h.ctx, s.ID()); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
+					if err := h.Client.Revoke(h.Ctx, s.ID()); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
 						return err
 					}
 				}
 				return act(j)
 			}, queue.WithConcurrency(1), queue.WithDrainTimeout(0))
 		}
-		_ = s.Close(h.ctx) // it may be gone
+		_ = s.Close(h.Ctx) // it may be gone
 		if err != nil && ctx.Err() == nil && !errors.Is(err, client.ErrSessionLost) && !errors.Is(err, client.ErrUncertain) {
 			return err
 		}
@@ -191,25 +192,25 @@ func act(j *queue.Job[string]) error {
 
 // judge looks at the traces.
 func (h *harness) judge(q *queue.Queue[string], jobs int) {
-	res, err := h.c.Get(h.ctx, "done/", client.Prefix())
-	require.NoError(h.t, err)
-	require.Len(h.t, res.KVs, jobs)
+	res, err := h.Client.Get(h.Ctx, "done/", client.Prefix())
+	require.NoError(h.T, err)
+	require.Len(h.T, res.KVs, jobs)
 	for _, kv := range res.KVs {
-		require.Equal(h.t, int64(1), kv.Version, "%s was done more than once", kv.Key)
+		require.Equal(h.T, int64(1), kv.Version, "%s was done more than once", kv.Key)
 	}
-	groups, err := h.c.Get(h.ctx, "group/", client.Prefix())
-	require.NoError(h.t, err)
-	require.Len(h.t, groups.KVs, stormGroups)
+	groups, err := h.Client.Get(h.Ctx, "group/", client.Prefix())
+	require.NoError(h.T, err)
+	require.Len(h.T, groups.KVs, stormGroups)
 	for _, kv := range groups.KVs {
 		var order []int
 		for f := range strings.FieldsSeq(string(kv.Value)) {
 			n, err := strconv.Atoi(f)
-			require.NoError(h.t, err)
+			require.NoError(h.T, err)
 			order = append(order, n)
 		}
-		require.True(h.t, sort.IntsAreSorted(order), "group %s: %v", kv.Key, order)
+		require.True(h.T, sort.IntsAreSorted(order), "group %s: %v", kv.Key, order)
 	}
-	st, err := q.Stats(h.ctx)
-	require.NoError(h.t, err)
-	require.Equal(h.t, 1, st.Dead, "the poison, as all others are done")
+	st, err := q.Stats(h.Ctx)
+	require.NoError(h.T, err)
+	require.Equal(h.T, 1, st.Dead, "the poison, as all others are done")
 }

@@ -10,22 +10,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // stats returns the queue's numbers.
 func (h *harness) stats(q *queue.Queue[string]) queue.Stats {
-	h.t.Helper()
-	st, err := q.Stats(h.ctx)
-	require.NoError(h.t, err)
+	h.T.Helper()
+	st, err := q.Stats(h.Ctx)
+	require.NoError(h.T, err)
 	return st
 }
 
 // listed returns the IDs of the jobs that a filter chooses.
 func (h *harness) listed(q *queue.Queue[string], f queue.Filter) (ids []queue.ID) {
-	h.t.Helper()
-	for in, err := range q.Items(h.ctx, f) {
-		require.NoError(h.t, err)
+	h.T.Helper()
+	for in, err := range q.Items(h.Ctx, f) {
+		require.NoError(h.T, err)
 		ids = append(ids, in.ID)
 	}
 	return ids
@@ -33,15 +34,15 @@ func (h *harness) listed(q *queue.Queue[string], f queue.Filter) (ids []queue.ID
 
 // whenever checks a condition now and after each change of the queue's keys, until it holds.
 func (h *harness) whenever(holds func() bool) {
-	h.t.Helper()
+	h.T.Helper()
 	for {
-		res, err := h.c.Get(h.ctx, "q/jobs/m/config")
-		require.NoError(h.t, err)
+		res, err := h.Client.Get(h.Ctx, "q/jobs/m/config")
+		require.NoError(h.T, err)
 		if holds() {
 			return
 		}
-		for _, err := range h.c.Watch(h.ctx, "q/jobs/", client.Prefix(), client.FromRevision(res.Revision+1)) {
-			require.NoError(h.t, err)
+		for _, err := range h.Client.Watch(h.Ctx, "q/jobs/", client.Prefix(), client.FromRevision(res.Revision+1)) {
+			require.NoError(h.T, err)
 			break
 		}
 	}
@@ -49,12 +50,12 @@ func (h *harness) whenever(holds func() bool) {
 
 // sendAll gives n jobs to a new producer.
 func (h *harness) sendAll(q *queue.Queue[string], n int, opts ...queue.EnqueueOption) *queue.Producer[string] {
-	h.t.Helper()
+	h.T.Helper()
 	p, err := q.Producer()
-	require.NoError(h.t, err)
+	require.NoError(h.T, err)
 	for i := range n {
-		_, err := p.Send(h.ctx, fmt.Sprint(i), opts...)
-		require.NoError(h.t, err)
+		_, err := p.Send(h.Ctx, fmt.Sprint(i), opts...)
+		require.NoError(h.T, err)
 	}
 	return p
 }
@@ -69,9 +70,9 @@ func testStats(t *testing.T, h *harness) {
 	st := h.stats(q)
 	require.Equal(t, []int{1, 1}, []int{st.Ready, st.Delayed})
 	require.WithinDuration(t, time.Now(), st.Oldest, time.Minute, "it has not waited for an hour")
-	require.NoError(t, q.Cancel(h.ctx, due))
+	require.NoError(t, q.Cancel(h.Ctx, due))
 
-	require.NoError(t, h.sendAll(q, packed).Close(h.ctx))
+	require.NoError(t, h.sendAll(q, packed).Close(h.Ctx))
 	require.Equal(t, packed, h.stats(h.open()).Ready)
 	started := newTally(slots)
 	crew := h.work(q, 1, func(ctx context.Context, j *queue.Job[string]) error {
@@ -84,7 +85,7 @@ func testStats(t *testing.T, h *harness) {
 	require.Equal(t, []int{packed - slots, 1}, []int{st.Ready, st.Delayed})
 	require.NotZero(t, st.Oldest)
 	crew.end()
-	n, err := q.Purge(h.ctx, queue.Filter{})
+	n, err := q.Purge(h.Ctx, queue.Filter{})
 	require.NoError(t, err)
 	require.Equal(t, packed+1, n)
 }
@@ -93,7 +94,7 @@ func testStats(t *testing.T, h *harness) {
 func testStatsOfOldChunks(t *testing.T, h *harness) {
 	q := h.open()
 	const record = "0000000000000001-0000cafe-000000000000"
-	_, err := h.c.Put(h.ctx, "q/jobs/i/0000/00/"+record, []byte("\x01\x01\x2e0000-00-"+record+"\x0e\x01\x03\x0f\x06\x011\x012\x013"))
+	_, err := h.Client.Put(h.Ctx, "q/jobs/i/0000/00/"+record, []byte("\x01\x01\x2e0000-00-"+record+"\x0e\x01\x03\x0f\x06\x011\x012\x013"))
 	require.NoError(t, err)
 	h.enqueue(q, "single")
 	require.Equal(t, 4, h.stats(q).Ready)
@@ -126,25 +127,25 @@ func testLengthOfProducers(t *testing.T, h *harness) {
 	errs := make(chan error, limit+20)
 	for range cap(errs) {
 		go func() {
-			_, err := q.Enqueue(h.ctx, "x")
+			_, err := q.Enqueue(h.Ctx, "x")
 			errs <- err
 		}()
 	}
 	refused := 0
 	for range cap(errs) {
-		if err := wait(h, errs); err != nil {
+		if err := conformance.Receive(h.Env, errs); err != nil {
 			require.ErrorIs(t, err, queue.ErrFull)
 			refused++
 		}
 	}
 	require.Equal(t, 20, refused)
-	_, err := q.Purge(h.ctx, queue.Filter{})
+	_, err := q.Purge(h.Ctx, queue.Filter{})
 	require.NoError(t, err)
 
 	p := h.sendAll(q, jobs)
 	h.whenever(func() bool { return h.stats(q).Ready > limit*3/4 })
 	var payloads strings.Builder
-	for in, err := range q.Items(h.ctx, queue.Filter{}) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{}) {
 		require.NoError(t, err)
 		payloads.Write(in.Payload)
 	}
@@ -160,7 +161,7 @@ func testLengthOfProducers(t *testing.T, h *harness) {
 		}
 		return nil
 	})
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	y.wait(h)
 }
 
@@ -168,7 +169,7 @@ func testLengthOfProducers(t *testing.T, h *harness) {
 func testProducerGroups(t *testing.T, h *harness) {
 	const jobs = 40
 	q := h.open()
-	require.NoError(t, h.sendAll(q, jobs, queue.Group("g")).Close(h.ctx))
+	require.NoError(t, h.sendAll(q, jobs, queue.Group("g")).Close(h.Ctx))
 	y := newTally(jobs)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil })
 	for i, v := range y.wait(h) {
@@ -180,25 +181,25 @@ func testProducerGroups(t *testing.T, h *harness) {
 func testRefusals(t *testing.T, h *harness) {
 	q := h.open(queue.WithMaxLength(2))
 	unique := queue.Item[string]{Opts: []queue.EnqueueOption{queue.Unique("k")}}
-	_, err := q.EnqueueBatch(h.ctx, unique, unique)
+	_, err := q.EnqueueBatch(h.Ctx, unique, unique)
 	require.ErrorIs(t, err, queue.ErrDuplicate)
 	require.ErrorContains(t, err, `items 0 and 1 have the same unique key "k"`)
-	require.ErrorIs(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	require.ErrorIs(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_, err := q.EnqueueTx(tx, "a", unique.Opts...)
 		require.NoError(t, err)
 		_, err = q.EnqueueTx(tx, "b", unique.Opts...)
 		return err
 	}), queue.ErrDuplicate)
 
-	_, err = q.Enqueue(h.ctx, strings.Repeat("x", 1<<20))
+	_, err = q.Enqueue(h.Ctx, strings.Repeat("x", 1<<20))
 	require.ErrorIs(t, err, queue.ErrTooLarge)
 	require.ErrorContains(t, err, "1048578 bytes; the limit is 1048320")
 	patient := queue.Item[string]{Opts: []queue.EnqueueOption{queue.WaitForRoom()}}
-	_, err = q.EnqueueBatch(h.ctx, patient, patient, patient)
+	_, err = q.EnqueueBatch(h.Ctx, patient, patient, patient)
 	require.ErrorIs(t, err, queue.ErrFull)
-	_, err = q.Purge(h.ctx, queue.Filter{State: "waiting"})
+	_, err = q.Purge(h.Ctx, queue.Filter{State: "waiting"})
 	require.ErrorIs(t, err, queue.ErrOption)
-	_, err = queue.Open[string](h.ctx, h.c, "user/x")
+	_, err = queue.Open[string](h.Ctx, h.Client, "user/x")
 	require.ErrorContains(t, err, `must not have the segment "x"`)
 	require.Empty(t, h.listed(q, queue.Filter{}))
 }
@@ -215,7 +216,7 @@ func testCursor(t *testing.T, h *harness) {
 		var got []queue.ID
 		for f, before := (queue.Filter{State: state, Limit: 7}), -1; len(got) > before; {
 			before = len(got)
-			for in, err := range q.Items(h.ctx, f) {
+			for in, err := range q.Items(h.Ctx, f) {
 				require.NoError(t, err)
 				got, f.After = append(got, in.ID), in.Cursor()
 			}
@@ -230,9 +231,9 @@ func (h *harness) bury(q *queue.Queue[string], n int, opts ...queue.EnqueueOptio
 	defer crew.end()
 	for i := range n {
 		ids = append(ids, h.enqueue(q, fmt.Sprint(i), opts...))
-		res, err := q.Wait(h.ctx, ids[i])
-		require.ErrorIs(h.t, err, queue.ErrDead)
-		require.Equal(h.t, "discarded by the handler", res.Error)
+		res, err := q.Wait(h.Ctx, ids[i])
+		require.ErrorIs(h.T, err, queue.ErrDead)
+		require.Equal(h.T, "discarded by the handler", res.Error)
 	}
 	return ids
 }
@@ -242,25 +243,25 @@ func testDeadLettersAreSeen(t *testing.T, h *harness) {
 	ids := h.bury(q, 3, queue.KeepResult(time.Minute))
 	require.ElementsMatch(t, ids, h.listed(q, queue.Filter{State: queue.Dead}))
 	require.Empty(t, h.listed(q, queue.Filter{}))
-	in, err := q.Get(h.ctx, ids[0])
+	in, err := q.Get(h.Ctx, ids[0])
 	require.NoError(t, err)
 	require.Equal(t, queue.Dead, in.State)
 	require.WithinDuration(t, time.Now(), in.Died, time.Minute)
-	require.ErrorIs(t, q.RunNow(h.ctx, ids[0]), queue.ErrDead)
-	require.NoError(t, q.Cancel(h.ctx, ids[0]))
+	require.ErrorIs(t, q.RunNow(h.Ctx, ids[0]), queue.ErrDead)
+	require.NoError(t, q.Cancel(h.Ctx, ids[0]))
 	require.Equal(t, 2, h.stats(q).Dead)
 
 	for range 2 { // the second time retires the shards that the IDs name
-		require.NoError(t, q.Reshard(h.ctx, 2))
+		require.NoError(t, q.Reshard(h.Ctx, 2))
 	}
-	_, err = q.Dead().Redrive(h.ctx, ids[1])
+	_, err = q.Dead().Redrive(h.Ctx, ids[1])
 	require.NoError(t, err)
-	short, cancel := context.WithTimeout(h.ctx, 200*time.Millisecond)
+	short, cancel := context.WithTimeout(h.Ctx, 200*time.Millisecond)
 	defer cancel()
 	_, err = q.Wait(short, ids[1])
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	h.work(q, 1, func(context.Context, *queue.Job[string]) error { return nil })
-	_, err = q.Wait(h.ctx, ids[1])
+	_, err = q.Wait(h.Ctx, ids[1])
 	require.NoError(t, err)
 }
 
@@ -269,11 +270,11 @@ func testDeadLetterLimits(t *testing.T, h *harness) {
 	ids := h.bury(q, 6)
 	// The fifth was written by a worker whose clock is a thousand years ahead: tag 18 is the time of death.
 	key := "q/jobs/x/" + string(ids[4])
-	kv, err := h.c.GetOne(h.ctx, key)
+	kv, err := h.Client.GetOne(h.Ctx, key)
 	require.NoError(t, err)
-	_, err = h.c.Put(h.ctx, key, append(kv.Value, "\x12\x07\x80\x80\x80\x80\x80\x80\x08"...))
+	_, err = h.Client.Put(h.Ctx, key, append(kv.Value, "\x12\x07\x80\x80\x80\x80\x80\x80\x08"...))
 	require.NoError(t, err)
-	n, err := h.open(queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(5)).Dead().Trim(h.ctx)
+	n, err := h.open(queue.WithDeadMaxAge(time.Hour), queue.WithDeadMaxCount(5)).Dead().Trim(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	idle := func(context.Context, *queue.Job[string]) error { return nil }
@@ -287,7 +288,7 @@ func testDeadLetterLimits(t *testing.T, h *harness) {
 // A worker that has read a job ahead runs it at its new time, and only then.
 func testReschedule(t *testing.T, h *harness) {
 	q := h.open(queue.WithShards(1), queue.WithBackoff(func(int) time.Duration { return time.Hour }))
-	require.NoError(t, q.Pause(h.ctx))
+	require.NoError(t, q.Pause(h.Ctx))
 	early := h.enqueue(q, "early", queue.Delay(time.Hour), queue.Unique("k"))
 	late := h.enqueue(q, "late")
 	grouped := h.enqueue(q, "grouped", queue.Delay(time.Hour), queue.Group("g"))
@@ -302,20 +303,20 @@ func testReschedule(t *testing.T, h *harness) {
 	})
 	h.whenever(func() bool { return len(h.stats(q).Workers) == 1 })
 	at := time.Now().Add(time.Hour)
-	require.NoError(t, q.Reschedule(h.ctx, late, at))
-	require.NoError(t, q.Resume(h.ctx))
-	require.ErrorIs(t, q.RunNow(h.ctx, grouped), queue.ErrOption)
+	require.NoError(t, q.Reschedule(h.Ctx, late, at))
+	require.NoError(t, q.Resume(h.Ctx))
+	require.ErrorIs(t, q.RunNow(h.Ctx, grouped), queue.ErrOption)
 
-	require.NoError(t, q.RunNow(h.ctx, early))
-	require.Equal(t, "early", wait(h, ran))
-	require.ErrorIs(t, q.Reschedule(h.ctx, early, at), queue.ErrClaimed)
+	require.NoError(t, q.RunNow(h.Ctx, early))
+	require.Equal(t, "early", conformance.Receive(h.Env, ran))
+	require.ErrorIs(t, q.Reschedule(h.Ctx, early, at), queue.ErrClaimed)
 	close(goOn)
 	h.whenever(func() bool { return h.stats(q).Delayed == 3 })
-	require.NoError(t, q.RunNow(h.ctx, early))
-	require.Equal(t, "early", wait(h, ran))
+	require.NoError(t, q.RunNow(h.Ctx, early))
+	require.Equal(t, "early", conformance.Receive(h.Env, ran))
 	require.NoError(t, h.left(2))
-	require.ErrorIs(t, q.RunNow(h.ctx, early), queue.ErrNotFound)
-	in, err := q.Get(h.ctx, late)
+	require.ErrorIs(t, q.RunNow(h.Ctx, early), queue.ErrNotFound)
+	in, err := q.Get(h.Ctx, late)
 	require.NoError(t, err)
 	require.Equal(t, at.UnixMilli(), in.Due.UnixMilli())
 	require.Empty(t, ran)
@@ -335,9 +336,9 @@ func testGroupInBackoff(t *testing.T, h *harness) {
 	})
 	failed := func(id queue.ID, run string, attempts int) {
 		t.Helper()
-		require.Equal(t, run, wait(h, ran))
+		require.Equal(t, run, conformance.Receive(h.Env, ran))
 		h.whenever(func() bool {
-			in, err := q.Get(h.ctx, id)
+			in, err := q.Get(h.Ctx, id)
 			require.NoError(t, err)
 			return in.State == queue.Delayed && in.Attempts == attempts && in.LastError == errBoom.Error()
 		})
@@ -348,11 +349,11 @@ func testGroupInBackoff(t *testing.T, h *harness) {
 	require.Equal(t, []int{2, 1}, []int{st.Ready + st.Running, st.Delayed})
 	require.Zero(t, st.Oldest)
 
-	require.NoError(t, q.RunNow(h.ctx, ids[0]))
+	require.NoError(t, q.RunNow(h.Ctx, ids[0]))
 	failed(ids[0], "0/2", 2)
-	require.NoError(t, q.Cancel(h.ctx, ids[0]))
+	require.NoError(t, q.Cancel(h.Ctx, ids[0]))
 	failed(ids[1], "1/1", 1)
-	n, err := q.Purge(h.ctx, queue.Filter{State: queue.Delayed})
+	n, err := q.Purge(h.Ctx, queue.Filter{State: queue.Delayed})
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	failed(ids[2], "2/1", 1)
@@ -360,33 +361,33 @@ func testGroupInBackoff(t *testing.T, h *harness) {
 
 func testListAndDelete(t *testing.T, h *harness) {
 	q := h.open()
-	require.NoError(t, h.sendAll(q, 300, queue.Delay(time.Hour)).Close(h.ctx))
+	require.NoError(t, h.sendAll(q, 300, queue.Delay(time.Hour)).Close(h.Ctx))
 	all := []string{"jobs", "jobs-2", "jobs/big", "jobs/mail/eu", "x"}
 	for _, name := range all {
-		_, err := queue.Open[string](h.ctx, h.c, name, queue.WithShards(70))
+		_, err := queue.Open[string](h.Ctx, h.Client, name, queue.WithShards(70))
 		require.NoError(t, err)
 	}
-	_, err := h.c.Put(h.ctx, "q/not/a/queue", nil)
+	_, err := h.Client.Put(h.Ctx, "q/not/a/queue", nil)
 	require.NoError(t, err)
-	names, err := queue.List(h.ctx, h.c)
+	names, err := queue.List(h.Ctx, h.Client)
 	require.NoError(t, err)
 	require.Equal(t, all, names)
 
 	crew := h.work(q, 1, func(context.Context, *queue.Job[string]) error { return nil })
 	h.whenever(func() bool { return len(h.stats(q).Workers) == 1 })
-	require.ErrorIs(t, queue.Delete(h.ctx, h.c, "jobs"), queue.ErrInUse)
+	require.ErrorIs(t, queue.Delete(h.Ctx, h.Client, "jobs"), queue.ErrInUse)
 	crew.end()
 	for _, name := range all {
-		require.NoError(t, queue.Delete(h.ctx, h.c, name))
-		require.ErrorIs(t, queue.Delete(h.ctx, h.c, name), queue.ErrNoQueue)
+		require.NoError(t, queue.Delete(h.Ctx, h.Client, name))
+		require.ErrorIs(t, queue.Delete(h.Ctx, h.Client, name), queue.ErrNoQueue)
 	}
-	left, err := h.c.Get(h.ctx, "q/", client.Prefix())
+	left, err := h.Client.Get(h.Ctx, "q/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, left.KVs, 1)
-	_, err = q.Stats(h.ctx)
+	_, err = q.Stats(h.Ctx)
 	require.ErrorIs(t, err, queue.ErrNoQueue)
 
-	require.NoError(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	require.NoError(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_, err := q.EnqueueTx(tx, "again")
 		return err
 	}))

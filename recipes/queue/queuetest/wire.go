@@ -3,16 +3,14 @@ package queuetest
 import (
 	"context"
 	"math/rand/v2"
-	"net"
 	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 )
 
 // wire is a network that loses transactions and their answers, and delivers some
@@ -63,18 +61,7 @@ func (w *wire) intercept(ctx context.Context, method string, req, reply any, cc 
 			return err
 		}
 	}
-	return broken(opts)
-}
-
-// broken is the error of a call whose connection broke once the request had left, which
-// the client learns from the peer's address.
-func broken(opts []grpc.CallOption) error {
-	for _, opt := range opts {
-		if p, ok := opt.(grpc.PeerCallOption); ok {
-			p.PeerAddr.Addr = &net.IPAddr{}
-		}
-	}
-	return status.Error(codes.Unavailable, "queuetest: the connection broke")
+	return conformance.BrokenConnection(opts)
 }
 
 // calm lets everything arrive from now on, and returns how much was lost, of how

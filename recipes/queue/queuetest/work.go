@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -29,7 +30,7 @@ func testWorkAll(t *testing.T, h *harness) {
 	errs := make(chan error, jobs)
 	for i := range jobs {
 		go func() {
-			_, err := q.Enqueue(h.ctx, fmt.Sprint(i), queue.Header("n", fmt.Sprint(i)))
+			_, err := q.Enqueue(h.Ctx, fmt.Sprint(i), queue.Header("n", fmt.Sprint(i)))
 			errs <- err
 		}()
 	}
@@ -39,10 +40,10 @@ func testWorkAll(t *testing.T, h *harness) {
 	y.wait(h)
 	require.Len(t, y.seen, jobs)
 	crew.end()
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, queue.Stats{Shards: 4, Priorities: 1}, st)
-	res, err := h.c.Get(h.ctx, "q/jobs/", client.Prefix(), client.KeysOnly())
+	res, err := h.Client.Get(h.Ctx, "q/jobs/", client.Prefix(), client.KeysOnly())
 	require.NoError(t, err)
 	for _, kv := range res.KVs {
 		rest := strings.TrimPrefix(kv.Key, "q/jobs/")
@@ -72,14 +73,14 @@ func testPriority(t *testing.T, h *harness) {
 	for i := range 30 {
 		h.enqueue(q, fmt.Sprint(2-i%3), queue.Priority(2-i%3))
 	}
-	_, err := q.Enqueue(h.ctx, "x", queue.Priority(3))
+	_, err := q.Enqueue(h.Ctx, "x", queue.Priority(3))
 	require.ErrorIs(t, err, queue.ErrOption)
 	y := newTally(30)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil },
 		queue.WithConcurrency(1), queue.WithPrefetch(1))
 	got := y.wait(h)
 	require.True(t, slices.IsSorted(got), "%v", got)
-	_, err = queue.Open[string](h.ctx, h.c, "jobs", queue.WithPriorities(2))
+	_, err = queue.Open[string](h.Ctx, h.Client, "jobs", queue.WithPriorities(2))
 	require.ErrorIs(t, err, queue.ErrMismatch)
 }
 
@@ -100,7 +101,7 @@ func testWeights(t *testing.T, h *harness) {
 		}
 	}
 	require.InDelta(t, 30, urgent, 1, "%v", got)
-	require.ErrorIs(t, q.Run(h.ctx, nil, queue.WithWeights(1, 0)), queue.ErrOption)
+	require.ErrorIs(t, q.Run(h.Ctx, nil, queue.WithWeights(1, 0)), queue.ErrOption)
 }
 
 // A worker that stops lets what runs end, and gives back what it had claimed.
@@ -115,7 +116,7 @@ func testDrain(t *testing.T, h *harness) {
 		<-release
 		return nil
 	}, queue.WithConcurrency(1), queue.WithPrefetch(10))
-	wait(h, started)
+	conformance.Receive(h.Env, started)
 	first.stop()
 	close(release)
 	first.end()
@@ -138,7 +139,7 @@ func testDrain(t *testing.T, h *harness) {
 		<-ctx.Done()
 		return ctx.Err()
 	}, queue.WithDrainTimeout(time.Millisecond))
-	wait(h, long)
+	conformance.Receive(h.Env, long)
 }
 
 // What a worker had that stops is done by those that stay.
@@ -160,11 +161,11 @@ func testLeave(t *testing.T, h *harness) {
 
 // shared waits until so many workers have so many shards.
 func (h *harness) shared(workers, shards int) {
-	h.t.Helper()
+	h.T.Helper()
 	const prefix = "q/jobs/m/o/"
 	for {
-		res, err := h.c.Get(h.ctx, prefix, client.Prefix())
-		require.NoError(h.t, err)
+		res, err := h.Client.Get(h.Ctx, prefix, client.Prefix())
+		require.NoError(h.T, err)
 		owners := make(map[string]bool)
 		for _, kv := range res.KVs {
 			owners[strings.TrimSuffix(string(kv.Value), "!")] = true
@@ -172,8 +173,8 @@ func (h *harness) shared(workers, shards int) {
 		if len(owners) == workers && len(res.KVs) == shards {
 			return
 		}
-		for _, err := range h.c.Watch(h.ctx, prefix, client.Prefix(), client.FromRevision(res.Revision+1)) {
-			require.NoError(h.t, err)
+		for _, err := range h.Client.Watch(h.Ctx, prefix, client.Prefix(), client.FromRevision(res.Revision+1)) {
+			require.NoError(h.T, err)
 			break
 		}
 	}
@@ -192,7 +193,7 @@ func testPrefetch(t *testing.T, h *harness) {
 		<-ctx.Done()
 		return ctx.Err()
 	}, queue.WithConcurrency(1), queue.WithPrefetch(1), queue.WithDrainTimeout(0))
-	wait(h, started)
+	conformance.Receive(h.Env, started)
 	y := newTally(jobs - 1)
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil })
 	y.wait(h)
@@ -233,7 +234,7 @@ func testMiddleware(t *testing.T, h *harness) {
 type letter struct{ To string }
 
 func testMux(t *testing.T, h *harness) {
-	q, err := queue.Open[queue.Task](h.ctx, h.c, "tasks", queue.WithShards(2), queue.WithBackoff(soon), queue.WithMaxAttempts(2))
+	q, err := queue.Open[queue.Task](h.Ctx, h.Client, "tasks", queue.WithShards(2), queue.WithBackoff(soon), queue.WithMaxAttempts(2))
 	require.NoError(t, err)
 	y := newTally(2)
 	m := queue.NewMux()
@@ -242,10 +243,10 @@ func testMux(t *testing.T, h *harness) {
 	for kind, v := range map[string]any{"letter": letter{To: "ada"}, "count": 41, "unknown": 1} {
 		task, err := queue.NewTask(kind, v)
 		require.NoError(t, err)
-		_, err = q.Enqueue(h.ctx, task, queue.KeepResult(time.Minute))
+		_, err = q.Enqueue(h.Ctx, task, queue.KeepResult(time.Minute))
 		require.NoError(t, err)
 	}
-	ctx, stop := context.WithCancel(h.ctx)
+	ctx, stop := context.WithCancel(h.Ctx)
 	done := make(chan error, 1)
 	go func() { done <- q.Run(ctx, m.Handler()) }()
 	got := y.wait(h)
@@ -281,13 +282,13 @@ func testAttempts(t *testing.T, h *harness) {
 	})
 	y.wait(h)
 	for _, id := range []queue.ID{own, panics} {
-		res, err := q.Wait(h.ctx, id)
+		res, err := q.Wait(h.Ctx, id)
 		require.ErrorIs(t, err, queue.ErrDead)
 		require.Contains(t, res.Error, "boom")
 	}
 	h.drained(q)
 	dead := make(map[queue.ID]queue.Info)
-	for in, err := range q.Dead().Items(h.ctx) {
+	for in, err := range q.Dead().Items(h.Ctx) {
 		require.NoError(t, err)
 		dead[in.ID] = in
 	}
@@ -316,11 +317,11 @@ func testVerdicts(t *testing.T, h *harness) {
 		}
 		return nil
 	}, queue.WithConcurrency(1))
-	_, err := q.Wait(h.ctx, snoozed)
+	_, err := q.Wait(h.Ctx, snoozed)
 	require.NoError(t, err)
-	_, err = q.Wait(h.ctx, discarded)
+	_, err = q.Wait(h.Ctx, discarded)
 	require.ErrorIs(t, err, queue.ErrDead)
-	_, err = q.Wait(h.ctx, retried)
+	_, err = q.Wait(h.Ctx, retried)
 	require.NoError(t, err)
 }
 
@@ -336,16 +337,16 @@ func testRedrive(t *testing.T, h *harness) {
 	y.wait(h)
 	h.drained(q)
 	crew.end()
-	n, err := q.Dead().Purge(h.ctx, ids[0])
+	n, err := q.Dead().Purge(h.Ctx, ids[0])
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
-	n, err = q.Dead().Redrive(h.ctx, ids[1], ids[0])
+	n, err = q.Dead().Redrive(h.Ctx, ids[1], ids[0])
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
-	n, err = q.Dead().Redrive(h.ctx)
+	n, err = q.Dead().Redrive(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
-	in, err := q.Get(h.ctx, ids[1])
+	in, err := q.Get(h.Ctx, ids[1])
 	require.NoError(t, err)
 	require.Equal(t, ids[1], in.ID)
 	again := newTally(2)
@@ -429,7 +430,7 @@ func testDelay(t *testing.T, h *harness) {
 	require.ElementsMatch(t, []string{"0", "100", "200"}, y.wait(h)) // a slow machine has them all due at once
 	crew.end()
 	var left []queue.Info
-	for in, err := range q.Items(h.ctx, queue.Filter{State: queue.Delayed}) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{State: queue.Delayed}) {
 		require.NoError(t, err)
 		left = append(left, in)
 	}
@@ -440,7 +441,7 @@ func testDelay(t *testing.T, h *harness) {
 // Each tick fires once, whoever is there to fire it.
 func testCron(t *testing.T, h *harness) {
 	q := h.open()
-	ctx, stop := context.WithCancel(h.ctx)
+	ctx, stop := context.WithCancel(h.Ctx)
 	done := make(chan error, 3)
 	for range 3 {
 		go func() {
@@ -469,8 +470,8 @@ func testCron(t *testing.T, h *harness) {
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, b.Sub(a), time.Second, "%v", got)
 	}
-	crons, err := q.Crons(h.ctx)
+	crons, err := q.Crons(h.Ctx)
 	require.NoError(t, err)
 	require.Contains(t, crons, "tick")
-	require.ErrorIs(t, q.Cron(h.ctx, queue.Cron[string]{Name: "a/b", Schedule: "@daily"}), queue.ErrOption)
+	require.ErrorIs(t, q.Cron(h.Ctx, queue.Cron[string]{Name: "a/b", Schedule: "@daily"}), queue.ErrOption)
 }

@@ -11,11 +11,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -23,12 +22,12 @@ import (
 func testUnique(t *testing.T, h *harness) {
 	q := h.open()
 	first := h.enqueue(q, "a", queue.Unique("k"))
-	_, err := q.Enqueue(h.ctx, "b", queue.Unique("k"))
+	_, err := q.Enqueue(h.Ctx, "b", queue.Unique("k"))
 	require.ErrorIs(t, err, queue.ErrDuplicate)
 	var dup *queue.DuplicateError
 	require.ErrorAs(t, err, &dup)
 	require.Equal(t, []queue.ID{first}, dup.Jobs)
-	err = h.c.Update(h.ctx, func(tx *client.Tx) error {
+	err = h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_, err := q.EnqueueTx(tx, "c", queue.Unique("k"))
 		return err
 	})
@@ -43,15 +42,15 @@ func testUnique(t *testing.T, h *harness) {
 		return nil
 	})
 	for range 3 {
-		wait(h, started)
+		conformance.Receive(h.Env, started)
 	}
 	h.enqueue(q, "started again", queue.Unique("s", queue.Start()))
-	_, err = q.Enqueue(h.ctx, "b", queue.Unique("k"))
+	_, err = q.Enqueue(h.Ctx, "b", queue.Unique("k"))
 	require.ErrorIs(t, err, queue.ErrDuplicate, "it still runs")
 	close(release)
 	h.drained(q)
 	h.enqueue(q, "done", queue.Unique("k"))
-	_, err = q.Enqueue(h.ctx, "b", queue.Unique("w", queue.Window(time.Hour)))
+	_, err = q.Enqueue(h.Ctx, "b", queue.Unique("w", queue.Window(time.Hour)))
 	require.ErrorIs(t, err, queue.ErrDuplicate, "its time is not over")
 	h.drained(q)
 	crew.end()
@@ -65,28 +64,28 @@ func testBatch(t *testing.T, h *harness) {
 		{Value: "a"}, {Value: "b", Opts: []queue.EnqueueOption{queue.Unique("free")}},
 		{Value: "c", Opts: []queue.EnqueueOption{queue.Unique("k")}},
 	}
-	_, err := q.EnqueueBatch(h.ctx, items...)
+	_, err := q.EnqueueBatch(h.Ctx, items...)
 	var dup *queue.DuplicateError
 	require.ErrorAs(t, err, &dup)
 	require.Equal(t, []queue.ID{"", holder}, dup.Jobs)
-	st, err := q.Stats(h.ctx)
+	st, err := q.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, 1, st.Ready)
-	ids, err := q.EnqueueBatch(h.ctx, items[:2]...)
+	ids, err := q.EnqueueBatch(h.Ctx, items[:2]...)
 	require.NoError(t, err)
 	require.Len(t, ids, 2)
 	var many []queue.Item[string]
 	for i := range 91 {
 		many = append(many, queue.Item[string]{Value: fmt.Sprint(i)})
 	}
-	_, err = q.EnqueueBatch(h.ctx, many...)
+	_, err = q.EnqueueBatch(h.Ctx, many...)
 	require.ErrorIs(t, err, queue.ErrTooLarge)
-	_, err = q.EnqueueBatch(h.ctx, many[:90]...)
+	_, err = q.EnqueueBatch(h.Ctx, many[:90]...)
 	require.NoError(t, err)
 	y := newTally(93)
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil })
 	y.wait(h)
-	ids, err = q.EnqueueBatch(h.ctx)
+	ids, err = q.EnqueueBatch(h.Ctx)
 	require.NoError(t, err)
 	require.Empty(t, ids)
 }
@@ -100,12 +99,12 @@ func testHeaders(t *testing.T, h *harness) {
 	errs := make(chan error, jobs)
 	for range jobs {
 		go func() {
-			_, err := q.Enqueue(h.ctx, large[:2<<10], queue.Header("h", large))
+			_, err := q.Enqueue(h.Ctx, large[:2<<10], queue.Header("h", large))
 			errs <- err
 		}()
 	}
 	for range jobs {
-		require.NoError(t, wait(h, errs))
+		require.NoError(t, conformance.Receive(h.Env, errs))
 	}
 }
 
@@ -117,22 +116,22 @@ func testProducer(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	var pending []*queue.Pending
 	for i := range jobs {
-		d, err := p.Send(h.ctx, fmt.Sprint(i))
+		d, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 		pending = append(pending, d)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	ids := make(map[queue.ID]bool)
 	for _, d := range pending {
-		id, err := d.Wait(h.ctx)
+		id, err := d.Wait(h.Ctx)
 		require.NoError(t, err)
 		ids[id] = true
 	}
 	require.Len(t, ids, jobs)
-	res, err := h.c.Get(h.ctx, "q/jobs/i/", client.Prefix(), client.CountOnly())
+	res, err := h.Client.Get(h.Ctx, "q/jobs/i/", client.Prefix(), client.CountOnly())
 	require.NoError(t, err)
 	require.LessOrEqual(t, res.Count, int64(jobs/8), "they share keys")
-	_, err = p.Send(h.ctx, "late")
+	_, err = p.Send(h.Ctx, "late")
 	require.ErrorIs(t, err, queue.ErrClosed)
 	y := newTally(jobs)
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
@@ -164,12 +163,12 @@ func testSequence(t *testing.T, h *harness) {
 		}
 	}
 	var ids []queue.ID
-	for id, err := range q.EnqueueSeq(h.ctx, items, queue.WithPending(128)) {
+	for id, err := range q.EnqueueSeq(h.Ctx, items, queue.WithPending(128)) {
 		require.NoError(t, err)
 		ids = append(ids, id)
 	}
 	require.Len(t, ids, jobs)
-	res, err := h.c.Get(h.ctx, "q/jobs/i/", client.Prefix(), client.CountOnly())
+	res, err := h.Client.Get(h.Ctx, "q/jobs/i/", client.Prefix(), client.CountOnly())
 	require.NoError(t, err)
 	require.LessOrEqual(t, res.Count, int64(jobs/4), "they share keys")
 	y := newTally(jobs)
@@ -191,10 +190,10 @@ func testProducerFails(t *testing.T, h *harness) {
 	p, err := q.Producer(queue.WithPack(20), queue.WithLinger(time.Hour))
 	require.NoError(t, err)
 	for i := range jobs {
-		_, err := p.Send(h.ctx, fmt.Sprint(i))
+		_, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	ends := newTally(jobs - jobs/10)
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
 		n, err := strconv.Atoi(j.Value)
@@ -211,7 +210,7 @@ func testProducerFails(t *testing.T, h *harness) {
 	ends.wait(h)
 	h.drained(q)
 	dead := 0
-	for in, err := range q.Dead().Items(h.ctx) {
+	for in, err := range q.Dead().Items(h.Ctx) {
 		require.NoError(t, err)
 		require.Equal(t, 1, in.Messages)
 		dead++
@@ -225,7 +224,7 @@ func testProducerFails(t *testing.T, h *harness) {
 // A job that is enqueued in a transaction is there if that commits.
 func testEnqueueTx(t *testing.T, h *harness) {
 	q := h.open()
-	boom := h.c.Update(h.ctx, func(tx *client.Tx) error {
+	boom := h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		tx.Put("order", []byte("1"))
 		_, err := q.EnqueueTx(tx, "no")
 		require.NoError(t, err)
@@ -234,12 +233,12 @@ func testEnqueueTx(t *testing.T, h *harness) {
 	require.ErrorIs(t, boom, errBoom)
 	var id queue.ID
 	runs := 0
-	require.NoError(t, h.c.Update(h.ctx, func(tx *client.Tx) error {
+	require.NoError(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		if _, err := tx.Get("stock"); err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
 		if runs++; runs == 1 { // somebody else is faster
-			_, err := h.c.Put(h.ctx, "stock", []byte("1"))
+			_, err := h.Client.Put(h.Ctx, "stock", []byte("1"))
 			require.NoError(t, err)
 		}
 		tx.Put("order", []byte("1"))
@@ -249,7 +248,7 @@ func testEnqueueTx(t *testing.T, h *harness) {
 	}))
 	require.Equal(t, 2, runs)
 	var all []queue.ID
-	for in, err := range q.Items(h.ctx, queue.Filter{}) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{}) {
 		require.NoError(t, err)
 		all = append(all, in.ID)
 	}
@@ -263,12 +262,12 @@ func testEnqueueTx(t *testing.T, h *harness) {
 func testAckTx(t *testing.T, h *harness) {
 	const jobs = 40
 	q := h.open(queue.WithMaxAttempts(100))
-	next, err := queue.Open[string](h.ctx, h.c, "next", queue.WithShards(2))
+	next, err := queue.Open[string](h.Ctx, h.Client, "next", queue.WithShards(2))
 	require.NoError(t, err)
 	for i := range jobs {
 		h.enqueue(q, fmt.Sprint(i))
 	}
-	_, err = h.c.Put(h.ctx, "sum", []byte("0"))
+	_, err = h.Client.Put(h.Ctx, "sum", []byte("0"))
 	require.NoError(t, err)
 	var conflicts, failed atomic.Int64
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
@@ -294,11 +293,11 @@ func testAckTx(t *testing.T, h *harness) {
 		return nil
 	}, queue.WithConcurrency(4))
 	h.drained(q)
-	kv, err := h.c.GetOne(h.ctx, "sum")
+	kv, err := h.Client.GetOne(h.Ctx, "sum")
 	require.NoError(t, err)
 	require.Equal(t, strconv.Itoa(jobs), string(kv.Value))
 	require.Greater(t, conflicts.Load(), int64(jobs), "some met")
-	st, err := next.Stats(h.ctx)
+	st, err := next.Stats(h.Ctx)
 	require.NoError(t, err)
 	require.Equal(t, jobs, st.Ready)
 }
@@ -310,10 +309,10 @@ func testAckTxPacked(t *testing.T, h *harness) {
 	p, err := q.Producer(queue.WithPack(10), queue.WithLinger(time.Hour))
 	require.NoError(t, err)
 	for i := range jobs {
-		_, err := p.Send(h.ctx, fmt.Sprint(i))
+		_, err := p.Send(h.Ctx, fmt.Sprint(i))
 		require.NoError(t, err)
 	}
-	require.NoError(t, p.Close(h.ctx))
+	require.NoError(t, p.Close(h.Ctx))
 	h.work(q, 2, func(_ context.Context, j *queue.Job[string]) error {
 		n, err := strconv.Atoi(j.Value)
 		require.NoError(t, err)
@@ -326,7 +325,7 @@ func testAckTxPacked(t *testing.T, h *harness) {
 		return nil
 	})
 	h.drained(q)
-	res, err := h.c.Get(h.ctx, "did/", client.Prefix())
+	res, err := h.Client.Get(h.Ctx, "did/", client.Prefix())
 	require.NoError(t, err)
 	require.Len(t, res.KVs, jobs/2)
 	for _, kv := range res.KVs {
@@ -340,7 +339,7 @@ func testResult(t *testing.T, h *harness) {
 	early := h.enqueue(q, "early", queue.KeepResult(time.Minute))
 	results := make(chan error, 1)
 	go func() {
-		res, err := q.Wait(h.ctx, early)
+		res, err := q.Wait(h.Ctx, early)
 		if err == nil && string(res.Value) != `{"length":5}` {
 			err = fmt.Errorf("result %s", res.Value)
 		}
@@ -357,15 +356,15 @@ func testResult(t *testing.T, h *harness) {
 		}
 		return j.SetResult(map[string]int{"length": len(j.Value)})
 	})
-	require.NoError(t, wait(h, results))
+	require.NoError(t, conformance.Receive(h.Env, results))
 	inTx := h.enqueue(q, "tx", queue.KeepResult(time.Minute))
-	res, err := q.Wait(h.ctx, inTx)
+	res, err := q.Wait(h.Ctx, inTx)
 	require.NoError(t, err)
 	require.JSONEq(t, `{"length":2}`, string(res.Value))
 	large := h.enqueue(q, "large", queue.KeepResult(time.Minute), queue.Attempts(1))
-	_, err = q.Wait(h.ctx, large)
+	_, err = q.Wait(h.Ctx, large)
 	require.ErrorIs(t, err, queue.ErrDead)
-	_, err = q.Wait(h.ctx, "nonsense")
+	_, err = q.Wait(h.Ctx, "nonsense")
 	require.ErrorIs(t, err, queue.ErrNotFound)
 }
 
@@ -373,18 +372,17 @@ func testResult(t *testing.T, h *harness) {
 func testNoResult(t *testing.T, h *harness) {
 	q := h.open()
 	found := make(chan struct{}, 100)
-	waiting := h.openWith(h.client(client.Config{DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(
-		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			err := invoke(ctx, method, req, reply, cc, opts...)
-			if get, ok := req.(*pb.RangeRequest); ok && strings.Contains(string(get.Key), "/i/") && len(reply.(*pb.RangeResponse).Kvs) > 0 {
-				found <- struct{}{}
-			}
-			return err
-		})}}))
+	waiting := h.openWith(h.NewClient(conformance.Intercept(func(_ context.Context, req, reply any, send func() error) error {
+		err := send()
+		if get, ok := req.(*pb.RangeRequest); ok && strings.Contains(string(get.Key), "/i/") && len(reply.(*pb.RangeResponse).Kvs) > 0 {
+			found <- struct{}{}
+		}
+		return err
+	})))
 	for name, end := range map[string]func(id queue.ID) error{
-		"cancelled": func(id queue.ID) error { return q.Cancel(h.ctx, id) },
+		"cancelled": func(id queue.ID) error { return q.Cancel(h.Ctx, id) },
 		"purged": func(queue.ID) error {
-			_, err := q.Purge(h.ctx, queue.Filter{})
+			_, err := q.Purge(h.Ctx, queue.Filter{})
 			return err
 		},
 		"done": func(queue.ID) error {
@@ -400,12 +398,12 @@ func testNoResult(t *testing.T, h *harness) {
 			id := h.enqueue(q, name, opts...)
 			results := make(chan error, 1)
 			go func() {
-				_, err := waiting.Wait(h.ctx, id)
+				_, err := waiting.Wait(h.Ctx, id)
 				results <- err
 			}()
-			wait(h, found)
+			conformance.Receive(h.Env, found)
 			require.NoError(t, end(id))
-			require.ErrorIs(t, wait(h, results), queue.ErrNotFound)
+			require.ErrorIs(t, conformance.Receive(h.Env, results), queue.ErrNotFound)
 		})
 	}
 }
