@@ -11,11 +11,18 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// headKeys is how many unclaimed items of each lane Stats considers for Oldest.
-const headKeys = 64
+const (
+	// headKeys is how many unclaimed items of each lane Stats considers for Oldest, and
+	// estimateHeadKeys how many EstimateStats does.
+	headKeys         = 64
+	estimateHeadKeys = 16
+	// exactKeysMax is up to how many keys of jobs EstimateStats is Stats.
+	exactKeysMax = 1024
+)
 
 // Worker is a member of the queue's fleet.
 type Worker struct {
@@ -48,11 +55,28 @@ type Stats struct {
 // counts without one. It reads counts, claims and the first jobs of each shard and, in a queue
 // that a Producer has written to, the keys of all jobs that are ready.
 func (q *core) Stats(ctx context.Context) (Stats, error) {
-	st, err := q.stats(ctx, new(client.Revision))
+	st, err := (&census{q: q, head: headKeys, rev: new(client.Revision)}).take(ctx)
 	if errors.Is(err, client.ErrCompacted) {
-		st, err = q.stats(ctx, nil)
+		st, err = (&census{q: q, head: headKeys}).take(ctx)
 	}
 	return st, q.wrap("stats of", err)
+}
+
+// EstimateStats is Stats for monitoring: what it reads does not grow with the backlog. Above
+// 1,024 keys of jobs it does not count at one revision, and in a queue that a Producer has
+// written to it extrapolates Ready from a sample of the keys. estimated reports the latter.
+func (q *core) EstimateStats(ctx context.Context) (st Stats, estimated bool, err error) {
+	keys, err := q.count(ctx, prefixRange(shard.ItemPrefix), nil)
+	if err != nil {
+		return Stats{}, false, q.wrap("stats of", err)
+	}
+	if keys <= exactKeysMax {
+		st, err = q.Stats(ctx)
+		return st, false, err
+	}
+	c := &census{q: q, head: estimateHeadKeys, sample: true}
+	st, err = c.take(ctx)
+	return st, c.estimated, q.wrap("stats of", err)
 }
 
 // census is the state of one call of Stats.
@@ -64,16 +88,21 @@ type census struct {
 	now    int64
 	claims map[string]*claimed // only those whose items exist
 	groups map[string]*claimed // each group's oldest claim
-	// oldChunks says that there are chunks of an earlier release, whose keys do not tell their size.
-	oldChunks bool
+	// oldChunk is the size of a chunk of an earlier release, whose key does not tell it; 0 if none was seen.
+	oldChunk int
+
+	head      int  // unclaimed items to read of each lane
+	sample    bool // extrapolate instead of reading the rest
+	estimated bool // Ready was extrapolated
 }
 
-func (q *core) stats(ctx context.Context, rev *client.Revision) (Stats, error) {
+func (c *census) take(ctx context.Context) (Stats, error) {
+	q, rev := c.q, c.rev
 	conf, err := q.load(ctx)
 	if err != nil {
 		return Stats{}, err
 	}
-	c := &census{Stats: Stats{Shards: conf.Shards, Priorities: conf.Lanes}, q: q, conf: conf, rev: rev, now: time.Now().UnixMilli()}
+	c.Shards, c.Priorities, c.conf, c.now = conf.Shards, conf.Lanes, conf, time.Now().UnixMilli()
 	if err := q.fleetStats(ctx, rev, &c.Stats); err != nil {
 		return Stats{}, err
 	}
@@ -177,7 +206,7 @@ func (c *census) countItems(ctx context.Context) error {
 		claimsOf[shard.ShardOf(key)]++
 	}
 	heads, err := c.getAll(ctx, len(ready), func(i int, at client.GetOption) client.Op {
-		limit := client.Limit(headKeys + claimsOf[shard.ShardOf(ready[i].from)])
+		limit := client.Limit(int64(c.head) + claimsOf[shard.ShardOf(ready[i].from)])
 		return client.OpGet(ready[i].from, client.Range(ready[i].end), client.KeysOnly(), limit, at)
 	})
 	if err != nil {
@@ -185,6 +214,9 @@ func (c *census) countItems(ctx context.Context) error {
 	}
 	if err := c.findOldest(ctx, heads); err != nil {
 		return err
+	}
+	if c.sample && (c.conf.Packed || c.oldChunk > 0) {
+		return c.estimateReady(ctx, heads)
 	}
 	for i, head := range heads {
 		jobs, err := c.countReady(ctx, ready[i], head)
@@ -196,10 +228,33 @@ func (c *census) countItems(ctx context.Context) error {
 	return nil
 }
 
+// estimateReady adds the jobs of the ranges whose first keys were read to Ready.
+func (c *census) estimateReady(ctx context.Context, heads []*client.GetResult) error {
+	var lanes []*client.GetResult
+	for _, head := range heads {
+		if len(head.KVs) > 0 && shard.DueTime(head.KVs[0].Key) == 0 {
+			lanes = append(lanes, head)
+		} else {
+			c.Ready += int(head.Count) // delayed jobs are not packed
+		}
+	}
+	totals, exact, err := sequence.Estimate(ctx, c.q.client, lanes, func(_ int, kv client.KV) int64 {
+		if jobs := shard.JobsIn(kv.Key); jobs > 1 {
+			return int64(jobs)
+		}
+		return int64(max(c.oldChunk, 1))
+	})
+	for _, jobs := range totals {
+		c.Ready += int(jobs)
+	}
+	c.estimated = !exact || c.oldChunk > 0
+	return err
+}
+
 // countReady counts the jobs of a range whose first keys were read.
 func (c *census) countReady(ctx context.Context, r keyRange, head *client.GetResult) (jobs int, err error) {
 	switch {
-	case c.oldChunks && head.Count > 0:
+	case c.oldChunk > 0 && head.Count > 0:
 		for kv, err := range c.q.scan(ctx, r, c.rev, client.Limit(listPage)) {
 			if err != nil {
 				return 0, err
@@ -249,7 +304,7 @@ func (c *census) dueOf(kv client.KV) int64 {
 }
 
 // firstRunnable lowers Oldest to the first of the items that does not wait for its group. If
-// headKeys in a row do, the next one stands for all the others.
+// c.head in a row do, the next one stands for all the others.
 func (c *census) firstRunnable(ctx context.Context, items []client.KV) error {
 	for i, item := range items {
 		kv, err := c.q.readKey(ctx, item.Key, c.rev)
@@ -260,8 +315,10 @@ func (c *census) firstRunnable(ctx context.Context, items []client.KV) error {
 			return err
 		}
 		in := infoOf(kv, c.claims, c.now)
-		c.oldChunks = c.oldChunks || in.Messages > shard.JobsIn(kv.Key)
-		if first := c.groups[in.Group]; first != nil && first != in.claim && i < headKeys {
+		if in.Messages > shard.JobsIn(kv.Key) {
+			c.oldChunk = in.Messages
+		}
+		if first := c.groups[in.Group]; first != nil && first != in.claim && i < c.head {
 			continue
 		}
 		if since := later(in.Enqueued, in.Due); c.Oldest.IsZero() || since.Before(c.Oldest) {

@@ -193,7 +193,7 @@ func (s *model) pages(_ context.Context, at client.Revision, windows []window) (
 				out[i].next = out[i].entries[n-1].ID.String() + "\x00"
 				break
 			}
-			e, ok := s.log.entry(w.lane, kv)
+			e, ok := s.log.Entry(w.lane, kv)
 			if !ok {
 				s.problem = "a key is no entry: " + kv.Key
 			}

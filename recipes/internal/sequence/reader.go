@@ -293,7 +293,7 @@ func (r *reading) sort(b client.WatchBatch) (entries []Entry, floors []client.KV
 		if lane < 0 || !ev.Created() {
 			continue
 		}
-		if e, ok := r.lanes.entry(lane, ev.KV); ok {
+		if e, ok := r.lanes.Entry(lane, ev.KV); ok {
 			entries = append(entries, e)
 		}
 	}

@@ -72,7 +72,7 @@ func (s store) pages(ctx context.Context, at client.Revision, windows []window) 
 			out[i].next = strings.TrimPrefix(kvs[len(kvs)-1].Key, s.log.Lanes[windows[i].lane]) + "\x00"
 		}
 		for _, kv := range kvs {
-			if e, ok := s.log.entry(windows[i].lane, kv); ok {
+			if e, ok := s.log.Entry(windows[i].lane, kv); ok {
 				out[i].entries = append(out[i].entries, e)
 			}
 		}
@@ -118,8 +118,8 @@ func (s store) watch(ctx context.Context, from client.Revision) iter.Seq2[client
 	return s.client.WatchBatches(ctx, s.log.Under, client.Prefix(), client.FromRevision(from), client.WithProgress())
 }
 
-// entry makes an entry of a key below a lane; ok is false for a key that is none.
-func (l Log) entry(lane int, kv client.KV) (e Entry, ok bool) {
+// Entry makes an entry of a key below a lane; ok is false for a key that is none.
+func (l Log) Entry(lane int, kv client.KV) (e Entry, ok bool) {
 	id, note, ok := splitKey(strings.TrimPrefix(kv.Key, l.Lanes[lane]))
 	return Entry{Lane: lane, ID: id, Note: note, Value: kv.Value, Revision: kv.CreateRevision}, ok
 }
