@@ -34,7 +34,7 @@ type Activity struct {
 	// Name is that of the lock, queue, topic and so on, without the client's namespace.
 	// It is empty for a session.
 	Name string
-	// Group is the consumer group of a topic's Process activity.
+	// Group is the consumer group of a topic's Process activity; empty for a subscription.
 	Group string
 	// Count is the number of jobs or messages of a Send activity.
 	Count int
@@ -71,7 +71,7 @@ const (
 	Hold    Kind = "hold"    // a lock, permits, leadership, a registration or a session
 	Suspect Kind = "suspect" // a session's renewals are overdue
 	Send    Kind = "send"    // jobs are enqueued, or a message is published
-	Process Kind = "process" // a handler runs
+	Process Kind = "process" // a handler runs, or the body of a subscriber's loop
 )
 
 // Recipe names what reports an activity.
@@ -122,7 +122,7 @@ const (
 // Outcomes of Wait and Send.
 const (
 	Busy      Outcome = "busy"      // a try found the lock held, or the queue is full
-	Duplicate Outcome = "duplicate" // of a unique key or a dedup id
+	Duplicate Outcome = "duplicate" // of a unique key, a dedup id or a cron tick
 	Staged    Outcome = "staged"    // in a transaction, which may yet fail or run again
 )
 

@@ -266,7 +266,9 @@ func (m *merge[T]) deliver(b sequence.Batch) error {
 		}
 		m.at.since = 0
 		msg, err := f.topic.msg(f.message)
-		if !m.yield(msg, err) {
+		span := f.topic.beginLoop(m.ctx, f.message)
+		more := m.yield(msg, err)
+		if span.End(err); !more {
 			return errStopped
 		}
 		// The same revision may have other topics' messages with smaller indexes.

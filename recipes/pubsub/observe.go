@@ -44,6 +44,19 @@ func (t *topic) publishObserved(ctx context.Context, d *draft, dedup string) (Of
 	return at, err
 }
 
+// observed returns the message as hooks see it.
+func (m *message) observed(attempt int) hooks.Message {
+	return hooks.Message{ID: m.offset.String(), Header: m.header.public(), Sent: time.UnixMilli(m.time), Attempt: attempt}
+}
+
+// beginLoop reports that the body of a subscriber's loop is about to run for m.
+func (t *topic) beginLoop(ctx context.Context, m *message) (span report.Span) {
+	if report.On(t.client) {
+		_, span = reporter.Begin(ctx, t.client, hooks.Activity{Kind: hooks.Process, Name: t.name, Messages: []hooks.Message{m.observed(1)}})
+	}
+	return span
+}
+
 // observe reports the start of an attempt, and returns the context for its handler.
 func (a *attempt) observe(ctx context.Context) context.Context {
 	g := a.worker.member.group
@@ -52,10 +65,7 @@ func (a *attempt) observe(ctx context.Context) context.Context {
 	}
 	activity := hooks.Activity{Kind: hooks.Process, Name: g.topic.name, Group: g.name}
 	for _, d := range a.deliveries {
-		m := d.message
-		activity.Messages = append(activity.Messages, hooks.Message{
-			ID: m.offset.String(), Header: m.header.public(), Sent: time.UnixMilli(m.time), Attempt: d.number(),
-		})
+		activity.Messages = append(activity.Messages, d.message.observed(d.number()))
 	}
 	ctx, a.span = reporter.Begin(ctx, g.topic.client, activity)
 	return ctx

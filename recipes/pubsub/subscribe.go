@@ -75,6 +75,7 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 			if s.durable != nil {
 				msg.cursor = s.durable
 			}
+			defer t.beginLoop(ctx, m).End(err)
 			return yield(msg, err)
 		}
 		if err := t.loop(ctx, "subscribe", s.attempt); err != nil {

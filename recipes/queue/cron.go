@@ -29,6 +29,9 @@ const (
 	cronGrace = 5 * time.Second
 )
 
+// errTickChanged means that a tick's transaction failed, usually because another process fired it.
+var errTickChanged = errors.New("cron entry has changed")
+
 // Cron is an entry that enqueues a job at each tick of a schedule.
 type Cron[T any] struct {
 	Name     string // the same in all processes; without "/"
@@ -227,26 +230,11 @@ func (q *core) fire(ctx context.Context, c *cron) error {
 		if err != nil || s.covers(c.next, time.Now()) {
 			return err
 		}
-		conf, err := q.ensure(ctx)
-		if err != nil {
-			return err
-		}
-		var d *shard.Draft
-		if !s.unfinished {
-			if d, err = q.draftTick(ctx, c, conf); err != nil {
-				return err
-			}
-		}
-		lease, err := q.leases.get(ctx, c.schedule.Next(c.next).Sub(c.next)+cronGrace)
-		if err != nil {
-			return err
-		}
-		a, err := q.do(ctx, shard.Tick(c.name, c.next.UnixMilli(), s.mod, int64(lease), d, conf.mod))
-		switch {
+		switch err := q.commitTick(ctx, c, s); {
+		case errors.Is(err, errTickChanged):
+			continue
 		case err != nil:
 			return err
-		case !a.Succeeded:
-			continue
 		case s.last.After(c.next):
 			q.opts.log.Warn("cron entry had a tick in the future; check the hosts' clocks", "queue", q.name, "entry", c.name, "tick", s.last)
 		}
@@ -254,9 +242,34 @@ func (q *core) fire(ctx context.Context, c *cron) error {
 	}
 }
 
+// commitTick records the entry's next tick and enqueues its job, unless an earlier one is unfinished.
+func (q *core) commitTick(ctx context.Context, c *cron, s cronState) (err error) {
+	conf, err := q.ensure(ctx)
+	if err != nil {
+		return err
+	}
+	var d *shard.Draft
+	if !s.unfinished {
+		span, added := reporter.Send(ctx, q.root, q.name, 1)
+		defer func() { span.End(err) }()
+		if d, err = q.draftTick(ctx, c, conf, added); err != nil {
+			return err
+		}
+	}
+	lease, err := q.leases.get(ctx, c.schedule.Next(c.next).Sub(c.next)+cronGrace)
+	if err != nil {
+		return err
+	}
+	a, err := q.do(ctx, shard.Tick(c.name, c.next.UnixMilli(), s.mod, int64(lease), d, conf.mod))
+	if err == nil && !a.Succeeded {
+		return errTickChanged
+	}
+	return err
+}
+
 // draftTick returns the job of the entry's next tick. It is ready at once: a due time would come
 // from this host's clock, which may be years ahead of the workers'.
-func (q *core) draftTick(ctx context.Context, c *cron, conf *config) (*shard.Draft, error) {
+func (q *core) draftTick(ctx context.Context, c *cron, conf *config, added map[string]string) (*shard.Draft, error) {
 	if c.job == nil {
 		payload, err := c.make(c.next)
 		if err != nil {
@@ -276,7 +289,7 @@ func (q *core) draftTick(ctx context.Context, c *cron, conf *config) (*shard.Dra
 	if err := q.space.Admit(ctx, c.job.size()); err != nil {
 		return nil, err
 	}
-	return q.draft(ctx, c.job, conf)
+	return q.draft(ctx, q.withHeaders(added, []*request{c.job})[0], conf)
 }
 
 // Crons returns the entries that were ever fired or begun, with their last ticks.

@@ -12,6 +12,7 @@ import (
 
 var reporter = &report.Recipe{Name: hooks.Queue, Outcomes: []report.Outcome{
 	{Err: ErrDuplicate, Is: hooks.Duplicate}, {Err: ErrFull, Is: hooks.Busy}, {Err: ErrClosed, Is: hooks.Closed},
+	{Err: errTickChanged, Is: hooks.Duplicate},
 }}
 
 // sendObserved is enqueue, reported to the client's hooks.

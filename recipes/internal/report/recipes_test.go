@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"sync"
 	"testing"
@@ -221,6 +222,29 @@ func TestTopicReportsOutcomes(t *testing.T) {
 		}, pubsub.MaxAttempts(2))
 	})
 	o.expect("process topic t g: ok", "process topic t g: retry", "process topic t g: dead")
+}
+
+func TestCronReportsItsJobs(t *testing.T) {
+	o := observe(t)
+	q := must(queue.Open[int](t.Context(), o.Client, "q"))
+	background(t, func(ctx context.Context) error {
+		return q.Cron(ctx, queue.Cron[int]{Name: "tick", Schedule: "@every 1s", Job: func(time.Time) int { return 0 }})
+	})
+	o.expect("send queue q", "send queue q: ok")
+}
+
+func TestSubscriptionsReportTheirLoops(t *testing.T) {
+	ctx, o := t.Context(), observe(t)
+	topic := must(pubsub.Open[int](ctx, o.Client, "t", pubsub.Unlimited()))
+	must(topic.Publish(ctx, 1))
+	for _, messages := range []iter.Seq2[*pubsub.Msg[int], error]{topic.Subscribe(ctx, pubsub.Earliest()), pubsub.Merge(ctx, pubsub.Earliest(), topic)} {
+		for _, err := range messages {
+			require.NoError(t, err)
+			o.expect("process topic t")
+			break
+		}
+		o.expect("process topic t: ok")
+	}
 }
 
 func TestGroupReportsLossesAndCrashes(t *testing.T) {
