@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/reflection"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	reflectionv1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
+	"google.golang.org/grpc/stats"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/audit"
@@ -45,6 +46,9 @@ type Extensions struct {
 	// JSON gateway too. They run before the member checks permissions.
 	UnaryInterceptors  []grpc.UnaryServerInterceptor
 	StreamInterceptors []grpc.StreamServerInterceptor
+	// StatsHandler, such as otelgrpc's, sees every RPC. Of requests on a pipe and unary
+	// calls of the JSON gateway it sees TagRPC, Begin and End.
+	StatsHandler stats.Handler
 	// ServerOptions are added to those of the gRPC server; they must not set
 	// credentials or a codec. With any of them the member offers no pipe, so that
 	// each request is an RPC that they see. They do not apply to the JSON gateway.
@@ -105,7 +109,7 @@ func (l Limits) maxStreams() uint32 {
 
 func grpcOptions(cfg Config) []grpc.ServerOption {
 	limits := cfg.Limits
-	return append([]grpc.ServerOption{
+	options := []grpc.ServerOption{
 		listener.Credentials(),
 		grpc.ForceServerCodecV2(rpc.Codec()),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes + messageOverhead),
@@ -120,7 +124,11 @@ func grpcOptions(cfg Config) []grpc.ServerOption {
 		grpc.WaitForHandlers(true),
 		grpc.ChainUnaryInterceptor(cfg.Extensions.UnaryInterceptors...),
 		grpc.ChainStreamInterceptor(cfg.Extensions.StreamInterceptors...),
-	}, cfg.Extensions.ServerOptions...)
+	}
+	if h := cfg.Extensions.StatsHandler; h != nil {
+		options = append(options, grpc.StatsHandler(h))
+	}
+	return append(options, cfg.Extensions.ServerOptions...)
 }
 
 // registerServices registers the member's own services.
@@ -132,6 +140,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
 		MessageBytes: s.cfg.MaxRequestBytes + messageOverhead,
 		Observe:      s.meters.calls,
+		OuterStats:   ext.StatsHandler,
 	})
 	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
 
@@ -160,7 +169,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Stopping: s.stopping,
 		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
 	}
-	if f.audit == nil && len(ext.UnaryInterceptors) == 0 {
+	if f.audit == nil && len(ext.UnaryInterceptors) == 0 && ext.StatsHandler == nil {
 		piping.Async = b
 	}
 	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
 )
 
@@ -63,6 +64,13 @@ func TestServerTracesWhatIsSampled(t *testing.T) {
 		sampled := metadata.AppendToOutgoingContext(t.Context(), "traceparent", "00-"+traceID+"-00f067aa0ba902b7-01")
 		_, err = pb.NewKVClient(conn).DeleteRange(sampled, &pb.DeleteRangeRequest{Key: []byte("k")})
 		require.NoError(t, err)
+		pipe, err := latchkeyv1.NewPipeClient(conn).Carry(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, pipe.Send(&latchkeyv1.Requests{Requests: []*latchkeyv1.Request{{Id: 1, Method: latchkeyv1.Method_METHOD_TXN}}}))
+		for range 2 { // the greeting and the response
+			_, err = pipe.Recv()
+			require.NoError(t, err, "a member that traces offers the pipe")
+		}
 		require.NoError(t, conn.Close())
 		signalSelf(t, syscall.SIGTERM)
 		for lines.Scan() { // to its end
@@ -72,6 +80,8 @@ func TestServerTracesWhatIsSampled(t *testing.T) {
 		g.GracefulStop()
 		require.Equal(t, traceID, collector.traces["etcdserverpb.KV/DeleteRange"])
 		require.Equal(t, tracesAll, collector.traces["etcdserverpb.KV/Put"] != "", "rate %s: %v", rate, collector.traces)
+		require.Equal(t, tracesAll, collector.traces["etcdserverpb.KV/Txn"] != "", "on the pipe, at rate %s", rate)
+		require.NotContains(t, collector.traces, "latchkey.v1.Pipe/Carry")
 		require.Subset(t, collector.resource, map[string]string{"service.name": "store", "service.instance.id": "m1"})
 	}
 }

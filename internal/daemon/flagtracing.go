@@ -13,8 +13,9 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
-	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -36,7 +37,7 @@ type tracingOptions struct {
 
 var tracingFlags = []flagGroup{
 	{"Tracing", []serverFlag{
-		{"enable-distributed-tracing", "", "false", "send OpenTelemetry spans of RPCs; switches the pipe off",
+		{"enable-distributed-tracing", "", "false", "send OpenTelemetry spans of RPCs",
 			intoTracing(parseSwitch, func(t *tracingOptions) *bool { return &t.on })},
 		{"distributed-tracing-address", "HOST:PORT", defaultTracingAddress, "the collector, which takes OTLP over gRPC without TLS",
 			intoTracing(parseText, func(t *tracingOptions) *string { return &t.address })},
@@ -79,11 +80,13 @@ func (t tracingOptions) start(ctx context.Context, log *slog.Logger, cfg *server
 		sdktrace.WithResource(resource.NewWithAttributes(semconv.SchemaURL,
 			semconv.ServiceName(cmp.Or(t.service, defaultTracingService)), semconv.ServiceInstanceID(cmp.Or(t.instance, cfg.Name, "default")))),
 	)
-	cfg.Extensions.ServerOptions = append(cfg.Extensions.ServerOptions, grpc.StatsHandler(otelgrpc.NewServerHandler(
+	cfg.Extensions.StatsHandler = otelgrpc.NewServerHandler(
+		// A span of the pipe's stream would become the parent of all its requests, and decide their sampling.
+		otelgrpc.WithFilter(func(info *stats.RPCTagInfo) bool { return info.FullMethodName != latchkeyv1.Pipe_Carry_FullMethodName }),
 		otelgrpc.WithTracerProvider(provider),
 		otelgrpc.WithPropagators(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})),
-	)))
-	log.Info("tracing is on, so the pipe is off", "collector", address, "samples_per_million", rate)
+	)
+	log.Info("tracing is on", "collector", address, "samples_per_million", rate)
 	return func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tracingFlushTimeout)
 		defer cancel()

@@ -220,7 +220,7 @@ var Rules = map[string]Rule{
 	"internal/cli/recipes": {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil", "recipes/..."}, External: []string{cobra, pflag}},
 	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "server"}, External: []string{cobra, pflag}},
 	"internal/daemon": {
-		Own:      []string{"client", "internal/cli/cmdutil", "internal/gateway", "server"},
+		Own:      []string{"api/latchkey/v1", "client", "internal/cli/cmdutil", "internal/gateway", "server"},
 		External: []string{grpc, cobra, yaml, otel, otelgrpc},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -25,6 +26,8 @@ type RegistryConfig struct {
 	// not come through it.
 	OuterUnary  []grpc.UnaryServerInterceptor
 	OuterStream []grpc.StreamServerInterceptor
+	// OuterStats is the gRPC server's stats handler, or nil. The registry reports the begin and end of such unary calls to it.
+	OuterStats stats.Handler
 	// MessageBytes limits a request of an in-process call.
 	MessageBytes int
 	// Observe, if set, is told how long each call took, and its type, service and method.
@@ -117,7 +120,15 @@ func (m *method) serveUnary(_ any, ctx context.Context, decode func(any) error, 
 }
 
 // callUnary calls the method with an encoded request that did not come through the gRPC server as a call of its own.
-func (m *method) callUnary(ctx context.Context, request []byte) (proto.Message, error) {
+func (m *method) callUnary(ctx context.Context, request []byte) (_ proto.Message, err error) {
+	if h := m.cfg.OuterStats; h != nil {
+		began := time.Now()
+		ctx = h.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: m.fullName()})
+		h.HandleRPC(ctx, &stats.Begin{BeginTime: began})
+		defer func() {
+			h.HandleRPC(ctx, &stats.End{BeginTime: began, EndTime: time.Now(), Error: statusOf(err).Err()})
+		}()
+	}
 	intercept := Chain(append(slices.Clip(m.cfg.OuterUnary), m.cfg.Unary)...)
 	response, err := m.unary(m.impl, ctx, func(into any) error { return decode(request, into) }, intercept)
 	message, _ := response.(proto.Message)
