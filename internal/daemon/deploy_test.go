@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,8 +14,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/latchkey-go/latchkey/console"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 func deployFile(t *testing.T, elements ...string) string {
@@ -184,32 +192,62 @@ func TestDeployUnit(t *testing.T) {
 	require.NotContains(t, string(out), "latchkey.service", "%s", out)
 }
 
-// metricNames are those that the alerts and the dashboard may use: etcd's, and
-// those of Prometheus' own libraries.
-var metricNames = strings.Fields(`
-	up process_open_fds process_max_fds process_resident_memory_bytes
-	etcd_server_has_leader etcd_server_leader_changes_seen_total etcd_server_quota_backend_bytes
-	etcd_server_proposals_committed_total etcd_server_proposals_applied_total etcd_server_proposals_pending
-	etcd_server_proposals_failed_total etcd_disk_wal_fsync_duration_seconds etcd_disk_backend_commit_duration_seconds
-	etcd_mvcc_db_total_size_in_bytes
-	etcd_debugging_mvcc_watcher_total etcd_debugging_mvcc_keys_total
-	etcd_debugging_lease_granted_total etcd_debugging_server_lease_expired_total
-	etcd_network_active_peers latchkey_alarms latchkey_live_bytes latchkey_history_bytes etcd_network_client_grpc_received_bytes_total
-	etcd_network_client_grpc_sent_bytes_total grpc_server_handled_total
-	latchkey_queue_jobs latchkey_queue_oldest_job_age_seconds latchkey_topic_group_lag_messages latchkey_topic_group_dead_letters
-	latchkey_lock_holders latchkey_lock_waiters latchkey_lock_longest_contended_hold_seconds`)
+var (
+	metricName = regexp.MustCompile(`\b(?:up|(?:etcd|grpc|process|latchkey|go)_[a-z0-9_]+)\b`)
+	labelList  = regexp.MustCompile(`\{[^}]*\}|(?:by|on) \([^)]*\)`)
+	labelName  = regexp.MustCompile(`[{(,] ?([A-Za-z_]+)`)
+)
 
-var metricName = regexp.MustCompile(`\b(?:up|(?:etcd|grpc|process|latchkey|go)_[a-z0-9_]+)\b`)
+// exportedMetrics scrapes a member and a console, and returns the labels of each metric.
+func exportedMetrics(t *testing.T) map[string][]string {
+	t.Helper()
+	ctx, cluster := t.Context(), servertest.Three(t)
+	c := cluster.Client()
+	_, queueErr := queue.Open[int](ctx, c, "jobs")
+	topic, topicErr := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited())
+	require.NoError(t, errors.Join(queueErr, topicErr))
+	require.NoError(t, topic.Group("g").Seek(ctx, pubsub.Earliest()))
+	ui := console.New(c, console.Config{})
+	defer ui.Close()
+	web := httptest.NewServer(ui)
+	defer web.Close()
 
-// metricsOf returns the metrics of an expression, without the suffixes of the
-// series of a histogram.
-func metricsOf(expression string) []string {
-	var names []string
-	labels := regexp.MustCompile(`\{[^}]*\}|(?:by|on) \([^)]*\)`)
-	for _, name := range metricName.FindAllString(labels.ReplaceAllString(expression, ""), -1) {
-		names = append(names, strings.TrimSuffix(name, "_bucket"))
+	labels := map[string][]string{"up": nil} // Prometheus adds it
+	for _, base := range []string{"http://" + cluster.Endpoints()[cluster.Leader()], web.URL} {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/metrics", nil)
+		require.NoError(t, err)
+		res, err := web.Client().Do(req)
+		require.NoError(t, err)
+		text, err := io.ReadAll(res.Body)
+		require.NoError(t, errors.Join(err, res.Body.Close()))
+		for _, series := range regexp.MustCompile(`(?m)^(\w+)(\{.*\})?`).FindAllStringSubmatch(string(text), -1) {
+			labels[series[1]] = labelsIn(series[2])
+		}
+	}
+	return labels
+}
+
+func labelsIn(text string) (names []string) {
+	for _, list := range labelList.FindAllString(text, -1) {
+		for _, match := range labelName.FindAllStringSubmatch(list, -1) {
+			names = append(names, match[1])
+		}
 	}
 	return names
+}
+
+// checkExpression checks that the metrics and labels of a query are exported.
+func checkExpression(t *testing.T, exported map[string][]string, expression string) {
+	t.Helper()
+	names := metricName.FindAllString(labelList.ReplaceAllString(expression, ""), -1)
+	require.NotEmpty(t, names, expression)
+	labels := []string{"job", "instance"}
+	for _, name := range names {
+		own, ok := exported[name]
+		assert.True(t, ok, "%s is not exported", name)
+		labels = append(labels, own...)
+	}
+	assert.Subset(t, labels, labelsIn(expression), expression)
 }
 
 func TestDeployAlerts(t *testing.T) {
@@ -222,17 +260,18 @@ func TestDeployAlerts(t *testing.T) {
 			}
 		}
 	}
-	decoder := yaml.NewDecoder(strings.NewReader(deployFile(t, "prometheus", "alerts.yaml")))
-	decoder.KnownFields(true)
-	require.NoError(t, decoder.Decode(&file))
-	require.Len(t, file.Groups, 1)
-	for _, r := range file.Groups[0].Rules {
-		require.Contains(t, []string{"warning", "critical"}, r.Labels["severity"], r.Alert)
-		require.NotEmpty(t, r.Annotations["summary"], r.Alert)
-		require.NotEmpty(t, r.Annotations["description"], r.Alert)
-		names := metricsOf(r.Expr)
-		require.NotEmpty(t, names, r.Alert)
-		require.Subset(t, metricNames, names, r.Alert)
+	exported := exportedMetrics(t)
+	for _, name := range []string{"alerts.yaml", "recipes.yaml"} {
+		decoder := yaml.NewDecoder(strings.NewReader(deployFile(t, "prometheus", name)))
+		decoder.KnownFields(true)
+		require.NoError(t, decoder.Decode(&file))
+		require.Len(t, file.Groups, 1)
+		for _, r := range file.Groups[0].Rules {
+			require.Contains(t, []string{"warning", "critical"}, r.Labels["severity"], r.Alert)
+			require.NotEmpty(t, r.Annotations["summary"], r.Alert)
+			require.NotEmpty(t, r.Annotations["description"], r.Alert)
+			checkExpression(t, exported, r.Expr)
+		}
 	}
 }
 
@@ -246,13 +285,12 @@ func TestDeployDashboard(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(deployFile(t, "grafana", "latchkey.json")), &dashboard))
 	require.Greater(t, len(dashboard.Panels), 10)
+	exported := exportedMetrics(t)
 	for _, p := range dashboard.Panels {
 		require.NotEmpty(t, p.Targets, p.Title)
 		require.LessOrEqual(t, p.GridPos.X+p.GridPos.W, 24, p.Title)
 		for _, target := range p.Targets {
-			names := metricsOf(target.Expr)
-			require.NotEmpty(t, names, p.Title)
-			require.Subset(t, metricNames, names, p.Title)
+			checkExpression(t, exported, target.Expr)
 		}
 	}
 }
