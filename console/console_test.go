@@ -12,15 +12,10 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
@@ -206,6 +201,11 @@ func TestDataIsText(t *testing.T) {
 		require.Contains(t, page, url.QueryEscape(key), "links keep every byte")
 	}
 	require.Equal(t, formatted{Kind: "JSON", Text: "{\n  \"a\": 1\n}", Size: 7}, format([]byte(`{"a":1}`)))
+	const tricky = `{"a\":[":["<b>\\",-1.5e3,null,{}],"":""} `
+	put(t, c, "json", tricky)
+	pre := regexp.MustCompile(`(?s)<pre[^>]*>\n(.*)</pre>`).FindStringSubmatch(b.page("key?key=json"))[1]
+	require.Contains(t, pre, `<span class="string">&#34;&lt;b&gt;\\&#34;</span>`)
+	require.Equal(t, format([]byte(tricky)).Text, html.UnescapeString(regexp.MustCompile(`</?span[^>]*>`).ReplaceAllString(pre, "")))
 	require.Equal(t, "binary", format([]byte{0, 1}).Kind)
 	require.Equal(t, "text", format([]byte(strings.Repeat("[", 5000)+strings.Repeat("]", 5000))).Kind, "too deep to indent")
 	require.Equal(t, "text", format([]byte(strings.Repeat("€", valueBytes))).Kind, "cut between characters")
@@ -307,64 +307,6 @@ func TestEventsFollowChangesAndOutages(t *testing.T) {
 	await(`"trouble":`)
 	cluster.Restart(0)
 	await("hello")
-}
-
-// traffic counts the reads of keys that a client makes, and the bytes that they return.
-type traffic struct{ calls, bytes atomic.Int64 }
-
-func (tr *traffic) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	err := invoke(ctx, method, req, reply, cc, opts...)
-	if m, ok := reply.(proto.Message); ok && strings.Contains(method, ".KV/") {
-		tr.calls.Add(1)
-		tr.bytes.Add(int64(proto.Size(m)))
-	}
-	return err
-}
-
-func TestCostDependsOnNeitherDataNorTabs(t *testing.T) {
-	t.Parallel()
-	cluster := servertest.One(t)
-	// cost returns the traffic of some pages in a namespace with n keys and n jobs.
-	cost := func(n, tabs int) (calls, bytes int64) {
-		var tr traffic
-		c, err := client.New(client.Config{
-			Endpoints: cluster.Endpoints(), Namespace: fmt.Sprintf("%06d-%02d/", n, tabs), DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(tr.intercept)},
-		})
-		require.NoError(t, err)
-		defer func() { _ = c.Close() }()
-		q, err := queue.Open[int](t.Context(), c, "jobs", queue.WithShards(1))
-		require.NoError(t, err)
-		for i := 0; i < n; i += 50 {
-			var puts []client.Op
-			for j := range 50 {
-				puts = append(puts, client.OpPut(fmt.Sprintf("data/%06d", i+j), nil))
-			}
-			_, putErr := c.Txn().Then(puts...).Commit(t.Context())
-			_, queueErr := q.EnqueueBatch(t.Context(), make([]queue.Item[int], 50)...)
-			require.NoError(t, errors.Join(putErr, queueErr))
-		}
-		ui := New(c, Config{})
-		defer ui.Close()
-		(&browser{t: t, handler: ui}).page("") // waits for the scan at the start
-		tr.calls.Store(0)
-		tr.bytes.Store(0)
-		for _, target := range []string{"locks", "keys", "keys?prefix=data/", "queue?name=jobs", "queue?name=jobs&state=delayed"} {
-			var wg sync.WaitGroup
-			for range tabs {
-				wg.Go(func() { assert.Equal(t, 200, (&browser{t: t, handler: ui}).status(target)) })
-			}
-			wg.Wait()
-		}
-		return tr.calls.Load(), tr.bytes.Load()
-	}
-	// The factor leaves room for a sample that falls due meanwhile.
-	calls, bytes := cost(200, 1)
-	for _, load := range [][2]int{{10_000, 1}, {200, 10}} {
-		moreCalls, moreBytes := cost(load[0], load[1])
-		t.Logf("%d keys and jobs, %d tabs: %d reads of %d bytes; with 200 and 1: %d of %d", load[0], load[1], moreCalls, moreBytes, calls, bytes)
-		require.Less(t, moreCalls, 3*calls)
-		require.Less(t, moreBytes, 3*bytes)
-	}
 }
 
 func TestKeyTreePages(t *testing.T) {

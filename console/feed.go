@@ -2,12 +2,11 @@ package console
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
@@ -62,7 +61,9 @@ func (fs *feeds) get(name string, run func(context.Context, *feed) error) (*feed
 	f := fs.running[name]
 	if f == nil {
 		if len(fs.running) >= feedsMax {
-			fs.stopOldest()
+			oldest := leastRecent(fs.running, func(f *feed) time.Time { return f.used })
+			fs.running[oldest].cancel()
+			delete(fs.running, oldest)
 		}
 		ctx, cancel := context.WithCancel(fs.ctx)
 		f = &feed{cancel: cancel, start: time.Now()}
@@ -78,15 +79,9 @@ func (fs *feeds) get(name string, run func(context.Context, *feed) error) (*feed
 	return f, nil
 }
 
-func (fs *feeds) stopOldest() {
-	var oldest string
-	for name, f := range fs.running {
-		if oldest == "" || f.used.Before(fs.running[oldest].used) {
-			oldest = name
-		}
-	}
-	fs.running[oldest].cancel()
-	delete(fs.running, oldest)
+// leastRecent returns the key of the value that has been unused for longest.
+func leastRecent[T any](m map[string]T, used func(T) time.Time) string {
+	return slices.MinFunc(slices.Collect(maps.Keys(m)), func(a, b string) int { return used(m[a]).Compare(used(m[b])) })
 }
 
 func (fs *feeds) prune() {
@@ -166,9 +161,4 @@ func (f *feed) rate() sampler.History {
 		out = append(out, sampler.Point{At: f.start.Add(time.Duration(i+1) * rateStep), Value: perMinute})
 	}
 	return out
-}
-
-// keyEvent describes a change of a key.
-func keyEvent(e client.Event) event {
-	return event{At: time.Now(), Position: fmt.Sprint(e.KV.ModRevision), Kind: e.Type.String(), Key: e.KV.Key, Preview: preview(e.KV.Value)}
 }

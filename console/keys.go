@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
+	"time"
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -223,7 +222,7 @@ func (v *visitor) watch(ctx context.Context, r request) (watchPage, error) {
 			if err != nil {
 				return err
 			}
-			f.add(keyEvent(e))
+			f.add(event{At: time.Now(), Position: fmt.Sprint(e.KV.ModRevision), Kind: e.Type.String(), Key: e.KV.Key, Preview: preview(e.KV.Value)})
 		}
 		return nil
 	})
@@ -231,57 +230,4 @@ func (v *visitor) watch(ctx context.Context, r request) (watchPage, error) {
 		return watchPage{}, err
 	}
 	return watchPage{crumbs(prefix), f.tail()}, nil
-}
-
-func (v *visitor) leases(ctx context.Context, r request) (listing[client.LeaseInfo], error) {
-	ids, err := v.client.Leases(ctx)
-	if err != nil {
-		return listing[client.LeaseInfo]{}, err
-	}
-	slices.Sort(ids)
-	page := paginate(r, ids, client.LeaseID.String)
-	infos := make([]client.LeaseInfo, len(page.Rows))
-	var wg sync.WaitGroup
-	for i, id := range page.Rows {
-		// A lease that has expired, or has keys that the visitor may not read, is left out.
-		wg.Go(func() { infos[i], _ = v.lookUpLease(ctx, id) })
-	}
-	wg.Wait()
-	infos = slices.DeleteFunc(infos, func(l client.LeaseInfo) bool { return l.Granted == 0 })
-	return listing[client.LeaseInfo]{Rows: infos, Prev: page.Prev, Next: page.Next}, nil
-}
-
-// lookUpLease hides the leases of other namespaces: those without a key in ours.
-func (v *visitor) lookUpLease(ctx context.Context, id client.LeaseID) (client.LeaseInfo, error) {
-	info, err := v.client.TimeToLive(ctx, id)
-	if err == nil && v.client.Prefix() != "" && len(info.Keys) == 0 {
-		return client.LeaseInfo{}, client.ErrLeaseNotFound
-	}
-	return info, err
-}
-
-func (v *visitor) leaseNamed(ctx context.Context, text string) (client.LeaseInfo, error) {
-	id, err := strconv.ParseUint(text, 16, 64)
-	if err != nil {
-		return client.LeaseInfo{}, fmt.Errorf("%w: lease id %q is not hexadecimal", errInput, text)
-	}
-	return v.lookUpLease(ctx, client.LeaseID(id))
-}
-
-type leasePage struct {
-	client.LeaseInfo
-	List listing[string]
-}
-
-func (v *visitor) lease(ctx context.Context, r request) (leasePage, error) {
-	info, err := v.leaseNamed(ctx, r.Get("id"))
-	return leasePage{info, paginate(r, info.Keys, func(key string) string { return key })}, err
-}
-
-func revokeLease(ctx context.Context, v *visitor, p url.Values) (string, error) {
-	info, err := v.leaseNamed(ctx, p.Get("id"))
-	if err != nil {
-		return "", err
-	}
-	return "Lease revoked.", v.client.Revoke(ctx, info.ID)
 }

@@ -27,8 +27,30 @@ const (
 
 // finding is something that needs attention.
 type finding struct {
-	Critical            bool
-	Subject, Text, Link string
+	Severity, Subject, Text, Link string
+}
+
+// The severities, which sort in this order.
+const critical, warning = "critical", "warning"
+
+// amount is a number of jobs or messages.
+type amount struct {
+	N         int64
+	Estimated bool
+}
+
+func (a amount) plus(b amount) amount { return amount{a.N + b.N, a.Estimated || b.Estimated} }
+
+func (a amount) of(noun string) string {
+	if a.Estimated {
+		return "about " + plural(a.N, noun)
+	}
+	return plural(a.N, noun)
+}
+
+// grows reports whether a backlog is large and grows, by more than an estimate varies.
+func (a amount) grows(perMinute float64) bool {
+	return a.N >= growingBacklog && perMinute >= 1 && (!a.Estimated || perMinute >= float64(a.N)/50)
 }
 
 type overviewPage struct {
@@ -39,13 +61,11 @@ type overviewPage struct {
 	Up, Asked int
 	LeaderRow memberRow
 
-	Queues    []sampler.Queue
-	Groups    []groupRow
-	Contended []sampler.Line
-	Ready     int
-	Lag       int64
-	Locks     int
-	Waiters   int
+	Queues         []sampler.Queue
+	Groups         []groupRow
+	Contended      []sampler.Line
+	Ready, Lag     amount
+	Locks, Waiters int
 }
 
 type memberRow struct {
@@ -63,28 +83,20 @@ func (v *visitor) overview(ctx context.Context, _ request) (overviewPage, error)
 	var out overviewPage
 	var err error
 	if out.Cluster, err = v.sampler.Cluster(ctx); err != nil {
-		out.add(true, "Cluster", "", "cannot be read: %v", err)
+		out.add(critical, "Cluster", "", "cannot be read: %v", err)
 	}
 	out.addMembers()
 	if err == nil {
 		out.addRecipes(ctx, v.sampler)
 	}
-	slices.SortStableFunc(out.Findings, func(a, b finding) int {
-		switch {
-		case a.Critical == b.Critical:
-			return 0
-		case a.Critical:
-			return -1
-		}
-		return 1
-	})
+	slices.SortStableFunc(out.Findings, func(a, b finding) int { return cmp.Compare(a.Severity, b.Severity) })
 	out.More = max(0, len(out.Findings)-findingsMax)
 	out.Findings = out.Findings[:len(out.Findings)-out.More]
 	return out, nil
 }
 
-func (o *overviewPage) add(critical bool, subject, link, format string, args ...any) {
-	o.Findings = append(o.Findings, finding{critical, subject, fmt.Sprintf(format, args...), link})
+func (o *overviewPage) add(severity, subject, link, format string, args ...any) {
+	o.Findings = append(o.Findings, finding{severity, subject, fmt.Sprintf(format, args...), link})
 }
 
 func (o *overviewPage) addMembers() {
@@ -95,7 +107,7 @@ func (o *overviewPage) addMembers() {
 		switch {
 		case m.Err != nil && !notAsked:
 			row.Role = "down"
-			o.add(true, subject, "", "does not answer")
+			o.add(critical, subject, "", "does not answer")
 		case m.ID == o.Leader:
 			row.Role = "leader"
 			o.LeaderRow = row
@@ -111,15 +123,15 @@ func (o *overviewPage) addMembers() {
 			o.Asked++
 		}
 		if m.Lag > memberLag {
-			o.add(false, subject, "", "is %s log entries behind", count(int64(m.Lag)))
+			o.add(warning, subject, "", "is %s log entries behind", count(int64(m.Lag)))
 		}
 		o.Members = append(o.Members, row)
 	}
 	for _, a := range o.Alarms {
-		o.add(true, "Alarm "+a.Type.String(), "", "is raised on member %x", a.Member)
+		o.add(critical, "Alarm "+a.Type.String(), "", "is raised on member %x", a.Member)
 	}
 	if u := o.Usage; u.Quota > 0 && float64(u.Used) > quotaWarning*float64(u.Quota) {
-		o.add(true, "Storage", "", "is %d%% full: delete keys or raise the quota", 100*u.Used/u.Quota)
+		o.add(critical, "Storage", "", "is %d%% full: delete keys or raise the quota", 100*u.Used/u.Quota)
 	}
 }
 
@@ -150,7 +162,7 @@ func (o *overviewPage) addRecipes(ctx context.Context, s *sampler.Sampler) {
 	o.Locks, o.Contended = len(names.Locks), contended(names.Locks)
 	for _, l := range o.Contended {
 		if o.Waiters += l.Waiters; l.Holders > 0 && time.Since(l.Since) > longHold {
-			o.add(false, "Lock "+l.Name, link("lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
+			o.add(warning, "Lock "+l.Name, link("lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
 		}
 	}
 	slices.SortStableFunc(o.Queues, func(a, b sampler.Queue) int { return cmp.Compare(b.Ready, a.Ready) })
@@ -162,7 +174,7 @@ func top[T any](rows []T) []T { return rows[:min(len(rows), overviewRows)] }
 
 func (o *overviewPage) addError(subject, link string, err error) {
 	if err != nil && !errors.Is(err, client.ErrPermissionDenied) {
-		o.add(false, subject, link, "cannot be read: %v", err)
+		o.add(warning, subject, link, "cannot be read: %v", err)
 	}
 }
 
@@ -171,34 +183,36 @@ func (o *overviewPage) addQueue(q sampler.Queue) {
 	if o.addError(subject, page, q.Err); q.Err != nil {
 		return
 	}
-	o.Queues, o.Ready = append(o.Queues, q), o.Ready+q.Ready
-	switch growth := q.Depth.Growth(growthPeriod); {
+	ready := amount{int64(q.Ready), q.Estimated}
+	o.Queues, o.Ready = append(o.Queues, q), o.Ready.plus(ready)
+	switch growth := 60 * q.Depth.Growth(growthPeriod); {
 	case q.Ready == 0:
 	case q.Paused:
-		o.add(false, subject, page, "is paused with %s waiting", plural(q.Ready, "job"))
+		o.add(warning, subject, page, "is paused with %s waiting", ready.of("job"))
 	case len(q.Workers) == 0:
-		o.add(true, subject, page, "has %s waiting and no worker", plural(q.Ready, "job"))
-	case q.Ready >= growingBacklog && growth*60 >= 1:
-		o.add(false, subject, page, "has a backlog of %s that grows by %.0f a minute", plural(q.Ready, "job"), growth*60)
+		o.add(critical, subject, page, "has %s waiting and no worker", ready.of("job"))
+	case ready.grows(growth):
+		o.add(warning, subject, page, "has a backlog of %s that grows by %.0f a minute", ready.of("job"), growth)
 	case !q.Oldest.IsZero() && time.Since(q.Oldest) > oldJob:
-		o.add(false, subject, page, "has a job that was enqueued %s", when(q.Oldest))
+		o.add(warning, subject, page, "has a job that was enqueued %s", when(q.Oldest))
 	}
 	if q.Dead > 0 {
-		o.add(false, subject, link("queue", "name", q.Name, "state", "dead"), "has %s", plural(q.Dead, "dead letter"))
+		o.add(warning, subject, link("queue", "name", q.Name, "state", "dead"), "has %s", plural(q.Dead, "dead letter"))
 	}
 }
 
 func (o *overviewPage) addGroup(topic string, g sampler.Group) {
 	subject, page := "Group "+g.Name+" of "+topic, link("group", "name", topic, "group", g.Name)
-	o.Groups, o.Lag = append(o.Groups, groupRow{topic, g}), o.Lag+g.Lag.Messages
-	switch growth := g.History.Growth(growthPeriod); {
+	lag := amount{g.Lag.Messages, g.Estimated}
+	o.Groups, o.Lag = append(o.Groups, groupRow{topic, g}), o.Lag.plus(lag)
+	switch growth := 60 * g.History.Growth(growthPeriod); {
 	case g.Lag.Messages == 0:
 	case g.Unowned() == len(g.Lag.Partitions):
-		o.add(true, subject, page, "is %s behind and has no member", plural(g.Lag.Messages, "message"))
-	case g.Lag.Messages >= growingBacklog && growth*60 >= 1:
-		o.add(false, subject, page, "is %s behind and falls back by %.0f a minute", plural(g.Lag.Messages, "message"), growth*60)
+		o.add(critical, subject, page, "is %s behind and has no member", lag.of("message"))
+	case lag.grows(growth):
+		o.add(warning, subject, page, "is %s behind and falls back by %.0f a minute", lag.of("message"), growth)
 	}
 	if g.Dead > 0 {
-		o.add(false, subject, page, "has %s", plural(g.Dead, "dead letter"))
+		o.add(warning, subject, page, "has %s", plural(g.Dead, "dead letter"))
 	}
 }

@@ -33,6 +33,8 @@ func TestFindings(t *testing.T) {
 	o.addQueue(sampler.Queue{Name: "idle"})
 	o.addQueue(sampler.Queue{Name: "draining", Stats: queue.Stats{Ready: 500, Workers: worker}, Depth: trend(900, 500)})
 	o.addQueue(sampler.Queue{Name: "growing", Stats: queue.Stats{Ready: 500, Workers: worker}, Depth: trend(200, 500)})
+	o.addQueue(sampler.Queue{Name: "varying", Estimated: true, Stats: queue.Stats{Ready: 50_000, Workers: worker}, Depth: trend(49_900, 50_000)})
+	o.addQueue(sampler.Queue{Name: "packed", Estimated: true, Stats: queue.Stats{Ready: 50_000, Workers: worker}, Depth: trend(40_000, 50_000)})
 	o.addQueue(sampler.Queue{Name: "alone", Stats: queue.Stats{Ready: 1, Dead: 2}})
 	o.addGroup("t", sampler.Group{Name: "recovering", Lag: lag("m"), History: trend(900, 500)})
 	o.addGroup("t", sampler.Group{Name: "slow", Lag: lag("m"), History: trend(380, 500)})
@@ -47,6 +49,7 @@ func TestFindings(t *testing.T) {
 		"Alarm NOSPACE is raised on member 3",
 		"Storage is 85% full: delete keys or raise the quota",
 		"Queue growing has a backlog of 500 jobs that grows by 300 a minute",
+		"Queue packed has a backlog of about 50,000 jobs that grows by 10000 a minute",
 		"Queue alone has 1 job waiting and no worker",
 		"Queue alone has 2 dead letters",
 		"Group slow of t is 500 messages behind and falls back by 120 a minute",

@@ -110,7 +110,15 @@ func (v *visitor) job(ctx context.Context, r request) (queue.Info, error) {
 	if err != nil {
 		return queue.Info{}, err
 	}
-	return q.Get(ctx, queue.ID(r.Get("id")))
+	id := queue.ID(r.Get("id"))
+	// Get searches the keys of all delayed jobs of a shard, so the link to one names its page.
+	if state := r.Get("state"); state != "" {
+		page, _ := listJobs(ctx, q, state, r) // Get reports the error
+		if i := slices.IndexFunc(page.Rows, func(job queue.Info) bool { return job.ID == id }); i >= 0 {
+			return page.Rows[i], nil
+		}
+	}
+	return q.Get(ctx, id)
 }
 
 // onQueue makes an action of a change to the queue that the parameters name.

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"html/template"
+	"iter"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,7 +30,7 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 			"link": link, "button": newButton, "writable": func() bool { return !readOnly },
 			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when,
 			"preview": preview, "shorten": shorten, "format": format, "spark": spark, "shortID": shortID,
-			"less": func(n int) int { return n - 1 },
+			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },
 		}).ParseFS(files, "templates/*.html"))
 	}
 	return sets
@@ -132,24 +134,39 @@ func format(value []byte) formatted {
 	return out
 }
 
-// nesting returns the depth of a JSON value: indentation grows with its square.
-func nesting(value []byte) int {
-	decoder := json.NewDecoder(bytes.NewReader(value))
-	decoder.UseNumber()
-	depth, deepest := 0, 0
-	for {
-		token, err := decoder.Token()
-		if err != nil {
-			return deepest
-		}
-		switch token {
-		case json.Delim('['), json.Delim('{'):
-			depth++
-			deepest = max(deepest, depth)
-		case json.Delim(']'), json.Delim('}'):
-			depth--
+// jsonToken matches a string with the colon of a name, a bracket, a literal, or what separates them.
+var jsonToken = regexp.MustCompile(`"(?:[^"\\]|\\.)*":?|[\[\]{}]|[\s,:]+|[^\s"\[\]{},:]+`)
+
+// Tokens yields the style class and the text of each token of a JSON value.
+func (f formatted) Tokens() iter.Seq2[string, string] {
+	return func(yield func(class, text string) bool) {
+		for _, token := range jsonToken.FindAllString(f.Text, -1) {
+			class := "literal"
+			if strings.ContainsAny(token[len(token)-1:], "[]{},: \n") {
+				class = ""
+			} else if token[0] == '"' {
+				class = "string"
+			}
+			if !yield(class, token) {
+				return
+			}
 		}
 	}
+}
+
+// nesting returns the depth of a JSON value: indentation grows with its square.
+func nesting(value []byte) (deepest int) {
+	depth := 0
+	for _, token := range jsonToken.FindAll(value, -1) {
+		switch token[0] {
+		case '[', '{':
+			depth++
+		case ']', '}':
+			depth--
+		}
+		deepest = max(deepest, depth)
+	}
+	return deepest
 }
 
 // count writes a number with thousands separators.

@@ -48,13 +48,18 @@ type visitor struct {
 
 	spans memo.Value[[]readable.Span]
 	views memo.Map[view]
-	used  time.Time // guarded by visitors.mu
+	// The API pages neither the leases nor the keys of a lease.
+	leaseIDs   memo.Value[leaseList]
+	leaseInfos memo.Map[leaseRow]
+	used       time.Time // guarded by visitors.mu
 }
 
 func newVisitor(ctx context.Context, c *client.Client, user string, conf Config) *visitor {
 	v := &visitor{user: user, client: c, sampler: sampler.New(c, sampler.Config{User: user}), used: time.Now()}
 	v.ctx, v.cancel = context.WithCancel(ctx)
 	v.feeds = &feeds{ctx: v.ctx, running: make(map[string]*feed)}
+	v.leaseIDs.Items = func(l leaseList) int { return len(l.ids) }
+	v.leaseInfos.Items = func(l leaseRow) int { return len(l.Keys) }
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(clustermetrics.New(v.sampler, clustermetrics.Config{LockPrefixes: conf.LockMetrics}))
 	v.metrics = promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
@@ -191,13 +196,7 @@ func (vs *visitors) login(ctx context.Context, id, user, password string) error 
 	}
 	vs.endLocked(id)
 	if len(vs.sessions) >= sessionsMax {
-		var oldest string
-		for id, v := range vs.sessions {
-			if oldest == "" || v.used.Before(vs.sessions[oldest].used) {
-				oldest = id
-			}
-		}
-		vs.endLocked(oldest)
+		vs.endLocked(leastRecent(vs.sessions, func(v *visitor) time.Time { return v.used }))
 	}
 	vs.sessions[id] = newVisitor(vs.ctx, c, user, vs.conf)
 	return nil
@@ -245,6 +244,7 @@ func (vs *visitors) maintain() {
 // tidy frees what no open page uses.
 func (v *visitor) tidy() {
 	v.views.Prune()
+	v.leaseInfos.Prune()
 	v.feeds.prune()
 }
 

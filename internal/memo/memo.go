@@ -15,8 +15,14 @@ const (
 	restMax    = time.Minute
 )
 
+// restPerItem limits a read that cannot be paged to 1,000 items a second on average.
+const restPerItem = time.Millisecond
+
 // Value holds the latest result of one read. The zero Value is empty and ready to use.
 type Value[T any] struct {
+	// Items, if set, returns the size of a result. A large one is used for longer.
+	Items func(T) int
+
 	mu      sync.Mutex
 	last    *result[T]
 	loading *result[T]
@@ -57,6 +63,9 @@ func (v *Value[T]) Get(ctx context.Context, maxAge time.Duration, load func() (T
 	start := time.Now()
 	if r.value, r.err = load(); r.err == nil {
 		maxAge = max(maxAge, min(restFactor*time.Since(start), restMax))
+		if v.Items != nil {
+			maxAge = max(maxAge, time.Duration(v.Items(r.value))*restPerItem)
+		}
 	}
 	r.expires = time.Now().Add(maxAge)
 	return r.value, r.err
@@ -83,6 +92,8 @@ const mapMax = 1024
 
 // Map is a [Value] for each key. The zero Map is empty and ready to use.
 type Map[T any] struct {
+	Items func(T) int // as in Value
+
 	mu     sync.Mutex
 	values map[string]*Value[T]
 }
@@ -95,7 +106,7 @@ func (m *Map[T]) Get(ctx context.Context, key string, maxAge time.Duration, load
 		if m.values == nil || len(m.values) >= mapMax {
 			m.values = make(map[string]*Value[T])
 		}
-		v = new(Value[T])
+		v = &Value[T]{Items: m.Items}
 		m.values[key] = v
 	}
 	m.mu.Unlock()

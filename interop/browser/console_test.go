@@ -334,8 +334,10 @@ func login(b tab, _ *client.Client) {
 		b.fill("[name=password]", attempt[0])
 		b.click("main button")
 		b.see("main", attempt[1])
+		b.save("login-" + attempt[0])
 	}
 	b.confirm("key-delete", "permission denied")
+	b.save("denied")
 	must(root.GetOne(ctx, "public/a"))(b)
 	b.click("#logout")
 	b.see("h1", "Log in")
@@ -359,4 +361,8 @@ func failures(b tab, members []*server.Server) {
 	survivor.Kill()
 	b.see("#trouble", "unreachable")
 	b.wait("document.querySelectorAll('[data-role=down]').length == 2")
+	b.save("outage")
+	b.open("queues")
+	b.see("#trouble", "unreachable")
+	b.save("outage-unseen-page")
 }

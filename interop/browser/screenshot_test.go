@@ -3,6 +3,7 @@ package browser
 import (
 	"bytes"
 	"flag"
+	"fmt"
 	"image/png"
 	"os"
 	"path/filepath"
@@ -43,17 +44,31 @@ func TestScreenshots(t *testing.T) {
 	if *shots == "" {
 		t.Skip("needs -shots")
 	}
-	_, c := startDemo(t)
+	d, c := startDemo(t)
 	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
 	b.open("queue?name=thumbnails")
 	b.wait("document.querySelectorAll('.plot').length == 2")
-	b.eachPage(func(name string) {
-		for layout, width := range map[string]int64{"wide": 1360, "narrow": 390} {
-			b.do(chromedp.EmulateViewport(width, 900))
-			for _, theme := range []string{"dark", "light"} {
-				eval[string](b, "document.documentElement.dataset.theme = "+quote(theme))
-				require.NoError(t, os.WriteFile(filepath.Join(*shots, layout+"-"+theme+"-"+name+".png"), b.screenshot(), 0o644))
-			}
+	b.eachPage(b.save)
+	b.open("lock?name=db/migration")
+	b.click("[data-action=lock-break] button")
+	b.see("dialog", "token")
+	b.save("dialog")
+	b.open("job?name=emails&id=gone")
+	b.save("not-found")
+	login(b, c)
+	failures(b, d.Members())
+}
+
+// save writes screenshots of the open page, wide and narrow, light and dark, if -shots is set.
+func (b tab) save(name string) {
+	if *shots == "" {
+		return
+	}
+	for _, width := range []int64{390, 1360} {
+		b.do(chromedp.EmulateViewport(width, 900))
+		for _, theme := range []string{"dark", "light"} {
+			eval[string](b, "document.documentElement.dataset.theme = "+quote(theme))
+			require.NoError(b.t, os.WriteFile(filepath.Join(*shots, fmt.Sprintf("%s-%d-%s.png", name, width, theme)), b.screenshot(), 0o644))
 		}
-	})
+	}
 }

@@ -33,13 +33,15 @@ const (
 )
 
 var (
-	queueJobs    = desc("queue_jobs", "Jobs in the queue, by state: ready, delayed, running or dead.", "queue", "state")
-	queueOldest  = desc("queue_oldest_job_age_seconds", "Age of the oldest job that waits for a worker; 0 if there is none.", "queue")
-	queueWorkers = desc("queue_workers", "Workers of the queue.", "queue")
-	queuePaused  = desc("queue_paused", "1 if the queue is paused.", "queue")
+	queueJobs      = desc("queue_jobs", "Jobs in the queue, by state: ready, delayed, running or dead.", "queue", "state")
+	queueOldest    = desc("queue_oldest_job_age_seconds", "Age of the oldest job that waits for a worker; 0 if there is none.", "queue")
+	queueWorkers   = desc("queue_workers", "Workers of the queue.", "queue")
+	queuePaused    = desc("queue_paused", "1 if the queue is paused.", "queue")
+	queueEstimated = desc("queue_estimated", "1 if the number of ready jobs was extrapolated from a sample.", "queue")
 
 	topicPartitions = desc("topic_partitions", "Partitions of the topic.", "topic")
 	groupLag        = desc("topic_group_lag_messages", "Messages that the consumer group has not handled.", "topic", "group")
+	groupEstimated  = desc("topic_group_estimated", "1 if the lag was extrapolated from a sample.", "topic", "group")
 	groupDead       = desc("topic_group_dead_letters", "Dead letters of the consumer group.", "topic", "group")
 	groupUnowned    = desc("topic_group_unowned_partitions", "Partitions that no member of the consumer group owns.", "topic", "group")
 
@@ -76,7 +78,7 @@ func New(s *sampler.Sampler, conf Config) prometheus.Collector { return collecto
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		queueJobs, queueOldest, queueWorkers, queuePaused, topicPartitions, groupLag, groupDead, groupUnowned,
-		lockHolders, lockWaiters, lockBlocking, namedHolders, namedWaiters, sampleOK,
+		lockHolders, lockWaiters, lockBlocking, namedHolders, namedWaiters, sampleOK, queueEstimated, groupEstimated,
 	} {
 		ch <- d
 	}
@@ -109,6 +111,7 @@ func (c collector) queues(ctx context.Context, out gauges) (ok bool) {
 		out.set(queueOldest, age(q.Oldest), q.Name)
 		out.set(queueWorkers, float64(len(q.Workers)), q.Name)
 		out.set(queuePaused, one(q.Paused), q.Name)
+		out.set(queueEstimated, one(q.Estimated), q.Name)
 	}
 	return ok
 }
@@ -124,6 +127,7 @@ func (c collector) topics(ctx context.Context, out gauges) (ok bool) {
 		out.set(topicPartitions, float64(t.Partitions), t.Name)
 		for _, g := range t.Groups {
 			out.set(groupLag, float64(g.Lag.Messages), t.Name, g.Name)
+			out.set(groupEstimated, one(g.Estimated), t.Name, g.Name)
 			out.set(groupDead, float64(g.Dead), t.Name, g.Name)
 			out.set(groupUnowned, float64(g.Unowned()), t.Name, g.Name)
 		}

@@ -16,8 +16,9 @@ import (
 type Queue struct {
 	Name string
 	queue.Stats
-	Depth History // of Ready
-	Err   error   // why there are no figures
+	Estimated bool    // Ready was extrapolated from a sample
+	Depth     History // of Ready
+	Err       error   // why there are no figures
 }
 
 // Topic is the figures of one topic.
@@ -29,10 +30,11 @@ type Topic struct {
 
 // Group is the figures of one consumer group.
 type Group struct {
-	Name    string
-	Lag     pubsub.Lag
-	Dead    int64
-	History History // of Lag.Messages
+	Name      string
+	Lag       pubsub.Lag
+	Estimated bool // Lag was extrapolated from a sample
+	Dead      int64
+	History   History // of Lag.Messages
 }
 
 // Queues returns the first 500 queues, by name.
@@ -51,11 +53,11 @@ func (s *Sampler) Queue(ctx context.Context, name string) Queue {
 		if err != nil {
 			return Queue{}, err
 		}
-		stats, err := q.Stats(ctx)
+		stats, estimated, err := q.EstimateStats(ctx)
 		if err != nil {
 			return Queue{}, err
 		}
-		return Queue{Stats: stats, Depth: s.history.add("queue:"+name, int64(stats.Ready))}, nil
+		return Queue{Stats: stats, Estimated: estimated, Depth: s.history.add("queue:"+name, int64(stats.Ready))}, nil
 	})
 	out.Name, out.Err = name, err
 	return out
@@ -97,7 +99,7 @@ func (s *Sampler) readTopic(name string) (Topic, error) {
 	out := Topic{Info: info}
 	for _, group := range groups[:min(len(groups), namesMax)] {
 		g := Group{Name: group}
-		if g.Lag, err = t.Group(group).Lag(ctx); errors.Is(err, pubsub.ErrNoGroup) {
+		if g.Lag, g.Estimated, err = t.Group(group).EstimateLag(ctx); errors.Is(err, pubsub.ErrNoGroup) {
 			continue // deleted meanwhile
 		} else if err != nil {
 			return Topic{}, err

@@ -1,8 +1,12 @@
 package sampler
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"math"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -13,13 +17,18 @@ import (
 )
 
 const (
-	// scanPage is how many keys the first scan reads at once.
+	// scanPage is how many keys the first scan reads at once, and how many a poll examines.
 	scanPage = 1000
+	pollPage = 16
 	// indexMax limits the keys in the index.
 	indexMax = 200_000
 )
 
-var errPermissionsChanged = errors.New("permissions have changed")
+var (
+	errPermissionsChanged = errors.New("permissions have changed")
+	// backlogPrefix matches the start of the keys of a queue or topic, which a scan jumps over.
+	backlogPrefix = regexp.MustCompile(`(?s)^(q/.+?/[ijkmpruwx]/|topic/[^:]*:)`)
+)
 
 // index holds the keys that belong to locks, elections, barriers and services.
 type index struct {
@@ -67,10 +76,15 @@ func (s *Sampler) scanAndWatch() error {
 	entries := make(map[string]*entry)
 	revisions := make([]client.Revision, len(spans))
 	for i, span := range spans {
-		if revisions[i], err = scan(ctx, s.client, span, entries); err != nil {
+		if revisions[i], err = scan(ctx, s.client, span, entries, scanPage, math.MaxInt); err != nil {
 			return err
 		}
 	}
+	polled, err := s.poll(ctx, allowed)
+	if err != nil {
+		return err
+	}
+	maps.Copy(entries, polled)
 	s.index.reset(entries, nil)
 	for i, span := range spans {
 		wg.Go(func() {
@@ -84,29 +98,47 @@ func (s *Sampler) scanAndWatch() error {
 		})
 	}
 	// A watch may outlive the permission that it started with.
-	for backoff.Sleep(ctx, s.conf.Interval) {
+	for i := 1; backoff.Sleep(ctx, s.conf.Interval); i++ {
 		if now, err := s.readable(ctx); err == nil && !slices.Equal(now, allowed) {
 			return errPermissionsChanged
+		}
+		if i%idleIntervals != 0 {
+			continue
+		}
+		if now, err := s.poll(ctx, allowed); err == nil { // an outage shows elsewhere
+			s.index.replace(polled, now)
+			polled = now
 		}
 	}
 	return context.Cause(ctx)
 }
 
-// scan adds the keys of a span to entries, and returns the revision of its first page.
+// poll returns the entries below the prefixes that are not watched.
+func (s *Sampler) poll(ctx context.Context, allowed []readable.Span) (map[string]*entry, error) {
+	entries := make(map[string]*entry)
+	for _, span := range append(readable.Within(allowed, readable.Prefix("q/")), readable.Within(allowed, readable.Prefix("topic/"))...) {
+		if _, err := scan(ctx, s.client, span, entries, pollPage, scanPage); err != nil {
+			return nil, err
+		}
+	}
+	return entries, nil
+}
+
+// scan adds the first keys of a span to entries, and returns the revision of its first page.
 // Later pages may be newer; a watch from that revision on replays the difference.
-func scan(ctx context.Context, c *client.Client, span readable.Span, entries map[string]*entry) (client.Revision, error) {
-	var first client.Revision
-	for len(entries) < indexMax {
-		page, err := c.Get(ctx, span.From, span.Option(), client.KeysOnly(), client.Limit(scanPage))
+func scan(ctx context.Context, c *client.Client, span readable.Span, entries map[string]*entry, pageSize int64, keys int) (first client.Revision, _ error) {
+	for more := true; more && keys > 0 && len(entries) < indexMax && !span.Empty(); {
+		page, err := c.Get(ctx, span.From, span.Option(), client.KeysOnly(), client.Limit(pageSize))
 		if err != nil {
 			return 0, err
 		}
-		if first == 0 {
-			first = page.Revision
-		}
 		kvs := page.KVs
-		if len(kvs) == 0 {
-			break
+		first, more = cmp.Or(first, page.Revision), page.More
+		if i := slices.IndexFunc(kvs, func(kv client.KV) bool { return backlogPrefix.MatchString(kv.Key) }); i >= 0 {
+			kvs, span.From, more = kvs[:i], readable.Prefix(backlogPrefix.FindString(kvs[i].Key)).End, true
+		}
+		if keys -= len(kvs); len(kvs) == 0 {
+			continue
 		}
 		// Only leased keys need their values, and etcd may omit leases from a keys-only read.
 		from, end := kvs[0].Key, kvs[len(kvs)-1].Key+"\x00"
@@ -123,11 +155,25 @@ func scan(ctx context.Context, c *client.Client, span readable.Span, entries map
 				entries[kv.Key] = e
 			}
 		}
-		if span.From = end; !page.More {
-			break
-		}
+		span.From = max(span.From, end)
 	}
 	return first, nil
+}
+
+// replace exchanges the entries of one poll for those of the next.
+func (x *index) replace(before, now map[string]*entry) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for key, e := range before {
+		if now[key] == nil {
+			x.left[e.name] = time.Now()
+			delete(x.entries, key)
+		}
+	}
+	for key, e := range now {
+		e.inherit(before[key])
+		x.entries[key] = e
+	}
 }
 
 // reset replaces the entries after a scan, or records why there was none.

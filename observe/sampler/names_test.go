@@ -2,6 +2,7 @@ package sampler
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -16,6 +17,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/membership"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -90,6 +93,30 @@ func TestNames(t *testing.T) {
 	next := awaitNames(t, scanning, "lock mutex second 1+0; "+rest).Locks[0]
 	require.False(t, next.Earlier)
 	require.WithinRange(t, next.Since, released, time.Now(), "the time of waiting does not count")
+}
+
+func TestNamesAmongJobsAndMessages(t *testing.T) {
+	ctx, c := t.Context(), servertest.One(t).Client()
+	q, queueErr := queue.Open[int](ctx, c, "mail")
+	topic, topicErr := pubsub.Open[int](ctx, c, "news", pubsub.Unlimited())
+	held, lockErr := lock.New(c, "q/mail", lock.WithOwner("a")).Acquire(ctx)
+	require.NoError(t, errors.Join(queueErr, topicErr, lockErr))
+	for i := range 2 * scanPage / 50 { // more than a poll examines
+		_, queueErr := q.EnqueueBatch(ctx, make([]queue.Item[int], 50)...)
+		_, topicErr := topic.Publish(ctx, i)
+		require.NoError(t, errors.Join(queueErr, topicErr))
+	}
+	s := New(c, Config{Interval: 20 * time.Millisecond})
+	defer s.Close()
+	since := awaitNames(t, s, "lock q/mail a 1+0; [] []").Locks[0].Since
+
+	_, queueErr = lock.New(c, "q/z", lock.WithOwner("b")).Acquire(ctx)
+	_, topicErr = lock.New(c, "topic/z", lock.WithOwner("c")).Acquire(ctx)
+	require.NoError(t, errors.Join(queueErr, topicErr))
+	const rest = "lock q/z b 1+0; lock topic/z c 1+0; [] []"
+	require.Equal(t, since, awaitNames(t, s, "lock q/mail a 1+0; "+rest).Locks[0].Since)
+	require.NoError(t, held.Release(ctx))
+	awaitNames(t, s, rest)
 }
 
 func TestGrowth(t *testing.T) {

@@ -7,8 +7,8 @@
 // grow with the number of callers. Results are shared too and must not be modified.
 //
 // Locks, elections, barriers and services can have any name, so there is no prefix to
-// list. The sampler scans the keys once and then follows them with a watch. It leaves
-// out the prefixes "q/" and "topic/", which hold jobs and messages.
+// list. The sampler scans the keys once and then follows them with a watch. A watch on
+// "q/" and "topic/" would carry every job and message, so those prefixes are polled.
 //
 // It uses only the public client and recipes, so it works on etcd and in a namespace.
 package sampler

@@ -1,0 +1,139 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+var largeSize = flag.Int("items", 10_000, "the larger number of keys, leases, jobs and messages in the test of the pages' cost")
+
+// traffic counts the reads of keys and leases that a client makes, and the bytes that they return.
+type traffic struct{ calls, bytes atomic.Int64 }
+
+func (tr *traffic) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	err := invoke(ctx, method, req, reply, cc, opts...)
+	if m, ok := reply.(proto.Message); ok && (strings.Contains(method, ".KV/") || strings.Contains(method, ".Lease/")) {
+		tr.calls.Add(1)
+		tr.bytes.Add(int64(proto.Size(m)))
+	}
+	return err
+}
+
+// fill writes n each of keys on one lease, leases, messages, and ready, delayed and packed jobs.
+func fill(t *testing.T, c *client.Client, n int) client.LeaseID {
+	const batch = 50
+	ctx := t.Context()
+	lease, leaseErr := c.Grant(ctx, time.Hour)
+	jobs, jobsErr := queue.Open[int](ctx, c, "jobs", queue.WithShards(1))
+	packed, packedErr := queue.Open[int](ctx, c, "packed", queue.WithShards(1))
+	topic, topicErr := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited(), pubsub.WithPartitions(1))
+	require.NoError(t, errors.Join(leaseErr, jobsErr, packedErr, topicErr))
+	producer, err := packed.Producer(queue.WithPack(2))
+	require.NoError(t, errors.Join(err, topic.Group("g").Seek(ctx, pubsub.Earliest())))
+	for i := 0; i < n; i += batch {
+		puts, delayed := make([]client.Op, batch), make([]queue.Item[int], batch)
+		var wg sync.WaitGroup
+		for j := range batch {
+			puts[j] = client.OpPut(fmt.Sprintf("data/%06d", i+j), nil, client.WithLease(lease.ID))
+			delayed[j].Opts = []queue.EnqueueOption{queue.Delay(time.Hour)}
+			wg.Go(func() {
+				_, grantErr := c.Grant(ctx, time.Hour)
+				_, publishErr := topic.Publish(ctx, j)
+				_, sendErr := producer.Send(ctx, j)
+				assert.NoError(t, errors.Join(grantErr, publishErr, sendErr))
+			})
+		}
+		_, putErr := c.Txn().Then(puts...).Commit(ctx)
+		_, readyErr := jobs.EnqueueBatch(ctx, make([]queue.Item[int], batch)...)
+		_, delayedErr := jobs.EnqueueBatch(ctx, delayed...)
+		wg.Wait()
+		require.NoError(t, errors.Join(putErr, readyErr, delayedErr))
+	}
+	require.NoError(t, producer.Close(ctx))
+	return lease.ID
+}
+
+// meter measures what the pages of a console cost a cluster with some data.
+type meter struct {
+	*browser
+	traffic
+	lease client.LeaseID
+}
+
+func newMeter(t *testing.T, n int) *meter {
+	cluster := servertest.One(t)
+	m := &meter{lease: fill(t, cluster.Client(), n)}
+	c, err := client.New(client.Config{Endpoints: cluster.Endpoints(), DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(m.intercept)}})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	m.browser = open(t, c, Config{})
+	m.page("") // waits for the scan at the start
+	return m
+}
+
+// cost returns the traffic of an update of a page in some tabs, with a new sample. It takes
+// the least of three, since the sampler also reads in the background.
+func (m *meter) cost(target string, tabs int) (calls, bytes int64) {
+	v, err := m.handler.(*Console).visitors.find(m.t.Context(), "")
+	require.NoError(m.t, err)
+	target = strings.Replace(target, "LEASE", m.lease.String(), 1)
+	calls, bytes = math.MaxInt64, math.MaxInt64
+	for range 3 {
+		v.sampler.Refresh()
+		v.views.Forget()
+		if target == "leases" {
+			v.leaseInfos.Forget() // else the number of reads depends on how long the last ones took
+		}
+		m.calls.Store(0)
+		m.bytes.Store(0)
+		var wg sync.WaitGroup
+		for range tabs {
+			wg.Go(func() { assert.Equal(m.t, 200, (&browser{t: m.t, handler: m.handler}).status(target)) })
+		}
+		wg.Wait()
+		calls, bytes = min(calls, m.calls.Load()), min(bytes, m.bytes.Load())
+	}
+	return calls, bytes
+}
+
+func TestCostDependsOnNeitherDataNorTabs(t *testing.T) {
+	t.Parallel()
+	small, large := newMeter(t, 200), newMeter(t, *largeSize)
+	for _, target := range []string{
+		"", "locks", "keys", "keys?prefix=data/", "queues", "queue?name=jobs", "queue?name=jobs&state=delayed", "queue?name=packed",
+		"topics", "group?name=events&group=g", "leases", "lease?id=LEASE", "metrics",
+	} {
+		calls, bytes := small.cost(target, 1)
+		moreCalls, moreBytes := large.cost(target, 1)
+		t.Logf("/%s: %d reads of %d bytes with 200 items, %d of %d with %d", target, calls, bytes, moreCalls, moreBytes, *largeSize)
+		// The margin is for what a full page or sample has more than one of 200 items.
+		const marginCalls, marginBytes = 4, 16 << 10
+		assert.LessOrEqual(t, moreCalls, calls+marginCalls, target)
+		assert.LessOrEqual(t, moreBytes, 2*bytes+marginBytes, target)
+		tabsCalls, _ := small.cost(target, 10)
+		assert.LessOrEqual(t, tabsCalls, calls+marginCalls, "%s in ten tabs", target)
+	}
+	assert.NotContains(t, small.page("group?name=events&group=g"), "≈")
+	assert.Contains(t, large.page("group?name=events&group=g"), "≈ </span>"+count(*largeSize))
+	assert.Contains(t, large.page("queue?name=packed"), "≈")
+	assert.NotContains(t, large.page("queue?name=jobs"), "≈")
+	assert.Contains(t, large.page("metrics"), `latchkey_queue_estimated{queue="packed"} 1`)
+}
