@@ -198,7 +198,7 @@ var (
 	labelName  = regexp.MustCompile(`[{(,] ?([A-Za-z_]+)`)
 )
 
-// exportedMetrics scrapes a member and a console, and returns the labels of each metric.
+// exportedMetrics scrapes three members and a console, and returns the labels of each metric.
 func exportedMetrics(t *testing.T) map[string][]string {
 	t.Helper()
 	ctx, cluster := t.Context(), servertest.Three(t)
@@ -213,8 +213,9 @@ func exportedMetrics(t *testing.T) map[string][]string {
 	defer web.Close()
 
 	labels := map[string][]string{"up": nil} // Prometheus adds it
-	for _, base := range []string{"http://" + cluster.Endpoints()[cluster.Leader()], web.URL} {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/metrics", nil)
+	// A member has the counters of RPCs only once it has served one.
+	for _, address := range append([]string{web.Listener.Addr().String()}, cluster.Endpoints()...) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
 		require.NoError(t, err)
 		res, err := web.Client().Do(req)
 		require.NoError(t, err)
