@@ -61,6 +61,7 @@ type overviewPage struct {
 	Up, Asked int
 	LeaderRow memberRow
 
+	Readable       bool // if not, the rest is unknown
 	Queues         []sampler.Queue
 	Groups         []groupRow
 	Contended      []sampler.Line
@@ -86,7 +87,7 @@ func (v *visitor) overview(ctx context.Context, _ request) (overviewPage, error)
 		out.add(critical, "Cluster", "", "cannot be read: %v", err)
 	}
 	out.addMembers()
-	if err == nil {
+	if out.Readable = err == nil; out.Readable {
 		out.addRecipes(ctx, v.sampler)
 	}
 	slices.SortStableFunc(out.Findings, func(a, b finding) int { return cmp.Compare(a.Severity, b.Severity) })

@@ -361,8 +361,9 @@ func failures(b tab, members []*server.Server) {
 	survivor.Kill()
 	b.see("#trouble", "unreachable")
 	b.wait("document.querySelectorAll('[data-role=down]').length == 2")
+	require.NotContains(b.t, eval[string](b, "document.body.innerText"), "Ready jobs", "what is unknown is not shown as zero")
 	b.save("outage")
 	b.open("queues")
-	b.see("#trouble", "unreachable")
+	b.see("main", "Waiting for the cluster")
 	b.save("outage-unseen-page")
 }
