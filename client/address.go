@@ -29,7 +29,7 @@ func cleanEndpoints(list []string) ([]string, error) {
 	case len(names) == 0:
 		return nil, errors.New("is empty")
 	case len(names) > endpointsMax:
-		return nil, fmt.Errorf("has %d elements, at most %d are allowed", len(names), endpointsMax)
+		return nil, fmt.Errorf("has %d entries; the limit is %d", len(names), endpointsMax)
 	}
 	return names, nil
 }
@@ -68,7 +68,7 @@ func parseEndpoint(name string, conf *tls.Config) (address, error) {
 	case "unix", "unixs":
 		return address{"unix", u.Host + u.Path, conf != nil || u.Scheme == "unixs"}, nil
 	}
-	return address{}, fmt.Errorf("scheme %q is none of http, https, unix, unixs", u.Scheme)
+	return address{}, fmt.Errorf("unsupported scheme %q; use http, https, unix or unixs", u.Scheme)
 }
 
 // local reports whether the address means "this machine", and so another server on every machine.

@@ -7,28 +7,29 @@ import (
 )
 
 // errNotBegun: Commit belongs to the transactions of Begin only.
-var errNotBegun = errors.New("transaction is committed by who runs it")
+var errNotBegun = errors.New("Commit called on a transaction managed by Update")
 
-// Begin starts an optimistic transaction that its holder commits with [Tx.Commit]: for handles that let a user stage what
-// shall happen together with something of their own. Most programs want [Client.Update]. ctx bounds the reads.
+// Begin starts an optimistic transaction that the caller commits with [Tx.Commit]. It is for recipes that let a user
+// stage writes alongside their own; most programs want [Client.Update]. ctx applies to the reads.
 func (c *Client) Begin(ctx context.Context) *Tx {
 	tx := newTx(ctx, c)
 	tx.run.begun = true
 	return tx
 }
 
-// Commit executes a transaction of [Client.Begin] and returns its revision.
+// Commit executes a transaction started by [Client.Begin] and returns its revision.
 //
-// Errors: [ErrConflict] when something that was read has changed, or a condition of If does not hold; the error of a
-// guard, see [Tx.Require]; those of BeforeCommit hooks and of failed reads; [ErrClusterChanged];
-// [ErrUncertain]. After any but the last,
-// nothing was executed, and the transaction has ended. After ErrUncertain, Commit may be called again, and sends the very
-// same request once more: that is safe only if a guard can not hold after the first one was executed.
+// It returns [ErrConflict] if a key that was read has changed or an If condition is false, the error of a failed guard
+// (see [Tx.Require]), BeforeCommit hook or read, or [ErrClusterChanged]. In these cases nothing was applied and the
+// transaction has ended.
+//
+// After [ErrUncertain], calling Commit again resends the same request. That is safe only if a guard must fail once the
+// first request has been applied.
 func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	r := tx.run
 	switch {
 	case !r.begun:
-		return 0, fmt.Errorf("commit: %w", errNotBegun)
+		return 0, errNotBegun
 	case r.ended:
 		return 0, errors.New("commit: transaction has ended")
 	}
@@ -73,6 +74,6 @@ func (r *txRun) commitBegun(ctx context.Context) (Revision, error) {
 	return rev, err
 }
 
-// Len returns how many operations the commit will execute so far, of which servers allow a bounded number (128 by
-// default). What BeforeCommit hooks stage is not counted.
+// Len returns the number of operations staged so far, not counting those that BeforeCommit hooks will add. Servers
+// limit this number (128 by default).
 func (tx *Tx) Len() int { return len(tx.run.order) + len(tx.run.staged) }

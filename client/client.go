@@ -25,46 +25,48 @@ const (
 	closeTimeout = time.Second
 )
 
-// Config says how to reach a cluster. Only Endpoints is required; the zero value of every other field means its default.
+// Config describes how to reach a cluster. Only Endpoints is required; a zero value selects the field's default.
 type Config struct {
-	// Endpoints are the client addresses of the members: "host:port", "http://host:port", "https://host:port",
-	// "unix:///path", or "unixs:///path" for TLS on that. One is enough to work; all of them let the client survive the loss of a member. At most 64.
-	// An element may be a comma-separated list; spaces around an endpoint and empty entries are ignored.
+	// Endpoints are the members' client addresses: "host:port", "http://host:port", "https://host:port",
+	// "unix:///path", or "unixs:///path" for TLS over a Unix socket. One is enough; list all of them to survive the
+	// loss of a member. The limit is 64. An element may be a comma-separated list; spaces and empty entries are
+	// ignored.
 	Endpoints []string
-	// DisableFallback keeps the client to its Endpoints. By default it falls back on the URLs that the members advertise
-	// when all Endpoints fail, see "Failover" in the package's documentation. A client with a Dialer never does.
+	// DisableFallback restricts the client to its Endpoints. By default, when all of them fail, it falls back to the
+	// URLs that the members advertise; see "Failover" in the package documentation. A client with a Dialer never falls
+	// back.
 	DisableFallback bool
-	// Namespace is put in front of every key, and taken off every key that comes back. See [Client.Namespace].
+	// Namespace is added as a prefix to every key sent, and removed from every key received. See [Client.Namespace].
 	Namespace string
-	// Username and Password, if the first is not empty, are whose calls these are on a cluster that needs users. Where it
-	// does not, or not yet, they have no effect.
+	// Username and Password authenticate the client if Username is set. They have no effect while the cluster has
+	// authentication disabled.
 	Username, Password string
-	// Token returns the token that is sent with each request, for who has it from elsewhere, such as a JWT of an identity
-	// provider. It is called for each request and stream, with their contexts, so it must be fast and is to return a new
-	// token before the old one ends; "" sends none. Its error, as one of [ErrUnauthenticated], fails the request, which is
-	// not sent. Not with Username.
+	// Token returns a token obtained elsewhere, such as a JWT from an identity provider. It is called with the context
+	// of each request and stream, so it must be fast, and it should return a new token before the old one expires. ""
+	// sends no token. If it returns an error, the request is not sent and fails with [ErrUnauthenticated]. Token cannot
+	// be combined with Username.
 	Token func(ctx context.Context) (string, error)
-	// TLS is used for every endpoint when it is set; [TLSFiles] makes one. An "https" endpoint without it uses the system's
-	// roots. Each server must have a certificate for the host of its own endpoint, or localhost at a unix socket, unless
-	// ServerName says otherwise.
+	// TLS, if set, is used for every endpoint; [TLSFiles] builds one. Without it, an "https" endpoint uses the system's
+	// roots. Unless ServerName is set, each server's certificate must match the host of its endpoint, or localhost for
+	// a Unix socket.
 	TLS *tls.Config
-	// DialTimeout bounds one attempt to connect to one endpoint, handshakes included. Default 2 s.
+	// DialTimeout limits one connection attempt to one endpoint, including handshakes. Default 2 s.
 	DialTimeout time.Duration
-	// RequestTimeout bounds a call whose context has no deadline, so that no call waits for ever. A context that has a
-	// deadline is obeyed as it is. Default 5 s.
+	// RequestTimeout limits a call whose context has no deadline. Default 5 s.
 	RequestTimeout time.Duration
-	// SessionTTL is the TTL of the client's sessions when none is asked for. Rounded up to whole seconds; the server
-	// may raise it. Default 10 s.
+	// SessionTTL is the default TTL of the client's sessions. It is rounded up to whole seconds, and the server may
+	// raise it. Default 10 s.
 	SessionTTL time.Duration
 	// Logger receives outages, endpoint changes and session losses, and what the recipes log. Default: nothing is logged.
 	Logger *slog.Logger
 	// Hooks observe the client's sessions and every recipe that uses the client, for metrics and tracing. Unlike
 	// DialOptions they do not change how requests are sent.
 	Hooks hooks.Set
-	// Dialer replaces the network: it gets the endpoint as it stands in Endpoints. For in-process connections and tests.
+	// Dialer replaces the network dialer, for in-process connections and tests. It receives the endpoint as written in
+	// Endpoints.
 	Dialer func(ctx context.Context, endpoint string) (net.Conn, error)
-	// DialOptions are added to those of every connection, so interceptors see every RPC of the client: with any of them
-	// each request is an RPC of its own, also where the server would take many on one stream.
+	// DialOptions are added to every connection. So that interceptors see every call, setting any option makes each
+	// request a separate RPC, even if the server could multiplex them on one stream.
 	DialOptions []grpc.DialOption
 }
 
@@ -132,8 +134,8 @@ type core struct {
 	wg      sync.WaitGroup
 }
 
-// New checks the configuration and starts to connect in the background. It does not wait for a connection: a cluster
-// that is down shows in the first call. The caller must Close the client.
+// New validates cfg and starts connecting in the background. It does not wait for a connection, so an unreachable
+// cluster is reported by the first call. The caller must Close the client.
 func New(cfg Config) (*Client, error) {
 	co, err := newCore(cfg, pipeTransport{}, systemClock())
 	if err != nil {
@@ -186,9 +188,9 @@ func (co *core) start(f func()) bool {
 	return true
 }
 
-// Close ends the client and all its views: its sessions are revoked (for at most a second, if no member answers), its
-// watches and waiting calls end with [ErrClosed]. When it returns, nothing of the client runs any more. Further calls
-// of Close do nothing but wait for the first.
+// Close shuts down the client and all its views. It revokes the sessions, waiting at most a second for the cluster, and
+// ends watches and pending calls with [ErrClosed]. It returns when all of the client's goroutines have exited. Later
+// calls wait for the first.
 func (c *Client) Close() error {
 	co := c.core
 	co.mu.Lock()
@@ -205,7 +207,7 @@ func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
 	for _, id := range ids {
 		if err := co.revoke(ctx, id); err != nil {
-			co.log.Warn("session was not revoked; its lease ends by itself", "lease", id.String(), "error", err)
+			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", id.String(), "error", err)
 		}
 	}
 	cancel()
@@ -215,11 +217,11 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Namespace returns a view of the client in which every key has the prefix in front of it: keys in requests, ranges,
-// compares and transactions get it, keys in results and events lose it. Namespaces nest. Leases and sessions have none.
+// Namespace returns a view of the client that adds prefix to the keys in requests, ranges, compares and transactions,
+// and removes it from the keys in results and events. Namespaces nest. They do not apply to leases and sessions.
 func (c *Client) Namespace(prefix string) *Client { return &Client{core: c.core, ns: c.ns + prefix} }
 
-// Prefix returns what the view puts in front of keys; empty for a client without a namespace.
+// Prefix returns the view's namespace, or "" if it has none.
 func (c *Client) Prefix() string { return c.ns }
 
 // Endpoints returns the endpoints of the client, as configured.

@@ -15,24 +15,24 @@ type Member struct {
 	Learner    bool
 }
 
-// Status is what one member tells about itself.
+// Status is a member's report about itself.
 type Status struct {
 	Endpoint  string
 	ClusterID uint64
 	MemberID  uint64
-	Leader    uint64 // the member that it takes for the leader; zero for none
+	Leader    uint64 // the member that it considers the leader; zero for none
 	Version   string
 	Learner   bool
 	Revision  Revision
-	Term      uint64 // of raft
+	Term      uint64 // raft term
 	Index     uint64 // last committed entry of its raft log
 	Applied   uint64 // last applied entry
-	Size      int64  // of its data, bytes
-	SizeInUse int64  // of which are not free, bytes
+	Size      int64  // database size in bytes
+	SizeInUse int64  // bytes of Size that are in use
 	Errors    []string
 }
 
-// Members lists the members of the cluster. The answer is linearizable.
+// Members lists the members of the cluster. The read is linearizable.
 func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	var resp pb.MemberListResponse
 	if err := c.core.call(ctx, methodMembers, &pb.MemberListRequest{Linearizable: true}, &resp); err != nil {
@@ -49,9 +49,9 @@ func membersOf(list []*pb.Member) []Member {
 	return out
 }
 
-// AddMember adds a member that will listen to the others at peerURLs, as a voter, or as a learner that gets all data but
-// does not vote until it is promoted. It returns the new member and all members, which is what the new one must be told
-// when it starts. [ErrUnavailable] without [ErrUncertain] when the cluster refuses because too few members are healthy.
+// AddMember adds a member with the given peer URLs, as a voter or as a learner, which replicates data but does not vote
+// until promoted. It returns the new member and the full member list, which the new member needs at startup. If too few
+// members are healthy, the error is [ErrUnavailable] and not [ErrUncertain].
 func (c *Client) AddMember(ctx context.Context, peerURLs []string, learner bool) (added Member, all []Member, err error) {
 	var resp pb.MemberAddResponse
 	req := &pb.MemberAddRequest{PeerURLs: peerURLs, IsLearner: learner}
@@ -61,7 +61,8 @@ func (c *Client) AddMember(ctx context.Context, peerURLs []string, learner bool)
 	return membersOf([]*pb.Member{resp.Member})[0], membersOf(resp.Members), nil
 }
 
-// RemoveMember removes a member for ever and returns those that are left. The member stops, and its id is not used again.
+// RemoveMember removes a member permanently and returns the remaining members. The member stops, and its id is never
+// reused.
 func (c *Client) RemoveMember(ctx context.Context, id uint64) ([]Member, error) {
 	var resp pb.MemberRemoveResponse
 	if err := c.core.call(ctx, methodRemove, &pb.MemberRemoveRequest{ID: id}, &resp); err != nil {
@@ -70,7 +71,7 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) ([]Member, error) 
 	return membersOf(resp.Members), nil
 }
 
-// UpdateMember tells the cluster where a member listens to the others from now on.
+// UpdateMember changes a member's peer URLs.
 func (c *Client) UpdateMember(ctx context.Context, id uint64, peerURLs []string) ([]Member, error) {
 	var resp pb.MemberUpdateResponse
 	if err := c.core.call(ctx, methodUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: peerURLs}, &resp); err != nil {
@@ -79,7 +80,8 @@ func (c *Client) UpdateMember(ctx context.Context, id uint64, peerURLs []string)
 	return membersOf(resp.Members), nil
 }
 
-// PromoteMember makes a learner a voter. [ErrNotSupported] while it has not caught up with the leader, or is none.
+// PromoteMember makes a learner a voter. It returns [ErrNotSupported] if the member is not a learner or has not caught
+// up with the leader.
 func (c *Client) PromoteMember(ctx context.Context, id uint64) ([]Member, error) {
 	var resp pb.MemberPromoteResponse
 	if err := c.core.call(ctx, methodPromote, &pb.MemberPromoteRequest{ID: id}, &resp); err != nil {
@@ -88,14 +90,14 @@ func (c *Client) PromoteMember(ctx context.Context, id uint64) ([]Member, error)
 	return membersOf(resp.Members), nil
 }
 
-// MoveLeader has member id lead the cluster, and returns when it does. The endpoints must include the present leader's,
-// which alone can do it: the others are asked in vain.
+// MoveLeader transfers leadership to member id and waits for the transfer. The client's endpoints must include the
+// current leader, because only the leader accepts the request.
 func (c *Client) MoveLeader(ctx context.Context, id uint64) error {
 	return c.core.call(ctx, methodMoveLeader, &pb.MoveLeaderRequest{TargetID: id}, &pb.MoveLeaderResponse{})
 }
 
-// Status asks one member, named by its endpoint as in Config.Endpoints, and no other. [ErrUnavailable] when it does not
-// answer.
+// Status queries the member at endpoint, written as in Config.Endpoints, without failover. It returns [ErrUnavailable]
+// if the member does not respond.
 func (c *Client) Status(ctx context.Context, endpoint string) (Status, error) {
 	var resp pb.StatusResponse
 	name, err := c.core.ask(ctx, endpoint, methodStatus, &pb.StatusRequest{}, &resp)

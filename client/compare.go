@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Compare is a condition of a transaction. Made by the methods of a [Field], or by [Exists] and [Missing].
+// Compare is a transaction condition. Build one with the methods of [Field], or with [Exists] or [Missing].
 type Compare struct {
 	keys   keyRange
 	target pb.Compare_CompareTarget
@@ -13,9 +13,9 @@ type Compare struct {
 	value  []byte
 }
 
-// Field is a field of a key, or of all keys of a range, that a transaction can compare. Over a range, the condition
-// must hold for every key of it. A key that does not exist compares as zero in every field but its value, of which no
-// comparison is true; so does a range without keys.
+// Field is a field of a key, or of every key in a range, that a transaction can compare. For a range, the condition
+// must hold for every key. For a missing key or an empty range, every comparison of the value is false, and the other
+// fields are zero.
 type Field[V any] struct {
 	keys   keyRange
 	target pb.Compare_CompareTarget
@@ -26,12 +26,12 @@ func ModRevision(key string, over ...RangeOption) Field[Revision] {
 	return field[Revision](key, over, pb.Compare_MOD)
 }
 
-// CreateRevision is the revision at which a key came into being.
+// CreateRevision is the revision at which a key was created.
 func CreateRevision(key string, over ...RangeOption) Field[Revision] {
 	return field[Revision](key, over, pb.Compare_CREATE)
 }
 
-// Version is the number of changes since a key came into being.
+// Version is the number of writes to a key since it was created.
 func Version(key string, over ...RangeOption) Field[int64] {
 	return field[int64](key, over, pb.Compare_VERSION)
 }

@@ -1,8 +1,6 @@
-// Package client is the typed client of Latchkey, and of any other server that speaks the etcd v3 API.
+// Package client is a typed client for Latchkey and for any other server with the etcd v3 API.
 //
-// # Overview
-//
-// A [Client] is made with [New], is safe for concurrent use, and is meant to be shared by a whole program:
+// A [Client] is safe for concurrent use. Create one with [New] and share it:
 //
 //	c, err := client.New(client.Config{Endpoints: []string{"10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"}})
 //	if err != nil {
@@ -10,122 +8,127 @@
 //	}
 //	defer c.Close()
 //
-// It reads and writes keys ([Client.Get], [Client.Put], [Client.Delete]), executes transactions that the caller builds
-// ([Client.Txn]) or that are built from what a function reads and writes ([Client.Update]), watches keys
-// ([Client.Watch]), and keeps a session, which is a lease that is renewed ([Client.Session]). [Typed] puts values of one
-// Go type under a prefix; [Client.Namespace] gives a part of a program its own part of the store.
+// The main entry points are:
+//   - [Client.Get], [Client.Put] and [Client.Delete] read and write keys.
+//   - [Client.Txn] builds a transaction by hand; [Client.Update] builds one from what a function reads and writes.
+//   - [Client.Watch] follows changes.
+//   - [Client.Session] keeps a lease alive.
+//   - [Typed] stores values of one Go type under a prefix.
+//   - [Client.Namespace] confines a client to a prefix.
 //
 // # Outcomes
 //
-// A call that fails returns an [*Error]. A call that changes something has one of three outcomes:
-//   - it returned no error: it was executed, once;
-//   - it returned an error that is not [ErrUncertain]: it was not executed, and will not be;
-//   - it returned an error that is ErrUncertain: it may have been executed, may be executed later, or not at all.
+// A failed call returns an [*Error]. A write has one of three outcomes:
 //
-// The client repeats a request only when the one before it certainly was not executed, or when repeating does no harm.
-// What an error means is decided by this table, from the top:
+//	no error          it was applied exactly once
+//	ErrUncertain      it may have been applied, may be applied later, or may never be
+//	any other error   it was not applied and will not be
 //
-//	the request was never given to a connection            not executed; tried elsewhere
+// The client retries a request only if the previous attempt was certainly not applied, or if repeating it is harmless.
+// The first matching row classifies a failure:
+//
+//	the request was never sent                              not applied; retried on another member
 //	"no leader", "not leader", "raft proposal dropped",
 //	  "rpc not supported for learner", "not capable",
-//	  "too many requests"                                  not executed; tried elsewhere
-//	another text that names its reason (key not found,
-//	  lease not found, compacted, no space, ...)           not executed; returned as the error for it
-//	"request timed out ...", "leader changed",
-//	  "server stopped"                                     uncertain
-//	the answer is too large to be received                 uncertain
+//	  "too many requests"                                   not applied; retried on another member
+//	another known message (key not found, lease not
+//	  found, compacted, no space, ...)                      not applied; returned
+//	"request timed out", "leader changed", "server stopped" uncertain
+//	the response is too large to receive                    uncertain
 //	InvalidArgument, NotFound, AlreadyExists, OutOfRange,
 //	  FailedPrecondition, ResourceExhausted, Unimplemented,
-//	  PermissionDenied, Unauthenticated                    not executed; returned
+//	  PermissionDenied, Unauthenticated                     not applied; returned
 //	Unavailable, Canceled, DeadlineExceeded, Internal,
-//	  Aborted, Unknown, DataLoss                           uncertain
+//	  Aborted, Unknown, DataLoss                            uncertain
 //
-// Reads are tried elsewhere in the cases that are uncertain for a write, except after Unknown. Requests carry the demand
-// for a leader, so that a member that has none refuses them at once instead of letting them time out.
+// Where a write would be uncertain, a read is retried on another member, except after the code Unknown. Requests
+// require a leader, so a member without one rejects them at once instead of letting them time out.
 //
-// Grant, Revoke and Compact resolve an uncertain outcome by asking again, and [Client.Update] does with [ExactlyOnce];
-// they return ErrUncertain only when the time is up before the answer is known. Otherwise the caller has to find out, for
-// example by reading the key; but a request that is under way may be executed after such a read.
+// Grant, Revoke, Compact, and Update with [ExactlyOnce] resolve an uncertain outcome themselves, and return
+// [ErrUncertain] only if they run out of time. For other writes the caller must find out, for example by reading the
+// key. A request still in flight can be applied after such a read.
 //
-// No call waits for ever: one whose context has no deadline gets Config.RequestTimeout. When a context ends a call,
-// errors.Is finds the context's error and its cause; after a deadline the error is [ErrUnavailable] as well.
-//
-// [IsTransient] tells the errors after which starting over can succeed from those that need a change.
+// A call whose context has no deadline gets Config.RequestTimeout. When a context ends a call, errors.Is matches the
+// context's error and its cause, and after a deadline also [ErrUnavailable]. [IsTransient] reports whether starting
+// over can succeed.
 //
 // # Sessions and trust
 //
-// A [Session] answers one question: can keys attached to its lease have been deleted, and somebody else have taken their
-// place? The client takes the time t0 before it sends a renewal. When the renewal is acknowledged with a TTL of g, the
-// lease can not end before t0 + g, whatever happened to the acknowledgement on its way. The session is trusted until
+// A [Session] is a lease that the client renews. It tells the program whether the keys attached to the lease certainly
+// still exist. If a renewal sent at time t0 is acknowledged, the lease cannot expire before t0 + TTL, however late the
+// response arrives:
 //
-//	t0 + g - g/1000 - m        m = g/20, at most 250 ms
+//	t0                  t0 + TTL/2          trust deadline   t0 + TTL
+//	|------ Active ------|------ Suspect ------|---- Lost ------|---->
+//	                                                            earliest expiry on the server
 //
-// where g/1000 is how far clocks may drift apart, and m is the time left to whoever relies on the session to stop. Then,
-// or when the server says that the lease is gone, the session is [Lost], for good, and its context is done with a
-// [*SessionError] as cause. With the default TTL of 10 s that is 9.74 s after the last renewal that was acknowledged.
-// From t0 + g on, the client revokes the lease as soon as it reaches the cluster, so that its keys do not block others.
+//	trust deadline = t0 + TTL - TTL/1000 - margin        margin = TTL/20, at most 250 ms
 //
-//	Active     until t0 + g/2, where t0 is that of the last renewal that was acknowledged
-//	Suspect    from then on, or while the machine seems to have been suspended since t0
-//	Lost       final
+// TTL/1000 allows for clock drift, and the margin gives the program time to stop. With the default TTL of 10 s, the
+// deadline is 9.74 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
+// [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
+// as it reaches the cluster, so that the keys do not block other clients.
 //
-// Renewals leave each g/3, a tenth earlier or later. One that is not acknowledged within g/8 (200 ms to 1 s) is sent to
-// another member, at once the first time. So the loss of a member does not even make a session suspect.
+// Renewals are sent every TTL/3, with 10 % jitter. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent to
+// another member, so the failure of one member does not make a session [Suspect].
 //
-// A clock that is used to measure may stand still while the machine is suspended. Where the wall clock ran ahead of it by
-// more than m, the session is suspect, [Session.Remaining] counts the difference, and a renewal is asked for at once;
-// only its acknowledgement makes the session active again.
+// The monotonic clock can stop while a machine is suspended. If the wall clock gets ahead of it by more than the
+// margin, the session becomes Suspect, [Session.Remaining] subtracts the difference, and a renewal is sent at once.
+// Only its acknowledgement makes the session [Active] again.
 //
-// No client can notice that it was stopped between a check and the write that relies on it. Whoever needs more than a
-// good chance makes the resource check a fencing token, or writes in a transaction with a guard: [Client.Guarded],
-// [Tx.Require].
+// A process can always be paused between a check and the write that relies on it. To be safe against that, write in a
+// guarded transaction ([Client.Guarded], [Tx.Require]), or have the external resource check a fencing token.
 //
 // # Failover
 //
-// The client keeps a connection to every endpoint and uses one of them until it fails. Only writes go to another one: to
-// the leader's, once there are enough of them to look for it. A client that writes 32 times within a second to a
-// Latchkey cluster uses the leader's for its reads and watches too from then on. The client moves to the
-// next at once when the connection breaks (no time is lost), when a member says that it has no leader, when data is not
-// acknowledged by the network for 2 s (where the system supports TCP_USER_TIMEOUT), or when a member with something in
-// flight says nothing for 1 s (2 s with streams only) and then does not answer a health check for 1 s. A leader that does
-// not answer a write is left as soon as the others have elected another one. A lost connection is tried again after 20 ms,
-// then at least four times a second. When no member can be asked, a call waits for one, within its context; the error says
-// why each one could not be reached.
+// The client connects to every endpoint and uses one until it fails. Once it has made enough writes, it looks for the
+// leader and sends writes there. After 32 writes within a second to a Latchkey cluster, reads and watches go to the
+// leader too.
 //
-// Every 5 s, and after each failure, the client checks that a member serves linearizable requests (MemberList and Status).
-// When none has for about a second while calls or streams are failing, it
-//   - dials its endpoints again, resolving their names again, because one address may be a balancer with a better member
-//     behind it;
-//   - falls back on the client URLs that the voting members advertise, until a configured endpoint works again. It never
-//     uses one without TLS if a configured endpoint has TLS, a loopback URL unless a configured one is, or one that
-//     leads to another cluster id. Config.DisableFallback turns this off.
+// The client moves to another endpoint when:
+//   - the connection breaks, or the member reports that it has no leader;
+//   - sent data is not acknowledged for 2 s, on systems with TCP_USER_TIMEOUT;
+//   - the member is silent for 1 s with a request in flight (2 s with only streams), and then does not respond to a
+//     health check within 1 s;
+//   - the leader does not respond to a write, and the other members have elected a new one.
 //
-// After two seconds it logs "cluster lost" with the reason, [Client.Trouble] returns that, and watches call [OnTrouble];
-// it logs "cluster regained" when that is over. [Client.SetEndpoints] replaces the endpoints of a running client.
+// A lost connection is redialed after 20 ms, and then at least four times a second. If no member is reachable, a call
+// waits for one until its context ends, and the error gives the reason for each endpoint.
+//
+// Every 5 s, and after each failure, the client checks that a member serves linearizable requests (MemberList and
+// Status). If none has for about a second while calls or streams are failing, the client:
+//   - resolves and dials its endpoints again, because an address may be a load balancer with a healthy member behind
+//     it;
+//   - falls back to the client URLs that the voting members advertise, until a configured endpoint works again. It
+//     skips URLs without TLS if a configured endpoint has TLS, loopback URLs unless a configured endpoint is one, and
+//     URLs that lead to another cluster id. Config.DisableFallback turns this off.
+//
+// After two seconds the client logs "cluster lost" with the reason, [Client.Trouble] returns that reason, and watches
+// call [OnTrouble]. It logs "cluster regained" when the outage ends. [Client.SetEndpoints] replaces the endpoints of a
+// running client.
 //
 // # A changed cluster
 //
-// The same check precedes the first request on every new connection. If the cluster id has changed, the revision or the
-// raft index has gone back, or the revision has jumped, then the cluster was re-created or restored from a snapshot.
-// Sessions and watches end with [ErrClusterChanged] before any result of the new cluster is returned, and
-// [Client.Epoch] increases. The client goes on with the new cluster; the recipes read again. A cluster that has the old id
-// and has passed both the old revision and the old raft index when the client first reaches it cannot be told from the
-// old one. Latchkey gives a restored cluster a new id; give a re-created one a new initial cluster token.
+// The same check runs before the first request on every new connection. If the cluster id has changed, the revision or
+// raft index has gone back, or the revision has jumped, the cluster was re-created or restored from a snapshot.
+// Sessions and watches then end with [ErrClusterChanged] before any result from the new cluster is returned, and
+// [Client.Epoch] increases. The client continues with the new cluster, and the recipes reload their state.
+//
+// The client cannot detect a new cluster that has the old id and has already passed both the old revision and the old
+// raft index. Latchkey gives a restored cluster a new id; give a re-created one a new initial cluster token.
 //
 // # Watches
 //
-// All watches of a client share one stream. [Client.Watch] yields each event once and in order, over any number of lost
-// connections, as it always continues from the revision that it has reached. What can not be continued is said: events
-// that were compacted away in between end the watch with a [*CompactedError]. Once in 30 s the stream asks the server
-// how far it is, so that a watch of a quiet key does not fall behind the compaction of others' history, and a member that
-// sends nothing any more is left for another. A loop that is slower than its events keeps 4 MiB of them; then its watch
-// is taken off the stream, to be resumed when the loop has caught up.
+// [Client.Watch] yields each event once and in order, and resumes from its last revision after a lost connection. If
+// the next events have been compacted, it ends with a [*CompactedError]. To read and then follow without a gap, call
+// Get and watch from the result's Revision + 1.
 //
-// To read and then follow, without gap: Get, and watch from the Revision of its result + 1.
+// A client's watches share one stream. The client requests progress on it every 30 s, so that a watch on an idle key
+// does not fall behind compaction and a silent member is detected. A slow loop buffers up to 4 MiB of events; then its
+// watch is paused until the loop catches up.
 //
-// # Goroutines
+// # Limits
 //
-// A client runs one goroutine for each endpoint and one for the check; two while it has watches (four if some go without a leader); two while
-// it has sessions. There is none for a request, and now and then one for a moment that asks who leads. [Client.Close]
-// waits for all of them.
+// A client has at most 64 endpoints, 1,000 sessions and 250,000 watches. It starts no goroutine for a request, and
+// [Client.Close] waits for all of its background goroutines.
 package client

@@ -27,7 +27,7 @@ func TestParseEndpoint(t *testing.T) {
 		{"unix:///tmp/s", conf, "unix:/tmp/s", "tls", ""},
 		{"unixs:///tmp/s", nil, "unix:/tmp/s", "tls", ""},
 		{"unixs:///tmp/s", conf, "unix:/tmp/s", "tls", ""},
-		{"ftp://host", nil, "", "", `scheme "ftp" is none of http, https, unix, unixs`},
+		{"ftp://host", nil, "", "", `unsupported scheme "ftp"; use http, https, unix or unixs`},
 		{"http://a b", nil, "", "", "invalid character"},
 	} {
 		addr, err := parseEndpoint(c.name, c.tls)

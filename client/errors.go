@@ -9,94 +9,94 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// Conditions to test for with errors.Is. See "Outcomes" in the package's documentation.
+// Sentinel errors, for use with errors.Is. See "Outcomes" in the package documentation.
 var (
-	// ErrUncertain: the request may have been executed, now or later, or not at all. Only calls that change something
-	// return it.
+	// ErrUncertain means that a write may have been applied, may be applied later, or may never be. Reads never return
+	// it.
 	ErrUncertain = errors.New("outcome is uncertain")
-	// ErrUnavailable: no member could be reached in time, or the one that was asked was lost. A change that was asked for
-	// was not executed, unless the error is ErrUncertain as well.
+	// ErrUnavailable means that no member was reached in time, or that the member handling the call was lost. A write
+	// was not applied unless the error also matches ErrUncertain.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrClosed: the client was closed.
+	// ErrClosed means that the client was closed.
 	ErrClosed = errors.New("client is closed")
 
-	// ErrClusterChanged: the cluster was re-created or restored from a snapshot, so the revisions and leases that the
-	// client knew mean nothing any more. Sessions and watches end with it; the client itself goes on. Read again.
+	// ErrClusterChanged means that the cluster was re-created or restored from a snapshot, so known revisions and
+	// leases are no longer valid. It ends sessions and watches, but the client remains usable. Read the state again.
 	ErrClusterChanged = errors.New("cluster was re-created or restored")
 
-	// ErrLimit: a bound of the client itself is reached, such as the number of its watches.
-	ErrLimit = errors.New("limit of the client is reached")
+	// ErrLimit means that a limit of the client, such as its number of watches, was reached.
+	ErrLimit = errors.New("client limit reached")
 
-	// ErrNotFound: the key that was asked for does not exist.
+	// ErrNotFound means that the requested key does not exist.
 	ErrNotFound = errors.New("key does not exist")
-	// ErrExists: the key that was to be created exists.
-	ErrExists = errors.New("key exists already")
-	// ErrConflict: somebody else changed the key, or was faster in every attempt of an Update.
+	// ErrExists means that the key to be created already exists.
+	ErrExists = errors.New("key already exists")
+	// ErrConflict means that another writer changed the key, or that every attempt of an Update conflicted.
 	ErrConflict = errors.New("conflicting change")
-	// ErrGuardFailed: the guard of a transaction does not hold; nothing was executed.
-	ErrGuardFailed = errors.New("guard does not hold")
+	// ErrGuardFailed means that a transaction's guard was false. Nothing was applied.
+	ErrGuardFailed = errors.New("transaction guard failed")
 
-	// ErrCompacted: the revision's history has been compacted. A watch returns a [*CompactedError].
+	// ErrCompacted means that the revision has been compacted. A watch returns a [*CompactedError].
 	ErrCompacted = errors.New("revision has been compacted")
-	// ErrFutureRevision: the revision has not been reached yet.
+	// ErrFutureRevision means that the store has not reached the revision yet.
 	ErrFutureRevision = errors.New("revision is in the future")
-	// ErrKeyNotFound: KeepValue or KeepLease on a key that does not exist.
-	ErrKeyNotFound = errors.New("key to keep a value or lease of does not exist")
-	// ErrEmptyKey: a key is empty where none may be.
+	// ErrKeyNotFound means that KeepValue or KeepLease was used on a key that does not exist.
+	ErrKeyNotFound = errors.New("KeepValue or KeepLease used on a key that does not exist")
+	// ErrEmptyKey means that a required key is empty.
 	ErrEmptyKey = errors.New("key is empty")
-	// ErrDuplicateKey: a transaction writes a key twice.
+	// ErrDuplicateKey means that a transaction writes a key twice.
 	ErrDuplicateKey = errors.New("transaction writes a key twice")
-	// ErrTooManyOps: a transaction has more compares or operations than the server allows.
+	// ErrTooManyOps means that a transaction has more compares or operations than the server allows.
 	ErrTooManyOps = errors.New("transaction has too many operations")
-	// ErrTooLarge: the request is larger than the server allows.
+	// ErrTooLarge means that the request is larger than the server allows.
 	ErrTooLarge = errors.New("request is too large")
-	// ErrInvalid: the server finds the request malformed in another way.
+	// ErrInvalid means that the request is invalid for another reason.
 	ErrInvalid = errors.New("request is invalid")
-	// ErrLeaseNotFound: the lease does not exist, or no longer.
+	// ErrLeaseNotFound means that the lease never existed, has expired or was revoked.
 	ErrLeaseNotFound = errors.New("lease does not exist")
-	// ErrLeaseExists: a lease with that id exists.
-	ErrLeaseExists = errors.New("lease exists already")
-	// ErrLeaseTTLTooLarge: the server does not grant a TTL that long.
+	// ErrLeaseExists means that a lease with that id already exists.
+	ErrLeaseExists = errors.New("lease already exists")
+	// ErrLeaseTTLTooLarge means that the TTL exceeds the server's maximum.
 	ErrLeaseTTLTooLarge = errors.New("lease TTL is too large")
-	// ErrNoLeader: the member knows no leader.
+	// ErrNoLeader means that the member has no leader.
 	ErrNoLeader = errors.New("member has no leader")
-	// ErrNoSpace: the store is full; only reads and deletes are accepted.
+	// ErrNoSpace means that the store is full and accepts only reads and deletes.
 	ErrNoSpace = errors.New("store is full")
-	// ErrOverloaded: every member that could be asked had too many requests waiting until the time was up.
+	// ErrOverloaded means that every reachable member had too many pending requests until the call timed out.
 	ErrOverloaded = errors.New("server is overloaded")
-	// ErrPermissionDenied: the user may not do that.
+	// ErrPermissionDenied means that the user lacks a required permission.
 	ErrPermissionDenied = errors.New("permission denied")
-	// ErrUnauthenticated: the server does not accept the credentials, or wants some.
+	// ErrUnauthenticated means that the credentials are missing or were rejected.
 	ErrUnauthenticated = errors.New("not authenticated")
-	// ErrNotSupported: the server does not know the request, or not in its present state.
+	// ErrNotSupported means that the server does not implement the request, or rejects it in its current state.
 	ErrNotSupported = errors.New("refused by the server")
-	// ErrCorrupt: the server has found that its data is damaged and accepts nothing.
+	// ErrCorrupt means that the server has detected corruption and rejects requests.
 	ErrCorrupt = errors.New("cluster is corrupt")
 
-	// ErrSessionLost: the session was lost without having been closed.
+	// ErrSessionLost means that the session ended without being closed.
 	ErrSessionLost = errors.New("session is lost")
-	// ErrSessionExpired is a reason of a loss: the trust deadline passed without an acknowledged renewal.
+	// ErrSessionExpired is a reason for a lost session: the trust deadline passed without an acknowledged renewal.
 	ErrSessionExpired = errors.New("no renewal was acknowledged in time")
-	// ErrSessionRevoked is a reason of a loss: the server said that the lease is gone.
+	// ErrSessionRevoked is a reason for a lost session: the server reported that the lease is gone.
 	ErrSessionRevoked = errors.New("lease was revoked or expired on the server")
-	// ErrSessionClosed: the session was closed.
+	// ErrSessionClosed means that the session was closed.
 	ErrSessionClosed = errors.New("session is closed")
 )
 
-// Error is what a call to the server returns when it fails. Test for the conditions above with errors.Is; the context's
-// error and its cause, when they ended the call, are found by errors.Is as well.
+// Error describes a failed call to the server. errors.Is matches it against this package's sentinels and, if a context
+// ended the call, against the context's error and cause.
 type Error struct {
-	// Op is what was called: "put", "txn", ...
+	// Op is the operation, such as "put" or "txn".
 	Op string
-	// Endpoint is the member that was asked last; empty when none could be.
+	// Endpoint is the last member tried, or "" if none was reachable.
 	Endpoint string
 	// Key is set for ErrPermissionDenied: the key of the request, with its namespace, or the first key of a transaction.
 	Key string
 	// Uncertain is true when the request may have been executed: the error is ErrUncertain.
 	Uncertain bool
-	// Kind is the condition, one of this package's variables, or nil when there is none for it.
+	// Kind is one of this package's sentinels, or nil if none applies.
 	Kind error
-	// Code and Message are what gRPC said, about an answer or for want of one.
+	// Code and Message are the gRPC status.
 	Code    codes.Code
 	Message string
 
@@ -104,7 +104,7 @@ type Error struct {
 	again  bool    // another attempt is allowed, and may help
 }
 
-// Error tells what was asked of whom, and what came of it.
+// Error returns the operation, the endpoint and the failure.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Op)
@@ -125,7 +125,7 @@ func (e *Error) Error() string {
 	}
 	switch {
 	case e.Message == "":
-	case e.Kind == nil:
+	case e.Kind == nil && e.Code != codes.OK:
 		fmt.Fprintf(&b, ": %v: %s", e.Code, e.Message)
 	default: // which says what the code does
 		b.WriteString(": " + e.Message)
@@ -133,7 +133,7 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap returns the conditions that hold and what caused them.
+// Unwrap returns the matching sentinels and the causes.
 func (e *Error) Unwrap() []error {
 	errs := make([]error, 0, 2+len(e.causes))
 	if e.Uncertain {
@@ -145,10 +145,19 @@ func (e *Error) Unwrap() []error {
 	return append(errs, e.causes...)
 }
 
+// notAdded is the error for a session or watch that the client refuses. For ErrLimit it states the limit.
+func notAdded(op string, kind error, limit int, what string) *Error {
+	e := &Error{Op: op, Kind: kind}
+	if errors.Is(kind, ErrLimit) {
+		e.Message = fmt.Sprintf("a client can have %d %s; close some or use another client", limit, what)
+	}
+	return e
+}
+
 // join adds a cause.
 func (e *Error) join(err error) { e.causes = append(e.causes, err) }
 
-// CompactedError ends a watch whose next events have been compacted away. It is [ErrCompacted].
+// CompactedError ends a watch whose next events have been compacted. It matches [ErrCompacted].
 type CompactedError struct {
 	// Wanted is the first revision that the watch has not seen.
 	Wanted Revision
@@ -156,12 +165,12 @@ type CompactedError struct {
 	Revision Revision
 }
 
-// Error tells both revisions.
+// Error returns a message with both revisions.
 func (e *CompactedError) Error() string {
 	return fmt.Sprintf("watch from revision %d: compacted up to revision %d", e.Wanted, e.Revision)
 }
 
-// Is makes the error ErrCompacted.
+// Is reports whether target is ErrCompacted.
 func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 
 // SessionError is the cause with which a session's context ends.
@@ -169,13 +178,13 @@ type SessionError struct {
 	ID LeaseID
 	// Reason is ErrSessionExpired, ErrSessionRevoked, ErrClusterChanged, ErrSessionClosed or ErrClosed.
 	Reason error
-	// Renewed is when the last renewal that was acknowledged had been sent.
+	// Renewed is when the last acknowledged renewal was sent.
 	Renewed time.Time
 
 	cause error // why renewals failed, or how the cluster changed; nil if that is not known
 }
 
-// Error tells the lease, the reason, and what caused it.
+// Error returns the lease, the reason and its cause.
 func (e *SessionError) Error() string {
 	if e.cause != nil {
 		return fmt.Sprintf("session %s: %v: %v", e.ID, e.Reason, e.cause)
@@ -183,8 +192,7 @@ func (e *SessionError) Error() string {
 	return fmt.Sprintf("session %s: %v", e.ID, e.Reason)
 }
 
-// Is makes the error ErrSessionLost, unless the session was closed. It is also ErrUnauthenticated if that is why the
-// renewals failed.
+// Is matches ErrSessionLost unless the session was closed, and ErrUnauthenticated if renewals failed for that reason.
 func (e *SessionError) Is(target error) bool {
 	if target == ErrUnauthenticated {
 		return errors.Is(e.cause, target)
@@ -199,13 +207,13 @@ func (e *SessionError) lost() bool {
 // Unwrap returns the reason.
 func (e *SessionError) Unwrap() error { return e.Reason }
 
-// DecodeError: the bytes under a key are not a value of the type.
+// DecodeError reports a stored value that the codec cannot decode.
 type DecodeError struct {
 	Key string // without the prefix
 	Err error
 }
 
-// Error tells the key and what the codec said.
+// Error returns the key and the codec's error.
 func (e *DecodeError) Error() string { return fmt.Sprintf("decode value of key %q: %v", e.Key, e.Err) }
 
 // Unwrap returns the codec's error.

@@ -133,7 +133,7 @@ func (g *guide) found(ep *endpoint, term uint64) {
 	}
 	ep.led.Store(term)
 	if old != ep {
-		g.core.log.Debug("writes go to the leader", "endpoint", ep.name, "term", term)
+		g.core.log.Debug("sending writes to the leader", "endpoint", ep.name, "term", term)
 	}
 }
 
@@ -208,7 +208,7 @@ func (g *guide) doubt(ep *endpoint) {
 			if s.GetLeader() == 0 || s.GetRaftTerm() <= term || !ep.led.CompareAndSwap(term, 0) {
 				continue
 			}
-			g.core.log.Warn("the leader does not answer and was replaced; giving up its connection", "endpoint", ep.name)
+			g.core.log.Warn("former leader is not responding; closing its connection", "endpoint", ep.name)
 			g.found(nil, s.GetRaftTerm())
 			g.core.pool.leave(ep)
 			ep.reset()

@@ -30,7 +30,7 @@ const (
 type position struct {
 	cluster  uint64
 	revision int64
-	index    uint64 // of raft
+	index    uint64 // raft term
 }
 
 // discontinuity says why now cannot be a later position in the history that had reached last and revision seen, or "" if

@@ -361,7 +361,7 @@ func (k *keeper) receive(ctx context.Context, l *link) {
 	for {
 		var resp pb.LeaseKeepAliveResponse
 		if failure = stream.RecvMsg(&resp); failure != nil {
-			k.core.log.Debug("stream of renewals ended", "endpoint", ep.name, "error", failure)
+			k.core.log.Debug("lease renewal stream ended", "endpoint", ep.name, "error", failure)
 			return
 		}
 		now := k.core.clock.now()

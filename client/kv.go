@@ -10,10 +10,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Revision is a point in the store's history: every transaction that changes something adds one. Zero means none.
+// Revision is a point in the store's history. Every transaction that changes a key increments it. Zero means none.
 type Revision int64
 
-// LeaseID names a lease. Zero means none.
+// LeaseID identifies a lease. Zero means none.
 type LeaseID int64
 
 // String returns the id in hexadecimal without padding, as recipes put it into keys.
@@ -23,46 +23,46 @@ func (id LeaseID) String() string { return strconv.FormatInt(int64(id), 16) }
 type KV struct {
 	Key   string
 	Value []byte
-	// CreateRevision is the revision at which the key last came into being; it stays while the key lives.
+	// CreateRevision is the revision at which the key was last created.
 	CreateRevision Revision
 	// ModRevision is the revision of the last change.
 	ModRevision Revision
-	// Version counts the changes since the key came into being, from 1.
+	// Version counts the writes since the key was created, starting at 1.
 	Version int64
-	// Lease is the lease that the key ends with; zero when there is none. Not filled in by KeysOnly on every server.
+	// Lease is the lease that the key is attached to, or zero. Some servers omit it with KeysOnly.
 	Lease LeaseID
 }
 
-// GetResult is the answer of Get.
+// GetResult is the result of Get.
 type GetResult struct {
 	// Revision is the store's revision when the read was served, also for a read at an older revision. A watch from
 	// Revision+1 misses nothing after this read.
 	Revision Revision
 	// KVs are the keys that were found, in ascending order of keys unless the request said otherwise.
 	KVs []KV
-	// Count is the number of keys in the range at that revision, whatever the limit and the revision filters left out.
+	// Count is the number of keys in the range, ignoring the limit and the revision filters.
 	Count int64
-	// More says that the limit cut the answer short.
+	// More reports whether the limit truncated the result.
 	More bool
 }
 
-// PutResult is the answer of Put.
+// PutResult is the result of Put.
 type PutResult struct {
 	Revision Revision // at which the key was written
 	Prev     *KV      // what it replaced; only with PrevKV, and nil when there was nothing
 }
 
-// DeleteResult is the answer of Delete.
+// DeleteResult is the result of Delete.
 type DeleteResult struct {
 	Revision Revision // at which the keys were deleted, or the current one when there was nothing to delete
 	Deleted  int64    // how many keys there were
 	Prev     []KV     // what was deleted; only with PrevKV
 }
 
-// Get reads a key, or the keys of a range when an option gives one. The read is linearizable unless [Serializable] is
-// given: it sees every write that was acknowledged before it began. Nothing found is no error: KVs is empty.
+// Get reads a key, or a range if an option selects one. Unless [Serializable] is given, the read is linearizable: it
+// sees every write acknowledged before it began. If no key matches, KVs is empty and the error is nil.
 //
-// Errors: [ErrCompacted] and [ErrFutureRevision] for a read at a revision, and those of every call.
+// A read at a revision can return [ErrCompacted] or [ErrFutureRevision].
 func (c *Client) Get(ctx context.Context, key string, opts ...GetOption) (*GetResult, error) {
 	resp, err := c.get(ctx, OpGet(key, opts...).get)
 	if err != nil {
@@ -101,9 +101,9 @@ func (c *Client) get(ctx context.Context, r *getRequest) (*pb.RangeResponse, err
 	return resp, c.core.call(ctx, m, req, resp)
 }
 
-// Put writes a key. Without [WithLease] or [KeepLease], the key loses the lease that it had.
+// Put writes a key. Without [WithLease] or [KeepLease], the key is detached from its lease.
 //
-// Errors: [ErrLeaseNotFound], [ErrKeyNotFound] with KeepValue or KeepLease, [ErrUncertain], and those of every call.
+// Errors include [ErrLeaseNotFound], [ErrUncertain] and, with KeepValue or KeepLease, [ErrKeyNotFound].
 func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...PutOption) (*PutResult, error) {
 	r := OpPut(key, value, opts...).put
 	req, err := r.address(c.ns, &r.pb)
@@ -117,9 +117,8 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...PutO
 	return putResult(&resp, c.ns), nil
 }
 
-// Delete deletes a key, or the keys of a range when an option gives one. Deleting nothing is no error.
-//
-// Errors: [ErrUncertain], and those of every call.
+// Delete deletes a key, or a range if an option selects one. It is not an error if no key matches. Like every write, it
+// can return [ErrUncertain].
 func (c *Client) Delete(ctx context.Context, key string, opts ...DeleteOption) (*DeleteResult, error) {
 	req, err := OpDelete(key, opts...).delete.wire(c.ns)
 	if err != nil {
@@ -132,10 +131,10 @@ func (c *Client) Delete(ctx context.Context, key string, opts ...DeleteOption) (
 	return deleteResult(&resp, c.ns), nil
 }
 
-// Compact forgets the history before rev: what was superseded or deleted at or before rev can no longer be read or
-// watched. Compacting twice does no harm, so an uncertain outcome is resolved by asking again.
+// Compact discards the history before rev. Versions that were overwritten or deleted at or before rev can no longer be
+// read or watched. Compact retries after an uncertain outcome.
 //
-// Errors: [ErrCompacted] when rev was compacted already, [ErrFutureRevision], and those of every call.
+// Errors include [ErrFutureRevision], and [ErrCompacted] if rev is already compacted.
 func (c *Client) Compact(ctx context.Context, rev Revision, opts ...CompactOption) error {
 	req := &pb.CompactionRequest{Revision: int64(rev)}
 	for _, o := range opts {

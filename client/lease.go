@@ -17,29 +17,27 @@ import (
 // LeaseInfo describes a lease.
 type LeaseInfo struct {
 	ID LeaseID
-	// TTL is what the lease has left, or, from Grant and KeepAliveOnce, the full TTL that it has now. The server counts
-	// in whole seconds and may have raised what was asked for.
+	// TTL is the time remaining; from Grant and KeepAliveOnce, that is the full TTL. The server counts whole seconds
+	// and may have raised the requested TTL.
 	TTL time.Duration
 	// Granted is the TTL that the lease was granted with. Only from TimeToLive.
 	Granted time.Duration
-	// Keys are the keys attached to it in order, of the client's namespace only and without its prefix. Only from
-	// TimeToLive.
+	// Keys are the attached keys in the client's namespace, sorted and without the prefix. Only TimeToLive sets them.
 	Keys []string
 }
 
-// Grant makes a lease. The TTL is rounded up to whole seconds; the server may raise it. Nothing renews the lease: use
-// [Client.KeepAliveOnce], or a [Session] instead. An uncertain outcome is resolved by asking again for the same lease;
-// only when ctx ends meanwhile is it returned, and the lease, if there is one, ends by itself.
+// Grant creates a lease. The TTL is rounded up to whole seconds, and the server may raise it. The lease is not renewed:
+// call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
+// It returns [ErrUncertain] only if ctx ends first; a lease that was created then expires.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
 	g, err := c.core.grant(ctx, ttl)
 	return LeaseInfo{ID: g.id, TTL: g.ttl}, err
 }
 
-// Revoke ends a lease and deletes the keys attached to it. Revoking twice does no harm, so an uncertain outcome is
-// resolved by asking again. [ErrLeaseNotFound] when there is no such lease.
+// Revoke ends a lease and deletes its keys, or returns [ErrLeaseNotFound]. It retries after an uncertain outcome.
 func (c *Client) Revoke(ctx context.Context, id LeaseID) error { return c.core.revoke(ctx, id) }
 
-// TimeToLive tells what a lease has left and which keys are attached to it. [ErrLeaseNotFound] when it is gone.
+// TimeToLive returns a lease's remaining time and attached keys, or [ErrLeaseNotFound].
 func (c *Client) TimeToLive(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	var resp pb.LeaseTimeToLiveResponse
 	req := &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: true}
@@ -59,13 +57,13 @@ func (c *Client) TimeToLive(ctx context.Context, id LeaseID) (LeaseInfo, error) 
 	return info, nil
 }
 
-// KeepAliveOnce renews a lease: its TTL starts anew. [ErrLeaseNotFound] when it is gone.
+// KeepAliveOnce resets a lease to its full TTL, or returns [ErrLeaseNotFound].
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	g, err := c.core.keepAliveOnce(ctx, id)
 	return LeaseInfo{ID: g.id, TTL: g.ttl}, err
 }
 
-// Leases lists the ids of all leases, whatever the namespace.
+// Leases lists the ids of all leases, regardless of the namespace.
 func (c *Client) Leases(ctx context.Context) ([]LeaseID, error) {
 	var resp pb.LeaseLeasesResponse
 	if err := c.core.call(ctx, methodLeases, &pb.LeaseLeasesRequest{}, &resp); err != nil {

@@ -20,35 +20,35 @@ var (
 	streamSnapshot   = &pb.Maintenance_ServiceDesc.Streams[0]
 )
 
-// AlarmType says what an alarm is about.
+// AlarmType is the kind of an alarm.
 type AlarmType int32
 
 const (
-	// AlarmNoSpace: a member's data is over its quota. Only reads and what deletes is accepted.
+	// AlarmNoSpace means that a member's data exceeds its quota. Only reads and deletes are accepted.
 	AlarmNoSpace = AlarmType(pb.AlarmType_NOSPACE)
-	// AlarmCorrupt: members hold different data.
+	// AlarmCorrupt means that members hold different data.
 	AlarmCorrupt = AlarmType(pb.AlarmType_CORRUPT)
 )
 
 // String returns etcd's name of the type.
 func (t AlarmType) String() string { return pb.AlarmType(t).String() }
 
-// Alarm is an alarm that is on.
+// Alarm is an active alarm.
 type Alarm struct {
-	Member uint64 // that it is about; 0 for all of them
+	Member uint64 // the affected member; 0 for all
 	Type   AlarmType
 }
 
-// KVHash is a hash of the versions of all keys up to a revision, made by one member.
+// KVHash is one member's hash of all key versions up to a revision.
 type KVHash struct {
 	Endpoint string
 	MemberID uint64
 	Hash     uint32
 	Revision Revision // up to which versions are hashed
-	Compact  Revision // hashes of members can be compared if they are of the same; -1 when never compacted
+	Compact  Revision // compaction revision, or -1; hashes are comparable only if it is equal
 }
 
-// Alarms lists the alarms that are on. The answer is linearizable.
+// Alarms lists the active alarms. The read is linearizable.
 func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	var resp pb.AlarmResponse
 	if err := c.core.call(ctx, methodAlarmList, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}, &resp); err != nil {
@@ -61,24 +61,25 @@ func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	return out, nil
 }
 
-// Disarm ends an alarm, whoever raised it. It comes back if its reason is still there. Ending one that is not on does no
-// harm, so an uncertain outcome is resolved by asking again.
+// Disarm clears an alarm. The alarm is raised again if its cause remains. Clearing an inactive alarm is harmless, so
+// Disarm retries after an uncertain outcome.
 func (c *Client) Disarm(ctx context.Context, a Alarm) error {
 	req := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.Member, Alarm: pb.AlarmType(a.Type)}
 	var resp pb.AlarmResponse
 	return c.core.callRepeatable(ctx, methodAlarm, req, &resp, nil)
 }
 
-// Defragment asks one member, named as for [Client.Status], to tidy its file. A Latchkey member answers once its
-// checkpoint holds all that it has applied, and serves meanwhile; a member of etcd serves nobody until it is done.
+// Defragment asks the member at endpoint (see [Client.Status]) to defragment its database file. A Latchkey member keeps
+// serving, and responds once its checkpoint holds everything it has applied. An etcd member serves no requests until it
+// has finished.
 func (c *Client) Defragment(ctx context.Context, endpoint string) error {
 	var resp pb.DefragmentResponse
 	_, err := c.core.ask(ctx, endpoint, methodDefragment, &pb.DefragmentRequest{}, &resp)
 	return err
 }
 
-// HashKV asks one member, named as for [Client.Status], for the hash of all versions up to rev, or up to its current
-// revision for 0. Errors: [ErrCompacted], [ErrFutureRevision], and those of Status.
+// HashKV returns the hash of all key versions up to rev on the member at endpoint (see [Client.Status]). Zero means the
+// current revision. Errors include [ErrCompacted] and [ErrFutureRevision].
 func (c *Client) HashKV(ctx context.Context, endpoint string, rev Revision) (KVHash, error) {
 	var resp pb.HashKVResponse
 	name, err := c.core.ask(ctx, endpoint, methodHashKV, &pb.HashKVRequest{Revision: int64(rev)}, &resp)
@@ -113,12 +114,12 @@ func (co *core) ask(ctx context.Context, endpoint string, m method, req, resp pr
 }
 
 // errSnapshotDamaged: what arrived is not what was sent.
-var errSnapshotDamaged = errors.New("snapshot is cut short, or differs from its checksum")
+var errSnapshotDamaged = errors.New("snapshot is truncated or does not match its checksum")
 
-// Snapshot writes a copy of a member's data to w: a file that `latchkey snapshot` and etcdutl restore, which ends with
-// the SHA-256 of what is before it. It holds all that this member had applied when it was asked. It returns the number of
-// bytes written, and an error unless all arrived as it was sent; what w has then is of no use. ctx bounds all of it, and
-// RequestTimeout does not.
+// Snapshot writes a copy of a member's data to w and returns the number of bytes written. The copy holds everything
+// that the member had applied at the time of the call, ends with its SHA-256, and can be restored by `latchkey
+// snapshot` or etcdutl. After an error, discard what was written. Only ctx limits the call; RequestTimeout does not
+// apply.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	co := c.core
 	if co.ctx.Err() != nil {

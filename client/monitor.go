@@ -208,7 +208,7 @@ func (m *monitor) redial(ep *endpoint) {
 	if ep.snapshots.Load() > 0 {
 		return
 	}
-	m.core.log.Debug("dialing again", "endpoint", ep.name)
+	m.core.log.Debug("reconnecting", "endpoint", ep.name)
 	old := ep.reconnect()
 	closeLater := func() {
 		m.core.sleep(ep.ctx, recheckInterval)

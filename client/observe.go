@@ -29,8 +29,8 @@ var outcomes = []struct {
 	{context.DeadlineExceeded, hooks.Timeout},
 }
 
-// OutcomeOf classifies an error of the client or of a context, for hooks. It returns
-// hooks.OK for nil, and hooks.Failed for an error that has no outcome of its own.
+// OutcomeOf classifies a client or context error for hooks. It returns hooks.OK for nil, and hooks.Failed if no more
+// specific outcome applies.
 func OutcomeOf(err error) hooks.Outcome {
 	if err == nil {
 		return hooks.OK

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Op is one operation of a transaction. Made by [OpGet], [OpPut], [OpDelete] and [OpTxn].
+// Op is one operation in a transaction. Build one with [OpGet], [OpPut], [OpDelete] or [OpTxn].
 type Op struct {
 	get    *getRequest
 	put    *putRequest
@@ -21,7 +21,7 @@ func OpGet(key string, opts ...GetOption) Op {
 	return Op{get: r}
 }
 
-// OpPut writes a key inside a transaction. A transaction may write a key once only: [ErrDuplicateKey].
+// OpPut writes a key inside a transaction. Writing a key twice in one transaction fails with [ErrDuplicateKey].
 func OpPut(key string, value []byte, opts ...PutOption) Op {
 	r := &putRequest{pb: pb.PutRequest{Value: value}, key: key}
 	for _, o := range opts {
@@ -39,9 +39,8 @@ func OpDelete(key string, opts ...DeleteOption) Op {
 	return Op{delete: r}
 }
 
-// OpTxn is a transaction inside a transaction. All conditions, of the outer and the inner ones, are judged on the
-// state before the whole transaction; a condition of the inner one that does not hold selects its Else operations and
-// does not undo the rest.
+// OpTxn nests a transaction in another. All conditions, outer and inner, are evaluated against the state before the
+// outer transaction. A false inner condition selects elseOps and does not undo the other operations.
 func OpTxn(compares []Compare, thenOps, elseOps []Op) Op {
 	return Op{txn: &Txn{compares: compares, thenOps: thenOps, elseOps: elseOps}}
 }

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Options are typed by the operation that takes them: one that makes no sense for an operation does not compile there.
+// Options are typed by operation, so an option that does not apply to a call does not compile.
 type (
 	// GetOption is an option of Get and OpGet.
 	GetOption interface{ applyGet(*getRequest) }
@@ -19,7 +19,7 @@ type (
 		applyCompact(*pb.CompactionRequest)
 	}
 
-	// ReadOption says how to read, not what: an option of Get, GetOne and the reads of Typed.
+	// ReadOption selects the revision or consistency of a read. Get, GetOne and the reads of Typed accept it.
 	ReadOption interface {
 		GetOption
 		isReadOption()
@@ -34,7 +34,7 @@ type (
 	}
 	// ListOption is an option of Tx.List: a RangeOption or Limit.
 	ListOption interface{ applyList(*listRequest) }
-	// PrevOption asks for what was there before: an option of Put, Delete and Watch.
+	// PrevOption requests the previous version of a key. Put, Delete and Watch accept it.
 	PrevOption interface {
 		PutOption
 		DeleteOption
@@ -92,12 +92,13 @@ func (s spread) applyList(r *listRequest)      { r.keys = s.from(r.keys.key) }
 // Prefix means all keys that start with the key. The empty key with Prefix means all keys (of the namespace).
 func Prefix() RangeOption { return spread{prefixRange} }
 
-// Range means all keys from the key up to end, without end itself. An empty range finds nothing; a watch of one fails.
+// Range selects the keys from the given key up to, but not including, end. An empty range matches nothing, and watching
+// one fails.
 func Range(end string) RangeOption {
 	return spread{func(key string) keyRange { return keyRange{key: key, end: end} }}
 }
 
-// FromKey means the key and all keys behind it (in the namespace).
+// FromKey selects the given key and all later keys in the namespace.
 func FromKey() RangeOption {
 	return spread{func(key string) keyRange { return keyRange{key: key, end: noEnd} }}
 }
@@ -117,9 +118,8 @@ func AtRevision(rev Revision) ReadOption {
 	return readOption{func(r *pb.RangeRequest) { r.Revision = int64(rev) }}
 }
 
-// Serializable lets the member that is asked answer from its own state: cheaper, and possible without a leader, but the
-// answer may be old, older than what this client has written, and two such reads may go back in time when the client
-// changes members.
+// Serializable lets a member respond from its local state. That is cheaper and works without a leader, but the result
+// can be stale: it can miss this client's own writes, and successive reads can go back in time after a failover.
 func Serializable() ReadOption {
 	return readOption{func(r *pb.RangeRequest) { r.Serializable = true }}
 }
@@ -130,7 +130,7 @@ type limitOption int64
 func (n limitOption) applyGet(r *getRequest)   { r.pb.Limit = int64(n) }
 func (n limitOption) applyList(r *listRequest) { r.limit = int64(n) }
 
-// Limit cuts the answer to the first n keys. Zero means no limit.
+// Limit returns only the first n keys. Zero means no limit.
 func Limit(n int64) interface {
 	GetOption
 	ListOption
@@ -154,12 +154,12 @@ func MaxModRevision(rev Revision) GetOption {
 	return getOption(func(r *pb.RangeRequest) { r.MaxModRevision = int64(rev) })
 }
 
-// MinCreateRevision leaves out keys that came into being before rev.
+// MinCreateRevision omits keys created before rev.
 func MinCreateRevision(rev Revision) GetOption {
 	return getOption(func(r *pb.RangeRequest) { r.MinCreateRevision = int64(rev) })
 }
 
-// MaxCreateRevision leaves out keys that came into being after rev.
+// MaxCreateRevision omits keys created after rev.
 func MaxCreateRevision(rev Revision) GetOption {
 	return getOption(func(r *pb.RangeRequest) { r.MaxCreateRevision = int64(rev) })
 }
@@ -176,10 +176,10 @@ const (
 	ByValue
 )
 
-// Ascending sorts the answer by target, the smallest first. With Limit, it is sorted before it is cut.
+// Ascending sorts the result by target, smallest first, before Limit is applied.
 func Ascending(target SortTarget) GetOption { return sorted(target, pb.RangeRequest_ASCEND) }
 
-// Descending sorts the answer by target, the largest first. With Limit, it is sorted before it is cut.
+// Descending sorts the result by target, largest first, before Limit is applied.
 func Descending(target SortTarget) GetOption { return sorted(target, pb.RangeRequest_DESCEND) }
 
 func sorted(target SortTarget, order pb.RangeRequest_SortOrder) GetOption {
@@ -199,11 +199,11 @@ func WithLease(id LeaseID) PutOption {
 	return putOption(func(r *pb.PutRequest) { r.Lease = int64(id) })
 }
 
-// KeepLease leaves the key with the lease that it has. [ErrKeyNotFound] when the key does not exist.
+// KeepLease keeps the key's current lease. The put fails with [ErrKeyNotFound] if the key does not exist.
 func KeepLease() PutOption { return putOption(func(r *pb.PutRequest) { r.IgnoreLease = true }) }
 
-// KeepValue leaves the key's value as it is, to change only its lease. The value given must be empty.
-// [ErrKeyNotFound] when the key does not exist.
+// KeepValue keeps the key's current value, to change only its lease. The value passed must be empty. The put fails with
+// [ErrKeyNotFound] if the key does not exist.
 func KeepValue() PutOption { return putOption(func(r *pb.PutRequest) { r.IgnoreValue = true }) }
 
 type prevOption struct{}
@@ -219,7 +219,7 @@ type compactOption func(*pb.CompactionRequest)
 
 func (o compactOption) applyCompact(r *pb.CompactionRequest) { o(r) }
 
-// Physical waits until the member that is asked has removed the compacted history from its disk.
+// Physical waits until the member handling the call has removed the compacted history from its disk.
 func Physical() CompactOption {
 	return compactOption(func(r *pb.CompactionRequest) { r.Physical = true })
 }
@@ -236,8 +236,8 @@ func FromRevision(rev Revision) WatchOption {
 	return watchOption(func(r *watchRequest) { r.from = rev })
 }
 
-// WithProgress makes WatchBatches yield batches without events that only tell the revision that the watch has reached,
-// when the server sends them. Watch ignores it.
+// WithProgress makes WatchBatches yield the server's progress notifications, as batches with a revision and no events.
+// Watch ignores it.
 func WithProgress() WatchOption { return watchOption(func(r *watchRequest) { r.progress = true }) }
 
 // WithoutPuts leaves out events of keys that were written.
@@ -246,14 +246,14 @@ func WithoutPuts() WatchOption { return watchOption(func(r *watchRequest) { r.no
 // WithoutDeletes leaves out events of keys that were deleted.
 func WithoutDeletes() WatchOption { return watchOption(func(r *watchRequest) { r.noDelete = true }) }
 
-// WithoutLeader keeps a watch on a member that has lost its leader, where it hears nothing new. By default, the watch
-// moves to another member.
+// WithoutLeader keeps a watch on a member that has lost its leader, where it receives no new events. By default the
+// watch moves to another member.
 func WithoutLeader() WatchOption {
 	return watchOption(func(r *watchRequest) { r.withoutLeader = true })
 }
 
-// OnTrouble calls f with the reason when the watch waits for a cluster that is lost, see [Client.Trouble]: once for each
-// outage, on the goroutine of the loop. The watch goes on by itself when the cluster is back.
+// OnTrouble calls f with the reason, once per outage and on the loop's goroutine, when the watch is waiting for the
+// cluster; see [Client.Trouble]. The watch resumes when the cluster is back.
 func OnTrouble(f func(error)) WatchOption {
 	return watchOption(func(r *watchRequest) {
 		if r.trouble = nil; f != nil {

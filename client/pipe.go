@@ -120,7 +120,7 @@ func (p *pipe) do(ctx context.Context, r request, number latchkeyv1.Method, resp
 	if err == nil {
 		err = proto.Unmarshal(call.body, resp)
 		if err != nil {
-			err = status.Errorf(codes.Internal, "decode the answer: %v", err)
+			err = status.Errorf(codes.Internal, "decode the response: %v", err)
 		}
 	}
 	*call = pipeCall{done: call.done}
@@ -341,11 +341,11 @@ func (p *pipe) wake() {
 func (p *pipe) fail(err error) {
 	text := status.Convert(err).Message()
 	if errors.Is(err, io.EOF) {
-		text = "the server has closed it"
+		text = "closed by the server"
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.err = status.Error(codes.Unavailable, "the stream of requests has ended: "+text)
+	p.err = status.Error(codes.Unavailable, "request stream ended: "+text)
 	p.sending = true
 	for id, call := range p.calls {
 		delete(p.calls, id)

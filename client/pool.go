@@ -160,8 +160,8 @@ func (p *pool) supervise(ctx context.Context, ep *endpoint) {
 		changed := conn.WaitForStateChange(wait, state)
 		cancel()
 		if !changed && state == connectivity.Ready && ep.hangs(ctx, p.core.clock.now()) {
-			log.Warn("endpoint does not answer; giving up its connection")
-			why := "the member does not respond"
+			log.Warn("endpoint is not responding; closing its connection")
+			why := "the member is not responding"
 			ep.failure.Store(&why)
 			p.leave(ep)
 			ep.reset()

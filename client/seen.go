@@ -8,9 +8,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Seen returns the newest revision that any answer to this client has told, of whatever call, renewal or watch; zero
-// before the first. Within one [Client.Epoch] it only grows, and it is the view of the whole client, whatever the namespace. What anybody commits
-// after this call has a larger revision than what is returned, so it orders events like a logical clock that costs nothing.
+// Seen returns the highest revision in any response that this client has received, in any namespace, or zero before the
+// first. It never decreases within one [Client.Epoch]. Every write committed after the call has a higher revision, so
+// Seen can serve as a logical clock. It is a cheap, local call.
 func (c *Client) Seen() Revision { return Revision(c.core.seen.Load()) }
 
 // headed is an answer that tells the revision of its server.

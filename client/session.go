@@ -15,11 +15,12 @@ type State uint8
 
 // The states of a session. Active and Suspect alternate; Lost is final.
 const (
-	// Active: a renewal was acknowledged less than half a TTL ago.
+	// Active means that a renewal was acknowledged less than half a TTL ago.
 	Active State = iota
-	// Suspect: no renewal was acknowledged for half a TTL, or the process was suspended since. The session may live on.
+	// Suspect means that no renewal was acknowledged for half a TTL, or that the process was suspended since the last
+	// one. The session can recover.
 	Suspect
-	// Lost: the trust deadline passed, the server said that the lease is gone, or the session was closed.
+	// Lost means that the trust deadline passed, the server reported the lease gone, or the session was closed.
 	Lost
 )
 
@@ -49,8 +50,8 @@ func SessionTTL(ttl time.Duration) SessionOption {
 	return sessionOption(func(c *sessionConfig) { c.ttl = ttl })
 }
 
-// Session is a lease that the client renews, and what the client knows about it: whether keys attached to it can still
-// be relied on. It is safe for concurrent use. See "Sessions and trust" in the package's documentation.
+// Session is a lease that the client renews. It reports whether keys attached to the lease can still be relied on. It
+// is safe for concurrent use. See "Sessions and trust" in the package documentation.
 type Session struct {
 	core   *core
 	id     LeaseID
@@ -67,14 +68,14 @@ type Session struct {
 	renewal // owned by the keeper
 }
 
-// Session returns the client's own session: the one that all recipes share unless told otherwise. It is made on first
-// use, and anew after a loss; ctx bounds the making only. The session returned is live, not necessarily Active.
+// Session returns the client's default session, which recipes share unless given another. It is created on first use
+// and again after a loss; ctx applies only to its creation. The returned session may be Suspect.
 func (c *Client) Session(ctx context.Context) (*Session, error) {
 	return c.core.own.get(ctx, c)
 }
 
-// NewSession makes a session of its own. ctx bounds the making only. The caller should Close it; the end of the client
-// closes it as well.
+// NewSession creates a separate session; ctx applies only to its creation. The caller should Close it. Closing the
+// client also closes it.
 func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Session, error) {
 	conf := sessionConfig{ttl: c.core.cfg.SessionTTL}
 	for _, o := range opts {
@@ -87,7 +88,7 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 	s := newSession(c.core, g)
 	if err := c.core.keeper.add(s); err != nil {
 		s.cancel(err)
-		return nil, &Error{Op: "new session", Kind: err}
+		return nil, notAdded("new session", err, sessionsMax, "sessions")
 	}
 	s.observe()
 	return s, nil
@@ -106,15 +107,15 @@ func (s *Session) ID() LeaseID { return s.id }
 // TTL returns the lease's TTL as the server granted it last.
 func (s *Session) TTL() time.Duration { return s.trust.Load().ttl }
 
-// State returns the session's state at this moment. It is a cheap, local call.
+// State returns the session's state now. It is a cheap, local call.
 func (s *Session) State() State {
 	state, _ := s.look()
 	return state
 }
 
-// Remaining returns for how long the session can be trusted if no further renewal succeeds; zero when it is lost. Time
-// for which the process may have been suspended counts. It is a cheap, local call: make it right before each side effect
-// that relies on the session.
+// Remaining returns how long the session stays valid if no further renewal succeeds, or zero if it is lost. Time for
+// which the process may have been suspended is subtracted. It is a cheap, local call; make it right before each side
+// effect that relies on the session.
 func (s *Session) Remaining() time.Duration {
 	_, remaining := s.look()
 	return remaining
@@ -132,8 +133,9 @@ func (s *Session) look() (State, time.Duration) {
 	return t.state(now), t.remaining(now)
 }
 
-// Doubt asks for a renewal at once, and does not wait for it: for whoever was told that the lease does not exist, such as
-// by [ErrLeaseNotFound]. If that is so, the session is Lost when the renewal is answered, and not a third of a TTL later.
+// Doubt requests an immediate renewal without waiting for it. Call it after an error such as [ErrLeaseNotFound]
+// suggests that the lease is gone. If it is, the session becomes Lost when the response arrives, rather than up to a
+// third of a TTL later.
 func (s *Session) Doubt() { s.core.keeper.hurry(s) }
 
 // gone says whether the session is Lost, and asks the server if that is not known here: for whoever was told that some
@@ -180,9 +182,9 @@ func (s *Session) States(ctx context.Context) iter.Seq[State] {
 // Client returns the client that the session belongs to, without a namespace.
 func (s *Session) Client() *Client { return &Client{core: s.core} }
 
-// Close ends the session at once for this process, then revokes its lease, which deletes the keys attached to it. If
-// the revocation does not succeed before ctx is done, its error is returned and the client goes on trying in the
-// background. A ctx without a deadline is bounded by Config.RequestTimeout. Further calls do nothing.
+// Close ends the session locally at once, then revokes its lease, which deletes the attached keys. If ctx ends first,
+// Close returns the error and the client keeps trying in the background. Config.RequestTimeout applies if ctx has no
+// deadline. Later calls do nothing.
 func (s *Session) Close(ctx context.Context) error {
 	s.core.keeper.end(s, ErrSessionClosed)
 	var err error

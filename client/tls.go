@@ -8,30 +8,30 @@ import (
 	"os"
 )
 
-// TLSFiles makes a Config.TLS of files. The zero value trusts the system's authorities and shows no certificate.
+// TLSFiles builds a Config.TLS from files. The zero value trusts the system's roots and presents no client certificate.
 type TLSFiles struct {
-	// CA holds the authorities to trust, as PEM. Default: the system's.
+	// CA is a PEM file of the certificate authorities to trust. Default: the system's roots.
 	CA string
-	// Cert and Key are the certificate to show and its key, as PEM; both or none. They are read at every connection, so
-	// they may be replaced while the client runs.
+	// Cert and Key are the PEM files of the client certificate and its key; set both or neither. They are read for
+	// every connection, so they can be replaced while the client runs.
 	Cert, Key string
-	// ServerName is the name that servers must have a certificate for. Default: the host of each endpoint.
+	// ServerName is the name that server certificates must match. Default: the host of each endpoint.
 	ServerName string
-	// InsecureSkipVerify accepts whatever certificate a server shows: what is sent can be read by who pretends to be it.
+	// InsecureSkipVerify accepts any server certificate, which lets an attacker impersonate the server.
 	InsecureSkipVerify bool
 }
 
-// Load reads the files once, so that what is wrong with them shows now.
+// Load reads the files once to report errors early, and returns the configuration.
 func (f TLSFiles) Load() (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: f.ServerName, InsecureSkipVerify: f.InsecureSkipVerify}
 	if f.CA != "" {
 		content, err := os.ReadFile(f.CA)
 		if err != nil {
-			return nil, fmt.Errorf("client: read the CA: %w", err)
+			return nil, fmt.Errorf("client: read the CA file: %w", err)
 		}
 		conf.RootCAs = x509.NewCertPool()
 		if !conf.RootCAs.AppendCertsFromPEM(content) {
-			return nil, fmt.Errorf("client: %s holds no certificate in PEM", f.CA)
+			return nil, fmt.Errorf("client: CA file %s contains no PEM certificate", f.CA)
 		}
 	}
 	if (f.Cert == "") != (f.Key == "") {

@@ -134,7 +134,7 @@ const lastWordTimeout = time.Second
 // errBroken ends a stream on which nothing can be sent, without a word why. gRPC opens a stream anew by itself if its
 // connection breaks before the server has seen it, and repeats what was sent. If the next connection breaks while it does,
 // then the sender gets io.EOF, and a receiver waits for ever (gRPC 1.85).
-var errBroken = status.Error(codes.Unavailable, "nothing can be sent on the stream")
+var errBroken = status.Error(codes.Unavailable, "stream is closed for sending")
 
 // streamError returns why a stream could not be sent on: gRPC says it to the receiver only, and io.EOF to the sender. The
 // stream ends with cancel.

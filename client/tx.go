@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Tx is an optimistic transaction, as [Client.Update] runs it. Reads see the store at one revision and the transaction's
-// own writes; what was read becomes a condition of the commit; writes are staged and executed together by the commit.
-// It belongs to the function that it was given to, and to one goroutine.
+// Tx is an optimistic transaction, run by [Client.Update]. Reads see the store at one revision, plus the transaction's
+// own writes. Every read becomes a condition of the commit, and writes are staged until then. Use a Tx from one
+// goroutine, and only inside the function that received it.
 type Tx struct {
 	run *txRun
 	ns  string // of the keys that this view's methods are given
@@ -47,15 +47,15 @@ type txGuard struct {
 	compares []*pb.Compare
 }
 
-// Staged is an operation that a transaction executes as it is, and afterwards its result.
+// Staged is an operation added by [Tx.Stage]. It holds the result after the commit.
 type Staged struct {
 	op     *pb.RequestOp
 	ns     string
 	result OpResult
 }
 
-// Result returns what the operation answered, once the transaction has committed. It is the zero value before, and if
-// the answer of the commit was lost and [ExactlyOnce] found out that it was executed.
+// Result returns the operation's result after the commit. It is the zero value before that, and also if the commit's
+// response was lost and [ExactlyOnce] determined that it had been applied.
 func (s *Staged) Result() OpResult { return s.result }
 
 func newTx(ctx context.Context, c *Client) *Tx {
@@ -75,17 +75,17 @@ func (tx *Tx) Context() context.Context { return tx.run.ctx }
 // Revision returns the revision that all reads of this run see; zero before the first read.
 func (tx *Tx) Revision() Revision { return tx.run.rev }
 
-// In returns the same transaction for keys of another view of the client, with its namespace: for recipes, whose client
-// need not have the namespace of the caller's. A client of another cluster makes the transaction fail.
+// In returns the same transaction, using the namespace of c. Recipes use it because their namespace can differ from the
+// caller's. The transaction fails if c is not a view of the same client.
 func (tx *Tx) In(c *Client) *Tx {
 	if c.core != tx.run.client.core {
-		tx.run.fail(errors.New("transaction of another client"))
+		tx.run.fail(errors.New("Tx.In called with a different client; pass the transaction's client or a Namespace view of it"))
 	}
 	return &Tx{run: tx.run, ns: c.ns}
 }
 
-// Get reads one key, or returns [ErrNotFound]. The commit fails if the key is changed before it. Of a key that the
-// transaction has written, the staged value is returned, with the revisions from before it as far as they are known.
+// Get reads one key, or returns [ErrNotFound]. The commit conflicts if the key changes in the meantime. For a key that
+// the transaction has written, Get returns the staged value, with the earlier revisions if they are known.
 func (tx *Tx) Get(key string) (KV, error) {
 	if key == "" {
 		return KV{}, fmt.Errorf("get: %w", ErrEmptyKey)
@@ -101,10 +101,10 @@ func (tx *Tx) Get(key string) (KV, error) {
 	return kv, nil
 }
 
-// List reads the keys of a range, in ascending order: all of them, or the first ones with [Limit]. The commit fails if
-// one of them is changed or deleted, or if another appears in the range (with Limit: before the last one read).
+// List reads the keys of a range in ascending order, or the first ones with [Limit]. The commit conflicts if one of
+// them is changed or deleted, or if a key is added to the range (with Limit, before the last key read).
 //
-// Each key read becomes a compare, so that a server's limit (128 by default) bounds what a transaction can list.
+// Each key read becomes a compare, so the server's limit (128 by default) caps how many keys a transaction can list.
 func (tx *Tx) List(key string, opts ...ListOption) ([]KV, error) {
 	req := listRequest{keys: keyRange{key: key}}
 	for _, o := range opts {
@@ -123,8 +123,8 @@ func (tx *Tx) List(key string, opts ...ListOption) ([]KV, error) {
 	return kvs, nil
 }
 
-// Put stages a write; the last one of a key counts. It does not read: two transactions that only put do not conflict.
-// The value must not be changed before Update has returned.
+// Put stages a write, replacing any earlier one for the key. It does not read the key, so transactions that only put
+// never conflict. Do not modify value until Update returns.
 func (tx *Tx) Put(key string, value []byte, opts ...PutOption) {
 	put, err := OpPut(key, value, opts...).put.wire(tx.ns)
 	if err != nil {
@@ -134,7 +134,7 @@ func (tx *Tx) Put(key string, value []byte, opts ...PutOption) {
 	tx.run.write(tx.ns+key, put)
 }
 
-// Delete stages the deletion of a key. A key that does not exist is no error.
+// Delete stages the deletion of a key. The key need not exist.
 func (tx *Tx) Delete(key string) {
 	if key == "" {
 		tx.run.fail(fmt.Errorf("delete: %w", ErrEmptyKey))
@@ -162,8 +162,8 @@ func (tx *Tx) wire(compares []Compare) []*pb.Compare {
 	return out
 }
 
-// Stage adds an operation that is executed as it is, after the staged writes. Reads of the transaction do not see it;
-// it may not touch keys that Put and Delete stage.
+// Stage adds a raw operation, executed after the staged writes. The transaction's reads do not see it, and it must not
+// touch keys staged by Put or Delete.
 func (tx *Tx) Stage(op Op) *Staged {
 	wire, err := op.wire(tx.ns)
 	if err != nil {
@@ -178,8 +178,8 @@ func (tx *Tx) Stage(op Op) *Staged {
 // and stage more; an error ends the Update.
 func (tx *Tx) BeforeCommit(f func() error) { tx.run.before = append(tx.run.before, f) }
 
-// AfterCommit runs f once the transaction is known to have been committed, with its revision, in the order of the calls.
-// Hooks of a run that was not committed are forgotten.
+// AfterCommit calls f with the revision once the transaction is known to have committed. Hooks run in the order added.
+// Those added by an attempt that did not commit are dropped.
 func (tx *Tx) AfterCommit(f func(rev Revision)) { tx.run.after = append(tx.run.after, f) }
 
 // ---- the run

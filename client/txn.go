@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Txn builds a transaction: if all conditions hold, the operations of Then are executed, else those of Else; in one
-// step, at one revision. The builder is used by one goroutine and committed once.
+// Txn builds a transaction. If all conditions hold, it executes the operations of Then, and otherwise those of Else,
+// atomically and at one revision. Use the builder from one goroutine, and commit it once.
 //
 //	res, err := c.Txn().
 //		If(client.ModRevision("a").Equal(rev)).
@@ -23,9 +23,9 @@ type Txn struct {
 	local    bool // see Serializable
 }
 
-// TxnResult is the answer of a transaction.
+// TxnResult is the result of a transaction.
 type TxnResult struct {
-	// Succeeded says that the conditions held: Results are those of Then. Otherwise they are those of Else.
+	// Succeeded reports whether the conditions held. Results come from Then if so, and from Else otherwise.
 	Succeeded bool
 	// Revision is the revision of the transaction's writes, or the current one when it wrote nothing.
 	Revision Revision
@@ -33,7 +33,7 @@ type TxnResult struct {
 	Results []OpResult
 }
 
-// OpResult is the answer of one operation of a transaction: exactly one field is set.
+// OpResult is the result of one operation in a transaction. Exactly one field is set.
 type OpResult struct {
 	Get    *GetResult
 	Put    *PutResult
@@ -62,16 +62,17 @@ func (t *Txn) Else(ops ...Op) *Txn {
 	return t
 }
 
-// Serializable lets the member that is asked answer the transaction from its own state, as the option of the same name
-// does for a read: the answer may be old. It is for transactions that only read; others have an error at Commit.
+// Serializable lets a member evaluate a read-only transaction against its local state, which can be stale. Commit fails
+// if the transaction writes.
 func (t *Txn) Serializable() *Txn {
 	t.local = true
 	return t
 }
 
-// Commit executes the transaction. Conditions that do not hold are no error: Succeeded tells.
+// Commit executes the transaction. A false condition is not an error; check Succeeded.
 //
-// Errors: [ErrTooManyOps], [ErrDuplicateKey], [ErrUncertain] when it may have written, and those of its operations.
+// Errors include [ErrTooManyOps], [ErrDuplicateKey], those of the operations, and [ErrUncertain] if it may have
+// written.
 func (t *Txn) Commit(ctx context.Context) (*TxnResult, error) {
 	req, err := t.wire(t.client.ns)
 	if err != nil {
@@ -83,7 +84,7 @@ func (t *Txn) Commit(ctx context.Context) (*TxnResult, error) {
 	}
 	if t.local {
 		if !m.read {
-			return nil, &Error{Op: m.name, Kind: ErrInvalid, Message: "a transaction that writes can not be serializable"}
+			return nil, &Error{Op: m.name, Kind: ErrInvalid, Message: "a transaction that writes cannot be serializable"}
 		}
 		localize(req)
 	}
@@ -148,9 +149,8 @@ func txnResult(r *pb.TxnResponse, ns string) *TxnResult {
 	return &TxnResult{Succeeded: r.Succeeded, Revision: revisionOf(r.Header), Results: opResults(r.Responses, ns)}
 }
 
-// GuardedTxn builds a transaction that commits only while a guard holds: the proof that the caller still owns
-// something, such as a lock. That the guard is gone and that a condition of the caller does not hold are two different
-// answers: the first is the error given to [Client.Guarded], the second is a result with Succeeded false.
+// GuardedTxn builds a transaction that commits only while a guard holds, such as ownership of a lock. A failed guard
+// returns the error given to [Client.Guarded]. A false If condition returns a result with Succeeded false.
 type GuardedTxn struct {
 	inner Txn
 	guard []Compare

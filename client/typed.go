@@ -38,11 +38,11 @@ type Typed[T any] struct {
 type Item[T any] struct {
 	Key   string // without the prefix
 	Value T
-	// Revision is the revision of the last change: what CompareAndSwap wants.
+	// Revision is the revision of the last change. Pass it to CompareAndSwap.
 	Revision Revision
-	// CreateRevision is the revision at which the key came into being.
+	// CreateRevision is the revision at which the key was created.
 	CreateRevision Revision
-	// Lease is the lease that the key ends with, or zero.
+	// Lease is the lease that the key is attached to, or zero.
 	Lease LeaseID
 }
 
@@ -62,7 +62,7 @@ func NewTyped[T any](c *Client, prefix string, codec ...Codec[T]) *Typed[T] {
 	return t
 }
 
-// Get reads one value, or returns [ErrNotFound]. [*DecodeError] when the bytes are no T.
+// Get reads one value. It returns [ErrNotFound] if the key is missing, and a [*DecodeError] if the value is not a T.
 func (t *Typed[T]) Get(ctx context.Context, key string, opts ...ReadOption) (Item[T], error) {
 	kv, err := t.client.GetOne(ctx, key, opts...)
 	if err != nil {
@@ -71,8 +71,8 @@ func (t *Typed[T]) Get(ctx context.Context, key string, opts ...ReadOption) (Ite
 	return t.item(kv)
 }
 
-// List reads all values, in order of their keys, all of one revision, which it returns: a watch from the revision after
-// it misses nothing. [*DecodeError] when one of them is no T.
+// List reads all values at one revision, sorted by key, and returns that revision. A watch from the next revision
+// misses nothing. List returns a [*DecodeError] if a value is not a T.
 func (t *Typed[T]) List(ctx context.Context, opts ...ReadOption) ([]Item[T], Revision, error) {
 	all := []GetOption{Prefix()}
 	for _, o := range opts {
@@ -86,7 +86,7 @@ func (t *Typed[T]) List(ctx context.Context, opts ...ReadOption) ([]Item[T], Rev
 	return items, res.Revision, err
 }
 
-// Put writes a value, whatever was there, and returns the revision. The last writer wins.
+// Put writes a value unconditionally and returns the revision.
 func (t *Typed[T]) Put(ctx context.Context, key string, v T, opts ...PutOption) (Revision, error) {
 	b, err := t.encode(key, v)
 	if err != nil {
@@ -99,13 +99,13 @@ func (t *Typed[T]) Put(ctx context.Context, key string, v T, opts ...PutOption) 
 	return res.Revision, nil
 }
 
-// Create writes a value where there is none, or returns [ErrExists].
+// Create writes a value if the key does not exist, and otherwise returns [ErrExists].
 func (t *Typed[T]) Create(ctx context.Context, key string, v T, opts ...PutOption) (Revision, error) {
 	return t.swap(ctx, key, 0, v, opts, ErrExists)
 }
 
-// CompareAndSwap writes a value if the key's last change is still that of rev, or returns [ErrConflict]. A rev of zero
-// means that the key must not exist.
+// CompareAndSwap writes a value if the key was last changed at rev, and otherwise returns [ErrConflict]. Zero means
+// that the key must not exist.
 func (t *Typed[T]) CompareAndSwap(ctx context.Context, key string, rev Revision, v T, opts ...PutOption) (Revision, error) {
 	return t.swap(ctx, key, rev, v, opts, ErrConflict)
 }
@@ -118,9 +118,9 @@ func (t *Typed[T]) swap(ctx context.Context, key string, rev Revision, v T, opts
 	return t.commitIf(ctx, key, rev, OpPut(key, b, opts...), failed)
 }
 
-// Update replaces a value by what f makes of it, in a loop until nobody else changed it in between. f is told whether
-// the key exists; without, old is the zero value. An error of f ends the Update and is returned as it is. The lease of
-// the key stays as it is. See [Client.Update] for the bounds and for what can be uncertain.
+// Update replaces a value with the result of f, and retries if another writer changes it first. If the key does not
+// exist, old is the zero value and exists is false. An error from f is returned unchanged. The key keeps its lease. See
+// [Client.Update] for limits and uncertain outcomes.
 func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists bool) (T, error), opts ...UpdateOption) (Item[T], error) {
 	var item Item[T]
 	// Not from the client with the prefix: a marker of ExactlyOnce must not stand among the values.
@@ -163,13 +163,13 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 	return item, nil
 }
 
-// Delete deletes a value and says whether there was one.
+// Delete deletes a value and reports whether it existed.
 func (t *Typed[T]) Delete(ctx context.Context, key string) (bool, error) {
 	res, err := t.client.Delete(ctx, key)
 	return err == nil && res.Deleted > 0, err
 }
 
-// CompareAndDelete deletes a value if the key's last change is still that of rev, or returns [ErrConflict].
+// CompareAndDelete deletes a value if the key was last changed at rev, and otherwise returns [ErrConflict].
 func (t *Typed[T]) CompareAndDelete(ctx context.Context, key string, rev Revision) error {
 	_, err := t.commitIf(ctx, key, rev, OpDelete(key), ErrConflict)
 	return err
@@ -187,8 +187,8 @@ func (t *Typed[T]) commitIf(ctx context.Context, key string, rev Revision, op Op
 	return res.Revision, nil
 }
 
-// Watch yields every change of one value, or of all with [Prefix] and an empty key. It is [Client.Watch]; in addition, a
-// value that is no T is yielded as an event together with a [*DecodeError], and the watch goes on if the loop does.
+// Watch yields every change to one value, or to all values with an empty key and [Prefix]. It behaves like
+// [Client.Watch], except that an undecodable value is yielded with a [*DecodeError] and does not end the watch.
 func (t *Typed[T]) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[TypedEvent[T], error] {
 	return func(yield func(TypedEvent[T], error) bool) {
 		for ev, err := range t.client.Watch(ctx, key, opts...) {
@@ -221,7 +221,7 @@ func (t *Typed[T]) GetTx(tx *Tx, key string) (T, error) {
 	return item.Value, err
 }
 
-// ListTx is List in a transaction, with the bounds of [Tx.List]; [Limit] may be given.
+// ListTx is List in a transaction, with the limits of [Tx.List]. It accepts [Limit].
 func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
 	kvs, err := tx.In(t.client).List("", append([]ListOption{Prefix()}, opts...)...)
 	if err != nil {
@@ -230,7 +230,7 @@ func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
 	return t.items(kvs)
 }
 
-// PutTx is Put in a transaction. A value that can not be encoded fails the transaction too.
+// PutTx is Put in a transaction. An encoding error also fails the transaction.
 func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 	b, err := t.encode(key, v)
 	if err != nil {

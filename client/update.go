@@ -26,23 +26,22 @@ type updateOption func(*updateConfig)
 
 func (o updateOption) applyUpdate(c *updateConfig) { o(c) }
 
-// ExactlyOnce makes Update resolve an uncertain outcome instead of returning [ErrUncertain]: a key of the client's
-// session, "latchkey.tx/<lease>/<n>" in the client's namespace, is written in the same transaction and tells afterwards
-// whether it was executed. It costs one more write in the transaction, and a session. [ErrUncertain] is left for the case
-// that the session is lost, or ctx ends, before the answer is known.
+// ExactlyOnce makes Update resolve an uncertain outcome. The transaction also writes an idempotency key,
+// "latchkey.tx/<lease>/<n>" in the client's namespace, which shows afterwards whether it was applied. This costs one
+// more write and needs the client's session. Update then returns [ErrUncertain] only if the session is lost or ctx ends
+// before the outcome is known.
 func ExactlyOnce() UpdateOption { return updateOption(func(c *updateConfig) { c.exactlyOnce = true }) }
 
-// Update runs fn in an optimistic transaction and commits what it staged. When something that fn has read was changed
-// before the commit, fn is run again with fresh reads, after a short random pause, up to 64 times; then [ErrConflict] is
-// returned. fn must have no effect but through tx and its own variables, which it must set anew in each run.
+// Update runs fn in an optimistic transaction and commits what it staged. If a key that fn read changes before the
+// commit, Update pauses briefly and runs fn again with fresh reads. After 64 attempts it returns [ErrConflict]. fn must
+// have no side effects other than on tx and on variables that it resets in each attempt.
 //
-// An error of fn is returned as it is, and nothing is committed. A transaction that wrote nothing is not sent: its reads
-// were all of one revision, not older than the call. A ctx without a deadline is bounded by Config.RequestTimeout.
-// [ErrUncertain]: see [ExactlyOnce].
+// An error from fn is returned unchanged, and nothing is committed. A transaction without writes is not sent; its reads
+// came from one revision, no older than the call. Config.RequestTimeout applies if ctx has no deadline. See
+// [ExactlyOnce] for [ErrUncertain].
 //
-// How it is judged that nothing was changed: a key that was read must still have the ModRevision it had, zero for a key
-// that did not exist. In a range that was listed, every key must have a ModRevision of at most the revision of the read,
-// so that nothing was written or added, and each listed key must still have its own, so that nothing was deleted.
+// Conflicts are detected by ModRevision. A key that was read must still have the same one, or zero if it was missing.
+// In a listed range, no key may be newer than the read, and each listed key must still have its own.
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error, opts ...UpdateOption) error {
 	var conf updateConfig
 	for _, o := range opts {
@@ -59,7 +58,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error, opts ...Upda
 			return err
 		}
 	}
-	return fmt.Errorf("update: %w in each of %d runs", ErrConflict, updateRunsMax)
+	return fmt.Errorf("update: %w in each of %d attempts", ErrConflict, updateRunsMax)
 }
 
 // updateOnce runs fn once and commits. done is false when it has to run again.

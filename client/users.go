@@ -10,26 +10,26 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Conditions of the calls about users and roles, to test for with errors.Is.
+// Sentinel errors of the user and role calls, for use with errors.Is.
 var (
-	// ErrUserExists: a user of that name exists.
-	ErrUserExists = errors.New("user exists already")
-	// ErrUserNotFound: there is no user of that name.
+	// ErrUserExists means that the user already exists.
+	ErrUserExists = errors.New("user already exists")
+	// ErrUserNotFound means that the user does not exist.
 	ErrUserNotFound = errors.New("user does not exist")
-	// ErrRoleExists: a role of that name exists.
-	ErrRoleExists = errors.New("role exists already")
-	// ErrRoleNotFound: there is no role of that name.
+	// ErrRoleExists means that the role already exists.
+	ErrRoleExists = errors.New("role already exists")
+	// ErrRoleNotFound means that the role does not exist.
 	ErrRoleNotFound = errors.New("role does not exist")
-	// ErrRoleNotGranted: the user does not have the role that is to be taken from him.
+	// ErrRoleNotGranted means that the user does not have the role to be revoked.
 	ErrRoleNotGranted = errors.New("user does not have the role")
-	// ErrPermissionNotGranted: the role does not have the permission that is to be taken from it.
+	// ErrPermissionNotGranted means that the role does not have the permission to be revoked.
 	ErrPermissionNotGranted = errors.New("role does not have the permission")
-	// ErrAuthNotEnabled: there is nothing to authenticate for, as the server lets everybody do everything.
+	// ErrAuthNotEnabled means that the cluster has authentication disabled.
 	ErrAuthNotEnabled = errors.New("authentication is not enabled")
-	// ErrNoRoot: authentication needs a user root with the role root.
-	ErrNoRoot = errors.New("there is no user root with the role root")
-	// ErrRootNeeded: root is needed as long as authentication is enabled.
-	ErrRootNeeded = errors.New("root is needed while authentication is enabled")
+	// ErrNoRoot means that authentication cannot be enabled without a user root that has the role root.
+	ErrNoRoot = errors.New("user root with the role root is required")
+	// ErrRootNeeded means that the root user or role cannot be removed while authentication is enabled.
+	ErrRootNeeded = errors.New("root cannot be removed while authentication is enabled")
 )
 
 // userAnswers are the server's texts for these conditions. It gives them before anything changes.
@@ -66,7 +66,7 @@ var (
 	methodPermissionRevoke = method{full: pb.Auth_RoleRevokePermission_FullMethodName, name: "revoke permission"}
 )
 
-// Access is what a permission allows to do with keys.
+// Access is the kind of access that a permission grants.
 type Access int32
 
 // The kinds of access.
@@ -88,56 +88,56 @@ func (a Access) String() string {
 	}
 }
 
-// Permission is one thing that a role allows.
+// Permission grants a role access to a key or a range.
 type Permission struct {
 	Access Access
-	// Key is the first key that it is about, and End the one behind the last. Without End it is about Key alone; an End
-	// of "\x00" means that there is none.
+	// Key and End are the range [Key, End). An empty End means Key alone, and "\x00" means all keys from Key on.
 	Key, End string
 }
 
-// AuthStatus tells whether the cluster knows its users.
+// AuthStatus is the cluster's authentication state.
 type AuthStatus struct {
 	Enabled  bool
 	Revision uint64 // counts the changes of users, roles and permissions
 }
 
-// EnableAuth makes the cluster ask who its users are. It needs a user root with the role root: [ErrNoRoot].
+// EnableAuth enables authentication. It returns [ErrNoRoot] unless a user root has the role root.
 func (c *Client) EnableAuth(ctx context.Context) error {
 	return c.change(ctx, methodAuthEnable, &pb.AuthEnableRequest{}, &pb.AuthEnableResponse{}, nil)
 }
 
-// DisableAuth lets everybody do everything again.
+// DisableAuth disables authentication, which gives every client full access.
 func (c *Client) DisableAuth(ctx context.Context) error {
 	return c.change(ctx, methodAuthDisable, &pb.AuthDisableRequest{}, &pb.AuthDisableResponse{}, nil)
 }
 
-// AuthStatus tells whether authentication is enabled.
+// AuthStatus reports whether authentication is enabled.
 func (c *Client) AuthStatus(ctx context.Context) (AuthStatus, error) {
 	var resp pb.AuthStatusResponse
 	err := c.core.call(ctx, methodAuthStatus, &pb.AuthStatusRequest{}, &resp)
 	return AuthStatus{Enabled: resp.Enabled, Revision: resp.AuthRevision}, err
 }
 
-// AddUser makes a user with a password, who has no role yet. [ErrUserExists] when there is one of that name.
+// AddUser creates a user with a password and no roles, or returns [ErrUserExists].
 func (c *Client) AddUser(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Password: password, Options: &authpb.UserAddOptions{}}
 	return c.change(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{}, ErrUserExists)
 }
 
-// AddUserWithoutPassword makes a user who can not log in with a password, only by a certificate with his name.
+// AddUserWithoutPassword creates a user who cannot log in with a password, for example one who uses a client
+// certificate.
 func (c *Client) AddUserWithoutPassword(ctx context.Context, name string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
 	return c.change(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{}, ErrUserExists)
 }
 
-// DeleteUser deletes a user, and ends what he may do at once. [ErrUserNotFound] when there is none of that name.
+// DeleteUser deletes a user, whose access ends at once, or returns [ErrUserNotFound].
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	req := &pb.AuthUserDeleteRequest{Name: name}
 	return c.change(ctx, methodUserDelete, req, &pb.AuthUserDeleteResponse{}, ErrUserNotFound)
 }
 
-// ChangePassword gives a user another password. [ErrUserNotFound] when there is none of that name.
+// ChangePassword sets a user's password, or returns [ErrUserNotFound].
 func (c *Client) ChangePassword(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserChangePasswordRequest{Name: name, Password: password}
 	return c.change(ctx, methodUserPassword, req, &pb.AuthUserChangePasswordResponse{}, nil)
@@ -150,31 +150,31 @@ func (c *Client) Users(ctx context.Context) ([]string, error) {
 	return resp.Users, err
 }
 
-// UserRoles lists the roles of a user. [ErrUserNotFound] when there is none of that name.
+// UserRoles lists a user's roles, or returns [ErrUserNotFound].
 func (c *Client) UserRoles(ctx context.Context, name string) ([]string, error) {
 	var resp pb.AuthUserGetResponse
 	err := c.core.call(ctx, methodUserGet, &pb.AuthUserGetRequest{Name: name}, &resp)
 	return resp.Roles, err
 }
 
-// GrantRole gives a user a role. [ErrUserNotFound], [ErrRoleNotFound].
+// GrantRole grants a role to a user. Errors include [ErrUserNotFound] and [ErrRoleNotFound].
 func (c *Client) GrantRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserGrantRoleRequest{User: user, Role: role}
 	return c.change(ctx, methodUserGrant, req, &pb.AuthUserGrantRoleResponse{}, nil)
 }
 
-// RevokeRole takes a role from a user. [ErrUserNotFound], [ErrRoleNotGranted].
+// RevokeRole revokes a role from a user. Errors include [ErrUserNotFound] and [ErrRoleNotGranted].
 func (c *Client) RevokeRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}
 	return c.change(ctx, methodUserRevoke, req, &pb.AuthUserRevokeRoleResponse{}, ErrRoleNotGranted)
 }
 
-// AddRole makes a role without permissions. [ErrRoleExists] when there is one of that name.
+// AddRole creates a role without permissions, or returns [ErrRoleExists].
 func (c *Client) AddRole(ctx context.Context, name string) error {
 	return c.change(ctx, methodRoleAdd, &pb.AuthRoleAddRequest{Name: name}, &pb.AuthRoleAddResponse{}, ErrRoleExists)
 }
 
-// DeleteRole deletes a role, and takes it from all users. [ErrRoleNotFound] when there is none of that name.
+// DeleteRole deletes a role and revokes it from all users, or returns [ErrRoleNotFound].
 func (c *Client) DeleteRole(ctx context.Context, name string) error {
 	req := &pb.AuthRoleDeleteRequest{Role: name}
 	return c.change(ctx, methodRoleDelete, req, &pb.AuthRoleDeleteResponse{}, ErrRoleNotFound)
@@ -187,8 +187,8 @@ func (c *Client) Roles(ctx context.Context) ([]string, error) {
 	return resp.Roles, err
 }
 
-// Permissions lists what a role allows. The keys are those of the server, whatever the namespace. [ErrRoleNotFound] when
-// there is none of that name.
+// Permissions lists a role's permissions, or returns [ErrRoleNotFound]. The keys are absolute: the client's namespace
+// is not removed.
 func (c *Client) Permissions(ctx context.Context, role string) ([]Permission, error) {
 	var resp pb.AuthRoleGetResponse
 	if err := c.core.call(ctx, methodRoleGet, &pb.AuthRoleGetRequest{Role: role}, &resp); err != nil {
@@ -201,8 +201,8 @@ func (c *Client) Permissions(ctx context.Context, role string) ([]Permission, er
 	return out, nil
 }
 
-// GrantPermission lets a role have access to a key, or to a range of keys when an option gives one. It replaces another
-// access that the role has to exactly these keys. The keys have the client's namespace in front. [ErrRoleNotFound].
+// GrantPermission gives a role access to a key, or to a range if an option selects one, in the client's namespace. It
+// replaces the role's access to exactly the same keys. It returns [ErrRoleNotFound] if the role does not exist.
 func (c *Client) GrantPermission(ctx context.Context, role string, access Access, key string, over ...RangeOption) error {
 	keys := keysOf(key, over).in(c.ns)
 	req := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{
@@ -211,7 +211,7 @@ func (c *Client) GrantPermission(ctx context.Context, role string, access Access
 	return c.change(ctx, methodPermissionGrant, req, &pb.AuthRoleGrantPermissionResponse{}, nil)
 }
 
-// RevokePermission takes from a role what it may do with exactly these keys. [ErrRoleNotFound],
+// RevokePermission revokes a role's permission for exactly these keys. Errors include [ErrRoleNotFound] and
 // [ErrPermissionNotGranted].
 func (c *Client) RevokePermission(ctx context.Context, role, key string, over ...RangeOption) error {
 	keys := keysOf(key, over).in(c.ns)

@@ -6,7 +6,7 @@ import (
 	"iter"
 )
 
-// EventType says what happened to a key.
+// EventType specifies what happened to a key.
 type EventType uint8
 
 // The types of events.
@@ -26,45 +26,43 @@ func (t EventType) String() string {
 // Event is one change of one key.
 type Event struct {
 	Type EventType
-	// KV is the key after the change. Of a deleted key, only Key and ModRevision (of the deletion) are set.
+	// KV is the key after the change. For a deletion, only Key and ModRevision are set.
 	KV KV
 	// Prev is the key before the change; only with PrevKV, and nil when there was none or it is compacted.
 	Prev *KV
 }
 
-// Created says that the event brought the key into being.
+// Created reports whether the event created the key.
 func (e Event) Created() bool { return e.Type == EventPut && e.KV.CreateRevision == e.KV.ModRevision }
 
-// WatchBatch is what a watch has to say at once. The events of one revision are always in one batch.
+// WatchBatch is a group of events delivered together. The events of one revision are always in one batch.
 type WatchBatch struct {
 	// Revision is what the watch has reached: everything that happened up to it has been yielded. A new watch, or a
 	// read, continues from Revision+1 without gap or repetition.
 	Revision Revision
-	// Events are in order of revision; none in a batch that only reports Created or Progress. Other watches of the client
-	// may have got the same ones: they, and the values in them, must not be written to.
+	// Events are in revision order, and empty in a batch that only reports Created or Progress. They may be shared with
+	// other watches of the client, so do not modify them or their values.
 	Events []Event
-	// Successor is for who waits in the line of a lock: it watches one key "<name>/...", with WithoutPuts. If it is not
-	// zero, then at some revision from the batch's on the oldest key below "<name>/" had this create revision, and was
-	// named after its lease. Zero says nothing; etcd never tells it.
+	// Successor is a hint for a lock waiter that watches one key "<name>/..." with WithoutPuts. If it is not zero, then
+	// at the batch's revision or later, the oldest key under "<name>/" had this create revision and was named after its
+	// lease. Zero means unknown; etcd never sets it.
 	Successor Revision
 	// Created marks the first batch: the watch is established on a server.
 	Created bool
-	// Progress marks a batch that only tells the revision. Only with WithProgress.
+	// Progress marks a batch that only reports the revision. It requires WithProgress.
 	Progress bool
 }
 
-// Watch yields every change of a key, or of a range of keys, in order, each exactly once. It survives the loss of
-// connections and members: it goes on where it was on another member. The loop's end is never silent: a watch that ends
-// for any reason but a break yields one last error:
-//   - the error of ctx when that is done, with the reason if no member could be reached,
-//   - [*CompactedError] when events that were not yielded yet have been compacted away: read again, and watch from the
-//     revision of that read + 1,
-//   - [ErrClusterChanged] when the cluster was re-created or restored: read again likewise,
-//   - [ErrPermissionDenied] and the like when the server refuses the watch,
+// Watch yields every change to a key or a range, in order and exactly once. It resumes on another member after a
+// failure. Unless the loop breaks, a watch ends by yielding one of these errors:
+//   - ctx's error, with the reason if no member was reachable;
+//   - a [*CompactedError] if the next events have been compacted: read again, and watch from that read's revision + 1;
+//   - [ErrClusterChanged] if the cluster was re-created or restored: read again in the same way;
+//   - [ErrPermissionDenied] or another error if the server rejects the watch;
 //   - [ErrClosed].
 //
-// Breaking out of the loop ends the watch. A slow loop lags behind and costs bounded memory. Without [FromRevision], the
-// watch starts some time after the loop does: to miss nothing, read first and watch from the revision after.
+// A slow loop falls behind and uses bounded memory. Without [FromRevision], the watch starts shortly after the loop
+// does. To miss nothing, read first and watch from the next revision.
 func (c *Client) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for batch, err := range c.WatchBatches(ctx, key, opts...) {
@@ -81,7 +79,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...WatchOption) ite
 	}
 }
 
-// WatchBatches is Watch with a batch at a time: the first says that the watch is established, and each tells the
+// WatchBatches is like Watch but yields batches. The first reports that the watch is established, and each has the
 // revision that the watch has reached.
 func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[WatchBatch, error] {
 	req := watchRequest{keys: keyRange{key: key}}
@@ -100,7 +98,7 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 		}
 		w := newWatcher(req, c.ns)
 		if err := h.add(w); err != nil {
-			fail(err)
+			yield(WatchBatch{}, notAdded(methodWatch.name, err, watchesMax, "watches"))
 			return
 		}
 		defer h.remove(w)
@@ -115,10 +113,10 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 	}
 }
 
-// AskProgress asks the server, on the stream that all watches of the client share, how far it is, and does not wait: the
-// answer comes to the watches that have [WithProgress], in a batch. There may be none: a server does not answer while it
-// has events of the past to send to a watch of the stream, nor while one is to begin in the future, which the second
-// unanswered call takes care of. So who needs an answer asks again. Without this call, it is asked once in 30 s.
+// AskProgress requests a progress notification on the client's watch stream, without waiting. Watches with
+// [WithProgress] receive it as a batch. The server ignores the request while a watch on the stream is catching up, or
+// starts at a future revision (the client handles that case after a second ignored request). Call it again if no
+// notification arrives. The client also requests progress every 30 s.
 func (c *Client) AskProgress() {
 	for _, h := range c.core.watches {
 		h.askProgress()

@@ -40,7 +40,7 @@ func (h *watchHub) created(resp *pb.WatchResponse) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.asked) == 0 {
-		return fmt.Errorf("server made watch %d, which was not asked for", resp.WatchId)
+		return fmt.Errorf("server created watch %d, which was not requested", resp.WatchId)
 	}
 	// Requests are answered in order. A refusal does not name the watch: it is the oldest one.
 	at := max(0, slices.Index(h.asked, resp.WatchId))
@@ -101,7 +101,7 @@ func (h *watchHub) canceledLocked(w *watcher, resp *pb.WatchResponse) error {
 	}
 	if a, _ := answered(plainReason(resp)); errors.Is(a.kind, ErrOverloaded) && !w.reported {
 		// Another stream would be as full, and the established watches must not suffer for a new one.
-		err = &Error{Op: methodWatch.name, Kind: ErrLimit, Message: "the member takes no more watches; see --max-watches-per-stream and --max-watches"}
+		err = &Error{Op: methodWatch.name, Kind: ErrLimit, Message: "the member's watch limit is reached; see --max-watches-per-stream and --max-watches"}
 	}
 	if err == nil {
 		return fmt.Errorf("server canceled watch %d: %q", resp.WatchId, resp.CancelReason)
@@ -193,7 +193,7 @@ func (h *watchHub) received(resp *pb.WatchResponse) error {
 	if len(unknown) > 0 {
 		var err error
 		if ids, err = latchkeyv1.OtherWatches(ids, unknown); err != nil {
-			return fmt.Errorf("watches of a response: %w", err)
+			return fmt.Errorf("decode the watch ids of a response: %w", err)
 		}
 	}
 	arrivals := h.namespaces(ids)

@@ -234,7 +234,7 @@ func (h *watchHub) run() {
 				continue
 			}
 		}
-		h.core.log.Debug("stream of watches ended", "endpoint", ep.name, "error", err)
+		h.core.log.Debug("watch stream ended", "endpoint", ep.name, "error", err)
 		h.core.pool.leave(ep)
 		if lived, _ := h.core.clock.now().since(start); lived >= steadyStream {
 			failures = 0
@@ -355,7 +355,7 @@ func lastWord(ended <-chan error) error {
 }
 
 // errMute ends a stream on which nothing is received.
-var errMute = status.Error(codes.Unavailable, "nothing is received on the stream, though it was asked how far it is")
+var errMute = status.Error(codes.Unavailable, "watch stream did not respond to progress requests")
 
 // detach forgets what was on the previous stream.
 func (h *watchHub) detach() {

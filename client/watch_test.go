@@ -545,7 +545,7 @@ func TestDispatch(t *testing.T) {
 	// Answers that make the stream useless.
 	w := &watcher{req: watchRequest{keys: keyRange{key: "k"}}, next: 5}
 	h := feed(t, w, created(9))
-	require.ErrorContains(t, h.dispatch(created(9)), "not asked for")
+	require.ErrorContains(t, h.dispatch(created(9)), "not requested")
 	require.ErrorContains(t, h.dispatch(&pb.WatchResponse{Header: header(9), WatchId: 1, Canceled: true}), "canceled watch 1")
 	require.Equal(t, Revision(5), w.next, "it will go on where it was")
 	require.NoError(t, h.dispatch(&pb.WatchResponse{Header: header(9), WatchId: 1, Canceled: true}), "nobody's watch")

@@ -54,7 +54,7 @@ func testBegin(t *testing.T, h *harness) {
 
 	require.NoError(t, h.Client.Update(h.Ctx, func(tx *client.Tx) error {
 		_, err := tx.Commit(h.Ctx)
-		require.ErrorContains(t, err, "by who runs it")
+		require.ErrorContains(t, err, "managed by Update")
 		return nil
 	}))
 }

@@ -90,7 +90,7 @@ func testTyped(t *testing.T, h *harness) {
 	require.ErrorContains(t, err, `encode value of key "n": empty`)
 	other := h.NewClient(client.Config{})
 	err = other.Update(h.Ctx, func(tx *client.Tx) error { stock.DeleteTx(tx, "new"); return nil })
-	require.ErrorContains(t, err, "another client")
+	require.ErrorContains(t, err, "different client")
 }
 
 func testTypedWatch(t *testing.T, h *harness) {

@@ -67,7 +67,7 @@ type Kind string
 
 // The kinds of activities.
 const (
-	Wait    Kind = "wait"    // for a lock, permits, leadership, a barrier or a service's answer
+	Wait    Kind = "wait"    // for a lock, permits, leadership, a barrier or a service's response
 	Hold    Kind = "hold"    // a lock, permits, leadership, a registration or a session
 	Suspect Kind = "suspect" // a session's renewals are overdue
 	Send    Kind = "send"    // jobs are enqueued, or a message is published
@@ -109,7 +109,7 @@ const (
 	Failed      Outcome = "error"       // any other error
 )
 
-// Causes of a loss: of a hold, or of the place in a wait queue.
+// Causes of a loss: of a hold, or of a position in a wait queue.
 const (
 	SessionExpired Outcome = "session_expired"
 	SessionRevoked Outcome = "session_revoked"

@@ -22,7 +22,7 @@ func TestCommandsOfVersion2(t *testing.T) {
 		require.Equal(t, "latchkey: "+message+"\n", errOut)
 	}
 	require.Equal(t, "Hello world\n", sh.must("", "set", "/testdir/testkey", "Hello world"))
-	fails(`mk "/testdir/testkey": key exists already`, "mk", "/testdir/testkey", "Hello world")
+	fails(`mk "/testdir/testkey": key already exists`, "mk", "/testdir/testkey", "Hello world")
 	require.Equal(t, "Hello world\n", sh.must("", "mk", "/testdir/other", "Hello world"))
 	require.Equal(t, "Hello\n", sh.must("", "update", "/testdir/testkey", "Hello"))
 	fails(`update "/testdir/none": key does not exist`, "update", "/testdir/none", "x")

@@ -131,7 +131,7 @@ func TestSnapshotSave(t *testing.T) {
 		data []byte
 		text string
 	}{
-		"cut": {good[:len(good)-512], "cut short"}, "no hash": {good[:len(good)-32], "cut short"}, "flipped": {flipped, "checksum"}, "nothing": {nil, "cut short"},
+		"cut": {good[:len(good)-512], "truncated"}, "no hash": {good[:len(good)-32], "truncated"}, "flipped": {flipped, "checksum"}, "nothing": {nil, "truncated"},
 		"no database": {append(make([]byte, 4096), zeros[:]...), "not a snapshot"},
 	} {
 		code, _, errOut := serveSnapshot(t, c.data).run("", "snapshot", "save", file)
