@@ -33,7 +33,7 @@ func TestGateCommands(t *testing.T) {
 
 	code, _, errOut := sh.run("", "barrier", "hold", "ready/")
 	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "name can not be used for a barrier")
+	require.Contains(t, errOut, "invalid barrier name")
 }
 
 // Two commands begin when both have come, and both ends wait for each other.

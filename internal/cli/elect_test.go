@@ -95,7 +95,7 @@ func TestElectStepDown(t *testing.T) {
 	}
 	code, _, errOut := sh.run("", "elect", "step-down", "svc", "--to=nobody")
 	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "no such candidate")
+	require.Contains(t, errOut, "candidate not found")
 	require.Equal(t, "OK\n", sh.must("", "elect", "step-down", "svc", "--to=two", "--reason=upgrade"))
 	require.True(t, first.Scan())
 	require.Equal(t, "bye", first.Text())

@@ -99,7 +99,7 @@ func TestQueueCommandPauses(t *testing.T) {
 	sh.must("", "queue", "push", "mail", "a", "--group=g", "--delay=1ms", "--unique=u")
 	code, _, errOut := sh.run("", "queue", "push", "mail", "a", "--unique=u")
 	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "unique key is taken")
+	require.Contains(t, errOut, "duplicate unique key")
 	require.Equal(t, "a", sh.must("", "queue", "work", "mail", "--max=1", "--", "cat"))
 
 	code, _, errOut = sh.run("", "queue", "work", "mail")

@@ -26,7 +26,7 @@ func TestServiceRegister(t *testing.T) {
 	require.Contains(t, errOut, "/does/not/exist")
 	code, _, errOut = sh.run("", "service", "register", "mail//", "h:1", "--", "true")
 	require.Equal(t, cmdutil.ExitFailed, code)
-	require.Contains(t, errOut, "name can not be used")
+	require.Contains(t, errOut, "invalid name")
 	require.Empty(t, sh.must("", "get", "mail", "--prefix"))
 }
 

@@ -63,7 +63,7 @@ func TestSemaphoreCommand(t *testing.T) {
 	require.Contains(t, errOut, `semaphore "builds" was created with the limit 3, not 4`)
 	code, _, errOut = sh.run("", "semaphore", "builds", "--weight=4", "--", "true")
 	require.Equal(t, cmdutil.ExitFailed, code)
-	require.Contains(t, errOut, "number of permits is not possible: the limit is 3")
+	require.Contains(t, errOut, "invalid number of permits: the limit is 3")
 
 	require.Equal(t, "limit 4\n", sh.must("", "semaphore", "limit", "builds", "4"))
 	sh.must("", "semaphore", "builds", "--limit=3", "--weight=2", "--try", "--", "true")

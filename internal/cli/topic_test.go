@@ -31,7 +31,7 @@ func TestTopicCommands(t *testing.T) {
 	sh.must("", "topic", "pub", "orders", "once", "--dedup-id=x")
 	code, _, errOut = sh.run("", "topic", "pub", "orders", "once", "--dedup-id=x")
 	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "was published before, at offset ")
+	require.Contains(t, errOut, "was already published at offset ")
 
 	require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--after="+offsetOf(t, sh, 1)))
 	require.Equal(t, "billing 3\n", sh.must("", "topic", "groups", "orders"))

@@ -23,7 +23,7 @@ type Trip struct {
 }
 
 // errReplaced is why the transaction of an action was refused.
-var errReplaced = errors.New("another run of the action has taken its place")
+var errReplaced = errors.New("another member has taken over the action")
 
 // Guard returns the condition that holds as long as it is this run of the action that
 // counts, for transactions on the same cluster, in the namespace of the barrier's

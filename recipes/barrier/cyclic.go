@@ -116,7 +116,7 @@ func (p *Party) await(ctx context.Context) (Arrival, error) {
 		case w.then.rec.Phase == w.phase+1:
 			return Arrival{}, m.passed(w)
 		}
-		return Arrival{}, fmt.Errorf("generation %d is over, and its members are no longer known: %w", w.phase, client.ErrUncertain)
+		return Arrival{}, fmt.Errorf("generation %d has ended and its member list is no longer available: %w", w.phase, client.ErrUncertain)
 	}
 }
 

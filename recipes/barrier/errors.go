@@ -17,7 +17,7 @@ var (
 	ErrBroken = errors.New("barrier is broken")
 	// ErrLost: this member was lost: its session ended or its key was deleted. A
 	// [*LostError] tells which.
-	ErrLost = errors.New("place in the barrier is lost")
+	ErrLost = errors.New("barrier membership is lost")
 	// ErrDeleted is a reason of a loss: the member's key was deleted.
 	ErrDeleted = errors.New("key was deleted")
 	// ErrLeft is the cause of a member's context once it has left.
@@ -29,17 +29,17 @@ var (
 	ErrBusy = errors.New("handle is in use by another goroutine")
 	// ErrConflict: others use the name for another recipe, or for the same with other
 	// terms, such as another number of parties. A [*ConflictError] tells both.
-	ErrConflict = errors.New("name is used on other terms")
+	ErrConflict = errors.New("name is in use with other settings")
 	// ErrName: the name can not be one of a barrier. See "Keys" in the package's
 	// documentation.
-	ErrName = errors.New("name can not be used for a barrier")
+	ErrName = errors.New("invalid barrier name")
 	// ErrParties: the number of parties is less than 1 or larger than 4096.
-	ErrParties = errors.New("number of parties is out of bounds")
+	ErrParties = errors.New("invalid number of parties")
 	// ErrPolicy: a phaser can not wait for somebody to take the place of a lost member, as
 	// it has no number of places.
-	ErrPolicy = errors.New("loss policy makes no sense for this barrier")
+	ErrPolicy = errors.New("invalid loss policy")
 	// ErrAction: the action of a trip returned an error or panicked. It is a reason of ErrBroken.
-	ErrAction = errors.New("action of the barrier failed")
+	ErrAction = errors.New("barrier action failed")
 )
 
 // BrokenError tells how a generation ended without being complete. It is
@@ -93,7 +93,7 @@ type ConflictError struct {
 
 // Error tells both terms.
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("barrier %q: %v: %s, not %s", e.Name, ErrConflict, e.Theirs, e.Ours)
+	return fmt.Sprintf("barrier %q: %v: found %s; expected %s", e.Name, ErrConflict, e.Theirs, e.Ours)
 }
 
 // Is makes the error ErrConflict.

@@ -117,7 +117,7 @@ func (g *Gate) Closed(ctx context.Context) (bool, error) {
 	}
 	res, err := g.client.Get(ctx, g.name, client.CountOnly())
 	if err != nil {
-		return false, fmt.Errorf("look at gate %q: %w", g.name, err)
+		return false, fmt.Errorf("read gate %q: %w", g.name, err)
 	}
 	return res.Count > 0, nil
 }

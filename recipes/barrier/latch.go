@@ -47,7 +47,7 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 		return false, l.err
 	}
 	if n < 1 {
-		return false, fmt.Errorf("init latch %q: %w: %d", l.name, ErrParties, n)
+		return false, fmt.Errorf("init latch %q: %w: %d; must be at least 1", l.name, ErrParties, n)
 	}
 	made := false
 	err := l.client.Update(ctx, func(tx *client.Tx) error {
@@ -203,7 +203,7 @@ func (l *Latch) read(ctx context.Context) (latchState, error) {
 	}
 	n, err := strconv.ParseInt(string(kvs[0].Value), 10, 64)
 	if err != nil || n < 1 {
-		return latchState{}, &ConflictError{Name: l.name, Theirs: "something else", Ours: "a latch"}
+		return latchState{}, &ConflictError{Name: l.name, Theirs: "unrecognized data", Ours: "a latch"}
 	}
 	s := latchState{n: n, era: kvs[0].ModRevision, open: res.Results[2].Get.Count > 0}
 	if downs := res.Results[1].Get.KVs; len(downs) > 0 {

@@ -84,10 +84,10 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	t.OnLoss, t.Action = o.onLoss, o.action != nil
 	b := base{client: c, name: name, terms: t, opts: o}
 	if t.Recipe != phaser && (t.Parties < 1 || t.Parties > partiesMax) {
-		b.err = fmt.Errorf("barrier %q: %w: %d", name, ErrParties, t.Parties)
+		b.err = fmt.Errorf("barrier %q: %w: %d; must be 1 to %d", name, ErrParties, t.Parties, partiesMax)
 	}
 	if t.Recipe == phaser && t.OnLoss == Wait {
-		b.err = fmt.Errorf("phaser %q: %w: %s", name, ErrPolicy, t.OnLoss)
+		b.err = fmt.Errorf("phaser %q: %w: %s; use Break or Shrink", name, ErrPolicy, t.OnLoss)
 	}
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		b.err = err

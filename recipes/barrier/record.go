@@ -128,7 +128,7 @@ func (r *record) encode() []byte {
 func decodeRecord(name string, b []byte) (*record, error) {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil || r.Recipe == "" {
-		return nil, &ConflictError{Name: name, Theirs: "something else", Ours: "a barrier"}
+		return nil, &ConflictError{Name: name, Theirs: "unrecognized data", Ours: "a barrier"}
 	}
 	return &r, nil
 }

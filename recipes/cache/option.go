@@ -71,11 +71,11 @@ func newSchema[T any](opts []Option[T]) (*schema[T], error) {
 		o.applyCache(s)
 	}
 	if s.codec == nil || s.log == nil {
-		return nil, fmt.Errorf("cache: an option is nil")
+		return nil, fmt.Errorf("cache: the codec or the logger is nil")
 	}
 	for i, x := range s.indexes {
 		if x.terms == nil || slices.ContainsFunc(s.indexes[:i], func(y index[T]) bool { return x.name == y.name }) {
-			return nil, fmt.Errorf("cache: index %q has no function, or is given twice", x.name)
+			return nil, fmt.Errorf("cache: index %q has a nil function or is defined twice", x.name)
 		}
 	}
 	if slices.ContainsFunc(s.filters, func(f func(client.Item[T]) bool) bool { return f == nil }) {
@@ -101,7 +101,7 @@ func (e *entry[T]) matches(kv client.KV) bool {
 
 // rejected makes the entry of a key whose value cannot be used.
 func (s *schema[T]) rejected(kv client.KV, err error) *entry[T] {
-	s.log.Warn("cache rejects a value; its key is left out", "key", kv.Key, "revision", kv.ModRevision, "error", err)
+	s.log.Warn("invalid value; omitting its key from the cache", "key", kv.Key, "revision", kv.ModRevision, "error", err)
 	e := newEntry[T](kv)
 	e.err = &client.DecodeError{Key: kv.Key, Err: err}
 	return e

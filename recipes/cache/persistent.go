@@ -11,7 +11,7 @@ import (
 )
 
 // ErrTaken: somebody else's key is where a Persistent wants to have its own.
-var ErrTaken = errors.New("key is somebody else's")
+var ErrTaken = errors.New("key belongs to another writer")
 
 // Persistent is one key that is in the store for as long as this process lives and
 // the Persistent is not closed: it is attached to a session, so it goes when the

@@ -55,7 +55,7 @@ func (v *View[T]) All() iter.Seq2[string, client.Item[T]] {
 func (v *View[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 	at := slices.IndexFunc(v.schema.indexes, func(x index[T]) bool { return x.name == name })
 	if at < 0 {
-		panic("cache: there is no index " + name)
+		panic("cache: unknown index " + name + "; define it with WithIndex")
 	}
 	found, _ := v.indexes[at].get(term)
 	return func(yield func(client.Item[T]) bool) {

@@ -19,11 +19,11 @@ var reporter = &report.Recipe{Name: hooks.Counter}
 // Conditions to test for with errors.Is.
 var (
 	// ErrOverflow: the result does not fit into 64 bits.
-	ErrOverflow = errors.New("counter overflows")
+	ErrOverflow = errors.New("counter overflow")
 	// ErrNotNumber: the key holds something else. A [*ValueError] tells what.
 	ErrNotNumber = errors.New("value is not a number")
 	// ErrName: the name is empty.
-	ErrName = errors.New("name of a counter is empty")
+	ErrName = errors.New("counter name is empty")
 )
 
 // ValueError tells what is under a counter's key. It is [ErrNotNumber].
@@ -81,7 +81,7 @@ func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 func (n *Int64) Add(ctx context.Context, d int64) (int64, error) {
 	return n.Update(ctx, func(v int64) (int64, error) {
 		if d > 0 && v > math.MaxInt64-d || d < 0 && v < math.MinInt64-d {
-			return 0, fmt.Errorf("%w: %d and %d", ErrOverflow, v, d)
+			return 0, fmt.Errorf("%w: %d + %d does not fit in an int64", ErrOverflow, v, d)
 		}
 		return v + d, nil
 	})

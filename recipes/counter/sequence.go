@@ -13,7 +13,7 @@ import (
 const blockMax = 1_000_000
 
 // ErrBlock: the size of a block is less than 1 or larger than 1,000,000.
-var ErrBlock = errors.New("size of a block is out of bounds")
+var ErrBlock = errors.New("invalid block size")
 
 // Sequence gives out numbers, from 1 on, no two of them the same. Each Sequence object
 // takes blocks of numbers from the store and gives them out one by one, so a program
@@ -42,7 +42,7 @@ func (s *Sequence) Name() string { return s.blocks.name }
 // a number away from anybody.
 func (s *Sequence) Next(ctx context.Context) (int64, error) {
 	if s.size < 1 || s.size > blockMax {
-		return 0, fmt.Errorf("sequence %q: %w: %d", s.Name(), ErrBlock, s.size)
+		return 0, fmt.Errorf("sequence %q: %w: %d; must be 1 to %d", s.Name(), ErrBlock, s.size, blockMax)
 	}
 	select {
 	case s.turn <- struct{}{}:

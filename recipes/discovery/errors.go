@@ -15,10 +15,10 @@ var (
 	// error of a Provider's calls after its own.
 	ErrClosed = errors.New("closed")
 	// ErrNoInstance: the service has no instance, or none with that id.
-	ErrNoInstance = errors.New("no instance")
+	ErrNoInstance = errors.New("no instance found")
 	// ErrName: the name can not be one of a service, or the id not one of an
 	// instance. See "Keys" in the package's documentation.
-	ErrName = errors.New("name can not be used")
+	ErrName = errors.New("invalid name")
 )
 
 // DuplicateError tells who has the id. It is [ErrDuplicateID].

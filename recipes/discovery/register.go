@@ -98,7 +98,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	}
 	in.State = Up
 	if in.Addr == "" {
-		return nil, fmt.Errorf("register %s: there is no address: %w", r.Key(), client.ErrInvalid)
+		return nil, fmt.Errorf("register %s: Addr is empty: %w", r.Key(), client.ErrInvalid)
 	}
 	rec, err := recordOf(in, r.by)
 	if err != nil {
@@ -222,7 +222,7 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 			return err
 		}
 		if in.Addr == "" {
-			return fmt.Errorf("update %s: there is no address: %w", r.Key(), client.ErrInvalid)
+			return fmt.Errorf("update %s: Addr is empty: %w", r.Key(), client.ErrInvalid)
 		}
 		in.State = rec.state()
 		*rec, err = recordOf(in, r.by)

@@ -97,7 +97,7 @@ func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
 	}
 	return func(ctx context.Context, err error) {
 		if !client.IsTransient(err) {
-			log.Warn("service discovery has a problem", "error", err)
+			log.Warn("service discovery error", "error", err)
 		}
 		for _, notify := range notifiers {
 			notify(ctx, err)

@@ -14,9 +14,9 @@ var (
 	// ErrNoLeader: nobody leads.
 	ErrNoLeader = errors.New("election has no leader")
 	// ErrNoCandidate: nobody of that ID stands for the election.
-	ErrNoCandidate = errors.New("no such candidate")
+	ErrNoCandidate = errors.New("candidate not found")
 	// ErrUnheard: the leader is a client of etcd, which does not know of requests.
-	ErrUnheard = errors.New("leader does not hear requests")
+	ErrUnheard = errors.New("leader does not support step-down requests")
 	// ErrLost: the leadership, or the place in the line, was lost. A
 	// [*LostError] tells why.
 	ErrLost = errors.New("leadership is lost")
@@ -27,14 +27,14 @@ var (
 	// taken it off its lease.
 	ErrDetached = contender.ErrDetached
 	// ErrResigned is the cause of a handle's context after Resign and HandOver.
-	ErrResigned = errors.New("leadership was resigned")
+	ErrResigned = errors.New("leader resigned")
 	// ErrStop, returned by the function that Run was given, ends Run.
 	ErrStop = errors.New("stop campaigning")
 	// ErrConflict: another recipe uses the name. A [*ConflictError] names it.
 	ErrConflict = errors.New("name is used by another recipe")
 	// ErrName: the name can not be one of an election. See "Keys" in the
 	// package's documentation.
-	ErrName = errors.New("name can not be used for an election")
+	ErrName = errors.New("invalid election name")
 
 	// Why a leader is asked to step down: the Kind of a [*StepDown].
 

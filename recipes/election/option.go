@@ -68,7 +68,7 @@ func codecOf[T any](given any) (client.Codec[T], error) {
 	if given != nil {
 		codec, ok := given.(client.Codec[T])
 		if !ok {
-			return nil, fmt.Errorf("codec %T is not one of the election's type %T", given, *new(T))
+			return nil, fmt.Errorf("codec %T does not encode the election's type %T", given, *new(T))
 		}
 		return codec, nil
 	}
@@ -89,7 +89,7 @@ func (raw[T]) Encode(v T) ([]byte, error) {
 	case []byte:
 		return v, nil
 	}
-	panic("codecOf lets no other type in")
+	panic("election: raw codec used for a type other than string or []byte")
 }
 
 func (raw[T]) Decode(b []byte) (v T, err error) {

@@ -117,7 +117,7 @@ func (l *Leadership[T]) listen(line *line) {
 	}
 	for u, err := range follow.Held(l.ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.requests}) {
 		if err != nil && l.ctx.Err() == nil {
-			c.Logger().Warn("the leader no longer receives requests to step down", "election", l.Name(), "error", err)
+			c.Logger().Warn("cannot watch for step-down requests", "election", l.Name(), "error", err)
 		}
 		for kv := range u.Written() {
 			l.hear(line, kv)

@@ -120,5 +120,5 @@ func Example() {
 	// Output:
 	// first of 33: <nil>
 	// first of 34: <nil>
-	// second of 33: fencing token is stale: 33 for "report.txt", which has seen 34
+	// second of 33: fencing token is stale: 33 for "report.txt"; the newest is 34
 }

@@ -25,7 +25,7 @@ type StaleError struct {
 
 // Error tells both tokens.
 func (e *StaleError) Error() string {
-	return fmt.Sprintf("%v: %d for %q, which has seen %d", ErrStale, e.Token, e.Resource, e.Newest)
+	return fmt.Sprintf("%v: %d for %q; the newest is %d", ErrStale, e.Token, e.Resource, e.Newest)
 }
 
 // Is makes the error ErrStale.

@@ -27,29 +27,29 @@ var (
 	// ErrNotHeld: nobody holds the lock, or nobody with that token.
 	ErrNotHeld = errors.New("lock is not held")
 	// ErrUnreachable: the holder is a client that can not be asked for anything.
-	ErrUnreachable = errors.New("holder does not take requests")
+	ErrUnreachable = errors.New("holder does not support release requests")
 	// ErrReleased is the cause of a handle's context after Release.
 	ErrReleased = errors.New("lock was released")
 	// ErrConflict: another recipe, or data, is stored below the name. A [*ConflictError] names it.
 	ErrConflict = errors.New("name is used by another recipe")
 	// ErrName: the name can not be one of a lock. See "Keys" in the package's
 	// documentation.
-	ErrName = errors.New("name can not be used for a lock")
+	ErrName = errors.New("invalid lock name")
 
 	// ErrWouldDeadlock: who has a read-write lock already would have to wait for
 	// it again.
-	ErrWouldDeadlock = errors.New("would wait for a lock that the caller has")
+	ErrWouldDeadlock = errors.New("deadlock: the caller already holds the lock")
 	// ErrMode: the lock is not held, or no longer, in the mode that the call needs.
 	ErrMode = errors.New("lock is held in another mode")
 	// ErrDowngraded is the cause of a writer's context after Downgrade.
 	ErrDowngraded = errors.New("lock was downgraded")
 
 	// ErrPermits: a number of permits that can not be had, or kept.
-	ErrPermits = errors.New("number of permits is not possible")
+	ErrPermits = errors.New("invalid number of permits")
 	// ErrLimitConflict: the semaphore is in use with another limit, and a
 	// [*LimitError] tells both; or the stored limit does not decode, and a
 	// client.DecodeError tells why.
-	ErrLimitConflict = errors.New("semaphore has another limit")
+	ErrLimitConflict = errors.New("semaphore has a different limit")
 )
 
 // LostError tells how a lock was lost. It is [ErrLost], and its reason.
@@ -90,7 +90,7 @@ type HeldError struct {
 // Error tells the holder.
 func (e *HeldError) Error() string {
 	if e.Delayed {
-		return fmt.Sprintf("lock %q is kept free for a time after its holder was cut off", e.Name)
+		return fmt.Sprintf("lock %q is unavailable until its lock delay ends; the last holder did not release it", e.Name)
 	}
 	if e.Holder.Key == "" {
 		return fmt.Sprintf("lock %q is held in this process", e.Name)
@@ -130,7 +130,7 @@ type LimitError struct {
 // Error tells both limits.
 func (e *LimitError) Error() string {
 	if e.Stored < 0 {
-		return fmt.Sprintf("semaphore %q has no limit yet", e.Name)
+		return fmt.Sprintf("semaphore %q has no limit yet; pass one to NewSemaphore or call SetLimit", e.Name)
 	}
 	return fmt.Sprintf("semaphore %q was created with the limit %d, not %d", e.Name, e.Stored, e.Wanted)
 }

@@ -53,7 +53,7 @@ func (p *Permit) Shrink(ctx context.Context, n int64) error {
 		return fmt.Errorf("keep %d permits of semaphore %q: %w", n, p.Name(), retry.Why(ctx))
 	}
 	if n < 1 || n > p.Permits() {
-		return fmt.Errorf("keep %d permits of semaphore %q: %w", n, p.Name(), ErrPermits)
+		return fmt.Errorf("keep %d permits of semaphore %q: %w: must be 1 to %d", n, p.Name(), ErrPermits, p.Permits())
 	}
 	err := p.hold.claim.Rewrite(ctx, 0, p.sem.record(n, false).encode())
 	if err == nil || errors.Is(err, client.ErrUncertain) { // others may have the rest already

@@ -63,7 +63,7 @@ func (h *hold) hear() {
 	seen := client.Revision(0)
 	for u, err := range follow.Held(h.claim.Context(), h.bid.client, conf, nil) {
 		if err != nil && h.claim.Context().Err() == nil {
-			h.bid.client.Logger().Warn("the holder no longer receives requests to release", "lock", h.bid.title(), "error", err)
+			h.bid.client.Logger().Warn("cannot watch for release requests", "lock", h.bid.title(), "error", err)
 		}
 		for kv := range u.Written() {
 			var r Request

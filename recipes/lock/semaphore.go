@@ -42,7 +42,7 @@ func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *S
 	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
 	s.bid.opts.reentrant, s.bid.opts.delay, s.bid.shared = false, 0, true
 	if s.bid.err == nil && (limit < 0 || limit > limitMax) {
-		s.bid.err = fmt.Errorf("%w: a limit of %d", ErrPermits, limit)
+		s.bid.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
 	}
 	return s
 }
@@ -86,7 +86,7 @@ func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context
 func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, error) {
 	h, err := s.bid.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) { return s.claim(ctx, n, wait) })
 	if err != nil {
-		return nil, fmt.Errorf("acquire %d of semaphore %q: %w", n, s.Name(), err)
+		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
 	return &Permit{handle: h.handle(), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
 }
@@ -97,7 +97,7 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 		return nil, err
 	}
 	if n < 1 || n > limitMax {
-		return nil, ErrPermits
+		return nil, fmt.Errorf("%w: must be at least 1 and at most the limit", ErrPermits)
 	}
 	h := newHold(s.bid)
 	key := contender.Key{Name: s.prefix() + ownKey(session), Value: s.record(n, false).encode()}
@@ -131,7 +131,7 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 func (s *Semaphore) SetLimit(ctx context.Context, n int64) error {
 	err := s.bid.err
 	if err == nil && (n < 0 || n > limitMax) {
-		err = ErrPermits
+		err = fmt.Errorf("%w: must be 0 to %d", ErrPermits, int64(limitMax))
 	}
 	if err == nil {
 		err = s.bid.client.Update(ctx, func(tx *client.Tx) error {

@@ -48,7 +48,7 @@ func decodeLimit(kv client.KV) (limitRecord, error) {
 	var r limitRecord
 	err := json.Unmarshal(kv.Value, &r)
 	if err == nil && (r.Limit < 0 || r.Limit == 0 && !r.Set) {
-		err = errors.New("not the limit of a semaphore")
+		err = errors.New("value is not a semaphore limit")
 	}
 	if err != nil {
 		return limitRecord{}, fmt.Errorf("%w: %w", ErrLimitConflict, &client.DecodeError{Key: kv.Key, Err: err})

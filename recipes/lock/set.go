@@ -64,7 +64,7 @@ func newSetBid(c *client.Client, names []string, opts []Option) (*bid, error) {
 	names = slices.Sorted(slices.Values(names)) // a copy, in the order in which errors tell them
 	names = slices.Compact(names)
 	if len(names) == 0 || len(names) > namesMax {
-		return nil, fmt.Errorf("acquire locks: %w: a set has 1 to %d names, not %d", ErrName, namesMax, len(names))
+		return nil, fmt.Errorf("acquire locks: %w: got %d names; must be 1 to %d", ErrName, len(names), namesMax)
 	}
 	return newBid(c, names, opts), nil
 }

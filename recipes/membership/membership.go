@@ -30,7 +30,7 @@ var (
 	ErrLeft = errors.New("member has left")
 	// ErrName: the name can not be one of a group, a member or an item. See "Keys"
 	// in the package's documentation.
-	ErrName = errors.New("name can not be used")
+	ErrName = errors.New("invalid name")
 )
 
 // Option is an option of Join.
@@ -257,7 +257,7 @@ func listings[T any](ctx context.Context, c *client.Client, group string, decode
 // warn logs a problem, unless it is an outage, which the client logs.
 func warn(log *slog.Logger, group string, err error) {
 	if !client.IsTransient(err) {
-		log.Warn("group has a problem", "group", group, "error", err)
+		log.Warn("group membership error", "group", group, "error", err)
 	}
 }
 

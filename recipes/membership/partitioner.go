@@ -279,7 +279,7 @@ func (r *running[M]) serve(ctx context.Context, s *Share) error {
 	})
 	switch {
 	case !returned:
-		err = fmt.Errorf("function of item %q: %w", s.item, err)
+		err = fmt.Errorf("handler for item %q: %w", s.item, err)
 		warn(r.p.member.client.Logger(), r.p.member.group, err) // Run may be ending for another reason
 		return err
 	case err == nil:

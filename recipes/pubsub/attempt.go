@@ -21,7 +21,7 @@ const (
 
 var (
 	// errAbandoned: the handler did not return after its context had ended.
-	errAbandoned = errors.New("handler ignores the end of its context")
+	errAbandoned = errors.New("handler did not return after its context ended")
 	// errLeft: the messages were not handled, and are left to the next owner.
 	errLeft = errors.New("messages are left to the next owner")
 )

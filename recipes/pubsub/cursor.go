@@ -43,7 +43,7 @@ func parseCursor(value []byte) (cursor, error) {
 func (c cursor) encode() []byte {
 	b, err := json.Marshal(c)
 	if err != nil {
-		panic(fmt.Sprintf("pubsub: a cursor can not be encoded: %v", err)) // it has nothing that can fail
+		panic(fmt.Sprintf("pubsub: encode cursor: %v", err)) // it has nothing that can fail
 	}
 	return b
 }

@@ -171,7 +171,7 @@ func (d *durable) end(err error) error {
 	if failed := d.store(ctx); failed != nil {
 		if errors.Is(err, errStopped) {
 			// The loop takes no more values. Its last messages are delivered again.
-			d.topic.client.Logger().Warn("cursor of a durable name was not stored", "key", d.slot.key, "error", failed)
+			d.topic.client.Logger().Warn("cannot store the durable cursor", "key", d.slot.key, "error", failed)
 			return err
 		}
 		return errors.Join(err, failed)

@@ -19,17 +19,17 @@ var (
 	ErrTimeout = errors.New("handler timed out")
 	// ErrUnbounded: a topic is to be made that keeps its messages for ever, and
 	// Unlimited was not given.
-	ErrUnbounded = errors.New("topic has no bound")
+	ErrUnbounded = errors.New("new topic needs a retention: set MaxAge, MaxBytes, MaxMessages, Interest or Unlimited")
 	// ErrConfig: the topic exists with other settings. A [*ConfigError] tells them.
 	ErrConfig = errors.New("topic exists with other settings")
 	// ErrKubernetes: the cluster holds the keys of Kubernetes, and
 	// BesideKubernetes was not given.
-	ErrKubernetes = errors.New("cluster belongs to Kubernetes")
+	ErrKubernetes = errors.New("cluster stores Kubernetes objects; see BesideKubernetes")
 	// ErrTooLarge: a message is larger than MessageBytesMax.
 	ErrTooLarge = errors.New("message is too large")
 	// ErrDuplicate: a message with the dedup id was published before, and is not
 	// again. A [*DuplicateError] tells where it is.
-	ErrDuplicate = errors.New("message was published before")
+	ErrDuplicate = errors.New("message was already published")
 	// ErrClosed: the publisher was closed.
 	ErrClosed = errors.New("publisher is closed")
 	// ErrSlow: a subscriber with the policy SlowError fell behind.
@@ -40,10 +40,10 @@ var (
 	// It is the cause with which a handler's context ends.
 	ErrLost = errors.New("partition is lost")
 	// ErrNoCursor: Tx of a message that belongs to no cursor.
-	ErrNoCursor = errors.New("message has no cursor to commit")
+	ErrNoCursor = errors.New("message has no cursor to commit; Tx needs a group or a durable subscription")
 	// ErrCrashed is the reason of a dead letter whose handler never returned: its
 	// process died with it, again and again.
-	ErrCrashed = errors.New("the process ended while it handled the message")
+	ErrCrashed = errors.New("consumer crashed while handling the message")
 	// ErrNoServer: no server of the service is there.
 	ErrNoServer = errors.New("service has no server")
 	// ErrRemote: the service's handler returned an error. A [*RemoteError] has its
@@ -82,13 +82,13 @@ type DuplicateError struct {
 
 // Error tells the id and the offset.
 func (e *DuplicateError) Error() string {
-	return fmt.Sprintf("message %q was published before, at offset %s", e.ID, e.Offset)
+	return fmt.Sprintf("message %q was already published at offset %s", e.ID, e.Offset)
 }
 
 // Is makes the error ErrDuplicate.
 func (e *DuplicateError) Is(target error) bool { return target == ErrDuplicate }
 
-// DecodeError: a message is no T, or its record is damaged. Subscriptions yield it
+// DecodeError: a message is no T, or its record is corrupt. Subscriptions yield it
 // with the message and go on; a group retries it and then makes it a dead letter.
 type DecodeError struct {
 	Topic  string

@@ -136,7 +136,7 @@ func defaultBackoff(attempt int) time.Duration {
 // without further attempts.
 func Dead(err error) error {
 	if err == nil {
-		err = errors.New("handler gave up the message")
+		err = errors.New("handler rejected the message")
 	}
 	return &deadError{err}
 }

@@ -132,7 +132,7 @@ func (m *merge[T]) list() error {
 // begin finds the earliest of the places that the start means in each topic.
 func (m *merge[T]) begin(from Start) error {
 	if from.kind == startDurable {
-		return errors.New("a durable name belongs to one topic")
+		return errors.New("invalid start position: Durable cannot be used with Merge or Match")
 	}
 	if len(m.topics) == 0 {
 		m.at = place{at: sequence.Position{Revision: m.now}}

@@ -45,7 +45,7 @@ func (o *Offset) UnmarshalText(text []byte) (err error) {
 // key returns a text that sorts as the offset does.
 func (o Offset) key() string { return fmt.Sprintf("%016x-%012x", int64(o.Revision), o.Index) }
 
-var errOffset = errors.New("not an offset")
+var errOffset = errors.New(`invalid offset; use "<revision>" or "<revision>.<index>"`)
 
 // ParseOffset reads "<revision>.<index>", or "<revision>" alone for the last offset
 // that the revision can have.

@@ -297,7 +297,7 @@ func (t *topic) write(ctx context.Context, w *write) (Offset, error) {
 			return at, err
 		}
 	}
-	return Offset{}, fmt.Errorf("the floor passed %d ids: %w", reseedsMax, client.ErrConflict)
+	return Offset{}, fmt.Errorf("trimming overtook the message in each of %d attempts: %w", reseedsMax, client.ErrConflict)
 }
 
 // writeAs commits a write under one id, or finds that this id never will be.

@@ -23,7 +23,7 @@ import (
 // where a text is a uvarint length and as many bytes.
 const recordVersion = 1
 
-var errRecord = errors.New("record is damaged")
+var errRecord = errors.New("record is corrupt")
 
 // draft is a message on its way into a record.
 type draft struct {

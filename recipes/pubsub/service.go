@@ -138,13 +138,13 @@ func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err 
 func (s *Service[Req, Res]) decode(value []byte) (res Res, err error) {
 	var a answer
 	if err := json.Unmarshal(value, &a); err != nil {
-		return res, fmt.Errorf("answer: %w", err)
+		return res, fmt.Errorf("read response: %w", err)
 	}
 	if a.Error != "" {
 		return res, &RemoteError{Message: a.Error}
 	}
 	if res, err = s.res.Decode(a.Value); err != nil {
-		err = fmt.Errorf("decode answer: %w", err)
+		err = fmt.Errorf("decode response: %w", err)
 	}
 	return res, err
 }
@@ -215,7 +215,7 @@ func (s *Service[Req, Res]) answer(ctx context.Context, h func(context.Context, 
 		return answer{Error: fmt.Sprintf("handler panicked: %v", panicked.Value)}
 	}
 	if err != nil {
-		return answer{Error: cmp.Or(err.Error(), "failed without a reason")}
+		return answer{Error: cmp.Or(err.Error(), "handler returned an error with no message")}
 	}
 	return a
 }
@@ -294,7 +294,7 @@ func (s *server) look(ctx context.Context) {
 func (s *server) reply(ctx context.Context, call client.KV, id string) {
 	value, err := json.Marshal(s.handle(ctx, call.Value))
 	if len(value) > answerBytesMax {
-		value, err = json.Marshal(answer{Error: fmt.Sprintf("answer is %d bytes as stored; the limit is %d", len(value), answerBytesMax)})
+		value, err = json.Marshal(answer{Error: fmt.Sprintf("response is %d bytes as stored; the limit is %d", len(value), answerBytesMax)})
 	}
 	if err != nil || ctx.Err() != nil {
 		return // another server answers
@@ -308,6 +308,6 @@ func (s *server) reply(ctx context.Context, call client.KV, id string) {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		s.client.Logger().Warn("service cannot store an answer", "key", call.Key, "error", err)
+		s.client.Logger().Warn("cannot store the service's response", "key", call.Key, "error", err)
 	}
 }

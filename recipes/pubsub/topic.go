@@ -79,7 +79,7 @@ type options struct {
 func WithPartitions(n int) Option {
 	return func(o *options) {
 		if o.settings.Partitions = n; n < 1 || n > partitionsMax {
-			o.err = fmt.Errorf("%d partitions: 1 to %d are possible", n, partitionsMax)
+			o.err = fmt.Errorf("invalid number of partitions: %d; must be 1 to %d", n, partitionsMax)
 		}
 	}
 }
@@ -123,12 +123,12 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 	var ok bool
 	if o.codec != nil {
 		if t.codec, ok = o.codec.(client.Codec[T]); !ok {
-			o.err = fmt.Errorf("%T is no codec of %T", o.codec, *new(T))
+			o.err = fmt.Errorf("codec %T does not encode the topic's type %T", o.codec, *new(T))
 		}
 	}
 	if o.keyOf != nil {
 		if t.keyOf, ok = o.keyOf.(func(T) string); !ok {
-			o.err = fmt.Errorf("%T makes no key of %T", o.keyOf, *new(T))
+			o.err = fmt.Errorf("key function %T does not take the topic's type %T", o.keyOf, *new(T))
 		}
 	}
 	err := cmp.Or(checkName(name), o.err)
@@ -210,7 +210,7 @@ func parseSettings(config []byte) (settings, error) {
 		return s, fmt.Errorf("settings: %w", err)
 	}
 	if s.Partitions < 1 || s.Partitions > partitionsMax {
-		return s, fmt.Errorf("settings: %d partitions", s.Partitions)
+		return s, fmt.Errorf("stored settings have %d partitions; must be 1 to %d", s.Partitions, partitionsMax)
 	}
 	return s, nil
 }

@@ -128,7 +128,7 @@ func (w *worker) exit(a *attempt) {
 }
 
 // errDrained: the DrainTimeout is over.
-var errDrained = errors.New("drain timeout is over")
+var errDrained = errors.New("drain timeout expired")
 
 // run owns the partition from the claim to the release.
 func (w *worker) run() error {

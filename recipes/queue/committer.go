@@ -235,7 +235,7 @@ func (m *committer) commit(ch *chain, b *batch) error {
 		case shard.Lost:
 			ch.session = nil
 			if again {
-				return fmt.Errorf("%w: the session ended meanwhile", client.ErrUncertain)
+				return fmt.Errorf("%w: the session ended before a response arrived", client.ErrUncertain)
 			}
 		case shard.Stale: // the answer has told a newer revision
 		}

@@ -60,17 +60,17 @@ func (d *Delivery[T]) Return(ctx context.Context) error { return d.end(ctx, errG
 func (d *Delivery[T]) end(ctx context.Context, err error) error {
 	e := pullEnd{err: err, done: make(chan error, 1)}
 	if d.ended.Swap(true) {
-		return fmt.Errorf("end job %s: %w", d.ID, ErrClosed)
+		return fmt.Errorf("finish job %s: %w", d.ID, ErrClosed)
 	}
 	d.ends <- e
 	select {
 	case err := <-e.done:
 		if err != nil {
-			return fmt.Errorf("end job %s: %w", d.ID, err)
+			return fmt.Errorf("finish job %s: %w", d.ID, err)
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("end job %s: %w", d.ID, ctxError(ctx))
+		return fmt.Errorf("finish job %s: %w", d.ID, ctxError(ctx))
 	}
 }
 

@@ -207,7 +207,7 @@ func (q *core) check(r *request) error {
 	case o.timeout < 0:
 		return fmt.Errorf("%w: timeout %v is negative", ErrOption, o.timeout)
 	case o.priority < 0 || o.priority >= q.conf.Load().Lanes:
-		return fmt.Errorf("%w: priority %d, the queue has %d", ErrOption, o.priority, q.conf.Load().Lanes)
+		return fmt.Errorf("%w: priority %d; must be 0 to %d in this queue", ErrOption, o.priority, q.conf.Load().Lanes-1)
 	case len(o.group) > groupBytesMax:
 		return fmt.Errorf("%w: the group has %d bytes; the limit is %d", ErrOption, len(o.group), groupBytesMax)
 	case r.headerBytes() > headerBytesMax:

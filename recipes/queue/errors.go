@@ -13,19 +13,19 @@ var (
 	// ErrClaimLost: the job is not this worker's any more: its session ended, and
 	// another worker has adopted it. It is the cause of the job's context then, and
 	// the error of what would have ended the job; nothing of that was executed.
-	ErrClaimLost = errors.New("claim of the job is lost")
+	ErrClaimLost = errors.New("job claim is lost")
 	// ErrCancelled is the cause of a job's context after Cancel.
 	ErrCancelled = errors.New("job was cancelled")
 	// ErrDuplicate: a job with the unique key is in the queue. A [*DuplicateError]
 	// names it.
-	ErrDuplicate = errors.New("unique key is taken")
+	ErrDuplicate = errors.New("duplicate unique key")
 	// ErrFull: the queue has as many jobs as it may, see WithMaxLength.
 	ErrFull = errors.New("queue is full")
 	// ErrName: the name is not valid for a queue. The error states the rule.
 	ErrName = errors.New("invalid queue name")
 	// ErrKubernetes: the cluster is that of a Kubernetes, which a queue could fill.
 	// See AllowKubernetes.
-	ErrKubernetes = errors.New("cluster holds the keys of a Kubernetes")
+	ErrKubernetes = errors.New("cluster stores Kubernetes objects; see AllowKubernetes")
 	// ErrMismatch: the queue exists with other settings than those asked for, or in
 	// a format that this version does not know.
 	ErrMismatch = errors.New("queue exists with other settings")
@@ -42,7 +42,7 @@ var (
 	// ErrInUse: the queue has workers, so it cannot be deleted.
 	ErrInUse = errors.New("queue has workers")
 	// ErrDead: the job has ended among the dead letters.
-	ErrDead = errors.New("job is among the dead letters")
+	ErrDead = errors.New("job is a dead letter")
 	// ErrClosed: the producer or delivery was closed.
 	ErrClosed = errors.New("closed")
 )
@@ -65,7 +65,7 @@ func (e *DuplicateError) Error() string {
 	if len(ids) == 0 {
 		return ErrDuplicate.Error()
 	}
-	return fmt.Sprintf("%v: by job %s", ErrDuplicate, strings.Join(ids, ", "))
+	return fmt.Sprintf("%v: held by job %s", ErrDuplicate, strings.Join(ids, ", "))
 }
 
 // Is makes the error ErrDuplicate.

@@ -27,7 +27,7 @@ const (
 )
 
 // errGiveBack: the job was not really run.
-var errGiveBack = errors.New("job is given back")
+var errGiveBack = errors.New("job was returned to the queue")
 
 // start runs a job on a goroutine of its own. The worker does not wait for that
 // goroutine, which a handler may never give back.
@@ -53,8 +53,8 @@ func (w *worker) track(run shard.Run) *jobRun {
 // bury ends a job whose workers have died too often.
 func (w *worker) bury(run shard.Run) {
 	r := w.track(run)
-	w.q.opts.log.Error("job has killed its workers", "queue", w.q.name, "job", r.item.Job, "crashes", r.item.Crashes)
-	e := shard.End{Kind: shard.Dead, Free: true, Error: fmt.Sprintf("%d workers died with it", r.item.Crashes)}
+	w.q.opts.log.Error("job exceeded the crash limit; moving it to the dead letters", "queue", w.q.name, "job", r.item.Job, "crashes", r.item.Crashes)
+	e := shard.End{Kind: shard.Dead, Free: true, Error: fmt.Sprintf("%d workers died while holding the job", r.item.Crashes)}
 	e.Result = r.resultBytes(Result{Dead: true, Error: e.Error})
 	r.observe()
 	r.span.EndAs(hooks.Dead, errors.New(e.Error))
@@ -87,7 +87,7 @@ func (r *jobRun) handled(err error, n int) (again bool) {
 		return false
 	}
 	if p := (*callback.PanicError)(nil); errors.As(err, &p) {
-		w.q.opts.log.Error("handler panics", "queue", w.q.name, "job", r.item.Job, "panic", p.Value)
+		w.q.opts.log.Error("handler panicked", "queue", w.q.name, "job", r.item.Job, "panic", p.Value)
 	}
 	commits := err == nil && r.tx != nil
 	if commits {

@@ -238,7 +238,7 @@ func (q *core) rangesOf(ctx context.Context, state State, claims map[string]*cla
 		}
 	case Running:
 	default:
-		return nil, fmt.Errorf("%w: state %q is none of ready, delayed, running and dead", ErrOption, state)
+		return nil, fmt.Errorf("%w: unknown state %q; use ready, delayed, running or dead", ErrOption, state)
 	}
 	for key, c := range claims { // a claim can put a job into another state than its key does
 		if c.state(now) == state && stateAt(shard.DueTime(key), now) != state {

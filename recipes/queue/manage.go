@@ -62,7 +62,7 @@ func (q *core) Cancel(ctx context.Context, id ID) error {
 func (q *core) getSingle(ctx context.Context, id ID) (Info, client.Revision, error) {
 	in, rev, err := q.get(ctx, id)
 	if err == nil && in.ID != id {
-		err = fmt.Errorf("%w as a job of its own: it is part of chunk %s", ErrNotFound, in.ID)
+		err = fmt.Errorf("%w as a single job: a Producer packed it into chunk %s", ErrNotFound, in.ID)
 	}
 	return in, rev, err
 }

@@ -107,13 +107,14 @@ func newOptions(opts []Option) (options, error) {
 	case o.timeout < 0:
 		return o, fmt.Errorf("%w: timeout %v is negative", ErrOption, o.timeout)
 	case o.shards < 0 || o.shards > shardsMax:
-		return o, fmt.Errorf("%w: %d shards, 1 to %d are possible", ErrOption, o.shards, shardsMax)
+		return o, fmt.Errorf("%w: %d shards; must be 1 to %d", ErrOption, o.shards, shardsMax)
 	case o.lanes < 0 || o.lanes > lanesMax:
-		return o, fmt.Errorf("%w: %d priorities, 1 to %d are possible", ErrOption, o.lanes, lanesMax)
+		return o, fmt.Errorf("%w: %d priorities; must be 1 to %d", ErrOption, o.lanes, lanesMax)
 	case o.deadAge < 0 || o.deadCount < 0:
 		return o, fmt.Errorf("%w: dead letters' age %v and count %d must not be negative", ErrOption, o.deadAge, o.deadCount)
 	case o.maxAttempts < 1 || o.maxCrashes < 1 || o.maxLength < 0:
-		return o, fmt.Errorf("%w: attempts, crashes and length are at least 1", ErrOption)
+		return o, fmt.Errorf("%w: max attempts %d and max crashes %d must be at least 1, and max length %d at least 0",
+			ErrOption, o.maxAttempts, o.maxCrashes, o.maxLength)
 	}
 	return o, nil
 }

@@ -93,7 +93,8 @@ func (q *Queue[T]) Producer(opts ...ProducerOption) (*Producer[T], error) {
 		opt(&o)
 	}
 	if o.linger < 0 || o.pack < 1 || o.pack > packMax || o.pending < 1 {
-		return nil, fmt.Errorf("producer for %q: %w: linger %v, pack %d, pending %d", q.name, ErrOption, o.linger, o.pack, o.pending)
+		return nil, fmt.Errorf("producer for %q: %w: linger %v must be at least 0, pack %d must be 1 to %d, pending %d must be at least 1",
+			q.name, ErrOption, o.linger, o.pack, packMax, o.pending)
 	}
 	if limit := q.opts.maxLength; limit > 0 {
 		o.pack = min(o.pack, max(1, limit/gaugeShare)) // a chunk needs room for all of its jobs

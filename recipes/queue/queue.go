@@ -88,7 +88,7 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 	if o.codec != nil {
 		codec, ok := o.codec.(client.Codec[T])
 		if !ok {
-			return nil, fmt.Errorf("open queue %q: %w: the codec is one of another type", name, ErrOption)
+			return nil, fmt.Errorf("open queue %q: %w: codec %T does not encode the queue's type %T", name, ErrOption, o.codec, *new(T))
 		}
 		q.codec = codec
 	}
@@ -114,7 +114,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 		return nil, err
 	}
 	if o.lanes != 0 && o.lanes != conf.Lanes {
-		return nil, fmt.Errorf("%w: it has %d priorities", ErrMismatch, conf.Lanes)
+		return nil, fmt.Errorf("%w: it has %d priorities, not %d", ErrMismatch, conf.Lanes, o.lanes)
 	}
 	return q, nil
 }
@@ -193,7 +193,7 @@ func (q *core) load(ctx context.Context) (*config, error) {
 func parseConfig(value []byte, mod int64) (*config, error) {
 	conf := &config{mod: mod}
 	if err := json.Unmarshal(value, conf); err != nil || conf.Version != configVersion || conf.Shards < 1 || conf.Lanes < 1 {
-		return nil, fmt.Errorf("%w: its configuration is %q", ErrMismatch, value)
+		return nil, fmt.Errorf("%w: unsupported configuration %q", ErrMismatch, value)
 	}
 	return conf, nil
 }

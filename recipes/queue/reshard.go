@@ -23,7 +23,7 @@ const oldMax = 4
 // when somebody else changed the configuration; and those of the client.
 func (q *core) Reshard(ctx context.Context, shards int) error {
 	if shards < 1 || shards > shardsMax {
-		return fmt.Errorf("reshard queue %q: %w: %d shards", q.name, ErrOption, shards)
+		return fmt.Errorf("reshard queue %q: %w: %d shards; must be 1 to %d", q.name, ErrOption, shards, shardsMax)
 	}
 	if err := q.forgetShards(ctx); err != nil {
 		return q.wrap("reshard", err)
@@ -40,7 +40,7 @@ func (q *core) Reshard(ctx context.Context, shards int) error {
 	}
 	for _, s := range next.Old {
 		if next.First < s.First+s.Shards && s.First < next.First+shards || len(next.Old) > oldMax {
-			return fmt.Errorf("reshard queue %q: %w: old shards are not empty", q.name, ErrMismatch)
+			return fmt.Errorf("reshard queue %q: %w: earlier shards still have jobs; let workers drain them first", q.name, ErrMismatch)
 		}
 	}
 	if err := q.makeMarks(ctx, next.First, shards, next.Lanes); err != nil {

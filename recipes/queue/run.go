@@ -104,18 +104,18 @@ func newRunOptions(opts []RunOption) (runOptions, error) {
 	}
 	for _, r := range []shard.Rate{o.rate, o.fleetRate} {
 		if r.PerSecond < 0 || math.IsNaN(r.PerSecond) || r.Burst < 1 {
-			return o, fmt.Errorf("%w: rate %v with burst %d; a rate is at least 0, a burst at least 1", ErrOption, r.PerSecond, r.Burst)
+			return o, fmt.Errorf("%w: rate %v with burst %d; the rate must be at least 0 and the burst at least 1", ErrOption, r.PerSecond, r.Burst)
 		}
 	}
 	o.rate.PerSecond, o.fleetRate.PerSecond = min(o.rate.PerSecond, rateMax), min(o.fleetRate.PerSecond, rateMax)
 	o.rate.Burst, o.fleetRate.Burst = min(o.rate.Burst, rateMax), min(o.fleetRate.Burst, rateMax)
 	switch {
 	case slices.ContainsFunc(o.weights, func(n int) bool { return n < 1 || n > weightMax }):
-		return o, fmt.Errorf("%w: weights %v, 1 to %d are possible", ErrOption, o.weights, weightMax)
+		return o, fmt.Errorf("%w: weights %v; each must be 1 to %d", ErrOption, o.weights, weightMax)
 	case o.concurrency < 1 || o.concurrency > concurrencyMax:
-		return o, fmt.Errorf("%w: concurrency %d, 1 to %d is possible", ErrOption, o.concurrency, concurrencyMax)
+		return o, fmt.Errorf("%w: concurrency %d; must be 1 to %d", ErrOption, o.concurrency, concurrencyMax)
 	case o.prefetch < 0 || o.prefetch > prefetchMax:
-		return o, fmt.Errorf("%w: prefetch %d, 0 to %d is possible", ErrOption, o.prefetch, prefetchMax)
+		return o, fmt.Errorf("%w: prefetch %d; must be 0 to %d", ErrOption, o.prefetch, prefetchMax)
 	case o.groupLimit < 1:
 		return o, fmt.Errorf("%w: group limit %d is less than 1", ErrOption, o.groupLimit)
 	case o.drain < 0:
@@ -225,5 +225,5 @@ func (c *crew) work(ctx context.Context, h RawHandler) error {
 // trouble reports a transient error.
 func (c *crew) trouble(err error) {
 	reporter.Trouble(c.q.root, c.q.name, err)
-	c.q.opts.log.Warn("worker is interrupted and tries again", "queue", c.q.name, "error", err)
+	c.q.opts.log.Warn("worker was interrupted; retrying", "queue", c.q.name, "error", err)
 }

@@ -75,7 +75,7 @@ func ParseSchedule(spec string) (*Schedule, error) {
 	if d, ok := strings.CutPrefix(rest, "@every "); ok {
 		every, err := time.ParseDuration(d)
 		if err != nil || every < everyMin {
-			return nil, fmt.Errorf("schedule %q: not a duration of a second or more", spec)
+			return nil, fmt.Errorf("schedule %q: @every needs a duration of at least 1s", spec)
 		}
 		s.every = every.Truncate(time.Millisecond)
 		return s, nil
@@ -85,7 +85,7 @@ func ParseSchedule(spec string) (*Schedule, error) {
 	}
 	parts := strings.Fields(rest)
 	if len(parts) != len(fields) {
-		return nil, fmt.Errorf("schedule %q: %d fields, want %d", spec, len(parts), len(fields))
+		return nil, fmt.Errorf("schedule %q: has %d fields; must have %d (minute hour day month weekday)", spec, len(parts), len(fields))
 	}
 	for i, target := range []*uint64{&s.minute, &s.hour, &s.day, &s.month, &s.weekday} {
 		set, err := fields[i].parse(parts[i])
@@ -100,7 +100,7 @@ func ParseSchedule(spec string) (*Schedule, error) {
 	s.anyDay, s.anyWeekday = strings.HasPrefix(parts[2], "*"), strings.HasPrefix(parts[4], "*")
 	s.repeats = s.hour == everyHour || strings.HasPrefix(parts[0], "*") || strings.HasPrefix(parts[1], "*")
 	if s.nextOnWall(time.Unix(0, 0).UTC()).IsZero() {
-		return nil, fmt.Errorf("schedule %q: there is no such day", spec)
+		return nil, fmt.Errorf("schedule %q: no date matches", spec)
 	}
 	return s, nil
 }
@@ -111,7 +111,7 @@ func (f field) parse(text string) (set uint64, err error) {
 		n := 1
 		if stepped {
 			if n, err = strconv.Atoi(step); err != nil || n < 1 {
-				return 0, fmt.Errorf("%s: step %q", f.name, step)
+				return 0, fmt.Errorf("%s: invalid step %q; must be a positive integer", f.name, step)
 			}
 		}
 		low, top := f.low, f.top
@@ -133,7 +133,7 @@ func (f field) parse(text string) (set uint64, err error) {
 			top = 7 // Sunday ends the range
 		}
 		if low > top {
-			return 0, fmt.Errorf("%s: %q is empty", f.name, part)
+			return 0, fmt.Errorf("%s: invalid range %q; it must not start after its end", f.name, part)
 		}
 		for v := low; v <= top; v += min(n, f.top+1) {
 			set |= 1 << v
@@ -150,7 +150,7 @@ func (f field) value(text string) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < f.low || n > f.top {
-		return 0, fmt.Errorf("%s: %q is not within %d and %d", f.name, text, f.low, f.top)
+		return 0, fmt.Errorf("%s: invalid value %q; must be %d to %d", f.name, text, f.low, f.top)
 	}
 	return n, nil
 }

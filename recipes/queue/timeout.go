@@ -57,7 +57,7 @@ func (w *worker) abandonHung() {
 		case now.Sub(r.cancelled) >= hungAfter-tickEvery/2 && r.state.CompareAndSwap(inHandler, abandoned):
 			w.hung.Add(1)
 			cause := context.Cause(r.ctx)
-			w.q.opts.log.Error("handler ignores its context and keeps a slot", "queue", w.q.name, "job", r.item.Job, "cause", cause)
+			w.q.opts.log.Error("handler did not return after its context ended; it still occupies a slot", "queue", w.q.name, "job", r.item.Job, "cause", cause)
 			w.task(func() {
 				err := fmt.Errorf("%w, and its handler has not returned", cause)
 				e := r.judge(err, nil)

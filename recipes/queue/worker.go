@@ -164,7 +164,7 @@ func (w *worker) loop(ctx context.Context) error {
 			w.abandonHung()
 			w.upkeep()
 		case <-w.drained:
-			w.endJobs(fmt.Errorf("worker stops: %w", ctxError(ctx)))
+			w.endJobs(fmt.Errorf("worker is stopping: %w", ctxError(ctx)))
 		case <-w.wake.C:
 		case <-w.changed:
 		case <-w.stop:
@@ -320,6 +320,6 @@ func (w *worker) leave() {
 		return err
 	})
 	if err != nil && w.session.Err() == nil {
-		w.q.opts.log.Warn("cannot remove the worker's key; it ends with the session", "queue", w.q.name, "error", err)
+		w.q.opts.log.Warn("cannot remove the worker's key; it will expire with the session", "queue", w.q.name, "error", err)
 	}
 }

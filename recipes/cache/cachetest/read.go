@@ -133,7 +133,7 @@ func testIndexes(t *testing.T, h *harness) {
 	require.Equal(t, "ada cy", keys("team", "ops"))
 	require.Equal(t, "", keys("role", "admin"))
 	require.Equal(t, "ada", keys("role", "dev"))
-	require.PanicsWithValue(t, "cache: there is no index mail", func() { ca.ByIndex("mail", "") })
+	require.PanicsWithValue(t, "cache: unknown index mail; define it with WithIndex", func() { ca.ByIndex("mail", "") })
 	same := cache.WithIndex("team", func(user) []string { return nil })
 	_, err := cache.New(h.Client, "u/", same, same)
 	require.ErrorContains(t, err, `index "team"`)

@@ -1,26 +1,22 @@
-// Package discoverygrpc lets gRPC find the instances of a service that package
-// discovery, or etcd's naming package, has registered.
+// Package discoverygrpc is a gRPC resolver for services registered with package discovery or etcd's naming package.
 //
 //	conn, err := grpc.NewClient("latchkey:///mail/sender",
 //		grpc.WithResolvers(discoverygrpc.NewBuilder(c)),
 //		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 //		grpc.WithTransportCredentials(creds))
 //
-// The path of the target is the service's name, in the namespace of the client. The
-// builder is given to each connection, and registered nowhere. With
-// [Scheme]("etcd"), programs keep the targets that they used with etcd's resolver.
+// The target's path is the service name, in the client's namespace. Pass the builder to each connection; it is not
+// registered globally. With [Scheme]("etcd"), targets written for etcd's resolver keep working.
 //
-// The resolver never blocks a dial, and never gives up: it goes on over lost
-// connections to the cluster, compaction and a replaced cluster. It reports the
-// instances that are up in the order of their ids; the ones that drain only if
-// there are no others; and that there are none, so that a call fails at once unless
-// it waits for readiness. With [discovery.KeepLost], a service that has lost all its
-// instances at once keeps them for that time.
+// # Guarantees
 //
-// What else is known of an instance is in the attributes of its endpoint, where
-// balancers find it with [FromEndpoint]; a change of them does not break a
-// connection. Balancers that read only addresses, such as those built on gRPC's
-// balancer/base, are served too; see [FromAddress].
+//   - The resolver never blocks a dial. It continues through outages, compaction and a re-created or restored cluster.
+//   - It reports the instances that are up, sorted by id, or the draining ones if there are no others.
+//   - If there are no instances, a call fails at once unless it waits for readiness. With [discovery.KeepLost], a
+//     service that has lost all its instances keeps them for that time.
+//
+// Balancers read an instance's other fields with [FromEndpoint], or with [FromAddress] if they use only addresses, like
+// those built on gRPC's balancer/base. A change to those fields does not break a connection.
 package discoverygrpc
 
 import (
@@ -170,7 +166,7 @@ func FromEndpoint(e resolver.Endpoint) (discovery.Instance[json.RawMessage], boo
 }
 
 // ErrMetadata: an instance's metadata is not of the type that was asked for.
-var ErrMetadata = errors.New("metadata is of another type")
+var ErrMetadata = errors.New("metadata has a different type")
 
 // Metadata decodes what an instance tells its clients.
 func Metadata[M any](e resolver.Endpoint) (M, error) {

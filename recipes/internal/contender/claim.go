@@ -19,7 +19,7 @@ var (
 	ErrDeleted = errors.New("key was deleted")
 	// ErrDetached: somebody has written the key and thereby taken it off its
 	// lease, so it would stay when the session ends.
-	ErrDetached = errors.New("key was taken off its lease")
+	ErrDetached = errors.New("key was detached from its lease")
 )
 
 // Key is a key that a recipe wants, without the client's namespace. Its name has

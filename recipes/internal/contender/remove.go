@@ -52,7 +52,7 @@ func (c *Claim) delete(clean bool) error {
 		case err == nil:
 			return c.spec.Lost(Loss{Token: c.Token(), Reason: ErrDeleted, At: time.Now()})
 		case ctx.Err() != nil:
-			return fmt.Errorf("the session ended before an answer came: %w", context.Cause(ctx))
+			return fmt.Errorf("the session ended before a response arrived: %w", context.Cause(ctx))
 		case errors.Is(err, client.ErrUncertain):
 			uncertain = true
 		case !retry.Temporary(err):

@@ -314,7 +314,7 @@ func (w *writer) awaitChange(ctx context.Context) error {
 func (w *writer) remove() {
 	err := retry.Always(w.session.Context(), w.warn, w.deleteOurs)
 	if err != nil {
-		w.removeErr = fmt.Errorf("remove key %q: the session ended before a response came: %w", w.cfg.Key, errors.Join(w.session.Err(), err))
+		w.removeErr = fmt.Errorf("remove key %q: the session ended before a response arrived: %w", w.cfg.Key, errors.Join(w.session.Err(), err))
 	}
 }
 

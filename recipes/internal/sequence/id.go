@@ -33,7 +33,7 @@ const (
 // noteMark stands between an id and a note in a key.
 const noteMark = "."
 
-var errID = errors.New("not the id of an entry")
+var errID = errors.New("invalid entry id")
 
 // String returns the id as it stands in keys.
 func (id ID) String() string {

@@ -92,7 +92,7 @@ func (s store) values(ctx context.Context, at client.Revision, entries []Entry) 
 	out := make([][]byte, len(results))
 	for i, res := range results {
 		if len(res.Get.KVs) == 0 {
-			return nil, fmt.Errorf("entry %s is not where it was at revision %d", entries[i].ID, at)
+			return nil, fmt.Errorf("entry %s not found at revision %d", entries[i].ID, at)
 		}
 		out[i] = res.Get.KVs[0].Value
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrDamaged: a value is not one that this package has written.
-var ErrDamaged = errors.New("queue: value can not be read")
+var ErrDamaged = errors.New("queue: stored value is corrupt")
 
 // formatVersion is the first byte of items and journals.
 const formatVersion = 1
