@@ -11,8 +11,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Action is what one of the members does, for all, between the last arrival and the
-// moment that they go on. See [WithAction].
+// Action runs on one member of a cyclic barrier, after the last arrival and before any member continues. See
+// [WithAction].
 type Action func(ctx context.Context, t *Trip) error
 
 // Trip is the generation that an action completes.
@@ -25,13 +25,12 @@ type Trip struct {
 // errReplaced is why the transaction of an action was refused.
 var errReplaced = errors.New("another member has taken over the action")
 
-// Guard returns the condition that holds as long as it is this run of the action that
-// counts, for transactions on the same cluster, in the namespace of the barrier's
-// client.
+// Guard returns a transaction condition that is true until this run of the action ends or is superseded. Use it on the
+// barrier's cluster, in the namespace of the barrier's client.
 func (t *Trip) Guard() client.Compare { return client.ModRevision(t.room.keys.record).Equal(t.rev) }
 
-// Txn starts a transaction that is executed only as long as it is this run of the
-// action that counts. If it is not, Commit returns an error that is [ErrLost].
+// Txn starts a transaction that commits only while this is the current run of the action. Otherwise Commit returns
+// [ErrLost].
 func (t *Trip) Txn() *client.GuardedTxn {
 	return t.room.client.Guarded(&LostError{Name: t.room.name, Reason: errReplaced}, t.Guard())
 }

@@ -8,24 +8,21 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Cyclic is a barrier at which the same members meet again and again, as the rounds of
-// a computation do: each round is a generation. It holds no state of its own: any
-// number of Cyclic objects of one name, in any number of processes, are the same
-// barrier. It is safe for concurrent use; each Join is one member.
+// Cyclic is a barrier at which the same members meet after each round; each round is a generation. It has no state of
+// its own: all Cyclic values with the same name, in any process, are the same barrier. It is safe for concurrent use,
+// and each Join adds one member.
 type Cyclic struct{ base }
 
-// NewCyclic returns the cyclic barrier with the name, for a number of parties from 1 to
-// 4096. It does nothing yet; arguments that can not be used make every call return an
-// error.
+// NewCyclic returns the named cyclic barrier, for 1 to 4096 parties, without contacting the cluster. If an argument is
+// invalid, every call returns an error.
 func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cyclic {
 	return &Cyclic{newBase(c, name, terms{Recipe: cyclic, Parties: int64(parties)}, newOptions(options{}, opts))}
 }
 
-// Join makes the caller a member, of which the barrier has as many as parties; if there
-// are that many already, Join waits until one leaves or is lost. From then on the
-// others count on this member, also while it is not waiting.
+// Join makes the caller a member. If the barrier already has all its parties, Join waits until one leaves or is lost.
+// From then on every generation waits for this member.
 //
-// ctx bounds the waiting only. Errors are those of [Double.Enter].
+// ctx applies only to the wait. Errors are those of [Double.Enter].
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	span := reporter.Wait(ctx, b.client, b.name)
 	m, _, err := b.join(ctx, false)
@@ -36,8 +33,8 @@ func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	return &Party{member: m, ctx: m.ctx, turn: make(chan struct{}, 1), gone: make(chan struct{})}, nil
 }
 
-// Party is one member of a cyclic barrier. It is safe for concurrent use, but only one
-// goroutine at a time can wait: a member is at the barrier once.
+// Party is one member of a cyclic barrier. It is safe for concurrent use, but only one goroutine at a time can call
+// Await.
 type Party struct {
 	member *member
 	ctx    context.Context
@@ -49,24 +46,21 @@ type Party struct {
 	gone  chan struct{} // closed when the key is known to be gone
 }
 
-// Key returns the key that stands for this member, without the client's namespace.
+// Key returns the key of this member, without the client's namespace.
 func (p *Party) Key() string { return p.member.key }
 
-// Context returns a context that lives as long as the member is one. It ends with a
-// cause: a [*LostError] when this member is lost; with the policy Break, a
-// [*BrokenError] when another one is; [ErrLeft] when Leave is called.
+// Context returns a context that lasts as long as the membership. Its cause is a [*LostError] if this member is lost, a
+// [*BrokenError] if another is lost under the policy Break, or [ErrLeft] after Leave.
 func (p *Party) Context() context.Context { return p.ctx }
 
-// Await says that this member has finished its round, and waits until all members have.
+// Await marks this member's round as finished, and waits for all other members.
 //
-// ctx bounds the waiting only: the member has arrived whatever becomes of it, and stays
-// so. Call Await again to go on waiting for the same generation, or Leave.
+// ctx applies only to the wait, and the arrival stands if it ends. Call Await again to keep waiting for the same
+// generation, or call Leave.
 //
-// Errors: those of ctx; [ErrBroken] when a member was lost, or the action of the trip
-// failed; [ErrLost] when it is this one; [ErrLeft] when another goroutine calls Leave;
-// [ErrBusy] when one waits with this handle; and [client.ErrUncertain] when the generation is over but its members are
-// no longer known, as this process could not look for too long and others have gone on
-// without it.
+// Errors include ctx's error, [ErrBroken] if a member was lost or the action failed, [ErrLost] if this member was lost,
+// [ErrLeft] if another goroutine calls Leave, and [ErrBusy] if another goroutine is in Await. [client.ErrUncertain]
+// means that the generation ended, but this process fell so far behind that its member list is no longer available.
 func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	select {
 	case p.turn <- struct{}{}:
@@ -120,17 +114,16 @@ func (p *Party) await(ctx context.Context) (Arrival, error) {
 	}
 }
 
-// Guard returns the condition that holds as long as the member has not been lost, for
-// transactions on the same cluster, in the namespace of the barrier's client.
+// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in the
+// namespace of the barrier's client.
 func (p *Party) Guard() client.Compare { return p.member.isOurs() }
 
-// Valid says whether this member still is one, for all that is known here. It is a
-// cheap, local call.
+// Valid reports whether the membership is intact, as far as this process knows. It is a cheap, local call.
 func (p *Party) Valid() bool { return p.ctx.Err() == nil && p.member.room.session.Remaining() > 0 }
 
-// Leave ends the membership: somebody else can join. If it was broken or lost, that is
-// what Leave returns. When ctx ends first, its error is returned with
-// [client.ErrUncertain], and the key is removed in the background.
+// Leave ends the membership, so that another process can join. If the barrier was broken or the member lost, it returns
+// that error. If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed in the
+// background.
 func (p *Party) Leave(ctx context.Context) error {
 	return p.member.depart(ctx, &p.leave, p.gone)
 }

@@ -11,30 +11,25 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Double is a barrier around some work: nobody begins before all have come, and
-// nobody goes on before all have finished. It holds no state of its own: any number
-// of Double objects of one name, in any number of processes, are the same barrier. It
-// is safe for concurrent use; each Enter is one member.
+// Double is a barrier around a piece of work: no member starts until all have entered, and none continues until all
+// have finished. It has no state of its own: all Double values with the same name, in any process, are the same
+// barrier. It is safe for concurrent use, and each Enter adds one member.
 type Double struct{ base }
 
-// NewDouble returns the double barrier with the name, for a number of parties from 1
-// to 4096. It does nothing yet; arguments that can not be used make every call
-// return an error.
+// NewDouble returns the named double barrier, for 1 to 4096 parties, without contacting the cluster. If an argument is
+// invalid, every call returns an error.
 func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Double {
 	return &Double{newBase(c, name, terms{Recipe: double, Parties: int64(parties)}, newOptions(options{}, opts))}
 }
 
-// Enter waits until as many members as the barrier has parties are there, and returns
-// a handle of this one. Who comes while others are inside waits until all of them
-// have left, and then for the next generation.
+// Enter waits until all parties have entered, and returns this member's handle. If a generation is already inside, it
+// waits for the next one.
 //
-// ctx bounds the waiting only. An Enter that gives up leaves no key behind; that is
-// done in the background, should an answer be under way. What it means for those who
-// wait is a matter of the loss policy: it is as if the member had died.
+// ctx applies only to the wait. An Enter that gives up leaves no key; a request still in flight is undone in the
+// background. For the other members that counts as a loss, and the loss policy applies.
 //
-// Errors: those of ctx, with [ErrFull] if there was no room; [ErrBroken] when a
-// member was lost; [ErrLost] when it is this one; [ErrConflict]; [ErrName];
-// [ErrParties]; and those of the client that waiting does not cure.
+// Errors include ctx's error (with [ErrFull] if there was no room), [ErrBroken] if a member was lost, [ErrLost] if this
+// one was, [ErrConflict], [ErrName], [ErrParties], and the client's errors that waiting cannot resolve.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	span := reporter.Wait(ctx, d.client, d.name)
 	m, w, err := d.join(ctx, true)
@@ -49,7 +44,7 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	}, nil
 }
 
-// Inside is a member that has entered, once. It is safe for concurrent use.
+// Inside is a member that has entered a double barrier. It is safe for concurrent use.
 type Inside struct {
 	member  *member
 	phase   uint64
@@ -61,29 +56,28 @@ type Inside struct {
 	err   error         // readable once left is closed
 }
 
-// Arrival tells who is inside, and this member's place among them.
+// Arrival returns the members that are inside, and this member's index among them.
 func (in *Inside) Arrival() Arrival { return in.arrival }
 
 // Token returns the fencing token of the generation: the same for all members, and
 // larger than that of every earlier one.
 func (in *Inside) Token() fence.Token { return in.arrival.Token }
 
-// Key returns the key that stands for this member, without the client's namespace.
+// Key returns the key of this member, without the client's namespace.
 func (in *Inside) Key() string { return in.member.key }
 
-// Context returns a context that lives as long as the member is inside. It ends with a
-// cause: a [*LostError] when this member is lost, before anybody can take it for gone
-// unless its key was deleted by hand; with the policy Break, a [*BrokenError] when
-// another one is; [ErrLeft] when Leave is called. It has the values of the context
-// given to Enter, and carries the token, see [fence.FromContext].
+// Context returns a context that lasts while the member is inside. Its cause is [ErrLeft] after Leave, a [*BrokenError]
+// if another member is lost under the policy Break, or a [*LostError] if this member is lost. In that case it ends
+// before the others see the loss, unless the key was deleted by hand. It carries the token (see [fence.FromContext])
+// and the values of Enter's context.
 func (in *Inside) Context() context.Context { return in.ctx }
 
-// Valid says whether this member still is one, for all that is known here. It is a
-// cheap, local call: make it right before each side effect.
+// Valid reports whether the membership is intact, as far as this process knows. It is a cheap, local call; make it
+// right before each side effect.
 func (in *Inside) Valid() bool { return in.Remaining() > 0 }
 
-// Remaining returns for how long the member can be relied on if the cluster can not be
-// reached from now on; zero when it is lost or has left. It is a cheap, local call.
+// Remaining returns how long the membership stays valid if the cluster becomes unreachable now, or zero if the member
+// is lost or has left. It is a cheap, local call.
 func (in *Inside) Remaining() time.Duration {
 	if in.member.ctx.Err() != nil {
 		return 0
@@ -91,23 +85,22 @@ func (in *Inside) Remaining() time.Duration {
 	return in.member.room.session.Remaining()
 }
 
-// Guard returns the condition that holds as long as the member has not been lost, for
-// transactions on the same cluster, in the namespace of the barrier's client.
+// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in the
+// namespace of the barrier's client.
 func (in *Inside) Guard() client.Compare { return in.member.isOurs() }
 
-// Txn starts a transaction that is executed only as long as the member has not been
-// lost, however late it arrives. If it has, Commit returns an error that is [ErrLost].
+// Txn starts a transaction that commits only if the member has not been lost, however late it arrives. Otherwise Commit
+// returns [ErrLost].
 func (in *Inside) Txn() *client.GuardedTxn {
 	lost := &LostError{Name: in.member.room.name, Reason: ErrDeleted}
 	return in.member.room.client.Guarded(lost, in.Guard())
 }
 
-// Leave says that this member has finished, and waits until all others have. With the
-// first call the handle's context ends. Those who die inside have left, except with
-// the policy Break: then Leave returns [ErrBroken].
+// Leave marks this member as finished, ends its context, and waits for all other members. A member that dies inside
+// counts as having left, except under the policy Break, where Leave returns [ErrBroken].
 //
-// ctx bounds the waiting only: whatever becomes of it the member has left, which is
-// seen to in the background. Leave may be called again, to go on waiting.
+// ctx applies only to the wait; if it ends, the member still leaves, in the background. Call Leave again to keep
+// waiting.
 func (in *Inside) Leave(ctx context.Context) (err error) {
 	span := reporter.Wait(ctx, in.member.room.client, in.member.room.name)
 	defer func() { span.End(err) }()

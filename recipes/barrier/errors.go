@@ -9,62 +9,56 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
-// Conditions to test for with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
-	// ErrBroken: the generation will never be complete, as a member was lost, the
-	// action of a trip failed, or somebody reset the barrier. A [*BrokenError]
-	// tells which.
+	// ErrBroken means that the generation cannot complete: a member was lost, the action failed, or the barrier was
+	// reset. A [*BrokenError] has the reason.
 	ErrBroken = errors.New("barrier is broken")
-	// ErrLost: this member was lost: its session ended or its key was deleted. A
-	// [*LostError] tells which.
+	// ErrLost means that this member's session ended or its key was deleted. A [*LostError] has the reason.
 	ErrLost = errors.New("barrier membership is lost")
-	// ErrDeleted is a reason of a loss: the member's key was deleted.
+	// ErrDeleted is a reason for a loss: the member's key was deleted.
 	ErrDeleted = errors.New("key was deleted")
 	// ErrLeft is the cause of a member's context once it has left.
 	ErrLeft = errors.New("left the barrier")
-	// ErrFull: the context ended while as many members as the barrier has room for
-	// were inside. It comes with the context's error.
+	// ErrFull accompanies the context's error if the context ended while the barrier had no room.
 	ErrFull = errors.New("barrier is full")
-	// ErrBusy: another goroutine waits with the same handle.
+	// ErrBusy means that another goroutine is waiting with the same handle.
 	ErrBusy = errors.New("handle is in use by another goroutine")
-	// ErrConflict: others use the name for another recipe, or for the same with other
-	// terms, such as another number of parties. A [*ConflictError] tells both.
+	// ErrConflict means that the name is in use by another recipe, or with other settings, such as another number of
+	// parties. A [*ConflictError] has both.
 	ErrConflict = errors.New("name is in use with other settings")
-	// ErrName: the name can not be one of a barrier. See "Keys" in the package's
-	// documentation.
+	// ErrName means that the name is invalid. See "Names and keys" in the package documentation.
 	ErrName = errors.New("invalid barrier name")
-	// ErrParties: the number of parties is less than 1 or larger than 4096.
+	// ErrParties means that the number of parties is below 1 or, except for a latch, above 4096.
 	ErrParties = errors.New("invalid number of parties")
-	// ErrPolicy: a phaser can not wait for somebody to take the place of a lost member, as
-	// it has no number of places.
+	// ErrPolicy means that a phaser was given the policy Wait. It has no fixed number of slots to refill.
 	ErrPolicy = errors.New("invalid loss policy")
-	// ErrAction: the action of a trip returned an error or panicked. It is a reason of ErrBroken.
+	// ErrAction is a reason for ErrBroken: the action returned an error or panicked.
 	ErrAction = errors.New("barrier action failed")
 )
 
-// BrokenError tells how a generation ended without being complete. It is
-// [ErrBroken].
+// BrokenError reports why a generation ended without completing. It matches [ErrBroken].
 type BrokenError struct {
 	Name       string
 	Generation uint64
-	// Reason is for people: "a member was lost", "the barrier was reset", or what the
-	// action's error said.
+	// Reason is "a member was lost", "the barrier was reset", "its state was deleted", or the text of the action's
+	// error.
 	Reason string
-	// Action is true when the action of the trip failed: the error is ErrAction too.
+	// Action reports that the action failed. The error then also matches ErrAction.
 	Action bool
 }
 
-// Error tells the generation and the reason.
+// Error returns the generation and the reason.
 func (e *BrokenError) Error() string {
 	return fmt.Sprintf("barrier %q, generation %d, is broken: %s", e.Name, e.Generation, e.Reason)
 }
 
-// Is makes the error ErrBroken, and ErrAction where that is the reason.
+// Is matches ErrBroken, and ErrAction if the action failed.
 func (e *BrokenError) Is(target error) bool {
 	return target == ErrBroken || target == ErrAction && e.Action
 }
 
-// LostError tells how this member was lost. It is [ErrLost], and its reason.
+// LostError reports how this member was lost. It matches [ErrLost] and its Reason.
 type LostError struct {
 	Name string
 	// Reason is ErrDeleted, or the end of the session: client.ErrSessionLost with its
@@ -73,30 +67,30 @@ type LostError struct {
 	At     time.Time // when this process learned of it
 }
 
-// Error tells the reason.
+// Error returns the reason.
 func (e *LostError) Error() string {
 	return fmt.Sprintf("barrier %q: %v: %v", e.Name, ErrLost, e.Reason)
 }
 
-// Is makes the error ErrLost.
+// Is reports whether target is ErrLost.
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 
 // Unwrap returns the reason.
 func (e *LostError) Unwrap() error { return e.Reason }
 
-// ConflictError tells on what terms others use the name. It is [ErrConflict].
+// ConflictError has the settings with which the name is in use, and the caller's. It matches [ErrConflict].
 type ConflictError struct {
 	Name   string
 	Theirs string
 	Ours   string
 }
 
-// Error tells both terms.
+// Error returns both sets of settings.
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("barrier %q: %v: found %s; expected %s", e.Name, ErrConflict, e.Theirs, e.Ours)
 }
 
-// Is makes the error ErrConflict.
+// Is reports whether target is ErrConflict.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
 var reporter = &report.Recipe{Name: hooks.Barrier, Outcomes: []report.Outcome{

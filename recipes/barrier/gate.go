@@ -12,9 +12,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Gate holds back all who wait at it until somebody opens it. It is closed while its
-// key exists, as with etcd's recipe.Barrier: either opens what the other has closed. It
-// holds no state of its own and is safe for concurrent use.
+// Gate blocks all waiters until it is opened. It is closed while its key exists, so it works with etcd's
+// recipe.Barrier. It has no state of its own and is safe for concurrent use.
 type Gate struct {
 	client  *client.Client
 	name    string
@@ -22,9 +21,8 @@ type Gate struct {
 	err     error // what is wrong with the name; each call returns it
 }
 
-// NewGate returns the gate with the name. With [WithSession], a gate that it closes
-// opens when the session ends; without, it stays closed until somebody opens it. It does
-// nothing yet; a name that can not be used makes every call return [ErrName].
+// NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
+// the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
 	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
@@ -33,13 +31,12 @@ func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 // Name returns the gate's name, which is its key.
 func (g *Gate) Name() string { return g.name }
 
-// Hold closes the gate. A gate that another session holds, such as that of this
-// process before its restart, is taken over without opening: from then on it opens
-// with this Gate's session, or, without one, only by Open. A gate that was closed
-// without a session stays as it is.
+// Hold closes the gate. If another session holds it, such as this process's before a restart, Hold takes it over
+// without opening it. From then on it opens with this Gate's session or, without one, only by Open. A gate that was
+// closed without a session is left unchanged.
 //
-// Errors: those of ctx, with [client.ErrUncertain] when it is not known whether the gate
-// was closed; [ErrLost] when the session has ended; and those of the client.
+// Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
+// has ended.
 func (g *Gate) Hold(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
@@ -74,9 +71,8 @@ func (g *Gate) Hold(ctx context.Context) error {
 	return nil
 }
 
-// Open opens the gate for all who wait, and for all who come; one that is open stays
-// as it is. Errors: those of ctx, with [client.ErrUncertain] when it is not known
-// whether the gate was opened, and those of the client.
+// Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
+// with [client.ErrUncertain] if the gate may have been opened.
 func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
@@ -110,7 +106,7 @@ func (g *Gate) tryOpen(ctx context.Context) (open bool, err error) {
 	return err == nil && res.Succeeded, err
 }
 
-// Closed says whether the gate is closed.
+// Closed reports whether the gate is closed.
 func (g *Gate) Closed(ctx context.Context) (bool, error) {
 	if g.err != nil {
 		return false, g.err
@@ -122,8 +118,8 @@ func (g *Gate) Closed(ctx context.Context) (bool, error) {
 	return res.Count > 0, nil
 }
 
-// Wait returns when the gate is open, or was at some moment since the call. It waits
-// out outages. Errors: those of ctx, and permanent ones of the client.
+// Wait returns once the gate is open, or has been open at any time since the call. It outlasts outages, and fails only
+// with ctx's error or a permanent one.
 func (g *Gate) Wait(ctx context.Context) error {
 	if g.err != nil {
 		return g.err

@@ -21,16 +21,16 @@ type Info struct {
 	Name string
 	// Kind is "double", "cyclic", "phaser" or "latch".
 	Kind string
-	// Arrived is how many have arrived, or counted down, of the Needed.
+	// Arrived is the number of arrivals or counts so far, out of Needed.
 	Arrived, Needed int
 	// Participants are the members in the order in which they joined, or the ids that a
 	// latch has counted; at most 4,096.
 	Participants []Participant
 
-	// The rest does not apply to a latch.
+	// Generation and the fields after it do not apply to a latch.
 	Generation uint64
 	OnLoss     LossPolicy
-	Inside     bool   // the members of a double barrier are inside; to arrive is to leave
+	Inside     bool   // a double barrier's members are inside, so Arrived counts those leaving
 	Broken     string // why the generation cannot complete; empty if it can
 }
 

@@ -14,12 +14,10 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Arrival is a complete generation, as one of its members sees it. All members see
-// the same, but for Index.
+// Arrival describes a completed generation. It is the same for all members, except for Index.
 type Arrival struct {
 	Generation uint64
-	// Index is the member's place in the order of arrival, from 0. Useful to share
-	// work out.
+	// Index is the member's position in the order of arrival, from 0. Use it to divide work.
 	Index int
 	// Parties is how many took part.
 	Parties int

@@ -14,9 +14,8 @@ import (
 // latchIDBytesMax bounds the id of a count.
 const latchIDBytesMax = 512
 
-// Latch lets all who wait go on once a number of things are done, each of which is
-// counted once, by its id, however often that is reported. Counts stay when those who
-// made them die. It holds no state of its own and is safe for concurrent use.
+// Latch releases its waiters once a number of distinct ids have been counted. Counts outlive the processes that made
+// them. It has no state of its own and is safe for concurrent use.
 type Latch struct {
 	client *client.Client
 	name   string
@@ -27,8 +26,8 @@ type Latch struct {
 	err    error  // what is wrong with the name; each call returns it
 }
 
-// NewLatch returns the latch with the name. It does nothing yet; a name that can not be
-// used makes every call return [ErrName].
+// NewLatch returns the named latch without contacting the cluster. If the name is invalid, every call returns
+// [ErrName].
 func NewLatch(c *client.Client, name string) *Latch {
 	return &Latch{
 		client: c, name: name,
@@ -40,8 +39,8 @@ func NewLatch(c *client.Client, name string) *Latch {
 // Name returns the latch's name.
 func (l *Latch) Name() string { return l.name }
 
-// Init makes the latch, for n counts, and returns whether it did: if it exists already,
-// whatever its number, it stays as it is. [ErrParties] when n is less than 1.
+// Init creates the latch for n counts, and reports whether it did. An existing latch is left unchanged, whatever its
+// count. It returns [ErrParties] if n is below 1.
 func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	if l.err != nil {
 		return false, l.err
@@ -65,12 +64,11 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	return made, nil
 }
 
-// CountDown counts the id, unless it was counted before, and returns how many are left:
-// zero when the latch is open. It can be called again with the same id as often as one
-// likes; so ErrUncertain, or a crash, is an occasion to call it again.
+// CountDown counts id unless it was already counted, and returns how many counts remain; zero means that the latch is
+// open. It is idempotent, so call it again after ErrUncertain or a crash.
 //
-// The id must not be empty nor contain "/", and has at most 512 bytes: [ErrName].
-// [client.ErrNotFound] when there is no such latch.
+// It returns [ErrName] if id is empty, contains "/" or is longer than 512 bytes, and [client.ErrNotFound] if the latch
+// does not exist.
 func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) {
 	if l.err != nil {
 		return 0, l.err
@@ -121,8 +119,8 @@ func (l *Latch) tryCountDown(ctx context.Context, id string) (left int, again bo
 	return state.left(), false, nil
 }
 
-// Wait returns when the latch is open. One that does not exist yet is waited for.
-// It waits out outages. Errors: those of ctx, and permanent ones of the client.
+// Wait returns when the latch is open, and also waits for a latch that does not exist yet. It outlasts outages, and
+// fails only with ctx's error or a permanent one.
 func (l *Latch) Wait(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
@@ -136,8 +134,8 @@ func (l *Latch) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Left returns how many counts are missing: zero when the latch is open.
-// [client.ErrNotFound] when there is no such latch.
+// Left returns how many counts remain; zero means that the latch is open. It returns [client.ErrNotFound] if the latch
+// does not exist.
 func (l *Latch) Left(ctx context.Context) (int, error) {
 	if l.err != nil {
 		return 0, l.err
@@ -149,8 +147,8 @@ func (l *Latch) Left(ctx context.Context) (int, error) {
 	return state.left(), nil
 }
 
-// Reset closes the latch and forgets all counts; its number stays. Counts that are
-// under way do not count any more. [client.ErrNotFound] when there is no such latch.
+// Reset closes the latch and clears its counts, including those in flight. The target stays the same. It returns
+// [client.ErrNotFound] if the latch does not exist.
 func (l *Latch) Reset(ctx context.Context) error {
 	if l.err != nil {
 		return l.err

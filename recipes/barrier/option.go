@@ -33,27 +33,23 @@ type options struct {
 	action  Action
 }
 
-// WithSession binds members, or the closing of a gate, to a session. By default it is
-// the client's own for members, and none for a gate.
+// WithSession binds members, or a closed gate, to s. By default members use the client's session, and a gate uses none.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithMember sets the name that others see of this member, truncated to 128 bytes.
-// Names need not differ. Default: the host's name and the process id.
+// WithMember sets the name that other members see, truncated to 128 bytes. Names need not be unique. Default: the host
+// name and process id.
 func WithMember(name string) Option { return func(o *options) { o.name = name } }
 
-// WithOnLoss says what becomes of a generation when a member is lost. All members of
-// a barrier must say the same. Default: Break; of a phaser: Shrink.
+// WithOnLoss sets what happens to a generation when a member is lost. All members must use the same policy. Default:
+// Break, or Shrink for a phaser.
 func WithOnLoss(p LossPolicy) Option { return func(o *options) { o.onLoss = p } }
 
-// WithAction gives a cyclic barrier something to do at each trip: once all have
-// arrived, one of them runs it, and then all go on. All members must give the same
-// one, as any of them may be chosen.
+// WithAction makes one member of a cyclic barrier run a after all have arrived and before any continues. All members
+// must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
 //
-// It runs once. If the process that runs it dies, or its session ends, another one
-// runs it again: then the first run's context ends with a cause, its transactions
-// ([Trip.Txn]) fail, and its token ([Arrival.Token], or [fence.FromContext] with
-// the barrier's name) is smaller than the second's. An error, a panic or
-// runtime.Goexit breaks the barrier.
+// The action runs once per generation, unless its process dies or loses its session. Another member then runs it again.
+// The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
+// [fence.FromContext] with the barrier's name) is smaller than the second run's.
 func WithAction(a Action) Option { return func(o *options) { o.action = a } }
 
 func newOptions(o options, opts []Option) options {
@@ -116,9 +112,8 @@ func (b *base) enter(ctx context.Context) (*room, error) {
 	return openRoom(ctx, b.client, s, b.name, b.terms)
 }
 
-// Reset breaks the generation for all that are in it, with [ErrBroken], and begins
-// the next one with nobody. It is for operators: a barrier that is broken begins
-// anew by itself when all its members have left.
+// Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
+// broken barrier resets itself when all its members have left.
 func (b *base) Reset(ctx context.Context) error {
 	r, err := b.enter(ctx)
 	if err != nil {

@@ -11,25 +11,24 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Phaser is a barrier whose members come and go as they like: a phase is complete when
-// all that are registered at that moment have arrived. It holds no state of its own:
-// any number of Phaser objects of one name, in any number of processes, are the same
-// phaser. It is safe for concurrent use; each Register is one member.
+// Phaser is a barrier whose members can come and go. A phase completes when all current members have arrived. It has no
+// state of its own: all Phaser values with the same name, in any process, are the same phaser. It is safe for
+// concurrent use, and each Register adds one member.
 type Phaser struct{ base }
 
-// NewPhaser returns the phaser with the name. It does nothing yet; a name that can not
-// be used makes every call return [ErrName].
+// NewPhaser returns the named phaser without contacting the cluster. If the name is invalid, every call returns
+// [ErrName].
 //
-// By default a member that is lost is one less to wait for ([Shrink]); with [Break] the
-// phaser is broken. [Wait] makes every call return [ErrPolicy].
+// By default the phaser continues without a lost member ([Shrink]); with [Break] it breaks. [Wait] makes every call
+// return [ErrPolicy].
 func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 	o := newOptions(options{onLoss: Shrink}, opts)
 	o.action = nil
 	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
 }
 
-// Register makes the caller a member of the present phase, which waits for it from then
-// on. ctx bounds the waiting only. Errors are those of [Double.Enter].
+// Register makes the caller a member, starting with the current phase. ctx applies only to the wait. Errors are those
+// of [Double.Enter].
 func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 	m, _, err := p.join(ctx, false)
 	if err != nil {
@@ -38,7 +37,7 @@ func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
 	return &Registered{member: m, gone: make(chan struct{})}, nil
 }
 
-// Phase returns the present phase, counted from 0 on.
+// Phase returns the current phase, counted from 0.
 func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 	r, err := p.enter(ctx)
 	if err != nil {
@@ -52,13 +51,11 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 	return v.rec.Phase, nil
 }
 
-// AwaitAdvance waits until the given phase is over, and returns the present one. The
-// caller need not be registered. A phase that is over is not waited for.
+// AwaitAdvance waits until the given phase has ended, and returns the current one. The caller need not be registered.
+// It outlasts outages, with a new session if the client's is lost.
 //
-// It waits out outages, with a new session if the client's own one is lost.
-//
-// Errors: those of ctx; [ErrBroken], with the policy Break; [ErrLost] when the session
-// of [WithSession] has ended; and permanent ones of the client.
+// Errors include ctx's error, [ErrBroken] under the policy Break, [ErrLost] if a session given by [WithSession] has
+// ended, and the client's permanent errors.
 func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (present uint64, err error) {
 	span := reporter.Wait(ctx, p.client, p.name)
 	defer func() { span.End(err) }()
@@ -106,18 +103,18 @@ type Registered struct {
 	gone   chan struct{} // closed when the key is known to be gone
 }
 
-// Key returns the key that stands for this member, without the client's namespace.
+// Key returns the key of this member, without the client's namespace.
 func (g *Registered) Key() string { return g.member.key }
 
-// Context returns a context that lives as long as the member is one. It ends with a
-// cause: a [*LostError], a [*BrokenError] with the policy Break, or [ErrLeft].
+// Context returns a context that lasts as long as the membership. Its cause is a [*LostError], a [*BrokenError] under
+// the policy Break, or [ErrLeft].
 func (g *Registered) Context() context.Context { return g.member.ctx }
 
-// Arrive says that this member has finished the present phase, and returns that phase,
-// to be given to [Phaser.AwaitAdvance]. To arrive twice in a phase is to arrive once.
+// Arrive marks this member as finished with the current phase, and returns that phase for [Phaser.AwaitAdvance].
+// Arriving twice in a phase counts once.
 //
-// Errors: [ErrLost]; [ErrBroken]; those of ctx, in which case it may have arrived, and
-// should be called again; and those of the client that waiting does not cure.
+// Errors include [ErrLost], [ErrBroken], and the client's errors that waiting cannot resolve. After ctx's error the
+// member may have arrived; call Arrive again.
 func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
 	m := g.member
 	for {
@@ -135,10 +132,9 @@ func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
 	}
 }
 
-// ArriveAndDeregister ends the membership, and with it the wait of others for this
-// member. If it was lost before, that is what it returns. When ctx ends first, its
-// error is returned with [client.ErrUncertain], and the key is removed in the
-// background.
+// ArriveAndDeregister ends the membership, so that other members no longer wait for it. If the member was already lost,
+// it returns that error. If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed
+// in the background.
 func (g *Registered) ArriveAndDeregister(ctx context.Context) error {
 	return g.member.depart(ctx, &g.leave, g.gone)
 }

@@ -7,20 +7,18 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// LossPolicy says what becomes of a generation when one of its members is lost:
-// its process died, its session ended, or it gave up before the generation was
-// complete. All members of a barrier must have the same.
+// LossPolicy determines what happens to a generation when a member is lost: its process died, its session ended, or it
+// gave up before the generation completed. All members must use the same policy.
 type LossPolicy uint8
 
 // The policies.
 const (
-	// Break breaks the generation: everybody in it gets ErrBroken, and the next one
-	// begins when all of them have left. It is the default.
+	// Break ends the generation with ErrBroken for all its members. The next one starts when they have left. It is the
+	// default.
 	Break LossPolicy = iota
-	// Wait gives the place to somebody else: the others wait until as many as before
-	// have arrived.
+	// Wait keeps the slot open until another process takes it.
 	Wait
-	// Shrink goes on with one member less.
+	// Shrink continues without the lost member.
 	Shrink
 )
 

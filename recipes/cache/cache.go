@@ -23,13 +23,11 @@ const (
 	heardLately = time.Second
 )
 
-// ErrClosed: the cache was closed, or its client was. In the latter case the error
-// is [client.ErrClosed] as well.
+// ErrClosed means that the cache or its client was closed. In the latter case the error also matches
+// [client.ErrClosed].
 var ErrClosed = errors.New("cache is closed")
 
-// Cache is a copy of all values under a prefix, in this process. It is safe for
-// concurrent use, and no read ever waits: not for the network, not for each other,
-// not for a change that is under way.
+// Cache is an in-memory copy of all values under a prefix. It is safe for concurrent use, and reads never block.
 type Cache[T any] struct {
 	client *client.Client // as given to New
 	store  *client.Client // with the prefix as its namespace
@@ -57,12 +55,11 @@ type state[T any] struct {
 	changed chan struct{} // closed when another state has taken this one's place
 }
 
-// New returns a cache of the keys under the prefix, which by convention ends in
-// "/"; the empty one means all keys of the client's namespace. It does not wait:
-// the cache is empty until the background has read the prefix, see
-// [Cache.WaitSynced]. The caller must Close it.
+// New returns a cache of the keys under prefix, which by convention ends in "/". The empty prefix selects the client's
+// whole namespace. The cache is empty until it has read the prefix in the background; see [Cache.WaitSynced]. The
+// caller must Close it.
 //
-// It returns an error when the options contradict each other.
+// New returns an error if an option is invalid.
 func New[T any](c *client.Client, prefix string, opts ...Option[T]) (*Cache[T], error) {
 	s, err := newSchema(append([]Option[T]{WithLogger[T](c.Logger())}, opts...))
 	if err != nil {
@@ -76,31 +73,27 @@ func New[T any](c *client.Client, prefix string, opts ...Option[T]) (*Cache[T], 
 	return ca, nil
 }
 
-// Close ends the cache: loops over Events and calls that wait return [ErrClosed].
-// What it has read last can still be read. Close does not wait for a codec, filter
-// or index function that is running, so those may call it. Further calls do nothing.
+// Close stops the cache. Events loops and waiting calls return [ErrClosed], and the last content remains readable.
+// Close does not wait for a running codec, filter or index function, so those may call it. Later calls do nothing.
 func (c *Cache[T]) Close() error {
 	c.cancel(ErrClosed)
 	<-c.done
 	return nil
 }
 
-// View returns the present content, for several reads that agree with each other.
+// View returns an immutable snapshot of the current content, for several consistent reads.
 func (c *Cache[T]) View() *View[T] { return c.head.Load().view }
 
-// Get returns the item of a key, which is written without the cache's prefix. The
-// item's value is the cache's own: do not change what it points to.
+// Get returns the item for a key, given without the cache's prefix. The value is shared; do not modify it.
 func (c *Cache[T]) Get(key string) (client.Item[T], bool) { return c.View().Get(key) }
 
-// All yields the items in order of their keys, all as of one revision: that at
-// which the loop began.
+// All yields the items in key order, as of the revision at which the loop began.
 func (c *Cache[T]) All() iter.Seq2[string, client.Item[T]] {
 	return func(yield func(string, client.Item[T]) bool) { c.View().All()(yield) }
 }
 
-// ByIndex yields the items that the index finds by the term, in order of their
-// keys, all as of one revision. It panics if New was not given an index of that
-// name.
+// ByIndex yields the items that the named index maps to term, in key order and at one revision. It panics if New was
+// not given that index.
 func (c *Cache[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 	return c.View().ByIndex(name, term)
 }
@@ -108,24 +101,19 @@ func (c *Cache[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 // Len returns the number of items.
 func (c *Cache[T]) Len() int { return c.View().Len() }
 
-// Rev returns the revision whose content the cache has: that of the store as it was
-// then, neither more nor less. It is zero before the first sync, and decreases only
-// when the cluster was re-created or restored.
+// Rev returns the store revision that the content reflects. It is zero before the first sync, and decreases only if the
+// cluster was re-created or restored.
 func (c *Cache[T]) Rev() client.Revision { return c.View().Rev() }
 
-// Stale returns for how long no member has said that the cache is up to date, so how
-// old the content may be. While all is well it stays below the 30 s after which a
-// quiet stream is asked, see [client.Client.AskProgress], plus what the answer
-// takes. Before the first sync it counts from New.
+// Stale returns the time since a member last confirmed that the cache is up to date, or since New before the first
+// sync. When healthy it stays below 30 s plus a round trip; see [client.Client.AskProgress].
 //
-// It is no proof: a member that lags, or was cut off a moment ago, speaks of what it
-// knows. [Cache.Sync] gives one.
+// It is only an estimate, because that member may itself be behind. Use [Cache.Sync] for a guarantee.
 func (c *Cache[T]) Stale() time.Duration { return time.Since(c.head.Load().heard) }
 
-// Err returns nil while the cache follows its prefix, or is on its way to, and
-// otherwise what keeps it from that: the loss of the cluster, the error of its last
-// attempt, [client.ErrClusterChanged] until it has read the new cluster, a codec,
-// filter or index function that has been running for 5 s, or [ErrClosed].
+// Err returns nil while the cache is following its prefix or starting to. Otherwise it returns the reason: an outage,
+// the last attempt's error, [client.ErrClusterChanged] until the new cluster has been read, a codec, filter or index
+// function that has run for 5 s, or [ErrClosed].
 func (c *Cache[T]) Err() error {
 	s := c.head.Load()
 	if since := c.decoding.Load(); !s.ended && since != nil && time.Since(*since) >= stuckAfter {
@@ -145,12 +133,11 @@ func (c *Cache[T]) Err() error {
 // current reports whether s was read from the cluster that the client talks to.
 func (c *Cache[T]) current(s *state[T]) bool { return s.synced && s.epoch == c.client.Epoch() }
 
-// WaitSynced waits until the cache has read its prefix for the first time. ctx
-// bounds the waiting only.
+// WaitSynced waits until the cache has read its prefix for the first time.
 //
-// Errors: those of ctx, together with what kept the cache from being read, if
-// anything; [ErrClosed]; and at once, while the background keeps trying, a permanent
-// error such as [client.ErrPermissionDenied]; see [client.IsTransient].
+// If ctx ends first, it returns ctx's error with any error that delayed the read. It returns [ErrClosed], or a
+// permanent error such as [client.ErrPermissionDenied], at once; after the latter the cache keeps retrying. See
+// [client.IsTransient].
 func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	return c.wait(ctx, "wait for cache", func(s *state[T]) (bool, error) {
 		if !s.synced && s.err != nil && !client.IsTransient(s.err) {
@@ -160,24 +147,21 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 	})
 }
 
-// WaitRev waits until the cache has everything up to rev, which can be that of a
-// write: then the cache shows it. A rev that the store has not reached yet is waited
-// for too. Content from before a change of the cluster that the client has noticed does
-// not count, whatever its revision. ctx bounds the waiting only.
+// WaitRev waits until the cache reflects everything up to rev, such as the revision of a write. It also waits for a
+// revision that the store has not reached. Once the client has noticed a changed cluster, content from the old one does
+// not count.
 //
-// Errors: those of ctx, together with what keeps the cache from going on, if
-// anything, and [ErrClosed].
+// It returns [ErrClosed], or ctx's error with any error that is blocking the cache.
 func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
 	return c.wait(ctx, fmt.Sprintf("wait for revision %d in cache", rev), func(s *state[T]) (bool, error) {
 		return c.current(s) && s.view.rev >= rev, nil
 	})
 }
 
-// Sync waits until the cache has everything that was acknowledged to anybody before
-// the call, so that reads after it are as good as linearizable ones. It costs one
-// small read of the store.
+// Sync waits until the cache reflects every write acknowledged before the call, so that later reads are linearizable
+// with respect to those writes. It costs one small read.
 //
-// Errors: those of the read, and those of [Cache.WaitRev].
+// Errors are those of the read and of [Cache.WaitRev].
 func (c *Cache[T]) Sync(ctx context.Context) error {
 	for {
 		epoch := c.client.Epoch()

@@ -1,8 +1,5 @@
-// Package cache keeps a typed copy of all keys under a prefix in this process: reads
-// cost a look into memory, and whoever wants to know of changes is told, with what
-// was there before.
-//
-// # Overview
+// Package cache keeps a typed, in-memory copy of all keys under a prefix, and reports each change with the previous
+// value.
 //
 //	routes, err := cache.New[Route](c, "routes/",
 //		cache.WithIndex("host", func(r Route) []string { return r.Hosts }))
@@ -13,77 +10,55 @@
 //	if err := routes.WaitSynced(ctx); err != nil {
 //		return err
 //	}
-//	route, ok := routes.Get("checkout")           // never waits
+//	route, ok := routes.Get("checkout") // never blocks
 //	for r := range routes.ByIndex("host", host) { ... }
-//	for ev, err := range routes.Events(ctx) { ... } // first a Resynced with everything, then each change
+//	for ev, err := range routes.Events(ctx) { ... } // a Resynced with everything, then each change
 //
-// [Cache.View] gives a content that does not change, for several reads that agree.
-// [Cache.WaitRev] waits until a write is in the cache, [Cache.Sync] until all writes
-// are that anybody knows of. [NewPersistent] is the other side: one key that is in
-// the store while this process lives.
+// [Cache.View] returns an immutable snapshot for several consistent reads. [Cache.WaitRev] waits until one write is in
+// the cache, and [Cache.Sync] until all acknowledged writes are. [NewPersistent] is the writing side: it keeps one key
+// in the store while the process lives.
 //
 // # Guarantees
 //
-// One revision: what is read from a [View], and from one call of a Cache, is what the
-// store had under the prefix at [View.Rev]: all of it, and nothing newer. A
-// transaction is seen whole or not at all.
+//   - A [View], and each call on a Cache, shows exactly what the store held under the prefix at one revision. A
+//     transaction is seen whole or not at all.
+//   - [Cache.Rev] never decreases, unless the cluster is re-created or restored.
+//   - After WaitRev with the revision of a write, every read reflects that write.
+//   - Each [Cache.Events] loop gets every change once, in revision order, and can rebuild the content from them. If
+//     history was compacted or the loop is more than 1,024 events behind, it gets one [Resynced] with the difference
+//     from what it has seen. A value that changed and changed back does not appear in the difference.
+//   - Reads take no lock. A stalled loop blocks neither the cache nor other loops; it only retains the memory of what
+//     has changed since.
 //
-// Forward only: [Cache.Rev] never decreases, whichever member answers, unless the
-// cluster is re-created or restored.
-//
-// Read your writes: after WaitRev with the revision of a write, every read shows it.
-//
-// Events: each loop gets changes in order of revision, each once, and can rebuild the
-// content from them alone. Where that is not possible, because history was compacted
-// while the cache could not see it, or because the loop was more than 1,024 events
-// behind, the loop gets one [Resynced] with the difference, computed from what that
-// loop has seen. Nothing is skipped silently. Inside the difference, what was changed
-// and changed back does not show.
-//
-// Nobody waits for anybody: reads take no lock; a loop that stands still holds up
-// neither the cache nor other loops, and costs the memory of what has changed since.
-//
-// Not promised: that the cache is up to date at this moment. It lags behind the store
-// by what an event takes, or for as long as no member can be reached; [Cache.Stale]
-// says how long ago a member spoke. What must be decided on the newest state is
-// decided in a transaction: an item has the revision to compare with.
-//
-// # Keys
-//
-// The cache writes nothing. It reads every key that begins with the prefix, also
-// those that other recipes or programs have put there; a key is named without the
-// prefix. Values are JSON, or what [WithCodec] says.
-//
-// A Persistent is one key of the given name, attached to the lease of a session.
-// docs/keys.md has both for clients in other languages.
+// The cache is not guaranteed to be current. It lags by the delivery time of an event, or for the length of an outage;
+// see [Cache.Stale]. To act on the newest state, compare the item's revision in a transaction.
 //
 // # Failure handling
 //
-// A value that is no T: its key is kept out, whatever was there before is gone, and
-// a [Rejected] event, [View.Rejected] and the log say so. The next value of the key
-// is looked at afresh.
+//   - A value does not decode, or the codec, a filter or an index function panics: the key is left out, and its earlier
+//     value is removed. A [Rejected] event, [View.Rejected] and the log report it. The key's next value is decoded as
+//     usual.
+//   - One of those functions hangs: updates stop, and [Cache.Err] reports it after 5 s.
+//   - A connection or member fails: the watch resumes on another member.
+//   - The cluster is unreachable: reads serve the last content, Err has the reason after about 2 s, and Sync waits.
+//   - History is compacted: the prefix is read again, in pages at one revision, and loops get a Resynced.
+//   - The cluster is re-created or restored: the same, possibly at a lower revision. Until then Err reports it, and
+//     WaitRev and Sync wait.
+//   - Permission is denied: the content stays, Err and WaitSynced report the error, and the cache retries at least
+//     every 5 s.
 //
-// Connections and members get lost: the watch goes on with another member from where
-// it was. Reads serve what there is.
+// For a [Persistent]:
+//   - The process dies: the key is deleted when the lease expires, after one TTL. Each change of the cluster's leader
+//     can add a full TTL.
+//   - The key is deleted, or the session is lost: the key is written again, and [Persistent.States] reports it.
+//   - A write is rejected: it is retried. Wait and Set return a permanent error at once.
+//   - Another writer has the key: Wait reports [ErrTaken], and the key is written once the other is gone.
+//   - A response is lost: the conditional write is repeated until its outcome is known. A write that arrives up to 30 s
+//     after Close is deleted.
 //
-// History is compacted: the prefix is read again, in pages of one revision, and loops
-// get a Resynced. A compaction in the middle of the pages makes it begin again.
+// # Keys
 //
-// The cluster refuses (permissions, no user): the content stays, [Cache.Err] has the
-// reason, and it is tried again, at most 5 s later.
-//
-// The cluster is re-created or restored: the prefix is read again, and loops get a
-// Resynced, possibly with a lower revision. Until then, [Cache.Err] says so, and
-// WaitRev and Sync wait.
-//
-// The codec, a filter or an index function panics: that key is rejected. If one hangs,
-// the cache stands still, and [Cache.Err] says so.
-//
-// The process dies: nothing of the cache is left; a Persistent's key ends with the
-// lease, at most one TTL later.
-// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
-//
-// Answers to the writes of a Persistent get lost: a write names what it replaces, or
-// that there is nothing, so it is repeated until its outcome is known. A write that
-// comes after Close is looked for, for half a minute, and deleted.
+// The cache writes nothing. It reads every key under the prefix, including those of other recipes, and names them
+// without the prefix. Values are JSON unless [WithCodec] is given. A Persistent is one key attached to a session's
+// lease; see docs/keys.md.
 package cache

@@ -14,26 +14,22 @@ import (
 // loop that is further behind gets a Resynced instead.
 const eventsMax = 1024
 
-// EventType says what happened in the cache.
+// EventType specifies what happened in the cache.
 type EventType uint8
 
 // The types of events.
 const (
-	// Resynced: Diff is all that has changed since the event before. It is the
-	// first event of every loop, where Diff has all items, and comes when the
-	// cache has been read anew or the loop was too slow; what was changed and
-	// changed back meanwhile is not told.
+	// Resynced carries in Diff the net changes since the previous event. It is every loop's first event, with all
+	// items, and recurs when the cache has reread its prefix or the loop was too slow.
 	Resynced EventType = iota
-	// Added: New is in the cache now. Old is zero.
+	// Added means that New entered the cache. Old is zero.
 	Added
-	// Modified: New has taken the place of Old. It may have been deleted in
-	// between; then its CreateRevision is another one.
+	// Modified means that New replaced Old. If the key was deleted in between, the CreateRevision differs.
 	Modified
-	// Deleted: Old is no longer in the cache. New is zero. After a Rejected, Old
-	// has no Value.
+	// Deleted means that Old left the cache. New is zero. After a Rejected, Old has no Value.
 	Deleted
-	// Rejected: the new value under Key is no T, or made a function panic; see Err.
-	// The key is not in the cache; Old is what was, or zero.
+	// Rejected means that the key's new value did not decode, or made a function panic; see Err. The key is not in the
+	// cache. Old is its previous item, or zero.
 	Rejected
 )
 
@@ -46,15 +42,13 @@ func (t EventType) String() string {
 type Event[T any] struct {
 	Type EventType
 	Key  string // without the cache's prefix; empty for Resynced
-	// Old and New are the item before and after. Their values are the cache's
-	// own: do not change what they point to.
+	// Old and New are the item before and after the change. Their values are shared; do not modify them.
 	Old, New client.Item[T]
-	// Rev is the revision of the change. Inside of a Diff, that of a deletion is
-	// not known: then it is the revision of the Resynced.
+	// Rev is the revision of the change. For a deletion in a Diff, it is the revision of the Resynced.
 	Rev client.Revision
 	// Err is the [*client.DecodeError] of Rejected.
 	Err error
-	// Diff are the events of a Resynced, in order of their keys, each key once.
+	// Diff holds the events of a Resynced, one for each changed key, in key order.
 	Diff []Event[T]
 }
 
@@ -185,16 +179,13 @@ func (w *window[T]) leave() {
 	}
 }
 
-// Events yields what changes, from now on, in order of revision. The first event is
-// a Resynced with the whole content, as soon as there is one; from then on, who
-// carries out every event has the same items as the cache. The cache may be ahead
-// of the event that is being looked at.
+// Events yields the cache's changes in revision order. The first event is a Resynced with the whole content, once that
+// is loaded. Applying every event reproduces the cache's items, although the cache may be ahead of the loop.
 //
-// Each loop has its own pace. One that falls more than 1,024 events behind gets a
-// Resynced with the difference; it never makes the cache, or another loop, wait.
+// A loop never blocks the cache or other loops. If it falls more than 1,024 events behind, it gets a Resynced with the
+// difference.
 //
-// The loop ends with one last error: that of ctx, or [ErrClosed] when the cache or
-// its client was closed.
+// The loop ends with ctx's error, or with [ErrClosed] if the cache or its client was closed.
 func (c *Cache[T]) Events(ctx context.Context) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		c.window.enter()

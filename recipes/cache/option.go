@@ -32,27 +32,24 @@ type option[T any] func(*schema[T])
 
 func (o option[T]) applyCache(s *schema[T]) { o(s) }
 
-// WithIndex lets [Cache.ByIndex] find items by what terms returns for their
-// values: any number of strings, of which the same one counts once. terms is
-// called once for each value that the cache takes in, and must not change it.
+// WithIndex adds an index for [Cache.ByIndex]. terms returns the strings under which a value is indexed; duplicates
+// count once. It is called once for each new value, and must not modify it.
 func WithIndex[T any](name string, terms func(T) []string) Option[T] {
 	return option[T](func(s *schema[T]) { s.indexes = append(s.indexes, index[T]{name, terms}) })
 }
 
-// WithFilter leaves out all items that keep does not return true for: they are not
-// in the cache, and a change that brings an item past the filter is an Added event,
-// or a Deleted one. Of several filters, all have to keep it.
+// WithFilter caches only the items for which keep returns true. An item that starts or stops matching produces an Added
+// or Deleted event. With several filters, an item must match all.
 func WithFilter[T any](keep func(client.Item[T]) bool) Option[T] {
 	return option[T](func(s *schema[T]) { s.filters = append(s.filters, keep) })
 }
 
-// WithLogger is told what keeps the cache from following its prefix, and of values
-// that are rejected. The default is the client's logger.
+// WithLogger sets the logger for failures and rejected values. Default: the client's logger.
 func WithLogger[T any](log *slog.Logger) Option[T] {
 	return option[T](func(s *schema[T]) { s.log = log })
 }
 
-// WithCodec is how values are stored. Default: JSON.
+// WithCodec sets how values are encoded. Default: JSON.
 func WithCodec[T any](c client.Codec[T]) interface {
 	Option[T]
 	PersistentOption[T]

@@ -10,16 +10,13 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 )
 
-// ErrTaken: somebody else's key is where a Persistent wants to have its own.
+// ErrTaken means that another writer holds the key of a Persistent.
 var ErrTaken = errors.New("key belongs to another writer")
 
-// Persistent is one key that is in the store for as long as this process lives and
-// the Persistent is not closed: it is attached to a session, so it goes when the
-// process does, and is put back when the session is replaced by another, or when
-// somebody deletes it. It is safe for concurrent use.
+// Persistent keeps one key in the store until it is closed or the process dies. The key is attached to a session, and
+// is written again if the session is replaced or the key is deleted. It is safe for concurrent use.
 //
-// It never overwrites what others have written there. While a key of somebody else
-// is in its place, it waits for the end of that one.
+// It never overwrites another writer's key, and waits until that key is gone.
 type Persistent[T any] struct {
 	name    string
 	codec   client.Codec[T]
@@ -31,16 +28,15 @@ type persistentOption[T any] func(*Persistent[T])
 
 func (o persistentOption[T]) applyPersistent(p *Persistent[T]) { o(p) }
 
-// WithSession binds the key to a session instead of the client's own one, and the
-// Persistent's life to it: it is not put into another.
+// WithSession attaches the key to s instead of the client's default session. The Persistent ends when s does.
 func WithSession[T any](s *client.Session) PersistentOption[T] {
 	return persistentOption[T](func(p *Persistent[T]) { p.session = s })
 }
 
-// NewPersistent puts a key into the store, in the background, and keeps it there.
-// [Persistent.Wait] tells when it is. The caller must Close it.
+// NewPersistent writes a key in the background and keeps it in the store. [Persistent.Wait] waits for the write. The
+// caller must Close it.
 //
-// It returns an error when the value can not be encoded, or the key is empty.
+// It returns an error if the key is empty or the value cannot be encoded.
 func NewPersistent[T any](c *client.Client, key string, val T, opts ...PersistentOption[T]) (*Persistent[T], error) {
 	p := &Persistent[T]{name: key, codec: client.JSON[T]()}
 	for _, o := range opts {
@@ -68,20 +64,18 @@ func (p *Persistent[T]) encode(val T) ([]byte, error) {
 	return b, nil
 }
 
-// PersistentState is what is known of a Persistent's key.
+// PersistentState is the known state of a Persistent's key.
 type PersistentState struct {
 	// Rev is the revision at which the key was written last; zero while it is not
 	// known to be in the store.
 	Rev client.Revision
-	// Err is what keeps the key from being there, or from having the value that was
-	// set last: [ErrTaken], the error of a request that is tried again, the end of a
-	// session, [ErrClosed].
+	// Err is why the key is missing or lacks the latest value: [ErrTaken], the error of a request that is being
+	// retried, the end of a session, or [ErrClosed].
 	Err error
 }
 
-// States yields what is known now and after each change, and ends after Close, with
-// the session of WithSession, or when ctx is done. A slow loop sees the latest state
-// only.
+// States yields the state now and after each change. It ends after Close, with a session given by WithSession, or when
+// ctx is done. A slow loop sees only the latest state.
 func (p *Persistent[T]) States(ctx context.Context) iter.Seq[PersistentState] {
 	return func(yield func(PersistentState) bool) {
 		var last *PersistentState
@@ -102,15 +96,14 @@ func (p *Persistent[T]) States(ctx context.Context) iter.Seq[PersistentState] {
 	}
 }
 
-// Rev returns the revision at which the key was written last, or zero while it is
-// not known to be in the store. It is a local call, and no proof: use a lock for
-// what must not be believed wrongly.
+// Rev returns the revision at which the key was last written, or zero if it is not known to be in the store. It is
+// local and can be stale; use a lock where that matters.
 func (p *Persistent[T]) Rev() client.Revision { return p.key.Status().Rev }
 
-// Set changes what the key's value shall be, for this session and all that follow,
-// and waits until it is. ctx bounds the waiting only: the background goes on.
+// Set changes the key's value, for this and later sessions, and waits until it is stored. If ctx ends first, the write
+// continues in the background.
 //
-// Errors: those of [Persistent.Wait], and of the codec.
+// Errors are those of the codec and of [Persistent.Wait].
 func (p *Persistent[T]) Set(ctx context.Context, val T) error {
 	value, err := p.encode(val)
 	if err != nil {
@@ -120,13 +113,12 @@ func (p *Persistent[T]) Set(ctx context.Context, val T) error {
 	return p.Wait(ctx)
 }
 
-// Wait waits until the key is in the store, with the value that was set last. ctx
-// bounds the waiting only.
+// Wait waits until the key is in the store with its latest value.
 //
-// Errors: those of ctx, together with what is in the way, such as [ErrTaken];
-// [ErrClosed], also when it is the client that was closed; the end of the session that
-// WithSession has given; and at once, while the background keeps trying, a permanent
-// error of the write, such as [client.ErrPermissionDenied] or [client.ErrTooLarge].
+// If ctx ends first, it returns ctx's error with the obstacle, such as [ErrTaken]. It returns [ErrClosed] if the
+// Persistent or its client was closed, and the session's error if a session given by WithSession ends. A permanent
+// write error, such as [client.ErrPermissionDenied] or [client.ErrTooLarge], is returned at once, while the background
+// keeps retrying.
 func (p *Persistent[T]) Wait(ctx context.Context) error {
 	if err := p.key.Wait(ctx); err != nil {
 		return fmt.Errorf("persistent key %q: %w", p.name, withClosed(err))
@@ -134,12 +126,10 @@ func (p *Persistent[T]) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Close deletes the key, if it is ours, and ends the Persistent. When ctx is done
-// first, its error is returned and the background goes on, for as long as the
-// session lives. Further calls wait for the same.
+// Close stops the Persistent and deletes the key if it owns it. If ctx ends first, it returns ctx's error, and the
+// deletion continues in the background while the session lives. Later calls wait for the same deletion.
 //
-// If a write was left without an answer shortly before, Close watches, in the
-// background, for a key that comes late, for half a minute.
+// If a recent write got no response, a key that appears within 30 s is also deleted.
 func (p *Persistent[T]) Close(ctx context.Context) error {
 	if err := p.key.Remove(ctx); ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return err

@@ -7,10 +7,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// View is the content of a cache at one revision. It does not change, so several
-// reads of one View agree with each other, whatever happens meanwhile. It is safe
-// for concurrent use, and costs nothing to take; who keeps one keeps the memory
-// of what has changed since.
+// View is an immutable snapshot of a cache at one revision. It is safe for concurrent use and free to take. Keeping one
+// retains the memory of what has changed since.
 type View[T any] struct {
 	schema   *schema[T]
 	rev      client.Revision
@@ -28,13 +26,13 @@ type entry[T any] struct {
 	terms [][]string     // for each index, what the item is found by
 }
 
-// Rev returns the revision whose content this is.
+// Rev returns the store revision that the view reflects.
 func (v *View[T]) Rev() client.Revision { return v.rev }
 
 // Len returns the number of items.
 func (v *View[T]) Len() int { return v.len }
 
-// Get returns the item of a key, which is written without the cache's prefix.
+// Get returns the item for a key, given without the cache's prefix.
 func (v *View[T]) Get(key string) (client.Item[T], bool) {
 	e, ok := v.entries.get(key)
 	if !ok || e.err != nil {
@@ -43,15 +41,14 @@ func (v *View[T]) Get(key string) (client.Item[T], bool) {
 	return e.item, true
 }
 
-// All yields the items in order of their keys.
+// All yields the items in key order.
 func (v *View[T]) All() iter.Seq2[string, client.Item[T]] {
 	return func(yield func(string, client.Item[T]) bool) {
 		v.entries.all(func(key string, e *entry[T]) bool { return e.err != nil || yield(key, e.item) })
 	}
 }
 
-// ByIndex yields the items that the index finds by the term, in order of their
-// keys. It panics if New was not given an index of that name.
+// ByIndex yields the items that the named index maps to term, in key order. It panics if New was not given that index.
 func (v *View[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 	at := slices.IndexFunc(v.schema.indexes, func(x index[T]) bool { return x.name == name })
 	if at < 0 {

@@ -16,32 +16,32 @@ import (
 
 var reporter = &report.Recipe{Name: hooks.Counter}
 
-// Conditions to test for with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
 	// ErrOverflow: the result does not fit into 64 bits.
 	ErrOverflow = errors.New("counter overflow")
-	// ErrNotNumber: the key holds something else. A [*ValueError] tells what.
+	// ErrNotNumber means that the key holds something other than a number. A [*ValueError] has the value.
 	ErrNotNumber = errors.New("value is not a number")
 	// ErrName: the name is empty.
 	ErrName = errors.New("counter name is empty")
 )
 
-// ValueError tells what is under a counter's key. It is [ErrNotNumber].
+// ValueError has the invalid value under a counter's key. It matches [ErrNotNumber].
 type ValueError struct {
 	Name  string
 	Value []byte
 }
 
-// Error tells the name and the value.
+// Error returns the name and the value.
 func (e *ValueError) Error() string {
 	return fmt.Sprintf("counter %q: %v: %.40q", e.Name, ErrNotNumber, e.Value)
 }
 
-// Is makes the error ErrNotNumber.
+// Is reports whether target is ErrNotNumber.
 func (e *ValueError) Is(target error) bool { return target == ErrNotNumber }
 
-// Int64 is a number in the store. Any number of Int64 objects of one name, in any number
-// of processes, are the same counter. It is safe for concurrent use.
+// Int64 is a shared counter. All Int64 values with the same name, in any process, are the same counter. It is safe for
+// concurrent use.
 type Int64 struct {
 	client *client.Client
 	name   string
@@ -54,14 +54,14 @@ type number struct {
 	rev   client.Revision
 }
 
-// NewInt64 returns the counter with the name. It does nothing yet.
+// NewInt64 returns the named counter without contacting the cluster.
 func NewInt64(c *client.Client, name string) *Int64 { return &Int64{client: c, name: name} }
 
 // Name returns the counter's name, which is its key.
 func (n *Int64) Name() string { return n.name }
 
-// Get returns the value, and the revision of its last change: 0 and 0 for a counter that
-// does not exist. [ErrNotNumber].
+// Get returns the value and the revision of its last change, or 0 and 0 if the counter does not exist. It returns
+// [ErrNotNumber] if the key holds other data.
 func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 	res, err := n.client.Get(ctx, n.name)
 	if err != nil {
@@ -71,13 +71,11 @@ func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 	return got.value, got.rev, err
 }
 
-// Add adds d, exactly once, and returns the sum. Where answers get lost that takes until
-// it is known what became of it, within ctx, or the client's RequestTimeout if ctx has no
-// deadline.
+// Add adds d exactly once and returns the sum. If a response is lost, it determines the outcome within ctx, or within
+// the client's RequestTimeout if ctx has no deadline.
 //
-// Errors: [ErrOverflow], [ErrNotNumber]: nothing was added. [client.ErrUncertain] when it
-// is not known whether d was added. [client.ErrConflict] when others were faster each
-// time: nothing was added.
+// After [ErrOverflow], [ErrNotNumber] or [client.ErrConflict] (every attempt conflicted), nothing was added. After
+// [client.ErrUncertain], d may have been added.
 func (n *Int64) Add(ctx context.Context, d int64) (int64, error) {
 	return n.Update(ctx, func(v int64) (int64, error) {
 		if d > 0 && v > math.MaxInt64-d || d < 0 && v < math.MinInt64-d {
@@ -105,9 +103,8 @@ func (n *Int64) CompareAndSwap(ctx context.Context, old, new int64) (bool, error
 	return err == nil, err
 }
 
-// Update sets the counter to what f makes of it, exactly once, and returns that. f may be
-// called several times, and must have no other effect; an error of f ends the update, and
-// is found by errors.Is. Errors are those of [Int64.Add].
+// Update sets the counter to the result of f, exactly once, and returns the new value. f may run several times and must
+// have no side effects. An error from f ends the update and is returned wrapped. Other errors are those of [Int64.Add].
 func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64, error) {
 	if n.name == "" {
 		return 0, ErrName
@@ -183,9 +180,8 @@ func (n *Int64) parse(kvs []client.KV) (number, error) {
 	return number{v, kvs[0].ModRevision}, nil
 }
 
-// Watch yields the value now and after each change; see "Guarantees" in the package's
-// documentation. What is no number is yielded as a [*ValueError], and the watch goes on
-// if the loop does. It ends with an error: that of ctx, or a permanent one.
+// Watch yields the value now and after each change. A value that is not a number is yielded as a [*ValueError], and
+// does not end the loop. The loop ends with ctx's error or a permanent one.
 func (n *Int64) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
 		for kv, err := range changes(ctx, n.client, n.name) {

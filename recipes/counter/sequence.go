@@ -12,12 +12,11 @@ import (
 // blockMax bounds the block of a sequence: what a process that ends leaves unused.
 const blockMax = 1_000_000
 
-// ErrBlock: the size of a block is less than 1 or larger than 1,000,000.
+// ErrBlock means that the block size is not from 1 to 1,000,000.
 var ErrBlock = errors.New("invalid block size")
 
-// Sequence gives out numbers, from 1 on, no two of them the same. Each Sequence object
-// takes blocks of numbers from the store and gives them out one by one, so a program
-// wants one object for each name. It is safe for concurrent use.
+// Sequence issues unique numbers, starting at 1. Each Sequence reserves blocks of numbers from the store, so a program
+// should share one for each name. It is safe for concurrent use.
 type Sequence struct {
 	blocks *Int64
 	size   int64
@@ -26,9 +25,8 @@ type Sequence struct {
 	end    int64 // the last one of the block; less than next when it is used up
 }
 
-// NewSequence returns the sequence with the name, which asks the store once in a block of
-// numbers, 1 to 1,000,000. Objects of one name may differ in it. It does nothing yet; a
-// size that can not be used makes Next return [ErrBlock].
+// NewSequence returns the named sequence without contacting the cluster. It reserves block numbers at a time, from 1 to
+// 1,000,000; otherwise Next returns [ErrBlock]. Users of one name may have different block sizes.
 func NewSequence(c *client.Client, name string, block int64) *Sequence {
 	return &Sequence{blocks: NewInt64(c, name), size: block, turn: make(chan struct{}, 1), next: 1}
 }
@@ -36,10 +34,10 @@ func NewSequence(c *client.Client, name string, block int64) *Sequence {
 // Name returns the sequence's name, which is its key.
 func (s *Sequence) Name() string { return s.blocks.name }
 
-// Next returns the next number. It is a local call, but for one in a block.
+// Next returns the next number. It contacts the cluster only once for each block.
 //
-// Errors: those of ctx, and [ErrOverflow], [ErrNotNumber], [ErrBlock]. None of them takes
-// a number away from anybody.
+// Errors include ctx's error, [ErrOverflow], [ErrNotNumber] and [ErrBlock]. An error never causes a number to be issued
+// twice.
 func (s *Sequence) Next(ctx context.Context) (int64, error) {
 	if s.size < 1 || s.size > blockMax {
 		return 0, fmt.Errorf("sequence %q: %w: %d; must be 1 to %d", s.Name(), ErrBlock, s.size, blockMax)

@@ -9,24 +9,22 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Value is a value of type T in the store. Any number of Value objects of one name, in any
-// number of processes, are the same value. It is safe for concurrent use.
+// Value is a shared value of type T. All Values with the same name, in any process, are the same value. It is safe for
+// concurrent use.
 type Value[T any] struct {
 	client *client.Client
 	name   string
 	codec  client.Codec[T]
 }
 
-// Version is a value as it was from one revision on.
+// Version is a value together with the revision at which it was set.
 type Version[T any] struct {
 	Value T
-	// Revision is that of the change that made the value what it is; zero when there is
-	// none, and Value is the zero value.
+	// Revision is the revision of the last change. If there is no value, it and Value are zero.
 	Revision client.Revision
 }
 
-// NewValue returns the value with the name. It does nothing yet. Without a codec it is
-// JSON.
+// NewValue returns the named value without contacting the cluster. The default codec is JSON.
 func NewValue[T any](c *client.Client, name string, codec ...client.Codec[T]) *Value[T] {
 	v := &Value[T]{client: c, name: name, codec: client.JSON[T]()}
 	if len(codec) > 0 {
@@ -38,8 +36,8 @@ func NewValue[T any](c *client.Client, name string, codec ...client.Codec[T]) *V
 // Name returns the value's name, which is its key.
 func (v *Value[T]) Name() string { return v.name }
 
-// Get returns the value and the revision of its last change, or [client.ErrNotFound]. A
-// [*client.DecodeError] when the bytes are no T.
+// Get returns the value and the revision of its last change. It returns [client.ErrNotFound] if there is none, and a
+// [*client.DecodeError] if it is not a T.
 func (v *Value[T]) Get(ctx context.Context) (T, client.Revision, error) {
 	var zero T
 	kv, err := v.client.GetOne(ctx, v.name)
@@ -50,17 +48,14 @@ func (v *Value[T]) Get(ctx context.Context) (T, client.Revision, error) {
 	return got.Value, got.Revision, err
 }
 
-// Set sets the value, once, whatever it was, and returns the revision.
-//
-// Errors: [client.ErrUncertain] when it is not known whether the value was set, as ctx
-// has ended or the session was lost before it could be found out.
+// Set writes the value unconditionally, exactly once, and returns the revision. It returns [client.ErrUncertain] if ctx
+// or the session ends before the outcome is known.
 func (v *Value[T]) Set(ctx context.Context, value T) (client.Revision, error) {
 	return v.set(ctx, value, func(*client.Tx) error { return nil })
 }
 
-// TrySet sets the value if its last change is still that of rev, and returns the
-// revision. A rev of zero means that there is no value. Otherwise it returns
-// [client.ErrConflict], and nothing has changed. Other errors are those of Set.
+// TrySet writes the value if it was last changed at rev, and returns the new revision. Zero means that there must be no
+// value. Otherwise it changes nothing and returns [client.ErrConflict]. Other errors are those of Set.
 func (v *Value[T]) TrySet(ctx context.Context, value T, rev client.Revision) (client.Revision, error) {
 	first := true
 	set, err := v.set(ctx, value, func(tx *client.Tx) error {
@@ -107,10 +102,8 @@ func (v *Value[T]) set(ctx context.Context, value T, check func(*client.Tx) erro
 	return out, nil
 }
 
-// Watch yields the value now and after each change, also that there is none; see
-// "Guarantees" in the package's documentation. Bytes that are no T are yielded as a
-// [*client.DecodeError], and the watch goes on if the loop does. It ends with an error:
-// that of ctx, or a permanent one.
+// Watch yields the value, or its absence, now and after each change. A value that is not a T is yielded as a
+// [*client.DecodeError], and does not end the loop. The loop ends with ctx's error or a permanent one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 	return func(yield func(Version[T], error) bool) {
 		for kv, err := range changes(ctx, v.client, v.name) {

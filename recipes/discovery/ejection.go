@@ -12,22 +12,21 @@ const (
 	ejectDoublings = 16
 )
 
-// Ejection says when a Provider stops to use an instance that fails, though it is
-// registered. The zero value of each field means its default.
+// Ejection configures when a Provider stops using a registered instance that fails. A zero value selects the field's
+// default.
 //
-// An instance with Errors failures in Window, without a success in between, is
-// ejected for Time. Afterwards it is on probation: the next failure ejects it
-// again, for twice the time, up to Max, and a success clears it. What a request
-// answers that was sent before the ejection does not count.
+// An instance with Errors consecutive failures within Window is ejected for Time. It is then on probation: the next
+// failure ejects it for twice as long, up to Max, and a success clears it. Requests sent before the ejection do not
+// count.
 type Ejection struct {
 	Errors int           // default 2
 	Window time.Duration // default 30 s
 	Time   time.Duration // default 30 s
 	Max    time.Duration // default 5 min
-	// Share is how many of all instances can be ejected at a time, in percent: when
-	// more fail, the fault is likely to be elsewhere. Default 50.
+	// Share is the percentage of instances that can be ejected at once. If more fail, the fault is probably elsewhere.
+	// Default 50.
 	Share int
-	// Off turns it off.
+	// Off disables ejection.
 	Off bool
 }
 

@@ -14,8 +14,7 @@ const (
 	defaultHealthRise  = 1
 )
 
-// Health says how an instance looks after itself. The zero value of each field but
-// Check means its default.
+// Health configures an instance's health check. Check is required; a zero value selects another field's default.
 type Health struct {
 	// Check returns nil when the instance can serve. A check fails if it returns an
 	// error, panics, or has not returned after Timeout, when its context ends. The next
@@ -23,13 +22,11 @@ type Health struct {
 	Check func(ctx context.Context) error
 	// Every is the time from one check to the next. Default 5 s.
 	Every time.Duration
-	// Timeout bounds one check. Default: Every.
+	// Timeout limits one check. Default: Every.
 	Timeout time.Duration
-	// Fall is how many checks have to fail, one after the other, before the
-	// instance is taken out. Default 2.
+	// Fall is the number of consecutive failures that remove the instance. Default 2.
 	Fall int
-	// Rise is how many have to succeed, one after the other, before it is put
-	// back. Default 1.
+	// Rise is the number of consecutive successes that restore it. Default 1.
 	Rise int
 }
 

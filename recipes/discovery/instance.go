@@ -9,17 +9,16 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
-// State is what an instance wants of its clients.
+// State is an instance's availability.
 type State uint8
 
 // The states of an instance.
 const (
-	// Up: the instance wants requests.
+	// Up means that the instance accepts requests.
 	Up State = iota
-	// Draining: the instance serves what it has, and wants nothing new.
+	// Draining means that the instance finishes its requests and wants no new ones.
 	Draining
-	// Lost: the instance is no longer there, and nobody better is. Only with
-	// [KeepLost].
+	// Lost means that the instance is gone, and is listed because there are no others. It occurs only with [KeepLost].
 	Lost
 )
 
@@ -33,14 +32,13 @@ func (s State) String() string {
 	return fmt.Sprintf("State(%d)", s)
 }
 
-// Instance is one of those that serve a service. M is the type of what its
-// clients are told besides; it travels as JSON.
+// Instance is one server of a service. M is the type of its metadata, which is stored as JSON.
 type Instance[M any] struct {
 	Service string
 	ID      string // unique in the service
 	Addr    string // where it serves, such as "10.0.0.1:8080"
 	Zone    string // where it runs, for strategies that prefer their own
-	Version string // of the program, for people
+	Version string // the program's version, for display
 	Weight  uint32 // its share of the requests, relative to the others'; zero counts as 1
 	State   State
 	Meta    M

@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
-// Drain tells an instance to drain, from outside: those who watch stop to use it,
-// and its own Registration.Draining tells the instance. Registrations of etcd's
-// clients take it as well, but only users of this package heed it.
+// Drain marks an instance as draining, from outside its process. Watchers stop using it, and its
+// [Registration.Draining] channel is closed. It also works on instances registered by etcd's clients, but only users of
+// this package honor the state.
 //
-// Errors: [ErrNoInstance], [ErrName], and those of client.Update.
+// Errors include [ErrNoInstance] and [ErrName].
 func Drain(ctx context.Context, c *client.Client, service, id string) error {
 	if err := errors.Join(checkService(service), checkID(id)); err != nil {
 		return err
@@ -48,8 +48,7 @@ func Drain(ctx context.Context, c *client.Client, service, id string) error {
 	})
 }
 
-// List returns the instances of a service at this moment, in the order of their
-// ids. What can not be read as one is in the snapshot's Invalid.
+// List returns the current instances of a service, sorted by id. Keys that do not decode are in the snapshot's Invalid.
 func List[M any](ctx context.Context, c *client.Client, service string) (Snapshot[M], error) {
 	if err := checkService(service); err != nil {
 		return Snapshot[M]{}, err

@@ -33,8 +33,7 @@ func WithEjection(e Ejection) ProviderOption {
 	return providerOption(func(o *providerOptions) { o.ejection = e })
 }
 
-// Provider knows the instances of a service and picks one for each request. It is
-// safe for concurrent use.
+// Provider follows the instances of a service and picks one for each request. It is safe for concurrent use.
 type Provider[M any] struct {
 	src      source
 	service  string
@@ -159,23 +158,19 @@ func (p *Provider[M]) update(s Snapshot[M]) {
 	p.announceLocked()
 }
 
-// Pick chooses an instance for a request. done must be called when the request is
-// over, with its error: what failed because of the instance counts for its
-// ejection. That the caller gave up (context.Canceled) does not. Further calls of
-// done do nothing.
+// Pick chooses an instance for a request. The caller must call done with the request's error when it finishes. Errors
+// other than context.Canceled count toward the instance's ejection. Later calls to done do nothing.
 //
-// Pick waits only until the service is known, within ctx. Afterwards it needs
-// nobody: while the cluster can not be reached, and when all instances are lost
-// at once, it picks from those that were there last.
+// Pick waits only for the first read of the service. After that it needs no cluster: during an outage, or if all
+// instances are lost at once, it picks from the last known ones.
 //
-// Errors: [ErrNoInstance], with the reason if the cluster refuses the read or an
-// instance does not decode (a [*client.DecodeError]); [ErrClosed]; those of ctx.
+// Errors include [ErrClosed], ctx's error, and [ErrNoInstance], with the reason if the cluster rejects the read or an
+// instance does not decode (a [*client.DecodeError]).
 func (p *Provider[M]) Pick(ctx context.Context) (in Instance[M], done func(error), err error) {
 	return p.PickKey(ctx, "")
 }
 
-// PickKey is Pick for a strategy that heeds the request's key, such as
-// [ConsistentHash].
+// PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash].
 func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], done func(error), err error) {
 	select {
 	case <-p.ended:
@@ -255,9 +250,8 @@ func (p *Provider[M]) done(u *usage, err error) {
 	}
 }
 
-// Instances returns the instances that requests go to, ejected ones as well, in
-// the order of their ids. stale says that the service has none, and that these are
-// what it had last. It does not wait.
+// Instances returns the instances that can receive requests, including ejected ones, sorted by id. stale reports that
+// the service has none, and that these are the last known. It does not block.
 func (p *Provider[M]) Instances() (instances []Instance[M], stale bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -288,8 +282,7 @@ func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M],
 	}
 }
 
-// Close ends the Provider; it waits for its goroutine. Picks fail with [ErrClosed]
-// from then on.
+// Close stops the Provider and waits for its goroutine. Later picks fail with [ErrClosed].
 func (p *Provider[M]) Close() {
 	p.cancel()
 	<-p.ended

@@ -34,26 +34,22 @@ type registerOptions struct {
 	conflict ephemeral.Conflict
 }
 
-// WithSession binds the registration to a session instead of the client's own
-// one, and its next one after a loss. The registration ends with the session. It
-// must belong to the same cluster.
+// WithSession uses s instead of the client's default session, so the registration ends when s does. s must belong to
+// the same cluster.
 func WithSession(s *client.Session) RegisterOption { return func(o *registerOptions) { o.session = s } }
 
-// WithHealth makes the instance check itself: it is taken out of the service
-// while it can not serve, and put back when it can.
+// WithHealth removes the instance from the service while its health check fails.
 func WithHealth(h Health) RegisterOption {
 	return func(o *registerOptions) { o.health = h.withDefaults() }
 }
 
-// WithDrainTimeout sets how long Drain waits after it has told everybody. Default
-// 5 s.
+// WithDrainTimeout sets how long Drain waits after it has marked the instance as draining. Default 5 s.
 func WithDrainTimeout(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.drain = d }
 }
 
-// WithWait makes Register wait while another instance has the id: for programs
-// that are restarted with the same id, and whose former registration may live on
-// for as long as its lease.
+// WithWait makes Register wait while another instance has the id. Use it for programs that restart with the same id,
+// whose old registration can last until its lease expires.
 func WithWait() RegisterOption {
 	return func(o *registerOptions) { o.conflict = ephemeral.WaitAtStart }
 }
@@ -73,16 +69,14 @@ type Registration[M any] struct {
 	setDraining func()        // closes draining, once
 }
 
-// Register adds the instance to its service and keeps it there until Close. Without
-// an ID it gets a random UUID. ctx bounds the registering only, which includes the wait
-// for the first successful check of [WithHealth], and for the id with [WithWait].
+// Register adds the instance to its service and keeps it there until Close. An instance without an ID gets a random
+// UUID. ctx applies only to the call, which includes waiting for the first successful check with [WithHealth], and for
+// the id with [WithWait].
 //
-// The registration comes back by itself after any outage, the loss of the session, and
-// the deletion of its key.
+// The registration restores itself after an outage, the loss of its session, or the deletion of its key.
 //
-// Errors: [ErrDuplicateID], [ErrName], those of ctx, the last failure of the health
-// check when ctx ended meanwhile, and the cluster's refusal of the write. A Register
-// that gives up leaves nothing behind.
+// Errors include [ErrDuplicateID], [ErrName], ctx's error with the health check's last failure, and a rejected write. A
+// Register that gives up leaves no key.
 func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts ...RegisterOption) (*Registration[M], error) {
 	o := registerOptions{drain: defaultDrainTimeout}
 	for _, opt := range opts {
@@ -189,29 +183,25 @@ func (r *Registration[M]) Instance() Instance[M] {
 	return in
 }
 
-// Registered says whether others could see the instance when we last looked: not
-// while the session is lost, while it is not healthy, and after Close. It is a
-// cheap, local call.
+// Registered reports whether the instance was in the store when last checked. It is false while the session is lost or
+// the instance is unhealthy, and after Close. It is a cheap, local call.
 func (r *Registration[M]) Registered() bool { return r.key.Status().Rev != 0 }
 
-// Context returns a context that lives as long as the registration. The loss of a
-// session or of the key does not end it, as they are healed. Its cause is
-// [ErrClosed] after Close, a [*DuplicateError] when another instance has the id
-// now, and the error of a session that was given or of the client when that ended.
+// Context returns a context that lasts as long as the registration. Losing the default session or the key does not end
+// it, because both are restored. Its cause is [ErrClosed] after Close, a [*DuplicateError] if another instance has
+// taken the id, or the error that ended the client or a session given by WithSession.
 func (r *Registration[M]) Context() context.Context { return r.key.Context() }
 
-// Draining returns a channel that is closed when the instance has been told to
-// drain: by Drain, or by an operator with the function of that name.
+// Draining returns a channel that is closed when the instance starts draining, by [Registration.Drain] or an operator's
+// [Drain].
 func (r *Registration[M]) Draining() <-chan struct{} { return r.draining }
 
-// Update changes what others see of the instance: f is given the present one, and
-// what it makes of it is written. Its Service, ID and State stay as they are. f runs
-// on the calling goroutine and may use the registration. It is called again if the
-// instance changes meanwhile; its error is returned as it is.
+// Update changes the instance. f modifies the current value, and the result is written, except for Service, ID and
+// State. f runs on the calling goroutine and may use the registration. It runs again if the instance changes meanwhile,
+// and its error is returned unchanged.
 //
-// Update returns when the change is in the store. While the cluster is unreachable, it
-// waits; if ctx ends first, the change may still be made: client.ErrUncertain. A failed
-// Update never ends the registration.
+// Update returns once the change is stored, and waits through outages. If ctx ends first, the error can be
+// [client.ErrUncertain]: the change may still be applied. A failed Update never ends the registration.
 func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) error) error {
 	return r.change(ctx, func(rec *record) error {
 		in, err := instanceOf[M](r.service, r.id, *rec)
@@ -230,10 +220,8 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 	})
 }
 
-// Drain tells everybody that the instance wants no new requests, and returns when
-// they have had the time of [WithDrainTimeout] to hear of it and to finish. Close
-// is left to the caller. Drain returns early, with the error of ctx, when that
-// ends.
+// Drain marks the instance as draining, and waits for [WithDrainTimeout] so that clients can notice and finish their
+// requests. It returns ctx's error if ctx ends first. The caller must still Close the registration.
 func (r *Registration[M]) Drain(ctx context.Context) error {
 	if err := r.sayGoodbye(ctx); err != nil {
 		return err
@@ -248,11 +236,9 @@ func (r *Registration[M]) sayGoodbye(ctx context.Context) error {
 	return r.change(ctx, func(rec *record) error { rec.setState(Draining); return nil })
 }
 
-// Close takes the instance out of the service: it says goodbye, so that those who
-// watch do not take it for lost, and deletes the key. It returns when the key is
-// known to be gone; if ctx ends first, with client.ErrUncertain, and the deletion
-// goes on in the background until the session ends. Further calls wait for the
-// same.
+// Close marks the instance as draining, so that watchers do not report it as lost, and deletes its key. It returns once
+// the key is known to be gone. If ctx ends first, it returns [client.ErrUncertain], and the deletion continues in the
+// background until the session ends. Later calls wait for the same deletion.
 func (r *Registration[M]) Close(ctx context.Context) error {
 	r.endChecks()
 	if r.Registered() {

@@ -21,19 +21,18 @@ type usage struct {
 	conduct  conduct
 }
 
-// InFlight returns how many requests of this Provider are under way there.
+// InFlight returns the number of this Provider's unfinished requests to the instance.
 func (c *Candidate[M]) InFlight() int64 { return c.usage.inFlight.Load() }
 
 // Strategy chooses the instance for a request. It is used by one Provider, for many
 // requests at once.
 type Strategy[M any] interface {
-	// Choose returns one of the candidates, which are in the order of their ids and
-	// at least one. They must not be changed. key is that of PickKey, or empty.
+	// Choose returns one of the candidates. There is at least one, they are sorted by id, and they must not be
+	// modified. key is the argument of PickKey, or "".
 	Choose(candidates []*Candidate[M], key string) *Candidate[M]
 }
 
-// RoundRobin takes the instances in turn, each as often as its weight says, and
-// spread as evenly as can be.
+// RoundRobin picks the instances in turn, in proportion to their weights and spread evenly.
 func RoundRobin[M any]() Strategy[M] { return &roundRobin[M]{credit: make(map[string]int64)} }
 
 // roundRobin gives each instance credit for its weight at every choice, and lets
@@ -71,10 +70,9 @@ func (s *roundRobin[M]) forget(candidates []*Candidate[M]) {
 	s.credit = kept
 }
 
-// LeastLoaded takes two instances at random and of these the one with fewer
-// requests of this Provider under way, for its weight. That is nearly as good as to
-// know the least loaded of all, and many clients that do it do not all run to the
-// same one.
+// LeastLoaded samples two instances at random, and picks the one with fewer of this Provider's requests in flight
+// relative to its weight. That is nearly as good as picking the least loaded of all, and clients do not all converge on
+// one instance.
 func LeastLoaded[M any]() Strategy[M] { return leastLoaded[M]{} }
 
 type leastLoaded[M any] struct{}
@@ -95,9 +93,8 @@ func (leastLoaded[M]) Choose(candidates []*Candidate[M], _ string) *Candidate[M]
 	return a
 }
 
-// ConsistentHash sends requests of one key to one instance, for as long as that is
-// there: an instance that comes or goes moves only the keys that it gets or had.
-// All clients choose the same one. Use it with PickKey.
+// ConsistentHash sends all requests with the same key to the same instance, from every client. An instance that joins
+// or leaves moves only the keys that it gains or held. Use it with PickKey.
 func ConsistentHash[M any]() Strategy[M] { return consistentHash[M]{} }
 
 type consistentHash[M any] struct{}
@@ -112,8 +109,7 @@ func (consistentHash[M]) Choose(candidates []*Candidate[M], key string) *Candida
 	return best
 }
 
-// ZoneFirst lets another strategy choose among the instances of a zone while one
-// of them can be used, and among all otherwise.
+// ZoneFirst applies another strategy to the usable instances in zone, or to all instances if there are none.
 func ZoneFirst[M any](zone string, among Strategy[M]) Strategy[M] {
 	return zoneFirst[M]{zone, among}
 }

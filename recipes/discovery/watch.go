@@ -24,12 +24,10 @@ type watchOption func(*watchOptions)
 func (f watchOption) applyWatch(o *watchOptions)       { f(o) }
 func (f watchOption) applyProvider(o *providerOptions) { f(&o.watch) }
 
-// KeepLost is for a service that is left without any instance because all were
-// lost: since none of them said goodbye, it is as likely that they only could not
-// renew their leases. A snapshot that would be empty then has those that were lost
-// no longer than d ago, with the state Lost, and is Stale. When one of them has been
-// lost for d, another snapshot leaves it out. Zero turns this off, and is the default
-// of Watch. A Provider's default is 5 min.
+// KeepLost keeps instances for d after a service has lost all of them, because they may only have failed to renew their
+// leases. A snapshot that would be empty is then Stale, and lists the instances lost within d, with the state Lost. A
+// new snapshot drops each one when its time is up. Zero disables this, and is Watch's default. A Provider's default is
+// 5 minutes.
 func KeepLost(d time.Duration) interface {
 	WatchOption
 	ProviderOption
@@ -37,10 +35,9 @@ func KeepLost(d time.Duration) interface {
 	return watchOption(func(o *watchOptions) { o.keepLost = d })
 }
 
-// OnTrouble calls f with each failure to read the service, once when an established
-// watch loses the cluster, and with a [*client.DecodeError] for each value that is no
-// instance. If it is given several times, all functions are called. f should return
-// quickly: after a second the watch continues without waiting, and a panic is logged.
+// OnTrouble calls f with each failure to read the service, once when an established watch loses the cluster, and with a
+// [*client.DecodeError] for each value that is not a valid instance. If it is given several times, all functions are
+// called. f should return quickly: after a second the watch continues without waiting, and a panic is logged.
 func OnTrouble(f func(err error)) interface {
 	WatchOption
 	ProviderOption
@@ -53,33 +50,29 @@ func OnTrouble(f func(err error)) interface {
 type Snapshot[M any] struct {
 	Service  string
 	Revision client.Revision
-	// Instances are those of the service, in the order of their ids, draining ones
-	// as well.
+	// Instances are the service's instances, including draining ones, sorted by id.
 	Instances []Instance[M]
 
 	Joined  []Instance[M] // new; in the first snapshot, all
 	Changed []Instance[M] // as they are now
-	Left    []Instance[M] // gone, after they had said so by draining
-	Lost    []Instance[M] // gone without a word: their session was lost, or their health
-	Invalid []string      // keys whose values can not be read
+	Left    []Instance[M] // removed after draining
+	Lost    []Instance[M] // removed without draining: the session was lost or the health check failed
+	Invalid []string      // keys whose values do not decode
 
-	// Stale says that the service has no instance, and what it had last is in
-	// Instances: see [KeepLost].
+	// Stale reports that the service has no instance, and that Instances holds the last known ones; see [KeepLost].
 	Stale bool
-	// Resynced says that the service was read again, because history was compacted or
-	// the cluster was replaced: what came and went in between is missing.
+	// Resynced reports that the service was read again after compaction or a change of cluster. Instances that came and
+	// went in between are missing.
 	Resynced bool
 
 	undecodable []*client.DecodeError // the reasons for Invalid
 }
 
-// Watch yields the service as it is, and then a snapshot after each change. It
-// continues through outages, compaction and a re-created or restored cluster; only
-// the last can make the revision go back. While the cluster is unreachable, the last
-// snapshot is the best that is known. A slow loop lags behind, and misses nothing.
+// Watch yields a snapshot of the service now and after each change. It continues through outages, compaction and a
+// re-created or restored cluster; only the last can make the revision go back. During an outage it yields nothing new.
+// A slow loop falls behind but misses nothing.
 //
-// The loop ends with a break, or with an error when ctx is done or the error is
-// permanent; see [client.IsTransient].
+// The loop ends with ctx's error or a permanent one; see [client.IsTransient].
 func Watch[M any](ctx context.Context, c *client.Client, service string, opts ...WatchOption) iter.Seq2[Snapshot[M], error] {
 	var o watchOptions
 	for _, opt := range opts {
@@ -187,9 +180,7 @@ func snapshotOf[M any](service string, l follow.Listing[Instance[M]]) Snapshot[M
 	return s
 }
 
-// Losses yields each instance that is lost while the loop runs, as soon as the
-// cluster knows: at most its TTL after its last renewal. It is for those who do
-// something about it. It ends as Watch does.
+// Losses yields each instance that is lost while the loop runs, as soon as the cluster detects it. It ends like Watch.
 func Losses[M any](ctx context.Context, c *client.Client, service string) iter.Seq2[Instance[M], error] {
 	return func(yield func(Instance[M], error) bool) {
 		for s, err := range Watch[M](ctx, c, service) {

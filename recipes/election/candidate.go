@@ -10,27 +10,26 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
-// Candidate is one who stands for an election: its leader, or somebody in line.
+// Candidate is a participant in an election: the leader or a waiter.
 type Candidate struct {
-	// ID names the candidate: what it was given by WithIdentity, else its lease
-	// in hexadecimal, which is also the last part of its key.
+	// ID is the identity given by WithIdentity, or else the lease id in hexadecimal, which is the last segment of Key.
 	ID string
-	// Term is the create revision of the candidate's key: the fencing token
-	// that it leads with, or will. The line is in the order of the terms.
+	// Term is the create revision of the candidate's key, and its fencing token when it leads. The queue is ordered by
+	// Term.
 	Term fence.Token
 	// Key is the candidate's key, without the client's namespace.
 	Key   string
 	Lease client.LeaseID
-	// Proposal is what the candidate stands with, as the store has it.
+	// Proposal is the candidate's value, as stored.
 	Proposal []byte
 	// Priority is that of WithPriority; zero for the candidates of etcd's clients.
 	Priority int
-	// Preempts says that the candidate asks a leader of lower priority to step down.
+	// Preempts reports that the candidate asks a leader of lower priority to step down.
 	Preempts bool
-	// Leads says that it is the leader.
+	// Leads reports whether the candidate is the leader.
 	Leads bool
-	// Ours is false for a candidate of etcd's clients, which waits in line like
-	// others, but knows nothing of priorities, hand-overs and requests.
+	// Ours is false for a candidate of etcd's clients, which queues like the others but ignores priorities, handovers
+	// and requests.
 	Ours bool
 }
 

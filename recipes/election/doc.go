@@ -1,123 +1,77 @@
-// Package election elects leaders: one at a time over all processes of a
-// cluster's clients, with a number of its term that fences what it does, and
-// with everybody told who leads, and that nobody does.
+// Package election elects one leader among processes, gives each term a fencing token, and tells observers who leads.
 //
-// # Overview
-//
-// A service of which one instance works at a time, for as long as it runs:
+// To run one instance of a service at a time:
 //
 //	e := election.New[string](c, "svc/leader")
 //	err := e.Run(ctx, addr, func(ctx context.Context, l *election.Leadership[string]) error {
-//		return serve(ctx, l.Term()) // ctx ends, with a cause, when it has to stop
+//		return serve(ctx, l.Term()) // ctx ends, with a cause, when the leader must stop
 //	})
 //
-// [Election.Run] campaigns, calls the function, waits until that has returned,
-// and only then lets another lead; and so on. [Election.Campaign] is for those
-// who want one term and a handle, [Leadership]: its term, a context that lives as
-// long as it, and transactions that commit only while it lasts.
+// [Election.Run] repeats this cycle, and [Election.Campaign] returns a [Leadership] for a single term:
 //
-// Everybody else asks [Election.Leader], or follows [Election.Observe]:
+//	campaign ──► lead: call the function ──► it returns ──► resign
+//	   ▲                                                      │
+//	   └──────────────────────────────────────────────────────┘
 //
-//	for leader, err := range e.Observe(ctx) {
-//		if err != nil {
-//			return err
-//		}
-//		if leader.Vacant {
-//			drain()
-//			continue
-//		}
-//		dial(leader.Value)
-//	}
-//
-// A leader changes its value with [Leadership.Proclaim], leaves with
-// [Leadership.Resign], or in favour of one that it names, with
-// [Leadership.HandOver]. Who wants another leader asks for it, with
-// [Election.RequestStepDown], or stands with [WithPriority] and [WithPreempt].
-// [WithHealth] keeps who is not healthy from standing, and [WithIdentity] lets a
-// process that was restarted go on at once.
+// Other processes call [Election.Leader] or follow [Election.Observe]. A leader changes its value with
+// [Leadership.Proclaim], and leaves with [Leadership.Resign] or [Leadership.HandOver]. [Election.RequestStepDown],
+// [WithPriority] and [WithPreempt] influence who leads. [WithHealth] excludes unhealthy candidates, and [WithIdentity]
+// lets a restarted process lead again at once.
 //
 // # Guarantees
 //
-// The leader is the candidate whose key has the smallest create revision, unless
-// it passes its turn on before it has led, see below. Its leadership begins at
-// the revision at which that is so, and ends at the deletion of its key: by
-// Resign, by an operator, or with the lease of its session. Who leads keeps
-// leading, whoever comes.
+//   - There is at most one leader at any revision: the candidate whose key has the smallest create revision. It leads
+//     until its key is deleted by Resign, by an operator or with its lease. A new candidate can only ask it to step
+//     down.
+//   - The term is the create revision of the leader's key. It is larger than every earlier term and does not change.
+//   - Campaign returns only after it has confirmed, in one step, that its key exists, has its lease and is first. A
+//     candidate whose session ended while it waited is never elected. [Leadership.Valid] is then true until the key is
+//     seen to be deleted or the session is lost.
+//   - [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives. They can
+//     still succeed between the loss of the session and the expiry of its lease, when no other process leads.
+//   - A step-down request is addressed to one term and cannot affect a later leader.
 //
-// The term is the create revision of the leader's key. It is larger than that of
-// every earlier leader of the name, does not change while it leads, and can be
-// checked in the store: [Leadership.Txn] and [Leadership.Guard] do.
+// A candidate that becomes first yields, before it has led, to the successor that the last leader named, or else to the
+// candidate with the highest priority if that is above its own. It rejoins at the end of the queue. Meanwhile a fresh
+// read can briefly report it as the leader. A running observer sees that only if the higher candidate joined after the
+// other became first.
 //
-// Leadership is derived, never remembered: Campaign returns only what was proven
-// in one step, that the key is there, has our lease, and is the first; and from
-// then on [Leadership.Valid] holds while the key was not seen to go and the
-// session is trusted. There is no flag that could outlive it. Nobody is elected
-// whose session has ended while it waited.
-//
-// An election is not mutual exclusion by itself. The cluster never elects two,
-// but a leader may be suspended, wake up after its lease has ended, and go on
-// before it notices. Valid narrows that gap to the time between the check and the
-// effect; a resource that refuses old terms closes it, see package
-// [github.com/latchkey-go/latchkey/recipes/fence].
-//
-// Passing on: a candidate that is first but has not led yet gives way to the one
-// that the last leader has named, or else to the one with the highest priority,
-// if that is higher than its own. It leaves the line, and joins it again at the
-// tail. Candidates of etcd's clients know nothing of this, and lead when they are
-// first. Who looks at the election anew while a turn is being passed on may see
-// the first one as the leader for that moment; who observes it sees that only if
-// the higher one joined after the turn had come and before it was taken.
-//
-// A request to step down is addressed to one term. It can not hit a later leader.
-//
-// # Keys
-//
-// A candidate is a key "<name>/<lease in hexadecimal>", attached to the lease,
-// whose value is the proposal. These are the keys of etcd's concurrency.Election,
-// of "etcdctl elect" and of the v3election service: they stand for our elections,
-// and see our leaders, and the reverse. Beside it stand, with the leases that they
-// belong to,
-//
-//	<name>.prio/<lease>       {"id":..., "priority":..., "preempts":...}: our candidates, created with the key
-//	<name>.next               {"to":"<lease>", "term":...}: whom the last leader has named
-//	<name>.req/<term>/<id>    {"reason":..., "to":...}: a request to the leader of that term
-//
-// Only keys without a further "/" after "<name>/" take part. A name must not be
-// empty, end in "/", contain "//" or have "read", "write", "g" or "d" as its last
-// segment, which other recipes use; package recipes/names builds a valid name from
-// any text. A key of another recipe under the name gives [ErrConflict]. So does a key
-// that is not attached to the lease in its name, which is never a candidate. A lock
-// of the same name has the same keys: do not use one name for both.
+// An election alone is not mutual exclusion: a paused leader can resume after its lease has expired, and act before it
+// notices. Valid narrows that window to the time between the check and the effect. Only a resource that rejects old
+// terms closes it; see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
-// The process dies: the keys end with its lease, at most one TTL after the last
-// renewal, and the next in line leads. If it is restarted before that, and has an
-// identity, it takes the place of its former life at once.
-// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
+// A lost leadership ends the leader's context with a [*LostError], which matches [ErrLost] and its reason. A waiting
+// Campaign returns the same error. A lost handle never recovers; Run campaigns again, with a new session if necessary.
 //
-// The session ends, or somebody deletes a key: the leader sees its context end
-// with a [*LostError] as its cause, at once for a deleted key, and candidates
-// return one. A lost handle never comes back to life. Run stands again, with a
-// new session if need be. A transaction of a term whose key is gone fails with
-// [ErrLost], however late it arrives; it may still commit between the end of trust
-// and the end of the lease, when nobody else leads.
+//   - The leader dies: the next candidate leads when the lease expires, one TTL after the last renewal. Each change of
+//     the cluster's leader can add a full TTL. Observers see the new leader, or a vacancy.
+//   - The leader's key is deleted: its context ends at once with [ErrDeleted].
+//   - The cluster is unreachable: the leadership stays valid for [Leadership.Remaining]. Campaign waits until its
+//     context or session ends. Run and Observe outlast the outage.
+//   - A response is lost: the campaign or resignation is repeated until its outcome is known or the session ends.
+//   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background, and until
+//     then no other goroutine campaigns with that session. Run waits for its function.
+//   - History is compacted: candidates, leaders and observers read again and continue.
+//   - The store is full: the leader continues and can resign. A new Campaign gets [client.ErrNoSpace], and Run retries.
+//   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the new
+//     state. Terms can repeat unless the restore raised the revision.
+//   - The password or a permission is revoked: Run and Observe return the error once the cluster rejects the client.
+//   - The health check fails, hangs or panics: a leader is asked to step down with [ErrUnhealthy], and a candidate
+//     withdraws until a check passes.
+//   - The named successor leaves: the next candidate leads.
 //
-// The caller's context ends: Campaign returns at once. If a request is under way,
-// the background waits for its answer and removes the keys. Until then nobody
-// else in this process stands with this session. Run waits for its function.
+// # Names and keys
 //
-// Answers get lost: a candidacy or a resignation of unknown outcome is repeated
-// until it is known, which is safe, as the key's name is the session's and a
-// resignation names the term. Nothing of this outlives the session.
+// A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
+// recipes/names builds a valid name from any text. Do not use one name for both a lock and an election: they have the
+// same keys. docs/keys.md describes the keys and values.
 //
-// The cluster can not be reached: candidates wait until the context or the session
-// ends; Run and Observe until their context does. The leader's handle is valid until
-// the session's trust ends, see [Leadership.Remaining].
+// Only keys directly under "<name>/" take part. One that belongs to another recipe, or is not attached to the lease in
+// its name, gives [ErrConflict], which also ends Run.
 //
-// History is compacted: who waits, leads or observes reads again and goes on.
-//
-// The cluster is re-created or restored: the session ends, Run stands again, and
-// Observe yields the new cluster's state. Terms may then repeat, unless the restore
-// has raised the revision.
+// The candidates' keys are those of etcd's concurrency.Election, "etcdctl elect" and the v3election service, so those
+// clients can campaign in and observe the same election. They ignore priorities and handovers, and cannot be asked to
+// step down ([ErrUnheard]).
 package election

@@ -20,9 +20,8 @@ var reporter = &report.Recipe{Name: hooks.Election, Outcomes: []report.Outcome{
 	{Err: ErrResigned, Is: hooks.OK}, {Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrDetached, Is: hooks.Detached},
 }}
 
-// Election is an election by name. Any number of Election objects of one name,
-// in any number of processes, are the same election. It is safe for concurrent
-// use.
+// Election is a named election. All Election values with the same name, in any process, are the same election. It is
+// safe for concurrent use.
 type Election[T any] struct {
 	client  *client.Client
 	name    string
@@ -36,8 +35,7 @@ type Election[T any] struct {
 	reborn atomic.Bool // no former life of ours is left to look for
 }
 
-// New returns the election with the name. It does nothing yet; a name that can
-// not be used makes every call return [ErrName].
+// New returns the named election without contacting the cluster. If the name is invalid, every call returns [ErrName].
 func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 	var o options
 	for _, opt := range opts {
@@ -61,19 +59,15 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 // Name returns the election's name.
 func (e *Election[T]) Name() string { return e.name }
 
-// Campaign stands for the election and waits until it leads. The line is in the
-// order in which candidates joined it, over all processes; priorities and
-// hand-overs come before the line. Goroutines that share a session lead one after
-// the other, in the order of their calls.
+// Campaign joins the election with the value val and waits until it leads. Candidates lead in the order in which they
+// joined, except for priorities and handovers. Goroutines that share a session lead one after another, in the order of
+// their calls.
 //
-// ctx bounds the waiting only: the leadership lasts until Resign, or until it is
-// lost, whatever becomes of ctx. A Campaign that gives up leaves no candidate
-// behind; if it is still unknown whether it made one, that is found out and
-// undone in the background.
+// ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
+// candidate; a request still in flight is undone in the background.
 //
-// Errors: those of ctx; [ErrLost] when the place in the line was lost, be it that
-// the session ended or that the key was deleted; [ErrConflict]; [ErrName]; what
-// the codec says of val; and those of the client that waiting does not cure.
+// Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
+// codec's error, and the client's errors that waiting cannot resolve.
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
 	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)

@@ -9,76 +9,71 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 )
 
-// Conditions to test for with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
-	// ErrNoLeader: nobody leads.
+	// ErrNoLeader means that the election has no leader.
 	ErrNoLeader = errors.New("election has no leader")
-	// ErrNoCandidate: nobody of that ID stands for the election.
+	// ErrNoCandidate means that no other candidate has the ID.
 	ErrNoCandidate = errors.New("candidate not found")
-	// ErrUnheard: the leader is a client of etcd, which does not know of requests.
+	// ErrUnheard means that the leader is an etcd client, which does not support step-down requests.
 	ErrUnheard = errors.New("leader does not support step-down requests")
-	// ErrLost: the leadership, or the place in the line, was lost. A
-	// [*LostError] tells why.
+	// ErrLost means that the leadership, or the position in the queue, was lost. A [*LostError] has the reason.
 	ErrLost = errors.New("leadership is lost")
-	// ErrDeleted is a reason of a loss: the key was deleted, by a person, by a
-	// candidate of the same identity, or because its lease ended.
+	// ErrDeleted is a reason for a loss: the key was deleted by hand, by a candidate with the same identity, or with
+	// its lease.
 	ErrDeleted = contender.ErrDeleted
-	// ErrDetached is a reason of a loss: somebody has written the key and thereby
-	// taken it off its lease.
+	// ErrDetached is a reason for a loss: another write detached the key from its lease.
 	ErrDetached = contender.ErrDetached
 	// ErrResigned is the cause of a handle's context after Resign and HandOver.
 	ErrResigned = errors.New("leader resigned")
-	// ErrStop, returned by the function that Run was given, ends Run.
+	// ErrStop ends Run when Run's function returns it.
 	ErrStop = errors.New("stop campaigning")
-	// ErrConflict: another recipe uses the name. A [*ConflictError] names it.
+	// ErrConflict means that another recipe's key, or data, is stored under the name. A [*ConflictError] identifies it.
 	ErrConflict = errors.New("name is used by another recipe")
-	// ErrName: the name can not be one of an election. See "Keys" in the
-	// package's documentation.
+	// ErrName means that the name is invalid. See "Names and keys" in the package documentation.
 	ErrName = errors.New("invalid election name")
 
 	// Why a leader is asked to step down: the Kind of a [*StepDown].
 
-	// ErrAsked: somebody has called RequestStepDown or RequestHandOver.
+	// ErrAsked means that RequestStepDown or RequestHandOver was called.
 	ErrAsked = errors.New("leader was asked to step down")
-	// ErrPreempted: a candidate of higher priority, made with WithPreempt, stands.
+	// ErrPreempted means that a candidate with a higher priority and WithPreempt has joined.
 	ErrPreempted = errors.New("leader is preempted by a candidate of higher priority")
-	// ErrUnhealthy: the health check has failed.
+	// ErrUnhealthy means that the health check has failed.
 	ErrUnhealthy = errors.New("candidate is not healthy")
 )
 
-// LostError tells how a leadership, or a place in the line, was lost. It is
-// [ErrLost], and its reason.
+// LostError reports how a leadership, or a position in the queue, was lost. It matches [ErrLost] and its Reason.
 type LostError struct {
 	Name string
-	Term fence.Token // zero when the loss came before the place in the line
+	Term fence.Token // zero if the loss came before the key was created
 	// Reason is ErrDeleted, ErrDetached, or the end of the session:
 	// client.ErrSessionLost with its reason, or client.ErrSessionClosed. In the
 	// error of a guarded transaction it may be ErrResigned.
 	Reason error
-	// At is when this process learned of it; zero in the error of a guarded
-	// transaction.
+	// At is when this process learned of the loss. It is zero in the error of a guarded transaction.
 	At time.Time
 }
 
-// Error tells the election and the reason.
+// Error returns the election and the reason.
 func (e *LostError) Error() string {
 	return fmt.Sprintf("leadership of %q (term %d) is lost: %v", e.Name, e.Term, e.Reason)
 }
 
-// Is makes the error ErrLost.
+// Is reports whether target is ErrLost.
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 
 // Unwrap returns the reason.
 func (e *LostError) Unwrap() error { return e.Reason }
 
-// ConflictError names the other recipe. It is [ErrConflict].
+// ConflictError names the other recipe. It matches [ErrConflict].
 type ConflictError struct {
 	Name   string
-	Key    string // the key that shows it
+	Key    string // the conflicting key
 	Recipe string // "read-write lock", "semaphore", "barrier", "latch", or "unknown"
 }
 
-// Error tells the key and the recipe.
+// Error returns the key and the recipe.
 func (e *ConflictError) Error() string {
 	if e.Recipe == contender.Unknown {
 		return fmt.Sprintf("election %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
@@ -86,22 +81,21 @@ func (e *ConflictError) Error() string {
 	return fmt.Sprintf("election %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)
 }
 
-// Is makes the error ErrConflict.
+// Is reports whether target is ErrConflict.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// StepDown asks a leader to give up its leadership. It is an error, and its
-// Kind, so that it can be the cause of the context that [Election.Run] gives.
+// StepDown is a request that a leader resign. It is an error that matches its Kind, so it can be the cause of the
+// context in [Election.Run].
 type StepDown struct {
 	// Kind is ErrAsked, ErrPreempted or ErrUnhealthy.
 	Kind error
-	// Reason is what whoever asks says about it: the text of the request, the
-	// ID of the candidate that preempts, or the error of the health check.
+	// Reason is the text of the request, the ID of the preempting candidate, or the health check's error.
 	Reason string
-	// To is the ID of the candidate to hand over to; empty for whoever is next.
+	// To is the ID of the candidate to hand over to, or "" for the next one.
 	To string
 }
 
-// Error tells the kind and the reason.
+// Error returns the kind and the reason.
 func (s *StepDown) Error() string {
 	if s.Reason == "" {
 		return s.Kind.Error()

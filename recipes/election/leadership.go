@@ -13,8 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 )
 
-// Leadership is one term of ours: a second campaign gives another Leadership. It
-// is safe for concurrent use.
+// Leadership is one term as leader. It is safe for concurrent use.
 type Leadership[T any] struct {
 	election *Election[T]
 	claim    *contender.Claim
@@ -83,60 +82,49 @@ func (l *Leadership[T]) begin(line *line) {
 // Name returns the election's name.
 func (l *Leadership[T]) Name() string { return l.election.name }
 
-// Key returns the key that stands for this leadership, without the client's
-// namespace.
+// Key returns the key of this leadership, without the client's namespace.
 func (l *Leadership[T]) Key() string { return l.claim.Key(0) }
 
 // Term returns the fencing token: the revision at which the key was created,
 // larger than that of every earlier leader.
 func (l *Leadership[T]) Term() fence.Token { return fence.Token(l.claim.Token()) }
 
-// Context returns a context that lives as long as the leadership. When that is
-// lost, it ends with a [*LostError] as its cause, before anybody else can lead
-// unless the key was deleted by hand; after Resign and HandOver, the cause is
-// [ErrResigned]. It has the values of the context given to Campaign, but neither
-// its deadline nor its cancellation, and carries the term, see
-// [fence.FromContext].
+// Context returns a context that lasts as long as the leadership. After Resign or HandOver its cause is [ErrResigned].
+// After a loss the cause is a [*LostError], and it ends before another candidate can lead, unless the key was deleted
+// by hand. It carries the term (see [fence.FromContext]) and the values of Campaign's context, but not that context's
+// deadline or cancellation.
 func (l *Leadership[T]) Context() context.Context { return l.ctx }
 
-// Valid says whether the leadership can be relied on at this moment. It is a
-// cheap, local call: make it right before each side effect. It can be wrong by as
-// much as the process is suspended between the call and the effect; only a
-// resource that checks the term closes that gap.
+// Valid reports whether the leadership can be relied on now. It is a cheap, local call; make it right before each side
+// effect. The process can still be paused between the call and the effect, and only a resource that checks the term is
+// safe against that.
 func (l *Leadership[T]) Valid() bool { return l.Remaining() > 0 }
 
-// Remaining returns for how long the leadership can be relied on if the cluster
-// can not be reached from now on; zero when it is lost or resigned. It is a
-// cheap, local call.
+// Remaining returns how long the leadership stays valid if the cluster becomes unreachable now, or zero if it has
+// ended. It is a cheap, local call.
 func (l *Leadership[T]) Remaining() time.Duration { return l.claim.Remaining() }
 
-// States yields how far the leadership can be trusted, now and after each change,
-// and ends after [client.Lost], which is final, or when ctx is done. The leadership
-// is suspect when no renewal of its session was acknowledged for half a TTL: time to
-// bring things into a state in which losing it does no harm. A slow loop sees the
-// latest state only.
+// States yields the leadership's state now and after each change, and ends after [client.Lost] or when ctx is done.
+// [client.Suspect] means that no renewal was acknowledged for half a TTL, so the leader should prepare to stop. A slow
+// loop sees only the latest state.
 func (l *Leadership[T]) States(ctx context.Context) iter.Seq[client.State] {
 	return l.claim.States(ctx, l.ctx)
 }
 
-// Guard returns the condition that holds exactly as long as the leadership, for
-// transactions on the cluster that the election is on. Keys are in the namespace
-// of the client that the election was made with.
+// Guard returns a transaction condition that is true exactly during this leadership. Use it on the election's cluster,
+// in the namespace of the election's client.
 func (l *Leadership[T]) Guard() client.Compare { return l.claim.Guard()[0] }
 
-// Txn starts a transaction that is executed only during this leadership, however
-// late it arrives. If that is over, Commit returns an error that is [ErrLost];
-// that a condition of the caller's own does not hold is a result, not an error.
+// Txn starts a transaction that commits only during this leadership, however late it arrives. Otherwise Commit returns
+// [ErrLost]. A false If condition is a result, not an error.
 func (l *Leadership[T]) Txn() *client.GuardedTxn {
 	return l.election.client.Guarded(l.claim.Ended(), l.Guard())
 }
 
-// Proclaim changes the value that the leader leads with, for all who observe. The
-// term stays. The values of several calls are written in the order of the calls.
+// Proclaim changes the leader's value without changing the term. Values are written in the order of the calls.
 //
-// Errors: [ErrLost] when the leadership is over; [client.ErrUncertain] when an
-// answer is missing, so that the value may have been written, or still be; those of
-// ctx; what the codec says; and those of the client.
+// Errors include [ErrLost] if the leadership has ended, [client.ErrUncertain] if the value may have been or may still
+// be written, ctx's error, and the codec's error.
 func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 	proposal, err := l.election.encode(val)
 	if err == nil {
@@ -148,15 +136,13 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 	return err
 }
 
-// Resign gives the leadership up; the next in line leads. The handle's context
-// ends at once, before anybody else can lead. Resign returns nil when the key is
-// known to be gone; a [*LostError] when the leadership had been lost before; and
-// when ctx ends first, its error with [client.ErrUncertain]. In that case it goes
-// on in the background until the cluster has confirmed it or the session ends,
-// and nobody in this process stands with this session before.
+// Resign gives up the leadership. The handle's context ends first, before another candidate can lead. Resign returns
+// nil once the key is known to be deleted, or a [*LostError] if the leadership was already lost. If ctx ends first, it
+// returns ctx's error with [client.ErrUncertain] and continues in the background until the resignation is confirmed or
+// the session ends. Until then no other goroutine campaigns with this session.
 //
-// Resign may be called again, also at the same time: it waits for the same
-// resignation, and deletes nothing but the keys of this leadership.
+// Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
+// leadership's keys.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
 	err := l.claim.Release(ctx)
 	if err != nil && !errors.Is(err, ErrLost) {
@@ -165,14 +151,12 @@ func (l *Leadership[T]) Resign(ctx context.Context) error {
 	return err
 }
 
-// HandOver gives the leadership up as Resign does, and names the candidate with
-// the ID as the one to lead next: those who stand before it pass their turns,
-// except for etcd's clients. Nobody preempts a leader who was named.
+// HandOver resigns and names the candidate with the ID to as the successor. Candidates ahead of it yield, except etcd's
+// clients. A leader that was named is never preempted. If the successor leaves, or the store is too full to record its
+// name, the next candidate in the queue leads.
 //
-// [ErrNoCandidate], and the leadership goes on, when nobody else of that ID
-// stands. One who leaves later is passed over, and if the store is full, which can
-// not take the name then, the next in line leads. All other errors are those of
-// Resign, and those of a read, after which the leadership goes on as well.
+// If no other candidate has the ID ([ErrNoCandidate]), or the candidates cannot be read, the leadership continues.
+// Other errors are those of Resign.
 func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	r, err := l.election.roll(ctx)
 	if err != nil {
@@ -207,9 +191,7 @@ func (l *Leadership[T]) stepDown(why error) {
 	}
 }
 
-// StepDownRequested returns a channel with the first request to step down of
-// this term, if there is one: by RequestStepDown, by a candidate that preempts,
-// or by the health check. [Election.Run] obeys by itself; with Campaign, it is
-// for the caller to finish and to Resign, or to HandOver if the request says to
-// whom. Nothing happens if he does not.
+// StepDownRequested returns a channel that receives this term's first step-down request, from RequestStepDown, a
+// preempting candidate or the health check. [Election.Run] complies automatically. After Campaign, the caller should
+// finish its work and call Resign, or HandOver if the request names a successor. Ignoring the request has no effect.
 func (l *Leadership[T]) StepDownRequested() <-chan *StepDown { return l.requests }

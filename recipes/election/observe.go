@@ -15,23 +15,22 @@ import (
 // be many that have nothing to do with the election.
 const pageKeys = 1000
 
-// Leader is who leads an election, or that nobody does.
+// Leader is an election's leader, or a vacancy.
 type Leader[T any] struct {
-	// Candidate is the leader as it stands in line; zero when there is none.
+	// Candidate is the leader's entry in the queue. It is zero during a vacancy.
 	Candidate
-	// Value is what it leads with, decoded.
+	// Value is the leader's decoded value.
 	Value T
-	// Vacant says that nobody leads.
+	// Vacant reports that there is no leader.
 	Vacant bool
-	// Revision is the one at which it was so.
+	// Revision is the revision at which this was the state.
 	Revision client.Revision
 }
 
-// Leader returns who leads, or [ErrNoLeader]. The answer is linearizable: it was
-// true at some moment during the call.
+// Leader returns the current leader, or [ErrNoLeader]. The read is linearizable.
 //
-// Errors: ErrNoLeader, [ErrName], a [*client.DecodeError] together with a Leader
-// whose Value is zero, and those of a read.
+// If the value does not decode, it returns the Leader with a zero Value, and a [*client.DecodeError]. Other errors
+// include [ErrName].
 func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
 	r, err := e.roll(ctx)
 	if err != nil {
@@ -44,9 +43,8 @@ func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
 	return leader, err
 }
 
-// Candidates returns all who stand, the leader among them, in the order of the
-// line, as of one revision. Candidates of etcd's clients count. Of goroutines
-// that campaign with one session it sees the one whose turn it is.
+// Candidates returns all candidates at one revision in queue order, including the leader and etcd's clients. Of the
+// goroutines that campaign with one session, only the first appears.
 func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 	r, err := e.roll(ctx)
 	if err != nil {
@@ -55,20 +53,15 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 	return r.line(), nil
 }
 
-// Observe yields who leads: first as it is now, with Vacant if that is nobody,
-// then after each change: another leader, another value of the same, and each
-// vacancy in between. A slow loop lags behind and misses nothing.
+// Observe yields the current leader or vacancy, and then each new leader, new value and vacancy. A slow loop falls
+// behind but misses nothing.
 //
-// The loop ends by a break or with one last error: that of ctx, or a permanent
-// one. It waits out outages. Where history was compacted before it was seen, the
-// present state follows what was yielded last, and what was in between is
-// skipped. The same holds after the cluster was re-created or restored; terms and
-// revisions may then be smaller than before. A value that cannot be
-// decoded comes with its leader and a [*client.DecodeError], and the loop can go
-// on.
+// The loop outlasts outages, and ends with ctx's error or a permanent one. After compaction, or if the cluster was
+// re-created or restored, it skips to the current state; in the latter case terms and revisions can go back. A value
+// that does not decode is yielded with its leader and a [*client.DecodeError], and does not end the loop.
 //
-// Who observes learns of a change after it has happened. Whoever acts for the
-// leader must use its term as a fencing token.
+// An observer learns of a change only after it has happened. Code that acts on the leader's behalf must use the term as
+// a fencing token.
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return func(yield func(Leader[T], error) bool) {
 		o := &observer[T]{election: e, yield: yield}

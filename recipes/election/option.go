@@ -23,42 +23,33 @@ type options struct {
 	health   health
 }
 
-// WithSession binds candidates to a session instead of the client's own one. The
-// session must belong to the same cluster. When it ends, Run ends too; with the
-// client's own one it goes on with the next.
+// WithSession uses s instead of the client's default session. It must belong to the same cluster. Run ends when s does,
+// whereas with the default session it continues with a new one.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithCodec sets how proposals are written. Default: a string or a []byte as it
-// is, which is what etcd's clients expect, and anything else as JSON. The
-// codec's type must be that of the election, else every call fails.
+// WithCodec sets how values are encoded. By default a string or []byte is stored unchanged, as etcd's clients expect,
+// and other types as JSON. If the codec is not for the election's type, every call fails.
 func WithCodec[T any](codec client.Codec[T]) Option { return func(o *options) { o.codec = codec } }
 
-// WithIdentity names the candidate over restarts of its process. Its first
-// 256 bytes become the ID of the candidate; all of it tells candidates apart. The first campaign of this
-// Election then takes a candidate of the same identity for its own former life
-// and removes it; if that one led, the new one leads next, with a new term,
-// instead of everybody waiting until the old lease has ended. (Candidates of
-// etcd's clients do not step back for it.) Two processes that live must not have
-// the same identity: the one that starts later ends the leadership of the other.
+// WithIdentity identifies the candidate across restarts. The first 256 bytes become its ID, and the whole string is
+// compared. The Election's first campaign removes any candidate with the same identity. If that candidate was the
+// leader, the new one leads next with a new term, without waiting for the old lease to expire; etcd's clients do not
+// yield to it. Running processes must not share an identity, because the later one ends the other's leadership.
 func WithIdentity(id string) Option { return func(o *options) { o.identity = id } }
 
-// WithPriority ranks the candidate. Who is first in line passes its turn to the
-// candidate with the highest priority of all that wait, if that is higher than
-// its own; among equals the line decides. Who leads already is not concerned:
-// see WithPreempt. Default: 0. Candidates of etcd's clients pass nothing on.
+// WithPriority sets the candidate's priority; the default is 0. A candidate that becomes first yields to the waiting
+// candidate with the highest priority, if that is above its own. Queue order breaks ties. A current leader is not
+// affected; see [WithPreempt]. etcd's clients never yield.
 func WithPriority(priority int) Option { return func(o *options) { o.priority = priority } }
 
-// WithPreempt makes the candidate ask a leader of lower priority to step down,
-// unless it leads because it was named by a HandOver. In [Election.Run] the
-// leader does so when its function has returned.
+// WithPreempt makes the candidate ask a leader with a lower priority to step down, unless that leader was named by
+// HandOver. A leader in [Election.Run] steps down when its function has returned.
 func WithPreempt() Option { return func(o *options) { o.preempt = true } }
 
-// WithHealth makes the candidate stand only while check returns nil. It is
-// called before each candidacy and then after each interval, with a context that
-// ends after one interval, at the latest. A check that has not returned by then,
-// panics or calls runtime.Goexit has failed. A candidate that is not healthy leaves
-// the line until it is; a leader is asked to step down. The default interval, for
-// zero, is one second.
+// WithHealth lets the candidate campaign only while check returns nil. check runs before each campaign and then every
+// interval (one second if zero). It fails if it panics, calls runtime.Goexit, or has not returned after one interval,
+// when its context ends. An unhealthy candidate leaves the queue until it recovers, and an unhealthy leader is asked to
+// step down.
 func WithHealth(check func(ctx context.Context) error, interval time.Duration) Option {
 	return func(o *options) { o.health = health{check: check, interval: interval} }
 }

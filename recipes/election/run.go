@@ -15,31 +15,23 @@ import (
 // resignation itself goes on.
 const resignTimeout = 5 * time.Second
 
-// Run campaigns, calls fn whenever it leads, and campaigns again after that.
+// Run campaigns, calls fn while it leads, and then campaigns again.
 //
-// The context of fn is ctx; it also ends when the leadership is lost, with a
-// [*LostError] as its cause, and when the leader is asked to step down, with a
-// [*StepDown]. It carries the term, see [fence.FromContext]. The leadership is
-// given up only when fn has returned, and the session is renewed until then. So
-// unless it is lost, nobody leads while fn runs, however long that takes.
+// fn's context derives from ctx and carries the term (see [fence.FromContext]). It ends with a [*LostError] if the
+// leadership is lost, and with a [*StepDown] if the leader is asked to step down. Run resigns only after fn has
+// returned, so unless the leadership is lost, no other candidate leads while fn runs.
 //
-// What follows depends on what fn returns, and why:
-//   - nil: Run resigns and stands again, at the tail of the line;
-//   - [ErrStop], wrapped or not: Run resigns and returns nil;
-//   - anything, after ctx has ended: Run resigns and returns it, or for nil the
-//     error of ctx;
-//   - anything, after the leadership was lost or the leader asked to step down: it
-//     is taken for a consequence of that, and Run stands again. A leader that was
-//     asked by a request hands over to the candidate it names, or else to the one
-//     that would lead if it did not stand any more;
-//   - another error: Run resigns and returns it.
+// What Run does next depends on fn's result:
+//   - nil: it resigns and rejoins at the end of the queue.
+//   - [ErrStop], possibly wrapped: it resigns and returns nil.
+//   - any result after ctx has ended: it resigns and returns the error, or ctx's error for nil.
+//   - any result after a loss or a step-down request: it ignores the result and campaigns again. After a request it
+//     hands over to the named candidate, or else to the one that would lead without it.
+//   - any other error: it resigns and returns the error.
 //
-// A loss does not end Run: it goes on with another session. (A session given by
-// WithSession has no other: then Run returns [ErrLost].) Neither does a transient
-// error, see [client.IsTransient]. If fn panics or calls runtime.Goexit, Run
-// resigns, and the panic or the exit goes on.
-//
-// Errors: those above, and the permanent ones of Campaign.
+// After a loss or a transient error (see [client.IsTransient]), Run continues, with a new session if necessary. If a
+// session given by WithSession ends, it returns [ErrLost]. It also returns Campaign's permanent errors. If fn panics or
+// calls runtime.Goexit, Run resigns and lets the panic or exit continue.
 func (e *Election[T]) Run(ctx context.Context, val T, fn func(ctx context.Context, l *Leadership[T]) error) error {
 	for {
 		l, err := e.elect(ctx, val)

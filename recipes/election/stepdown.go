@@ -24,15 +24,13 @@ type request struct {
 	To     string `json:"to,omitempty"` // the ID of a candidate
 }
 
-// RequestStepDown asks the leader to step down, and waits until it does not lead
-// any more. A leader in [Election.Run] finishes first and then hands over to the
-// next in line; one by Campaign finds the request in StepDownRequested.
+// RequestStepDown asks the leader to step down, and waits until it has. A leader in [Election.Run] finishes and hands
+// over to the next candidate. One from Campaign receives the request from StepDownRequested.
 //
-// The request is of the session, and ends with the call: when ctx ends before
-// the leader has left, it is withdrawn. The leader may have heard of it.
+// The request is attached to the caller's session, and is withdrawn if ctx ends first. The leader may already have
+// received it.
 //
-// Errors: [ErrNoLeader]; [ErrUnheard] when the leader is a client of etcd; those
-// of ctx; and those of the client.
+// Errors include [ErrNoLeader], [ErrUnheard] if the leader is an etcd client, and ctx's error.
 func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error {
 	if err := e.request(ctx, request{Reason: reason}); err != nil {
 		return fmt.Errorf("ask the leader of %q to step down: %w", e.name, err)
@@ -40,8 +38,8 @@ func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error 
 	return nil
 }
 
-// RequestHandOver is RequestStepDown for a leader who is to hand over to the
-// candidate with the ID. [ErrNoCandidate] when nobody else of that ID stands.
+// RequestHandOver is like RequestStepDown, but asks the leader to hand over to the candidate with the ID to. It returns
+// [ErrNoCandidate] if no other candidate has that ID.
 func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
 	if err := e.request(ctx, request{Reason: reason, To: to}); err != nil {
 		return fmt.Errorf("ask the leader of %q to hand over to %q: %w", e.name, to, err)

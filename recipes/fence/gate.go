@@ -2,8 +2,7 @@ package fence
 
 import "sync"
 
-// Gate is the side of the resource: it remembers the newest token of each
-// resource and refuses older ones. The zero Gate is ready to use and safe for
+// Gate remembers the newest token of each resource and rejects older ones. The zero Gate is ready to use and safe for
 // concurrent use. It keeps one small entry for each resource until [Gate.Forget].
 type Gate struct {
 	mu        sync.Mutex // protects the map and each entry's users
@@ -18,18 +17,15 @@ type resource struct {
 	forget bool
 }
 
-// Admit records the token for the resource, or returns a [*StaleError] when the
-// resource has seen a newer one. A write that follows must reach the resource
-// before any other call of Admit for it: use [Gate.Do] where that is not given
-// anyway.
+// Admit records the token for the resource, or returns a [*StaleError] if a newer one has been seen. The write that
+// follows must reach the resource before Admit is called for it again; use [Gate.Do] to ensure that.
 func (g *Gate) Admit(name string, t Token) error {
 	return g.Do(name, t, func() error { return nil })
 }
 
-// Do admits the token and calls write while no other call for the same resource
-// can be admitted: an older holder's write can not end after a newer holder's
-// was admitted. It returns a [*StaleError] without calling write, or write's
-// error; the token counts as seen in either case but the first.
+// Do admits the token and calls write, during which no other call for the resource is admitted. An older holder's write
+// therefore cannot finish after a newer holder has been admitted. For a stale token Do returns a [*StaleError] without
+// calling write. Otherwise it returns write's error, and the token counts as seen even if write fails.
 func (g *Gate) Do(name string, t Token, write func() error) error {
 	r := g.enter(name)
 	defer g.leave(name, r)
@@ -42,9 +38,8 @@ func (g *Gate) Do(name string, t Token, write func() error) error {
 	return write()
 }
 
-// Raise makes the gate refuse tokens below t for the resource, as if t had been
-// admitted. It never lowers what the resource has seen. It is for a resource
-// that stores the newest token with its data and starts again.
+// Raise makes the gate reject tokens below t for the resource, as if t had been admitted. It never lowers the newest
+// token. Call it after a restart, with the token stored with the resource's data.
 func (g *Gate) Raise(name string, t Token) {
 	r := g.enter(name)
 	defer g.leave(name, r)
@@ -62,8 +57,7 @@ func (g *Gate) Newest(name string) Token {
 	return r.newest
 }
 
-// Forget drops the entry of a resource that is gone for good. Should it come
-// back under the same name, any token is admitted to it again.
+// Forget drops the entry of a resource that no longer exists. If the name is used again, any token is admitted.
 func (g *Gate) Forget(name string) {
 	r := g.enter(name)
 	g.mu.Lock()

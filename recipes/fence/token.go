@@ -7,28 +7,27 @@ import (
 	"iter"
 )
 
-// Token is a number that strictly grows from one holder of a lock to the next.
-// Zero is no token, and is never admitted. Tokens of different locks have
-// nothing to do with each other.
+// Token is a number that strictly increases from one holder of a lock to the next. Zero means no token, and is never
+// admitted. Tokens of different locks are unrelated.
 type Token uint64
 
-// ErrStale says that a newer token has been seen: the caller no longer holds
-// what it believes to hold. [*StaleError] carries the details.
+// ErrStale means that a newer token has been seen, so the caller no longer holds the lock. A [*StaleError] has the
+// details.
 var ErrStale = errors.New("fencing token is stale")
 
-// StaleError is the refusal of a token. It is [ErrStale].
+// StaleError reports a rejected token. It matches [ErrStale].
 type StaleError struct {
 	Resource string
 	Token    Token // the one that was refused
 	Newest   Token // the newest one that the resource has seen
 }
 
-// Error tells both tokens.
+// Error returns both tokens.
 func (e *StaleError) Error() string {
 	return fmt.Sprintf("%v: %d for %q; the newest is %d", ErrStale, e.Token, e.Resource, e.Newest)
 }
 
-// Is makes the error ErrStale.
+// Is reports whether target is ErrStale.
 func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
 // contextKey is the key of the newest carried token in a context.
@@ -41,9 +40,8 @@ type carried struct {
 	before *carried
 }
 
-// NewContext returns ctx with the token under the lock's name, for code further
-// down that writes to a resource and does not know the lock's handle. A context
-// can carry tokens of several locks. Zero takes away a token that ctx carries.
+// NewContext returns ctx with the token of the named lock, for code that writes to a resource without access to the
+// lock's handle. A context can carry the tokens of several locks. Zero removes the lock's token.
 func NewContext(ctx context.Context, name string, t Token) context.Context {
 	before, _ := ctx.Value(contextKey{}).(*carried)
 	return context.WithValue(ctx, contextKey{}, &carried{name: name, token: t, before: before})

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
-// Contender is one key in a lock's queue: its holder or somebody who waits.
+// Contender is one key in a lock's queue: a holder or a waiter.
 type Contender struct {
 	Key   string
 	Lease client.LeaseID
@@ -18,17 +18,17 @@ type Contender struct {
 	OwnerID string
 	Info    string // as given by WithInfo
 	Mode    Mode   // of a read-write lock; ModeWrite for others
-	// Permits that it has, or wants, of a semaphore; zero for others.
+	// Permits is the number of permits held or requested from a semaphore, and zero for locks.
 	Permits int64
-	// Request is the latest request to give the lock up, or nil.
+	// Request is the latest release request, or nil.
 	Request *Request
 }
 
-// Request asks a holder to give its lock up.
+// Request asks a holder to release its lock.
 type Request struct {
-	// By is who asks, truncated to 256 bytes. Default: the host's name and the process id.
+	// By identifies the requester, truncated to 256 bytes. Default: the host name and process id.
 	By string `json:"by,omitempty"`
-	// Reason is why, truncated to 256 bytes.
+	// Reason explains the request, truncated to 256 bytes.
 	Reason string `json:"reason,omitempty"`
 }
 

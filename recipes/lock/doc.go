@@ -1,170 +1,124 @@
-// Package lock is a distributed lock: one holder at a time over all processes of
-// a cluster's clients, first come, first served, given back by itself when its
-// holder dies, and with a fencing token for what it protects.
-//
-// # Overview
+// Package lock provides distributed locks, read-write locks and semaphores. They are fair, are released when their
+// holder dies, and tell a holder why it lost them.
 //
 //	err := lock.New(c, "jobs/nightly").Do(ctx, func(ctx context.Context, h *lock.Held) error {
 //		return store.Write(ctx, data, h.Token()) // ctx ends, with a cause, if the lock is lost
 //	})
 //
-// [Lock.Acquire] waits for the lock, [Lock.TryAcquire] does not, and both return a
-// [Held]: one acquisition, with its token, a context that lives as long as it,
-// and a transaction that commits only while it lasts. [Lock.Do] wraps the three
-// steps. [AcquireAll] does the same with several locks at once.
+// [Lock.Acquire] waits for the lock and [Lock.TryAcquire] does not. Both return a [Held]: one acquisition, with a
+// fencing token, a context that ends with it, and a transaction that commits only while it lasts. [AcquireAll] takes
+// several locks at once. For operators, [Inspect], [Watch] and [List] show holders and waiters, [RequestRelease] asks a
+// holder to release, and [Break] takes a lock away. All but List also work on read-write locks and semaphores.
 //
-// The lock belongs to a session, by default the client's own, which all locks and
-// recipes of a program share. It is not re-entrant: who holds it and acquires it
-// again, in the same process or another, waits for himself, unless the lock was
-// made with [WithReentrant] and the context carries it.
+// A lock belongs to a session, by default the client's. It is not reentrant: without [WithReentrant], a holder that
+// acquires it again waits for itself.
 //
-// For operators: [Inspect], [Watch] and [List] show who holds locks and who
-// waits, [RequestRelease] asks a holder to give a lock up, [Break] takes it away.
-// All but List are for read-write locks and semaphores as well.
+// Each contender creates a key attached to its session's lease. The keys form a queue, ordered by create revision:
+//
+//	jobs/nightly/694d   created at revision 7    holds the lock, with token 7
+//	jobs/nightly/1a2b   created at revision 9    watches the key of revision 7
+//	jobs/nightly/77c0   created at revision 12   watches the key of revision 9
 //
 // # Guarantees
 //
-// Taken: at the revision at which no older key is left in the queue: that of our
-// own key's creation, or that of the last older key's deletion. TryAcquire takes
-// it at the revision of its one transaction, which creates the key only if the
-// lock is free, and never queues.
+//   - A lock has at most one holder at any revision. A contender holds it from the revision at which no older key is
+//     left, until its own key is deleted by Release, by an operator or with its lease.
+//   - Waiters are served in the order in which their requests reached the cluster. Goroutines that share a session
+//     share one position in the queue, and are served one at a time in the order of their calls. TryAcquire never joins
+//     the queue.
+//   - The fencing token is the key's create revision. It is larger than every earlier holder's and does not change
+//     during the hold.
+//   - [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still succeed
+//     between the loss of the session and the expiry of its lease, when no other process holds the lock.
+//   - [Held.Context] ends before the lease can expire, so a running holder that obeys it never overlaps with the next
+//     one.
+//   - AcquireAll creates all its keys at one revision. Of any two callers, one is ahead in every queue that they share,
+//     so they cannot deadlock.
 //
-// Order: by the create revision of the keys, so by the order in which requests
-// reached the cluster. Goroutines that share a session are served in the order
-// of their calls, one at a time, and the session has one place in the queue of
-// all.
-//
-// Together: AcquireAll takes the locks at the revision at which no older key is left
-// in any of the queues. All keys come into being at one revision, so of any two
-// callers one is first in every queue that they share: they can not wait for each
-// other.
-//
-// Ended: at the deletion of the key, by Release, by an operator, or with the lease
-// of the session.
-//
-// Token: the create revision of the key. It is larger than that of every earlier
-// holder of the name, does not change during the hold, and can be checked in the
-// store: [Held.Txn] and [Held.Guard] do.
-//
-// A lock is not mutual exclusion by itself. The cluster never grants it to two,
-// but a holder may be suspended, wake up after its lease has ended, and go on
-// before it notices. [Held.Valid] narrows that gap to the time between the check
-// and the effect; a resource that refuses old tokens closes it, see package
-// [github.com/latchkey-go/latchkey/recipes/fence]. [Held.Context] ends before the
-// lease can end on the server, by the margin that the session keeps, so a holder
-// that runs and heeds it does not overlap with the next one.
-//
-// # Keys
-//
-// A holder or waiter is one key, "<name>/<lease in hexadecimal>", attached to the
-// lease; the one with the smallest create revision holds the lock. These are the
-// keys of etcd's concurrency.Mutex, of "etcdctl lock" and of the v3lock service:
-// they exclude our locks, and ours theirs. The value is JSON with the owner, the
-// info, and what operators have to say to the holder; clients of etcd leave it
-// empty and ignore ours. A lock with [WithDelay] has a second key while it is held,
-// "<name>.delay", with a lease of its own.
-//
-// Only keys without a further "/" after "<name>/" take part, so locks on "a" and
-// "a/b" are independent. (etcd's clients count the keys below "a/b" as well and
-// wait for them: stricter, never less safe.) A lock that is wanted at a name with
-// many keys below it reads more of them than one without. A name must not be
-// empty, end in "/", contain "//" or have "read", "write", "g" or "d" as its last
-// segment, which other recipes use; package recipes/names builds a valid name from
-// any text. A key of another recipe under the name gives [ErrConflict]. So does a
-// key that is not attached to the lease in its name, such as a counter "seats/4711"
-// below the lock "seats": it is never a holder, and is never changed.
+// A lock alone is not mutual exclusion: a paused holder can resume after its lease has expired, and act before it
+// notices. [Held.Valid] narrows that window to the time between the check and the effect. Only a resource that rejects
+// old tokens closes it; see package [github.com/latchkey-go/latchkey/recipes/fence].
 //
 // # Failure handling
 //
-// The process dies: the key ends with its lease, at most one TTL after the last
-// renewal, and the next in the queue has the lock; with WithDelay, after the delay.
-// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
+// A lost lock ends the holder's context with a [*LostError], which matches [ErrLost] and its reason. A waiter returns
+// the same error. A lost handle never recovers; acquire again.
 //
-// The session ends, or somebody deletes the key: holders see their context end
-// with a [*LostError] as its cause, at once for a deleted key, and waiters return
-// one. A lost handle never comes back to life; acquire anew. A transaction of a
-// handle whose key is gone fails with [ErrLost], however late it arrives. Between
-// the moment when the holder stops to trust its lease and the end of the lease in
-// the cluster it may still commit: nobody else holds the lock then.
-//
-// The caller's context ends: Acquire returns at once. If a request is under way,
-// the background waits for its answer and removes the key. Until then nobody else
-// in this process gets the lock with this session.
-//
-// Answers get lost: a create or a release of unknown outcome is repeated until it
-// is known, which is safe, as the key's name is the session's and a release names
-// the create revision. A create that arrives after everybody has forgotten it
-// would leave a key that lives as long as the session; for half a minute after a
-// create without an answer, such a key is watched for and removed. Nothing of
-// this outlives the session.
-//
-// The cluster can not be reached: waiting goes on until the context or the session
-// ends. The holder's lock is valid until the session's trust ends, see
-// [Held.Remaining]; [Held.States] tells when half a TTL has passed without a
-// renewal. An error for a context that ends during an outage tells why the cluster
-// is unreachable. A call that cannot begin, because no session can be made in time
-// or the store is full, returns a transient error, see [client.IsTransient].
-//
-// # Costs
-//
-// A lock that nobody else wants costs one transaction, and one to give it back,
-// whether it is one lock or forty together. A waiter costs one transaction, and
-// one read when its predecessor has gone; in between it sends nothing but the
-// session's renewals. Its own key is watched by who has had the lock for 10 ms,
-// and by who waits for longer than 100 ms. Valid and Remaining are local and
-// allocate nothing.
-//
-// A client has 250,000 watches, and a member may allow fewer. When none is left, a
-// lock that is held reads its key once a second instead, and further acquisitions
-// of the session return [client.ErrLimit].
+//   - The holder dies: the next waiter gets the lock when the lease expires, one TTL after the last renewal, plus any
+//     [WithDelay]. Each change of the cluster's leader can add a full TTL.
+//   - The key is deleted, broken or detached from its lease: the context ends at once with [ErrDeleted], [ErrBroken] or
+//     [ErrDetached], and the next waiter gets the lock.
+//   - A member fails, or history is compacted: no effect.
+//   - The cluster is unreachable: the lock stays valid for [Held.Remaining], and [Held.States] warns after half a TTL.
+//     Waiters keep waiting. Once the session is lost, holders and waiters get [client.ErrSessionLost]. If the context
+//     ends first, the error says why the cluster is unreachable. A call that cannot create a session in time returns a
+//     transient error; see [client.IsTransient].
+//   - A response is lost: the create or release is repeated until its outcome is known or the session ends. For 30 s
+//     after a create without a response, a key that appears late is removed.
+//   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
+//     background, and until then no other goroutine gets the lock with that session.
+//   - The store is full: holders and Release are unaffected, and waiters keep their positions. New calls get
+//     [client.ErrNoSpace].
+//   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again.
+//   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
+//     passes on when the lease expires.
+//   - The client (250,000) or its member has no watches left: a holder polls its key every second instead, and further
+//     acquisitions of the session get [client.ErrLimit].
 //
 // # Read-write locks
 //
-// [NewRW] gives a lock that any number have together to read ([RWLock.RLock]), or
-// one alone to write ([RWLock.Lock]). All wait in one queue, in the order in which
-// their keys were created: a reader waits for the writers before it, whether they
-// have the lock or wait for it, and a writer for all before him. So nobody starves,
-// and readers that follow each other get in together. In between is
-// [RWLock.ULock]: it reads beside others, excludes its like, and can become a
-// writer without letting go ([UpgradeableHeld.Upgrade]), as it waits for those only
-// that read at that moment. A writer can become a reader
-// ([WriteHeld.Downgrade]); no other writer comes in between, as the key and its
-// place in the queue stay.
+// A lock from [NewRW] admits many readers ([RWLock.RLock]) or one writer ([RWLock.Lock]). All wait in one queue: a
+// reader waits for the writers ahead of it, and a writer for everything ahead of it. Neither side starves, and
+// consecutive readers enter together.
 //
-// Two that both read and both want to write would wait for each other; therefore
-// readers can not be upgraded. Who acquires a read-write lock with a context that
-// comes from a live handle of the same lock would wait for himself, if he had to
-// wait at all, and gets [ErrWouldDeadlock].
+// A reader cannot be upgraded, because two that tried would deadlock. [RWLock.ULock] reads alongside readers, excludes
+// other upgradeable holders, and can become a writer with [UpgradeableHeld.Upgrade], which waits only for the current
+// readers. [WriteHeld.Downgrade] turns a writer into a reader. No other writer gets in during either change.
 //
-// The tokens of writers grow from one to the next, also of those that were
-// upgraded. Give them along with writes only: the token of a reader says nothing
-// about who is stale, as readers overlap.
+// Writers' tokens increase, including those of upgraded holders. Readers overlap, so do not use a reader's token for
+// fencing.
 //
-// The keys are "<name>/read/<lease>.<n>", and "<name>/write/<lease>.<n>" for all but
-// readers; n tells those of one session apart. The value is JSON with the owner
-// and the mode, which may differ from what the key says after a downgrade. A request
-// to one of them is at "<name>.req/<create revision of its key>". The
-// keys of etcd's experimental recipe.RWMutex stand at the same places and take
-// part; as it orders by the last change, it must not share a name with programs
-// that downgrade or upgrade.
+// The failures above apply, and also:
+//   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting.
+//   - If Downgrade returns [client.ErrUncertain], the write lock has ended. Call it again, or Release.
+//   - If Upgrade is canceled during an outage, it tries for 5 s to readmit readers, and then gives up the lock.
+//   - If history is compacted during an upgrade, a reader may queue again behind the upgrade.
+//   - On a full store, Upgrade and Downgrade return [client.ErrNoSpace], and the lock is kept.
 //
 // # Semaphores
 //
-// [NewSemaphore] gives out permits, several at once if so wanted, all or none
-// ([Semaphore.Acquire]). No more are out than the limit, which is in the store, so
-// that programs that come with different limits hear of it ([ErrLimitConflict])
-// and an operator can change it while they run ([Semaphore.SetLimit]). A lower
-// limit takes nothing away from those who have permits. The queue is strictly first
-// come, first served; with [WithBarging], one does not wait in line and takes what
-// is free.
+// A semaphore from [NewSemaphore] grants permits up to a limit. [Semaphore.Acquire] gets all the permits that it asks
+// for or none, in order of arrival unless [WithBarging] is given. A request is granted at the first revision at which
+// it fits within the limit, together with all earlier requests and any permits still held from an earlier limit.
+// Permits have no fencing token.
 //
-// Permits were granted at the first revision at which they, those of all that came
-// before, and those that were granted under an earlier limit and are still out, fit
-// into the limit.
+// The limit is stored, so a program with a different one gets [ErrLimitConflict]. [Semaphore.SetLimit] changes it at
+// run time, and lowering it revokes nothing. Unless SetLimit set it, the stored limit is deleted with the last release;
+// if all holders died, the next program replaces it.
 //
-// The keys are "<name>/<lease>.<n>", one for each acquisition. The value is JSON with
-// the owner, the permits and, while it is so, that it waits: the first in the queue
-// watches those that have permits, and each other waiter the one before it. The
-// limit is in "<name>.limit". It is deleted when the last one releases, unless
-// SetLimit has set it; after a crash, the next program replaces it with its own.
+// The failures above apply, and also:
+//   - If the limit drops below a waiter's request, the waiter gets [ErrPermits], unless the limit is zero.
+//   - If the limit's key is deleted, the programs' own limit applies. If it holds other data, calls get
+//     ErrLimitConflict until SetLimit is called.
+//   - If [Permit.Shrink] returns [client.ErrUncertain], use only the remaining permits. Call it again, or Release.
+//   - On a full store, Release works, waiters wait for space, and Shrink and new calls get [client.ErrNoSpace].
+//
+// # Names and keys
+//
+// A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
+// recipes/names builds a valid name from any text. docs/keys.md describes the keys and values.
+//
+// Only keys directly under "<name>/" take part, so locks on "a" and "a/b" are independent. Deeper keys only make an
+// acquisition read more. A key of another recipe directly under the name gives [ErrConflict]. So does a key that is not
+// attached to the lease in its name, such as a counter "seats/4711" under the lock "seats"; that key is never changed.
+//
+// A Lock uses the same keys as etcd's concurrency.Mutex, "etcdctl lock" and the v3lock service, so they exclude each
+// other. etcd's clients also wait for deeper keys, which is stricter but safe. An RWLock works with etcd's experimental
+// recipe.RWMutex, provided that no program upgrades or downgrades.
+//
+// # Costs
+//
+// An uncontended lock costs one transaction to acquire and one to release, and so does a set of up to 40. A waiter adds
+// at most one read each time its predecessor leaves, and sends only the session's renewals in between. A holder starts
+// to watch its own key after 10 ms, and a waiter after 100 ms. Valid and Remaining are local and do not allocate.
 package lock

@@ -113,23 +113,19 @@ func (h *hold) values(ctx context.Context) context.Context {
 	return ctx
 }
 
-// Context returns a context that lives as long as the lock is held. When the
-// lock is lost, it ends with a [*LostError] as its cause, before anybody else
-// can have the lock unless the key was deleted by hand; after Release, the cause
-// is [ErrReleased]. It has the values of the context given to Acquire, but
-// neither its deadline nor its cancellation, and carries the token, see
-// [fence.FromContext].
+// Context returns a context that lasts while the lock is held. After Release its cause is [ErrReleased]. After a loss
+// the cause is a [*LostError], and it ends before another process can get the lock, unless the key was deleted by hand.
+// It carries the token (see [fence.FromContext]) and the values of Acquire's context, but not that context's deadline
+// or cancellation.
 func (h *handle) Context() context.Context { return h.ctx }
 
-// Valid says whether the lock can be relied on at this moment. It is a cheap,
-// local call: make it right before each side effect. It can be wrong by as much
-// as the process is suspended between the call and the effect; only a resource
-// that checks the token closes that gap.
+// Valid reports whether the lock can be relied on now. It is a cheap, local call; make it right before each side
+// effect. The process can still be paused between the call and the effect, and only a resource that checks the token is
+// safe against that.
 func (h *handle) Valid() bool { return h.Remaining() > 0 }
 
-// Remaining returns for how long the lock can be relied on if the cluster can
-// not be reached from now on; zero when it is lost or released. It is a cheap,
-// local call.
+// Remaining returns how long the lock stays valid if the cluster becomes unreachable now, or zero if it is lost or
+// released. It is a cheap, local call.
 func (h *handle) Remaining() time.Duration {
 	if h.ctx.Err() != nil {
 		return 0
@@ -137,18 +133,15 @@ func (h *handle) Remaining() time.Duration {
 	return h.hold.claim.Remaining()
 }
 
-// States yields how far the lock can be trusted, now and after each change, and
-// ends after [client.Lost], which is final, or when ctx is done. The lock is
-// suspect when no renewal of its session was acknowledged for half a TTL: time to
-// bring things into a state in which losing the lock does no harm. A slow loop
-// sees the latest state only.
+// States yields the lock's state now and after each change, and ends after [client.Lost] or when ctx is done.
+// [client.Suspect] means that no renewal was acknowledged for half a TTL, so the holder should prepare to lose the
+// lock. A slow loop sees only the latest state.
 func (h *handle) States(ctx context.Context) iter.Seq[client.State] {
 	return h.hold.claim.States(ctx, h.ctx)
 }
 
-// ReleaseRequested returns a channel with the latest request to give the lock up
-// that has not been received yet, see [RequestRelease]. What to do about it is
-// the holder's decision. The channel is never closed.
+// ReleaseRequested returns a channel that holds the latest unread request from [RequestRelease]. The holder decides
+// whether to comply. The channel is never closed.
 func (h *handle) ReleaseRequested() <-chan Request {
 	if ofRW(h.hold.bid.title(), h.hold.claim.Key(0)) {
 		h.hold.listen()
@@ -156,14 +149,12 @@ func (h *handle) ReleaseRequested() <-chan Request {
 	return h.hold.requests
 }
 
-// Txn starts a transaction that is executed only while the lock is held, however
-// late it arrives. If it is not, Commit returns an error that is [ErrLost]; that
-// a condition of the caller's own does not hold is a result, not an error.
+// Txn starts a transaction that commits only while the lock is held, however late it arrives. Otherwise Commit returns
+// [ErrLost]. A false If condition is a result, not an error.
 func (h *handle) Txn() *client.GuardedTxn { return h.hold.claim.Txn() }
 
-// Check asks the cluster whether the lock is held at this moment. It returns nil
-// if it was at a moment between the call and the return, and an error that is
-// [ErrLost] if it is not.
+// Check asks the cluster whether the lock is still held. It returns nil if it was held at some point during the call,
+// and [ErrLost] if it is gone.
 func (h *handle) Check(ctx context.Context) error {
 	return check(ctx, h.Txn(), h.hold.claim.Key(0))
 }
@@ -175,16 +166,13 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 	return err
 }
 
-// Release gives the lock back. The handle's context ends at once, before anybody
-// else can get the lock. Release returns nil when the key is known to be gone; a
-// [*LostError] when the lock had been lost before; and when ctx ends first, its
-// error with [client.ErrUncertain]. In that case the release goes on in the
-// background until the cluster has confirmed it or the session ends, and nobody
-// in this process gets the lock before.
+// Release releases the lock. The handle's context ends first, before another process can get the lock. Release returns
+// nil once the key is known to be deleted, or a [*LostError] if the lock was already lost. If ctx ends first, it
+// returns ctx's error with [client.ErrUncertain] and continues in the background until the release is confirmed or the
+// session ends. Until then no other goroutine gets the lock with this session.
 //
-// Release may be called again, also at the same time: it waits for the same
-// release, and deletes nothing but the key of this acquisition. Of a reentrant
-// lock, all handles but the last one that is released only end themselves.
+// Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
+// acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.
 func (h *handle) Release(ctx context.Context) error {
 	if h.end != nil && !h.last() {
 		if lost := context.Cause(h.hold.claim.Context()); errors.Is(lost, ErrLost) {

@@ -25,22 +25,20 @@ const (
 	listMax  = 100_000
 )
 
-// Info is what Inspect finds.
+// Info is the result of Inspect.
 type Info struct {
 	Name     string
-	Revision client.Revision // at which it was so
-	Holders  []Contender     // none when the lock is free, and one otherwise, unless several can have it together
+	Revision client.Revision // of this state
+	Holders  []Contender     // empty if the lock is free; several for readers or permits
 	Waiters  []Contender     // in the order in which they will be served
 	More     bool            // there are more keys than were read: Waiters are incomplete
 }
 
-// Inspect tells who holds a lock and who waits for it, at one revision: of a
-// [Lock], an [RWLock] or a [Semaphore], whichever uses the name. It counts clients
-// of etcd as well. Of goroutines that share a session it sees, for a Lock, the one
-// whose turn it is. A key that lacks the lease in its name is no contender, and is
-// left out.
+// Inspect returns the holders and waiters of a [Lock], [RWLock] or [Semaphore] at one revision, including etcd's
+// clients. Of the goroutines that share a session on a Lock, only the first appears. Keys that are not attached to the
+// lease in their name are omitted.
 //
-// Errors: [ErrName], [ErrConflict], and those of a read.
+// Errors include [ErrName] and [ErrConflict].
 func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	info, err := inspect(ctx, c, name, false)
 	var other *ConflictError
@@ -85,9 +83,8 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 	return info, nil
 }
 
-// Watch yields what [Inspect] finds, now and after each change of the queue or of
-// what its keys say. Changes in quick succession may be seen as one. The loop
-// waits out outages, and ends with the error of ctx or a permanent one.
+// Watch yields the result of [Inspect] now and after each change. Changes in quick succession may be merged. The loop
+// outlasts outages, and ends with ctx's error or a permanent one.
 func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		var info Info
@@ -118,13 +115,11 @@ func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, e
 	}
 }
 
-// List yields all names below a prefix that are held, in order, as they are at
-// one revision: those that have a key as locks do, named by the lease that it is
-// attached to. The candidates of elections have such keys too; their helper keys
-// are left out.
+// List yields all held locks under a prefix, sorted by name, at one revision. Elections have the same keys and are
+// listed too, without their helper keys.
 //
-// Errors: [client.ErrLimit] for more than 100,000 keys, [client.ErrCompacted] if
-// reading takes longer than the cluster keeps history, and those of a read.
+// Errors include [client.ErrLimit] for more than 100,000 keys, and [client.ErrCompacted] if the revision is compacted
+// during the read.
 func List(ctx context.Context, c *client.Client, prefix string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		queues, rev, err := list(ctx, c, prefix)

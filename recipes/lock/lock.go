@@ -12,13 +12,11 @@ import (
 // release itself goes on.
 const releaseTimeout = 5 * time.Second
 
-// Lock is a lock on a name. It holds no state of its own: any number of Lock
-// objects of one name, in any number of processes, are the same lock. It is
-// safe for concurrent use.
+// Lock is a named distributed lock. It has no state of its own: all Lock values with the same name, in any process, are
+// the same lock. It is safe for concurrent use.
 type Lock struct{ bid *bid }
 
-// New returns the lock with the name. It does nothing yet; a name that can not
-// be used makes every call return [ErrName].
+// New returns the named lock without contacting the cluster. If the name is invalid, every call returns [ErrName].
 func New(c *client.Client, name string, opts ...Option) *Lock {
 	return &Lock{bid: newBid(c, []string{name}, opts)}
 }
@@ -26,19 +24,15 @@ func New(c *client.Client, name string, opts ...Option) *Lock {
 // Name returns the lock's name.
 func (l *Lock) Name() string { return l.bid.names[0] }
 
-// Acquire waits until the lock is ours. Who comes first is served first, over
-// all processes by the order in which their keys were created, and within this
-// process by the order of the calls.
+// Acquire waits for the lock. Callers are served in the order in which their keys were created, and within a session in
+// the order of their calls.
 //
-// ctx bounds the waiting only: the lock is held until Release, or until it is
-// lost, whatever becomes of ctx. An Acquire that gives up leaves no key behind;
-// if it is still unknown whether it made one, that is found out and undone in
-// the background.
+// ctx applies only to the wait: the lock is then held until it is released or lost. An Acquire that gives up leaves no
+// key; a request still in flight is undone in the background. A waiter keeps its position through transient errors
+// while its session lives.
 //
-// Errors: those of ctx; [ErrLost] when the place in the queue was lost, be it
-// that the session ended or that the key was deleted; [ErrConflict]; [ErrName];
-// [client.ErrLimit] when the client has no watch left; and those of the client. A
-// waiter keeps its place through transient errors for as long as its session lives.
+// Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], and
+// [client.ErrLimit] if the client has no watches left.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	h, err := l.bid.observed(ctx, lockRecipe, l.bid.acquire)
 	if err != nil {
@@ -47,11 +41,8 @@ func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	return &Held{h.handle()}, nil
 }
 
-// TryAcquire takes the lock if it is free at this moment, and returns [ErrHeld]
-// if it is not; it never joins the queue, not even for a moment. The lock is
-// taken too while others wait for it inside this process.
-//
-// Everything else is as with [Lock.Acquire].
+// TryAcquire takes the lock if it is free, and otherwise returns [ErrHeld]. It never joins the queue. A lock that other
+// goroutines of this process are waiting for is not free. In other respects it is like [Lock.Acquire].
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	h, err := l.bid.observed(ctx, lockRecipe, l.bid.try)
 	if err != nil {
@@ -60,13 +51,12 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	return &Held{h.handle()}, nil
 }
 
-// Do acquires the lock, calls fn and releases the lock when fn has returned.
-// The context of fn is ctx, and ends when the lock is lost, with a [*LostError]
-// as its cause; it carries the token, see [fence.FromContext].
+// Do acquires the lock, calls fn, and releases the lock when fn returns. fn's context derives from ctx, carries the
+// token (see [fence.FromContext]), and ends with a [*LostError] if the lock is lost.
 //
-// Do returns the error of fn, joined with that of a loss or a failed release.
-// It waits at most five seconds for the release to be confirmed. If fn panics or
-// calls runtime.Goexit, the lock is released, and the panic or the exit goes on.
+// Do returns fn's error, joined with the error of a loss or a failed release. It waits at most five seconds for the
+// release to be confirmed. If fn panics or calls runtime.Goexit, Do releases the lock and lets the panic or exit
+// continue.
 func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	h, err := l.Acquire(ctx)
 	if err != nil {

@@ -15,13 +15,10 @@ import (
 // editTries bounds the attempts to write a key that others write all the time.
 const editTries = 32
 
-// RequestRelease asks the holder of a lock to give it up, see
-// [Held.ReleaseRequested]; of a read-write lock or a semaphore, all its holders. It
-// does not wait for an answer: whether and when a holder does so is up to it. What
-// the request says stands beside the holder for others to see, until the next one.
+// RequestRelease asks the holders of a lock, read-write lock or semaphore to release it; see [Held.ReleaseRequested].
+// It does not wait, and a holder may ignore it. The latest request is visible in [Contender.Request].
 //
-// Errors: [ErrNotHeld]; [ErrUnreachable] if every holder is a client of etcd, which
-// can not be asked; [ErrName], [ErrConflict], and those of the client.
+// Errors include [ErrNotHeld], [ErrUnreachable] if all holders are etcd's clients, [ErrName] and [ErrConflict].
 func RequestRelease(ctx context.Context, c *client.Client, name string, r Request) error {
 	if r.By == "" {
 		r.By = defaultOwner()
@@ -68,14 +65,11 @@ func ask(ctx context.Context, c *client.Client, name string, of Contender, r Req
 	return edit(ctx, c, of, "request", r)
 }
 
-// Break takes a lock away from its holder, or a place in the queue from a waiter,
-// whose token it is; of a read-write lock and a semaphore as well. The holder's
-// context ends with [ErrBroken] as its cause, as soon as it learns of that; until
-// then it may go on, so a resource that does not check tokens may see two holders.
-// Ask first, see [RequestRelease].
+// Break removes the holder or waiter with token t from a lock, read-write lock or semaphore. The holder's context ends
+// with [ErrBroken] once it learns of this. Until then it may continue, so a resource that does not check tokens can see
+// two holders. Try [RequestRelease] first.
 //
-// Errors: [ErrNotHeld] when there is no such token in the queue; [ErrName],
-// [ErrConflict], and those of the client.
+// Errors include [ErrNotHeld] if no contender has the token, [ErrName] and [ErrConflict].
 func Break(ctx context.Context, c *client.Client, name string, t fence.Token) error {
 	victim, err := find(ctx, c, name, t)
 	found := err == nil

@@ -34,41 +34,33 @@ type options struct {
 	barging   bool
 }
 
-// WithSession binds the lock to a session instead of the client's own one. The
-// session must belong to the same cluster.
+// WithSession uses s instead of the client's default session. It must belong to the same cluster.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithOwner sets what others see as the owner of the lock, truncated to 256 bytes.
-// Default: the host's name and the process id. An owner that is set is an
-// identity for [WithDelay] as well, at its full length: no two processes that run
-// at once may have the same.
+// WithOwner sets the owner that other processes see, truncated to 256 bytes. Default: the host name and process id. The
+// full owner is also the holder's identity for [WithDelay], so processes that run at the same time must not share one.
 func WithOwner(owner string) Option {
 	return func(o *options) { o.owner, o.named = owner, owner != "" }
 }
 
-// WithInfo adds a text for others to see, such as what the lock is taken for,
-// truncated to 4 KiB. See [Contender.Info].
+// WithInfo adds a description for other processes to see, truncated to 4 KiB. See [Contender.Info].
 func WithInfo(info string) Option { return func(o *options) { o.info = info } }
 
-// WithReentrant makes Acquire, TryAcquire and Do look into their context: if it
-// carries a live handle of this very lock, because it is [Held.Context] or the
-// context of Do or stems from one of them, they return another handle of the
-// same acquisition at once. The lock is released when all its handles are.
+// WithReentrant lets a holder acquire the lock again. If the context given to Acquire, TryAcquire or Do derives from a
+// live [Held.Context] or Do context of the same lock, the call returns another handle to that acquisition at once. The
+// lock is released when all its handles are.
 //
-// Who passes such a context on to other goroutines shares the lock with them.
+// Passing such a context to another goroutine shares the lock with it.
 func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 
-// WithDelay keeps the lock from everybody for a time after a holder ended without
-// having released it: its process died, its session was lost, or its key was
-// deleted. It is for what can not check a token, and gives a holder that was cut
-// off time to notice and stop. Nobody gets the lock for d after the holder's key
-// has ended, at most for d and two TTLs of the session; rounded up to seconds.
-// After a release there is no delay.
+// WithDelay keeps the lock unavailable for a while after a holder ends without releasing it, because its process died,
+// its session was lost or its key was deleted. Use it for resources that cannot check a token: it gives a stale holder
+// time to notice and stop. The delay lasts at least d after the holder's key is gone, and at most d plus two session
+// TTLs, rounded up to seconds.
 //
-// All that use the name must use this option: others, and clients of etcd, do not
-// wait. A holder with an owner of its own, see [WithOwner], does not have to wait
-// for itself, once the lease of its earlier life is gone. The option costs
-// three more requests for each acquisition, and one in each third of a TTL.
+// All contenders must use the option; those without it, and etcd's clients, do not wait. A restarted holder with the
+// same [WithOwner] skips the delay once its old lease has expired. The option costs three more requests for each
+// acquisition, and one every third of a TTL.
 func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = d } }
 
 func newOptions(opts []Option) options {
@@ -90,9 +82,8 @@ var defaultOwner = sync.OnceValue(func() string {
 	return fmt.Sprintf("%s/%d", host, os.Getpid())
 })
 
-// ProcessID returns the UUID with which this process marks its contenders unless
-// [WithOwner] names them, see [Contender.OwnerID]. It tells processes apart that
-// have the same host name and process id, such as a container and its restart.
+// ProcessID returns the UUID that marks this process's contenders unless [WithOwner] is given; see [Contender.OwnerID].
+// It distinguishes processes with the same host name and process id, such as a container and its restart.
 func ProcessID() string { return processID() }
 
 var processID = sync.OnceValue(uuid.NewString)

@@ -10,10 +10,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// Permit is some permits of a semaphore that were acquired together. Its methods
-// are those of [Held], but that it has no fencing token: several have permits at
-// once, so the order in which they got them says nothing about who is stale. It is
-// safe for concurrent use.
+// Permit is one acquisition of a semaphore's permits. It has the methods of [Held] except Token, because holders
+// overlap and their order says nothing about which is stale. It is safe for concurrent use.
 type Permit struct {
 	*handle
 	sem       *Semaphore
@@ -26,25 +24,23 @@ type Permit struct {
 // Name returns the semaphore's name.
 func (p *Permit) Name() string { return p.sem.Name() }
 
-// Key returns the key that stands for this acquisition, without the client's
-// namespace.
+// Key returns the key of this acquisition, without the client's namespace.
 func (p *Permit) Key() string { return p.hold.claim.Key(0) }
 
 // Guard returns the condition that holds exactly as long as the permits are held.
 // See [Held.Guard].
 func (p *Permit) Guard() client.Compare { return p.hold.claim.Guard()[0] }
 
-// Permits returns how many they are.
+// Permits returns the number of permits held.
 func (p *Permit) Permits() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.permits
 }
 
-// Shrink gives permits back, all but n, which is from 1 to what they are.
+// Shrink releases all but n permits. n must be from 1 to the number held.
 //
-// Errors: [ErrPermits]; [ErrLost]; those of ctx, with [client.ErrUncertain] when it
-// is not known whether the permits were given back: then call it again.
+// Errors include [ErrPermits], [ErrLost] and ctx's error. After [client.ErrUncertain], call it again.
 func (p *Permit) Shrink(ctx context.Context, n int64) error {
 	select {
 	case p.shrinking <- struct{}{}:

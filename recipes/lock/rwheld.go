@@ -34,11 +34,10 @@ func (h *holdMode) now() Mode {
 	return h.mode
 }
 
-// WriteHeld is a read-write lock that is held alone. Beyond what [Held] has, it can
-// become a reader's.
+// WriteHeld is a read-write lock held for writing. It adds Downgrade to the methods of [Held].
 //
-// Its transactions and its guard hold only as long as nobody else can read: a
-// transaction that was sent before Downgrade and arrives after it is refused.
+// Its transactions and guard succeed only while it is exclusive: a transaction sent before Downgrade that arrives after
+// it fails.
 type WriteHeld struct {
 	*Held
 	lock    *RWLock
@@ -56,12 +55,10 @@ func newWriteHeld(l *RWLock, h *Held, mode *holdMode, changed client.Revision) *
 	return w
 }
 
-// Guard returns the condition that holds exactly as long as the lock is held
-// alone. See [Held.Guard].
+// Guard returns a condition that is true exactly while the lock is held for writing. See [Held.Guard].
 func (w *WriteHeld) Guard() client.Compare { return client.ModRevision(w.Key()).Equal(w.changed) }
 
-// Txn starts a transaction that is executed only while the lock is held alone.
-// See [Held.Txn].
+// Txn starts a transaction that commits only while the lock is held for writing. See [Held.Txn].
 func (w *WriteHeld) Txn() *client.GuardedTxn {
 	lost := w.hold.claim.Ended()
 	if errors.Is(context.Cause(w.ctx), ErrDowngraded) {
@@ -70,21 +67,17 @@ func (w *WriteHeld) Txn() *client.GuardedTxn {
 	return w.lock.bid.client.Guarded(lost, w.Guard())
 }
 
-// Check asks the cluster whether the lock is held alone at this moment. See
-// [Held.Check].
+// Check asks the cluster whether the lock is still held for writing. See [Held.Check].
 func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn(), w.Key()) }
 
-// Downgrade lets readers in, and returns the handle of the reader that we have
-// become. Nobody else can write in between: the key, the place in the queue and the
-// token stay what they are, and no writer who waits comes before us.
+// Downgrade turns the write lock into a read lock and returns the reader's handle. The key, queue position and token
+// stay the same, so no other writer gets in between.
 //
-// The context of this handle ends before, with [ErrDowngraded] as its cause, and
-// its transactions are refused from then on. Release of either handle gives all of
-// it back.
+// The writer's context ends first, with [ErrDowngraded], and its transactions fail from then on. Releasing either
+// handle releases the lock.
 //
-// Errors: [ErrMode] when it was called before; [ErrLost]; those of ctx, with
-// [client.ErrUncertain] when it is not known whether readers were let in: then
-// call it again.
+// Errors include [ErrMode] if it is already downgraded, [ErrLost] and ctx's error. After [client.ErrUncertain], call it
+// again.
 func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
 	if w.mode.now() != w.alone {
 		return nil, fmt.Errorf("downgrade lock %q: %w", w.Name(), ErrMode)
@@ -97,28 +90,25 @@ func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
 	return w.whole, nil
 }
 
-// UpgradeableHeld is a read-write lock that is held to read, by the only one who
-// can become a writer without letting go. Beyond what [Held] has, it can do that.
+// UpgradeableHeld is a read lock that can become a write lock without being released. There is at most one at a time.
+// It adds Upgrade to the methods of [Held].
 type UpgradeableHeld struct {
 	*Held
 	lock *RWLock
 	mode *holdMode
 }
 
-// Upgrade keeps new readers out, waits until those are gone who have the lock now,
-// and returns the handle of the writer that we have become. What was read before
-// is still so: nobody else could write in between. The token stays; it is larger
-// than that of every earlier writer.
+// Upgrade blocks new readers, waits for the current ones to release, and returns the writer's handle. No other writer
+// gets in between, so what was read is still valid. The token stays the same, and is larger than every earlier
+// writer's.
 //
-// ctx bounds the waiting. If it ends, or something fails, the lock is upgradeable
-// again when Upgrade returns; should that not be confirmed within five seconds,
-// the lock is given up, and its context ends.
+// ctx applies to the wait. If Upgrade fails, the lock is upgradeable again when it returns. If that cannot be confirmed
+// within five seconds, the lock is given up and its context ends.
 //
-// This handle stays what it is, and its context goes on. After
-// [WriteHeld.Downgrade], the lock can not be upgraded again.
+// The upgradeable handle and its context remain valid. After [WriteHeld.Downgrade] the lock cannot be upgraded again.
 //
-// Errors: [ErrMode] when it is, or is about to be, upgraded, or was downgraded;
-// [ErrLost]; those of ctx, and those of the client that waiting does not cure.
+// Errors include [ErrMode] if the lock is upgraded, being upgraded or downgraded, [ErrLost], ctx's error, and the
+// client's permanent errors.
 func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)

@@ -12,17 +12,15 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 )
 
-// RWLock is a lock on a name that any number of readers have together, or one
-// writer alone. It is fair: everybody waits for those only who came before, so a
-// stream of readers does not keep a writer out, nor the reverse.
+// RWLock is a named lock for many readers or one writer. A contender waits only for earlier ones, so neither readers
+// nor writers starve.
 //
-// Like Lock, it holds no state of its own, and is safe for concurrent use. Each
-// acquisition is a contender of its own, also of goroutines that share a session.
+// Like Lock, it has no state of its own and is safe for concurrent use. Each acquisition is a separate contender, even
+// within one session.
 type RWLock struct{ bid *bid }
 
-// NewRW returns the read-write lock with the name. It does nothing yet; a name
-// that can not be used makes every call return [ErrName]. WithReentrant and
-// WithDelay have no effect.
+// NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
+// [ErrName]. WithReentrant and WithDelay have no effect.
 func NewRW(c *client.Client, name string, opts ...Option) *RWLock {
 	l := &RWLock{bid: newBid(c, []string{name}, opts)}
 	l.bid.opts.reentrant, l.bid.opts.delay = false, 0
@@ -34,51 +32,43 @@ func (l *RWLock) Name() string { return l.bid.names[0] }
 
 func (l *RWLock) prefix() string { return l.bid.names[0] + "/" }
 
-// RLock waits until we may read: until no writer is left who came before.
+// RLock waits until no earlier writer is left, and takes the lock for reading.
 //
-// ctx bounds the waiting only, as with [Lock.Acquire]. If it is, or comes from,
-// the context of a handle of this same lock that is still held, the caller would
-// wait for himself: then RLock does not wait, and returns [ErrWouldDeadlock] where
-// it would have to, such as behind a writer who waits for that handle.
-//
-// Errors: [ErrWouldDeadlock], and those of [Lock.Acquire].
+// ctx applies only to the wait, as in [Lock.Acquire]. If it derives from the context of a live handle of the same lock,
+// the caller could wait for itself, so RLock returns [ErrWouldDeadlock] instead of waiting. Other errors are those of
+// Acquire.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, true))
 }
 
-// TryRLock is RLock if that is possible without waiting, and otherwise returns
-// [ErrHeld]. It never joins the queue. Writers who wait count as well.
+// TryRLock is like RLock, but returns [ErrHeld] if a writer holds or is waiting for the lock. It never joins the queue.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, false))
 }
 
-// Lock waits until we have the lock alone: until nobody is left who came before.
-// Everything else is as with [RWLock.RLock].
+// Lock waits until no earlier contender is left, and takes the lock for writing. In other respects it is like
+// [RWLock.RLock].
 func (l *RWLock) Lock(ctx context.Context) (*WriteHeld, error) {
 	return l.write(l.enter(ctx, ModeWrite, true))
 }
 
-// TryLock is Lock if that is possible without waiting, and otherwise returns
-// [ErrHeld]. It never joins the queue.
+// TryLock is like Lock, but returns [ErrHeld] instead of waiting. It never joins the queue.
 func (l *RWLock) TryLock(ctx context.Context) (*WriteHeld, error) {
 	return l.write(l.enter(ctx, ModeWrite, false))
 }
 
-// ULock waits until we may read, and be the only one who can become a writer
-// without letting go: until no writer and nobody upgradeable is left who came
-// before. Everything else is as with [RWLock.RLock].
+// ULock waits until no earlier writer or upgradeable contender is left, and takes the lock for reading with the right
+// to upgrade. In other respects it is like [RWLock.RLock].
 func (l *RWLock) ULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, true))
 }
 
-// TryULock is ULock if that is possible without waiting, and otherwise returns
-// [ErrHeld]. It never joins the queue.
+// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never joins the queue.
 func (l *RWLock) TryULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, false))
 }
 
-// Do acquires the lock alone, calls fn and releases the lock when fn has returned.
-// It is [Lock.Do]; after [WriteHeld.Downgrade] the context of fn goes on.
+// Do is [Lock.Do] with the write lock. fn's context does not end at [WriteHeld.Downgrade].
 func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHeld) error) error {
 	w, err := l.Lock(ctx)
 	if err != nil {
@@ -87,7 +77,7 @@ func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHe
 	return l.do(ctx, w.whole, func(ctx context.Context) error { return fn(ctx, w) })
 }
 
-// RDo is Do for who only reads.
+// RDo is [Lock.Do] with the read lock.
 func (l *RWLock) RDo(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	h, err := l.RLock(ctx)
 	if err != nil {
@@ -101,10 +91,9 @@ func (l *RWLock) do(ctx context.Context, h *Held, fn func(ctx context.Context) e
 	return h.do(ctx, func(ctx context.Context) error { return fn(context.WithValue(ctx, l.contextKey(), h.hold)) })
 }
 
-// Inspect tells who has the lock and who waits for it, at one revision. It counts
-// clients of etcd's recipe as well.
+// Inspect returns the holders and waiters at one revision, including etcd's clients.
 //
-// Errors: [ErrName], [ErrConflict], and those of a read.
+// Errors include [ErrName] and [ErrConflict].
 func (l *RWLock) Inspect(ctx context.Context) (Info, error) {
 	info, err := l.inspect(ctx)
 	if err != nil {

@@ -2,21 +2,21 @@ package lock
 
 import "github.com/latchkey-go/latchkey/client"
 
-// Mode is how somebody has a lock, or wants it.
+// Mode is the mode in which a lock is held or requested.
 type Mode uint8
 
-// The modes. A [Lock] knows the first one only.
+// The modes. A [Lock] has only ModeWrite.
 const (
-	ModeWrite       Mode = iota // alone
-	ModeRead                    // beside others that read, and one that is upgradeable
-	ModeUpgradeable             // as those that read, but one at a time, which may become ModeUpgraded
-	ModeUpgraded                // alone, and was upgradeable before
+	ModeWrite       Mode = iota // exclusive
+	ModeRead                    // shared with readers and one upgradeable holder
+	ModeUpgradeable             // like ModeRead, but one at a time; can become ModeUpgraded
+	ModeUpgraded                // exclusive, after an upgrade
 )
 
 // modeNames are what values of keys call the modes.
 var modeNames = [...]string{ModeWrite: "write", ModeRead: "read", ModeUpgradeable: "upgradeable", ModeUpgraded: "upgraded"}
 
-// String returns the name that the mode has in the keys' values.
+// String returns the mode's name as it is stored.
 func (m Mode) String() string { return modeNames[m] }
 
 // alone says that the mode lets nobody in beside it.

@@ -11,33 +11,27 @@ import (
 // limitMax bounds a semaphore's limit.
 const limitMax = 1 << 40
 
-// Semaphore gives out permits of a name, up to a limit that is kept in the store.
-// It is first come, first served: who wants many is not overtaken by those who
-// want few, unless they are barging.
+// Semaphore grants permits up to a limit that is kept in the store. Requests are served in order of arrival, so small
+// ones do not overtake large ones; see [WithBarging].
 //
-// Like Lock, it holds no state of its own, and is safe for concurrent use. Each
-// acquisition is a contender of its own, also of goroutines that share a session.
+// Like Lock, it has no state of its own and is safe for concurrent use. Each acquisition is a separate contender, even
+// within one session.
 type Semaphore struct {
 	bid   *bid
 	limit int64
 }
 
-// WithBarging makes Acquire of a semaphore not wait in line: it takes permits
-// whenever there are enough, also before others who came earlier and want more than
-// there are, and who may thereby wait for ever. Others that use the semaphore
-// without the option are not overtaken. Default: first come, first served.
+// WithBarging makes a semaphore's Acquire take permits whenever enough are free, without joining the queue. It can
+// overtake, and starve, earlier barging callers that want more permits. It never overtakes callers in the queue.
+// Default: first come, first served.
 func WithBarging() Option { return func(o *options) { o.barging = true } }
 
-// NewSemaphore returns the semaphore with the name. It does nothing yet; a name
-// that can not be used makes every call return [ErrName]. WithReentrant and
-// WithDelay have no effect.
+// NewSemaphore returns the named semaphore without contacting the cluster. If the name is invalid, every call returns
+// [ErrName]. WithReentrant and WithDelay have no effect.
 //
-// limit, from 1 to 2^40, is what the semaphore is created with by whoever acquires
-// first. From then on, until the last one has left, the limit in the store is what
-// counts, and who comes with another one gets [ErrLimitConflict]: two programs that
-// disagree about a limit must hear of it. A limit that a crashed program left behind
-// is replaced. After [Semaphore.SetLimit], the limit stays, whatever programs come
-// with. A limit of zero takes the one in the store.
+// limit is from 1 to 2^40, or zero to use the stored limit. The first contender stores it, and until the last one
+// leaves, callers with a different limit get [ErrLimitConflict]. A limit left by a crashed program is replaced. A limit
+// set by [Semaphore.SetLimit] overrides the argument.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
 	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
 	s.bid.opts.reentrant, s.bid.opts.delay, s.bid.shared = false, 0, true
@@ -52,29 +46,25 @@ func (s *Semaphore) Name() string { return s.bid.names[0] }
 
 func (s *Semaphore) prefix() string { return s.bid.names[0] + "/" }
 
-// Acquire waits until n permits are ours, all at once; nothing is taken before.
+// Acquire waits until it can take n permits at once. ctx applies only to the wait, as in [Lock.Acquire].
 //
-// ctx bounds the waiting only, as with [Lock.Acquire]; so does what is said there
-// about giving up.
-//
-// Errors: [ErrPermits] when n is less than one, or more than the limit, unless that
-// is zero; [ErrLimitConflict]; and those of [Lock.Acquire].
+// Errors include [ErrPermits] if n is below 1 or above a non-zero limit, [ErrLimitConflict], and those of
+// [Lock.Acquire].
 func (s *Semaphore) Acquire(ctx context.Context, n int64) (*Permit, error) {
 	return s.enter(ctx, n, true)
 }
 
-// TryAcquire takes n permits if there are as many that nobody has or waits for,
-// and returns [ErrHeld] if there are not. It never joins the queue.
+// TryAcquire takes n permits if that many are neither held nor waited for, and otherwise returns [ErrHeld]. It never
+// joins the queue.
 func (s *Semaphore) TryAcquire(ctx context.Context, n int64) (*Permit, error) {
 	return s.enter(ctx, n, false)
 }
 
-// Do acquires n permits, calls fn and releases them when fn has returned. The
-// context of fn is ctx, and ends when the permits are lost, with a [*LostError]
-// as its cause.
+// Do acquires n permits, calls fn, and releases them when fn returns. fn's context derives from ctx, and ends with a
+// [*LostError] if the permits are lost.
 //
-// Do returns the error of fn, joined with that of a loss or a failed release. It
-// waits at most five seconds for the release to be confirmed.
+// Do returns fn's error, joined with the error of a loss or a failed release. It waits at most five seconds for the
+// release to be confirmed.
 func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context, p *Permit) error) error {
 	p, err := s.Acquire(ctx, n)
 	if err != nil {
@@ -122,12 +112,10 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 	return h, nil
 }
 
-// SetLimit changes the limit, to a number from 0 to 2^40. It takes no permits away
-// from those who have them: if they have more than that, nobody else gets any
-// until enough were released. With zero, nobody gets any until it is changed again.
+// SetLimit sets the limit to n, from 0 to 2^40. It revokes no permits: if more are held, new requests wait until enough
+// have been released. Zero pauses all acquisitions.
 //
-// Errors: [ErrPermits], [ErrName], [client.ErrUncertain] when ctx ended before the
-// answer was known, and those of a write.
+// Errors include [ErrPermits], [ErrName], and [client.ErrUncertain] if ctx ended before the outcome was known.
 func (s *Semaphore) SetLimit(ctx context.Context, n int64) error {
 	err := s.bid.err
 	if err == nil && (n < 0 || n > limitMax) {
@@ -145,21 +133,21 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int64) error {
 	return nil
 }
 
-// SemaphoreInfo is what Inspect finds.
+// SemaphoreInfo is the result of [Semaphore.Inspect].
 type SemaphoreInfo struct {
 	Name     string
-	Revision client.Revision // at which it was so
+	Revision client.Revision // of this state
 	Limit    int64           // zero also when there is none yet
 	Used     int64           // the permits of the holders
-	Holders  []Contender     // in the order in which they came
-	Waiters  []Contender     // in the order in which they will be served; not those who are barging
+	Holders  []Contender     // in order of arrival
+	Waiters  []Contender     // in the order in which they will be served; excludes barging callers
 	More     bool            // there are more keys than were read: the rest is incomplete
 }
 
-// Inspect tells who has permits and who waits for some, at one revision. For the
-// moment that a contender takes to say that it has to wait, it counts as a holder.
+// Inspect returns the holders and waiters at one revision. A new waiter briefly appears as a holder, until it has
+// marked itself as waiting.
 //
-// Errors: [ErrName], [ErrConflict], and those of a read.
+// Errors include [ErrName] and [ErrConflict].
 func (s *Semaphore) Inspect(ctx context.Context) (SemaphoreInfo, error) {
 	info, err := s.inspect(ctx)
 	if err != nil {

@@ -13,18 +13,12 @@ import (
 // transaction, and each name needs three.
 const namesMax = 40
 
-// AcquireAll waits until all locks with these names are ours, and returns one
-// handle for all. One transaction puts a key into all queues, so of any two
-// callers one is before the other in every queue that both are in: AcquireAll
-// can not deadlock with other calls of it, whatever the order of the names. (It
-// can with somebody who holds one lock while waiting for another.) It waits in
-// the queues together with those who want a single lock.
+// AcquireAll waits for all the named locks and returns one handle. It joins all their queues in one transaction, so
+// calls to AcquireAll cannot deadlock with each other, whatever the order of the names. It can still deadlock with a
+// caller that holds one lock while it waits for another. It shares the queues with callers that want a single lock.
 //
-// A name that is given twice counts once. Everything else is as with
-// [Lock.Acquire]; when one of the locks is lost, all are.
-//
-// Errors: [ErrName] if there are no names, more than 40, or one that can not be
-// used, and those of Acquire.
+// Duplicate names count once. If one lock is lost, all are. In other respects it is like [Lock.Acquire]. It returns
+// [ErrName] for no names, more than 40, or an invalid one.
 func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...Option) (*HeldSet, error) {
 	b, err := newSetBid(c, names, opts)
 	if err != nil {
@@ -37,8 +31,8 @@ func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...O
 	return &HeldSet{h.handle()}, nil
 }
 
-// TryAcquireAll takes all locks if all are free at this moment, and none of them
-// if they are not: [ErrHeld]. It never joins a queue.
+// TryAcquireAll takes all the locks if all are free. Otherwise it takes none and returns [ErrHeld]. It never joins a
+// queue.
 func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts ...Option) (*HeldSet, error) {
 	b, err := newSetBid(c, names, opts)
 	if err != nil {
@@ -69,15 +63,14 @@ func newSetBid(c *client.Client, names []string, opts []Option) (*bid, error) {
 	return newBid(c, names, opts), nil
 }
 
-// HeldSet is several locks that were acquired together. Its methods are those of
-// [Held], for all of them at once. It is safe for concurrent use.
+// HeldSet is a set of locks acquired together. Its methods are those of [Held], applied to all of them. It is safe for
+// concurrent use.
 type HeldSet struct{ *handle }
 
 // Names returns the names of the locks, sorted, each once.
 func (h *HeldSet) Names() []string { return slices.Clone(h.hold.bid.names) }
 
-// Key returns the key that stands for one of the locks, without the client's
-// namespace; empty if it is not one of the set.
+// Key returns the key of one of the locks, without the client's namespace, or "" if name is not in the set.
 func (h *HeldSet) Key(name string) string {
 	i, ok := slices.BinarySearch(h.hold.bid.names, name)
 	if !ok {
@@ -90,6 +83,5 @@ func (h *HeldSet) Key(name string) string {
 // larger than that of every earlier holder of any of the locks.
 func (h *HeldSet) Token() fence.Token { return h.hold.token() }
 
-// Guard returns the conditions that hold exactly as long as all locks are held,
-// see [Held.Guard].
+// Guard returns conditions that are true exactly while all the locks are held. See [Held.Guard].
 func (h *HeldSet) Guard() []client.Compare { return h.hold.claim.Guard() }

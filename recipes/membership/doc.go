@@ -1,7 +1,5 @@
-// Package membership tells a group of processes who belongs to it, and lets them
-// share out work so that each part is done by one of them at a time.
-//
-// # Overview
+// Package membership tells a group of processes who belongs to it, and assigns each of a set of items to one member at
+// a time.
 //
 //	m, err := membership.Join(ctx, c, "workers", hostname, Tags{Rack: 7})
 //	...
@@ -11,42 +9,43 @@
 //			return serve(ctx, s.Item(), s.Token()) // until ctx ends
 //		})
 //
-// [Members] yields the group, as a [View] after each change.
+// [Members] yields a [View] of the group after each change.
 //
 // # Guarantees
 //
-// Member: from the revision at which the key is written until it is deleted, by
-// Leave or with the lease of the session. One id has one member: who comes second is
-// refused. A membership whose session or key is lost comes back by itself. Who dies
-// is gone at most one TTL after the last renewal that the cluster acknowledged.
-// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
-//
-// View: the group at one revision, never an older one than before, unless the cluster
-// was re-created or restored.
-//
-// Share: which member an item belongs to follows from the ids of the members that
-// take it and its own name (rendezvous hashing), so all agree without talking,
-// and a member that comes or goes moves only the items that it gets or had. It is
-// had by whoever holds the lock of the item. A member lets go of an item first: its
-// function returns, then the lock is released, then the next member has it. So no
-// two functions serve an item at a time, unless one of them was suspended longer
-// than its lease; for that, each share has a fencing token that grows from holder to
-// holder, and transactions that commit only while it is held.
-//
-// # Keys
-//
-// A member is one key, "<group>/<id>", attached to the lease, with JSON as value:
-// "meta" is what the member tells, "shares" says whether it takes part in a
-// Partitioner, "items" lists the items that it takes, and "by" identifies this
-// membership. An item is the lock "<group>.shares/<item>" of package recipes/lock. A
-// group's name must not be empty, end in "/" or contain "//"; an id or an item must
-// not be empty or contain "/".
+//   - An id belongs to one member. A second Join gets [ErrDuplicateID]. A membership that loses its session or key
+//     restores itself.
+//   - Each view shows the group at one revision. Revisions go back only if the cluster was re-created or restored.
+//   - Items are assigned by rendezvous hashing of member ids and item names. All members therefore agree without
+//     coordination, and a member that joins or leaves moves only the items that it gains or held.
+//   - Each item is a lock. When it moves, the old member's function returns, then the lock is released, and only then
+//     does the new member start.
+//   - Two functions serve an item at once only if a process was paused beyond its lease. For that case each [Share] has
+//     a fencing token, and a transaction that commits only while it is held.
 //
 // # Failure handling
 //
-// As with package [github.com/latchkey-go/latchkey/recipes/discovery], whose keys
-// are kept in the same way. A share that is lost with its session ends the context of
-// its function, before anybody else can have it; when the session is back, the
-// item is acquired anew by whom it belongs to then. A function that does not heed its
-// context keeps the item from others for as long as it runs, and the session lives.
+//   - A member dies or is cut off: its items move when its lease expires, one TTL after the last renewal. Each change
+//     of the cluster's leader can add a full TTL. If it is still alive, its functions' contexts end before that, and it
+//     joins again.
+//   - There is a long outage, the store is full, or the cluster is re-created or restored: [Partitioner.Run] continues,
+//     and acquires its items when it can.
+//   - Run is stopped: the member withdraws at once, and each item moves when its function has returned.
+//   - A function ignores its context: it keeps its item while it runs and the session lives.
+//   - A function returns nil: the item stays with the member, idle.
+//   - A function fails or panics: Run releases all items and returns an error.
+//   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer]. A
+//     member of build 7e1e5af counts as having every item.
+//   - A member's metadata has another type: Members lists it in Invalid. Assignment is unaffected.
+//   - A share's key is deleted: the share is lost and acquired again.
+//
+// Lost responses and restarts are handled as in package [github.com/latchkey-go/latchkey/recipes/discovery].
+//
+// # Names and keys
+//
+// A group name must not be empty, end in "/" or contain "//". An id or an item must not be empty or contain "/". A
+// partitioner has at most 1,024 items.
+//
+// A member is the leased key "<group>/<id>", and an item is the lock "<group>.shares/<item>". docs/keys.md describes
+// the values.
 package membership

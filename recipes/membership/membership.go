@@ -22,14 +22,13 @@ import (
 
 var reporter = &report.Recipe{Name: hooks.Membership}
 
-// Conditions to test for with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
-	// ErrDuplicateID: another member has the id.
+	// ErrDuplicateID means that another member has the id.
 	ErrDuplicateID = errors.New("id belongs to another member")
 	// ErrLeft is the cause of a member's context after Leave.
 	ErrLeft = errors.New("member has left")
-	// ErrName: the name can not be one of a group, a member or an item. See "Keys"
-	// in the package's documentation.
+	// ErrName means that a group name, member id or item is invalid. See "Names and keys" in the package documentation.
 	ErrName = errors.New("invalid name")
 )
 
@@ -42,20 +41,18 @@ type options struct {
 	trouble  *func(error) // a pointer keeps options comparable, which is part of the API
 }
 
-// WithSession binds the membership, and the shares of its Partitioner, to a session
-// instead of the client's own one, and its next one after a loss. It must belong to
-// the same cluster.
+// WithSession makes the membership and its Partitioner's shares use s instead of the client's default session, so they
+// end when s does. s must belong to the same cluster.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithWait makes Join wait while another member has the id: for programs that are
-// restarted, and whose former membership may live on for as long as its lease.
+// WithWait makes Join wait while another member has the id. Use it for programs that restart with the same id, whose
+// old membership can last until its lease expires.
 func WithWait() Option { return func(o *options) { o.conflict = ephemeral.WaitAtStart } }
 
-// OnTrouble calls f with the problems that the member's Partitioner works around: each
-// transient error, the loss of the cluster, [ErrItemsDiffer], and a
-// [*client.DecodeError] for a key in the group that is no member. f may be called
-// concurrently and should return quickly: after a second the Partitioner continues
-// without waiting, and a panic is logged.
+// OnTrouble calls f with the problems that the member's Partitioner works around: each transient error, the loss of the
+// cluster, [ErrItemsDiffer], and a [*client.DecodeError] for a key in the group that is not a valid member. f may be
+// called concurrently and should return quickly: after a second the Partitioner continues without waiting, and a panic
+// is logged.
 func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = &f } }
 
 // record is the value of a member's key.
@@ -83,7 +80,7 @@ func editRecord(value []byte, f func(*record)) []byte {
 	return value
 }
 
-// Member is our membership in a group, until Leave. It is safe for concurrent use.
+// Member is this process's membership in a group, until Leave. It is safe for concurrent use.
 type Member[M any] struct {
 	client    *client.Client
 	group, id string
@@ -96,11 +93,10 @@ type Member[M any] struct {
 	runs map[*running[M]]bool // of its partitioners; protected by mu
 }
 
-// Join makes this process a member of the group, and keeps it one until Leave. ctx
-// bounds the joining only; a Join that gives up leaves nothing behind.
+// Join makes this process a member of the group until Leave. ctx applies only to the call. A Join that gives up leaves
+// no key.
 //
-// Errors: [ErrDuplicateID], [ErrName], those of ctx, and the cluster's refusal of
-// the write.
+// Errors include [ErrDuplicateID], [ErrName], ctx's error, and a rejected write.
 func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M, opts ...Option) (*Member[M], error) {
 	o := options{trouble: new(func(error))}
 	for _, opt := range opts {
@@ -153,19 +149,17 @@ func (m *Member[M]) Group() string { return m.group }
 // Key returns the member's key, without the client's namespace.
 func (m *Member[M]) Key() string { return prefix(m.group) + m.id }
 
-// Present says whether the others could see us when we last looked: not while the
-// session is lost, and not after Leave. It is a cheap, local call.
+// Present reports whether the member was in the store when last checked. It is false while the session is lost, and
+// after Leave. It is a cheap, local call.
 func (m *Member[M]) Present() bool { return m.key.Status().Rev != 0 }
 
-// Context returns a context that lives as long as the membership. The loss of a
-// session or of the key does not end it, as they are healed. Its cause is [ErrLeft]
-// after Leave, [ErrDuplicateID] when another member has the id now, and the error of
-// a session that was given or of the client when that ended.
+// Context returns a context that lasts as long as the membership. Losing the default session or the key does not end
+// it, because both are restored. Its cause is [ErrLeft] after Leave, [ErrDuplicateID] if another member has taken the
+// id, or the error that ended the client or a session given by WithSession.
 func (m *Member[M]) Context() context.Context { return m.key.Context() }
 
-// Update changes what we tell the others, and returns when that is in the store. If
-// ctx ends first, the change may still be made: client.ErrUncertain. A failed Update
-// never ends the membership.
+// Update replaces the member's metadata, and returns once it is stored. If ctx ends first, the error can be
+// [client.ErrUncertain]: the change may still be applied. A failed Update never ends the membership.
 func (m *Member[M]) Update(ctx context.Context, meta M) error {
 	encoded, err := m.encode(meta)
 	if err != nil {
@@ -176,16 +170,16 @@ func (m *Member[M]) Update(ctx context.Context, meta M) error {
 	})
 }
 
-// Leave ends the membership and returns when the key is known to be gone; if ctx
-// ends first, with client.ErrUncertain, and the deletion goes on in the background
-// until the session ends. Further calls wait for the same.
+// Leave ends the membership, and returns once the key is known to be gone. If ctx ends first, it returns
+// [client.ErrUncertain], and the deletion continues in the background until the session ends. Later calls wait for the
+// same deletion.
 func (m *Member[M]) Leave(ctx context.Context) error { return m.key.Remove(ctx) }
 
 // Peer is a member as others see it.
 type Peer[M any] struct {
 	ID   string
 	Meta M
-	// Shares says that it takes part in a Partitioner.
+	// Shares reports whether the member runs a Partitioner.
 	Shares bool
 }
 
@@ -198,9 +192,9 @@ type View[M any] struct {
 	Joined  []Peer[M] // new; in the first view, all
 	Changed []Peer[M] // as they are now
 	Left    []Peer[M] // as they were last
-	Invalid []string  // keys whose values can not be read
-	// Resynced says that the group was read again, because history was compacted or
-	// the cluster was replaced: members that came and went in between are missing.
+	Invalid []string  // keys whose values do not decode
+	// Resynced reports that the group was read again, because history was compacted or the cluster was replaced:
+	// members that came and went in between are missing.
 	Resynced bool
 }
 

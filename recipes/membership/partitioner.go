@@ -24,18 +24,16 @@ const (
 )
 
 var (
-	// ErrMoved is the cause with which a share ends that belongs to another member
-	// now.
+	// ErrMoved is the cause with which a share's context ends when its item is reassigned.
 	ErrMoved = errors.New("item belongs to another member")
-	// ErrTooManyItems: a Partitioner has at most 1,024 items.
+	// ErrTooManyItems means that a Partitioner was given more than 1,024 items.
 	ErrTooManyItems = errors.New("too many items")
 	// ErrItemsDiffer is passed to [OnTrouble], and logged, when another member was given
 	// other items. It does not end Run.
 	ErrItemsDiffer = errors.New("members have different items")
 )
 
-// Share is an item that is ours, once: when it comes back later, it is another
-// Share. It is safe for concurrent use.
+// Share is one period of ownership of an item. It is safe for concurrent use.
 type Share struct {
 	item string
 	held *lock.Held
@@ -44,39 +42,33 @@ type Share struct {
 // Item returns the item's name.
 func (s *Share) Item() string { return s.item }
 
-// Token returns the fencing token, larger than that of everybody who had the item
-// before.
+// Token returns the fencing token, which is larger than that of every earlier owner of the item.
 func (s *Share) Token() fence.Token { return s.held.Token() }
 
-// Valid says whether the share can be relied on at this moment. It is a cheap, local
-// call: make it right before each side effect.
+// Valid reports whether the share can be relied on now. It is a cheap, local call: make it right before each side
+// effect.
 func (s *Share) Valid() bool { return s.held.Valid() }
 
-// Remaining returns for how long the share can be relied on if the cluster can not
-// be reached from now on.
+// Remaining returns how long the share stays valid if the cluster becomes unreachable now.
 func (s *Share) Remaining() time.Duration { return s.held.Remaining() }
 
-// Guard returns the condition that holds exactly as long as the share is held, for
-// transactions.
+// Guard returns a transaction condition that is true exactly while the share is held.
 func (s *Share) Guard() client.Compare { return s.held.Guard() }
 
-// Txn starts a transaction that is executed only while the share is held, however
-// late it arrives: otherwise, Commit returns an error that is [lock.ErrLost].
+// Txn starts a transaction that commits only while the share is held, however late it arrives. Otherwise Commit returns
+// [lock.ErrLost].
 func (s *Share) Txn() *client.GuardedTxn { return s.held.Txn() }
 
-// Partitioner shares items out among those members of a group that run one. Each item
-// goes to one of the members that were given it, so the list can change in a rolling
-// deploy. It is safe for concurrent use.
+// Partitioner assigns items to the members of a group that run one. Each item goes to one of the members that list it,
+// so the list can change in a rolling deploy. It is safe for concurrent use.
 type Partitioner[M any] struct {
 	member *Member[M]
 	items  []string
 	err    error // what is wrong with the items; Run returns it
 }
 
-// NewPartitioner returns a partitioner of items for a member. It does nothing yet;
-// items that can not be used make Run return an error: more than 1,024
-// ([ErrTooManyItems]), or a name that is empty, contains "/" or is twice there
-// ([ErrName]).
+// NewPartitioner returns a partitioner for a member without contacting the cluster. Run returns [ErrTooManyItems] for
+// more than 1,024 items, and [ErrName] for an item that is empty, contains "/" or is listed twice.
 func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
 	p := &Partitioner[M]{member: m, items: slices.Sorted(slices.Values(items))}
 	for i, item := range p.items {
@@ -92,19 +84,17 @@ func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
 	return p
 }
 
-// Run takes part in the sharing until ctx or the membership ends, and calls fn for
-// each item while that is ours, on a goroutine of its own. The context of fn ends
-// when the item belongs to another member (its cause is [ErrMoved]), when it is
-// lost (a [*lock.LostError]), or with Run; it carries the token, see
-// [fence.FromContext]. The item is given away only when fn has returned.
+// Run takes part in the assignment until ctx or the membership ends. It calls fn on a separate goroutine for each item
+// that this member owns. fn's context carries the token (see [fence.FromContext]), and ends with [ErrMoved] when the
+// item is reassigned, with a [*lock.LostError] when it is lost, or with Run. The item is released only after fn has
+// returned.
 //
-// fn is to work until then. If it returns nil earlier, the item stays ours and idle. If
-// it returns an error earlier, panics or calls runtime.Goexit, Run ends with an error.
+// fn should work until its context ends. If it returns nil earlier, the member keeps the item, idle. If it returns an
+// error earlier, panics or calls runtime.Goexit, Run ends with an error.
 //
-// Run continues through outages, lost sessions, a full store and a replaced cluster.
-// When it ends, it first withdraws from the sharing, so each item moves as soon as its
-// own fn has returned. It returns when all have, with the error of ctx or of fn, a
-// permanent error of the client, [ErrLeft], or another cause of the member's context.
+// Run continues through outages, lost sessions, a full store and a changed cluster. When it ends, it first withdraws
+// from the assignment, so each item moves as soon as its own fn has returned. After all have, it returns ctx's or fn's
+// error, a permanent client error, [ErrLeft], or another cause of the member's context.
 func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s *Share) error) error {
 	if p.err != nil {
 		return p.err

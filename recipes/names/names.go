@@ -1,8 +1,7 @@
 // Package names builds names that every recipe accepts.
 //
-// A recipe stores its keys below its name, so each one refuses some names:
-// "user/"+id is no lock's name when id is "read", no queue's when id is "x", and
-// no topic's when id contains a colon. [Join] takes any strings:
+// A recipe stores its keys under its name, so each rejects some names. "user/"+id is invalid for a lock if id is
+// "read", for a queue if id is "x", and for a topic if id contains a colon. [Join] accepts any strings:
 //
 //	l := lock.New(c, names.Join("user", id))
 package names
@@ -32,20 +31,16 @@ var reserved = []string{
 	"q", "topic", "topics", "service", // roots of queues, topics and services
 }
 
-// Join returns a name for the parts, which may be any strings. Different lists
-// of parts give different names, and the same list gives the same name in every
-// release.
+// Join returns a name for the parts, which may be any strings. Different lists of parts give different names, and the
+// same list gives the same name in every release.
 //
-// The name is valid for every recipe: locks, elections, barriers, counters,
-// queues, topics, services and groups, and also the ids of instances and members,
-// consumer groups and the items of a partitioner. It is a single segment of at
-// most 200 bytes, needs no escaping in a URL, and is never the name of another
-// recipe's helper key.
+// The name is valid for every recipe: locks, elections, barriers, counters, queues, topics, services and groups, and
+// also the ids of instances and members, consumer groups and the items of a partitioner. It is a single segment of at
+// most 200 bytes, needs no escaping in a URL, and is never the name of another recipe's helper key.
 //
-// Parts are joined with "+". ASCII letters, digits, "-" and "_" stay as they are;
-// any other byte, and the first byte of a name that a recipe reserves, is written
-// as "=" and two hexadecimal digits. An empty part is "=", and no parts at all are
-// "==". A name that would be too long is cut and ends in "~" and its SHA-256 hash.
+// Parts are joined with "+". ASCII letters, digits, "-" and "_" stay as they are; any other byte, and the first byte of
+// a name that a recipe reserves, is written as "=" and two hexadecimal digits. An empty part is "=", and no parts at
+// all are "==". A name that would be too long is cut and ends in "~" and its SHA-256 hash.
 func Join(parts ...string) string {
 	if len(parts) == 0 {
 		return escape + escape

@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Batch is some messages of one partition, in order, that a member of a group
-// handles together. It belongs to the loop that got it.
+// Batch is a sequence of messages from one partition that a group member handles together. Only the loop that received
+// it may use it.
 type Batch[T any] struct {
 	Messages  []*Msg[T]
 	Partition int
@@ -22,19 +22,15 @@ type Batch[T any] struct {
 	end     chan error // capacity 1: how the loop has ended it
 }
 
-// Batches is Run for who handles many messages at once: it yields up to max of a
-// partition, or what there is when the first of them has waited for so long; never
-// more than 256. A batch counts as handled when the loop asks for the next one, and
-// when Tx of the batch does; a loop that breaks leaves its last batch to others,
-// unless Done was called.
+// Batches is like Run, but yields batches. A batch has up to max messages of one partition, never more than 256, and is
+// yielded at the latest when its first message has waited for wait. It counts as handled when the loop asks for the
+// next one, or when its Tx commits. If the loop breaks, its last batch is delivered again unless Done was called.
 //
-// After [Batch.Fail] the messages of the batch come one by one, with the pauses and
-// attempts of Run, and become dead letters one by one: it is not held against a
-// message that it shared a batch. What is no T, and what is suspected to have
-// killed a worker, is dealt with by itself as well.
+// After [Batch.Fail] the batch's messages are retried one at a time, with Run's backoff and attempts, so only those
+// that fail alone become dead letters. A message that does not decode, or is suspected of crashing a member, is also
+// handled alone.
 //
-// The last thing that is yielded is an error: that of ctx, or as with Run. When the
-// loop ends, what was handled is stored, and the partitions are given back.
+// The loop ends with ctx's error or one of Run's. It then stores its progress and releases its partitions.
 func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opts ...RunOption) iter.Seq2[*Batch[T], error] {
 	return func(yield func(*Batch[T], error) bool) {
 		conf := newRunConfig(opts)
@@ -108,9 +104,8 @@ func (b *Batch[T]) finish(more bool) {
 	}
 }
 
-// Context returns a context that ends, with [ErrLost] as its cause, when the
-// partition is lost, and when the member has been told to stop for longer than its
-// DrainTimeout. It also ends after the HandlerTimeout.
+// Context returns a context that ends with [ErrLost] when the partition is lost. It also ends after the DrainTimeout
+// once the member is stopping, and after the HandlerTimeout.
 func (b *Batch[T]) Context() context.Context {
 	if b.ctx == nil {
 		return context.Background()
@@ -118,11 +113,10 @@ func (b *Batch[T]) Context() context.Context {
 	return b.ctx
 }
 
-// Done says that the batch is handled, for a loop that is about to break.
+// Done marks the batch as handled. Call it before breaking out of the loop.
 func (b *Batch[T]) Done() { b.done = true }
 
-// Fail says that the batch was not handled: its messages are tried again, one by
-// one.
+// Fail marks the batch as failed. Its messages are retried one at a time.
 func (b *Batch[T]) Fail(err error) {
 	if err == nil {
 		err = errors.New("batch failed")
@@ -130,10 +124,8 @@ func (b *Batch[T]) Fail(err error) {
 	b.err = err
 }
 
-// Tx runs fn in an optimistic transaction that also moves the group's cursor past
-// all messages of the batch, as [Msg.Tx] does for one. The Tx of a message moves it
-// past that message only. A batch that a test has made of [NewMsg] uses the
-// transaction of its first message.
+// Tx runs fn in an optimistic transaction that also moves the group's cursor past the whole batch, as [Msg.Tx] does for
+// one message. A batch built from [NewMsg] in a test uses the transaction of its first message.
 func (b *Batch[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	switch {
 	case b.attempt != nil:

@@ -24,14 +24,14 @@ const (
 	deadTextBytesMax = 4 << 10
 )
 
-// DeadLetter is a message that a group has given up.
+// DeadLetter is a message that a group no longer retries.
 type DeadLetter[T any] struct {
-	// Msg is the message as it was. Its Attempt is the number of attempts.
+	// Msg is the original message. Its Attempt is the number of attempts made.
 	Msg *Msg[T]
-	// Error is what the last attempt said, and At when that was.
+	// Error is the last attempt's error, and At its time.
 	Error string
 	At    time.Time
-	// Err is set when the value is no T.
+	// Err is set when the value is not a T.
 	Err error
 
 	key     string
@@ -200,8 +200,8 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // errGone: somebody else has redriven or purged the dead letter.
 var errGone = errors.New("dead letter is gone")
 
-// Redrive publishes a dead letter once more, for this group only, and deletes it, in
-// one step. One that is gone already is no error.
+// Redrive atomically publishes a dead letter again, for this group only, and deletes it. It is not an error if the dead
+// letter is already gone.
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	t := g.topic.topic
 	err := t.client.Update(ctx, func(tx *client.Tx) error {
@@ -233,7 +233,7 @@ func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return nil
 }
 
-// Purge deletes a dead letter. One that is gone already is no error.
+// Purge deletes a dead letter. It is not an error if it is already gone.
 func (g *Group[T]) Purge(ctx context.Context, l *DeadLetter[T]) error {
 	if _, err := g.topic.client.Delete(ctx, l.key); err != nil {
 		return fmt.Errorf("purge message %s of group %q: %w", l.Msg.Offset, g.name, err)

@@ -17,8 +17,8 @@ type dedupConfig struct{ window time.Duration }
 // dedupWindow is the window unless told otherwise.
 const dedupWindow = 2 * time.Minute
 
-// WithDedupWindow sets for how long at least the dedup ids of messages that are
-// published through this object are remembered. Default 2 minutes.
+// WithDedupWindow sets the minimum time for which the dedup ids published through this Topic are remembered. Default 2
+// minutes.
 func WithDedupWindow(d time.Duration) Option {
 	return func(o *options) { o.dedup.window = max(d, time.Second) }
 }

@@ -1,102 +1,81 @@
-// Package pubsub is durable topics in the store: messages that services publish and
-// others read, live or later, alone or in groups, and that commit in the same
-// transaction as the application's own state.
-//
-// # Overview
+// Package pubsub provides durable topics. Consumers read messages live or later, alone or in groups, and both
+// publishing and consuming can commit in the same transaction as the application's own writes.
 //
 //	orders, err := pubsub.Open[Order](ctx, c, "shop/orders", pubsub.MaxAge(24*time.Hour))
 //	_, err = orders.Publish(ctx, Order{ID: 7}, pubsub.Key("customer-3"))
+//	err = orders.Group("shipping").Run(ctx, func(ctx context.Context, m *pubsub.Msg[Order]) error {
+//		return ship(ctx, m.Value) // in order for each key
+//	})
 //
-//	for m, err := range orders.Subscribe(ctx, pubsub.Earliest()) {
-//		...
-//	}
+// [Topic.Publish] sends one message, [Topic.PublishTx] sends it in the caller's transaction, and a [Publisher] packs
+// many into each commit. [Topic.Subscribe] yields all messages from a [Start]. A [Group] divides the topic's partitions
+// among its members, and stores a cursor for each:
 //
-// [Topic.Publish] publishes one message, [Topic.PublishTx] in a transaction of the
-// caller's, and a [Publisher] many, which it packs. [Topic.Subscribe] yields messages
-// from a [Start]: Latest, Earliest, After an offset, Since a time, or behind what a
-// Durable name has handled. A [Group] shares a topic among its members; [Msg.Tx]
-// commits the effects of a message with the group's cursor. [Merge] and [Match] read
-// several topics in one total order. [Service] is request and reply.
+//	             ┌─► partition 0 ─┬─► member A
+//	Publish ─key─┼─► partition 1 ─┘
+//	             └─► partition 2 ───► member B
+//
+// [Merge] and [Match] read several topics in one order. [Service] provides request and reply.
 //
 // # Guarantees
 //
-// Published: when Publish returns, the message is on the disks of most members. It
-// is there once, whatever answers are lost; ErrUncertain says that ctx ended before
-// it was known.
+//   - When Publish returns, the message is stored on a majority of members, exactly once.
+//   - All subscribers see a topic in one order, the commit order. One publisher's messages are in call order, as long
+//     as it has one commit in flight. Offsets' revisions also order messages across topics.
+//   - A subscriber gets every retained message once and without gaps, across failovers and compactions, and uses
+//     bounded memory.
+//   - A group, or a [Durable] subscription, handles each message at least once. Writes in [Msg.Tx] commit with the
+//     cursor, exactly once.
+//   - Messages with the same key are handled one at a time and in order, across failures and membership changes.
+//   - Members own equal shares of the partitions. A member that is draining, or whose handlers all hang, keeps only the
+//     partitions in which a handler is running.
+//   - Messages are kept as long as the [Retention] requires. A topic exceeds its limits by at most a tenth plus one
+//     trimming pass. A new topic needs a limit, or [Unlimited].
 //
-// Order: a topic has one order, that of the commits, for all subscribers. Messages
-// of one publisher are in the order of its calls, as long as it has one commit in
-// flight. Messages of several topics have one order as well: that of their offsets'
-// revisions.
-//
-// Read: a subscriber gets each message that is kept, once and without gaps, over
-// lost connections, lost members and compactions. One that is slower than its topic
-// reads from the store what its process no longer has. What it costs is bounded.
-//
-// Handled: a group and a durable name handle each message at least once, and with
-// Msg.Tx exactly once, as to what is in the store. Messages of one key are handled
-// one at a time and in order, also over failures and changes of members. A worker
-// that dies gives its partitions back within the session's TTL. A message that
-// kills workers becomes a dead letter, and so does one that fails too often.
-//
-// Shared: members own equal shares of the partitions. One that drains, or whose
-// handlers all hang, keeps only the partitions in which a handler runs.
-//
-// Kept: messages are kept as long as the topic's [Retention] says, and at most a
-// tenth and a trimming pass longer. A topic without a bound is refused, unless
-// [Unlimited] is given.
-//
-// Not promised: that a message is handled once as to effects outside of the store;
-// an order of what is published by different processes other than that of the
-// commits; that subscribers see a message that is trimmed before they come to it.
-//
-// # Keys
-//
-//	topics/<name>                      the settings, JSON
-//	topic/<name>:log/<pp>/<id>.<note>  a record: messages of one commit in partition pp
-//	topic/<name>:log/floor             ids up to it are refused; log/<pp>/floor are copies
-//	topic/<name>:segments              what is remembered of the past, JSON
-//	topic/<name>:dedup/<hash>          a dedup id, leased
-//	topic/<name>:durable/<name>        the cursor of a durable name, JSON
-//	topic/<name>:groups/<group>        a group
-//	topic/<name>:group/<group>/cursor/<pp>  how far it is, JSON
-//	topic/<name>:group/<group>/dead/<offset>  a dead letter, JSON
-//	topic/<name>:group/<group>/member/<id>  a member, leased
-//	topic/<name>:group/<group>/moved   the latest seek
-//	topic/<name>:group/<group>/owner/<pp>  which member has the partition, leased
-//	service/<name>:call/<id>           a request, leased
-//	service/<name>:answer/<id>         its answer, leased
-//	service/<name>:server/<id>         a server, leased
-//
-// Names are segments between slashes, of up to 200 bytes in all, without ":", "*"
-// and control characters. Names of groups and durable names are one segment. The
-// client's namespace stands in front of all keys.
+// Not guaranteed:
+//   - Exactly-once effects outside the store.
+//   - Any order between publishers other than the commit order.
+//   - That a subscriber gets, or is told about, messages that were trimmed before it reached them.
 //
 // # Failure handling
 //
-// An answer is lost: the same transaction is sent again. Its key is new, so it is
-// executed once, and it is refused once its place is trimmed.
+//   - The response to Publish is lost: the request is resent and applied once. If the context ends first, the error is
+//     [client.ErrUncertain].
+//   - A consumer's context ends: a subscription yields the context's error and stores its durable cursor. A group
+//     member drains, and each partition moves when its handlers have returned, or after [DrainTimeout].
+//   - A subscriber is slow: it reads from the store. [WithSlow] makes it drop messages or end with [ErrSlow] instead.
+//   - A handler fails, panics or times out: the message is retried after a [Backoff], and becomes a dead letter after
+//     [MaxAttempts]. Its key waits, and the partition's other keys continue for 256 messages. With Batches the whole
+//     partition waits.
+//   - A handler is still running 1 s after its context ended: it is abandoned. It keeps one slot, and its Tx is
+//     refused.
+//   - All of a member's handlers hang: its other partitions move after 1 s.
+//   - A member dies: its partitions move when its lease expires, after one TTL. Each change of the cluster's leader can
+//     add a full TTL. The new owner resumes at the stored cursor, one message at a time at first, so the last 50 ms or
+//     64 messages may be handled again.
+//   - A member is paused or cut off: its handlers' contexts end before its lease expires, and its later commits get
+//     [ErrLost].
+//   - After one death in a partition, [MaxCrashes] more members die while handling the same message: it becomes a dead
+//     letter, even if it was not the cause.
+//   - A value does not decode: a subscription yields a [*DecodeError] and continues. A group counts a failed attempt.
+//   - A second subscription uses the same durable name: the first ends with [ErrTaken].
+//   - The cluster is unreachable, or history is compacted: Run, Batches, Serve and subscriptions wait and continue.
+//     They end only with their context or a permanent error.
+//   - The cluster is re-created or restored: missing topics and groups are created again. Groups and durable
+//     subscriptions resume at their restored cursors, and other subscriptions at the time of their last message.
+//   - A host's clock is ahead: trimming follows the other hosts. Messages expire early only if that host calls Trim, or
+//     is alone for 30 s.
+//   - The store is 90 % full: publishing gets [client.ErrNoSpace].
+//   - The store is full: trimming continues, and on Latchkey so do consumers. On etcd they wait, and SetRetention trims
+//     but cannot store the new limits.
+//   - The topic is deleted: publishers and consumers get [ErrNoTopic].
 //
-// The context ends: Publish returns ErrUncertain if its request was under way. A loop
-// ends with the context's error; a durable name's cursor is stored. Run drains.
+// # Names and keys
 //
-// A member of a group dies: its keys end with its lease; others take its partitions
-// over behind what it has stored, and begin the first messages one by one.
+// A name consists of non-empty segments separated by "/". It has at most 200 bytes, and no ":", "*" or control
+// characters. Group names and durable names are a single segment. A message has at most [MessageBytesMax] bytes, and a
+// topic at most 60 partitions.
 //
-// A member pauses, and its lease ends: what it commits afterwards is refused, as its
-// transactions have the owner's key as a condition. The context of its handlers ends
-// before that, by the margin that sessions keep.
-//
-// History is compacted: readers read the keys again; current keys are never
-// compacted.
-//
-// The cluster is unreachable: Run, Batches, Serve and subscriptions wait for it. They
-// end only with their context or a permanent error.
-//
-// The cluster is restored or re-created: a topic that is missing is created again.
-// Groups and durable names continue at their stored cursors, other subscriptions at
-// the time of their last message.
-//
-// The store fills up: Publish returns client.ErrNoSpace from 90 % of the quota on.
-// Trimming goes on in a full store, and on Latchkey so do consumers.
+// The keys are "topics/<name>" and those under "topic/<name>:" and "service/<name>:", in the client's namespace;
+// docs/keys.md describes them.
 package pubsub

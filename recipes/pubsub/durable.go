@@ -179,8 +179,8 @@ func (d *durable) end(err error) error {
 	return err
 }
 
-// DeleteDurable deletes a durable name: its next subscription begins anew. One that
-// runs ends with [ErrTaken].
+// DeleteDurable deletes a durable name, so that its next subscription starts fresh. A running subscription ends with
+// [ErrTaken].
 func (t *topic) DeleteDurable(ctx context.Context, name string) error {
 	if _, err := t.client.Delete(ctx, t.keys.durable(name)); err != nil {
 		return fmt.Errorf("delete durable name %q of topic %q: %w", name, t.name, err)

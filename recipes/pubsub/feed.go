@@ -25,9 +25,8 @@ const (
 	slabBytesMax    = 256 << 10
 )
 
-// WithWindow bounds what this Topic keeps of its newest messages for all its
-// subscribers together. Default 65,536 messages, 8 MiB. One that falls further
-// behind reads from the store, unless its policy says otherwise.
+// WithWindow limits the buffer of recent messages that this Topic shares among its subscribers. Default 65,536 messages
+// and 8 MiB. A subscriber that falls further behind reads from the store, unless [WithSlow] sets another policy.
 func WithWindow(messages, bytes int) Option {
 	return func(o *options) { o.window = window{messages: max(messages, 1), bytes: max(bytes, 1)} }
 }
@@ -221,7 +220,7 @@ func (f *feed) look(s spot) view {
 	return v
 }
 
-// Buffered tells what a Topic object keeps for its subscribers.
+// Buffered describes a Topic's buffer of recent messages.
 type Buffered struct {
 	Subscribers int
 	// Messages and Bytes are what the shared window holds.
@@ -230,9 +229,8 @@ type Buffered struct {
 	MessagesPeak, BytesPeak int
 }
 
-// Buffered returns what is kept for the subscribers of this object that read the
-// end of the topic: never more than the window and one slab, of up to 1,024
-// messages or 256 KiB and a commit, for each that stands still.
+// Buffered returns the size of this Topic's buffer of recent messages. It never exceeds the window plus, for each
+// stalled subscriber, one block of up to 1,024 messages or 256 KiB and one commit.
 func (t *topic) Buffered() Buffered {
 	f := t.feed.Load()
 	f.mu.Lock()

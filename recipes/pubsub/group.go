@@ -26,8 +26,8 @@ const (
 	backoffLast  = 30 * time.Second
 )
 
-// Group is a consumer group of a topic: each message is handled by one of its
-// members, those of one key one at a time and in order. It is immutable.
+// Group is a topic's consumer group. Each message is handled by one member, and messages with the same key one at a
+// time and in order. It is immutable.
 type Group[T any] struct {
 	topic *Topic[T]
 	*group
@@ -41,7 +41,7 @@ type group struct {
 	err   error // what is wrong with the name; each call returns it
 }
 
-// Group returns the group with the name. It does nothing yet.
+// Group returns the named group without contacting the cluster.
 func (t *Topic[T]) Group(name string) *Group[T] { return &Group[T]{topic: t, group: t.group(name)} }
 
 func (t *topic) group(name string) *group {
@@ -84,34 +84,32 @@ func newRunConfig(opts []RunOption) runConfig {
 	return conf
 }
 
-// From says where a group begins that is used for the first time. Default Earliest.
+// From sets where a new group starts. Default Earliest.
 func From(s Start) RunOption { return func(c *runConfig) { c.from = s } }
 
-// Concurrency bounds the handlers that run at once in this Run. Default 16.
+// Concurrency limits the handlers that run at once in this Run. Default 16.
 func Concurrency(n int) RunOption { return func(c *runConfig) { c.slots = newSlots(max(n, 1)) } }
 
 // MaxAttempts is how often a message is tried before it becomes a dead letter.
 // Default 20.
 func MaxAttempts(n int) RunOption { return func(c *runConfig) { c.maxAttempts = max(n, 1) } }
 
-// MaxCrashes is how many members may die while they handle a message, after a first
-// death in its partition, before it becomes a dead letter with [ErrCrashed].
-// Default 3. A group can not know why they died: where something else may end
-// processes one after the other, such as a job of a queue, allow more than that.
+// MaxCrashes is how many members may die while handling a message, after a first death in its partition, before it
+// becomes a dead letter with [ErrCrashed]. Default 3. A group cannot tell why they died, so allow more if something
+// else, such as a queue's job, can crash several processes in a row.
 func MaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes = max(n, 1) } }
 
-// Backoff sets the pause after an attempt, counted from 1. Default 100 ms, doubled
-// each time up to 30 s, and up to a half of that less by chance.
+// Backoff sets the pause after each failed attempt, counted from 1. The default starts at 100 ms, doubles up to 30 s,
+// and is shortened by a random amount of up to half.
 func Backoff(f func(attempt int) time.Duration) RunOption {
 	return func(c *runConfig) { c.backoff = f }
 }
 
-// WithSession makes the membership depend on a session instead of the client's own
-// one. Run ends when it does.
+// WithSession makes the member use s instead of the client's default session. Run ends when s does.
 func WithSession(s *client.Session) RunOption { return func(c *runConfig) { c.session = s } }
 
-// DrainTimeout bounds how long handlers may go on when ctx has ended or another
-// member takes a partition over; then their contexts end. Default 10 s.
+// DrainTimeout limits how long handlers may continue after ctx has ended or a partition has been reassigned. Then their
+// contexts end. Default 10 s.
 func DrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.drain = max(d, 0) } }
 
 // HandlerTimeout limits each call of the handler, or each batch of Batches. Its
@@ -145,23 +143,18 @@ type deadError struct{ error }
 
 func (e *deadError) Unwrap() error { return e.error }
 
-// Run is a member of the group until ctx ends: it takes its share of the topic's
-// partitions and calls h for each message. A message counts as handled when h
-// returns nil, or when Tx of the message does; the former is stored within 50 ms or
-// 64 messages, so after a crash some messages are handled twice. An error, or a
-// panic, means another try after a pause, during which later messages of the same
-// key wait; after MaxAttempts the message becomes a dead letter.
+// Run joins the group until ctx ends, takes a share of the topic's partitions, and calls h for each message. A message
+// is handled when its Tx commits or h returns nil. The latter is stored within 50 ms or 64 messages, so a crash can
+// repeat some messages. After an error or a panic the message is retried with a backoff, while later messages with the
+// same key wait. After MaxAttempts it becomes a dead letter.
 //
-// The context of h ends when the partition is lost, with [ErrLost] as its cause,
-// and, after the DrainTimeout, when ctx has ended. Run then stores what was handled,
-// gives its partitions back and returns the error of ctx. It does not wait for more
-// than a second for a handler whose context has ended.
+// h's context ends with [ErrLost] when the partition is lost, and DrainTimeout after ctx has ended. Run then stores its
+// progress, releases its partitions and returns ctx's error. It waits at most a second for a handler whose context has
+// ended.
 //
-// Run outlasts outages, a full store and the loss of the client's session. In a
-// restored cluster it continues at the restored cursors; in a re-created one it
-// creates the topic and the group again. Other errors: [ErrName]; [ErrNoTopic] when
-// the topic is deleted; the end of a session given by WithSession; and the permanent
-// errors of the client.
+// Run outlasts outages, a full store and the loss of the client's session. In a restored cluster it resumes at the
+// restored cursors, and in a re-created one it creates the topic and group again. Other errors include [ErrName],
+// [ErrNoTopic] if the topic is deleted, the end of a session given by WithSession, and the client's permanent errors.
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
 	conf := newRunConfig(opts)
 	if conf.handle = g.topic.handler(h); len(conf.middleware) > 0 {
@@ -240,9 +233,8 @@ func (g *group) place(p place) []client.Op {
 	return ops
 }
 
-// Seek moves the group to a start; members go on there within moments. What they
-// are handling meanwhile may be handled once more. It makes the group if there is
-// none.
+// Seek moves the group to a start position, and creates the group if necessary. Members follow shortly. Messages that
+// they are handling at the time may be handled again.
 func (g *group) Seek(ctx context.Context, to Start) error {
 	p, err := g.topic.resolve(ctx, to)
 	if err == nil && g.err != nil {
@@ -259,8 +251,7 @@ func (g *group) Seek(ctx context.Context, to Start) error {
 	return nil
 }
 
-// Delete deletes the group with its cursors and dead letters. Members that run make
-// it anew.
+// Delete deletes the group with its cursors and dead letters. Running members create it again.
 func (g *group) Delete(ctx context.Context) error {
 	err := g.err
 	if err == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Inspect opens an existing topic for a tool that does not know the type of its
-// messages, and returns its settings too. It never creates one: [ErrNoTopic].
+// Inspect opens an existing topic with raw values and returns its settings, for tools that do not know the message
+// type. It returns [ErrNoTopic] instead of creating one.
 func Inspect(ctx context.Context, c *client.Client, name string) (*Topic[[]byte], Info, error) {
 	// Without a retention bound, Open does not create a topic.
 	t, err := Open[[]byte](ctx, c, name, WithCodec(Raw()))

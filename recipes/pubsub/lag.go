@@ -16,7 +16,7 @@ const (
 	lagKeysMin = 16
 )
 
-// Lag tells how far a group is behind its topic.
+// Lag reports how far a group is behind its topic.
 type Lag struct {
 	// Messages is how many messages of the topic's are behind the cursors. Those
 	// that are being handled, or were handled and not stored yet, are among them.

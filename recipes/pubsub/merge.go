@@ -13,12 +13,11 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-// Merge yields the messages of several topics of one client in one total order,
-// that of their commits: those of one transaction come topic by topic. from may not
-// be Durable, and its policy is CatchUp.
+// Merge yields the messages of several topics of one client in commit order. Messages of one transaction come topic by
+// topic. from must not be Durable, and the policy for slow loops is always CatchUp.
 //
-// It reads what stands under the common part of the topics' names, so choose names
-// that have one. Errors are as with Subscribe.
+// Merge reads every key under the common prefix of the topics' names, so choose names that share one. Errors are those
+// of Subscribe.
 func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq2[*Msg[T], error] {
 	if len(topics) == 0 {
 		return func(yield func(*Msg[T], error) bool) { yield(nil, errors.New("merge topics: no topics to merge")) }
@@ -32,8 +31,7 @@ func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq
 	}
 }
 
-// Match is Merge of all topics whose names match a pattern, see [List], also of
-// those that are made later.
+// Match merges all topics whose names match a pattern (see [List]), including topics created later.
 func Match[T any](ctx context.Context, c *client.Client, pattern string, from Start, opts ...Option) iter.Seq2[*Msg[T], error] {
 	start := pinOnce(ctx, c, registry, from)
 	return func(yield func(*Msg[T], error) bool) {

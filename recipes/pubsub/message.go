@@ -14,13 +14,12 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// Offset is the place of a message in its topic: offsets grow in the order of the
-// messages, with gaps, and those of different topics of a cluster can be compared:
-// the smaller Revision was committed first.
+// Offset is a message's position in its topic. Offsets increase, with gaps. Offsets of different topics in one cluster
+// are comparable: the smaller Revision was committed first.
 type Offset struct {
 	// Revision is the store's revision at which the message was committed.
 	Revision client.Revision
-	// Index tells messages of one commit apart.
+	// Index distinguishes the messages of one commit.
 	Index uint64
 }
 
@@ -33,7 +32,7 @@ func (o Offset) Compare(p Offset) int {
 // String returns "<revision>.<index>", which [ParseOffset] reads.
 func (o Offset) String() string { return fmt.Sprintf("%d.%d", o.Revision, o.Index) }
 
-// MarshalText makes offsets texts in JSON.
+// MarshalText encodes the offset as its String, for JSON.
 func (o Offset) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
 
 // UnmarshalText is the reverse of MarshalText.
@@ -63,7 +62,7 @@ func ParseOffset(text string) (Offset, error) {
 	return o, nil
 }
 
-// Header is what a message carries beside its value.
+// Header holds a message's headers.
 type Header map[string]string
 
 // Headers that the package uses itself. Programs neither see nor set them.
@@ -88,8 +87,7 @@ func (h Header) public() Header {
 	return h
 }
 
-// Msg is a message as a subscriber gets it. It belongs to the loop or handler that
-// got it.
+// Msg is a received message. Only the loop or handler that received it may use it.
 type Msg[T any] struct {
 	Topic     string
 	Partition int
@@ -100,11 +98,9 @@ type Msg[T any] struct {
 	// Time is when the message was published, by the publisher's clock.
 	Time  time.Time
 	Value T
-	// Attempt counts how often a group's handler is given the message, from 1;
-	// zero in other subscriptions.
+	// Attempt counts the deliveries to a group's handler, from 1. It is zero in other subscriptions.
 	Attempt int
-	// Missed counts the messages before this one that a subscription with the
-	// policy DropOldest has left out.
+	// Missed is the number of messages that DropOldest skipped before this one.
 	Missed uint64
 
 	cursor committer
@@ -134,17 +130,14 @@ type committer interface {
 	done(o Offset)
 }
 
-// Tx runs fn in an optimistic transaction that also moves the cursor of the group,
-// or of the durable name, past the message: what fn has staged and the fact that
-// the message is handled are committed together, or neither is. So the effects of a
-// message that is consumed and processed in the store, publishing included, happen
-// exactly once, whatever crashes.
+// Tx runs fn in an optimistic transaction that also moves the group's or durable subscription's cursor past the
+// message. Both commit or neither does, so the message's effects in the store, including publishing, happen exactly
+// once.
 //
-// fn is run again on a conflict, as with [client.Client.Update]. After Tx has
-// returned nil the handler should return nil; what it returns is not looked at.
-// Errors: those of fn; [ErrLost] and [ErrTaken] when the cursor has passed on to
-// somebody else, [ErrNoCursor], and those of the client; nothing was executed then,
-// except with [client.ErrUncertain].
+// fn runs again on a conflict, as in [client.Client.Update]. Once Tx has returned nil, the handler's result is ignored.
+//
+// Errors include fn's error, [ErrLost] or [ErrTaken] if another consumer has the cursor, and [ErrNoCursor]. Nothing was
+// committed unless the error is [client.ErrUncertain].
 func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	if m.cursor == nil {
 		return ErrNoCursor
@@ -152,8 +145,8 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	return m.cursor.commit(ctx, m.Offset, fn)
 }
 
-// Done says that the message is handled, for a loop over a durable name that is
-// about to break: it counts as handled anyway when the loop asks for the next one.
+// Done marks the message as handled. Call it before breaking out of a durable subscription; otherwise a message counts
+// as handled when the loop asks for the next one.
 func (m *Msg[T]) Done() {
 	if m.cursor != nil {
 		m.cursor.done(m.Offset)

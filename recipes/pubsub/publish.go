@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MessageBytesMax bounds a message: value, key and headers as they are stored.
+	// MessageBytesMax is the maximum stored size of a message's value, key and headers.
 	MessageBytesMax = 1 << 20
 	// publishTimeout bounds a Publish whose context has no deadline.
 	publishTimeout = 10 * time.Second
@@ -39,7 +39,7 @@ type publication struct {
 	timeout time.Duration
 }
 
-// Key sets the message's key. Without, it is what WithKey says.
+// Key sets the message's key, overriding WithKey.
 func Key(key string) PublishOption {
 	return func(p *publication) { p.key, p.keyed = key, true }
 }
@@ -58,8 +58,8 @@ func WithHeader(name, value string) PublishOption {
 // [HandlerTimeout].
 func Timeout(d time.Duration) PublishOption { return func(p *publication) { p.timeout = d } }
 
-// DedupID names the message: another one with the same name is not published within
-// the topic's dedup window, 2 minutes unless WithDedupWindow says otherwise.
+// DedupID sets the message's dedup id. Another message with the same id is not published within the dedup window; see
+// [WithDedupWindow].
 func DedupID(id string) PublishOption { return func(p *publication) { p.dedup = id } }
 
 // draft makes a message of a value.
@@ -95,13 +95,11 @@ func (t *topic) place(d *draft) error {
 	return nil
 }
 
-// Publish publishes a message and returns its offset, once it is on the disks of
-// most members. It is published once: an answer that is lost is resolved, by asking
-// again until ctx ends. A ctx without a deadline is bounded by 10 s.
+// Publish publishes a message and returns its offset once a majority of members has stored it. If a response is lost,
+// Publish retries until ctx ends, and the message is stored once. A ctx without a deadline gets 10 s.
 //
-// Errors: [ErrDuplicate]; [ErrTooLarge]; [ErrNoTopic]; client.ErrNoSpace from 90 % of
-// the store's quota on; client.ErrUncertain when ctx ended before it was known; and
-// those of the client: then it was not published.
+// Errors include [ErrDuplicate], [ErrTooLarge], [ErrNoTopic], and [client.ErrNoSpace] once 90 % of the store's quota is
+// in use. The message was not published unless the error is [client.ErrUncertain].
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Offset, error) {
 	d, p, err := t.draft(v, opts)
 	var at Offset
@@ -140,13 +138,11 @@ func (t *topic) publish(ctx context.Context, d *draft, dedup string) (Offset, er
 	return at, err
 }
 
-// PublishTx stages a message in a transaction of [client.Client.Update]: it is
-// published if and when the transaction commits, at its revision. Staged messages
-// cost two conditions and an operation each, of which a server takes 128 by default.
+// PublishTx stages a message in a transaction of [client.Client.Update]. It is published at the transaction's revision,
+// if that commits. Each message costs two conditions and one operation, of the 128 that a server allows by default.
 //
-// Errors: [ErrDuplicate], with a read of the transaction; [ErrTooLarge]; and those
-// of the codec and of reads. A duplicate leaves the transaction as it was; the
-// others make it fail if fn overlooks them.
+// Errors include [ErrDuplicate], which is found by a read in the transaction, [ErrTooLarge], and those of the codec and
+// of reads. A duplicate leaves the transaction usable. The other errors fail it even if the caller ignores them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	d, p, err := t.draft(v, opts)
 	switch dedup := p.dedup; {

@@ -37,30 +37,28 @@ type publisherConfig struct {
 	deliver  time.Duration
 }
 
-// Linger sets how long a message waits for others to share a commit with, while
-// nothing is under way. Default 2 ms; zero sends at once. What comes while a commit
-// is under way shares the next one in any case.
+// Linger sets how long an idle publisher waits for more messages to share a commit. Default 2 ms; zero sends at once.
+// Messages that arrive during a commit always share the next one.
 func Linger(d time.Duration) PublisherOption {
 	return func(c *publisherConfig) { c.linger = max(d, 0) }
 }
 
-// InFlight allows so many commits at once, up to 64. Default 1: then messages have
-// the order of the calls. With more, only those of one key have it.
+// InFlight allows n concurrent commits, up to 64. With the default of 1, messages keep the order of the calls. With
+// more, only messages with the same key do.
 func InFlight(n int) PublisherOption {
 	return func(c *publisherConfig) { c.inFlight = min(max(n, 1), inFlightMax) }
 }
 
-// Queued bounds the messages that wait in the publisher; beyond, Publish waits.
-// Default 16,384. They are bounded to 16 MiB in any case.
+// Queued limits the messages waiting in the publisher. At the limit, or at 16 MiB, Publish blocks. Default 16,384.
 func Queued(n int) PublisherOption { return func(c *publisherConfig) { c.queued = max(n, 1) } }
 
-// DeliverTimeout bounds how long a message is tried to be committed. Default 30 s.
+// DeliverTimeout limits how long the publisher tries to commit a message. Default 30 s.
 func DeliverTimeout(d time.Duration) PublisherOption {
 	return func(c *publisherConfig) { c.deliver = max(d, time.Millisecond) }
 }
 
-// Publisher publishes in the background: messages that come within a moment share a
-// commit and a key. It must be closed. It is safe for concurrent use.
+// Publisher publishes in the background, and packs messages that arrive close together into one commit. It must be
+// closed. It is safe for concurrent use.
 type Publisher[T any] struct {
 	topic  *Topic[T]
 	conf   publisherConfig
@@ -88,11 +86,11 @@ func (t *Topic[T]) Publisher(opts ...PublisherOption) *Publisher[T] {
 	return p
 }
 
-// Publish hands a message over and returns what will tell its offset. It waits
-// only while too much is queued; ctx bounds that.
+// Publish submits a message and returns a Pending for its outcome. It blocks only while too much is queued, and ctx
+// applies to that wait.
 //
-// Errors: [ErrTooLarge], [ErrClosed], those of the codec and of ctx. Then the
-// message was not handed over.
+// Errors include [ErrTooLarge], [ErrClosed], and those of the codec and of ctx. After an error the message is not
+// published.
 func (p *Publisher[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (*Pending, error) {
 	d, pub, err := p.topic.draft(v, opts)
 	var item *Pending
@@ -139,8 +137,8 @@ func (p *Publisher[T]) accept(ctx context.Context, d *draft, dedup string) (*Pen
 	return item, nil
 }
 
-// Flush waits until all messages that were handed over before are committed, or
-// have failed. It returns the error of ctx if that ends first.
+// Flush waits until all messages submitted before it have committed or failed. It returns ctx's error if ctx ends
+// first.
 func (p *Publisher[T]) Flush(ctx context.Context) error {
 	for _, box := range p.boxes {
 		if last := box.latest(); last != nil {
@@ -154,10 +152,8 @@ func (p *Publisher[T]) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Close commits what was handed over and ends the publisher. When ctx ends first,
-// messages that are left fail with [ErrClosed], or client.ErrUncertain if they were
-// under way. Nothing of the publisher runs when Close has returned. Further calls
-// do nothing.
+// Close commits the submitted messages and stops the publisher's goroutines. If ctx ends first, the remaining messages
+// fail with [ErrClosed], or with [client.ErrUncertain] if they were in flight. Later calls do nothing.
 func (p *Publisher[T]) Close(ctx context.Context) error {
 	for _, box := range p.boxes {
 		box.close()
@@ -169,7 +165,7 @@ func (p *Publisher[T]) Close(ctx context.Context) error {
 	return err
 }
 
-// Pending is a message that was handed to a publisher.
+// Pending is a message that was submitted to a publisher.
 type Pending struct {
 	draft *draft
 	dedup string
@@ -188,8 +184,8 @@ func (p *Pending) finish() {
 // Done is closed when the message is committed or has failed.
 func (p *Pending) Done() <-chan struct{} { return p.done }
 
-// Wait returns the message's offset, or why it failed, as Topic.Publish does; or
-// the error of ctx, while nothing is known of the message.
+// Wait returns the message's offset or error, like [Topic.Publish]. If ctx ends first, it returns ctx's error, and the
+// message may still be published.
 func (p *Pending) Wait(ctx context.Context) (Offset, error) {
 	select {
 	case <-p.done:

@@ -6,22 +6,20 @@ import (
 	"time"
 )
 
-// Retention says what a topic keeps. Several bounds may be set; what exceeds any of
-// them goes, the oldest first. Publishers and consumers trim in passes up to ten
-// seconds apart, so up to a tenth and one pass more is kept than the limits say.
+// Retention limits what a topic keeps. Messages that exceed any limit are deleted, oldest first. Publishers and
+// consumers trim in passes up to ten seconds apart, so a topic can exceed a limit by a tenth plus one pass.
 type Retention struct {
 	// Age is how long messages are kept, by the clocks of the hosts that trim.
 	Age time.Duration `json:"age,omitempty"`
-	// Bytes bounds the records of the topic, without their keys.
+	// Bytes limits the total size of the topic's records, excluding their keys.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Messages bounds their number.
+	// Messages limits the number of messages.
 	Messages int64 `json:"messages,omitempty"`
-	// Interest keeps what a group or a durable name has not handled yet, and
-	// nothing else.
+	// Interest keeps only messages that a group or durable subscription has not handled yet.
 	Interest bool `json:"interest,omitempty"`
 }
 
-// String tells the bounds.
+// String returns the bounds.
 func (r Retention) String() string {
 	var parts []string
 	if r.Age > 0 {
@@ -49,17 +47,17 @@ func bound(set func(*Retention)) Option {
 	}
 }
 
-// MaxAge makes a topic keep its messages that long.
+// MaxAge makes a topic keep messages for d.
 func MaxAge(d time.Duration) Option { return bound(func(r *Retention) { r.Age = d }) }
 
-// MaxBytes makes a topic keep so many bytes of messages.
+// MaxBytes makes a topic keep n bytes of messages.
 func MaxBytes(n int64) Option { return bound(func(r *Retention) { r.Bytes = n }) }
 
-// MaxMessages makes a topic keep so many messages.
+// MaxMessages makes a topic keep n messages.
 func MaxMessages(n int64) Option { return bound(func(r *Retention) { r.Messages = n }) }
 
-// Interest makes a topic keep a message until all groups and durable names that
-// there are have handled it. Without any, nothing is kept.
+// Interest makes a topic keep a message until all existing groups and durable subscriptions have handled it. If there
+// are none, nothing is kept.
 func Interest() Option { return bound(func(r *Retention) { r.Interest = true }) }
 
 // Unlimited allows a topic that keeps everything, until the store is full.

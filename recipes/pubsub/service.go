@@ -31,11 +31,9 @@ const (
 	answerBytesMax = 1400 << 10
 )
 
-// Service is request and reply over the store: a request is a key, and so is its
-// answer, both durable for as long as the one who asks lives. It costs two commits,
-// so it is made for control traffic, some hundreds a second, and not a replacement
-// for calls between processes that can reach each other. It is safe for concurrent
-// use.
+// Service provides request and reply through the store. The request and the response are keys that last as long as the
+// caller. Each request costs two commits, so it suits control traffic of a few hundred requests a second, and does not
+// replace direct calls between processes. It is safe for concurrent use.
 type Service[Req, Res any] struct {
 	client *client.Client
 	name   string
@@ -47,8 +45,7 @@ type Service[Req, Res any] struct {
 	answered []string   // keys of answers that were read
 }
 
-// NewService returns the service with the name; requests and answers are JSON. It
-// does nothing yet.
+// NewService returns the named service without contacting the cluster. Requests and responses are JSON.
 func NewService[Req, Res any](c *client.Client, name string) *Service[Req, Res] {
 	return &Service[Req, Res]{
 		client: c, name: name, prefix: services + name + ":",
@@ -66,14 +63,14 @@ type answer struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Request asks the service and waits for the answer. The request ends with ctx: its
-// key is deleted, and a server that has not begun with it does not any more.
+// Request calls the service and waits for the response. When ctx ends, the request is deleted, and a server that has
+// not started it never will.
 //
-// Each request is given to one server; when that one leaves or dies before it has
-// answered, to another. So a handler may run twice, and the first answer counts.
+// Each request goes to one server, and to another if that one leaves or dies before responding. A handler can therefore
+// run twice; the first response wins.
 //
-// Errors: [ErrNoServer] when no server is there when it is asked; [ErrRemote] with
-// the text of the handler's error; [ErrName]; those of ctx; and those of the client.
+// Errors include [ErrNoServer] if no server is running, [ErrRemote] with the text of the handler's error, [ErrName] and
+// ctx's error.
 func Request[Req, Res any](ctx context.Context, s *Service[Req, Res], req Req) (Res, error) {
 	span := serviceReporter.Wait(ctx, s.client, s.name)
 	res, err := s.request(ctx, req)
@@ -173,12 +170,11 @@ func (s *Service[Req, Res]) withdraw(ctx context.Context, call, reply string) {
 	_, _ = s.client.Txn().Then(client.OpDelete(call), client.OpDelete(reply)).Commit(ctx)
 }
 
-// Serve answers requests with h until ctx ends, and returns its error. Several
-// servers of a service share its requests. An error of h, or a panic, becomes the
-// error of the request. Serve waits at most a second for handlers that ignore the
-// end of their context.
+// Serve handles requests with h until ctx ends, and returns ctx's error. The servers of a service share its requests.
+// An error or panic in h becomes the request's error. Serve waits at most a second for handlers whose context has
+// ended.
 //
-// Errors: [ErrName], that of ctx, and the permanent errors of the client.
+// Other errors include [ErrName] and the client's permanent errors.
 func (s *Service[Req, Res]) Serve(ctx context.Context, h func(ctx context.Context, req Req) (Res, error)) error {
 	err := checkName(s.name)
 	if err == nil {

@@ -11,8 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-// Start says where a subscription begins: [Latest], [Earliest], [After], [Since] or
-// [Durable].
+// Start specifies where a subscription begins: [Latest], [Earliest], [After], [Since] or [Durable].
 type Start struct {
 	kind   startKind
 	offset Offset
@@ -39,20 +38,16 @@ func Latest() Start { return Start{kind: startLatest} }
 // Earliest begins with the oldest message that is kept.
 func Earliest() Start { return Start{kind: startEarliest} }
 
-// After begins behind an offset, or with the oldest message that is kept if that is
-// younger.
+// After starts after an offset, or at the oldest retained message if that is newer.
 func After(o Offset) Start { return Start{kind: startAfter, offset: o} }
 
-// Since begins with the first message that was published at a time or later, by the
-// clocks of the publishers.
+// Since starts at the first message published at or after t, by the publishers' clocks.
 func Since(t time.Time) Start { return Start{kind: startSince, time: t} }
 
-// Durable begins where the latest subscription with this name has ended, in
-// whatever process: behind the messages whose loop bodies were finished. A name that
-// is used for the first time begins at first, or Latest without.
+// Durable resumes where the last subscription with this name ended, in any process: after the last message whose loop
+// body finished. A new name starts at first, or at Latest by default.
 //
-// The name belongs to one process at a time, the one that has begun last; the one
-// before gets [ErrTaken].
+// Only the newest subscription can use a name. The previous one gets [ErrTaken].
 func Durable(name string, first ...Start) Start {
 	s := Start{kind: startDurable, name: name}
 	if len(first) > 0 {
@@ -101,7 +96,7 @@ func pinOnce(ctx context.Context, c *client.Client, key string, s Start) func() 
 	}
 }
 
-// String tells the start, for people.
+// String describes the start position.
 func (s Start) String() string {
 	switch s.kind {
 	case startEarliest:

@@ -10,17 +10,15 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-// Slow says what becomes of a subscriber that is slower than its topic.
+// Slow is the policy for a subscriber that is slower than its topic.
 type Slow uint8
 
 const (
-	// CatchUp: it reads what the window no longer has from the store, and misses
-	// nothing that the topic keeps.
+	// CatchUp reads from the store what has left the window, and misses no retained message.
 	CatchUp Slow = iota
-	// DropOldest: it goes on with the oldest message that is within its bounds. The
-	// message says how many were left out.
+	// DropOldest skips to the oldest message within the subscriber's lag limit. Msg.Missed counts the skipped messages.
 	DropOldest
-	// SlowError: it ends with [ErrSlow].
+	// SlowError ends the subscription with [ErrSlow].
 	SlowError
 )
 
@@ -37,29 +35,25 @@ type subConfig struct {
 // CatchUp.
 func WithSlow(s Slow) SubOption { return func(c *subConfig) { c.slow = s } }
 
-// WithLag bounds by how many messages a subscriber with the policies DropOldest and
-// SlowError may be behind. Default: what the topic's window has.
+// WithLag limits how many messages a subscriber with DropOldest or SlowError may fall behind. Default: the topic's
+// window.
 func WithLag(messages int) SubOption { return func(c *subConfig) { c.lag = max(messages, 1) } }
 
-// WithFilter leaves out messages by their key and headers, before they are decoded.
-// A durable name counts them as handled.
+// WithFilter skips messages by key and headers, before they are decoded. A durable subscription counts them as handled.
 func WithFilter(keep func(key string, h Header) bool) SubOption {
 	return func(c *subConfig) { c.filter = keep }
 }
 
-// Subscribe yields the messages of the topic from a start on, in the order of their
-// offsets, which is the order of their commits: first what the topic has, then what
-// comes, without gap or repetition, over lost connections and members. A loop that
-// is slow lags, and costs bounded memory; see [WithSlow].
+// Subscribe yields the topic's messages in commit order: first the retained ones from the start position, then new
+// ones. There are no gaps or repeats, even across failovers. A slow loop falls behind and uses bounded memory; see
+// [WithSlow].
 //
-// A message that is no T is yielded with a [*DecodeError], and the loop goes on.
-// Any other error is the last thing that is yielded: that of ctx; [ErrNoTopic];
-// [ErrSlow]; [ErrTaken]; and the permanent errors of the client. In a restored or
-// re-created cluster the loop continues at the time of its last message, or at the
-// restored cursor of its durable name; offsets may go back then.
+// A message that does not decode is yielded with a [*DecodeError], and the loop continues. Any other error ends it:
+// ctx's error, [ErrNoTopic], [ErrSlow], [ErrTaken], or a permanent client error. In a restored or re-created cluster
+// the loop resumes at the time of its last message, or at its restored durable cursor, and offsets can go back.
 //
-// For [Latest], Subscribe itself reads the topic's end, so that the loop gets what
-// is published after the call.
+// For [Latest], Subscribe reads the topic's end before it returns, so the loop gets everything published after the
+// call.
 func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption) iter.Seq2[*Msg[T], error] {
 	var conf subConfig
 	for _, o := range opts {

@@ -23,10 +23,9 @@ const (
 	kubernetesPrefix = "/registry/"
 )
 
-// Topic is a durable topic whose messages have values of type T. Any number of
-// Topic objects of one name, in any number of processes, are the same topic; those
-// who subscribe through one object share a watch and its buffer. It is safe for
-// concurrent use and needs no closing.
+// Topic is a durable topic of messages with values of type T. All Topic values with the same name, in any process, are
+// the same topic. Subscribers of one Topic value share a watch and a buffer. It is safe for concurrent use and needs no
+// closing.
 type Topic[T any] struct {
 	*topic
 	codec client.Codec[T]
@@ -74,8 +73,8 @@ type options struct {
 	err        error
 }
 
-// WithPartitions sets the number of partitions of a topic that is made: how many
-// members of a group can work at once. 1 to 60, default 8. It can not be changed.
+// WithPartitions sets the number of partitions of a new topic, which is how many members of a group can work at once.
+// It is from 1 to 60, default 8, and cannot be changed later.
 func WithPartitions(n int) Option {
 	return func(o *options) {
 		if o.settings.Partitions = n; n < 1 || n > partitionsMax {
@@ -84,16 +83,15 @@ func WithPartitions(n int) Option {
 	}
 }
 
-// WithCodec sets how values become bytes. Default: client.JSON. All who use a topic
-// must agree; nothing checks that.
+// WithCodec sets how values are encoded. Default: client.JSON. All users of a topic must use the same codec; this is
+// not checked.
 func WithCodec[T any](c client.Codec[T]) Option { return func(o *options) { o.codec = c } }
 
-// WithKey sets how a message's key follows from its value, for messages that are
-// published without the option Key.
+// WithKey derives a message's key from its value, for messages published without the Key option.
 func WithKey[T any](f func(T) string) Option { return func(o *options) { o.keyOf = f } }
 
-// BesideKubernetes allows to make topics in a cluster that holds the keys of
-// Kubernetes, whose quota and history they then share.
+// BesideKubernetes allows creating topics in a cluster that stores Kubernetes objects. They then share its quota and
+// history.
 func BesideKubernetes() Option { return func(o *options) { o.kubernetes = true } }
 
 // Raw returns the codec of messages that are bytes. They are not copied: neither a
@@ -105,15 +103,14 @@ type rawCodec struct{}
 func (rawCodec) Encode(v []byte) ([]byte, error) { return v, nil }
 func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// Open returns the topic with the name, and makes it if there is none. A new topic
-// needs a bound for what it keeps, [MaxAge], [MaxBytes], [MaxMessages] or
-// [Interest], or [Unlimited]; for one that exists, settings may be left out.
+// Open returns the named topic, and creates it if necessary. A new topic needs a retention: [MaxAge], [MaxBytes],
+// [MaxMessages], [Interest] or [Unlimited]. For an existing topic the settings can be omitted.
 //
-// The client's namespace is part of the name. Opening is safe to repeat; a ctx that
-// ends leaves the topic made or not.
+// The topic is in the client's namespace. Open is safe to repeat; if ctx ends, the topic may or may not have been
+// created.
 //
-// Errors: [ErrName]; [ErrUnbounded]; [ErrConfig] when it exists with other
-// settings, see [Topic.SetRetention]; [ErrKubernetes]; and those of the client.
+// Errors include [ErrName], [ErrUnbounded], [ErrKubernetes], and [ErrConfig] if the topic exists with other settings
+// (see [Topic.SetRetention]).
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Topic[T], error) {
 	o := options{window: window{windowMessages, windowBytes}, dedup: dedupConfig{dedupWindow}}
 	for _, opt := range opts {
@@ -252,8 +249,8 @@ func (t *topic) partitionOf(key string) int {
 // anyPartition returns the next partition in turn, for messages without a key.
 func (t *topic) anyPartition() int { return int(t.turn.Add(1) % uint32(t.partitions)) }
 
-// Delete deletes a topic with all messages, cursors and groups. Publishers and
-// subscribers then get [ErrNoTopic]. Deleting one that does not exist is no error.
+// Delete deletes a topic with all its messages, cursors and groups. Publishers and subscribers then get [ErrNoTopic].
+// It is not an error if the topic does not exist.
 func Delete(ctx context.Context, c *client.Client, name string) error {
 	if err := checkName(name); err != nil {
 		return fmt.Errorf("delete topic %q: %w", name, err)

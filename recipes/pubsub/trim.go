@@ -160,9 +160,9 @@ func every(ctx context.Context, first time.Duration, f func(context.Context) tim
 	}
 }
 
-// Trimmed tells what a pass has done.
+// Trimmed is the result of a trimming pass.
 type Trimmed struct {
-	// Before is the offset before which messages are gone, or on their way.
+	// Before is the offset before which messages have been, or are being, deleted.
 	Before Offset
 	// Keys is how many keys were deleted.
 	Keys int64

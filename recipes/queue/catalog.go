@@ -46,12 +46,11 @@ func splitKey(key string) (name, rest string, ok bool) {
 	return "", "", false
 }
 
-// Delete removes a queue in one transaction: its jobs, dead letters, results, unique keys, cron
-// entries and settings. Queues whose names only begin with name stay. It works on a full store.
-// Stop producers and Cron first: the next job that they enqueue creates the queue again, unless
-// they have opened it with MustExist.
+// Delete removes a queue in one transaction, with its jobs, dead letters, results, unique keys, cron entries and
+// settings. Other queues whose names start with name are not affected. It works on a full store. Stop producers and
+// Cron first: unless they opened the queue with MustExist, their next job creates it again.
 //
-// Errors: [ErrName], [ErrNoQueue], [ErrInUse] while the queue has workers, and those of the client.
+// Errors include [ErrName], [ErrNoQueue], and [ErrInUse] while the queue has workers.
 func Delete(ctx context.Context, c *client.Client, name string) error {
 	if err := deleteQueue(ctx, c, name); err != nil {
 		return fmt.Errorf("delete queue %q: %w", name, err)

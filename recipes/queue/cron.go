@@ -36,27 +36,25 @@ var errTickChanged = errors.New("cron entry has changed")
 type Cron[T any] struct {
 	Name     string // the same in all processes; without "/"
 	Schedule string // see ParseSchedule
-	// Job makes the value for a tick.
+	// Job returns the job's value for a tick.
 	Job  func(tick time.Time) T
 	Opts []EnqueueOption // Delay, At and Unique have no effect
-	// CatchUp makes up for a tick that passed while no process ran the entry, if it is no
-	// older than this when one starts. Of several such ticks, only the last fires.
+	// CatchUp fires a tick that was missed while no process ran the entry, if it is at most this old when a process
+	// starts. Only the latest missed tick fires.
 	CatchUp time.Duration
 	// SkipIfUnfinished drops a tick while the job of an earlier one is still in the queue,
 	// whether it waits, runs or is being retried. A dead job is finished.
 	SkipIfUnfinished bool
 }
 
-// Cron fires entries until ctx ends, and returns nil then. Any number of processes
-// may run it for the same entries: each tick fires once, if one of them is alive at
-// its time. While the cluster is unreachable or full, Cron waits, and then fires the last
-// tick that has passed. The job's header "cron" is the name of its entry, "tick" its time.
+// Cron fires entries until ctx ends, and then returns nil. Any number of processes may run the same entries; each tick
+// fires once if one of them is alive. While the cluster is unreachable or full, Cron waits, and then fires the latest
+// missed tick. The job's header "cron" is the entry's name, and "tick" is the tick's time.
 //
-// The process whose clock is furthest ahead fires, and its jobs are ready at once. If it
-// stops, the others take over a period later, however far ahead it was.
+// The process whose clock is furthest ahead fires, and its jobs are ready at once. If it stops, the others take over
+// one period later, however far ahead it was.
 //
-// Errors: [ErrOption], those of schedules and of encoding a job, and those of the client
-// that are not transient.
+// Errors include [ErrOption], schedule and encoding errors, and the client's permanent errors.
 func (q *Queue[T]) Cron(ctx context.Context, entries ...Cron[T]) error {
 	if len(entries) > cronsMax {
 		return fmt.Errorf("%w: %d cron entries; the limit is %d", ErrOption, len(entries), cronsMax)
@@ -292,7 +290,7 @@ func (q *core) draftTick(ctx context.Context, c *cron, conf *config, added map[s
 	return q.draft(ctx, q.withHeaders(added, []*request{c.job})[0], conf)
 }
 
-// Crons returns the entries that were ever fired or begun, with their last ticks.
+// Crons returns every cron entry that has been started, with its last tick.
 func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
 	out := make(map[string]time.Time)
 	var rev client.Revision
@@ -305,7 +303,7 @@ func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
 	return out, nil
 }
 
-// ForgetCron removes what the store knows of an entry that is no longer used.
+// ForgetCron deletes the stored state of a cron entry that is no longer used.
 func (q *core) ForgetCron(ctx context.Context, name string) error {
 	_, err := q.client.Txn().Then(client.OpDelete(shard.CronKey(name)), client.OpDelete(shard.CronHoldKey(name))).Commit(ctx)
 	return q.wrap("forget a cron entry of", err)

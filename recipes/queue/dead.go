@@ -25,23 +25,21 @@ const (
 	trimRest = 10
 )
 
-// DeadLetters are the jobs that have failed too often, were discarded, or have
-// killed too many workers. They stay until they are redriven or purged, or exceed
-// WithDeadMaxAge or WithDeadMaxCount.
+// DeadLetters are the jobs that failed too often, were discarded, or crashed too many workers. They stay until they are
+// redriven or purged, or exceed WithDeadMaxAge or WithDeadMaxCount.
 type DeadLetters struct{ core *core }
 
 // Dead returns the queue's dead letters.
 func (q *core) Dead() *DeadLetters { return &DeadLetters{core: q} }
 
-// Items yields the dead letters, in order of their shards and names, page by page
-// at one revision.
+// Items yields the dead letters at one revision, ordered by shard and ID.
 func (d *DeadLetters) Items(ctx context.Context) iter.Seq2[Info, error] {
 	return d.core.Items(ctx, Filter{State: Dead})
 }
 
-// Redrive puts dead letters back into the queue, with all their attempts before
-// them and the same names; all of them if none is named. It returns how many. One
-// that is not among the dead letters is passed by. A kept result is deleted, so Wait waits again.
+// Redrive moves the given dead letters, or all if none are given, back into the queue and returns how many. They keep
+// their IDs, and their attempts are reset. IDs that are not dead letters are skipped. A kept result is deleted, so Wait
+// waits again.
 func (d *DeadLetters) Redrive(ctx context.Context, ids ...ID) (int, error) {
 	n := 0
 	err := d.each(ctx, ids, func(in Info) error {
@@ -80,7 +78,7 @@ func (q *core) redrive(ctx context.Context, kv shard.KV) (bool, error) {
 	}
 }
 
-// Purge deletes dead letters; all of them if none is named. It returns how many.
+// Purge deletes the given dead letters, or all if none are given, and returns how many.
 func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
 	if len(ids) == 0 {
 		return d.core.Purge(ctx, Filter{State: Dead})
@@ -117,9 +115,9 @@ func (d *DeadLetters) each(ctx context.Context, ids []ID, f func(Info) error) er
 	return nil
 }
 
-// Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first,
-// and returns how many. Run and Jobs do that by themselves. A letter that a worker of an earlier
-// release wrote does not know when it died, and counts its age from when it was enqueued.
+// Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first, and returns how many. Run
+// and Jobs do this automatically. A dead letter written by an earlier release has no time of death, so its age counts
+// from when it was enqueued.
 func (d *DeadLetters) Trim(ctx context.Context) (int, error) {
 	n, err := d.core.trimDead(ctx, d.core.opts.deadAge)
 	return n, d.core.wrap("trim dead letters of", err)

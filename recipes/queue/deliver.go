@@ -14,11 +14,11 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// Delivery is a job that was pulled: who has it ends it by one of its methods. It
-// stays claimed until then, as long as the worker lives.
+// Delivery is a job pulled by Jobs or Receive. The caller must finish it with Ack, Nack, Dead or Return. Until then it
+// stays claimed, as long as the worker lives.
 type Delivery[T any] struct {
 	Job[T]
-	// Err is set when the value could not be decoded: the job can only be ended.
+	// Err is set if the value could not be decoded. The job must still be finished.
 	Err error
 
 	ends  chan pullEnd // takes one
@@ -31,19 +31,17 @@ type pullEnd struct {
 	done chan error
 }
 
-// Context returns a context that ends, with a cause, when the job must not go on.
+// Context returns a context that ends, with a cause, when work on the job must stop.
 func (d *Delivery[T]) Context() context.Context { return d.run.ctx }
 
-// Ack ends the job as done, with what was staged in its transaction, and returns
-// nil once that is in the store.
+// Ack completes the job, commits its transaction, and returns nil once that is stored.
 //
-// Errors: [ErrClaimLost]; client.ErrConflict when a condition of the transaction
-// did not hold, and others when it could not be executed: the job is given back
-// then; and those of ctx, which leave the outcome open.
+// It returns [ErrClaimLost] if another worker has the job. If the transaction fails, with [client.ErrConflict] or
+// another error, the job returns to the queue. After ctx's error the outcome is unknown.
 func (d *Delivery[T]) Ack(ctx context.Context) error { return d.end(ctx, nil) }
 
-// Nack gives the job back to be run again after a time, as a failed attempt. It
-// goes to the dead letters if that was its last.
+// Nack counts a failed attempt and runs the job again after the delay. After its last attempt the job becomes a dead
+// letter.
 func (d *Delivery[T]) Nack(ctx context.Context, cause error, after time.Duration) error {
 	if cause == nil {
 		cause = errors.New("not acknowledged")
@@ -54,7 +52,7 @@ func (d *Delivery[T]) Nack(ctx context.Context, cause error, after time.Duration
 // Dead sends the job to the dead letters.
 func (d *Delivery[T]) Dead(ctx context.Context, cause error) error { return d.end(ctx, Discard(cause)) }
 
-// Return gives the job back as if it had not been claimed.
+// Return puts the job back without counting an attempt.
 func (d *Delivery[T]) Return(ctx context.Context) error { return d.end(ctx, errGiveBack) }
 
 func (d *Delivery[T]) end(ctx context.Context, err error) error {
@@ -74,11 +72,9 @@ func (d *Delivery[T]) end(ctx context.Context, err error) error {
 	}
 }
 
-// Jobs yields jobs as they come, until ctx ends or the loop breaks. A job is started
-// only when the loop asks for the next one, so none waits for a loop that is busy. What
-// was yielded and not ended by the end is given back, and so is what was claimed ahead.
-// As many deliveries as WithConcurrency says can be open at once. The last thing
-// yielded is an error, if there is one: see Run.
+// Jobs yields jobs until ctx ends or the loop breaks. A job starts only when the loop asks for the next one, so none
+// waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, unfinished and
+// prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)
@@ -181,12 +177,11 @@ func (r *jobRun) report(err error, e *shard.End) {
 	}
 }
 
-// Receive returns up to n jobs: it waits for the first, and for more no longer
-// than a short time. They must be ended before ctx ends, which gives back the rest;
-// so does the function returned, which must be called.
+// Receive returns up to n jobs. It waits for the first, and only briefly for more. The caller must call the returned
+// function. That call, or the end of ctx, returns unfinished jobs to the queue.
 //
-// It claims nothing beyond what it returns, and holds a shard only while it claims. It
-// reads every shard that has no owner, so a loop is cheaper with Jobs.
+// Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
+// a loop.
 func (q *Queue[T]) Receive(ctx context.Context, n int, opts ...RunOption) ([]*Delivery[T], func(), error) {
 	o, err := newRunOptions(append(slices.Clip(opts), WithConcurrency(n)))
 	if err != nil {

@@ -9,10 +9,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// Departures yields, as it happens, how many jobs have left their place in the queue:
-// they are done, dead or cancelled, or were moved for a retry. It measures the throughput
-// of all workers from outside, with one watch that carries no payloads. What happens
-// during an outage may be missed. The loop ends with ctx, or with a permanent error.
+// Departures yields how many jobs have left their position in the queue, as it happens: they were completed, became
+// dead letters, were canceled, or were moved for a retry. It measures the throughput of all workers with one watch that
+// carries no payloads. Departures during an outage may be missed. The loop ends with ctx or a permanent error.
 func (q *core) Departures(ctx context.Context) iter.Seq2[int, error] {
 	conf := follow.Config{
 		Key: shard.ItemPrefix, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},

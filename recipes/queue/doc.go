@@ -1,89 +1,74 @@
-// Package queue is a durable work queue for a fleet: jobs are done at least once,
-// what they write into the store is written exactly once, and a worker that dies
-// gives its jobs back within one TTL of its session.
-//
-// # Overview
+// Package queue is a durable work queue. Each job runs at least once, and what it writes to the store commits exactly
+// once.
 //
 //	q, err := queue.Open[Mail](ctx, c, "mail")
 //	id, err := q.Enqueue(ctx, Mail{To: "ada@example.org"})
 //	err = q.Run(ctx, func(ctx context.Context, j *queue.Job[Mail]) error {
-//		return send(ctx, j.Value) // nil: done; an error: again, later
+//		return send(ctx, j.Value) // nil completes the job; an error retries it
 //	})
 //
-// [Queue.Enqueue], [Queue.EnqueueBatch] and [Queue.Producer] put jobs in;
-// [Queue.EnqueueTx] does it in a transaction of the caller's, so that a job exists if
-// and only if the state that it belongs to does. [Queue.Run] works with a handler,
-// [Queue.Jobs] and [Queue.Receive] pull. In a handler, [RawJob.Tx] is a transaction
-// that is executed together with the job's end: whatever crashes, its effects happen
-// once. Jobs can be delayed, have priorities, unique keys and groups with strict
-// order; [Queue.Cron] enqueues by a schedule; what fails too often is found among the
-// dead letters, [Queue.Dead].
+// [Queue.Enqueue], [Queue.EnqueueBatch] and [Queue.Producer] add jobs, [Queue.EnqueueTx] adds them in the caller's
+// transaction, and [Queue.Cron] on a schedule. [Queue.Run] passes jobs to a handler, and [Queue.Jobs] and
+// [Queue.Receive] pull them. A job can have a delay, a priority, a unique key and an ordered group. It moves through
+// these states:
+//
+//	delayed ──► ready ──► running ──► done (deleted)
+//	   ▲          ▲          │
+//	   │          ├──────────┤ the worker stops or dies
+//	   └──────────┼──────────┤ the attempt fails
+//	              │          ▼ too many failures or crashes
+//	              └──────── dead
+//	               Redrive
 //
 // # Guarantees
 //
-// Kept: a job whose Enqueue has returned is in the store of a majority, until it
-// is done, cancelled, purged, expired by its TTL, or dead; dead ones stay until redriven, purged or trimmed.
+//   - When Enqueue returns, the job is stored on a majority of members. It stays until it is done, canceled, purged,
+//     expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged or trimmed.
+//   - A job is done only after its handler has returned nil. It runs again if its worker dies or loses its session
+//     before the completion is stored.
+//   - Writes staged in [RawJob.Tx] commit in the same transaction as the job's completion, exactly once.
+//   - A claim is stored before the handler runs, so crashes are counted, separately from failures. Too many of either
+//     make the job a dead letter; see [WithMaxAttempts] and [WithMaxCrashes].
+//   - Within a shard, jobs of one priority are claimed in commit order.
+//   - The jobs of a [Group] run one at a time in commit order, regardless of priorities, delays, retries and crashes.
+//   - A ready job starts within 2 s if a worker that may run it has a free slot, except in a burst in one shard that
+//     needs more than about 50 workers. A worker keeps shards and claims only while it can start their jobs soon.
 //
-// At least once: the handler of a job has returned nil before it is done. It may
-// run again if its worker dies, or loses its session, before its end is in the store.
-//
-// Exactly once: what is staged in Tx is executed with the job's end, in one
-// transaction that compares the item's create revision: it can happen once.
-//
-// Counted: a claim is in the store before its handler runs, so a crash is
-// counted. Crashes and failures are counted apart, and after too many of either the
-// job is dead. A job whose worker has died runs beside no other such one in its worker, so
-// that those that were only claimed with it are told from the guilty one.
-//
-// Given back: within the TTL of the session of a worker that dies (10 s by default), at once when
-// it ends in order.
-// Each change of the cluster's leader can add a full TTL to the lease of a dead process.
-//
-// Order: within a shard, jobs of one priority are claimed in the order of their
-// commits. Jobs of a group run one at a time, in that order, over priorities, delays,
-// retries and crashes.
-//
-// No idle slots: a ready job starts within 2 s if a worker that may run it has a free
-// slot. A worker keeps shards and claims only while it can start their jobs soon.
-//
-// Not promised: order between shards, except for groups; that a delayed job runs at its
-// very millisecond; that nothing runs twice at the same time: a worker that was cut
-// off may go on until it notices, and only what it commits through Tx is fenced.
-//
-// # Keys
-//
-// All stand below "q/<name>/", as text:
-//
-//	m/config                        settings: shards, priorities
-//	m/pause  m/purge  m/x/<job>     signals to all workers
-//	m/o/<shard>                     which worker has the shard, with "!" if it offers it
-//	m/h/<shard>  m/rate             what waits in an offered shard; the fleet's rate
-//	m/s/<worker>                    a worker; lives as long as its session
-//	i/<shard>/<lane>/<record>       a job, or a chunk of them, that is ready
-//	i/<shard>/t/<due>/<record>      one that waits for its time, or has waited
-//	j/<shard>/<worker>              the worker's claims of the shard
-//	j/<shard>/~<name>               a job that was given back with counts or a backoff
-//	w/<shard>/<lane>                no job is below this record: where readers start
-//	x/<job>  r/<job>  u/<hash>      dead letters, kept results, unique keys
-//	p/<id>  k/<name>                numbers of producers' batches, last ticks of cron entries
-//
-// A record is "<seed>-<writer>-<count>": the seed is a revision that the writer had
-// heard of, so that names need no counter and follow the order of causes. Guides:
-// docs/recipes/queue.md and docs/keys.md.
+// Not guaranteed:
+//   - Order between shards or between packed and single jobs, or strict priority while a shard changes owner.
+//   - That a delayed job starts exactly on time.
+//   - That a job never runs twice at once. A worker that is cut off can continue until it notices, and only its Tx is
+//     fenced.
 //
 // # Failure handling
 //
-// A call returns when its outcome is known. Enqueue numbers its batches, so that one
-// whose answer was lost is sent again and executed once; the error is
-// [client.ErrUncertain] only if the context or the session ends before. Workers resend what has
-// no answer until it has one; each of their transactions does nothing the second time.
+//   - A response is lost: the request is resent and applied once. Enqueue returns [client.ErrUncertain] only if its
+//     context or session ends first.
+//   - A worker stops: it returns its waiting jobs at once, and running jobs get [WithDrainTimeout] to finish.
+//   - A worker dies: others adopt its jobs when its lease expires, after one TTL (10 s by default). Each change of the
+//     cluster's leader can add a full TTL. Each job counts one crash. Jobs suspected of causing crashes run apart from
+//     each other, so that the real cause is isolated.
+//   - A worker loses its session: its jobs' contexts end with [ErrClaimLost]. It waits a second for the handlers and
+//     joins again. Their commits succeed only until another worker adopts the claims.
+//   - A handler panics or exceeds [WithTimeout]: the attempt fails.
+//   - A handler is still running 1 s after its context ended: it is abandoned. It keeps one slot, its Tx is discarded,
+//     and the next attempt may run alongside it.
+//   - The cluster is unreachable, or history is compacted: Run, Jobs, Receive, Cron, Wait and producers wait and
+//     continue.
+//   - The store is 90 % full: enqueueing gets [client.ErrNoSpace], but a job's Tx may fill it to 94 %. On etcd before
+//     3.6, or without permission to call Status, only [WithMaxLength] protects the store.
+//   - The store is full: Stats, Cancel, Purge and Delete work. On Latchkey with cluster version 2 or later, workers
+//     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
+//   - The cluster is re-created: the queue is created again unless it was opened with [MustExist]. Wait returns
+//     [ErrNotFound] for lost jobs.
+//   - The queue is deleted: workers end with [ErrNoQueue], and the next enqueue creates it again.
+//   - A clock is wrong: delays, cron ticks and expiry are early or late.
 //
-// A worker whose session is lost ends the contexts of its jobs with [ErrClaimLost],
-// waits a second for its handlers, and joins again. What they commit meanwhile is
-// executed only while no other worker has adopted the claims. A handler that ignores its
-// context keeps one slot and nothing else; see [WithTimeout].
+// # Limits and keys
 //
-// Compaction makes readers read again. Producers get [client.ErrNoSpace] at 90 % of the
-// store's quota. If it is full all the same, Cancel and Purge work, and on Latchkey workers
-// drain it. Clocks decide only when jobs are due and when dead letters expire.
+// A job or a batch has at most about 1 MiB, a batch 90 jobs and unique keys, and a result 1 MiB. A queue has at most
+// 1,024 shards and 8 priorities. [Open] gives the rules for names, and refuses a cluster that stores Kubernetes objects
+// unless [AllowKubernetes] is given.
+//
+// All keys are under "q/<name>/"; docs/keys.md describes them.
 package queue

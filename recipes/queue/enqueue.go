@@ -26,7 +26,7 @@ const (
 	headerBytesMax = 16 << 10
 )
 
-// EnqueueOption is an option of Enqueue and its relatives.
+// EnqueueOption is an option of Enqueue and the other calls that add jobs.
 type EnqueueOption func(*enqueueOptions)
 
 type enqueueOptions struct {
@@ -44,7 +44,7 @@ type enqueueOptions struct {
 	wait     bool
 }
 
-// Until says when a unique key is free again.
+// Until selects when a unique key is freed.
 type Until struct {
 	start  bool
 	window time.Duration
@@ -56,27 +56,25 @@ func Done() Until { return Until{} }
 // Start frees a unique key when its job is claimed for its first run.
 func Start() Until { return Until{start: true} }
 
-// Window frees a unique key after a time, whatever becomes of its job. The time
-// is rounded up, by at most a tenth and a second.
+// Window frees a unique key after d, regardless of the job's outcome. d is rounded up by at most a tenth plus one
+// second.
 func Window(d time.Duration) Until { return Until{window: d} }
 
-// Delay lets the job wait before it can be run. The clock is that of the worker
-// which has the job's shard.
+// Delay makes the job wait for d before it can run, by the clock of the worker that owns its shard.
 func Delay(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.delay = d } }
 
-// At lets the job wait for a moment, to the millisecond.
+// At makes the job wait until t, with millisecond precision.
 func At(t time.Time) EnqueueOption { return func(o *enqueueOptions) { o.due = t } }
 
 // Priority sets the job's priority, 0 first. See WithPriorities.
 func Priority(n int) EnqueueOption { return func(o *enqueueOptions) { o.priority = n } }
 
-// Group puts the job into a group: jobs of a group run one at a time, in the order
-// in which they were enqueued, over all workers, and a job that fails keeps the
-// others waiting until it is done or dead. At most 256 bytes.
+// Group puts the job in a group. A group's jobs run one at a time across all workers, in the order in which they were
+// enqueued. A failing job blocks the later ones until it is done or dead. The name has at most 256 bytes.
 func Group(name string) EnqueueOption { return func(o *enqueueOptions) { o.group = name } }
 
-// Unique makes Enqueue return [ErrDuplicate] while a job with the same key is in the
-// queue, or as long as until says.
+// Unique makes Enqueue return [ErrDuplicate] while a job with the same key is in the queue, or for the period that
+// until selects.
 func Unique(key string, until ...Until) EnqueueOption {
 	return func(o *enqueueOptions) {
 		o.unique = key
@@ -86,17 +84,16 @@ func Unique(key string, until ...Until) EnqueueOption {
 	}
 }
 
-// Attempts sets how often the job may fail, instead of WithMaxAttempts.
+// Attempts overrides WithMaxAttempts for this job.
 func Attempts(n int) EnqueueOption { return func(o *enqueueOptions) { o.attempts = n } }
 
-// TTL drops the job if no run of it has started within a time.
+// TTL drops the job if it has not started within d.
 func TTL(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.ttl = d } }
 
-// KeepResult keeps what became of the job for a time after its end, for Wait.
+// KeepResult keeps the job's outcome for d after it ends, for Wait.
 func KeepResult(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.result = d } }
 
-// Header adds a header to the job: for tracing, and for middleware. All of a job
-// take 16 KiB at most.
+// Header adds a header to the job, for tracing and middleware. A job's headers have at most 16 KiB in total.
 func Header(key, value string) EnqueueOption {
 	return func(o *enqueueOptions) {
 		if o.header == nil {
@@ -110,14 +107,13 @@ func Header(key, value string) EnqueueOption {
 // [ErrFull].
 func WaitForRoom() EnqueueOption { return func(o *enqueueOptions) { o.wait = true } }
 
-// Enqueue puts a job into the queue and returns once it is durable there. Calls
-// that are made at the same time share a transaction.
+// Enqueue adds a job and returns once it is durable. Concurrent calls share a transaction.
 //
-// An answer that is lost is found out: the job is put in once. When ctx ends
-// first, the error is [client.ErrUncertain] if the job was on its way.
+// The job is added once even if a response is lost. If ctx ends while the request is in flight, the error is
+// [client.ErrUncertain].
 //
-// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption]; [client.ErrNoSpace] once 90 %
-// of the store's quota is in use; and those of the client.
+// Other errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], and [client.ErrNoSpace] once 90 % of the
+// store's quota is in use.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...EnqueueOption) (ID, error) {
 	item, err := q.encode(v)
 	if err != nil {
@@ -136,8 +132,8 @@ type Item[T any] struct {
 	Opts  []EnqueueOption
 }
 
-// EnqueueBatch puts jobs into the queue, all of them or none, at most 90.
-// Otherwise it is like Enqueue.
+// EnqueueBatch adds all the jobs or none. Jobs and unique keys together are limited to 90. In other respects it is like
+// Enqueue.
 func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, error) {
 	var reqs []*request
 	for _, it := range items {
@@ -318,11 +314,11 @@ func uniqueHash(key string) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// EnqueueTx puts a job into the queue in a transaction of the caller's: it is there
-// if, and only if, the transaction commits. The ID is valid then.
+// EnqueueTx stages a job in the caller's transaction. The job exists, and the ID is valid, only if the transaction
+// commits.
 //
-// Errors: [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption] and [client.ErrNoSpace]; what
-// the reads of the transaction return. Nothing is staged then.
+// Errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], [client.ErrNoSpace] and those of the
+// transaction's reads. After an error nothing is staged.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
 	payload, err := q.encode(v)
 	if err != nil {

@@ -8,46 +8,43 @@ import (
 	"time"
 )
 
-// Conditions to test for with errors.Is.
+// Sentinel errors, for use with errors.Is.
 var (
-	// ErrClaimLost: the job is not this worker's any more: its session ended, and
-	// another worker has adopted it. It is the cause of the job's context then, and
-	// the error of what would have ended the job; nothing of that was executed.
+	// ErrClaimLost means that this worker's session ended and the job is no longer its own. It is the cause of the
+	// job's context, and the error of a call that tried to finish the job; that call had no effect.
 	ErrClaimLost = errors.New("job claim is lost")
 	// ErrCancelled is the cause of a job's context after Cancel.
 	ErrCancelled = errors.New("job was cancelled")
-	// ErrDuplicate: a job with the unique key is in the queue. A [*DuplicateError]
-	// names it.
+	// ErrDuplicate means that another job holds the unique key. A [*DuplicateError] names it.
 	ErrDuplicate = errors.New("duplicate unique key")
-	// ErrFull: the queue has as many jobs as it may, see WithMaxLength.
+	// ErrFull means that the queue has reached WithMaxLength.
 	ErrFull = errors.New("queue is full")
-	// ErrName: the name is not valid for a queue. The error states the rule.
+	// ErrName means that the name is not valid for a queue. The error states the rule.
 	ErrName = errors.New("invalid queue name")
-	// ErrKubernetes: the cluster is that of a Kubernetes, which a queue could fill.
-	// See AllowKubernetes.
+	// ErrKubernetes means that the cluster stores Kubernetes objects, which a queue could crowd out. See
+	// AllowKubernetes.
 	ErrKubernetes = errors.New("cluster stores Kubernetes objects; see AllowKubernetes")
-	// ErrMismatch: the queue exists with other settings than those asked for, or in
-	// a format that this version does not know.
+	// ErrMismatch means that the queue exists with other settings, or in a format that this version does not support.
 	ErrMismatch = errors.New("queue exists with other settings")
-	// ErrNoQueue: the queue does not exist: MustExist was given, or it was deleted.
+	// ErrNoQueue means that the queue was deleted, or does not exist and MustExist was given.
 	ErrNoQueue = errors.New("no such queue")
-	// ErrNotFound: no such job is in the queue.
+	// ErrNotFound means that the job is not in the queue.
 	ErrNotFound = errors.New("job is not in the queue")
-	// ErrTooLarge: a job, a batch or a result is over its limit. The error states both.
+	// ErrTooLarge means that a job, a batch or a result is over its limit. The error states both.
 	ErrTooLarge = errors.New("size limit exceeded")
-	// ErrOption: an option has an invalid value.
+	// ErrOption means that an option has an invalid value.
 	ErrOption = errors.New("invalid option")
-	// ErrClaimed: a worker has claimed the job, so it cannot be rescheduled.
+	// ErrClaimed means that a worker has claimed the job, so it cannot be rescheduled.
 	ErrClaimed = errors.New("job is claimed by a worker")
-	// ErrInUse: the queue has workers, so it cannot be deleted.
+	// ErrInUse means that the queue has workers, so it cannot be deleted.
 	ErrInUse = errors.New("queue has workers")
-	// ErrDead: the job has ended among the dead letters.
+	// ErrDead means that the job is a dead letter.
 	ErrDead = errors.New("job is a dead letter")
-	// ErrClosed: the producer or delivery was closed.
+	// ErrClosed means that the producer or delivery was closed.
 	ErrClosed = errors.New("closed")
 )
 
-// DuplicateError names the jobs that hold unique keys. It is [ErrDuplicate].
+// DuplicateError names the jobs that hold unique keys. It matches [ErrDuplicate].
 type DuplicateError struct {
 	// Jobs has, for each job of the call that has a unique key, the job that holds
 	// it, or an empty ID. All are empty if one batch has the same key twice.
@@ -68,7 +65,7 @@ func (e *DuplicateError) Error() string {
 	return fmt.Sprintf("%v: held by job %s", ErrDuplicate, strings.Join(ids, ", "))
 }
 
-// Is makes the error ErrDuplicate.
+// Is reports whether target is ErrDuplicate.
 func (e *DuplicateError) Is(target error) bool { return target == ErrDuplicate }
 
 // verdict is what a handler's error asks for.
@@ -94,16 +91,13 @@ func (v *verdict) Error() string {
 
 func (v *verdict) Unwrap() error { return v.err }
 
-// Retry returns an error with which a handler asks to be run again after a time
-// of its own choice. It counts as a failed attempt.
+// Retry returns an error that makes the job run again after the given delay. It counts as a failed attempt.
 func Retry(err error, after time.Duration) error { return &verdict{err: err, after: after, set: true} }
 
-// Discard returns an error with which a handler sends the job to the dead letters
-// at once, as running it again would not help.
+// Discard returns an error that makes the job a dead letter at once, for failures that a retry cannot fix.
 func Discard(err error) error { return &verdict{err: err, dead: true} }
 
-// Snooze returns an error with which a handler asks to be run again later,
-// without that counting as a failed attempt.
+// Snooze returns an error that makes the job run again after d, without counting a failed attempt.
 func Snooze(d time.Duration) error { return &verdict{after: d, set: true, free: true} }
 
 // ctxError returns why ctx is done: its error, and its cause where that is

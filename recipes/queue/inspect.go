@@ -18,24 +18,24 @@ import (
 // findAttempts limits how often a search starts over because history was compacted.
 const findAttempts = 8
 
-// State is where a job is.
+// State is a job's state.
 type State string
 
 // The states of a job.
 const (
 	Ready   State = "ready"
-	Delayed State = "delayed" // waits for its time, be it scheduled or after a failure
-	Running State = "running" // claimed by a worker: it runs, or is next to
+	Delayed State = "delayed" // waiting for its due time or the end of a backoff
+	Running State = "running" // claimed by a worker: running or about to
 	Dead    State = "dead"
 )
 
-// Info is a job as it stands in the store.
+// Info describes a stored job.
 type Info struct {
 	ID        ID
 	State     State
 	Payload   []byte
 	Messages  int // more than 1 for a chunk of a Producer, which is listed as one
-	Attempts  int // that have failed
+	Attempts  int // failed attempts
 	Crashes   int
 	Enqueued  time.Time
 	Due       time.Time // of a delayed job
@@ -44,7 +44,7 @@ type Info struct {
 	Priority  int
 	Header    map[string]string
 	LastError string
-	Worker    string // that has claimed it
+	Worker    string // the worker that has claimed it
 
 	key    string
 	value  []byte
@@ -156,11 +156,11 @@ func (q *core) claims(ctx context.Context, prefix string, rev *client.Revision) 
 	return out, nil
 }
 
-// Filter chooses jobs. The zero value chooses all that are in the queue.
+// Filter selects jobs. The zero value selects all except dead letters.
 type Filter struct {
 	State State  // empty for any but dead
 	Group string // empty for any
-	Limit int    // of what is yielded; 0 for no limit
+	Limit int    // maximum number of jobs; 0 for no limit
 	After string // the [Info.Cursor] of the last job of the previous page; empty for the first page
 }
 
@@ -168,9 +168,9 @@ func (f Filter) match(in *Info) bool {
 	return (f.State == "" || f.State == in.State) && (f.Group == "" || f.Group == in.Group)
 }
 
-// Items yields the jobs in the queue, or its dead letters, read page by page at one
-// revision: shard by shard, the delayed ones of each behind the others. An error ends it, as
-// [client.ErrCompacted] does when the loop takes longer than the history lasts.
+// Items yields the jobs or dead letters that match f, read in pages at one revision. They come shard by shard, with
+// each shard's delayed jobs last. An error ends the loop, such as [client.ErrCompacted] if the revision is compacted
+// meanwhile.
 func (q *core) Items(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		n := 0
@@ -249,8 +249,8 @@ func (q *core) rangesOf(ctx context.Context, state State, claims map[string]*cla
 	return ranges, nil
 }
 
-// Get returns a job that is in the queue or among its dead letters, or [ErrNotFound]. It reads
-// the keys of all delayed jobs of a shard if the job is one of them, or is not there.
+// Get returns a queued job or dead letter, or [ErrNotFound]. For a delayed or missing job it reads the keys of all
+// delayed jobs in the shard.
 func (q *core) Get(ctx context.Context, id ID) (Info, error) {
 	in, _, err := q.get(ctx, id)
 	if err != nil {

@@ -13,20 +13,20 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// RawJob is one run of a job, as middleware sees it: with its value as bytes. It
-// belongs to the handler that it was given to.
+// RawJob is one run of a job with its value as bytes, as middleware sees it. Only the handler that received it may use
+// it.
 type RawJob struct {
 	ID      ID
 	Payload []byte
 	// Attempt counts the runs of the job, this one included: 1 for the first.
 	Attempt int
-	// Crashes is how many workers have died with it.
+	// Crashes is the number of workers that died while they held the job.
 	Crashes  int
 	Enqueued time.Time
 	Group    string
 	Priority int
 	Header   map[string]string
-	// LastError is what the last run that failed has said.
+	// LastError is the error of the last failed run.
 	LastError string
 
 	run *jobRun // nil if no worker has made the job; the fields below stand in for it
@@ -41,29 +41,24 @@ type Job[T any] struct {
 	*RawJob
 }
 
-// Handler does a job. The job is done, and deleted, when it returns nil. After an
-// error it is tried again later, see WithBackoff, [Retry], [Snooze] and [Discard];
-// a panic or runtime.Goexit is an error. ctx ends with a cause when the job must not go on:
-// [ErrClaimLost], [ErrCancelled], [ErrTimeout], or that the worker's time to drain is
-// over. A handler that has not returned a second later keeps its slot, but its job is
-// settled without it and its result is ignored.
+// Handler runs a job. If it returns nil, the job is done and deleted. After an error, a panic or runtime.Goexit the job
+// is retried; see [WithBackoff], [Retry], [Snooze] and [Discard].
+//
+// ctx ends when the job must stop, with the cause [ErrClaimLost], [ErrCancelled] or [ErrTimeout], or at the drain
+// timeout. A handler that is still running a second later keeps its slot, but its result is ignored.
 type Handler[T any] func(ctx context.Context, j *Job[T]) error
 
 // RawHandler is a handler of jobs of any type.
 type RawHandler func(ctx context.Context, j *RawJob) error
 
-// Middleware wraps handlers, for what is the same for all jobs.
+// Middleware wraps a handler.
 type Middleware func(next RawHandler) RawHandler
 
-// Tx returns the job's transaction: what it reads are conditions, and what it
-// writes is executed together with the end of the job, once, when the handler
-// returns nil; in no other case is anything of it executed. A condition that does
-// not hold makes the handler run again, with a new transaction, without that
-// counting as an attempt. Jobs for this or other queues can be staged in it, see
-// [Queue.EnqueueTx].
+// Tx returns the job's transaction. Its reads become conditions, and its writes commit with the job's completion,
+// exactly once and only if the handler returns nil. On a conflict the handler runs again with a new transaction,
+// without counting an attempt. Use [Queue.EnqueueTx] to stage jobs for this or other queues.
 //
-// Keys are in the namespace of the client that the queue was opened with. A job that
-// no worker has made has a transaction in memory, see [NewJob].
+// Keys are in the namespace of the client that opened the queue. A job from [NewJob] has an in-memory transaction.
 func (j *RawJob) Tx() *client.Tx {
 	switch {
 	case j == nil:
@@ -82,9 +77,8 @@ func (j *RawJob) Tx() *client.Tx {
 	return r.tx
 }
 
-// SetResult sets what Wait returns for the job, as JSON, if it was enqueued with
-// KeepResult. It is written together with the end of the job. More than 1 MiB is
-// [ErrTooLarge].
+// SetResult sets the value, encoded as JSON, that Wait returns for a job enqueued with KeepResult. It is stored when
+// the job ends. A result above 1 MiB returns [ErrTooLarge].
 func (j *RawJob) SetResult(v any) error {
 	if j == nil {
 		j = &RawJob{}
@@ -115,8 +109,7 @@ func (j *RawJob) Result() json.RawMessage {
 	return j.run.result
 }
 
-// Queue returns the name of the queue that the job is from, or "" if no worker has
-// made the job.
+// Queue returns the name of the job's queue, or "" for a job from [NewJob].
 func (j *RawJob) Queue() string {
 	if j == nil || j.run == nil {
 		return ""

@@ -21,9 +21,8 @@ const (
 	claimMargin = time.Minute
 )
 
-// Pause stops the queue: after Pause has returned, no job is claimed until Resume, and
-// what was claimed before is not started once its worker has heard of it, a moment later.
-// Jobs that run go on. Enqueuing is not affected.
+// Pause stops workers from claiming jobs until Resume. Jobs that are already claimed do not start once their worker has
+// seen the pause, a moment later. Running jobs and enqueueing are not affected.
 func (q *core) Pause(ctx context.Context) error {
 	_, err := q.client.Put(client.WithReserve(ctx), shard.PauseKey, []byte(time.Now().UTC().Format(time.RFC3339)))
 	return q.wrap("pause", err)
@@ -35,12 +34,11 @@ func (q *core) Resume(ctx context.Context) error {
 	return q.wrap("resume", err)
 }
 
-// Cancel removes a job from the queue or from its dead letters. If it runs, the context of its
-// handler ends with [ErrCancelled], and nothing that it ends with is executed. A job that is
-// still in a Producer's chunk cannot be cancelled alone: [ErrNotFound].
+// Cancel removes a job or dead letter. If the job is running, its handler's context ends with [ErrCancelled], and its
+// result and Tx are discarded. A job in a Producer's chunk cannot be canceled individually, and gives [ErrNotFound].
 //
-// Cancel works on a full store. A full etcd cannot tell a worker that has already claimed
-// the job: the handler then runs to its end, but its Tx is not executed.
+// Cancel works on a full store. A full etcd cannot notify a worker that has already claimed the job, so the handler
+// runs to its end, but its Tx does not commit.
 func (q *core) Cancel(ctx context.Context, id ID) error {
 	for {
 		in, _, err := q.getSingle(ctx, id)
@@ -67,11 +65,10 @@ func (q *core) getSingle(ctx context.Context, id ID) (Info, client.Revision, err
 	return in, rev, err
 }
 
-// Purge deletes jobs, in steps, and returns how many. It works on a full store. Running jobs
-// are left alone unless the filter asks for them: it cancels them, see [Queue.Cancel]. One that a
-// worker claims in the moment in which it is deleted may run, but what it stages in Tx is not
-// executed. Dead letters are deleted only if the filter asks for them. A chunk is deleted
-// whole, so its jobs may exceed the filter's limit.
+// Purge deletes the jobs that match f, in several transactions, and returns how many. It works on a full store. It
+// affects running jobs, which it cancels (see [Queue.Cancel]), and dead letters only if the filter selects that state.
+// A job that is claimed just as it is deleted may run, but its Tx does not commit. A chunk is deleted whole, so the
+// count can exceed the filter's limit.
 func (q *core) Purge(ctx context.Context, f Filter) (int, error) {
 	n, err := q.purge(ctx, f)
 	if f.State != Dead && (err == nil || n > 0) {
@@ -185,15 +182,14 @@ func freeUnique(hash string, id ID) client.Op {
 	return client.OpTxn([]client.Compare{client.Value(key).Equal([]byte(id))}, []client.Op{client.OpDelete(key)}, nil)
 }
 
-// RunNow ends a job's delay or backoff. It is Reschedule for the present.
+// RunNow ends a job's delay or backoff. It is Reschedule with the current time.
 func (q *core) RunNow(ctx context.Context, id ID) error { return q.Reschedule(ctx, id, time.Now()) }
 
-// Reschedule sets when a job that waits may run. The job keeps its ID, its attempts, its unique
-// key and the end of its TTL.
+// Reschedule sets when a waiting job may run. The job keeps its ID, attempts, unique key and expiry time.
 //
-// Errors: [ErrNotFound]; [ErrClaimed]; [ErrDead], see [DeadLetters.Redrive]; [ErrOption] for a job
-// of a group that is not in its backoff, since moving it would change the group's order;
-// [client.ErrConflict] if workers were faster in every attempt; and those of the client.
+// Errors include [ErrNotFound], [ErrClaimed], [ErrDead] (see [DeadLetters.Redrive]), and [client.ErrConflict] if every
+// attempt raced with a worker. A job in a group can be rescheduled only during its backoff, because moving it would
+// change the group's order; otherwise the error is [ErrOption].
 func (q *core) Reschedule(ctx context.Context, id ID, at time.Time) error {
 	ctx = client.WithReserve(ctx)
 	err := client.ErrConflict

@@ -14,7 +14,7 @@ type Task struct {
 	Body json.RawMessage `json:"body"`
 }
 
-// Mux hands tasks to handlers by their kind. Handlers are set before it is used.
+// Mux routes tasks to handlers by kind. Register all handlers before using it.
 type Mux struct{ handlers map[string]Handler[Task] }
 
 // NewMux returns a Mux without handlers.
@@ -44,9 +44,8 @@ func NewTask(kind string, v any) (Task, error) {
 	return Task{Kind: kind, Body: b}, nil
 }
 
-// Handler returns the handler of all kinds, for Run. A task of a kind that it does
-// not know, or whose body does not decode, fails and is tried again, first by the
-// workers that have not tried it.
+// Handler returns a handler for Run that dispatches by kind. A task with an unknown kind or an undecodable body fails,
+// and is offered first to workers that have not tried it.
 func (m *Mux) Handler() Handler[Task] {
 	return func(ctx context.Context, j *Job[Task]) error {
 		h := m.handlers[j.Value.Kind]

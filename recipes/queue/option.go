@@ -40,9 +40,8 @@ type options struct {
 	log         *slog.Logger
 }
 
-// WithShards sets how many shards a new queue is cut into, 1 to 1024. Default 32.
-// As many workers can claim at once; order is kept within each, so one shard
-// makes a queue strictly first in, first out. A queue that exists keeps its own,
+// WithShards sets the number of shards of a new queue, from 1 to 1024. Default 32. That many workers can claim at once.
+// Order is kept within a shard, so a queue with one shard is first in, first out. It does not change an existing queue;
 // see [Queue.Reshard].
 func WithShards(n int) Option { return func(o *options) { o.shards = n } }
 
@@ -50,29 +49,26 @@ func WithShards(n int) Option { return func(o *options) { o.shards = n } }
 // of priority 0 go first.
 func WithPriorities(n int) Option { return func(o *options) { o.lanes = n } }
 
-// WithCodec sets how values become bytes. Default: JSON.
+// WithCodec sets how values are encoded. Default: JSON.
 func WithCodec[T any](c client.Codec[T]) Option { return func(o *options) { o.codec = c } }
 
-// WithSession binds workers and producers to a session instead of the client's
-// own one. When it is lost, Run returns.
+// WithSession makes workers and producers use s instead of the client's default session. Run returns when s is lost.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithMaxAttempts sets how often a job may fail before it goes to the dead
-// letters. Default 20. A job can have its own, see Attempts.
+// WithMaxAttempts sets the number of failed attempts after which a job becomes a dead letter. Default 20. [Attempts]
+// overrides it for a job.
 func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = n } }
 
-// WithMaxCrashes sets how many workers may die with a job before it goes to the
-// dead letters. Default 5.
+// WithMaxCrashes sets the number of worker crashes after which a job becomes a dead letter. Default 5.
 func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n } }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
 // Default: [Backoff].
 func WithBackoff(f func(attempt int) time.Duration) Option { return func(o *options) { o.backoff = f } }
 
-// WithMaxLength bounds the queue: with so many jobs in it, Enqueue returns
-// [ErrFull], or waits, see WaitForRoom; a Producer always waits. Each Queue object counts
-// for itself, so several may pass the bound by what they add within a second. Default:
-// no bound.
+// WithMaxLength limits the number of jobs in the queue. At the limit Enqueue returns [ErrFull], or waits with
+// [WaitForRoom]; a Producer always waits. Each Queue value counts separately, so together they can exceed the limit by
+// what they add in a second. Default: no limit.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
 
 // WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.
@@ -83,16 +79,16 @@ func WithDeadMaxAge(d time.Duration) Option { return func(o *options) { o.deadAg
 // n. Default: no limit. See [DeadLetters.Trim].
 func WithDeadMaxCount(n int) Option { return func(o *options) { o.deadCount = n } }
 
-// AllowKubernetes lets a queue live on the cluster of a Kubernetes. A queue writes
-// much, and a store that is full stops a Kubernetes.
+// AllowKubernetes allows a queue in a cluster that stores Kubernetes objects. A queue writes heavily, and a full store
+// stops Kubernetes.
 func AllowKubernetes() Option { return func(o *options) { o.kubernetes = true } }
 
-// MustExist makes Open return [ErrNoQueue] instead of making a queue, for those
-// who look after one. It needs no AllowKubernetes: whoever made the queue was asked.
+// MustExist makes Open return [ErrNoQueue] instead of creating the queue, for tools that manage existing queues. It
+// does not need AllowKubernetes.
 func MustExist() Option { return func(o *options) { o.mustExist = true } }
 
-// WithLogger sends reports of workers to a logger: handlers that panic, claims that
-// are lost, requests that fail. Default: the client's logger.
+// WithLogger sets the logger for workers' reports, such as panics, lost claims and failed requests. Default: the
+// client's logger.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 func newOptions(opts []Option) (options, error) {
@@ -119,8 +115,8 @@ func newOptions(opts []Option) (options, error) {
 	return o, nil
 }
 
-// Backoff is the default wait after the n-th failed attempt: a second, doubled by
-// each failure up to ten minutes, and shorter by a random part of up to a quarter.
+// Backoff is the default wait after a failed attempt. It starts at one second, doubles up to ten minutes, and is
+// shortened by a random amount of up to a quarter.
 func Backoff(attempt int) time.Duration {
 	d := backoffMax
 	if attempt = max(1, attempt); attempt < 20 {

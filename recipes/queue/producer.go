@@ -33,27 +33,25 @@ type producerOptions struct {
 	pending int
 }
 
-// WithLinger sets how long a job may wait for others to share a key with. Default
-// 2 ms; zero: only for what is sent at the same time.
+// WithLinger sets how long a job waits for others to share a key with. Default 2 ms. With zero, only jobs sent at the
+// same time share one.
 func WithLinger(d time.Duration) ProducerOption { return func(o *producerOptions) { o.linger = d } }
 
-// WithPack sets how many jobs share a key, 1 to 64. Default 64, or 64 KiB of them.
+// WithPack sets how many jobs share a key, from 1 to 64. Default 64. A key holds at most 64 KiB of jobs.
 func WithPack(n int) ProducerOption { return func(o *producerOptions) { o.pack = n } }
 
-// WithPending bounds the jobs that wait to be written: with so many, Send waits.
-// Default 65536.
+// WithPending limits the jobs waiting to be written. At the limit Send blocks. Default 65536.
 func WithPending(n int) ProducerOption { return func(o *producerOptions) { o.pending = n } }
 
-// Producer puts many small jobs into the queue, several to a key: it costs the
-// store a twentieth of what single ones do. Jobs that have a group, a unique key, a
-// delay or a kept result, and large ones, go single. It is safe for concurrent use.
+// Producer enqueues small jobs efficiently by packing several into one key, called a chunk. That costs the store about
+// a twentieth as much as single jobs. Large jobs, and those with a group, unique key, delay or kept result, are not
+// packed. It is safe for concurrent use.
 //
-// Jobs of one chunk are claimed together by one worker, and each of them ends for
-// itself. Jobs are in order if they share a chunk or a group.
+// One worker claims a whole chunk, but each job ends separately. Jobs keep their order within a chunk or a group.
 //
-// A job waits for room in the queue, and for a cluster that cannot be reached. Its Pending
-// fails with [client.ErrNoSpace] if the store is full, and with [client.ErrUncertain] if it was
-// on its way when the session ended. The producer stays usable in either case.
+// A job waits while the queue is full or the cluster is unreachable. Its Pending fails with [client.ErrNoSpace] if the
+// store is full, and with [client.ErrUncertain] if it was in flight when the session ended. The producer remains usable
+// in both cases.
 type Producer[T any] struct {
 	q   *Queue[T]
 	o   producerOptions
@@ -122,11 +120,9 @@ func (q *core) produce(ctx context.Context, r *request) (id ID, err error) {
 	return id, cmp.Or(err, final)
 }
 
-// Send gives a job to the producer, and waits only while too many are pending. What
-// became of it is told by the Pending.
+// Send submits a job, and blocks only while too many are pending. The returned Pending reports the outcome.
 //
-// Errors: those of ctx, [ErrClosed], [ErrOption] and [ErrTooLarge]; the job is not
-// enqueued then.
+// Errors include ctx's error, [ErrClosed], [ErrOption] and [ErrTooLarge]. After an error the job is not enqueued.
 func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pending, error) {
 	payload, err := p.q.encode(v)
 	if err != nil {
@@ -285,8 +281,7 @@ func (p *Producer[T]) goLocked(pending []*Pending, r *request) {
 	}()
 }
 
-// Wait waits until the job is durable, and returns its name. An error of ctx says
-// nothing about the job.
+// Wait waits until the job is durable and returns its ID. If ctx ends first, the job may still be enqueued.
 func (d *Pending) Wait(ctx context.Context) (ID, error) {
 	select {
 	case <-d.done:
@@ -296,8 +291,8 @@ func (d *Pending) Wait(ctx context.Context) (ID, error) {
 	}
 }
 
-// Flush sends what waits, and waits until everything that was sent before is
-// durable or has failed, as its Pending tells.
+// Flush sends the waiting jobs, and waits until every job submitted before it is durable or has failed. Each Pending
+// has its own outcome.
 func (p *Producer[T]) Flush(ctx context.Context) error {
 	p.ship()
 	p.mu.Lock()
@@ -322,7 +317,7 @@ func (p *Producer[T]) ship() {
 	}
 }
 
-// Close is Flush, and lets nothing be sent any more.
+// Close flushes the producer and rejects further jobs.
 func (p *Producer[T]) Close(ctx context.Context) error {
 	p.mu.Lock()
 	p.closed = true

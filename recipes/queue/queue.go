@@ -18,12 +18,11 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// ID names a job for its whole life, also while it is retried, delayed or dead.
+// ID identifies a job for its whole life, including while it is retried, delayed or dead.
 type ID string
 
-// Queue is a durable queue of jobs whose values are of type T. Any number of Queue
-// objects of one name, in any number of processes, are the same queue. It is safe
-// for concurrent use.
+// Queue is a durable queue of jobs with values of type T. All Queue values with the same name, in any process, are the
+// same queue. It is safe for concurrent use.
 type Queue[T any] struct {
 	*core
 	codec client.Codec[T]
@@ -71,14 +70,13 @@ const (
 	kubernetesRange = "/registry/"
 )
 
-// Open returns the queue with the name, which it makes if there is none. ctx
-// bounds the call only; nothing runs on, and there is nothing to close.
+// Open returns the named queue, and creates it if necessary. ctx applies only to the call. The Queue needs no closing.
 //
-// A name has at most 256 bytes and may have slashes. After a slash, no segment may be
-// empty or one of the letters i, j, k, m, p, r, u, w and x, which a queue's own keys begin
-// with. Package recipes/names builds a valid name from any text.
+// A name has at most 256 bytes and may contain slashes. A segment after a slash must not be empty or one of the letters
+// i, j, k, m, p, r, u, w and x, which the queue uses for its own keys. Package recipes/names builds a valid name from
+// any text.
 //
-// Errors: [ErrName], [ErrOption], [ErrKubernetes], [ErrMismatch], [ErrNoQueue], and those of the client.
+// Errors include [ErrName], [ErrOption], [ErrKubernetes], [ErrMismatch] and [ErrNoQueue].
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Queue[T], error) {
 	o, err := newOptions(append([]Option{WithLogger(c.Logger())}, opts...))
 	if err != nil {

@@ -13,14 +13,12 @@ import (
 // oldMax bounds the reshardings whose old shards are not empty yet.
 const oldMax = 4
 
-// Reshard cuts the queue into another number of shards. Producers put what comes
-// from then on into new ones; workers empty the old ones beside them, and begin
-// with groups in newer ones when all older ones are empty, so their order is kept: a job
-// that is delayed for a day keeps them waiting for a day.
-// Workers forget old shards once they are empty.
+// Reshard changes the number of shards. New jobs go to the new shards while workers empty the old ones, which are then
+// removed. To keep their order, grouped jobs in the new shards wait until all older shards are empty, so a job delayed
+// by a day blocks them for a day.
 //
-// Errors: [ErrOption]; [ErrMismatch] when too many old shards are not empty; client.ErrConflict
-// when somebody else changed the configuration; and those of the client.
+// Errors include [ErrOption], [ErrMismatch] if too many old shards still have jobs, and [client.ErrConflict] if another
+// process changed the configuration.
 func (q *core) Reshard(ctx context.Context, shards int) error {
 	if shards < 1 || shards > shardsMax {
 		return fmt.Errorf("reshard queue %q: %w: %d shards; must be 1 to %d", q.name, ErrOption, shards, shardsMax)

@@ -13,22 +13,20 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/shard"
 )
 
-// Result is what became of a job that was enqueued with KeepResult.
+// Result is the outcome of a job that was enqueued with KeepResult.
 type Result struct {
-	// Value is what the handler gave to SetResult, as JSON; nil for nothing.
+	// Value is the JSON of what the handler passed to SetResult, or nil.
 	Value json.RawMessage `json:"value,omitempty"`
 	Dead  bool            `json:"dead,omitempty"`
 	Error string          `json:"error,omitempty"` // of a dead job
 	Ended time.Time       `json:"ended"`
 }
 
-// Wait waits until a job that was enqueued with KeepResult has ended, and returns
-// what became of it; with [ErrDead] if it is among the dead letters. It goes on through
-// outages, and waits again for a job that was redriven.
+// Wait waits for a job that was enqueued with KeepResult and returns its outcome, with [ErrDead] if it became a dead
+// letter. It outlasts outages, and waits again for a job that was redriven.
 //
-// [ErrNotFound]: the job is not in the queue, or not any more, and there is no result: it was
-// cancelled or purged, its TTL is over, it was enqueued without KeepResult, or its result is
-// no longer kept.
+// It returns [ErrNotFound] if there is neither a job nor a result: the job was canceled, purged or expired, it was
+// enqueued without KeepResult, or its result has expired.
 func (q *core) Wait(ctx context.Context, id ID) (res Result, err error) {
 	err = retry.Loop(ctx, nil, func() (err error) {
 		res, err = q.await(ctx, id)

@@ -39,18 +39,16 @@ type runOptions struct {
 	hooks       Hooks
 }
 
-// WithConcurrency sets how many jobs run at once. Default: four for each
-// processor that Go uses.
+// WithConcurrency sets how many jobs run at once. Default: four times GOMAXPROCS.
 func WithConcurrency(n int) RunOption { return func(o *runOptions) { o.concurrency = n } }
 
-// WithPrefetch limits how many jobs a worker has claimed, those that run included.
-// Within that limit it claims, beyond its free slots, what it starts in 200 ms at the
-// measured duration of its jobs. Default: what it starts in 20 ms, up to 256 in all.
-// A claim that has not started after 500 ms is given back.
+// WithPrefetch limits a worker's claimed jobs, including those running. Within the limit, the worker claims enough for
+// its free slots plus 200 ms of work, based on the measured job duration. Default: 20 ms of work, and at most 256 jobs.
+// A claim that has not started after 500 ms returns to the queue.
 func WithPrefetch(n int) RunOption { return func(o *runOptions) { o.prefetch = n } }
 
-// WithDrainTimeout sets how long jobs may go on after the context of Run has
-// ended, before theirs ends too. Default 30 s.
+// WithDrainTimeout sets how long running jobs may continue after Run's context has ended, before their contexts end
+// too. Default 30 s.
 func WithDrainTimeout(d time.Duration) RunOption { return func(o *runOptions) { o.drain = d } }
 
 // WithMiddleware wraps the handler; the first one is the outermost.
@@ -58,34 +56,30 @@ func WithMiddleware(m ...Middleware) RunOption {
 	return func(o *runOptions) { o.middleware = append(o.middleware, m...) }
 }
 
-// WithGroupLimit lets n jobs of a group run at once, over all workers, instead of
-// one. Their order is then that of their starts only, and failed ones do not keep
-// others waiting. All workers of a queue should have the same.
+// WithGroupLimit lets n jobs of a group run at once across all workers, instead of one. They then only start in order,
+// and a failed job does not block the others. All workers of a queue should use the same limit.
 func WithGroupLimit(n int) RunOption { return func(o *runOptions) { o.groupLimit = n } }
 
-// WithWeights shares the starts of this worker among the priorities, as
-// long as each of them has jobs: with 6, 3, 1 six in ten are of priority 0. What
-// has no weight has 1. Default: a job waits while there are more urgent ones.
+// WithWeights divides this worker's starts among the priorities that have jobs. With 6, 3, 1, six starts in ten go to
+// priority 0. A missing weight is 1. Default: strict priority.
 func WithWeights(weights ...int) RunOption { return func(o *runOptions) { o.weights = weights } }
 
-// WithRate limits the starts of this worker to so many a second, with bursts of
-// up to burst.
+// WithRate limits this worker to perSecond job starts a second, with bursts of up to burst.
 func WithRate(perSecond float64, burst int) RunOption {
 	return func(o *runOptions) { o.rate = shard.Rate{PerSecond: perSecond, Burst: burst} }
 }
 
-// WithFleetRate limits the starts of all workers together to so many a second, with
-// bursts of up to burst, or of a hundredth of a second's starts if that is more. All
-// workers of a queue should have the same; one without it is neither limited nor counted.
-// It does not depend on the workers' clocks agreeing.
+// WithFleetRate limits all workers together to perSecond job starts a second. Bursts reach burst or perSecond/100,
+// whichever is larger. All workers of a queue should use the same rate; one without the option is neither limited nor
+// counted. The workers' clocks need not agree.
 func WithFleetRate(perSecond float64, burst int) RunOption {
 	return func(o *runOptions) { o.fleetRate = shard.Rate{PerSecond: perSecond, Burst: burst} }
 }
 
-// Hooks tell what a worker does, for metrics. They are called from its loop and
-// must not block. client.Config.Hooks observes all queues and recipes at once.
+// Hooks report a worker's activity, for metrics. They are called from its loop and must not block. client.Config.Hooks
+// observes all queues and recipes at once.
 type Hooks struct {
-	// Started is called when a job starts, with how long it was ready or enqueued before.
+	// Started is called when a job starts, with the time since it was enqueued or became due.
 	Started func(j *RawJob, waited time.Duration)
 	// Ended is called when a run has ended, with what the handler returned.
 	Ended func(j *RawJob, took time.Duration, err error)
@@ -124,20 +118,17 @@ func newRunOptions(opts []RunOption) (runOptions, error) {
 	return o, nil
 }
 
-// Run works on the queue until ctx ends, and then returns nil once all is in
-// order: it claims and starts no more, gives back its shards and what it has not
-// started, and lets what runs go on for the time of WithDrainTimeout; then the contexts
-// of jobs end, and jobs that return an error for that are given back as well. So are those
-// whose handlers have not returned a second later: Run does not wait for them.
+// Run processes jobs until ctx ends, and then drains and returns nil. While draining it starts no more jobs, releases
+// its shards and unstarted claims, and gives running jobs WithDrainTimeout to finish. Then their contexts end, and jobs
+// that return an error go back to the queue. So do jobs whose handlers are still running a second later; Run does not
+// wait for those.
 //
-// A worker that dies gives its jobs back within one TTL of its session. One that
-// loses its session ends the contexts of its jobs with [ErrClaimLost], and joins
-// again with a new session. It outlasts every transient error, see [client.IsTransient].
+// Run outlasts every transient error (see [client.IsTransient]). If it loses its session, it ends its jobs' contexts
+// with [ErrClaimLost] and joins again with a new session. A value that does not decode counts as a failed attempt,
+// because a newer worker may be able to read it.
 //
-// A value that does not decode is a failed attempt: a newer worker may be able to read it.
-//
-// Errors: [ErrOption]; [ErrNoQueue] if the queue is deleted; those of the session of
-// WithSession when it is lost; and the client's permanent ones.
+// Errors include [ErrOption], [ErrNoQueue] if the queue is deleted, the loss of a session given by WithSession, and the
+// client's permanent errors.
 func (q *Queue[T]) Run(ctx context.Context, h Handler[T], opts ...RunOption) error {
 	o, err := newRunOptions(opts)
 	if err != nil {

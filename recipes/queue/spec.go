@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Schedule says when a cron entry fires.
+// Schedule determines when a cron entry fires.
 type Schedule struct {
 	every time.Duration // if it is set, the rest is not
 	// Bits of the values that match.
@@ -46,19 +46,16 @@ var shorthands = map[string]string{
 	"@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
 }
 
-// ParseSchedule reads a specification: five fields "minute hour day month weekday",
-// each of them "*", a number, a range "1-5", a list "1,15", or one of those with a
-// step "*/10"; months and weekdays also by their first three letters, and Sunday
-// is 0 or 7, at either end of a range ("fri-sun"). If day and weekday are both
-// restricted, either may match. "@hourly", "@daily", "@weekly", "@monthly" and
-// "@yearly" are short for those; "@every 90s" fires at the multiples of a duration
-// since 1970, a second at least.
+// ParseSchedule parses a cron specification with the five fields "minute hour day month weekday". A field is "*", a
+// number, a range "1-5" or a list "1,15", optionally with a step such as "*/10". Months and weekdays can be given by
+// their first three letters. Sunday is 0 or 7, and can be at either end of a range ("fri-sun"). If both day and weekday
+// are restricted, either may match. "@hourly", "@daily", "@weekly", "@monthly" and "@yearly" are shorthands. "@every
+// 90s" fires at multiples of a duration, at least one second, since 1970.
 //
-// Times are in UTC, unless it begins with "CRON_TZ=Europe/Berlin " or "TZ=Europe/Berlin ".
-// When clocks go forward, the times that are left out fire once, at the change; a
-// schedule for every hour just goes on. When clocks go back, a fixed time such as
-// "30 2 * * *" fires only the first time, and a schedule for every hour, or with a "*"
-// in its minute or hour, goes on through the repeated time.
+// Times are in UTC unless the specification starts with a zone, as in "CRON_TZ=Europe/Berlin " or "TZ=Europe/Berlin ".
+// When clocks go forward, skipped times fire once, at the change; a schedule for every hour simply continues. When
+// clocks go back, a fixed time such as "30 2 * * *" fires only the first time, while a schedule for every hour, or with
+// "*" in its minute or hour, continues through the repeated time.
 func ParseSchedule(spec string) (*Schedule, error) {
 	s := &Schedule{zone: time.UTC}
 	words := strings.Fields(spec)

@@ -8,15 +8,12 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// EnqueueSeq puts the items of a sequence into the queue, several to a key as a
-// [Producer] does, and yields what became of each, in their order: its ID once it
-// is durable, or why it was not enqueued, and then it goes on with the next. As
-// many are under way as WithPending says; what has come to its end is yielded when
-// the next item is asked for, and the rest behind the last one.
+// EnqueueSeq enqueues a sequence of items, packed as by a [Producer]. For each item, in order, it yields the ID once
+// the job is durable, or an error, which does not end the loop. Up to WithPending jobs are in flight. Finished outcomes
+// are yielded between items, and the rest after the last item.
 //
-// When the loop breaks, or ctx ends, no more is taken from the sequence; what is
-// under way is enqueued all the same. ctx's end makes its outcome
-// [client.ErrUncertain].
+// When the loop breaks or ctx ends, no more items are read, but jobs in flight are still enqueued. If ctx ended, their
+// outcome is [client.ErrUncertain].
 func (q *Queue[T]) EnqueueSeq(ctx context.Context, items iter.Seq[Item[T]], opts ...ProducerOption) iter.Seq2[ID, error] {
 	return q.enqueueSeq(ctx, items, nil, opts...)
 }

@@ -158,17 +158,16 @@ func FromAddress(a resolver.Address) (discovery.Instance[json.RawMessage], bool)
 	return FromEndpoint(resolver.Endpoint{Attributes: a.BalancerAttributes}) //nolint:staticcheck // see stateOf
 }
 
-// FromEndpoint returns the instance that an endpoint stands for, and false for one
-// that this package's resolver has not made.
+// FromEndpoint returns the instance behind an endpoint, or false if the endpoint is not from this package's resolver.
 func FromEndpoint(e resolver.Endpoint) (discovery.Instance[json.RawMessage], bool) {
 	a, ok := e.Attributes.Value(instanceKey{}).(attribute)
 	return a.in, ok
 }
 
-// ErrMetadata: an instance's metadata is not of the type that was asked for.
+// ErrMetadata means that an instance's metadata does not have the requested type.
 var ErrMetadata = errors.New("metadata has a different type")
 
-// Metadata decodes what an instance tells its clients.
+// Metadata decodes the metadata of the instance behind an endpoint.
 func Metadata[M any](e resolver.Endpoint) (M, error) {
 	var m M
 	in, ok := FromEndpoint(e)

@@ -20,8 +20,8 @@ const (
 	staleKey = "x-fence-stale"
 )
 
-// UnaryClient sends the tokens that the context of a call carries. A call that
-// was refused as stale returns an error that is [fence.ErrStale] and the status.
+// UnaryClient sends the tokens in a call's context. A call that is rejected as stale returns an error that matches
+// [fence.ErrStale] and has the gRPC status.
 func UnaryClient() grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		var trailer metadata.MD

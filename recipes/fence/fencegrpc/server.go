@@ -13,11 +13,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
-// UnaryServer admits calls to the gate under each of the names of locks, and has
-// handlers find all tokens of the call in their context. Without names, it only
-// does the latter, and handlers call the gate themselves: then calls of one
-// holder can run at the same time, and resources be smaller than what a lock
-// covers. The gate may be nil then.
+// UnaryServer admits each call to the gate under all the given lock names, and puts the call's tokens in the handler's
+// context. Without names it does only the latter, and g may be nil. Handlers then use a gate themselves, which allows
+// concurrent calls from one holder, and resources smaller than the lock's scope.
 func UnaryServer(g *fence.Gate, names ...string) grpc.UnaryServerInterceptor {
 	names = slices.Compact(slices.Sorted(slices.Values(names))) // one order, so that calls can not wait for each other
 	return func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
@@ -52,9 +50,8 @@ func admit(ctx context.Context, g *fence.Gate, name string, write func() error) 
 	return err
 }
 
-// StreamServer has handlers find the tokens of a stream in its context. It does
-// not admit them to a gate: a stream may last longer than a lock, so its handler
-// has to, before each write.
+// StreamServer puts a stream's tokens in its context. It does not check them, because a stream can outlast a lock. The
+// handler must check before each write.
 func StreamServer() grpc.StreamServerInterceptor {
 	return func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		return handle(srv, &carrying{stream, incoming(stream.Context())})

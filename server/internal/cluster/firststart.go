@@ -90,7 +90,7 @@ func (c firstStartCheck) run(ctx context.Context) error {
 	}
 }
 
-// round waits forevery peer unless one is decisive: the first answer may be that of another emptied member.
+// round waits for every peer unless one is decisive: the first answer may be that of another emptied member.
 func (c firstStartCheck) round(ctx context.Context) (passed bool, objection error) {
 	agreeing, running := 0, false
 	_ = askPeers(ctx, c.peerURLs(), c.secure, func(f found) bool { // a peer that does not answer is asked again

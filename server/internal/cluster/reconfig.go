@@ -341,7 +341,7 @@ func (c *Cluster) deposeLeader(ctx context.Context, leader uint64) {
 	c.cfg.Leadership.TakeOver(ctx, leader)
 }
 
-// newMemberID is different forevery call: ids are never reused.
+// newMemberID is different for every call: ids are never reused.
 func newMemberID(urls []string, now time.Time) uint64 {
 	sum := sha1.Sum(fmt.Appendf(nil, "%s %d", strings.Join(urls, ""), now.UnixNano()))
 	return max(1, binary.BigEndian.Uint64(sum[:])&^(1<<63|3)) // the highest are raft's own
