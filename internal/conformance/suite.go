@@ -21,7 +21,7 @@ import (
 const ShortTTL = 2 * time.Second
 
 // concurrency limits how many concurrent cases of one suite run at a time.
-const concurrency = 8
+const concurrency = 4
 
 // Size returns quick, or full if LATCHKEY_TEST_FULL is set, as `make regressions` does.
 // Quick values are a few rounds and time limits that hold on a busy machine; full values

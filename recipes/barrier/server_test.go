@@ -14,6 +14,7 @@ import (
 )
 
 func TestBarrier(t *testing.T) {
+	t.Parallel()
 	barriertest.Run(t, servertest.One(t).Endpoints())
 }
 

@@ -22,6 +22,7 @@ import (
 )
 
 func TestLock(t *testing.T) {
+	t.Parallel()
 	locktest.Run(t, servertest.One(t).Endpoints())
 }
 

@@ -8,5 +8,6 @@ import (
 )
 
 func TestPubsub(t *testing.T) {
+	t.Parallel()
 	pubsubtest.Run(t, servertest.One(t).Endpoints())
 }

@@ -8,11 +8,13 @@ import (
 )
 
 func TestQueue(t *testing.T) {
+	t.Parallel()
 	queuetest.Run(t, servertest.One(t).Endpoints())
 }
 
 // Fifty storms over three members, whose leader is killed in between.
 func TestStorms(t *testing.T) {
+	t.Parallel()
 	seeds := 50
 	if testing.Short() {
 		seeds = 10

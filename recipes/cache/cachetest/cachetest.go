@@ -48,8 +48,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Faults/AnswersLost", Run: testAnswersLost},
 		{Name: "Faults/MemberBehind", Run: testMemberBehind},
 		{Name: "Faults/Refused", Run: testRefused},
-		{Name: "Faults/WatchRefused", Run: testWatchRefused},
-		{Name: "Faults/Outage", Run: testOutage},
 		{Name: "Callbacks/FilterFails", Run: testFilterFails},
 		{Name: "Callbacks/FilterCloses", Run: testFilterCloses},
 		{Name: "Property/EqualsTheStore", Run: testEqualsTheStore},
@@ -57,12 +55,16 @@ var suite = conformance.Suite[harness]{
 		{Name: "Ends/Contexts", Run: testContexts},
 		{Name: "Persistent/Life", Run: testPersistentLife},
 		{Name: "Persistent/Heals", Run: testPersistentHeals},
-		{Name: "Persistent/Unwatched", Run: testPersistentUnwatched},
 		{Name: "Persistent/Taken", Run: testPersistentTaken},
 		{Name: "Persistent/OfASession", Run: testPersistentOfASession},
 		{Name: "Persistent/AnswersLost", Run: testPersistentAnswersLost},
 		{Name: "Persistent/Refused", Run: testPersistentRefused},
 		{Name: "Persistent/LateCreate", Run: testPersistentLateCreate},
+	},
+	Concurrent: []conformance.Case[harness]{
+		{Name: "Faults/Outage", Run: testOutage},
+		{Name: "Persistent/Unwatched", Run: testPersistentUnwatched},
+		{Name: "Faults/WatchRefused", Run: testWatchRefused},
 	},
 }
 

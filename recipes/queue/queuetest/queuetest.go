@@ -28,6 +28,7 @@ func Run(t *testing.T, endpoints []string) {
 var suite = conformance.Suite[harness]{
 	Name:    "queuetest",
 	Timeout: caseTimeout,
+	// These two affect all other cases: one writes a key outside its namespace, and one compacts.
 	Serial: []conformance.Case[harness]{
 		{Name: "Manage/Kubernetes", Run: testKubernetes},
 		{Name: "Loss/Compaction", Run: testCompaction},
