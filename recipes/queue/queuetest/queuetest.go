@@ -216,7 +216,9 @@ func (y *tally) wait(h *harness) []string {
 // drained waits until nothing is left in the queue.
 func (h *harness) drained(*queue.Queue[string]) {
 	h.T.Helper()
-	require.NoError(h.T, h.left(0))
+	if err := h.left(0); err != nil {
+		h.Fatalf("waiting for the queue to drain: %v", err)
+	}
 }
 
 // left waits until no more than n jobs are left in the queue. It may be called from any goroutine.
