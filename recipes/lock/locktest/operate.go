@@ -187,7 +187,8 @@ func testList(t *testing.T, h *harness) {
 	}
 	require.Equal(t, []string{"x/a", "x/a/b", "x/c"}, names)
 	n := 0
-	for range lock.List(h.Ctx, other, "") {
+	for _, err := range lock.List(h.Ctx, other, "") {
+		require.NoError(t, err)
 		n++
 	}
 	require.Equal(t, 4, n)

@@ -61,7 +61,7 @@ func testDeliverTimeout(t *testing.T, h *harness) {
 	const timeout = 50 * time.Millisecond
 	wire := &clienttest.Wire{}
 	p := h.topic(h.NewClient(wire.Config()), "t").Publisher(pubsub.DeliverTimeout(timeout))
-	defer p.Close(h.Ctx)
+	defer func() { _ = p.Close(h.Ctx) }() // the message has failed
 	wire.Before(func(ctx context.Context, _ *clienttest.Call) clienttest.Fate {
 		if end, ok := ctx.Deadline(); !ok || time.Until(end) > timeout {
 			return clienttest.Arrives // so one that has more time succeeds

@@ -62,8 +62,8 @@ func testRetentionInterest(t *testing.T, h *harness) {
 	group := topic.Group("g")
 	require.NoError(t, group.Seek(h.Ctx, pubsub.Earliest()))
 	h.read(topic, pubsub.Durable("d", pubsub.Earliest()), 0)
-	for range topic.Subscribe(h.Canceled(), pubsub.Durable("d", pubsub.Earliest())) {
-		continue // it fails, and nothing is stored
+	for _, err := range topic.Subscribe(h.Canceled(), pubsub.Durable("d", pubsub.Earliest())) {
+		require.Error(t, err) // and nothing is stored
 	}
 	trim := func() {
 		for range 4 {
