@@ -7,7 +7,9 @@
 // It is a module of its own: the suite pulls in versions that the other
 // interop tests need not follow.
 //
-//	go run .                      both servers, the whole suite: half an hour on two cores
-//	go run . -servers latchkey    latchkey alone, beside the results of etcd in the table
-//	go run . -servers latchkey -run 'TestAuth|TestMember' -out ''
+//	go run .                  both servers, the whole suite: half an hour on two cores
+//	go run . -reuse etcd      the same, with etcd's results from the log of the last run
+//	go run . -servers latchkey -run 'TestAuth|TestMember'
+//
+// A run of one server or of some tests leaves the table as it is.
 package main

@@ -124,14 +124,11 @@ func (r Results) Summary(server string) string {
 
 // table renders the results for docs/: a row for each top-level test with the
 // number of its subtests that passed, failed and were skipped.
-func table(results map[string]Results, o options) []byte {
+func table(results map[string]Results) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# etcd's own suite, against latchkey\n\n")
 	fmt.Fprintf(&b, "Package `tests/common` of etcd %s, with `etcdctl` and `etcdutl` of that version. A row is a test with its\n", suiteVersion)
 	fmt.Fprintf(&b, "subtests, counted as passed, failed and skipped. Made by `make etcd-common` on %s, %d cores.\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU())
-	if o.run != "" {
-		fmt.Fprintf(&b, "Only the tests that match `%s` were run.\n\n", o.run)
-	}
 	servers := slices.Sorted(maps.Keys(results))
 	for _, s := range servers {
 		fmt.Fprintf(&b, "- %s\n", results[s].Summary(s))
