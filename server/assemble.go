@@ -37,7 +37,7 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	if err := s.assembleNode(rec.Log); err != nil {
 		return err
 	}
-	s.assembleCluster(rec.IsFirstStart())
+	s.assembleCluster(rec)
 	s.lessor = lease.NewLessor(lease.Config{
 		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Now: s.cfg.now,
 		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout, MaxLeases: s.cfg.Limits.Leases,
@@ -74,10 +74,11 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 	return err
 }
 
-func (s *Server) assembleCluster(firstStart bool) {
+func (s *Server) assembleCluster(rec *datadir.Recovered) {
 	m := s.cfg.Membership
 	s.cluster = cluster.New(s.stopped, cluster.Config{
-		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: firstStart,
+		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
+		StartIndex: max(rec.Log.Snapshot.Index, rec.Log.BaseIndex+uint64(len(rec.Log.Entries))), PeerIndexes: s.dir,
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
 		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
 		Propose: backend{s}.Propose, ProposeAsMember: backend{s}.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,

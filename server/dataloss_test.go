@@ -95,6 +95,70 @@ func TestRolledBackMemberIsRefused(t *testing.T) {
 	c.Restart(follower)
 }
 
+// exchangeIndexes has the members report their applied indexes to each other, and save the reports.
+func exchangeIndexes(t *testing.T, c *servertest.Cluster) {
+	t.Helper()
+	for range 2 {
+		for i := range 3 {
+			putOn(t, c.Member(i), "k")
+			require.NoError(t, server.Probe(testContext(t), c.Member(i)))
+		}
+	}
+}
+
+func TestRolledBackMemberIsRefusedByAnotherLeader(t *testing.T) {
+	t.Parallel()
+	for name, others := range map[string][]int{"a new leader": {0, 1}, "no quorum without it": {0}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := servertest.Three(t)
+			dir, old := c.Config(2).DataDir, filepath.Join(t.TempDir(), "old")
+			c.Stop(2)
+			require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+			c.Restart(2)
+			exchangeIndexes(t, c)
+			for i := range 3 {
+				c.Kill(i)
+			}
+			require.NoError(t, os.RemoveAll(dir))
+			require.NoError(t, os.Rename(old, dir))
+			for _, i := range append(others, 2) {
+				_, err := c.Start(i)
+				require.NoError(t, err)
+			}
+			requireRefusedForGood(t, c, 2)
+			if len(others) == 1 {
+				require.False(t, c.Member(0).HasLeader(), "the rolled-back member gave no vote")
+			} else {
+				c.WaitReady(0)
+			}
+		})
+	}
+}
+
+func TestEmptiedMajorityStopsWhenASurvivorReturns(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t)
+	putOn(t, c.Member(0), "kept")
+	exchangeIndexes(t, c)
+	for i := range 3 {
+		c.Kill(i)
+	}
+	require.NoError(t, os.RemoveAll(c.Config(1).DataDir))
+	require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+	startTogether(t, c, 1, 2) // they cannot tell this from the first start of a cluster
+	_, err := c.Start(0)
+	require.NoError(t, err)
+	requireRefusedForGood(t, c, 1)
+	requireRefusedForGood(t, c, 2)
+
+	c.Kill(0)
+	c.Config(0).Membership.ForceNewCluster = true
+	c.Restart(0)
+	_, err = c.Member(0).Client().GetOne(testContext(t), "kept")
+	require.NoError(t, err)
+}
+
 func TestEmptiedMemberIsRefusedWhenPeersAnswerLate(t *testing.T) {
 	t.Parallel()
 	for name, restored := range map[string]bool{"founded": false, "restored": true} {

@@ -141,7 +141,7 @@ func TestDiscoveryWaits(t *testing.T) {
 		_, err := server.Start(ctx, cfg)
 		ended <- err
 	}()
-	log.await(t, "waiting for members to come")
+	log.await(t, "waiting for members to register")
 	service.Kill(0)
 	service.Restart(0)
 	cancel()

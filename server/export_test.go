@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"runtime"
 	"time"
 )
 
@@ -33,4 +34,15 @@ func AwaitClusterVersion(ctx context.Context, s *Server, version int) error {
 		}
 	}
 	return nil
+}
+
+// Probe waits until the member is connected to its peers, and runs the round of pings that it runs every few seconds.
+func Probe(ctx context.Context, s *Server) error {
+	for _, m := range s.cluster.Members() {
+		for up := m.ID == s.ID(); !up && ctx.Err() == nil; runtime.Gosched() {
+			_, up = s.peers.Active(m.ID)
+		}
+	}
+	s.cluster.ProbeAll(ctx)
+	return ctx.Err()
 }

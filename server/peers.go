@@ -18,8 +18,8 @@ type peerHandler struct{ s *Server }
 var _ peer.Handler = peerHandler{}
 
 // Messages implements peer.Handler.
-func (h peerHandler) Messages(_ uint64, ms []*raftpb.Message, more bool) {
-	if h.s.cluster.Verified() {
+func (h peerHandler) Messages(from uint64, ms []*raftpb.Message, more bool) {
+	if h.s.cluster.Accepts(from, ms) {
 		h.s.node.Step(ms, more)
 	}
 }
@@ -27,13 +27,13 @@ func (h peerHandler) Messages(_ uint64, ms []*raftpb.Message, more bool) {
 // Unreachable implements peer.Handler.
 func (h peerHandler) Unreachable(id uint64) { h.s.node.ReportUnreachable(id) }
 
-func (h peerHandler) Connected(id uint64) { h.s.log.Debug("peer connected", "peer", hex(id)) }
+func (h peerHandler) Connected(uint64) { h.s.cluster.Connected() }
 
 func (h peerHandler) SnapshotSent(id uint64, ok bool) { h.s.node.ReportSnapshot(id, ok) }
 
-func (h peerHandler) Call(ctx context.Context, _ uint64, method byte, body []byte) ([]byte, error) {
+func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []byte) ([]byte, error) {
 	if method == peer.CallPing {
-		return nil, nil
+		return h.s.cluster.ServePing(from, body), nil
 	}
 	if method == peer.CallPromote {
 		return h.s.cluster.ServePromote(ctx, body)

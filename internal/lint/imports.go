@@ -98,7 +98,7 @@ var Rules = map[string]Rule{
 			"client", "server/internal/datadir", "server/internal/endpoint", "server/internal/node", "server/internal/peer",
 			"server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/wal",
 		},
-		External: []string{etcdAPI, protobuf},
+		External: []string{etcdAPI, protobuf, raft},
 	},
 	"server/internal/lease": {
 		Own:      []string{"server/internal/node", "server/internal/peer", "server/internal/rpc", "server/internal/state"},

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
@@ -20,19 +21,17 @@ import (
 var (
 	// ErrNotAdded: the running cluster does not expect this member.
 	ErrNotAdded = errors.New("the cluster has no such member")
-	// ErrStartedBefore: the cluster knows that a member of this id ran already.
-	// Without what it had promised it must not come back under that id.
+	// ErrStartedBefore: a member with this id has run, and must not return without its data.
 	ErrStartedBefore = errors.New("the member has already been bootstrapped")
 )
 
 const (
-	// joinTimeout bounds how long a joining member looks for one that answers.
+	// joinTimeout limits how long a joining member waits for a response.
 	joinTimeout  = 10 * time.Second
 	inquireRetry = 100 * time.Millisecond
-	// returnCheckTimeout bounds how long a member of a new cluster waits for signs
-	// that it is not new. Normally the connection is refused: no peer is up yet.
-	returnCheckTimeout = 2 * time.Second
-	boundTimeout       = 50 * time.Millisecond
+	// checkNewTimeout limits checkNew. Normally no peer is up yet, and it ends at once.
+	checkNewTimeout = 2 * time.Second
+	boundTimeout    = 50 * time.Millisecond
 )
 
 // BootstrapConfig describes a member that has no data yet.
@@ -68,13 +67,13 @@ func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
 			return seed, err
 		}
 	}
-	here := newHostMatcher(ctx, b.cfg.Resolver)
+	hosts := newHostMatcher(ctx, b.cfg.Resolver)
 	if b.cfg.Existing {
 		if byService {
-			return seed, errors.New("discovery is for new clusters: one that joins an existing cluster is given initial-cluster")
+			return seed, errors.New("discovery is for new clusters: use initial-cluster with initial-cluster-state existing")
 		}
 		seed.Joining = true
-		seed.Members, seed.Identity, err = b.introduce(ctx, b.cfg.PeerURLs, here)
+		seed.Members, seed.Identity, err = b.join(ctx, hosts)
 		return seed, err
 	}
 	mayHaveRun := true
@@ -83,7 +82,7 @@ func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
 			return seed, err
 		}
 	}
-	if seed.Members, seed.Identity, err = initialMembers(b.cfg.Founder, here.sameURLs); err != nil {
+	if seed.Members, seed.Identity, err = initialMembers(b.cfg.Founder, hosts.sameURLs); err != nil {
 		return seed, err
 	}
 	if byDNS {
@@ -92,24 +91,19 @@ func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
 		}
 	}
 	if mayHaveRun {
-		err = b.refuseReturn(ctx, seed.Identity)
+		err = b.checkNew(ctx, seed.Identity)
 	}
 	return seed, err
 }
 
-// inquireUntil repeats firstAnswer until a peer responds or the timeout is over.
-func (b *bootstrapper) inquireUntil(ctx context.Context, urls []string, timeout time.Duration) (found, error) {
+// inquireUntil repeats firstResponse until a peer responds or the timeout is over.
+func (b *bootstrapper) inquireUntil(ctx context.Context, urls []string, timeout time.Duration) (peerView, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		f, err := firstAnswer(ctx, urls, b.cfg.Secure)
-		if err == nil {
-			return f, nil
-		}
-		select {
-		case <-ctx.Done():
-			return f, err
-		case <-time.After(inquireRetry):
+		v, err := firstResponse(ctx, urls, b.cfg.Secure)
+		if err == nil || !backoff.Sleep(ctx, inquireRetry) {
+			return v, err
 		}
 	}
 }
@@ -125,70 +119,63 @@ func otherURLs(cluster map[string][]string, name string) (urls []string) {
 	return urls
 }
 
-// refuseReturn keeps a member whose directory was lost from bootstrapping again: it would forget its votes and the
+// checkNew keeps a member whose directory was lost from bootstrapping again: it would forget its votes and the
 // entries that it has acknowledged.
-func (b *bootstrapper) refuseReturn(ctx context.Context, id wal.Identity) error {
+func (b *bootstrapper) checkNew(ctx context.Context, id wal.Identity) error {
 	cluster, err := Parse(b.cfg.InitialCluster)
 	if err != nil || len(cluster) < 2 {
 		return nil
 	}
-	timeout := returnCheckTimeout
+	timeout := checkNewTimeout
 	if b.cfg.PeersBound { // the others' may be bound already and not served yet
 		timeout = boundTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	f, err := firstAnswer(ctx, otherURLs(cluster, b.cfg.Name), b.cfg.Secure)
+	v, err := firstResponse(ctx, otherURLs(cluster, b.cfg.Name), b.cfg.Secure)
 	if err != nil {
-		return nil // no peer is up yet; firstStartCheck asks again
+		return nil // no peer is up yet; checkFirstStart asks again
 	}
-	if err := (newcomer{Identity: id, peerURLs: cluster[b.cfg.Name]}).objection(f); err != nil {
+	if err := (newMember{Identity: id, peerURLs: cluster[b.cfg.Name]}).conflict(v); err != nil {
 		return err
 	}
-	if f.cluster != id.ClusterID || slices.ContainsFunc(f.members, func(m state.Member) bool { return m.ID == id.MemberID }) {
+	if v.cluster != id.ClusterID || slices.ContainsFunc(v.members, func(m state.Member) bool { return m.ID == id.MemberID }) {
 		return nil
 	}
 	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=...` and start it with initial-cluster-state existing",
-		ErrNotAdded, hex(id.MemberID), hex(f.cluster), b.cfg.Name)
+		ErrNotAdded, hex(id.MemberID), hex(v.cluster), b.cfg.Name)
 }
 
-// introduce finds out, from the members of a running cluster, who this member is
-// among them. Its checks are etcd's: initial-cluster must be what the cluster
-// has, this member included.
-func (b *bootstrapper) introduce(ctx context.Context, advertised []string, p *hostMatcher) ([]state.Member, wal.Identity, error) {
+// join asks a running cluster for this member's id. As in etcd, initial-cluster must list exactly the cluster's members.
+func (b *bootstrapper) join(ctx context.Context, p *hostMatcher) ([]state.Member, wal.Identity, error) {
 	fail := func(err error) ([]state.Member, wal.Identity, error) { return nil, wal.Identity{}, err }
 	cluster, err := Parse(b.cfg.InitialCluster)
 	if err != nil {
 		return fail(err)
 	}
-	mine, ok := cluster[b.cfg.Name]
-	if !ok {
-		return fail(fmt.Errorf("initial-cluster does not name this member, %q", b.cfg.Name))
-	}
-	if !p.sameURLs(mine, advertised) {
-		return fail(fmt.Errorf("initial-cluster says %q is at %s, but initial-advertise-peer-urls is %s",
-			b.cfg.Name, strings.Join(mine, ","), strings.Join(advertised, ",")))
+	mine, err := ownURLs(cluster, b.cfg.Founder, p.sameURLs)
+	if err != nil {
+		return fail(err)
 	}
 	others := otherURLs(cluster, b.cfg.Name)
 	if len(others) == 0 {
-		return fail(errors.New("initial-cluster names no other member: one that joins names all members, and itself"))
+		return fail(errors.New("initial-cluster names no other member: a joining member must list all members, itself included"))
 	}
-	f, err := b.inquireUntil(ctx, others, joinTimeout)
+	v, err := b.inquireUntil(ctx, others, joinTimeout)
 	if err != nil {
 		return fail(fmt.Errorf("cannot fetch cluster info from peer urls: %w", err))
 	}
-	me, err := match(f.members, cluster, mine, b.cfg.Name, endpoint.Same)
-	if err != nil { // perhaps a host is named here and its address is known there
-		me, err = match(f.members, cluster, mine, b.cfg.Name, p.sameURLs)
+	me, err := match(v.members, cluster, mine, b.cfg.Name, endpoint.Same)
+	if err != nil { // one side may use host names and the other addresses
+		me, err = match(v.members, cluster, mine, b.cfg.Name, p.sameURLs)
 	}
 	if err != nil {
-		return fail(fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(f.cluster), err))
+		return fail(fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.cluster), err))
 	}
-	return f.members, wal.Identity{ClusterID: f.cluster, MemberID: me.ID}, started(me)
+	return v.members, wal.Identity{ClusterID: v.cluster, MemberID: me.ID}, checkNeverRan(me)
 }
 
-// match compares the members that there are with those of the initial cluster,
-// and returns the one that has this member's URLs.
+// match compares the cluster's members with initial-cluster, and returns the one that has this member's URLs.
 func match(members []state.Member, cluster map[string][]string, mine []string, name string, same func(a, b []string) bool) (me state.Member, _ error) {
 	for _, m := range members {
 		if same(m.PeerURLs, mine) {
@@ -208,7 +195,7 @@ func match(members []state.Member, cluster map[string][]string, mine []string, n
 			known = known || same(m.PeerURLs, urls)
 		}
 		if !known {
-			return me, fmt.Errorf("PeerURLs: no match found for existing member (%s, %s)", hex(m.ID), strings.Join(m.PeerURLs, ","))
+			return me, fmt.Errorf("PeerURLs: no match peerView for existing member (%s, %s)", hex(m.ID), strings.Join(m.PeerURLs, ","))
 		}
 	}
 	return me, nil

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -18,7 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// removalGrace is how long a removed member, and its connections, live on after the removal was applied: it still has
+// removalGrace is how long a removed member, and its connections, last after the removal was applied: it still has
 // to learn of it, and to respond to the client that asked.
 const removalGrace = time.Second
 
@@ -53,16 +54,19 @@ type Config struct {
 	// InitialCluster names further peers to ask when none of the known ones responds.
 	InitialCluster string
 	// FirstStart says that the WAL is empty, so the member may have lost its data.
-	FirstStart              bool
+	FirstStart bool
+	// StartIndex is the last index of the WAL at the start.
+	StartIndex              uint64
 	LooseReconfigCheck      bool
 	MaxLearners, MaxVersion int
 	RequestTimeout          time.Duration
 
-	Node       Node
-	Leadership Leadership
-	Store      *node.Store
-	Transport  Transport
-	Secure     peer.Secure
+	Node        Node
+	Leadership  Leadership
+	Store       *node.Store
+	Transport   Transport
+	Secure      peer.Secure
+	PeerIndexes PeerIndexStore
 	// Propose proposes with the permissions of the client in ctx, ProposeAsMember without a check. Both wait for the result.
 	Propose, ProposeAsMember func(context.Context, state.Command) (proto.Message, error)
 
@@ -84,23 +88,25 @@ type Cluster struct {
 	version atomic.Uint32
 	// unverified is set while the member may have lost data.
 	unverified atomic.Bool
+	lost       sync.Once
 
 	unknown chan uint64 // capacity 1: an unknown peer has connected
-	warned  uint64      // the last unknown peer about which no member could be asked; owned by resolveUnknown
+	pings   pings
 
-	expulsion context.Context // ends when a peer has said that this member was removed
-	expel     context.CancelFunc
-	leaving   sync.Once
+	rejected context.Context // ends when a peer has said that this member was removed
+	reject   context.CancelFunc
+	leaving  sync.Once
 
-	rosterMu sync.Mutex // protects roster, and orders the calls that tell the transport
-	roster   *roster
+	mu  sync.Mutex // protects set, and orders the updates of the transport
+	set *memberSet
 }
 
 // New returns a Cluster whose work ends with stopped.
 func New(stopped context.Context, cfg Config) *Cluster {
 	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, unknown: make(chan uint64, 1)}
-	c.expulsion, c.expel = context.WithCancel(context.Background())
+	c.rejected, c.reject = context.WithCancel(context.Background())
 	c.unverified.Store(cfg.FirstStart)
+	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
 	return c
 }
 
@@ -119,63 +125,57 @@ func (c *Cluster) Version() state.ClusterVersion { return state.ClusterVersion(c
 // Verified reports whether the member may take raft messages. It must not while it may have lost data.
 func (c *Cluster) Verified() bool { return !c.unverified.Load() }
 
-// Members returns the members without waiting for the applier. The caller must not change the slice.
-func (c *Cluster) Members() []state.Member {
-	c.rosterMu.Lock()
-	defer c.rosterMu.Unlock()
-	return c.roster.members
-}
-
 func (c *Cluster) leading() bool { return c.cfg.Node.Leader() == c.cfg.Identity.MemberID }
-
-func (c *Cluster) connected(id uint64) bool {
-	_, ok := c.cfg.Transport.Active(id)
-	return ok
-}
 
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }
 
-// roster is the current and the removed members. It is immutable once published.
-type roster struct {
+// memberSet is the current and the removed members. It is immutable once published.
+type memberSet struct {
 	members []state.Member
 	removed []uint64
-	vouched []state.Member // that other members know; see resolveUnknown
+	learned []state.Member // from peers, ahead of the log; see resolveUnknown
 	version state.ClusterVersion
 }
 
-func (r *roster) all() []state.Member { return append(slices.Clone(r.members), r.vouched...) }
+func (r *memberSet) all() []state.Member { return append(slices.Clone(r.members), r.learned...) }
 
-func (r *roster) knows(id uint64) bool {
+func (r *memberSet) knows(id uint64) bool {
 	return slices.ContainsFunc(r.all(), func(m state.Member) bool { return m.ID == id }) || slices.Contains(r.removed, id)
 }
 
+func (c *Cluster) current() *memberSet {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.set
+}
+
+// Members returns the members without waiting for the applier. The caller must not change the slice.
+func (c *Cluster) Members() []state.Member { return c.current().members }
+
 // Self returns this member as the cluster knows it.
 func (c *Cluster) Self() state.Member {
-	c.rosterMu.Lock()
-	defer c.rosterMu.Unlock()
-	for _, m := range c.roster.members {
-		if m.ID == c.cfg.Identity.MemberID {
-			return m
-		}
+	members := c.Members()
+	if i := slices.IndexFunc(members, c.isSelf); i >= 0 {
+		return members[i]
 	}
 	return state.Member{ID: c.cfg.Identity.MemberID, Name: c.cfg.Name}
 }
 
-// otherPeerURLs returns the peer URLs of all other members.
-func (c *Cluster) otherPeerURLs() (urls []string) {
-	c.rosterMu.Lock()
-	defer c.rosterMu.Unlock()
-	for _, m := range c.roster.all() {
-		if m.ID != c.cfg.Identity.MemberID {
-			urls = append(urls, m.PeerURLs...)
-		}
+func (c *Cluster) isSelf(m state.Member) bool { return m.ID == c.cfg.Identity.MemberID }
+
+// others returns all members that the transport connects to.
+func (c *Cluster) others() []state.Member { return slices.DeleteFunc(c.current().all(), c.isSelf) }
+
+func peerURLsOf(members []state.Member) (urls []string) {
+	for _, m := range members {
+		urls = append(urls, m.PeerURLs...)
 	}
 	return urls
 }
 
 // Follow brings the transport in step with each applied membership, in order.
 func (c *Cluster) Follow(applied *node.Membership) {
-	r := &roster{members: applied.Members, removed: applied.Removed, version: applied.Version}
+	r := &memberSet{members: applied.Members, removed: applied.Removed, version: applied.Version}
 	if before := c.version.Swap(uint32(r.version)); before != 0 && before != uint32(r.version) {
 		c.log.Info("cluster version raised", "from", before, "to", r.version)
 	}
@@ -185,35 +185,35 @@ func (c *Cluster) Follow(applied *node.Membership) {
 			c.learner.Store(m.Learner)
 		}
 	}
-	c.rosterMu.Lock()
-	defer c.rosterMu.Unlock()
-	before := c.roster
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	before := c.set
 	if before == nil {
-		before = &roster{removed: r.removed}
+		before = &memberSet{removed: r.removed}
 	}
-	for _, m := range before.vouched {
-		if !r.knows(m.ID) { // the log has not come so far
-			r.vouched = append(r.vouched, m)
+	for _, m := range before.learned {
+		if !r.knows(m.ID) { // not in the log yet
+			r.learned = append(r.learned, m)
 		}
 	}
-	c.roster = r
+	c.set = r
 	if len(before.removed) == len(r.removed) {
 		c.connectMembers(r)
 		return
 	}
-	// Connections to those who go end a little later.
-	parting := &roster{members: slices.Clone(r.members), vouched: r.vouched, removed: before.removed}
+	// Connections to removed members close after removalGrace.
+	lingering := &memberSet{members: slices.Clone(r.members), learned: r.learned, removed: before.removed}
 	for _, m := range before.all() {
 		if slices.Contains(r.removed, m.ID) {
 			c.log.Info("member removed", "removed", hex(m.ID), "name", m.Name)
-			parting.members = append(parting.members, m)
+			lingering.members = append(lingering.members, m)
 		}
 	}
-	c.connectMembers(parting)
+	c.connectMembers(lingering)
 	time.AfterFunc(removalGrace, func() {
-		c.rosterMu.Lock()
-		defer c.rosterMu.Unlock()
-		c.connectMembers(c.roster)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.connectMembers(c.set)
 	})
 	if slices.Contains(r.removed, id) {
 		c.leave()
@@ -227,16 +227,13 @@ func (c *Cluster) leave() {
 			if c.stopped.Err() != nil {
 				return
 			}
-			c.rosterMu.Lock()
-			heard := c.roster != nil && slices.Contains(c.roster.removed, c.cfg.Identity.MemberID)
-			c.rosterMu.Unlock()
-			c.cfg.Removed(heard)
+			c.cfg.Removed(slices.Contains(c.current().removed, c.cfg.Identity.MemberID))
 		})
 	})
 }
 
-// connectMembers tells the transport; rosterMu is held.
-func (c *Cluster) connectMembers(r *roster) {
+// connectMembers updates the transport; mu is held.
+func (c *Cluster) connectMembers(r *memberSet) {
 	urls := make(map[uint64][]string)
 	for _, m := range r.all() {
 		urls[m.ID] = m.PeerURLs
@@ -245,22 +242,21 @@ func (c *Cluster) connectMembers(r *roster) {
 	c.cfg.Transport.SetPeers(urls)
 }
 
-// Expelled is told by the transport that a peer refuses this member for good.
+// Expelled is called by the transport when a peer says that this member was removed.
 func (c *Cluster) Expelled(by uint64) {
-	if c.stopped.Err() == nil && c.expulsion.Err() == nil {
+	if c.stopped.Err() == nil && c.rejected.Err() == nil {
 		c.log.Info("a peer says that this member was removed", "peer", hex(by))
-		c.expel()
+		c.reject()
 		c.leave()
 	}
 }
 
-// Describe answers a member that wants to join and has no id yet. It
-// tells of every change that is complete, if a quorum can be reached.
+// Describe lists the members for one that has no id yet. With a quorum, the list includes every committed change.
 func (c *Cluster) Describe(ctx context.Context) ([]byte, error) {
 	if c.cfg.Node.Leader() != 0 {
 		if err := c.cfg.Node.Confirm(ctx); err != nil && ctx.Err() == nil {
 			return nil, err
 		}
 	}
-	return encodeMembers(c.cfg.Store.Members())
+	return proto.Marshal(&pb.MemberListResponse{Members: memberProtos(c.cfg.Store.Members())})
 }

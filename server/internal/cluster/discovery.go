@@ -15,15 +15,14 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-// ErrDiscovery says that the discovery service has no place for this member.
+// ErrDiscovery says that the discovery service or the DNS does not admit this member.
 var ErrDiscovery = errors.New("discovery failed")
 
 const (
-	// discoveryRoot is where a discovery service keeps the clusters to be. Below it,
-	// "<token>/_config/size" is how many members a cluster shall have, and
-	// "<token>/members/<id>" one that has come, as "name=peer-url,...".
+	// discoveryRoot is the prefix of a discovery service. Below it, "<token>/_config/size" is the size of a new cluster,
+	// and "<token>/members/<id>" a registered member, as "name=peer-url,...".
 	discoveryRoot = "/_etcd/registry"
-	// discoveryMembersMax bounds the members that are read, the first ones first.
+	// discoveryMembersMax is the largest cluster that discovery accepts.
 	discoveryMembersMax = 1000
 	// The pause before the service is asked again after a failure.
 	discoveryRetryMin = 100 * time.Millisecond
@@ -37,9 +36,8 @@ type Discovery struct {
 	Connect   func(*slog.Logger) (*client.Client, error)
 }
 
-// discover registers this member and waits until as many have come as the cluster
-// shall have. It puts them into the configuration. known says that the
-// service knew the member already: it may have run before.
+// discover registers this member, waits for the others, and sets initial-cluster. known says that the member was
+// registered already, so it may have run before.
 func (b *bootstrapper) discover(ctx context.Context) (known bool, err error) {
 	cfg, d, advertised := &b.cfg, b.cfg.Discovery, b.cfg.PeerURLs
 	c, err := d.Connect(b.cfg.Logger)
@@ -47,13 +45,9 @@ func (b *bootstrapper) discover(ctx context.Context) (known bool, err error) {
 		return false, fmt.Errorf("discovery: %w", err)
 	}
 	defer func() { _ = c.Close() }()
-	parts := make([]string, len(advertised))
-	for i, u := range advertised {
-		parts[i] = cfg.Name + "=" + u
-	}
 	r := &registry{
 		client: c, log: b.cfg.Logger.With("discovery-token", d.Token), root: path.Join(discoveryRoot, d.Token),
-		self: hex(memberID(advertised, d.Token)), value: strings.Join(parts, ","),
+		self: hex(memberID(advertised, d.Token)), value: formatMember(cfg.Name, advertised),
 	}
 	spec, known, err := r.join(ctx)
 	if err != nil {
@@ -73,22 +67,21 @@ type registry struct {
 	value  string // what it registers
 }
 
-// arrivals are what a registry has at one revision.
-type arrivals struct {
+// registrations are the contents of a registry at one revision.
+type registrations struct {
 	size    int
 	members []client.KV // the oldest first
 	rev     client.Revision
 }
 
-// join is etcd's protocol: a member that finds the cluster full gives up; others register
-// and wait; the first ones to have come, by the create revisions of their keys, are
+// join follows etcd's protocol: register unless the cluster is full, and wait. The first members by create revision form
 // the cluster.
 func (r *registry) join(ctx context.Context) (spec string, known bool, err error) {
-	before, err := r.look(ctx)
+	before, err := r.read(ctx)
 	if err != nil {
 		return "", false, err
 	}
-	if known, err = r.place(before); err != nil {
+	if known, err = r.checkAdmitted(before); err != nil {
 		return "", known, err
 	}
 	if err := r.retry(ctx, "register", func() error {
@@ -98,18 +91,18 @@ func (r *registry) join(ctx context.Context) (spec string, known bool, err error
 		return "", known, err
 	}
 	for {
-		now, err := r.look(ctx)
+		now, err := r.read(ctx)
 		if err != nil {
 			return "", known, err
 		}
-		if _, err := r.place(now); err != nil {
+		if _, err := r.checkAdmitted(now); err != nil {
 			return "", known, err
 		}
 		if len(now.members) >= now.size {
 			return now.spec(), known, nil
 		}
-		r.log.Info("waiting for members to come to the discovery service", "size", now.size, "found", len(now.members))
-		// Whatever happens, or if the watch ends: look again.
+		r.log.Info("waiting for members to register with the discovery service", "size", now.size, "found", len(now.members))
+		// Read again after any event or error.
 		for _, err := range r.client.Watch(ctx, r.key(""), client.Prefix(), client.FromRevision(now.rev+1)) {
 			if err != nil {
 				backoff.Sleep(ctx, discoveryRetryMin)
@@ -121,8 +114,8 @@ func (r *registry) join(ctx context.Context) (spec string, known bool, err error
 
 func (r *registry) key(id string) string { return path.Join(r.root, "members") + "/" + id }
 
-// look reads the size and the members.
-func (r *registry) look(ctx context.Context) (found arrivals, err error) {
+// read reads the size and the members.
+func (r *registry) read(ctx context.Context) (found registrations, err error) {
 	err = r.retry(ctx, "read", func() error {
 		size, err := r.client.GetOne(ctx, path.Join(r.root, "_config/size"))
 		if errors.Is(err, client.ErrNotFound) {
@@ -144,25 +137,24 @@ func (r *registry) look(ctx context.Context) (found arrivals, err error) {
 				found.members = append(found.members, kv)
 				continue
 			}
-			r.log.Warn("the discovery service has something that is no member", "key", kv.Key)
+			r.log.Warn("ignoring a key of the discovery service that is not a member", "key", kv.Key)
 		}
 		return nil
 	})
 	return found, err
 }
 
-// place says whether this member is among those who have come, and fails when it
-// is not and there is no place left.
-func (r *registry) place(found arrivals) (known bool, err error) {
+// checkAdmitted reports whether this member is registered, and fails if the cluster is full without it.
+func (r *registry) checkAdmitted(found registrations) (known bool, err error) {
 	i := slices.IndexFunc(found.members, func(kv client.KV) bool { return kv.Key == r.key(r.self) })
 	if i < 0 && len(found.members) >= found.size || i >= found.size {
-		return i >= 0, fmt.Errorf("%w: cluster is full: it shall have %d members, and others came first", ErrDiscovery, found.size)
+		return i >= 0, fmt.Errorf("%w: cluster is full: its size is %d, and other members registered first", ErrDiscovery, found.size)
 	}
 	return i >= 0, nil
 }
 
 // spec returns the members as Config.InitialCluster has them.
-func (found arrivals) spec() string {
+func (found registrations) spec() string {
 	parts := make([]string, found.size)
 	for i := range parts {
 		parts[i] = strings.TrimSpace(string(found.members[i].Value))
@@ -170,7 +162,7 @@ func (found arrivals) spec() string {
 	return strings.Join(parts, ",")
 }
 
-// retry calls f until it succeeds, or fails in a way that time does not mend.
+// retry calls f until it succeeds, or fails permanently.
 func (r *registry) retry(ctx context.Context, what string, f func() error) error {
 	for pause := discoveryRetryMin; ; pause = min(2*pause, discoveryRetryMax) {
 		err := f()
@@ -178,7 +170,7 @@ func (r *registry) retry(ctx context.Context, what string, f func() error) error
 			errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrInvalid) {
 			return err
 		}
-		r.log.Warn("the discovery service does not answer; it is asked again", "what", what, "pause", pause, "err", err)
+		r.log.Warn("the discovery service does not respond; retrying", "what", what, "pause", pause, "err", err)
 		backoff.Sleep(ctx, pause)
 	}
 }

@@ -16,13 +16,13 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
-// lookupTimeout bounds one question to the DNS.
+// lookupTimeout limits one DNS lookup.
 const lookupTimeout = 5 * time.Second
 
 // DNS says where the SRV records of the members are. Without a domain there are none.
 type DNS struct{ Domain, Service string }
 
-// Resolver is what the member asks the DNS by: net.DefaultResolver but in tests.
+// Resolver is the part of net.Resolver that a member uses.
 type Resolver interface {
 	LookupSRV(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
@@ -45,7 +45,7 @@ func (b *bootstrapper) findByDNS(ctx context.Context) error {
 				}
 			}
 			cfg.InitialCluster = strings.Join(parts, ",")
-			b.cfg.Logger.Info("the DNS has the members", "domain", d.Domain, "initial-cluster", cfg.InitialCluster)
+			b.cfg.Logger.Info("found the members in the DNS", "domain", d.Domain, "initial-cluster", cfg.InitialCluster)
 			cfg.PeerURLs = []string{mine}
 			return nil
 		}
@@ -53,9 +53,8 @@ func (b *bootstrapper) findByDNS(ctx context.Context) error {
 	return fmt.Errorf("discovery by SRV records of %s: %w", d.Domain, err)
 }
 
-// Records returns the peer URLs that the records stand for, in order. That one of
-// the services has no records is as good as any number; that one cannot be asked
-// for is an error, as its members would be left out.
+// Records returns the sorted peer URLs of the records. A service may have none, but a failed lookup is an error, since
+// its members would be left out.
 func (d DNS) Records(ctx context.Context, names Resolver) ([]string, error) {
 	var urls []string
 	var missing []error
@@ -117,7 +116,7 @@ func pickMine(p *hostMatcher, urls, advertised []string, name string) (string, e
 type hostMatcher struct {
 	lookup func(host string) ([]netip.Addr, error)
 	known  map[string][]netip.Addr
-	failed error // the last lookup that did, if any
+	failed error // the last failed lookup, if any
 }
 
 // newHostMatcher returns a hostMatcher whose lookups end with ctx.
@@ -160,7 +159,7 @@ func (p *hostMatcher) addresses(host string) []netip.Addr {
 	return found
 }
 
-// sameURLs reports whether two lists have the same URLs, or URLs of the same places.
+// sameURLs reports whether two lists have the same URLs, or URLs of the same sockets.
 func (p *hostMatcher) sameURLs(a, b []string) bool {
 	if endpoint.Same(a, b) {
 		return true

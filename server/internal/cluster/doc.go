@@ -1,4 +1,4 @@
-// Package cluster knows who the members are.
+// Package cluster manages the membership.
 //
 // Before a member has data, [Bootstrap] computes its identity and the first members: from initial-cluster, SRV
 // records, a discovery service, or by asking a running cluster.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha1"
 	"encoding/binary"
@@ -16,30 +17,15 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// initialMembers computes ids and identity of a new cluster as etcd does: a
-// member is the hash of its peer URLs and the token, the cluster the hash of
-// its members. Equal flags give equal ids on every member. This member's URLs may
-// be named there and advertised as addresses, if same says that they are the same.
+// initialMembers computes the ids of a new cluster as etcd does: a member's is the hash of its peer URLs and the token,
+// and the cluster's the hash of its members' ids. Equal flags give equal ids on every member.
 func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.Member, wal.Identity, error) {
-	spec := c.InitialCluster
-	if spec == "" {
-		parts := make([]string, len(c.PeerURLs))
-		for i, u := range c.PeerURLs {
-			parts[i] = c.Name + "=" + u
-		}
-		spec = strings.Join(parts, ",")
-	}
-	cluster, err := Parse(spec)
+	cluster, err := Parse(cmp.Or(c.InitialCluster, formatMember(c.Name, c.PeerURLs)))
 	if err != nil {
 		return nil, wal.Identity{}, err
 	}
-	mine, ok := cluster[c.Name]
-	if !ok {
-		return nil, wal.Identity{}, fmt.Errorf("initial-cluster does not name this member, %q", c.Name)
-	}
-	if !same(mine, c.PeerURLs) {
-		return nil, wal.Identity{}, fmt.Errorf("initial-cluster says %q is at %s, but initial-advertise-peer-urls is %s",
-			c.Name, strings.Join(mine, ","), strings.Join(c.PeerURLs, ","))
+	if _, err := ownURLs(cluster, c, same); err != nil {
+		return nil, wal.Identity{}, err
 	}
 	var members []state.Member
 	var id wal.Identity
@@ -50,12 +36,7 @@ func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.M
 		}
 		members = append(members, m)
 	}
-	slices.SortFunc(members, func(a, b state.Member) int {
-		if a.ID < b.ID {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(members, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
 	h := sha1.New()
 	for i, m := range members {
 		if i > 0 && members[i-1].ID == m.ID {
@@ -65,6 +46,24 @@ func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.M
 	}
 	id.ClusterID = binary.BigEndian.Uint64(h.Sum(nil))
 	return members, id, nil
+}
+
+// ownURLs returns this member's URLs in initial-cluster, which must be the same as the advertised ones.
+func ownURLs(cluster map[string][]string, c datadir.Founder, same func(a, b []string) bool) ([]string, error) {
+	mine, ok := cluster[c.Name]
+	if !ok {
+		return nil, fmt.Errorf("initial-cluster does not name this member, %q", c.Name)
+	}
+	if !same(mine, c.PeerURLs) {
+		return nil, fmt.Errorf("initial-cluster says %q is at %s, but initial-advertise-peer-urls is %s",
+			c.Name, strings.Join(mine, ","), strings.Join(c.PeerURLs, ","))
+	}
+	return mine, nil
+}
+
+// formatMember returns one member's part of initial-cluster.
+func formatMember(name string, urls []string) string {
+	return name + "=" + strings.Join(urls, ","+name+"=")
 }
 
 func memberID(urls []string, token string) uint64 {

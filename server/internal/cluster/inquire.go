@@ -13,73 +13,72 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// found is what a member of a running cluster says about it.
-type found struct {
+// peerView is the cluster as one peer knows it.
+type peerView struct {
 	cluster uint64
 	members []state.Member
 }
 
-func encodeMembers(members []state.Member) ([]byte, error) {
-	list := &pb.MemberListResponse{}
+func memberProtos(members []state.Member) (list []*pb.Member) {
 	for _, m := range members {
-		list.Members = append(list.Members, m.Proto())
+		list = append(list, m.Proto())
 	}
-	return proto.Marshal(list)
+	return list
 }
 
 // inquire asks the member at a peer URL.
-func inquire(ctx context.Context, u string, secure peer.Secure) (found, error) {
+func inquire(ctx context.Context, u string, secure peer.Secure) (peerView, error) {
 	cluster, body, err := peer.Inquire(ctx, u, secure)
 	if err != nil {
-		return found{}, fmt.Errorf("%s: %w", u, err)
+		return peerView{}, fmt.Errorf("%s: %w", u, err)
 	}
 	list := &pb.MemberListResponse{}
 	if err := proto.Unmarshal(body, list); err != nil {
-		return found{}, fmt.Errorf("%s: %w", u, err)
+		return peerView{}, fmt.Errorf("%s: %w", u, err)
 	}
-	f := found{cluster: cluster}
+	v := peerView{cluster: cluster}
 	for _, m := range list.Members {
-		f.members = append(f.members, state.Member{
+		v.members = append(v.members, state.Member{
 			ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.IsLearner,
 		})
 	}
-	return f, nil
+	return v, nil
 }
 
-// askPeers asks all urls at once and passes each answer to take, until take returns true or all have ended. It returns
+// askPeers asks all urls at once and passes each response to take, until take returns true or all have ended. It returns
 // the first failure, if there was one.
-func askPeers(ctx context.Context, urls []string, secure peer.Secure, take func(found) (done bool)) (failure error) {
-	type answer struct {
-		found
+func askPeers(ctx context.Context, urls []string, secure peer.Secure, take func(peerView) (done bool)) (failure error) {
+	type response struct {
+		peerView
 		err error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer, len(urls))
+	responses := make(chan response, len(urls))
 	for _, u := range urls {
 		go func() {
-			f, err := inquire(ctx, u, secure)
-			answers <- answer{f, err}
+			v, err := inquire(ctx, u, secure)
+			responses <- response{v, err}
 		}()
 	}
 	done := false
 	for range urls {
-		switch a := <-answers; {
+		switch a := <-responses; {
 		case done:
 		case a.err != nil:
 			failure = cmp.Or(failure, a.err)
-		case take(a.found):
+		case take(a.peerView):
 			done = true
-			cancel() // the rest end now, and are waited for
+			cancel() // the others end now
 		}
 	}
 	return failure
 }
 
-// firstAnswer returns the first answer from urls, or why there is none.
-func firstAnswer(ctx context.Context, urls []string, secure peer.Secure) (first found, err error) {
-	err = askPeers(ctx, urls, secure, func(f found) bool {
-		first = f
+// firstResponse returns the first response from urls, or why there is none.
+func firstResponse(ctx context.Context, urls []string, secure peer.Secure) (first peerView, err error) {
+	err = askPeers(ctx, urls, secure, func(v peerView) bool {
+		first = v
 		return true
 	})
 	if first.cluster != 0 {
@@ -90,6 +89,6 @@ func firstAnswer(ctx context.Context, urls []string, secure peer.Secure) (first 
 
 // Ask returns the members as the first of the peers at urls to respond knows them.
 func Ask(ctx context.Context, urls []string, secure peer.Secure) ([]state.Member, error) {
-	f, err := firstAnswer(ctx, urls, secure)
-	return f.members, err
+	v, err := firstResponse(ctx, urls, secure)
+	return v.members, err
 }

@@ -79,7 +79,7 @@ func (c *Cluster) mayAdd(learner bool) error {
 }
 
 // mayRemove refuses, as etcd does, a removal after which the healthy members
-// would be no quorum.
+// would not be a quorum.
 func (c *Cluster) mayRemove(id uint64) error {
 	if c.cfg.LooseReconfigCheck {
 		return nil
@@ -98,8 +98,8 @@ func (c *Cluster) mayRemove(id uint64) error {
 	if started < quorum(len(left)) {
 		return rpc.ErrNotEnoughStarted
 	}
-	if id != c.cfg.Identity.MemberID && !c.connected(id) {
-		return nil // it is not part of the quorum that there is
+	if _, connected := c.cfg.Transport.Active(id); id != c.cfg.Identity.MemberID && !connected {
+		return nil // the current quorum does not depend on it
 	}
 	voting, _ := voters(members)
 	if c.healthy(voting)-1 < quorum(len(voting)-1) {
@@ -111,7 +111,7 @@ func (c *Cluster) mayRemove(id uint64) error {
 // leaderRetry is the pause before a leader that was just elected, or just deposed, is asked again.
 const leaderRetry = 20 * time.Millisecond
 
-// promoteErrors are what the leader may say, by code; 0 is success.
+// promoteErrors are the errors of peer.CallPromote, by code; 0 is success.
 var promoteErrors = []error{
 	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
 	rpc.ErrLearnerNotReady, rpc.ErrNotEnoughStarted, rpc.ErrTimeout, rpc.ErrTimeoutLeaderFailed, rpc.ErrTooManyRequests,
@@ -126,15 +126,15 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, e
 }
 
 // promoteBy asks until a leader responds. After a lost response, a
-// member that is no learner is one that was promoted.
+// member that is not a learner was promoted.
 func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]*pb.Member, error) {
 	for lost := false; ; {
-		answer, err := ask()
+		response, err := ask()
 		lost = lost || err != nil && !errors.Is(err, rpc.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
-		if err == nil && len(answer) > 0 && int(answer[0]) < len(promoteErrors) {
+		if err == nil && len(response) > 0 && int(response[0]) < len(promoteErrors) {
 			list := &pb.MemberListResponse{}
-			if err = promoteErrors[answer[0]]; err == nil {
-				err = proto.Unmarshal(answer[1:], list)
+			if err = promoteErrors[response[0]]; err == nil {
+				err = proto.Unmarshal(response[1:], list)
 			}
 			if lost && errors.Is(err, state.ErrMemberNotLearner) {
 				return c.membersNow(ctx)
@@ -154,14 +154,11 @@ func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]
 }
 
 // membersNow returns the members after all that was committed.
-func (c *Cluster) membersNow(ctx context.Context) (members []*pb.Member, err error) {
+func (c *Cluster) membersNow(ctx context.Context) ([]*pb.Member, error) {
 	if err := c.cfg.Node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	for _, m := range c.cfg.Store.Members() {
-		members = append(members, m.Proto())
-	}
-	return members, nil
+	return memberProtos(c.cfg.Store.Members()), nil
 }
 
 func (c *Cluster) promoteOnce(ctx context.Context, body []byte) ([]byte, error) {
@@ -175,7 +172,7 @@ func (c *Cluster) promoteOnce(ctx context.Context, body []byte) ([]byte, error) 
 	}
 }
 
-// ServePromote answers peer.CallPromote.
+// ServePromote serves peer.CallPromote.
 func (c *Cluster) ServePromote(ctx context.Context, body []byte) ([]byte, error) {
 	args, err := peer.ParseVarints(body, 1)
 	if err != nil || len(args) != 1 {
@@ -242,11 +239,7 @@ func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
 		return rpc.ErrNotLeader
 	}
 	voting, _ := voters(c.cfg.Store.Members())
-	known := false
-	for _, m := range voting {
-		known = known || m.ID == to
-	}
-	if !known {
+	if !slices.ContainsFunc(voting, func(m state.Member) bool { return m.ID == to }) {
 		return rpc.ErrBadLeaderTransferee
 	}
 	return c.cfg.Leadership.MoveLeader(ctx, to)
@@ -273,33 +266,32 @@ func (c *Cluster) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, er
 	if err := c.mayRemove(id); err != nil {
 		return nil, err
 	}
-	if id == c.cfg.Node.Leader() {
-		c.deposeLeader(ctx, id)
+	// Move the leader first, so that no request waits for an election. If that fails, the removal proceeds.
+	switch {
+	case id != c.cfg.Node.Leader():
+	case c.leading():
+		c.cfg.Leadership.HandOver(ctx, "the member is being removed")
+	case !c.learner.Load():
+		c.cfg.Leadership.TakeOver(ctx, id)
 	}
 	if id == c.cfg.Identity.MemberID {
-		return c.removeItself(ctx)
+		return c.removeSelf(ctx)
 	}
 	return c.changeMembers(ctx, state.KindMemberRemove, &state.MemberChange{ID: id})
 }
 
-// removeItself removes this member. It need not hear that this was committed: a
-// leader tells those who are removed no more, and the last that it told them may be
-// older. Then a peer that refuses the next connection says so.
-func (c *Cluster) removeItself(ctx context.Context) ([]*pb.Member, error) {
+// removeSelf removes this member. The leader sends nothing to a removed member, so it may never see the commit; then
+// a peer's refusal of its next connection confirms the removal.
+func (c *Cluster) removeSelf(ctx context.Context) ([]*pb.Member, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(c.expulsion, cancel)()
+	defer context.AfterFunc(c.rejected, cancel)()
 	id := c.cfg.Identity.MemberID
 	members, err := c.changeMembers(ctx, state.KindMemberRemove, &state.MemberChange{ID: id})
-	if err == nil || c.expulsion.Err() == nil {
+	if err == nil || c.rejected.Err() == nil {
 		return members, err
 	}
-	for _, m := range c.cfg.Store.Members() {
-		if m.ID != id {
-			members = append(members, m.Proto())
-		}
-	}
-	return members, nil
+	return memberProtos(slices.DeleteFunc(slices.Clone(c.cfg.Store.Members()), c.isSelf)), nil
 }
 
 // UpdateMember implements rpc.Membership.
@@ -313,32 +305,14 @@ func (c *Cluster) UpdateMember(ctx context.Context, id uint64, urls []string) ([
 
 func (c *Cluster) changeMembers(ctx context.Context, kind state.Kind, change *state.MemberChange) ([]*pb.Member, error) {
 	r, err := c.cfg.Propose(ctx, state.Command{Kind: kind, Request: change})
-	return membersOf(r, err)
-}
-
-func membersOf(r proto.Message, err error) ([]*pb.Member, error) {
 	if err != nil {
 		return nil, err
 	}
 	list, ok := r.(*pb.MemberListResponse)
 	if !ok {
-		return nil, fmt.Errorf("change of members was answered with %T", r)
+		return nil, fmt.Errorf("unexpected response %T to a membership change", r)
 	}
 	return list.Members, nil
-}
-
-// deposeLeader has another member lead before the leader is removed, so that
-// no request waits for an election. If it does not come to that, the removal goes on
-// all the same.
-func (c *Cluster) deposeLeader(ctx context.Context, leader uint64) {
-	if c.leading() {
-		c.cfg.Leadership.HandOver(ctx, "the member is being removed")
-		return
-	}
-	if c.learner.Load() {
-		return
-	}
-	c.cfg.Leadership.TakeOver(ctx, leader)
 }
 
 // newMemberID is different for every call: ids are never reused.

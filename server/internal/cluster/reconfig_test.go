@@ -18,7 +18,7 @@ import (
 func TestPromotionWhoseAnswerGotLost(t *testing.T) {
 	m := state.New(state.Config{})
 	m.Apply(1, 1, []state.Command{{Kind: state.KindMemberAdd, Request: &state.MemberChange{ID: 1, PeerURLs: []string{"http://a:2380"}}}})
-	c := New(t.Context(), Config{Node: caughtUp{}, Store: node.NewStore(m)})
+	c := &Cluster{stopped: t.Context(), cfg: Config{Node: caughtUp{}, Store: node.NewStore(m)}}
 	for first, want := range map[error]error{
 		errors.New("the session broke"): nil,
 		rpc.ErrNoLeader:                 state.ErrMemberNotLearner,

@@ -2,12 +2,13 @@ package cluster
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-// resolvePause is the least time between two rounds of questions.
+// resolvePause is the minimum time between two lookups of unknown peers.
 const resolvePause = 200 * time.Millisecond
 
 // NoteUnknown is called by the transport when a member of this cluster connects that this one does not know.
@@ -18,77 +19,51 @@ func (c *Cluster) NoteUnknown(id uint64) {
 	}
 }
 
-// resolveUnknown finds out about members that were added while this one was down, one of which may lead and would be
-// refused forever. It asks the known members, and admits those that they name until the log has caught up.
+// resolveUnknown looks up members that were added while this one was down, one of which may lead and would be refused
+// forever. It asks the known members, and admits those that they name until the log has caught up.
 func (c *Cluster) resolveUnknown() {
-	for {
+	for warned := uint64(0); ; {
 		select {
 		case <-c.stopped.Done():
 			return
 		case id := <-c.unknown:
-			c.askAbout(id)
+			if !c.current().knows(id) && !c.learnMembers() && warned != id {
+				warned = id
+				c.log.Warn("an unknown member connects, and no known member responds: if they were all replaced, "+
+					"restart this member with the current ones in initial-cluster", "id", hex(id))
+			}
 		}
-		select {
-		case <-c.stopped.Done():
-			return
-		case <-time.After(resolvePause):
-		}
+		backoff.Sleep(c.stopped, resolvePause)
 	}
 }
 
-// askAbout asks the known members about an unknown peer.
-func (c *Cluster) askAbout(id uint64) {
-	c.rosterMu.Lock()
-	known := c.roster
-	c.rosterMu.Unlock()
-	var urls []string
-	for _, m := range known.members {
-		if m.ID != c.cfg.Identity.MemberID {
-			urls = append(urls, m.PeerURLs...)
+// learnMembers admits the members that a peer lists, and reports whether one responded.
+func (c *Cluster) learnMembers() bool {
+	v, ok := c.askOwnCluster(peerURLsOf(c.others()))
+	if !ok { // the known peers may all have been replaced
+		initial, _ := Parse(c.cfg.InitialCluster) // nil if there is none
+		if v, ok = c.askOwnCluster(otherURLs(initial, c.cfg.Name)); !ok {
+			return false
 		}
 	}
-	if known.knows(id) {
-		return
-	}
-	f, ok := c.inquire(urls)
-	if !ok {
-		f, ok = c.inquire(c.configuredPeers())
-	}
-	if !ok {
-		if c.warned != id {
-			c.warned = id
-			c.log.Warn("an unknown member calls, and none that this one knows answers: if they were all replaced, "+
-				"start this member again with the present ones in initial-cluster", "id", hex(id))
-		}
-		return
-	}
-	c.rosterMu.Lock()
-	defer c.rosterMu.Unlock()
-	next := *c.roster
-	for _, m := range f.members {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	next := *c.set
+	for _, m := range v.members {
 		if !next.knows(m.ID) {
-			next.vouched = append(slices.Clone(next.vouched), m)
-			c.log.Info("the others know a member that this one does not know yet", "id", hex(m.ID), "name", m.Name)
+			next.learned = append(slices.Clone(next.learned), m)
+			c.log.Info("learned of a new member from a peer", "id", hex(m.ID), "name", m.Name)
 		}
 	}
-	c.roster = &next
+	c.set = &next
 	c.connectMembers(&next)
+	return true
 }
 
-// configuredPeers returns the peer URLs of the others in initial-cluster, for a member whose known peers were all replaced.
-func (c *Cluster) configuredPeers() []string {
-	cluster, _ := Parse(c.cfg.InitialCluster) // none, if there is none
-	delete(cluster, c.cfg.Name)
-	return slices.Concat(slices.Collect(maps.Values(cluster))...)
-}
-
-// inquire returns the first answer from urls, and whether it is of this cluster.
-func (c *Cluster) inquire(urls []string) (found, bool) {
-	if len(urls) == 0 {
-		return found{}, false
-	}
+// askOwnCluster returns the first response from urls, and whether it is from this cluster.
+func (c *Cluster) askOwnCluster(urls []string) (peerView, bool) {
 	ctx, cancel := context.WithTimeout(c.stopped, joinTimeout)
 	defer cancel()
-	f, err := firstAnswer(ctx, urls, c.cfg.Secure)
-	return f, err == nil && f.cluster == c.cfg.Identity.ClusterID
+	v, err := firstResponse(ctx, urls, c.cfg.Secure)
+	return v, err == nil && v.cluster == c.cfg.Identity.ClusterID
 }

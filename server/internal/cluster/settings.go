@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,13 +15,7 @@ import (
 func Format(members []state.Member) string {
 	var parts []string
 	for _, m := range members {
-		name := m.Name
-		if name == "" {
-			name = hex(m.ID)
-		}
-		for _, u := range m.PeerURLs {
-			parts = append(parts, name+"="+u)
-		}
+		parts = append(parts, formatMember(cmp.Or(m.Name, hex(m.ID)), m.PeerURLs))
 	}
 	slices.Sort(parts)
 	return strings.Join(parts, ",")
@@ -36,11 +31,7 @@ type Settings struct {
 // Contradictions returns a warning for each setting that disagrees with the stored membership, which is what counts.
 func Contradictions(c Settings, members []state.Member, self state.Member) (warnings []string) {
 	initial, _ := Parse(c.InitialCluster) // nil if there is none
-	var stored []string
-	for _, m := range members {
-		stored = append(stored, m.PeerURLs...)
-	}
-	if initial != nil && !endpoint.Same(slices.Concat(slices.Collect(maps.Values(initial))...), stored) {
+	if initial != nil && !endpoint.Same(slices.Concat(slices.Collect(maps.Values(initial))...), peerURLsOf(members)) {
 		warnings = append(warnings, fmt.Sprintf("initial-cluster has no effect: the data directory holds the members %s", Format(members)))
 	}
 	// The stored URL may name the host whose address is advertised, if initial-cluster or the DNS said so.

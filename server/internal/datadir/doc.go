@@ -5,6 +5,7 @@
 //	member/snap/db          the checkpoint
 //	member/snap/received/   snapshots from the leader that wait to be installed
 //	member/DATA-LOST        why the member must not start again
+//	member/peer-indexes     how far each peer had applied, to recognize one that was rolled back
 //	member.new/             a member directory that is not complete yet
 //	member.etcdutl/         a directory of etcdutl that is being converted
 //

@@ -1,8 +1,11 @@
 package datadir
 
 import (
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -39,4 +42,27 @@ func checkLostMarker(l layout) error {
 		return err
 	}
 	return fmt.Errorf("%w: %s", ErrDataLost, strings.TrimSpace(string(reason)))
+}
+
+// peerIndexes is the file with a JSON object of member ids and indexes, and its CRC-32. It is not synced: older or
+// missing values are safe.
+func (l layout) peerIndexes() string { return filepath.Join(l.member(), "peer-indexes") }
+
+// PeerIndexes returns what SavePeerIndexes wrote, or an empty map if the file is missing or corrupt.
+func (d *Dir) PeerIndexes() map[uint64]uint64 {
+	var indexes map[uint64]uint64
+	b, _ := os.ReadFile(d.layout.peerIndexes())
+	if n := len(b) - crc32.Size; n < 0 || crc32.ChecksumIEEE(b[:n]) != binary.BigEndian.Uint32(b[n:]) || json.Unmarshal(b[:n], &indexes) != nil {
+		return make(map[uint64]uint64)
+	}
+	return indexes
+}
+
+// SavePeerIndexes records the applied index of each peer.
+func (d *Dir) SavePeerIndexes(indexes map[uint64]uint64) error {
+	b, err := json.Marshal(indexes)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(d.layout.peerIndexes(), binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)), 0o600)
 }
