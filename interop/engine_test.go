@@ -56,11 +56,10 @@ func newEngine(ctx context.Context, t *testing.T) *engine {
 		t: t, project: name, image: name, endpoints: make(map[string]string), state: "new",
 		compose: append(compose, "-p", name, "-f", filepath.Join(deploy, "compose.yaml")),
 	}
-	for _, m := range members {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		e.endpoints[m] = l.Addr().String()
-		require.NoError(t, l.Close())
+	addrs, err := harness.ReservePorts(len(members))
+	require.NoError(t, err)
+	for i, m := range members {
+		e.endpoints[m] = addrs[i]
 	}
 	e.build(ctx, filepath.Dir(dir), filepath.Join(deploy, "Dockerfile"))
 	t.Cleanup(func() {

@@ -100,5 +100,6 @@ func startBoth(t *testing.T, members int, flags ...string) (reference, subject *
 	if t.Failed() {
 		t.FailNow()
 	}
+	awaitVersion(t, sides[0])
 	return sides[0], sides[1]
 }

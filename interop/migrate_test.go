@@ -178,14 +178,14 @@ func requireForward(t *testing.T, s *side, old, now int64) {
 	require.Equal(t, now+1, r.Header.Revision, "a fencing token is above all that were given out")
 }
 
-// awaitVersion waits until an etcd has told its file of which version that is: some seconds after its first start.
+// awaitVersion waits for the storage version. Right after its first start etcd reports none, or 3.5.0.
 func awaitVersion(t *testing.T, s *side) {
 	t.Helper()
 	ctx := testContext(t)
 	for {
 		st, err := s.maint.Status(ctx, &pb.StatusRequest{})
 		require.NoError(t, err)
-		if st.StorageVersion != "" {
+		if st.StorageVersion == "3.7.0" {
 			return
 		}
 		select {

@@ -24,10 +24,6 @@ const (
 	leaderRetry   = 10 * time.Millisecond
 )
 
-// ports is shared by all clusters of the process: two of them must not be
-// given one address.
-var ports = newPortPool()
-
 // Config says what to start.
 type Config struct {
 	Kind    Kind
@@ -89,7 +85,7 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 			return nil, err
 		}
 	}
-	addrs, err := ports.take(3 * n)
+	addrs, err := ReservePorts(3 * n)
 	if err != nil {
 		return nil, err
 	}
