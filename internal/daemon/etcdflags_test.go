@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -49,7 +50,7 @@ func TestFlagsWithoutEffect(t *testing.T) {
 		{[]string{"--pre-vote"}, nil},
 		{[]string{"--pre-vote=false"}, []string{"--pre-vote has no effect: a pre-vote always comes first"}},
 		{[]string{"--unsafe-no-fsync=0", "--wal-dir=", "--memory-mlock=false"}, nil},
-		{[]string{"--unsafe-no-fsync"}, []string{"--unsafe-no-fsync has no effect: the log is always synced before a write is acknowledged"}},
+		{[]string{"--unsafe-no-fsync"}, []string{"--unsafe-no-fsync has no effect: the WAL is always synced before a write is acknowledged"}},
 		{[]string{"--raft-read-timeout=5s"}, []string{"--raft-read-timeout has no effect: connections between members have their own deadlines"}},
 		{[]string{"-v", "--force=whatever"}, []string{"--force has no effect: etcd ignores it as well", "--v has no effect: etcd ignores it as well"}},
 		{[]string{"--discovery-endpoints=", "--discovery-fallback=exit"}, nil},
@@ -66,16 +67,41 @@ func TestFlagsWithoutEffect(t *testing.T) {
 	o, err := ParseFlags(nil, []string{"ETCD_MAX_WALS=5", "LATCHKEY_WAL_DIR=/w"})
 	require.NoError(t, err)
 	require.Equal(t, []string{
-		"LATCHKEY_WAL_DIR has no effect: the log is in data-dir, which can be on the fast disk as a whole",
-		"ETCD_MAX_WALS has no effect: segments of the log go when the checkpoint has what they hold",
+		"LATCHKEY_WAL_DIR has no effect: the WAL is in data-dir, which can be on the fast disk as a whole",
+		"ETCD_MAX_WALS has no effect: WAL segments are deleted once the checkpoint covers them",
 	}, o.warnings)
+}
+
+func TestSettingsThatEtcdStartsWith(t *testing.T) {
+	for env, tt := range map[string]struct {
+		want    server.Config
+		warning string
+	}{
+		"ETCD_PROXY=readonly":                   {server.Config{}, `ETCD_PROXY "readonly" has no effect: the default, off, applies`},
+		"ETCD_PROXY=maybe":                      {server.Config{}, `ETCD_PROXY "maybe" has no effect`},
+		"ETCD_PROXY_FAILURE_WAIT=long":          {server.Config{}, `ETCD_PROXY_FAILURE_WAIT "long" has no effect`},
+		"ETCD_DISCOVERY_SRV_NAME=x":             {server.Config{}, "discovery-srv-name has no effect"},
+		"ETCD_MAX_TXN_OPS=18446744073709551615": {server.Config{MaxTxnOps: math.MaxInt}, ""},
+		"ETCD_MAX_REQUEST_BYTES=4294967296":     {server.Config{MaxRequestBytes: server.RequestBytesLimit}, "max-request-bytes"},
+		"ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2390 ETCD_INITIAL_CLUSTER=default=http://localhost:2380": {server.Config{
+			ListenPeerURLs: []string{"http://127.0.0.1:2390"}, AdvertisePeerURLs: []string{"http://localhost:2380"},
+			InitialCluster: "default=http://localhost:2380",
+		}, "other members may not reach it"},
+	} {
+		o, err := ParseFlags(nil, strings.Fields(env))
+		require.NoError(t, err, env)
+		require.Equal(t, tt.want, o.Config, env)
+		require.False(t, o.proxy.on, env)
+		require.Len(t, o.warnings, min(len(tt.warning), 1), env)
+		require.Contains(t, strings.Join(o.warnings, ""), tt.warning, env)
+	}
 }
 
 func TestFlagsThatAreRefused(t *testing.T) {
 	tests := []struct{ arg, want string }{
 		{"--discovery=http://x/token", "--discovery is not supported: etcd has dropped discovery by its v2 API: use discovery-token and discovery-endpoints"},
 		{"--discovery-proxy=http://x", "--discovery-proxy is not supported: etcd has dropped discovery by its v2 API: use discovery-token and discovery-endpoints"},
-		{"--discovery-srv-name=x", "discovery-srv-name is set without discovery-srv"},
+		{"--proxy=maybe", `--proxy "maybe": is not on or off`},
 		{"--discovery-fallback=wait", `--discovery-fallback "wait": is not exit or proxy`},
 		{"--snapshot-count=many", `--snapshot-count "many": is not a whole number`},
 		{"--raft-read-timeout=5", `--raft-read-timeout "5": is not a duration such as 10m`},

@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -26,7 +29,7 @@ func (o *Options) tolerate() {
 		warn("max-request-bytes %d has no effect above %d: larger requests are refused", c.MaxRequestBytes, server.RequestBytesLimit)
 		c.MaxRequestBytes = server.RequestBytesLimit
 	}
-	if dns := &c.Membership.DNS; dns.Service != "" && dns.Domain == "" && c.InitialCluster != "" {
+	if dns := &c.Membership.DNS; dns.Service != "" && dns.Domain == "" {
 		warn("discovery-srv-name has no effect without discovery-srv")
 		dns.Service = ""
 	}
@@ -34,6 +37,29 @@ func (o *Options) tolerate() {
 		warn("initial-cluster %s has no effect: this member is named %s, and founds a cluster alone", c.InitialCluster, c.Name)
 		c.InitialCluster = ""
 	}
+	if u, ok := etcdAdvertised(*c); ok {
+		warn("initial-cluster puts this member at %s, but listen-peer-urls is %s: other members may not reach it",
+			u, strings.Join(c.ListenPeerURLs, ","))
+		c.AdvertisePeerURLs = []string{u}
+	}
+}
+
+// etcdAdvertised returns the member's URL in initial-cluster if that is etcd's default of initial-advertise-peer-urls,
+// and the member listens elsewhere. Our default follows listen-peer-urls, and would contradict it.
+func etcdAdvertised(c server.Config) (string, bool) {
+	local := []string{"http://localhost:2380", "http://127.0.0.1:2380"}
+	listens := func(u string) bool {
+		return slices.Contains(local, u) || u == "http://0.0.0.0:2380" || u == "http://[::]:2380"
+	}
+	if len(c.AdvertisePeerURLs) > 0 || len(c.ListenPeerURLs) == 0 || slices.ContainsFunc(c.ListenPeerURLs, listens) {
+		return "", false
+	}
+	for _, u := range local {
+		if slices.Contains(cmdutil.SplitList(c.InitialCluster), cmp.Or(c.Name, "default")+"="+u) {
+			return u, true
+		}
+	}
+	return "", false
 }
 
 // meansDefault reports whether etcd starts with a value that the flag's setter has rejected, and uses no such setting.
@@ -44,6 +70,10 @@ func (f serverFlag) meansDefault(s setting) bool {
 		return err == nil
 	case "metrics", "discovery-fallback":
 		return s.value == "" || !s.isFlag()
+	case "proxy", "proxy-failure-wait", "proxy-refresh-interval", "proxy-dial-timeout": // etcd 3.7 does not know them
+		if !s.isFlag() {
+			return true
+		}
 	case "log-level", "log-format":
 		return s.value == ""
 	}

@@ -86,6 +86,15 @@ func parsePositive(v string) (int, error) {
 	return int(n), nil
 }
 
+// parseLimit reads a limit that etcd takes up to the largest unsigned number.
+func parseLimit(v string) (int, error) {
+	n, err := strconv.ParseUint(v, 10, 64)
+	if err != nil || n == 0 {
+		return 0, errNotPositive
+	}
+	return int(min(n, math.MaxInt)), nil
+}
+
 // parseStreams reads etcd's word for "no bound", the largest number that its
 // flag holds, as our default: there is a bound always.
 func parseStreams(v string) (int, error) {
