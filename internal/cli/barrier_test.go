@@ -22,7 +22,7 @@ func TestGateCommands(t *testing.T) {
 		code, out, errOut := sh.run("", "barrier", "wait", "ready", wait)
 		require.Equal(t, cmdutil.ExitNotAcquired, code)
 		require.Empty(t, out)
-		require.Contains(t, errOut, "the time to wait is over")
+		require.Contains(t, errOut, "the wait timed out")
 	}
 
 	lines, stop := sh.begin("barrier", "wait", "ready")
@@ -80,11 +80,11 @@ func TestBarrierEnterBreaks(t *testing.T) {
 
 func TestBarrierEnterUsage(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
-		{"barrier enter job -- true", "--count 0: say how many processes there are"},
+		{"barrier enter job -- true", "--count 0: give the number of processes"},
 		{"barrier enter job --count=2", "a command after --"},
 		{"barrier enter job --count=2 --on-loss=cry -- true", `--on-loss "cry": choose break, wait or shrink`},
 		{"counter add", "takes a name and at most one number, not 0 arguments"},
-		{"counter add a x", `"x" is not a number of 64 bits`},
+		{"counter add a x", `"x" is not a 64-bit integer`},
 		{"counter set a", "takes NAME and NUMBER"},
 		{"counter next a --count=0", "--count 0: at least 1"},
 	} {

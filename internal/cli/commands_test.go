@@ -144,7 +144,7 @@ func TestClusterCommands(t *testing.T) {
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, out, ", leader, ")
 	require.Contains(t, errOut, "127.0.0.1:1: ")
-	require.Contains(t, errOut, "1 of 2 endpoints did not answer")
+	require.Contains(t, errOut, "1 of 2 endpoints did not respond")
 }
 
 func TestNobodyThere(t *testing.T) {
@@ -183,7 +183,7 @@ func TestLockCommandContends(t *testing.T) {
 	require.Contains(t, errOut, `lock "jobs/a" is held by `)
 	code, _, errOut = sh.run("", "lock", "jobs/a", "--wait=50ms", "--", "true")
 	require.Equal(t, cmdutil.ExitNotAcquired, code)
-	require.Equal(t, "latchkey: acquire lock \"jobs/a\": lock is held after 50ms: the time to wait is over\n", errOut)
+	require.Equal(t, "latchkey: acquire lock \"jobs/a\": lock is held after 50ms: the wait timed out\n", errOut)
 
 	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
 	require.True(t, lines.Scan())

@@ -20,18 +20,18 @@ const docsHead = `# The command line
 ` + "`latchkey`" + ` is the server and its client in one binary. The client commands work on a cluster of etcd as well.
 ` + "`latchkey COMMAND --help`" + ` has examples and explains every flag; this page lists what there is.
 
-Those who know etcdctl of etcd v2 find its commands and flags again, over the data of v3. Three things are not the same,
+The commands and flags of etcd v2's etcdctl work too, on v3 data. Three things differ,
 because v3 does not have them:
 
 - A **directory** is nothing but the keys that begin with its name and a slash. It is there when it has a key and gone
   with the last one, so there is no ` + "`mkdir`" + `, and a key may have the name of a directory.
 - An **index** is a revision: one count of changes for the whole store. ` + "`--swap-with-index`" + ` and ` + "`--with-index`" + `
-  compare the revision of the key's last change, ` + "`--after-index`" + ` is a revision to go on from.
+  compare the revision of the key's last change, ` + "`--after-index`" + ` is a revision to continue from.
 - A **TTL** is a lease: ` + "`--ttl`" + ` makes one for the key, ` + "`--lease`" + ` shares one among keys. A write without either
   leaves the key without a lease.
 
 Results go to standard output and one line about an error to standard error. ` + "`--output`" + ` chooses the form: ` + "`simple`" + ` for
-shells, with etcdctl's lines; ` + "`table`" + ` for eyes; ` + "`json`" + ` for programs, one object to a line. Keys and values that are not
+shells, with etcdctl's lines; ` + "`table`" + ` for people; ` + "`json`" + ` for programs, one object to a line. Keys and values that are not
 UTF-8 are ` + "`{\"base64\": \"...\"}`" + ` there. Colours are for terminals, unless NO_COLOR is set.
 
 Keys and values go to a pipe or file byte for byte. On a terminal, and in tables and lists, text with control characters is quoted.

@@ -65,7 +65,7 @@ func TestElectionsAreObserved(t *testing.T) {
 
 	code, _, errOut = sh.run("", "elect", "svc", "b", "--wait=50ms", "--", "true")
 	require.Equal(t, cmdutil.ExitNotAcquired, code)
-	require.Contains(t, errOut, "the time to wait is over")
+	require.Contains(t, errOut, "the wait timed out")
 	require.Equal(t, 1, strings.Count(sh.must("", "elect", "list", "svc"), "\n"), "it has left the line")
 
 	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
@@ -108,12 +108,12 @@ func TestElectStepDown(t *testing.T) {
 	require.Equal(t, "running", second.Text())
 	// It stands again when the key is deleted, and runs the command anew.
 	require.Equal(t, "1\n", sh.must("", "del", "svc/", "--prefix"))
-	for _, line := range []string{"bye", "standing again", "running"} {
+	for _, line := range []string{"bye", "campaigning again", "running"} {
 		require.True(t, second.Scan())
 		require.Contains(t, second.Text(), line)
 	}
 	sh.must("", "elect", "step-down", "svc")
-	for _, line := range []string{"bye", "standing again", "running"} {
+	for _, line := range []string{"bye", "campaigning again", "running"} {
 		require.True(t, second.Scan())
 		require.Contains(t, second.Text(), line)
 	}

@@ -49,7 +49,7 @@ func TestLogin(t *testing.T) {
 func TestLoginFlags(t *testing.T) {
 	code, _, errOut := runApp(t, nil, "get", "k", "--user=alice")
 	require.Equal(t, cmdutil.ExitUsage, code)
-	require.Equal(t, "latchkey: no password of user alice: give --password, or LATCHKEY_PASSWORD in the environment\n", errOut)
+	require.Equal(t, "latchkey: no password for user alice: give --password, or LATCHKEY_PASSWORD in the environment\n", errOut)
 	code, _, errOut = runApp(t, nil, "get", "k", "--password=x")
 	require.Equal(t, cmdutil.ExitUsage, code)
 	require.Equal(t, "latchkey: --password without --user\n", errOut)

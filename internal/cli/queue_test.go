@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -141,4 +142,46 @@ func TestQueueCommandLetsCommandsFinish(t *testing.T) {
 	left := sh.jobs("queue", "list", "mail")
 	require.Len(t, left, 1)
 	require.Zero(t, left[0].Attempts)
+}
+
+func TestQueueWorkLimitsItsRate(t *testing.T) {
+	sh := newShell(t)
+	sh.must("", "queue", "push", "mail", "a", "b", "c", "d")
+	began := time.Now()
+	require.Len(t, sh.must("", "queue", "work", "mail", "--rate=4", "--max=4", "--concurrency=4", "--", "cat"), 4)
+	require.Greater(t, time.Since(began), 700*time.Millisecond, "three intervals of 250 ms")
+}
+
+func TestQueueWorkTrimsDeadLetters(t *testing.T) {
+	for flag, want := range map[string][]string{"--dead-max-count=1": {"new"}, "--dead-max-age=1ms": nil} {
+		t.Run(flag, func(t *testing.T) {
+			sh := newShell(t)
+			for _, job := range []string{"old", "new"} {
+				sh.must("", "queue", "push", "mail", job)
+				code, _, _ := sh.run("", "queue", "work", "mail", "--max=1", "--", "/bin/sh", "-c", "exit 65")
+				require.Equal(t, cmdutil.ExitOK, code)
+			}
+			require.Len(t, sh.jobs("queue", "dead", "mail"), 2)
+			_, stop := sh.begin("queue", "work", "mail", flag, "--", "cat")
+			defer stop()
+			for deadline := time.Now().Add(30 * time.Second); len(sh.jobs("queue", "dead", "mail")) > len(want); {
+				require.True(t, time.Now().Before(deadline), "nothing was deleted")
+			}
+			var left []string
+			for _, j := range sh.jobs("queue", "dead", "mail") {
+				left = append(left, j.Job)
+			}
+			require.Equal(t, want, left)
+		})
+	}
+}
+
+func TestQueueWorkRefusesBadLimits(t *testing.T) {
+	sh := newShell(t)
+	for _, flag := range []string{"--rate=-1", "--rate=NaN", "--dead-max-age=-1s", "--dead-max-count=-1"} {
+		code, _, errOut := sh.run("", "queue", "work", "mail", flag, "--", "cat")
+		require.Equal(t, cmdutil.ExitUsage, code, flag)
+		require.Contains(t, errOut, strings.Replace(flag, "=", " ", 1))
+	}
+	require.Empty(t, sh.must("", "queue", "names"))
 }

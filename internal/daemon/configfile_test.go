@@ -79,7 +79,7 @@ socket-options: {reuse-address: true}
 	require.Equal(t, want, o.Config)
 	require.Equal(t, []string{"stderr", "stdout"}, o.logOutput)
 	require.Equal(t, []string{
-		path + " is all that counts, without effect: --name, ETCD_DATA_DIR",
+		path + " is used, so these have no effect: --name, ETCD_DATA_DIR",
 		path + ": snapshot-count has no effect: a checkpoint is written every second, whatever the number of entries",
 		"cert-file or auto-tls is set, but no address for clients begins with https: they are served without TLS",
 	}, o.warnings)

@@ -20,7 +20,7 @@ var proxyFlags = []flagGroup{
 		{"proxy", "on|off", "off", "store nothing; forward listen-client-urls to the members of initial-cluster", setProxy},
 		{"proxy-failure-wait", "MS", "1000", "time between two probes of a member",
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.ProbeInterval })},
-		{"proxy-refresh-interval", "MS", "30000", "time between two questions for the list of members",
+		{"proxy-refresh-interval", "MS", "30000", "time between refreshes of the member list",
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.RefreshInterval })},
 		{"proxy-dial-timeout", "MS", "1000", "time for connecting to a member; a probe has twice as long",
 			intoProxy(func(c *gateway.Config) *time.Duration { return &c.DialTimeout })},

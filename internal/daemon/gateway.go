@@ -52,7 +52,7 @@ func newGatewayCommand(a *app) *cobra.Command {
 	f.StringVar(&o.srv.Domain, "discovery-srv", "", "find the members by the SRV records of this domain")
 	f.StringVar(&o.srv.Service, "discovery-srv-name", "", "suffix of the SRV service names")
 	f.BoolVar(&o.srv.Insecure, "insecure-discovery", false, "accept SRV records whose members have no certificate for the domain")
-	f.StringVar(&o.files.CA, "trusted-ca-file", "", "authorities that verify the members found by --discovery-srv")
+	f.StringVar(&o.files.CA, "trusted-ca-file", "", "CA certificates that verify the members found by --discovery-srv")
 	f.StringVar(&o.files.Cert, "cert-file", "", "client certificate for health probes, if the members demand one")
 	f.StringVar(&o.files.Key, "key-file", "", "its key")
 	f.DurationVar(&o.retryDelay, "retry-delay", time.Minute, "longest time until a failed member is probed again; above 1s it has no effect")

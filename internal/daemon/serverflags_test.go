@@ -87,8 +87,8 @@ func TestParseServer(t *testing.T) {
 		{"a variable with a slip", nil, []string{"ETCD_DATADIR=/d", "ETCD_PORT_2379_TCP=x", "ETCD_UNSUPPORTED_ARCH=x", "LATCHKEY_ENDPOINTS=x", "LATCHKEY_CERT=x", "LATCHKEY_CACERT=x", "LATCHKEY_PASSWORD=x", "LATCHKEY_PORT=x"},
 			options(func(o *Options) {
 				o.warnings = []string{
-					"ETCD_DATADIR is no setting and has no effect, did you mean ETCD_DATA_DIR?",
-					"ETCD_PORT_2379_TCP is no setting and has no effect",
+					"ETCD_DATADIR is not a setting and has no effect, did you mean ETCD_DATA_DIR?",
+					"ETCD_PORT_2379_TCP is not a setting and has no effect",
 				}
 			})},
 		{"every address, and none told", []string{"--listen-client-urls=http://0.0.0.0:2379"}, nil,

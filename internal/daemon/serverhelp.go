@@ -9,9 +9,9 @@ import (
 
 const serverHelp = `Run a member.
 
-Without any flag it is a cluster of one, for clients on this machine. The flags are etcd's, with what holds without them
+Without any flag it is a cluster of one, for clients on this machine. The flags are etcd's, with their defaults
 in parentheses. Each can be set in the environment as well: --max-txn-ops is LATCHKEY_MAX_TXN_OPS or ETCD_MAX_TXN_OPS.
-A flag wins over LATCHKEY_..., which wins over ETCD_... . The word "server" may be left out if a flag comes first.
+A flag overrides LATCHKEY_..., which overrides ETCD_... . The word "server" may be left out if a flag comes first.
 `
 
 const serverExamples = `

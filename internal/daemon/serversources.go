@@ -33,7 +33,7 @@ func gather(args, environ []string) (map[string]setting, []string, error) {
 	}
 	delete(given, "config-file")
 	if hidden := sourcesOf(given); len(hidden) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s is all that counts, without effect: %s", file.value, strings.Join(hidden, ", ")))
+		warnings = append(warnings, fmt.Sprintf("%s is used, so these have no effect: %s", file.value, strings.Join(hidden, ", ")))
 	}
 	given, more, err := readConfigFile(file.value)
 	if err != nil {
@@ -184,9 +184,9 @@ func warnVariable(prefix, suffix string, suffixes []string) []string {
 	near, ok := cmdutil.Nearest(strings.TrimPrefix(suffix, "EXPERIMENTAL_"), suffixes)
 	switch {
 	case ok && len(suffix) >= slipMin:
-		return []string{fmt.Sprintf("%s is no setting and has no effect, did you mean %s?", prefix+suffix, prefix+near)}
+		return []string{fmt.Sprintf("%s is not a setting and has no effect, did you mean %s?", prefix+suffix, prefix+near)}
 	case prefix == "ETCD_" && suffix != "UNSUPPORTED_ARCH":
-		return []string{prefix + suffix + " is no setting and has no effect"}
+		return []string{prefix + suffix + " is not a setting and has no effect"}
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func (m *monitor) round(ctx context.Context) {
 		case v.health != ready:
 			m.cfg.Logger.Warn("member is not ready", "endpoint", before.address, "err", v.err)
 		case v.err != nil:
-			m.cfg.Logger.Warn("member is up, but does not tell its health; if it demands a client certificate, set cert-file and key-file",
+			m.cfg.Logger.Warn("member is up, but does not report its health; if it requires a client certificate, set cert-file and key-file",
 				"endpoint", before.address, "err", v.err)
 		default:
 			m.cfg.Logger.Info("member is ready", "endpoint", before.address)

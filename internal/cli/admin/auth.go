@@ -12,9 +12,9 @@ import (
 func newAuthCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "auth",
-		Short: "have users asked who they are, or not",
-		Long: `Whether the cluster asks its users who they are, and lets them do only what their roles allow. It needs a user root with
-the role root first, who may do everything.`,
+		Short: "enable or disable authentication",
+		Long: `With authentication enabled, clients must log in and may do only what their roles allow. First create the user root with
+the role root, which allows everything.`,
 		Example: `  latchkey user add root
   latchkey user grant-role root root
   latchkey auth enable
@@ -23,8 +23,8 @@ the role root first, who may do everything.`,
 	}
 	c.AddCommand(a.AddGlobals(&cobra.Command{
 		Use:     "enable",
-		Short:   "ask users who they are",
-		Long:    "Ask users who they are. There has to be a user root with the role root.",
+		Short:   "enable authentication",
+		Long:    "Enable authentication. The user root must exist and have the role root.",
 		Example: "  latchkey auth enable",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -34,7 +34,7 @@ the role root first, who may do everything.`,
 		},
 	}), a.AddGlobals(&cobra.Command{
 		Use:     "disable",
-		Short:   "let everybody do everything",
+		Short:   "disable authentication",
 		Example: "  latchkey auth disable",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -44,7 +44,7 @@ the role root first, who may do everything.`,
 		},
 	}), a.AddGlobals(&cobra.Command{
 		Use:     "status",
-		Short:   "print whether users are asked who they are",
+		Short:   "print whether authentication is enabled",
 		Example: "  latchkey auth status",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {

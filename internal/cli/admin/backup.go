@@ -45,6 +45,6 @@ use "latchkey snapshot save".`,
 		},
 	}
 	c.Flags().StringVar(&dataDir, "data-dir", "", "directory of the member")
-	c.Flags().StringVar(&backupDir, "backup-dir", "", "directory for the copy; it is made if it does not exist")
+	c.Flags().StringVar(&backupDir, "backup-dir", "", "directory for the copy; created if it does not exist")
 	return a.AddOutput(c)
 }

@@ -17,9 +17,9 @@ func newStatusCommand(a *app) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "print how each endpoint is",
-		Long: `Ask each of the endpoints how it is, and print what they say. Those that do not answer get a line on standard error,
-and make the exit code 1, as do two leaders or two cluster ids.
+		Short: "print the status of each endpoint",
+		Long: `Print the status of each endpoint. One that does not respond is reported on standard error, and makes the exit code 1,
+as do two leaders or two cluster ids.
 With --cluster the endpoints are taken from the list of members.`,
 		Example: `  latchkey status
   latchkey status --cluster
@@ -79,7 +79,7 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 		return err
 	}
 	if silent := len(endpoints) - len(answered); silent > 0 {
-		return fmt.Errorf("%d of %d endpoints did not answer", silent, len(endpoints))
+		return fmt.Errorf("%d of %d endpoints did not respond", silent, len(endpoints))
 	}
 	return nil
 }

@@ -18,8 +18,8 @@ import (
 func newEndpointCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "endpoint",
-		Short:   "ask each endpoint how it is",
-		Long:    "Ask each of the endpoints how it is. With --cluster they are taken from the list of members.",
+		Short:   "check the status, health or hash of each endpoint",
+		Long:    "Check each of the endpoints. With --cluster they are taken from the list of members.",
 		Example: "  latchkey endpoint health --cluster\n  latchkey endpoint status --output=table\n  latchkey endpoint hashkv --cluster",
 		RunE:    cmdutil.RunGroup,
 	}
@@ -38,10 +38,10 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:   "health",
-		Short: "tell whether each endpoint serves",
-		Long: `Read a key from each endpoint, linearizably: that takes a member that serves, a leader and a majority. The exit code is
-0 if all of them answer and agree on the cluster id and the leader, and 1 otherwise.
-A cluster that wants to know the user first is well, too.`,
+		Short: "check the health of each endpoint",
+		Long: `Do a linearizable read on each endpoint, which needs a running member, a leader and a majority. The exit code is
+0 if all of them respond and agree on the cluster id and the leader, and 1 otherwise.
+An endpoint that demands a login counts as healthy.`,
 		Example: "  latchkey health\n  latchkey health --cluster --timeout=2s --output=json",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -157,8 +157,8 @@ func healthAnswer(checks []healthCheck) cmdutil.Answer {
 func newClusterHealthCommand(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:   "cluster-health",
-		Short: "tell whether each member serves, and so whether the cluster does",
-		Long: `Ask each member at its own addresses whether it serves. The cluster is healthy if all do, degraded if a majority does,
+		Short: "check the health of each member and of the cluster",
+		Long: `Check each member at its own addresses. The cluster is healthy if all members are, degraded if a majority is,
 and unhealthy otherwise, or if no member returns the member list. The exit code is 0 only for a healthy
 one.`,
 		Example: "  latchkey cluster-health",
@@ -299,7 +299,7 @@ is the same have the same hash at the same revision. Latchkey and etcd do not.`,
 			return a.WithClient(func(cl *client.Client) error { return a.hashKV(c.Context(), cl, revision) })
 		},
 	}
-	c.Flags().Int64Var(&revision, "rev", 0, "up to this revision; 0 is whatever each endpoint has now")
+	c.Flags().Int64Var(&revision, "rev", 0, "up to this revision; 0 for each endpoint's current one")
 	c.Flags().BoolVar(&all, "cluster", false, "ask all members, not only the endpoints given")
 	return a.AddGlobals(c)
 }
@@ -320,7 +320,7 @@ func (a *app) hashKV(ctx context.Context, cl *client.Client, revision int64) err
 		}
 	}
 	if silent := len(a.Endpoints) - len(hashes); silent > 0 {
-		return fmt.Errorf("%d of %d endpoints did not answer", silent, len(a.Endpoints))
+		return fmt.Errorf("%d of %d endpoints did not respond", silent, len(a.Endpoints))
 	}
 	return nil
 }

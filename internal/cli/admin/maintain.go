@@ -14,14 +14,14 @@ import (
 func newAlarmCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "alarm",
-		Short: "look at alarms, and switch them off",
+		Short: "list and clear alarms",
 		Long: `Alarms: NOSPACE, the data is larger than the quota and only deletes are accepted; CORRUPT, the members' data differs and
 nothing is accepted.`,
 		Example: "  latchkey alarm list\n  latchkey alarm disarm",
 		RunE:    cmdutil.RunGroup,
 	}
 	c.AddCommand(newAlarmAction(a, "list", "print the alarms", false),
-		newAlarmAction(a, "disarm", "switch all alarms off, and print them", true))
+		newAlarmAction(a, "disarm", "clear all alarms, and print them", true))
 	return c
 }
 
@@ -78,8 +78,8 @@ func newCompactCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "compact REVISION",
 		Aliases: []string{"compaction"},
-		Short:   "forget the history before a revision",
-		Long: `Forget what keys were before REVISION. What they are now stays. The server does this by itself
+		Short:   "discard the history before a revision",
+		Long: `Discard the history before REVISION. Current values stay. The server does this automatically
 (--auto-compaction-mode), so it is seldom needed.`,
 		Example: "  latchkey compact 4711\n  latchkey compact 4711 --physical        # and wait until it is off the disk",
 		Args:    cmdutil.Exactly("REVISION"),
@@ -103,7 +103,7 @@ func newCompactCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	c.Flags().BoolVar(&physical, "physical", false, "wait until it is off the disk of the member that is asked")
+	c.Flags().BoolVar(&physical, "physical", false, "wait until the member has removed the history from its disk")
 	return a.AddGlobals(c)
 }
 
@@ -111,10 +111,9 @@ func newDefragCommand(a *app) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:   "defrag",
-		Short: "give free space of etcd's data file back; Latchkey has it used again",
-		Long: `Have each of the endpoints, one after the other, clear its data file. A member of Latchkey writes a checkpoint and
-serves on meanwhile: free space in the file is used again anyway, and the file never shrinks. A member of etcd gives
-the free space back to the file system, and serves no client until it is done.`,
+		Short: "shrink etcd's data file; Latchkey does not need this",
+		Long: `Defragment each endpoint in turn. A Latchkey member writes a checkpoint and keeps serving: it reuses free space anyway,
+and its file never shrinks. An etcd member returns free space to the file system, and serves no client until it is done.`,
 		Example: "  latchkey defrag\n  latchkey defrag --cluster --timeout=2m",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {

@@ -17,7 +17,7 @@ import (
 func newMemberCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "member",
-		Short: "look at the members of the cluster, and change them",
+		Short: "list and change the members of the cluster",
 		Example: `  latchkey member list
   latchkey member add n4 --peer-urls=http://10.0.0.4:2380 --learner
   latchkey member promote 8e9e05c52164694d
@@ -32,7 +32,7 @@ func (a *app) memberList() *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "list",
 		Short:   "print the members of the cluster",
-		Long:    "Print the members of the cluster. A member is unstarted until it has told its name to the others.",
+		Long:    "Print the members of the cluster. A member is unstarted until it has joined for the first time.",
 		Example: "  latchkey member list --output=table",
 		Args:    cmdutil.Exactly(),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -53,9 +53,9 @@ func (a *app) memberAdd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add NAME [URL,...]",
 		Short: "add a member, and print how to start it",
-		Long: `Add a member that will listen to the other members at the peer URLs, and print the command and the environment, either
-of which starts it. A learner gets all data without having a vote; add it so, and promote it when it has caught up:
-until then it cannot cost the cluster its majority. Add and start one member after the other.`,
+		Long: `Add a member with the given peer URLs, and print the command and the environment, either of which starts it. A learner
+receives all data but has no vote, so it cannot cost the cluster its majority: prefer --learner, and promote the member
+when it has caught up. Add and start one member at a time.`,
 		Example: "  latchkey member add n4 http://10.0.0.4:2380\n  latchkey member add n4 --peer-urls=http://10.0.0.4:2380 --learner",
 		Args:    cmdutil.Between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -63,7 +63,7 @@ until then it cannot cost the cluster its majority. Add and start one member aft
 				urls = append(urls, cmdutil.SplitList(args[1])...)
 			}
 			if len(urls) == 0 {
-				return cmdutil.UsageErrorf("member add needs --peer-urls: where the new member will listen to the others")
+				return cmdutil.UsageErrorf("member add needs --peer-urls: the addresses at which other members reach it")
 			}
 			return a.WithClient(func(cl *client.Client) error {
 				added, all, err := cl.AddMember(c.Context(), urls, learner)
@@ -74,7 +74,7 @@ until then it cannot cost the cluster its majority. Add and start one member aft
 			})
 		},
 	}
-	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "where the new member will listen to the others, URL,...")
+	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "the new member's peer URLs, URL,...")
 	c.Flags().BoolVar(&learner, "learner", false, "add it without a vote")
 	return a.AddGlobals(c)
 }
@@ -82,9 +82,9 @@ until then it cannot cost the cluster its majority. Add and start one member aft
 func (a *app) memberRemove() *cobra.Command {
 	return a.memberChange(&cobra.Command{
 		Use:   "remove ID",
-		Short: "remove a member forever",
-		Long: `Remove a member. It stops, and its data directory is of no more use. Remove a member that is dead before you add
-another in its place.`,
+		Short: "remove a member permanently",
+		Long: `Remove a member. It stops, and its data directory cannot be used again. Remove a dead member before you add
+its replacement.`,
 		Example: "  latchkey member remove 8e9e05c52164694d",
 	}, "removed", func(ctx context.Context, cl *client.Client, id uint64) ([]client.Member, error) {
 		return cl.RemoveMember(ctx, id)
@@ -106,7 +106,7 @@ func (a *app) memberUpdate() *cobra.Command {
 	var urls []string
 	c := a.memberChange(&cobra.Command{
 		Use:   "update ID --peer-urls=URL,...",
-		Short: "change where a member listens to the others",
+		Short: "change a member's peer URLs",
 		Long: `Tell the cluster the new peer URLs of a member. Stop it, update it, and start it with the new listen-peer-urls and
 initial-advertise-peer-urls.`,
 		Example: "  latchkey member update 8e9e05c52164694d --peer-urls=http://10.0.0.9:2380",
@@ -116,7 +116,7 @@ initial-advertise-peer-urls.`,
 		}
 		return cl.UpdateMember(ctx, id, urls)
 	})
-	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "where the member listens to the others from now on, URL,...")
+	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "the member's new peer URLs, URL,...")
 	return c
 }
 
@@ -146,8 +146,8 @@ func (a *app) memberChange(c *cobra.Command, done string,
 func newMoveLeaderCommand(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "move-leader ID",
-		Short:   "have another member lead",
-		Long:    "Hand leadership to a member. The endpoints must include the present leader's.",
+		Short:   "transfer leadership to another member",
+		Long:    "Transfer leadership to a member. The endpoints must include the current leader.",
 		Example: "  latchkey move-leader 8e9e05c52164694d",
 		Args:    cmdutil.Exactly("ID"),
 		RunE: func(c *cobra.Command, args []string) error {

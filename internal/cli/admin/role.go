@@ -13,7 +13,7 @@ import (
 func newRoleCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "role",
-		Short: "make, look at and change roles",
+		Short: "create, show and change roles",
 		Long:  "Roles, and what they allow: reading or writing a key, a range of keys, or all keys with a prefix.",
 		Example: `  latchkey role add reader
   latchkey role grant-permission reader read config/ --prefix
@@ -27,7 +27,7 @@ func newRoleCommand(a *app) *cobra.Command {
 func newRoleAdd(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "add NAME",
-		Short:   "make a role that allows nothing yet",
+		Short:   "create a role without permissions",
 		Example: "  latchkey role add reader",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -41,7 +41,7 @@ func newRoleAdd(a *app) *cobra.Command {
 func newRoleDelete(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "delete NAME",
-		Short:   "delete a role, and take it from all users",
+		Short:   "delete a role, and revoke it from all users",
 		Example: "  latchkey role delete reader",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -116,9 +116,9 @@ func newRoleGrant(a *app) *cobra.Command {
 	var keys keysFlags
 	c := &cobra.Command{
 		Use:   "grant-permission ROLE read|write|readwrite KEY [END]",
-		Short: "let a role have access to keys",
-		Long: `Let a role read or write a key, or the keys from KEY up to END. Another access that it has to exactly these keys is
-replaced.`,
+		Short: "grant a role access to keys",
+		Long: `Let a role read or write a key, or the keys from KEY up to END. This replaces its permission for exactly
+these keys.`,
 		Example: `  latchkey role grant-permission reader read config/ --prefix
   latchkey role grant-permission writer readwrite a m
   latchkey role grant-permission admin readwrite "" --prefix`,
@@ -151,8 +151,8 @@ func newRoleRevoke(a *app) *cobra.Command {
 	var keys keysFlags
 	c := &cobra.Command{
 		Use:     "revoke-permission ROLE KEY [END]",
-		Short:   "take a role's access to keys",
-		Long:    "Take what a role may do with exactly these keys: the same KEY, END and flags as when it was granted.",
+		Short:   "revoke a role's access to keys",
+		Long:    "Revoke a role's permission for exactly these keys: give the same KEY, END and flags as when it was granted.",
 		Example: "  latchkey role revoke-permission reader config/ --prefix",
 		Args:    cmdutil.Between(2, 3),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -175,7 +175,7 @@ func parseAccess(s string) (client.Access, error) {
 			return access, nil
 		}
 	}
-	return 0, cmdutil.UsageErrorf("%q is no access: choose read, write or readwrite", s)
+	return 0, cmdutil.UsageErrorf("%q is not a permission: choose read, write or readwrite", s)
 }
 
 // rolePermissions is a role with what it allows.

@@ -18,7 +18,7 @@ import (
 func newSnapshotCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "snapshot",
-		Short: "save, look at and restore copies of the whole data",
+		Short: "save, inspect and restore snapshots",
 		Example: `  latchkey snapshot save backup.db
   latchkey snapshot status backup.db
   latchkey snapshot restore backup.db --data-dir=new`,
@@ -37,7 +37,7 @@ func newSnapshotSaveCommand(a *app) *cobra.Command {
 		Use:   "save FILE",
 		Short: "save a snapshot of one member's data",
 		Long: `Save a snapshot of one member's data in FILE, which is replaced if it exists. The copy is written to FILE.part, read
-back and verified, hash and rows; only when all of it is good and on the disk it gets the name FILE. The member goes on
+back and verified, and renamed to FILE only when it is complete and on disk. The member keeps
 serving meanwhile. It works on etcd too, and etcdutl restores what it saves.`,
 		Example: `  latchkey snapshot save backup.db
   latchkey snapshot save backup.db --endpoints=10.0.0.1:2379`,

@@ -10,13 +10,13 @@ import (
 	"github.com/latchkey-go/latchkey/server"
 )
 
-const restoreLong = `Make the data directory of a member of a new cluster from a snapshot, of latchkey or of etcd 3.6 or 3.7. On each machine
-of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster; then
-start the members as usual.
+const restoreLong = `Create the data directory of a member of a new cluster from a snapshot, of latchkey or of etcd 3.6 or 3.7. On each
+machine of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster;
+then start the members as usual.
 
 Keys keep their values, versions, revisions and leases, and users and roles stay. The cluster and its members get new
 ids. Revisions jump by --bump-revision and everything below counts as compacted, so that no fencing token and no watcher
-goes backwards, whatever was written after the snapshot. --bump-revision=0 goes on exactly where the snapshot ends.`
+goes backwards, whatever was written after the snapshot. --bump-revision=0 continues exactly where the snapshot ends.`
 
 func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	var r server.RestoreConfig
@@ -25,7 +25,7 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	var limits server.Config
 	c := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "make the data directory of a new member from a snapshot",
+		Short: "create the data directory of a new member from a snapshot",
 		Long:  restoreLong,
 		Example: `  latchkey snapshot restore backup.db --data-dir=new
   latchkey snapshot restore backup.db --name=a --data-dir=a.latchkey \
@@ -58,9 +58,9 @@ func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	f.StringVar(&r.InitialCluster, "initial-cluster", "", "all members of the new cluster, NAME=URL,... (default this one alone)")
 	f.StringVar(&r.InitialClusterToken, "initial-cluster-token", "", `keeps clusters with the same URLs apart (default "latchkey-cluster")`)
 	cmdutil.ListVar(f, &r.AdvertisePeerURLs, "initial-advertise-peer-urls", nil, "where the other members connect to this one (default as in --initial-cluster)")
-	f.Uint64Var(&bump, "bump-revision", server.DefaultBumpRevision, "how far to move the revision on; 0 leaves it")
+	f.Uint64Var(&bump, "bump-revision", server.DefaultBumpRevision, "how much to add to the revision; 0 keeps it")
 	f.BoolVar(&compacted, "mark-compacted", true, "count everything up to the new revision as compacted; goes with --bump-revision")
-	f.BoolVar(&r.SkipHashCheck, "skip-hash-check", false, "take a file without a hash, such as a copy of member/snap/db")
+	f.BoolVar(&r.SkipHashCheck, "skip-hash-check", false, "accept a file without a hash, such as a copy of member/snap/db")
 	f.Int64Var(&limits.QuotaBytes, "quota-backend-bytes", 0, "the members' quota, to compare the data with (default 2 GiB)")
 	f.Int64Var(&limits.HistoryBytes, "history-bytes", 0, "the members' limit of history, to compare the history with (default 64 MiB)")
 	return a.AddOutput(c)
@@ -99,7 +99,7 @@ func spaceWarnings(r server.Restored, limits server.Config) (notes []string) {
 func setBump(r *server.RestoreConfig, bump uint64, said, compacted bool) error {
 	switch {
 	case said && compacted != (bump > 0):
-		return cmdutil.UsageErrorf("--mark-compacted=%t with --bump-revision=%d: one goes with the other", compacted, bump)
+		return cmdutil.UsageErrorf("--mark-compacted=%t with --bump-revision=%d: use both or neither", compacted, bump)
 	case bump > bumpMax:
 		return cmdutil.UsageErrorf("--bump-revision %d is above %d", bump, uint64(bumpMax))
 	case bump == 0:

@@ -14,9 +14,8 @@ import (
 func newUserCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "user",
-		Short: "make, look at and change users",
-		Long: `Users, and the roles that they have. What a role allows is said by latchkey role, and whether users are asked who they
-are at all, by latchkey auth.
+		Short: "create, show and change users",
+		Long: `Users and their roles. latchkey role sets what a role allows, and latchkey auth enables authentication.
 
 A password is asked for on a terminal, and read as one line from standard input otherwise.`,
 		Example: `  latchkey user add alice
@@ -26,7 +25,7 @@ A password is asked for on a terminal, and read as one line from standard input 
 	}
 	c.AddCommand(newUserAdd(a), newUserDelete(a), newUserGet(a), newUserList(a), newUserPasswd(a),
 		newUserRole(a, "grant-role", "give a user a role", "has", (*client.Client).GrantRole),
-		newUserRole(a, "revoke-role", "take a role from a user", "no longer has", (*client.Client).RevokeRole))
+		newUserRole(a, "revoke-role", "revoke a role from a user", "no longer has", (*client.Client).RevokeRole))
 	return c
 }
 
@@ -35,9 +34,9 @@ func newUserAdd(a *app) *cobra.Command {
 	var given string
 	c := &cobra.Command{
 		Use:   "add NAME[:PASSWORD]",
-		Short: "make a user",
-		Long: `Make a user without roles. A password on the command line can be seen by others on this machine while the command runs,
-and stays in the shell's history: better leave it to be asked for.`,
+		Short: "create a user",
+		Long: `Create a user without roles. A password on the command line can be seen by others on this machine while the command
+runs, and stays in the shell's history: prefer the prompt.`,
 		Example: `  latchkey user add alice
   latchkey user add alice < password.txt
   latchkey user add backup --no-password         # who logs in by certificate`,
@@ -142,8 +141,8 @@ func newUserList(a *app) *cobra.Command {
 func newUserPasswd(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "passwd NAME",
-		Short:   "give a user another password",
-		Long:    "Give a user another password. It is asked for on a terminal, and read as one line from standard input otherwise.",
+		Short:   "change a user's password",
+		Long:    "Change a user's password. It is asked for on a terminal, and read as one line from standard input otherwise.",
 		Example: "  latchkey user passwd alice\n  latchkey user passwd alice < password.txt",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {

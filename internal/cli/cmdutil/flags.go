@@ -103,6 +103,8 @@ func NotNegative(f *pflag.FlagSet, names ...string) error {
 	for _, name := range names {
 		if value := f.Lookup(name).Value.String(); strings.HasPrefix(value, "-") {
 			return UsageErrorf("--%s %s is negative", name, value)
+		} else if value == "NaN" {
+			return UsageErrorf("--%s NaN is not a number", name)
 		}
 	}
 	return nil

@@ -47,7 +47,7 @@ func (a *App) CompleteLogin(c *cobra.Command) error {
 func (a *App) askLogin(ctx context.Context) error {
 	f, ok := a.In.(*os.File)
 	if !ok || !isTerminal(f) {
-		return UsageErrorf("no password of user %s: give --password, or LATCHKEY_PASSWORD in the environment", a.Login.User)
+		return UsageErrorf("no password for user %s: give --password, or LATCHKEY_PASSWORD in the environment", a.Login.User)
 	}
 	var err error
 	a.Login.Password, err = a.askPassword(ctx, f, "Password: ")

@@ -28,10 +28,10 @@ func (s *security) addTo(f *pflag.FlagSet, a *App) {
 		}
 		f.BoolVar(field, name, fallback, usage)
 	}
-	text(&s.files.CA, "cacert", "trust the authorities of this `FILE`")
-	text(&s.files.Cert, "cert", "show the certificate of this `FILE`")
-	text(&s.files.Key, "key", "its key is in this `FILE`")
-	yes(&s.files.InsecureSkipVerify, "insecure-skip-tls-verify", false, "accept any certificate of a server")
+	text(&s.files.CA, "cacert", "trust the CA certificates in this `FILE`")
+	text(&s.files.Cert, "cert", "present the client certificate in this `FILE`")
+	text(&s.files.Key, "key", "key `FILE` of the client certificate")
+	yes(&s.files.InsecureSkipVerify, "insecure-skip-tls-verify", false, "accept any server certificate")
 	yes(&s.insecure, "insecure-transport", true, "without the flags above and https://, do not use TLS")
 }
 

@@ -30,14 +30,14 @@ func (g *getFlags) bind(f *pflag.FlagSet) {
 	f.BoolVar(&g.recursive, "recursive", false, "all keys of the directory KEY, that is all that begin with KEY/")
 	f.StringVar(&g.sortBy, "sort-by", "", "sort by key, version, create, modify or value")
 	f.StringVar(&g.order, "order", "", "ascend or descend")
-	f.BoolVar(&g.sorted, "sort", false, "sort by key, as is done anyway")
+	f.BoolVar(&g.sorted, "sort", false, "sort by key (the default)")
 	bindConsistency(f, &g.serializable, &g.consistent)
 }
 
 // bindConsistency adds the flags that say how new an answer has to be.
 func bindConsistency(f *pflag.FlagSet, serializable, consistent *bool) {
-	f.BoolVar(serializable, "serializable", false, "whatever the member that is asked knows now, which may be old")
-	f.BoolVar(consistent, "consistent", false, "the newest that the cluster has, as is done anyway")
+	f.BoolVar(serializable, "serializable", false, "read the member's local state, which may be stale")
+	f.BoolVar(consistent, "consistent", false, "read the cluster's newest state (the default)")
 }
 
 var errConsistency = cmdutil.UsageErrorf("--serializable and --consistent contradict each other")

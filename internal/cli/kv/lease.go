@@ -20,7 +20,7 @@ const renewalsPerTTL = 3
 func newLeaseCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "lease",
-		Short: "grant, renew, look at and revoke leases",
+		Short: "grant, renew, inspect and revoke leases",
 		Long:  "Leases: keys that are put with --lease are deleted when the lease ends. Ids are hexadecimal, as printed.",
 		Example: `  latchkey lease grant 60
   latchkey lease keep-alive 694d77aa9e38260f
@@ -36,8 +36,8 @@ func newLeaseCommand(a *app) *cobra.Command {
 func newLeaseGrant(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "grant TTL",
-		Short:   "make a lease",
-		Long:    "Make a lease. TTL is a number of seconds, or a duration such as 2m; parts of a second count as a whole one.",
+		Short:   "create a lease",
+		Long:    "Create a lease. TTL is a number of seconds, or a duration such as 2m; it is rounded up to whole seconds.",
 		Example: "  latchkey lease grant 60\n  latchkey lease grant 2m",
 		Args:    cmdutil.Exactly("TTL"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -85,7 +85,7 @@ func newLeaseTimeToLive(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "timetolive ID",
 		Aliases: []string{"ttl"},
-		Short:   "print what a lease has left",
+		Short:   "print a lease's remaining time",
 		Example: "  latchkey lease timetolive 694d77aa9e38260f --keys",
 		Args:    cmdutil.Exactly("ID"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -47,7 +47,7 @@ however deep.`,
 	}
 	f := c.Flags()
 	f.BoolVar(&flags.recursive, "recursive", false, "all keys, not the directories that they are in")
-	f.BoolVar(&flags.sorted, "sort", false, "sort by name, as is done anyway")
+	f.BoolVar(&flags.sorted, "sort", false, "sort by name (the default)")
 	f.Int64Var(&flags.revision, "rev", 0, "as it was at this revision")
 	bindConsistency(f, &flags.serializable, &flags.consistent)
 	return a.AddGlobals(c)

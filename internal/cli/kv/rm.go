@@ -52,7 +52,7 @@ func (f rmFlags) check(key string) error {
 	case f.recursive && f.dir:
 		return cmdutil.UsageErrorf("--recursive and --dir contradict each other")
 	case (f.recursive || f.dir) && conditional:
-		return cmdutil.UsageErrorf("--with-value and --with-index are about one key")
+		return cmdutil.UsageErrorf("--with-value and --with-index apply to a single key")
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func newTxnCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	c.Flags().BoolVarP(&interactive, "interactive", "i", false, "say what is expected next")
+	c.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for each block")
 	return a.AddGlobals(c)
 }
 

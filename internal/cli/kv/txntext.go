@@ -219,19 +219,19 @@ func cutQuoted(line string) (text, rest string, err error) {
 	if line[0] == '\'' {
 		text, rest, ok := strings.Cut(line[1:], "'")
 		if !ok {
-			return "", "", errors.New("a quote has no end")
+			return "", "", errors.New("unterminated quote")
 		}
 		return text, rest, nil
 	}
 	quoted, err := strconv.QuotedPrefix(line)
 	if err != nil {
-		return "", "", errors.New("a quote has no end, or a wrong escape")
+		return "", "", errors.New("unterminated quote or invalid escape")
 	}
 	if line[0] == '"' && !utf8.ValidString(quoted) { // Unquote would replace these bytes
 		return "", "", errors.New(`text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`)
 	}
 	if text, err = strconv.Unquote(quoted); err != nil {
-		return "", "", errors.New("a quote has a wrong escape")
+		return "", "", errors.New("invalid escape in quotes")
 	}
 	return text, line[len(quoted):], nil
 }

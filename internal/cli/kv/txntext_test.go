@@ -87,11 +87,11 @@ func TestReadTxnErrors(t *testing.T) {
 		{"two operands", "mod(\"a\") = 1 2\n", `line 1: "mod(\"a\") = 1 2": not one value after =: a compare looks like mod("key") > "0"`},
 		{"no number", "mod(\"a\") = x\n", `line 1: "mod(\"a\") = x": "x" is not a number`},
 		{"unknown operation", "\n\nmove a b\n", `line 3: "move a b": an operation begins with get, put or del`},
-		{"open quote", "\nput \"a b\n", `line 2: "put \"a b": a quote has no end, or a wrong escape`},
+		{"open quote", "\nput \"a b\n", `line 2: "put \"a b": unterminated quote or invalid escape`},
 		{"fourth block", "\n\n\nput y 1\n", `line 4: "put y 1" follows the third block; each blank line ends a block`},
 		{"nested quotes", "\nput j \"{\"a\":1}\"", `line 2: "put j \"{\"a\":1}\"": a quote inside quotes must be escaped: write '{"a": "b"}' or "{\"a\": \"b\"}"`},
 		{"Latin-1", "\nput j \"\xe9\"", `line 2: "put j \"\xe9\"": text in double quotes is not UTF-8: save the input as UTF-8, or write bytes as \xe9`},
-		{"open single quote", "\nput 'a\n", `line 2: "put 'a": a quote has no end`},
+		{"open single quote", "\nput 'a\n", `line 2: "put 'a": unterminated quote`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 const watchLong = `Print every change of a key, or of all keys with a prefix, as it happens and until the command is interrupted.
 
 In the simple form a change is three lines: PUT or DELETE, the key, and the value, which is empty for a deleted key. In
-the table it is one line, and in JSON one object to a line. A watch that cannot go on ends with exit code 1.
+the table it is one line, and in JSON one object to a line. A watch that cannot continue ends with exit code 1.
 
 Index and revision are the same count here, one for all keys. In etcd v2 a watch ended with the first change; that is
 --forever=false.`
@@ -76,7 +76,7 @@ func newWatchCommand(a *app) *cobra.Command {
 		},
 	}
 	flags.bind(c.Flags())
-	c.Flags().BoolVar(&forever, "forever", true, "go on after the first change")
+	c.Flags().BoolVar(&forever, "forever", true, "continue after the first change")
 	return a.AddGlobals(c)
 }
 

@@ -139,8 +139,8 @@ func newMkCommand(a *app) *cobra.Command {
 	var flags writeFlags
 	c := &cobra.Command{
 		Use:     "mk KEY VALUE|-",
-		Short:   "make a key that does not exist yet",
-		Long:    "Make a key, and print its value. One that exists already is an error, and stays as it is.",
+		Short:   "create a key that does not exist yet",
+		Long:    "Create a key, and print its value. If the key exists, that is an error and nothing changes.",
 		Example: "  latchkey mk /testdir/testkey \"Hello world\"\n  latchkey mk workers/7 alive --ttl=30",
 		Args:    cmdutil.Exactly("KEY", "VALUE"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -18,8 +18,8 @@ import (
 
 const barrierLong = `Make processes wait for each other.
 
-A gate holds everybody back from hold to open; it stays closed until it is opened. A barrier that is entered holds
-a number of processes back until all have come, and again until all have finished.`
+A gate blocks all waiters from barrier hold until barrier open. barrier enter blocks a number of processes until all
+have arrived, and again until all have finished.`
 
 func newBarrierCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
@@ -65,10 +65,9 @@ func newGateOpen(a *app) *cobra.Command {
 func newGateWait(a *app) *cobra.Command {
 	var wait time.Duration
 	c := &cobra.Command{
-		Use:   "wait NAME",
-		Short: "wait until a gate is open",
-		Long: `Wait until a gate is open, which it is unless it was closed. The exit code is 124 when the time to wait is over
-before.`,
+		Use:     "wait NAME",
+		Short:   "wait until a gate is open",
+		Long:    `Wait until a gate is open. A gate that was never closed is open. The exit code is 124 if --wait expires first.`,
 		Example: "  latchkey barrier wait deploy/ready --wait=10m",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -122,22 +121,22 @@ func (a *app) withGate(name, state string, ctx context.Context, do func(*barrier
 	})
 }
 
-const enterLong = `Wait until as many processes as --count says have come, run a command, and wait until the commands of all have ended.
+const enterLong = `Wait until --count processes have arrived, run a command, and wait until the commands of all have ended.
 
 With --on-loss=break (the default) a process that dies takes the others along: their commands are stopped, with SIGTERM
-and, after the grace, with SIGKILL. With wait, another party takes its place if the commands have not begun yet, and
-with shrink the others go on without it. All must say the same.
+and, after --grace, with SIGKILL. With wait, another party takes its place if the commands have not begun yet, and
+with shrink the others continue without it. All must use the same setting.
 
 The command finds its number, from 0, in LATCHKEY_BARRIER_INDEX, how many there are in LATCHKEY_BARRIER_PARTIES, which
 round it is in LATCHKEY_BARRIER_GENERATION, and a fencing token, the same for all of them and larger than in the rounds
 before, in LATCHKEY_BARRIER_TOKEN. SIGINT, SIGTERM and SIGHUP are passed on to it.
 
-Exit codes: that of the command, 128 and the number for one that a signal ended, and
-  124  the time to wait is over, and not all have come
+Exit codes: the command's own, or 128 plus the number of the signal that ended it, and
+  124  --wait expired before all had arrived
   125  the barrier broke, or this process was cut off
   126  the command cannot be executed
   127  there is no such command
-  2    wrong use`
+  2    invalid command line`
 
 // enterOptions are the flags of barrier enter.
 type enterOptions struct {
@@ -157,14 +156,14 @@ func newBarrierEnter(a *app) *cobra.Command {
 	var o enterOptions
 	c := &cobra.Command{
 		Use:   "enter NAME --count=N [flags] -- COMMAND [ARGS]",
-		Short: "run a command when all have come, and wait until all have finished",
+		Short: "run a command when all have arrived, and wait until all have finished",
 		Long:  enterLong,
 		Example: `  latchkey barrier enter jobs/import --count=3 -- ./import.sh
   latchkey barrier enter jobs/import --count=3 --wait=10m --on-loss=shrink -- sh -c './job $LATCHKEY_BARRIER_INDEX'`,
 		Args: commandBehindName("latchkey barrier enter NAME --count=N -- COMMAND [ARGS]"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.count < 1 {
-				return cmdutil.UsageErrorf("--count %d: say how many processes there are", o.count)
+				return cmdutil.UsageErrorf("--count %d: give the number of processes", o.count)
 			}
 			if _, ok := lossPolicies[o.onLoss]; !ok {
 				return cmdutil.UsageErrorf("--on-loss %q: choose break, wait or shrink", o.onLoss)
@@ -175,8 +174,8 @@ func newBarrierEnter(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.IntVar(&o.count, "count", 0, "how many processes there are")
-	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others to come at most (no limit)")
-	f.StringVar(&o.onLoss, "on-loss", "break", "what a process that dies means: break, wait or shrink")
+	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others to arrive at most (no limit)")
+	f.StringVar(&o.onLoss, "on-loss", "break", "what happens when a process dies: break, wait or shrink")
 	f.StringVar(&o.member, "member", "", "name of this process, for others to see (host and process)")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long it takes others to notice that this process was cut off")
 	f.DurationVar(&o.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when the barrier breaks")

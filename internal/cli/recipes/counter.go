@@ -22,7 +22,7 @@ func newCounterCommand(a *app) *cobra.Command {
 		Use:   "counter",
 		Short: "numbers that many processes share",
 		Long: `Numbers that many processes share. A counter is a key with a decimal number; one that does not exist is 0. Additions are
-made exactly once, also when answers get lost.`,
+made exactly once, even if responses are lost.`,
 		Example: `  latchkey counter add orders
   latchkey counter add stock/4711 -- -3
   latchkey counter get orders
@@ -38,7 +38,7 @@ made exactly once, also when answers get lost.`,
 func parseInt64(arg string) (int64, error) {
 	n, err := strconv.ParseInt(arg, 10, 64)
 	if err != nil {
-		return 0, cmdutil.UsageErrorf("%q is not a number of 64 bits, such as -3", arg)
+		return 0, cmdutil.UsageErrorf("%q is not a 64-bit integer, such as -3", arg)
 	}
 	return n, nil
 }
@@ -132,7 +132,7 @@ and nothing has changed.`,
 			})
 		},
 	}
-	c.Flags().Int64Var(&from, "from", 0, "what the counter has to be")
+	c.Flags().Int64Var(&from, "from", 0, "set it only if it has this value")
 	return a.AddGlobals(c)
 }
 

@@ -14,22 +14,23 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
-const electLong = `Stand for an election, run a command while leading, and resign when it ends.
+const electLong = `Campaign in an election, run a command while leading, and resign when it ends.
 
 The command is stopped when the leadership is lost, because no member could be reached for the time to live or because
 its key was deleted, and when the leader is asked to step down, by step-down or by a candidate that preempts: with
-SIGTERM and, after the grace, with SIGKILL, and all that it started with it. (On a terminal, only the command itself.)
-Who is asked to step down leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the command.
+SIGTERM and, after --grace, with SIGKILL, along with its child processes. (On a terminal, only the command itself.) A
+leader that is asked to step down leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the
+command.
 
 Everybody sees the leader's VALUE. The command finds the fencing token of its term in LATCHKEY_ELECTION_TERM, which
 grows from leader to leader, and the key in LATCHKEY_ELECTION_KEY. etcdctl elect and concurrency.Election take part.
 
-Exit codes: that of the command, 128 and the number for one that a signal ended, and
-  124  another candidate leads, and the time to wait is over
+Exit codes: the command's own, or 128 plus the number of the signal that ended it, and
+  124  another candidate leads, and --wait expired
   125  the campaign failed, or the leadership ended before the command did
   126  the command cannot be executed
   127  there is no such command
-  2    wrong use`
+  2    invalid command line`
 
 // errLed is what a command returns that was stopped as it may lead no more.
 var errLed = errors.New("the leadership ended while the command ran")
@@ -120,7 +121,7 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		if !o.again || work.Err() == nil || ctx.Err() != nil {
 			return election.ErrStop
 		}
-		a.Notef("%s; standing again", cmdutil.MessageOf(failed))
+		a.Notef("%s; campaigning again", cmdutil.MessageOf(failed))
 		line = a.standInLine(ctx, stopRun, o)
 		return nil
 	})

@@ -62,7 +62,7 @@ func (a *app) observeElection(ctx context.Context, name string, once bool) error
 func newElectList(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:     "list NAME",
-		Short:   "print the candidates, in the order of the line",
+		Short:   "print the candidates in order of succession",
 		Example: "  latchkey elect list svc/leader --output=table",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -83,9 +83,9 @@ func newElectStepDown(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "step-down NAME",
 		Short: "ask the leader to step down, and wait until it has",
-		Long: `Ask the leader to step down, and wait until it does not lead any more. Who runs a command with elect ends it first.
-The next in line leads then, or the candidate of --to, by its ID as list prints it. Leaders that are etcd's clients can
-not be asked.`,
+		Long: `Ask the leader to step down, and wait until it does not lead any more. latchkey elect stops its command first.
+Then the next candidate leads, or the one whose ID from elect list is given as --to. Leaders that use etcd's client
+cannot be asked.`,
 		Example: "  latchkey elect step-down svc/leader --reason=upgrade\n  latchkey elect step-down svc/leader --to=node-2",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -113,8 +113,8 @@ not be asked.`,
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&to, "to", "", "the candidate that is to lead next (the next in line)")
-	f.StringVar(&reason, "reason", "", "what the leader is told")
+	f.StringVar(&to, "to", "", "the candidate that is to lead next (the first waiting one)")
+	f.StringVar(&reason, "reason", "", "the reason that the leader sees")
 	f.DurationVar(&wait, "wait", defaultStepDownWait, "how long to wait for the leader to finish")
 	return a.AddGlobals(c)
 }

@@ -20,7 +20,7 @@ const defaultLockTTL = 10 * time.Second
 const lockLong = `Wait for a lock, run a command while holding it, and release it.
 
 If the lock is lost, because no member could be reached for the time to live or because its key was deleted, the
-command is stopped: with SIGTERM and, after the grace, with SIGKILL, and all that it started with it. (On a terminal,
+command is stopped: with SIGTERM and, after --grace, with SIGKILL, along with its child processes. (On a terminal,
 only the command itself.) SIGINT, SIGTERM and SIGHUP are passed on to the command, and the lock is kept until it ends.
 
 The command finds the fencing token in LATCHKEY_LOCK_TOKEN. It grows from holder to holder: a resource that remembers
@@ -31,12 +31,12 @@ Others see with latchkey locks who holds the lock, and can ask for its release: 
 error, and with --yield the command is stopped as if the lock were lost. With --delay, which all that use the lock must
 give, no client gets it for that time after a holder was cut off; after a normal end there is no delay.
 
-Exit codes: that of the command, 128 and the number for one that a signal ended, and
-  124  another client holds the lock, and the time to wait is over
+Exit codes: the command's own, or 128 plus the number of the signal that ended it, and
+  124  another client holds the lock, and --wait expired
   125  the lock could not be taken, or was lost
   126  the command cannot be executed
   127  there is no such command
-  2    wrong use`
+  2    invalid command line`
 
 // lockOptions are the flags of the lock command.
 type lockOptions struct {
@@ -87,7 +87,7 @@ func (o *lockOptions) bind(c *cobra.Command, what string) {
 	f.BoolVar(&o.try, "try", false, "do not wait at all")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long others wait for the "+what+" after this command was cut off")
 	f.StringVar(&o.owner, "owner", "", "who holds the "+what+", for others to see (host and process)")
-	f.StringVar(&o.info, "info", "", "what for, for others to see")
+	f.StringVar(&o.info, "info", "", "purpose, for others to see")
 	f.BoolVar(&o.yield, "yield", false, "stop the command when it is asked to release the "+what)
 	f.DurationVar(&o.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when the "+what+" is lost")
 }
@@ -193,7 +193,7 @@ func (a *app) heed(held holding, yield bool) (working context.Context, stop func
 }
 
 // errWaited is the cause of a wait that took too long.
-var errWaited = errors.New("the time to wait is over")
+var errWaited = errors.New("the wait timed out")
 
 // within acquires by try or by wait, within the bounds of o. The error for what
 // somebody else holds is lock.ErrHeld.

@@ -18,7 +18,7 @@ import (
 func newLocksCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "locks",
-		Short: "look at locks, ask their holders to release them, break them",
+		Short: "inspect locks, request their release, or break them",
 		Example: `  latchkey locks list jobs/
   latchkey locks show jobs/nightly
   latchkey locks request-release jobs/nightly --reason="upgrade at noon" --wait
@@ -116,7 +116,7 @@ them; latchkey lock tells its user, and with --yield stops its command.`,
 	}
 	c.Flags().StringVar(&r.By, "by", "", "who asks (host and process)")
 	c.Flags().StringVar(&r.Reason, "reason", "", "why")
-	c.Flags().BoolVar(&wait, "wait", false, "wait until those that were asked have gone")
+	c.Flags().BoolVar(&wait, "wait", false, "wait until the holders have released it")
 	return a.AddGlobals(c)
 }
 
@@ -156,7 +156,7 @@ func (a *app) locksBreak() *cobra.Command {
 		Use:   "break NAME",
 		Short: "take a lock away from its holder",
 		Long: `Take a lock away from its holder, or from the waiter with the token. The next waiter gets it at once. The old holder
-is told, but until it notices, it may go on with what it does. Ask first: latchkey locks request-release.`,
+is told, but may keep working until it notices. Ask first: latchkey locks request-release.`,
 		Example: "  latchkey locks break jobs/nightly\n  latchkey locks break jobs/nightly --token=4711",
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -172,7 +172,7 @@ is told, but until it notices, it may go on with what it does. Ask first: latchk
 			})
 		},
 	}
-	c.Flags().Uint64Var(&token, "token", 0, "whose place in the queue to end (the holder's)")
+	c.Flags().Uint64Var(&token, "token", 0, "token of the holder or waiter to remove (the holder's)")
 	return a.AddGlobals(c)
 }
 

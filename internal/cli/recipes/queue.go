@@ -15,9 +15,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-const queueLong = `Put jobs into a work queue, work on them, and look after it.
+const queueLong = `Put jobs into a work queue, run them, and manage the queue.
 
-A job is some bytes here; programs that use the package recipes/queue see what their codec makes of them (JSON by
+A job is raw bytes here; programs that use the package recipes/queue decode it with their codec (JSON by
 default). Jobs are done at least once, and those of a worker that dies are given to others within its time to live.`
 
 // bytesCodec leaves values as they are.
@@ -30,7 +30,7 @@ func (bytesCodec) Decode(b []byte) ([]byte, error) { return b, nil }
 func newQueueCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "queue",
-		Short: "put jobs into a work queue, work on them, and look after it",
+		Short: "put jobs into a work queue, run them, and manage the queue",
 		Long:  queueLong,
 		Example: `  latchkey queue push mail '{"to":"ada"}'
   latchkey queue work mail -- ./send.sh
@@ -116,7 +116,7 @@ func newQueuePushCommand(a *app) *cobra.Command {
 	var flags pushFlags
 	c := &cobra.Command{
 		Use:   "push QUEUE [JOB]...",
-		Short: "put jobs into a queue, which is made if there is none",
+		Short: "put jobs into a queue, creating it if necessary",
 		Long: `Put jobs into a queue, each of them durable when its id is printed. Without a JOB, the standard input is one job, byte
 for byte. With --lines, each line that is not blank is a job, and is enqueued as soon as it has been read.`,
 		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
@@ -135,13 +135,13 @@ for byte. With --lines, each line that is not blank is a job, and is enqueued as
 	f := c.Flags()
 	f.DurationVar(&flags.delay, "delay", 0, "how long the jobs wait first")
 	cmdutil.TTLVar(f, &flags.ttl, 0, "drop them if they were not started by then (no limit)")
-	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (what the worker says)")
+	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (the worker's setting)")
 	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
 	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
-	f.IntVar(&flags.priority, "priority", 0, "0 goes first")
-	f.IntVar(&flags.attempts, "attempts", 0, "how often it may fail (what the worker says)")
+	f.IntVar(&flags.priority, "priority", 0, "priority of the jobs; 0 runs first")
+	f.IntVar(&flags.attempts, "attempts", 0, "how often it may fail (the worker's setting)")
 	f.BoolVar(&flags.lines, "lines", false, "each line of the standard input is a job")
-	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "make it in a cluster of Kubernetes as well")
+	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
 	return a.AddGlobals(c)
 }
 
@@ -413,9 +413,9 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 }
 
 func newQueuePauseCommand(a *app, pause bool) *cobra.Command {
-	use, short := "resume", "let workers go on"
+	use, short := "resume", "let workers start jobs again"
 	if pause {
-		use, short = "pause", "let workers start nothing, until resume; what runs goes on"
+		use, short = "pause", "stop starting jobs until resume; running jobs continue"
 	}
 	c := &cobra.Command{
 		Use:     use + " QUEUE",

@@ -28,7 +28,7 @@ What the command's exit code says about the job:
   else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
 
 If the job is lost, because no member could be reached for the time to live, or is cancelled, the command is stopped:
-with SIGTERM and, after the grace, with SIGKILL. On SIGINT, SIGTERM and SIGHUP the worker starts nothing more and waits
+with SIGTERM and, after --grace, with SIGKILL. On SIGINT, SIGTERM and SIGHUP the worker starts nothing more and waits
 for the commands that run, for --drain at most.
 
 Each failed attempt gets a line on standard error. If the command cannot be started at all, no job fails: the worker
@@ -70,8 +70,8 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.IntVar(&flags.concurrency, "concurrency", 1, "how many commands run at once")
-	f.IntVar(&flags.attempts, "attempts", 20, "how often a job may fail, unless it says so itself")
-	f.IntVar(&flags.max, "max", 0, "end after so many jobs; 0 to go on forever")
+	f.IntVar(&flags.attempts, "attempts", 20, "how often a job may fail, unless the job has its own limit")
+	f.IntVar(&flags.max, "max", 0, "exit after this many jobs; 0 for no limit")
 	f.IntVar(&flags.prefetch, "prefetch", 0, "how many jobs it claims at most, running ones included (adaptive)")
 	f.Float64Var(&flags.rate, "rate", 0, "how many jobs this worker starts per second at most (no limit)")
 	f.DurationVar(&flags.timeout, "job-timeout", 0, "stop a command after this time, and count a failure (no limit)")
@@ -80,8 +80,8 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 	f.DurationVar(&flags.snooze, "snooze", time.Minute, "how long a job waits after exit code 75")
 	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its jobs after this worker was cut off")
 	f.DurationVar(&flags.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when a job is lost")
-	f.DurationVar(&flags.drain, "drain", time.Minute, "how long the commands may go on after a signal to this worker")
-	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "work in a cluster of Kubernetes as well")
+	f.DurationVar(&flags.drain, "drain", time.Minute, "how long the commands may keep running after a signal to this worker")
+	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "work even in a cluster that Kubernetes uses")
 	return a.AddGlobals(c)
 }
 

@@ -12,8 +12,8 @@ import (
 )
 
 const rwlockLong = `Wait for a read-write lock, run a command while holding it, and release it. Any number of commands have it together
-with --shared; without, one has it alone. Who comes first is served first: with --shared as well, a command waits for
-one that came earlier and wants the lock alone.
+with --shared; without, one has it alone. Requests are served in order: even with --shared, a command waits for
+an earlier exclusive one.
 
 Everything else, the exit codes too, is as with latchkey lock, but a name cannot be that of both kinds of lock.`
 
@@ -52,7 +52,7 @@ func newRWLockCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	c.Flags().BoolVar(&shared, "shared", false, "hold it together with others that are shared")
+	c.Flags().BoolVar(&shared, "shared", false, "share the lock with other --shared holders")
 	o.bind(c, "lock")
 	c.AddCommand(newRWLockListCommand(a))
 	return a.AddGlobals(c)

@@ -18,9 +18,9 @@ var errPermitsLost = errors.New("the permits were lost while the command ran")
 
 const semaphoreLong = `Wait for permits of a semaphore, run a command while holding them, and release them. No more permits are out than the
 limit, which is kept in the cluster: the first client sets it with --limit, and another number is refused.
-Without --limit the command takes what is there. latchkey semaphore limit changes it, for good.
+Without --limit the stored limit applies. latchkey semaphore limit changes it permanently.
 
-Who comes first is served first, so that a command which wants many permits is not overtaken by those that want few,
+Requests are served in order, so that a command which wants many permits is not overtaken by those that want few,
 unless those are --barging.
 
 The command finds how many permits it has in LATCHKEY_SEMAPHORE_PERMITS, and the key in LATCHKEY_SEMAPHORE_KEY.
@@ -63,9 +63,9 @@ func newSemaphoreCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.Int64Var(&limit, "limit", 0, "how many permits there are (what the cluster says)")
+	f.Int64Var(&limit, "limit", 0, "how many permits there are (the stored limit)")
 	f.Int64Var(&weight, "weight", 1, "how many permits to take")
-	f.BoolVar(&barging, "barging", false, "do not wait in line")
+	f.BoolVar(&barging, "barging", false, "take free permits ahead of waiters")
 	o.bind(c, "permits")
 	c.AddCommand(newSemaphoreListCommand(a), newSemaphoreLimitCommand(a))
 	return a.AddGlobals(c)

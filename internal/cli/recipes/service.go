@@ -27,23 +27,23 @@ const (
 
 const registerLong = `Register an instance of a service, and keep it registered while a command runs, or until this one is interrupted.
 
-The registration comes back by itself after a loss of the connection, of the lease or of the key. Watchers see at most
-one time to live after this command was cut off that the instance is lost. With --check, the instance is registered only
+The registration comes back by itself after a loss of the connection, of the lease or of the key. If this command is
+cut off, watchers see the instance as lost within one time to live. With --check, the instance is registered only
 while ADDR accepts connections.
 
 At SIGINT, SIGTERM, SIGHUP, and when the instance is drained (latchkey service drain), watchers are told first;
 after the time of --drain the command gets the signal, or SIGTERM. The instance is taken out of the service when it has
-ended. If another instance takes the id, the command is stopped, with SIGKILL after the grace. Without a command, the id
+ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. Without a command, the id
 is printed.
 
 The command finds the id in LATCHKEY_SERVICE_ID. Clients of package recipes/discovery and of etcd's naming package find
 the instance.
 
-Exit codes: that of the command, 128 and the number for one that a signal ended, and
+Exit codes: the command's own, or 128 plus the number of the signal that ended it, and
   125  the instance could not be registered, or another one has taken its id
   126  the command cannot be executed
   127  there is no such command
-  2    wrong use`
+  2    invalid command line`
 
 // registerOptions are the flags of service register.
 type registerOptions struct {
@@ -92,8 +92,8 @@ func (a *app) serviceRegister() *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&o.id, "id", "", "what the instance is called in the service (random)")
 	f.StringVar(&o.zone, "zone", "", "where it runs, for clients that prefer their own zone")
-	f.StringVar(&o.version, "app-version", "", "the version of the program, for people")
-	f.StringVar(&o.meta, "meta", "", "what its clients are told besides, as JSON")
+	f.StringVar(&o.version, "app-version", "", "the version of the program, for information")
+	f.StringVar(&o.meta, "meta", "", "metadata for its clients, as JSON")
 	f.Uint32Var(&o.weight, "weight", 1, "its share of the requests, relative to the others'")
 	f.BoolVar(&o.check, "check", false, "register it only while ADDR accepts connections")
 	f.BoolVar(&o.wait, "wait", false, "wait while another instance has the id")

@@ -19,7 +19,7 @@ import (
 func newTopicCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "topic",
-		Short: "publish and subscribe to topics, and look after their groups",
+		Short: "publish and subscribe to topics, and manage their groups",
 		Long: `Durable topics, as package pubsub has them. Messages are bytes here; programs that use the package put JSON into them
 unless told otherwise.`,
 		Example: `  latchkey topic pub orders '{"id":7}' --message-key=customer-3 --max-age=24h
@@ -45,7 +45,7 @@ type startFlags struct {
 func (s *startFlags) bind(f *pflag.FlagSet) {
 	f.BoolVar(&s.earliest, "earliest", false, "begin with the oldest message")
 	f.StringVar(&s.after, "after", "", "begin after this offset, or this revision")
-	f.StringVar(&s.since, "since", "", "begin with what is as young as this, such as 1h, or 2026-01-02T15:04:05Z")
+	f.StringVar(&s.since, "since", "", "begin with messages since this long ago or this time, such as 1h, or 2026-01-02T15:04:05Z")
 }
 
 // start returns where to begin; ok is false when no flag says so.
@@ -124,7 +124,7 @@ func topicsAnswer(topics []pubsub.Info) cmdutil.Answer {
 func newTopicGroups(a *app) *cobra.Command {
 	return a.AddGlobals(&cobra.Command{
 		Use:   "groups TOPIC",
-		Short: "tell how far the groups of a topic are",
+		Short: "print the consumer groups of a topic and their lag",
 		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
 who has which partition.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
@@ -210,9 +210,9 @@ func newTopicSeek(a *app) *cobra.Command {
 	var latest bool
 	c := &cobra.Command{
 		Use:   "seek TOPIC GROUP",
-		Short: "move a group to another place of its topic",
-		Long: `Move a consumer group: its members go on there within moments, and what they are handling may be handled once more. A
-group that does not exist is made.`,
+		Short: "move a group to another position in its topic",
+		Long: `Move a consumer group: its members continue there within moments, and what they are handling may be handled once more. A
+group that does not exist is created.`,
 		Example: `  latchkey topic seek orders billing --earliest
   latchkey topic seek orders billing --latest
   latchkey topic seek orders billing --since=30m
@@ -244,7 +244,7 @@ group that does not exist is made.`,
 			})
 		},
 	}
-	c.Flags().BoolVar(&latest, "latest", false, "begin with what comes from now on")
+	c.Flags().BoolVar(&latest, "latest", false, "begin with the next new message")
 	flags.bind(c.Flags())
 	return a.AddGlobals(c)
 }

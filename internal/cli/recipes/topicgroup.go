@@ -71,7 +71,7 @@ func newTopicWork(a *app) *cobra.Command {
 	f.DurationVar(&timeout, "handler-timeout", 0, "stop a command after this time, and count a failure (no limit)")
 	cmdutil.TTLVar(f, &ttl, defaultLockTTL, "how long others wait for its partitions after this member was cut off")
 	f.DurationVar(&grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when a command is stopped")
-	f.DurationVar(&drain, "drain", 10*time.Second, "how long commands may go on after a signal or a rebalance")
+	f.DurationVar(&drain, "drain", 10*time.Second, "how long commands may keep running after a signal or a rebalance")
 	from.bind(f)
 	return a.AddGlobals(c)
 }

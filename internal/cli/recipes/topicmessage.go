@@ -64,9 +64,9 @@ created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or 
 	f.StringVar(&flags.key, "message-key", "", "the message's key: those of one key are handled in order")
 	f.StringArrayVar(&flags.headers, "header", nil, "NAME=VALUE, as often as needed")
 	f.StringVar(&flags.dedup, "dedup-id", "", "publish nothing if a message with this id was published in the last two minutes")
-	flags.bind(f, "make a topic that keeps")
-	f.IntVar(&flags.partitions, "partitions", 0, "make a topic with so many partitions, 8 unless given")
-	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "make it in a cluster of Kubernetes as well")
+	flags.bind(f, "create a topic that keeps")
+	f.IntVar(&flags.partitions, "partitions", 0, "create a topic with this many partitions, 8 unless given")
+	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
 	return a.AddGlobals(c)
 }
 
@@ -104,7 +104,7 @@ func (p *pubFlags) message(one bool) ([]pubsub.PublishOption, error) {
 	for _, header := range p.headers {
 		name, value, ok := strings.Cut(header, "=")
 		if !ok || name == "" {
-			return nil, cmdutil.UsageErrorf("--header %q: it is NAME=VALUE", header)
+			return nil, cmdutil.UsageErrorf("--header %q: must be NAME=VALUE", header)
 		}
 		out = append(out, pubsub.WithHeader(name, value))
 	}
@@ -178,9 +178,9 @@ func newTopicSub(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "sub TOPIC",
 		Short: "print messages as they come",
-		Long: `Print the messages of a topic, from now on or from another place, until the command is interrupted. In the simple form a
-message is its bytes and a line's end; the table has the offset, the time and the key as well, and JSON, one object to a
-line, everything.
+		Long: `Print the messages of a topic, from now on or from another position, until the command is interrupted. In the simple
+form a message is its bytes and a newline; the table has the offset, the time and the key as well, and JSON, one object
+to a line, everything.
 
 With --match TOPIC is a pattern, as of topic list, and the messages of all topics that match come in the order of their
 commits.`,
@@ -214,9 +214,9 @@ commits.`,
 	}
 	flags.bind(c.Flags())
 	f := c.Flags()
-	f.StringVar(&flags.durable, "durable", "", "go on where the last subscription of this name has ended")
+	f.StringVar(&flags.durable, "durable", "", "resume where the last subscription with this name ended")
 	f.StringVar(&flags.group, "group", "", "share the messages with the other members of this consumer group")
-	f.IntVar(&flags.count, "count", 0, "end after so many messages")
+	f.IntVar(&flags.count, "count", 0, "exit after this many messages")
 	f.BoolVar(&flags.match, "match", false, "TOPIC is a pattern")
 	return a.AddGlobals(c)
 }

@@ -23,8 +23,8 @@ type retentionFlags struct {
 // bind adds the flags. Their help texts begin with keep.
 func (r *retentionFlags) bind(f *pflag.FlagSet, keep string) {
 	f.DurationVar(&r.age, "max-age", 0, keep+" its messages that long")
-	f.Int64Var(&r.bytes, "max-bytes", 0, keep+" so many bytes")
-	f.Int64Var(&r.messages, "max-messages", 0, keep+" so many messages")
+	f.Int64Var(&r.bytes, "max-bytes", 0, keep+" this many bytes")
+	f.Int64Var(&r.messages, "max-messages", 0, keep+" this many messages")
 	f.BoolVar(&r.unlimited, "unlimited", false, keep+" everything")
 }
 
@@ -47,7 +47,7 @@ func newTopicTrim(a *app) *cobra.Command {
 	var flags retentionFlags
 	c := &cobra.Command{
 		Use:   "trim TOPIC",
-		Short: "delete what a topic need not keep, and change what it keeps",
+		Short: "apply a topic's retention now, or change it",
 		Long: `Delete the messages that exceed the topic's retention, also on a full store, and print the number of deleted keys.
 
 Flags replace the whole retention first. Programs that open the topic with other limits then fail until they match.`,
