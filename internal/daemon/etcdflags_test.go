@@ -82,6 +82,7 @@ func TestSettingsThatEtcdStartsWith(t *testing.T) {
 		"ETCD_PROXY_FAILURE_WAIT=long":          {server.Config{}, `ETCD_PROXY_FAILURE_WAIT "long" has no effect`},
 		"ETCD_DISCOVERY_SRV_NAME=x":             {server.Config{}, "discovery-srv-name has no effect"},
 		"ETCD_MAX_TXN_OPS=18446744073709551615": {server.Config{MaxTxnOps: math.MaxInt}, ""},
+		"ETCD_AUTH_TOKEN_TTL=4294967296":        {server.Config{Auth: server.Auth{TokenTTL: math.MaxInt32 * time.Second}}, ""},
 		"ETCD_MAX_REQUEST_BYTES=4294967296":     {server.Config{MaxRequestBytes: server.RequestBytesLimit}, "max-request-bytes"},
 		"ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2390 ETCD_INITIAL_CLUSTER=default=http://localhost:2380": {server.Config{
 			ListenPeerURLs: []string{"http://127.0.0.1:2390"}, AdvertisePeerURLs: []string{"http://localhost:2380"},

@@ -26,7 +26,7 @@ var securityFlags = []flagGroup{
 			into(parseText, func(c *server.Config) *string { return &c.ClientTLS.ClientCertFile })},
 		{"client-key-file", "FILE", "key-file", "its key",
 			into(parseText, func(c *server.Config) *string { return &c.ClientTLS.ClientKeyFile })},
-		{"auto-tls", "", "false", "generate a self-signed certificate: encrypts, but does not authenticate",
+		{"auto-tls", "", "false", "use a self-signed certificate: encrypts, but does not authenticate",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.ClientTLS.Auto })},
 	}},
 	{"TLS between members", []serverFlag{
@@ -52,7 +52,7 @@ var securityFlags = []flagGroup{
 			into(parseText, func(c *server.Config) *string { return &c.PeerTLS.ClientKeyFile })},
 		{"peer-skip-client-san-verification", "", "false", "accept members whose certificate does not name their address",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.PeerTLS.SkipClientSANVerification })},
-		{"peer-auto-tls", "", "false", "generate a self-signed certificate: encrypts, but does not authenticate",
+		{"peer-auto-tls", "", "false", "use a self-signed certificate: encrypts, but does not authenticate",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.PeerTLS.Auto })},
 	}},
 	{"TLS for clients and members", []serverFlag{

@@ -43,8 +43,8 @@ func parseSeconds(v string) (time.Duration, error) {
 
 // parseUnit reads a number of units, or a duration with a unit of its own.
 func parseUnit(v string, unit time.Duration, wrong error) (time.Duration, error) {
-	if n, err := strconv.ParseUint(v, 10, 31); err == nil {
-		return time.Duration(n) * unit, nil
+	if n, err := strconv.ParseUint(v, 10, 64); err == nil {
+		return time.Duration(min(n, math.MaxInt32)) * unit, nil
 	}
 	d, err := time.ParseDuration(v)
 	if err != nil || d < 0 {
