@@ -82,7 +82,7 @@ var operationFlags = []flagGroup{
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Watches })},
 		{"max-watches-per-stream", "N", "250000", "most watchers of a stream",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.WatchesPerStream })},
-		{"max-leases", "N", "1000000", "number of leases in the cluster at which this member refuses grants",
+		{"max-leases", "N", "1000000", "leases in the cluster at which this member refuses grants",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Leases })},
 		{"response-memory-bytes", "BYTES", "1073741824", "memory of large responses that are not sent yet",
 			into(parseInteger, func(c *server.Config) *int64 { return &c.Limits.ResponseBytes })},
