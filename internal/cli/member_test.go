@@ -72,6 +72,18 @@ func TestMemberCommands(t *testing.T) {
 	}
 }
 
+func TestMemberCommandsSayWhyTheClusterRefuses(t *testing.T) {
+	c := servertest.Three(t)
+	leader := c.Leader()
+	follower, other := (leader+1)%3, (leader+2)%3
+	c.Stop(other)
+	sh := &shell{t, c.Endpoints()[follower]}
+	_, _, errOut := sh.run("", "move-leader", cmdutil.HexID(c.Member(follower).ID()).String(), "--timeout=500ms")
+	require.Contains(t, errOut, "--endpoints must include the leader")
+	_, _, errOut = sh.run("", "member", "add", "d", "--peer-urls="+c.Config(other).ListenClientURLs[0])
+	require.Contains(t, errOut, "the change could cost the quorum")
+}
+
 func TestMemberCommandsRefuse(t *testing.T) {
 	sh := &shell{t, "127.0.0.1:1"}
 	for _, args := range [][]string{

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -155,7 +156,9 @@ func newMoveLeaderCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.WithClient(func(cl *client.Client) error { return cl.MoveLeader(c.Context(), id) }); err != nil {
+			if err := a.WithClient(func(cl *client.Client) error { return cl.MoveLeader(c.Context(), id) }); errors.Is(err, context.DeadlineExceeded) {
+				return fmt.Errorf("%w; --endpoints must include the leader, which latchkey status --cluster shows", err)
+			} else if err != nil {
 				return err
 			}
 			return a.Print(cmdutil.Answer{

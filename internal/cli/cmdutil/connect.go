@@ -78,6 +78,8 @@ func (a *App) Explain(err error) error {
 		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
 	case errors.Is(err, client.ErrNoLeader):
 		return fmt.Errorf("%w: is a majority of the members running? (latchkey status --cluster)", err)
+	case errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "unhealthy cluster"):
+		return fmt.Errorf("%w: the change could cost the quorum; members count as healthy 5 s after they connect (latchkey health --cluster)", err)
 	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
 		return fmt.Errorf("%w: check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)", err)
 	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
