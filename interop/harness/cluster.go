@@ -59,6 +59,7 @@ type Cluster struct {
 // Start builds the server, runs cfg.Members of it and returns when all of them
 // serve clients and agree on a leader.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
+	cfg.Network, cfg.Disks = cfg.Network || cfg.Delays.Link > 0, cfg.Disks || cfg.Delays.Sync > 0
 	c, err := prepare(ctx, cfg) // builds, which takes what it takes
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", cfg.Kind, err)
@@ -73,7 +74,6 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 
 func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 	n := max(cfg.Members, 1)
-	cfg.Network, cfg.Disks = cfg.Network || cfg.Delays.Link > 0, cfg.Disks || cfg.Delays.Sync > 0
 	tool := ToolEtcd
 	if cfg.Kind == Latchkey {
 		tool = ToolLatchkey
