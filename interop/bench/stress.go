@@ -134,7 +134,11 @@ func soak(ctx context.Context, s *scaleRun) error {
 		if err != nil {
 			return err
 		}
+		s.note(when+"p50", "ms", r.P50.Seconds()*1e3)
 		s.note(when+"p99", "ms", r.P99.Seconds()*1e3)
+		s.note(when+"servers' CPU time per call", "us", microsPerOp(r))
+		// The client's work is the same in every part, so a change here is a change of the machine.
+		s.note(when+"client's CPU time per call", "us", r.perOp(r.ClientCPU).Seconds()*1e6)
 		s.note(when+"failed", "calls", float64(r.Errors))
 		if err := s.noteHoldings(ctx, when, s.cluster.Members[0]); err != nil {
 			return err
