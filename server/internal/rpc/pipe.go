@@ -234,29 +234,31 @@ func (p *pipe) cancel(ids []uint64) {
 	}
 }
 
-// send sends the responses of finished calls.
+// send sends the responses of finished calls, in messages of about pipeMessageBytes.
 func (p *pipe) send(calls []*pipeCall) (err error) {
-	responses := make([]latchkeyv1.Response, len(calls))
-	message, bodies := &latchkeyv1.Responses{}, make([]byte, 0, min(64*len(calls), pipeMessageBytes))
-	var held releases
-	for i, c := range calls {
-		bodies = c.encode(&responses[i], bodies)
-		message.Responses = append(message.Responses, &responses[i])
-		if release := c.held.take(); release != nil {
-			held.add(release)
+	for len(calls) > 0 {
+		n, size := 0, 0
+		for ; n < len(calls) && size < pipeMessageBytes; n++ {
+			size += proto.Size(calls[n].response)
 		}
-		if len(bodies) >= pipeMessageBytes || i == len(calls)-1 {
-			err = errors.Join(err, p.sendMessage(message, held.take())) // after an error too, for the releases
-			for _, r := range message.Responses {
-				r.Body = nil
-			}
-			message, bodies = &latchkeyv1.Responses{}, nil
-		}
+		err = errors.Join(err, p.sendMessage(calls[:n], size)) // after an error too, for the releases
+		calls = calls[n:]
 	}
 	return err
 }
 
-func (p *pipe) sendMessage(m *latchkeyv1.Responses, release func()) error {
+// sendMessage sends one message with the responses of calls, which have size bytes.
+func (p *pipe) sendMessage(calls []*pipeCall, size int) error {
+	responses, bodies := make([]latchkeyv1.Response, len(calls)), make([]byte, 0, size)
+	m := &latchkeyv1.Responses{Responses: make([]*latchkeyv1.Response, len(calls))}
+	var held releases
+	for i, c := range calls {
+		m.Responses[i], bodies = &responses[i], c.encode(&responses[i], bodies)
+		if release := c.held.take(); release != nil {
+			held.add(release)
+		}
+	}
+	release := held.take()
 	if release == nil {
 		return p.stream.Send(m)
 	}
@@ -267,11 +269,11 @@ func (p *pipe) sendMessage(m *latchkeyv1.Responses, release func()) error {
 	return p.stream.SendMsg(tracked)
 }
 
-// encode fills in the call's response, whose body it appends to bodies.
+// encode fills in the call's response, whose body it appends to bodies. proto.Size has been called on it.
 func (c *pipeCall) encode(r *latchkeyv1.Response, bodies []byte) []byte {
 	r.Id, r.Unserved = c.request.Id, c.unserved
 	if c.err == nil {
-		grown, err := proto.MarshalOptions{}.MarshalAppend(bodies, c.response)
+		grown, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(bodies, c.response)
 		if c.response = nil; err == nil {
 			r.Body = grown[len(bodies):]
 			return grown
