@@ -28,18 +28,17 @@ func plant(m *Server) {
 	m.store.With(func(machine *state.Machine) {
 		index, term := machine.Applied()
 		clone := state.NewLoader(state.Config{})
-		d := machine.Dump()
-		for _, v := range d.Versions {
-			wrong := *v
-			if v.Key == "rotten" {
+		for e := range machine.History().From(0) {
+			wrong := *e.Version
+			if wrong.Key == "rotten" {
 				wrong.Value = []byte("what nobody wrote")
 			}
 			must(clone.Version(&wrong))
 		}
-		for _, member := range d.Members {
+		for _, member := range machine.Members() {
 			must(clone.Member(member))
 		}
-		other, err := clone.Finish(index, term, d.Revision, d.Compact)
+		other, err := clone.Finish(index, term, machine.Revision(), machine.CompactRevision())
 		must(err)
 		*machine = *other
 	})

@@ -72,14 +72,15 @@ var Rules = map[string]Rule{
 	"api/generate":        {External: []string{etcdAPI, protobuf}},
 
 	// The core: data structures and decisions, nothing that waits.
-	"server/internal/state":   {Pure: true, External: []string{etcdAPI, protobuf, btree}},
+	"server/internal/pbwire":  {Pure: true, External: []string{protobuf}},
+	"server/internal/state":   {Pure: true, Own: []string{"server/internal/pbwire"}, External: []string{etcdAPI, protobuf, btree}},
 	"server/internal/replica": {Pure: true, External: []string{raft, protobuf}},
 
 	// The disk, bottom up.
 	"server/internal/disk":          {External: []string{sys}},
 	"server/internal/disk/disktest": {Own: []string{"server/internal/disk"}},
 	"server/internal/wal":           {Own: []string{"server/internal/disk"}, External: []string{raft, protobuf}},
-	"server/internal/checkpoint":    {Own: []string{"server/internal/disk", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
+	"server/internal/checkpoint":    {Own: []string{"server/internal/disk", "server/internal/pbwire", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
 
 	// The parts of a member. None imports package server.
 	"server/internal/datadir": {
@@ -110,16 +111,16 @@ var Rules = map[string]Rule{
 	},
 
 	// The rest of the server.
-	"server/internal/etcddir":  {External: []string{etcdAPI, raft, protobuf}},
+	"server/internal/etcddir":  {Own: []string{"server/internal/pbwire"}, External: []string{etcdAPI, raft, protobuf}},
 	"server/internal/peer":     {External: []string{raft, protobuf, sys}},
-	"server/internal/watch":    {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf}},
+	"server/internal/watch":    {Own: []string{"server/internal/pbwire", "server/internal/state"}, External: []string{etcdAPI, protobuf}},
 	"server/internal/secure":   {},
 	"server/internal/endpoint": {},
 	"server/internal/listener": {External: []string{grpc, xnet}},
-	"server/internal/auth":     {Own: []string{"server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
+	"server/internal/auth":     {Own: []string{"api/v3electionpb", "api/v3lockpb", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc, bcrypt, jwt}},
 	"server/internal/audit":    {Own: []string{"server/internal/auth", "server/internal/state"}, External: []string{etcdAPI, protobuf, grpc}},
 	"server/internal/rpc": {
-		Own:      []string{"api/latchkey/v1", "server/internal/auth", "server/internal/state", "server/internal/watch"},
+		Own:      []string{"api/latchkey/v1", "server/internal/auth", "server/internal/pbwire", "server/internal/state", "server/internal/watch"},
 		External: []string{etcdAPI, protobuf, grpc, genproto},
 	},
 	"server/internal/web": {

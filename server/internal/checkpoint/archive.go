@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"math"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -31,7 +30,7 @@ func (s *Store) Version(rev state.Revision) (*state.Version, error) {
 				return errEnough
 			}
 			found = &state.Version{}
-			return cmp.Or(damagedRow(decodeVersion(found, k, row)), errEnough)
+			return cmp.Or(damaged(decodeVersion(found, k, row)), errEnough)
 		})
 	})
 	if err != nil {
@@ -44,12 +43,10 @@ func (s *Store) Version(rev state.Revision) (*state.Version, error) {
 // store as it needs, so that what compaction removes meanwhile may be missing: a caller looks at the compact revision
 // once more when Scan has returned.
 func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
-	next := state.Revision{Main: max(from, 0)}
-	for next.Main <= to {
+	for next := (&state.Revision{Main: max(from, 0)}); next != nil; {
 		var batch []*state.Version
-		more := false
 		err := s.view(func(tx *bolt.Tx) (err error) {
-			batch, more, err = scan(tx, next, to)
+			batch, next, err = scan(tx, *next, to)
 			return err
 		})
 		if err != nil {
@@ -60,45 +57,27 @@ func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 				return nil
 			}
 		}
-		if !more {
-			return nil
-		}
-		last := batch[len(batch)-1].Revision()
-		if last.Main == math.MaxInt64 && last.Sub == math.MaxInt64 {
-			return nil
-		}
-		next = state.Revision{Main: last.Main, Sub: last.Sub + 1}
-		if next.Sub < 0 {
-			next = state.Revision{Main: last.Main + 1}
-		}
 	}
 	return nil
 }
 
-// scan reads a batch, at least one version if there is any, and tells whether there may be more.
-func scan(tx *bolt.Tx, next state.Revision, to int64) (batch []*state.Version, more bool, err error) {
+// scan reads a batch, at least one version if there is any, and returns where the next begins; nil if there is none.
+func scan(tx *bolt.Tx, from state.Revision, to int64) (batch []*state.Version, next *state.Revision, err error) {
 	total := 0
-	err = eachVersion(tx, next, func(k, row []byte) error {
-		if more = len(batch) == scanRowsMax || total >= scanBytesMax; more {
-			return errEnough
-		}
+	err = eachVersion(tx, from, func(k, row []byte) error {
 		v := &state.Version{}
-		if err := decodeVersion(v, k, row); err != nil {
+		switch err := decodeVersion(v, k, row); {
+		case err != nil:
 			return damaged(err)
-		}
-		if v.Mod > to {
+		case v.Mod > to:
+			return errEnough
+		case len(batch) == scanRowsMax || total >= scanBytesMax:
+			next = new(v.Revision())
 			return errEnough
 		}
 		total += len(row)
 		batch = append(batch, v)
 		return nil
 	})
-	return batch, more, err
-}
-
-func damagedRow(err error) error {
-	if err == nil {
-		return nil
-	}
-	return damaged(err)
+	return batch, next, err
 }

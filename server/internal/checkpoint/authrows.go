@@ -1,13 +1,16 @@
 package checkpoint
 
 import (
+	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // The buckets of users and roles, whose rows are authpb's messages by name, and the keys of the first.
@@ -39,22 +42,18 @@ func (w *writer) auth(c state.AuthChanges) {
 	for _, r := range c.Roles {
 		w.setMessage(rolesBucket, r.GetName(), r)
 	}
-	w.delete(usersBucket, c.DeletedUsers)
-	w.delete(rolesBucket, c.DeletedRoles)
+	for _, name := range c.DeletedUsers {
+		w.delete(usersBucket, []byte(name))
+	}
+	for _, name := range c.DeletedRoles {
+		w.delete(rolesBucket, []byte(name))
+	}
 }
 
 func (w *writer) setMessage(bucket, k []byte, m proto.Message) {
 	row, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	w.fail(err)
 	w.set(bucket, k, row)
-}
-
-func (w *writer) delete(bucket []byte, keys []string) {
-	for _, k := range keys {
-		if w.err == nil {
-			w.err = w.table(bucket).delete([]byte(k))
-		}
-	}
 }
 
 // loadAuth reads users and roles. Rows that are missing mean that there are none, as in a file that never had any.
@@ -69,21 +68,19 @@ func loadAuth(tx *bolt.Tx, l *state.Loader) error {
 		n = binary.BigEndian.Uint64(revision)
 	}
 	l.Auth(len(enabled) == 1 && enabled[0] == authEnabled, n)
-	err := tx.Bucket(rolesBucket).ForEach(func(k, row []byte) error {
-		r := new(authpb.Role)
-		if err := proto.Unmarshal(row, r); err != nil || string(r.GetName()) != string(k) {
-			return fmt.Errorf("role %q: %w", k, errRow)
-		}
-		return l.Role(r)
-	})
-	if err != nil {
-		return err
+	return errors.Join(
+		loadRows(tx, rolesBucket, decodeNamed[*authpb.Role], l.Role),
+		loadRows(tx, usersBucket, decodeNamed[*authpb.User], l.User))
+}
+
+// decodeNamed decodes a user or a role, whose key is its name.
+func decodeNamed[M interface {
+	proto.Message
+	GetName() []byte
+}](k, row []byte) (m M, err error) {
+	m = m.ProtoReflect().New().Interface().(M)
+	if err := proto.Unmarshal(row, m); err != nil || !bytes.Equal(m.GetName(), k) {
+		return m, fmt.Errorf("user or role %q: %w", k, errRow)
 	}
-	return tx.Bucket(usersBucket).ForEach(func(k, row []byte) error {
-		u := new(authpb.User)
-		if err := proto.Unmarshal(row, u); err != nil || string(u.GetName()) != string(k) {
-			return fmt.Errorf("user %q: %w", k, errRow)
-		}
-		return l.User(u)
-	})
+	return m, nil
 }

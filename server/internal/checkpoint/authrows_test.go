@@ -53,11 +53,4 @@ func TestUsersAndRolesAreEtcds(t *testing.T) {
 	require.NoError(t, again.Check())
 	require.Equal(t, m.Digest(), again.Digest())
 	require.True(t, again.Auth().Enabled())
-
-	// The two saves in one come to the same.
-	first.Merge(second)
-	other := create(t, 1)
-	require.NoError(t, other.Save(first, nil))
-	require.Equal(t, got["authUsers"], rows(t, other)["authUsers"])
-	require.Equal(t, got["authRoles"], rows(t, other)["authRoles"])
 }

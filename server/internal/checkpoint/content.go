@@ -47,20 +47,11 @@ func (t table) insert(k, v []byte) error {
 	return t.bucket.Put(k, v)
 }
 
-// set puts a row in place of the one that may be there.
-func (t table) set(k, v []byte) error {
-	if old := t.bucket.Get(k); old != nil {
+// uncount takes the row k out of content before it is replaced or deleted, and reports whether there is one.
+func (t table) uncount(k []byte) bool {
+	old := t.bucket.Get(k)
+	if old != nil {
 		t.content.remove(t.name, k, old)
 	}
-	return t.insert(k, v)
-}
-
-// delete removes a row if it is there.
-func (t table) delete(k []byte) error {
-	old := t.bucket.Get(k)
-	if old == nil {
-		return nil
-	}
-	t.content.remove(t.name, k, old)
-	return t.bucket.Delete(k)
+	return old != nil
 }

@@ -1,17 +1,11 @@
 package checkpoint
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io/fs"
 	"math"
-	"os"
-	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -42,95 +36,69 @@ type Imported struct {
 	Detached int
 }
 
-// Import makes a checkpoint at path, which must not exist, of what the source holds. It is durable when Import returns, but
-// for its name; after an error nothing is left. The entries that granted the leases are in no log any more, so the
-// leases count as granted before the first one.
+// Import makes a checkpoint at path of what the source holds, as Create does. The entries that granted the leases are in
+// no log any more, so the leases count as granted before the first one.
 func (s *Source) Import(path string, c ImportConfig) (Imported, error) {
-	doing := func(err error) error { return fmt.Errorf("import %s: %w", s.path, err) }
 	if err := s.CheckVersion(); err != nil {
 		return Imported{}, err
 	}
 	if c.Bump < 0 || c.Bump > math.MaxInt64/2 || s.about.Revision > math.MaxInt64/2 {
-		return Imported{}, doing(fmt.Errorf("bump of revision %d by %d", s.about.Revision, c.Bump))
+		return Imported{}, fmt.Errorf("import %s: cannot bump revision %d by %d", s.path, s.about.Revision, c.Bump)
 	}
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return Imported{}, doing(fmt.Errorf("%s: %w", path, errors.Join(err, fs.ErrExist)))
-	}
-	if err := makeDir(filepath.Dir(path)); err != nil {
-		return Imported{}, doing(err)
-	}
-	var out Imported
-	err := guard(func() (err error) {
-		out, err = s.importTo(path, c)
-		return err
-	})
-	if err == nil {
-		err = syncFile(path)
-	}
-	if err != nil {
-		if gone := os.Remove(path); !errors.Is(gone, fs.ErrNotExist) {
-			err = errors.Join(err, gone)
-		}
-		return Imported{}, doing(err)
-	}
-	return out, nil
-}
-
-func (s *Source) importTo(path string, c ImportConfig) (out Imported, err error) {
-	o := options()
-	o.NoSync = true // until the end
-	db, err := bolt.Open(path, fileMode, o)
-	if err != nil {
-		return out, openError(err)
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
 	p := position{index: c.Meta.Index, term: c.Meta.Term, revision: s.about.Revision, compact: s.about.Compact}
 	if c.Bump > 0 {
 		p.revision += c.Bump
 		p.compact = p.revision
 	}
-	m := &importer{db: db, pos: p, leases: s.leases, dangling: make(map[string]state.Revision)}
-	defer m.rollback()
-	if err := m.begin(); err != nil {
-		return out, err
+	m := &importer{pos: p, leases: s.leases, dangling: make(map[string]state.Revision)}
+	if err := build(path, func(db *bolt.DB) error { return m.run(db, s, c) }); err != nil {
+		return Imported{}, fmt.Errorf("import %s: %w", s.path, err)
 	}
-	for _, name := range append(append([][]byte(nil), etcdBuckets...), ownBucket) {
-		if _, err := m.tx.CreateBucket(name); err != nil {
-			return out, err
-		}
-	}
-	if _, err := walk(s.file, s.layout, m.row); err != nil {
-		return out, err
-	}
-	if err := m.detach(); err != nil {
-		return out, err
-	}
-	if err := m.finish(c); err != nil {
-		return out, err
-	}
-	return Imported{Revision: p.revision, Compact: p.compact, Detached: m.detached}, db.Sync()
+	return Imported{Revision: p.revision, Compact: p.compact, Detached: len(m.dangling)}, nil
 }
 
 // importer writes rows in transactions of a bounded size.
 type importer struct {
 	db       *bolt.DB
-	tx       *bolt.Tx
 	writer   writer
 	arena    arena
 	pos      position
 	leases   map[int64]bool            // that exist
 	dangling map[string]state.Revision // the newest version of each key whose lease does not
-	detached int
-	rows     int // in this transaction
+	rows     int                       // in this transaction
 	bytes    int
 }
 
-func (m *importer) begin() (err error) {
-	if m.tx, err = m.db.Begin(true); err != nil {
+func (m *importer) run(db *bolt.DB, s *Source, c ImportConfig) error {
+	m.db = db
+	if err := m.begin(); err != nil {
+		return err
+	}
+	w := &m.writer
+	defer func() { _ = w.tx.Rollback() }() // which does nothing after a commit
+	if w.initialize(c.Meta, c.Members); w.err != nil {
+		return w.err
+	}
+	if _, err := walk(s.file, s.layout, nil, m.row); err != nil {
+		return err
+	}
+	if err := m.detach(); err != nil {
+		return err
+	}
+	if m.pos.compact >= 0 {
+		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: m.pos.compact}, false))
+	}
+	w.finish()
+	return m.commit()
+}
+
+func (m *importer) begin() error {
+	tx, err := m.db.Begin(true)
+	if err != nil {
 		return err
 	}
 	m.arena.reset()
-	m.writer, m.rows, m.bytes = writer{tx: m.tx, pos: &m.pos, arena: &m.arena}, 0, 0
+	m.writer, m.rows, m.bytes = writer{tx: tx, pos: &m.pos, arena: &m.arena}, 0, 0
 	return nil
 }
 
@@ -138,15 +106,7 @@ func (m *importer) commit() error {
 	if m.writer.err != nil {
 		return m.writer.err
 	}
-	tx := m.tx
-	m.tx = nil
-	return tx.Commit()
-}
-
-func (m *importer) rollback() {
-	if m.tx != nil {
-		_ = m.tx.Rollback() // the file is removed
-	}
+	return m.writer.tx.Commit()
 }
 
 // row takes over one row. Its bytes are copied: they are valid for this call only.
@@ -184,13 +144,8 @@ func (m *importer) row(bucket, k, row []byte) error {
 // isOwnSpaceAlarm recognises a NOSPACE alarm that a member raised and would clear itself: the member is no more, and the
 // new ones raise their own.
 func isOwnSpaceAlarm(k, row []byte) bool {
-	kind := pb.AlarmType_NONE
-	err := eachField(k, func(field protowire.Number, n uint64, _ []byte) {
-		if field == fieldAlarmType {
-			kind = pb.AlarmType(n)
-		}
-	})
-	return err == nil && kind == pb.AlarmType_NOSPACE && bytes.Equal(row, raisedMark)
+	a, err := decodeAlarm(k, row)
+	return err == nil && a.Type == pb.AlarmType_NOSPACE && a.Raised
 }
 
 func (m *importer) put(bucket, k, v []byte) {
@@ -212,7 +167,7 @@ func (m *importer) version(k, row []byte) error {
 	} else if len(m.dangling) > 0 {
 		delete(m.dangling, v.Key)
 	}
-	m.tx.Bucket(keyBucket).FillPercent = keyFill
+	m.writer.tx.Bucket(keyBucket).FillPercent = keyFill
 	m.put(keyBucket, appendRevision(nil, v.Revision(), v.Deleted), m.writer.keep(&v))
 	return nil
 }
@@ -222,27 +177,11 @@ func (m *importer) detach() error {
 	for _, rev := range m.dangling {
 		k := appendRevision(nil, rev, false)
 		var v state.Version
-		if err := decodeVersion(&v, k, m.tx.Bucket(keyBucket).Get(k)); err != nil {
+		if err := decodeVersion(&v, k, m.writer.tx.Bucket(keyBucket).Get(k)); err != nil {
 			return damaged(err)
 		}
 		v.Lease = 0
 		m.writer.set(keyBucket, k, m.writer.keep(&v))
-		m.detached++
 	}
 	return m.writer.err
-}
-
-// finish writes the rows that are not the source's.
-func (m *importer) finish(c ImportConfig) error {
-	w := &m.writer
-	w.members(c.Members)
-	w.conf(c.Meta.ConfState)
-	w.set(metaBucket, storageVersionKey, []byte(etcdVersion))
-	w.set(clusterBucket, clusterVersionKey, []byte(etcdVersion))
-	if m.pos.compact >= 0 {
-		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: m.pos.compact}, false))
-	}
-	w.finish()
-	w.own(identityKey, identity{state.ClusterVersion1, c.Meta.ClusterID, c.Meta.MemberID}.encode())
-	return m.commit()
 }

@@ -327,7 +327,7 @@ func FuzzSource(f *testing.F) {
 		runtime.ReadMemStats(&before)
 		src, err := OpenSource(path, false)
 		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(readAheadBytes+1<<20+16*len(data)))
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<20+16*len(data)))
 		if err != nil {
 			return
 		}

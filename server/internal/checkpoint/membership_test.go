@@ -39,6 +39,6 @@ func TestRemovedMembers(t *testing.T) {
 		require.Nil(t, tx.Bucket(membersBucket).Get([]byte("b0b")))
 		return nil
 	}))
-	_, err := decodeRemoved([]byte("0b0b"))
+	_, err := decodeRemoved([]byte("0b0b"), nil)
 	require.ErrorIs(t, err, errRow)
 }

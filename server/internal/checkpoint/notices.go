@@ -5,10 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // downgradeKey is in the cluster bucket.
@@ -16,12 +17,6 @@ var downgradeKey = []byte("downgrade")
 
 // raisedMark is the value of an alarm that a member raised. etcd, whose alarms have no value, does not look at it.
 var raisedMark = []byte{1}
-
-// The fields of etcdserverpb.AlarmMember.
-const (
-	fieldAlarmMember protowire.Number = 1
-	fieldAlarmType   protowire.Number = 2
-)
 
 // downgrade is etcd's version.DowngradeInfo, whose JSON this is to the letter.
 type downgrade struct {
@@ -34,16 +29,9 @@ func (w *writer) notices(n *state.Notices) {
 	if n == nil || w.err != nil {
 		return
 	}
-	alarms := w.table(alarmBucket)
-	var old [][]byte
-	w.err = alarms.bucket.ForEach(func(k, _ []byte) error {
-		old = append(old, bytes.Clone(k))
-		return nil
-	})
-	for _, k := range old {
-		if w.err == nil {
-			w.err = alarms.delete(k)
-		}
+	alarms := w.tx.Bucket(alarmBucket)
+	for k, _ := alarms.Cursor().First(); k != nil && w.err == nil; k, _ = alarms.Cursor().First() {
+		w.delete(alarmBucket, k)
 	}
 	for _, a := range n.Alarms {
 		var mark []byte
@@ -58,24 +46,23 @@ func (w *writer) notices(n *state.Notices) {
 }
 
 func alarmKey(a state.Alarm) []byte {
-	return appendInt(appendInt(nil, fieldAlarmMember, int64(a.Member)), fieldAlarmType, int64(a.Type))
+	k, _ := proto.Marshal(a.Message()) // a message of two numbers always encodes
+	return k
+}
+
+func decodeAlarm(k, mark []byte) (state.Alarm, error) {
+	var m pb.AlarmMember
+	err := proto.Unmarshal(k, &m)
+	a := state.Alarm{Type: m.Alarm, Member: m.MemberID, Raised: bytes.Equal(mark, raisedMark)}
+	if err != nil || a.Type == pb.AlarmType_NONE || !bytes.Equal(alarmKey(a), k) {
+		return a, fmt.Errorf("alarm %x: %w", k, errRow)
+	}
+	return a, nil
 }
 
 func loadNotices(tx *bolt.Tx, l *state.Loader) error {
 	var n state.Notices
-	err := tx.Bucket(alarmBucket).ForEach(func(k, mark []byte) error {
-		a := state.Alarm{Raised: bytes.Equal(mark, raisedMark)}
-		err := eachField(k, func(field protowire.Number, v uint64, _ []byte) {
-			switch field {
-			case fieldAlarmMember:
-				a.Member = v
-			case fieldAlarmType:
-				a.Type = pb.AlarmType(v)
-			}
-		})
-		if err != nil || a.Type == pb.AlarmType_NONE || !bytes.Equal(alarmKey(a), k) {
-			return fmt.Errorf("alarm %x: %w", k, errRow)
-		}
+	err := loadRows(tx, alarmBucket, decodeAlarm, func(a state.Alarm) error {
 		n.Alarms = append(n.Alarms, a)
 		return nil
 	})

@@ -96,16 +96,10 @@ type walker struct {
 }
 
 // walk calls row for each row of each bucket, in order, and returns the names of the buckets. What row is given is only
-// valid until it returns; its error ends the walk.
-func walk(f io.ReaderAt, l layout, row func(bucket, k, v []byte) error) (buckets map[string]bool, err error) {
-	return walkBuckets(f, l, func([]byte) {}, row)
-}
-
-// walkBuckets is walk, and calls enter before the first row of each bucket, also of an empty one.
-func walkBuckets(f io.ReaderAt, l layout, enter func([]byte), row func(bucket, k, v []byte) error) (map[string]bool, error) {
+// valid until it returns; its error ends the walk. enter, unless nil, is called before each bucket, also an empty one.
+func walk(f io.ReaderAt, l layout, enter func([]byte), row func(bucket, k, v []byte) error) (map[string]bool, error) {
 	w := &walker{file: f, layout: l, seen: make([]uint64, l.pages/64+1), names: make(map[string]bool), enter: enter, row: row}
-	err := w.page(l.root, 0, nil, nil, nil)
-	return w.names, err
+	return w.names, w.page(l.root, 0, nil, nil, nil)
 }
 
 // page walks the tree under a page. Keys are at least low and below high, where not nil. bucket is nil in the tree of
@@ -136,7 +130,7 @@ func (w *walker) read(id uint64, depth int) ([]byte, error) {
 	}
 	overflow := uint64(binary.NativeEndian.Uint32(p[12:]))
 	if binary.NativeEndian.Uint64(p) != id || id+overflow >= w.layout.pages || (1+overflow)*size > chainBytesMax {
-		return nil, fmt.Errorf("page %d says that it is %d and %d more: %w", id, binary.NativeEndian.Uint64(p), overflow, ErrDamaged)
+		return nil, fmt.Errorf("page %d has id %d and %d overflow pages: %w", id, binary.NativeEndian.Uint64(p), overflow, ErrDamaged)
 	}
 	for i := id; i <= id+overflow; i++ {
 		if w.seen[i/64]&(1<<(i%64)) != 0 {
@@ -165,7 +159,7 @@ func (w *walker) elements(p []byte, id uint64, depth int, bucket, low, high []by
 	}
 	flags, n := binary.NativeEndian.Uint16(p[8:]), int(binary.NativeEndian.Uint16(p[10:]))
 	if flags != branchFlag && flags != leafFlag || flags == branchFlag && n == 0 || pageHeaderBytes+n*elementBytes > len(p) {
-		return bad("no branch or leaf page", n)
+		return bad("not a branch or leaf page", n)
 	}
 	last, child := low, uint64(0)
 	for i := range n {
@@ -205,7 +199,9 @@ func (w *walker) bucket(e element, depth int) error {
 		return fmt.Errorf("bucket %q: %w", e.k, ErrDamaged)
 	}
 	w.names[string(e.k)] = true
-	w.enter(e.k)
+	if w.enter != nil {
+		w.enter(e.k)
+	}
 	root := binary.NativeEndian.Uint64(e.v)
 	if root != 0 {
 		return w.page(root, depth+1, e.k, nil, nil)

@@ -2,6 +2,8 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -101,9 +103,20 @@ func (w *writer) fail(err error) {
 	}
 }
 
+// set puts a row in place of the one that may be there.
 func (w *writer) set(bucket, k, v []byte) {
-	if w.err == nil {
-		w.err = w.table(bucket).set(k, v)
+	if w.err != nil {
+		return
+	}
+	t := w.table(bucket)
+	t.uncount(k)
+	w.err = t.insert(k, v)
+}
+
+// delete removes a row if it is there.
+func (w *writer) delete(bucket, k []byte) {
+	if t := w.table(bucket); w.err == nil && t.uncount(k) {
+		w.err = t.bucket.Delete(k)
 	}
 }
 
@@ -111,6 +124,21 @@ func (w *writer) own(k, v []byte) {
 	if w.err == nil {
 		w.err = w.tx.Bucket(ownBucket).Put(k, v)
 	}
+}
+
+// initialize creates the buckets of a new file.
+func (w *writer) initialize(m Meta, members []state.Member) {
+	for _, name := range append(slices.Clone(etcdBuckets), ownBucket) {
+		if _, err := w.tx.CreateBucket(name); err != nil {
+			w.fail(err)
+			return
+		}
+	}
+	w.members(members)
+	w.conf(cmp.Or(m.ConfState, &raftpb.ConfState{}))
+	w.set(metaBucket, storageVersionKey, []byte(etcdVersion))
+	w.set(clusterBucket, clusterVersionKey, []byte(etcdVersion))
+	w.own(identityKey, identity{state.ClusterVersion1, m.ClusterID, m.MemberID}.encode())
 }
 
 // format raises the file's format, unless v is 0.
@@ -125,7 +153,7 @@ func (w *writer) format(v state.ClusterVersion) {
 }
 
 func (w *writer) conf(c *raftpb.ConfState) {
-	row, err := encodeConfState(c)
+	row, err := json.Marshal(c)
 	w.fail(err)
 	w.set(metaBucket, confStateKey, row)
 }
@@ -152,12 +180,13 @@ func (w *writer) changes(ch state.Changes) {
 		w.set(leaseBucket, leaseKey(l.ID), encodeLease(l))
 	}
 	for _, id := range ch.RevokedLeases {
-		if w.err == nil {
-			w.err = w.table(leaseBucket).delete(leaseKey(id))
-		}
+		w.delete(leaseBucket, leaseKey(id))
 	}
 	w.members(ch.Members)
-	w.removeMembers(ch.RemovedMembers)
+	for _, id := range ch.RemovedMembers {
+		w.delete(membersBucket, memberKey(id))
+		w.set(removedBucket, memberKey(id), removedMark)
+	}
 	w.auth(ch.Auth)
 	w.notices(ch.Notices)
 	w.format(ch.ClusterVersion)
@@ -187,7 +216,7 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 		gone := false
 		switch removed, gone = passOver(removed, rev); {
 		case gone:
-		case inRuns && versionSize(v) <= runBytes/4:
+		case inRuns && v.KeyValueSize() <= runBytes/4:
 			w.addToRun(keys, v)
 		default:
 			w.endRun(keys)
@@ -200,7 +229,7 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 
 // keep encodes v in the arena.
 func (w *writer) keep(v *state.Version) []byte {
-	return appendVersion(w.arena.space(versionSize(v)), v)
+	return appendVersion(w.arena.space(v.KeyValueSize()), v)
 }
 
 // remove deletes versions, in revision order. Whether one is a tombstone is in its key, which is looked for. What is left
@@ -224,13 +253,11 @@ func (w *writer) remove(removed []state.Revision) {
 
 // finish writes the rows about the file as a whole. etcd never stores an index or term of zero.
 func (w *writer) finish() {
-	for _, row := range []struct {
-		key []byte
-		n   uint64
-	}{{indexKey, w.pos.index}, {termKey, w.pos.term}} {
-		if row.n > 0 {
-			w.set(metaBucket, row.key, leaseKey(int64(row.n)))
-		}
+	if w.pos.index > 0 {
+		w.set(metaBucket, indexKey, leaseKey(int64(w.pos.index)))
+	}
+	if w.pos.term > 0 {
+		w.set(metaBucket, termKey, leaseKey(int64(w.pos.term)))
 	}
 	w.own(stateKey, w.pos.encode())
 }

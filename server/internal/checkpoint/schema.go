@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // The buckets. ownBucket is not part of the sum, which it holds.
@@ -80,39 +82,12 @@ func parseRevision(b []byte) (r state.Revision, deleted bool, err error) {
 	return r, deleted, nil
 }
 
-// The fields of mvccpb.KeyValue.
-const (
-	fieldKey     protowire.Number = 1
-	fieldCreate  protowire.Number = 2
-	fieldMod     protowire.Number = 3
-	fieldVersion protowire.Number = 4
-	fieldValue   protowire.Number = 5
-	fieldLease   protowire.Number = 6
-)
-
-// appendVersion appends v as mvccpb.KeyValue; a tombstone has its key only, as in etcd. Written by hand, as there are
-// many: it takes no message and no allocation.
+// appendVersion appends v as mvccpb.KeyValue; a tombstone has its key only, as in etcd.
 func appendVersion(b []byte, v *state.Version) []byte {
-	if v.Key != "" {
-		b = protowire.AppendTag(b, fieldKey, protowire.BytesType)
-		b = protowire.AppendString(b, v.Key)
-	}
 	if v.Deleted {
-		return b
+		v = &state.Version{Key: v.Key}
 	}
-	b = appendInt(b, fieldCreate, v.Create)
-	b = appendInt(b, fieldMod, v.Mod)
-	b = appendInt(b, fieldVersion, v.Count)
-	if len(v.Value) > 0 {
-		b = protowire.AppendTag(b, fieldValue, protowire.BytesType)
-		b = protowire.AppendBytes(b, v.Value)
-	}
-	return appendInt(b, fieldLease, v.Lease)
-}
-
-// versionSize is a bound for what appendVersion appends.
-func versionSize(v *state.Version) int {
-	return len(v.Key) + len(v.Value) + 6*(1+binary.MaxVarintLen64)
+	return v.AppendKeyValue(b)
 }
 
 // decodeVersion reads a row of the key bucket into v, which shares no memory with it.
@@ -121,24 +96,12 @@ func decodeVersion(v *state.Version, k, row []byte) error {
 	if err != nil {
 		return err
 	}
-	*v = state.Version{Mod: rev.Main, Sub: rev.Sub, Deleted: deleted}
-	var mod int64
-	ints := [...]*int64{fieldCreate: &v.Create, fieldMod: &mod, fieldVersion: &v.Count, fieldLease: &v.Lease}
-	err = eachField(row, func(field protowire.Number, n uint64, bytes []byte) {
-		switch field {
-		case fieldKey:
-			v.Key = string(bytes)
-		case fieldValue:
-			v.Value = append([]byte(nil), bytes...)
-		case fieldCreate, fieldMod, fieldVersion, fieldLease:
-			*ints[field] = int64(n)
-		}
-	})
-	if err != nil || !deleted && mod != rev.Main {
+	*v = state.Version{Sub: rev.Sub}
+	if err := v.DecodeKeyValue(row); err != nil || !deleted && v.Mod != rev.Main {
 		return fmt.Errorf("version at revision %v: %w", rev, errRow)
 	}
 	if deleted { // whatever else is there is not part of a tombstone
-		v.Value, v.Create, v.Count, v.Lease = nil, 0, 0, 0
+		*v = state.Version{Key: v.Key, Mod: rev.Main, Sub: rev.Sub, Deleted: true}
 	}
 	return nil
 }
@@ -154,12 +117,12 @@ const (
 func leaseKey(id int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(id)) }
 
 func encodeLease(l state.LeaseInfo) []byte {
-	b := appendInt(appendInt(nil, fieldID, l.ID), fieldTTL, l.TTL)
-	return appendInt(b, fieldGranted, int64(l.Index))
+	b := pbwire.Int(pbwire.Int(nil, fieldID, l.ID), fieldTTL, l.TTL)
+	return pbwire.Int(b, fieldGranted, l.Index)
 }
 
 func decodeLease(k, row []byte) (l state.LeaseInfo, err error) {
-	err = eachField(row, func(field protowire.Number, n uint64, _ []byte) {
+	err = pbwire.Fields(row, func(field protowire.Number, n uint64, _ []byte) {
 		switch field {
 		case fieldID:
 			l.ID = int64(n)
@@ -184,14 +147,13 @@ type member struct {
 	ClientURLs []string `json:"clientURLs,omitempty"`
 }
 
+// removedMark is the row of a removed member, as etcd writes it.
+var removedMark = []byte("removed")
+
 func memberKey(id uint64) []byte { return strconv.AppendUint(nil, id, 16) }
 
 func encodeMember(m state.Member) ([]byte, error) {
-	row, err := json.Marshal(member{ID: m.ID, PeerURLs: m.PeerURLs, IsLearner: m.Learner, Name: m.Name, ClientURLs: m.ClientURLs})
-	if err != nil {
-		return nil, fmt.Errorf("encode member %x: %w", m.ID, err)
-	}
-	return row, nil
+	return json.Marshal(member{ID: m.ID, PeerURLs: m.PeerURLs, IsLearner: m.Learner, Name: m.Name, ClientURLs: m.ClientURLs})
 }
 
 func decodeMember(k, row []byte) (state.Member, error) {
@@ -205,12 +167,12 @@ func decodeMember(k, row []byte) (state.Member, error) {
 	return state.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.IsLearner}, nil
 }
 
-func encodeConfState(c *raftpb.ConfState) ([]byte, error) {
-	row, err := json.Marshal(c)
-	if err != nil {
-		return nil, fmt.Errorf("encode ConfState: %w", err)
+func decodeRemoved(k, _ []byte) (uint64, error) {
+	id, err := strconv.ParseUint(string(k), 16, 64)
+	if err != nil || string(memberKey(id)) != string(k) {
+		return 0, fmt.Errorf("removed member %q: %w", k, errRow)
 	}
-	return row, nil
+	return id, nil
 }
 
 func decodeConfState(row []byte) (*raftpb.ConfState, error) {
@@ -286,41 +248,4 @@ func decodeNumbers(key, row []byte, size int) (numbers []uint64, err error) {
 		numbers = append(numbers, binary.BigEndian.Uint64(row[at:]))
 	}
 	return numbers, nil
-}
-
-func appendInt(b []byte, field protowire.Number, n int64) []byte {
-	if n == 0 {
-		return b
-	}
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), uint64(n))
-}
-
-// eachField calls fn for the varint and length-delimited fields of a message and skips others.
-func eachField(b []byte, fn func(field protowire.Number, n uint64, bytes []byte)) error {
-	for len(b) > 0 {
-		field, kind, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return errRow
-		}
-		b = b[n:]
-		switch kind {
-		case protowire.VarintType:
-			var v uint64
-			if v, n = protowire.ConsumeVarint(b); n >= 0 {
-				fn(field, v, nil)
-			}
-		case protowire.BytesType:
-			var v []byte
-			if v, n = protowire.ConsumeBytes(b); n >= 0 {
-				fn(field, 0, v)
-			}
-		default:
-			n = protowire.ConsumeFieldValue(field, kind, b)
-		}
-		if n < 0 {
-			return errRow
-		}
-		b = b[n:]
-	}
-	return nil
 }

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -79,16 +80,6 @@ func (s *Snapshot) Close() error {
 	return s.err
 }
 
-// Temp creates an empty file for a checkpoint that arrives, in the directory where Install needs it. Open removes those
-// that a crash left behind; otherwise the caller does.
-func (s *Store) Temp() (*os.File, error) {
-	f, err := os.CreateTemp(filepath.Dir(s.path), filepath.Base(s.path)+".*"+tempSuffix)
-	if err != nil {
-		return nil, fmt.Errorf("create file for a checkpoint: %w", err)
-	}
-	return f, nil
-}
-
 // Install puts another member's checkpoint, received whole into the file temp, in the place of this one. It refuses a
 // file that is damaged, of another cluster, or not ahead of what is saved here (R37), and then nothing has changed but
 // temp. The caller sees to it that nothing above the checkpoint's index was applied or is still to be saved. When
@@ -96,7 +87,7 @@ func (s *Store) Temp() (*os.File, error) {
 //
 // The steps, and what is found on restart after a crash behind each:
 //
-//  1. temp is verified. Old file, old log: as if nothing had arrived. Open removes temp.
+//  1. temp is verified. Old file, old log: as if nothing had arrived. The caller removes temp.
 //  2. This member's identity is written into temp, and temp is synced. As after 1.
 //  3. temp is renamed over the file. Either name may be found, until step 4, and both files are whole: temp was synced
 //     before. With the old one, as after 1. With the new one the log is as in 4.
@@ -120,14 +111,18 @@ func (s *Store) Install(temp string) error {
 	}
 	old := s.Meta()
 	if v.meta.ClusterID != old.ClusterID {
-		return doing(fmt.Errorf("it is of cluster %x, this member of %x: %w", v.meta.ClusterID, old.ClusterID, ErrForeign))
+		return doing(fmt.Errorf("it belongs to cluster %x, this member to %x: %w", v.meta.ClusterID, old.ClusterID, ErrForeign))
 	}
 	if v.meta.Index <= old.Index {
-		return doing(fmt.Errorf("it is at index %d, this member at %d: %w", v.meta.Index, old.Index, ErrForeign))
+		return doing(fmt.Errorf("its index %d is not above this member's %d: %w", v.meta.Index, old.Index, ErrForeign))
 	}
 	s.at("verified")
 	v.meta.MemberID = old.MemberID
-	db, err := s.adopt(temp, identity{v.identity.format, old.ClusterID, old.MemberID})
+	db, err := openDB(temp, options(), func(db *bolt.DB) error { // it stays open through the rename
+		id := identity{v.identity.format, old.ClusterID, old.MemberID}
+		err := db.Update(func(tx *bolt.Tx) error { return tx.Bucket(ownBucket).Put(identityKey, id.encode()) })
+		return cmp.Or(err, syncFile(temp)) // what the receiver wrote; bbolt has synced its own pages only
+	})
 	if err != nil {
 		return doing(err)
 	}
@@ -148,23 +143,6 @@ func (s *Store) Install(temp string) error {
 	s.mu.Unlock()
 	_ = s.release(replaced) // nothing depends on the old file any more
 	return nil
-}
-
-// adopt opens a verified file, which stays open through the rename, and makes it this member's, durably.
-func (s *Store) adopt(temp string, id identity) (db *bolt.DB, err error) {
-	err = guard(func() error {
-		if db, err = bolt.Open(temp, fileMode, options()); err != nil {
-			return openError(err)
-		}
-		return db.Update(func(tx *bolt.Tx) error { return tx.Bucket(ownBucket).Put(identityKey, id.encode()) })
-	})
-	if err == nil {
-		err = syncFile(temp) // what the receiver wrote; bbolt has synced its own pages only
-	}
-	if err != nil && db != nil {
-		err = errors.Join(err, db.Close())
-	}
-	return db, err
 }
 
 func (s *Store) at(step string) {

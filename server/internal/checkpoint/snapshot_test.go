@@ -28,7 +28,7 @@ func receive(t testing.TB, from, to *Store) string {
 	t.Helper()
 	snapshot, err := from.Snapshot()
 	require.NoError(t, err)
-	f, err := to.Temp()
+	f, err := os.CreateTemp(filepath.Dir(to.path), "received")
 	require.NoError(t, err)
 	n, err := snapshot.WriteTo(f)
 	require.NoError(t, err)
@@ -92,9 +92,6 @@ func TestInstall(t *testing.T) {
 		follower = openAgain(t, follower.path)
 		require.Equal(t, uint64(0xabc), follower.Meta().MemberID)
 		require.Equal(t, wantNext, reload(t, follower, 0).Digest())
-		entries, err := os.ReadDir(filepath.Dir(follower.path))
-		require.NoError(t, err)
-		require.Len(t, entries, 1, "what was not installed is removed")
 		*h = h2
 		h.index = follower.Meta().Index
 	}
@@ -124,7 +121,6 @@ func TestInstallCrashPoints(t *testing.T) {
 		s := openAgain(t, filepath.Join(dir, "db"))
 		require.Equal(t, want[step], reload(t, s, 0).Digest(), step)
 		require.Equal(t, uint64(2), s.Meta().MemberID)
-		require.NoFileExists(t, filepath.Join(dir, filepath.Base(temp)), step)
 	}
 	require.NoError(t, follower.Install(temp))
 	require.Equal(t, len(want), seen)

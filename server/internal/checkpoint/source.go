@@ -13,14 +13,13 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 var (
 	// ErrNoHash: the file does not end in the hash that a snapshot has. It may be a copy of a database file.
-	ErrNoHash = errors.New("no hash at its end")
+	ErrNoHash = errors.New("file does not end in a hash")
 	// ErrVersion: the file is of a version of etcd's storage that this program does not read.
 	ErrVersion = errors.New("unknown storage version")
 )
@@ -70,44 +69,39 @@ type Source struct {
 // (ErrForeign) or in use (ErrInUse). With needHash it also refuses one without a hash at
 // its end (ErrNoHash) and verifies that; otherwise a hash is left aside. The caller closes the source.
 func OpenSource(path string, needHash bool) (*Source, error) {
-	s := &Source{path: path}
-	doing := func(err error) error {
-		if s.file != nil {
-			err = errors.Join(err, s.file.Close())
-		}
-		return fmt.Errorf("read %s: %w", path, err)
-	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
-	s.file = f
-	if err := disk.TryLock(f, false); err != nil {
-		if errors.Is(err, disk.ErrLocked) {
-			err = ErrInUse
-		}
-		return nil, doing(err)
+	s := &Source{path: path, file: f, about: About{Hashed: needHash}}
+	if err := s.read(); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, errors.Join(err, f.Close()))
 	}
-	if needHash {
-		if err := checkHash(f); err != nil {
-			return nil, doing(err)
-		}
-		s.about.Hashed = true
+	return s, nil
+}
+
+func (s *Source) read() error {
+	err := disk.TryLock(s.file, false)
+	if errors.Is(err, disk.ErrLocked) {
+		return ErrInUse
 	}
-	if s.layout, err = readMeta(f); err != nil {
-		return nil, doing(err)
+	if err == nil && s.about.Hashed {
+		err = checkHash(s.file)
+	}
+	if err != nil {
+		return err
+	}
+	if s.layout, err = readMeta(s.file); err != nil {
+		return err
 	}
 	if s.layout.metas != 2 {
 		// The other one may be of an older transaction. A member has its log to tell, a copy has not.
-		return nil, doing(fmt.Errorf("one of its two meta pages is not valid: %w", ErrDamaged))
+		return fmt.Errorf("one of its two meta pages is not valid: %w", ErrDamaged)
 	}
-	if err := readAhead(f, s.layout.size()); err != nil {
-		return nil, doing(err)
+	if err := readAhead(s.file, s.layout.size()); err != nil {
+		return err
 	}
-	if err := s.survey(); err != nil {
-		return nil, doing(err)
-	}
-	return s, nil
+	return s.survey()
 }
 
 // About returns what the file holds.
@@ -126,7 +120,7 @@ func checkHash(f *os.File) error {
 		return fmt.Errorf("not a regular file: %w", ErrForeign)
 	}
 	if info.Size()%snapshotUnit != sha256.Size {
-		return fmt.Errorf("%w: a snapshot was cut short, or this is a copy of a database file", ErrNoHash)
+		return fmt.Errorf("%w: the snapshot is truncated, or this is a copy of a database file", ErrNoHash)
 	}
 	body := info.Size() - sha256.Size
 	sum := sha256.New()
@@ -138,7 +132,7 @@ func checkHash(f *os.File) error {
 		return err
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
-		return fmt.Errorf("its SHA-256 is not the one at its end: %w", ErrDamaged)
+		return fmt.Errorf("SHA-256 mismatch: %w", ErrDamaged)
 	}
 	return nil
 }
@@ -163,7 +157,7 @@ type survey struct {
 
 func (s *Source) survey() error {
 	v := &survey{about: &s.about, keys: make(map[string]struct{}), leases: make(map[int64]bool), rows: make(map[string][]byte)}
-	buckets, err := walkBuckets(s.file, s.layout,
+	buckets, err := walk(s.file, s.layout,
 		func(name []byte) { v.crc = crc32.Update(v.crc, castagnoli, name) }, v.row)
 	if err != nil {
 		return err
@@ -215,54 +209,26 @@ func (v *survey) row(bucket, k, row []byte) error {
 	return nil
 }
 
+// key checks that a row is a version that a store can have written.
 func (v *survey) key(k, row []byte) error {
 	rev, deleted, err := parseRevision(k)
 	if err != nil {
 		return damaged(err)
 	}
-	if rev.Main < 1 || rev.Sub > math.MaxInt32 {
+	var got state.Version
+	valid := isBump(deleted, row) || decodeVersion(&got, k, row) == nil && got.Key != "" &&
+		(deleted || got.Create >= 1 && got.Create <= got.Mod && got.Count >= 1)
+	if !valid || rev.Main < 1 || rev.Sub > math.MaxInt32 {
 		return damaged(fmt.Errorf("version at revision %v: %w", rev, errRow))
-	}
-	key, err := checkVersion(rev.Main, deleted, row)
-	if err != nil {
-		return damaged(fmt.Errorf("version at revision %v: %w", rev, err))
 	}
 	v.newest = rev.Main
 	if deleted {
-		delete(v.keys, string(key))
+		delete(v.keys, got.Key)
 	} else {
-		v.keys[string(key)] = struct{}{}
+		v.keys[got.Key] = struct{}{}
 	}
 	v.digest.add(keyBucket, k, row)
 	return nil
-}
-
-// checkVersion decodes a row as far as its key, without a copy, and holds it against what a store can have written.
-// The key shares memory with row.
-func checkVersion(main int64, deleted bool, row []byte) (key []byte, err error) {
-	if isBump(deleted, row) {
-		return nil, nil
-	}
-	var create, mod, count int64
-	err = eachField(row, func(field protowire.Number, n uint64, b []byte) {
-		switch field {
-		case fieldKey:
-			key = b
-		case fieldCreate:
-			create = int64(n)
-		case fieldMod:
-			mod = int64(n)
-		case fieldVersion:
-			count = int64(n)
-		}
-	})
-	switch {
-	case err != nil:
-		return nil, err
-	case len(key) == 0, !deleted && (mod != main || create < 1 || create > mod || count < 1):
-		return nil, errRow
-	}
-	return key, nil
 }
 
 // isBump recognises the row that `etcdutl snapshot restore --bump-revision` leaves behind: a version of no key, which
@@ -353,10 +319,5 @@ func number(row []byte) (uint64, error) {
 
 // isKept says whether a restore keeps the rows of a bucket as they are.
 func isKept(bucket []byte) bool {
-	for _, name := range keptBuckets {
-		if bytes.Equal(bucket, name) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(keptBuckets, func(name []byte) bool { return bytes.Equal(bucket, name) })
 }

@@ -7,8 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,9 +20,9 @@ import (
 
 var (
 	// ErrDamaged: the file is not what was written. The member has to be rebuilt from another one or from a backup.
-	ErrDamaged = errors.New("damaged")
+	ErrDamaged = errors.New("file is corrupt")
 	// ErrForeign: the file is not of this program, format, cluster or point of the log.
-	ErrForeign = errors.New("foreign")
+	ErrForeign = errors.New("incompatible file")
 	// ErrInUse: another process has the file open.
 	ErrInUse = errors.New("in use by another process")
 	// ErrClosed: the store is closed, or has failed.
@@ -33,7 +31,6 @@ var (
 
 const (
 	fileMode = 0o600
-	dirMode  = 0o700
 
 	lockTimeout = time.Second
 
@@ -41,8 +38,6 @@ const (
 	// starting: a snapshot that a slow member takes minutes to receive would stop everything. So the mapping is larger
 	// from the beginning than the file ever becomes. It costs address space only.
 	mapBytes = 16 << 30
-
-	tempSuffix = ".tmp"
 )
 
 // Meta says whose state a checkpoint holds and at which point of the log.
@@ -75,91 +70,79 @@ type file struct {
 	refs int // protected by Store.mu; the store's own is one
 }
 
-// Create makes a checkpoint of an empty store at path, which must not exist, with the directories above it. A crash
-// leaves either nothing at path or the whole file.
+// Create makes a checkpoint of an empty store at path, which must not exist, with the directories above it. It is durable
+// when Create returns, but for its name; after an error nothing is left. A crash may leave a part of it, so the caller
+// builds it in a directory that it renames afterwards.
 func Create(path string, m Meta, members []state.Member) error {
-	doing := func(err error) error { return fmt.Errorf("create checkpoint %s: %w", path, err) }
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return doing(cmp.Or(err, fs.ErrExist))
-	}
-	if err := makeDir(filepath.Dir(path)); err != nil {
-		return doing(err)
-	}
-	temp := path + ".new" + tempSuffix
-	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return doing(err)
-	}
-	if err := write(temp, m, members); err != nil {
-		return doing(errors.Join(err, os.Remove(temp)))
-	}
-	if err := os.Rename(temp, path); err != nil {
-		return doing(err)
-	}
-	if err := disk.OS().SyncDir(filepath.Dir(path)); err != nil {
-		return doing(err)
-	}
-	return nil
+	empty := state.New(state.Config{})
+	p := position{index: m.Index, term: m.Term, revision: empty.Revision(), compact: empty.CompactRevision()}
+	return build(path, func(db *bolt.DB) error {
+		return db.Update(func(tx *bolt.Tx) error {
+			w := writer{tx: tx, pos: &p}
+			w.initialize(m, members)
+			w.finish()
+			return w.err
+		})
+	})
 }
 
-// write makes the file of Create.
-func write(path string, m Meta, members []state.Member) error {
-	db, err := bolt.Open(path, fileMode, options())
-	if err != nil {
-		return openError(err)
+// build makes a new file, which fill writes to.
+func build(path string, fill func(*bolt.DB) error) error {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s: %w", path, cmp.Or(err, fs.ErrExist))
 	}
-	err = db.Update(func(tx *bolt.Tx) error {
-		for _, name := range append(slices.Clone(etcdBuckets), ownBucket) {
-			if _, err := tx.CreateBucket(name); err != nil {
-				return err
-			}
-		}
-		empty := state.New(state.Config{})
-		p := position{index: m.Index, term: m.Term, revision: empty.Revision(), compact: empty.CompactRevision()}
-		w := writer{tx: tx, pos: &p}
-		w.members(members)
-		w.conf(cmp.Or(m.ConfState, &raftpb.ConfState{}))
-		w.set(metaBucket, storageVersionKey, []byte(etcdVersion))
-		w.set(clusterBucket, clusterVersionKey, []byte(etcdVersion))
-		w.finish()
-		w.own(identityKey, identity{state.ClusterVersion1, m.ClusterID, m.MemberID}.encode())
-		return w.err
-	})
-	return errors.Join(err, db.Close())
+	if err := disk.OS().MkdirAll(filepath.Dir(path)); err != nil {
+		return err
+	}
+	o := options()
+	o.NoSync = true // until the end
+	db, err := openDB(path, o, fill)
+	if err == nil {
+		err = errors.Join(db.Close(), syncFile(path))
+	}
+	if err != nil {
+		_ = os.Remove(path) // it may not have been created
+	}
+	return err
 }
 
 // Open opens the checkpoint at path for the life of a member. It reads the whole file and refuses one that is damaged,
-// foreign or in use, with an error that wraps fs.ErrNotExist when there is none. What crashed Installs left is removed.
-func Open(path string) (*Store, error) {
+// foreign or in use, with an error that wraps fs.ErrNotExist when there is none.
+func Open(path string) (*Store, error) { return openWith(path, options()) }
+
+func openWith(path string, o *bolt.Options) (*Store, error) {
 	v, err := verify(path)
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
-	s := &Store{path: path, meta: v.meta, pos: v.position}
-	err = guard(func() error {
-		db, err := bolt.Open(path, fileMode, options())
-		if err != nil {
-			return openError(err)
-		}
-		s.file = &file{db: db, refs: 1}
+	db, err := openDB(path, o, func(db *bolt.DB) error {
 		// Another process may have had it between the two.
 		return db.View(func(tx *bolt.Tx) error {
 			again, err := readRows(tx)
 			if err == nil && again.position != v.position {
-				err = fmt.Errorf("written to while it was verified: %w", ErrInUse)
+				err = fmt.Errorf("modified while it was verified: %w", ErrInUse)
 			}
 			return err
 		})
 	})
-	if err == nil {
-		err = s.removeTemps()
-	}
 	if err != nil {
-		if s.file != nil {
-			err = errors.Join(err, s.file.db.Close())
-		}
 		return nil, fmt.Errorf("open checkpoint %s: %w", path, err)
 	}
-	return s, nil
+	return &Store{path: path, meta: v.meta, pos: v.position, file: &file{db: db, refs: 1}}, nil
+}
+
+// openDB opens a database and calls prepare, under guard. After an error the database is closed.
+func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (db *bolt.DB, err error) {
+	err = guard(func() error {
+		if db, err = bolt.Open(path, fileMode, o); err != nil {
+			return openError(err)
+		}
+		return prepare(db)
+	})
+	if err != nil && db != nil {
+		err = errors.Join(err, db.Close())
+	}
+	return db, err
 }
 
 // Meta returns the point of the log that is durable, and whose checkpoint it is. The ConfState must not be written to.
@@ -190,42 +173,35 @@ func (s *Store) Load(c state.Config) (*state.Machine, error) {
 func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 	l, p := state.NewLoader(c), file.position
 	l.ClusterVersion(file.identity.format)
-	err := tx.Bucket(leaseBucket).ForEach(func(k, row []byte) error {
-		lease, err := decodeLease(k, row)
-		if err != nil {
-			return err
-		}
-		return l.Lease(lease)
-	})
-	if err == nil {
-		err = tx.Bucket(membersBucket).ForEach(func(k, row []byte) error {
-			m, err := decodeMember(k, row)
-			if err != nil {
-				return err
-			}
-			return l.Member(m)
-		})
-	}
-	if err == nil {
-		err = errors.Join(loadAuth(tx, l), loadNotices(tx, l), loadRemoved(tx, l))
-	}
-	if err == nil {
-		var v state.Version // the loader copies it
-		err = eachVersion(tx, state.Revision{}, func(k, row []byte) error {
+	var v state.Version // the loader copies it
+	err := errors.Join(
+		loadRows(tx, leaseBucket, decodeLease, l.Lease),
+		loadRows(tx, membersBucket, decodeMember, l.Member),
+		loadRows(tx, removedBucket, decodeRemoved, l.RemovedMember),
+		loadAuth(tx, l),
+		loadNotices(tx, l),
+		eachVersion(tx, state.Revision{}, func(k, row []byte) error {
 			if err := decodeVersion(&v, k, row); err != nil {
 				return err
 			}
 			return l.Version(&v)
-		})
-	}
+		}))
 	if err != nil {
 		return nil, damaged(err)
 	}
 	m, err := l.Finish(p.index, p.term, p.revision, p.compact)
-	if err != nil {
-		return nil, damaged(err)
-	}
-	return m, nil
+	return m, damaged(err)
+}
+
+// loadRows decodes each row of a bucket and passes it to add.
+func loadRows[T any](tx *bolt.Tx, bucket []byte, decode func(k, row []byte) (T, error), add func(T) error) error {
+	return tx.Bucket(bucket).ForEach(func(k, row []byte) error {
+		v, err := decode(k, row)
+		if err != nil {
+			return err
+		}
+		return add(v)
+	})
 }
 
 // Size returns the bytes that the file uses and how many of them hold data; the rest is free for later Saves.
@@ -301,23 +277,6 @@ func (s *Store) view(fn func(tx *bolt.Tx) error) error {
 	return errors.Join(guard(func() error { return f.db.View(fn) }), s.release(f))
 }
 
-// removeTemps removes what crashed Installs and Creates left beside the file.
-func (s *Store) removeTemps() error {
-	dir, base := filepath.Split(s.path)
-	entries, err := os.ReadDir(filepath.Clean(dir))
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), base+".") && strings.HasSuffix(e.Name(), tempSuffix) {
-			if err := os.Remove(filepath.Join(dir, e.Name())); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // options are those of a file that is written to. The freelist is not stored, so that no damaged list can give away
 // pages that are in use; bbolt rebuilds it by a walk over the file that Open has just verified. Neither Save nor Open of
 // 500,000 rows showed a difference to a stored list.
@@ -344,18 +303,4 @@ func openError(err error) error {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return err
-}
-
-// makeDir makes a directory and those above it, durably.
-func makeDir(dir string) error {
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := makeDir(filepath.Dir(dir)); err != nil {
-		return err
-	}
-	if err := os.Mkdir(dir, dirMode); err != nil {
-		return err
-	}
-	return disk.OS().SyncDir(filepath.Dir(dir))
 }

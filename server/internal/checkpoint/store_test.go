@@ -134,8 +134,6 @@ func TestCreate(t *testing.T) {
 
 	// A member that joins a cluster begins at a point of its log.
 	meta := Meta{Index: 5, Term: 2, ClusterID: 7, MemberID: 8}
-	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
-	require.NoError(t, os.WriteFile(path+".new.tmp", []byte("left by a crash"), 0o600))
 	require.NoError(t, Create(path, meta, nil))
 	require.ErrorIs(t, Create(path, meta, nil), os.ErrExist)
 	s := open(t, path)

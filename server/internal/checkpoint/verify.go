@@ -11,8 +11,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-const readAheadBytes = 1 << 20
-
 // verified is what a file says about itself once all of it has been looked at.
 type verified struct {
 	identity identity
@@ -64,9 +62,9 @@ func readMeta(f *os.File) (layout, error) {
 	l, ok := readLayout(head)
 	switch {
 	case !ok:
-		return l, fmt.Errorf("not a database, or both of its meta pages are damaged: %w", ErrForeign)
+		return l, fmt.Errorf("not a database, or both of its meta pages are corrupt: %w", ErrForeign)
 	case info.Size() < l.size():
-		return l, fmt.Errorf("has %d bytes of %d: %w", info.Size(), l.size(), ErrDamaged)
+		return l, fmt.Errorf("truncated to %d of %d bytes: %w", info.Size(), l.size(), ErrDamaged)
 	}
 	return l, nil
 }
@@ -83,7 +81,7 @@ func verifyFile(f *os.File) (v verified, err error) {
 	own := make(map[string][]byte)
 	var conf []byte
 	var got content
-	buckets, err := walk(f, l, func(bucket, k, v []byte) error {
+	buckets, err := walk(f, l, nil, func(bucket, k, v []byte) error {
 		switch {
 		case bytes.Equal(bucket, ownBucket):
 			own[string(k)] = bytes.Clone(v)
@@ -98,7 +96,7 @@ func verifyFile(f *os.File) (v verified, err error) {
 		return v, err
 	}
 	if !buckets[string(ownBucket)] {
-		return v, fmt.Errorf("has no bucket %q; a file of etcd has to be restored first: %w", ownBucket, ErrForeign)
+		return v, fmt.Errorf("has no bucket %q; an etcd database must be restored first: %w", ownBucket, ErrForeign)
 	}
 	for _, name := range etcdBuckets {
 		if !buckets[string(name)] {
@@ -117,11 +115,8 @@ func verifyFile(f *os.File) (v verified, err error) {
 
 // readAhead reads the file once in order, into the page cache: the walk over its pages, and after it bbolt, which maps
 // the file for random access, would wait for a cold disk page by page.
-func readAhead(f *os.File, size int64) (err error) {
-	b := make([]byte, readAheadBytes)
-	for at := int64(0); at < size && err == nil; at += readAheadBytes {
-		_, err = f.ReadAt(b[:min(readAheadBytes, size-at)], at)
-	}
+func readAhead(f *os.File, size int64) error {
+	_, err := io.Copy(io.Discard, io.NewSectionReader(f, 0, size))
 	return err
 }
 
@@ -166,7 +161,7 @@ func guard(fn func() error) (err error) {
 }
 
 func damaged(err error) error {
-	if errors.Is(err, ErrForeign) {
+	if err == nil || errors.Is(err, ErrForeign) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrDamaged, err)

@@ -193,7 +193,7 @@ func FuzzWalk(f *testing.F) {
 			return
 		}
 		rows := 0
-		_, _ = walk(bytes.NewReader(data), l, func(_, k, v []byte) error {
+		_, _ = walk(bytes.NewReader(data), l, nil, func(_, k, v []byte) error {
 			rows += len(k) + len(v)
 			return nil
 		})

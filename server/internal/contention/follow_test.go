@@ -213,7 +213,7 @@ type applied struct {
 }
 
 func (a applied) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return a.member.machine.View().Txn(r)
+	return a.member.machine.View().TxnWithin(r, nil)
 }
 
 // renewed counts renewals.

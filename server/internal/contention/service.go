@@ -215,7 +215,7 @@ func (c Config) leave(ctx context.Context, p *contender) {
 		})
 	}
 	if err != nil {
-		c.Logger.Warn("the key of a contender who gave up is left to its lease", "lease", p.lease, "err", err)
+		c.Logger.Warn("cannot remove the key of a cancelled waiter; it expires with its lease", "lease", p.lease, "err", err)
 	}
 }
 

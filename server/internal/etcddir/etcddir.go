@@ -23,6 +23,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // ErrNotRestored means that the directory is not etcd's, or that etcd has run on it.
@@ -103,27 +105,17 @@ func parse(b []byte) (r Restored, err error) {
 }
 
 func parseRecord(b []byte) (kind, sum uint64, data []byte, err error) {
-	for len(b) > 0 {
-		field, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return 0, 0, nil, errMalformed
+	err = pbwire.Fields(b, func(field protowire.Number, n uint64, bytes []byte) {
+		switch field {
+		case 1:
+			kind = n
+		case 2:
+			sum = n
+		case 3:
+			data = bytes
 		}
-		switch b = b[n:]; {
-		case field == 1 && typ == protowire.VarintType:
-			kind, n = protowire.ConsumeVarint(b)
-		case field == 2 && typ == protowire.VarintType:
-			sum, n = protowire.ConsumeVarint(b)
-		case field == 3 && typ == protowire.BytesType:
-			data, n = protowire.ConsumeBytes(b)
-		default:
-			n = -1
-		}
-		if n < 0 {
-			return 0, 0, nil, errMalformed
-		}
-		b = b[n:]
-	}
-	return kind, sum, data, nil
+	})
+	return kind, sum, data, err
 }
 
 func (r *Restored) add(kind uint64, data []byte) error {

@@ -74,7 +74,8 @@ func (v *View) RangeWithin(r *pb.RangeRequest, a Allowance) (*pb.RangeResponse, 
 	return v.reader.rangeKeys(r, a)
 }
 
-// TxnWithin is Txn, with ErrAllowance for a response that a does not grant.
+// TxnWithin answers a transaction that holds only compares and ranges, also in nested transactions; ErrNotReadOnly for any
+// other. Errors are those of RangeWithin.
 func (v *View) TxnWithin(r *pb.TxnRequest, a Allowance) (*pb.TxnResponse, error) {
 	if !IsReadOnly(r) {
 		return nil, ErrNotReadOnly

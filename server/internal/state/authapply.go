@@ -21,7 +21,7 @@ type authority struct {
 // authPending is what TakeChanges and TakeAuthEvents will return.
 type authPending struct {
 	touched      bool
-	users, roles map[string]struct{} // their names
+	users, roles []string // their names, in order, repeated
 	events       []AuthEvent
 }
 
@@ -59,26 +59,12 @@ func (m *Machine) noteTokens(e AuthEvent) {
 
 func (m *Machine) setUser(u *authpb.User) {
 	m.writing().users.Set(string(u.GetName()), u)
-	m.auth.pending.noteUser(string(u.GetName()))
-}
-
-func (p *authPending) noteUser(name string) {
-	if p.users == nil {
-		p.users = make(map[string]struct{})
-	}
-	p.users[name] = struct{}{}
-}
-
-func (p *authPending) noteRole(name string) {
-	if p.roles == nil {
-		p.roles = make(map[string]struct{})
-	}
-	p.roles[name] = struct{}{}
+	m.auth.pending.users = append(m.auth.pending.users, string(u.GetName()))
 }
 
 func (m *Machine) setRole(r *authpb.Role) {
 	m.writing().setRole(r)
-	m.auth.pending.noteRole(string(r.GetName()))
+	m.auth.pending.roles = append(m.auth.pending.roles, string(r.GetName()))
 }
 
 // applyAuth carries out a command about users and roles. ok is false when the request is none.
@@ -196,7 +182,7 @@ func (m *Machine) userDelete(name string) error {
 	a := m.writing()
 	a.users.Delete(name)
 	a.revision++
-	m.auth.pending.noteUser(name)
+	m.auth.pending.users = append(m.auth.pending.users, name)
 	m.noteTokens(AuthEvent{User: name})
 	return nil
 }
@@ -282,7 +268,7 @@ func (m *Machine) roleDelete(name string) error {
 	}
 	a := m.writing()
 	a.roles.Delete(name)
-	m.auth.pending.noteRole(name)
+	m.auth.pending.roles = append(m.auth.pending.roles, name)
 	for _, u := range a.users.Values() {
 		if hasRole(u, name) {
 			m.setUser(withRoles(u, without(u.GetRoles(), name)))

@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -28,14 +27,16 @@ func (y *authority) take() AuthChanges {
 	}
 	a := y.state
 	c := AuthChanges{Touched: true, Enabled: a.enabled, Revision: a.revision}
-	for _, name := range slices.Sorted(maps.Keys(p.users)) {
+	slices.Sort(p.users)
+	for _, name := range slices.Compact(p.users) {
 		if u := a.User(name); u != nil {
 			c.Users = append(c.Users, u)
 		} else {
 			c.DeletedUsers = append(c.DeletedUsers, name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(p.roles)) {
+	slices.Sort(p.roles)
+	for _, name := range slices.Compact(p.roles) {
 		if r := a.Role(name); r != nil {
 			c.Roles = append(c.Roles, r)
 		} else {
@@ -44,52 +45,6 @@ func (y *authority) take() AuthChanges {
 	}
 	*p = authPending{events: p.events}
 	return c
-}
-
-// dump returns everything as changes to a cluster without users, none if it is one.
-func (y *authority) dump() AuthChanges {
-	a := y.state
-	if !a.enabled && a.revision == firstAuthRevision {
-		return AuthChanges{}
-	}
-	c := AuthChanges{Touched: true, Enabled: a.enabled, Revision: a.revision, Users: a.users.Values()}
-	for _, r := range a.roles.Values() {
-		c.Roles = append(c.Roles, r.message)
-	}
-	return c
-}
-
-// merge adds the changes that followed c.
-func (c *AuthChanges) merge(later AuthChanges) {
-	if !later.Touched {
-		return
-	}
-	c.Touched, c.Enabled, c.Revision = true, later.Enabled, later.Revision
-	c.Users, c.DeletedUsers = mergeNamed(c.Users, later.Users, c.DeletedUsers, later.DeletedUsers)
-	c.Roles, c.DeletedRoles = mergeNamed(c.Roles, later.Roles, c.DeletedRoles, later.DeletedRoles)
-}
-
-func mergeNamed[M interface{ GetName() []byte }](set, laterSet []M, deleted, laterDeleted []string) ([]M, []string) {
-	rows := make(map[string]M)
-	gone := make(map[string]struct{})
-	add := func(set []M, deleted []string) {
-		for _, m := range set {
-			name := string(m.GetName())
-			rows[name] = m
-			delete(gone, name)
-		}
-		for _, name := range deleted {
-			gone[name] = struct{}{}
-			delete(rows, name)
-		}
-	}
-	add(set, deleted)
-	add(laterSet, laterDeleted)
-	set, deleted = nil, slices.Sorted(maps.Keys(gone))
-	for _, name := range slices.Sorted(maps.Keys(rows)) {
-		set = append(set, rows[name])
-	}
-	return set, deleted
 }
 
 // Auth sets whether users are needed, and the revision of users and roles.

@@ -3,9 +3,7 @@ package state
 import (
 	"fmt"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 )
 
 // The commands about users and roles, each with the type of its Request. Passwords come hashed: a password in plain text
@@ -32,38 +30,6 @@ const (
 // as a compaction, is refused before it enters the log and not here, as in etcd: members propose it as well.
 func (k Kind) forRoot() bool {
 	return k >= KindAuthEnable && k <= KindRoleRevokePermission && k != KindAuthenticate
-}
-
-// newAuthRequest is newRequest for the commands of this file.
-func newAuthRequest(k Kind) proto.Message {
-	switch k {
-	case KindAuthEnable:
-		return new(pb.AuthEnableRequest)
-	case KindAuthDisable:
-		return new(pb.AuthDisableRequest)
-	case KindAuthenticate:
-		return new(pb.InternalAuthenticateRequest)
-	case KindUserAdd:
-		return new(pb.AuthUserAddRequest)
-	case KindUserDelete:
-		return new(pb.AuthUserDeleteRequest)
-	case KindUserChangePassword:
-		return new(pb.AuthUserChangePasswordRequest)
-	case KindUserGrantRole:
-		return new(pb.AuthUserGrantRoleRequest)
-	case KindUserRevokeRole:
-		return new(pb.AuthUserRevokeRoleRequest)
-	case KindRoleAdd:
-		return new(pb.AuthRoleAddRequest)
-	case KindRoleDelete:
-		return new(pb.AuthRoleDeleteRequest)
-	case KindRoleGrantPermission:
-		return new(pb.AuthRoleGrantPermissionRequest)
-	case KindRoleRevokePermission:
-		return new(pb.AuthRoleRevokePermissionRequest)
-	default:
-		return nil
-	}
 }
 
 // appendTo appends nothing for the zero Caller, so that a log of a cluster without users has none.

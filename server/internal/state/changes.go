@@ -1,10 +1,6 @@
 package state
 
-import (
-	"cmp"
-	"fmt"
-	"slices"
-)
+import "slices"
 
 // Changes is what changed between two points of the log, for the checkpoint: applied to the state at the first point
 // it gives the state at the second. Versions are to be written before Removed are deleted, since one may be both. A
@@ -44,45 +40,6 @@ type pending struct {
 // Empty reports whether there is nothing to write, not even a new applied index.
 func (c *Changes) Empty() bool { return c.Index == 0 && len(c.Removed) == 0 && c.SweptTo == 0 }
 
-// Merge adds the changes that followed c, as if both had been taken at once.
-func (c *Changes) Merge(later Changes) {
-	if later.Empty() {
-		return
-	}
-	c.Index, c.Term, c.Revision, c.Compact = later.Index, later.Term, later.Revision, later.Compact
-	c.Versions = append(c.Versions, later.Versions...)
-	c.Removed = append(c.Removed, later.Removed...)
-	c.SweptTo = max(c.SweptTo, later.SweptTo)
-	c.ClusterVersion = max(c.ClusterVersion, later.ClusterVersion)
-	if later.Notices != nil {
-		c.Notices = later.Notices
-	}
-
-	again := make(map[int64]bool, len(later.Leases)+len(later.RevokedLeases))
-	for _, l := range later.Leases {
-		again[l.ID] = true
-	}
-	for _, id := range later.RevokedLeases {
-		again[id] = true
-	}
-	c.Leases = slices.DeleteFunc(c.Leases, func(l LeaseInfo) bool { return again[l.ID] })
-	c.RevokedLeases = slices.DeleteFunc(c.RevokedLeases, func(id int64) bool { return again[id] })
-	c.Leases = append(c.Leases, later.Leases...)
-	c.RevokedLeases = append(c.RevokedLeases, later.RevokedLeases...)
-	slices.SortFunc(c.Leases, func(a, b LeaseInfo) int { return cmp.Compare(a.ID, b.ID) })
-	slices.Sort(c.RevokedLeases)
-
-	c.Members = slices.DeleteFunc(c.Members, func(m Member) bool {
-		return slices.Contains(later.RemovedMembers, m.ID) ||
-			slices.ContainsFunc(later.Members, func(l Member) bool { return l.ID == m.ID })
-	})
-	c.RemovedMembers = append(c.RemovedMembers, later.RemovedMembers...)
-	slices.Sort(c.RemovedMembers)
-	c.Members = append(c.Members, later.Members...)
-	slices.SortFunc(c.Members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	c.Auth.merge(later.Auth)
-}
-
 // removedHeld is how many removals wait for the end of their sweep. It goes by keys and the checkpoint by revisions, so
 // each part of a sweep would have all of the old pages written anew.
 const removedHeld = 1 << 19
@@ -121,35 +78,5 @@ func (m *Machine) TakeChanges() Changes {
 	if m.sweep.active && c.SweptTo == 0 && len(c.Removed) < removedHeld {
 		c.Removed, p.removed = nil, c.Removed
 	}
-	return c
-}
-
-// Dump returns the whole state as changes to an empty store. It is the same for logically equal states, whatever was
-// swept or archived. It is for simulators and tests: it reads all of the history, and panics when the archive fails.
-func (m *Machine) Dump() Changes {
-	c := Changes{
-		Index: m.index, Term: m.term, Revision: m.revision, Compact: m.compact,
-		Leases: m.Leases(), Members: m.Members(), RemovedMembers: m.RemovedMembers(), SweptTo: max(m.compact, 0),
-		Auth: m.auth.dump(), ClusterVersion: m.version,
-	}
-	if len(m.notices.Alarms) > 0 || m.notices.Downgrade != "" {
-		c.Notices = new(m.notices.Notices)
-	}
-	r := m.reader()
-	merge(m.live, m.dead, "", func(v *Version) bool {
-		n, all := v.discarded(m.compact)
-		for i := n; i < len(v.older); i++ {
-			old, err := r.load(v, i)
-			if err != nil {
-				panic(fmt.Sprintf("state: dump: %v", err))
-			}
-			c.Versions = append(c.Versions, old.trimmed(len(old.older)))
-		}
-		if !all {
-			c.Versions = append(c.Versions, v.trimmed(len(v.older)))
-		}
-		return true
-	})
-	slices.SortFunc(c.Versions, func(a, b *Version) int { return a.Revision().Compare(b.Revision()) })
 	return c
 }

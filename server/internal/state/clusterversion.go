@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // ClusterVersion numbers what members must agree on: the commands of the log, what applying them does, and the format of
@@ -50,17 +52,16 @@ func (l *Loader) ClusterVersion(v ClusterVersion) {
 }
 
 func (v ClusterVersion) appendTo(b []byte) []byte {
-	return protowire.AppendVarint(protowire.AppendTag(b, fieldClusterVersion, protowire.VarintType), uint64(v))
+	return pbwire.Varint(b, fieldClusterVersion, uint64(v))
 }
 
 // decodeClusterVersion rejects a version that this build does not support: a member that went on would apply later
 // entries differently from the others.
 func decodeClusterVersion(b []byte) (v ClusterVersion, err error) {
-	err = fields(b, func(num protowire.Number, n uint64, _ []byte) error {
+	err = pbwire.Fields(b, func(num protowire.Number, n uint64, _ []byte) {
 		if num == fieldClusterVersion {
 			v = ClusterVersion(min(n, math.MaxUint32))
 		}
-		return nil
 	})
 	if err == nil && v > LatestClusterVersion {
 		err = fmt.Errorf("the cluster is at version %d and this build supports up to %d; upgrade this member", v, LatestClusterVersion)

@@ -7,6 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // Kind says what a command is. The numbers are in every log ever written: they never change and are never reused.
@@ -118,7 +120,7 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 			return r.appendTo(append(b, byte(c.Kind))), nil
 		}
 	case proto.Message:
-		if want := newRequest(c.Kind); want == nil || want.ProtoReflect().Type() != r.ProtoReflect().Type() {
+		if want := requestTypes[c.Kind]; want == nil || want().ProtoReflect().Type() != r.ProtoReflect().Type() {
 			break
 		}
 		out, err := proto.MarshalOptions{}.MarshalAppend(append(out, byte(c.Kind)), r)
@@ -162,10 +164,10 @@ func DecodeCommand(b []byte) (Command, error) {
 		r := new(Divergence)
 		request, err = r, r.decode(body)
 	default:
-		r := newRequest(kind)
-		if r == nil {
+		if requestTypes[kind] == nil {
 			return Command{}, fmt.Errorf("decode command of unknown kind %d: %w", kind, ErrCommand)
 		}
+		r := requestTypes[kind]()
 		request, err = r, proto.Unmarshal(body, r)
 	}
 	if err != nil {
@@ -174,31 +176,33 @@ func DecodeCommand(b []byte) (Command, error) {
 	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve}, nil
 }
 
-// newRequest returns an empty request of the kinds that carry one of etcd's messages, nil for all others.
-func newRequest(k Kind) proto.Message {
-	switch k {
-	case KindPut:
-		return new(pb.PutRequest)
-	case KindDeleteRange:
-		return new(pb.DeleteRangeRequest)
-	case KindTxn:
-		return new(pb.TxnRequest)
-	case KindCompact:
-		return new(pb.CompactionRequest)
-	case KindLeaseGrant:
-		return new(pb.LeaseGrantRequest)
-	case KindLeaseRevoke:
-		return new(pb.LeaseRevokeRequest)
-	case KindAlarm, KindRaise:
-		return new(pb.AlarmRequest)
-	case KindFingerprint:
-		return new(pb.HashKVRequest)
-	case KindDowngrade:
-		return new(pb.DowngradeRequest)
-	default:
-		return newAuthRequest(k)
-	}
+// requestTypes makes an empty request for each kind that carries one of etcd's messages; it is nil for the others.
+var requestTypes = [256]func() proto.Message{
+	KindPut:                  empty[pb.PutRequest],
+	KindDeleteRange:          empty[pb.DeleteRangeRequest],
+	KindTxn:                  empty[pb.TxnRequest],
+	KindCompact:              empty[pb.CompactionRequest],
+	KindLeaseGrant:           empty[pb.LeaseGrantRequest],
+	KindLeaseRevoke:          empty[pb.LeaseRevokeRequest],
+	KindAlarm:                empty[pb.AlarmRequest],
+	KindRaise:                empty[pb.AlarmRequest],
+	KindFingerprint:          empty[pb.HashKVRequest],
+	KindDowngrade:            empty[pb.DowngradeRequest],
+	KindAuthEnable:           empty[pb.AuthEnableRequest],
+	KindAuthDisable:          empty[pb.AuthDisableRequest],
+	KindAuthenticate:         empty[pb.InternalAuthenticateRequest],
+	KindUserAdd:              empty[pb.AuthUserAddRequest],
+	KindUserDelete:           empty[pb.AuthUserDeleteRequest],
+	KindUserChangePassword:   empty[pb.AuthUserChangePasswordRequest],
+	KindUserGrantRole:        empty[pb.AuthUserGrantRoleRequest],
+	KindUserRevokeRole:       empty[pb.AuthUserRevokeRoleRequest],
+	KindRoleAdd:              empty[pb.AuthRoleAddRequest],
+	KindRoleDelete:           empty[pb.AuthRoleDeleteRequest],
+	KindRoleGrantPermission:  empty[pb.AuthRoleGrantPermissionRequest],
+	KindRoleRevokePermission: empty[pb.AuthRoleRevokePermissionRequest],
 }
+
+func empty[T any]() proto.Message { return any(new(T)).(proto.Message) }
 
 // Field numbers of our own two messages; like the kinds, they are on disk for ever.
 const (
@@ -213,57 +217,41 @@ const (
 )
 
 func (e *ExpireLeases) appendTo(b []byte) []byte {
-	n := 0
+	var packed []byte
 	for _, id := range e.IDs {
-		n += protowire.SizeVarint(uint64(id))
+		packed = protowire.AppendVarint(packed, uint64(id))
 	}
-	b = protowire.AppendTag(b, fieldExpireIDs, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(n))
-	for _, id := range e.IDs {
-		b = protowire.AppendVarint(b, uint64(id))
-	}
-	if e.Seen == 0 {
-		return b
-	}
-	b = protowire.AppendTag(b, fieldExpireSeen, protowire.VarintType)
-	return protowire.AppendVarint(b, e.Seen)
+	return pbwire.Int(pbwire.Bytes(b, fieldExpireIDs, packed), fieldExpireSeen, e.Seen)
 }
 
 func (e *ExpireLeases) decode(b []byte) error {
-	return fields(b, func(num protowire.Number, n uint64, packed []byte) error {
+	var bad error
+	err := pbwire.Fields(b, func(num protowire.Number, n uint64, packed []byte) {
 		if num == fieldExpireSeen {
 			e.Seen = n
 		}
 		for num == fieldExpireIDs && len(packed) > 0 {
 			id, size := protowire.ConsumeVarint(packed)
 			if size < 0 {
-				return fmt.Errorf("lease id: %w", protowire.ParseError(size))
+				bad = fmt.Errorf("lease id: %w", protowire.ParseError(size))
+				return
 			}
 			e.IDs, packed = append(e.IDs, int64(id)), packed[size:]
 		}
-		return nil
 	})
+	return cmp.Or(err, bad)
 }
 
 func (m *Member) appendTo(b []byte) []byte {
-	b = protowire.AppendTag(b, fieldMemberID, protowire.VarintType)
-	b = protowire.AppendVarint(b, m.ID)
-	b = protowire.AppendTag(b, fieldMemberName, protowire.BytesType)
-	b = protowire.AppendString(b, m.Name)
-	for _, u := range m.PeerURLs {
-		b = protowire.AppendTag(b, fieldMemberPeerURL, protowire.BytesType)
-		b = protowire.AppendString(b, u)
-	}
-	for _, u := range m.ClientURLs {
-		b = protowire.AppendTag(b, fieldMemberClientURL, protowire.BytesType)
-		b = protowire.AppendString(b, u)
-	}
-	b = protowire.AppendTag(b, fieldMemberLearner, protowire.VarintType)
-	return protowire.AppendVarint(b, protowire.EncodeBool(m.Learner))
+	b = pbwire.Varint(b, fieldMemberID, m.ID)
+	b = pbwire.Bytes(b, fieldMemberName, m.Name)
+	b = pbwire.Bytes(b, fieldMemberPeerURL, m.PeerURLs...)
+	b = pbwire.Bytes(b, fieldMemberClientURL, m.ClientURLs...)
+	return pbwire.Varint(b, fieldMemberLearner, protowire.EncodeBool(m.Learner))
 }
 
 func (m *Member) decode(b []byte) error {
-	return fields(b, func(num protowire.Number, n uint64, bytes []byte) error {
+	return pbwire.Fields(b, func(num protowire.Number, n uint64, bytes []byte) {
 		switch num {
 		case fieldMemberID:
 			m.ID = n
@@ -276,36 +264,5 @@ func (m *Member) decode(b []byte) error {
 		case fieldMemberLearner:
 			m.Learner = protowire.DecodeBool(n)
 		}
-		return nil
 	})
-}
-
-// fields calls fn for each field of a message: n holds a varint field, bytes a length-delimited one. Fields of other
-// types are skipped, as a later version may write them.
-func fields(b []byte, fn func(num protowire.Number, n uint64, bytes []byte) error) error {
-	for len(b) > 0 {
-		num, typ, size := protowire.ConsumeTag(b)
-		if size < 0 {
-			return protowire.ParseError(size)
-		}
-		b = b[size:]
-		var n uint64
-		var value []byte
-		switch typ {
-		case protowire.VarintType:
-			n, size = protowire.ConsumeVarint(b)
-		case protowire.BytesType:
-			value, size = protowire.ConsumeBytes(b)
-		default:
-			size = protowire.ConsumeFieldValue(num, typ, b)
-		}
-		if size < 0 {
-			return protowire.ParseError(size)
-		}
-		if err := fn(num, n, value); err != nil {
-			return err
-		}
-		b = b[size:]
-	}
-	return nil
 }

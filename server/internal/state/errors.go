@@ -30,8 +30,8 @@ var (
 	// ErrTooManyLearners: the cluster has as many learners as it may have.
 	ErrTooManyLearners = errors.New("too many learners")
 	// ErrLastVoter: without this member nobody would vote.
-	ErrLastVoter = errors.New("the last voter can not be removed")
-	// ErrNotReadOnly: the transaction given to View.Txn holds a write.
+	ErrLastVoter = errors.New("the last voter cannot be removed")
+	// ErrNotReadOnly: the transaction given to View.TxnWithin holds a write.
 	ErrNotReadOnly = errors.New("transaction is not read-only")
 	// ErrAllowance: the response was not built because its Allowance refused it. A write was carried out.
 	ErrAllowance = errors.New("response exceeds its allowance")
@@ -42,7 +42,7 @@ var (
 	// ErrDowngrading: a downgrade is announced already.
 	ErrDowngrading = errors.New("cluster has a downgrade job in progress")
 	// ErrMemory: a value in memory is not what was written.
-	ErrMemory = errors.New("memory does not hold what was written to it")
+	ErrMemory = errors.New("memory corruption: a value does not match its checksum")
 	// ErrCommand: the bytes or the value are not a command of this version.
 	ErrCommand = errors.New("not a command")
 	// ErrArchive: the archive failed, or did not hold what was written. State itself is unharmed, but the member can

@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // FingerprintVersion names how fingerprints are computed. Members of two programs with different ones do not compare. It
@@ -135,16 +137,13 @@ const (
 )
 
 func (d *Divergence) appendTo(b []byte) []byte {
-	b = protowire.AppendTag(b, fieldDivergenceMember, protowire.VarintType)
-	b = protowire.AppendVarint(b, d.Member)
-	b = protowire.AppendTag(b, fieldDivergenceIndex, protowire.VarintType)
-	b = protowire.AppendVarint(b, d.Index)
-	b = protowire.AppendTag(b, fieldDivergenceSum, protowire.BytesType)
-	return protowire.AppendBytes(b, d.Sum)
+	b = pbwire.Varint(b, fieldDivergenceMember, d.Member)
+	b = pbwire.Varint(b, fieldDivergenceIndex, d.Index)
+	return pbwire.Bytes(b, fieldDivergenceSum, d.Sum)
 }
 
 func (d *Divergence) decode(b []byte) error {
-	return fields(b, func(num protowire.Number, n uint64, bytes []byte) error {
+	return pbwire.Fields(b, func(num protowire.Number, n uint64, bytes []byte) {
 		switch num {
 		case fieldDivergenceMember:
 			d.Member = n
@@ -153,7 +152,6 @@ func (d *Divergence) decode(b []byte) error {
 		case fieldDivergenceSum:
 			d.Sum = slices.Clone(bytes)
 		}
-		return nil
 	})
 }
 

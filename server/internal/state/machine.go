@@ -68,12 +68,6 @@ type Size struct {
 	Keys int
 }
 
-// totals is what a machine keeps count of.
-type totals struct {
-	size   Size
-	counts Counts
-}
-
 // Counts is what was applied since the machine was made. It is no part of the state: members differ in it.
 type Counts struct{ Puts, Deletes, Txns, PutBytes int64 }
 
@@ -84,8 +78,11 @@ type Machine struct {
 	dead   *btree.Map[string, *Version] // the tombstone of each key that does not, until compaction removes it
 	window window
 	leases leaseTable
-	roster
-	auth authority
+	auth   authority
+
+	members []Member       // ascending by ID
+	removed []uint64       // ids of former members, ascending; replaced, never written to
+	version ClusterVersion // 0 until it is first raised
 
 	clusterID uint64
 	archive   Archive
@@ -99,13 +96,10 @@ type Machine struct {
 
 	sweep   sweep
 	pending pending
-	totals
-	view *View // of the present state, nil when something was applied since the last
-	room room
-}
-
-// room is working space that is used again.
-type room struct {
+	size    Size
+	counts  Counts
+	view    *View // of the present state, nil when something was applied since the last
+	// Working space that is reused.
 	checksum []byte
 	victims  []*Version // of range deletes
 }
@@ -274,16 +268,14 @@ func (m *Machine) compactTo(rev int64) (*pb.CompactionResponse, error) {
 
 // updateMember sets what a member says of itself.
 func (m *Machine) updateMember(r *Member) (*pb.MemberUpdateResponse, error) {
-	for i := range m.members {
-		if old := &m.members[i]; r != nil && old.ID == r.ID {
-			updated := *old
-			updated.Name, updated.ClientURLs = r.Name, slices.Clone(r.ClientURLs)
-			m.setMember(updated)
-			m.pending.members = append(m.pending.members, updated.ID)
-			return &pb.MemberUpdateResponse{Header: m.header()}, nil
-		}
+	i := slices.IndexFunc(m.members, func(old Member) bool { return r != nil && old.ID == r.ID })
+	if i < 0 {
+		return nil, ErrMemberNotFound
 	}
-	return nil, ErrMemberNotFound
+	updated := m.members[i]
+	updated.Name, updated.ClientURLs = r.Name, slices.Clone(r.ClientURLs)
+	m.changedMember(updated)
+	return &pb.MemberUpdateResponse{Header: m.header()}, nil
 }
 
 // setMember adds or replaces a member. A member's slices are replaced and never written to: Members hands them out.

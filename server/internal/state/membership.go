@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // The commands that change who the members are; 16 to 23 are theirs. Those of the first three travel in an entry that is
@@ -40,27 +42,18 @@ const (
 	fieldChangeMaxLearners = 4
 )
 
-// roster is who the members are, and were.
-type roster struct {
-	members []Member       // ascending by ID
-	removed []uint64       // ids of former members, ascending; replaced, never written to
-	version ClusterVersion // 0 until it is first raised
-}
-
 // ChangesMembers tells whether a command of this kind is a MemberChange.
 func (k Kind) ChangesMembers() bool { return k >= KindMemberAdd && k <= KindMemberReset }
 
 func (c *MemberChange) appendTo(b []byte) []byte {
-	b = protowire.AppendVarint(protowire.AppendTag(b, fieldChangeID, protowire.VarintType), c.ID)
-	for _, u := range c.PeerURLs {
-		b = protowire.AppendString(protowire.AppendTag(b, fieldChangePeerURL, protowire.BytesType), u)
-	}
-	b = protowire.AppendVarint(protowire.AppendTag(b, fieldChangeLearner, protowire.VarintType), protowire.EncodeBool(c.Learner))
-	return protowire.AppendVarint(protowire.AppendTag(b, fieldChangeMaxLearners, protowire.VarintType), uint64(c.MaxLearners))
+	b = pbwire.Varint(b, fieldChangeID, c.ID)
+	b = pbwire.Bytes(b, fieldChangePeerURL, c.PeerURLs...)
+	b = pbwire.Varint(b, fieldChangeLearner, protowire.EncodeBool(c.Learner))
+	return pbwire.Varint(b, fieldChangeMaxLearners, uint64(c.MaxLearners))
 }
 
 func (c *MemberChange) decode(b []byte) error {
-	return fields(b, func(num protowire.Number, n uint64, bytes []byte) error {
+	return pbwire.Fields(b, func(num protowire.Number, n uint64, bytes []byte) {
 		switch num {
 		case fieldChangeID:
 			c.ID = n
@@ -71,7 +64,6 @@ func (c *MemberChange) decode(b []byte) error {
 		case fieldChangeMaxLearners:
 			c.MaxLearners = int(min(n, 1<<31-1))
 		}
-		return nil
 	})
 }
 
@@ -122,18 +114,13 @@ func (m *Machine) changeMembers(kind Kind, c *MemberChange) (*pb.MemberListRespo
 }
 
 func (m *Machine) checkAdd(c *MemberChange, found bool) error {
-	learners := 1
-	for _, member := range m.members {
-		if member.Learner {
-			learners++
-		}
-	}
+	_, learners := m.Voters()
 	switch {
 	case found:
 		return ErrMemberExists
 	case m.usesPeerURL(c.ID, c.PeerURLs):
 		return ErrPeerURLExists
-	case c.Learner && learners > c.MaxLearners:
+	case c.Learner && len(learners) >= c.MaxLearners:
 		return ErrTooManyLearners
 	}
 	return nil

@@ -104,10 +104,17 @@ func (r *reader) descend(b bounds, fn func(*Version) bool) bool {
 	return all
 }
 
+// countTo returns the number of live keys in the range, or limit if there are more.
+func (r *reader) countTo(limit int, b bounds) (n int) {
+	if limit > 0 {
+		r.ascend(b, func(*Version) bool { n++; return n < limit })
+	}
+	return n
+}
+
 // count returns the number of live keys in the range.
 func (r *reader) count(b bounds) int {
-	n := 0
-	if r.ascend(b, func(*Version) bool { n++; return n < countWalk }) {
+	if n := r.countTo(countWalk, b); n < countWalk {
 		return n
 	}
 	end := r.live.Len()

@@ -8,6 +8,9 @@ import (
 	"unsafe"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
 // Revision orders all writes: Main counts the commands that wrote something, Sub the writes within one command.
@@ -61,6 +64,57 @@ func (v *Version) KeyValue() *mvccpb.KeyValue {
 	kv := &mvccpb.KeyValue{Key: []byte(v.Key)}
 	v.fill(kv)
 	return kv
+}
+
+// The fields of mvccpb.KeyValue.
+const (
+	fieldKey protowire.Number = 1 + iota
+	fieldCreate
+	fieldMod
+	fieldVersion
+	fieldValue
+	fieldLease
+)
+
+// AppendKeyValue appends the encoding of KeyValue. Checkpoints and watches encode every version, and this allocates
+// nothing.
+func (v *Version) AppendKeyValue(b []byte) []byte {
+	if v.Key != "" {
+		b = pbwire.Bytes(b, fieldKey, v.Key)
+	}
+	b = pbwire.Int(b, fieldCreate, v.Create)
+	b = pbwire.Int(b, fieldMod, v.Mod)
+	b = pbwire.Int(b, fieldVersion, v.Count)
+	if len(v.Value) > 0 {
+		b = pbwire.Bytes(b, fieldValue, v.Value)
+	}
+	return pbwire.Int(b, fieldLease, v.Lease)
+}
+
+// KeyValueSize returns how many bytes AppendKeyValue appends.
+func (v *Version) KeyValueSize() int {
+	size := len(v.Key) + len(v.Value)
+	for _, n := range [...]int64{int64(len(v.Key)), v.Create, v.Mod, v.Count, int64(len(v.Value)), v.Lease} {
+		if n != 0 {
+			size += 1 + protowire.SizeVarint(uint64(n))
+		}
+	}
+	return size
+}
+
+// DecodeKeyValue sets the fields of v that an encoded mvccpb.KeyValue has. v shares no memory with b.
+func (v *Version) DecodeKeyValue(b []byte) error {
+	ints := [...]*int64{fieldCreate: &v.Create, fieldMod: &v.Mod, fieldVersion: &v.Count, fieldLease: &v.Lease}
+	return pbwire.Fields(b, func(field protowire.Number, n uint64, bytes []byte) {
+		switch field {
+		case fieldKey:
+			v.Key = string(bytes)
+		case fieldValue:
+			v.Value = append([]byte(nil), bytes...)
+		case fieldCreate, fieldMod, fieldVersion, fieldLease:
+			*ints[field] = int64(n)
+		}
+	})
 }
 
 // fill sets all of kv but its key.

@@ -44,27 +44,13 @@ func (v *View) Get(key string) *Version {
 
 // AtMost reports whether a range has no more than n keys now. It visits n+1 keys at most.
 func (v *View) AtMost(n int, key, rangeEnd []byte) bool {
-	if len(rangeEnd) == 0 && n > 0 {
-		return true
-	}
-	v.reader.ascend(boundsOf(key, rangeEnd), func(*Version) bool {
-		n--
-		return n >= 0
-	})
-	return n >= 0
+	return len(rangeEnd) == 0 && n > 0 || v.reader.countTo(n+1, boundsOf(key, rangeEnd)) <= n
 }
 
 // CountTo returns how many keys a range has now, or n if it has more. It visits n keys at most.
 func (m *Machine) CountTo(n int, key, rangeEnd []byte) int {
-	count := 0
-	if n > 0 {
-		r := reader{live: m.live}
-		r.ascend(boundsOf(key, rangeEnd), func(*Version) bool {
-			count++
-			return count < n
-		})
-	}
-	return count
+	r := reader{live: m.live}
+	return r.countTo(n, boundsOf(key, rangeEnd))
 }
 
 // Range answers a range request at the view's revision, or at the older one that it names: ErrCompacted below the
@@ -72,8 +58,24 @@ func (m *Machine) CountTo(n int, key, rangeEnd []byte) int {
 // values with the store and must not be written to; its header has only the view's revision.
 func (v *View) Range(r *pb.RangeRequest) (*pb.RangeResponse, error) { return v.RangeWithin(r, nil) }
 
-// Txn answers a transaction that holds only compares and ranges, also in nested transactions; ErrNotReadOnly for any
-// other. Errors are those of Range.
-func (v *View) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return v.TxnWithin(r, nil)
+// At returns the revision of the version of key that a read at rev finds, and false if there is none. rev is not below
+// the compact revision. It reads no values, and so no archive.
+func (v *View) At(key string, rev int64) (at Revision, ok bool) {
+	v.reader.ascendAt(bounds{from: key, single: true}, rev, func(newest *Version, i int) bool {
+		if at, ok = newest.Revision(), true; i != current {
+			at = newest.older[i].revision()
+		}
+		return false
+	})
+	return at, ok
+}
+
+// EmptyAt reports whether a read of everything at rev finds nothing.
+func (v *View) EmptyAt(rev int64) bool {
+	empty := true
+	v.reader.ascendAt(bounds{open: true}, rev, func(*Version, int) bool {
+		empty = false
+		return false
+	})
+	return empty
 }

@@ -4,8 +4,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,9 +15,8 @@ const payloadOverheadBytes = 256
 type payload struct {
 	version *state.Version
 	prev    *state.Version // nil when there was none
-	// prevKV and missing serve events from the archive, which does not say what an event replaced. Such a payload
-	// belongs to one stream.
-	prevKV  *mvccpb.KeyValue
+	// missing is set for an event from the archive, which does not say what it replaced, until fill has set prev. Such a
+	// payload belongs to one stream.
 	missing bool
 
 	plain, full atomic.Pointer[[]byte]
@@ -30,21 +27,14 @@ func (p *payload) rev() int64 { return p.version.Mod }
 // encoded returns the event as bytes of a response, with the previous version if there is one and prev asks for it.
 // Two goroutines that ask at the same time may both do the work; the bytes are equal.
 func (p *payload) encoded(prev bool) []byte {
-	cached, before := &p.plain, (*keyValue)(nil)
-	if prev {
-		switch {
-		case p.prev != nil:
-			kv := fromVersion(p.prev)
-			cached, before = &p.full, &kv
-		case p.prevKV != nil:
-			kv := fromMessage(p.prevKV)
-			cached, before = &p.full, &kv
-		}
+	cached, before := &p.plain, (*state.Version)(nil)
+	if prev && p.prev != nil {
+		cached, before = &p.full, p.prev
 	}
 	if b := cached.Load(); b != nil {
 		return *b
 	}
-	b := encodeEvent(fromVersion(p.version), p.version.Deleted, before)
+	b := encodeEvent(p.version, before)
 	cached.Store(&b)
 	return b
 }

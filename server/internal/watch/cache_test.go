@@ -31,15 +31,14 @@ func TestEncodeEvent(t *testing.T) {
 		if deleted {
 			event.Type = mvccpb.Event_DELETE
 		}
-		var prev *keyValue
 		if rapid.Bool().Draw(t, "has prev") {
 			event.PrevKv = keyValues.Draw(t, "prev")
-			kv := fromMessage(event.PrevKv)
-			prev = &kv
 		}
 		want, err := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.WatchResponse{Events: []*mvccpb.Event{event}})
 		require.NoError(t, err)
-		got := encodeEvent(fromMessage(event.Kv), deleted, prev)
+		v := versionOf(event.Kv)
+		v.Deleted = deleted
+		got := encodeEvent(v, versionOf(event.PrevKv))
 		require.Equal(t, want, got)
 		require.Equal(t, len(got), cap(got), "encoded in one allocation")
 	})

@@ -208,6 +208,6 @@ func (h *Hub) fill(p *payload) error {
 	if err != nil {
 		return fmt.Errorf("read key before revision %d: %w", p.rev(), err)
 	}
-	p.prevKV, p.missing = kv, false
+	p.prev, p.missing = versionOf(kv), false
 	return nil
 }

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -101,9 +102,9 @@ type Hub struct {
 	replacing sync.RWMutex
 
 	mu      sync.Mutex
-	live    index       // protected by mu
-	waiting []waiter    // protected by mu; streams that want to hear of a dispatched revision
-	working dispatching // protected by mu
+	live    index             // protected by mu
+	waiting map[*Stream]int64 // protected by mu; streams to wake once a revision is dispatched
+	working dispatching       // protected by mu
 
 	cache   *cache
 	scratch sync.Pool // of *scratch
@@ -131,12 +132,6 @@ type snapshot struct {
 	compact int64
 }
 
-// waiter is a stream that wants to be woken when everything up to rev is dispatched.
-type waiter struct {
-	stream *Stream
-	rev    int64
-}
-
 // NewHub returns a hub that shows the given history and compact revision, and starts its dispatcher. Close ends it.
 func NewHub(c Config, history state.History, compact int64) *Hub {
 	h := newHub(c, history, compact, defaultLimits())
@@ -148,18 +143,13 @@ func NewHub(c Config, history state.History, compact int64) *Hub {
 func newHub(c Config, history state.History, compact int64, l limits) *Hub {
 	h := &Hub{
 		archive:           c.Archive,
-		watchersMax:       int64(c.WatchersMax),
-		streamWatchersMax: c.StreamWatchersMax,
+		watchersMax:       int64(cmp.Or(c.WatchersMax, DefaultWatchersMax)),
+		streamWatchersMax: cmp.Or(c.StreamWatchersMax, DefaultStreamWatchersMax),
+		waiting:           make(map[*Stream]int64),
 		limits:            l,
 		cache:             newCache(l),
 		wake:              make(chan struct{}, 1),
 		done:              make(chan struct{}),
-	}
-	if h.watchersMax == 0 {
-		h.watchersMax = DefaultWatchersMax
-	}
-	if h.streamWatchersMax == 0 {
-		h.streamWatchersMax = DefaultStreamWatchersMax
 	}
 	h.scratch.New = func() any { return new(scratch) }
 	h.queues.New = func() any { return new(queue) }
@@ -349,16 +339,12 @@ func (h *Hub) wakeTouched(at int64) {
 	}
 	clear(h.working.touched)
 	h.working.touched = h.working.touched[:0]
-	kept := h.waiting[:0]
-	for _, w := range h.waiting {
-		if w.rev <= at {
-			w.stream.signal()
-		} else {
-			kept = append(kept, w)
+	for s, rev := range h.waiting {
+		if rev <= at {
+			s.signal()
+			delete(h.waiting, s)
 		}
 	}
-	clear(h.waiting[len(kept):])
-	h.waiting = kept
 }
 
 // attach puts a group into the live index, so that it is given all events after the dispatched revision. It refuses
@@ -403,13 +389,7 @@ func (h *Hub) await(s *Stream, rev int64) bool {
 	if h.dispatched.Load() >= rev {
 		return false
 	}
-	for i := range h.waiting {
-		if h.waiting[i].stream == s {
-			h.waiting[i].rev = min(h.waiting[i].rev, rev)
-			return true
-		}
-	}
-	h.waiting = append(h.waiting, waiter{stream: s, rev: rev})
+	h.waiting[s] = min(rev, cmp.Or(h.waiting[s], rev))
 	return true
 }
 
@@ -417,13 +397,5 @@ func (h *Hub) await(s *Stream, rev int64) bool {
 func (h *Hub) forget(s *Stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for i := range h.waiting {
-		if h.waiting[i].stream == s {
-			last := len(h.waiting) - 1
-			h.waiting[i] = h.waiting[last]
-			h.waiting[last] = waiter{}
-			h.waiting = h.waiting[:last]
-			return
-		}
-	}
+	delete(h.waiting, s)
 }

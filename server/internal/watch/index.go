@@ -102,7 +102,7 @@ func (x *index) match(key string, to []*group) []*group {
 		}
 		to = x.prefixes[key[:l.length]].appendAll(to)
 	}
-	return x.spans.match(key, to)
+	return x.spans.root.match(key, to)
 }
 
 // all appends every group of the index.

@@ -1,13 +1,13 @@
 package watch
 
-import "strings"
+import (
+	"math/rand/v2"
+	"strings"
+)
 
 // spans is a treap of ranges, ordered by start and end, where each node knows the highest end below it; a key's ranges
 // are found without looking at those that end before it.
-type spans struct {
-	root *span
-	rand uint64 // state of the priorities' generator; their quality only bounds the depth
-}
+type spans struct{ root *span }
 
 type span struct {
 	start       string
@@ -76,12 +76,7 @@ func (t *spans) add(g *group) {
 		n.groups = g.before(n.groups)
 		return
 	}
-	// splitmix64
-	t.rand += 0x9e3779b97f4a7c15
-	z := t.rand
-	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
-	z = (z ^ z>>27) * 0x94d049bb133111eb
-	n := &span{start: g.rng.Start, end: endOf(g.rng), priority: z ^ z>>31, groups: g}
+	n := &span{start: g.rng.Start, end: endOf(g.rng), priority: rand.Uint64(), groups: g}
 	left, right := t.root.split(n.start, n.end)
 	t.root = merge(merge(left, n.update()), right)
 }
@@ -100,10 +95,6 @@ func (t *spans) remove(g *group) {
 }
 
 // match appends the groups whose range holds key.
-func (t *spans) match(key string, to []*group) []*group {
-	return t.root.match(key, to)
-}
-
 func (n *span) match(key string, to []*group) []*group {
 	for n != nil && n.maxEnd.above(key) {
 		to = n.left.match(key, to)

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
@@ -128,9 +129,6 @@ func (h *Hub) NewStream() *Stream {
 // Ready returns the channel that delivers a signal when Step has something to do.
 func (s *Stream) Ready() <-chan struct{} { return s.ready }
 
-// Len returns the number of watchers.
-func (s *Stream) Len() int { return len(s.watchers) }
-
 // Watchers calls fn for each watcher, in no order. fn must not add or cancel any.
 func (s *Stream) Watchers(fn func(id int64, r Range)) {
 	for id, w := range s.watchers {
@@ -220,7 +218,7 @@ func (s *Stream) Cancel(id int64) bool {
 		delete(s.live, g.rng)
 		s.hub.detach(g)
 	} else {
-		s.dropLagging(g)
+		s.filterLagging(func(other *group) bool { return other != g })
 	}
 	return true
 }
@@ -262,11 +260,7 @@ func (s *Stream) Close() {
 		return
 	}
 	s.closed = true
-	groups := make([]*group, 0, len(s.live))
-	for _, g := range s.live {
-		groups = append(groups, g)
-	}
-	for chunk := range slices.Chunk(groups, detachGroupsMax) {
+	for chunk := range slices.Chunk(slices.Collect(maps.Values(s.live)), detachGroupsMax) {
 		s.hub.detach(chunk...)
 	}
 	s.hub.forget(s)
@@ -315,17 +309,6 @@ func (s *Stream) goLag(g *group, watchers ...*watcher) {
 	s.lagging = append(s.lagging, g)
 	s.hub.counts.lagging.Add(1)
 	s.signal()
-}
-
-// dropLagging forgets a lagging group.
-func (s *Stream) dropLagging(g *group) {
-	i := slices.Index(s.lagging, g)
-	s.lagging = slices.Delete(s.lagging, i, i+1)
-	if s.turn > i {
-		s.turn--
-	}
-	s.laggards.remove(g)
-	s.hub.counts.lagging.Add(-1)
 }
 
 // push queues an event for a live group. Called by the dispatcher.
