@@ -21,15 +21,15 @@ const (
 // Errors of Create, Open and a closed log; match with errors.Is.
 var (
 	// ErrExists: Create found a log.
-	ErrExists = errors.New("wal: a log exists already")
+	ErrExists = errors.New("wal: a WAL already exists")
 	// ErrNotFound: Open found no log.
-	ErrNotFound = errors.New("wal: no log")
+	ErrNotFound = errors.New("wal: no WAL found")
 	// ErrForeign: the log belongs to another cluster or member.
-	ErrForeign = errors.New("wal: the log belongs to another cluster or member")
+	ErrForeign = errors.New("wal: the WAL belongs to another cluster or member")
 	// ErrVersion: the log's format is not one that this program reads.
 	ErrVersion = errors.New("wal: unknown format version")
 	// ErrClosed: the log was closed.
-	ErrClosed = errors.New("wal: the log is closed")
+	ErrClosed = errors.New("wal: the WAL is closed")
 )
 
 // DamageError says that the log holds damage which a crash can not have caused, and where it begins. The log was left
@@ -41,7 +41,7 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("wal: %s is damaged at offset %d: %s", e.File, e.Offset, e.Reason)
+	return fmt.Sprintf("wal: %s is corrupt at offset %d: %s", e.File, e.Offset, e.Reason)
 }
 
 // Identity is whose log it is. Every segment carries it.

@@ -120,6 +120,10 @@ type frame struct {
 // hardState is raft's, by value.
 type hardState struct{ term, vote, commit uint64 }
 
+func (h hardState) proto() *raftpb.HardState {
+	return &raftpb.HardState{Term: &h.term, Vote: &h.vote, Commit: &h.commit}
+}
+
 // bytes is the frame's length: header, payload and trailer, up to a whole sector.
 func (f *frame) bytes() int64 { return frameBytes(int64(f.payload)) }
 

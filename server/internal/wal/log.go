@@ -82,10 +82,9 @@ type stock struct {
 	wake      sync.Cond
 	spare     disk.File // zeros of spareSize bytes, durable; nil when there is none
 	spareSize int64
-	garbage   []segment // released and not yet removed, oldest first
-	preparing bool      // a spare is being made, without the lock
-	closing   bool
-	stop      atomic.Bool   // the same as closing, for who has no lock
+	garbage   []segment     // released and not yet removed, oldest first
+	preparing bool          // a spare is being made, without the lock
+	stop      atomic.Bool   // Close was called; also read without the lock
 	done      chan struct{} // closed when the goroutine has ended; nil when Config.Inline
 }
 
@@ -163,11 +162,7 @@ func (l *Log) Append(b Batch, sync bool) error {
 	if err := l.append(&b, sync); err != nil {
 		return l.fail(err)
 	}
-	if l.config.Inline {
-		l.work()
-	} else if l.hasWork() {
-		l.stock.wake.Broadcast()
-	}
+	l.startWork()
 	return l.err
 }
 
@@ -240,11 +235,11 @@ func (l *Log) check(b *Batch) (cut Base, err error) {
 	if len(b.Entries) > 0 {
 		first := b.Entries[0].GetIndex()
 		if first <= base.Index || first > cut.Index+1 {
-			return cut, fmt.Errorf("entries from %d do not join a log of %d to %d", first, base.Index+1, cut.Index)
+			return cut, fmt.Errorf("entries from %d do not continue a WAL of %d to %d", first, base.Index+1, cut.Index)
 		}
 		for i, e := range b.Entries {
 			if e.GetIndex() != first+uint64(i) {
-				return cut, fmt.Errorf("entries are not contiguous: %d at place %d after %d", e.GetIndex(), i, first)
+				return cut, fmt.Errorf("entries are not contiguous: %d at position %d after %d", e.GetIndex(), i, first)
 			}
 			if e.GetType() < 0 {
 				return cut, fmt.Errorf("entry %d has the impossible type %d", e.GetIndex(), e.GetType())
@@ -255,7 +250,7 @@ func (l *Log) check(b *Batch) (cut Base, err error) {
 		}
 	}
 	if n := payloadBytes(b.Entries); n > MaxBatchBytes {
-		return cut, fmt.Errorf("a batch of %d bytes is more than %d", n, MaxBatchBytes)
+		return cut, fmt.Errorf("a batch of %d bytes exceeds the limit of %d", n, MaxBatchBytes)
 	}
 	return cut, nil
 }
@@ -367,11 +362,7 @@ func (l *Log) ReleaseBeyond(index uint64, keepBytes int64) error {
 	l.held = append([]segment(nil), l.held[n:]...)
 	l.base = baseOf(l.held)
 	l.terms.release(l.base.Index)
-	if l.config.Inline {
-		l.work()
-	} else {
-		l.stock.wake.Broadcast()
-	}
+	l.startWork()
 	return l.err
 }
 
@@ -394,7 +385,6 @@ func (l *Log) Close() error {
 		l.mu.Unlock()
 		return ErrClosed
 	}
-	l.stock.closing = true
 	l.stock.stop.Store(true)
 	l.stock.wake.Broadcast()
 	l.mu.Unlock()
@@ -405,13 +395,13 @@ func (l *Log) Close() error {
 	defer l.mu.Unlock()
 	err := l.err
 	if err == nil {
-		err = l.seeOff()
+		err = l.markClosed()
 	}
 	l.err = ErrClosed
 	return errors.Join(err, l.closeFiles())
 }
 
-func (l *Log) seeOff() error {
+func (l *Log) markClosed() error {
 	if err := l.flush(); err != nil {
 		return fmt.Errorf("wal: close: %w", err)
 	}

@@ -95,10 +95,17 @@ func TestForeignLogAndUnknownVersionAreRefused(t *testing.T) {
 			other.Identity = id
 			_, _, err := wal.Open(other)
 			require.ErrorIs(t, err, wal.ErrForeign)
-			require.ErrorContains(t, err, file)
+			require.ErrorContains(t, err, "/wal/0000000000000001.wal")
 		}
 		b, err := m.ReadFile(file)
 		require.NoError(t, err)
+		b[16]++ // the cluster, in a header and in a mark
+		binary.LittleEndian.PutUint32(b[508:], crc32.Checksum(b[:508], crc32.MakeTable(crc32.Castagnoli)))
+		require.NoError(t, m.WriteFile(file, b))
+		_, _, err = wal.Open(c)
+		require.ErrorIs(t, err, wal.ErrForeign)
+		require.ErrorContains(t, err, file)
+
 		b[8] = 2
 		binary.LittleEndian.PutUint32(b[508:], crc32.Checksum(b[:508], crc32.MakeTable(crc32.Castagnoli)))
 		require.NoError(t, m.WriteFile(file, b))

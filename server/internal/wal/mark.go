@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
 const markBytes = sectorBytes
@@ -36,13 +38,13 @@ func (m *mark) write(c Config) error {
 	le.PutUint32(b[56:], m.chain)
 	le.PutUint32(b[markBytes-4:], crc32.Checksum(b[:markBytes-4], castagnoli))
 	if err := writeFile(c, markTemp, b); err != nil {
-		return fmt.Errorf("write mark: %w", err)
+		return fmt.Errorf("write clean-stop marker: %w", err)
 	}
 	if err := c.FS.Rename(c.path(markTemp), c.path(markName)); err != nil {
-		return fmt.Errorf("name mark: %w", err)
+		return fmt.Errorf("rename clean-stop marker: %w", err)
 	}
 	if err := c.FS.SyncDir(c.Dir); err != nil {
-		return fmt.Errorf("sync name of mark: %w", err)
+		return fmt.Errorf("sync clean-stop marker: %w", err)
 	}
 	return nil
 }
@@ -52,7 +54,7 @@ func readMark(c Config) (*mark, error) {
 	name := c.path(markName)
 	file, err := c.FS.Open(name)
 	if err != nil {
-		return nil, fmt.Errorf("wal: open mark: %w", err)
+		return nil, fmt.Errorf("wal: open clean-stop marker: %w", err)
 	}
 	b := make([]byte, markBytes+1)
 	n, err := file.ReadAt(b, 0)
@@ -60,12 +62,12 @@ func readMark(c Config) (*mark, error) {
 		err = nil
 	}
 	if err := errors.Join(err, file.Close()); err != nil {
-		return nil, fmt.Errorf("wal: read mark: %w", err)
+		return nil, fmt.Errorf("wal: read clean-stop marker: %w", err)
 	}
 	le := binary.LittleEndian
 	if n != markBytes || [8]byte(b) != markMagic || crc32.Checksum(b[:markBytes-4], castagnoli) != le.Uint32(b[markBytes-4:]) {
-		return nil, &DamageError{File: name, Reason: "the mark of the last clean stop is damaged; " +
-			"without this file the stop counts as a crash, after which the end of the log may pass for torn"}
+		return nil, &DamageError{File: name, Reason: "the clean-stop marker is corrupt; " +
+			"without this file the stop counts as a crash, and corruption at the end of the WAL may go unnoticed"}
 	}
 	if v := le.Uint32(b[8:]); v != formatVersion {
 		return nil, fmt.Errorf("%w %d in %s", ErrVersion, v, name)
@@ -74,14 +76,11 @@ func readMark(c Config) (*mark, error) {
 		identity: Identity{ClusterID: le.Uint64(b[16:]), MemberID: le.Uint64(b[24:])},
 		segment:  le.Uint64(b[32:]), end: int64(le.Uint64(b[40:])), batch: le.Uint64(b[48:]), chain: le.Uint32(b[56:]),
 	}
-	if m.identity != c.Identity {
-		return nil, foreign(name, m.identity, c.Identity)
-	}
 	return m, nil
 }
 
 func foreign(name string, found, want Identity) error {
-	return fmt.Errorf("%w: %s is of cluster %x, member %x; this is cluster %x, member %x",
+	return fmt.Errorf("%w: %s belongs to cluster %x, member %x; this is cluster %x, member %x",
 		ErrForeign, name, found.ClusterID, found.MemberID, want.ClusterID, want.MemberID)
 }
 
@@ -91,7 +90,13 @@ func writeFile(c Config, name string, b []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = file.WriteAt(b, 0); err == nil {
+	return writeAndClose(file, b, 0)
+}
+
+// writeAndClose writes b durably, and closes the file in any case.
+func writeAndClose(file disk.File, b []byte, at int64) error {
+	_, err := file.WriteAt(b, at)
+	if err == nil {
 		err = file.Sync()
 	}
 	return errors.Join(err, file.Close())

@@ -6,8 +6,6 @@ import (
 	"io/fs"
 	"strings"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
 
@@ -73,27 +71,25 @@ func Open(c Config) (*Log, Recovery, error) {
 		l.terms.add(e.GetIndex(), e.GetTerm())
 	}
 	l.start()
-	rec := Recovery{Base: o.base, Entries: o.entries, Torn: torn}
-	if o.wrote {
-		hs := o.hard
-		rec.HardState = &raftpb.HardState{Term: &hs.term, Vote: &hs.vote, Commit: &hs.commit}
-	}
+	rec := o.recovery()
+	rec.Torn = torn
 	return l, rec, nil
 }
 
 // opening is a log being read: first all segments into replay, then, when nothing is wrong, the repairs.
 type opening struct {
-	config Config
-	dir    directory
-	mark   *mark // nil after a crash
-	held   []segment
+	config      Config
+	anyIdentity bool // take config.Identity from the oldest segment
+	dir         directory
+	mark        *mark // nil after a crash
+	held        []segment
 	replay
 
 	// Of the segment that was read last.
 	file    disk.File
 	header  segmentHeader
 	seed    uint32
-	window  window
+	data    []byte  // its content; the buffer is reused
 	offsets []int64 // of its batches
 	end     int64   // after its last valid batch
 	sealed  bool
@@ -127,7 +123,7 @@ func (o *opening) read() (err error) {
 	case err != nil:
 		return err
 	case len(o.dir.segments) == 0:
-		return &DamageError{File: c.path(markName), Reason: "there is a mark of a clean stop, but no segment"}
+		return &DamageError{File: c.path(markName), Reason: "there is a clean-stop marker, but no segment"}
 	}
 	if o.dir.mark {
 		if o.mark, err = readMark(c); err != nil {
@@ -164,7 +160,7 @@ func (o *opening) checkSeal(newest bool) error {
 		return nil
 	}
 	return &DamageError{File: o.config.path(segmentName(p.number)), Offset: p.end,
-		Reason: "the segment's seal is missing, and what was written after it is there"}
+		Reason: "the segment's seal is missing, although later batches exist"}
 }
 
 // checkMark holds the log against the mark of a clean stop.
@@ -173,16 +169,19 @@ func (o *opening) checkMark() error {
 	if m == nil {
 		return nil
 	}
+	if m.identity != o.config.Identity {
+		return foreign(o.config.path(markName), m.identity, o.config.Identity)
+	}
 	if m.segment != o.header.number {
 		return &DamageError{File: o.config.path(segmentName(m.segment)),
-			Reason: fmt.Sprintf("the log was closed in this segment, but it ends in segment %x", o.header.number)}
+			Reason: fmt.Sprintf("the WAL was closed in this segment, but it ends in segment %x", o.header.number)}
 	}
 	if m.end != o.end || m.batch != o.next-1 || m.chain != o.chain {
-		return o.damage(o.end, fmt.Sprintf("the log was closed after batch %d at offset %d, but it ends after batch %d here",
+		return o.damage(o.end, fmt.Sprintf("the WAL was closed after batch %d at offset %d, but it ends after batch %d here",
 			m.batch, m.end, o.next-1))
 	}
 	if o.used != o.end {
-		return o.damage(o.end, "the log was closed here, but bytes follow that are not zero")
+		return o.damage(o.end, "the WAL was closed here, but bytes follow that are not zero")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,7 +10,7 @@ import (
 )
 
 // ErrNotHeld says that Read was asked for entries that were released or never appended.
-var ErrNotHeld = errors.New("wal: entries are not in the log")
+var ErrNotHeld = errors.New("wal: entries are not in the WAL")
 
 // Read returns the term of the entry at after, and the entries that follow it up to last: at least one, and no further one
 // once they have maxBytes. The caller guarantees that entries up to last are not replaced. Appends go on while it reads.
@@ -34,7 +35,7 @@ func (l *Log) Read(after, last uint64, maxBytes int) (term uint64, entries []*ra
 		}
 	}
 	if !r.done() {
-		return 0, nil, fmt.Errorf("wal: entry %d is missing or damaged", r.next)
+		return 0, nil, fmt.Errorf("wal: entry %d is missing or corrupt", r.next)
 	}
 	return term, r.found, nil
 }
@@ -59,10 +60,10 @@ func (r *reading) readSegment(number uint64) (err error) {
 	if err := o.openSegment(number); err != nil {
 		return err
 	}
-	for at := int64(headerBytes); at+sectorBytes <= o.window.size && !r.done(); {
-		f, ok, err := o.frameAt(at)
-		if err != nil || !ok || f.kind != kindBatch || f.bytes() > o.window.size-at {
-			return err
+	for at := int64(headerBytes); at < int64(len(o.data)) && !r.done(); {
+		f, ok := decodeFrame(o.data[at:], o.seed)
+		if !ok || f.kind != kindBatch || f.bytes() > int64(len(o.data))-at {
+			return nil
 		}
 		if f.first <= r.next && r.next < f.first+uint64(f.count) {
 			if err := r.readBatch(&f, at); err != nil {
@@ -75,14 +76,11 @@ func (r *reading) readSegment(number uint64) (err error) {
 }
 
 func (r *reading) readBatch(f *frame, at int64) error {
-	buf := make([]byte, f.bytes())
-	if err := r.opening.window.read(buf, at); err != nil {
-		return err
-	}
+	buf := r.opening.data[at:][:f.bytes()]
 	if _, ok := whole(buf); !ok {
 		return r.opening.damage(at, "the batch's checksum does not match")
 	}
-	entries, reason := decodeEntries(buf[frameHeader:frameHeader+f.payload], f)
+	entries, reason := decodeEntries(bytes.Clone(buf[frameHeader:][:f.payload]), f)
 	if reason != "" {
 		return r.opening.damage(at, reason)
 	}

@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -39,7 +38,7 @@ func (o *opening) repair() (torn *Torn, err error) {
 	}
 	if o.mark != nil {
 		if err := c.FS.Remove(c.path(markName)); err != nil {
-			return nil, fmt.Errorf("wal: remove mark: %w", err)
+			return nil, fmt.Errorf("wal: remove clean-stop marker: %w", err)
 		}
 	}
 	// Also for the names that the last process made and died before it synced them: batches in that segment count from now
@@ -56,16 +55,12 @@ func (o *opening) discardTorn() (*Torn, error) {
 	c := o.config
 	prefix := segmentName(o.header.number) + tornInfix
 	if o.used > o.end {
-		b := make([]byte, o.used-o.end) // bounded by the segment
-		if err := readFull(o.file, b, o.end); err != nil {
-			return nil, err
-		}
 		name := prefix + strconv.FormatInt(o.end, 16) + tempSuffix
-		if err := writeFile(c, name, b); err != nil {
+		if err := writeFile(c, name, o.data[o.end:o.used]); err != nil {
 			return nil, fmt.Errorf("wal: copy torn bytes: %w", err)
 		}
 		if err := c.FS.SyncDir(c.Dir); err != nil {
-			return nil, fmt.Errorf("wal: sync name of copy of torn bytes: %w", err)
+			return nil, fmt.Errorf("wal: sync directory after copying torn bytes: %w", err)
 		}
 		if !slices.Contains(o.dir.torn, name) {
 			o.dir.torn = append(o.dir.torn, name)
@@ -86,7 +81,7 @@ func (o *opening) discardTorn() (*Torn, error) {
 			torn = &Torn{File: c.path(segmentName(o.header.number)), Offset: o.end, Bytes: o.used - o.end, Copy: c.path(final)}
 		}
 		if err := c.FS.Rename(c.path(name), c.path(final)); err != nil {
-			return nil, fmt.Errorf("wal: name copy of torn bytes: %w", err)
+			return nil, fmt.Errorf("wal: rename copy of torn bytes: %w", err)
 		}
 		kept = append(kept, final)
 	}
@@ -94,7 +89,7 @@ func (o *opening) discardTorn() (*Torn, error) {
 	if o.used == o.end {
 		return nil, nil
 	}
-	c.Logger.Warn("discarded the torn end of the log", slog.String("file", torn.File), slog.Int64("offset", torn.Offset),
+	c.Logger.Warn("discarded an incomplete write at the end of the WAL", slog.String("file", torn.File), slog.Int64("offset", torn.Offset),
 		slog.Int64("bytes", torn.Bytes), slog.String("copy", torn.Copy), slog.Uint64("lastBatch", o.next-1))
 	return torn, nil
 }
@@ -106,15 +101,8 @@ func (o *opening) rewrite() error {
 		return nil
 	}
 	from := o.offsets[o.synced+1-o.header.batch]
-	buf := make([]byte, min(windowBytes, o.end-from))
-	for at := from; at < o.end; at += int64(len(buf)) {
-		buf = buf[:min(int64(len(buf)), o.end-at)]
-		if err := readFull(o.file, buf, at); err != nil {
-			return err
-		}
-		if _, err := o.file.WriteAt(buf, at); err != nil {
-			return fmt.Errorf("wal: write recovered batches again: %w", err)
-		}
+	if _, err := o.file.WriteAt(o.data[from:o.end], from); err != nil {
+		return fmt.Errorf("wal: write recovered batches again: %w", err)
 	}
 	if err := o.file.Sync(); err != nil {
 		return fmt.Errorf("wal: sync recovered batches: %w", err)
@@ -133,14 +121,5 @@ func (o *opening) sealPrevious() error {
 	if err != nil {
 		return fmt.Errorf("wal: open segment to seal it: %w", err)
 	}
-	seal := frame{kind: kindSeal, batch: o.header.batch, synced: o.header.batch, chain: p.chain}
-	buf := make([]byte, sealBytes)
-	seal.encode(buf, p.seed, nil)
-	if _, err = file.WriteAt(buf, p.end); err == nil {
-		err = file.Sync()
-	}
-	if err := errors.Join(err, file.Close()); err != nil {
-		return fmt.Errorf("wal: write seal: %w", err)
-	}
-	return nil
+	return p.seal(file, o.header.batch)
 }

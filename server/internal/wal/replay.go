@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"fmt"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -15,6 +16,15 @@ type replay struct {
 	next    uint64 // number of the next batch
 	synced  uint64 // the highest batch that is known to have been durable
 	chain   uint32
+}
+
+// recovery is what Open returns, but for Torn.
+func (r *replay) recovery() Recovery {
+	rec := Recovery{Base: r.base, Entries: r.entries}
+	if r.wrote {
+		rec.HardState = r.hard.proto()
+	}
+	return rec
 }
 
 func (r *replay) last() Base {
@@ -52,8 +62,8 @@ func (r *replay) begin(h *segmentHeader, oldest bool) (reason string) {
 }
 
 // apply takes in a batch that verified. A reason is given when it makes no sense all the same.
-func (r *replay) apply(f *frame, payload []byte, h *segmentHeader) (reason string) {
-	entries, reason := decodeEntries(payload, f)
+func (r *replay) apply(f *frame, buf []byte, h *segmentHeader) (reason string) {
+	entries, reason := decodeEntries(bytes.Clone(buf[frameHeader:][:f.payload]), f)
 	if reason != "" {
 		return reason
 	}
@@ -62,7 +72,7 @@ func (r *replay) apply(f *frame, payload []byte, h *segmentHeader) (reason strin
 	}
 	if f.count > 0 {
 		if f.first <= h.base.Index || f.first > r.last().Index+1 {
-			return fmt.Sprintf("batch %d has entries from %d, which do not join a log of %d to %d",
+			return fmt.Sprintf("batch %d has entries from %d, which do not continue a WAL of %d to %d",
 				f.batch, f.first, h.base.Index+1, r.last().Index)
 		}
 		r.entries = append(r.entries[:f.first-r.base.Index-1], entries...)

@@ -1,10 +1,7 @@
 package wal
 
 import (
-	"errors"
 	"fmt"
-
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
@@ -26,21 +23,20 @@ func (l *Log) rotate(b *Batch, cut Base) error {
 	if err := l.flush(); err != nil {
 		return err
 	}
-	file, seed, end, chain := l.file, l.seed, l.end, l.chain
+	file, old := l.file, ended{seed: l.seed, end: l.end, chain: l.chain}
 	if err := l.begin(b, cut, b.Reset != nil); err != nil {
 		return err
 	}
-	seal := frame{kind: kindSeal, batch: l.batch, synced: l.synced, chain: chain}
-	buf := l.room(sealBytes)
-	seal.encode(buf, seed, nil)
-	if _, err := file.WriteAt(buf, end); err != nil {
-		return errors.Join(fmt.Errorf("write seal: %w", err), file.Close())
-	}
-	if err := file.Sync(); err != nil {
-		return errors.Join(fmt.Errorf("sync seal: %w", err), file.Close())
-	}
-	if err := file.Close(); err != nil {
-		return fmt.Errorf("close segment: %w", err)
+	return old.seal(file, l.batch)
+}
+
+// seal ends a segment durably, and closes its file. next is the first batch of the segment that follows.
+func (e *ended) seal(file disk.File, next uint64) error {
+	f := frame{kind: kindSeal, batch: next, synced: next, chain: e.chain}
+	buf := make([]byte, sealBytes)
+	f.encode(buf, e.seed, nil)
+	if err := writeAndClose(file, buf, e.end); err != nil {
+		return fmt.Errorf("write seal: %w", err)
 	}
 	return nil
 }
@@ -49,7 +45,7 @@ func (l *Log) rotate(b *Batch, cut Base) error {
 // segment, so the batch brings the HardState along.
 func (l *Log) begin(b *Batch, base Base, reset bool) error {
 	if b.HardState == nil && l.wrote {
-		b.HardState = &raftpb.HardState{Term: &l.hard.term, Vote: &l.hard.vote, Commit: &l.hard.commit}
+		b.HardState = l.hard.proto()
 	}
 	need := frameBytes(payloadBytes(b.Entries))
 	number, size := uint64(1), min(firstSegmentBytes, l.config.SegmentBytes)
@@ -95,10 +91,10 @@ func (l *Log) place(file disk.File, buf []byte, temp, name string) error {
 		return fmt.Errorf("sync first batch of a segment: %w", err)
 	}
 	if err := l.config.FS.Rename(l.config.path(temp), l.config.path(name)); err != nil {
-		return fmt.Errorf("name segment: %w", err)
+		return fmt.Errorf("rename segment: %w", err)
 	}
 	if err := l.config.FS.SyncDir(l.config.Dir); err != nil {
-		return fmt.Errorf("sync name of segment: %w", err)
+		return fmt.Errorf("sync directory after renaming a segment: %w", err)
 	}
 	return nil
 }

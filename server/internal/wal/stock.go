@@ -32,7 +32,7 @@ func (l *Log) keepStock() {
 	defer close(l.stock.done)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.stock.closing {
+	for !l.stock.stop.Load() {
 		if l.hasWork() {
 			l.workOnce()
 		} else {
@@ -41,10 +41,13 @@ func (l *Log) keepStock() {
 	}
 }
 
-// work does all that there is to do, in the caller's goroutine.
-func (l *Log) work() {
-	for l.hasWork() {
+// startWork wakes the background goroutine if it has work. With Config.Inline the caller does all of it.
+func (l *Log) startWork() {
+	for l.config.Inline && l.hasWork() {
 		l.workOnce()
+	}
+	if l.hasWork() {
+		l.stock.wake.Broadcast()
 	}
 }
 
