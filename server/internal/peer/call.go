@@ -23,7 +23,7 @@ const (
 )
 
 var (
-	errCallTooLarge = errors.New("call of more than 1 MiB")
+	errCallTooLarge = errors.New("call is larger than 1 MiB")
 	errTooManyCalls = errors.New("too many calls")
 )
 

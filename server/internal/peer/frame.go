@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -93,15 +94,7 @@ func putHeader(b []byte, length int, kind frameKind, sum uint32) {
 
 // sealed makes a frame of parts.
 func sealed(kind frameKind, parts ...[]byte) []byte {
-	n := headerBytes
-	for _, p := range parts {
-		n += len(p)
-	}
-	b := begin(make([]byte, 0, n))
-	for _, p := range parts {
-		b = append(b, p...)
-	}
-	return seal(b, kind)
+	return seal(slices.Concat(slices.Insert(parts, 0, begin(nil))...), kind)
 }
 
 // parseHeader believes a length only after its checksum and its bound.
@@ -120,43 +113,31 @@ func parseHeader(h []byte, limit int) (kind frameKind, length int, sum uint32, e
 }
 
 // encodeMessages packs a batch into one frame, in the memory of b. The messages are read, never changed: raft and other
-// senders read the same entries meanwhile (R23). sizes is scratch space.
-func encodeMessages(b []byte, batch []*raftpb.Message, sizes []int) (frame []byte, _ []int, _ error) {
-	sizes, total := sizes[:0], headerBytes
-	for _, m := range batch {
-		n := proto.Size(m)
-		sizes = append(sizes, n)
-		total += protowire.SizeVarint(uint64(n)) + n
-	}
-	if cap(b) < total {
-		b = make([]byte, 0, total)
-	}
+// senders read the same entries meanwhile (R23).
+func encodeMessages(b []byte, batch []*raftpb.Message) (frame []byte, err error) {
 	b = begin(b)
-	options := proto.MarshalOptions{UseCachedSize: true}
-	for i, m := range batch {
-		b = protowire.AppendVarint(b, uint64(sizes[i]))
-		encoded, err := options.MarshalAppend(b, m)
-		if err != nil {
-			return nil, sizes, fmt.Errorf("encode %v: %w", m.GetType(), err)
+	for _, m := range batch {
+		b = protowire.AppendVarint(b, uint64(proto.Size(m)))
+		if b, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(b, m); err != nil {
+			return nil, fmt.Errorf("encode %v: %w", m.GetType(), err)
 		}
-		b = encoded
 	}
-	return seal(b, frameMessages), sizes, nil
+	return seal(b, frameMessages), nil
 }
 
 // decodeMessages appends the messages of a body to ms, in order. They share no memory with it.
 func decodeMessages(body []byte, ms []*raftpb.Message) ([]*raftpb.Message, error) {
 	for len(body) > 0 {
-		size, n := protowire.ConsumeVarint(body)
-		if n < 0 || size > uint64(len(body)-n) {
+		encoded, n := protowire.ConsumeBytes(body)
+		if n < 0 {
 			return ms, errFraming
 		}
 		m := &raftpb.Message{}
-		if err := proto.Unmarshal(body[n:n+int(size)], m); err != nil {
+		if err := proto.Unmarshal(encoded, m); err != nil {
 			return ms, fmt.Errorf("decode raft message: %w", err)
 		}
 		ms = append(ms, m)
-		body = body[n+int(size):]
+		body = body[n:]
 	}
 	return ms, nil
 }

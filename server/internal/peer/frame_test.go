@@ -16,7 +16,7 @@ func newLogger(l *logs) *slog.Logger { return slog.New(l) }
 
 // fed is a reader of bytes that arrive in pieces of at most size.
 func fed(b []byte, size int) *reader {
-	return &reader{conn: &feed{b: b, size: size}, limit: frameMaxBytes}
+	return newReader(&feed{b: b, size: size}, frameMaxBytes)
 }
 
 type feed struct {
@@ -40,7 +40,7 @@ func TestFrameChecksum(t *testing.T) {
 		message(raftpb.MsgApp, 1, 2, 3, []byte("a"), nil, bytes.Repeat([]byte("b"), 2000)),
 		message(raftpb.MsgVoteResp, 1, 2, 4),
 	}
-	wire, _, err := encodeMessages(nil, sent, nil)
+	wire, err := encodeMessages(nil, sent)
 	require.NoError(t, err)
 	for _, piece := range []int{1, 15, 17, len(wire), 2 * len(wire)} {
 		r := fed(bytes.Repeat(wire, 3), piece)
@@ -111,7 +111,7 @@ func TestReaderBuffer(t *testing.T) {
 	}
 	_, _, err := r.next()
 	require.Equal(t, io.EOF, err)
-	require.Equal(t, readBytes, len(r.buf))
+	require.LessOrEqual(t, cap(r.body), 2*frameSoftBytes)
 }
 
 func TestQueueBounds(t *testing.T) {
@@ -156,7 +156,7 @@ func TestQueueBounds(t *testing.T) {
 }
 
 func FuzzDecodeMessages(f *testing.F) {
-	seed, _, _ := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("a"))}, nil)
+	seed, _ := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("a"))})
 	f.Add(seed[headerBytes:])
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -164,7 +164,7 @@ func FuzzDecodeMessages(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, _, err := encodeMessages(nil, got, nil)
+		again, err := encodeMessages(nil, got)
 		require.NoError(t, err)
 		twice, err := decodeMessages(again[headerBytes:], nil)
 		require.NoError(t, err)
@@ -174,7 +174,7 @@ func FuzzDecodeMessages(f *testing.F) {
 
 // Whatever comes, a reader ends with an error and never hands out more than has arrived.
 func FuzzReader(f *testing.F) {
-	seed, _, _ := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("a"))}, nil)
+	seed, _ := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("a"))})
 	f.Add(append(sealed(framePulse), seed...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, total := fed(b, 7), 0

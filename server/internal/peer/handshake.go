@@ -39,18 +39,47 @@ const (
 type connection struct {
 	*link          // the TCP connection; closing it ends all above it
 	top   net.Conn // what frames go through: the link, or TLS over it
-	in    reader
+	in    *reader
 }
 
 func (c *connection) use(top net.Conn) {
 	c.top = top
-	c.in = reader{conn: top, limit: reasonMaxBytes}
+	c.in = newReader(top, reasonMaxBytes)
 }
 
 func newConnection(raw net.Conn) *connection {
 	c := &connection{link: newLink(raw)}
 	c.use(c.link)
 	return c
+}
+
+// dial connects to an address, with TLS if it asks for that, and calls greet. ctx bounds all of it.
+func dial(ctx context.Context, a address, secure Secure, greet func(*connection) error) (*connection, error) {
+	dialer := net.Dialer{Timeout: connectTimeout}
+	raw, err := dialer.DialContext(ctx, a.network, a.host)
+	if err != nil {
+		return nil, err
+	}
+	interrupt := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	c := newConnection(raw)
+	if a.secure {
+		var top net.Conn
+		if top, err = secure.Client(ctx, c.link, a.name); err != nil {
+			err = fmt.Errorf("secure connection: %w", err)
+		}
+		c.use(top)
+	}
+	if err == nil {
+		err = greet(c)
+	}
+	if !interrupt() {
+		return nil, errors.Join(context.Cause(ctx), err)
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // hello is what both sides of a connection say first.
@@ -83,7 +112,7 @@ func (c *connection) readHello() (hello, error) {
 	if v, ok := strings.CutPrefix(line, protocol); !ok {
 		return hello{}, errStranger
 	} else if v != protocolVersion {
-		return hello{}, protocolError{v}
+		return hello{}, fmt.Errorf("peer protocol mismatch: the other side speaks %q, this member %q", v, protocolVersion)
 	}
 	kind, body, err := c.in.next()
 	switch {
@@ -100,30 +129,30 @@ func (c *connection) readHello() (hello, error) {
 	return hello{id(body), id(body[8:]), id(body[16:]), connectionKind(body[24])}, nil
 }
 
-// protocolError is the mismatch of versions.
-type protocolError struct{ theirs string }
-
-func (e protocolError) Error() string {
-	return fmt.Sprintf("peer protocol mismatch: the other side speaks %q, this member %q", e.theirs, protocolVersion)
-}
-
 // greet is the handshake of the side that dialled.
 func (c *connection) greet(h hello) error {
-	if _, err := c.top.Write(h.encode()); err != nil {
-		return err
-	}
-	answer, err := c.readHello()
+	answer, err := c.exchange(h)
 	if err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
 	if answer.kind != h.kind {
 		return errFraming
 	}
-	if err := answer.check(h.cluster, h.from, h.to); err != nil {
-		return err
+	return answer.check(h.cluster, h.from, h.to)
+}
+
+// exchange sends h and returns the other side's hello.
+func (c *connection) exchange(h hello) (hello, error) {
+	if _, err := c.top.Write(h.encode()); err != nil {
+		return hello{}, err
 	}
-	c.in.limit = frameMaxBytes
-	return nil
+	defer func() { c.in.limit = frameMaxBytes }()
+	return c.readHello()
+}
+
+// reject answers a hello with a frame that ends the connection, so a failure to write it does not matter.
+func (c *connection) reject(frame []byte) {
+	_, _ = c.top.Write(append([]byte(greeting+"\n"), frame...))
 }
 
 // admit is the handshake of the side that accepted. It refuses with a reason who at least speaks the protocol.
@@ -154,24 +183,23 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 	if err == nil && (h.kind < kindBulk || h.kind > kindSnapshot) {
 		err = fmt.Errorf("peer handshake: connection of unknown kind %d", h.kind)
 	}
-	known := err == nil && t.known(h.from)
-	if err == nil && t.expelled(h.from) {
-		_, _ = in.top.Write(append([]byte(greeting+"\n"), sealed(frameExpelled)...))
+	switch {
+	case err != nil:
+		t.refuse(err)
+		if !errors.Is(err, errStranger) {
+			in.reject(refusal(err))
+		}
+		return err
+	case t.expelled(h.from):
+		in.reject(sealed(frameExpelled))
 		return errExpelled
-	}
-	if err == nil && !known && t.standing.Stranger != nil {
-		t.standing.Stranger(h.from)
-	}
-	if err == nil && !known {
+	case !t.known(h.from):
+		if t.standing.Stranger != nil {
+			t.standing.Stranger(h.from)
+		}
 		// Not logged: a member that was just added comes before the entry that adds it was applied here.
 		err = fmt.Errorf("member %x does not know member %x", t.id, h.from)
-	} else if err != nil {
-		t.refuse(err)
-	}
-	if err != nil {
-		if !errors.Is(err, errStranger) {
-			_, _ = in.top.Write(append([]byte(greeting+"\n"), refusal(err)...)) // the refused one is about to be cut off anyway
-		}
+		in.reject(refusal(err))
 		return err
 	}
 	if _, err := in.top.Write(hello{t.cluster, t.id, h.from, h.kind}.encode()); err != nil {
@@ -189,9 +217,9 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 func (h hello) check(cluster, self, want uint64) error {
 	switch {
 	case h.cluster != cluster:
-		return fmt.Errorf("cluster id mismatch: the other side is of cluster %x, this member of %x", h.cluster, cluster)
+		return fmt.Errorf("cluster id mismatch: the other side belongs to cluster %x, this member to %x", h.cluster, cluster)
 	case h.to != self:
-		return fmt.Errorf("member id mismatch: the other side looks for member %x, this is %x", h.to, self)
+		return fmt.Errorf("member id mismatch: the other side expects member %x, this is %x", h.to, self)
 	case want != 0 && h.from != want:
 		return fmt.Errorf("member id mismatch: member %x answers where %x was expected", h.from, want)
 	}

@@ -3,8 +3,6 @@ package peer
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
 	"sync/atomic"
 	"time"
 )
@@ -15,7 +13,7 @@ const describeTimeout = time.Second
 var (
 	// errExpelled: the other side says that this member was removed from the cluster.
 	errExpelled = errors.New("this member was removed from the cluster")
-	errAnswered = errors.New("a stranger was told who the members are")
+	errAnswered = errors.New("the member list was sent to an unknown peer")
 )
 
 // Standing is about who belongs to the cluster, for those who come and those who had to go. All may be nil.
@@ -44,7 +42,7 @@ func (t *Transport) SetRemoved(ids []uint64) {
 	t.standing.removed.Store(&removed)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for in := range t.doors.accepted {
+	for in := range t.accepted {
 		if in.kind != 0 && removed[in.from] {
 			_ = in.Close() // it comes again, and is told why not
 		}
@@ -58,7 +56,7 @@ func (t *Transport) expelled(id uint64) bool {
 
 // describe answers a stranger who asks for the members. The connection ends with it.
 func (t *Transport) describe(ctx context.Context, in *inbound) error {
-	body, err := []byte(nil), errors.New("this member does not tell who the members are")
+	body, err := []byte(nil), errors.New("this member does not serve the member list")
 	if t.standing.Describe != nil {
 		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 		defer cancel()
@@ -68,7 +66,7 @@ func (t *Transport) describe(ctx context.Context, in *inbound) error {
 		err = errCallTooLarge
 	}
 	if err != nil {
-		_, _ = in.top.Write(append([]byte(greeting+"\n"), refusal(err)...))
+		in.reject(refusal(err))
 		return err
 	}
 	answer := append(hello{cluster: t.cluster, from: t.id, kind: kindInquiry}.encode(), sealed(frameMembers, body)...)
@@ -87,32 +85,20 @@ func Inquire(ctx context.Context, peerURL string, secure Secure) (cluster uint64
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errOpenTimeout)
 	defer cancel()
-	var dialer net.Dialer
-	raw, err := dialer.DialContext(ctx, a.network, a.host)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer raw.Close()
-	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	c := newConnection(raw)
-	if a.secure {
-		top, err := secure.Client(ctx, c.link, a.name)
+	c, err := dial(ctx, a, secure, func(c *connection) error {
+		h, err := c.exchange(hello{kind: kindInquiry})
 		if err != nil {
-			return 0, nil, fmt.Errorf("secure connection: %w", err)
+			return err
 		}
-		c.use(top)
+		var kind frameKind
+		cluster = h.cluster
+		if kind, body, err = c.in.next(); err == nil && kind != frameMembers {
+			return errFraming
+		}
+		return err
+	})
+	if err == nil {
+		_ = c.Close() // the response is complete
 	}
-	if _, err = c.top.Write(hello{kind: kindInquiry}.encode()); err != nil {
-		return 0, nil, err
-	}
-	h, err := c.readHello()
-	if err != nil {
-		return 0, nil, errors.Join(err, context.Cause(ctx))
-	}
-	c.in.limit = frameMaxBytes
-	kind, body, err := c.in.next()
-	if err == nil && kind != frameMembers {
-		err = errFraming
-	}
-	return h.cluster, body, err
+	return cluster, body, err
 }

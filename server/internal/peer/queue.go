@@ -32,31 +32,25 @@ func (i item) bytes() int {
 
 // queue holds what waits for one stream, which protects it.
 type queue struct {
-	waiting []item // waiting[head:] are the queued ones
-	head    int
+	waiting []item // oldest first
 	bytes   int
 }
-
-func (q *queue) len() int { return len(q.waiting) - q.head }
 
 // put queues i, or drops something to stay within the bounds and returns false: i itself while the session is up (what
 // waits is older and must not lose its order), the oldest while it is down (it is the stalest).
 func (q *queue) put(i item, up bool) bool {
-	size := i.bytes()
-	kept := true
-	n := q.len()
-	if up {
-		if n >= queueMessagesMax || n > 0 && q.bytes+size > queueBytesMax {
+	kept, size := true, i.bytes()
+	limit := queueMessagesMax
+	if !up {
+		limit = queueDownMessagesMax
+	}
+	for len(q.waiting) >= limit || len(q.waiting) > 0 && q.bytes+size > queueBytesMax {
+		if up {
 			return false
 		}
-	} else {
-		for n > 0 && (n >= queueDownMessagesMax || q.bytes+size > queueBytesMax) {
-			q.pop()
-			n--
-			kept = false
-		}
+		q.pop()
+		kept = false
 	}
-	q.compact()
 	q.waiting = append(q.waiting, i)
 	q.bytes += size
 	return kept
@@ -66,8 +60,8 @@ func (q *queue) put(i item, up bool) bool {
 // bytes are passed.
 func (q *queue) take(batch []*raftpb.Message, limit int) ([]*raftpb.Message, []byte) {
 	total := 0
-	for q.len() > 0 {
-		next := q.waiting[q.head]
+	for len(q.waiting) > 0 {
+		next := q.waiting[0]
 		if next.m == nil {
 			if len(batch) == 0 {
 				return batch, q.pop().frame
@@ -86,7 +80,7 @@ func (q *queue) take(batch []*raftpb.Message, limit int) ([]*raftpb.Message, []b
 
 // reset drops everything that waits, and returns how many it was.
 func (q *queue) reset() int {
-	n := q.len()
+	n := len(q.waiting)
 	*q = queue{}
 	return n
 }
@@ -94,7 +88,7 @@ func (q *queue) reset() int {
 // expire drops what has waited too long for a session, and returns how many it was. Whoever waited for a proposal may have
 // been told meanwhile that it took too long, and does not expect it any more.
 func (q *queue) expire(now time.Time) (dropped int) {
-	for ; q.len() > 0 && now.Sub(q.waiting[q.head].since) > queueDownAgeMax; dropped++ {
+	for ; len(q.waiting) > 0 && now.Sub(q.waiting[0].since) > queueDownAgeMax; dropped++ {
 		q.pop()
 	}
 	return dropped
@@ -102,21 +96,11 @@ func (q *queue) expire(now time.Time) (dropped int) {
 
 // pop requires that there is an item.
 func (q *queue) pop() item {
-	i := q.waiting[q.head]
-	q.waiting[q.head] = item{}
-	q.head++
+	i := q.waiting[0]
+	q.waiting[0] = item{}
+	q.waiting = q.waiting[1:]
 	q.bytes -= i.bytes()
 	return i
-}
-
-// compact moves the queued messages to the front when the slice is full, or forgets the consumed part when nothing is
-// queued, so that the slice never grows beyond twice its bound.
-func (q *queue) compact() {
-	if q.head == len(q.waiting) || len(q.waiting) == cap(q.waiting) && q.head > len(q.waiting)/2 {
-		n := copy(q.waiting, q.waiting[q.head:])
-		clear(q.waiting[n:])
-		q.waiting, q.head = q.waiting[:n], 0
-	}
 }
 
 // queueBytes estimates what a message weighs in memory and on the wire, without walking every field of it.

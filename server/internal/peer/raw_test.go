@@ -83,7 +83,7 @@ func TestGarbage(t *testing.T) {
 	require.LessOrEqual(t, len(theirs.reasons()), 12)
 	conn := stranger(t, b.addr)
 	require.NoError(t, conn.greet(good))
-	frame, _, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 5)}, nil)
+	frame, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 5)})
 	require.NoError(t, err)
 	_, err = conn.Write(frame)
 	require.NoError(t, err)
@@ -96,7 +96,7 @@ func TestBadFrames(t *testing.T) {
 	b.SetPeers(map[uint64][]string{1: nil, 3: nil})
 	other := stranger(t, b.addr)
 	require.NoError(t, other.greet(hello{testCluster, 3, 2, kindControl}))
-	whole, _, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("abc"))}, nil)
+	whole, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 3, []byte("abc"))})
 	require.NoError(t, err)
 	bad := map[string][]byte{
 		"bad framing":        sealed(frameMessages, []byte{200, 1, 1}),
@@ -133,7 +133,7 @@ func TestBadFrames(t *testing.T) {
 	}
 	require.Empty(t, b.messages)
 
-	heartbeat, _, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgHeartbeat, 3, 2, 4)}, nil)
+	heartbeat, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgHeartbeat, 3, 2, 4)})
 	require.NoError(t, err)
 	_, err = other.Write(heartbeat)
 	require.NoError(t, err)
@@ -160,7 +160,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 		require.NotErrorIs(t, err, errSilent)
 	}
 	require.GreaterOrEqual(t, b.Stats().Rejected, uint64(2*handshakesMax))
-	frame, _, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 5)}, nil)
+	frame, err := encodeMessages(nil, []*raftpb.Message{message(raftpb.MsgApp, 1, 2, 5)})
 	require.NoError(t, err)
 	_, err = first.Write(frame)
 	require.NoError(t, err)

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 const (
@@ -22,11 +23,11 @@ const (
 )
 
 var (
-	errSilent      = errors.New("peer is silent")
+	errSilent      = errors.New("peer stopped responding")
 	errOpenTimeout = errors.New("peer does not answer the handshake")
 	errNoURL       = errors.New("peer has no usable URL")
 	errEnded       = errors.New("the other side ended the connection")
-	errBroken      = errors.New("the session broke; the question may have been handled")
+	errBroken      = errors.New("the connection broke; the call may have been handled")
 )
 
 // remote is another member: its streams, and the session that carries them. run owns the session.
@@ -45,9 +46,7 @@ type remote struct {
 	sending atomic.Bool   // a snapshot is under way
 	version atomic.Uint32 // negotiated for the last session
 
-	mu    sync.Mutex // protects since and up
-	since time.Time
-	up    bool
+	since atomic.Pointer[time.Time] // when the session came up; nil while there is none
 }
 
 func (t *Transport) newRemote(id uint64, urls []string) *remote {
@@ -93,61 +92,16 @@ func (r *remote) open(ctx context.Context, kind connectionKind) (c *connection, 
 func (r *remote) openAt(ctx context.Context, a address, kind connectionKind) (*connection, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.t.timing.open, errOpenTimeout)
 	defer cancel()
-	dialer := net.Dialer{Timeout: connectTimeout}
-	raw, err := dialer.DialContext(ctx, a.network, a.host)
-	if err != nil {
-		return nil, err
-	}
-	interrupt := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	c, err := r.greet(ctx, raw, a, kind)
-	if !interrupt() {
-		return nil, errors.Join(context.Cause(ctx), err)
-	}
-	if err != nil {
-		_ = raw.Close()
-		return nil, err
-	}
-	return c, nil
-}
-
-func (r *remote) greet(ctx context.Context, raw net.Conn, a address, kind connectionKind) (*connection, error) {
-	c := newConnection(raw)
-	setUserTimeout(raw, r.t.timing.patience(kind))
-	if a.secure {
-		top, err := r.t.secure.Client(ctx, c.link, a.name)
-		if err != nil {
-			return nil, fmt.Errorf("secure connection: %w", err)
+	return dial(ctx, a, r.t.secure, func(c *connection) error {
+		setUserTimeout(c.Conn, r.t.timing.patience(kind))
+		err := c.greet(hello{cluster: r.t.cluster, from: r.t.id, to: r.id, kind: kind})
+		if err != nil || kind != kindControl || r.t.versions == (Versions{}) {
+			return err
 		}
-		c.use(top)
-	}
-	if err := c.greet(hello{cluster: r.t.cluster, from: r.t.id, to: r.id, kind: kind}); err != nil {
-		return nil, err
-	}
-	if kind == kindControl && r.t.versions != (Versions{}) {
 		version, err := c.negotiate(r.t.versions)
-		if err != nil {
-			return nil, err
-		}
 		r.version.Store(version)
-	}
-	return c, nil
-}
-
-func (r *remote) serves(urls []string) bool { return slices.Equal(r.urls, urls) }
-
-func (r *remote) active() (time.Time, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.since, r.up
-}
-
-func (r *remote) setActive(up bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.up, r.since = up, time.Time{}
-	if up {
-		r.since = time.Now()
-	}
+		return err
+	})
 }
 
 // run keeps a session until the member goes. It begins when the member's former remote is over, so that the handler
@@ -159,7 +113,7 @@ func (r *remote) run(after <-chan struct{}) {
 		<-after
 	}
 	if r.err != nil {
-		r.t.log.Error("can not connect to a peer", "peer", formatID(r.id), "reason", r.err.Error())
+		r.t.log.Error("cannot connect to a peer", "peer", formatID(r.id), "reason", r.err.Error())
 		<-r.ctx.Done()
 	}
 	var delay time.Duration
@@ -177,28 +131,17 @@ func (r *remote) run(after <-chan struct{}) {
 			r.t.standing.Expelled(r.id)
 		} else if err.Error() != reason {
 			reason = err.Error()
-			r.t.log.Warn("can not connect to a peer", "peer", formatID(r.id), "reason", reason)
+			r.t.log.Warn("cannot connect to a peer", "peer", formatID(r.id), "reason", reason)
 		}
 		// A session that lasted, or an attempt that took its time, needs no delay. What ends early is a refusal, or a
 		// session that the other side ends again and again.
 		if time.Since(began) >= stableAfter {
 			delay = 0
 		}
-		r.pause(delay)
+		if delay > 0 {
+			backoff.Sleep(r.ctx, delay*4/5+rand.N(delay*2/5)) // so that restarted members do not come back in step
+		}
 		delay = min(max(backoffBase, 2*delay), backoffMax)
-	}
-}
-
-// pause waits for about d, so that restarted members do not come back in step.
-func (r *remote) pause(d time.Duration) {
-	if d == 0 {
-		return
-	}
-	timer := time.NewTimer(d*4/5 + rand.N(d*2/5))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-r.ctx.Done():
 	}
 }
 
@@ -216,7 +159,7 @@ func (r *remote) session() (connected bool, _ error) {
 	r.bulk.open(bulk)
 	r.control.open(control)
 	r.calls.open()
-	r.setActive(true)
+	r.since.Store(new(time.Now()))
 	r.t.log.Info("connected to a peer", "peer", formatID(r.id))
 	r.t.handler.Connected(r.id)
 
@@ -236,7 +179,7 @@ func (r *remote) session() (connected bool, _ error) {
 
 	// The order matters: what Send queues from now on belongs to the next session, and the call below covers all
 	// that was queued before it.
-	r.setActive(false)
+	r.since.Store(nil)
 	r.t.counters.dropped.Add(uint64(r.bulk.reset() + r.control.reset()))
 	r.calls.reset()
 	r.t.handler.Unreachable(r.id)

@@ -6,40 +6,29 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-const (
-	// handshakesMax bounds the connections that have not said yet who they are; a further one ends the oldest, since a
-	// member says it at once. Those that have are bounded by the members: one connection of each kind, a newer one ends the older.
-	handshakesMax = 64
+// handshakesMax bounds the connections that have not said yet who they are; a further one ends the oldest, since a
+// member says it at once. Those that have are bounded by the members: one connection of each kind, a newer one ends the older.
+const handshakesMax = 64
 
-	acceptPauseMin = 5 * time.Millisecond // after the process ran out of what a connection needs
-	acceptPauseMax = time.Second
-)
-
-// doors is what others come in by. Transport.mu protects it.
-type doors struct {
-	listeners map[*net.Listener]struct{}
-	accepted  map[*inbound]struct{}
-	strangers int // of accepted, those without a greeting that were not ousted
-	order     uint64
-	pulsing   bool // the goroutine runs
-}
+// acceptDelays is the pause after the process ran out of what a connection needs.
+var acceptDelays = backoff.Policy{Min: 5 * time.Millisecond, Max: time.Second}
 
 // inbound is a connection that another member opened.
 type inbound struct {
 	*connection
 	secure bool           // begins with a TLS handshake
 	from   uint64         // immutable once greeted
-	kind   connectionKind // likewise; 0 before. Transport.mu protects both until then, and the next two
-
-	order  uint64 // of its arrival
-	ousted bool   // to make room
+	kind   connectionKind // likewise; 0 before. Transport.mu protects both until then
 
 	writing sync.Mutex // one frame after the other; held while writing
 	serving serving
@@ -53,28 +42,26 @@ func (t *Transport) Serve(l net.Listener) error { return t.acceptAll(l, t.secure
 func (t *Transport) ServePlain(l net.Listener) error { return t.acceptAll(l, false) }
 
 func (t *Transport) acceptAll(l net.Listener, secure bool) error {
-	defer l.Close()
-	if !t.listen(&l) {
+	if !t.enter() {
+		_ = l.Close()
 		return nil
 	}
-	defer t.unlisten(&l)
-	var pause time.Duration
-	for {
+	defer t.wg.Done()
+	defer l.Close()
+	defer context.AfterFunc(t.ctx, func() { _ = l.Close() })()
+	for failures := 0; ; {
 		c, err := l.Accept()
 		switch {
 		case err == nil:
-			pause = 0
+			failures = 0
 			t.accept(c, secure)
 		case t.ctx.Err() != nil:
 			return nil
 		case exhausted(err):
-			pause = min(max(acceptPauseMin, 2*pause), acceptPauseMax)
-			select {
-			case <-time.After(pause):
-			case <-t.ctx.Done():
-			}
+			acceptDelays.Wait(t.ctx, failures)
+			failures++
 		default:
-			return fmt.Errorf("accept connections of members: %w", err)
+			return fmt.Errorf("accept peer connections: %w", err)
 		}
 	}
 }
@@ -89,29 +76,6 @@ func exhausted(err error) bool {
 	return false
 }
 
-// listen registers a listener with Close, and starts the pulse of the transport with the first.
-func (t *Transport) listen(l *net.Listener) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return false
-	}
-	t.wg.Add(1)
-	t.doors.listeners[l] = struct{}{}
-	if !t.doors.pulsing {
-		t.doors.pulsing = true
-		t.wg.Go(t.pulse)
-	}
-	return true
-}
-
-func (t *Transport) unlisten(l *net.Listener) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.doors.listeners, l)
-	t.wg.Done()
-}
-
 // accept starts the goroutine of a connection, unless there are too many.
 func (t *Transport) accept(c net.Conn, secure bool) {
 	in := &inbound{connection: newConnection(c), secure: secure}
@@ -122,30 +86,16 @@ func (t *Transport) accept(c net.Conn, secure bool) {
 		_ = c.Close()
 		return
 	}
-	if t.doors.strangers >= handshakesMax {
-		t.doors.oust()
+	if len(t.greeting) >= handshakesMax {
+		_ = t.greeting[0].Close() // its goroutine does the rest
+		t.greeting = t.greeting[1:]
 	}
-	in.order = t.doors.order
-	t.doors.order++
-	t.doors.accepted[in] = struct{}{}
-	t.doors.strangers++
+	t.accepted[in], t.greeting = struct{}{}, append(t.greeting, in)
 	t.wg.Go(func() {
 		defer t.leave(in)
+		defer context.AfterFunc(t.ctx, func() { _ = in.Close() })()
 		t.serve(in)
 	})
-}
-
-// oust ends the stranger that came first. Transport.mu is held.
-func (d *doors) oust() {
-	var oldest *inbound
-	for in := range d.accepted {
-		if in.kind == 0 && !in.ousted && (oldest == nil || in.order < oldest.order) {
-			oldest = in
-		}
-	}
-	oldest.ousted = true
-	d.strangers--
-	_ = oldest.Close() // its goroutine does the rest
 }
 
 // greeted notes who it is. An older connection of the same kind has been given up by its member, which may be known
@@ -154,16 +104,14 @@ func (t *Transport) greeted(in *inbound, h hello) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if h.kind != kindSnapshot { // which are bounded elsewhere
-		for old := range t.doors.accepted {
+		for old := range t.accepted {
 			if old.from == h.from && old.kind == h.kind {
 				_ = old.Close()
 			}
 		}
 	}
 	in.from, in.kind = h.from, h.kind
-	if !in.ousted {
-		t.doors.strangers--
-	}
+	t.greeting = slices.DeleteFunc(t.greeting, func(other *inbound) bool { return other == in })
 	_ = in.setDirect(true) // nothing remains of the handshake
 }
 
@@ -171,10 +119,8 @@ func (t *Transport) leave(in *inbound) {
 	_ = in.Close()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.doors.accepted, in)
-	if in.kind == 0 && !in.ousted {
-		t.doors.strangers--
-	}
+	delete(t.accepted, in)
+	t.greeting = slices.DeleteFunc(t.greeting, func(other *inbound) bool { return other == in })
 }
 
 // serve is the life of an accepted connection.
@@ -193,6 +139,7 @@ func (t *Transport) serve(in *inbound) {
 	}
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
+	t.wg.Go(func() { in.pulse(ctx, t.timing.pulse) })
 	if err := t.receive(ctx, in); err != nil && t.ctx.Err() == nil {
 		t.log.Warn("ended a peer's connection", "peer", formatID(in.from), "reason", err.Error())
 		in.offer(refusal(err))
@@ -210,7 +157,6 @@ func (t *Transport) receive(ctx context.Context, in *inbound) error {
 		case err != nil:
 			return nil
 		case kind == frameMessages:
-			t.counters.framesReceived.Add(1)
 			t.counters.bytesReceived.Add(uint64(headerBytes + len(body)))
 			ms, err = decodeMessages(body, ms[:0])
 			if err == nil {
@@ -276,45 +222,11 @@ func (in *inbound) offer(frame []byte) {
 	}
 }
 
-// pulse shows all connected members that this one lives, whatever its handlers do. It never waits for one of them: to
-// one that does not take its pulse, something else is under way.
-func (t *Transport) pulse() {
-	ticker := time.NewTicker(t.timing.pulse)
-	defer ticker.Stop()
+// pulse shows the member that this one lives, whatever its handlers do, until ctx ends. It never waits for the member: if
+// that does not take its pulse, something else is under way.
+func (in *inbound) pulse(ctx context.Context, interval time.Duration) {
 	frame := sealed(framePulse)
-	var all []*inbound
-	for {
-		select {
-		case <-ticker.C:
-		case <-t.ctx.Done():
-			return
-		}
-		all = t.greetedOnes(all[:0])
-		for _, in := range all {
-			in.offer(frame)
-		}
-		clear(all)
-	}
-}
-
-// greetedOnes appends the connections that get pulses.
-func (t *Transport) greetedOnes(all []*inbound) []*inbound {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for in := range t.doors.accepted {
-		if in.kind == kindBulk || in.kind == kindControl {
-			all = append(all, in)
-		}
-	}
-	return all
-}
-
-// hangUp ends all that others opened. mu is held.
-func (d *doors) hangUp() {
-	for l := range d.listeners {
-		_ = (*l).Close()
-	}
-	for in := range d.accepted {
-		_ = in.Close()
+	for backoff.Sleep(ctx, interval) {
+		in.offer(frame)
 	}
 }

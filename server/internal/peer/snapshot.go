@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -10,6 +11,7 @@ import (
 	"hash"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -120,8 +122,7 @@ type snapshotWriter struct {
 	stall time.Duration // for one frame
 	hash  hash.Hash
 	size  int64
-	chunk []byte // being filled, from its header on; as good as empty when it is no longer than that
-	over  bool   // the connection broke while sending
+	over  bool // the connection broke while sending
 }
 
 // copy sends head, data and end.
@@ -136,44 +137,29 @@ func (w *snapshotWriter) copy(m *raftpb.Message, s Snapshot) error {
 	if err := w.send(sealed(frameHead, size, encoded)); err != nil {
 		return err
 	}
-	w.chunk = begin(make([]byte, 0, headerBytes+chunkBytes))
-	if _, err := s.WriteTo(w); err != nil {
+	chunks := bufio.NewWriterSize(w, chunkBytes)
+	if _, err := s.WriteTo(chunks); err != nil {
 		return fmt.Errorf("read snapshot: %w", err)
 	}
-	if err := w.flush(); err != nil {
+	if err := chunks.Flush(); err != nil {
 		return err
 	}
 	if w.size != s.Size() {
-		return fmt.Errorf("snapshot has %d bytes, not the %d that it told", w.size, s.Size())
+		return fmt.Errorf("snapshot has %d bytes, not the announced %d", w.size, s.Size())
 	}
 	return w.send(sealed(frameEnd, size, w.hash.Sum(nil)))
 }
 
-// Write takes bytes of the checkpoint.
-func (w *snapshotWriter) Write(p []byte) (n int, err error) {
-	for len(p) > 0 {
-		k := min(len(p), headerBytes+chunkBytes-len(w.chunk))
-		w.chunk = append(w.chunk, p[:k]...)
-		n, p = n+k, p[k:]
-		if len(w.chunk) == headerBytes+chunkBytes {
-			if err := w.flush(); err != nil {
-				return n, err
-			}
+// Write sends bytes of the checkpoint.
+func (w *snapshotWriter) Write(p []byte) (int, error) {
+	for data := range slices.Chunk(p, chunkBytes) {
+		w.hash.Write(data)
+		w.size += int64(len(data))
+		if err := w.send(sealed(frameData, data)); err != nil {
+			return 0, err
 		}
 	}
-	return n, nil
-}
-
-func (w *snapshotWriter) flush() error {
-	data := w.chunk[headerBytes:]
-	if len(data) == 0 {
-		return nil
-	}
-	w.hash.Write(data)
-	w.size += int64(len(data))
-	err := w.send(seal(w.chunk, frameData))
-	w.chunk = begin(w.chunk)
-	return err
+	return len(p), nil
 }
 
 func (w *snapshotWriter) send(frame []byte) error {
@@ -211,7 +197,7 @@ func (t *Transport) receiveSnapshot(in *inbound) error {
 	in.in.silence = t.timing.stall
 	kind, body, err := in.in.next()
 	if err != nil {
-		return fmt.Errorf("read snapshot's head: %w", err)
+		return fmt.Errorf("read snapshot header: %w", err)
 	}
 	if kind != frameHead || len(body) < sizeBytes {
 		return errFraming
@@ -223,11 +209,11 @@ func (t *Transport) receiveSnapshot(in *inbound) error {
 	}
 	if m.GetType() != raftpb.MsgSnap || m.GetTo() != t.id || m.GetFrom() != in.from || m.GetSnapshot().GetMetadata() == nil {
 		t.counters.rejected.Add(1)
-		return fmt.Errorf("%v from %x to %x is no snapshot for this member", m.GetType(), m.GetFrom(), m.GetTo())
+		return fmt.Errorf("%v from %x to %x is not a snapshot for this member", m.GetType(), m.GetFrom(), m.GetTo())
 	}
-	r := &snapshotReader{in: &in.in, hash: sha256.New(), left: size, total: size}
+	r := &snapshotReader{in: in.in, hash: sha256.New(), left: size, total: size}
 	if err := t.handler.Snapshot(in.from, m, r); err != nil {
-		return fmt.Errorf("take snapshot: %w", err)
+		return fmt.Errorf("store snapshot: %w", err)
 	}
 	if r.err != io.EOF {
 		return errNotReadToEnd

@@ -25,7 +25,6 @@ type stream struct {
 	err   error       // of a write of send, for the sender to report
 	queue queue
 	buf   []byte // of send, used again
-	sizes []int
 }
 
 func newStream() *stream { return &stream{ready: make(chan struct{}, 1)} }
@@ -35,8 +34,7 @@ func (s *stream) send(c *counters, ms []*raftpb.Message) (dropped int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil && !s.busy && small(ms) {
-		frame, sizes, err := encodeMessages(s.buf, ms, s.sizes)
-		s.sizes = sizes
+		frame, err := encodeMessages(s.buf, ms)
 		if err != nil {
 			return len(ms)
 		}
@@ -107,7 +105,7 @@ func (s *stream) open(c *connection) {
 	defer s.mu.Unlock()
 	s.conn, s.busy, s.err = c, false, nil
 	_ = c.setDirect(true) // nothing remains of the handshake
-	if s.queue.len() > 0 {
+	if len(s.queue.waiting) > 0 {
 		s.wake()
 	}
 }
@@ -143,30 +141,26 @@ func (s *stream) take(batch []*raftpb.Message) ([]*raftpb.Message, []byte) {
 func (r *remote) sender(s *stream, c *connection, closed <-chan struct{}) error {
 	var buf []byte
 	var batch []*raftpb.Message
-	var sizes []int
 	for {
 		select {
 		case <-s.ready:
 		case <-closed:
 			return nil
 		}
-		if busy, err := s.begin(); err != nil || !busy {
-			if err != nil {
-				return fmt.Errorf("write: %w", err)
-			}
-			continue
+		busy, err := s.begin()
+		if busy && err == nil {
+			err = c.setDirect(false)
 		}
-		if err := c.setDirect(false); err != nil {
+		if err != nil {
 			return fmt.Errorf("write: %w", err)
 		}
-		for {
+		for busy {
 			var frame []byte
 			if batch, frame = s.take(batch[:0]); len(batch) == 0 && frame == nil {
 				break
 			}
 			if batch = r.dropLarge(batch); len(batch) > 0 {
-				var err error
-				if frame, sizes, err = encodeMessages(buf, batch, sizes); err != nil {
+				if frame, err = encodeMessages(buf, batch); err != nil {
 					return err
 				}
 				buf = frame

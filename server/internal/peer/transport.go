@@ -1,12 +1,14 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,10 +83,10 @@ type Secure struct {
 
 // Stats counts since New.
 type Stats struct {
-	FramesSent, MessagesSent, BytesSent             uint64 // bytes of frames with messages
-	FramesReceived, MessagesReceived, BytesReceived uint64
-	Dropped                                         uint64 // given to Send and not sent: no peer, full queue, too large, broken session
-	Rejected                                        uint64 // received and refused: see Handler.Messages; connections, too
+	FramesSent, MessagesSent, BytesSent uint64 // bytes of frames with messages
+	MessagesReceived, BytesReceived     uint64
+	Dropped                             uint64 // given to Send and not sent: no peer, full queue, too large, broken session
+	Rejected                            uint64 // received and refused: see Handler.Messages; connections, too
 }
 
 // Transport exchanges messages with the other members. All methods are safe for concurrent use.
@@ -107,17 +109,18 @@ type Transport struct {
 	incoming sync.Mutex // held while a snapshot is received
 	scratch  sync.Pool  // of *groups
 
-	mu      sync.Mutex // protects closed, the replacement of peers, doors, and refused
-	closed  bool
-	doors   doors
-	refused map[string]struct{}
+	mu       sync.Mutex // protects closed, the replacement of peers, and what follows
+	closed   bool
+	accepted map[*inbound]struct{}
+	greeting []*inbound // of accepted, those that have not said yet who they are, oldest first
+	refused  map[string]struct{}
 }
 
 // counters are Stats in the making.
 type counters struct {
-	framesSent, messagesSent, bytesSent             atomic.Uint64
-	framesReceived, messagesReceived, bytesReceived atomic.Uint64
-	dropped, rejected                               atomic.Uint64
+	framesSent, messagesSent, bytesSent atomic.Uint64
+	messagesReceived, bytesReceived     atomic.Uint64
+	dropped, rejected                   atomic.Uint64
 }
 
 // timing is what tests shorten.
@@ -139,10 +142,7 @@ func (t timing) patience(kind connectionKind) time.Duration {
 
 // New makes a Transport without peers.
 func New(c Config) *Transport {
-	log := c.Logger
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log := cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Transport{
 		id:           c.ID,
 		cluster:      c.ClusterID,
@@ -158,8 +158,8 @@ func New(c Config) *Transport {
 			open:    2 * time.Second,
 			stall:   time.Minute,
 		},
-		doors:   doors{listeners: make(map[*net.Listener]struct{}), accepted: make(map[*inbound]struct{})},
-		refused: make(map[string]struct{}),
+		accepted: make(map[*inbound]struct{}),
+		refused:  make(map[string]struct{}),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.peers.Store(&map[uint64]*remote{})
@@ -181,7 +181,7 @@ func (t *Transport) SetPeers(urls map[uint64][]string) {
 		if id == t.id {
 			continue
 		}
-		if r, ok := old[id]; ok && r.serves(u) {
+		if r, ok := old[id]; ok && slices.Equal(r.urls, u) {
 			next[id] = r
 			continue
 		}
@@ -297,12 +297,12 @@ func (t *Transport) Call(ctx context.Context, id uint64, method byte, body []byt
 
 // Active tells whether a session with the member is up, and since when.
 func (t *Transport) Active(id uint64) (since time.Time, ok bool) {
-	r := (*t.peers.Load())[id]
-	if r == nil {
-		return time.Time{}, false
+	if r := (*t.peers.Load())[id]; r != nil {
+		if since := r.since.Load(); since != nil {
+			return *since, true
+		}
 	}
-	since, ok = r.active()
-	return since, ok
+	return time.Time{}, false
 }
 
 // Stats returns the counters.
@@ -310,7 +310,7 @@ func (t *Transport) Stats() Stats {
 	c := &t.counters
 	return Stats{
 		FramesSent: c.framesSent.Load(), MessagesSent: c.messagesSent.Load(), BytesSent: c.bytesSent.Load(),
-		FramesReceived: c.framesReceived.Load(), MessagesReceived: c.messagesReceived.Load(), BytesReceived: c.bytesReceived.Load(),
+		MessagesReceived: c.messagesReceived.Load(), BytesReceived: c.bytesReceived.Load(),
 		Dropped: c.dropped.Load(), Rejected: c.rejected.Load(),
 	}
 }
@@ -321,7 +321,6 @@ func (t *Transport) Close() {
 	t.mu.Lock()
 	t.closed = true
 	t.cancel()
-	t.doors.hangUp()
 	t.mu.Unlock()
 	t.wg.Wait()
 }
@@ -358,6 +357,6 @@ func (t *Transport) refuse(reason error) {
 	}
 	t.mu.Unlock()
 	if fresh {
-		t.log.Warn("refused what a peer sent", "reason", reason.Error())
+		t.log.Warn("rejected a peer's connection or message", "reason", reason.Error())
 	}
 }

@@ -138,8 +138,8 @@ func TestHandshakeRefusals(t *testing.T) {
 		reason string
 		theirs bool // the answering side logs it too
 	}{
-		{"cluster", 2, map[uint64][]string{1: nil}, func(c *Config) { c.ClusterID = 0xbad }, "cluster id mismatch: the other side is of cluster c1, this member of bad", true},
-		{"member", 3, map[uint64][]string{1: nil}, func(*Config) {}, "member id mismatch: the other side looks for member 2, this is 3", true},
+		{"cluster", 2, map[uint64][]string{1: nil}, func(c *Config) { c.ClusterID = 0xbad }, "cluster id mismatch: the other side belongs to cluster c1, this member to bad", true},
+		{"member", 3, map[uint64][]string{1: nil}, func(*Config) {}, "member id mismatch: the other side expects member 2, this is 3", true},
 		{"stranger", 2, nil, func(*Config) {}, "member 2 does not know member 1", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -249,7 +249,7 @@ func TestBadURL(t *testing.T) {
 	a := start(t, 1, "", withConfig(func(c *Config) { c.Logger = newLogger(l) }))
 	a.SetPeers(map[uint64][]string{2: {"tcp:/nowhere"}, 3: nil})
 	for range 2 {
-		require.Equal(t, "can not connect to a peer", wait(t, l.records).Message)
+		require.Equal(t, "cannot connect to a peer", wait(t, l.records).Message)
 	}
 	a.Send([]*raftpb.Message{snapshotMessage(1, 2, 4)})
 	require.False(t, wait(t, a.sent))

@@ -73,10 +73,7 @@ func (c *connection) negotiate(ours Versions) (uint32, error) {
 // or frame that is new in version v may be sent to that member when the result is at least v.
 func (t *Transport) Version(id uint64) uint32 {
 	r := (*t.peers.Load())[id]
-	if r == nil {
-		return 0
-	}
-	if _, up := r.active(); !up {
+	if r == nil || r.since.Load() == nil {
 		return 0
 	}
 	return r.version.Load()
