@@ -144,8 +144,8 @@ func (s *Server) registerServices(g *grpc.Server) {
 	})
 	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
 
-	kv := rpc.NewKV(b, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses).Guarded(f.guard)
-	f.lease = rpc.NewLease(b, s.lessor, b).Guarded(f.guard).Within(f.responses)
+	kv := rpc.NewKV(b, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses)
+	f.lease = rpc.NewLease(b, s.lessor, b, f.guard, f.responses)
 	watching := rpc.WatchConfig{
 		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
 		Guard: f.guard, FirstInLine: s.store.FirstInLine,

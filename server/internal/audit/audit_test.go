@@ -72,7 +72,7 @@ func TestFailures(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.EqualValues(t, 2, l.Failed())
-	require.Equal(t, 1, strings.Count(said.String(), "the audit log has not taken a line"))
+	require.Equal(t, 1, strings.Count(said.String(), "cannot write to the audit log"))
 }
 
 // A line of which the disk took a part does not run into the next one, also after a restart.

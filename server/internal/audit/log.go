@@ -117,6 +117,6 @@ func (l *Log) write(e entry) {
 	l.failed.Add(1)
 	if now := time.Now(); now.Sub(l.reported) > reportInterval {
 		l.reported = now
-		l.logger.Error("the audit log has not taken a line", "lines", l.failed.Load(), "err", err)
+		l.logger.Error("cannot write to the audit log", "lines", l.failed.Load(), "err", err)
 	}
 }

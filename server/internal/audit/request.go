@@ -93,12 +93,8 @@ func about(m proto.Message) string {
 		add("peer-urls", strings.Join(r.GetPeerURLs(), ","))
 	}
 	switch r := m.(type) {
-	case *pb.MemberRemoveRequest:
-		add("member", fmt.Sprintf("%x", r.ID))
-	case *pb.MemberUpdateRequest:
-		add("member", fmt.Sprintf("%x", r.ID))
-	case *pb.MemberPromoteRequest:
-		add("member", fmt.Sprintf("%x", r.ID))
+	case *pb.MemberRemoveRequest, *pb.MemberUpdateRequest, *pb.MemberPromoteRequest:
+		add("member", fmt.Sprintf("%x", r.(interface{ GetID() uint64 }).GetID()))
 	case *pb.MoveLeaderRequest:
 		add("member", fmt.Sprintf("%x", r.TargetID))
 	case *pb.AlarmRequest:
@@ -108,14 +104,8 @@ func about(m proto.Message) string {
 		add("downgrade", strings.ToLower(r.Action.String())+" "+r.Version)
 	case *pb.CompactionRequest:
 		add("revision", r.Revision)
-	case *pb.LeaseGrantRequest:
-		add("lease", fmt.Sprintf("%x", r.ID))
-	case *pb.LeaseRevokeRequest:
-		add("lease", fmt.Sprintf("%x", r.ID))
-	case *pb.LeaseTimeToLiveRequest:
-		add("lease", fmt.Sprintf("%x", r.ID))
-	case *pb.LeaseKeepAliveRequest:
-		add("lease", fmt.Sprintf("%x", r.ID))
+	case interface{ GetID() int64 }: // the requests about a lease
+		add("lease", fmt.Sprintf("%x", r.GetID()))
 	}
 	return strings.Join(parts, " ")
 }

@@ -21,7 +21,7 @@ const (
 const hashQueueMax = 64
 
 // ErrBusy: too many passwords wait to be hashed.
-var ErrBusy = errors.New("too many passwords wait to be hashed")
+var ErrBusy = errors.New("too many passwords are waiting to be hashed")
 
 // Hasher hashes passwords, on at most half of the processors at once, so that who floods a member with passwords does
 // not keep it from its work. It is safe for concurrent use.

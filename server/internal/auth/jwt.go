@@ -36,7 +36,7 @@ func newSigner(options string, log *slog.Logger) (*signer, error) {
 	for option := range strings.SplitSeq(options, ",") {
 		name, value, ok := strings.Cut(option, "=")
 		if _, twice := values[name]; !ok || twice || strings.Contains(value, "=") {
-			return nil, fmt.Errorf("auth-token: jwt option %q is not name=value, or comes twice", name)
+			return nil, fmt.Errorf("auth-token: jwt option %q is not name=value, or is repeated", name)
 		}
 		values[name] = value
 		switch name {
@@ -50,12 +50,12 @@ func newSigner(options string, log *slog.Logger) (*signer, error) {
 	if ttl := values["ttl"]; ttl != "" {
 		var err error
 		if s.ttl, err = time.ParseDuration(ttl); err != nil || s.ttl <= 0 {
-			return nil, fmt.Errorf("auth-token: jwt option ttl %q is no duration such as 5m", ttl)
+			return nil, fmt.Errorf("auth-token: jwt option ttl %q is not a duration such as 5m", ttl)
 		}
 	}
 	s.method = jwt.GetSigningMethod(values["sign-method"])
 	if s.method == nil || s.method.Alg() == jwt.SigningMethodNone.Alg() {
-		return nil, fmt.Errorf("auth-token: jwt option sign-method %q is none of RS256, PS256, ES256, HS256 and their like, or EdDSA",
+		return nil, fmt.Errorf("auth-token: jwt option sign-method %q is not supported: use an RS, PS, ES or HS method such as RS256, or EdDSA",
 			values["sign-method"])
 	}
 	if err := s.readKeys(values["priv-key"], values["pub-key"]); err != nil {
@@ -65,7 +65,7 @@ func newSigner(options string, log *slog.Logger) (*signer, error) {
 }
 
 // errNoKey: the method can not work without.
-var errNoKey = errors.New("priv-key, or pub-key to check tokens only, must name a key file")
+var errNoKey = errors.New("no key file: set priv-key, or pub-key to only verify tokens")
 
 func (s *signer) readKeys(private, public string) error {
 	var sealed, open []byte
@@ -127,7 +127,7 @@ func takeKeys[S, P any](s *signer, sealed, open []byte, private func([]byte) (S,
 		return fmt.Errorf("pub-key: %w", err)
 	}
 	if s.open != nil && !s.open.(interface{ Equal(crypto.PublicKey) bool }).Equal(key) {
-		return errors.New("pub-key is not that of priv-key")
+		return errors.New("pub-key does not match priv-key")
 	}
 	s.open = key
 	return nil

@@ -2,13 +2,14 @@ package auth
 
 import (
 	"fmt"
-	"strings"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/latchkey-go/latchkey/api/v3electionpb"
+	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -39,7 +40,7 @@ func RowOf(method string) (Row, bool) {
 func CheckMethods(methods []string) error {
 	for _, m := range methods {
 		if _, ok := rights[m]; !ok {
-			return fmt.Errorf("method %s has no row in the table of rights", m)
+			return fmt.Errorf("method %s is missing from the permission table", m)
 		}
 	}
 	return nil
@@ -117,13 +118,13 @@ var rights = map[string]Row{
 	"/latchkey.v1.Pipe/Carry": open,
 
 	// What these do they do as the same user, so it is checked again, key by key. Their keys are below the name.
-	"/v3lockpb.Lock/Lock":             below("name", state.RightRead, state.RightWrite),
-	"/v3lockpb.Lock/Unlock":           named("key", state.RightWrite),
-	"/v3electionpb.Election/Campaign": below("name", state.RightRead, state.RightWrite),
-	"/v3electionpb.Election/Proclaim": named("leader.key", state.RightRead, state.RightWrite),
-	"/v3electionpb.Election/Leader":   below("name", state.RightRead),
-	"/v3electionpb.Election/Observe":  below("name", state.RightRead),
-	"/v3electionpb.Election/Resign":   named("leader.key", state.RightRead, state.RightWrite),
+	v3lockpb.Lock_Lock_FullMethodName:             below((*v3lockpb.LockRequest).GetName, state.RightRead, state.RightWrite),
+	v3lockpb.Lock_Unlock_FullMethodName:           of(unlock),
+	v3electionpb.Election_Campaign_FullMethodName: below((*v3electionpb.CampaignRequest).GetName, state.RightRead, state.RightWrite),
+	v3electionpb.Election_Proclaim_FullMethodName: leaderKey((*v3electionpb.ProclaimRequest).GetLeader),
+	v3electionpb.Election_Leader_FullMethodName:   below((*v3electionpb.LeaderRequest).GetName, state.RightRead),
+	v3electionpb.Election_Observe_FullMethodName:  below((*v3electionpb.LeaderRequest).GetName, state.RightRead),
+	v3electionpb.Election_Resign_FullMethodName:   leaderKey((*v3electionpb.ResignRequest).GetLeader),
 }
 
 // fixed is a row whose needs do not depend on the request.
@@ -197,56 +198,27 @@ func roleGet(r *pb.AuthRoleGetRequest) []state.Need {
 	return []state.Need{{Right: state.RightRole, Name: r.GetRole()}}
 }
 
-// below is a row of a request about the keys below a name.
-func below(field string, rights ...state.Right) Row {
-	return byField(field, rights, func(name []byte) (key, end []byte) {
-		key = append(append(key, name...), '/')
-		end = append(append(end, name...), '/'+1)
-		return key, end
+func unlock(r *v3lockpb.UnlockRequest) []state.Need {
+	return userWith(r.GetKey(), nil, state.RightWrite)
+}
+
+// below is the row of a request about the keys below a name.
+func below[M proto.Message](name func(M) []byte, rights ...state.Right) Row {
+	return of(func(r M) []state.Need {
+		return userWith(slices.Concat(name(r), []byte{'/'}), slices.Concat(name(r), []byte{'/' + 1}), rights...)
 	})
 }
 
-// named is a row of a request about one key.
-func named(field string, rights ...state.Right) Row {
-	return byField(field, rights, func(name []byte) (key, end []byte) { return name, nil })
+// leaderKey is the row of a request that reads and writes the key of a leader.
+func leaderKey[M proto.Message](leader func(M) *v3electionpb.LeaderKey) Row {
+	return of(func(r M) []state.Need { return userWith(leader(r).GetKey(), nil, state.RightRead, state.RightWrite) })
 }
 
-// byField looks up a field of bytes by its path. The messages' Go types belong to whoever serves the method.
-func byField(path string, rights []state.Right, keysOf func([]byte) (key, end []byte)) Row {
-	return Row{needs: func(r proto.Message, visit func(state.Need) error) error {
-		value, ok := bytesAt(r.ProtoReflect(), path)
-		if !ok {
-			return visit(state.Need{Right: state.RightRoot})
-		}
-		if err := visit(state.Need{Right: state.RightUser}); err != nil {
-			return err
-		}
-		key, end := keysOf(value)
-		for _, right := range rights {
-			if err := visit(state.Need{Right: right, Key: key, End: end}); err != nil {
-				return err
-			}
-		}
-		return nil
-	}}
-}
-
-func bytesAt(m protoreflect.Message, path string) ([]byte, bool) {
-	name, rest, deeper := cutPath(path)
-	f := m.Descriptor().Fields().ByName(name)
-	switch {
-	case f == nil || f.IsList():
-		return nil, false
-	case deeper && f.Kind() == protoreflect.MessageKind:
-		return bytesAt(m.Get(f).Message(), rest)
-	case !deeper && f.Kind() == protoreflect.BytesKind:
-		return m.Get(f).Bytes(), true
-	default:
-		return nil, false
+// userWith needs a user who has the rights on a range.
+func userWith(key, end []byte, rights ...state.Right) []state.Need {
+	needs := []state.Need{{Right: state.RightUser}}
+	for _, right := range rights {
+		needs = append(needs, state.Need{Right: right, Key: key, End: end})
 	}
-}
-
-func cutPath(path string) (name protoreflect.Name, rest string, deeper bool) {
-	first, rest, deeper := strings.Cut(path, ".")
-	return protoreflect.Name(first), rest, deeper
+	return needs
 }

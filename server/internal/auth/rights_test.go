@@ -3,18 +3,19 @@ package auth
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
-	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/latchkey-go/latchkey/api/v3electionpb"
+	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -28,76 +29,27 @@ var harmless = map[protoreflect.FullName][]protoreflect.Name{
 	"etcdserverpb.PutRequest": {"value", "ignore_value", "ignore_lease"},
 	"etcdserverpb.Compare":    {"result", "target", "version", "create_revision", "mod_revision", "value", "lease"},
 	// prev_kv shows a value of a key that may be read.
-	"etcdserverpb.WatchCreateRequest": {"start_revision", "progress_notify", "filters", "prev_kv", "watch_id", "fragment"},
-	"etcdserverpb.WatchCancelRequest": {"watch_id"},
-	"etcdserverpb.WatchRequest":       {"cancel_request", "progress_request"},
-	"etcdserverpb.LeaseGrantRequest":  {"TTL", "ID"},
-	"etcdserverpb.MemberListRequest":  {"linearizable"},
-	"etcdserverpb.AlarmRequest":       {"memberID", "alarm"},
-	"v3lockpb.LockRequest":            {"lease"}, // attaching is checked where it is done
-	"v3electionpb.CampaignRequest":    {"lease", "value"},
-	"v3electionpb.ProclaimRequest":    {"value"},
-	"v3electionpb.LeaderKey":          {"name", "rev", "lease"},
-}
-
-// recipes describes the services v3lock and v3election, whose messages belong to whoever serves them.
-func recipes(t *testing.T) []protoreflect.ServiceDescriptor {
-	message := func(name string, fields ...*descriptorpb.FieldDescriptorProto) *descriptorpb.DescriptorProto {
-		for i, f := range fields {
-			f.Number = proto.Int32(int32(i + 1))
-		}
-		return &descriptorpb.DescriptorProto{Name: &name, Field: fields}
-	}
-	field := func(name string, kind descriptorpb.FieldDescriptorProto_Type, of string) *descriptorpb.FieldDescriptorProto {
-		f := &descriptorpb.FieldDescriptorProto{Name: &name, Type: &kind, Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum()}
-		if of != "" {
-			f.TypeName = &of
-		}
-		return f
-	}
-	const number, text, nested = descriptorpb.FieldDescriptorProto_TYPE_INT64, descriptorpb.FieldDescriptorProto_TYPE_BYTES, descriptorpb.FieldDescriptorProto_TYPE_MESSAGE
-	service := func(pkg, name string, methods ...string) *descriptorpb.ServiceDescriptorProto {
-		s := &descriptorpb.ServiceDescriptorProto{Name: &name}
-		for _, m := range methods {
-			in := "." + pkg + "." + m + "Request"
-			s.Method = append(s.Method, &descriptorpb.MethodDescriptorProto{Name: proto.String(m), InputType: &in, OutputType: &in})
-		}
-		return s
-	}
-	leader := func() *descriptorpb.FieldDescriptorProto { return field("leader", nested, ".v3electionpb.LeaderKey") }
-	var all []protoreflect.ServiceDescriptor
-	for _, file := range []*descriptorpb.FileDescriptorProto{
-		{
-			Name: proto.String("lock"), Package: proto.String("v3lockpb"), Syntax: proto.String("proto3"),
-			MessageType: []*descriptorpb.DescriptorProto{
-				message("LockRequest", field("name", text, ""), field("lease", number, "")), message("UnlockRequest", field("key", text, "")),
-			},
-			Service: []*descriptorpb.ServiceDescriptorProto{service("v3lockpb", "Lock", "Lock", "Unlock")},
-		}, {
-			Name: proto.String("election"), Package: proto.String("v3electionpb"), Syntax: proto.String("proto3"),
-			MessageType: []*descriptorpb.DescriptorProto{
-				message("LeaderKey", field("name", text, ""), field("key", text, ""), field("rev", number, ""), field("lease", number, "")),
-				message("CampaignRequest", field("name", text, ""), field("lease", number, ""), field("value", text, "")),
-				message("ProclaimRequest", leader(), field("value", text, "")),
-				message("LeaderRequest", field("name", text, "")), message("ObserveRequest", field("name", text, "")),
-				message("ResignRequest", leader()),
-			},
-			Service: []*descriptorpb.ServiceDescriptorProto{
-				service("v3electionpb", "Election", "Campaign", "Proclaim", "Leader", "Observe", "Resign")},
-		},
-	} {
-		d, err := protodesc.NewFile(file, nil)
-		require.NoError(t, err)
-		all = append(all, d.Services().Get(0))
-	}
-	return all
+	"etcdserverpb.WatchCreateRequest":       {"start_revision", "progress_notify", "filters", "prev_kv", "watch_id", "fragment"},
+	"etcdserverpb.WatchCancelRequest":       {"watch_id"},
+	"etcdserverpb.WatchRequest":             {"cancel_request", "progress_request"},
+	"etcdserverpb.LeaseGrantRequest":        {"TTL", "ID"},
+	"etcdserverpb.MemberListRequest":        {"linearizable"},
+	"etcdserverpb.AlarmRequest":             {"memberID", "alarm"},
+	"latchkey.v3lockpb.LockRequest":         {"lease"}, // attaching is checked where it is done
+	"latchkey.v3electionpb.CampaignRequest": {"lease", "value"},
+	"latchkey.v3electionpb.ProclaimRequest": {"value"},
+	"latchkey.v3electionpb.LeaderKey":       {"name", "rev", "lease"},
 }
 
 // Every method of every service has a row, and every field of every request, however deep, either changes what the
 // request needs or is named above.
 func TestEveryMethodAndFieldHasRights(t *testing.T) {
-	services := recipes(t)
-	for _, file := range []protoreflect.FileDescriptor{pb.File_rpc_proto, healthpb.File_grpc_health_v1_health_proto} {
+	var services []protoreflect.ServiceDescriptor
+	for _, file := range []protoreflect.FileDescriptor{
+		pb.File_rpc_proto, healthpb.File_grpc_health_v1_health_proto,
+		new(v3lockpb.LockRequest).ProtoReflect().Descriptor().ParentFile(),
+		new(v3electionpb.LeaderRequest).ProtoReflect().Descriptor().ParentFile(),
+	} {
 		for i := range file.Services().Len() {
 			services = append(services, file.Services().Get(i))
 		}
@@ -107,7 +59,7 @@ func TestEveryMethodAndFieldHasRights(t *testing.T) {
 		for i := range s.Methods().Len() {
 			m := s.Methods().Get(i)
 			methods++
-			row, ok := RowOf(fmt.Sprintf("/%s/%s", s.FullName(), m.Name()))
+			row, ok := RowOf(fmt.Sprintf("/%s/%s", strings.TrimPrefix(string(s.FullName()), "latchkey."), m.Name()))
 			require.True(t, ok, m.FullName())
 			if row.Open || isRoot(row, m.Input()) {
 				continue

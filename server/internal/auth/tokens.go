@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"container/list"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -71,10 +71,7 @@ type held struct {
 
 // NewTokens returns tokens as configured; the error says what to change.
 func NewTokens(c Config) (*Tokens, error) {
-	t := &Tokens{ttl: c.TTL, now: c.now, byKey: make(map[string]*list.Element), used: list.New(), local: "local." + rand.Text() + rand.Text()}
-	if t.ttl == 0 {
-		t.ttl = TokenTTLDefault
-	}
+	t := &Tokens{ttl: cmp.Or(c.TTL, TokenTTLDefault), now: c.now, byKey: make(map[string]*list.Element), used: list.New(), local: "local." + rand.Text() + rand.Text()}
 	if t.now == nil {
 		t.now = time.Now
 	}
@@ -122,14 +119,6 @@ func nameOf(secret string) string {
 func Join(secret, assigned string) string {
 	_, index, _ := strings.Cut(assigned, ".")
 	return secret + "." + index
-}
-
-// Index returns the index of the log at which a simple token was assigned. A member that has not applied that far does
-// not know the token yet.
-func Index(token string) (uint64, bool) {
-	_, index, ok := strings.Cut(token, ".")
-	n, err := strconv.ParseUint(index, 10, 64)
-	return n, ok && err == nil && len(token) <= tokenBytesMax
 }
 
 // Sign returns a token for a user whose password was found right. It is for those that are not simple.

@@ -49,9 +49,7 @@ func TestSimpleTokens(t *testing.T) {
 		require.Equal(t, Identity{User: user}, id)
 	}
 	a, b := give("u"), give("v")
-	index, ok := Index(a)
-	require.True(t, ok)
-	require.EqualValues(t, 7, index)
+	require.True(t, strings.HasSuffix(a, ".7"), a)
 	requireUser(a, "u")
 	requireUser(b, "v")
 	requireUser(strings.TrimSuffix(a, "7")+"8", "")
@@ -93,10 +91,10 @@ func TestTokensConfigured(t *testing.T) {
 		"jwt,sign-method=XY":         "sign-method",
 		"jwt,sign-method=ES256":      "priv-key",
 		"jwt,sign-method=HS256":      "priv-key",
-		"jwt,ttl=1m,ttl=1m":          "twice",
+		"jwt,ttl=1m,ttl=1m":          "repeated",
 		"jwt,sign-method=ES256,ttl=": "priv-key",
 		"jwt,sign-method=ES256,priv-key=" + private + ",ttl=soon":         "ttl",
-		"jwt,sign-method=ES256,priv-key=" + private + ",pub-key=" + other: "not that of",
+		"jwt,sign-method=ES256,priv-key=" + private + ",pub-key=" + other: "does not match",
 		"jwt,sign-method=RS256,priv-key=" + private:                       "RS256",
 		"jwt,sign-method=ES384,priv-key=" + private:                       "ES384",
 		"jwt,sign-method=ES256,priv-key=" + filepath.Join(dir, "none"):    "no such file",

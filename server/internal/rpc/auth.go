@@ -45,7 +45,7 @@ func NewGuard(b AuthBackend, tokens *auth.Tokens, limits Limits, commonName func
 	if commonName == nil {
 		commonName = func(context.Context) string { return "" }
 	}
-	return &Guard{backend: b, tokens: tokens, limits: limits.WithDefaults(), commonName: commonName}
+	return &Guard{backend: b, tokens: tokens, limits: limits, commonName: commonName}
 }
 
 // enabled reports whether users are needed.
@@ -59,22 +59,16 @@ type callerKey struct{}
 
 // caller is who was found to call. Once users or roles have changed his token may have ended, and he is found anew.
 type caller struct {
-	id   auth.Identity
-	at   uint64 // revision of users and roles
-	anew func() (auth.Identity, error)
+	id auth.Identity
+	at uint64 // revision of users and roles
 }
 
 // identify returns who the caller is, the zero identity if he does not say.
 func (g *Guard) identify(ctx context.Context, a *state.Auth) (auth.Identity, error) {
-	c, ok := ctx.Value(callerKey{}).(caller)
-	switch {
-	case !ok:
-		return g.identifyMetadata(ctx)
-	case c.at == a.Revision():
+	if c, ok := ctx.Value(callerKey{}).(caller); ok && c.at == a.Revision() {
 		return c.id, nil
-	default:
-		return c.anew()
 	}
+	return g.identifyMetadata(ctx)
 }
 
 func (g *Guard) identifyMetadata(ctx context.Context) (auth.Identity, error) {
@@ -136,7 +130,6 @@ func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (calle
 }
 
 func (g *Guard) try(ctx context.Context, row auth.Row, m proto.Message) (c caller, err error) {
-	c.anew = func() (auth.Identity, error) { return g.identifyMetadata(ctx) }
 	a := g.backend.Auth()
 	if !a.Enabled() {
 		return c, nil // at no revision: he is found when he has to be
@@ -198,9 +191,6 @@ func (g *Guard) Read(ctx context.Context, a *state.Auth, m proto.Message) error 
 	if !a.Enabled() {
 		return nil
 	}
-	if g == nil {
-		return state.ErrUserEmpty
-	}
 	id, err := g.identify(ctx, a)
 	if err != nil {
 		return err
@@ -210,7 +200,7 @@ func (g *Guard) Read(ctx context.Context, a *state.Auth, m proto.Message) error 
 
 // Keys tells whether the caller may read each of the keys: what a lease has may have changed since he was admitted.
 func (g *Guard) Keys(ctx context.Context, keys [][]byte) error {
-	if g == nil || len(keys) == 0 || !g.enabled() {
+	if len(keys) == 0 || !g.enabled() {
 		return nil
 	}
 	a := g.backend.Auth()

@@ -50,9 +50,7 @@ func (s *Auth) AuthStatus(ctx context.Context, r *pb.AuthStatusRequest) (*pb.Aut
 		return nil, wireError(err)
 	}
 	a := s.guard.backend.Auth()
-	resp := &pb.AuthStatusResponse{Header: &pb.ResponseHeader{}, Enabled: a.Enabled(), AuthRevision: a.Revision()}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return &pb.AuthStatusResponse{Header: newHeader(s.store), Enabled: a.Enabled(), AuthRevision: a.Revision()}, nil
 }
 
 // Authenticate gives a token for a password. The password is compared here, and what enters the log is that it was
@@ -117,8 +115,7 @@ func (s *Auth) callerAddress(ctx context.Context) (from netip.Addr, counts bool)
 func (s *Auth) token(ctx context.Context, id auth.Identity) (*pb.AuthenticateResponse, error) {
 	tokens := s.guard.tokens
 	if !tokens.Simple() {
-		resp := &pb.AuthenticateResponse{Header: &pb.ResponseHeader{}}
-		s.store.FillHeader(resp.Header)
+		resp := &pb.AuthenticateResponse{Header: newHeader(s.store)}
 		var err error
 		if resp.Token, err = tokens.Sign(id); err != nil {
 			return nil, err
@@ -185,9 +182,7 @@ func (s *Auth) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthU
 	if u == nil {
 		return nil, wireError(state.ErrUserNotFound)
 	}
-	resp := &pb.AuthUserGetResponse{Header: &pb.ResponseHeader{}, Roles: u.GetRoles()}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return &pb.AuthUserGetResponse{Header: newHeader(s.store), Roles: u.GetRoles()}, nil
 }
 
 // UserList lists the users.
@@ -195,9 +190,7 @@ func (s *Auth) UserList(ctx context.Context, r *pb.AuthUserListRequest) (*pb.Aut
 	if err := s.guard.Confirmed(ctx, pb.Auth_UserList_FullMethodName, r); err != nil {
 		return nil, wireError(err)
 	}
-	resp := &pb.AuthUserListResponse{Header: &pb.ResponseHeader{}, Users: s.guard.backend.Auth().Users()}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return &pb.AuthUserListResponse{Header: newHeader(s.store), Users: s.guard.backend.Auth().Users()}, nil
 }
 
 // UserDelete deletes a user and ends his tokens.
@@ -229,11 +222,10 @@ func (s *Auth) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthR
 	if role == nil {
 		return nil, wireError(state.ErrRoleNotFound)
 	}
-	resp := &pb.AuthRoleGetResponse{Header: &pb.ResponseHeader{}, Perm: role.GetKeyPermission()}
+	resp := &pb.AuthRoleGetResponse{Header: newHeader(s.store), Perm: role.GetKeyPermission()}
 	if r.Role == rootRole {
 		resp.Perm = []*authpb.Permission{{PermType: authpb.Permission_READWRITE, RangeEnd: []byte{0}}}
 	}
-	s.store.FillHeader(resp.Header)
 	return resp, nil
 }
 
@@ -245,9 +237,7 @@ func (s *Auth) RoleList(ctx context.Context, r *pb.AuthRoleListRequest) (*pb.Aut
 	if err := s.guard.Confirmed(ctx, pb.Auth_RoleList_FullMethodName, r); err != nil {
 		return nil, wireError(err)
 	}
-	resp := &pb.AuthRoleListResponse{Header: &pb.ResponseHeader{}, Roles: s.guard.backend.Auth().Roles()}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return &pb.AuthRoleListResponse{Header: newHeader(s.store), Roles: s.guard.backend.Auth().Roles()}, nil
 }
 
 // RoleDelete deletes a role, and takes it from the users who have it.

@@ -102,11 +102,10 @@ type Status struct {
 	EtcdVersion, DataVersion string
 }
 
-// Limits bounds what one request may ask. The zero value of a field means the
-// default of etcd 3.7.
+// Limits bounds what one request may ask.
 type Limits struct {
-	RequestBytes int // of one request; 1.5 MiB
-	TxnOps       int // of each list of a transaction, nested lists included; 128
+	RequestBytes int // of one request
+	TxnOps       int // of each list of a transaction, nested lists included
 }
 
 // Defaults of etcd 3.7's flags max-request-bytes and max-txn-ops.
@@ -114,14 +113,3 @@ const (
 	DefaultRequestBytes = 1536 << 10
 	DefaultTxnOps       = 128
 )
-
-// WithDefaults fills the fields that are zero.
-func (l Limits) WithDefaults() Limits {
-	if l.RequestBytes == 0 {
-		l.RequestBytes = DefaultRequestBytes
-	}
-	if l.TxnOps == 0 {
-		l.TxnOps = DefaultTxnOps
-	}
-	return l
-}

@@ -99,8 +99,7 @@ func (s *Cluster) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest)
 
 // header is what etcd's cluster responses have: no revision.
 func (s *Cluster) header() *pb.ResponseHeader {
-	h := &pb.ResponseHeader{}
-	s.store.FillHeader(h)
+	h := newHeader(s.store)
 	h.Revision = 0
 	return h
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -35,7 +36,7 @@ var (
 )
 
 // wire maps what the member answers to what etcd's clients know. The texts are
-// part of the API: clients compare them.
+// part of the API: clients compare them. state.ErrNoPasswordUser is not in it, as in etcd.
 var wire = []struct{ from, to error }{
 	{state.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{state.ErrFutureRevision, rpctypes.ErrGRPCFutureRev},
@@ -68,6 +69,24 @@ var wire = []struct{ from, to error }{
 	{ErrNotForLearner, rpctypes.ErrGRPCNotSupportedForLearner},
 	{ErrNotLeader, rpctypes.ErrGRPCNotLeader},
 	{ErrBadLeaderTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
+	{state.ErrRootUserNotExist, rpctypes.ErrGRPCRootUserNotExist},
+	{state.ErrRootRoleNotExist, rpctypes.ErrGRPCRootRoleNotExist},
+	{state.ErrUserAlreadyExist, rpctypes.ErrGRPCUserAlreadyExist},
+	{state.ErrUserEmpty, rpctypes.ErrGRPCUserEmpty},
+	{state.ErrUserNotFound, rpctypes.ErrGRPCUserNotFound},
+	{state.ErrRoleAlreadyExist, rpctypes.ErrGRPCRoleAlreadyExist},
+	{state.ErrRoleNotFound, rpctypes.ErrGRPCRoleNotFound},
+	{state.ErrRoleEmpty, rpctypes.ErrGRPCRoleEmpty},
+	{state.ErrAuthFailed, rpctypes.ErrGRPCAuthFailed},
+	{state.ErrPermissionNotGiven, rpctypes.ErrGRPCPermissionNotGiven},
+	{state.ErrPermissionDenied, rpctypes.ErrGRPCPermissionDenied},
+	{state.ErrRoleNotGranted, rpctypes.ErrGRPCRoleNotGranted},
+	{state.ErrPermissionNotGranted, rpctypes.ErrGRPCPermissionNotGranted},
+	{state.ErrAuthNotEnabled, rpctypes.ErrGRPCAuthNotEnabled},
+	{state.ErrInvalidAuthMgmt, rpctypes.ErrGRPCInvalidAuthMgmt},
+	{state.ErrAuthOldRevision, rpctypes.ErrGRPCAuthOldRevision},
+	{errInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
+	{auth.ErrBusy, rpctypes.ErrGRPCRequestTooManyRequests},
 	{context.Canceled, rpctypes.ErrGRPCCanceled},
 	{context.DeadlineExceeded, rpctypes.ErrGRPCDeadlineExceeded},
 }
@@ -77,11 +96,9 @@ func wireError(err error) error {
 	if err == nil {
 		return nil
 	}
-	for _, table := range [...][]struct{ from, to error }{wire, authWire} {
-		for _, w := range table {
-			if errors.Is(err, w.from) {
-				return w.to
-			}
+	for _, w := range wire {
+		if errors.Is(err, w.from) {
+			return w.to
 		}
 	}
 	if _, ok := status.FromError(err); ok {

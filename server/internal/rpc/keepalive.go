@@ -1,11 +1,6 @@
 package rpc
 
-import (
-	"errors"
-	"io"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-)
+import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 // renewalsMax is how many renewals of a stream are read ahead, and so how many are made together.
 const renewalsMax = 512
@@ -21,21 +16,16 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 			return wireError(ErrNoLeader)
 		}
 	}
-	asked := make(chan int64, renewalsMax)
-	var ended error // set before asked is closed
-	s.receivers.Go(func() {
-		defer close(asked)
-		ended = receiveRenewals(stream, asked)
-	})
+	in := receive(&s.receivers, stream, renewalsMax)
 	for {
 		select {
-		case id, open := <-asked:
+		case r, open := <-in.requests:
 			if !open {
-				return ended
+				return in.err
 			}
-			ids := []int64{id}
-			for len(ids) < renewalsMax && len(asked) > 0 {
-				ids = append(ids, <-asked)
+			ids := []int64{r.ID}
+			for len(ids) < renewalsMax && len(in.requests) > 0 {
+				ids = append(ids, (<-in.requests).ID)
 			}
 			if err := s.renew(stream, ids); err != nil {
 				return err
@@ -48,30 +38,11 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	}
 }
 
-// receiveRenewals passes on the ids that a client sends, until it has no more or the stream ends.
-func receiveRenewals(stream pb.Lease_LeaseKeepAliveServer, asked chan<- int64) error {
-	for {
-		r, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		select {
-		case asked <- r.ID:
-		case <-stream.Context().Done():
-			return wireError(stream.Context().Err())
-		}
-	}
-}
-
 // renew renews leases and answers for them.
 func (s *Lease) renew(stream pb.Lease_LeaseKeepAliveServer, ids []int64) error {
 	// The header is read before the renewal, so that its revision can not be
 	// later than a revocation that the renewal did not see.
-	header := &pb.ResponseHeader{}
-	s.store.FillHeader(header)
+	header := newHeader(s.store)
 	ttls, err := s.lessor.RenewAll(stream.Context(), ids)
 	if err != nil {
 		return wireError(err)

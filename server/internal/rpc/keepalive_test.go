@@ -40,7 +40,7 @@ func TestRenewalsShareARoundOfTheQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 2*renewalsMax + 1
 		r := &renewing{left: n}
-		require.NoError(t, NewLease(r, r, nil).LeaseKeepAlive(r))
+		require.NoError(t, NewLease(r, r, nil, nil, nil).LeaseKeepAlive(r))
 		require.Equal(t, n, r.answered)
 		require.Len(t, r.rounds, 3)
 	})

@@ -17,21 +17,15 @@ import (
 // KV serves ranges, puts, deletes, transactions and compaction.
 type KV struct {
 	store  Store
-	guard  *Guard // nil refuses every read while users are needed
+	guard  *Guard
 	limits Limits
 	budget *Budget
 	pb.UnsafeKVServer
 }
 
 // NewKV returns the KV service over store, whose responses are charged to budget.
-func NewKV(store Store, limits Limits, budget *Budget) *KV {
-	return &KV{store: store, limits: limits.WithDefaults(), budget: budget}
-}
-
-// Guarded has g decide who may read what.
-func (s *KV) Guarded(g *Guard) *KV {
-	s.guard = g
-	return s
+func NewKV(store Store, guard *Guard, limits Limits, budget *Budget) *KV {
+	return &KV{store: store, guard: guard, limits: limits, budget: budget}
 }
 
 var _ pb.KVServer = (*KV)(nil)
@@ -154,6 +148,13 @@ func isSerializable(r *pb.TxnRequest) bool {
 type response interface {
 	proto.Message
 	GetHeader() *pb.ResponseHeader
+}
+
+// newHeader returns the header of a response at the current revision.
+func newHeader(store Store) *pb.ResponseHeader {
+	h := &pb.ResponseHeader{}
+	store.FillHeader(h)
+	return h
 }
 
 // errResponseType can only mean a fault of ours: a command was answered by a

@@ -18,7 +18,7 @@ type Lease struct {
 	store  Store
 	lessor Lessor
 	node   Node
-	guard  *Guard // nil for a member without users
+	guard  *Guard
 	budget *Budget
 
 	lastID    atomic.Int64 // that this member has chosen
@@ -26,22 +26,10 @@ type Lease struct {
 	pb.UnsafeLeaseServer
 }
 
-// NewLease returns the Lease service.
-func NewLease(store Store, lessor Lessor, node Node) *Lease {
-	s := &Lease{store: store, lessor: lessor, node: node, budget: NewBudget(DefaultResponseBytes)}
+// NewLease returns the Lease service. Lists of leases and of their keys are charged to budget.
+func NewLease(store Store, lessor Lessor, node Node, guard *Guard, budget *Budget) *Lease {
+	s := &Lease{store: store, lessor: lessor, node: node, guard: guard, budget: budget}
 	s.lastID.Store(rand.Int64())
-	return s
-}
-
-// Guarded has g decide who may know which keys a lease has.
-func (s *Lease) Guarded(g *Guard) *Lease {
-	s.guard = g
-	return s
-}
-
-// Within charges lists of leases and of their keys to b.
-func (s *Lease) Within(b *Budget) *Lease {
-	s.budget = b
 	return s
 }
 
@@ -131,10 +119,9 @@ func (s *Lease) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.
 	if err := s.charge(ctx, len(ids)*listItemBytes); err != nil {
 		return nil, err
 	}
-	resp := &pb.LeaseLeasesResponse{Header: &pb.ResponseHeader{}}
+	resp := &pb.LeaseLeasesResponse{Header: newHeader(s.store)}
 	for _, id := range ids {
 		resp.Leases = append(resp.Leases, &pb.LeaseStatus{ID: id})
 	}
-	s.store.FillHeader(resp.Header)
 	return resp, nil
 }

@@ -64,7 +64,7 @@ func (s *Maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResp
 	st := s.node.Status()
 	inUse := st.LiveBytes + emptyStoreBytes
 	resp := &pb.StatusResponse{
-		Header:           &pb.ResponseHeader{},
+		Header:           newHeader(s.store),
 		Version:          st.EtcdVersion,
 		DbSize:           max(st.FileBytes, inUse),
 		Leader:           st.Leader,
@@ -83,7 +83,6 @@ func (s *Maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResp
 	for _, a := range st.Alarms {
 		resp.Errors = append(resp.Errors, a.Message().String())
 	}
-	s.store.FillHeader(resp.Header)
 	return resp, nil
 }
 
@@ -96,13 +95,12 @@ func (s *Maintenance) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmR
 	if _, err := s.store.Read(ctx); err != nil {
 		return nil, wireError(err)
 	}
-	resp := &pb.AlarmResponse{Header: &pb.ResponseHeader{}}
+	resp := &pb.AlarmResponse{Header: newHeader(s.store)}
 	for _, a := range s.node.Status().Alarms {
 		if r.Alarm == pb.AlarmType_NONE || r.Alarm == a.Type {
 			resp.Alarms = append(resp.Alarms, a.Message())
 		}
 	}
-	s.store.FillHeader(resp.Header)
 	return resp, nil
 }
 

@@ -1,8 +1,11 @@
 package rpc
 
 import (
+	"bufio"
+	"bytes"
 	"crypto/sha256"
-	"hash"
+	"io"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -30,51 +33,30 @@ func (s *Maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamin
 		return wireError(err)
 	}
 	defer snap.Close()
-	w := &blobs{stream: stream, version: s.node.Status().DataVersion, left: snap.Size(), sum: sha256.New()}
-	if _, err := snap.WriteTo(w); err != nil {
+	w := &blobs{stream: stream, version: s.node.Status().DataVersion, left: snap.Size()}
+	sum, buffered := sha256.New(), bufio.NewWriterSize(w, snapshotBlobBytes)
+	if _, err := snap.WriteTo(io.MultiWriter(sum, buffered)); err != nil {
 		return wireError(err)
 	}
-	if err := w.flush(); err != nil {
+	if err := buffered.Flush(); err != nil {
 		return wireError(err)
 	}
-	return stream.Send(&pb.SnapshotResponse{Blob: w.sum.Sum(nil), Version: w.version})
+	return stream.Send(&pb.SnapshotResponse{Blob: sum.Sum(nil), Version: w.version})
 }
 
-// blobs sends what is written to it in parts of one size.
+// blobs sends what is written to it in parts of at most snapshotBlobBytes.
 type blobs struct {
 	stream  grpc.ServerStreamingServer[pb.SnapshotResponse]
 	version string
 	left    int64 // bytes that are not sent yet
-	sum     hash.Hash
-	buffer  []byte
 }
 
-func (w *blobs) Write(p []byte) (n int, err error) {
-	for n < len(p) {
-		if w.buffer == nil {
-			w.buffer = make([]byte, 0, snapshotBlobBytes) // one a part: what is sent may be read later
-		}
-		part := min(len(p)-n, cap(w.buffer)-len(w.buffer))
-		w.buffer = append(w.buffer, p[n:n+part]...)
-		n += part
-		if len(w.buffer) == cap(w.buffer) {
-			if err := w.flush(); err != nil {
-				return n, err
-			}
+func (w *blobs) Write(p []byte) (int, error) {
+	for part := range slices.Chunk(bytes.Clone(p), snapshotBlobBytes) { // what is sent may be read later
+		w.left -= int64(len(part))
+		if err := w.stream.Send(&pb.SnapshotResponse{Blob: part, RemainingBytes: uint64(max(w.left, 0)), Version: w.version}); err != nil {
+			return 0, err
 		}
 	}
-	return n, nil
-}
-
-func (w *blobs) flush() error {
-	if len(w.buffer) == 0 {
-		return nil
-	}
-	w.sum.Write(w.buffer) // a hash never fails
-	w.left -= int64(len(w.buffer))
-	err := w.stream.Send(&pb.SnapshotResponse{
-		Blob: w.buffer, RemainingBytes: uint64(max(w.left, 0)), Version: w.version,
-	})
-	w.buffer = nil
-	return err
+	return len(p), nil
 }

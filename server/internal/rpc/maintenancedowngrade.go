@@ -3,6 +3,8 @@ package rpc
 import (
 	"context"
 	"errors"
+	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -48,55 +50,27 @@ func (s *Maintenance) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*p
 			return nil, wireError(err)
 		}
 	}
-	resp := &pb.DowngradeResponse{Header: &pb.ResponseHeader{}, Version: minor}
-	s.store.FillHeader(resp.Header)
-	return resp, nil
+	return &pb.DowngradeResponse{Header: newHeader(s.store), Version: minor}, nil
 }
+
+// semanticVersion matches a version as etcd reads it: nothing need follow '-' or '+'.
+var semanticVersion = regexp.MustCompile(`^(\d+)\.(\d+)\.(\d+)(-` + identifiers + `)?(\+` + identifiers + `)?$`)
+
+const identifiers = `([0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*)?`
 
 // clusterVersion reads "major.minor" or a whole semantic version, and returns
 // it without its patch: "3.6.0".
 func clusterVersion(v string) (string, bool) {
-	if out, ok := semantic(v); ok {
-		return out, true
+	if !semanticVersion.MatchString(v) {
+		v += ".0"
 	}
-	return semantic(v + ".0")
-}
-
-// isSuffix checks what follows '-' or '+' in a semantic version; as etcd has it,
-// nothing may follow.
-func isSuffix(s string) bool {
-	if s == "" {
-		return true
-	}
-	for part := range strings.SplitSeq(s, ".") {
-		if part == "" || strings.Trim(part, "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz-") != "" {
-			return false
-		}
-	}
-	return true
-}
-
-func semantic(v string) (string, bool) {
-	v, build, ok := strings.Cut(v, "+")
-	if ok && !isSuffix(build) {
-		return "", false
-	}
-	v, pre, ok := strings.Cut(v, "-")
-	if ok && !isSuffix(pre) {
-		return "", false
-	}
-	parts := strings.SplitN(v, ".", 3)
-	if len(parts) != 3 {
+	parts := semanticVersion.FindStringSubmatch(v)
+	if parts == nil {
 		return "", false
 	}
 	var n [3]int64
-	for i, p := range parts {
-		var err error
-		if n[i], err = strconv.ParseInt(p, 10, 64); err != nil {
-			return "", false
-		}
-	}
-	return strconv.FormatInt(n[0], 10) + "." + strconv.FormatInt(n[1], 10) + ".0", true
+	_, err := fmt.Sscanf(strings.Join(parts[1:4], " "), "%d %d %d", &n[0], &n[1], &n[2])
+	return fmt.Sprintf("%d.%d.0", n[0], n[1]), err == nil
 }
 
 // versionBelow returns "major.minor" of a version, and the only version to

@@ -1,9 +1,9 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -50,12 +50,8 @@ type WatchConfig struct {
 	// for each stream, so that clients that came together do not hear together. Zero means
 	// DefaultWatchProgressInterval; it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Permit decides whether the caller may watch the range; nil permits everything. It is given the range as the
-	// client sent it, but for an absent key, which is the least key, and rangeEnd, which is nil when it is empty. Its
-	// error should be one of rpctypes' status errors, whose text is the reason that the client is given.
-	Permit func(ctx context.Context, key, rangeEnd []byte) error
-	// Guard decides the same after Permit, and ends watchers that a change of users and roles forbids; nil permits
-	// everything.
+	// Guard decides whether the caller may watch a range, and ends watchers that a change of users and roles forbids; nil
+	// permits everything.
 	Guard *Guard
 	// Decided, unless nil, is told whether a watch was let pass, or the error that refused it.
 	Decided func(ctx context.Context, r *pb.WatchCreateRequest, err error)
@@ -77,16 +73,9 @@ type Watch struct {
 
 // NewWatch returns the watch service.
 func NewWatch(b WatchBackend, c WatchConfig) *Watch {
-	if c.RequestBytes == 0 {
-		c.RequestBytes = DefaultRequestBytes
-	}
-	if c.ProgressInterval == 0 {
-		c.ProgressInterval = DefaultWatchProgressInterval
-	}
-	c.ProgressInterval = max(c.ProgressInterval, minWatchProgressInterval)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.RequestBytes = cmp.Or(c.RequestBytes, DefaultRequestBytes)
+	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, DefaultWatchProgressInterval), minWatchProgressInterval)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return &Watch{backend: b, config: c, rooms: newWatchRooms()}
 }
 
@@ -117,37 +106,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 	}
 	s.sink.rights = &s.rights
 	defer s.close()
-	return s.run(ctx, w.receive(rpc), leaderless)
-}
-
-// received is what the stream's receiver passes to the handler.
-type received struct {
-	requests chan *pb.WatchRequest
-	// failed carries the receiver's error; capacity 1. Nothing comes when the client merely has nothing more to say.
-	failed chan error
-}
-
-// receive starts the stream's receiver. It ends with the stream's context, which gRPC cancels when the
-// handler returns.
-func (w *Watch) receive(rpc pb.Watch_WatchServer) received {
-	r := received{requests: make(chan *pb.WatchRequest, watchRequestsMax), failed: make(chan error, 1)}
-	w.receivers.Go(func() {
-		for {
-			request, err := rpc.Recv()
-			if err != nil {
-				if !errors.Is(err, io.EOF) {
-					r.failed <- err
-				}
-				return
-			}
-			select {
-			case r.requests <- request:
-			case <-rpc.Context().Done():
-				return
-			}
-		}
-	})
-	return r
+	return s.run(ctx, receive(&w.receivers, rpc, watchRequestsMax), leaderless)
 }
 
 // watchStream is one call of the service; owned by the handler's goroutine.
@@ -161,8 +120,8 @@ type watchStream struct {
 }
 
 // run serves the stream until it ends, and returns why.
-func (s *watchStream) run(ctx context.Context, in received, leaderless <-chan struct{}) error {
-	always, stopping := make(chan struct{}), s.backend.Stopping()
+func (s *watchStream) run(ctx context.Context, in *inbox[pb.WatchRequest], leaderless <-chan struct{}) error {
+	always, stopping, requests := make(chan struct{}), s.backend.Stopping(), in.requests
 	close(always)
 	s.rights.begin()
 	for more := false; ; {
@@ -172,8 +131,12 @@ func (s *watchStream) run(ctx context.Context, in received, leaderless <-chan st
 		}
 		var err error
 		select {
-		case request := <-in.requests:
-			err = s.handle(ctx, request)
+		case request, open := <-requests:
+			if open {
+				err = s.handle(ctx, request)
+			} else if requests = nil; in.err != nil {
+				err = endOf(ctx, in.err)
+			}
 		case <-s.stream.Ready():
 			more, err = s.step(ctx)
 		case <-again:
@@ -182,8 +145,6 @@ func (s *watchStream) run(ctx context.Context, in received, leaderless <-chan st
 			err = s.revise(ctx)
 		case <-s.ticks():
 			s.stream.Tick()
-		case err = <-in.failed:
-			err = endOf(ctx, err)
 		case <-ctx.Done():
 			err = endOf(ctx, nil)
 		case <-leaderless:
@@ -271,16 +232,8 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	if len(key) == 0 {
 		key = []byte{0}
 	}
-	if len(end) == 0 {
-		end = nil // absent and empty are the same, also for Permit (GHSA-xg4h-6gfc-h4m8)
-	}
 	if r.GetStartRevision() < 0 {
 		return s.refuse(rpctypes.ErrCompacted.Error())
-	}
-	if s.config.Permit != nil {
-		if err := s.config.Permit(ctx, key, end); err != nil {
-			return s.refuse(s.refusal(err))
-		}
 	}
 	err := wireError(s.rights.permit(ctx, r))
 	if s.config.Decided != nil {
@@ -319,7 +272,7 @@ func (s *watchStream) refuse(reason string) error {
 	})
 }
 
-// refusal is the text for an error of Permit. Clients compare it.
+// refusal is the text for an error of the Guard. Clients compare it.
 func (s *watchStream) refusal(err error) string {
 	for _, known := range [...]error{
 		rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty,
@@ -329,7 +282,7 @@ func (s *watchStream) refusal(err error) string {
 			return known.Error()
 		}
 	}
-	s.config.Logger.Error("watch permission unknown, denied", "err", err)
+	s.config.Logger.Error("cannot check the permissions of a watch; denied", "err", err)
 	return rpctypes.ErrGRPCPermissionDenied.Error()
 }
 

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 func TestWatchEvents(t *testing.T) {
@@ -75,27 +76,26 @@ func TestWatchRanges(t *testing.T) {
 	}
 }
 
+// Clients compare the reason for which a watch is denied.
+func TestWatchDenialTexts(t *testing.T) {
+	s := &watchStream{config: &NewWatch(nil, WatchConfig{}).config}
+	for err, want := range map[error]string{
+		state.ErrPermissionDenied:  "PermissionDenied desc = etcdserver: permission denied",
+		errors.New("disk on fire"): "PermissionDenied desc = etcdserver: permission denied",
+		errInvalidToken:            "Unauthenticated desc = etcdserver: invalid auth token",
+		state.ErrAuthOldRevision:   "InvalidArgument desc = etcdserver: revision of auth store is old",
+		state.ErrUserEmpty:         "InvalidArgument desc = etcdserver: user name is empty",
+	} {
+		require.Equal(t, "rpc error: code = "+want, s.refusal(wireError(err)))
+	}
+}
+
 // What is refused is answered as created and canceled at once, with etcd's text, and the stream goes on.
 func TestWatchRefusals(t *testing.T) {
-	denied := map[string]error{
-		"denied":  rpctypes.ErrGRPCPermissionDenied,
-		"token":   rpctypes.ErrGRPCInvalidAuthToken,
-		"old":     rpctypes.ErrGRPCAuthOldRevision,
-		"nobody":  rpctypes.ErrGRPCUserEmpty,
-		"unknown": errors.New("disk on fire"),
-	}
-	m := startWatch(t, WatchConfig{Permit: func(_ context.Context, key, rangeEnd []byte) error {
-		if rangeEnd != nil && len(rangeEnd) == 0 {
-			return errors.New("an empty end must be absent")
-		}
-		return denied[string(key)]
-	}})
+	m := startWatch(t, WatchConfig{})
 	m.put("a", "")
 	c := m.open()
 	c.create(&pb.WatchCreateRequest{Key: []byte("a"), WatchId: 7})
-	refused := func(key string) *pb.WatchCreateRequest {
-		return &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte{}}
-	}
 	for _, test := range []struct {
 		request *pb.WatchCreateRequest
 		reason  string
@@ -104,11 +104,6 @@ func TestWatchRefusals(t *testing.T) {
 		{&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}, "mvcc: watcher range is empty"},
 		{&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("b")}, "mvcc: watcher range is empty"},
 		{&pb.WatchCreateRequest{Key: []byte("b"), StartRevision: -1}, "etcdserver: mvcc: required revision has been compacted"},
-		{refused("denied"), "rpc error: code = PermissionDenied desc = etcdserver: permission denied"},
-		{refused("unknown"), "rpc error: code = PermissionDenied desc = etcdserver: permission denied"},
-		{refused("token"), "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"},
-		{refused("old"), "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"},
-		{refused("nobody"), "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"},
 	} {
 		got := c.create(test.request)
 		require.True(t, got.Canceled)

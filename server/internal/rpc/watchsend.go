@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -134,21 +135,13 @@ func (s *watchSink) header(revision int64) []byte {
 	h.Reset()
 	s.backend.FillHeader(h)
 	body := s.room.body[:0]
-	body = appendUint(body, fieldHeaderCluster, h.GetClusterId())
-	body = appendUint(body, fieldHeaderMember, h.GetMemberId())
-	body = appendUint(body, fieldHeaderRevision, uint64(revision))
-	body = appendUint(body, fieldHeaderTerm, h.GetRaftTerm())
+	body = pbwire.Int(body, fieldHeaderCluster, h.GetClusterId())
+	body = pbwire.Int(body, fieldHeaderMember, h.GetMemberId())
+	body = pbwire.Int(body, fieldHeaderRevision, revision)
+	body = pbwire.Int(body, fieldHeaderTerm, h.GetRaftTerm())
 	s.room.body = body
-	b := protowire.AppendTag(s.room.header[:0], fieldWatchHeader, protowire.BytesType)
-	s.room.header = protowire.AppendBytes(b, body)
+	s.room.header = pbwire.Bytes(s.room.header[:0], fieldWatchHeader, body)
 	return s.room.header
-}
-
-func appendUint(b []byte, field protowire.Number, v uint64) []byte {
-	if v == 0 {
-		return b
-	}
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), v)
 }
 
 // idBytes is the size of the longest field watch_id.
@@ -210,9 +203,9 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 	own := make([]byte, 0, n*(len(header)+len(small)+idsBytesHint))
 	for i := range messages {
 		m, start := &messages[i], len(own)
-		own = appendUint(append(own, header...), fieldWatchID, uint64(ids[i]))
+		own = pbwire.Int(append(own, header...), fieldWatchID, ids[i])
 		if fragment {
-			own = appendUint(own, fieldWatchFragment, 1)
+			own = pbwire.Varint(own, fieldWatchFragment, 1)
 		}
 		if s.shared && len(ids) > 1 {
 			own = latchkeyv1.AppendOtherWatches(own, ids[1:])
