@@ -252,7 +252,7 @@ func TestBounds(t *testing.T) {
 		defer nc.Close()
 		silent = append(silent, nc)
 	}
-	log.await(t, "turned a client's connection away: too many are open")
+	log.await(t, "refused a client connection: too many are open")
 	for _, nc := range silent {
 		require.NoError(t, nc.SetDeadline(time.Now().Add(10*time.Second)))
 		_, err := io.Copy(io.Discard, nc)

@@ -32,7 +32,7 @@ func (c *conn) Close() error {
 	return err
 }
 
-// CloseWrite tells the other side that nothing more comes.
+// CloseWrite closes the sending side.
 func (c *conn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()

@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -8,7 +9,7 @@ import (
 	"time"
 )
 
-// Bounds of a Gate. Zero fields have the defaults.
+// Bounds are the limits of a Gate. Zero fields have the defaults.
 type Bounds struct {
 	Connections      int           // in all; DefaultConnections
 	PerHost          int           // from one address that is not loopback; DefaultPerHost
@@ -23,12 +24,12 @@ const (
 )
 
 const (
-	// handshakesMax bounds the handshakes that are under way. One more ends the oldest: an honest client is through
-	// in milliseconds, so those that wait for long are not, and can not keep it out.
+	// handshakesMax limits the handshakes in progress. One more evicts the oldest: a real client needs milliseconds, so
+	// stalled connections cannot lock it out.
 	handshakesMax = 1024
-	// lingerBytes bounds what is read of a client that was refused.
+	// lingerBytes limits what is read from a client that was refused.
 	lingerBytes = 64 << 10
-	// reportInterval is the least time between two lines of the log about connections that were turned away.
+	// reportInterval is the least time between two log lines about refused connections.
 	reportInterval = 10 * time.Second
 	// failureInterval is the same for handshakes that failed.
 	failureInterval = time.Second
@@ -41,10 +42,10 @@ type Stats struct {
 	Accepted    uint64 // connections that came in
 	Refused     uint64 // for Bounds.Connections
 	RefusedHost uint64 // for Bounds.PerHost
-	Failed      uint64 // handshakes that failed, were too slow, or had to make room
+	Failed      uint64 // handshakes that failed, were too slow, or were evicted
 }
 
-// Gate bounds the connections of a member. All methods are safe for concurrent use.
+// Gate limits the connections of a member. All methods are safe for concurrent use.
 type Gate struct {
 	bounds Bounds
 	log    *slog.Logger
@@ -52,8 +53,7 @@ type Gate struct {
 	mu         sync.Mutex // protects the rest
 	stats      Stats
 	hosts      map[netip.Addr]int
-	handshakes map[*handshake]struct{}
-	order      uint64 // of the next handshake
+	handshakes []*conn // in progress, oldest first
 	reported   time.Time
 	unreported uint64
 	failed     time.Time // when a failed handshake was logged
@@ -61,19 +61,10 @@ type Gate struct {
 
 // New makes a gate; a nil log discards.
 func New(b Bounds, log *slog.Logger) *Gate {
-	if b.Connections == 0 {
-		b.Connections = DefaultConnections
-	}
-	if b.PerHost == 0 {
-		b.PerHost = DefaultPerHost
-	}
-	if b.HandshakeTimeout == 0 {
-		b.HandshakeTimeout = DefaultHandshakeTimeout
-	}
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-	return &Gate{bounds: b, log: log, hosts: make(map[netip.Addr]int), handshakes: make(map[*handshake]struct{})}
+	b.Connections = cmp.Or(b.Connections, DefaultConnections)
+	b.PerHost = cmp.Or(b.PerHost, DefaultPerHost)
+	b.HandshakeTimeout = cmp.Or(b.HandshakeTimeout, DefaultHandshakeTimeout)
+	return &Gate{bounds: b, log: cmp.Or(log, slog.New(slog.DiscardHandler)), hosts: make(map[netip.Addr]int)}
 }
 
 // Stats returns the counters.
@@ -93,10 +84,10 @@ func (g *Gate) admit(c net.Conn) *conn {
 	switch {
 	case g.stats.Connections >= g.bounds.Connections:
 		g.stats.Refused++
-		g.report("turned a client's connection away: too many are open", host, g.bounds.Connections)
+		g.report("refused a client connection: too many are open", host, g.bounds.Connections)
 	case host.IsValid() && g.hosts[host] >= g.bounds.PerHost:
 		g.stats.RefusedHost++
-		g.report("turned a client's connection away: too many are open from its host", host, g.bounds.PerHost)
+		g.report("refused a client connection: too many are open from its host", host, g.bounds.PerHost)
 	default:
 		g.stats.Accepted++
 		g.stats.Connections++
@@ -122,13 +113,13 @@ func (g *Gate) release(host netip.Addr) {
 }
 
 // report logs, but not for every connection of a flood. mu is held.
-func (g *Gate) report(message string, host netip.Addr, bound int) {
+func (g *Gate) report(message string, host netip.Addr, limit int) {
 	now := time.Now()
 	if now.Sub(g.reported) < reportInterval {
 		g.unreported++
 		return
 	}
-	g.log.Warn(message, "host", host, "bound", bound, "others since the last report", g.unreported)
+	g.log.Warn(message, "host", host, "limit", limit, "suppressed", g.unreported)
 	g.reported, g.unreported = now, 0
 }
 

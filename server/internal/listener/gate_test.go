@@ -2,12 +2,15 @@ package listener
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -27,8 +30,39 @@ func open(t *testing.T, g *Gate, mode Mode) (l net.Listener, addr string) {
 	require.NoError(t, err)
 	pair := certtest.New(t).Issue("server")
 	l = g.Listen(plain, mode, &tls.Config{Certificates: []tls.Certificate{pair.Certificate}})
+	if mode != Plain {
+		l = completeHandshakes(l)
+	}
 	t.Cleanup(func() { _ = l.Close() })
 	return l, plain.Addr().String()
+}
+
+// completed is a listener whose connections have done their handshakes, as a Server does them.
+type completed struct {
+	*handoff
+	stop func() error
+}
+
+func (c completed) Close() error { return c.stop() }
+
+func completeHandshakes(l net.Listener) net.Listener {
+	ctx, cancel := context.WithCancel(context.Background())
+	to := newHandoff()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			wg.Go(func() {
+				if c := c.(*handshake).complete(ctx); c != nil {
+					to.pass(c)
+				}
+			})
+		}
+	})
+	return completed{to, func() error {
+		defer wg.Wait()
+		cancel()
+		return errors.Join(l.Close(), to.Close())
+	}}
 }
 
 func dial(t *testing.T, addr string) net.Conn {
@@ -128,7 +162,7 @@ func TestConnections(t *testing.T) {
 	hungUp(t, dial(t, addr))
 	hungUp(t, dial(t, addr))
 	require.Equal(t, Stats{Connections: 2, Accepted: 2, Refused: 2}, g.Stats())
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("turned a client's connection away: too many are open")))
+	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("refused a client connection: too many are open")))
 	require.NoError(t, got[0].Close())
 	_ = got[0].Close()
 	dial(t, addr)
@@ -194,14 +228,17 @@ func TestStalledHandshakes(t *testing.T) {
 // Close ends the handshakes that are under way, and waits for them: goleak would find them.
 func TestCloseWithHandshakes(t *testing.T) {
 	g := New(Bounds{}, nil)
-	l, addr := open(t, g, Secure)
-	c := dial(t, addr)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	s := NewServer(Config{HTTP: http.NotFoundHandler(), Logger: slog.New(slog.DiscardHandler)})
+	served := make(chan error)
+	go func() { served <- s.Serve(g.Listen(l, Secure, &tls.Config{})) }()
+	c := dial(t, l.Addr().String())
 	poll(t, func() bool { return g.Stats().Handshakes == 1 })
-	require.NoError(t, l.Close())
+	s.Close()
+	require.NoError(t, <-served)
 	hungUp(t, c)
 	require.Zero(t, g.Stats().Connections)
-	_, err := l.Accept()
-	require.ErrorIs(t, err, net.ErrClosed)
 }
 
 // poll waits for something that nothing signals.

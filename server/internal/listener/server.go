@@ -44,16 +44,16 @@ type Server struct {
 	cfg            Config
 	http           *http.Server // nil without Config.HTTP
 	toGRPC, toHTTP *handoff
-	ctx            context.Context // of HTTP requests; ends with Close
+	ctx            context.Context // of HTTP requests and handshakes; ends with Close
 	cancel         context.CancelFunc
+	accepting      context.Context // ends with Shutdown or Close
+	stopAccepting  context.CancelFunc
 	running        sync.WaitGroup // the two servers, sniffers and HTTP handlers; added to with mu held
 	received, sent atomic.Uint64
 
-	mu        sync.Mutex // protects the rest
-	conns     map[*servedConn]struct{}
-	listeners []net.Listener
-	draining  bool
-	closed    bool
+	mu     sync.Mutex // protects the rest
+	conns  map[*servedConn]struct{}
+	closed bool
 }
 
 // Traffic is what a Server has carried so far, and its open connections.
@@ -66,6 +66,7 @@ type Traffic struct {
 func NewServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, toGRPC: newHandoff(), toHTTP: newHandoff(), conns: make(map[*servedConn]struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.accepting, s.stopAccepting = context.WithCancel(s.ctx)
 	if cfg.GRPC != nil {
 		s.running.Go(func() { _ = cfg.GRPC.Serve(s.toGRPC) }) // both return only when they are stopped
 	}
@@ -114,35 +115,52 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Serve accepts connections from l, and closes it. It returns nil after Shutdown or Close.
 func (s *Server) Serve(l net.Listener) error {
-	s.mu.Lock()
-	draining := s.draining
-	if !draining {
-		s.listeners = append(s.listeners, l)
-	}
-	s.mu.Unlock()
-	if draining {
-		return l.Close()
-	}
+	defer l.Close()
+	defer context.AfterFunc(s.accepting, func() { _ = l.Close() })()
 	for failures := 0; ; failures++ {
 		c, err := l.Accept()
 		if err == nil {
 			failures = -1
-			s.start(c, s.route)
+			s.accept(c)
 			continue
 		}
-		s.mu.Lock()
-		draining = s.draining
-		s.mu.Unlock()
-		if draining {
+		if s.accepting.Err() != nil {
 			return nil
 		}
 		var temporary interface{ Temporary() bool }
 		if !errors.As(err, &temporary) || !temporary.Temporary() {
 			return err
 		}
-		s.cfg.Logger.Warn("cannot accept a connection; trying again", "err", err)
-		acceptDelays.Wait(s.ctx, failures)
+		s.cfg.Logger.Warn("cannot accept a connection; retrying", "err", err)
+		acceptDelays.Wait(s.accepting, failures)
 	}
+}
+
+// accept starts a connection, after its TLS handshake if it has one to do.
+func (s *Server) accept(c net.Conn) {
+	h, ok := c.(*handshake)
+	if !ok {
+		s.start(c, s.route)
+		return
+	}
+	started := s.spawn(func() {
+		if c := h.complete(s.ctx); c != nil {
+			s.start(c, s.route)
+		}
+	})
+	if !started {
+		_ = c.Close()
+	}
+}
+
+// spawn runs f on a goroutine that Close waits for. It reports false after Close.
+func (s *Server) spawn(f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed {
+		s.running.Go(f)
+	}
+	return !s.closed
 }
 
 // Dial returns a gRPC connection to the server from within the process.
@@ -165,7 +183,7 @@ func (s *Server) start(raw net.Conn, route func(*servedConn)) {
 	}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.draining {
+	if s.accepting.Err() != nil {
 		_ = raw.Close()
 		return
 	}
@@ -207,16 +225,13 @@ func (s *Server) Traffic() Traffic {
 func (s *Server) Shutdown(ctx context.Context) {
 	s.stopAccepting()
 	stopped := make(chan struct{})
-	s.mu.Lock()
-	if s.cfg.GRPC != nil && !s.closed {
-		s.running.Go(func() {
-			defer close(stopped)
-			s.cfg.GRPC.GracefulStop()
-		})
-	} else {
+	stop := func() {
+		defer close(stopped)
+		s.cfg.GRPC.GracefulStop()
+	}
+	if s.cfg.GRPC == nil || !s.spawn(stop) {
 		close(stopped)
 	}
-	s.mu.Unlock()
 	if s.http != nil {
 		_ = s.http.Shutdown(ctx) // Close ends what is left
 	}
@@ -244,17 +259,6 @@ func (s *Server) Close() {
 		s.cfg.GRPC.Stop()
 	}
 	s.running.Wait()
-}
-
-func (s *Server) stopAccepting() {
-	s.mu.Lock()
-	s.draining = true
-	listeners := s.listeners
-	s.listeners = nil
-	s.mu.Unlock()
-	for _, l := range listeners {
-		_ = l.Close() // Serve returns
-	}
 }
 
 // handoff is a listener whose connections were accepted by another one.
