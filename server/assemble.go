@@ -103,7 +103,7 @@ func (s *Server) assembleMaintenance() error {
 		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.cluster.Version,
 	})
 	compactor := maintenance.NewCompactor(maintenance.CompactorConfig{
-		Retention: retention, HistoryBytes: historyBound(s.cfg), Node: s.node, Store: s.store, Quota: s.quota, Logger: s.log,
+		Retention: retention, HistoryBytes: historyLimit(s.cfg), Node: s.node, Store: s.store, Quota: s.quota, Logger: s.log,
 	})
 	s.checkpointer = maintenance.NewCheckpointer(maintenance.CheckpointerConfig{
 		File: s.dir.Checkpoint, Store: s.store, Machine: datadir.StateConfig(), Compactor: compactor, Quota: s.quota,

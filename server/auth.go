@@ -75,20 +75,6 @@ func commonName(ctx context.Context) string {
 	return ""
 }
 
-// withDefaults returns the configuration with every zero field filled in.
-func (a Auth) withDefaults() Auth {
-	if a.Token == "" {
-		a.Token = "simple"
-	}
-	if a.TokenTTL == 0 {
-		a.TokenTTL = auth.TokenTTLDefault
-	}
-	if a.BcryptCost == 0 {
-		a.BcryptCost = auth.CostDefault
-	}
-	return a
-}
-
 func (a Auth) validate() error {
 	switch {
 	case a.TokenTTL < 0:

@@ -1,12 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
@@ -120,57 +122,43 @@ const (
 	defaultQuotaBytes        = 2 << 30
 	defaultHistoryBytes      = 64 << 20
 	defaultRetention         = "1h"
+	defaultMaxLearners       = 1
 )
 
 // withDefaults returns the configuration with every zero field filled in.
 func (c Config) withDefaults() Config {
-	set := func(field *string, value string) {
-		if *field == "" {
-			*field = value
-		}
-	}
-	set(&c.Name, defaultName)
-	set(&c.DataDir, c.Name+".latchkey")
-	set(&c.InitialClusterState, "new")
-	set(&c.InitialClusterToken, defaultToken)
-	set(&c.AutoCompactionMode, "periodic")
+	c.Name = cmp.Or(c.Name, defaultName)
+	c.DataDir = cmp.Or(c.DataDir, c.Name+".latchkey")
+	c.InitialClusterState = cmp.Or(c.InitialClusterState, "new")
+	c.InitialClusterToken = cmp.Or(c.InitialClusterToken, defaultToken)
+	c.AutoCompactionMode = cmp.Or(c.AutoCompactionMode, "periodic")
 	if c.AutoCompactionMode == "revision" {
-		set(&c.AutoCompactionRetention, "0")
+		c.AutoCompactionRetention = cmp.Or(c.AutoCompactionRetention, "0")
 	}
-	set(&c.AutoCompactionRetention, defaultRetention)
+	c.AutoCompactionRetention = cmp.Or(c.AutoCompactionRetention, defaultRetention)
 	if len(c.ListenClientURLs) == 0 {
 		c.ListenClientURLs = []string{defaultClientURL}
 	}
 	if len(c.ListenPeerURLs) == 0 {
 		c.ListenPeerURLs = []string{defaultPeerURL}
 	}
-	if c.HeartbeatInterval == 0 {
-		c.HeartbeatInterval = defaultHeartbeatInterval
-	}
-	if c.ElectionTimeout == 0 {
-		c.ElectionTimeout = max(defaultElectionTimeout, electionHeartbeatsMin*c.HeartbeatInterval)
-	}
-	if c.QuotaBytes == 0 {
-		c.QuotaBytes = defaultQuotaBytes
-	}
-	if c.HistoryBytes == 0 {
-		c.HistoryBytes = defaultHistoryBytes
-	}
-	if c.MaxRequestBytes == 0 {
-		c.MaxRequestBytes = rpc.DefaultRequestBytes
-	}
-	if c.MaxTxnOps == 0 {
-		c.MaxTxnOps = rpc.DefaultTxnOps
-	}
-	if c.WatchProgressInterval == 0 {
-		c.WatchProgressInterval = rpc.DefaultWatchProgressInterval
-	}
-	if c.Membership.MaxLearners == 0 {
-		c.Membership.MaxLearners = defaultMaxLearners
-	}
-	c.Auth = c.Auth.withDefaults()
-	c = c.withCheckDefaults()
+	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, defaultHeartbeatInterval)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, max(defaultElectionTimeout, electionHeartbeatsMin*c.HeartbeatInterval))
+	c.QuotaBytes = cmp.Or(c.QuotaBytes, defaultQuotaBytes)
+	c.HistoryBytes = cmp.Or(c.HistoryBytes, defaultHistoryBytes)
+	c.MaxRequestBytes = cmp.Or(c.MaxRequestBytes, rpc.DefaultRequestBytes)
+	c.MaxTxnOps = cmp.Or(c.MaxTxnOps, rpc.DefaultTxnOps)
+	c.WatchProgressInterval = cmp.Or(c.WatchProgressInterval, rpc.DefaultWatchProgressInterval)
+	c.Membership.MaxLearners = cmp.Or(c.Membership.MaxLearners, defaultMaxLearners)
+	c.Auth.Token = cmp.Or(c.Auth.Token, "simple")
+	c.Auth.TokenTTL = cmp.Or(c.Auth.TokenTTL, auth.TokenTTLDefault)
+	c.Auth.BcryptCost = cmp.Or(c.Auth.BcryptCost, auth.CostDefault)
+	c.Checks.StallTimeout = cmp.Or(c.Checks.StallTimeout, max(defaultStallTimeout, 2*c.ElectionTimeout))
+	c.Checks.every = cmp.Or(c.Checks.every, checkInterval)
+	c.Checks.hold = cmp.Or(c.Checks.hold, quotaHold)
+	c.Checks.slowDisk = cmp.Or(c.Checks.slowDisk, max(slowDiskMin, c.ElectionTimeout))
 	c.Limits = c.Limits.withDefaults()
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Membership.resolver == nil {
 		c.Membership.resolver = net.DefaultResolver
 	}
@@ -180,76 +168,44 @@ func (c Config) withDefaults() Config {
 	if c.files == nil {
 		c.files = disk.OS()
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
 	return c
 }
 
-// Validate reports the first field whose value can not be used, in one line
-// that says what to change. Start calls it.
+// Validate reports the first invalid field, in one line that says what to change. Start calls it.
 func (c Config) Validate() error {
 	c = c.withDefaults()
-	for _, list := range []struct {
-		field string
-		urls  []string
-	}{
-		{"listen-peer-urls", c.ListenPeerURLs},
-		{"initial-advertise-peer-urls", c.AdvertisePeerURLs},
-	} {
-		for _, u := range list.urls {
-			if err := endpoint.Check(u); err != nil {
-				return fmt.Errorf("%s: %w", list.field, err)
-			}
-		}
-	}
-	if err := c.checkClientURLs(); err != nil {
-		return err
-	}
-	if len(c.ListenClientURLs) > listenersMax || len(c.ListenPeerURLs) > listenersMax {
-		return fmt.Errorf("listen-client-urls and listen-peer-urls take at most %d addresses each", listenersMax)
-	}
-	if c.HeartbeatInterval < time.Millisecond {
+	_, retention := maintenance.ParseRetention(c.AutoCompactionMode, c.AutoCompactionRetention)
+	return cmp.Or(c.validateURLs(), c.validateValues(), c.Auth.validate(), c.Membership.validate(c.InitialCluster), retention,
+		c.validateTLS(), c.Limits.validate())
+}
+
+func (c Config) validateValues() error {
+	switch {
+	case c.HeartbeatInterval < time.Millisecond:
 		return fmt.Errorf("heartbeat-interval %s is below 1ms", c.HeartbeatInterval)
-	}
-	if c.ElectionTimeout < electionHeartbeatsMin*c.HeartbeatInterval {
+	case c.ElectionTimeout < electionHeartbeatsMin*c.HeartbeatInterval:
 		return fmt.Errorf("election-timeout %s must be at least %d times heartbeat-interval %s",
 			c.ElectionTimeout, electionHeartbeatsMin, c.HeartbeatInterval)
-	}
-	if c.ElectionTimeout > electionTimeoutMax {
+	case c.ElectionTimeout > electionTimeoutMax:
 		return fmt.Errorf("election-timeout %s is above %s", c.ElectionTimeout, electionTimeoutMax)
-	}
-	if c.MaxRequestBytes < 0 || c.MaxTxnOps < 0 {
+	case c.MaxRequestBytes < 0 || c.MaxTxnOps < 0:
 		return errors.New("max-request-bytes and max-txn-ops must not be negative")
-	}
-	if c.WatchProgressInterval < 0 {
+	case c.WatchProgressInterval < 0:
 		return errors.New("watch-progress-notify-interval must not be negative")
-	}
-	if c.MaxRequestBytes > RequestBytesLimit {
+	case c.MaxRequestBytes > RequestBytesLimit:
 		return fmt.Errorf("max-request-bytes %d is above %d", c.MaxRequestBytes, RequestBytesLimit)
-	}
-	if c.Membership.MaxLearners < 0 || c.Membership.MaxClusterVersion < 0 {
+	case c.Membership.MaxLearners < 0 || c.Membership.MaxClusterVersion < 0:
 		return errors.New("max-learners and max-cluster-version must not be negative")
-	}
-	if err := errors.Join(c.Auth.validate(), c.Membership.validate(c.InitialCluster)); err != nil {
-		return err
-	}
-	if c.Audit.Reads && c.Audit.File == "" {
+	case c.Audit.Reads && c.Audit.File == "":
 		return errors.New("audit-log-reads is set without audit-log")
-	}
-	switch c.InitialClusterState {
-	case "new":
-	case "existing":
-	default:
+	case c.InitialClusterState != "new" && c.InitialClusterState != "existing":
 		return fmt.Errorf("initial-cluster-state %q is neither \"new\" nor \"existing\"", c.InitialClusterState)
+	case c.Checks.StallTimeout < c.ElectionTimeout:
+		return fmt.Errorf("stall timeout %s must not be below election-timeout %s", c.Checks.StallTimeout, c.ElectionTimeout)
+	case c.Checks.CorruptInterval < 0:
+		return fmt.Errorf("corrupt-check-time %s must not be negative", c.Checks.CorruptInterval)
 	}
-	if _, err := maintenance.ParseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err != nil {
-		return err
-	}
-	if err := c.checkSafety(); err != nil {
-		return err
-	}
-	return c.validateChecks()
+	return nil
 }
 
 // listenersMax bounds the addresses of one kind.
@@ -257,34 +213,6 @@ const listenersMax = 16
 
 // RequestBytesLimit is the highest Config.MaxRequestBytes: a request must fit a log entry and a peer's message.
 const RequestBytesLimit = peer.MaxCommandBytes
-
-// withCheckDefaults fills in what concerns checks.
-func (c Config) withCheckDefaults() Config {
-	if c.Checks.StallTimeout == 0 {
-		c.Checks.StallTimeout = max(defaultStallTimeout, 2*c.ElectionTimeout)
-	}
-	if c.Checks.every == 0 {
-		c.Checks.every = checkInterval
-	}
-	if c.Checks.hold == 0 {
-		c.Checks.hold = quotaHold
-	}
-	if c.Checks.slowDisk == 0 {
-		c.Checks.slowDisk = max(slowDiskMin, c.ElectionTimeout)
-	}
-	return c
-}
-
-// validateChecks reports the first invalid field of the checks.
-func (c Config) validateChecks() error {
-	if c.Checks.StallTimeout < c.ElectionTimeout {
-		return fmt.Errorf("stall timeout %s must not be below election-timeout %s", c.Checks.StallTimeout, c.ElectionTimeout)
-	}
-	if c.Checks.CorruptInterval < 0 {
-		return fmt.Errorf("corrupt-check-time %s must not be negative", c.Checks.CorruptInterval)
-	}
-	return nil
-}
 
 // Defaults of Checks.
 const (
@@ -298,20 +226,21 @@ const (
 	quotaHold = 5 * time.Second
 )
 
-func historyBound(c Config) int64 { return maintenance.HistoryLimit(c.HistoryBytes, c.QuotaBytes) }
+func historyLimit(c Config) int64 { return maintenance.HistoryLimit(c.HistoryBytes, c.QuotaBytes) }
 
-// checkClientURLs checks all addresses of clients.
-func (c Config) checkClientURLs() error {
+func (c Config) validateURLs() error {
 	for _, list := range []struct {
 		field string
 		urls  []string
 	}{
+		{"listen-peer-urls", c.ListenPeerURLs},
+		{"initial-advertise-peer-urls", c.AdvertisePeerURLs},
 		{"listen-client-urls", c.ListenClientURLs},
 		{"advertise-client-urls", c.AdvertiseClientURLs},
 		{"listen-client-http-urls", c.Web.ListenClientHTTPURLs},
 		{"listen-metrics-urls", c.Web.ListenMetricsURLs},
 	} {
-		if len(list.urls) > listenersMax {
+		if len(list.urls) > listenersMax && list.field != "initial-advertise-peer-urls" {
 			return fmt.Errorf("%s takes at most %d addresses", list.field, listenersMax)
 		}
 		for _, u := range list.urls {
@@ -322,6 +251,3 @@ func (c Config) checkClientURLs() error {
 	}
 	return nil
 }
-
-// defaultMaxLearners is etcd's.
-const defaultMaxLearners = 1

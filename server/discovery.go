@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -60,13 +61,7 @@ func (d Discovery) validate() error {
 func (d Discovery) client(log *slog.Logger) (*client.Client, error) {
 	cfg := client.Config{
 		Endpoints: d.Endpoints, Username: d.Username, Password: d.Password, Logger: log,
-		DialTimeout: d.DialTimeout, RequestTimeout: d.RequestTimeout,
-	}
-	if cfg.DialTimeout == 0 {
-		cfg.DialTimeout = discoveryDialTimeout
-	}
-	if cfg.RequestTimeout == 0 {
-		cfg.RequestTimeout = discoveryRequestTimeout
+		DialTimeout: cmp.Or(d.DialTimeout, discoveryDialTimeout), RequestTimeout: cmp.Or(d.RequestTimeout, discoveryRequestTimeout),
 	}
 	if d.KeepAliveTime > 0 {
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithKeepaliveParams(keepalive.ClientParameters{

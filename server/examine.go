@@ -2,28 +2,28 @@ package server
 
 import "github.com/latchkey-go/latchkey/server/internal/datadir"
 
-// Condition is what a data directory is.
+// Condition is the overall state of a data directory.
 type Condition string
 
 // The conditions.
 const (
-	// DirFresh: there is no member in it.
+	// DirFresh: it holds no member.
 	DirFresh = Condition(datadir.DirFresh)
 	// DirHealthy: a member can start on it.
 	DirHealthy = Condition(datadir.DirHealthy)
-	// DirInUse: a process has it open, so that nothing else can be said.
+	// DirInUse: a process has it open, so it was not examined.
 	DirInUse = Condition(datadir.DirInUse)
 	// DirEtcd: it is a data directory of etcd.
 	DirEtcd = Condition(datadir.DirEtcd)
 	// DirForeign: it holds something else, or parts of two members.
 	DirForeign = Condition(datadir.DirForeign)
-	// DirDamaged: a member's files are not what was written.
+	// DirDamaged: a member's files are corrupt.
 	DirDamaged = Condition(datadir.DirDamaged)
 	// DirUnreadable: it could not be read to the end.
 	DirUnreadable = Condition(datadir.DirUnreadable)
 )
 
-// Severity says how bad a finding is.
+// Severity is how serious a finding is.
 type Severity string
 
 // The severities.
@@ -33,12 +33,12 @@ const (
 	SeverityError   = Severity(datadir.SeverityError)
 )
 
-// Finding is one thing that Examine saw.
+// Finding is one observation of Examine.
 type Finding struct {
 	Severity Severity
 	Part     string // "lock", "files", "checkpoint", "log", "together", "disk" or "permissions"
 	Text     string // one sentence
-	// File and Offset say where damage is; empty when the finding is not of one place.
+	// File and Offset locate corruption; they are zero for other findings.
 	File   string
 	Offset int64
 }
@@ -50,17 +50,16 @@ type Examination struct {
 	Findings  []Finding
 	// Advice is one sentence that says what to do.
 	Advice string
-	// What the member's files say of it, as far as they could be read.
+	// From the member's files, as far as they could be read.
 	ClusterID, MemberID uint64
 	Members             int
 	Revision            int64
 	CheckpointIndex     uint64 // last entry that the checkpoint has
-	LastIndex           uint64 // last entry of the log
+	LastIndex           uint64 // last entry of the WAL
 }
 
-// Examine looks at a data directory, explains what it is and whether a member
-// can start on it, and changes nothing. No member can start while it looks. It
-// reads everything, which takes as long as a start and as much memory.
+// Examine reports what a data directory holds and whether a member can start on it, without changing it. No member can
+// start meanwhile. It reads everything, which takes as much time and memory as a start.
 func Examine(dataDir string) Examination {
 	x := datadir.Examine(dataDir)
 	out := Examination{

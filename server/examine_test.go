@@ -70,23 +70,23 @@ func TestExamine(t *testing.T) {
 		tell string // in the advice
 		file func(dir string) string
 	}{
-		{name: "healthy", want: server.DirHealthy, text: "whole", tell: "Start the member"},
+		{name: "healthy", want: server.DirHealthy, text: "intact", tell: "Start the member"},
 		{name: "none", make: func(t *testing.T, dir string) { require.NoError(t, os.RemoveAll(dir)) },
 			want: server.DirFresh, text: "does not exist", tell: "Start a member"},
 		{name: "no member", make: func(t *testing.T, dir string) {
 			require.NoError(t, os.Rename(filepath.Join(dir, "member"), filepath.Join(dir, "member.new")))
-		}, want: server.DirFresh, text: "did not finish"},
+		}, want: server.DirFresh, text: "interrupted start"},
 		{name: "something else", make: func(t *testing.T, dir string) {
 			require.NoError(t, os.Rename(filepath.Join(dir, "member"), filepath.Join(dir, "photos")))
 		}, want: server.DirForeign, text: "photos"},
 		{name: "etcd's log", make: func(t *testing.T, dir string) {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "member", "wal", "0000000000000000-0000000000000000.wal"), nil, 0o600))
 		}, want: server.DirEtcd, text: "etcd", tell: "latchkey snapshot save"},
-		{name: "etcd's database", make: func(t *testing.T, dir string) { toEtcd(t, db(dir)) }, want: server.DirEtcd, text: "database of etcd"},
+		{name: "etcd's database", make: func(t *testing.T, dir string) { toEtcd(t, db(dir)) }, want: server.DirEtcd, text: "etcd database"},
 		{name: "no checkpoint", make: func(t *testing.T, dir string) { require.NoError(t, os.Remove(db(dir))) },
 			want: server.DirDamaged, text: "missing"},
 		{name: "no log", make: func(t *testing.T, dir string) { require.NoError(t, os.RemoveAll(filepath.Join(dir, "member", "wal"))) },
-			want: server.DirDamaged, text: "no log", tell: "skip-hash-check"},
+			want: server.DirDamaged, text: "no WAL", tell: "skip-hash-check"},
 		{name: "text", make: func(t *testing.T, dir string) { require.NoError(t, os.WriteFile(db(dir), []byte("hello"), 0o600)) },
 			want: server.DirForeign, text: "not a database"},
 		{name: "checkpoint damaged", make: func(t *testing.T, dir string) {
@@ -101,16 +101,16 @@ func TestExamine(t *testing.T) {
 			}
 		}, want: server.DirDamaged, text: "checksum", tell: "newest snapshot"},
 		{name: "log damaged in the middle", make: func(t *testing.T, dir string) { flip(t, newestSegment(t, dir), 600) },
-			want: server.DirDamaged, text: "damaged at offset 512", tell: "Keep the directory", file: func(dir string) string { return newestSegment(t, dir) }},
+			want: server.DirDamaged, text: "corrupt at offset 512", tell: "Keep the directory", file: func(dir string) string { return newestSegment(t, dir) }},
 		{name: "of two members", make: func(t *testing.T, dir string) {
 			require.NoError(t, os.RemoveAll(filepath.Join(dir, "member", "wal")))
 			require.NoError(t, os.CopyFS(filepath.Join(dir, "member", "wal"), os.DirFS(filepath.Join(other(t), "member", "wal"))))
-		}, want: server.DirForeign, text: "the log of member"},
+		}, want: server.DirForeign, text: "the WAL to member"},
 		{name: "readable", make: func(t *testing.T, dir string) {
 			for _, path := range []string{dir, filepath.Join(dir, "member"), filepath.Join(dir, "member", "snap"), db(dir)} {
 				require.NoError(t, os.Chmod(path, 0o755))
 			}
-		}, want: server.DirHealthy, text: "others can read", tell: "warnings"},
+		}, want: server.DirHealthy, text: "other users can read", tell: "warnings"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := copyDir(t, dataDir)

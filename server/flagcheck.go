@@ -23,7 +23,7 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 	}
 	if keep, err := maintenance.ParseRetention(c.AutoCompactionMode, c.AutoCompactionRetention); err == nil && keep == (maintenance.Retention{}) {
 		warnings = append(warnings, fmt.Sprintf("auto-compaction-retention is 0, but history is compacted beyond %d bytes (%d now); "+
-			"raise history-bytes, and quota-backend-bytes to four times that, to keep more", historyBound(c), size.History))
+			"raise history-bytes, and quota-backend-bytes to four times that, to keep more", historyLimit(c), size.History))
 	}
 	return warnings
 }

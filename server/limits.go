@@ -31,35 +31,22 @@ const (
 
 // withDefaults fills in the zero fields.
 func (l Limits) withDefaults() Limits {
-	for _, each := range []struct {
-		field *int
-		value int
-	}{
-		{&l.Connections, listener.DefaultConnections}, {&l.ConnectionsPerHost, listener.DefaultPerHost},
-		{&l.StreamsPerConnection, defaultStreamsPerConnection},
-		{&l.WatchesPerStream, defaultWatchesPerStream}, {&l.Watches, defaultWatches},
-		{&l.Leases, defaultLeases},
-	} {
-		if *each.field == 0 {
-			*each.field = each.value
-		}
-	}
-	if l.ResponseBytes == 0 {
-		l.ResponseBytes = rpc.DefaultResponseBytes
-	}
-	if l.HandshakeTimeout == 0 {
-		l.HandshakeTimeout = listener.DefaultHandshakeTimeout
-	}
+	l.Connections = cmp.Or(l.Connections, listener.DefaultConnections)
+	l.ConnectionsPerHost = cmp.Or(l.ConnectionsPerHost, listener.DefaultPerHost)
+	l.StreamsPerConnection = cmp.Or(l.StreamsPerConnection, defaultStreamsPerConnection)
+	l.WatchesPerStream = cmp.Or(l.WatchesPerStream, defaultWatchesPerStream)
+	l.Watches = cmp.Or(l.Watches, defaultWatches)
+	l.Leases = cmp.Or(l.Leases, defaultLeases)
+	l.ResponseBytes = cmp.Or(l.ResponseBytes, rpc.DefaultResponseBytes)
+	l.HandshakeTimeout = cmp.Or(l.HandshakeTimeout, listener.DefaultHandshakeTimeout)
 	l.KeepAliveInterval = cmp.Or(max(0, l.KeepAliveInterval), defaultKeepAliveInterval)
 	l.KeepAliveTimeout = cmp.Or(max(0, l.KeepAliveTimeout), defaultKeepAliveTimeout)
-	if l.KeepAliveMinTime == 0 {
-		l.KeepAliveMinTime = defaultKeepAliveMinTime
-	}
+	l.KeepAliveMinTime = cmp.Or(l.KeepAliveMinTime, defaultKeepAliveMinTime)
 	return l
 }
 
-// check reports the first field that can not be used.
-func (l Limits) check() error {
+// validate reports the first invalid field.
+func (l Limits) validate() error {
 	for _, each := range []struct {
 		name  string
 		value int64
@@ -99,8 +86,4 @@ func (s *Server) newGate() *listener.Gate {
 	return listener.New(listener.Bounds{
 		Connections: connections, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,
 	}, s.log)
-}
-
-func (s *Server) newMonitorsGate() *listener.Gate {
-	return listener.New(listener.Bounds{Connections: monitorsMax, HandshakeTimeout: s.cfg.Limits.HandshakeTimeout}, s.log)
 }

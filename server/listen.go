@@ -15,21 +15,21 @@ type listeners struct{ client, peer, http, metrics []net.Listener }
 
 // listen opens the member's sockets, before anything is written, so that a
 // port in use costs nothing but the message.
-func listen(ctx context.Context, c Config) (listeners, error) {
-	var l listeners
-	var err error
-	if l.client, err = endpoint.Listen(ctx, "client", endpoint.Distinct(c.ListenClientURLs), c.Sockets.Client); err != nil {
-		return l, err
+func listen(ctx context.Context, c Config) (l listeners, err error) {
+	open := func(kind string, urls []string, given net.Listener) (sockets []net.Listener) {
+		if err == nil {
+			sockets, err = endpoint.Listen(ctx, kind, urls, given)
+		}
+		return sockets
 	}
-	if l.peer, err = endpoint.Listen(ctx, "peer", c.ListenPeerURLs, c.Sockets.Peer); err != nil {
+	l.client = open("client", endpoint.Distinct(c.ListenClientURLs), c.Sockets.Client)
+	l.peer = open("peer", c.ListenPeerURLs, c.Sockets.Peer)
+	l.http = open("client-http", endpoint.Distinct(c.Web.ListenClientHTTPURLs), nil)
+	l.metrics = open("metrics", endpoint.Distinct(c.Web.ListenMetricsURLs), nil)
+	if err != nil {
 		l.close()
-		return l, err
 	}
-	if err = l.listenWeb(ctx, c.Web); err != nil {
-		l.close()
-		return l, err
-	}
-	return l, nil
+	return l, err
 }
 
 func (l listeners) close() {
@@ -70,13 +70,4 @@ func advertised(given, listened []string, open []net.Listener) []string {
 		urls = append(urls, endpoint.AsSecure(endpoint.Of(each), listened[min(i, len(listened)-1)]))
 	}
 	return urls
-}
-
-// listenWeb opens the sockets that serve plain HTTP alone.
-func (l *listeners) listenWeb(ctx context.Context, c Web) (err error) {
-	if l.http, err = endpoint.Listen(ctx, "client-http", endpoint.Distinct(c.ListenClientHTTPURLs), nil); err != nil {
-		return err
-	}
-	l.metrics, err = endpoint.Listen(ctx, "metrics", endpoint.Distinct(c.ListenMetricsURLs), nil)
-	return err
 }

@@ -18,7 +18,7 @@ import (
 type meters struct {
 	web                    *web.Metrics
 	walSync, commit, apply web.Histogram
-	roundTrip              func(member string) web.Histogram
+	roundTrip              func(member ...string) web.Histogram
 	calls                  func(kind, service, method string, took time.Duration) // nil unless metrics are extensive
 	slow, reads            atomic.Int64
 	granted, revoked       atomic.Int64 // leases
@@ -34,9 +34,8 @@ func (m *meters) init(s *Server) {
 	m.walSync = m.web.Histogram("etcd_disk_wal_fsync_duration_seconds", "Writes to the log with their sync.", first, count)
 	m.commit = m.web.Histogram("etcd_disk_backend_commit_duration_seconds", "Commits of the checkpoint.", first, count)
 	m.apply = m.web.Histogram("latchkey_apply_duration_seconds", "Batches of entries that were applied.", 0.00001, 20)
-	trips := m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Questions to other members, there and back.",
+	m.roundTrip = m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Questions to other members, there and back.",
 		web.Doubling(0.0001, 16), "To")
-	m.roundTrip = func(member string) web.Histogram { return trips(member) }
 	if s.cfg.Web.ExtensiveMetrics {
 		calls := m.web.Histograms("grpc_server_handling_seconds", "Calls, from their first frame to their end.",
 			nil, "grpc_type", "grpc_service", "grpc_method")
@@ -72,7 +71,7 @@ func (s *Server) collect(e web.Emitter) {
 	s.collectWatches(e)
 	s.collectPeers(e)
 	s.collectClients(e)
-	s.collectSafety(e)
+	s.collectSecurity(e)
 	s.collectMaintenance(e)
 }
 
@@ -184,16 +183,16 @@ func (s *Server) collectPeers(e web.Emitter) {
 	e.Counter("latchkey_peer_rejected_total", "Messages and connections that were refused.", float64(p.Rejected))
 }
 
-// collectSafety tells who was turned away, and how long certificates hold.
-func (s *Server) collectSafety(e web.Emitter) {
-	clients, monitors := s.safety.gate.Stats(), s.safety.monitors.Stats()
+// collectSecurity tells who was turned away, and how long certificates hold.
+func (s *Server) collectSecurity(e web.Emitter) {
+	clients, monitors := s.security.gate.Stats(), s.security.monitors.Stats()
 	const refused = "latchkey_client_connections_refused_total"
 	const help = "Connections of clients that were closed because too many were open."
 	e.Counter(refused, help, float64(clients.Refused+monitors.Refused), "bound", "all")
 	e.Counter(refused, help, float64(clients.RefusedHost+monitors.RefusedHost), "bound", "host")
 	e.Counter("latchkey_client_handshakes_failed_total", "TLS handshakes of clients that failed, or were too slow.", float64(clients.Failed+monitors.Failed))
 	e.Gauge("latchkey_client_handshakes", "TLS handshakes of clients that are under way.", float64(clients.Handshakes+monitors.Handshakes))
-	for side, p := range map[string]*secure.Policy{"clients": s.safety.clients, "members": s.safety.members} {
+	for side, p := range map[string]*secure.Policy{"clients": s.security.clients, "members": s.security.members} {
 		if p != nil {
 			e.Gauge("latchkey_certificate_end_seconds", "When the certificate ends, in Unix time.", float64(p.Ends().Unix()), "for", side)
 		}

@@ -32,16 +32,16 @@ func (h peerHandler) Connected(uint64) { h.s.cluster.Connected() }
 func (h peerHandler) SnapshotSent(id uint64, ok bool) { h.s.node.ReportSnapshot(id, ok) }
 
 func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []byte) ([]byte, error) {
-	if method == peer.CallPing {
+	switch method {
+	case peer.CallPing:
 		return h.s.cluster.ServePing(from, body), nil
-	}
-	if method == peer.CallPromote {
+	case peer.CallPromote:
 		return h.s.cluster.ServePromote(ctx, body)
-	}
-	if method == peer.CallFingerprint || method == peer.CallHashKV {
+	case peer.CallFingerprint, peer.CallHashKV:
 		return h.s.checker.ServeCall(ctx, method, body)
+	default:
+		return h.s.lessor.ServeCall(ctx, method, body)
 	}
-	return h.s.lessor.ServeCall(ctx, method, body)
 }
 
 // Snapshot receives a whole checkpoint into a file of its own and then hands

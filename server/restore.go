@@ -103,7 +103,7 @@ func restore(c RestoreConfig) (Restored, error) {
 // quota is none.
 func (c Config) SpaceLimits() (quota, history int64) {
 	c = c.withDefaults()
-	return c.QuotaBytes, historyBound(c)
+	return c.QuotaBytes, historyLimit(c)
 }
 
 // refuseBesideEtcd stops a member that would found an empty cluster in its default directory while etcd's default

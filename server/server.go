@@ -47,16 +47,16 @@ type Server struct {
 	hub          *watch.Hub
 	front        fronts
 	inProcess    lazyClient
-	safety       safety
+	security     security
 
 	meters    meters
 	installed atomic.Int64 // snapshots of other members
-	life
+	lifecycle
 }
 
-// life is how a member ends: stopped is cancelled, with the reason, by Stop,
+// lifecycle is how a member ends: stopped is cancelled, with the reason, by Stop,
 // Kill or a fatal error; shutdown then ends everything and closes done.
-type life struct {
+type lifecycle struct {
 	stopped  context.Context
 	end      context.CancelCauseFunc
 	graceful atomic.Bool
@@ -83,16 +83,16 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
 	s.stopped, s.end = context.WithCancelCause(context.Background())
 	s.ready, s.done, s.stopping = make(chan struct{}), make(chan struct{}), make(chan struct{})
-	if err := s.secureIt(); err != nil {
+	if err := s.loadSecurity(); err != nil {
 		return nil, err
 	}
 	var err error
 	if s.listeners, err = listen(ctx, cfg); err != nil {
 		return nil, err
 	}
-	s.guard(s.safety.gate, s.listeners.client, cfg.ListenClientURLs)
-	s.guard(s.safety.gate, s.listeners.http, cfg.Web.ListenClientHTTPURLs)
-	s.guard(s.safety.monitors, s.listeners.metrics, cfg.Web.ListenMetricsURLs)
+	s.guard(s.security.gate, s.listeners.client, cfg.ListenClientURLs)
+	s.guard(s.security.gate, s.listeners.http, cfg.Web.ListenClientHTTPURLs)
+	s.guard(s.security.monitors, s.listeners.metrics, cfg.Web.ListenMetricsURLs)
 	rec, err := s.open(ctx)
 	if err != nil {
 		s.listeners.close()

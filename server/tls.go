@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -16,20 +17,14 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 )
 
-// safety is how the member's connections are secured and bounded.
-type safety struct {
-	clients, members *secure.Policy // nil: there is no certificate
+// security holds the TLS policies and the connection limits.
+type security struct {
+	clients, members *secure.Policy // nil without a certificate
 	gate             *listener.Gate // of clients
-	monitors         *listener.Gate // of those who only measure: a crowd of clients does not keep them out
+	monitors         *listener.Gate // of the metrics listeners, so that many clients cannot lock monitoring out
 }
 
-// Beginnings of the names of settings, for errors.
-const (
-	flagsOfClients = ""
-	flagsOfMembers = "peer-"
-)
-
-// settings translates t. dir is where certificates are made, for the URLs.
+// settings converts t. flag is the prefix of its flags; Auto generates a certificate for urls in dir.
 func (t TLS) settings(flag, dir string, urls []string) secure.Settings {
 	s := secure.Settings{
 		Flag: flag, CertFile: t.CertFile, KeyFile: t.KeyFile, ClientCertFile: t.ClientCertFile, ClientKeyFile: t.ClientKeyFile,
@@ -54,120 +49,98 @@ func hostsOf(urls []string) []string {
 }
 
 func (c Config) clientSecurity() secure.Settings {
-	s := c.ClientTLS.settings(flagsOfClients, filepath.Join(c.DataDir, "fixtures", "client"), slices.Concat(c.ListenClientURLs, c.AdvertiseClientURLs))
+	s := c.ClientTLS.settings("", filepath.Join(c.DataDir, "fixtures", "client"), slices.Concat(c.ListenClientURLs, c.AdvertiseClientURLs))
 	s.Protocols = []string{"h2", "http/1.1"}
 	return s
 }
 
 func (c Config) peerSecurity() secure.Settings {
-	return c.PeerTLS.settings(flagsOfMembers, filepath.Join(c.DataDir, "fixtures", "peer"), slices.Concat(c.ListenPeerURLs, c.AdvertisePeerURLs))
+	return c.PeerTLS.settings("peer-", filepath.Join(c.DataDir, "fixtures", "peer"), slices.Concat(c.ListenPeerURLs, c.AdvertisePeerURLs))
 }
 
-// clientURLs and peerURLs are all that the settings of TLS are for.
+// clientURLs and peerURLs are the URLs that ClientTLS and PeerTLS apply to.
 func (c Config) clientURLs() []string {
 	return slices.Concat(c.ListenClientURLs, c.Web.ListenClientHTTPURLs, c.Web.ListenMetricsURLs)
 }
 
 func (c Config) peerURLs() []string { return slices.Concat(c.ListenPeerURLs, c.AdvertisePeerURLs) }
 
-// checkSafety reports what contradicts itself in the settings of TLS. It reads
-// no file.
-func (c Config) checkSafety() error {
+// validateTLS reports inconsistent TLS settings. It reads no file.
+func (c Config) validateTLS() error {
 	for _, each := range []struct {
 		list     string
 		urls     []string
 		settings secure.Settings
-		auto     string
 	}{
-		{"listen-client-urls", c.ListenClientURLs, c.clientSecurity(), "auto-tls"},
-		{"listen-client-http-urls", c.Web.ListenClientHTTPURLs, c.clientSecurity(), "auto-tls"},
-		{"listen-metrics-urls", c.Web.ListenMetricsURLs, c.clientSecurity(), "auto-tls"},
-		{"listen-peer-urls", c.ListenPeerURLs, c.peerSecurity(), "peer-auto-tls"},
+		{"listen-client-urls", c.ListenClientURLs, c.clientSecurity()},
+		{"listen-client-http-urls", c.Web.ListenClientHTTPURLs, c.clientSecurity()},
+		{"listen-metrics-urls", c.Web.ListenMetricsURLs, c.clientSecurity()},
+		{"listen-peer-urls", c.ListenPeerURLs, c.peerSecurity()},
 	} {
-		s := each.settings
-		if i := slices.IndexFunc(each.urls, endpoint.IsSecure); i >= 0 && !s.Configured() {
-			return fmt.Errorf("%s: %s needs a certificate: set %scert-file and %skey-file, or %s", each.list, each.urls[i], s.Flag, s.Flag, each.auto)
-		}
-	}
-	for _, each := range []struct {
-		urls     []string
-		settings secure.Settings
-	}{{c.clientURLs(), c.clientSecurity()}, {c.peerURLs(), c.peerSecurity()}} {
-		if slices.ContainsFunc(each.urls, endpoint.IsSecure) && each.settings.Configured() {
-			if err := each.settings.Check(); err != nil {
-				return err
-			}
+		s, i := each.settings, slices.IndexFunc(each.urls, endpoint.IsSecure)
+		if i >= 0 && !s.Configured() {
+			return fmt.Errorf("%s: %s needs a certificate: set %[3]scert-file and %[3]skey-file, or %[3]sauto-tls", each.list, each.urls[i], s.Flag)
 		}
 	}
 	if c.ClientTLS.SelfSignedYears < 0 || c.PeerTLS.SelfSignedYears < 0 {
 		return errors.New("self-signed-cert-validity must not be negative")
 	}
-	return c.Limits.check()
+	check := func(s secure.Settings, urls []string) error {
+		if !s.Configured() || !slices.ContainsFunc(urls, endpoint.IsSecure) {
+			return nil
+		}
+		return s.Check()
+	}
+	return cmp.Or(check(c.clientSecurity(), c.clientURLs()), check(c.peerSecurity(), c.peerURLs()))
 }
 
-// secureIt reads certificates, or makes them, where there are URLs for them.
-func (s *Server) secureIt() error {
-	s.safety.gate, s.safety.monitors = s.newGate(), s.newMonitorsGate()
-	for _, each := range []struct {
-		urls     []string
-		settings secure.Settings
-		policy   **secure.Policy
-	}{
-		{s.cfg.clientURLs(), s.cfg.clientSecurity(), &s.safety.clients},
-		{s.cfg.peerURLs(), s.cfg.peerSecurity(), &s.safety.members},
-	} {
-		settings := each.settings
-		if !settings.Configured() {
-			continue
-		}
-		if settings.CertFile != "" && settings.Auto.Dir != "" {
-			s.log.Warn("a certificate is given: no other one is made", "ignored", settings.Flag+"auto-tls")
-		}
-		settings.Logger = s.log
-		if !slices.ContainsFunc(each.urls, endpoint.IsSecure) {
-			if settings.Flag == flagsOfMembers {
-				s.secureDialing(settings)
-			}
-			continue
-		}
-		for _, u := range each.urls {
-			if !endpoint.IsSecure(u) {
-				s.log.Warn("the URL is not for TLS: its connections do not use the certificate, and are not asked for one", "url", u)
-			}
-		}
-		p, err := secure.New(settings)
-		if err != nil {
+// loadSecurity creates the connection limits, and reads or generates the certificates that are needed.
+func (s *Server) loadSecurity() (err error) {
+	s.security.gate = s.newGate()
+	s.security.monitors = listener.New(listener.Bounds{Connections: monitorsMax, HandshakeTimeout: s.cfg.Limits.HandshakeTimeout}, s.log)
+	if urls := s.cfg.clientURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
+		if s.security.clients, err = s.loadPolicy(s.cfg.clientSecurity(), urls); err != nil {
 			return err
 		}
-		*each.policy = p
+	}
+	if urls := s.cfg.peerURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
+		s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), urls)
+		return err
+	}
+	// A member that listens without TLS still connects to members that have switched to it. It may never need the
+	// certificate, so an unusable one does not stop it.
+	if s.security.members, err = s.loadPolicy(s.cfg.peerSecurity(), nil); err != nil {
+		s.log.Warn("cannot connect to members that use TLS", "err", err)
 	}
 	return nil
 }
 
-// secureDialing lets a member that listens without TLS connect to members that have switched to it. The member may never
-// need the certificate, so one that cannot be used does not stop it.
-func (s *Server) secureDialing(settings secure.Settings) {
-	p, err := secure.New(settings)
-	if err != nil {
-		s.log.Warn("cannot connect to members that use TLS", "err", err)
-		return
+// loadPolicy returns nil if no certificate is configured. It warns about those of urls that do not use TLS.
+func (s *Server) loadPolicy(settings secure.Settings, urls []string) (*secure.Policy, error) {
+	if !settings.Configured() {
+		return nil, nil
 	}
-	s.safety.members = p
+	if settings.CertFile != "" && settings.Auto.Dir != "" {
+		s.log.Warn("a certificate is configured, so none is generated", "ignored", settings.Flag+"auto-tls")
+	}
+	for _, u := range urls {
+		if !endpoint.IsSecure(u) {
+			s.log.Warn("the URL does not use TLS: its connections are neither encrypted nor asked for a certificate", "url", u)
+		}
+	}
+	settings.Logger = s.log
+	return secure.New(settings)
 }
 
-// guard puts TLS and the bounds of connections over listeners for clients that
-// were opened for the distinct ones of urls. It takes them over.
+// guard adds TLS and connection limits to the listeners that were opened for the distinct ones of urls.
 func (s *Server) guard(g *listener.Gate, open []net.Listener, urls []string) {
 	each := endpoint.Distinct(urls)
 	for i, l := range open {
-		u := each[min(i, len(each)-1)]
-		switch {
-		case s.safety.clients == nil:
-			open[i] = g.Listen(l, listener.Plain, nil)
+		switch u := each[min(i, len(each)-1)]; {
 		case slices.ContainsFunc(urls, func(v string) bool { return endpoint.Shared(u, v) }):
-			open[i] = g.Listen(l, listener.Both, s.safety.clients.Server())
+			open[i] = g.Listen(l, listener.Both, s.security.clients.Server())
 		case endpoint.IsSecure(u):
-			open[i] = g.Listen(l, listener.Secure, s.safety.clients.Server())
+			open[i] = g.Listen(l, listener.Secure, s.security.clients.Server())
 		default:
 			open[i] = g.Listen(l, listener.Plain, nil)
 		}
@@ -184,7 +157,7 @@ func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn
 
 // peerSecure puts TLS over the connections of members.
 func (s *Server) peerSecure() peer.Secure {
-	p := s.safety.members
+	p := s.security.members
 	if p == nil {
 		return peer.Secure{}
 	}

@@ -220,7 +220,7 @@ func TestStrangersAreNoMembers(t *testing.T) {
 		{certtest.Pair{}, "didn't provide a certificate"},
 		{other, `the common name \"client\" is not allowed`},
 		{stranger, "unknown authority"},
-		{elsewhere, "the certificate is for 10.1.2.3, and the other side is at 127.0.0.1"},
+		{elsewhere, "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1"},
 	} {
 		conf := &tls.Config{RootCAs: a.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &who.pair.Certificate, nil
@@ -231,7 +231,7 @@ func TestStrangersAreNoMembers(t *testing.T) {
 			_, err = io.ReadAll(conn)
 			_ = conn.Close()
 		}
-		if who.log != "the certificate is for 10.1.2.3, and the other side is at 127.0.0.1" {
+		if who.log != "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1" {
 			require.Error(t, err)
 		}
 		log.await(t, who.log)

@@ -12,8 +12,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -53,7 +51,7 @@ func backup(l layout, file string) (out BackedUp, err error) {
 		return out, directoryError(err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	if out.Replayed, out.Left, err = replayLog(l, store); err != nil {
+	if out.Replayed, out.Left, err = replayWAL(l, store); err != nil {
 		return out, directoryError(err)
 	}
 	out.Snapshot, err = WriteSnapshot(file, func(w io.Writer) error { return writeHashed(w, store) })
@@ -72,7 +70,7 @@ func shareDataDir(l layout) (io.Closer, error) {
 	}
 	if err := disk.TryLock(f, false); err != nil {
 		_ = f.Close()
-		return nil, fmt.Errorf("%w: a process has %s open; stop it, or ask it with \"latchkey snapshot save\"", ErrDataDirInUse, l.root)
+		return nil, fmt.Errorf("%w: a process has %s open; stop it, or use \"latchkey snapshot save\"", ErrDataDirInUse, l.root)
 	}
 	return f, nil
 }
@@ -94,9 +92,8 @@ func copyCheckpoint(from, to string) (*checkpoint.Store, error) {
 	return checkpoint.Open(to)
 }
 
-// replayLog applies what the log has above the checkpoint, as far as the member
-// knew it to be committed, and saves it. A single voter's log is all committed.
-func replayLog(l layout, store *checkpoint.Store) (replayed, left int, err error) {
+// replayWAL applies and saves the entries above the checkpoint that are known to be committed.
+func replayWAL(l layout, store *checkpoint.Store) (replayed, left int, err error) {
 	meta := store.Meta()
 	log, err := wal.Inspect(wal.Config{
 		FS: disk.ReadOnly(), Dir: l.wal(), Identity: wal.Identity{ClusterID: meta.ClusterID, MemberID: meta.MemberID},
@@ -109,7 +106,7 @@ func replayLog(l layout, store *checkpoint.Store) (replayed, left int, err error
 		if log.Base.Index > meta.Index {
 			return 0, 0, gapError(log.Base.Index, meta.Index)
 		}
-		return 0, 0, nil // a checkpoint of the leader has just arrived
+		return 0, 0, nil // a snapshot from the leader has just been installed
 	}
 	m, err := store.Load(StateConfig())
 	if err != nil {
@@ -122,53 +119,31 @@ func replayLog(l layout, store *checkpoint.Store) (replayed, left int, err error
 		case e.GetIndex() > committed:
 			left++
 		default:
-			if err := applyEntry(m, e); err != nil {
-				return 0, 0, err
+			commands, err := decodeEntry(e)
+			if err != nil {
+				return 0, 0, fmt.Errorf("%w: %w", ErrDamagedDataDir, err)
 			}
+			if e.GetType() != raftpb.EntryNormal {
+				commands = nil // a membership change: a restore creates a new membership
+			}
+			m.Apply(e.GetIndex(), e.GetTerm(), commands)
 			replayed++
 		}
 	}
 	return replayed, left, store.Save(m.TakeChanges(), nil)
 }
 
-// committedIndex is how much of a log is known to be committed: what the member
-// was told, or all that a member has which is alone.
+// committedIndex returns the commit index that the member recorded, or the last index if it is the only voter.
 func committedIndex(meta checkpoint.Meta, log wal.Inspection) uint64 {
-	told := log.HardState.GetCommit()
+	recorded := log.HardState.GetCommit()
 	voters := meta.ConfState.GetVoters()
 	if len(voters) != 1 || voters[0] != meta.MemberID || len(meta.ConfState.GetVotersOutgoing()) > 0 || len(log.Entries) == 0 {
-		return told
+		return recorded
 	}
 	for _, e := range log.Entries {
 		if e.GetIndex() > meta.Index && e.GetType() != raftpb.EntryNormal {
-			return told // it may not be alone for all of it
+			return recorded // a membership change may have added voters
 		}
 	}
-	return max(told, log.Entries[len(log.Entries)-1].GetIndex())
-}
-
-// applyEntry applies one committed entry. Membership changes are skipped: a restore creates a new membership.
-func applyEntry(m *state.Machine, e *raftpb.Entry) error {
-	var commands []state.Command
-	if e.GetType() == raftpb.EntryNormal && len(e.GetData()) > 0 {
-		b, err := replica.DecodeBatch(e.GetData())
-		if err != nil {
-			return fmt.Errorf("%w: entry %d: %w", ErrDamagedDataDir, e.GetIndex(), err)
-		}
-		if b.Term == e.GetTerm() {
-			for _, data := range b.Commands {
-				c, err := state.DecodeCommand(data)
-				if err != nil {
-					return fmt.Errorf("%w: entry %d: %w", ErrDamagedDataDir, e.GetIndex(), err)
-				}
-				commands = append(commands, c)
-			}
-		}
-	}
-	for _, r := range m.Apply(e.GetIndex(), e.GetTerm(), commands) {
-		if errors.Is(r.Err, state.ErrArchive) {
-			return r.Err
-		}
-	}
-	return nil
+	return max(recorded, log.Entries[len(log.Entries)-1].GetIndex())
 }

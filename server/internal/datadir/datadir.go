@@ -29,11 +29,11 @@ func (l layout) received() string { return filepath.Join(l.snap(), "received") }
 var (
 	// ErrDataDirInUse: another process has the directory open.
 	ErrDataDirInUse = errors.New("data directory is in use")
-	// ErrForeignDataDir: the directory holds something else than this member.
+	// ErrForeignDataDir: the directory holds something other than this member.
 	ErrForeignDataDir = errors.New("data directory is not this member's")
-	// ErrDamagedDataDir: the directory's files contradict themselves.
+	// ErrDamagedDataDir: the directory's files are corrupt or inconsistent.
 	ErrDamagedDataDir = errors.New("data directory is damaged")
-	// ErrRemoved: the directory is that of a member which was removed from its cluster.
+	// ErrRemoved: the directory is that of a member that was removed from its cluster.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 )
 
@@ -61,57 +61,34 @@ type Seed struct {
 	Joining bool
 }
 
-func bootstrap(l layout, seed Seed) error {
-	create := func(path string, m checkpoint.Meta) error { return checkpoint.Create(path, m, seed.Members) }
-	if seed.Joining {
-		return makeMemberAt(l, seed.Identity, &raftpb.ConfState{}, wal.Base{}, create)
-	}
-	return makeMember(l, seed.Identity, seed.Members, create)
-}
-
-// makeMember creates the directory of a founding member. All founders compute the same first state, applied index 1
-// with themselves as voters, so it needs no entry. create writes the checkpoint at path and syncs it.
-func makeMember(l layout, id wal.Identity, members []state.Member, create func(path string, m checkpoint.Meta) error) error {
-	conf := &raftpb.ConfState{}
-	for _, m := range members {
-		conf.Voters = append(conf.Voters, m.ID)
-	}
-	return makeMemberAt(l, id, conf, wal.Base{Index: bootIndex, Term: bootTerm}, create)
-}
-
-// makeMemberAt is makeMember with raft's configuration and the base of the WAL. The directory is built under another
+// makeMember creates a member's directory; create writes the checkpoint at path and syncs it. All founders compute the
+// same first state, applied index 1 with themselves as voters, so it needs no entry. The directory is built under another
 // name and then renamed, so a crash leaves nothing that a later start would take for a member.
-func makeMemberAt(l layout, id wal.Identity, conf *raftpb.ConfState, base wal.Base, create func(path string, m checkpoint.Meta) error) error {
-	if err := os.RemoveAll(l.staging()); err != nil {
-		return fmt.Errorf("remove half-made member: %w", err)
-	}
-	fresh := layoutAt(l.staging())
-	for _, dir := range []string{fresh.wal, fresh.snap} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("create member directory: %w", err)
+func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta) error) error {
+	id := seed.Identity
+	meta := checkpoint.Meta{ConfState: &raftpb.ConfState{}, ClusterID: id.ClusterID, MemberID: id.MemberID}
+	if !seed.Joining {
+		meta.Index, meta.Term = bootIndex, bootTerm
+		for _, m := range seed.Members {
+			meta.ConfState.Voters = append(meta.ConfState.Voters, m.ID)
 		}
 	}
-	meta := checkpoint.Meta{
-		Index: base.Index, Term: base.Term, ConfState: conf,
-		ClusterID: id.ClusterID, MemberID: id.MemberID,
+	if err := os.RemoveAll(l.staging()); err != nil {
+		return fmt.Errorf("remove incomplete member directory: %w", err)
 	}
-	if err := create(filepath.Join(fresh.snap, "db"), meta); err != nil {
+	snap := filepath.Join(l.staging(), "snap")
+	if err := create(filepath.Join(snap, "db"), meta); err != nil {
 		return fmt.Errorf("create checkpoint: %w", err)
 	}
-	log, err := wal.Create(wal.Config{FS: disk.OS(), Dir: fresh.wal, Identity: id}, base)
+	log, err := wal.Create(wal.Config{Dir: filepath.Join(l.staging(), "wal"), Identity: id}, wal.Base{Index: meta.Index, Term: meta.Term})
 	if err != nil {
-		return fmt.Errorf("create log: %w", err)
+		return fmt.Errorf("create WAL: %w", err)
 	}
-	if err := log.Close(); err != nil {
-		return fmt.Errorf("close new log: %w", err)
-	}
-	for _, dir := range []string{fresh.snap, l.staging()} {
-		if err := disk.OS().SyncDir(dir); err != nil {
-			return fmt.Errorf("sync new member directory: %w", err)
-		}
+	if err := errors.Join(log.Close(), disk.OS().SyncDir(snap), disk.OS().SyncDir(l.staging())); err != nil {
+		return fmt.Errorf("sync new member directory: %w", err)
 	}
 	if err := os.Rename(l.staging(), l.member()); err != nil {
-		return fmt.Errorf("name member directory: %w", err)
+		return fmt.Errorf("rename member directory: %w", err)
 	}
 	return disk.OS().SyncDir(l.root)
 }
@@ -121,9 +98,3 @@ const (
 	bootIndex = 1
 	bootTerm  = 1
 )
-
-type freshDirs struct{ wal, snap string }
-
-func layoutAt(member string) freshDirs {
-	return freshDirs{wal: filepath.Join(member, "wal"), snap: filepath.Join(member, "snap")}
-}

@@ -37,9 +37,9 @@ func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error 
 		made, err := importEtcdutlRestore(l, founders)
 		if err != nil {
 			err = errors.Join(err, os.Rename(l.converting(), l.member()))
-			return fmt.Errorf("convert the directory that etcdutl has restored: %w", err)
+			return fmt.Errorf("convert the directory restored by etcdutl: %w", err)
 		}
-		log.Info("converted the directory that etcdutl has restored", "keys", made.Snapshot.Keys, "revision", made.Revision,
+		log.Info("converted the directory restored by etcdutl", "keys", made.Snapshot.Keys, "revision", made.Revision,
 			"detached-keys", made.Detached)
 	}
 	return errors.Join(os.RemoveAll(l.converting()), disk.OS().SyncDir(l.root))
@@ -74,15 +74,16 @@ func importEtcdutlRestore(l layout, founders Founders) (out Restored, err error)
 
 // explainEtcdDir replaces the error of opening a directory of etcd by one that says how to move.
 func explainEtcdDir(l layout, err error) error {
-	src, serr := checkpoint.OpenSource(l.db(), false)
-	if serr != nil {
-		return err
-	}
-	if origin := src.About().Origin; src.Close() != nil || origin != checkpoint.OriginEtcd {
+	if !isEtcdDatabase(l.db()) {
 		return err
 	}
 	return fmt.Errorf("%w: etcd has run on %s; take a snapshot of etcd and run `latchkey snapshot restore` with another data-dir",
 		ErrForeignDataDir, l.root)
+}
+
+func isEtcdDatabase(path string) bool {
+	about, err := ReadSnapshot(path, false)
+	return err == nil && about.Origin == checkpoint.OriginEtcd
 }
 
 // HasMember reports whether dir holds a member, of Latchkey or of etcd.

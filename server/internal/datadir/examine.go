@@ -20,7 +20,6 @@ type examiner struct {
 
 	checkpoint   checkpoint.Examined
 	checkpointOK bool
-	logOK        bool
 }
 
 func (x *examiner) report(s Severity, part, format string, args ...any) {
@@ -64,12 +63,12 @@ func (x *examiner) run() {
 	x.space()
 	x.permissions()
 	x.examineCheckpoint()
-	x.examineLog()
-	x.examineStanding()
+	x.examineWAL()
+	x.examineMembership()
 }
 
-// examineStanding reports what the member has learnt about itself that keeps it from starting.
-func (x *examiner) examineStanding() {
+// examineMembership reports a member that cannot start because it has lost data or was removed.
+func (x *examiner) examineMembership() {
 	if x.Condition != DirHealthy {
 		return
 	}
@@ -109,29 +108,23 @@ func (x *examiner) inUse() {
 	x.conclude(DirInUse, "lock", "a process has the directory open")
 }
 
-// member says whether there are files of one of our members to look at.
+// member reports whether the directory holds a Latchkey member.
 func (x *examiner) member(entries []os.DirEntry) bool {
-	var others []string
-	for _, e := range entries {
-		switch e.Name() {
-		case "member":
-			return x.layout()
-		case filepath.Base(x.l.staging()):
-			x.report(SeverityOK, "files", "%s is of a start or a restore that did not finish; the next one removes it", e.Name())
-		case filepath.Base(x.l.lock()), "lost+found":
-		default:
-			others = append(others, e.Name())
-		}
+	if exists(x.l.member()) {
+		return x.layout()
 	}
-	if len(others) > 0 {
-		x.conclude(DirForeign, "files", "there is no member in it, but %s", firstNames(others))
-		return false
+	if exists(x.l.staging()) {
+		x.report(SeverityOK, "files", "%s is left from an interrupted start or restore; the next one removes it", filepath.Base(x.l.staging()))
 	}
-	x.conclude(DirFresh, "files", "there is no member in it")
+	if others := x.l.unrelated(entries); len(others) > 0 {
+		x.conclude(DirForeign, "files", "the directory holds no member, but other files: %s", firstNames(others))
+	} else {
+		x.conclude(DirFresh, "files", "the directory holds no member")
+	}
 	return false
 }
 
-// firstNames names some files.
+// firstNames lists up to three names.
 func firstNames(names []string) string {
 	if len(names) > 3 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:3], ", "), len(names)-3)
@@ -139,7 +132,7 @@ func firstNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// layout tells our member from etcd's, whose files have the same directories.
+// layout reports whether the member is Latchkey's; etcd uses the same directory names.
 func (x *examiner) layout() bool {
 	names := func(dir string) (list []string) {
 		entries, err := os.ReadDir(dir)
@@ -151,7 +144,7 @@ func (x *examiner) layout() bool {
 		}
 		return list
 	}
-	etcd, temps, torn := 0, 0, 0
+	etcd, torn := 0, 0
 	for _, name := range names(x.l.wal()) {
 		switch {
 		case strings.HasSuffix(name, ".wal") && strings.Contains(name, "-"):
@@ -161,25 +154,19 @@ func (x *examiner) layout() bool {
 		}
 	}
 	for _, name := range names(x.l.snap()) {
-		switch {
-		case strings.HasSuffix(name, ".snap"):
+		if strings.HasSuffix(name, ".snap") {
 			etcd++
-		case strings.HasSuffix(name, ".tmp"):
-			temps++
 		}
 	}
 	if x.Condition == DirUnreadable {
 		return false
 	}
 	if etcd > 0 {
-		x.conclude(DirEtcd, "files", "etcd has written its log here")
+		x.conclude(DirEtcd, "files", "the directory holds etcd's WAL")
 		return false
 	}
-	if temps > 0 {
-		x.report(SeverityOK, "files", "%d files of a checkpoint that did not arrive; the next start removes them", temps)
-	}
 	if torn > 0 {
-		x.report(SeverityOK, "files", "%d copies of what earlier crashes cut off the log", torn)
+		x.report(SeverityOK, "files", "%d saved copies of WAL writes that earlier crashes interrupted", torn)
 	}
 	return true
 }
@@ -193,7 +180,7 @@ func (x *examiner) examineCheckpoint() {
 	switch {
 	case err == nil:
 		x.checkpointOK = true
-		x.report(SeverityOK, "checkpoint", "whole: %d keys and %d leases at revision %d, index %d; member %x of cluster %x, which has %d",
+		x.report(SeverityOK, "checkpoint", "intact: %d keys and %d leases at revision %d, index %d; member %x of cluster %x, cluster size %d",
 			e.Keys, e.Leases, e.Revision, e.Index, e.MemberID, e.ClusterID, e.Members)
 	case errors.Is(err, checkpoint.ErrInUse):
 		x.conclude(DirInUse, "checkpoint", "%s", err)
@@ -201,28 +188,17 @@ func (x *examiner) examineCheckpoint() {
 		x.conclude(DirDamaged, "checkpoint", "%s is missing", x.l.db())
 	case errors.Is(err, checkpoint.ErrDamaged):
 		x.conclude(DirDamaged, "checkpoint", "%s", err)
+	case errors.Is(err, checkpoint.ErrForeign) && isEtcdDatabase(x.l.db()):
+		x.conclude(DirEtcd, "checkpoint", "%s is an etcd database", x.l.db())
 	case errors.Is(err, checkpoint.ErrForeign):
-		x.foreignCheckpoint(err)
+		x.conclude(DirForeign, "checkpoint", "%s", err)
 	default:
 		x.conclude(DirUnreadable, "checkpoint", "%s", err)
 	}
 }
 
-// foreignCheckpoint tells a database of etcd from any other file.
-func (x *examiner) foreignCheckpoint(err error) {
-	if src, serr := checkpoint.OpenSource(x.l.db(), false); serr == nil {
-		origin := src.About().Origin
-		if serr := src.Close(); serr == nil && origin == checkpoint.OriginEtcd {
-			x.conclude(DirEtcd, "checkpoint", "%s is a database of etcd", x.l.db())
-			return
-		}
-	}
-	x.conclude(DirForeign, "checkpoint", "%s", err)
-}
-
-// Examine looks at a data directory, explains what it is and whether a member
-// can start on it, and changes nothing. No member can start while it looks. It
-// reads everything, which takes as long as a start and as much memory.
+// Examine reports the condition of a data directory without changing it. It holds a shared lock meanwhile, and takes as
+// much time and memory as a start.
 func Examine(dataDir string) Examination {
 	x := &examiner{l: layout{root: dataDir}, Examination: Examination{DataDir: dataDir, Condition: DirHealthy}}
 	x.run()

@@ -7,17 +7,12 @@ import (
 	"os"
 	"runtime"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// examineLog reads the log and holds it against the checkpoint. Without a
-// checkpoint to compare with, the log is read for itself.
-func (x *examiner) examineLog() {
+// examineWAL reads the WAL, and compares it with the checkpoint if that is intact.
+func (x *examiner) examineWAL() {
 	if x.Condition == DirEtcd || x.Condition == DirInUse {
 		return
 	}
@@ -32,7 +27,7 @@ func (x *examiner) examineLog() {
 		})
 		return
 	case errors.Is(err, wal.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		x.conclude(DirDamaged, "log", "%s holds no log", x.l.wal())
+		x.conclude(DirDamaged, "log", "%s holds no WAL", x.l.wal())
 		return
 	case errors.Is(err, wal.ErrForeign), errors.Is(err, wal.ErrVersion):
 		x.conclude(DirForeign, "log", "%s", err)
@@ -41,71 +36,54 @@ func (x *examiner) examineLog() {
 		x.conclude(DirUnreadable, "log", "%s", err)
 		return
 	}
-	x.logOK = true
 	x.LastIndex = log.Base.Index + uint64(len(log.Entries))
-	ended := "after a crash"
+	ended := "not closed cleanly"
 	if log.Clean {
-		ended = "cleanly"
+		ended = "closed cleanly"
 	}
-	x.report(SeverityOK, "log", "whole: %d segments, entries %d to %d, ended %s", log.Segments, log.Base.Index+1, x.LastIndex, ended)
+	x.report(SeverityOK, "log", "intact: %d segments, entries %d to %d, %s", log.Segments, log.Base.Index+1, x.LastIndex, ended)
 	if log.Torn != nil {
-		x.report(SeverityOK, "log", "%s ends in %d bytes at offset %d that a crash cut off; they were never acknowledged, and the next start sets them aside",
+		x.report(SeverityOK, "log", "%s ends in an incomplete write of %d bytes at offset %d; it was never acknowledged, and the next start discards it",
 			log.Torn.File, log.Torn.Bytes, log.Torn.Offset)
 	}
-	if err := decodable(log); err != nil {
-		x.conclude(DirDamaged, "log", "%s", err)
+	for _, e := range log.Entries {
+		if _, err := decodeEntry(e); err != nil {
+			x.conclude(DirDamaged, "log", "%s", err)
+			break
+		}
 	}
 	if x.checkpointOK {
-		x.together(log)
+		x.compare(log)
 	}
 }
 
-// decodable checks that all entries report something to this program.
-func decodable(log wal.Inspection) error {
-	for _, e := range log.Entries {
-		if len(e.GetData()) == 0 || e.GetType() != raftpb.EntryNormal {
-			continue
-		}
-		b, err := replica.DecodeBatch(e.GetData())
-		if err != nil {
-			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
-		}
-		for i, data := range b.Commands {
-			if _, err := state.DecodeCommand(data); err != nil {
-				return fmt.Errorf("entry %d, command %d: %w", e.GetIndex(), i, err)
-			}
-		}
-	}
-	return nil
-}
-
-// together holds log and checkpoint against each other, as a start does.
-func (x *examiner) together(log wal.Inspection) {
+// compare checks that the WAL continues the checkpoint, as a start does.
+func (x *examiner) compare(log wal.Inspection) {
 	meta := x.checkpoint.Meta
 	rec := recoveredLog(meta, log.Recovery)
 	switch id := (wal.Identity{ClusterID: meta.ClusterID, MemberID: meta.MemberID}); {
 	case log.Identity != id:
-		x.conclude(DirForeign, "together", "the checkpoint is of member %x of cluster %x, the log of member %x of cluster %x",
+		x.conclude(DirForeign, "together", "the checkpoint belongs to member %x of cluster %x, but the WAL to member %x of cluster %x",
 			id.MemberID, id.ClusterID, log.Identity.MemberID, log.Identity.ClusterID)
 	case log.Base.Index > meta.Index:
-		x.conclude(DirDamaged, "together", "entries %d to %d are missing between the checkpoint and the log", meta.Index+1, log.Base.Index)
+		x.conclude(DirDamaged, "together", "entries %d to %d are missing between the checkpoint and the WAL", meta.Index+1, log.Base.Index)
 	case !rec.Continues():
-		x.report(SeverityOK, "together", "the checkpoint came from the leader and is ahead of the log, which the next start begins anew")
+		x.report(SeverityOK, "together", "the checkpoint came from the leader and is ahead of the WAL, which the next start resets")
 	case log.HardState.GetCommit() > x.LastIndex:
-		x.conclude(DirDamaged, "together", "the log ends at entry %d, but %d was committed", x.LastIndex, log.HardState.GetCommit())
+		x.conclude(DirDamaged, "together", "the WAL ends at entry %d, but %d was committed", x.LastIndex, log.HardState.GetCommit())
 	default:
-		x.report(SeverityOK, "together", "the log goes on from the checkpoint; a start replays up to %d entries", x.LastIndex-meta.Index)
+		x.report(SeverityOK, "together", "the WAL continues the checkpoint; a start replays up to %d entries", x.LastIndex-meta.Index)
 	}
 }
 
-// spaceWarnBytes is what should be free at least, besides room for another copy
-// of the checkpoint: some segments of the log, and what a checkpoint adds.
+// spaceWarnBytes is the free space needed besides another copy of the checkpoint: some WAL segments, and the
+// checkpoint's growth.
 const spaceWarnBytes = 256 << 20
 
 func (x *examiner) space() {
 	free, err := disk.FreeBytes(x.l.root)
 	if err != nil {
-		x.report(SeverityWarning, "disk", "free space is not known: %s", err)
+		x.report(SeverityWarning, "disk", "free space is unknown: %s", err)
 		return
 	}
 	need := int64(spaceWarnBytes)
@@ -125,20 +103,20 @@ func (x *examiner) permissions() {
 	bad := false
 	for _, path := range []string{x.l.root, x.l.member(), x.l.wal(), x.l.snap(), x.l.db()} {
 		if err := disk.CheckAccess(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			x.report(SeverityWarning, "permissions", "this user can not write to %s; the member's must", path)
+			x.report(SeverityWarning, "permissions", "this user cannot write to %s; the member's user must be able to", path)
 			bad = true
 		}
 	}
 	if info, err := os.Stat(x.l.db()); err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0 && letsOthersIn(x.l) {
-		x.report(SeverityWarning, "permissions", "others can read %s", x.l.db())
+		x.report(SeverityWarning, "permissions", "other users can read %s", x.l.db())
 		bad = true
 	}
 	if !bad {
-		x.report(SeverityOK, "permissions", "this user can write, and others can not read")
+		x.report(SeverityOK, "permissions", "this user can write, and other users cannot read")
 	}
 }
 
-// letsOthersIn says whether the directories let others through to the files.
+// letsOthersIn reports whether other users can traverse the directories.
 func letsOthersIn(l layout) bool {
 	for _, dir := range []string{l.root, l.member(), l.snap()} {
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm()&0o011 == 0 {
@@ -148,7 +126,7 @@ func letsOthersIn(l layout) bool {
 	return true
 }
 
-// advise says what to do.
+// advise sets the advice for the condition.
 func (x *examiner) advise() {
 	if x.Advice != "" {
 		return
@@ -158,21 +136,21 @@ func (x *examiner) advise() {
 	case DirFresh:
 		x.Advice = "Start a member with this directory, or restore a snapshot into it with \"latchkey snapshot restore\"."
 	case DirHealthy:
-		x.Advice = "Start the member: its data is whole."
+		x.Advice = "Start the member: its data is intact."
 		for _, f := range x.Findings {
 			if f.Severity == SeverityWarning {
-				x.Advice = "The data is whole: see to the warnings, then start the member."
+				x.Advice = "The data is intact: fix the warnings, then start the member."
 			}
 		}
 	case DirInUse:
-		x.Advice = "Ask the running member with \"latchkey status\", or stop it and examine the directory again."
+		x.Advice = "Check the running member with \"latchkey status\", or stop it and examine the directory again."
 	case DirEtcd:
 		x.Advice = fmt.Sprintf("To move to latchkey, save a snapshot of the running etcd with \"latchkey snapshot save\" and restore it into another directory; "+
-			"if etcd can not run any more, restore %s with --skip-hash-check, which lacks what only etcd's log has.", db)
+			"if etcd no longer starts, restore %s with --skip-hash-check, which loses the writes that are only in etcd's WAL.", db)
 	case DirForeign:
-		x.Advice = "Choose another data-dir, or bring back the files that this member wrote; never mix those of two members."
+		x.Advice = "Choose another data-dir, or restore the files that this member wrote; never mix the files of two members."
 	case DirUnreadable:
-		x.Advice = "Run this as the member's user, and see to the error above."
+		x.Advice = "Run this as the member's user, and fix the error above."
 	case DirDamaged:
 		x.Advice = x.adviseDamaged()
 	}

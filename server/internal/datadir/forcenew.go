@@ -1,14 +1,10 @@
 package datadir
 
 import (
-	"fmt"
 	"log/slog"
-
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
-	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
 // forceNewCluster makes this member the only one of its cluster. It applies the whole WAL, committed or not, since no
@@ -17,23 +13,16 @@ import (
 func (d *Dir) forceNewCluster(rec *Recovered, log *slog.Logger) error {
 	m, at := rec.Machine, rec.Log
 	index, term := m.Applied()
-	for _, raw := range at.Entries {
-		if raw.GetIndex() <= index {
+	for _, e := range at.Entries {
+		if e.GetIndex() <= index {
 			continue
 		}
-		e, err := replica.Decode(raw)
+		commands, err := decodeEntry(e)
 		if err != nil {
-			return fmt.Errorf("entry %d: %w", raw.GetIndex(), err)
+			return err
 		}
-		commands := make([]state.Command, len(e.Commands))
-		for i, data := range e.Commands {
-			if commands[i], err = state.DecodeCommand(data); err != nil {
-				return fmt.Errorf("entry %d, command %d: %w", e.Index, i, err)
-			}
-			commands[i].Unanswered = true
-		}
-		m.Apply(e.Index, e.Term, commands)
-		index, term = e.Index, e.Term
+		index, term = e.GetIndex(), e.GetTerm()
+		m.Apply(index, term, commands)
 	}
 	index, term = index+1, max(term, at.HardState.GetTerm())
 	m.Apply(index, term, []state.Command{{
@@ -51,14 +40,8 @@ func (d *Dir) forceNewCluster(rec *Recovered, log *slog.Logger) error {
 	if rec.Machine, err = d.Checkpoint.Load(StateConfig()); err != nil {
 		return err
 	}
-	hs := &raftpb.HardState{Term: &term, Vote: new(uint64(0)), Commit: &index}
-	base := wal.Base{Index: index, Term: term}
-	if err := d.WAL.Append(wal.Batch{Reset: &base, HardState: hs}, true); err != nil {
-		return fmt.Errorf("restart log at %d: %w", index, err)
-	}
-	rec.Log = replica.Recovered{
-		Snapshot:  replica.Snapshot{Index: index, Term: term, ConfState: conf},
-		BaseIndex: index, BaseTerm: term, HardState: hs,
+	if rec.Log, err = d.resetWAL(d.Checkpoint.Meta(), term, 0); err != nil {
+		return err
 	}
 	log.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start",
 		"members removed", len(m.RemovedMembers()), "revision", changes.Revision)

@@ -18,14 +18,14 @@ type Received struct {
 
 	mu      sync.Mutex // protects the fields below and the files in dir
 	kept    []uint64   // their indexes, ascending
-	claimed uint64     // the last that was handed over
+	claimed uint64     // the index last passed to Claim
 }
 
-// keptMax bounds the received checkpoints that wait to be installed.
+// keptMax limits the received snapshots that wait to be installed.
 const keptMax = 3
 
-// errNoSnapshot: raft asks for a checkpoint that is not here.
-var errNoSnapshot = errors.New("the checkpoint was not received")
+// errNoSnapshot: raft asks for a snapshot that is not here.
+var errNoSnapshot = errors.New("the snapshot was not received")
 
 func (r *Received) path(index uint64) string {
 	return filepath.Join(r.dir, fmt.Sprintf("%016x.db", index))
@@ -34,7 +34,7 @@ func (r *Received) path(index uint64) string {
 // clean removes what an earlier run left behind.
 func (r *Received) clean() error {
 	if err := os.RemoveAll(r.dir); err != nil {
-		return fmt.Errorf("remove old received checkpoints: %w", err)
+		return fmt.Errorf("remove old received snapshots: %w", err)
 	}
 	return os.MkdirAll(r.dir, 0o700)
 }
@@ -63,16 +63,16 @@ func (r *Received) Receive(index uint64, content io.Reader) (string, error) {
 		return "", err
 	}
 	if !slices.Contains(r.kept, index) {
-		r.makeRoom()
+		r.evictOldest()
 		r.kept = append(r.kept, index)
 		slices.Sort(r.kept)
 	}
 	return r.path(index), nil
 }
 
-// makeRoom forgets the oldest checkpoint when there are too many: raft has had
-// what it needs from entries since, or it asks the leader again. The caller holds mu.
-func (r *Received) makeRoom() {
+// evictOldest removes the oldest snapshot when there are too many. Raft has caught up from entries since, or asks the
+// leader again. The caller holds mu.
+func (r *Received) evictOldest() {
 	if len(r.kept) == keptMax {
 		_ = os.Remove(r.path(r.kept[0])) // an orphan is removed at the next start
 		r.kept = r.kept[1:]
@@ -95,12 +95,12 @@ func (r *Received) Claim(index uint64) (string, error) {
 	return r.path(index), nil
 }
 
-// Forget removes a checkpoint that raft does not want.
+// Forget removes a snapshot that raft does not want.
 func (r *Received) Forget(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if at, ok := slices.BinarySearch(r.kept, index); ok {
-		_ = os.Remove(r.path(index)) // as in makeRoom
+		_ = os.Remove(r.path(index)) // as in evictOldest
 		r.kept = slices.Delete(r.kept, at, at+1)
 	}
 }

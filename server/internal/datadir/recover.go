@@ -78,7 +78,8 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 		if err != nil {
 			return err
 		}
-		if err := bootstrap(l, seed); err != nil {
+		create := func(path string, m checkpoint.Meta) error { return checkpoint.Create(path, m, seed.Members) }
+		if err := makeMember(l, seed, create); err != nil {
 			return err
 		}
 	}
@@ -135,10 +136,6 @@ func (d *Dir) openWAL(c Config, rec *Recovered, meta checkpoint.Meta) error {
 		return err
 	}
 	d.WAL = log
-	if found.Torn != nil {
-		c.Logger.Warn("the last batch of the log was not complete and was never acknowledged; it is set aside",
-			"file", found.Torn.File, "offset", found.Torn.Offset, "bytes", found.Torn.Bytes)
-	}
 	rec.Log = recoveredLog(meta, found)
 	if rec.Log.Continues() {
 		return nil
@@ -146,16 +143,34 @@ func (d *Dir) openWAL(c Config, rec *Recovered, meta checkpoint.Meta) error {
 	if found.Base.Index > meta.Index {
 		return gapError(found.Base.Index, meta.Index)
 	}
-	hs := &raftpb.HardState{
-		Term: new(found.HardState.GetTerm()), Vote: new(found.HardState.GetVote()), Commit: &meta.Index,
-	}
+	rec.Log, err = d.resetWAL(meta, found.HardState.GetTerm(), found.HardState.GetVote())
+	return err
+}
+
+// resetWAL empties the WAL so that it continues the checkpoint.
+func (d *Dir) resetWAL(meta checkpoint.Meta, term, vote uint64) (replica.Recovered, error) {
 	base := wal.Base{Index: meta.Index, Term: meta.Term}
-	if err := log.Append(wal.Batch{Reset: &base, HardState: hs}, true); err != nil {
-		return fmt.Errorf("restart log behind checkpoint %d: %w", meta.Index, err)
+	hs := &raftpb.HardState{Term: &term, Vote: &vote, Commit: &meta.Index}
+	if err := d.WAL.Append(wal.Batch{Reset: &base, HardState: hs}, true); err != nil {
+		return replica.Recovered{}, fmt.Errorf("reset WAL to index %d: %w", meta.Index, err)
 	}
-	rec.Log.BaseIndex, rec.Log.BaseTerm = base.Index, base.Term
-	rec.Log.Entries, rec.Log.HardState = nil, hs
-	return nil
+	return recoveredLog(meta, wal.Recovery{Base: base, HardState: hs}), nil
+}
+
+// decodeEntry returns the commands that applying an entry of the WAL carries out.
+func decodeEntry(raw *raftpb.Entry) ([]state.Command, error) {
+	e, err := replica.Decode(raw)
+	if err != nil {
+		return nil, fmt.Errorf("entry %d: %w", raw.GetIndex(), err)
+	}
+	commands := make([]state.Command, len(e.Commands))
+	for i, data := range e.Commands {
+		if commands[i], err = state.DecodeCommand(data); err != nil {
+			return nil, fmt.Errorf("entry %d, command %d: %w", e.Index, i, err)
+		}
+		commands[i].Unanswered = true
+	}
+	return commands, nil
 }
 
 func recoveredLog(meta checkpoint.Meta, found wal.Recovery) replica.Recovered {
@@ -168,19 +183,19 @@ func recoveredLog(meta checkpoint.Meta, found wal.Recovery) replica.Recovered {
 }
 
 func gapError(base, checkpoint uint64) error {
-	return fmt.Errorf("%w: the log begins after index %d, the checkpoint ends at %d; restore the member from the others",
+	return fmt.Errorf("%w: the WAL begins after index %d, but the checkpoint ends at %d; remove the member and add it again",
 		ErrDamagedDataDir, base, checkpoint)
 }
 
 // withDoctorHint names the command that says what is wrong with a directory.
 func withDoctorHint(l layout, err error) error {
 	if errors.Is(err, ErrDamagedDataDir) || errors.Is(err, ErrForeignDataDir) {
-		return fmt.Errorf("%w; \"latchkey doctor %s\" explains it", err, l.root)
+		return fmt.Errorf("%w; \"latchkey doctor %s\" shows the details", err, l.root)
 	}
 	return err
 }
 
-// directoryError names the kind of an error of the data directory.
+// directoryError wraps an error of the WAL or the checkpoint in the matching error of this package.
 func directoryError(err error) error {
 	var damage *wal.DamageError
 	switch {

@@ -1,27 +1,27 @@
 package datadir
 
-// Condition is what a data directory is.
+// Condition is the overall state of a data directory.
 type Condition string
 
 // The conditions.
 const (
-	// DirFresh: there is no member in it.
+	// DirFresh: it holds no member.
 	DirFresh Condition = "fresh"
 	// DirHealthy: a member can start on it.
 	DirHealthy Condition = "healthy"
-	// DirInUse: a process has it open, so that nothing else can be said.
+	// DirInUse: a process has it open, so it was not examined.
 	DirInUse Condition = "in use"
 	// DirEtcd: it is a data directory of etcd.
 	DirEtcd Condition = "etcd"
 	// DirForeign: it holds something else, or parts of two members.
 	DirForeign Condition = "foreign"
-	// DirDamaged: a member's files are not what was written.
+	// DirDamaged: a member's files are corrupt.
 	DirDamaged Condition = "damaged"
 	// DirUnreadable: it could not be read to the end.
 	DirUnreadable Condition = "unreadable"
 )
 
-// Severity says how bad a finding is.
+// Severity is how serious a finding is.
 type Severity string
 
 // The severities.
@@ -31,12 +31,12 @@ const (
 	SeverityError   Severity = "error"
 )
 
-// Finding is one thing that Examine saw.
+// Finding is one observation of Examine.
 type Finding struct {
 	Severity Severity
 	Part     string // "lock", "files", "checkpoint", "log", "together", "disk" or "permissions"
 	Text     string // one sentence
-	// File and Offset say where damage is; empty when the finding is not of one place.
+	// File and Offset locate corruption; they are zero for other findings.
 	File   string
 	Offset int64
 }
@@ -48,10 +48,10 @@ type Examination struct {
 	Findings  []Finding
 	// Advice is one sentence that says what to do.
 	Advice string
-	// What the member's files say of it, as far as they could be read.
+	// From the member's files, as far as they could be read.
 	ClusterID, MemberID uint64
 	Members             int
 	Revision            int64
 	CheckpointIndex     uint64 // last entry that the checkpoint has
-	LastIndex           uint64 // last entry of the log
+	LastIndex           uint64 // last entry of the WAL
 }

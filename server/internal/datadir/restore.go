@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -85,7 +86,7 @@ func planRestore(member Founder, founders Founders, src *checkpoint.Source, bump
 func (p restorePlan) write(dir layout) (Restored, error) {
 	var done checkpoint.Imported
 	var size state.Size
-	err := makeMember(dir, p.seed.Identity, p.seed.Members, func(path string, m checkpoint.Meta) (err error) {
+	err := makeMember(dir, p.seed, func(path string, m checkpoint.Meta) (err error) {
 		if done, err = p.src.Import(path, checkpoint.ImportConfig{Meta: m, Members: p.seed.Members, Bump: p.bump}); err == nil {
 			size, err = loadedSize(path)
 		}
@@ -100,7 +101,7 @@ func (p restorePlan) write(dir layout) (Restored, error) {
 	return Restored{Seed: p.seed, Imported: done, Snapshot: p.src.About(), Size: size}, nil
 }
 
-// restoredToken tells apart what is restored, and how.
+// restoredToken makes the cluster id depend on the snapshot and the bump.
 func restoredToken(a checkpoint.About, bump int64) string {
 	b := binary.BigEndian.AppendUint64(nil, a.Digest)
 	b = binary.BigEndian.AppendUint64(b, uint64(a.Revision))
@@ -108,8 +109,7 @@ func restoredToken(a checkpoint.About, bump int64) string {
 	return fmt.Sprintf("/restored/%x", b)
 }
 
-// claimEmptyDir locks a data directory that holds nothing but what a restore
-// that did not finish has left, and a volume's own lost+found.
+// claimEmptyDir locks a data directory that is empty, apart from the leftovers of an interrupted restore and lost+found.
 func claimEmptyDir(l layout) (*os.File, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
@@ -122,15 +122,20 @@ func claimEmptyDir(l layout) (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("read data directory: %w", err), lock.Close())
 	}
-	for _, e := range entries {
-		switch e.Name() {
-		case filepath.Base(l.lock()), filepath.Base(l.staging()), "lost+found":
-		default:
-			return nil, errors.Join(fmt.Errorf("%w: %s is not empty, it has %s; choose another data-dir",
-				ErrForeignDataDir, l.root, e.Name()), lock.Close())
-		}
+	if others := l.unrelated(entries); len(others) > 0 {
+		return nil, errors.Join(fmt.Errorf("%w: %s is not empty, it has %s; choose another data-dir", ErrForeignDataDir, l.root, others[0]), lock.Close())
 	}
 	return lock, nil
+}
+
+// unrelated returns the names among the directory's entries that an empty data directory does not have.
+func (l layout) unrelated(entries []os.DirEntry) (names []string) {
+	for _, e := range entries {
+		if !slices.Contains([]string{filepath.Base(l.lock()), filepath.Base(l.staging()), "lost+found"}, e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names
 }
 
 // loadedSize checks that a member will be able to start on a checkpoint, and returns the size of its data.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -15,10 +14,9 @@ import (
 
 // Errors of a snapshot file, each wrapped with what to do about it.
 var (
-	// ErrDamagedSnapshot: the file is not what was written.
+	// ErrDamagedSnapshot: the file is corrupt.
 	ErrDamagedSnapshot = errors.New("snapshot is damaged")
-	// ErrNotSnapshot: the file is no snapshot of etcd or latchkey, or of a
-	// version that this program does not read.
+	// ErrNotSnapshot: the file is not a snapshot of etcd or Latchkey, or has an unsupported version.
 	ErrNotSnapshot = errors.New("not a snapshot")
 	// ErrSnapshotUnhashed: the file does not end in a hash, as a snapshot does.
 	ErrSnapshotUnhashed = errors.New("snapshot has no hash")
@@ -31,7 +29,7 @@ func openSnapshot(path string, needHash bool) (*checkpoint.Source, error) {
 	src, err := checkpoint.OpenSource(path, needHash)
 	switch {
 	case errors.Is(err, checkpoint.ErrNoHash):
-		err = fmt.Errorf("%w: %w; skip-hash-check takes a database file as it is", ErrSnapshotUnhashed, err)
+		err = fmt.Errorf("%w: %w; use skip-hash-check for a plain database file", ErrSnapshotUnhashed, err)
 	case errors.Is(err, checkpoint.ErrDamaged):
 		err = fmt.Errorf("%w: %w; take another one", ErrDamagedSnapshot, err)
 	case errors.Is(err, checkpoint.ErrForeign):
@@ -61,13 +59,7 @@ func WriteSnapshot(path string, fill func(w io.Writer) error) (info checkpoint.A
 	if err != nil {
 		return info, fmt.Errorf("create snapshot: %w", err)
 	}
-	err = fill(f)
-	if err == nil {
-		if err = f.Sync(); err != nil {
-			err = fmt.Errorf("sync snapshot: %w", err)
-		}
-	}
-	err = errors.Join(err, f.Close())
+	err = errors.Join(fill(f), f.Sync(), f.Close())
 	if err == nil {
 		info, err = ReadSnapshot(part, true)
 	}
@@ -77,9 +69,7 @@ func WriteSnapshot(path string, fill func(w io.Writer) error) (info checkpoint.A
 		}
 	}
 	if err != nil {
-		if gone := os.Remove(part); !errors.Is(gone, fs.ErrNotExist) {
-			err = errors.Join(err, gone)
-		}
+		_ = os.Remove(part) // it may have been renamed
 		return checkpoint.About{}, err
 	}
 	return info, nil

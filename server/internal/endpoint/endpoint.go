@@ -30,12 +30,18 @@ func socketPath(u *url.URL) string { return u.Host + u.Path + u.Opaque }
 
 // Check checks a URL at which clients or members connect.
 func Check(raw string) error {
-	u, err := url.Parse(raw)
-	if err != nil || !isUnix(u) {
-		return checkURL(raw)
-	}
-	if socketPath(u) == "" {
+	switch u, err := url.Parse(raw); {
+	case err != nil:
+		return fmt.Errorf("%q is not a URL such as http://127.0.0.1:2379", raw)
+	case isUnix(u) && socketPath(u) == "":
 		return fmt.Errorf("%q needs a path, as in unix:///run/latchkey.sock", raw)
+	case isUnix(u):
+	case u.Scheme != "http" && u.Scheme != "https":
+		return fmt.Errorf("%q: only http:// and https:// URLs are supported, and unix:// and unixs:// for sockets", raw)
+	case u.Host == "" || u.Port() == "":
+		return fmt.Errorf("%q needs a host and a port, as in http://127.0.0.1:2379", raw)
+	case u.Path != "" && u.Path != "/":
+		return fmt.Errorf("%q must not have a path", raw)
 	}
 	return nil
 }
@@ -62,7 +68,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != fs.ModeSocket:
-		return fmt.Errorf("%s exists and is no socket", path)
+		return fmt.Errorf("%s exists and is not a socket", path)
 	}
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", path)
@@ -84,29 +90,6 @@ func Of(l net.Listener) string {
 	return "http://" + l.Addr().String()
 }
 
-// socketName is what tells a socket from others, for messages.
-func socketName(u *url.URL) string {
-	if isUnix(u) {
-		return socketPath(u)
-	}
-	return u.Host
-}
-
-func checkURL(raw string) error {
-	u, err := url.Parse(raw)
-	switch {
-	case err != nil:
-		return fmt.Errorf("%q is not a URL such as http://127.0.0.1:2379", raw)
-	case u.Scheme != "http" && u.Scheme != "https":
-		return fmt.Errorf("%q: only http:// and https:// URLs are supported, and unix:// and unixs:// for sockets", raw)
-	case u.Host == "" || u.Port() == "":
-		return fmt.Errorf("%q needs a host and a port, as in http://127.0.0.1:2379", raw)
-	case u.Path != "" && u.Path != "/":
-		return fmt.Errorf("%q must not have a path", raw)
-	}
-	return nil
-}
-
 // Listen opens a socket for each URL, unless one is given. kind is the middle of the flag's name, for errors.
 func Listen(ctx context.Context, kind string, urls []string, given net.Listener) ([]net.Listener, error) {
 	if given != nil {
@@ -126,20 +109,20 @@ func Listen(ctx context.Context, kind string, urls []string, given net.Listener)
 			_ = l.Close()
 		}
 		if errors.Is(err, syscall.EADDRINUSE) {
-			return nil, fmt.Errorf("%s is in use by another process: stop it or change listen-%s-urls", socketName(u), kind)
+			return nil, fmt.Errorf("%s is in use by another process: stop it or change listen-%s-urls", strings.TrimSuffix(socketPath(u), "/"), kind)
 		}
 		return nil, fmt.Errorf("listen for %ss on %s: %w", kind, raw, err)
 	}
 	return open, nil
 }
 
-// IsSecure reports whether TLS is spoken at a URL.
+// IsSecure reports whether a URL uses TLS.
 func IsSecure(raw string) bool {
 	u, err := url.Parse(raw)
 	return err == nil && (u.Scheme == "https" || u.Scheme == "unixs")
 }
 
-// AsSecure gives a URL the scheme of TLS if that is spoken at another.
+// AsSecure returns raw with a TLS scheme if the URL as uses TLS.
 func AsSecure(raw, as string) string {
 	scheme, rest, ok := strings.Cut(raw, "://")
 	if !ok || !IsSecure(as) || IsSecure(raw) {

@@ -21,7 +21,7 @@ type Proposer interface {
 // Alarms are the alarms as of the last applied batch, readable without a lock. The zero value has none.
 type Alarms struct {
 	list          atomic.Pointer[[]state.Alarm]
-	accusations   atomic.Uint64 // counts the entries that have named a member as corrupt
+	reports       atomic.Uint64 // counts the entries that have named a member as corrupt
 	liveAtNoSpace atomic.Int64  // the live bytes when the NOSPACE alarm came on
 }
 
@@ -35,7 +35,7 @@ func (a *Alarms) List() []state.Alarm {
 
 // Follow takes the alarms of an applied batch. It logs a change, and reports whether there was one.
 func (a *Alarms) Follow(b node.Batch, log *slog.Logger) bool {
-	if a.accusations.Swap(b.Accusations) == b.Accusations && slices.Equal(a.List(), b.Alarms) {
+	if a.reports.Swap(b.Accusations) == b.Accusations && slices.Equal(a.List(), b.Alarms) {
 		return false
 	}
 	alarms := b.Alarms
@@ -44,10 +44,10 @@ func (a *Alarms) Follow(b node.Batch, log *slog.Logger) bool {
 	}
 	a.list.Store(&alarms)
 	for _, each := range alarms {
-		log.Warn("alarm is on", "alarm", each.Type.String(), "about", hex(each.Member), "raised", each.Raised)
+		log.Warn("alarm is active", "alarm", each.Type.String(), "about", hex(each.Member), "raised", each.Raised)
 	}
 	if len(alarms) == 0 {
-		log.Info("no alarm is on")
+		log.Info("all alarms are cleared")
 	}
 	return true
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,8 +23,7 @@ import (
 )
 
 const (
-	// initialCheckWait bounds how long a member that starts waits for the others
-	// to answer with their hashes.
+	// initialCheckWait limits how long a starting member waits for the hashes of the others.
 	initialCheckWait  = 5 * time.Second
 	initialCheckRetry = 50 * time.Millisecond
 	// scrubCost is how much is compared with its checksums at one time: one for
@@ -31,9 +31,9 @@ const (
 	scrubCost = 20_000
 )
 
-// ErrDiverged means that the member's data is not that of the others.
-var ErrDiverged = errors.New("this member's data differs from that of the other members: " +
-	"remove the member, delete its data-dir, and add it anew")
+// ErrDiverged means that the member's data differs from the majority's.
+var ErrDiverged = errors.New("this member's data differs from the other members': " +
+	"remove the member, delete its data-dir, and add it again")
 
 // CheckerConfig is everything that a Checker uses.
 type CheckerConfig struct {
@@ -68,7 +68,7 @@ type CheckerConfig struct {
 // cluster, as in etcd.
 type Checker struct {
 	cfg                      CheckerConfig
-	dismissed                atomic.Uint64 // the count of accusations that are not about this member's current data
+	dismissed                atomic.Uint64 // how many divergence reports do not concern this member's current data
 	checked                  chan struct{} // closed once CheckInitially has passed
 	comparisons, divergences atomic.Int64
 }
@@ -81,8 +81,8 @@ func (c *Checker) Stats() (comparisons, divergences int64) {
 	return c.comparisons.Load(), c.divergences.Load()
 }
 
-// Dismiss says that the first so many accusations are about data that a snapshot replaces.
-func (c *Checker) Dismiss(accusations uint64) { c.dismissed.Store(accusations) }
+// Dismiss ignores the first so many divergence reports, which concern data that a snapshot replaces.
+func (c *Checker) Dismiss(reports uint64) { c.dismissed.Store(reports) }
 
 // Run scrubs this member's values and, while it leads, compares the members, until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
@@ -137,15 +137,15 @@ func (c *Checker) compareStates(ctx context.Context, before uint64) uint64 {
 	})
 	r, ok := response.(*pb.HashKVResponse)
 	if err != nil || !ok {
-		c.cfg.Logger.Debug("members were not compared", "err", err)
+		c.cfg.Logger.Debug("cannot compare members", "err", err)
 		return before
 	}
 	index := uint64(r.HashRevision)
 	mine := c.fingerprint(index)
 	votes := c.poll(ctx, others, peer.CallFingerprint, protowire.AppendVarint(nil, index))
 	votes[c.cfg.MemberID] = mine
-	c.raiseOrClear(votes, len(others)+1, func(member uint64, right string) state.Command {
-		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member, Index: index, Sum: []byte(right)}}
+	c.raiseOrClear(votes, len(others)+1, func(member uint64, majority string) state.Command {
+		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member, Index: index, Sum: []byte(majority)}}
 	})
 	return index
 }
@@ -157,7 +157,7 @@ func (c *Checker) CompareHashes(ctx context.Context) {
 	defer cancel()
 	h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
 	if err != nil {
-		c.cfg.Logger.Warn("hashes were not compared", "err", err)
+		c.cfg.Logger.Warn("cannot compare hashes", "err", err)
 		return
 	}
 	others := c.others()
@@ -176,22 +176,20 @@ func (c *Checker) CompareHashes(ctx context.Context) {
 
 // raiseOrClear raises the CORRUPT alarm for each member that differs from the majority, and clears the alarms once all
 // members agree.
-func (c *Checker) raiseOrClear(votes map[uint64]string, members int, accuse func(member uint64, right string) state.Command) {
-	right, wrong := majorityOf(votes, members)
-	if len(wrong) > 0 {
-		c.divergences.Add(int64(len(wrong)))
-	}
-	for _, member := range wrong {
-		c.cfg.Logger.Error("members differ", "about", hex(member), "answers", len(votes), "members", members)
-		if err := c.cfg.Node.ProposeOnce(accuse(member, right)); err != nil {
-			c.cfg.Logger.Warn("the alarm was not raised", "err", err)
+func (c *Checker) raiseOrClear(votes map[uint64]string, members int, report func(member uint64, majority string) state.Command) {
+	majority, differing := majorityOf(votes, members)
+	c.divergences.Add(int64(len(differing)))
+	for _, member := range differing {
+		c.cfg.Logger.Error("member data differs", "about", hex(member), "answers", len(votes), "members", members)
+		if err := c.cfg.Node.ProposeOnce(report(member, majority)); err != nil {
+			c.cfg.Logger.Warn("cannot raise the CORRUPT alarm", "err", err)
 		}
 	}
 	if len(votes) < members {
 		return
 	}
 	c.comparisons.Add(1)
-	if len(wrong) > 0 {
+	if len(differing) > 0 {
 		return
 	}
 	for _, a := range c.cfg.Alarms.List() {
@@ -202,8 +200,8 @@ func (c *Checker) raiseOrClear(votes map[uint64]string, members int, accuse func
 }
 
 // majorityOf returns the majority's value and the members that differ from it. If the responses differ without a
-// majority, wrong is member 0.
-func majorityOf(votes map[uint64]string, members int) (right string, wrong []uint64) {
+// majority, differing is member 0.
+func majorityOf(votes map[uint64]string, members int) (majority string, differing []uint64) {
 	counts := make(map[string]int)
 	for _, v := range votes {
 		counts[v]++
@@ -217,10 +215,10 @@ func majorityOf(votes map[uint64]string, members int) (right string, wrong []uin
 		}
 		for member, other := range votes {
 			if other != v {
-				wrong = append(wrong, member)
+				differing = append(differing, member)
 			}
 		}
-		return v, wrong
+		return v, differing
 	}
 	return "", []uint64{0}
 }
@@ -235,15 +233,14 @@ func (c *Checker) others() (ids []uint64) {
 	return ids
 }
 
-// poll asks members and returns their answers; of those that have none, or do
-// not answer, nothing.
-func (c *Checker) poll(ctx context.Context, members []uint64, method byte, question []byte) map[uint64]string {
+// poll calls the members and returns the responses that are not empty.
+func (c *Checker) poll(ctx context.Context, members []uint64, method byte, request []byte) map[uint64]string {
 	var mu sync.Mutex // protects votes
 	votes := make(map[uint64]string)
 	var wg sync.WaitGroup
 	for _, id := range members {
 		wg.Go(func() {
-			answer, err := c.cfg.Call(ctx, id, method, question)
+			answer, err := c.cfg.Call(ctx, id, method, request)
 			if err != nil || len(answer) == 0 {
 				c.cfg.Logger.Debug("a member did not answer a comparison", "member", hex(id), "err", err)
 				return
@@ -261,7 +258,7 @@ func (c *Checker) poll(ctx context.Context, members []uint64, method byte, quest
 func (c *Checker) ServeCall(ctx context.Context, method byte, body []byte) ([]byte, error) {
 	args, err := peer.ParseVarints(body, 1)
 	if err != nil || len(args) != 1 {
-		return nil, errors.Join(err, errors.New("one number is needed"))
+		return nil, errors.Join(err, errors.New("malformed call: expected one number"))
 	}
 	if method == peer.CallFingerprint {
 		// The entry is committed; this member has it once it has caught up.
@@ -280,8 +277,7 @@ func (c *Checker) ServeCall(ctx context.Context, method byte, body []byte) ([]by
 	return []byte(encodeHash(h)), nil
 }
 
-// fingerprint returns what the entry at index asked for, empty if that is not
-// remembered.
+// fingerprint returns the fingerprint taken at index, or "" if it is no longer kept.
 func (c *Checker) fingerprint(index uint64) (sum string) {
 	c.cfg.Store.With(func(m *state.Machine) {
 		if f, ok := m.Fingerprint(index); ok {
@@ -296,7 +292,7 @@ func encodeHash(h checkpoint.KVHash) string {
 	return string(protowire.AppendVarint(b, uint64(h.Hash)))
 }
 
-// sameCompact reports whether two hashes are of the same stretch of history.
+// sameCompact reports whether two hashes are of the same range of revisions.
 func sameCompact(a, b string) bool {
 	x, n := protowire.ConsumeVarint([]byte(a))
 	y, k := protowire.ConsumeVarint([]byte(b))
@@ -311,47 +307,40 @@ func (c *Checker) CheckAlarm() {
 	default:
 		return
 	}
-	if c.accused() && c.cfg.Alarms.accusations.Load() != c.dismissed.Load() && !c.acquitted() {
+	if c.alarmed() && c.cfg.Alarms.reports.Load() != c.dismissed.Load() && !c.repaired() {
 		c.cfg.Fail(ErrDiverged)
 	}
 }
 
-// accused reports whether an alarm that members raised names this member.
-func (c *Checker) accused() bool {
-	for _, a := range c.cfg.Alarms.List() {
-		if a.Type == pb.AlarmType_CORRUPT && a.Raised && a.Member == c.cfg.MemberID {
-			return true
-		}
-	}
-	return false
+// alarmed reports whether an alarm that members raised names this member.
+func (c *Checker) alarmed() bool {
+	return slices.Contains(c.cfg.Alarms.List(), state.Alarm{Type: pb.AlarmType_CORRUPT, Member: c.cfg.MemberID, Raised: true})
 }
 
-func (c *Checker) acquitted() (ok bool) {
+// repaired reports whether the state, rebuilt from the WAL, has the fingerprint of the majority.
+func (c *Checker) repaired() (ok bool) {
 	c.cfg.Store.With(func(m *state.Machine) { ok = m.Acquitted(c.cfg.MemberID) })
 	return ok
 }
 
-// CheckInitially compares this member's data with that of the others if it is
-// to, or if it was found to differ before it was stopped and the log that it has
-// just read again does not say that all is well. It is called when the member
-// has joined.
+// CheckInitially compares this member's data with the others' if Initial is set, or if a CORRUPT alarm names it and
+// replaying the WAL has not repaired its state. It is called once the member has joined.
 func (c *Checker) CheckInitially(ctx context.Context) error {
-	accusations := c.cfg.Alarms.accusations.Load()
-	suspect := c.accused() && !c.acquitted()
+	reports := c.cfg.Alarms.reports.Load()
+	suspect := c.alarmed() && !c.repaired()
 	if suspect || c.cfg.Initial {
 		agreed, err := c.agrees(ctx)
 		if err != nil || suspect && !agreed {
 			return errors.Join(ErrDiverged, err)
 		}
 	}
-	c.dismissed.Store(min(accusations, c.cfg.Alarms.accusations.Load())) // fewer if a checkpoint came meanwhile
+	c.dismissed.Store(min(reports, c.cfg.Alarms.reports.Load())) // fewer if a checkpoint came meanwhile
 	close(c.checked)
 	return nil
 }
 
-// agrees compares hashes with the other members, and waits for their answers,
-// though not long: they may all be starting. It returns an error if some differ,
-// and whether a majority is known to have the same.
+// agrees reports whether a majority has this member's hash, and returns an error if any member differs. It waits for
+// the others only briefly, because they may all be starting.
 func (c *Checker) agrees(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, initialCheckWait)
 	defer cancel()
@@ -366,7 +355,7 @@ func (c *Checker) agrees(ctx context.Context) (bool, error) {
 			if vote == mine {
 				same++
 			} else if sameCompact(vote, mine) {
-				return false, fmt.Errorf("at revision %d it does not have what %s has", h.Revision, hex(member))
+				return false, fmt.Errorf("its hash at revision %d differs from that of member %s", h.Revision, hex(member))
 			}
 		}
 		if same == len(others)+1 {
@@ -381,7 +370,7 @@ func (c *Checker) agrees(ctx context.Context) (bool, error) {
 // AwaitInitialCheck returns once clients may be served, false if the member
 // ends before.
 func (c *Checker) AwaitInitialCheck(ctx context.Context) bool {
-	if !c.cfg.Initial && !c.accused() {
+	if !c.cfg.Initial && !c.alarmed() {
 		return true
 	}
 	select {

@@ -12,8 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// hashTriesMax is how often a hash is begun again because a compaction was
-// applied in the middle of it.
+// hashTriesMax is how often a hash is restarted because a compaction was applied meanwhile.
 const hashTriesMax = 10
 
 // errHashMoved: a compaction or a received checkpoint overtook the hash.
@@ -34,7 +33,7 @@ func (k *Checkpointer) hashKV(ctx context.Context, rev int64) (checkpoint.KVHash
 	return checkpoint.KVHash{}, fmt.Errorf("%w: history is compacted faster than it can be hashed", rpc.ErrTooManyRequests)
 }
 
-// keptAt tells which versions at or below the compact revision etcd hashes:
+// keptAt selects the versions at or below the compact revision that etcd hashes:
 // those that can be read at rev, and if nothing can be, all that the
 // compaction has left.
 func (k *Checkpointer) keptAt(compact, rev int64) (checkpoint.Kept, error) {
@@ -66,9 +65,8 @@ func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (rpc.KVHash, error
 	return h, err
 }
 
-// givenHashes are the newest hashes that were given out. One of them is given
-// again once history was compacted at its revision, as etcd does: it is of more
-// than what is left.
+// givenHashes caches the newest results of HashKV. As in etcd, a cached hash is returned once history has been compacted
+// at its revision, because it can no longer be computed.
 type givenHashes struct {
 	mu   sync.Mutex // protects list
 	list []rpc.KVHash

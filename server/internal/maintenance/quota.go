@@ -12,21 +12,19 @@ import (
 )
 
 const (
-	// quotaClearPercent of the quota is what the data must be below for a
-	// NOSPACE alarm that a member raised to go by itself. The gap keeps the
-	// alarm from coming and going with every delete. It is above the 90 % at which
+	// quotaClearPercent of the quota is the usage below which a NOSPACE alarm that a member raised is cleared. The gap
+	// keeps the alarm from flapping. It is above the 90 % at which
 	// the recipes' producers stop, so that a backlog alone cannot keep the alarm on.
 	quotaClearPercent = 95
 	// The reserve above the quota, for writes that free space, is this part of the
 	// quota, but no less than reserveFloorBytes.
 	reserveQuotaShare = 10
 	reserveFloorBytes = 4 << 20
-	// historyQuotaShare bounds the history to this part of the quota, if that is
+	// historyQuotaShare limits the history to this part of the quota, if that is
 	// less than HistoryBytes, but to no less than historyFloorBytes.
 	historyQuotaShare = 4
 	historyFloorBytes = 1 << 20
-	// noSpaceInterval is the time between two looks for space while a member has
-	// run out of it.
+	// noSpaceInterval is the time between two checks for free space while a NOSPACE alarm is on.
 	noSpaceInterval = 100 * time.Millisecond
 )
 
@@ -107,7 +105,7 @@ func (q *Quota) historyCrowds() bool {
 // that is not compacted. Free pages of the checkpoint do not count.
 func (q *Quota) usedBytes() int64 { return q.cfg.Store.LiveBytes() + q.cfg.Store.HistoryBytes() }
 
-// HistoryLimit is what history may take before it is cut whatever the retention.
+// HistoryLimit is what history may take before it is compacted regardless of the retention.
 func HistoryLimit(historyBytes, quota int64) int64 {
 	if quota < 0 {
 		return historyBytes
@@ -122,9 +120,8 @@ func (q *Quota) Alarm() state.Command {
 	}}
 }
 
-// clearIfRoom ends, on the leader, the alarms about space that members raised once
-// there is enough again, and they were on long enough to be seen. It does not
-// wait, and returns when to look again.
+// clearIfRoom clears, on the leader, the NOSPACE alarms that members raised, once there is space again and they have been
+// on for Hold. It does not wait, and returns the delay until the next check.
 func (q *Quota) clearIfRoom(now time.Time) time.Duration {
 	if !q.alarmRaised() {
 		q.fullSince = time.Time{}
@@ -135,7 +132,7 @@ func (q *Quota) clearIfRoom(now time.Time) time.Duration {
 	}
 	if !q.crowded() && now.Sub(q.fullSince) >= q.cfg.Hold {
 		for _, a := range q.cfg.Alarms.List() {
-			if a.Type == pb.AlarmType_NOSPACE && a.Raised {
+			if isNoSpace(a) && a.Raised {
 				clearAlarm(q.cfg.Node, a)
 			}
 		}
@@ -143,7 +140,7 @@ func (q *Quota) clearIfRoom(now time.Time) time.Duration {
 	return noSpaceInterval
 }
 
-// crowded reports whether too much of the quota is in use for the alarm to go.
+// crowded reports whether usage is too high to clear the alarm.
 func (q *Quota) crowded() bool {
 	return q.cfg.Bytes >= 0 && q.usedBytes() >= q.cfg.Bytes/100*quotaClearPercent
 }

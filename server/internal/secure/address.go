@@ -4,8 +4,8 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
-	"net"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -22,15 +22,11 @@ func CheckAddress(ctx context.Context, names Resolver, c *x509.Certificate, remo
 	if len(c.IPAddresses) == 0 && len(c.DNSNames) == 0 {
 		return nil
 	}
-	host, _, err := net.SplitHostPort(remote)
+	from, err := netip.ParseAddrPort(remote)
 	if err != nil {
-		return fmt.Errorf("the other side's address: %w", err)
+		return fmt.Errorf("peer address: %w", err)
 	}
-	addr, err := netip.ParseAddr(host)
-	if err != nil {
-		return fmt.Errorf("the other side's address: %w", err)
-	}
-	addr = addr.Unmap().WithZone("")
+	addr := from.Addr().Unmap().WithZone("")
 	for _, ip := range c.IPAddresses {
 		if a, ok := netip.AddrFromSlice(ip); ok && a.Unmap() == addr {
 			return nil
@@ -38,15 +34,10 @@ func CheckAddress(ctx context.Context, names Resolver, c *x509.Certificate, remo
 	}
 	has := func(name string) bool {
 		addrs, err := names.LookupHost(ctx, name)
-		if err != nil {
-			return false
-		}
-		for _, a := range addrs {
-			if parsed, err := netip.ParseAddr(a); err == nil && parsed.Unmap().WithZone("") == addr {
-				return true
-			}
-		}
-		return false
+		return err == nil && slices.ContainsFunc(addrs, func(a string) bool {
+			parsed, err := netip.ParseAddr(a)
+			return err == nil && parsed.Unmap().WithZone("") == addr
+		})
 	}
 	wild := false
 	for _, name := range c.DNSNames {
@@ -65,7 +56,7 @@ func CheckAddress(ctx context.Context, names Resolver, c *x509.Certificate, remo
 			}
 		}
 	}
-	return fmt.Errorf("the certificate is for %s, and the other side is at %s", strings.Join(Names(c), ", "), addr)
+	return fmt.Errorf("the certificate is valid for %s, but the peer connects from %s", strings.Join(Names(c), ", "), addr)
 }
 
 // Names are the addresses and hosts that a certificate is for.

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -43,26 +42,22 @@ func (a Auto) renew(log *slog.Logger) error {
 	}
 	cert, key, ends, err := a.generate()
 	if err != nil {
-		return fmt.Errorf("make a certificate: %w", err)
+		return fmt.Errorf("generate a certificate: %w", err)
 	}
 	// The key first: a certificate without its key is only a reason to make both again.
 	if err := errors.Join(replace(a.key(), key), replace(a.cert(), cert)); err != nil {
 		return err
 	}
-	log.Info("made a self-signed certificate", "cert", a.cert(), "ends", ends)
+	log.Info("generated a self-signed certificate", "cert", a.cert(), "expires", ends)
 	return nil
 }
 
 // generate returns a certificate and its key, as PEM.
 func (a Auto) generate() (cert, key []byte, ends time.Time, err error) {
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, nil, ends, err
-	}
 	now := time.Now()
 	ends = now.AddDate(max(a.Years, 1), 0, 0)
 	t := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{Organization: []string{"latchkey"}},
+		Subject:   pkix.Name{Organization: []string{"latchkey"}},
 		NotBefore: now.Add(-time.Hour), NotAfter: ends, // clocks differ
 		KeyUsage:    x509.KeyUsageKeyEncipherment | x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 )
@@ -65,7 +66,7 @@ func (f *files) current() *material {
 		f.failed = ""
 	case err.Error() != f.failed:
 		f.failed = err.Error()
-		f.settings.Logger.Error("a new certificate, key, CA or revocation list can not be used; the old one stays in force", "err", err)
+		f.settings.Logger.Error("a new certificate, key, CA or revocation list cannot be used; keeping the old one", "err", err)
 	}
 	return f.now
 }
@@ -103,10 +104,10 @@ func (f *files) refresh() error {
 		return err
 	}
 	if ends := next.certificate.Leaf.NotAfter; time.Now().After(ends) {
-		s.Logger.Error("the certificate has ended: nobody will accept it", "cert", s.CertFile, "ended", ends)
+		s.Logger.Error("the certificate has expired: connections will be refused", "cert", s.CertFile, "expired", ends)
 	}
 	if f.now != nil {
-		s.Logger.Info("certificates were read again", "cert", s.CertFile, "ends", next.certificate.Leaf.NotAfter)
+		s.Logger.Info("reloaded certificates", "cert", s.CertFile, "expires", next.certificate.Leaf.NotAfter)
 	}
 	f.now = next
 	return nil
@@ -170,7 +171,7 @@ func (f *files) parse() (*material, error) {
 	}
 	if s.CRLFile != "" {
 		if m.revoked, err = parseRevocation(f.content(s.CRLFile)); err != nil {
-			return nil, f.unreadable("crl-file", s.CRLFile, fmt.Errorf("no revocation list, as PEM or DER: %w", err))
+			return nil, f.unreadable("crl-file", s.CRLFile, fmt.Errorf("not a revocation list in PEM or DER: %w", err))
 		}
 	}
 	return m, nil
@@ -182,40 +183,35 @@ func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
 		return c, nil
 	}
 	switch {
-	case !hasBlock(f.content(cert), "CERTIFICATE"):
+	case len(pemBlocks(f.content(cert), "CERTIFICATE")) == 0:
 		return c, f.unreadable(which+"cert-file", cert, errors.New("it holds no certificate in PEM"))
-	case !hasBlock(f.content(key), "PRIVATE KEY"):
+	case len(pemBlocks(f.content(key), "PRIVATE KEY")) == 0:
 		return c, f.unreadable(which+"key-file", key, errors.New("it holds no private key in PEM"))
 	}
-	return c, f.unreadable(which+"key-file", key, fmt.Errorf("it does not go with the certificate %s: %w", cert, err))
+	return c, f.unreadable(which+"key-file", key, fmt.Errorf("it does not match the certificate %s: %w", cert, err))
 }
 
-// hasBlock tells whether a block of that type is in content; types end alike.
-func hasBlock(content []byte, kind string) bool {
+// pemBlocks returns the content of the PEM blocks of a kind; a private key may be of any algorithm.
+func pemBlocks(content []byte, kind string) (blocks [][]byte) {
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if bytes.HasSuffix([]byte(block.Type), []byte(kind)) {
-			return true
+		if block.Type == kind || kind == "PRIVATE KEY" && strings.HasSuffix(block.Type, kind) {
+			blocks = append(blocks, block.Bytes)
 		}
 	}
-	return false
+	return blocks
 }
 
 func authorities(content []byte) (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
-	n := 0
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		c, err := x509.ParseCertificate(block.Bytes)
+	pool, blocks := x509.NewCertPool(), pemBlocks(content, "CERTIFICATE")
+	if len(blocks) == 0 {
+		return nil, errors.New("it holds no certificate in PEM")
+	}
+	for _, der := range blocks {
+		c, err := x509.ParseCertificate(der)
 		if err != nil {
 			return nil, err
 		}
 		pool.AddCert(c)
-		n++
-	}
-	if n == 0 {
-		return nil, errors.New("it holds no certificate in PEM")
 	}
 	return pool, nil
 }

@@ -7,6 +7,7 @@
 package secure
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -51,9 +52,7 @@ type Policy struct {
 
 // New checks the settings and reads their files. Its errors are one line each and name the setting to change.
 func New(s Settings) (*Policy, error) {
-	if s.Logger == nil {
-		s.Logger = slog.New(slog.DiscardHandler)
-	}
+	s.Logger = cmp.Or(s.Logger, slog.New(slog.DiscardHandler))
 	p := &Policy{settings: s}
 	p.demands = s.ClientCertAuth || s.TrustedCAFile != "" || s.CRLFile != "" || len(s.AllowedCN)+len(s.AllowedHostnames)+len(s.AllowedURIs) > 0
 	err := s.apply(&p.base)
@@ -83,7 +82,7 @@ func (s Settings) apply(c *tls.Config) (err error) {
 		return err
 	}
 	if c.MinVersion == tls.VersionTLS13 && len(s.CipherSuites) > 0 {
-		return errors.New("cipher-suites has no effect with tls-min-version TLS1.3, whose suites are not for choice: leave one out")
+		return errors.New("cipher-suites has no effect with tls-min-version TLS1.3, whose suites are not configurable: remove one of the two")
 	}
 	return nil
 }
@@ -98,22 +97,19 @@ func (s Settings) check() error {
 	case (s.ClientCertFile == "") != (s.ClientKeyFile == ""):
 		return fmt.Errorf("%s and %s must be set together", flag("client-cert-file"), flag("client-key-file"))
 	case len(s.AllowedCN) > 0 && len(s.AllowedHostnames) > 0:
-		return fmt.Errorf("%s and %s exclude each other", flag("cert-allowed-cn"), flag("cert-allowed-hostname"))
+		return fmt.Errorf("%s and %s are mutually exclusive", flag("cert-allowed-cn"), flag("cert-allowed-hostname"))
 	case slices.ContainsFunc(s.AllowedURIs, func(u string) bool { return !strings.Contains(u, "://") }):
-		return fmt.Errorf("%s lists URIs, such as spiffe://trust.domain/member", flag("cert-allowed-uri"))
+		return fmt.Errorf("%s must list URIs, such as spiffe://trust.domain/member", flag("cert-allowed-uri"))
 	case !s.Configured():
 		return fmt.Errorf("%s and %s are not set", flag("cert-file"), flag("key-file"))
 	case s.auto() && s.Flag != "" && (s.TrustedCAFile != "" || s.ClientCertAuth):
-		return fmt.Errorf("%s makes certificates that no %s can check: leave one of them out", flag("auto-tls"), flag("trusted-ca-file"))
+		return fmt.Errorf("%s generates certificates that %s cannot verify: remove one of the two", flag("auto-tls"), flag("trusted-ca-file"))
 	}
 	return nil
 }
 
 // auto tells whether the certificate is one that we make.
 func (s Settings) auto() bool { return s.CertFile == "" && s.Auto.Dir != "" }
-
-// Demands tells whether who connects must show a certificate.
-func (p *Policy) Demands() bool { return p.demands }
 
 // Ends tells until when the certificate holds.
 func (p *Policy) Ends() time.Time { return p.files.current().certificate.Leaf.NotAfter }
@@ -156,7 +152,7 @@ func (p *Policy) Client(name string) *tls.Config {
 }
 
 // errNobody: a certificate is demanded and there is none. Go's own check comes first; this is the second lock.
-var errNobody = errors.New("the other side shows no certificate")
+var errNobody = errors.New("the peer presented no certificate")
 
 // verify is what is asked of the other side beyond a chain to an authority.
 func (p *Policy) verify(s tls.ConnectionState, now *material) error {
@@ -175,11 +171,11 @@ func (p *Policy) verify(s tls.ConnectionState, now *material) error {
 	}
 	if names := p.settings.AllowedHostnames; len(names) > 0 {
 		if !slices.ContainsFunc(names, func(n string) bool { return leaf.VerifyHostname(n) == nil }) {
-			return fmt.Errorf("client certificate authentication failed: the certificate is for none of %s", strings.Join(names, ", "))
+			return fmt.Errorf("client certificate authentication failed: the certificate is not valid for any of %s", strings.Join(names, ", "))
 		}
 	}
 	if allowed := p.settings.AllowedURIs; len(allowed) > 0 && !slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return allows(allowed, u.String()) }) {
-		return fmt.Errorf("client certificate authentication failed: the certificate has no identity of %s", strings.Join(allowed, ", "))
+		return fmt.Errorf("client certificate authentication failed: the certificate has none of the URIs %s", strings.Join(allowed, ", "))
 	}
 	return nil
 }

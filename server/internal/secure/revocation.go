@@ -3,7 +3,6 @@ package secure
 import (
 	"bytes"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 )
@@ -14,32 +13,21 @@ type revocation map[string]struct{}
 
 // parseRevocation reads lists in DER, or any number of them in PEM.
 func parseRevocation(content []byte) (revocation, error) {
+	lists := [][]byte{content}
+	if bytes.Contains(content, []byte("-----BEGIN")) {
+		if lists = pemBlocks(content, "X509 CRL"); len(lists) == 0 {
+			return nil, errors.New("it holds no revocation list")
+		}
+	}
 	r := make(revocation)
-	add := func(der []byte) error {
+	for _, der := range lists {
 		list, err := x509.ParseRevocationList(der)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, e := range list.RevokedCertificateEntries {
 			r[string(e.SerialNumber.Bytes())] = struct{}{}
 		}
-		return nil
-	}
-	if !bytes.Contains(content, []byte("-----BEGIN")) {
-		return r, add(content)
-	}
-	lists := 0
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "X509 CRL" {
-			continue
-		}
-		if err := add(block.Bytes); err != nil {
-			return nil, err
-		}
-		lists++
-	}
-	if lists == 0 {
-		return nil, errors.New("it holds no revocation list")
 	}
 	return r, nil
 }

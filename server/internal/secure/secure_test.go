@@ -61,18 +61,18 @@ func TestErrors(t *testing.T) {
 	require.NoError(t, os.WriteFile(junk, []byte("junk"), 0o600))
 	good := Settings{CertFile: one.Cert, KeyFile: one.Key}
 	for want, change := range map[string]func(*Settings){
-		"cert-file and key-file are not set":                                              func(s *Settings) { *s = Settings{} },
-		"cert-file is set without key-file":                                               func(s *Settings) { s.KeyFile = "" },
-		"key-file is set without cert-file":                                               func(s *Settings) { s.CertFile = "" },
-		"key-file: " + a.Dir + "/none: no such file or directory":                         func(s *Settings) { s.KeyFile = a.Dir + "/none" },
-		"peer-cert-file: " + junk + ": it holds no certificate in PEM":                    func(s *Settings) { s.CertFile, s.Flag = junk, "peer-" },
-		"key-file: " + junk + ": it holds no private key in PEM":                          func(s *Settings) { s.KeyFile = junk },
-		"key-file: " + two.Key + ": it does not go with the certificate " + one.Cert:      func(s *Settings) { s.KeyFile = two.Key },
-		"trusted-ca-file: " + junk + ": it holds no certificate in PEM":                   func(s *Settings) { s.TrustedCAFile = junk },
-		"client-crl-file: " + junk + ": no revocation list, as PEM or DER":                func(s *Settings) { s.CRLFile = junk },
-		"peer-crl-file: " + one.Cert + ": no revocation list, as PEM or DER: it holds no": func(s *Settings) { s.CRLFile, s.Flag = one.Cert, "peer-" },
-		"client-cert-file and client-key-file must be set together":                       func(s *Settings) { s.ClientCertFile = one.Cert },
-		"cert-allowed-uri lists URIs, such as spiffe://trust.domain/member":               func(s *Settings) { s.AllowedURIs = []string{"m0"} },
+		"cert-file and key-file are not set":                                                func(s *Settings) { *s = Settings{} },
+		"cert-file is set without key-file":                                                 func(s *Settings) { s.KeyFile = "" },
+		"key-file is set without cert-file":                                                 func(s *Settings) { s.CertFile = "" },
+		"key-file: " + a.Dir + "/none: no such file or directory":                           func(s *Settings) { s.KeyFile = a.Dir + "/none" },
+		"peer-cert-file: " + junk + ": it holds no certificate in PEM":                      func(s *Settings) { s.CertFile, s.Flag = junk, "peer-" },
+		"key-file: " + junk + ": it holds no private key in PEM":                            func(s *Settings) { s.KeyFile = junk },
+		"key-file: " + two.Key + ": it does not match the certificate " + one.Cert:          func(s *Settings) { s.KeyFile = two.Key },
+		"trusted-ca-file: " + junk + ": it holds no certificate in PEM":                     func(s *Settings) { s.TrustedCAFile = junk },
+		"client-crl-file: " + junk + ": not a revocation list in PEM or DER":                func(s *Settings) { s.CRLFile = junk },
+		"peer-crl-file: " + one.Cert + ": not a revocation list in PEM or DER: it holds no": func(s *Settings) { s.CRLFile, s.Flag = one.Cert, "peer-" },
+		"client-cert-file and client-key-file must be set together":                         func(s *Settings) { s.ClientCertFile = one.Cert },
+		"cert-allowed-uri must list URIs, such as spiffe://trust.domain/member":             func(s *Settings) { s.AllowedURIs = []string{"m0"} },
 		"cert-allowed-cn and cert-allowed-hostname exclude each other": func(s *Settings) {
 			s.AllowedCN, s.AllowedHostnames = []string{"a"}, []string{"b"}
 		},
@@ -84,7 +84,7 @@ func TestErrors(t *testing.T) {
 		"cipher-suites has no effect with tls-min-version TLS1.3": func(s *Settings) {
 			s.MinVersion, s.CipherSuites = "TLS1.3", []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}
 		},
-		"peer-auto-tls makes certificates that no peer-trusted-ca-file can check": func(s *Settings) {
+		"peer-auto-tls generates certificates that peer-trusted-ca-file cannot verify": func(s *Settings) {
 			*s = Settings{Flag: "peer-", Auto: Auto{Dir: a.Dir}, TrustedCAFile: a.File()}
 		},
 	} {
@@ -120,12 +120,12 @@ func TestWhoMayConnect(t *testing.T) {
 		{"another's", func(s *Settings) { s.TrustedCAFile, s.AllowedCN = a.File(), []string{"carol", "alice"} }, bob, `the common name "bob" is not allowed`},
 		{"a name demands a certificate", func(s *Settings) { s.AllowedCN = []string{"alice"} }, none, "didn't provide a certificate"},
 		{"hostname", func(s *Settings) { s.TrustedCAFile, s.AllowedHostnames = a.File(), []string{"alice.test"} }, alice, ""},
-		{"another hostname", func(s *Settings) { s.TrustedCAFile, s.AllowedHostnames = a.File(), []string{"alice.test"} }, bob, "is for none of alice.test"},
+		{"another hostname", func(s *Settings) { s.TrustedCAFile, s.AllowedHostnames = a.File(), []string{"alice.test"} }, bob, "is not valid for any of alice.test"},
 		{"identity", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/m0"} }, member, ""},
 		{"below an identity", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/"} }, member, ""},
-		{"above it", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/"} }, member, "has no identity of spiffe://test/"},
-		{"its beginning", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/m"} }, member, "has no identity"},
-		{"no identity", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/"} }, alice, "has no identity"},
+		{"above it", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/"} }, member, "has none of the URIs spiffe://test/"},
+		{"its beginning", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/m"} }, member, "has none of the URIs"},
+		{"no identity", func(s *Settings) { s.TrustedCAFile, s.AllowedURIs = a.File(), []string{"spiffe://test/latchkey/"} }, alice, "has none of the URIs"},
 		{"an identity demands a certificate", func(s *Settings) { s.AllowedURIs = []string{"spiffe://test/"} }, none, "didn't provide a certificate"},
 		{"revoked", func(s *Settings) { s.TrustedCAFile, s.CRLFile = a.File(), a.Revoke("a.crl", false, bob) }, bob, "is revoked"},
 		{"not revoked", func(s *Settings) { s.TrustedCAFile, s.CRLFile = a.File(), a.Revoke("b.crl", true, bob) }, alice, ""},
@@ -175,7 +175,7 @@ func TestWhomToTrust(t *testing.T) {
 	require.ErrorContains(t, clientErr, `"two" is not allowed`)
 	s.AllowedCN, s.AllowedURIs = nil, []string{"spiffe://test/latchkey/"}
 	_, clientErr = meet(t, policy(t, q).Server(), policy(t, s).Client("elsewhere"))
-	require.ErrorContains(t, clientErr, "has no identity")
+	require.ErrorContains(t, clientErr, "has none of the URIs")
 	s.AllowedURIs, s.CRLFile = nil, a.Revoke("crl", false, two)
 	_, clientErr = meet(t, policy(t, q).Server(), policy(t, s).Client("elsewhere"))
 	require.ErrorContains(t, clientErr, "revoked")
@@ -212,7 +212,7 @@ func TestReload(t *testing.T) {
 	for range 3 {
 		require.Equal(t, renewed.Certificate.Leaf.SerialNumber.String(), serial())
 	}
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("the old one stays in force")))
+	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("keeping the old one")))
 	require.NoError(t, os.Remove(server.Key))
 	require.Equal(t, renewed.Certificate.Leaf.SerialNumber.String(), serial())
 	again := a.Issue("server")

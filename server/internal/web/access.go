@@ -30,7 +30,7 @@ func newAccess(cfg Config, users func() bool, next http.Handler) (*access, error
 	a.foreign = http.NewCrossOriginProtection()
 	for _, o := range a.origins {
 		if err := a.foreign.AddTrustedOrigin(o); err != nil {
-			return nil, fmt.Errorf("cors: %q is no origin such as https://example.com: %w", o, err)
+			return nil, fmt.Errorf("cors: %q is not an origin such as https://example.com: %w", o, err)
 		}
 	}
 	return a, nil
@@ -47,7 +47,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.TLS == nil {
 		if host := hostname(r.Host); !a.knows(host) {
-			http.Error(w, fmt.Sprintf("This member is not to be asked as %q without TLS. Use TLS, or list the name with --host-whitelist.", host),
+			http.Error(w, fmt.Sprintf("The host name %q is not allowed without TLS. Use TLS, or list the name with --host-whitelist.", host),
 				http.StatusMisdirectedRequest)
 			return
 		}
@@ -61,7 +61,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if a.foreign != nil {
 		if err := a.foreign.Check(r); err != nil {
-			http.Error(w, "A page of another origin may not ask this member. List the origin with --cors.", http.StatusForbidden)
+			http.Error(w, "Cross-origin requests are not allowed. List the origin with --cors.", http.StatusForbidden)
 			return
 		}
 	}

@@ -39,5 +39,5 @@ func TestCertificateIsNoUser(t *testing.T) {
 		}
 	}
 	_, err := newAccess(Config{Origins: []string{"page.example"}}, nil, nil)
-	require.ErrorContains(t, err, "is no origin")
+	require.ErrorContains(t, err, "is not an origin")
 }

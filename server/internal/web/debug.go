@@ -20,15 +20,11 @@ func serveVersion(w http.ResponseWriter, n Node) {
 		http.Error(w, "the member has not joined its cluster yet", http.StatusServiceUnavailable)
 		return
 	}
-	b, err := json.Marshal(struct {
+	b, _ := json.Marshal(struct { // strings always encode
 		Server  string `json:"etcdserver"`
 		Cluster string `json:"etcdcluster"`
 		Storage string `json:"storage"`
 	}{server, cluster, storage})
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(b)
 }

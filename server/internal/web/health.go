@@ -88,15 +88,12 @@ func writeHealth(w http.ResponseWriter, reason string) {
 	if reason != "" {
 		body.Health = "false"
 	}
-	b, err := json.Marshal(body)
-	switch {
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-	case reason != "":
+	b, _ := json.Marshal(body) // strings always encode
+	if reason != "" {
 		http.Error(w, string(b), http.StatusServiceUnavailable)
-	default:
-		_, _ = w.Write(b)
+		return
 	}
+	_, _ = w.Write(b)
 }
 
 func handleChecks(mux *http.ServeMux, cfg Config, kind string, checks []check) {
@@ -128,7 +125,7 @@ func handleChecks(mux *http.ServeMux, cfg Config, kind string, checks []check) {
 func writeReport(w http.ResponseWriter, r *http.Request, ok bool, report string, log *slog.Logger) {
 	if !ok {
 		http.Error(w, report, http.StatusServiceUnavailable)
-		log.Warn("a check failed", "path", r.URL.Path, "report", report)
+		log.Warn("health check failed", "path", r.URL.Path, "report", report)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

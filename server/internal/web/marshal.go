@@ -64,20 +64,10 @@ func (m *marshaler) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return compact(b), nil
-}
-
-// compact takes out the space that protojson puts in, or not, so that nobody relies on it.
-func compact(b []byte) []byte {
-	if !bytes.Contains(b, []byte(`, "`)) && !bytes.Contains(b, []byte(`, {`)) && !bytes.Contains(b, []byte(`": `)) {
-		return b
-	}
-	var to bytes.Buffer
-	to.Grow(len(b))
-	if json.Compact(&to, b) != nil {
-		return b
-	}
-	return to.Bytes()
+	// protojson varies its whitespace on purpose; clients get the same bytes from every build.
+	var compact bytes.Buffer
+	err = json.Compact(&compact, b)
+	return compact.Bytes(), err
 }
 
 // plain is JSON as it is, without HTML's entities.

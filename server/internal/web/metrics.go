@@ -48,11 +48,7 @@ func NewMetrics(collect func(Emitter)) *Metrics {
 
 // Histogram adds a histogram with count buckets from first seconds up, each twice as wide as the one before.
 func (m *Metrics) Histogram(name, help string, first float64, count int) Histogram {
-	h := prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: name, Help: help, Buckets: Doubling(first, count),
-	})
-	m.registry.MustRegister(h)
-	return h
+	return m.Histograms(name, help, Doubling(first, count))()
 }
 
 // Doubling returns the bounds of count buckets from first seconds up, each twice as wide as the one before.

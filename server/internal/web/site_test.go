@@ -277,7 +277,7 @@ func TestUnixSocket(t *testing.T) {
 
 	require.NoError(t, os.WriteFile(path, []byte("precious"), 0o600))
 	_, err = start(t.TempDir())
-	require.ErrorContains(t, err, "is no socket")
+	require.ErrorContains(t, err, "is not a socket")
 	require.FileExists(t, path)
 }
 
