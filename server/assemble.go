@@ -16,7 +16,7 @@ import (
 // assemble connects the parts; nothing runs yet.
 func (s *Server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
-	s.meters.init(s)
+	s.metrics.init(s)
 	s.store = node.NewStore(rec.Machine)
 	if err := s.assembleAuth(); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 			Woke:    func() bool { return s.hub.Woke() },
 
 			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
-			SyncTook: s.meters.walSync.Observe, ApplyTook: s.meters.applyTook,
+			SyncTook: s.metrics.walSync.Observe, ApplyTook: s.metrics.applyTook,
 		},
 	})
 	return err
@@ -88,7 +88,7 @@ func (s *Server) assembleCluster(rec *datadir.Recovered) {
 			}
 			s.fail(ErrRemoved)
 		},
-		RoundTrip: func(member string, seconds float64) { s.meters.roundTrip(member).Observe(seconds) },
+		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },
 	})
 }
 
@@ -108,7 +108,7 @@ func (s *Server) assembleMaintenance() error {
 	s.checkpointer = maintenance.NewCheckpointer(maintenance.CheckpointerConfig{
 		File: s.dir.Checkpoint, Store: s.store, Machine: datadir.StateConfig(), Compactor: compactor, Quota: s.quota,
 		Checkpointed: s.node.Checkpointed, OnInterval: func() { s.hub.Age() },
-		SaveTook: s.meters.commit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
+		SaveTook: s.metrics.commit.Observe, Fail: s.fail, Stopped: s.stopped.Done(),
 	})
 	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
 		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
@@ -126,7 +126,7 @@ func (s *Server) applied(b node.Batch) {
 	if b.Membership != nil {
 		s.cluster.Follow(b.Membership)
 	}
-	s.meters.leases(b.Leases)
+	s.metrics.leases(b.Leases)
 	s.hub.Publish(b.Events, b.Compact)
 	s.checkpointer.NoteApplied(b.Bytes)
 	if s.alarms.Follow(b, s.log) {

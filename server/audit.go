@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/audit"
 )
 
-// openAudit opens the audit log, if there is to be one.
+// openAudit opens the audit log, if one is configured.
 func (s *Server) openAudit() (err error) {
 	if s.cfg.Audit.File == "" {
 		return nil
@@ -19,7 +19,8 @@ func (s *Server) openAudit() (err error) {
 	return err
 }
 
-// audited puts the audit log around the guard of unary calls, and inside of that of streams, which looks at each message.
+// audited adds the audit log: outside the permission check for unary calls, and inside it for streams, where the check
+// wraps each message.
 func (f *fronts) audited(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) (grpc.UnaryServerInterceptor, grpc.StreamServerInterceptor) {
 	if f.audit == nil {
 		return unary, stream
@@ -33,7 +34,7 @@ func (f *fronts) audited(unary grpc.UnaryServerInterceptor, stream grpc.StreamSe
 	return around, inside
 }
 
-// closeAudit closes it when nobody can ask for anything any more.
+// closeAudit closes the audit log, after the last request has ended.
 func (f *fronts) closeAudit() error {
 	if f.audit == nil {
 		return nil

@@ -39,25 +39,23 @@ func (b backend) ScanLeases(fn func(key string) bool) {
 	b.store.With(func(m *state.Machine) { m.ScanLeases(fn) })
 }
 
-// assembleAuth makes what tells users apart.
+// assembleAuth creates the token store and the permission guard.
 func (s *Server) assembleAuth() error {
 	var err error
 	s.front.tokens, err = auth.NewTokens(auth.Config{Spec: s.cfg.Auth.Token, TTL: s.cfg.Auth.TokenTTL, Logger: s.log})
 	if err != nil {
 		return err
 	}
-	var name func(context.Context) string
-	if s.cfg.ClientTLS.ClientCertAuth {
-		name = commonName
+	name := commonName
+	if !s.cfg.ClientTLS.ClientCertAuth {
+		name = func(context.Context) string { return "" }
 	}
 	limits := rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}
 	s.front.guard = rpc.NewGuard(backend{s}, s.front.tokens, limits, name)
 	return nil
 }
 
-// commonName returns the name in the certificate that a connection's client
-// has proved to have. A call that the gateway makes for somebody else shows the
-// gateway's, which nobody can be.
+// commonName returns the common name of the client's verified certificate. A call of the JSON gateway has none.
 func commonName(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {

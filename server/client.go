@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
-// lazyClient is the member's own client, made when it is first asked for.
+// lazyClient is the member's own client, created on first use.
 type lazyClient struct {
 	mu     sync.Mutex // protects the fields below
 	client *client.Client
@@ -18,9 +18,8 @@ type lazyClient struct {
 }
 
 // Client returns a client of this member alone, for a program that embeds it.
-// It is closed with the member, by Stop before all else, so that its sessions are
-// revoked; the caller need not. It is nil from then on. While users are needed it
-// acts as root.
+// Stop closes it first, so that its sessions are revoked; the caller need not. It is
+// nil from then on. While authentication is enabled it acts as root.
 func (s *Server) Client() *client.Client {
 	l := &s.inProcess
 	l.mu.Lock()
@@ -34,11 +33,11 @@ func (s *Server) Client() *client.Client {
 			conf.Endpoints = append(conf.Endpoints, endpoint.Of(s.listeners.client[i]))
 		}
 	}
-	if len(conf.Endpoints) == 0 { // the member can not tell which certificate its own listener wants
+	if len(conf.Endpoints) == 0 { // the member has no client certificate for its own listener
 		conf.Endpoints = []string{"in-process"}
 		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.front.clients.Dial(), nil }
 	}
-	// Whoever has the Server in his hands has its data as well, so these calls are root's.
+	// A program that holds the Server can read its data anyway, so these calls run as root.
 	conf.Token = func(context.Context) (string, error) { return s.front.tokens.Local(), nil }
 	c, err := client.New(conf)
 	if err != nil {

@@ -139,7 +139,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 	r := rpc.NewRegistry(g, rpc.RegistryConfig{
 		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
 		MessageBytes: s.cfg.MaxRequestBytes + messageOverhead,
-		Observe:      s.meters.calls,
+		Observe:      s.metrics.calls,
 		OuterStats:   ext.StatsHandler,
 	})
 	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
@@ -180,7 +180,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 // newSite makes what the member serves over plain HTTP.
 func (s *Server) newSite() (*web.Site, error) {
 	cfg := web.Config{
-		Node: webNode{backend{s}}, Metrics: s.meters.web, Logger: s.log,
+		Node: webNode{backend{s}}, Metrics: s.metrics.web, Logger: s.log,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {

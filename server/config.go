@@ -36,8 +36,8 @@ type Config struct {
 	// InitialCluster lists the members of a new cluster as
 	// "name=peer-url,name=peer-url"; a member with two peer URLs is listed
 	// twice. Default: this member alone. When the data directory is empty
-	// it must be the same on every member. Later it only says whom to ask who
-	// the members are, should none answer that this one knows.
+	// it must be the same on every member. Later it only names further peers
+	// to ask for the member list if none of the known ones responds.
 	InitialCluster string
 	// InitialClusterState is "new" or "existing". Default "new".
 	InitialClusterState string
@@ -52,32 +52,30 @@ type Config struct {
 	// at least five times HeartbeatInterval, at most 50s.
 	ElectionTimeout time.Duration
 
-	// QuotaBytes bounds keys and values, each key counted with 256 bytes more,
+	// QuotaBytes limits keys and values, each key counted with 256 bytes more,
 	// and the history that is not compacted. Beyond it a NOSPACE alarm is raised:
 	// writes are refused with "database space exceeded", deletes still pass,
-	// history is cut, and the alarm goes, after 5s at the earliest, once less
-	// than 95 % are in use. Default 2 GiB; negative: no bound.
+	// history is compacted, and the alarm clears, after 5s at the earliest, once less
+	// than 95 % are in use. Default 2 GiB; negative: no limit.
 	QuotaBytes int64
-	// MaxRequestBytes bounds one request. Default 1.5 MiB.
+	// MaxRequestBytes limits one request. Default 1.5 MiB.
 	MaxRequestBytes int
-	// MaxTxnOps bounds each list of a transaction. Default 128.
+	// MaxTxnOps limits each list of a transaction. Default 128.
 	MaxTxnOps int
 
 	// AutoCompactionMode is "periodic" or "revision"; AutoCompactionRetention
 	// is then how much history stays: a duration, or a number of revisions.
-	// Defaults "periodic" and one hour; with "revision", no bound of this kind.
-	// Whatever they say, history is cut when
-	// it takes more than HistoryBytes.
+	// Defaults "periodic" and one hour; with "revision", no limit of this kind.
+	// History beyond HistoryBytes is compacted regardless.
 	AutoCompactionMode string
 	// AutoCompactionRetention is explained at AutoCompactionMode. "0" leaves
-	// only the HistoryBytes bound.
+	// only the HistoryBytes limit.
 	AutoCompactionRetention string
-	// HistoryBytes bounds what the versions that are not current take in
-	// memory. Default 64 MiB.
+	// HistoryBytes limits the memory of superseded versions. Default 64 MiB.
 	HistoryBytes int64
 
 	// WatchProgressInterval is how often a watcher that asked for progress is
-	// told how far it is while it has no events; up to a tenth is added. Default
+	// notified while it has no events, plus up to 10 % of jitter. Default
 	// 10 minutes; anything below 100ms counts as 100ms.
 	WatchProgressInterval time.Duration
 
@@ -102,14 +100,14 @@ type Config struct {
 	// hand over sockets that are bound already.
 	Sockets Sockets
 
-	files disk.FS          // of the log; the operating system's but in tests of failures
-	now   func() time.Time // time.Now but in tests
+	files disk.FS          // holds the WAL; tests inject faults
+	now   func() time.Time // tests replace time.Now
 }
 
 // Sockets are listeners that are bound ahead of Start, which closes them.
 type Sockets struct{ Client, Peer net.Listener }
 
-// Defaults of Config, where they are not in its comments' own words.
+// Defaults of Config.
 const (
 	defaultName              = "default"
 	defaultClientURL         = "http://127.0.0.1:2379"
@@ -208,7 +206,7 @@ func (c Config) validateValues() error {
 	return nil
 }
 
-// listenersMax bounds the addresses of one kind.
+// listenersMax limits the addresses of one kind.
 const listenersMax = 16
 
 // RequestBytesLimit is the highest Config.MaxRequestBytes: a request must fit a log entry and a peer's message.

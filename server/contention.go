@@ -12,8 +12,8 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
-// registerContention registers the lock and the election service. Their calls
-// of the other services pass the interceptor that clients' own calls pass.
+// registerContention registers the lock and the election service. Their KV and
+// lease calls go through the same interceptor as a client's.
 func registerContention(r grpc.ServiceRegistrar, b backend, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
 	own := rpc.AsCaller{Intercept: intercept, KV: kv, Lease: lease}
 	c := contention.Config{KV: own, Leases: own, Renewer: b.lessor, Member: b, Logger: b.log}
@@ -21,9 +21,8 @@ func registerContention(r grpc.ServiceRegistrar, b backend, kv *rpc.KV, lease *r
 	v3electionpb.RegisterElectionServer(r, contention.NewElection(c))
 }
 
-// contentionCodes has a call of these services that next refuses for want of
-// rights answered with the code that etcd's services give: they would have
-// learned it from the store.
+// contentionCodes gives a lock or election call that next denies the status code
+// that etcd returns, whose services get the error from their own KV calls.
 func contentionCodes(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	services := []string{"/" + v3lockpb.Lock_ServiceDesc.ServiceName + "/", "/" + v3electionpb.Election_ServiceDesc.ServiceName + "/"}
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {

@@ -18,17 +18,17 @@ import (
 )
 
 // Discovery lets the members of a new cluster find each other through another
-// cluster, of Latchkey or etcd, instead of by InitialCluster. It counts for a
-// member without data only. Its zero value is no discovery.
+// cluster, of Latchkey or etcd, instead of by InitialCluster. It applies only
+// to a member without data. Its zero value is no discovery.
 type Discovery struct {
-	// Token names the cluster that is to be. Whoever wants it writes its size,
-	// as a decimal, under /_etcd/registry/<Token>/_config/size before. It takes
-	// the place of InitialClusterToken, and must not be used for two clusters.
+	// Token names the new cluster. Write its size, as a decimal, to
+	// /_etcd/registry/<Token>/_config/size first. The token replaces
+	// InitialClusterToken, and must not be used for two clusters.
 	Token string
 	// Endpoints are client addresses of the other cluster.
 	Endpoints []string
-	// DialTimeout bounds one attempt to connect, and RequestTimeout one request;
-	// what fails is tried again until the start is given up. Defaults 2s and 5s.
+	// DialTimeout limits one attempt to connect, and RequestTimeout one request;
+	// failures are retried until the context of Start ends. Defaults 2s and 5s.
 	DialTimeout, RequestTimeout time.Duration
 	// KeepAliveTime and KeepAliveTimeout are when a silent connection is pinged,
 	// and when it counts as lost then. Default: the client's own.
@@ -37,13 +37,13 @@ type Discovery struct {
 	// for those that begin with https. Its CA or Cert implies UseTLS.
 	UseTLS bool
 	TLS    client.TLSFiles
-	// Username and Password are for a cluster that asks for them.
+	// Username and Password are for a cluster with authentication.
 	Username, Password string
 }
 
 func (d Discovery) wanted() bool { return len(d.Endpoints) > 0 }
 
-// validate has etcd's words.
+// validate uses etcd's error texts.
 func (d Discovery) validate() error {
 	if (d.Token != "") != d.wanted() {
 		return errors.New("both --discovery-token and --discovery-endpoints must be set")
@@ -77,13 +77,13 @@ func (d Discovery) client(log *slog.Logger) (*client.Client, error) {
 	return client.New(cfg)
 }
 
-// DNS lets the members of a new cluster find each other, or one that joins find
-// those that are there, by SRV records instead of by InitialCluster. Like this, it
-// counts for a member without data only. Its zero value asks for nothing.
+// DNS lets the members of a new cluster find each other, or a joining member find
+// the existing ones, by SRV records instead of by InitialCluster. It applies only to a
+// member without data. Its zero value is no lookup.
 type DNS struct {
 	// Domain is where the records are: those of the service "etcd-server-ssl" are
 	// members that are reached by https, those of "etcd-server" the ones by http.
-	// All count together, and all must be there before the first member starts.
+	// The two sets are combined, and all records must exist before the first member starts.
 	Domain string
 	// Service, if not empty, makes the services "etcd-server-ssl-<Service>" and
 	// "etcd-server-<Service>".
@@ -92,7 +92,7 @@ type DNS struct {
 
 func (d DNS) wanted() bool { return d.Domain != "" }
 
-// validate has etcd's words.
+// validate uses etcd's error texts.
 func (m Membership) validate(initialCluster string) error {
 	set := 0
 	for _, is := range []bool{initialCluster != "", m.Discovery.wanted(), m.DNS.wanted()} {
@@ -109,13 +109,13 @@ func (m Membership) validate(initialCluster string) error {
 	return m.Discovery.validate()
 }
 
-// What holds for a Discovery that does not say, as in etcd.
+// Defaults of Discovery, as in etcd.
 const (
 	discoveryDialTimeout    = 2 * time.Second
 	discoveryRequestTimeout = 5 * time.Second
 )
 
-// bootstrap finds out who a member without data is. A discovered initial-cluster takes the place of the configured one.
+// bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
 func (s *Server) bootstrap(ctx context.Context) (seed datadir.Seed, err error) {
 	c, m := s.cfg, s.cfg.Membership
 	seed, s.cfg.InitialCluster, err = cluster.Bootstrap(ctx, cluster.BootstrapConfig{

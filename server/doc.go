@@ -4,8 +4,8 @@
 //	...
 //	defer m.Stop(ctx)
 //
-// The latchkey binary is a thin layer over it. Tests find a member in one line
-// in package servertest.
+// The latchkey binary is a thin layer over it. Package servertest starts a member
+// for a test in one line.
 //
 // # One member
 //
@@ -16,17 +16,17 @@
 //
 // datadir opens the files before any of them runs. Package node describes the commit pipeline.
 //
-// # What an answer means
+// # What a response means
 //
 // A write is answered after a quorum has it on disk and this member has applied
-// it. If a write can not be answered, the error says whether it is known to
+// it. If a write fails, the error says whether it is known to
 // have had no effect; a request timeout says that it is not known. A change of
-// leader alone makes no answer uncertain: every batch names the term that it
-// was proposed in and counts for nothing in another, so the member that
-// proposed it knows when it is dead, and proposes it again.
+// leader alone makes no outcome uncertain: a batch takes effect only in the
+// term in which it was proposed, so the member that proposed it knows when it
+// was dropped, and proposes it again.
 //
 // # Failure
 //
-// A failed write or sync of the log or the checkpoint ends the member at once;
-// nothing is acknowledged after it. [Server.Done] and [Server.Err] tell.
+// A failed write or sync of the WAL or the checkpoint ends the member at once;
+// nothing is acknowledged after it. [Server.Done] and [Server.Err] report it.
 package server

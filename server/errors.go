@@ -14,9 +14,9 @@ var (
 	ErrStopped = errors.New("member stopped")
 	// ErrKilled: Kill was called.
 	ErrKilled = errors.New("member killed")
-	// ErrStalled: a sync of the log took longer than Config.Checks.StallTimeout.
+	// ErrStalled: a sync of the WAL took longer than Config.Checks.StallTimeout.
 	ErrStalled = maintenance.ErrStalled
-	// ErrDiverged: the member's data is not that of the others.
+	// ErrDiverged: the member's data differs from the other members'.
 	ErrDiverged = maintenance.ErrDiverged
 )
 
@@ -24,9 +24,9 @@ var (
 var (
 	// ErrDataDirInUse: another process has the directory open.
 	ErrDataDirInUse = datadir.ErrDataDirInUse
-	// ErrForeignDataDir: the directory holds something else than this member.
+	// ErrForeignDataDir: the directory holds something other than this member.
 	ErrForeignDataDir = datadir.ErrForeignDataDir
-	// ErrDamagedDataDir: the directory's files contradict themselves.
+	// ErrDamagedDataDir: the directory's files are corrupt or inconsistent.
 	ErrDamagedDataDir = datadir.ErrDamagedDataDir
 	// ErrDataLost: the member has less data than it had acknowledged, because its directory was emptied or replaced by an
 	// older copy. The member must be removed from the cluster and added again.
@@ -37,9 +37,9 @@ var (
 
 // Errors of a snapshot file, each wrapped with what to do about it.
 var (
-	// ErrDamagedSnapshot: the file is not what was written.
+	// ErrDamagedSnapshot: the file is corrupt.
 	ErrDamagedSnapshot = datadir.ErrDamagedSnapshot
-	// ErrNotSnapshot: the file is no snapshot of etcd or latchkey, or of a version that this program does not read.
+	// ErrNotSnapshot: the file is not a snapshot of etcd or Latchkey, or has an unsupported version.
 	ErrNotSnapshot = datadir.ErrNotSnapshot
 	// ErrSnapshotUnhashed: the file does not end in a hash, as a snapshot does.
 	ErrSnapshotUnhashed = datadir.ErrSnapshotUnhashed
@@ -51,8 +51,8 @@ var (
 var (
 	// ErrNotAdded: the running cluster does not expect this member.
 	ErrNotAdded = cluster.ErrNotAdded
-	// ErrStartedBefore: a member of this id has run already, and must not come back without its data.
+	// ErrStartedBefore: a member of this id has run already, and must not rejoin without its data.
 	ErrStartedBefore = cluster.ErrStartedBefore
-	// ErrDiscovery: the discovery service has no place for this member.
+	// ErrDiscovery: discovery did not find or did not admit this member.
 	ErrDiscovery = cluster.ErrDiscovery
 )

@@ -28,9 +28,9 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 	return warnings
 }
 
-// logSettings logs what is in force, and warns about settings that are not.
+// logSettings logs the effective membership, and warns about settings that have no effect.
 func (s *Server) logSettings(m *state.Machine) {
-	s.log.Info("membership in force", "cluster-id", hex(s.identity.ClusterID), "cluster-version", m.ClusterVersion(),
+	s.log.Info("current membership", "cluster-id", hex(s.identity.ClusterID), "cluster-version", m.ClusterVersion(),
 		"members", cluster.Format(m.Members()))
 	flags := cluster.Settings{
 		Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, ByDNS: s.cfg.Membership.DNS.wanted(),
@@ -38,7 +38,7 @@ func (s *Server) logSettings(m *state.Machine) {
 	}
 	warnings := append(cluster.Contradictions(flags, m.Members(), s.cluster.Self()), spaceWarnings(s.cfg, m.Size())...)
 	if limit := s.cfg.Membership.MaxClusterVersion; limit > 0 && limit < int(m.ClusterVersion()) {
-		warnings = append(warnings, fmt.Sprintf("max-cluster-version %d comes too late: the cluster is at version %d", limit, m.ClusterVersion()))
+		warnings = append(warnings, fmt.Sprintf("max-cluster-version %d has no effect: the cluster is already at version %d", limit, m.ClusterVersion()))
 	}
 	for _, w := range warnings {
 		s.log.Warn(w)

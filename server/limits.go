@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
-// Defaults of Limits, where they are not those of the packages that keep them.
+// Defaults of Limits that no other package defines.
 const (
 	defaultStreamsPerConnection = math.MaxInt32
 	defaultWatchesPerStream     = 250_000
@@ -22,10 +22,9 @@ const (
 	defaultKeepAliveInterval    = 2 * time.Hour
 	defaultKeepAliveTimeout     = 20 * time.Second
 	defaultKeepAliveMinTime     = time.Second
-	// reservedFiles is how many of the files that the process may open are not
-	// for connections of clients: log, checkpoint, members, sockets to listen.
+	// reservedFiles is how many file descriptors are kept for the WAL, the checkpoint, peers and listeners.
 	reservedFiles = 256
-	// monitorsMax bounds the connections for metrics and health alone.
+	// monitorsMax limits the connections of the metrics listeners.
 	monitorsMax = 128
 )
 
@@ -51,14 +50,14 @@ func (l Limits) validate() error {
 		name  string
 		value int64
 	}{
-		{"the limit of connections", int64(l.Connections)},
-		{"the limit of connections per host", int64(l.ConnectionsPerHost)},
+		{"the connection limit", int64(l.Connections)},
+		{"the per-host connection limit", int64(l.ConnectionsPerHost)},
 		{"max-concurrent-streams", int64(l.StreamsPerConnection)},
 		{"the limit of watches per stream", int64(l.WatchesPerStream)},
 		{"the limit of watches", int64(l.Watches)},
 		{"the limit of leases", int64(l.Leases)},
 		{"response-memory-bytes", l.ResponseBytes},
-		{"the timeout of handshakes", int64(l.HandshakeTimeout)},
+		{"the handshake timeout", int64(l.HandshakeTimeout)},
 		{"grpc-keepalive-min-time", int64(l.KeepAliveMinTime)},
 	} {
 		if each.value < 0 {
@@ -68,19 +67,18 @@ func (l Limits) validate() error {
 	return nil
 }
 
-// newGate makes the bounds of the clients' connections. The process may have
-// fewer files than that: a member that runs out of them can not even write its
-// log.
+// newGate creates the limits of client connections. It stays below the limit of open files, because a member that runs
+// out of file descriptors cannot write its WAL.
 func (s *Server) newGate() *listener.Gate {
 	l := s.cfg.Limits
 	connections := l.Connections
 	if files, limited := disk.OpenFilesLimit(); limited && files < uint64(connections)+reservedFiles {
 		connections = max(int(files)-reservedFiles, 1)
 		level := slog.LevelWarn
-		if l.Connections == listener.DefaultConnections { // nobody asked for so many
+		if l.Connections == listener.DefaultConnections { // the user did not set the limit
 			level = slog.LevelDebug
 		}
-		s.log.Log(context.Background(), level, "fewer connections of clients are accepted than configured: raise the limit of open files (ulimit -n)",
+		s.log.Log(context.Background(), level, "accepting fewer client connections than configured: raise the limit of open files (ulimit -n)",
 			"configured", l.Connections, "accepted", connections, "open files", files)
 	}
 	return listener.New(listener.Bounds{

@@ -14,7 +14,7 @@ import (
 type listeners struct{ client, peer, http, metrics []net.Listener }
 
 // listen opens the member's sockets, before anything is written, so that a
-// port in use costs nothing but the message.
+// port in use leaves no data directory behind.
 func listen(ctx context.Context, c Config) (l listeners, err error) {
 	open := func(kind string, urls []string, given net.Listener) (sockets []net.Listener) {
 		if err == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// peerHandler is the member as its peers see it.
+// peerHandler passes what the transport receives to the parts of the member.
 type peerHandler struct{ s *Server }
 
 var _ peer.Handler = peerHandler{}
@@ -44,9 +44,8 @@ func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []
 	}
 }
 
-// Snapshot receives a whole checkpoint into a file of its own and then hands
-// the replica the message that announces it: when raft asks for it to be
-// installed, it is here and durable.
+// Snapshot stores a snapshot durably before it steps the message that announces
+// it, so the file is there when raft asks for it to be installed.
 func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error {
 	if !h.s.cluster.Verified() {
 		return errors.New("this member is not verified yet")
@@ -80,7 +79,7 @@ func (s *Server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
 }
 
 // install runs on the appender's goroutine. The machine is replaced by the
-// applier between two batches, so nothing is applied to the one that goes.
+// applier between two batches, so nothing is applied to the old one.
 func (s *Server) install(snap *raftpb.Snapshot) error {
 	meta := snap.GetMetadata()
 	path, err := s.dir.Received.Claim(meta.GetIndex())
@@ -108,7 +107,7 @@ func (s *Server) install(snap *raftpb.Snapshot) error {
 func (s *Server) adopt(m *state.Machine) {
 	s.checker.Dismiss(m.Accusations())
 	if s.store.Auth().Revision() != m.Auth().Revision() {
-		s.front.tokens.Clear() // what ended them may have been missed
+		s.front.tokens.Clear() // the entries that revoked them may have been skipped
 	}
 	s.node.Adopt(m)
 }

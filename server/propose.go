@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// Server is what the rpc services stand on.
+// The interfaces that backend implements.
 var (
 	_ rpc.Store        = backend{}
 	_ rpc.Async        = backend{}
@@ -19,8 +19,8 @@ var (
 	_ rpc.WatchBackend = backend{}
 )
 
-// backend is the Server as the rpc services see it; it keeps their methods out
-// of the embeddable server's own.
+// backend adapts the Server to the rpc services, and keeps those methods out of
+// the exported API.
 type backend struct{ *Server }
 
 // Propose sends c through the log, as the caller of ctx, and waits until it is
@@ -87,13 +87,13 @@ func (b backend) Read(ctx context.Context) (*state.View, error) {
 	if err := b.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	b.meters.reads.Add(1)
+	b.metrics.reads.Add(1)
 	return b.store.View(), nil
 }
 
 // View returns what is applied here.
 func (b backend) View() *state.View {
-	b.meters.reads.Add(1)
+	b.metrics.reads.Add(1)
 	return b.store.View()
 }
 
@@ -104,7 +104,7 @@ func (b backend) Flush() { b.node.Flush() }
 func (b backend) TryView() (*state.View, bool) {
 	view, ok := b.store.TryView()
 	if ok {
-		b.meters.reads.Add(1)
+		b.metrics.reads.Add(1)
 	}
 	return view, ok
 }

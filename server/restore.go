@@ -9,17 +9,17 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 )
 
-// DefaultBumpRevision is how far Restore moves the revision on: more than a
+// DefaultBumpRevision is how much Restore adds to the revision: more than a
 // cluster is likely to have written after the snapshot was taken.
 const DefaultBumpRevision = datadir.DefaultBumpRevision
 
 // RestoreConfig says what to restore, and for which member of a new cluster.
-// Each member gets a directory of its own from the same snapshot, with the same
+// Each member gets its own directory from the same snapshot, with the same
 // InitialCluster, InitialClusterToken and BumpRevision.
 type RestoreConfig struct {
 	// Snapshot is the file: of latchkey, or of etcd 3.6 or 3.7.
 	Snapshot string
-	// SkipHashCheck takes a file without a hash at its end, such as a copy of
+	// SkipHashCheck accepts a file without a hash at its end, such as a copy of
 	// the file member/snap/db of a member that is stopped.
 	SkipHashCheck bool
 
@@ -32,13 +32,13 @@ type RestoreConfig struct {
 	AdvertisePeerURLs   []string
 
 	// BumpRevision is added to the snapshot's revision, and all revisions up to
-	// there count as compacted: neither a token nor a watcher's position that
-	// was given out after the snapshot was taken can come again. Default
-	// DefaultBumpRevision; negative: revisions go on where the snapshot ends.
+	// there count as compacted: fencing tokens and watch positions that were
+	// issued after the snapshot was taken are never issued again. Default
+	// DefaultBumpRevision; negative: revisions continue where the snapshot ends.
 	BumpRevision int64
 }
 
-// Restored tells what Restore made.
+// Restored describes the result of Restore.
 type Restored struct {
 	Name, DataDir       string
 	ClusterID, MemberID uint64
@@ -46,8 +46,7 @@ type Restored struct {
 	Snapshot            SnapshotInfo
 	// Revision and CompactRevision are those that the new cluster begins with.
 	Revision, CompactRevision int64
-	// Detached are keys that named a lease which does not exist. They are kept
-	// without it.
+	// Detached counts the keys whose lease does not exist. They are kept without it.
 	Detached int
 	// PeerURLs are where the other members connect to this one, separated by commas.
 	PeerURLs string
@@ -56,23 +55,15 @@ type Restored struct {
 	LiveBytes, HistoryBytes int64
 }
 
-// Restore makes the data directory of a new member from a snapshot. DataDir
+// Restore creates the data directory of a new member from a snapshot. DataDir
 // must not exist, or be empty. The directory of the member appears by one
 // rename: after an error or a crash there is none, and Restore can be repeated.
 //
-// Identifiers are made as for a new cluster, from a token that also holds what
-// was restored. So the cluster is a new one even if the token is that of the
+// IDs are computed as for a new cluster, from the token and a digest of the
+// snapshot. So the cluster is a new one even if the token is that of the
 // old one, and members that were restored from different snapshots, or not at
 // all, refuse each other.
 func Restore(c RestoreConfig) (Restored, error) {
-	out, err := restore(c)
-	if err != nil {
-		return Restored{}, fmt.Errorf("restore: %w", err)
-	}
-	return out, nil
-}
-
-func restore(c RestoreConfig) (Restored, error) {
 	conf := Config{
 		Name: c.Name, DataDir: c.DataDir, InitialCluster: c.InitialCluster,
 		InitialClusterToken: c.InitialClusterToken, AdvertisePeerURLs: c.AdvertisePeerURLs,
@@ -84,19 +75,22 @@ func restore(c RestoreConfig) (Restored, error) {
 		conf.AdvertisePeerURLs = conf.ListenPeerURLs
 	}
 	if err := conf.Validate(); err != nil {
-		return Restored{}, err
+		return Restored{}, fmt.Errorf("restore: %w", err)
 	}
 	out, err := datadir.Restore(datadir.RestoreConfig{
 		Snapshot: c.Snapshot, NeedHash: !c.SkipHashCheck, Path: conf.DataDir, Bump: max(cmp.Or(c.BumpRevision, DefaultBumpRevision), 0),
 		Member:   datadir.Founder{Name: conf.Name, PeerURLs: conf.AdvertisePeerURLs, InitialCluster: conf.InitialCluster, Token: conf.InitialClusterToken},
 		Founders: cluster.Founders,
 	})
+	if err != nil {
+		return Restored{}, fmt.Errorf("restore: %w", err)
+	}
 	return Restored{
 		Name: conf.Name, DataDir: conf.DataDir, ClusterID: out.Identity.ClusterID, MemberID: out.Identity.MemberID,
 		Members: len(out.Members), Snapshot: snapshotInfo(out.Snapshot), PeerURLs: strings.Join(conf.AdvertisePeerURLs, ","),
 		Revision: out.Revision, CompactRevision: out.Compact, Detached: out.Detached,
 		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History,
-	}, err
+	}, nil
 }
 
 // SpaceLimits returns the quota and the limit of history that are in force for a configuration, in bytes. A negative
@@ -117,10 +111,10 @@ func refuseBesideEtcd(c Config) error {
 	if datadir.HasMember(c.DataDir) || !datadir.HasMember(etcd) {
 		return nil
 	}
-	cure := "take a snapshot of etcd and run `latchkey snapshot restore`"
+	advice := "take a snapshot of etcd and run `latchkey snapshot restore`"
 	if datadir.IsUsable(etcd) {
-		cure = "start with data-dir " + etcd
+		advice = "start with data-dir " + etcd
 	}
 	return fmt.Errorf("%s holds data, but the default data-dir %s is empty: to keep that data, %s; to start empty, set data-dir to %s",
-		etcd, c.DataDir, cure, c.DataDir)
+		etcd, c.DataDir, advice, c.DataDir)
 }

@@ -49,7 +49,7 @@ type Server struct {
 	inProcess    lazyClient
 	security     security
 
-	meters    meters
+	metrics   metrics
 	installed atomic.Int64 // snapshots of other members
 	lifecycle
 }
@@ -68,7 +68,7 @@ type lifecycle struct {
 }
 
 // Start starts a member and returns once it listens; Ready tells when it has
-// joined its cluster. ctx bounds the start only. The errors are one line each
+// joined its cluster. ctx limits only the start. The errors are one line each
 // and say what to change: a wrong field, an address in use, a data directory
 // that is locked, foreign (ErrForeignDataDir) or damaged (ErrDamagedDataDir).
 func Start(ctx context.Context, cfg Config) (*Server, error) {
@@ -170,10 +170,10 @@ func (s *Server) servePeers(l net.Listener, url string) {
 	}
 }
 
-// fail ends the member at once: its disk can not be trusted any more. Nothing
+// fail stops the member at once, after an error that it cannot recover from. Nothing
 // is flushed and nothing is acknowledged after it.
 func (s *Server) fail(err error) {
-	s.log.Error("the member stops", "err", err)
+	s.log.Error("stopping after a fatal error", "err", err)
 	s.end(err)
 }
 
@@ -181,7 +181,7 @@ func (s *Server) fail(err error) {
 const joinRetry = 20 * time.Millisecond
 
 // join publishes the member's name and addresses once there is a leader, and
-// then reports it ready. It goes on as the upgrader.
+// then reports it ready. It then runs the cluster version upgrader.
 func (s *Server) join() {
 	me := state.Member{
 		ID: s.identity.MemberID, Name: s.cfg.Name,
@@ -203,7 +203,7 @@ func (s *Server) join() {
 		case s.stopped.Err() != nil, errors.Is(err, state.ErrMemberNotFound): // it was removed, and ends soon
 			return
 		default:
-			s.log.Warn("not joined yet", "err", err)
+			s.log.Warn("cannot join the cluster yet; retrying", "err", err)
 			backoff.Sleep(s.stopped, joinRetry)
 		}
 	}

@@ -53,8 +53,8 @@ func (b backend) Status() rpc.Status {
 // ID returns the member's id, which is in every response header.
 func (s *Server) ID() uint64 { return s.identity.MemberID }
 
-// InstalledCheckpoints returns how many checkpoints of other members this one
-// has taken over since it started, because its log was too far behind.
+// InstalledCheckpoints returns how many snapshots from the leader this member
+// has installed since it started, because its log was too far behind.
 func (s *Server) InstalledCheckpoints() int64 { return s.installed.Load() }
 
 // HasLeader reports whether the member knows a leader now.

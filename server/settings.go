@@ -12,43 +12,43 @@ import (
 type TLS struct {
 	// CertFile and KeyFile are this member's certificate chain and key, as PEM.
 	CertFile, KeyFile string
-	// ClientCertFile and ClientKeyFile are what the member shows when it is
-	// the one that connects. Default: CertFile and KeyFile.
+	// ClientCertFile and ClientKeyFile are what the member presents on outgoing
+	// connections. Default: CertFile and KeyFile.
 	ClientCertFile, ClientKeyFile string
 	// TrustedCAFile holds the authorities whose certificates are accepted.
 	TrustedCAFile string
-	// ClientCertAuth demands a certificate of who connects, and checks it.
+	// ClientCertAuth requires and verifies a certificate on incoming connections.
 	// Setting TrustedCAFile, CRLFile, AllowedCN or AllowedHostnames does so too.
 	ClientCertAuth bool
 	// CRLFile lists revoked certificates, as PEM or DER.
 	CRLFile string
 	// AllowedCN and AllowedHostnames, if not empty, list the common names, and
-	// the names in the certificate, of which the other side must show one.
+	// the names in the certificate, of which the other side must present one.
 	AllowedCN, AllowedHostnames []string
 	// AllowedURIs, if not empty, list the identities, such as
 	// "spiffe://trust.domain/latchkey/a", of which the certificate of the other
 	// side must have one, whichever side connects; one that ends in "/" stands
-	// for all with one segment more. For members only; setting it demands
+	// for all with one segment more. For members only; setting it requires
 	// certificates.
 	AllowedURIs []string
 	// SkipClientSANVerification accepts members whose certificate does not
 	// name the address that they connect from.
 	SkipClientSANVerification bool
-	// Auto makes a self-signed certificate, valid for SelfSignedYears, in the
+	// Auto generates a self-signed certificate, valid for SelfSignedYears, in the
 	// data directory. It encrypts; it proves nothing about the other side.
 	Auto bool
-	// SelfSignedYears is how long the certificate of Auto holds. Default 1.
+	// SelfSignedYears is how long the certificate of Auto is valid. Default 1.
 	SelfSignedYears int
 	// MinVersion and MaxVersion are "TLS1.2" or "TLS1.3". Defaults: TLS1.2 and
-	// no bound.
+	// no limit.
 	MinVersion, MaxVersion string
 	// CipherSuites are the names, as in crypto/tls, of the suites that TLS 1.2
 	// may use. Default: Go's own choice.
 	CipherSuites []string
 }
 
-// Auth configures how users prove who they are. Whether users are needed at all
-// is the cluster's own state, which AuthEnable changes.
+// Auth configures authentication. Whether it is enabled is part of the cluster's
+// replicated state, which AuthEnable changes.
 type Auth struct {
 	// Token is "simple", or "jwt" with etcd's options, as in
 	// "jwt,sign-method=RS256,pub-key=app.pub,priv-key=app.key,ttl=5m". Default
@@ -63,27 +63,27 @@ type Auth struct {
 	loopback bool // count the wrong passwords of loopback addresses too: in tests
 }
 
-// Limits bounds what clients may take of a member. Zero fields have the
+// Limits restricts the resources that clients may use. Zero fields have the
 // defaults; none can be switched off.
 type Limits struct {
-	// Connections bounds the clients' connections of the member, and
+	// Connections limits the clients' connections of the member, and
 	// ConnectionsPerHost those from one address that is not loopback.
 	// Defaults 20,000 and 2,000.
 	Connections, ConnectionsPerHost int
-	// StreamsPerConnection bounds a connection's concurrent calls. Default: no
+	// StreamsPerConnection limits a connection's concurrent calls. Default: no
 	// limit, as in etcd. A pipe carries at most 1,024 at once.
 	StreamsPerConnection int
-	// WatchesPerStream and Watches bound the watchers of a stream, and of the
+	// WatchesPerStream and Watches limit the watchers of a stream, and of the
 	// member. Defaults 250,000 and 1,000,000.
 	WatchesPerStream, Watches int
-	// Leases bounds the leases of the cluster, as this member sees it; one that is
-	// granted beyond is refused. Default 1,000,000.
+	// Leases limits the leases of the cluster, as this member sees it; further
+	// grants are refused. Default 1,000,000.
 	Leases int
 	// ResponseBytes limits the memory of large responses, from when they are built until
 	// they are sent. A response counts twice its size, five times as JSON. One that does
 	// not fit waits, or is refused with ResourceExhausted. Default 1 GiB.
 	ResponseBytes int64
-	// HandshakeTimeout bounds a connection's TLS handshake and its first bytes.
+	// HandshakeTimeout limits a connection's TLS handshake and its first bytes.
 	// Default 10s.
 	HandshakeTimeout time.Duration
 	// KeepAliveMinTime is the least time between a client's pings. Default 1s.
@@ -93,14 +93,14 @@ type Limits struct {
 	KeepAliveInterval, KeepAliveTimeout time.Duration
 }
 
-// Audit configures the audit log: who has asked for what, and with what outcome.
+// Audit configures the audit log: which user made which request, and its outcome.
 // Its zero value is none.
 type Audit struct {
 	// File gets a line, a JSON object, for each request that changes something or
-	// that was refused for want of rights. It is appended to. While there is one,
+	// that was denied. It is appended to. While there is one,
 	// small requests cost a goroutine each.
 	File string
-	// Reads has all other requests written too.
+	// Reads logs all other requests too.
 	Reads bool
 }
 
@@ -117,7 +117,7 @@ type Web struct {
 	// CORS lists the origins whose pages may call the gateway; "*" for all.
 	// Default: none but the page's own.
 	CORS []string
-	// HostWhitelist lists the host names by which plain HTTP may be asked on a
+	// HostWhitelist lists the host names that HTTP requests may use on a
 	// listener without TLS; "*" for all. Default "*".
 	HostWhitelist []string
 	// ExtensiveMetrics adds histograms for each gRPC method.
@@ -130,10 +130,10 @@ type Web struct {
 type Membership struct {
 	// LooseReconfigCheck allows changes that could cost the quorum.
 	LooseReconfigCheck bool
-	// MaxLearners bounds the learners of the cluster. Default 1.
+	// MaxLearners limits the learners of the cluster. Default 1.
 	MaxLearners int
 	// ForceNewCluster makes this member the only one of its cluster, keeping
-	// its data: the last resort when a majority is lost for good. Like Restore,
+	// its data: the last resort when a majority is permanently lost. Like Restore,
 	// it adds DefaultBumpRevision to the revision and compacts all history.
 	ForceNewCluster bool
 	// MaxClusterVersion keeps the cluster's version from rising above it, so that
@@ -145,10 +145,10 @@ type Membership struct {
 	Discovery Discovery
 	DNS       DNS
 
-	resolver cluster.Resolver // net.DefaultResolver but in tests
+	resolver cluster.Resolver // net.DefaultResolver, except in tests
 }
 
-// Checks configures how a member watches over itself and the others.
+// Checks configures how a member monitors its disk and detects corruption.
 type Checks struct {
 	// CorruptInterval is how often the leader compares the members' data by
 	// HashKV, as etcd does. Default 0: never. The members' own check, by a
@@ -157,11 +157,11 @@ type Checks struct {
 	// InitialCorrupt compares this member's data with the others' before it
 	// serves.
 	InitialCorrupt bool
-	// StallTimeout is how long one sync of the log may take before the member
+	// StallTimeout is how long one sync of the WAL may take before the member
 	// ends. Default 30s, at least two election timeouts.
 	StallTimeout time.Duration
 
-	every    time.Duration // between the members' own checks; checkInterval but in tests
-	slowDisk time.Duration // slowDiskMin but in tests
-	hold     time.Duration // quotaHold but in tests
+	every    time.Duration // between the members' own checks; checkInterval, except in tests
+	slowDisk time.Duration // slowDiskMin, except in tests
+	hold     time.Duration // quotaHold, except in tests
 }

@@ -10,7 +10,7 @@ import (
 
 // SnapshotInfo is what a snapshot file holds.
 type SnapshotInfo struct {
-	// Origin is "latchkey" or "etcd": who wrote the file.
+	// Origin is "latchkey" or "etcd": the program that wrote the file.
 	Origin string
 	// Version is that of etcd's storage, such as "3.7.0"; empty before 3.6.
 	Version string
@@ -24,7 +24,7 @@ type SnapshotInfo struct {
 	Index, Term               uint64
 	// ClusterID and MemberID say whose it is; zero in a snapshot of etcd.
 	ClusterID, MemberID uint64
-	// Hashed says that the file ends in a hash, which is right.
+	// Hashed says that the file ends in a valid hash.
 	Hashed bool
 }
 
@@ -36,21 +36,21 @@ func snapshotInfo(a checkpoint.About) SnapshotInfo {
 	}
 }
 
-// BackedUp tells what Backup made.
+// BackedUp describes the result of Backup.
 type BackedUp struct {
 	File     string
 	Snapshot SnapshotInfo
-	// Replayed are the entries of the log that were added to the checkpoint.
+	// Replayed counts the WAL entries that were added to the checkpoint.
 	Replayed int
-	// Left are entries of the log that the member did not know to be committed.
-	// The other members may have them; of a single member there are none.
+	// Left counts the WAL entries that the member did not know to be committed.
+	// The other members may have them; a single-member cluster has none.
 	Left int
 }
 
 // Backup writes the data of a member that is stopped as a snapshot: the checkpoint,
-// and the committed part of the log above it. It changes nothing in dataDir. The
-// file must not exist. The member must not be running (ErrDataDirInUse); a running
-// one is asked for a snapshot instead.
+// and the committed part of the WAL above it. It changes nothing in dataDir. The
+// file must not exist. The member must not be running (ErrDataDirInUse); take a
+// snapshot of a running one instead.
 func Backup(dataDir, file string) (BackedUp, error) {
 	out, err := datadir.Backup(dataDir, file)
 	if err != nil {
@@ -68,8 +68,8 @@ func ReadSnapshot(path string, needHash bool) (SnapshotInfo, error) {
 
 // WriteSnapshot makes a snapshot file of what fill writes, which is a database and its
 // hash as a server sends them, and replaces one that has the name. The file is
-// complete, verified row by row and durable before it gets its name; after an
-// error there is none that is new.
+// complete, verified row by row and durable before it gets its name; an
+// error leaves no new file.
 func WriteSnapshot(path string, fill func(w io.Writer) error) (SnapshotInfo, error) {
 	about, err := datadir.WriteSnapshot(path, fill)
 	return snapshotInfo(about), err

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// drainTimeout bounds how long a graceful stop waits for requests under way.
+// drainTimeout limits how long a graceful stop waits for requests in flight.
 const drainTimeout = time.Second
 
 // Ready is closed once the member has joined its cluster: there is a leader,
 // and the member's addresses are published.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Done is closed when nothing of the member runs any more; if its end is
-// ErrStalled, at once, since what waits for a disk that does not answer can not
-// be ended.
+// Done is closed when nothing of the member runs any more; after ErrStalled
+// it is closed at once, because a goroutine that waits for the disk cannot be
+// interrupted.
 func (s *Server) Done() <-chan struct{} { return s.done }
 
 // Err returns nil while the member runs, then the reason of its end:
@@ -29,10 +29,10 @@ func (s *Server) Err() error {
 	}
 }
 
-// Stop ends the member in order: its own client is closed, a leader hands over
-// to the follower that is furthest, streams are ended so that clients move on,
-// requests under way are answered, the state is written to the checkpoint. It
-// returns when all of it is over; ctx bounds the wait for the hand-over and for
+// Stop shuts the member down gracefully: its own client is closed, a leader hands over
+// to the most up-to-date follower, streams are ended so that clients move on,
+// requests in flight are answered, the state is written to the checkpoint. It
+// returns when all of it is over; ctx limits the wait for the hand-over and for
 // requests. Stopping twice is harmless.
 func (s *Server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
@@ -52,8 +52,8 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
-// Kill ends the member abruptly, as a crash would: no hand-over, no goodbye to
-// clients, nothing written that was not already. It is meant for tests and
+// Kill ends the member abruptly, as a crash would: no leadership transfer, no
+// notice to clients, and no further writes. It is meant for tests and
 // demonstrations.
 func (s *Server) Kill() {
 	s.end(ErrKilled)
@@ -77,14 +77,14 @@ func (s *Server) shutdown() {
 	s.workers.Wait()
 	if s.graceful.Load() {
 		if err := s.checkpointer.SaveLast(); err != nil {
-			s.log.Error("last checkpoint", "err", err)
+			s.log.Error("cannot write the final checkpoint", "err", err)
 		}
 	}
 	if err := s.front.closeAudit(); err != nil {
-		s.log.Error("close audit log", "err", err)
+		s.log.Error("cannot close the audit log", "err", err)
 	}
 	if err := s.dir.Close(); err != nil {
-		s.log.Error("close data directory", "err", err)
+		s.log.Error("cannot close the data directory", "err", err)
 	}
 	s.log.Info("stopped", "cause", context.Cause(s.stopped))
 }

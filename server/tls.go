@@ -155,7 +155,7 @@ func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn
 	}
 }
 
-// peerSecure puts TLS over the connections of members.
+// peerSecure returns the TLS handshakes for peer connections.
 func (s *Server) peerSecure() peer.Secure {
 	p := s.security.members
 	if p == nil {

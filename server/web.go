@@ -5,13 +5,13 @@ import "context"
 // clusterVersion is the version that the members have agreed to serve.
 const clusterVersion = "3.7.0"
 
-// needsUsers reports whether users are needed now.
+// needsUsers reports whether authentication is enabled.
 func (s *Server) needsUsers() bool { return backend{s}.Auth().Enabled() }
 
 // webNode implements web.Node.
 type webNode struct{ backend }
 
-// Versions tells the cluster's version once the member has joined it.
+// Versions implements web.Node. The cluster's version is known once the member has joined.
 func (n webNode) Versions() (server, cluster, storage string, known bool) {
 	select {
 	case <-n.ready:

@@ -40,11 +40,8 @@ type Guard struct {
 	commonName func(ctx context.Context) string
 }
 
-// NewGuard returns a guard. commonName may be nil.
+// NewGuard returns a guard.
 func NewGuard(b AuthBackend, tokens *auth.Tokens, limits Limits, commonName func(ctx context.Context) string) *Guard {
-	if commonName == nil {
-		commonName = func(context.Context) string { return "" }
-	}
 	return &Guard{backend: b, tokens: tokens, limits: limits, commonName: commonName}
 }
 

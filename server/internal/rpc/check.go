@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -137,7 +138,7 @@ func checkOverlaps(ops []*pb.RequestOp) (map[string]struct{}, intervals, error) 
 	var deleted intervals
 	for _, op := range ops {
 		if d := op.GetRequestDeleteRange(); d != nil {
-			deleted.add(rangeOf(d.Key, d.RangeEnd))
+			deleted = deleted.with(rangeOf(d.Key, d.RangeEnd))
 		}
 	}
 	puts := make(map[string]struct{})
@@ -174,17 +175,12 @@ func addNested(t *pb.TxnRequest, puts map[string]struct{}, deleted *intervals) e
 	if err != nil {
 		return err
 	}
-	for _, branch := range []map[string]struct{}{thenPuts, elsePuts} {
-		for key := range branch {
-			if _, twice := puts[key]; twice || deleted.contain(key) {
-				return rpctypes.ErrGRPCDuplicateKey
-			}
+	maps.Copy(thenPuts, elsePuts)
+	for key := range thenPuts {
+		if _, twice := puts[key]; twice || deleted.contain(key) {
+			return rpctypes.ErrGRPCDuplicateKey
 		}
-	}
-	for _, branch := range []map[string]struct{}{thenPuts, elsePuts} {
-		for key := range branch {
-			puts[key] = struct{}{}
-		}
+		puts[key] = struct{}{}
 	}
 	*deleted = deleted.with(thenDeleted).with(elseDeleted)
 	return nil
@@ -196,33 +192,20 @@ type interval struct{ from, to string }
 // rangeOf reads a request's range literally. An end of "\x00", which a delete
 // takes for "all keys from here on", covers nothing here: etcd's check has the
 // same gap, and clients may rely on the transaction being accepted.
-func rangeOf(key, end []byte) interval {
-	if len(end) == 0 {
-		return interval{string(key), string(key) + "\x00"}
+func rangeOf(key, end []byte) intervals {
+	switch {
+	case len(end) == 0:
+		return intervals{{string(key), string(key) + "\x00"}}
+	case string(key) < string(end):
+		return intervals{{string(key), string(end)}}
 	}
-	return interval{string(key), string(end)}
+	return nil
 }
 
 // intervals is a sorted list of disjoint intervals, so that a key is looked up
 // in logarithmic time: a transaction may carry thousands of ranges in its nested
 // lists.
 type intervals []interval
-
-func (s *intervals) add(iv interval) {
-	if iv.from >= iv.to {
-		return
-	}
-	list := *s
-	lo, _ := slices.BinarySearchFunc(list, iv.from, func(have interval, from string) int {
-		return strings.Compare(have.to, from)
-	})
-	hi := lo
-	for hi < len(list) && list[hi].from <= iv.to {
-		iv.from, iv.to = min(iv.from, list[hi].from), max(iv.to, list[hi].to)
-		hi++
-	}
-	*s = slices.Replace(list, lo, hi, iv)
-}
 
 // with returns what either list covers. Nested lists may have a hundred thousand
 // ranges: added one by one, each would move all that are behind it.

@@ -40,7 +40,7 @@ func FuzzCheck(f *testing.F) {
 }
 
 func checkThenApply(t *testing.T, kind byte, data []byte) {
-	limits := Limits{}.WithDefaults()
+	limits := Limits{RequestBytes: DefaultRequestBytes, TxnOps: DefaultTxnOps}
 	accept := func(m proto.Message, check func() error) bool {
 		return proto.Unmarshal(data, m) == nil && check() == nil
 	}
@@ -78,7 +78,7 @@ func checkThenApply(t *testing.T, kind byte, data []byte) {
 	case 3:
 		r := new(pb.TxnRequest)
 		if accept(r, func() error { return checkTxn(r, limits.TxnOps) }) {
-			_, _ = machine.View().Txn(proto.CloneOf(r))
+			_, _ = machine.View().TxnWithin(proto.CloneOf(r), nil)
 			apply(state.KindTxn, r)
 		}
 	case 4:

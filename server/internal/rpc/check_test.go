@@ -130,9 +130,9 @@ func TestIntervalsAgainstList(t *testing.T) {
 		for range rng.IntN(12) {
 			iv := interval{key(), key()}
 			if rng.IntN(2) == 0 {
-				merged.add(iv)
+				merged = merged.with(rangeOf([]byte(iv.from), []byte(iv.to)))
 			} else {
-				other.add(iv)
+				other = other.with(rangeOf([]byte(iv.from), []byte(iv.to)))
 			}
 			plain = append(plain, iv)
 		}

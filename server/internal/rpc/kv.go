@@ -118,13 +118,10 @@ func (s *KV) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[p
 }
 
 // view returns a view that the caller may have the answer to r from.
-func (s *KV) view(ctx context.Context, serializable bool, r proto.Message) (*state.View, error) {
+func (s *KV) view(ctx context.Context, serializable bool, r proto.Message) (view *state.View, err error) {
 	if serializable {
-		view := s.store.View()
-		return view, s.guard.Read(ctx, view.Auth(), r)
-	}
-	view, err := s.store.Read(ctx)
-	if err != nil {
+		view = s.store.View()
+	} else if view, err = s.store.Read(ctx); err != nil {
 		return nil, err
 	}
 	return view, s.guard.Read(ctx, view.Auth(), r)

@@ -112,7 +112,7 @@ func TestWatchRefusals(t *testing.T) {
 		require.Equal(t, int64(2), got.Header.Revision)
 		require.Zero(t, got.CompactRevision)
 	}
-	require.Equal(t, int64(0), c.create(refused("fine")).WatchId)
+	require.Equal(t, int64(0), c.create(&pb.WatchCreateRequest{Key: []byte("fine"), RangeEnd: []byte{}}).WatchId)
 }
 
 func TestWatchIDs(t *testing.T) {

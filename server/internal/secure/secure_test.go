@@ -73,7 +73,7 @@ func TestErrors(t *testing.T) {
 		"peer-crl-file: " + one.Cert + ": not a revocation list in PEM or DER: it holds no": func(s *Settings) { s.CRLFile, s.Flag = one.Cert, "peer-" },
 		"client-cert-file and client-key-file must be set together":                         func(s *Settings) { s.ClientCertFile = one.Cert },
 		"cert-allowed-uri must list URIs, such as spiffe://trust.domain/member":             func(s *Settings) { s.AllowedURIs = []string{"m0"} },
-		"cert-allowed-cn and cert-allowed-hostname exclude each other": func(s *Settings) {
+		"cert-allowed-cn and cert-allowed-hostname are mutually exclusive": func(s *Settings) {
 			s.AllowedCN, s.AllowedHostnames = []string{"a"}, []string{"b"}
 		},
 		"tls-min-version: unexpected TLS version \"1.2\" (must be one of: TLS1.2, TLS1.3)": func(s *Settings) { s.MinVersion = "1.2" },

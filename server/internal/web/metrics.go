@@ -18,12 +18,6 @@ type Metrics struct {
 	failures prometheus.Counter
 }
 
-// Emitter takes the values of one scrape. Labels are names and values in turn.
-type Emitter interface {
-	Gauge(name, help string, value float64, labels ...string)
-	Counter(name, help string, value float64, labels ...string)
-}
-
 // Histogram counts durations, in seconds.
 type Histogram interface{ Observe(seconds float64) }
 
@@ -96,20 +90,22 @@ type scraped func(Emitter)
 // Describe describes nothing: which metrics there are is known when they are collected.
 func (scraped) Describe(chan<- *prometheus.Desc) {}
 
-func (s scraped) Collect(to chan<- prometheus.Metric) { s(emitter(to)) }
+func (s scraped) Collect(to chan<- prometheus.Metric) { s(Emitter(to)) }
 
-// emitter makes metrics of values.
-type emitter chan<- prometheus.Metric
+// Emitter takes the values of one scrape. Labels are names and values in turn.
+type Emitter chan<- prometheus.Metric
 
-func (e emitter) Gauge(name, help string, value float64, labels ...string) {
+// Gauge reports a value that may fall.
+func (e Emitter) Gauge(name, help string, value float64, labels ...string) {
 	e.emit(prometheus.GaugeValue, name, help, value, labels)
 }
 
-func (e emitter) Counter(name, help string, value float64, labels ...string) {
+// Counter reports a value that only rises.
+func (e Emitter) Counter(name, help string, value float64, labels ...string) {
 	e.emit(prometheus.CounterValue, name, help, value, labels)
 }
 
-func (e emitter) emit(kind prometheus.ValueType, name, help string, value float64, labels []string) {
+func (e Emitter) emit(kind prometheus.ValueType, name, help string, value float64, labels []string) {
 	var names, values []string
 	for i := 0; i+1 < len(labels); i += 2 {
 		names, values = append(names, labels[i]), append(values, labels[i+1])

@@ -13,9 +13,8 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
 
-// meters are what the member counts for its metrics. Whatever it knows anyway is
-// read when somebody asks.
-type meters struct {
+// metrics holds what is counted only for Prometheus. Everything else is read from the parts at each scrape.
+type metrics struct {
 	web                    *web.Metrics
 	walSync, commit, apply web.Histogram
 	roundTrip              func(member ...string) web.Histogram
@@ -28,16 +27,16 @@ type meters struct {
 // etcd's default.
 const slowApply = 100 * time.Millisecond
 
-func (m *meters) init(s *Server) {
+func (m *metrics) init(s *Server) {
 	m.web = web.NewMetrics(s.collect)
 	const first, count = 0.001, 14 // as in etcd: 1 ms to 8 s
-	m.walSync = m.web.Histogram("etcd_disk_wal_fsync_duration_seconds", "Writes to the log with their sync.", first, count)
-	m.commit = m.web.Histogram("etcd_disk_backend_commit_duration_seconds", "Commits of the checkpoint.", first, count)
-	m.apply = m.web.Histogram("latchkey_apply_duration_seconds", "Batches of entries that were applied.", 0.00001, 20)
-	m.roundTrip = m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Questions to other members, there and back.",
+	m.walSync = m.web.Histogram("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", first, count)
+	m.commit = m.web.Histogram("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.", first, count)
+	m.apply = m.web.Histogram("latchkey_apply_duration_seconds", "Duration of applying a batch of entries.", 0.00001, 20)
+	m.roundTrip = m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Round-trip time to other members.",
 		web.Doubling(0.0001, 16), "To")
 	if s.cfg.Web.ExtensiveMetrics {
-		calls := m.web.Histograms("grpc_server_handling_seconds", "Calls, from their first frame to their end.",
+		calls := m.web.Histograms("grpc_server_handling_seconds", "Duration of gRPC calls.",
 			nil, "grpc_type", "grpc_service", "grpc_method")
 		m.calls = func(kind, service, method string, took time.Duration) {
 			calls(kind, service, method).Observe(took.Seconds())
@@ -46,15 +45,15 @@ func (m *meters) init(s *Server) {
 }
 
 // applyTook notes how long a batch took.
-func (m *meters) applyTook(d time.Duration) {
+func (m *metrics) applyTook(d time.Duration) {
 	m.apply.Observe(d.Seconds())
 	if d > slowApply {
 		m.slow.Add(1)
 	}
 }
 
-// leases counts what became of leases.
-func (m *meters) leases(events []state.LeaseEvent) {
+// leases counts grants and revocations.
+func (m *metrics) leases(events []state.LeaseEvent) {
 	for _, e := range events {
 		if e.Revoked {
 			m.revoked.Add(1)
@@ -64,7 +63,7 @@ func (m *meters) leases(events []state.LeaseEvent) {
 	}
 }
 
-// collect tells everything that is known when somebody asks.
+// collect reports the values of one scrape.
 func (s *Server) collect(e web.Emitter) {
 	s.collectRaft(e)
 	s.collectStore(e)
@@ -78,12 +77,12 @@ func (s *Server) collect(e web.Emitter) {
 func (s *Server) collectMaintenance(e web.Emitter) {
 	slowSyncs, handovers := s.watchdog.Stats()
 	checks, divergences := s.checker.Stats()
-	e.Counter("latchkey_slow_syncs_total", "Writes to the log that took longer than an election timeout.", float64(slowSyncs))
+	e.Counter("latchkey_slow_syncs_total", "WAL writes that took longer than an election timeout.", float64(slowSyncs))
 	e.Counter("latchkey_slow_disk_handovers_total", "Leaderships handed over because of a slow disk.", float64(handovers))
 	e.Counter("latchkey_comparisons_total", "Comparisons of the members' states that all of them answered.", float64(checks))
 	e.Counter("latchkey_divergences_total", "Members that a comparison found to differ.", float64(divergences))
 	if a := s.front.audit; a != nil {
-		e.Counter("latchkey_audit_failures_total", "Lines that the audit log has not taken.", float64(a.Failed()))
+		e.Counter("latchkey_audit_failures_total", "Lines that could not be written to the audit log.", float64(a.Failed()))
 	}
 	e.Counter("latchkey_refusals_total", "Requests refused by the quota or an alarm.", float64(s.quota.Refusals()))
 }
@@ -104,18 +103,18 @@ func (s *Server) collectRaft(e web.Emitter) {
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.HasLeader()))
 	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.node.Leading()))
 	e.Gauge("etcd_server_is_learner", "Whether the member has no vote.", flag(learner))
-	e.Counter("etcd_server_leader_changes_seen_total", "Leaders that the member has seen come.", float64(raft.LeaderChanges))
+	e.Counter("etcd_server_leader_changes_seen_total", "Leader changes seen by the member.", float64(raft.LeaderChanges))
 	e.Gauge("etcd_server_proposals_committed_total", "Index up to which the log is committed.", float64(raft.Commit))
 	e.Gauge("etcd_server_proposals_applied_total", "Index up to which the log is applied.", float64(s.store.Applied()))
 	e.Gauge("etcd_server_proposals_pending", "Requests that wait for the log or for the leader.", float64(raft.Pending))
-	e.Counter("etcd_server_proposals_failed_total", "Requests that were given up, with their outcome unknown.", float64(raft.Failed))
-	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.meters.slow.Load()))
+	e.Counter("etcd_server_proposals_failed_total", "Requests that failed with an unknown outcome.", float64(raft.Failed))
+	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.metrics.slow.Load()))
 	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
 	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(s.identity.MemberID))
 	e.Gauge("etcd_cluster_version", "The cluster's version.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
 	e.Gauge("latchkey_raft_term", "The term.", float64(s.node.Term()))
-	e.Counter("latchkey_checkpoints_installed_total", "Checkpoints of other members that replaced this one's data.", float64(s.installed.Load()))
+	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(s.installed.Load()))
 }
 
 func (s *Server) collectStore(e web.Emitter) {
@@ -130,38 +129,38 @@ func (s *Server) collectStore(e web.Emitter) {
 	e.Counter("etcd_mvcc_put_total", "Puts that were applied.", float64(counts.Puts))
 	e.Counter("etcd_mvcc_delete_total", "Keys that were deleted.", float64(counts.Deletes))
 	e.Counter("etcd_mvcc_txn_total", "Transactions that were applied.", float64(counts.Txns))
-	e.Counter("etcd_mvcc_range_total", "Reads that were served.", float64(s.meters.reads.Load()))
+	e.Counter("etcd_mvcc_range_total", "Reads that were served.", float64(s.metrics.reads.Load()))
 	e.Counter("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values that were put.", float64(counts.PutBytes))
 	e.Gauge("etcd_debugging_mvcc_keys_total", "Keys.", float64(size.Keys))
 	e.Gauge("etcd_debugging_mvcc_current_revision", "The revision.", float64(s.store.Revision()))
 	e.Gauge("etcd_debugging_mvcc_compact_revision", "The revision up to which history is compacted.", float64(s.store.CompactRevision()))
 	e.Gauge("etcd_debugging_auth_revision", "The revision of users and roles.", float64(auth))
-	e.Counter("etcd_debugging_lease_granted_total", "Leases that were granted.", float64(s.meters.granted.Load()))
-	e.Counter("etcd_debugging_lease_revoked_total", "Leases that have ended.", float64(s.meters.revoked.Load()))
+	e.Counter("etcd_debugging_lease_granted_total", "Leases that were granted.", float64(s.metrics.granted.Load()))
+	e.Counter("etcd_debugging_lease_revoked_total", "Leases that have ended.", float64(s.metrics.revoked.Load()))
 	e.Counter("etcd_debugging_lease_renewed_total", "Renewals, on the leader.", float64(renewed))
-	e.Counter("etcd_debugging_server_lease_expired_total", "Leases whose end this member proposed as the leader.", float64(expired))
+	e.Counter("etcd_debugging_server_lease_expired_total", "Leases that this member expired as the leader.", float64(expired))
 	e.Gauge("latchkey_live_bytes", "What counts against the quota.", float64(size.Live))
 	e.Gauge("latchkey_history_bytes", "Versions that are not current.", float64(size.History))
 	e.Gauge("latchkey_leases", "Leases.", float64(leases))
 	for _, kind := range []string{"NOSPACE", "CORRUPT"} {
-		raised := 0
-		for _, a := range (webNode{backend{s}}).Alarms() {
-			raised += int(flag(a == kind))
+		raised := 0.0
+		for _, a := range s.alarms.List() {
+			raised += flag(a.Type.String() == kind)
 		}
-		e.Gauge("latchkey_alarms", "Alarms that are raised.", float64(raised), "alarm", kind)
+		e.Gauge("latchkey_alarms", "Alarms that are raised.", raised, "alarm", kind)
 	}
 	w := s.dir.WAL.Stats()
-	e.Counter("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", float64(w.Bytes))
-	e.Counter("latchkey_wal_batches_total", "Batches written to the log.", float64(w.Appends))
-	e.Counter("latchkey_wal_syncs_total", "Syncs of the log.", float64(w.Syncs))
-	e.Gauge("latchkey_wal_segments", "Files of the log.", float64(w.Segments))
+	e.Counter("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL.", float64(w.Bytes))
+	e.Counter("latchkey_wal_batches_total", "Batches written to the WAL.", float64(w.Appends))
+	e.Counter("latchkey_wal_syncs_total", "Syncs of the WAL.", float64(w.Syncs))
+	e.Gauge("latchkey_wal_segments", "Segment files of the WAL.", float64(w.Segments))
 }
 
 func (s *Server) collectWatches(e web.Emitter) {
 	h := s.hub.Stats()
 	e.Gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", float64(h.Streams))
 	e.Gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", float64(h.Watchers))
-	e.Gauge("etcd_debugging_mvcc_slow_watcher_total", "Groups of watchers that read events of the past.", float64(h.Lagging))
+	e.Gauge("etcd_debugging_mvcc_slow_watcher_total", "Groups of watchers that are catching up.", float64(h.Lagging))
 }
 
 func (s *Server) collectPeers(e web.Emitter) {
@@ -183,7 +182,7 @@ func (s *Server) collectPeers(e web.Emitter) {
 	e.Counter("latchkey_peer_rejected_total", "Messages and connections that were refused.", float64(p.Rejected))
 }
 
-// collectSecurity tells who was turned away, and how long certificates hold.
+// collectSecurity reports refused connections and certificate expiry.
 func (s *Server) collectSecurity(e web.Emitter) {
 	clients, monitors := s.security.gate.Stats(), s.security.monitors.Stats()
 	const refused = "latchkey_client_connections_refused_total"
@@ -191,10 +190,10 @@ func (s *Server) collectSecurity(e web.Emitter) {
 	e.Counter(refused, help, float64(clients.Refused+monitors.Refused), "bound", "all")
 	e.Counter(refused, help, float64(clients.RefusedHost+monitors.RefusedHost), "bound", "host")
 	e.Counter("latchkey_client_handshakes_failed_total", "TLS handshakes of clients that failed, or were too slow.", float64(clients.Failed+monitors.Failed))
-	e.Gauge("latchkey_client_handshakes", "TLS handshakes of clients that are under way.", float64(clients.Handshakes+monitors.Handshakes))
+	e.Gauge("latchkey_client_handshakes", "TLS handshakes of clients in progress.", float64(clients.Handshakes+monitors.Handshakes))
 	for side, p := range map[string]*secure.Policy{"clients": s.security.clients, "members": s.security.members} {
 		if p != nil {
-			e.Gauge("latchkey_certificate_end_seconds", "When the certificate ends, in Unix time.", float64(p.Ends().Unix()), "for", side)
+			e.Gauge("latchkey_certificate_end_seconds", "When the certificate expires, in Unix time.", float64(p.Ends().Unix()), "for", side)
 		}
 	}
 }
@@ -209,12 +208,12 @@ func (s *Server) collectClients(e web.Emitter) {
 	e.Gauge("latchkey_client_connections", "Connections of clients.", float64(c.Connections))
 	for _, m := range s.front.registry.Stats() {
 		labels := []string{"grpc_type", m.Type, "grpc_service", m.Service, "grpc_method", m.Method}
-		e.Counter("grpc_server_started_total", "Calls that began.", float64(m.Started), labels...)
+		e.Counter("grpc_server_started_total", "Calls started.", float64(m.Started), labels...)
 		e.Counter("grpc_server_msg_received_total", "Messages received.", float64(m.Received), labels...)
 		e.Counter("grpc_server_msg_sent_total", "Messages sent.", float64(m.Sent), labels...)
 		for code, n := range m.Handled {
 			if n > 0 {
-				e.Counter("grpc_server_handled_total", "Calls that ended, by code.", float64(n), append(labels, "grpc_code", codes.Code(code).String())...)
+				e.Counter("grpc_server_handled_total", "Calls completed, by status code.", float64(n), append(labels, "grpc_code", codes.Code(code).String())...)
 			}
 		}
 	}
