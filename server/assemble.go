@@ -17,7 +17,7 @@ import (
 func (s *Server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
 	s.metrics.init(s)
-	s.store = node.NewStore(rec.Machine)
+	s.store, s.scheduler = node.NewStore(rec.Machine), node.NewGoroutines(s.cfg.now)
 	if err := s.assembleAuth(); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	}
 	s.assembleCluster(rec)
 	s.lessor = lease.NewLessor(lease.Config{
-		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Now: s.cfg.now,
+		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Scheduler: s.scheduler,
 		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout, MaxLeases: s.cfg.Limits.Leases,
 		Stopped: s.stopped.Done(),
 	})
@@ -58,9 +58,9 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 
 func (s *Server) assembleNode(log replica.Recovered) (err error) {
 	s.node, err = node.New(s.stopped, node.Config{
-		ID: s.identity.MemberID, Log: log, Store: s.store, WAL: s.dir.WAL, Transport: s.peers, Now: s.cfg.now,
+		ID: s.identity.MemberID, Log: log, Store: s.store, WAL: s.dir.WAL, Transport: s.peers, Scheduler: s.scheduler,
 		HeartbeatInterval: s.cfg.HeartbeatInterval, ElectionTimeout: s.cfg.ElectionTimeout, RequestTimeout: s.requestTimeout,
-		SlowWrite: s.cfg.Checks.slowDisk, CommandLimit: s.commandLimit, Logger: s.log,
+		SlowWrite: s.cfg.Checks.slowDisk, CommandLimit: s.commandLimit, Apply: node.Apply, Logger: s.log,
 		Hooks: node.Hooks{
 			Lead:    func(term uint64) { s.lessor.Lead(term) },
 			Watched: func() bool { return s.hub.Stats().Watchers > 0 },
@@ -69,6 +69,7 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 
 			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
 			SyncTook: s.metrics.walSync.Observe, ApplyTook: s.metrics.applyTook,
+			SlowWrite: func(w node.SlowWrite) { s.watchdog.Observe(w) },
 		},
 	})
 	return err
@@ -116,7 +117,8 @@ func (s *Server) assembleMaintenance() error {
 		Store: s.store, Alarms: &s.alarms, Checkpointer: s.checkpointer, Ready: s.ready, Fail: s.fail, Logger: s.log,
 	})
 	s.watchdog = maintenance.NewWatchdog(maintenance.WatchdogConfig{
-		Node: s.node, SlowWrite: checks.slowDisk, StallTimeout: checks.StallTimeout, Now: s.cfg.now, Fail: s.fail, Logger: s.log,
+		HandOver: s.node.StartHandOver, SlowWrite: checks.slowDisk, StallTimeout: checks.StallTimeout,
+		Now: s.cfg.now, Fail: s.fail, Logger: s.log,
 	})
 	return nil
 }

@@ -28,9 +28,9 @@ func SetResolver(c *Config, r Resolver) { c.Membership.resolver = r }
 
 // AwaitClusterVersion returns once the member has applied the cluster version.
 func AwaitClusterVersion(ctx context.Context, s *Server, version int) error {
-	for applied := s.store.Applied(); int(s.cluster.Version()) < version; applied = s.store.Applied() {
-		if !s.store.AwaitApplied(ctx, applied+1, time.Minute) {
-			return context.DeadlineExceeded
+	for int(s.cluster.Version()) < version {
+		if err := s.node.Confirm(ctx); err != nil {
+			return err
 		}
 	}
 	return nil

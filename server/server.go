@@ -35,6 +35,7 @@ type Server struct {
 	dir            *datadir.Dir
 
 	store        *node.Store
+	scheduler    *node.Goroutines
 	node         *node.Node
 	cluster      *cluster.Cluster
 	lessor       *lease.Lessor
@@ -129,10 +130,9 @@ func (s *Server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 // run starts the member's goroutines; shutdown ends them.
 func (s *Server) run() {
 	s.node.Start()
+	s.scheduler.Start()
 	s.workers.Go(s.checkpointer.Run)
-	s.workers.Go(s.lessor.Run)
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
-	s.workers.Go(func() { s.watchdog.Run(s.stopped) })
 	s.workers.Go(s.cluster.Run)
 	s.workers.Go(s.join)
 	for i, l := range s.listeners.peer {

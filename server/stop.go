@@ -74,6 +74,7 @@ func (s *Server) shutdown() {
 	s.peers.Close()
 	s.hub.Close()
 	s.node.Stop()
+	s.scheduler.Stop()
 	s.workers.Wait()
 	if s.graceful.Load() {
 		if err := s.checkpointer.SaveLast(); err != nil {

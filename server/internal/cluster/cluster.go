@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -28,7 +29,7 @@ type Node interface {
 	Leader() uint64
 	Confirm(ctx context.Context) error
 	Status(ctx context.Context) (replica.Status, error)
-	ProposeInTerm(c state.Command, term uint64) (node.Pending, error)
+	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
 }
 
 // Leadership moves the leader.

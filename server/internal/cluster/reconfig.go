@@ -219,7 +219,7 @@ func (c *Cluster) promote(ctx context.Context, id uint64) (proto.Message, error)
 		return nil, rpc.ErrNotEnoughStarted
 	}
 	command := state.Command{Kind: state.KindMemberPromote, Request: &state.MemberChange{ID: id}}
-	p, err := c.cfg.Node.ProposeInTerm(command, st.Term)
+	p, err := c.cfg.Node.ProposeInTerm(command, st.Term, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -25,126 +27,83 @@ const (
 
 // expiry is the proposed end of a batch of leases.
 type expiry struct {
-	term  uint64
-	ids   []int64
-	seen  uint64       // index of the log up to which the clock knew of grants
-	w     node.Pending // nil when it is to be proposed repropose
-	maybe bool         // an earlier attempt may be in the log
+	term      uint64
+	ids       []int64
+	seen      uint64 // index of the log up to which the clock knew of grants
+	uncertain bool   // an earlier attempt may be in the log
 }
 
-// Run expires leases while this member leads, until the member ends.
-func (l *Lessor) Run() {
-	ticker := time.NewTicker(expiryInterval)
-	defer ticker.Stop()
-	var pending []expiry // oldest first
-	more := false        // leases are due that are not in pending
-	for {
-		for more && len(pending) < expiriesMax {
-			var e expiry
-			if e, more = l.expire(); e.w != nil {
-				pending = append(pending, e)
-			}
-		}
-		var tick <-chan time.Time // no wake-ups while there is no lease
-		if l.timing() || len(pending) > 0 {
-			tick = ticker.C
-		}
-		var oldest <-chan struct{}
-		if len(pending) > 0 && pending[0].w != nil {
-			oldest = pending[0].w.Done()
-		}
-		select {
-		case <-l.cfg.Stopped:
-			return
-		case <-l.begun:
-		case <-tick:
-			pending, more = l.repropose(pending), true
-		case <-oldest:
-			switch {
-			case pending[0].w.Err() == nil:
-				pending = pending[1:]
-			case l.failed(&pending[0]):
-				more = false // until the next tick
-			default:
-				pending, more = pending[1:], false
-			}
-		}
-	}
+// expiries are the batches of the present term.
+type expiries struct {
+	inFlight int
+	retries  []expiry // to be proposed again
+	backlog  bool     // leases are due that wait for a batch in flight
 }
 
-// expire proposes the end of one batch of leases, and reports whether more are
-// due. It returns the zero expiry when there is nothing to propose.
-func (l *Lessor) expire() (e expiry, more bool) {
+// expire is the expiry task's step. It proposes the end of one batch of leases, and the batches that are to be retried.
+func (l *Lessor) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.ready {
-		return expiry{}, false
+	if !l.ready || l.clock.Len() == 0 {
+		return // until Follow sees a lease
 	}
-	now := l.cfg.Now()
+	l.expiryTask.WakeAfter(expiryInterval)
+	x := &l.expiries
+	retries := x.retries
+	x.retries = nil
+	for _, e := range retries {
+		if e.ids = l.clock.Expiring(e.ids); len(e.ids) > 0 {
+			l.propose(e)
+		}
+	}
+	if x.backlog = x.inFlight+len(x.retries) >= expiriesMax; x.backlog {
+		return
+	}
+	now := l.cfg.Scheduler.Now()
 	ids := l.clock.Due(now, expiryBatch)
-	next, ok := l.clock.Next()
-	more = ok && !next.After(now)
-	if len(ids) == 0 {
-		return expiry{}, more
-	}
-	e = expiry{term: l.term, ids: ids, seen: l.seen}
-	if !l.proposeExpiry(&e) {
-		l.clock.Restore(ids)
-		return expiry{}, false
+	if len(ids) > 0 && !l.propose(expiry{term: l.term, ids: ids, seen: l.seen}) {
+		return
 	}
 	l.expired.Add(int64(len(ids)))
-	return e, more
+	if next, ok := l.clock.Next(); ok && !next.After(now) {
+		l.expiryTask.Wake()
+	}
 }
 
-// failed deals with a batch whose proposal failed, and reports whether it is to
-// be proposed repropose. If it surely is not in the log, its leases run on and are
-// become due repropose. If it may be, it may still end them, so none of them is
-// renewed any more.
-func (l *Lessor) failed(e *expiry) bool {
-	sure := errors.Is(e.w.Err(), node.ErrStale) || errors.Is(e.w.Err(), rpc.ErrTooManyRequests)
-	e.w, e.maybe = nil, e.maybe || !sure
-	if e.maybe {
-		return true
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.term == e.term {
-		l.clock.Restore(e.ids)
-	}
-	return false
-}
-
-// repropose proposes what is left of the batches that are to be proposed repropose. It
-// drops those of another term: the clock has restarted since and knows
-// nothing of them.
-func (l *Lessor) repropose(pending []expiry) []expiry {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	kept := pending[:0]
-	for _, e := range pending {
-		if e.term != l.term || !l.ready {
-			continue
-		}
-		if e.w == nil {
-			e.ids = l.clock.Expiring(e.ids)
-			if len(e.ids) == 0 {
-				continue
-			}
-			l.proposeExpiry(&e)
-		}
-		kept = append(kept, e)
-	}
-	return kept
-}
-
-// proposeExpiry proposes a batch, in its term and in no other, unless the loop
-// refuses it. It does not wait. The caller holds mu.
-func (l *Lessor) proposeExpiry(e *expiry) bool {
+// propose proposes a batch, in its term and in no other, and reports whether the loop took it. The caller holds mu.
+func (l *Lessor) propose(e expiry) bool {
 	c := state.Command{Kind: state.KindExpireLeases, Request: &state.ExpireLeases{IDs: e.ids, Seen: e.seen}}
-	w, err := l.cfg.Node.ProposeInTerm(c, e.term)
+	_, err := l.cfg.Node.ProposeInTerm(c, e.term, node.Callback(func(_ proto.Message, err error) { l.proposed(e, err) }))
 	if err != nil {
+		l.failed(e)
 		return false
 	}
-	e.w = w
+	l.expiries.inFlight++
 	return true
+}
+
+// proposed takes the outcome of a batch. One of an earlier term is ignored: the clock has restarted since.
+func (l *Lessor) proposed(e expiry, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e.term != l.term {
+		return
+	}
+	l.expiries.inFlight--
+	if err != nil {
+		e.uncertain = e.uncertain || !errors.Is(err, node.ErrStale) && !errors.Is(err, rpc.ErrTooManyRequests)
+		l.failed(e)
+	} else if l.expiries.backlog {
+		l.expiryTask.Wake()
+	}
+}
+
+// failed lets the leases of a batch that is surely not in the log run on, so that they become due again. A batch that
+// may be there may still end them, so they are not renewed any more, and it is retried. The caller holds mu.
+func (l *Lessor) failed(e expiry) {
+	if e.uncertain {
+		l.expiries.retries = append(l.expiries.retries, e)
+	} else {
+		l.clock.Restore(e.ids)
+	}
 }

@@ -19,25 +19,21 @@ type idleNode struct {
 }
 
 type proposal struct {
-	node.Pending
+	ids  []int64
 	term uint64
-	err  error
+	rpc.Completion
 }
 
-func (p *proposal) Err() error { return p.err }
-
-func (n *idleNode) ProposeInTerm(_ state.Command, term uint64) (node.Pending, error) {
-	if n.refuse != nil {
-		return nil, n.refuse
+func (n *idleNode) ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error) {
+	if n.refuse == nil {
+		n.proposals = append(n.proposals, &proposal{c.Request.(*state.ExpireLeases).IDs, term, to})
 	}
-	p := &proposal{term: term}
-	n.proposals = append(n.proposals, p)
-	return p, nil
+	return nil, n.refuse
 }
 
-// idleLessor leads in term 5 with leases that have all ended.
+// idleLessor leads in term 5 with leases that have all ended. Its tasks never run.
 func idleLessor(leases int) *Lessor {
-	l := NewLessor(Config{Node: new(idleNode), Now: time.Now})
+	l := NewLessor(Config{Node: new(idleNode), Scheduler: node.NewGoroutines(time.Now)})
 	l.Lead(5)
 	began := time.Now().Add(-time.Second)
 	l.clock.Promote(state.New(state.Config{}).LeaseSet(), began)
@@ -48,28 +44,27 @@ func idleLessor(leases int) *Lessor {
 	return l
 }
 
-// proposed returns the proposals since the last call.
-func (l *Lessor) proposed() (list []*proposal) {
+// step runs the expiry task once and returns what it proposed.
+func (l *Lessor) step() (list []*proposal) {
+	l.expire()
 	n := l.cfg.Node.(*idleNode)
 	list, n.proposals = n.proposals, nil
 	return list
 }
 
-// Batches leave one after the other without waiting for the log, each bound to
-// the term.
+// Batches leave without waiting for the log, up to a limit, each bound to the term.
 func TestExpiryProposesManyBatches(t *testing.T) {
-	l := idleLessor(2*expiryBatch + 1)
-	var pending []expiry
-	for more := true; more; {
-		var e expiry
-		e, more = l.expire()
-		pending = append(pending, e)
+	l := idleLessor(expiriesMax*expiryBatch + 1)
+	var pending []*proposal
+	for range expiriesMax + 1 {
+		pending = append(pending, l.step()...)
 	}
-	require.Len(t, pending, 3)
-	require.Len(t, pending[2].ids, 1)
-	for i, w := range l.proposed() {
-		require.Same(t, pending[i].w, w)
-		require.EqualValues(t, 5, w.term)
+	require.Len(t, pending, expiriesMax)
+	pending[0].Done(nil, nil)
+	pending = append(pending, l.step()...)
+	require.Len(t, pending[expiriesMax].ids, 1)
+	for _, p := range pending {
+		require.EqualValues(t, 5, p.term)
 	}
 	_, ok := l.clock.Renew(1, time.Now())
 	require.False(t, ok)
@@ -81,32 +76,26 @@ func TestExpiryProposesManyBatches(t *testing.T) {
 func TestExpiryThatFailed(t *testing.T) {
 	for _, err := range []error{node.ErrStale, rpc.ErrTooManyRequests} {
 		l := idleLessor(2)
-		e, _ := l.expire()
-		e.w.(*proposal).err = err
-		require.False(t, l.failed(&e))
+		l.step()[0].Done(nil, err)
 		_, ok := l.clock.Renew(1, time.Now())
 		require.True(t, ok, "%v", err)
 	}
 	for _, err := range []error{rpc.ErrTimeout, rpc.ErrTimeoutLeaderFailed} {
 		l := idleLessor(2)
-		e, _ := l.expire()
-		e.w.(*proposal).err = err
-		require.True(t, l.failed(&e))
+		l.step()[0].Done(nil, err)
 		_, ok := l.clock.Renew(1, time.Now())
 		require.False(t, ok, "%v", err)
-		l.proposed()
 
 		l.clock.Revoke(1) // the first attempt took effect in part, or its owner revoked it
-		pending := l.repropose([]expiry{e})
-		require.Len(t, pending, 1)
-		require.Equal(t, []int64{2}, pending[0].ids)
-		require.Len(t, l.proposed(), 1)
+		again := l.step()
+		require.Len(t, again, 1)
+		require.Equal(t, []int64{2}, again[0].ids)
 
-		pending[0].w.(*proposal).err = node.ErrStale // says nothing about the first attempt
-		require.True(t, l.failed(&pending[0]))
+		again[0].Done(nil, node.ErrStale) // says nothing about the first attempt
+		_, ok = l.clock.Renew(2, time.Now())
+		require.False(t, ok, "%v", err)
 		l.clock.Revoke(2)
-		require.Empty(t, l.repropose(pending))
-		require.Empty(t, l.proposed())
+		require.Empty(t, l.step())
 	}
 }
 
@@ -114,19 +103,17 @@ func TestExpiryThatFailed(t *testing.T) {
 // makes of them.
 func TestExpiryOfAnotherTerm(t *testing.T) {
 	l := idleLessor(1)
-	e, _ := l.expire()
+	p := l.step()[0]
 	l.Lead(6)
-	require.Empty(t, l.repropose([]expiry{e}))
+	p.Done(nil, rpc.ErrTimeout)
+	require.Zero(t, l.expiries)
 }
 
 // Nothing is tried when the loop refuses proposals; the leases are due again.
 func TestExpiryRefused(t *testing.T) {
 	l := idleLessor(1)
 	l.cfg.Node.(*idleNode).refuse = rpc.ErrTooManyRequests
-	e, more := l.expire()
-	require.Zero(t, e)
-	require.False(t, more)
+	require.Empty(t, l.step())
 	l.cfg.Node.(*idleNode).refuse = nil
-	e, _ = l.expire()
-	require.Equal(t, []int64{1}, e.ids)
+	require.Equal(t, []int64{1}, l.step()[0].ids)
 }

@@ -51,6 +51,22 @@ func (l *Lessor) ServeCall(ctx context.Context, method byte, body []byte) ([]byt
 	}
 }
 
+// renew waits for StartRenewal.
+func (l *Lessor) renew(ctx context.Context, ids []int64) ([]time.Duration, error) {
+	var ttls []time.Duration
+	done := make(chan error, 1)
+	l.StartRenewal(ids, func(result []time.Duration, err error) {
+		ttls = result
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return ttls, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
 // leaderRetry is the pause before a question is asked again of a leader that
 // did not answer for leases: it was just elected, or just deposed.
 const leaderRetry = 20 * time.Millisecond

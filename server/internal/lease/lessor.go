@@ -16,8 +16,8 @@ type Node interface {
 	Leader() uint64
 	Tenure() context.Context
 	Confirm(ctx context.Context) error
-	ConfirmQuorum(ctx context.Context) (index uint64, err error)
-	ProposeInTerm(c state.Command, term uint64) (node.Pending, error)
+	ConfirmQuorum(done func(index uint64, err error))
+	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
 }
 
 // Config is everything that a Lessor uses. All fields are required.
@@ -27,8 +27,8 @@ type Config struct {
 	Store    *node.Store
 	// Call reaches ServeCall of another member.
 	Call func(ctx context.Context, to uint64, method byte, body []byte) ([]byte, error)
-	// Now is the time of all grants, renewals and expiries.
-	Now func() time.Time
+	// Scheduler has the time of all grants, renewals and expiries.
+	Scheduler node.Scheduler
 
 	RequestTimeout, ElectionTimeout time.Duration
 	MaxLeases                       int
@@ -49,15 +49,18 @@ type Config struct {
 //
 // Expiry does not wait for this member's disk or applier, so a renewal must not either: it needs the quorum only.
 type Lessor struct {
-	cfg              Config
-	renewed, expired atomic.Int64
-	begun            chan struct{} // capacity 1: there may be leases to time
+	cfg                     Config
+	renewed, expired        atomic.Int64
+	expiryTask, renewalTask node.Task
 
 	mu    sync.Mutex // protects the fields below
 	clock *Clock
 	term  uint64 // in which this member leads, else 0
 	ready bool   // clock runs: an entry of this term is applied, so every lease is known
 	seen  uint64 // index up to which the clock knows of grants and revocations
+
+	expiries expiries
+	renewals []*renewal // confirmed, and waiting for the applier
 }
 
 // minTTLSeconds is the floor of a grant through the etcd API, etcd's own at its
@@ -65,25 +68,15 @@ type Lessor struct {
 const minTTLSeconds = 2
 
 // NewLessor returns the Lessor of a member that does not lead.
-func NewLessor(c Config) *Lessor { return &Lessor{cfg: c, clock: New(), begun: make(chan struct{}, 1)} }
+func NewLessor(c Config) *Lessor {
+	l := &Lessor{cfg: c, clock: New()}
+	l.expiryTask = c.Scheduler.NewTask("lease expiry", l.expire)
+	l.renewalTask = c.Scheduler.NewTask("lease renewal", l.completeQueued)
+	return l
+}
 
 // Stats returns how many leases this member has renewed, and proposed for expiry, as the leader.
 func (l *Lessor) Stats() (renewed, expired int64) { return l.renewed.Load(), l.expired.Load() }
-
-// timing reports whether there are leases that this member ends.
-func (l *Lessor) timing() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.ready && l.clock.Len() > 0
-}
-
-// begin wakes Run.
-func (l *Lessor) begin() {
-	select {
-	case l.begun <- struct{}{}:
-	default:
-	}
-}
 
 // Lead is told by the loop, before any entry of the term is handed to the
 // applier, that this member leads in term; 0 says that it does not lead.
@@ -93,7 +86,7 @@ func (l *Lessor) Lead(term uint64) {
 	if l.term == term {
 		return
 	}
-	l.term, l.ready = term, false
+	l.term, l.ready, l.expiries = term, false, expiries{}
 	l.clock.Demote()
 }
 
@@ -103,15 +96,11 @@ func (l *Lessor) Lead(term uint64) {
 func (l *Lessor) Follow(b node.Batch) {
 	l.mu.Lock()
 	term, ready := l.term, l.ready
-	if ready && len(b.Leases) == 0 {
-		l.seen = b.Index
+	if ready && b.Term >= term {
+		l.track(b)
 	}
 	l.mu.Unlock()
-	switch {
-	case term == 0 || b.Term < term:
-	case ready:
-		l.track(term, b)
-	default:
+	if !ready && term != 0 && b.Term >= term {
 		l.promote(term)
 	}
 }
@@ -129,83 +118,29 @@ func (l *Lessor) promote(term uint64) {
 	if l.term != term {
 		return
 	}
-	l.clock.Promote(leases, l.cfg.Now())
+	l.clock.Promote(leases, l.cfg.Scheduler.Now())
 	l.ready, l.seen = true, seen
-	l.begin()
+	l.expiryTask.Wake()
 }
 
-func (l *Lessor) track(term uint64, b node.Batch) {
-	if len(b.Leases) == 0 {
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.term != term {
-		return
-	}
-	now := l.cfg.Now()
-	if l.clock.Len() == 0 {
-		l.begin()
-	}
-	for _, e := range b.Leases {
-		if e.Revoked {
-			l.clock.Revoke(e.ID)
-		} else {
-			l.clock.Grant(e.ID, seconds(e.TTL), now)
+// track follows a batch's grants and revocations. The caller holds mu.
+func (l *Lessor) track(b node.Batch) {
+	if len(b.Leases) > 0 {
+		if l.clock.Len() == 0 {
+			l.expiryTask.Wake()
 		}
-	}
-	l.seen = b.Index
-}
-
-func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
-
-// applyGrace is how long a renewal waits for the applier before it is answered from the
-// clock alone. The wait makes a renewal see a revocation that another member has
-// already acknowledged.
-const applyGrace = 100 * time.Millisecond
-
-// renew gives leases their full TTL again if this member leads and a quorum
-// confirms it after the call began. A ttl of 0 says that the lease is gone.
-func (l *Lessor) renew(ctx context.Context, ids []int64) ([]time.Duration, error) {
-	ttls := make([]time.Duration, len(ids))
-	unknown := 0
-	extend := func(now time.Time) {
-		unknown = 0
-		for i, id := range ids {
-			var ok bool
-			if ttls[i], ok = l.clock.Renew(id, now); !ok {
-				if _, expiring := l.clock.Remaining(id, now); !expiring {
-					unknown++
-				}
+		now := l.cfg.Scheduler.Now()
+		for _, e := range b.Leases {
+			if e.Revoked {
+				l.clock.Revoke(e.ID)
+			} else {
+				l.clock.Grant(e.ID, time.Duration(e.TTL)*time.Second, now)
 			}
 		}
 	}
-	// The leases are extended at once, so that none expires while the quorum is asked.
-	term, err := l.withClock(0, extend)
-	if err != nil {
-		return nil, err
+	if l.seen = b.Index; len(l.renewals) > 0 {
+		l.renewalTask.Wake()
 	}
-	index, err := l.cfg.Node.ConfirmQuorum(ctx)
-	if err != nil {
-		return nil, err
-	}
-	applied := l.cfg.Store.AwaitApplied(ctx, index, applyGrace)
-	if _, err = l.withClock(term, extend); err == nil && unknown > 0 && !applied {
-		// The grant of an unknown lease may be among the entries that are not applied.
-		if !l.cfg.Store.AwaitApplied(ctx, index, l.cfg.RequestTimeout) {
-			return nil, rpc.ErrTimeout
-		}
-		_, err = l.withClock(term, extend)
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, ttl := range ttls {
-		if ttl > 0 {
-			l.renewed.Add(1)
-		}
-	}
-	return ttls, nil
 }
 
 // remaining tells what is left of a lease, once a quorum has confirmed that this member
@@ -230,6 +165,6 @@ func (l *Lessor) withClock(term uint64, f func(now time.Time)) (uint64, error) {
 	if !l.ready || term != 0 && term != l.term {
 		return 0, node.ErrNotLeading
 	}
-	f(l.cfg.Now())
+	f(l.cfg.Scheduler.Now())
 	return l.term, nil
 }

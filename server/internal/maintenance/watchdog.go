@@ -1,35 +1,30 @@
 package maintenance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
+	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
-// yieldCalm is for how long after a handover a member is slower to make another: if all disks are slow, a new leader
-// does not help.
-const yieldCalm = time.Minute
+// handOverCooldown is for how long after a handover a member is slower to make another: if all disks are slow, a new
+// leader does not help.
+const handOverCooldown = time.Minute
 
 // ErrStalled means that a WAL write took longer than WatchdogConfig.StallTimeout.
 var ErrStalled = errors.New("the disk does not answer")
 
-// WatchedNode is what a Watchdog needs of raft.
-type WatchedNode interface {
-	SlowWrites() <-chan struct{}
-	CurrentWrite() (took time.Duration, id int64)
-	Leading() bool
-	Status(ctx context.Context) (replica.Status, error)
-	HandOver(ctx context.Context, reason string) bool
-}
-
 // WatchdogConfig is everything that a Watchdog uses.
 type WatchdogConfig struct {
-	Node WatchedNode
+	// HandOver is node.Node.StartHandOver.
+	HandOver func(reason string, done rpc.Completion)
 	// A WAL write is slow after SlowWrite, and fatal after StallTimeout.
 	SlowWrite, StallTimeout time.Duration
 	Now                     func() time.Time
@@ -40,54 +35,57 @@ type WatchdogConfig struct {
 // Watchdog reacts to slow WAL writes. A leader hands over, as soon as and as long as a quorum commits without it. After
 // StallTimeout the member ends: it can acknowledge nothing, and clients would wait for it as long as it seems alive.
 type Watchdog struct {
-	cfg                   WatchdogConfig
-	slowWrites, handovers atomic.Int64
+	cfg WatchdogConfig
+
+	mu                    sync.Mutex // protects the fields below
+	write                 int64      // the last slow write
+	outpaced, handedOver  time.Time  // when a quorum was first ahead of that write; the last handover
+	handingOver, failed   bool
+	slowWrites, handovers int64
 }
 
-// NewWatchdog returns a Watchdog that does not run yet.
+// NewWatchdog returns a Watchdog, whose Observe is to be the node's SlowWrite hook.
 func NewWatchdog(c WatchdogConfig) *Watchdog { return &Watchdog{cfg: c} }
 
 // Stats returns the number of slow writes, and of the handovers that they caused.
 func (w *Watchdog) Stats() (slowWrites, handovers int64) {
-	return w.slowWrites.Load(), w.handovers.Load()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.slowWrites, w.handovers
 }
 
-// Run watches until ctx ends or the disk stalls.
-func (w *Watchdog) Run(ctx context.Context) {
-	var slow int64 // the write that was reported
-	var outpaced, yielded time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-w.cfg.Node.SlowWrites():
-		}
-		took, id := w.cfg.Node.CurrentWrite()
-		if took > w.cfg.StallTimeout {
-			w.cfg.Fail(fmt.Errorf("%w: one write of the log has taken %s", ErrStalled, took.Round(time.Millisecond)))
-			return
-		}
-		if took <= w.cfg.SlowWrite {
-			continue
-		}
-		if id != slow {
-			slow, outpaced = id, time.Time{}
-			w.slowWrites.Add(1)
-			w.cfg.Logger.Warn("the log's disk is slow", "waited", took, "leading", w.cfg.Node.Leading())
-		}
-		// Without a quorum that is ahead of this disk, no other member could be elected.
-		if st, err := w.cfg.Node.Status(ctx); err != nil || st.Role != replica.Leader || st.Commit <= st.Durable {
-			continue
-		}
-		if outpaced.IsZero() {
-			outpaced = w.cfg.Now()
-		}
-		if w.cfg.Now().Sub(yielded) < yieldCalm && w.cfg.Now().Sub(outpaced) < w.cfg.SlowWrite {
-			continue
-		}
-		if w.cfg.Node.HandOver(ctx, "the WAL's disk is slow") {
-			yielded = w.cfg.Now()
-			w.handovers.Add(1)
-		}
+// Observe is called at each tick during a slow write. It does not block.
+func (w *Watchdog) Observe(s node.SlowWrite) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	leading, now := s.Raft.Role == replica.Leader, w.cfg.Now()
+	if s.ID != w.write {
+		w.write, w.outpaced = s.ID, time.Time{}
+		w.slowWrites++
+		w.cfg.Logger.Warn("the log's disk is slow", "waited", s.Took, "leading", leading)
+	}
+	if s.Took > w.cfg.StallTimeout && !w.failed {
+		w.failed = true
+		w.cfg.Fail(fmt.Errorf("%w: one write of the log has taken %s", ErrStalled, s.Took.Round(time.Millisecond)))
+	}
+	// Without a quorum that is ahead of this disk, no other member could be elected.
+	if w.failed || w.handingOver || !leading || s.Raft.Commit <= s.Raft.Durable {
+		return
+	}
+	if w.outpaced.IsZero() {
+		w.outpaced = now
+	}
+	if now.Sub(w.handedOver) >= handOverCooldown || now.Sub(w.outpaced) >= w.cfg.SlowWrite {
+		w.handingOver = true
+		w.cfg.HandOver("the WAL's disk is slow", node.Callback(w.handOverEnded))
+	}
+}
+
+func (w *Watchdog) handOverEnded(_ proto.Message, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.handingOver = false; err == nil {
+		w.handedOver = w.cfg.Now()
+		w.handovers++
 	}
 }

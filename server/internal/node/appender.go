@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -11,18 +12,13 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync. Its own goroutine does
+// appender writes the WAL. Everything in its mailbox becomes one batch, one write and one sync. Its own task does
 // that, or a peer's reader: see tryRun.
 type appender struct {
-	inbox *mailbox[*replica.Append]
-	log   WAL
-	// install puts a received checkpoint in place of the member's state and
-	// returns when it is durable.
-	install func(s *raftpb.Snapshot) error
+	cfg   *Config
+	inbox mailbox[*replica.Append]
 	// synced hands what is durable back to the loop.
 	synced func([]*replica.Append)
-	fail   func(error)
-	stop   chan struct{}
 
 	// busy is held by the goroutine that writes (invariant 1).
 	busy   sync.Mutex
@@ -34,23 +30,16 @@ type appender struct {
 	released uint64 // protected by busy
 	// retain is how many bytes of the WAL stay for followers although they may be cut.
 	retain atomic.Int64
-	disk   diskWatch
+	times  writeTimes
 	// later is a hard state that is to be written with the next batch.
 	later atomic.Pointer[raftpb.HardState]
 }
 
-func (a *appender) run() {
-	for {
-		select {
-		case <-a.stop:
-			return
-		case <-a.inbox.wake:
-		}
-		a.busy.Lock()
-		a.iterate()
-		a.busy.Unlock()
-		a.inbox.signal() // for what was added and not announced: see wake
-	}
+func (a *appender) step() {
+	a.busy.Lock()
+	a.iterate()
+	a.busy.Unlock()
+	a.inbox.signal() // for what was added and not announced: see wake
 }
 
 // tryRun writes on the caller's goroutine unless a write is under way. It is for a peer's reader that has read all
@@ -63,7 +52,7 @@ func (a *appender) tryRun() {
 	}
 }
 
-// wake wakes the appender's goroutine, unless a write is under way: the writer checks the mailbox afterwards (invariant 2).
+// wake wakes the appender's task, unless a write is under way: the writer checks the mailbox afterwards (invariant 2).
 func (a *appender) wake() {
 	if a.busy.TryLock() {
 		a.busy.Unlock()
@@ -71,10 +60,13 @@ func (a *appender) wake() {
 	}
 }
 
-// eager reports whether a peer's reader may write what waits itself: the disk is
-// quick, and there is no checkpoint to install, which may take seconds.
-func (a *appender) eager() bool {
-	return a.disk.quick() && !a.inbox.has(func(w *replica.Append) bool { return w.Snapshot != nil })
+// inlineSyncMax is the longest sync that a peer's reader may wait for.
+const inlineSyncMax = time.Millisecond
+
+// mayWriteInline reports whether a peer's reader may write what waits itself: the last sync was fast, and there is no
+// checkpoint to install, which may take seconds.
+func (a *appender) mayWriteInline() bool {
+	return a.times.lastSync.Load() < int64(inlineSyncMax) && !a.inbox.has(func(w *replica.Append) bool { return w.Snapshot != nil })
 }
 
 // iterate writes what waits. The caller holds busy.
@@ -89,12 +81,12 @@ func (a *appender) iterate() {
 		// sync the kernel may have dropped the pages and marked them clean, so
 		// a second sync that succeeds would prove nothing.
 		a.failed = true
-		a.fail(fmt.Errorf("write-ahead log: %w", err))
+		a.cfg.Hooks.Fail(fmt.Errorf("write-ahead log: %w", err))
 		return
 	}
 	if err := a.cut(); err != nil {
 		a.failed = true
-		a.fail(fmt.Errorf("cut write-ahead log: %w", err))
+		a.cfg.Hooks.Fail(fmt.Errorf("cut write-ahead log: %w", err))
 	}
 }
 
@@ -105,7 +97,7 @@ func (a *appender) cut() error {
 		return nil
 	}
 	a.released = index
-	return a.log.ReleaseBeyond(index, a.retain.Load())
+	return a.cfg.WAL.ReleaseBeyond(index, a.retain.Load())
 }
 
 // append makes work durable, in order, and reports it. A snapshot divides the
@@ -187,7 +179,7 @@ func (a *appender) writeInParts(b wal.Batch, sync bool) error {
 // whole; after it the log is behind the checkpoint, which start-up takes as
 // this same reset (see datadir.Open).
 func (a *appender) appendSnapshot(w *replica.Append) error {
-	if err := a.install(w.Snapshot); err != nil {
+	if err := a.cfg.Hooks.Install(w.Snapshot); err != nil {
 		return fmt.Errorf("install snapshot: %w", err)
 	}
 	meta := w.Snapshot.GetMetadata()

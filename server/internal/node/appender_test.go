@@ -2,7 +2,6 @@ package node
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,14 +13,14 @@ import (
 
 // A peer's reader writes the WAL itself only if that is quick.
 func TestWhoWrites(t *testing.T) {
-	a := &appender{inbox: newMailbox[*replica.Append]()}
+	a := idleNode(t, nil).appender
 	a.inbox.add(&replica.Append{Entries: []*raftpb.Entry{{}}})
-	require.True(t, a.eager())
-	a.disk.last.Store(int64(quickSync))
-	require.False(t, a.eager(), "a slow disk")
-	a.disk.last.Store(0)
+	require.True(t, a.mayWriteInline())
+	a.times.lastSync.Store(int64(inlineSyncMax))
+	require.False(t, a.mayWriteInline(), "a slow disk")
+	a.times.lastSync.Store(0)
 	a.inbox.add(&replica.Append{Snapshot: &raftpb.Snapshot{}})
-	require.False(t, a.eager(), "a checkpoint")
+	require.False(t, a.mayWriteInline(), "a checkpoint")
 }
 
 // What gathers behind a slow sync is written in parts that the WAL takes.
@@ -33,7 +32,8 @@ func TestLargeAppendsAreSplit(t *testing.T) {
 	for i := range uint64(3) {
 		w.Entries = append(w.Entries, &raftpb.Entry{Index: new(i + 1), Term: new(uint64(1)), Data: make([]byte, batchBytesMax/2)})
 	}
-	a := &appender{log: log, disk: diskWatch{elapsed: func() time.Duration { return 0 }}, synced: func([]*replica.Append) {}}
+	a := idleNode(t, log).appender
+	a.synced = func([]*replica.Append) {}
 	require.NoError(t, a.append([]*replica.Append{w}))
 	require.EqualValues(t, 2, log.Stats().Appends)
 	require.NoError(t, log.Close())
@@ -45,16 +45,16 @@ func TestLargeAppendsAreSplit(t *testing.T) {
 	require.NoError(t, log.Close())
 }
 
-// A wake wakes the appender's goroutine unless somebody writes, who looks again.
+// A wake wakes the appender's task unless a write is under way, whose writer checks the mailbox afterwards.
 func TestWake(t *testing.T) {
-	a := &appender{inbox: newMailbox[*replica.Append]()}
+	a := idleNode(t, nil).appender
 	a.inbox.add(&replica.Append{})
 	a.busy.Lock()
 	a.wake()
-	require.Empty(t, a.inbox.wake)
+	require.Empty(t, a.inbox.task.(*goroutine).wake)
 	a.busy.Unlock()
 	a.wake()
-	require.Len(t, a.inbox.wake, 1)
+	require.Len(t, a.inbox.task.(*goroutine).wake, 1)
 }
 
 // An answer that tells others of a new term waits until the term is durable, even if
@@ -65,7 +65,8 @@ func TestAnswerWaitsForWhatWasWrittenBefore(t *testing.T) {
 		config := wal.Config{FS: files, Dir: "wal", SegmentBytes: 1 << 16, Inline: true}
 		log, err := wal.Create(config, wal.Base{})
 		require.NoError(t, err)
-		a := &appender{log: log, disk: diskWatch{elapsed: func() time.Duration { return 0 }}, synced: func([]*replica.Append) {}}
+		a := idleNode(t, log).appender
+		a.synced = func([]*replica.Append) {}
 		require.NoError(t, a.append([]*replica.Append{{HardState: &raftpb.HardState{Term: new(uint64(7))}}}))
 		require.NoError(t, a.append([]*replica.Append{{Sync: true}}))
 

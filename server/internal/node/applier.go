@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -15,24 +14,19 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// applier is the goroutine that applies committed entries to the machine,
-// publishes what changed and answers those who wait.
+// applier applies committed entries to the machine, publishes what changed and completes the requests.
 type applier struct {
-	inbox *mailbox[applyWork]
+	cfg   *Config
+	inbox mailbox[applyWork]
 	store *Store
-	// published is told of each batch after it is applied and before any request
-	// is answered: watchers, the leases' clock and the counters follow it.
+	// published is told of each batch after it is applied and before any request is completed.
 	published func(b Batch)
-	// tokens is told what a batch said of them before a reader can see the batch.
-	tokens  func([]state.AuthEvent)
-	applied func(*replica.Apply)
-	fail    func(error)
-	took    func(time.Duration) // is told how long each batch took to apply
-	stop    chan struct{}
+	applied   func(*replica.Apply)
 
-	// busy is held by the goroutine that applies: run, or the loop for a short batch (invariant 1).
+	// busy is held by the goroutine that applies: the applier's task, or the loop for a short batch (invariant 1).
 	busy     sync.Mutex
-	later    completions // owned by run
+	spare    []applyWork // owned by step
+	later    completions // owned by step
 	answers  []answer    // protected by busy: working space
 	sweeping bool        // protected by busy: a compaction has versions left to remove
 	failed   bool        // protected by busy: the member ends, and nothing more is applied
@@ -92,53 +86,32 @@ type sweepWait struct {
 // millisecond, so that a put is not held up.
 const sweepSlice = 500
 
-func (a *applier) run() {
-	var spare []applyWork
-	for {
-		sweeping, ok := a.iterate(&spare)
-		if !ok {
-			return
+// step applies what waits and removes one slice of what a compaction left.
+func (a *applier) step() {
+	a.busy.Lock()
+	defer a.busy.Unlock()
+	a.spare = a.inbox.take(a.spare)
+	for _, w := range a.spare {
+		switch {
+		case a.failed:
+		case w.do != nil:
+			w.do()
+		default:
+			a.check(a.apply(w.apply))
 		}
-		if sweeping { // go on at once, but release busy in between
-			select {
-			case <-a.stop:
-				return
-			default:
-				continue
-			}
-		}
-		select {
-		case <-a.stop:
-			return
-		case <-a.inbox.wake:
-		}
+	}
+	if a.sweeping && !a.failed {
+		a.sweep()
 	}
 }
 
-// iterate applies what waits and removes one slice of what a compaction left.
-func (a *applier) iterate(spare *[]applyWork) (sweeping, ok bool) {
-	a.busy.Lock()
-	defer a.busy.Unlock()
-	if a.failed {
-		return false, false
+// check ends the member if an apply has failed (invariant 6), and reports whether it succeeded.
+func (a *applier) check(err error) bool {
+	if err != nil {
+		a.failed = true
+		a.cfg.Hooks.Fail(fmt.Errorf("apply: %w", err))
 	}
-	work := a.inbox.take(*spare)
-	for i := range work {
-		if work[i].do != nil {
-			work[i].do()
-			continue
-		}
-		if err := a.apply(work[i].apply); err != nil {
-			a.failed = true
-			a.fail(fmt.Errorf("apply: %w", err))
-			return false, false
-		}
-	}
-	*spare = work
-	if a.sweeping {
-		a.sweep()
-	}
-	return a.sweeping, true
+	return err == nil
 }
 
 // tryNow applies w on the caller's goroutine if that is sure to be short and
@@ -163,15 +136,10 @@ func (a *applier) tryNow(w *replica.Apply, later *completions) bool {
 		}
 		err = a.applyAndUnlock(w, commands, later)
 	}
-	if err != nil {
-		a.failed = true
-		a.fail(fmt.Errorf("apply: %w", err))
-		return false
-	}
 	if a.sweeping {
-		a.inbox.put(applyWork{do: func() {}}) // wakes run
+		a.inbox.task.Wake()
 	}
-	return true
+	return a.check(err)
 }
 
 // shortCommands is how many commands the loop may apply itself: a fifth of a
@@ -261,6 +229,11 @@ func (a *applier) fewKeys(key, rangeEnd []byte, keys *int) bool {
 	return *keys > 0
 }
 
+// Apply is Config.Apply for a machine that nothing observes.
+func Apply(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
+	return m.Apply(e.Index, e.Term, commands)
+}
+
 // answer is one finished proposal.
 type answer struct {
 	to       *waiter
@@ -293,12 +266,8 @@ func (a *applier) applyPart(w *replica.Apply) error {
 	if err != nil {
 		return err
 	}
-	return a.applyDecoded(w, commands, &a.later)
-}
-
-func (a *applier) applyDecoded(w *replica.Apply, commands [][]state.Command, later *completions) error {
 	a.store.mu.Lock()
-	return a.applyAndUnlock(w, commands, later)
+	return a.applyAndUnlock(w, commands, &a.later)
 }
 
 // applyAndUnlock is called with the store's lock held, and releases it before it
@@ -307,11 +276,11 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	answers := a.answers[:0]
 	var info Batch
 	s := a.store
-	began := time.Now()
+	began := a.cfg.Scheduler.Now()
 	m := s.machine
 	for i := range w.Entries {
 		e := &w.Entries[i]
-		results := m.Apply(e.Index, e.Term, commands[i])
+		results := a.cfg.Apply(m, e, commands[i])
 		for _, c := range e.Commands {
 			info.Bytes += int64(len(c))
 		}
@@ -338,11 +307,11 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	if changesMembership(commands) {
 		info.Membership = membershipOf(m)
 	}
-	a.tokens(m.TakeAuthEvents())
+	a.cfg.Hooks.AuthEvents(m.TakeAuthEvents())
 	info.Alarms, info.Accusations = m.Alarms(), m.Accusations()
 	s.advanced()
 	s.mu.Unlock()
-	a.took(time.Since(began))
+	a.cfg.Hooks.ApplyTook(a.cfg.Scheduler.Now().Sub(began))
 
 	a.published(info)
 	s.release(info.Index, later)
@@ -367,6 +336,7 @@ func (a *applier) sweep() {
 		a.store.publishTotals()
 	})
 	if more {
+		a.inbox.task.Wake()
 		return
 	}
 	a.sweeping = false

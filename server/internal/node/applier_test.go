@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -62,18 +61,14 @@ func TestShortCommands(t *testing.T) {
 // A read goes on once those who follow what is applied were told of it: it may be
 // what the renewal of a lease waits for that the same batch has granted.
 func TestReadsGoOnAfterFollowers(t *testing.T) {
-	s, read := NewStore(state.New(state.Config{})), newOutcome(nil)
+	a, read := idleNode(t, nil).applier, newOutcome(nil)
 	told := false
-	a := &applier{
-		store: s, tokens: func([]state.AuthEvent) {}, took: func(time.Duration) {},
-		published: func(b Batch) {
-			s.wake(b.Index, []any{&read}, nil) // the loop's, in the meantime
-			require.False(t, read.finished.Load())
-			told = true
-		},
+	a.published = func(b Batch) {
+		a.store.wake(b.Index, []any{&read}, nil) // the loop's, in the meantime
+		require.False(t, read.finished.Load())
+		told = true
 	}
-	w := &replica.Apply{Entries: []replica.Entry{{Index: 1, Term: 1}}}
-	require.NoError(t, a.applyDecoded(w, make([][]state.Command, 1), nil))
+	require.NoError(t, a.applyPart(&replica.Apply{Entries: []replica.Entry{{Index: 2, Term: 1}}}))
 	require.True(t, told)
 	require.True(t, read.finished.Load())
 }

@@ -2,9 +2,6 @@ package node
 
 import (
 	"errors"
-	"log/slog"
-
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -26,30 +23,16 @@ func walRetention(liveBytes int64, members int) int64 {
 	return min(max(2*liveBytes, retainBytesMin), retainBytesMax)
 }
 
-// walReader reads entries from the WAL for followers that catch up, so that the loop
-// does not wait for the disk. Each follower has at most one load under way.
-type walReader struct {
-	inbox  *mailbox[*replica.Load]
-	wal    WAL
-	loaded func(l *replica.Load, term uint64, entries []*raftpb.Entry)
-	log    *slog.Logger
-}
-
-func (r *walReader) run(stop <-chan struct{}) {
-	for {
-		select {
-		case <-stop:
-			return
-		case <-r.inbox.wake:
+// readWAL is the WAL reader's step. It reads entries for followers that catch up, so that the loop does not wait for
+// the disk. Each follower has at most one load under way.
+func (l *loop) readWAL() {
+	for _, load := range l.loads.take(nil) {
+		term, entries, err := l.cfg.WAL.Read(load.After, load.Last, load.MaxBytes)
+		if errors.Is(err, wal.ErrNotHeld) {
+			l.cfg.Logger.Info("a follower is behind the WAL and gets a snapshot", "follower-index", load.After, "index", load.Last)
+		} else if err != nil {
+			l.cfg.Logger.Warn("cannot read the WAL for a follower; it gets a snapshot", "follower-index", load.After, "err", err)
 		}
-		for _, l := range r.inbox.take(nil) {
-			term, entries, err := r.wal.Read(l.After, l.Last, l.MaxBytes)
-			if errors.Is(err, wal.ErrNotHeld) {
-				r.log.Info("a follower is behind the WAL and gets a snapshot", "follower-index", l.After, "index", l.Last)
-			} else if err != nil {
-				r.log.Warn("cannot read the WAL for a follower; it gets a snapshot", "follower-index", l.After, "err", err)
-			}
-			r.loaded(l, term, entries)
-		}
+		l.inbox.put(input{do: func(r *replica.Replica) { r.Loaded(load, term, entries) }})
 	}
 }

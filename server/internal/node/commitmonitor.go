@@ -65,6 +65,6 @@ func (c *commitMonitor) check(ctx context.Context, timeout time.Duration, probe 
 
 // CheckCommits returns nil if writes commit and are applied here. On an idle cluster it commits an empty entry.
 func (n *Node) CheckCommits(ctx context.Context) error {
-	probe := func() { n.loop.do((*replica.Replica).Probe) }
+	probe := func() { n.Do((*replica.Replica).Probe) }
 	return n.commits.check(ctx, commitTimeoutBase+2*n.cfg.ElectionTimeout, probe)
 }

@@ -17,7 +17,7 @@
 //  4. Once a quorum has the entry, the loop hands it to the applier, which applies it under the Store's lock.
 //  5. The applier calls Hooks.Applied, advances the applied index, and completes the reads and proposals.
 //
-// Each stage has a goroutine and a mutex. A caller that finds the mutex free may run the stage itself, which saves
+// Each stage has a task and a mutex. A caller that finds the mutex free may run the stage itself, which saves
 // a goroutine switch: any caller runs the loop, a peer's reader appends if syncs are fast, and the loop applies
 // short batches. Nothing waits for a batch to fill, except for the two limited delays deferMax and expectMax.
 //
@@ -36,6 +36,8 @@
 //
 // # Time and I/O
 //
-// The WAL, the transport and the clock come from [Config]. Raft's time advances only in loop.onTick, which is
-// given the time. The run methods, leadership transfer and the wait for a leader use the runtime's timers.
+// The WAL, the transport and the [Scheduler] come from [Config]. Each stage is a step function that the scheduler calls
+// when the stage was woken or its timer has fired, and that waits for nothing but its own I/O. Leadership transfer, the
+// wait for a leader and the disk watchdog advance with the loop's ticks. The simulator thus runs this package unchanged.
+// Methods that take a context are wrappers that wait for such a step.
 package node

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,10 +9,16 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 )
 
-// leadership tells who leads, and wakes those who wait for a change.
+// leadership publishes who leads, and wakes those who wait for a change. Only the loop changes it.
 type leadership struct {
+	leader, term atomic.Uint64
+	changes      atomic.Int64
 	// contact is set when a peer's message arrives while there is no leader.
 	contact atomic.Bool
+
+	timeout time.Duration // without a leader, after which absent is closed
+	// waited is how long there has been no leader, and limit when that is next checked: 0 once absent is closed.
+	waited, limit time.Duration
 
 	mu      sync.Mutex      // protects the fields below
 	current context.Context // ends at the next change of leader
@@ -21,128 +26,80 @@ type leadership struct {
 	// absent is closed once there has been no leader for long. The next leader
 	// replaces it, so the holder of a channel hears of the first long absence since it
 	// asked.
-	absent   chan struct{}
-	timer    *time.Timer // nil while there is a leader
-	patience time.Duration
+	absent chan struct{}
 }
 
 const (
 	// leaderlessTimeouts is how many election timeouts without a leader end the
 	// streams of clients that require one, as in etcd.
 	leaderlessTimeouts = 3
-	// electionPatience extends that wait, to etcd's at its defaults, while peers are
+	// slowElectionMax extends that wait, to etcd's at its defaults, while peers are
 	// heard from: the member is then not cut off, but part of a slow election.
-	electionPatience = 3 * time.Second
+	slowElectionMax = 3 * time.Second
 )
 
-func (l *leadership) init(patience time.Duration) {
+func newLeadership(timeout time.Duration) *leadership {
+	l := &leadership{timeout: timeout, limit: timeout, absent: make(chan struct{})}
 	l.current, l.change = context.WithCancel(context.Background())
-	l.absent, l.patience = make(chan struct{}), patience
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lost()
+	return l
 }
 
-// lost starts the wait for a leader; the caller holds mu.
-func (l *leadership) lost() {
-	if l.timer != nil {
+// advance lets time pass.
+func (l *leadership) advance(d time.Duration) {
+	if l.leader.Load() != 0 || l.limit == 0 {
 		return
 	}
-	l.contact.Store(false)
-	since := time.Now()
-	var timer *time.Timer
-	timer = time.AfterFunc(l.patience, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		switch {
-		case l.timer != timer: // a leader was found meanwhile
-		case l.contact.Swap(false) && time.Since(since) < electionPatience:
-			timer.Reset(min(l.patience, electionPatience-time.Since(since)))
-		default:
-			close(l.absent)
-		}
-	})
-	l.timer = timer
-}
-
-// found ends it; the caller holds mu.
-func (l *leadership) found() {
-	if l.timer != nil {
-		l.timer.Stop()
-		l.timer = nil
-	}
-	select {
-	case <-l.absent:
-		l.absent = make(chan struct{})
+	switch l.waited += d; {
+	case l.waited < l.limit:
+	case l.contact.Swap(false) && l.waited < slowElectionMax:
+		l.limit = min(l.waited+l.timeout, slowElectionMax)
 	default:
+		l.limit = 0
+		close(l.absent)
 	}
 }
 
-// absence returns a channel that is closed once there has been no leader for
-// long.
-func (l *leadership) absence() <-chan struct{} {
+// changed follows a change of leader.
+func (l *leadership) changed() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.absent
-}
-
-// close stops the timer.
-func (l *leadership) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.timer != nil {
-		l.timer.Stop()
+	if l.limit == 0 {
+		l.absent = make(chan struct{})
 	}
-}
-
-// leaderChanged is called by the loop when leader, term or role changed, and
-// before any entry of the new term is handed to the applier.
-func (n *Node) leaderChanged(st replica.Status) {
-	before := n.leader.Swap(st.Leader)
-	n.term.Store(st.Term)
-	term := uint64(0)
-	if st.Leader == n.cfg.ID {
-		term = st.Term
-	}
-	n.cfg.Hooks.Lead(term)
-	if before == st.Leader {
-		return
-	}
-	if st.Leader != 0 {
-		n.leaderChanges.Add(1)
-	}
-	if st.Leader == 0 {
-		n.log.Warn("no leader", "term", st.Term, "was", hex(before))
-	} else {
-		n.log.Info("leader", "leader", hex(st.Leader), "term", st.Term, "me", st.Leader == n.cfg.ID)
-	}
-	l := &n.leadership
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if st.Leader == 0 {
-		l.lost()
-	} else {
-		l.found()
-	}
+	l.waited, l.limit = 0, l.timeout
+	l.contact.Store(false)
 	l.change()
 	l.current, l.change = context.WithCancel(context.Background())
 }
 
-// watch returns a channel that is closed at the next change of leader.
-func (l *leadership) watch() <-chan struct{} { return l.tenure().Done() }
-
-// tenure returns a context that ends at the next change of leader.
-func (l *leadership) tenure() context.Context {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.current
+// leaderChanged is called when leader, term or role changed, and before any entry of the new term is handed to the
+// applier.
+func (l *loop) leaderChanged(st replica.Status) {
+	before := l.leadership.leader.Swap(st.Leader)
+	l.leadership.term.Store(st.Term)
+	term := uint64(0)
+	if st.Leader == l.cfg.ID {
+		term = st.Term
+	}
+	l.cfg.Hooks.Lead(term)
+	if before == st.Leader {
+		return
+	}
+	if st.Leader == 0 {
+		l.cfg.Logger.Warn("no leader", "term", st.Term, "was", hex(before))
+	} else {
+		l.leadership.changes.Add(1)
+		l.cfg.Logger.Info("leader", "leader", hex(st.Leader), "term", st.Term, "me", st.Leader == l.cfg.ID)
+	}
+	l.leadership.changed()
+	l.advanceTransfers()
 }
 
 // WaitLeader returns the id of the member that leads, once one does.
 func (n *Node) WaitLeader(ctx context.Context) (uint64, error) {
 	for {
-		changed := n.leadership.watch()
-		if id := n.leader.Load(); id != 0 {
+		changed := n.Tenure().Done()
+		if id := n.Leader(); id != 0 {
 			return id, nil
 		}
 		select {
@@ -155,25 +112,25 @@ func (n *Node) WaitLeader(ctx context.Context) (uint64, error) {
 	}
 }
 
-// leadAlone has the only voter of a cluster lead at once. There is no leader that it
-// could hear from, so there is no election timeout to wait for.
-func (n *Node) leadAlone(r *replica.Replica) {
-	if voters, _ := r.Configuration(); slices.Equal(voters, []uint64{n.cfg.ID}) {
-		r.Campaign()
-	}
-}
-
 // Leader returns the id of the member that leads, or 0.
-func (n *Node) Leader() uint64 { return n.leader.Load() }
+func (n *Node) Leader() uint64 { return n.leadership.leader.Load() }
 
 // Leading reports whether this member leads.
-func (n *Node) Leading() bool { return n.leader.Load() == n.cfg.ID }
+func (n *Node) Leading() bool { return n.Leader() == n.cfg.ID }
 
 // Term returns raft's term.
-func (n *Node) Term() uint64 { return n.term.Load() }
+func (n *Node) Term() uint64 { return n.leadership.term.Load() }
 
 // Tenure returns a context that ends at the next change of leader.
-func (n *Node) Tenure() context.Context { return n.leadership.tenure() }
+func (n *Node) Tenure() context.Context {
+	n.leadership.mu.Lock()
+	defer n.leadership.mu.Unlock()
+	return n.leadership.current
+}
 
 // Leaderless returns a channel that is closed once there has been no leader for several election timeouts.
-func (n *Node) Leaderless() <-chan struct{} { return n.leadership.absence() }
+func (n *Node) Leaderless() <-chan struct{} {
+	n.leadership.mu.Lock()
+	defer n.leadership.mu.Unlock()
+	return n.leadership.absent
+}

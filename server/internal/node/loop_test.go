@@ -2,40 +2,27 @@ package node
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// patientCall is a call whose client is there.
-type patientCall struct{}
+// liveCall is a call whose client is there.
+type liveCall struct{}
 
-func (patientCall) Done(proto.Message, error) {}
-func (patientCall) Gone() bool                { return false }
-
-// follower is one of three members.
-func follower(t *testing.T) *replica.Replica {
-	members := replica.ConfState([]uint64{1, 2, 3}, nil)
-	r, err := replica.New(replica.Config{
-		ID: 1, Origin: 1, ElectionTicks: 10, HeartbeatTicks: 1, Applied: 1,
-		Log: replica.Recovered{Snapshot: replica.Snapshot{Index: 1, Term: 1, ConfState: members}, BaseIndex: 1, BaseTerm: 1},
-	})
-	require.NoError(t, err)
-	return r
-}
+func (liveCall) Done(proto.Message, error) {}
+func (liveCall) Gone() bool                { return false }
 
 // A write that a change of leader has kept out of the log is proposed again, but not
 // once its client was told that it took too long: it would come minutes later, when
 // a partition ends.
 func TestWriteThatTimedOutIsNotProposedAgain(t *testing.T) {
-	r := follower(t)
-	l := newLoop(r, outputs{}, time.Second, nil)
-	w := newWaiter(state.Command{}, []byte("put"), patientCall{})
+	l := idleNode(t, nil).loop
+	r := l.r
+	w := newWaiter(state.Command{}, []byte("put"), liveCall{})
 	l.retry(&w.proposal)
 	require.Equal(t, 1, r.Status().Queued)
 	l.timeOut(&w.outcome)
@@ -47,8 +34,8 @@ func TestWriteThatTimedOutIsNotProposedAgain(t *testing.T) {
 // in between: who campaigns must not know of two changes of members that neither is
 // committed.
 func TestCommitIndexWaitsForTheNextEntries(t *testing.T) {
-	r, a := follower(t), &appender{inbox: newMailbox[*replica.Append]()}
-	l := newLoop(r, outputs{appender: a}, time.Second, nil)
+	l := idleNode(t, nil).loop
+	r, a := l.r, l.appender
 	const term = uint64(1)
 	hear := func(last, commit uint64, entries ...*raftpb.Entry) {
 		require.NoError(t, r.Step(&raftpb.Message{
@@ -72,18 +59,18 @@ func TestCommitIndexWaitsForTheNextEntries(t *testing.T) {
 }
 
 // leftCall is a call whose client has given it up.
-type leftCall struct{ patientCall }
+type leftCall struct{ liveCall }
 
 func (leftCall) Gone() bool { return true }
 
 // A member that was suspended finds writes that came meanwhile, and that their clients
 // have given up since.
 func TestWriteThatWasGivenUpIsNotProposed(t *testing.T) {
-	r := follower(t)
-	l := newLoop(r, outputs{}, time.Second, nil)
+	l := idleNode(t, nil).loop
+	r := l.r
 	l.feed(&input{propose: newWaiter(state.Command{}, []byte("put"), leftCall{})})
 	require.Zero(t, r.Status().Queued)
 	require.Len(t, l.later.list, 1, "what is kept for the call goes")
-	l.feed(&input{propose: newWaiter(state.Command{}, []byte("put"), patientCall{})})
+	l.feed(&input{propose: newWaiter(state.Command{}, []byte("put"), liveCall{})})
 	require.Equal(t, 1, r.Status().Queued)
 }

@@ -5,20 +5,15 @@ import (
 	"sync"
 )
 
-// mailbox hands values from many goroutines to one. The slice holds, the
-// channel wakes: a burst of puts costs one wake-up, and take returns all that
-// waits, which is what makes every boundary of the server a batch boundary.
+// mailbox hands values from many goroutines to one task. A burst of puts costs one wake-up, and take returns all that
+// waits, so every stage batches.
 type mailbox[T any] struct {
-	wake chan struct{} // capacity 1: a coalesced signal; never closed
+	task Task
 
 	mu    sync.Mutex // protects the fields below
 	items []T
 	due   bool // something was put or added since the last take
 	woken bool // a signal was sent since the last take
-}
-
-func newMailbox[T any]() *mailbox[T] {
-	return &mailbox[T]{wake: make(chan struct{}, 1)}
 }
 
 // put never blocks. Bounds are kept by those who fill the box: a proposal
@@ -45,10 +40,7 @@ func (m *mailbox[T]) signal() {
 	m.woken = m.woken || wake
 	m.mu.Unlock()
 	if wake {
-		select {
-		case m.wake <- struct{}{}:
-		default:
-		}
+		m.task.Wake()
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 func TestMailboxLosesNothing(t *testing.T) {
 	type item struct{ from, n int }
 	const senders, each = 8, 2000
-	m := newMailbox[item]()
+	task := &goroutine{wake: make(chan struct{}, 1)}
+	m := &mailbox[item]{task: task}
 	var wg sync.WaitGroup
 	for s := range senders {
 		wg.Go(func() {
@@ -24,7 +25,7 @@ func TestMailboxLosesNothing(t *testing.T) {
 	next := make([]int, senders)
 	var spare []item
 	for got := 0; got < senders*each; {
-		<-m.wake
+		<-task.wake
 		items := m.take(spare)
 		for _, it := range items {
 			require.Equal(t, next[it.from], it.n, "sender %d", it.from)

@@ -6,9 +6,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -32,7 +31,7 @@ type Transport interface {
 	Active(id uint64) (since time.Time, ok bool)
 }
 
-// Config is everything that a Node uses. All fields are required.
+// Config is everything that a Node uses. All fields but Tune are required.
 type Config struct {
 	ID uint64
 	// Log is what was recovered, and Store holds the machine at the index of its snapshot.
@@ -41,13 +40,16 @@ type Config struct {
 
 	WAL       WAL
 	Transport Transport
-	// Now times WAL writes and the last commit.
-	Now func() time.Time
+	Scheduler Scheduler
+	// Apply applies one entry: see the function [Apply].
+	Apply func(*state.Machine, *replica.Entry, []state.Command) []state.Result
+	// Tune may change the replica's limits.
+	Tune func(*replica.Config)
 
 	HeartbeatInterval, ElectionTimeout time.Duration
 	// RequestTimeout is how long a proposal or read may wait.
 	RequestTimeout time.Duration
-	// SlowWrite is the duration from which a WAL write is reported on SlowWrites.
+	// SlowWrite is the duration from which a WAL write is reported to Hooks.SlowWrite.
 	SlowWrite time.Duration
 	// CommandLimit returns the size of the largest command that every member can receive.
 	CommandLimit func() int
@@ -70,6 +72,8 @@ type Hooks struct {
 	Watched, Woke func() bool
 	// LogLost is called when the WAL lacks entries that this member has acknowledged.
 	LogLost func(error)
+	// SlowWrite is called by the loop at each tick during a slow WAL write.
+	SlowWrite func(SlowWrite)
 	// Fail must end the member: the WAL or the machine has failed.
 	Fail func(error)
 	// SyncTook and ApplyTook feed the metrics.
@@ -79,23 +83,23 @@ type Hooks struct {
 
 // Node runs one member's replica and state machine. Its methods are safe for concurrent use.
 type Node struct {
-	cfg     Config
-	log     *slog.Logger
+	cfg     *Config
 	stopped context.Context // ends with the member
 
-	store     *Store
-	loop      *loop
-	appender  *appender
-	applier   *applier
-	walReader *walReader
-	halt      chan struct{} // ends the three workers above
-	workers   sync.WaitGroup
-
-	leader, term  atomic.Uint64
-	leaderChanges atomic.Int64
-	leadership    leadership
-	commits       commitMonitor
+	store      *Store
+	loop       *loop
+	appender   *appender
+	applier    *applier
+	leadership *leadership
+	commits    commitMonitor
 }
+
+// The names of the tasks that do I/O or long work. The others run the loop.
+const (
+	AppenderTask  = "appender"
+	ApplierTask   = "applier"
+	WALReaderTask = "WAL reader"
+)
 
 // New returns a Node that does not run yet. Calls that wait for it fail once stopped has ended.
 func New(stopped context.Context, c Config) (*Node, error) {
@@ -103,33 +107,26 @@ func New(stopped context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start replica: %w", err)
 	}
-	n := &Node{cfg: c, log: c.Logger, stopped: stopped, store: c.Store, halt: make(chan struct{})}
-	n.commits.now = c.Now
-	n.leadership.init(leaderlessTimeouts * c.ElectionTimeout)
-	epoch := c.Now()
-	n.appender = &appender{
-		inbox: newMailbox[*replica.Append](), log: c.WAL, install: c.Hooks.Install, fail: c.Hooks.Fail, stop: n.halt,
-		synced: func(work []*replica.Append) { n.loop.appended(work) },
-		disk:   diskWatch{elapsed: func() time.Duration { return c.Now().Sub(epoch) }, took: c.Hooks.SyncTook},
+	n := &Node{cfg: &c, stopped: stopped, store: c.Store, leadership: newLeadership(leaderlessTimeouts * c.ElectionTimeout)}
+	n.commits.now = c.Scheduler.Now
+	l := &loop{
+		cfg: &c, leadership: n.leadership, tick: c.HeartbeatInterval / ticksPerHeartbeat,
+		r: r, later: new(completions), gapMax: applyGapMax,
 	}
+	n.appender = &appender{cfg: &c, synced: l.appended, times: writeTimes{epoch: c.Scheduler.Now()}}
 	n.applier = &applier{
-		inbox: newMailbox[applyWork](), store: c.Store, published: n.publish, tokens: c.Hooks.AuthEvents,
-		applied: func(a *replica.Apply) { n.loop.inbox.leave(input{applied: a}) },
-		took:    c.Hooks.ApplyTook, fail: c.Hooks.Fail, stop: n.halt,
+		cfg: &c, store: c.Store, published: n.publish, applied: func(a *replica.Apply) { l.inbox.leave(input{applied: a}) },
 	}
-	n.walReader = &walReader{
-		inbox: newMailbox[*replica.Load](), wal: c.WAL, log: c.Logger,
-		loaded: func(l *replica.Load, term uint64, entries []*raftpb.Entry) {
-			n.loop.do(func(r *replica.Replica) { r.Loaded(l, term, entries) })
-		},
-	}
-	n.loop = newLoop(r, outputs{
-		appender: n.appender, applier: n.applier, store: c.Store, send: c.Transport.Send, load: n.walReader.inbox.put,
-		changed: n.leaderChanged, logLost: c.Hooks.LogLost, watched: c.Hooks.Watched, woke: c.Hooks.Woke,
-	}, c.HeartbeatInterval/ticksPerHeartbeat, c.Logger)
-	n.loop.slowAfter = c.SlowWrite
-	n.loop.timeoutTicks = uint64(c.RequestTimeout / n.loop.tick)
-	n.loop.suspect = failureDetector{alive: n.connected}
+	n.loop, l.appender, l.applier = l, n.appender, n.applier
+
+	l.inbox.task = c.Scheduler.NewTask("loop", l.step)
+	l.loads.task = c.Scheduler.NewTask(WALReaderTask, l.readWAL)
+	n.appender.inbox.task = c.Scheduler.NewTask(AppenderTask, n.appender.step)
+	n.applier.inbox.task = c.Scheduler.NewTask(ApplierTask, n.applier.step)
+	l.initTimer(&l.tickTimer, "tick", l.onTick)
+	l.initTimer(&l.suspectTimer, "failure detector", l.onSuspicionTick)
+	l.initTimer(&l.flushTimer, "flush", (*replica.Replica).Flush)
+	l.initTimer(&l.groupTimer, "group commit", (*replica.Replica).Hurry)
 	return n, nil
 }
 
@@ -151,7 +148,7 @@ func newReplica(c Config) (*replica.Replica, error) {
 	if _, err := rand.Read(origin[:]); err != nil {
 		return nil, err
 	}
-	return replica.New(replica.Config{
+	config := replica.Config{
 		ID:              c.ID,
 		Origin:          binary.BigEndian.Uint64(origin[:]),
 		ElectionTicks:   int(c.ElectionTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
@@ -164,25 +161,33 @@ func newReplica(c Config) (*replica.Replica, error) {
 		BusyAppends:     max(2, int(2*c.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
 		Applied:         c.Log.Snapshot.Index,
 		Logger:          newRaftLogger(c.Logger),
+	}
+	if c.Tune != nil {
+		c.Tune(&config)
+	}
+	return replica.New(config)
+}
+
+// Start starts raft's clock. The only voter of a cluster has no leader to wait for, and campaigns at once.
+func (n *Node) Start() {
+	n.Do(func(r *replica.Replica) {
+		n.loop.lastTick = n.cfg.Scheduler.Now()
+		n.loop.tickTimer.start(n.loop.tick)
+		if voters, _ := r.Configuration(); slices.Equal(voters, []uint64{n.cfg.ID}) {
+			r.Campaign()
+		}
 	})
 }
 
-// Start starts the node's goroutines.
-func (n *Node) Start() {
-	go n.loop.run()
-	n.workers.Go(n.appender.run)
-	n.workers.Go(n.applier.run)
-	n.workers.Go(func() { n.walReader.run(n.halt) })
-	n.loop.do(n.leadAlone)
+// Stop ends the loop, so that the other stages get no more work. The Scheduler is stopped after it.
+func (n *Node) Stop() {
+	n.loop.owner.Lock()
+	defer n.loop.owner.Unlock()
+	n.loop.closed = true
 }
 
-// Stop ends the loop, then the workers that it feeds, and waits for them. The context of New must have ended.
-func (n *Node) Stop() {
-	n.loop.close()
-	n.leadership.close()
-	close(n.halt)
-	n.workers.Wait()
-}
+// Do runs f, which must not block, in a later iteration of the loop. The caller may hold any lock.
+func (n *Node) Do(f func(*replica.Replica)) { n.loop.inbox.put(input{do: f}) }
 
 // Step hands over messages of a peer; more says that further ones have already arrived. The reader of a leader's bulk
 // connection may write the entries to the WAL itself, since only further entries wait behind it.
@@ -190,45 +195,47 @@ func (n *Node) Step(ms []*raftpb.Message, more bool) {
 	if n.Leader() == 0 {
 		n.leadership.contact.Store(true)
 	}
-	n.loop.step(ms, !more && ms[len(ms)-1].GetType() == raftpb.MsgApp)
+	for _, m := range ms {
+		n.loop.inbox.add(input{message: m})
+	}
+	n.loop.tryRun(!more && ms[len(ms)-1].GetType() == raftpb.MsgApp)
 }
 
 // ReportUnreachable says that messages to a peer may be lost: raft probes it, and suspects it if it leads.
 func (n *Node) ReportUnreachable(id uint64) {
-	broken := !n.connected(id)
-	n.loop.do(func(r *replica.Replica) {
+	broken := !n.cfg.connected(id)
+	n.Do(func(r *replica.Replica) {
 		r.ReportUnreachable(id)
 		if broken {
-			n.loop.suspect.broken(r, id)
+			n.loop.connectionBroke(id)
 		}
 	})
 }
 
 // ReportSnapshot says whether a snapshot has reached a peer.
 func (n *Node) ReportSnapshot(id uint64, ok bool) {
-	n.loop.do(func(r *replica.Replica) { r.ReportSnapshot(id, ok) })
+	n.Do(func(r *replica.Replica) { r.ReportSnapshot(id, ok) })
 }
 
-func (n *Node) connected(id uint64) bool {
-	_, ok := n.cfg.Transport.Active(id)
+func (c *Config) connected(id uint64) bool {
+	_, ok := c.Transport.Active(id)
 	return ok
 }
 
 // Checkpointed says that a durable checkpoint covers the log up to at, so that memory and WAL may be released.
 func (n *Node) Checkpointed(at replica.Snapshot) {
-	n.loop.do(func(r *replica.Replica) { r.Checkpointed(at) })
+	n.Do(func(r *replica.Replica) { r.Checkpointed(at) })
 	n.appender.retain.Store(walRetention(n.store.LiveBytes(), len(at.ConfState.GetVoters())+len(at.ConfState.GetLearners())))
 	n.appender.release.Store(at.Index)
 }
 
-// Replace runs f, which calls Adopt, on the applier between two batches, so that nothing is applied to the old machine.
+// BetweenBatches runs f on the applier while no entry is being applied.
+func (n *Node) BetweenBatches(f func()) { n.applier.inbox.put(applyWork{do: f}) }
+
+// Replace runs f, which calls Adopt, between two batches, so that nothing is applied to the old machine.
 func (n *Node) Replace(f func() error) error {
 	done := make(chan error, 1)
-	n.applier.inbox.put(applyWork{do: func() {
-		err := f()
-		n.applier.sweeping = n.applier.sweeping || err == nil // the snapshot may be from the middle of a sweep
-		done <- err
-	}})
+	n.BetweenBatches(func() { done <- f() })
 	select {
 	case err := <-done:
 		return err
@@ -237,8 +244,9 @@ func (n *Node) Replace(f func() error) error {
 	}
 }
 
-// Adopt puts m in place and publishes it like a batch. It is called before Start, or inside Replace.
+// Adopt puts m in place and publishes it like a batch. It is called before Start, or between batches.
 func (n *Node) Adopt(m *state.Machine) {
+	n.applier.sweeping = true // the checkpoint may be from the middle of a sweep
 	n.store.replace(m)
 	size := m.Size()
 	index, term := m.Applied()
@@ -275,7 +283,7 @@ func (n *Node) followVoters(members []state.Member) {
 			before = append(before, m.ID)
 		}
 	}
-	n.loop.do(func(*replica.Replica) { n.loop.suspect.before, n.loop.suspect.voters = before, voters })
+	n.Do(func(*replica.Replica) { n.loop.suspect.before, n.loop.suspect.voters = before, voters })
 }
 
 // Swept returns a channel that is closed once the versions that a compaction at revision removes are gone from memory.
@@ -291,16 +299,10 @@ type Stats struct {
 
 // Stats returns the current figures, or false if the member has ended.
 func (n *Node) Stats() (Stats, bool) {
-	answer := make(chan Stats, 1)
-	n.loop.do(func(r *replica.Replica) {
-		answer <- Stats{Commit: r.Status().Commit, Pending: n.loop.waits.len(), Failed: n.loop.failed.Load(), LeaderChanges: n.leaderChanges.Load()}
+	st, err := query(n.stopped, n, func(r *replica.Replica) Stats {
+		return Stats{Commit: r.Status().Commit, Pending: n.loop.waits.len(), Failed: n.loop.failed, LeaderChanges: n.leadership.changes.Load()}
 	})
-	select {
-	case st := <-answer:
-		return st, true
-	case <-n.stopped.Done():
-		return Stats{}, false
-	}
+	return st, err == nil
 }
 
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }

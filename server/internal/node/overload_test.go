@@ -27,7 +27,7 @@ func TestTooMuchToApply(t *testing.T) {
 		n.loop.gapMax = 3
 		n.loop.owner.Unlock()
 		release := make(chan struct{})
-		n.applier.inbox.put(applyWork{do: func() { <-release }}) // nothing is applied
+		n.BetweenBatches(func() { <-release }) // nothing is applied
 		synctest.Wait()
 
 		var taken []Pending
@@ -36,7 +36,8 @@ func TestTooMuchToApply(t *testing.T) {
 			p := proposePut(t, n, fmt.Sprint("key", len(taken)))
 			synctest.Wait()
 			if len(p.Done()) > 0 {
-				require.ErrorIs(t, p.Err(), rpc.ErrTooManyRequests)
+				_, err := p.Wait(t.Context())
+				require.ErrorIs(t, err, rpc.ErrTooManyRequests)
 				break
 			}
 			taken = append(taken, p)
@@ -69,23 +70,34 @@ func (noPeers) Active(uint64) (time.Time, bool) { return time.Time{}, false }
 func startAlone(t *testing.T) *Node {
 	log, err := wal.Create(wal.Config{FS: disktest.NewMem(1), Dir: "wal", SegmentBytes: 1 << 16, Inline: true}, wal.Base{Index: 1, Term: 1})
 	require.NoError(t, err)
+	scheduler := NewGoroutines(time.Now)
+	n := newNode(t, log, scheduler, 1)
+	n.Start()
+	scheduler.Start()
+	t.Cleanup(scheduler.Stop)
+	require.NoError(t, n.Confirm(t.Context()))
+	return n
+}
+
+// idleNode is one of three members, whose tasks never run.
+func idleNode(t *testing.T, log WAL) *Node { return newNode(t, log, NewGoroutines(time.Now), 1, 2, 3) }
+
+func newNode(t *testing.T, log WAL, scheduler Scheduler, voters ...uint64) *Node {
 	m := state.New(state.Config{})
 	m.Apply(1, 1, nil)
-	at := replica.Snapshot{Index: 1, Term: 1, ConfState: replica.ConfState([]uint64{1}, nil)}
+	at := replica.Snapshot{Index: 1, Term: 1, ConfState: replica.ConfState(voters, nil)}
 	never, fail := func() bool { return false }, func(err error) { t.Error(err) }
 	n, err := New(t.Context(), Config{
 		ID: 1, Log: replica.Recovered{Snapshot: at, BaseIndex: 1, BaseTerm: 1}, Store: NewStore(m),
-		WAL: log, Transport: noPeers{}, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+		WAL: log, Transport: noPeers{}, Scheduler: scheduler, Apply: Apply, Logger: slog.New(slog.DiscardHandler),
 		HeartbeatInterval: 40 * time.Millisecond, ElectionTimeout: 200 * time.Millisecond, RequestTimeout: time.Minute,
 		CommandLimit: func() int { return 1 << 20 },
 		Hooks: Hooks{
 			Lead: func(uint64) {}, AuthEvents: func([]state.AuthEvent) {}, Applied: func(Batch) {},
 			Watched: never, Woke: never, LogLost: fail, Fail: fail, ApplyTook: func(time.Duration) {},
+			SyncTook: func(float64) {}, SlowWrite: func(SlowWrite) {},
 		},
 	})
 	require.NoError(t, err)
-	n.Start()
-	t.Cleanup(n.Stop)
-	require.NoError(t, n.Confirm(t.Context()))
 	return n
 }

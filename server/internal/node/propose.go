@@ -24,9 +24,8 @@ var ErrNotLeading = errors.New("not leading")
 type Pending interface {
 	// Wait returns the response once the command is applied here. If ctx ends first the outcome is unknown.
 	Wait(ctx context.Context) (proto.Message, error)
-	// Done delivers one value when the outcome is known; Err is valid from then on.
+	// Done delivers one value when the outcome is known.
 	Done() <-chan struct{}
-	Err() error
 }
 
 // Propose sends c through the log, again in a later term if a change of leader drops it. With a nil to, the caller
@@ -41,7 +40,7 @@ func (n *Node) Propose(c state.Command, to rpc.Completion) (Pending, error) {
 	}
 	w := newWaiter(c, data, to)
 	w.proposal.Change, w.proposal.Patient = confChange(c), n.deferrable(c)
-	return w, n.loop.propose(w)
+	return w, n.loop.enter(input{propose: w}, to != nil)
 }
 
 // ProposeOnce proposes a decision of the leader without waiting. A change of leader may drop it.
@@ -52,51 +51,53 @@ func (n *Node) ProposeOnce(c state.Command) error {
 	}
 	w := newWaiter(c, data, nil)
 	w.once = true
-	return n.loop.propose(w)
+	return n.loop.enter(input{propose: w}, false)
 }
 
 // ProposeInTerm proposes a command that takes effect in the given term or not at all (ErrStale). It does not run the
-// loop, so the caller may hold a lock that a hook needs.
-func (n *Node) ProposeInTerm(c state.Command, term uint64) (Pending, error) {
+// loop, so the caller may hold a lock that a hook needs. With a nil to, the caller waits on the result.
+func (n *Node) ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (Pending, error) {
 	data, err := c.AppendTo(nil)
 	if err != nil {
 		return nil, err
 	}
-	w := newWaiter(c, data, nil)
+	w := newWaiter(c, data, to)
 	w.once, w.proposal.Term, w.proposal.Change = true, term, confChange(c)
-	return w, n.loop.proposeLater(w)
+	defer n.loop.inbox.signal()
+	return w, n.loop.enter(input{propose: w}, true)
 }
 
 // Flush starts the work on everything that was proposed or read with a Completion, as one batch.
-func (n *Node) Flush() { n.loop.tryRunIfDue() }
+func (n *Node) Flush() {
+	if n.loop.inbox.isDue() {
+		n.loop.tryRun(false)
+	}
+}
 
 // ConfirmTo is Confirm for a caller that does not wait. Flush must follow.
 func (n *Node) ConfirmTo(to rpc.Completion) error {
 	r := newOutcome(to)
-	return n.loop.read(&r)
+	return n.loop.enter(input{read: &r}, true)
 }
 
 // Confirm returns once this member has applied all that was committed before
 // the call, and, on the leader, once a quorum has said that it still leads.
 func (n *Node) Confirm(ctx context.Context) error {
 	r := newOutcome(nil)
-	if err := n.loop.read(&r); err != nil {
+	if err := n.loop.enter(input{read: &r}, false); err != nil {
 		return err
 	}
 	return r.await(ctx)
 }
 
-// ConfirmQuorum is Confirm without the wait for this member's disk and applier. It
-// returns the index that Confirm would wait for.
-func (n *Node) ConfirmQuorum(ctx context.Context) (index uint64, err error) {
-	r := &quorumCheck{outcome: newOutcome(nil)}
+// ConfirmQuorum is Confirm without the wait for this member's disk and applier. done, which must not block, gets the
+// index that Confirm would wait for.
+func (n *Node) ConfirmQuorum(done func(index uint64, err error)) {
+	r := new(quorumCheck)
+	r.to = Callback(func(_ proto.Message, err error) { done(r.index, err) })
 	if err := n.loop.enter(input{check: r}, false); err != nil {
-		return 0, err
+		done(0, err)
 	}
-	if err := r.await(ctx); err != nil {
-		return 0, err
-	}
-	return r.index, nil
 }
 
 // deferrable reports whether c requests a lock for which two others are already queued. The leader may delay it:
@@ -132,14 +133,19 @@ func confChange(c state.Command) *raftpb.ConfChange {
 
 // Status returns raft's state.
 func (n *Node) Status(ctx context.Context) (replica.Status, error) {
-	answer := make(chan replica.Status, 1)
-	n.loop.do(func(r *replica.Replica) { answer <- r.Status() })
+	return query(ctx, n, (*replica.Replica).Status)
+}
+
+// query returns what f returns in the loop.
+func query[T any](ctx context.Context, n *Node, f func(*replica.Replica) T) (result T, err error) {
+	answer := make(chan T, 1)
+	n.Do(func(r *replica.Replica) { answer <- f(r) })
 	select {
-	case st := <-answer:
-		return st, nil
+	case result = <-answer:
 	case <-ctx.Done():
-		return replica.Status{}, context.Cause(ctx)
+		err = context.Cause(ctx)
 	case <-n.stopped.Done():
-		return replica.Status{}, rpc.ErrStopped
+		err = rpc.ErrStopped
 	}
+	return result, err
 }

@@ -1,10 +1,8 @@
 package node
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -151,18 +149,6 @@ func (s *Store) wake(index uint64, reads []any, later *completions) {
 	}
 	s.waitMu.Unlock()
 	finishReads(reads, later)
-}
-
-// AwaitApplied reports whether index is applied within the timeout.
-func (s *Store) AwaitApplied(ctx context.Context, index uint64, timeout time.Duration) bool {
-	if s.applied.Load() >= index {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	o := newOutcome(nil)
-	s.wake(index, []any{&o}, nil)
-	return o.await(ctx) == nil
 }
 
 // release says that index is applied, and lets the reads go on that wait for it.

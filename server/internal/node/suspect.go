@@ -20,12 +20,10 @@ type failureDetector struct {
 	ticks  int      // of suspicionTick since the connection broke
 	before []uint64 // the voters that campaign before this member
 	voters int
-	alive  func(id uint64) bool
 }
 
 const (
-	// suspicionTick is how often the loop looks at the clock while a leader is
-	// suspected, if its own tick is longer.
+	// suspicionTick is the failure detector's tick, unless raft's is shorter.
 	suspicionTick = 10 * time.Millisecond
 	// forgetTicks after a connection broke, and has not come back, its leader
 	// is forgotten: a restart of the stream alone takes less.
@@ -35,10 +33,11 @@ const (
 	campaignTicks = 3
 )
 
-// broken notes that the connection to a member broke.
-func (s *failureDetector) broken(r *replica.Replica, id uint64) {
-	if st := r.Status(); st.Leader == id && st.Role == replica.Follower {
-		s.leader, s.ticks = id, 0
+// connectionBroke starts the failure detector if the member is the leader.
+func (l *loop) connectionBroke(id uint64) {
+	if st := l.r.Status(); st.Leader == id && st.Role == replica.Follower {
+		l.suspect.leader, l.suspect.ticks = id, 0
+		l.suspectTimer.start(min(l.tick, suspicionTick))
 	}
 }
 
@@ -57,7 +56,7 @@ func (s *failureDetector) campaignTick() int {
 // lacks the last entries because of lazy replication. Among more voters two might do so at once,
 // and split the vote.
 func (s *failureDetector) outranks(sent []*raftpb.Message) bool {
-	return s.any() && s.ticks >= forgetTicks && s.voters == 3 && slices.ContainsFunc(sent, func(m *raftpb.Message) bool {
+	return s.leader != 0 && s.ticks >= forgetTicks && s.voters == 3 && slices.ContainsFunc(sent, func(m *raftpb.Message) bool {
 		return m.GetType() == raftpb.MsgPreVoteResp && m.GetReject()
 	})
 }
@@ -67,17 +66,15 @@ func (s *failureDetector) campaign(r *replica.Replica) {
 	s.leader = 0
 }
 
-// any reports whether a leader is suspected.
-func (s *failureDetector) any() bool { return s.leader != 0 }
-
-// tick is called when the loop looks at the clock.
-func (s *failureDetector) tick(r *replica.Replica) {
+func (l *loop) onSuspicionTick(r *replica.Replica) {
+	s := &l.suspect
 	if s.leader == 0 {
 		return
 	}
+	l.suspectTimer.start(min(l.tick, suspicionTick))
 	s.ticks++
 	switch leader := r.Status().Leader; {
-	case s.ticks == forgetTicks && leader == s.leader && !s.alive(s.leader):
+	case s.ticks == forgetTicks && leader == s.leader && !l.cfg.connected(s.leader):
 		r.ForgetLeader()
 	case leader != 0 || s.ticks > s.campaignTick():
 		s.leader = 0

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -14,95 +15,116 @@ import (
 const transferTimeoutBase = 3 * time.Second
 
 var (
-	errSoleVoter       = errors.New("no other member votes")
-	errNoSuccessor     = errors.New("too few voters are reachable")
-	errTransferTimeout = errors.New("no other member took over in time")
+	errSoleVoter   = errors.New("no other member votes")
+	errNoSuccessor = errors.New("too few voters are reachable")
 )
 
-// HandOver moves leadership to another voter, if this member leads and there is one. It
-// reports whether another member has taken over.
+// transfer is one leadership transfer with its retries. The loop advances it at each tick and change of leader.
+type transfer struct {
+	outcome
+	// It has succeeded when the member to leads, or any other than from. Either may be 0.
+	from, to uint64
+	began    time.Time
+	timeout  time.Duration
+	attempts map[uint64]int // by member
+	log      *slog.Logger
+}
+
+// StartHandOver moves leadership to another voter. The outcome is nil once another member leads.
+func (n *Node) StartHandOver(reason string, done rpc.Completion) { n.handOver(reason, done) }
+
+func (n *Node) handOver(reason string, done rpc.Completion) *outcome {
+	return n.transfer(n.cfg.ID, 0, transferTimeoutBase+2*n.cfg.ElectionTimeout, reason, done)
+}
+
+// HandOver is StartHandOver, if this member leads, and reports whether another member has taken over.
 func (n *Node) HandOver(ctx context.Context, reason string) bool {
-	if !n.Leading() {
-		return false
+	return n.Leading() && n.await(ctx, n.handOver(reason, nil)) == nil
+}
+
+// MoveLeader transfers leadership to the given voter, and returns once that leads.
+func (n *Node) MoveLeader(ctx context.Context, to uint64) error {
+	err := n.await(ctx, n.transfer(0, to, n.cfg.RequestTimeout, "a client asked", nil))
+	if err != nil && ctx.Err() != nil {
+		return rpc.ErrTimeoutLeaderTransfer
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, transferTimeoutBase+2*n.cfg.ElectionTimeout, errTransferTimeout)
-	defer cancel()
-	defer context.AfterFunc(n.stopped, cancel)()
-	t := &transfer{connected: n.connected, attempts: make(map[uint64]int), log: n.log.With("reason", reason)}
-	retry := time.NewTicker(n.cfg.HeartbeatInterval)
-	defer retry.Stop()
-	for began := time.Now(); ; {
-		changed := n.leadership.watch()
-		if leader := n.leader.Load(); leader != 0 && leader != n.cfg.ID {
-			t.log.Info("leadership transfer finished", "leader", hex(leader), "took", time.Since(began))
-			return true
-		}
-		failed := make(chan error, 1)
-		n.loop.do(func(r *replica.Replica) {
-			if err := t.advance(r); err != nil {
-				failed <- err
-			}
-		})
+	return err
+}
+
+// TakeOver asks the leader to hand over to this member. It returns when another member leads, or after two election
+// timeouts.
+func (n *Node) TakeOver(ctx context.Context, leader uint64) {
+	_ = n.await(ctx, n.transfer(leader, n.cfg.ID, 2*n.cfg.ElectionTimeout, "the leader is being removed", nil)) // it is logged
+}
+
+func (n *Node) transfer(from, to uint64, timeout time.Duration, reason string, done rpc.Completion) *outcome {
+	t := &transfer{
+		outcome: newOutcome(done), from: from, to: to, began: n.cfg.Scheduler.Now(), timeout: timeout,
+		attempts: make(map[uint64]int), log: n.cfg.Logger.With("reason", reason),
+	}
+	n.Do(func(*replica.Replica) {
+		n.loop.transfers = append(n.loop.transfers, t)
+		n.loop.advanceTransfers()
+	})
+	return &t.outcome
+}
+
+// advanceTransfers finishes the transfers that have succeeded or failed, and retries the others.
+func (l *loop) advanceTransfers() {
+	l.transfers = slices.DeleteFunc(l.transfers, func(t *transfer) bool {
 		var err error
-		select {
-		case <-changed:
-		case <-retry.C:
-		case err = <-failed:
-		case <-ctx.Done():
-			err = context.Cause(ctx)
-		}
-		if errors.Is(err, errSoleVoter) {
-			return false
+		st, took := l.r.Status(), l.cfg.Scheduler.Now().Sub(t.began)
+		switch {
+		case st.Leader != 0 && (st.Leader == t.to || t.from != 0 && st.Leader != t.from):
+			t.log.Info("leadership transfer finished", "leader", hex(st.Leader), "took", took)
+			t.finish(nil, nil, l.later)
+		case t.finished.Load(): // its caller has gone
+		case took >= t.timeout:
+			err = rpc.ErrTimeoutLeaderTransfer
+		case t.to == 0:
+			err = t.toAnyVoter(l.r, st, l.cfg.connected)
+		case t.attempts[t.to] == 0 || st.Role == replica.Leader && st.Transferee == 0:
+			t.attempt(l.r, t.to)
 		}
 		if err != nil {
-			t.log.Warn("leadership transfer failed", "err", err)
-			return false
+			if !errors.Is(err, errSoleVoter) {
+				t.log.Warn("leadership transfer failed", "err", err)
+			}
+			t.finish(nil, err, l.later)
 		}
-	}
+		return t.finished.Load()
+	})
 }
 
-// transfer is one leadership transfer with its retries. Only the loop calls its methods.
-type transfer struct {
-	connected func(id uint64) bool
-	attempts  map[uint64]int // by member
-	log       *slog.Logger
-}
-
-// advance starts the next attempt when raft has given up the last one, or its target is
-// gone. It fails when no member is left that could take over. A member that has stepped
-// down stays for the election, which may need its vote.
-func (t *transfer) advance(r *replica.Replica) error {
+// toAnyVoter starts the next attempt when raft has given up the last one, or its target is gone. It fails when no
+// member is left that could take over. A member that has stepped down stays for the election, which may need its vote.
+func (t *transfer) toAnyVoter(r *replica.Replica, st replica.Status, connected func(id uint64) bool) error {
 	voters, _ := r.Configuration()
-	if len(voters) == 1 {
+	all := len(voters)
+	switch reachable := slices.DeleteFunc(voters, func(id uint64) bool { return !connected(id) }); {
+	case all == 1:
 		return errSoleVoter
-	}
-	reachable := 0
-	for _, id := range voters {
-		if t.connected(id) {
-			reachable++
-		}
-	}
-	if reachable < len(voters)/2 {
+	case len(reachable) < all/2:
 		return errNoSuccessor
-	}
-	st := r.Status()
-	if st.Role != replica.Leader || st.Transferee != 0 && t.connected(st.Transferee) {
-		return nil
-	}
-	if to := t.successor(st.Peers); to != 0 {
-		t.attempts[to]++
-		t.log.Info("leadership transfer starts", "to", hex(to), "attempt", t.attempts[to])
-		r.TransferLeader(to)
+	case st.Role == replica.Leader && !slices.Contains(reachable, st.Transferee):
+		if to := t.successor(st.Peers, reachable); to != 0 {
+			t.attempt(r, to)
+		}
 	}
 	return nil
 }
 
-// successor picks, of the active voters that were tried least often, the one with the
-// longest log; 0 for none.
-func (t *transfer) successor(peers []replica.Peer) uint64 {
+func (t *transfer) attempt(r *replica.Replica, to uint64) {
+	t.attempts[to]++
+	t.log.Info("leadership transfer starts", "to", hex(to), "attempt", t.attempts[to])
+	r.TransferLeader(to)
+}
+
+// successor picks, of the active voters that were tried least often, the one with the longest log; 0 for none.
+func (t *transfer) successor(peers []replica.Peer, voters []uint64) uint64 {
 	var best replica.Peer
 	for _, p := range peers {
-		if !p.RecentActive || p.Learner || !t.connected(p.ID) {
+		if !p.RecentActive || !slices.Contains(voters, p.ID) {
 			continue
 		}
 		tried, bestTried := t.attempts[p.ID], t.attempts[best.ID]
@@ -111,50 +133,4 @@ func (t *transfer) successor(peers []replica.Peer) uint64 {
 		}
 	}
 	return best.ID
-}
-
-// MoveLeader transfers leadership to the given voter, and returns once that leads.
-func (n *Node) MoveLeader(ctx context.Context, to uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.RequestTimeout)
-	defer cancel()
-	again := time.NewTicker(n.cfg.ElectionTimeout) // raft has given up by then
-	defer again.Stop()
-	changed := n.leadership.watch()
-	n.loop.do(func(r *replica.Replica) { r.TransferLeader(to) })
-	for n.leader.Load() != to {
-		select {
-		case <-changed:
-			changed = n.leadership.watch()
-		case <-again.C:
-			n.loop.do(func(r *replica.Replica) {
-				if st := r.Status(); st.Role == replica.Leader && st.Transferee == 0 {
-					r.TransferLeader(to)
-				}
-			})
-		case <-ctx.Done():
-			return rpc.ErrTimeoutLeaderTransfer
-		case <-n.stopped.Done():
-			return rpc.ErrStopped
-		}
-	}
-	return nil
-}
-
-// TakeOver asks the leader to hand over to this member. It returns when another member leads, or after two election
-// timeouts.
-func (n *Node) TakeOver(ctx context.Context, leader uint64) {
-	changed := n.leadership.watch()
-	n.loop.do(func(r *replica.Replica) { r.TransferLeader(n.cfg.ID) })
-	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.ElectionTimeout)
-	defer cancel()
-	for id := n.leader.Load(); id == leader || id == 0; id = n.leader.Load() {
-		select {
-		case <-changed:
-			changed = n.leadership.watch()
-		case <-ctx.Done():
-			return
-		case <-n.stopped.Done():
-			return
-		}
-	}
 }

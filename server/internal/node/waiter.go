@@ -30,6 +30,15 @@ func newOutcome(to rpc.Completion) outcome {
 	return outcome{done: make(chan struct{}, 1)}
 }
 
+// Callback is an rpc.Completion whose caller never gives up.
+type Callback func(proto.Message, error)
+
+// Done implements rpc.Completion.
+func (f Callback) Done(response proto.Message, err error) { f(response, err) }
+
+// Gone implements rpc.Completion.
+func (Callback) Gone() bool { return false }
+
 // finish wakes the one who waits, or lists the outcome in later.
 func (o *outcome) finish(response proto.Message, err error, later *completions) {
 	if o.finished.Swap(true) {
@@ -77,6 +86,20 @@ func (o *outcome) await(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// await waits for an outcome that has no Completion. If ctx or the member ends first, it finishes it with that error.
+func (n *Node) await(ctx context.Context, o *outcome) error {
+	select {
+	case <-o.done:
+		return o.err
+	case <-ctx.Done():
+		o.finish(nil, context.Cause(ctx), nil)
+	case <-n.stopped.Done():
+		o.finish(nil, rpc.ErrStopped, nil)
+	}
+	<-o.done
+	return o.err
 }
 
 // quorumCheck is a read that is finished as soon as a quorum has confirmed the leader.
@@ -170,6 +193,3 @@ func (w *waiter) Wait(ctx context.Context) (proto.Message, error) {
 
 // Done implements Pending.
 func (w *waiter) Done() <-chan struct{} { return w.done }
-
-// Err implements Pending.
-func (w *waiter) Err() error { return w.err }
