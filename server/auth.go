@@ -26,17 +26,12 @@ func (b backend) Confirm(ctx context.Context) error { return b.node.Confirm(ctx)
 
 // ScanLease implements state.Leases.
 func (b backend) ScanLease(id int64, fn func(key string) bool) {
-	b.store.With(func(m *state.Machine) { m.ScanLease(id, fn) })
-}
-
-// TryScanLease implements rpc.Async.
-func (b backend) TryScanLease(id int64, fn func(key string) bool) bool {
-	return b.store.TryWith(func(m *state.Machine) { m.ScanLease(id, fn) })
+	b.store.LeasedKeys().ScanLease(id, fn)
 }
 
 // ScanLeases implements state.Leases.
 func (b backend) ScanLeases(fn func(key string) bool) {
-	b.store.With(func(m *state.Machine) { m.ScanLeases(fn) })
+	b.store.LeasedKeys().ScanLeases(fn)
 }
 
 // assembleAuth creates the token store and the permission guard.

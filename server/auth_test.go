@@ -323,3 +323,29 @@ func putWith(ctx context.Context, c *client.Client, key, value string) error {
 	_, err := c.Put(ctx, key, []byte(value))
 	return err
 }
+
+// The permission check of a renewal needs the lease's keys, and does not wait for the applier to get them.
+func TestUserRenewsDuringLongApply(t *testing.T) {
+	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+	for id, key := range map[int64]string{1: "a", 2: "z"} {
+		_, err := s.members[0].LeaseGrant(s.root, &pb.LeaseGrantRequest{ID: id, TTL: 60})
+		require.NoError(t, err)
+		_, err = s.members[0].Put(s.root, &pb.PutRequest{Key: []byte(key), Lease: id})
+		require.NoError(t, err)
+	}
+	for i, m := range s.members {
+		_, err := m.Range(s.user, &pb.RangeRequest{Key: []byte("a")}) // the member has applied the keys
+		require.NoError(t, err)
+		stream, err := m.LeaseKeepAlive(s.user)
+		require.NoError(t, err)
+		server.DuringApply(s.cluster.Member(i), func() {
+			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+			renewed, err := stream.Recv()
+			require.NoError(t, err)
+			require.EqualValues(t, 60, renewed.TTL)
+		})
+		require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 2}))
+		_, err = stream.Recv()
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+	}
+}

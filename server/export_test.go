@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"runtime"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // SetQuotaHold sets how long a raised NOSPACE alarm is on at least.
@@ -46,3 +48,6 @@ func Probe(ctx context.Context, s *Server) error {
 	s.cluster.ProbeAll(ctx)
 	return ctx.Err()
 }
+
+// DuringApply runs f while the store is locked, as by a long apply.
+func DuringApply(s *Server, f func()) { s.store.With(func(*state.Machine) { f() }) }

@@ -10,6 +10,7 @@ import (
 // authState publishes the applied users and roles to readers that must not take the Store's lock.
 type authState struct {
 	current atomic.Pointer[state.Auth]
+	leased  atomic.Pointer[state.LeasedKeys]
 
 	mu      sync.Mutex // protects what follows
 	told    *state.Auth
@@ -17,7 +18,13 @@ type authState struct {
 }
 
 // set is called before anything is told of the batch that changed them.
-func (y *authState) set(a *state.Auth) { y.current.Store(a) }
+func (y *authState) set(m *state.Machine) {
+	a := m.Auth()
+	if a.Enabled() { // only permission checks need the copy, which later writes pay for
+		y.leased.Store(m.LeasedKeys())
+	}
+	y.current.Store(a)
+}
 
 // tell wakes those who wait for a change.
 func (y *authState) tell() {

@@ -48,7 +48,7 @@ func NewStore(m *state.Machine) *Store {
 	s := &Store{machine: m}
 	index, _ := m.Applied()
 	s.applied.Store(index)
-	s.auth.set(m.Auth())
+	s.auth.set(m)
 	return s
 }
 
@@ -79,17 +79,6 @@ func (s *Store) takeView() *state.View {
 	v := s.machine.View()
 	s.current.Store(v)
 	return v
-}
-
-// TryWith is With for a goroutine that must not wait for the applier. It reports
-// whether f ran.
-func (s *Store) TryWith(f func(m *state.Machine)) bool {
-	if !s.mu.TryLock() {
-		return false
-	}
-	defer s.mu.Unlock()
-	f(s.machine)
-	return true
 }
 
 // Totals returns the machine's counters without waiting for the applier.
@@ -125,7 +114,7 @@ func (s *Store) FirstInLine(prefix string) int64 {
 // there may be none, and it would hold on to all that was written since.
 func (s *Store) advanced() {
 	s.current.Store(nil)
-	s.auth.set(s.machine.Auth())
+	s.auth.set(s.machine)
 	s.publishTotals()
 }
 
@@ -225,6 +214,9 @@ func (s *Store) LeaseCount() int64 { return s.leaseCount.Load() }
 
 // Auth returns the users and roles.
 func (s *Store) Auth() *state.Auth { return s.auth.current.Load() }
+
+// LeasedKeys returns the leases' keys without waiting for the applier. They are current only while users are enabled.
+func (s *Store) LeasedKeys() *state.LeasedKeys { return s.auth.leased.Load() }
 
 // AuthChanged returns a channel that is closed at their next change.
 func (s *Store) AuthChanged() <-chan struct{} { return s.auth.watch() }

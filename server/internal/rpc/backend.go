@@ -41,9 +41,6 @@ type Async interface {
 	Flush()
 	// TryView is Store.View unless that would wait for the applier.
 	TryView() (*state.View, bool)
-	// TryScanLease is AuthBackend.ScanLease under the same condition; it reports
-	// whether it scanned.
-	TryScanLease(id int64, fn func(key string) bool) bool
 }
 
 // Completion is told an outcome, once.

@@ -19,8 +19,9 @@ import (
 // behind is a member that has yet to apply some of what is committed.
 type behind struct {
 	*state.Machine
-	index   uint64
-	changed chan struct{}
+	state.Leases // nil: no request here names a lease
+	index        uint64
+	changed      chan struct{}
 }
 
 func (b *behind) Confirm(context.Context) error { return nil }

@@ -256,9 +256,8 @@ func (c *pipeCall) permit(r proto.Message) (state.Caller, bool) {
 	if !ok || err != nil {
 		return state.Caller{}, false
 	}
-	who, leases := callerOf(id, a.Revision()), &leasesAtOnce{backend: c.pipe.cfg.Async}
-	err = row.Visit(r, func(n state.Need) error { return a.Check(who, n, leases) })
-	return who, err == nil && !leases.skipped
+	who := callerOf(id, a.Revision())
+	return who, row.Visit(r, func(n state.Need) error { return a.Check(who, n, c.pipe.cfg.Guard.backend) }) == nil
 }
 
 // mayRead reports whether the caller may have the answer from a view with these users and roles.
@@ -269,18 +268,6 @@ func (c *pipeCall) mayRead(a *state.Auth) bool {
 	id, err := c.identify()
 	return err == nil && c.pipe.cfg.Guard.readAs(id, a, c.read) == nil
 }
-
-// leasesAtOnce is state.Leases for a pipe's receiver: it skips what would wait for the applier.
-type leasesAtOnce struct {
-	backend Async
-	skipped bool
-}
-
-func (l *leasesAtOnce) ScanLease(id int64, fn func(key string) bool) {
-	l.skipped = l.skipped || !l.backend.TryScanLease(id, fn)
-}
-
-func (l *leasesAtOnce) ScanLeases(func(key string) bool) { l.skipped = true }
 
 // rangesOf yields the ranges of a transaction that only reads, and nil for a nested transaction.
 func rangesOf(r *pb.TxnRequest) iter.Seq[*pb.RangeRequest] {

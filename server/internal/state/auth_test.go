@@ -151,21 +151,21 @@ func TestPermissionsCover(t *testing.T) {
 		{RightRead, "g", "q", false}, {RightWrite, "b", "", true}, {RightWrite, "b", "c", false}, {RightWrite, "b", "b\x00", true},
 		{RightRead, "c", "a", true}, {RightRead, "a", "a", false}, {RightRead, "", "\x00", false},
 	} {
-		err := a.Check(u, Need{Right: q.right, Key: []byte(q.key), End: []byte(q.end)}, f.m)
+		err := a.Check(u, Need{Right: q.right, Key: []byte(q.key), End: []byte(q.end)}, f.m.LeasedKeys())
 		if q.ok {
 			require.NoError(t, err, "%v", q)
 		} else {
 			require.ErrorIs(t, err, ErrPermissionDenied, "%v", q)
 		}
-		require.NoError(t, a.Check(Caller{User: "root", AuthRevision: a.Revision()}, Need{Right: q.right, Key: []byte(q.key)}, f.m))
+		require.NoError(t, a.Check(Caller{User: "root", AuthRevision: a.Revision()}, Need{Right: q.right, Key: []byte(q.key)}, f.m.LeasedKeys()))
 	}
 	key := Need{Right: RightRead, Key: []byte("b")}
-	require.ErrorIs(t, a.Check(Caller{}, key, f.m), ErrUserEmpty)
-	require.ErrorIs(t, a.Check(Caller{User: "u", AuthRevision: 2}, key, f.m), ErrAuthOldRevision)
-	require.ErrorIs(t, a.Check(Caller{User: "gone", AuthRevision: a.Revision()}, key, f.m), ErrPermissionDenied)
-	require.ErrorIs(t, a.Check(Caller{User: "gone"}, Need{Right: RightRoot}, f.m), ErrUserNotFound)
-	require.ErrorIs(t, a.Check(u, Need{Right: RightRoot}, f.m), ErrPermissionDenied)
-	require.ErrorIs(t, a.Check(u, Need{}, f.m), ErrPermissionDenied, "what nobody knows")
+	require.ErrorIs(t, a.Check(Caller{}, key, f.m.LeasedKeys()), ErrUserEmpty)
+	require.ErrorIs(t, a.Check(Caller{User: "u", AuthRevision: 2}, key, f.m.LeasedKeys()), ErrAuthOldRevision)
+	require.ErrorIs(t, a.Check(Caller{User: "gone", AuthRevision: a.Revision()}, key, f.m.LeasedKeys()), ErrPermissionDenied)
+	require.ErrorIs(t, a.Check(Caller{User: "gone"}, Need{Right: RightRoot}, f.m.LeasedKeys()), ErrUserNotFound)
+	require.ErrorIs(t, a.Check(u, Need{Right: RightRoot}, f.m.LeasedKeys()), ErrPermissionDenied)
+	require.ErrorIs(t, a.Check(u, Need{}, f.m.LeasedKeys()), ErrPermissionDenied, "what nobody knows")
 }
 
 // Tokens are given to whom the password was compared at this very revision, and end with it, with the user, with all.

@@ -218,26 +218,5 @@ func (m *Machine) permit(c *Command) error {
 	if c.Kind.forRoot() {
 		return a.checkRoot(c.Caller)
 	}
-	return VisitNeeds(c.Request, func(n Need) error { return a.Check(c.Caller, n, m) })
-}
-
-// ScanLease implements Leases.
-func (m *Machine) ScanLease(id int64, fn func(key string) bool) {
-	if keys := m.leases.keys[id]; keys != nil {
-		keys.Scan(fn)
-	}
-}
-
-// ScanLeases implements Leases.
-func (m *Machine) ScanLeases(fn func(key string) bool) {
-	for _, keys := range m.leases.keys {
-		more := true
-		keys.Scan(func(key string) bool {
-			more = fn(key)
-			return more
-		})
-		if !more {
-			return
-		}
-	}
+	return VisitNeeds(c.Request, func(n Need) error { return a.Check(c.Caller, n, m.leases.keys) })
 }

@@ -149,7 +149,7 @@ func (p *pair) read(met tally) {
 	q := p.rangeRequest(p.model)
 	view := p.store.View()
 	caller := Caller{User: "u", AuthRevision: view.Auth().Revision()}
-	err := VisitNeeds(q, func(n Need) error { return view.Auth().Check(caller, n, p.store) })
+	err := VisitNeeds(q, func(n Need) error { return view.Auth().Check(caller, n, p.store.LeasedKeys()) })
 	if err != nil {
 		return
 	}

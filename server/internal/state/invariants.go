@@ -127,7 +127,7 @@ func (m *Machine) checkLeases() error {
 			return true
 		}
 		attached++
-		if keys := m.leases.keys[v.Lease]; !m.leases.has(v.Lease) || keys == nil || !keys.Contains(key) {
+		if _, ok := m.leases.keys.tree.Get(leasedKey{v.Lease, key}); !ok || !m.leases.has(v.Lease) {
 			err = broken("a key with a lease is attached to it", "%q, lease %x", key, v.Lease)
 		}
 		return err == nil

@@ -17,13 +17,35 @@ type grant struct {
 // leaseTable is all leases. A million may have no keys, so those are kept apart.
 type leaseTable struct {
 	grants *btree.Map[int64, grant]
-	// keys are the live keys whose newest version names the lease; sorted, since they are deleted in order. The map is
-	// never ranged over where the order could show.
-	keys map[int64]*btree.Set[string]
+	keys   LeasedKeys
+	counts map[int64]int // of keys, for the leases that have had any; never ranged over
+}
+
+// LeasedKeys are the live keys whose newest version names a lease, sorted by lease and key. They implement Leases.
+type LeasedKeys struct{ tree *btree.BTreeG[leasedKey] }
+
+type leasedKey struct {
+	lease int64
+	key   string
 }
 
 func newLeaseTable() leaseTable {
-	return leaseTable{btree.NewMap[int64, grant](treeDegree), make(map[int64]*btree.Set[string])}
+	less := func(a, b leasedKey) bool { return a.lease < b.lease || a.lease == b.lease && a.key < b.key }
+	keys := LeasedKeys{btree.NewBTreeGOptions(less, btree.Options{Degree: treeDegree, NoLocks: true})}
+	return leaseTable{btree.NewMap[int64, grant](treeDegree), keys, make(map[int64]int)}
+}
+
+// LeasedKeys returns an immutable copy of the leases' keys. It is O(1), as a View is.
+func (m *Machine) LeasedKeys() *LeasedKeys { return &LeasedKeys{m.leases.keys.tree.Copy()} }
+
+// ScanLease implements Leases.
+func (k LeasedKeys) ScanLease(id int64, fn func(key string) bool) {
+	k.tree.Ascend(leasedKey{lease: id}, func(l leasedKey) bool { return l.lease == id && fn(l.key) })
+}
+
+// ScanLeases implements Leases.
+func (k LeasedKeys) ScanLeases(fn func(key string) bool) {
+	k.tree.Scan(func(l leasedKey) bool { return fn(l.key) })
 }
 
 func (t leaseTable) has(id int64) bool {
@@ -32,30 +54,26 @@ func (t leaseTable) has(id int64) bool {
 }
 
 func (t leaseTable) info(id int64, g grant) LeaseInfo {
-	info := LeaseInfo{ID: id, TTL: g.ttl, Index: g.index}
-	if keys := t.keys[id]; keys != nil {
-		info.Keys = keys.Len()
-	}
-	return info
+	return LeaseInfo{ID: id, TTL: g.ttl, Keys: t.counts[id], Index: g.index}
 }
 
 // attach attaches a key to a lease, and reports whether that exists.
 func (t leaseTable) attach(id int64, key string) bool {
-	keys := t.keys[id]
-	if keys == nil {
-		if !t.has(id) {
-			return false
-		}
-		keys = new(btree.Set[string])
-		t.keys[id] = keys
+	if t.counts[id] == 0 && !t.has(id) {
+		return false
 	}
-	keys.Insert(key)
+	if _, again := t.keys.tree.Set(leasedKey{id, key}); !again {
+		t.counts[id]++
+	}
 	return true
 }
 
 func (t leaseTable) detach(id int64, key string) {
-	if keys := t.keys[id]; keys != nil {
-		keys.Delete(key)
+	if t.counts[id] == 0 {
+		return
+	}
+	if _, ok := t.keys.tree.Delete(leasedKey{id, key}); ok {
+		t.counts[id]--
 	}
 }
 
@@ -83,11 +101,15 @@ func (m *Machine) Lease(id int64) (LeaseInfo, bool) {
 
 // LeaseKeys returns the keys attached to a lease, sorted; none when it is unknown.
 func (m *Machine) LeaseKeys(id int64) []string {
-	keys := m.leases.keys[id]
-	if keys == nil || keys.Len() == 0 {
+	if m.leases.counts[id] == 0 {
 		return nil
 	}
-	return keys.Keys()
+	keys := make([]string, 0, m.leases.counts[id])
+	m.leases.keys.ScanLease(id, func(key string) bool {
+		keys = append(keys, key)
+		return true
+	})
+	return keys
 }
 
 // LeaseCount returns the number of leases.
@@ -200,15 +222,12 @@ func (e *ExpireLeases) ids() []int64 {
 func (m *Machine) endLease(id int64) {
 	g, _ := m.leases.grants.Delete(id)
 	m.prints.leases -= g.row(id)
-	if keys := m.leases.keys[id]; keys != nil {
-		delete(m.leases.keys, id) // first: deleting a key then finds nothing to detach it from, and keys stays as it is
-		keys.Scan(func(key string) bool {
-			if v, ok := m.live.Get(key); ok {
-				m.delete(v)
-			}
-			return true
-		})
+	for _, key := range m.LeaseKeys(id) {
+		if v, ok := m.live.Get(key); ok {
+			m.delete(v)
+		}
 	}
+	delete(m.leases.counts, id)
 	m.noteLease(LeaseEvent{ID: id, TTL: g.ttl, Revoked: true})
 }
 
