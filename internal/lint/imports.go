@@ -145,7 +145,7 @@ var Rules = map[string]Rule{
 	"server/internal/sim": {
 		Own: []string{
 			"server/internal/disk", "server/internal/disk/disktest", "server/internal/lease", "server/internal/replica", "server/internal/state",
-			"server/internal/wal",
+			"server/internal/maintenance", "server/internal/node", "server/internal/rpc", "server/internal/wal",
 		},
 		External: []string{etcdAPI, raft, protobuf, checker},
 	},

@@ -45,7 +45,7 @@ type operation struct {
 type kvClient struct {
 	s    *sim
 	id   int
-	node *node
+	node *member
 }
 
 // clientKey is a key that the clients use at present.
@@ -73,7 +73,7 @@ func (s *sim) startClients() {
 }
 
 // ask takes a request to a member and runs it there. It is lost when the member is down.
-func (s *sim) ask(n *node, fn func()) {
+func (s *sim) ask(n *member, fn func()) {
 	s.arriveAt(n, s.now+s.net.delay(), func() {
 		if n.up {
 			fn()
@@ -115,7 +115,7 @@ func (c *kvClient) next() {
 	switch p := s.rng.IntN(100); {
 	case p < 30:
 		op.kind, op.value = opPut, s.value()
-		c.write(op, finish, encode(state.KindPut, &pb.PutRequest{Key: []byte(op.key), Value: []byte(op.value)}))
+		c.write(op, finish, command(state.KindPut, &pb.PutRequest{Key: []byte(op.key), Value: []byte(op.value)}))
 	case p < 60:
 		op.kind = opGet
 		c.get(op, finish)
@@ -123,7 +123,7 @@ func (c *kvClient) next() {
 		c.swap(op, finish)
 	case p < 83:
 		op.kind = opDelete
-		c.write(op, finish, encode(state.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte(op.key)}))
+		c.write(op, finish, command(state.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte(op.key)}))
 	default:
 		op.dropped = true
 		c.localRead(op, finish)
@@ -141,13 +141,13 @@ func (s *sim) key() string {
 	return fmt.Sprintf("k%d.%d", k.number, k.generation)
 }
 
-func (c *kvClient) write(op *operation, finish func(func()), data []byte) {
+func (c *kvClient) write(op *operation, finish func(func()), data state.Command) {
 	n := c.node
 	c.s.ask(n, func() {
-		n.propose(data, 0, func(o outcome, r *state.Result) {
+		n.propose(data, func(o outcome, r *state.Result) {
 			txn, isTxn := resultOf[*pb.TxnResponse](o, r)
 			if op.value != "" && (!isTxn || txn.GetSucceeded()) {
-				c.s.truth.wrote(op.value, o)
+				c.s.oracle.wrote(op.value, o)
 			}
 			switch o {
 			case notApplied:
@@ -162,9 +162,9 @@ func (c *kvClient) write(op *operation, finish func(func()), data []byte) {
 func (c *kvClient) get(op *operation, finish func(func())) {
 	n := c.node
 	c.s.ask(n, func() {
-		n.read(func(r *reading) {
-			v := r.view.Get(op.key)
-			c.s.truth.answered(n, op.key, r.view.Revision(), v)
+		n.read(func(view *state.View) {
+			v := view.Get(op.key)
+			c.s.oracle.answered(n, op.key, view.Revision(), v)
 			finish(func() {
 				if op.found = v != nil; op.found {
 					op.got = string(v.Value)
@@ -191,7 +191,7 @@ func (c *kvClient) swap(op *operation, finish func(func())) {
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 		RequestPut: &pb.PutRequest{Key: []byte(op.key), Value: []byte(op.value)},
 	}}
-	c.write(op, finish, encode(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{put}}))
+	c.write(op, finish, command(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{put}}))
 }
 
 // localRead reads what the member has, now or at an old revision.
@@ -202,7 +202,7 @@ func (c *kvClient) localRead(op *operation, finish func(func())) {
 		view := n.mach.View()
 		s.counts.LocalReads++
 		floor := max(view.CompactRevision(), 1)
-		s.truth.answered(n, op.key, view.Revision(), view.Get(op.key))
+		s.oracle.answered(n, op.key, view.Revision(), view.Get(op.key))
 		if view.Revision() <= floor {
 			return
 		}
@@ -218,22 +218,22 @@ func (c *kvClient) localRead(op *operation, finish func(func())) {
 				Key: string(kvs[0].GetKey()), Value: kvs[0].GetValue(), Create: kvs[0].GetCreateRevision(),
 				Mod: kvs[0].GetModRevision(), Count: kvs[0].GetVersion(), Lease: kvs[0].GetLease(),
 			}
-			if want := s.truth.at(op.key, revision); want != nil {
+			if want := s.oracle.at(op.key, revision); want != nil {
 				got.Sub = want.Sub // not in the response
 			}
 		}
-		s.truth.answered(n, op.key, revision, got)
+		s.oracle.answered(n, op.key, revision, got)
 	})
 }
 
 // put writes a value that is in no history.
-func (s *sim) put(n *node, key, value string, done func(outcome, int64)) {
+func (s *sim) put(n *member, key, value string, done func(outcome, int64)) {
 	if !n.up {
 		return
 	}
-	n.propose(encode(state.KindPut, &pb.PutRequest{Key: []byte(key), Value: []byte(value)}), 0,
+	n.propose(command(state.KindPut, &pb.PutRequest{Key: []byte(key), Value: []byte(value)}),
 		func(o outcome, r *state.Result) {
-			s.truth.wrote(value, o)
+			s.oracle.wrote(value, o)
 			done(o, 0)
 		})
 }
@@ -262,7 +262,7 @@ func (s *sim) compact() {
 	}
 	back := s.rng.Int64N(200)
 	revision := max(n.mach.Revision()-back, 1)
-	n.propose(encode(state.KindCompact, &pb.CompactionRequest{Revision: revision}), 0, func(o outcome, r *state.Result) {
+	n.propose(command(state.KindCompact, &pb.CompactionRequest{Revision: revision}), func(o outcome, r *state.Result) {
 		if o == applied && r != nil && r.Err == nil {
 			s.counts.Compactions++
 		}

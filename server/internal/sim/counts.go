@@ -6,9 +6,9 @@ import "fmt"
 type Counts struct {
 	Runs, Events                             int
 	Entries, Commands, Acked, Uncertain      int
-	NotApplied, Retried, Repeated            int
+	NotApplied, Repeated                     int
 	Reads, LocalReads, OldReads              int
-	Deferrals                                int // ticks at which a leader had messages kept back
+	Deferrals                                int // times that a leader sent while it kept messages back
 	Elections                                int
 	Checkpoints, Snapshots, Loads, LogResets int
 	Compactions, Renewals, Expiries          int
@@ -25,10 +25,11 @@ type CheckCounts struct{ Digests, Histories, HistoryOps, Undecided int }
 type FaultCounts struct {
 	Crashes, PowerCuts, LeaderKills, Restarts int
 	TornWrites, VoteCrashes, SyncFailures     int
-	Rotted, RotRefused                        int
+	Corruptions, CorruptionsRefused           int
 	Partitions, Isolations, Rivals            int
 	Pauses, Stalls, SlowDisks, Transfers      int
 	Reconfigurations, Joined, Promoted        int
+	DiskStalls, SlowApplies, Trials           int
 	Removed                                   int
 }
 
@@ -65,7 +66,6 @@ func (c *Counts) fields() []countField {
 		{"acknowledged", &c.Acked},
 		{"uncertain", &c.Uncertain},
 		{"not applied", &c.NotApplied},
-		{"retried", &c.Retried},
 		{"repeated messages", &c.Repeated},
 		{"reads", &c.Reads},
 		{"local reads", &c.LocalReads},
@@ -76,8 +76,8 @@ func (c *Counts) fields() []countField {
 		{"leader crashes during writes", &c.LeaderKills},
 		{"crashes after a vote", &c.VoteCrashes},
 		{"crashes during a log write", &c.TornWrites},
-		{"damaged logs", &c.Rotted},
-		{"damaged logs refused", &c.RotRefused},
+		{"damaged logs", &c.Corruptions},
+		{"damaged logs refused", &c.CorruptionsRefused},
 		{"failed syncs", &c.SyncFailures},
 		{"restarts", &c.Restarts},
 		{"deferrals", &c.Deferrals},
@@ -87,6 +87,9 @@ func (c *Counts) fields() []countField {
 		{"leaders isolated", &c.Isolations},
 		{"rival candidates", &c.Rivals},
 		{"slow disks", &c.SlowDisks},
+		{"stalled disks", &c.DiskStalls},
+		{"slow appliers", &c.SlowApplies},
+		{"trials", &c.Trials},
 		{"transfers", &c.Transfers},
 		{"changes of members", &c.Reconfigurations},
 		{"members joined", &c.Joined},

@@ -1,12 +1,15 @@
-// Package sim runs whole clusters in one goroutine and in virtual time, to find what goes wrong in none but the rarest
+// Package sim runs whole clusters on one event queue and in virtual time, to find what goes wrong in none but the rarest
 // interleavings. It is test support: nothing else imports it.
 //
 // # What is real
 //
-// Each member is the real replica.Replica, the real state.Machine, the real write-ahead log with its codec and its
-// recovery, on a disktest.Mem that forgets what was not synced, and on the leader the real lease.Clock. Simulated are the
-// glue between them (node.go, which follows the same rules as the server's loop), the checkpoint (a sorted list of rows,
-// replaced atomically), the network and the clients.
+// Each member runs the server's node.Node, lease.Lessor and maintenance.Watchdog, with the replica, the state machine and
+// the write-ahead log below them, on a disk in memory that forgets what was not synced. The simulator is their
+// node.Scheduler (tasks.go): a step is an event. A task that writes the WAL is a coroutine, so that a write begins at one
+// event and ends at a later one.
+//
+// Simulated are the checkpoint (a sorted list of rows, replaced atomically) and the checkpointer, the network and the peer
+// handshake, the clients, and the RPC layer, which includes the forwarding of a renewal to the leader.
 //
 // # One seed, one run
 //
@@ -21,7 +24,8 @@
 // # Phases
 //
 // Under load and faults for Options.Active; then everything heals, and every member must serve a write and a read within
-// ten election timeouts; then the load ends, leases run out, and the members must agree.
+// ten election timeouts; then the load ends, and each [Trial] lets one member fail; then leases run out, and the members
+// must agree.
 //
 // # Oracles
 //
@@ -40,10 +44,13 @@
 //   - members: raft's configuration and the machine's members are the same at every index.
 //   - history: the clients' histories are linearizable, by porcupine.
 //   - liveness: what is healed makes progress, and leases end.
+//   - renewal: in a trial, the lease of a holder that renews through the healthy majority does not expire.
+//   - election: in a trial, the healthy majority has a leader that commits. A leader that stops or whose disk stalls hands
+//     over, and a short stall deposes none.
 //
 // # Mutants
 //
-// [Mutants] lists planted bugs, as switches in the glue. Each must be caught by a tenth of its seeds at least; a
+// [Mutants] lists planted bugs, at the injected boundaries. Each must be caught by a tenth of its seeds at least; a
 // simulator that does not catch them proves nothing.
 //
 //	go test ./server/internal/sim -run TestMutants -v -hunt

@@ -5,13 +5,10 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-)
+	"google.golang.org/protobuf/proto"
 
-// How soon the members do without a leader whose connections broke: each forgets it after the first number of ticks, and
-// they stand for election one after the other, the second number apart. The server has the same.
-const (
-	forgetTicks   = 1
-	campaignTicks = 3
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 )
 
 // startFaults makes each kind of fault happen at random times, as often as the options say.
@@ -23,29 +20,60 @@ func (s *sim) startFaults() {
 	s.every(s.Stalls, s.stall)
 	s.every(s.Isolations, s.isolate)
 	s.every(s.Rivals, s.rivals)
-	s.every(s.Rot, s.rot)
+	s.every(s.Corruption, s.corrupt)
 	s.every(s.SlowDisks, s.slowDisk)
+	s.every(s.DiskStalls, s.stallDisk)
 	s.every(s.SyncFailures, func() { s.pick().failSync = true })
 	s.every(s.Reconfigs, s.reconfigure)
 	s.every(s.LateApplies, func() {
 		n := s.pick()
 		n.late = time.Duration(100 + s.rng.IntN(3000))
 		s.after(s.around(s.Outage), func() { n.late = 1 })
+		if n.up {
+			s.counts.SlowApplies++
+			n.slowApplies()
+		}
 	})
 	s.every(s.Transfers, func() {
 		if n := s.leader(); n != nil {
 			s.counts.Transfers++
-			n.rep.TransferLeader(s.pick().id)
-			n.pump()
+			n.transfer()
 		}
 	})
 	s.every(s.Campaigns, func() {
 		if n := s.pick(); n.up {
-			n.rep.ForgetLeader()
-			n.rep.Campaign()
-			n.pump()
+			n.do((*replica.Replica).ForgetLeader)
+			n.do((*replica.Replica).Campaign)
 		}
 	})
+}
+
+// do runs f in the member's loop now.
+func (n *member) do(f func(*replica.Replica)) {
+	n.driver.Do(f)
+	n.driver.Flush()
+}
+
+// transfer hands leadership over, or tries once to give it to any member.
+func (n *member) transfer() {
+	if to := n.s.pick().id; n.s.chance(0.5) {
+		n.do(func(r *replica.Replica) { r.TransferLeader(to) })
+	} else {
+		n.driver.StartHandOver("a fault", node.Callback(func(proto.Message, error) {}))
+	}
+}
+
+// stallDisk holds up a member's WAL writes, often for long enough that its watchdog acts.
+func (s *sim) stallDisk() {
+	n := s.leader()
+	if n == nil || s.chance(0.3) {
+		n = s.pick()
+	}
+	if n.up {
+		s.counts.DiskStalls++
+		n.diskStall.closed = true
+		s.afterOn(n, slowWrite/2+s.around(slowWrite), func() { n.open(&n.diskStall) })
+	}
 }
 
 func (s *sim) every(mean time.Duration, fn func()) {
@@ -61,7 +89,7 @@ func (s *sim) every(mean time.Duration, fn func()) {
 }
 
 // crash ends a process, with or without the power, and starts it again some time later.
-func (s *sim) crash(n *node, outage time.Duration) {
+func (s *sim) crash(n *member, outage time.Duration) {
 	if !n.up {
 		return
 	}
@@ -80,7 +108,7 @@ func (s *sim) crash(n *node, outage time.Duration) {
 }
 
 // voted may crash a member right after it gave its vote, so that it is asked again in the same term.
-func (s *sim) voted(n *node, m *raftpb.Message) {
+func (s *sim) voted(n *member, m *raftpb.Message) {
 	if s.faulty && m.GetType() == raftpb.MsgVoteResp && !m.GetReject() && s.chance(s.VoteCrashes) {
 		s.counts.VoteCrashes++
 		s.afterOn(n, 1, func() { s.crash(n, s.Delay) })
@@ -90,7 +118,7 @@ func (s *sim) voted(n *node, m *raftpb.Message) {
 // killLeader crashes a leader at a time when it has writes under way: of its own clients, or of a follower's.
 func (s *sim) killLeader(tries int) {
 	n := s.leader()
-	waits := func(m *node) bool { return m.up && m.lead == n.id && m.rep.Status().Pending > 0 }
+	waits := func(m *member) bool { return m.up && m.lead == n.id && m.rep.Status().Pending > 0 }
 	switch {
 	case n != nil && slices.ContainsFunc(s.nodes, waits):
 		s.counts.LeaderKills++
@@ -128,8 +156,8 @@ func (s *sim) stall() {
 	s.cutOff(n, n.pausedUntil-s.now+s.around(s.Outage))
 }
 
-// isolate breaks the connections of a leader to the members, not to the clients. The others forget it, as the server's
-// do when a connection breaks, and elect another before it has missed them: for that while two believe that they lead.
+// isolate breaks the connections of a leader to the members, not to the clients. The others' failure detectors
+// elect another before it has missed them: for that while two believe that they lead.
 // It lasts longer than a lease, so that the new leader ends those which only the old one is asked to renew. Those that
 // have no vote may stay with it.
 func (s *sim) isolate() {
@@ -140,46 +168,35 @@ func (s *sim) isolate() {
 	s.isolated = true
 	s.counts.Isolations++
 	lasts := time.Duration(s.TTL)*time.Second + s.around(s.Outage)
-	var company []uint64
+	var kept []uint64
 	if _, learners := n.mach.Voters(); len(learners) > 0 && s.chance(0.5) {
-		company = learners
+		kept = learners
 	}
-	s.cutOff(n, lasts, company...)
+	s.cutOff(n, lasts, kept...)
 	s.after(lasts, func() { s.isolated = false })
-	rank := 0
-	for _, other := range s.nodes {
-		if other == n || !other.up || slices.Contains(company, other.id) {
-			continue
-		}
-		s.afterOn(other, forgetTicks*tickEvery, func() {
-			if other.lead == n.id {
-				other.rep.ForgetLeader()
-				other.pump()
-			}
-		})
-		s.afterOn(other, time.Duration(forgetTicks+1+rank*campaignTicks)*tickEvery, func() {
-			if other.lead == 0 {
-				other.rep.Campaign()
-				other.pump()
-			}
-		})
-		rank++
-	}
 }
 
-// cutOff cuts all links of a member for a while, but those to some.
-func (s *sim) cutOff(n *node, d time.Duration, but ...uint64) {
-	others := slices.DeleteFunc(slices.Clone(s.nodes), func(other *node) bool { return slices.Contains(but, other.id) })
-	for _, other := range others {
-		s.net.cut(n.id, other.id)
-		s.net.cut(other.id, n.id)
-	}
-	s.after(d, func() {
+// cutOff breaks all connections of a member for a while, but those to some.
+func (s *sim) cutOff(n *member, d time.Duration, but ...uint64) {
+	others := slices.DeleteFunc(slices.Clone(s.nodes), func(other *member) bool { return slices.Contains(but, other.id) })
+	change := func(by int) {
 		for _, other := range others {
-			s.net.join(n.id, other.id)
-			s.net.join(other.id, n.id)
+			for _, link := range [][2]uint64{{n.id, other.id}, {other.id, n.id}} {
+				s.net.blocked[link] += by
+				s.net.broken[link] += by
+			}
+		}
+	}
+	change(1)
+	s.after(d, func() {
+		if s.faulty {
+			change(-1)
 		}
 	})
+	for _, other := range others {
+		s.net.reportBroken(n, other)
+		s.net.reportBroken(other, n)
+	}
 }
 
 // rivals restarts the leader's process, makes all others forget it, and two of them stand for election at once: the
@@ -193,7 +210,7 @@ func (s *sim) rivals() {
 	second := (first + 1 + s.rng.IntN(len(s.nodes)-2)) % (len(s.nodes) - 1)
 	n.kill()
 	n.restart()
-	var others []*node
+	var others []*member
 	for _, other := range s.nodes {
 		if other != n {
 			others = append(others, other)
@@ -205,8 +222,7 @@ func (s *sim) rivals() {
 	s.counts.Rivals++
 	for _, other := range others {
 		if other.up {
-			other.rep.ForgetLeader()
-			other.pump()
+			other.do((*replica.Replica).ForgetLeader)
 		}
 	}
 	// The replica breaks most ties among pre-votes, so half of the rivals skip them, as the targets of two transfers would.
@@ -214,11 +230,10 @@ func (s *sim) rivals() {
 	for _, i := range []int{first, second} {
 		rival := others[i]
 		if transferred {
-			_ = rival.rep.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(n.id), To: new(rival.id), Term: new(rival.term)})
+			rival.step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(n.id), To: new(rival.id), Term: new(rival.term)})
 		} else {
-			rival.rep.Campaign()
+			rival.do((*replica.Replica).Campaign)
 		}
-		rival.pump()
 	}
 }
 
@@ -269,7 +284,9 @@ func (s *sim) partition() {
 	}
 	s.after(s.around(2*s.Outage), func() {
 		for _, l := range links {
-			s.net.join(l[0], l[1])
+			if s.faulty {
+				s.net.join(l[0], l[1])
+			}
 		}
 	})
 }

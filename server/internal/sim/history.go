@@ -92,7 +92,7 @@ func (s *sim) mayHaveHappened(op *operation) bool {
 	case opDelete:
 		return true
 	default:
-		return s.truth.values[op.value] > 0
+		return s.oracle.values[op.value] > 0
 	}
 }
 

@@ -24,8 +24,8 @@ type locker struct {
 	s  *sim
 	id int
 
-	home     *node // that it talks to until it is disappointed
-	round    int   // of begin; what was asked for in an earlier one does not count
+	home     *member // that it talks to until it is disappointed
+	round    int     // of begin; what was asked for in an earlier one does not count
 	lease    int64
 	key      string
 	token    int64
@@ -60,7 +60,7 @@ func (l *locker) then(d time.Duration, fn func()) {
 }
 
 // call runs fn on some member until one answers. fn calls its argument with what is to be done at the client.
-func (l *locker) call(fn func(n *node, reply func(func()))) {
+func (l *locker) call(fn func(n *member, reply func(func()))) {
 	over, round, n := false, l.round, l.home
 	l.s.ask(n, func() {
 		fn(n, func(then func()) {
@@ -89,14 +89,14 @@ func (l *locker) begin() {
 	l.lease, l.token = 1+l.s.rng.Int64N(1<<62), 0
 	l.key = fmt.Sprintf("%s%x", lockPrefix, l.lease)
 	lease, sent := l.lease, l.s.now
-	data := encode(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: lease, TTL: l.s.TTL})
-	l.call(func(n *node, reply func(func())) {
-		n.propose(data, 0, func(o outcome, r *state.Result) {
+	data := command(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: lease, TTL: l.s.TTL})
+	l.call(func(n *member, reply func(func())) {
+		n.propose(data, func(o outcome, r *state.Result) {
 			if o != applied || r == nil {
 				return
 			}
 			if r.Err == nil {
-				l.s.truth.renewed(lease, sent)
+				l.s.oracle.renewed(lease, sent)
 			}
 			reply(func() { // an error says that an earlier attempt has succeeded
 				l.deadline = sent + l.ttl()
@@ -125,9 +125,9 @@ func (l *locker) keepAlive() bool {
 	}
 	round, lease, sent, n := l.round, l.lease, l.s.now, l.home
 	l.s.ask(n, func() {
-		n.renew(lease, sent, 2, func() {
+		n.renew(lease, sent, func(renewed bool) {
 			l.s.answer(func() {
-				if round == l.round {
+				if renewed && round == l.round {
 					l.deadline = max(l.deadline, sent+l.ttl())
 				}
 			})
@@ -145,13 +145,14 @@ func (l *locker) enqueue() {
 		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: 0},
 	}
 	lease := l.lease
-	l.call(func(n *node, reply func(func())) {
+	l.call(func(n *member, reply func(func())) {
 		// Each attempt writes a value of its own: two may succeed, when the first was undone in between.
 		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 			RequestPut: &pb.PutRequest{Key: key, Value: []byte(l.s.value()), Lease: lease},
 		}}
-		data := encode(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{create}, Success: []*pb.RequestOp{put}})
-		n.propose(data, 0, func(o outcome, r *state.Result) {
+		queue := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: queueRange()}}
+		data := command(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{create}, Success: []*pb.RequestOp{put, queue}})
+		n.propose(data, func(o outcome, r *state.Result) {
 			if o == applied && r != nil {
 				reply(l.look)
 			}
@@ -159,12 +160,16 @@ func (l *locker) enqueue() {
 	})
 }
 
-// lockQueue is the lock's keys, oldest first.
-func lockQueue(view *state.View) []*mvccpb.KeyValue {
-	resp, err := view.Range(&pb.RangeRequest{
+func queueRange() *pb.RangeRequest {
+	return &pb.RangeRequest{
 		Key: []byte(lockPrefix), RangeEnd: []byte("lock0"),
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
-	})
+	}
+}
+
+// lockQueue is the lock's keys, oldest first.
+func lockQueue(view *state.View) []*mvccpb.KeyValue {
+	resp, err := view.Range(queueRange())
 	if err != nil {
 		panic(err)
 	}
@@ -173,10 +178,10 @@ func lockQueue(view *state.View) []*mvccpb.KeyValue {
 
 // look finds the client's place in the queue: holder, waiting for the one before it, or out of it.
 func (l *locker) look() {
-	l.call(func(n *node, reply func(func())) {
-		n.read(func(r *reading) {
-			kvs := lockQueue(r.view)
-			revision := r.view.Revision()
+	l.call(func(n *member, reply func(func())) {
+		n.read(func(view *state.View) {
+			kvs := lockQueue(view)
+			revision := view.Revision()
 			reply(func() {
 				before := ""
 				for _, kv := range kvs {
@@ -199,7 +204,7 @@ func (l *locker) look() {
 
 // wait waits until the key before is gone, on any member, and then looks again: by then its own may be gone, too.
 func (l *locker) wait(before string) {
-	l.call(func(n *node, reply func(func())) {
+	l.call(func(n *member, reply func(func())) {
 		view := n.mach.View()
 		gone := view.Get(before) == nil
 		reply(func() {
@@ -217,7 +222,7 @@ func (l *locker) wait(before string) {
 
 // hold does what the lock is for, then gives it back or crashes.
 func (l *locker) hold(revision int64) {
-	l.s.truth.locked(l.id, l.key, l.token, revision)
+	l.s.oracle.locked(l.id, l.key, l.token, revision)
 	left := 1 + l.s.rng.IntN(4)
 	var work func()
 	work = func() {
@@ -240,10 +245,10 @@ func (l *locker) guardedWrite() {
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 		RequestPut: &pb.PutRequest{Key: []byte(resourceKey), Value: strconv.AppendInt(nil, l.token, 10)},
 	}}
-	data := encode(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{guard}, Success: []*pb.RequestOp{put}})
+	data := command(state.KindTxn, &pb.TxnRequest{Compare: []*pb.Compare{guard}, Success: []*pb.RequestOp{put}})
 	n := l.home
 	l.s.ask(n, func() {
-		n.propose(data, 0, func(o outcome, r *state.Result) {
+		n.propose(data, func(o outcome, r *state.Result) {
 			if txn, ok := resultOf[*pb.TxnResponse](o, r); ok && txn.GetSucceeded() {
 				l.s.counts.GuardedWrites++
 			}
@@ -257,9 +262,9 @@ func (l *locker) release() {
 		l.then(l.s.around(ms(200)), l.begin)
 		return
 	}
-	data := encode(state.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: l.lease})
-	l.call(func(n *node, reply func(func())) {
-		n.propose(data, 0, func(o outcome, r *state.Result) {
+	data := command(state.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: l.lease})
+	l.call(func(n *member, reply func(func())) {
+		n.propose(data, func(o outcome, _ *state.Result) {
 			if o == applied {
 				reply(func() {
 					l.round++

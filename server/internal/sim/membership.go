@@ -7,7 +7,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -28,9 +27,9 @@ type standing struct {
 }
 
 // current returns the nodes that are members, by the newest entry that was applied anywhere.
-func (s *sim) current() []*node {
-	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
-		return n.gone || !slices.ContainsFunc(s.truth.members, func(m state.Member) bool { return m.ID == n.id })
+func (s *sim) current() []*member {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *member) bool {
+		return n.gone || !slices.ContainsFunc(s.oracle.members, func(m state.Member) bool { return m.ID == n.id })
 	})
 }
 
@@ -50,7 +49,7 @@ func (s *sim) reconfigure() {
 			return
 		}
 		change.PeerURLs = []string{fmt.Sprint("u", change.ID)}
-		s.nodes = append(s.nodes, newNode(s, change.ID))
+		s.nodes = append(s.nodes, newMember(s, change.ID))
 		s.nodes[change.ID-1].gone = true // until it is a member
 		n.change(state.KindMemberAdd, change, 0)
 	default:
@@ -60,9 +59,9 @@ func (s *sim) reconfigure() {
 
 // remove removes a member, unless too few voters would be left: of those that there are after the newest entry, without
 // any whose removal was asked for before and may still come. Requests that will be refused are part of it.
-func (s *sim) remove(n *node) {
+func (s *sim) remove(n *member) {
 	var voters, learners []uint64
-	for _, m := range s.truth.members {
+	for _, m := range s.oracle.members {
 		switch {
 		case m.Learner:
 			learners = append(learners, m.ID)
@@ -90,8 +89,7 @@ func (s *sim) remove(n *node) {
 	target := s.nodes[ids[s.rng.IntN(len(ids))]-1]
 	target.unwanted = true
 	if s.leader() == target && s.chance(0.5) { // what the server does before it removes its leader
-		target.rep.TransferLeader(s.pick().id)
-		target.pump()
+		target.transfer()
 	}
 	if n.up {
 		n.change(state.KindMemberRemove, &state.MemberChange{ID: target.id}, 0)
@@ -113,27 +111,19 @@ func (s *sim) promote(id uint64) {
 }
 
 // change puts a change of members into the log.
-func (n *node) change(kind state.Kind, change *state.MemberChange, term uint64) {
-	typ := raftpb.ConfChangeAddNode
-	switch {
-	case kind == state.KindMemberRemove:
-		typ = raftpb.ConfChangeRemoveNode
-	case kind == state.KindMemberAdd && change.Learner:
-		typ = raftpb.ConfChangeAddLearnerNode
-	}
-	r := &request{data: encode(kind, change), term: term, done: func(outcome, *state.Result) {}}
-	r.proposal = &replica.Proposal{
-		Data: r.data, Value: r, Term: term, Change: &raftpb.ConfChange{Type: typ.Enum(), NodeId: &change.ID},
-	}
-	if n.rep.Propose(r.proposal) == nil {
-		n.pump()
+func (n *member) change(kind state.Kind, change *state.MemberChange, term uint64) {
+	ignore := func(outcome, *state.Result) {}
+	if term == 0 {
+		n.propose(command(kind, change), ignore)
+	} else if _, err := n.driver.ProposeInTerm(command(kind, change), term, &request{n.s, never, ignore}); err != nil {
+		n.s.violate("members", "member %d refuses a change: %v", n.id, err)
 	}
 }
 
 // reconfigured follows the members as they are after an entry that nobody had applied before.
-func (s *sim) reconfigured(n *node) {
+func (s *sim) reconfigured(n *member) {
 	now := n.mach.Members()
-	if slices.EqualFunc(now, s.truth.members, func(a, b state.Member) bool { return a.ID == b.ID && a.Learner == b.Learner }) {
+	if slices.EqualFunc(now, s.oracle.members, func(a, b state.Member) bool { return a.ID == b.ID && a.Learner == b.Learner }) {
 		return
 	}
 	s.counts.Reconfigurations++
@@ -144,22 +134,22 @@ func (s *sim) reconfigured(n *node) {
 			s.counts.Joined++
 			fresh.join(now)
 		}
-		was := slices.ContainsFunc(s.truth.members, func(b state.Member) bool { return b.ID == m.ID && b.Learner })
+		was := slices.ContainsFunc(s.oracle.members, func(b state.Member) bool { return b.ID == m.ID && b.Learner })
 		if was && !m.Learner {
 			s.counts.Promoted++
 		}
 	}
-	for _, m := range s.truth.members {
+	for _, m := range s.oracle.members {
 		old := s.nodes[m.ID-1]
 		if !slices.ContainsFunc(now, func(b state.Member) bool { return b.ID == m.ID }) {
 			s.after(s.around(s.Outage), old.leave) // it connects to some other member, and is told
 		}
 	}
-	s.truth.members = now
+	s.oracle.members = now
 }
 
 // join gives a new member its empty storage, and starts it some time later.
-func (n *node) join(members []state.Member) {
+func (n *member) join(members []state.Member) {
 	n.store = &checkpoint{revision: 1, compact: -1, members: members, conf: &raftpb.ConfState{}}
 	n.createLog(wal.Base{})
 	n.mach = state.New(state.Config{ClusterID: clusterID, Members: members})
@@ -172,18 +162,18 @@ func (n *node) join(members []state.Member) {
 }
 
 // forget loses all that the node has, as if its directory were wiped, and lets it begin as if it joined: for a mutant.
-func (n *node) forget() {
-	if len(n.store.members) == 0 || n.rot != nil {
+func (n *member) forget() {
+	if len(n.store.members) == 0 || n.corruption != nil {
 		return
 	}
-	fresh := newNode(n.s, n.id)
+	fresh := newMember(n.s, n.id)
 	n.disk, n.received = fresh.disk, fresh.received
-	n.store = &checkpoint{revision: 1, compact: -1, members: n.s.truth.members, conf: &raftpb.ConfState{}}
+	n.store = &checkpoint{revision: 1, compact: -1, members: n.s.oracle.members, conf: &raftpb.ConfState{}}
 	n.createLog(wal.Base{})
 }
 
 // leave ends a member that was removed, a little later. It never comes back.
-func (n *node) leave() {
+func (n *member) leave() {
 	if n.ending {
 		return
 	}
@@ -198,7 +188,7 @@ func (n *node) leave() {
 
 // welcome tells whether a node takes a message of another, as its transport would. One that was removed hears of that,
 // and for a while is still heard. Of one that it does not know it asks those that it knows: it may be behind.
-func (n *node) welcome(from uint64) bool {
+func (n *member) welcome(from uint64) bool {
 	if _, removed := slices.BinarySearch(n.mach.RemovedMembers(), from); removed {
 		early := !n.s.nodes[from-1].ending
 		n.s.nodes[from-1].leave()
@@ -209,7 +199,7 @@ func (n *node) welcome(from uint64) bool {
 		return true
 	}
 	if !slices.ContainsFunc(members, func(m state.Member) bool { return m.ID != n.id && !n.s.nodes[m.ID-1].gone }) {
-		members = n.s.truth.members // it has outlived all that it knew, says so, and its operator names the present ones
+		members = n.s.oracle.members // it has outlived all that it knew, says so, and its operator names the present ones
 	}
 	if len(members) > 0 {
 		other := n.s.nodes[members[n.s.rng.IntN(len(members))].ID-1]
@@ -227,10 +217,15 @@ func (n *node) welcome(from uint64) bool {
 }
 
 // checkConfiguration compares raft's members with the machine's, which must be the same at every index.
-func (n *node) checkConfiguration(at uint64) {
-	if n.index() != at || len(n.received) > 0 { // a checkpoint is being installed
+func (n *member) checkConfiguration() {
+	if !n.reconfigured {
 		return
 	}
+	at := n.index()
+	if st := n.rep.Status(); st.Applied != at || st.Restored > at || at < bootIndex { // raft or the machine is ahead, or it is new
+		return
+	}
+	n.reconfigured = false
 	voters, learners := n.rep.Configuration()
 	wantVoters, wantLearners := n.mach.Voters()
 	if !slices.Equal(voters, wantVoters) || !slices.Equal(learners, wantLearners) {

@@ -8,37 +8,46 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// Mutant is a planted bug. All are in the simulator's glue: the packages under test are the same.
+// Mutant is a planted bug. All are at the boundaries that the simulator injects, or in its clients: the packages under
+// test are the same.
 type Mutant int
 
 // The mutants.
 const (
-	None             Mutant = iota
-	SkipSync                // the log is written and acknowledged without a sync
-	EarlyAppended           // an append is acknowledged when it is begun
-	AckEarly                // writes are acknowledged when they are proposed
-	UnconfirmedReads        // linearizable reads are answered from what is there
-	ReusedReadID            // the answer to an earlier read confirms the present one
-	ForgetTombstone         // the checkpoint does not record deletions
-	CheckpointAhead         // the checkpoint's index is ahead of its rows
-	ExpireUnfenced          // a leader's decision to end a lease outlives its term
-	ShortDeadlines          // a new leader counts a lease's time from its grant
-	RenewUnconfirmed        // renewals are acknowledged without proof of leadership
-	DropVote                // the vote is not written
-	StaleBatch              // a batch of an earlier term is applied
-	RepeatedBatch           // a batch that arrives twice is applied twice
-	LockUnchecked           // a waiter takes the lock without looking whether it still queues
-	WatchSkips              // a watcher that moves to another member loses an event
-	LearnerVouches          // a learner's question for a read index is taken for proof, as if it had a vote
-	MinorityVouches         // so is a voter's, however many voters there are
-	Amnesia                 // a member whose disk was lost comes back under its id
-	ForgetRemoved           // the checkpoint does not record who was removed
-	CarriedOut              // raft carries out a change of members that the machine refused
+	None               Mutant = iota
+	SkipSync                  // the log is written and acknowledged without a sync
+	EarlyAppended             // an append is acknowledged when it is begun
+	AckEarly                  // writes are acknowledged when they are proposed
+	UnconfirmedReads          // linearizable reads are answered from what is there
+	ReusedReadID              // the answer to an earlier read confirms the present one
+	ForgetTombstone           // the checkpoint does not record deletions
+	CheckpointAhead           // the checkpoint's index is ahead of its rows
+	ExpireUnfenced            // a leader's decision to end a lease outlives its term
+	ShortDeadlines            // a new leader counts the leases' time from the oldest grant
+	RenewUnconfirmed          // renewals are acknowledged without proof of leadership
+	DropVote                  // the vote is not written
+	StaleBatch                // a batch of an earlier term is applied
+	RepeatedBatch             // a batch that arrives twice is applied twice
+	LockUnchecked             // a waiter takes the lock without looking whether it still queues
+	WatchSkips                // a watcher that moves to another member loses an event
+	LearnerVouches            // a learner's question for a read index is taken for proof, as if it had a vote
+	MinorityVouches           // so is a voter's, however many voters there are
+	Amnesia                   // a member whose disk was lost comes back under its id
+	ForgetRemoved             // the checkpoint does not record who was removed
+	CarriedOut                // raft carries out a change of members that the machine refused
+	RenewWaitsForApply        // a renewal waits for the leader's applier, and so for its disk
+	TransferSkipped           // for a fifth of each election timeout, a leader takes no follower for active
+	TransferNotRetried        // a leader tells a follower to take over only once in a term
+	StallNotHandedOver        // the watchdog's handover does nothing
+	LoopWaitsForDisk          // the loop does not run during a WAL write
+	ReaderWaitsForDisk        // control connections are not read during a WAL write
 	mutants
 )
 
@@ -57,22 +66,63 @@ func (m Mutant) String() string {
 		"None", "SkipSync", "EarlyAppended", "AckEarly", "UnconfirmedReads", "ReusedReadID", "ForgetTombstone",
 		"CheckpointAhead", "ExpireUnfenced", "ShortDeadlines", "RenewUnconfirmed", "DropVote", "StaleBatch",
 		"RepeatedBatch", "LockUnchecked", "WatchSkips", "LearnerVouches", "MinorityVouches", "Amnesia", "ForgetRemoved",
-		"CarriedOut",
+		"CarriedOut", "RenewWaitsForApply", "TransferSkipped", "TransferNotRetried", "StallNotHandedOver", "LoopWaitsForDisk",
+		"ReaderWaitsForDisk",
 	}[m]
 }
 
 func (m Mutant) is(other Mutant) bool { return m == other }
 
-// batch spoils what goes to the log.
-func (m Mutant) batch(_ *node, b *wal.Batch) {
-	if m == DropVote && b.HardState != nil {
+// mutantState is what mutants remember in a process.
+type mutantState struct {
+	lastWrite    time.Duration           // when the last write that was acknowledged early ends
+	granted      map[int64]time.Duration // when each lease was
+	promoted     uint64                  // the last term in which the lessor's clock was started
+	backdate     time.Duration           // subtracted from the time
+	transferTerm uint64                  // the last in which a follower was told to take over
+}
+
+// write spoils a WAL write, and reports whether it has taken the write over.
+func (m Mutant) write(n *member, b *wal.Batch, sync *bool, takes time.Duration) bool {
+	switch {
+	case m == DropVote && b.HardState != nil:
 		b.HardState = proto.Clone(b.HardState).(*raftpb.HardState)
 		b.HardState.Vote = new(uint64(0))
+	case m == SkipSync:
+		*sync = false
+	case m == EarlyAppended:
+		n.lastWrite = max(n.lastWrite, n.s.now+takes)
+		n.s.afterOn(n, n.lastWrite-n.s.now, func() {
+			if err := n.wal.Append(*b, *sync); err != nil {
+				n.fail(err)
+			}
+		})
+	}
+	return m == EarlyAppended
+}
+
+// changedMembers hides from the node that the machine has refused a change of members.
+func (m Mutant) changedMembers(results []state.Result) {
+	if m == CarriedOut && len(results) > 0 {
+		results[0].Err = nil
 	}
 }
 
+// hidesPeers reports whether the transport calls all peers inactive, as raft's RecentActive does after each quorum check.
+func (m Mutant) hidesPeers(n *member) bool {
+	return m == TransferSkipped && n.leads() && n.s.now%electionTimeout < electionTimeout/5
+}
+
+// handOver returns the watchdog's way to hand over.
+func (m Mutant) handOver(n *member) func(string, rpc.Completion) {
+	if m == StallNotHandedOver {
+		return func(string, rpc.Completion) {}
+	}
+	return n.driver.StartHandOver
+}
+
 // save spoils what goes to the checkpoint.
-func (m Mutant) save(n *node, ch *state.Changes) {
+func (m Mutant) save(n *member, ch *state.Changes) {
 	switch m {
 	case ForgetTombstone:
 		var kept []*state.Version
@@ -90,7 +140,7 @@ func (m Mutant) save(n *node, ch *state.Changes) {
 }
 
 // arrived spoils what is given to a replica.
-func (m Mutant) arrived(to *node, msg *raftpb.Message) *raftpb.Message {
+func (m Mutant) arrived(to *member, msg *raftpb.Message) *raftpb.Message {
 	switch {
 	case m == ReusedReadID && msg.GetType() == raftpb.MsgReadIndexResp && to.readID != nil:
 		msg = proto.Clone(msg).(*raftpb.Message)
@@ -109,7 +159,7 @@ func (m Mutant) arrived(to *node, msg *raftpb.Message) *raftpb.Message {
 }
 
 // answers answers a read index at once, where it is no proof that this member still leads.
-func (m Mutant) answers(to *node, msg *raftpb.Message) bool {
+func (m Mutant) answers(to *member, msg *raftpb.Message) bool {
 	if m != LearnerVouches && m != MinorityVouches || msg.GetType() != raftpb.MsgReadIndex || !to.leads() {
 		return false
 	}
@@ -129,11 +179,16 @@ func (m Mutant) answers(to *node, msg *raftpb.Message) bool {
 	return true
 }
 
-// sent remembers the id of a member's newest read index: with the mutant, any answer will do for it.
-func (m Mutant) sent(from *node, msg *raftpb.Message) {
-	if m == ReusedReadID && msg.GetType() == raftpb.MsgReadIndex {
+// drops reports whether a message is not sent. It remembers the id of a member's newest read index: with ReusedReadID,
+// any answer will do for it.
+func (m Mutant) drops(from *member, msg *raftpb.Message) (dropped bool) {
+	switch {
+	case m == ReusedReadID && msg.GetType() == raftpb.MsgReadIndex:
 		from.readID = msg.Entries[0].Data
+	case m == TransferNotRetried && msg.GetType() == raftpb.MsgTimeoutNow:
+		dropped, from.transferTerm = from.transferTerm == from.term, from.term
 	}
+	return dropped
 }
 
 // repeated spoils the second copy of a message.
@@ -148,28 +203,27 @@ func (m Mutant) repeated(msg *raftpb.Message) *raftpb.Message {
 	return msg
 }
 
-// leaseEvent remembers when leases were granted.
-func (m Mutant) leaseEvent(n *node, e state.LeaseEvent) {
-	if m == ShortDeadlines && !e.Revoked {
-		if n.leases.grown == nil {
-			n.leases.grown = make(map[int64]time.Time)
-		}
-		n.leases.grown[e.ID] = n.local(n.s.now)
-	}
-}
-
-// promoted gives leases less than their full time.
-func (m Mutant) promoted(n *node) {
+// backdate returns how far the time is set back while the lessor follows a batch: to the oldest grant, if the batch starts
+// a leader's clock.
+func (m Mutant) backdate(n *member, b node.Batch) (back time.Duration) {
 	if m != ShortDeadlines {
-		return
+		return 0
 	}
-	now := n.local(n.s.now)
-	for _, info := range n.mach.Leases() {
-		if at, ok := n.leases.grown[info.ID]; ok {
-			left := at.Add(time.Duration(info.TTL) * time.Second).Sub(now)
-			n.leases.clock.Grant(info.ID, max(0, left), now)
+	if n.granted == nil {
+		n.granted = make(map[int64]time.Duration)
+	}
+	for _, e := range b.Leases {
+		if n.granted[e.ID] = n.s.now; e.Revoked {
+			delete(n.granted, e.ID)
 		}
 	}
+	if n.leads() && b.Term == n.term && n.promoted != n.term {
+		n.promoted = n.term
+		for _, at := range n.granted {
+			back = max(back, n.s.now-at)
+		}
+	}
+	return back
 }
 
 // moved makes a watcher resume too far.

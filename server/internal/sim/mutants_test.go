@@ -56,15 +56,27 @@ var hunts = map[Mutant]hunt{
 	WatchSkips: {first: 1, seeds: 20, oracles: []string{"watch"}},
 	LearnerVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
 		o.Members, o.Reconfigs, o.Isolations, o.Think, o.Clients, o.TTL = 3, ms(200), ms(200), ms(3), 10, 1
-		o.Crashes, o.LeaderKills, o.Stalls, o.Pauses, o.Rot, o.Partitions = 0, 0, 0, 0, 0, 0
+		o.Crashes, o.LeaderKills, o.Stalls, o.Pauses, o.Corruption, o.Partitions = 0, 0, 0, 0, 0, 0
 		o.SlowDisks, o.SyncFailures, o.Rivals, o.Campaigns = 0, 0, 0, ms(150)
 	}},
 	MinorityVouches: {first: 1, seeds: 40, oracles: []string{"read", "history"}, tune: func(o *Options) {
 		o.Members, o.Reconfigs, o.Partitions, o.Think, o.Clients, o.Campaigns = 5, ms(800), ms(200), ms(3), 8, ms(150)
 	}},
-	Amnesia:       {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.Rot = ms(200), 0 }},
+	Amnesia:       {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.Corruption = ms(200), 0 }},
 	ForgetRemoved: {first: 1, seeds: 20, oracles: []string{"state"}, tune: func(o *Options) { o.Reconfigs, o.Crashes = ms(200), ms(300) }},
 	CarriedOut:    {first: 1, seeds: 20, oracles: []string{"members", "panic"}, tune: func(o *Options) { o.Reconfigs = ms(100) }},
+
+	RenewWaitsForApply: {first: 1, seeds: 20, oracles: []string{"renewal"}, tune: only(Trial{Failure: StalledApply})},
+	TransferSkipped:    {first: 1, seeds: 40, oracles: []string{"election"}, tune: only(Trial{Failure: Stop})},
+	TransferNotRetried: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: Stop, LoseTransfer: true})},
+	StallNotHandedOver: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
+	LoopWaitsForDisk:   {first: 1, seeds: 20, oracles: []string{"election", "liveness"}, tune: only(Trial{Failure: StalledDisk})},
+	ReaderWaitsForDisk: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
+}
+
+// only shortens the load, and adds a trial.
+func only(t Trial) func(*Options) {
+	return func(o *Options) { o.Active, o.Trials = ms(300), []Trial{t} }
 }
 
 // leastCaught is the share of a mutant's seeds that must catch it, so that no hunt lives on luck.
@@ -107,7 +119,7 @@ func TestMutants(t *testing.T) {
 // run runs one seed with the bug and returns what it broke, or nil.
 func (h hunt) run(t *testing.T, m Mutant, seed uint64) *Violation {
 	o := Draw(seed)
-	o.Mutant = m
+	o.Mutant, o.Trials = m, nil
 	if h.tune != nil {
 		h.tune(&o)
 	}

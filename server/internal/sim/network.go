@@ -13,14 +13,18 @@ const maxTransfer = 500 * time.Millisecond
 
 // network carries messages between members: late, twice, out of order or not at all, as the options say.
 type network struct {
-	s       *sim
-	blocked map[[2]uint64]int              // cuts that hold on a link, by from and to
-	healed  bool                           // for good
-	last    map[[2]uint64][2]time.Duration // when the last message arrives, for links that keep the order, a stream each
+	s            *sim
+	blocked      map[[2]uint64]int // cuts that hold on a link, by from and to
+	broken       map[[2]uint64]int // those of them that the members notice
+	loseTransfer bool              // the next MsgTimeoutNow is lost
+	healed       bool
+	last         map[[2]uint64][2]time.Duration // when the last message arrives, for links that keep the order, a stream each
 }
 
 func newNetwork(s *sim) *network {
-	return &network{s: s, blocked: make(map[[2]uint64]int), last: make(map[[2]uint64][2]time.Duration)}
+	return &network{
+		s: s, blocked: make(map[[2]uint64]int), broken: make(map[[2]uint64]int), last: make(map[[2]uint64][2]time.Duration),
+	}
 }
 
 func (w *network) cut(from, to uint64)  { w.blocked[[2]uint64{from, to}]++ }
@@ -31,6 +35,7 @@ func (w *network) open(from, to uint64) bool { return w.healed || w.blocked[[2]u
 // heal makes the network a good one: what is on its way still arrives late.
 func (w *network) heal() {
 	clear(w.blocked)
+	clear(w.broken)
 	w.healed = true
 	w.s.Loss, w.s.Duplicate, w.s.TailChance = 0, 0, 0
 }
@@ -55,7 +60,7 @@ func (w *network) delay() time.Duration {
 
 // arrival draws when something sent now on a stream of a link arrives.
 func (w *network) arrival(from, to uint64, stream int) time.Duration {
-	at := w.s.now + w.delay()
+	at := w.s.now + w.delay() + max(w.s.nodes[from-1].distance, w.s.nodes[to-1].distance)
 	if !w.s.Reorder {
 		link := w.last[[2]uint64{from, to}]
 		at = max(at, link[stream]+1)
@@ -65,28 +70,54 @@ func (w *network) arrival(from, to uint64, stream int) time.Duration {
 	return at
 }
 
+// transport is a member's node.Transport.
+type transport struct{ n *member }
+
+// Send implements node.Transport.
+func (t transport) Send(messages []*raftpb.Message) {
+	if t.n.rep.Deferred() {
+		t.n.s.counts.Deferrals++
+	}
+	for _, m := range messages {
+		t.n.s.net.send(t.n, m)
+	}
+}
+
+// Active implements node.Transport.
+func (t transport) Active(id uint64) (time.Time, bool) {
+	n, s := t.n, t.n.s
+	return time.Time{}, id != n.id && s.nodes[id-1].up && s.net.broken[[2]uint64{n.id, id}] <= 0 && !s.Mutant.hidesPeers(n)
+}
+
+// reportBroken tells a member, a moment later, that messages to another may have been lost.
+func (w *network) reportBroken(n, other *member) {
+	if n.up && n != other {
+		w.s.afterOn(n, w.delay(), func() { n.driver.ReportUnreachable(other.id) })
+	}
+}
+
 // send carries a raft message.
-func (w *network) send(from *node, m *raftpb.Message) {
+func (w *network) send(from *member, m *raftpb.Message) {
 	s := w.s
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgHeartbeat {
-		s.truth.leads(m.GetTerm(), from)
+		s.oracle.leads(m.GetTerm(), from)
 	}
 	if m.GetType() == raftpb.MsgSnap {
 		w.sendSnapshot(from, m)
 		return
 	}
 	s.voted(from, m)
-	s.Mutant.sent(from, m)
+	if s.Mutant.drops(from, m) {
+		return
+	}
+	if w.loseTransfer && m.GetType() == raftpb.MsgTimeoutNow {
+		w.loseTransfer = false
+		return
+	}
 	to := s.nodes[m.GetTo()-1]
 	if !w.open(from.id, to.id) || s.chance(s.Loss) {
 		if s.chance(0.2) {
-			epoch := from.epoch
-			s.arriveAt(from, s.now+w.delay(), func() {
-				if from.up && from.epoch == epoch {
-					from.rep.ReportUnreachable(to.id)
-					from.pump()
-				}
-			})
+			w.reportBroken(from, to)
 		}
 		return
 	}
@@ -103,7 +134,7 @@ func (w *network) send(from *node, m *raftpb.Message) {
 	}
 }
 
-func (w *network) deliver(from uint64, to *node, m *raftpb.Message) {
+func (w *network) deliver(from uint64, to *member, m *raftpb.Message) {
 	s := w.s
 	stream := 1
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgProp {
@@ -117,13 +148,26 @@ func (w *network) deliver(from uint64, to *node, m *raftpb.Message) {
 		if !to.welcome(from) || s.Mutant.answers(to, m) {
 			return
 		}
-		_ = to.rep.Step(s.Mutant.arrived(to, m)) // what is refused is lost
-		to.pump()
+		m := s.Mutant.arrived(to, m)
+		if stream == 0 {
+			to.unread = append(to.unread, m)
+			to.reader.run()
+		} else {
+			to.step(m)
+		}
 	})
 }
 
+// step is the reader of a control connection.
+func (n *member) step(m *raftpb.Message) {
+	if waits := n.s.Mutant.is(ReaderWaitsForDisk) || n.s.Mutant.is(LoopWaitsForDisk); waits && n.writing.holds(func() { n.step(m) }) {
+		return
+	}
+	n.driver.Step([]*raftpb.Message{m}, false)
+}
+
 // sendSnapshot streams the sender's durable checkpoint, which may be newer than the one that raft named.
-func (w *network) sendSnapshot(from *node, m *raftpb.Message) {
+func (w *network) sendSnapshot(from *member, m *raftpb.Message) {
 	s := w.s
 	to, ck, epoch := s.nodes[m.GetTo()-1], from.store, from.epoch
 	m = proto.Clone(m).(*raftpb.Message)
@@ -132,29 +176,31 @@ func (w *network) sendSnapshot(from *node, m *raftpb.Message) {
 	cut := s.chance(s.Loss * 2)
 	// A checkpoint from before the receiver was a member is of no use to it. The server makes one first; here it is sent
 	// with a later attempt.
-	member := slices.Contains(ck.conf.GetVoters(), to.id) || slices.Contains(ck.conf.GetLearners(), to.id)
-	if !member {
-		from.save()
+	known := slices.Contains(ck.conf.GetVoters(), to.id) || slices.Contains(ck.conf.GetLearners(), to.id)
+	if !known {
+		s.afterOn(from, 0, from.save)
 	}
 	s.arriveAt(to, s.now+takes, func() {
-		ok := to.up && !cut && w.open(from.id, to.id) && member && to.welcome(from.id)
+		ok := to.up && !cut && w.open(from.id, to.id) && known && to.welcome(from.id)
 		if ok {
 			s.note("snapshot", from.id, to.id, ck.index, ck.term)
 			to.received[ck.index] = ck // durable, but not installed
-			_ = to.rep.Step(m)
-			to.pump()
+			to.step(m)
 		}
 		s.arriveAt(from, s.now+w.delay(), func() {
 			if from.up && from.epoch == epoch {
-				from.rep.ReportSnapshot(to.id, ok)
-				from.pump()
+				from.driver.ReportSnapshot(to.id, ok)
 			}
 		})
 	})
 }
 
 // call carries a small request between members, such as a renewal: fn runs on the other member if both ways are open.
-func (w *network) call(from, to *node, fn func()) {
+func (w *network) call(from, to *member, fn func()) {
+	if from == to {
+		fn()
+		return
+	}
 	if !w.open(from.id, to.id) || !w.open(to.id, from.id) || w.s.chance(w.s.Loss) {
 		return
 	}

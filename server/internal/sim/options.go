@@ -7,10 +7,11 @@ import (
 
 // The cluster's clockwork, in the time of a member whose clock is right.
 const (
-	tickEvery       = 20 * time.Millisecond
-	electionTicks   = 10
-	heartbeatTicks  = 2
-	electionTimeout = electionTicks * tickEvery
+	heartbeatInterval = 40 * time.Millisecond
+	electionTimeout   = 200 * time.Millisecond
+	requestTimeout    = 2 * time.Second
+	slowWrite         = time.Second
+	stallTimeout      = 6 * time.Second
 )
 
 // Options are everything that a seed decides besides the draws during the run.
@@ -21,6 +22,7 @@ type Options struct {
 	Tuning
 	Members     int
 	ClockSpread float64 // clocks run at 1 +- this, each at its own rate
+	Trials      []Trial // after the faults have healed
 	Mutant      Mutant
 }
 
@@ -43,6 +45,7 @@ type Load struct {
 // Network is what happens to messages.
 type Network struct {
 	Delay           time.Duration // mean
+	Distance        time.Duration // added for the links of about half of the members
 	TailChance      float64       // of a delay by Tail more
 	Tail            time.Duration
 	Loss, Duplicate float64
@@ -61,8 +64,9 @@ type Faults struct {
 	Stalls       time.Duration // of a leader, with its connections
 	Isolations   time.Duration // of a leader, for longer than a lease lasts
 	Rivals       time.Duration // between elections with two candidates
-	Rot          time.Duration // of one member's log, once a run at most
+	Corruption   time.Duration // of one member's log, once a run at most
 	SlowDisks    time.Duration
+	DiskStalls   time.Duration
 	SyncFailures time.Duration
 	Transfers    time.Duration
 	Campaigns    time.Duration
@@ -128,10 +132,17 @@ func Draw(seed uint64) Options {
 	maybe(&o.Isolations, 2000, 8000)
 	maybe(&o.Rivals, 500, 3000)
 	if rng.IntN(3) == 0 {
-		o.Rot = ms(500 + rng.IntN(5000))
+		o.Corruption = ms(500 + rng.IntN(5000))
 	}
 	maybe(&o.Reconfigs, 150, 800)
 	maybe(&o.LateApplies, 500, 3000)
+	maybe(&o.DiskStalls, 2000, 8000)
+	if rng.IntN(5) == 0 {
+		o.Distance = ms(5 + rng.IntN(36))
+	}
+	for range 2 {
+		o.Trials = append(o.Trials, Trial{Failure(rng.IntN(int(failures))), rng.IntN(4) == 0, rng.IntN(2) == 0})
+	}
 	return o
 }
 

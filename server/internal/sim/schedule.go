@@ -7,7 +7,7 @@ import "time"
 type event struct {
 	at    time.Duration
 	seq   uint64 // order among events of one time
-	node  *node
+	node  *member
 	epoch int
 	any   bool
 	run   func()

@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"slices"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Violation is a broken rule.
@@ -31,11 +33,14 @@ type sim struct {
 	schedule
 	seed   uint64
 	rng    *rand.Rand
-	nodes  []*node
+	nodes  []*member
 	net    *network
-	truth  *truth
+	oracle *oracle
 	counts Counts
 	trace  uint64
+
+	coroutines []func() // end the tasks' coroutines
+	closed     bool
 
 	load     bool // clients start operations
 	faulty   bool // faults happen
@@ -52,15 +57,12 @@ type sim struct {
 func Run(seed uint64, o Options) (r Report) {
 	s := &sim{Options: o, seed: seed, rng: newRand(seed), load: true, faulty: true}
 	defer func() {
-		switch p := recover().(type) {
-		case nil:
-		case *Violation:
-			r.Err = p
-		default:
-			r.Err = &Violation{Oracle: "panic", Text: fmt.Sprintf("%v\n%s", p, debug.Stack())}
+		if p := recover(); p != nil {
+			r.Err = violationOf(p)
 		}
 		s.counts.Runs = 1
 		r.Counts, r.Trace, r.Time = s.counts, s.trace, s.now
+		s.close()
 	}()
 	s.boot()
 	s.startClients()
@@ -68,9 +70,28 @@ func Run(seed uint64, o Options) (r Report) {
 	s.runUntil(o.Active)
 	s.heal()
 	s.checkLiveness()
+	s.load = false
+	for _, t := range o.Trials {
+		s.trial(t)
+	}
 	s.drain()
 	s.finish()
 	return r
+}
+
+func violationOf(recovered any) *Violation {
+	if v, ok := recovered.(*Violation); ok {
+		return v
+	}
+	return &Violation{Oracle: "panic", Text: fmt.Sprintf("%v\n%s", recovered, debug.Stack())}
+}
+
+// close ends the coroutines.
+func (s *sim) close() {
+	s.closed = true
+	for _, stop := range s.coroutines {
+		stop()
+	}
 }
 
 func (s *sim) violate(oracle, format string, args ...any) {
@@ -79,13 +100,13 @@ func (s *sim) violate(oracle, format string, args ...any) {
 
 func (s *sim) boot() {
 	s.net = newNetwork(s)
-	s.truth = newTruth(s)
+	s.oracle = newOracle(s)
 	for i := range s.Members {
-		s.nodes = append(s.nodes, newNode(s, uint64(i+1)))
+		s.nodes = append(s.nodes, newMember(s, uint64(i+1)))
 	}
 	for _, n := range s.nodes {
 		n.create()
-		s.truth.members = n.store.members
+		s.oracle.members = n.store.members
 	}
 	for _, n := range s.nodes {
 		n.start()
@@ -96,12 +117,12 @@ func (s *sim) boot() {
 func (s *sim) after(d time.Duration, fn func()) { s.push(event{at: s.now + d, run: fn}) }
 
 // afterOn runs fn on a node later, unless the node is restarted before.
-func (s *sim) afterOn(n *node, d time.Duration, fn func()) {
+func (s *sim) afterOn(n *member, d time.Duration, fn func()) {
 	s.push(event{at: s.now + d, node: n, epoch: n.epoch, run: fn})
 }
 
 // arriveAt runs fn on whatever start of a node is there then. It may be down.
-func (s *sim) arriveAt(n *node, at time.Duration, fn func()) {
+func (s *sim) arriveAt(n *member, at time.Duration, fn func()) {
 	s.push(event{at: at, node: n, any: true, run: fn})
 }
 
@@ -129,6 +150,16 @@ func (s *sim) runUntil(end time.Duration) {
 	s.now = end
 }
 
+// await lets time pass until cond holds, and reports whether it did within the timeout.
+func (s *sim) await(timeout time.Duration, cond func() bool) bool {
+	for end := s.now + timeout; !cond(); s.runUntil(s.now + heartbeatInterval/4) {
+		if s.now >= end {
+			return false
+		}
+	}
+	return true
+}
+
 // note adds to the trace, by FNV-1a.
 func (s *sim) note(what string, numbers ...uint64) {
 	const prime = 1099511628211
@@ -153,14 +184,14 @@ func (s *sim) around(mean time.Duration) time.Duration {
 	return time.Duration(float64(mean) * min(s.rng.ExpFloat64(), 5))
 }
 
-func (s *sim) pick() *node {
+func (s *sim) pick() *member {
 	members := s.current()
 	return members[s.rng.IntN(len(members))]
 }
 
 // leader returns the member that leads the latest term, if it is up.
-func (s *sim) leader() *node {
-	var best *node
+func (s *sim) leader() *member {
+	var best *member
 	for _, n := range s.nodes {
 		if n.up && n.leads() && (best == nil || n.term > best.term) {
 			best = n
@@ -175,6 +206,7 @@ func (s *sim) heal() {
 	s.net.heal()
 	for _, n := range s.nodes {
 		n.slow, n.late, n.pausedUntil, n.failSync = 1, 1, 0, false
+		n.open(&n.diskStall)
 		if !n.up {
 			n.restart()
 		}
@@ -196,7 +228,7 @@ func (s *sim) checkLiveness() {
 				s.put(n, "probe/"+fmt.Sprint(i), s.value(), func(o outcome, _ int64) { wrote[i] = wrote[i] || o == applied })
 			}
 			if !read[i] {
-				n.read(func(*reading) { read[i] = true })
+				n.read(func(*state.View) { read[i] = true })
 			}
 			if !wrote[i] || !read[i] {
 				s.after(electionTimeout/2, probe)
@@ -216,15 +248,11 @@ func (s *sim) checkLiveness() {
 	}
 }
 
-// drain ends the load and lets leases run out.
+// drain lets the leases run out after the load has ended.
 func (s *sim) drain() {
-	s.load = false
-	s.runUntil(s.now + time.Duration(float64(s.TTL+1)*1.3*float64(time.Second)) + 2*electionTimeout)
-	for range 20 {
-		if s.settled() {
-			return
-		}
-		s.runUntil(s.now + electionTimeout)
+	s.runUntil(s.now + clientTimeout + 2*electionTimeout) // for the requests under way
+	if s.await(time.Duration(s.TTL+1)*1300*time.Millisecond+17*electionTimeout, s.settled) {
+		return
 	}
 	for _, n := range s.members() {
 		if !n.up {
@@ -234,12 +262,12 @@ func (s *sim) drain() {
 			s.violate("liveness", "lease %x has not ended on member %d", infos[0].ID, n.id)
 		}
 	}
-	s.violate("liveness", "the members do not catch up: %s, %s", s.members()[0].describe(), s.members()[1].describe())
+	s.violate("liveness", "the members do not catch up: %s", s.describe())
 }
 
 func (s *sim) settled() bool {
 	for _, n := range s.members() {
-		if !n.up || len(n.mach.Leases()) > 0 || n.index() != uint64(len(s.truth.entries))+bootIndex {
+		if !n.up || len(n.mach.Leases()) > 0 || n.index() != uint64(len(s.oracle.entries))+bootIndex {
 			return false
 		}
 	}
@@ -249,16 +277,13 @@ func (s *sim) settled() bool {
 // finish compares the members for the last time and checks what can be checked only at the end.
 func (s *sim) finish() {
 	for _, n := range s.members() {
-		s.truth.compareDigest(n)
+		s.oracle.compareDigest(n)
 	}
 	for _, w := range s.watchers {
 		w.finish()
 	}
-	s.truth.finish()
+	s.oracle.finish()
 	s.checkHistory()
-	for _, n := range s.nodes {
-		n.kill()
-	}
 }
 
 // value returns a value that is written once in a run.

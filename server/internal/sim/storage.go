@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -114,7 +116,7 @@ func (c *checkpoint) load(cfg state.Config) (*state.Machine, error) {
 }
 
 // archive shows a node's checkpoint to its machine.
-type archive struct{ n *node }
+type archive struct{ n *member }
 
 // Version implements state.Archive.
 func (a archive) Version(rev state.Revision) (*state.Version, error) {
@@ -138,19 +140,19 @@ func (a archive) Scan(from, to int64, fn func(*state.Version) bool) error {
 	return nil
 }
 
-func (n *node) walConfig() wal.Config {
+func (n *member) walConfig() wal.Config {
 	return wal.Config{
 		FS: n.disk, Dir: logDir, Identity: wal.Identity{ClusterID: clusterID, MemberID: n.id},
 		SegmentBytes: n.s.SegmentBytes, Inline: true, Salt: n.s.rng.Uint64,
 	}
 }
 
-func (n *node) machineConfig() state.Config {
+func (n *member) machineConfig() state.Config {
 	return state.Config{HistoryBytes: n.s.HistoryBytes, Archive: archive{n}, ClusterID: clusterID}
 }
 
 // create makes the member's empty storage.
-func (n *node) create() {
+func (n *member) create() {
 	n.store = &checkpoint{index: bootIndex, term: bootTerm, revision: 1, compact: -1}
 	for i := range n.s.Members {
 		n.store.members = append(n.store.members, state.Member{ID: uint64(i + 1), Name: fmt.Sprint("m", i+1)})
@@ -159,7 +161,7 @@ func (n *node) create() {
 	n.createLog(wal.Base{Index: bootIndex, Term: bootTerm})
 }
 
-func (n *node) createLog(base wal.Base) {
+func (n *member) createLog(base wal.Base) {
 	log, err := wal.Create(n.walConfig(), base)
 	if err != nil {
 		panic(err)
@@ -170,9 +172,9 @@ func (n *node) createLog(base wal.Base) {
 }
 
 // recover opens the storage and returns what the replica continues from; false if the log is damaged.
-func (n *node) recover() (replica.Recovered, bool) {
+func (n *member) recover() (replica.Recovered, bool) {
 	log, rec, err := wal.Open(n.walConfig())
-	if n.rot != nil && !n.foundRot(rec, err) {
+	if n.corruption != nil && !n.checkRecovery(rec, err) {
 		return replica.Recovered{}, false
 	}
 	if err != nil {
@@ -194,27 +196,115 @@ func (n *node) recover() (replica.Recovered, bool) {
 	return out, true
 }
 
-// write carries out appends with at most one sync, as the append goroutine does.
-func (n *node) write(appends []*replica.Append) error {
-	sync := false
-	for i, a := range appends {
-		b := wal.Batch{Entries: a.Entries, HardState: a.HardState}
-		if a.Snapshot != nil {
-			n.install(a.Snapshot)
-			b.Reset = &wal.Base{Index: n.store.index, Term: n.store.term}
-		}
-		sync = sync || a.Sync
-		n.s.Mutant.batch(n, &b)
-		now := sync && (i == len(appends)-1 || a.Snapshot != nil) && !n.s.Mutant.is(SkipSync)
-		if err := n.wal.Append(b, now); err != nil {
-			return fmt.Errorf("append: %w", err)
-		}
+// memberWAL is the node's WAL: the real one, on a disk that takes time.
+type memberWAL struct{ n *member }
+
+// Append implements node.WAL. The batch reaches the disk when the write ends.
+func (w memberWAL) Append(b wal.Batch, sync bool) error {
+	n, s := w.n, w.n.s
+	takes := 5 * time.Microsecond
+	if sync {
+		takes = min(n.slow*(s.Sync/4+s.around(s.Sync)), maxSync)
 	}
-	return nil
+	if s.Mutant.write(n, &b, &sync, takes) {
+		return nil
+	}
+	n.batch = &b
+	if err := n.waitForDisk(func(done func()) {
+		s.afterOn(n, takes, func() {
+			if !n.diskStall.holds(done) {
+				done()
+			}
+		})
+	}); err != nil {
+		return err
+	}
+	n.batch = nil
+	if n.failSync {
+		defer n.disk.SetFault(nil)
+		n.disk.SetFault(func(op disktest.Op) error {
+			if op.Kind == disktest.OpSync {
+				s.counts.SyncFailures++
+				return errSync
+			}
+			return nil
+		})
+	}
+	return n.wal.Append(b, sync)
 }
 
-// install makes a received checkpoint the member's own, atomically, before the log is restarted behind it.
-func (n *node) install(snapshot *raftpb.Snapshot) {
+// ReleaseBeyond implements node.WAL. It retains nothing for followers, so that they need checkpoints too.
+func (w memberWAL) ReleaseBeyond(index uint64, _ int64) error { return w.n.wal.ReleaseBeyond(index, 0) }
+
+// Read implements node.WAL, in pieces small enough that a follower needs several.
+func (w memberWAL) Read(after, last uint64, maxBytes int) (uint64, []*raftpb.Entry, error) {
+	n := w.n
+	term, entries, err := n.wal.Read(after, last, min(maxBytes, int(n.s.SegmentBytes)/4))
+	if err == nil {
+		n.s.counts.Loads++
+	} else if !errors.Is(err, wal.ErrNotHeld) && !errors.Is(err, errSync) {
+		n.s.violate("log", "member %d cannot read entries after %d: %v", n.id, after, err)
+	}
+	return term, entries, err
+}
+
+func (n *member) saveLater() {
+	n.s.afterOn(n, n.s.Checkpoints/2+n.s.around(n.s.Checkpoints), func() {
+		n.saveLater()
+		n.save()
+	})
+}
+
+// save makes a checkpoint of what changed, as the checkpointer does: the changes are taken at once, durable later, and
+// worth nothing if a received checkpoint was installed in between.
+func (n *member) save() {
+	if n.saving {
+		return
+	}
+	ch := n.mach.TakeChanges()
+	if ch.Empty() {
+		return
+	}
+	n.saving = true
+	installs := n.installs
+	n.s.afterOn(n, n.s.around(n.s.SaveTime), func() {
+		n.saving = false
+		if n.installs != installs {
+			return
+		}
+		n.s.Mutant.save(n, &ch)
+		if ch.Index < n.store.index {
+			n.s.violate("state", "member %d saves index %d over %d", n.id, ch.Index, n.store.index)
+		}
+		n.store = n.store.save(ch)
+		n.s.counts.Checkpoints++
+		n.s.note("checkpoint", n.id, ch.Index, uint64(len(n.store.rows)))
+		n.mach.Archived(ch.Revision)
+		n.driver.Checkpointed(replica.Snapshot{Index: ch.Index, Term: ch.Term, ConfState: n.store.conf})
+		n.reconfigured = true
+	})
+}
+
+// install is the node's Install hook. The appender waits while the applier replaces the machine.
+func (n *member) install(snapshot *raftpb.Snapshot) error {
+	return n.waitForDisk(func(done func()) {
+		n.driver.BetweenBatches(func() {
+			n.claim(snapshot)
+			var err error
+			if n.mach, err = n.store.load(n.machineConfig()); err != nil {
+				n.s.violate("state", "member %d cannot load an installed checkpoint: %v", n.id, err)
+			}
+			n.s.counts.Snapshots++
+			n.s.oracle.compareDigest(n)
+			n.driver.Adopt(n.mach)
+			n.reconfigured = true
+			n.s.afterOn(n, n.s.around(n.s.Sync), done)
+		})
+	})
+}
+
+// claim makes a received checkpoint the member's own, atomically, before the log is restarted behind it.
+func (n *member) claim(snapshot *raftpb.Snapshot) {
 	index := snapshot.GetMetadata().GetIndex()
 	ck := n.received[index]
 	switch {

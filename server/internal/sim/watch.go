@@ -11,9 +11,9 @@ import (
 // get every event of the log once and in order.
 type watcher struct {
 	s    *sim
-	node *node
+	node *member
 	next int64   // revision from which it reads on
-	seen int     // truth.events[:seen] have come, or were compacted before they did
+	seen int     // oracle.events[:seen] have come, or were compacted before they did
 	lazy float64 // how often it puts off reading
 }
 
@@ -51,7 +51,7 @@ func (w *watcher) read() {
 	case w.next < m.CompactRevision():
 		w.s.counts.WatchesCompacted++
 		w.next = h.Last() + 1
-		events := w.s.truth.events
+		events := w.s.oracle.events
 		w.seen = sort.Search(len(events), func(i int) bool { return events[i].Version.Mod >= w.next })
 		return
 	case w.next < h.First():
@@ -66,14 +66,14 @@ func (w *watcher) read() {
 		w.take(e.Version, e.Prev)
 	}
 	w.next = h.Last() + 1
-	if events := w.s.truth.events; w.seen < len(events) && events[w.seen].Version.Mod < w.next {
+	if events := w.s.oracle.events; w.seen < len(events) && events[w.seen].Version.Mod < w.next {
 		w.s.violate("watch", "member %d has shown all up to %d, but not %q %s",
 			w.node.id, w.next-1, events[w.seen].Version.Key, show(events[w.seen].Version))
 	}
 }
 
 func (w *watcher) take(v, prev *state.Version) {
-	t := w.s.truth
+	t := w.s.oracle
 	if w.seen >= len(t.events) || !sameVersion(t.events[w.seen].Version, v) {
 		w.s.violate("watch", "member %d shows %q %s at %v as event %d, which is another in the log",
 			w.node.id, v.Key, show(v), v.Revision(), w.seen)
@@ -94,7 +94,7 @@ func (w *watcher) take(v, prev *state.Version) {
 func (w *watcher) finish() {
 	w.node = w.s.members()[0]
 	w.read()
-	if w.next != w.s.truth.revision+1 || w.seen != len(w.s.truth.events) {
-		w.s.violate("watch", "a watcher is at %d when the revision is %d", w.next, w.s.truth.revision)
+	if w.next != w.s.oracle.revision+1 || w.seen != len(w.s.oracle.events) {
+		w.s.violate("watch", "a watcher is at %d when the revision is %d", w.next, w.s.oracle.revision)
 	}
 }

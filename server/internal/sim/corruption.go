@@ -13,18 +13,18 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// rot is damage to a member's log that nobody has found yet.
-type rot struct {
+// corruption is damage to a member's log that nobody has found yet.
+type corruption struct {
 	sound  *disktest.Mem // the disk as it was
 	file   string
 	offset int64
 }
 
-// rot crashes a member, and by the time that it starts again one bit of its log has changed. One member is enough: what
+// corrupt crashes a member, and by the time that it starts again one bit of its log has changed. One member is enough: what
 // is lost on more than a minority can not be had back.
-func (s *sim) rot() {
+func (s *sim) corrupt() {
 	n := s.pick()
-	if !n.up || s.counts.Rotted > 0 || s.removalUnheard() {
+	if !n.up || s.counts.Corruptions > 0 || s.removalUnheard() {
 		return
 	}
 	s.crash(n, s.Outage)
@@ -43,19 +43,19 @@ func (s *sim) rot() {
 	if !ok {
 		return
 	}
-	s.counts.Rotted++
-	s.note("rot", n.id, uint64(offset))
-	n.rot = &rot{sound: n.disk.Clone(s.rng.Uint64()), file: file, offset: offset}
+	s.counts.Corruptions++
+	s.note("corruption", n.id, uint64(offset))
+	n.corruption = &corruption{sound: n.disk.Clone(s.rng.Uint64()), file: file, offset: offset}
 	if err := n.disk.WriteFile(file, content); err != nil {
 		panic(err)
 	}
 }
 
 // removalUnheard reports whether some member still counts on a voter that was removed. To that member one more that is lost
-// is the second, which may be its quorum (seed 1624; docs/decisions.md).
+// is the second, which may be its quorum (docs/decisions.md).
 func (s *sim) removalUnheard() bool {
 	members := s.current()
-	return slices.ContainsFunc(members, func(n *node) bool {
+	return slices.ContainsFunc(members, func(n *member) bool {
 		if !n.up {
 			return false
 		}
@@ -83,18 +83,18 @@ func (s *sim) flip(content []byte) (offset int64, ok bool) {
 	return int64(at), !bytes.Equal(content[sector:sector+disk.SectorBytes], zeros)
 }
 
-// foundRot judges what recovery made of a damaged log: it refuses it and says where the damage is, or it has lost nothing
+// checkRecovery judges what recovery made of a damaged log: it refuses it and says where the damage is, or it has lost nothing
 // that an undamaged log has. It returns true when the member can go on. One that can not stays down for good: it would be
 // welcome only as a new member.
-func (n *node) foundRot(rec wal.Recovery, refused error) bool {
-	r, s := n.rot, n.s
-	n.rot = nil
+func (n *member) checkRecovery(rec wal.Recovery, refused error) bool {
+	r, s := n.corruption, n.s
+	n.corruption = nil
 	var damage *wal.DamageError
 	if errors.As(refused, &damage) {
 		if damage.File != r.file || damage.Offset > r.offset {
 			s.violate("log", "member %d: byte %d of %s is damaged; recovery says: %v", n.id, r.offset, r.file, refused)
 		}
-		s.counts.RotRefused++
+		s.counts.CorruptionsRefused++
 		n.lost = true
 		return false
 	}
@@ -127,6 +127,6 @@ func sameRecovery(a, b wal.Recovery) bool {
 }
 
 // members returns those whose disks are sound.
-func (s *sim) members() []*node {
-	return slices.DeleteFunc(s.current(), func(n *node) bool { return n.lost })
+func (s *sim) members() []*member {
+	return slices.DeleteFunc(s.current(), func(n *member) bool { return n.lost })
 }

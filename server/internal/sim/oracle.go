@@ -18,9 +18,9 @@ import (
 // digestEvery is how many entries lie between those at which members are compared whole.
 const digestEvery = 97
 
-// truth is what really happened: the log as its entries were first applied anywhere, and all that follows from it. The
+// oracle knows what really happened: the log as its entries were first applied anywhere, and all that follows from it. The
 // members are measured against it.
-type truth struct {
+type oracle struct {
 	s       *sim
 	entries []entry // entries[i] is at index bootIndex+1+i
 	digests map[uint64][32]byte
@@ -37,6 +37,7 @@ type truth struct {
 	expiries map[expiry]time.Duration
 	renewals map[int64]time.Duration // when the client sent what was last acknowledged
 	ttls     map[int64]int64
+	held     int64 // the lease of a trial's holder; 0 for none
 	guarded  int64 // the highest token among guarded writes
 	locks    []acquisition
 }
@@ -60,8 +61,8 @@ type acquisition struct {
 	revision int64 // that showed it
 }
 
-func newTruth(s *sim) *truth {
-	return &truth{
+func newOracle(s *sim) *oracle {
+	return &oracle{
 		s: s, revision: 1, digests: make(map[uint64][32]byte),
 		keys: make(map[string][]*state.Version), values: make(map[string]int), refused: make(map[string]bool),
 		leaders: make(map[uint64]uint64), expiries: make(map[expiry]time.Duration),
@@ -70,17 +71,17 @@ func newTruth(s *sim) *truth {
 }
 
 // index is the highest index applied anywhere.
-func (t *truth) index() uint64 { return bootIndex + uint64(len(t.entries)) }
+func (t *oracle) index() uint64 { return bootIndex + uint64(len(t.entries)) }
 
 // leads notes that a node acts as leader of a term.
-func (t *truth) leads(term uint64, n *node) {
+func (t *oracle) leads(term uint64, n *member) {
 	if other := t.leaders[term]; other != 0 && other != n.id {
 		t.s.violate("leader", "members %d and %d lead term %d", other, n.id, term)
 	}
 	t.leaders[term] = n.id
 }
 
-func (t *truth) elected(n *node, st replica.Status) {
+func (t *oracle) elected(n *member, st replica.Status) {
 	t.leads(st.Term, n)
 	t.s.counts.Elections++
 	t.s.note("elected", n.id, st.Term, st.LastIndex)
@@ -92,7 +93,7 @@ func (t *truth) elected(n *node, st replica.Status) {
 }
 
 // applying is called before an entry is applied on a node.
-func (t *truth) applying(n *node, e replica.Entry, commands []state.Command) {
+func (t *oracle) applying(n *member, e replica.Entry, commands []state.Command) {
 	h := fnv.New64a()
 	for _, c := range e.Commands {
 		_, _ = h.Write(c)
@@ -125,7 +126,7 @@ func (t *truth) applying(n *node, e replica.Entry, commands []state.Command) {
 }
 
 // applied is called after an entry was applied on a node.
-func (t *truth) applied(n *node, e replica.Entry) {
+func (t *oracle) applied(n *member, e replica.Entry) {
 	known := &t.entries[e.Index-bootIndex-1]
 	if known.revision == 0 {
 		known.revision = n.mach.Revision()
@@ -141,7 +142,7 @@ func (t *truth) applied(n *node, e replica.Entry) {
 }
 
 // learn takes the events that a machine made and no other had made before.
-func (t *truth) learn(n *node) {
+func (t *oracle) learn(n *member) {
 	h := n.mach.History()
 	for e := range h.From(t.revision + 1) {
 		v := e.Version
@@ -154,7 +155,7 @@ func (t *truth) learn(n *node) {
 	t.revision = n.mach.Revision()
 }
 
-func (t *truth) written(v *state.Version) {
+func (t *oracle) written(v *state.Version) {
 	if v.Key == resourceKey {
 		token := parseToken(v.Value)
 		if token < t.guarded {
@@ -174,7 +175,7 @@ func (t *truth) written(v *state.Version) {
 }
 
 // compareDigest compares a node's whole state with the others' at the same index, and checks it by itself.
-func (t *truth) compareDigest(n *node) {
+func (t *oracle) compareDigest(n *member) {
 	if err := n.mach.Check(); err != nil {
 		t.s.violate("state", "member %d: %v", n.id, err)
 	}
@@ -191,7 +192,7 @@ func (t *truth) compareDigest(n *node) {
 }
 
 // difference says in which key a node differs from what the log says, for the reader of a failure.
-func (t *truth) difference(n *node) string {
+func (t *oracle) difference(n *member) string {
 	view := n.mach.View()
 	for _, key := range slices.Sorted(maps.Keys(t.keys)) {
 		want, got := t.at(key, view.Revision()), view.Get(key)
@@ -203,7 +204,7 @@ func (t *truth) difference(n *node) string {
 }
 
 // at returns the version of a key at a revision, nil when it did not exist.
-func (t *truth) at(key string, revision int64) *state.Version {
+func (t *oracle) at(key string, revision int64) *state.Version {
 	versions := t.keys[key]
 	i := sort.Search(len(versions), func(i int) bool { return versions[i].Mod > revision })
 	if i == 0 || versions[i-1].Deleted {
@@ -212,15 +213,22 @@ func (t *truth) at(key string, revision int64) *state.Version {
 	return versions[i-1]
 }
 
+// read checks the index of a linearizable read against the highest that was applied anywhere when it began.
+func (t *oracle) read(n *member, index, floor uint64) {
+	if index < floor {
+		t.s.violate("read", "member %d confirms or answers a read at index %d that began after %d was applied", n.id, index, floor)
+	}
+}
+
 // answered checks the answer to a read of one key at a revision.
-func (t *truth) answered(n *node, key string, revision int64, got *state.Version) {
+func (t *oracle) answered(n *member, key string, revision int64, got *state.Version) {
 	if want := t.at(key, revision); !sameVersion(want, got) {
 		t.s.violate("read", "member %d says that %q is %s at revision %d, not %s", n.id, key, show(got), revision, show(want))
 	}
 }
 
 // wrote notes that a client was told how a write of a value went.
-func (t *truth) wrote(value string, o outcome) {
+func (t *oracle) wrote(value string, o outcome) {
 	switch o {
 	case applied:
 		t.s.counts.Acked++
@@ -237,7 +245,7 @@ func (t *truth) wrote(value string, o outcome) {
 }
 
 // finish checks what was promised about writes.
-func (t *truth) finish() {
+func (t *oracle) finish() {
 	for _, value := range t.acked {
 		if t.values[value] != 1 {
 			t.s.violate("ack", "%q was acknowledged and is not in the log", value)
@@ -254,18 +262,21 @@ func (t *truth) finish() {
 
 // expiring notes that the leader of a term decides that leases have run out. It may have been deposed without knowing:
 // only what is applied is held against it.
-func (t *truth) expiring(term uint64, ids []int64) {
+func (t *oracle) expiring(term uint64, ids []int64) {
 	for _, id := range ids {
 		t.expiries[expiry{term, id}] = t.s.now
 	}
 }
 
 // expired checks an expiry that was applied: it is the decision of the leader of the entry's term.
-func (t *truth) expired(term uint64, id int64) {
+func (t *oracle) expired(term uint64, id int64) {
 	if _, ok := t.ttls[id]; !ok {
 		return
 	}
 	t.s.counts.Expiries++
+	if id == t.held {
+		t.s.violate("renewal", "lease %x expires although its holder renews it through a healthy majority: %s", id, t.s.describe())
+	}
 	at, ok := t.expiries[expiry{term, id}]
 	if !ok {
 		t.s.violate("lease", "lease %x ends by an entry of term %d, whose leader did not decide that", id, term)
@@ -274,7 +285,7 @@ func (t *truth) expired(term uint64, id int64) {
 }
 
 // checkExpiry compares a decision on a leader's clock with what a client was promised.
-func (t *truth) checkExpiry(leader *node, id int64, at time.Duration) {
+func (t *oracle) checkExpiry(leader *member, id int64, at time.Duration) {
 	sent, ok := t.renewals[id]
 	if !ok {
 		return
@@ -287,14 +298,14 @@ func (t *truth) checkExpiry(leader *node, id int64, at time.Duration) {
 }
 
 // renewed notes that a client is told that a lease, as of the time it sent the request, has its full time to live.
-func (t *truth) renewed(id int64, sent time.Duration) {
+func (t *oracle) renewed(id int64, sent time.Duration) {
 	if last, ok := t.renewals[id]; !ok || sent > last {
 		t.renewals[id] = sent
 	}
 }
 
 // locked checks a lock that a client believes in.
-func (t *truth) locked(client int, key string, token, revision int64) {
+func (t *oracle) locked(client int, key string, token, revision int64) {
 	t.s.counts.Locks++
 	mine := t.at(key, revision)
 	if mine == nil || mine.Create != token {

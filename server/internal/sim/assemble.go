@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/lease"
+	"github.com/latchkey-go/latchkey/server/internal/maintenance"
+	"github.com/latchkey-go/latchkey/server/internal/node"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// assemble connects the server's node, lessor and watchdog to the simulated disk, network and clock, and starts them.
+func (n *member) assemble(rec replica.Recovered) {
+	s, clock, log := n.s, scheduler{n}, slog.New(slog.DiscardHandler)
+	n.applied = node.NewStore(n.mach)
+	var err error
+	n.driver, err = node.New(context.Background(), node.Config{
+		ID: n.id, Log: rec, Store: n.applied, WAL: memberWAL{n}, Transport: transport{n}, Scheduler: clock, Apply: n.apply,
+		HeartbeatInterval: heartbeatInterval, ElectionTimeout: electionTimeout, RequestTimeout: requestTimeout, SlowWrite: slowWrite,
+		CommandLimit: func() int { return math.MaxInt }, Logger: log,
+		Tune: func(c *replica.Config) {
+			c.Origin, c.Logger, c.ElectionBackoff = s.rng.Uint64()|1, nil, electionBackoff
+			c.MaxEntryBytes, c.MaxBatchesInFlight, c.MaxLogBytes, c.BusyAppends = s.EntryBytes, s.BatchesInFlight, s.LogBytes, s.BusyAppends
+		},
+		Hooks: node.Hooks{
+			Lead: n.leaderChanged, Applied: n.published, Install: n.install, Fail: n.fail, LogLost: n.fail,
+			SlowWrite: func(w node.SlowWrite) { n.watchdog.Observe(w) },
+			Watched:   func() bool { return slices.ContainsFunc(s.watchers, func(w *watcher) bool { return w.node == n }) },
+			Woke:      func() bool { return false },
+
+			AuthEvents: func([]state.AuthEvent) {}, SyncTook: func(float64) {}, ApplyTook: func(time.Duration) {},
+		},
+	})
+	if err != nil {
+		s.violate("log", "member %d cannot restart: %v", n.id, err)
+	}
+	n.lessor = lease.NewLessor(lease.Config{
+		MemberID: n.id, Node: lessorNode{n.driver, n}, Store: n.applied, Scheduler: clock, RequestTimeout: requestTimeout,
+	})
+	n.watchdog = maintenance.NewWatchdog(maintenance.WatchdogConfig{
+		HandOver: s.Mutant.handOver(n), SlowWrite: slowWrite, StallTimeout: stallTimeout, Now: clock.Now, Fail: n.fail, Logger: log,
+	})
+	n.reader = n.newTask(readerTask, func() {
+		messages := n.unread
+		if n.unread = nil; len(messages) > 0 {
+			n.driver.Step(messages, false)
+		}
+	})
+	n.driver.Do(func(r *replica.Replica) { n.rep = r })
+	n.driver.Adopt(n.mach)
+	n.driver.Start()
+	n.driver.Flush()
+}
+
+// fail ends the process on an error that a fault explains.
+func (n *member) fail(err error) {
+	switch {
+	case n.s.closed:
+	case errors.Is(err, errSync), errors.Is(err, maintenance.ErrStalled):
+		n.failure = err
+		n.s.afterOn(n, 0, n.stopped)
+	default:
+		n.s.violate("log", "member %d fails: %v", n.id, err)
+	}
+}
+
+func (n *member) leaderChanged(term uint64) {
+	st := n.rep.Status()
+	if st.Role == replica.Leader && (n.role != replica.Leader || n.term != st.Term) {
+		n.s.oracle.elected(n, st)
+	}
+	n.term, n.role, n.lead = st.Term, st.Role, st.Leader
+	n.lessor.Lead(term)
+}
+
+// apply applies an entry under the oracle's observation.
+func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
+	if e.Index != n.index()+1 {
+		n.s.violate("log", "member %d applies entry %d after %d", n.id, e.Index, n.index())
+	}
+	n.s.oracle.applying(n, *e, commands)
+	results := node.Apply(m, e, commands)
+	n.s.oracle.applied(n, *e)
+	if e.ConfChange != nil {
+		n.reconfigured = true
+		n.s.Mutant.changedMembers(results)
+	}
+	if _, removed := slices.BinarySearch(m.RemovedMembers(), n.id); removed {
+		n.leave()
+	}
+	return results
+}
+
+// published passes an applied batch to the lessor and the watchers.
+func (n *member) published(b node.Batch) {
+	n.backdate = n.s.Mutant.backdate(n, b)
+	n.lessor.Follow(b)
+	n.backdate = 0
+	for _, w := range n.s.watchers {
+		if w.node == n {
+			w.wake()
+		}
+	}
+}
