@@ -12,7 +12,7 @@ import (
 )
 
 // A peer's reader writes the WAL itself only if that is quick.
-func TestWhoWrites(t *testing.T) {
+func TestInlineWrite(t *testing.T) {
 	a := idleNode(t, nil).appender
 	a.inbox.add(&replica.Append{Entries: []*raftpb.Entry{{}}})
 	require.True(t, a.mayWriteInline())

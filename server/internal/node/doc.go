@@ -19,7 +19,7 @@
 //
 // Each stage has a task and a mutex. A caller that finds the mutex free may run the stage itself, which saves
 // a goroutine switch: any caller runs the loop, a peer's reader appends if syncs are fast, and the loop applies
-// short batches. Nothing waits for a batch to fill, except for the two limited delays deferMax and expectMax.
+// short batches. Nothing waits for a batch to fill, except for the two limited delays flushDelay and groupCommitDelay.
 //
 // The invariants:
 //

@@ -71,13 +71,13 @@ const applyGapMax = 5000
 // read before time goes on, or the member campaigns against a healthy leader.
 const ticksMax = 2
 
-// deferMax is how long a busy leader delays replication to a follower that the quorum does not need (lazy
+// flushDelay is how long a busy leader delays replication to a follower that the quorum does not need (lazy
 // replication). It is busy when it appends at least twice in that time, on average.
-const deferMax = 10 * time.Millisecond
+const flushDelay = 10 * time.Millisecond
 
-// expectMax is how long a busy leader delays an append so that clients that were just answered can join the batch
+// groupCommitDelay is how long a busy leader delays an append so that clients that were just answered can join the batch
 // (group-commit delay).
-const expectMax = time.Millisecond
+const groupCommitDelay = time.Millisecond
 
 // timer runs a function in the loop. The loop's owner protects it.
 type timer struct {
@@ -132,16 +132,16 @@ func (l *loop) appended(work []*replica.Append) {
 	l.tryRun(false)
 }
 
-// tryRun runs an iteration unless one is running (invariant 2). With mayWrite it may also write the WAL, and so wait
+// tryRun runs an iteration unless one is running (invariant 2). With inlineWrite it may also write the WAL, and so wait
 // for the disk. The caller must not hold a lock that an iteration needs.
-func (l *loop) tryRun(mayWrite bool) {
+func (l *loop) tryRun(inlineWrite bool) {
 	if !l.owner.TryLock() {
 		return
 	}
 	later := l.iterate()
 	l.owner.Unlock()
 	l.inbox.signal()
-	inline := mayWrite && l.appender.mayWriteInline()
+	inline := inlineWrite && l.appender.mayWriteInline()
 	if !inline {
 		l.appender.wake()
 	}
@@ -179,10 +179,10 @@ func (l *loop) iterate() *completions {
 	l.r.SetWatched(l.cfg.Hooks.Watched())
 	l.work()
 	if l.r.Deferred() {
-		l.flushTimer.start(deferMax)
+		l.flushTimer.start(flushDelay)
 	}
-	if l.r.Expecting() {
-		l.groupTimer.start(expectMax)
+	if l.r.DelayingCommit() {
+		l.groupTimer.start(groupCommitDelay)
 	} else {
 		l.groupTimer.cancel()
 	}

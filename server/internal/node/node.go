@@ -126,7 +126,7 @@ func New(stopped context.Context, c Config) (*Node, error) {
 	l.initTimer(&l.tickTimer, "tick", l.onTick)
 	l.initTimer(&l.suspectTimer, "failure detector", l.onSuspicionTick)
 	l.initTimer(&l.flushTimer, "flush", (*replica.Replica).Flush)
-	l.initTimer(&l.groupTimer, "group commit", (*replica.Replica).Hurry)
+	l.initTimer(&l.groupTimer, "group commit", (*replica.Replica).EndCommitDelay)
 	return n, nil
 }
 
@@ -149,18 +149,18 @@ func newReplica(c Config) (*replica.Replica, error) {
 		return nil, err
 	}
 	config := replica.Config{
-		ID:              c.ID,
-		Origin:          binary.BigEndian.Uint64(origin[:]),
-		ElectionTicks:   int(c.ElectionTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
-		HeartbeatTicks:  ticksPerHeartbeat,
-		ElectionBackoff: int(electionBackoffMax / c.ElectionTimeout),
-		CatchUpFromWAL:  true,
-		Log:             c.Log,
-		MaxLogBytes:     catchUpBytes,
-		PatienceTicks:   int(c.RequestTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
-		BusyAppends:     max(2, int(2*c.HeartbeatInterval/ticksPerHeartbeat/deferMax)),
-		Applied:         c.Log.Snapshot.Index,
-		Logger:          newRaftLogger(c.Logger),
+		ID:                   c.ID,
+		Origin:               binary.BigEndian.Uint64(origin[:]),
+		ElectionTicks:        int(c.ElectionTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
+		HeartbeatTicks:       ticksPerHeartbeat,
+		ElectionBackoff:      int(electionBackoffMax / c.ElectionTimeout),
+		CatchUpFromWAL:       true,
+		Log:                  c.Log,
+		MaxLogBytes:          catchUpBytes,
+		ProposalTimeoutTicks: int(c.RequestTimeout * ticksPerHeartbeat / c.HeartbeatInterval),
+		BusyAppends:          max(2, int(2*c.HeartbeatInterval/ticksPerHeartbeat/flushDelay)),
+		Applied:              c.Log.Snapshot.Index,
+		Logger:               newRaftLogger(c.Logger),
 	}
 	if c.Tune != nil {
 		c.Tune(&config)

@@ -39,7 +39,7 @@ func (n *Node) Propose(c state.Command, to rpc.Completion) (Pending, error) {
 		return nil, rpc.ErrRequestTooLarge
 	}
 	w := newWaiter(c, data, to)
-	w.proposal.Change, w.proposal.Patient = confChange(c), n.deferrable(c)
+	w.proposal.Change, w.proposal.Deferrable = confChange(c), n.deferrable(c)
 	return w, n.loop.enter(input{propose: w}, to != nil)
 }
 

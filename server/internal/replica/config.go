@@ -52,9 +52,9 @@ type Config struct {
 	MaxQueued          int // proposals queued and not packed, and likewise reads
 	MaxLogBytes        int // entries kept for followers behind, beyond those that no checkpoint holds
 
-	// PatienceTicks is how long the owner waits for a proposal. An older one does not go out any more: nobody expects it, and
+	// ProposalTimeoutTicks is how long the owner waits for a proposal. An older one does not go out any more: nobody expects it, and
 	// it could undo what was written since. 0: it goes out however old it is.
-	PatienceTicks int
+	ProposalTimeoutTicks int
 
 	// BusyAppends is how many appends in one tick make a leader busy: it then defers the messages that nobody waits for,
 	// until [Replica.Flush]. 0: it never is.

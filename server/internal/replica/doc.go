@@ -17,7 +17,7 @@
 //     refuses the others. A term has one leader and a leader's term of office lies within one start of its process, so
 //     the leader's memory is enough to keep this rule, and repeated or reordered messages do no harm.
 //  3. A follower whose batch was not resolved for an election timeout sends it again, unchanged. By rule 2 this is
-//     harmless if the first message was only slow. It ends with Config.PatienceTicks: what nobody waits for any more does
+//     harmless if the first message was only slow. It ends with Config.ProposalTimeoutTicks: what nobody waits for any more does
 //     not go out when a member comes back that was cut off.
 //
 // So each proposal is either handed out once in [Entry.Proposals] on the member that proposed it, or comes back in
@@ -28,7 +28,7 @@
 // # Followers
 //
 // A busy leader sends entries at once to the followers that a commit needs and to those whose clients wait, and to the
-// others in batches. See pace.
+// others in batches. See lazyReplication.
 //
 // # Reads
 //

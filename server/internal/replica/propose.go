@@ -13,7 +13,7 @@ type queue struct {
 	head      int // proposals[:head] are packed
 	bytes     int
 	fenced    int  // how many have a Term
-	pressing  bool // one of them is not patient, or no longer
+	urgent    bool // one of them is not deferrable, or no longer
 	probe     bool // an empty batch is wanted if there is no other
 }
 
@@ -22,7 +22,7 @@ func (q *queue) len() int { return len(q.proposals) - q.head }
 func (q *queue) push(p *Proposal) {
 	q.proposals = append(q.proposals, p)
 	q.bytes += len(p.Data)
-	q.pressing = q.pressing || !p.Patient
+	q.urgent = q.urgent || !p.Deferrable
 	if p.Term != 0 {
 		q.fenced++
 	}
@@ -95,7 +95,7 @@ type batch struct {
 	sent           uint64 // tick
 	hidden         bool   // an installed checkpoint may hold it
 	late           bool   // too old to be sent again
-	patient        bool   // the leader may keep it until another comes
+	deferrable     bool   // the leader may keep it until another comes
 	change         bool   // of members; data is the configuration change
 }
 
@@ -124,10 +124,10 @@ func (r *Replica) Probe() { r.queue.probe = true }
 
 // oldest is the tick before which a proposal came that is too old to go out.
 func (r *Replica) oldest() uint64 {
-	if r.cfg.PatienceTicks == 0 {
+	if r.cfg.ProposalTimeoutTicks == 0 {
 		return 0
 	}
-	return r.ticks - min(r.ticks, uint64(r.cfg.PatienceTicks))
+	return r.ticks - min(r.ticks, uint64(r.cfg.ProposalTimeoutTicks))
 }
 
 // propose packs what waits, as far as the pipeline has room, and repeats batches that may have been lost.
@@ -143,7 +143,7 @@ func (r *Replica) propose(now view, w *Work) {
 		case b.hidden, b.late:
 			unsettled = true
 		case b.change: // does not hold up others
-		case b.patient && r.queue.pressing: // waits for just that
+		case b.deferrable && r.queue.urgent: // waits for just that
 		default:
 			flying++
 		}
@@ -173,8 +173,8 @@ func (r *Replica) pack(now view) {
 		data = appendCommand(data, p.Data)
 	}
 	m := r.proposal(raftpb.EntryNormal, data)
-	if b.patient = len(proposals) > 0 && !r.queue.pressing && now.role != Leader; b.patient {
-		m.Context = []byte(patientMark)
+	if b.deferrable = len(proposals) > 0 && !r.queue.urgent && now.role != Leader; b.deferrable {
+		m.Context = []byte(deferrableMark)
 	}
 	if r.node.Step(m) != nil {
 		r.blocked = true
@@ -283,10 +283,10 @@ func (r *Replica) superseded(s *raftpb.Snapshot, w *Work) {
 
 // gathering is why a leader lets proposals wait, those of the others that do, and what waits for followers.
 type gathering struct {
-	flight  flight
-	held    held
-	pace    pace
-	company company
+	flight flight
+	held   held
+	lazy   lazyReplication
+	group  groupCommit
 }
 
 // held are other members' proposals that wait for the leader's next write.
@@ -294,7 +294,7 @@ type held struct {
 	messages []*raftpb.Message
 	commands int
 	bytes    int
-	pressing bool // one of them is not patient, or no longer
+	urgent   bool // one of them is not deferrable, or no longer
 }
 
 // maxHeldBytes bounds the proposals that wait for the next write; more are appended at once.
@@ -307,7 +307,7 @@ func (h *held) put(m *raftpb.Message) bool {
 		return false
 	}
 	h.messages, h.bytes = append(h.messages, m), h.bytes+n
-	h.pressing = h.pressing || string(m.GetContext()) != patientMark
+	h.urgent = h.urgent || string(m.GetContext()) != deferrableMark
 	h.commands += commandsIn(m.GetEntries()[0])
 	return true
 }
@@ -317,15 +317,15 @@ func (h *held) put(m *raftpb.Message) bool {
 // before that when they are written here and as much waits as is under way: so where a commit takes long because the
 // members are far apart, at most half of the proposals wait for a round that is not theirs. While the leader has still
 // to write it waits for the commit alone, which its slow disk does not hold up; and so does a busy one, whose commits are
-// quick, and which may then wait a moment longer: see company.
+// quick, and which may then wait a moment longer: see groupCommit.
 func (r *Replica) holding(now view) bool {
 	switch {
 	case now.role != Leader:
 		return false
 	case r.last <= now.commit:
-		return r.lingering() || r.Expecting()
+		return r.deferringProposals() || r.DelayingCommit()
 	}
-	return r.pace.busy() || r.appends.out != r.appends.back || r.waiting() < r.flight.commands
+	return r.lazy.busy() || r.appends.out != r.appends.back || r.waiting() < r.flight.commands
 }
 
 // flight is how many commands a leader has appended and does not know to be committed.

@@ -131,7 +131,7 @@ func TestLostForwardedProposalsAreRepeated(t *testing.T) {
 // What a member that was cut off could not get rid of in time does not reach the log when it is back, whether it had been
 // sent or still waited for a leader; what came later does.
 func TestOldProposalsDoNotGoOut(t *testing.T) {
-	c := newCluster(t, 3, Config{PatienceTicks: 50})
+	c := newCluster(t, 3, Config{ProposalTimeoutTicks: 50})
 	c.elect(1)
 	f, term := c.at(3), c.at(1).Status().Term
 	c.lose = isolate(3)
@@ -397,7 +397,7 @@ func TestEveryProposalHasOneOutcome(t *testing.T) {
 func chaos(t *testing.T, seed uint64) *cluster {
 	rng := newRand(seed)
 	c := newCluster(t, 3, Config{
-		MaxLogBytes: 1 + rng.IntN(3000), MaxBatchesInFlight: 1 + rng.IntN(3), PatienceTicks: rng.IntN(2) * 30,
+		MaxLogBytes: 1 + rng.IntN(3000), MaxBatchesInFlight: 1 + rng.IntN(3), ProposalTimeoutTicks: rng.IntN(2) * 30,
 	})
 	cryptotest.SetGlobalRandom(t, seed)
 	var away uint64

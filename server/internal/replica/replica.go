@@ -132,9 +132,9 @@ func (r *Replica) Tick() {
 		r.node.Tick()
 	}
 	r.tickCatchUps()
-	r.company.expected = 0
+	r.group.expected = 0
 	r.Flush()
-	r.tickPace()
+	r.tickLazyReplication()
 }
 
 // Step takes a message from another member. An error says that it was not used; nothing else follows from it. For a
@@ -145,7 +145,7 @@ func (r *Replica) Step(m *raftpb.Message) error {
 		return err
 	}
 	r.heard[m.GetFrom()] = r.ticks
-	r.pace.heard(m, r.cfg.ElectionTicks)
+	r.lazy.heard(m, r.cfg.ElectionTicks)
 	switch {
 	case r.yields(m):
 		return nil
@@ -153,7 +153,7 @@ func (r *Replica) Step(m *raftpb.Message) error {
 		return nil
 	case m.GetType() == raftpb.MsgSnap:
 		return r.stepSnapshot(m)
-	case m.GetType() == raftpb.MsgProp && (r.pace.busy() || r.holding(r.look())) && r.held.put(m):
+	case m.GetType() == raftpb.MsgProp && (r.lazy.busy() || r.holding(r.look())) && r.held.put(m):
 		return nil
 	}
 	return r.stepNow(m)
@@ -239,12 +239,12 @@ func (r *Replica) Work() (Work, bool) {
 		r.blocked = false
 	}
 	r.view = now
-	if n := r.flight.committed(now.commit); n > 0 && !r.pace.anyEager() {
-		r.company.committed(n, r.waiting())
+	if n := r.flight.committed(now.commit); n > 0 && !r.lazy.anyEager() {
+		r.group.committed(n, r.waiting())
 	}
 	w.Retry = append(r.queue.expire(now.term, r.oldest()), r.changes.expire(now.term, r.oldest())...)
 	if !r.holding(now) {
-		r.company.leave(r.waiting())
+		r.group.proposed(r.waiting())
 		r.release()
 		r.propose(now, &w)
 	}
@@ -259,10 +259,10 @@ func (r *Replica) Work() (Work, bool) {
 		r.take(r.node.Ready(), now, &w)
 	}
 	if w.Changed || now.transferee != 0 {
-		r.pace.stop()
+		r.lazy.stop()
 	}
-	r.pace.lone = r.pace.lone && r.waiting() == 0
-	w.Send = r.pace.filter(w.Send)
+	r.lazy.lone = r.lazy.lone && r.waiting() == 0
+	w.Send = r.lazy.filter(w.Send)
 	w.Loads, r.catchUps.loads = r.catchUps.loads, nil
 	some := w.Changed || w.Append != nil || w.Apply != nil || len(w.Loads) > 0 || len(r.outbox) > 0 ||
 		len(w.Send) > 0 || len(w.Reads) > 0 || len(w.Retry) > 0 || len(w.Unknown) > 0
@@ -323,7 +323,7 @@ func (r *Replica) newAppend(m *raftpb.Message, now view) *Append {
 		r.reads.appended(a.Entries, now)
 		r.flight.appended(a.Entries, now)
 		r.changes.appended(a.Entries)
-		r.pace.appended(a.Entries)
+		r.lazy.appended(a.Entries)
 	}
 	return a
 }

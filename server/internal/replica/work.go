@@ -74,9 +74,9 @@ type Proposal struct {
 	// Change, if not nil, makes the proposal one that changes raft's configuration by this step, of which Type and NodeId
 	// are used. It waits until the change before it is applied, on the leader; see changes.
 	Change *raftpb.ConfChange
-	// Patient says that whoever waits for this proposal has to wait for a later one anyway. A busy leader keeps it until
+	// Deferrable says that the proposal's client has to wait for a later proposal anyway. A busy leader keeps it until
 	// another comes, or until [Replica.Flush], and so saves a commit.
-	Patient bool
+	Deferrable bool
 	// Caller, if not nil, can withdraw the proposal: if it has abandoned it before it leaves this member, it comes back in
 	// [Work.Retry].
 	Caller Caller

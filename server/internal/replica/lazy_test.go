@@ -28,7 +28,7 @@ func (c *cluster) commit(m *member, n int) {
 	}
 }
 
-func TestBusyLeaderSparesFollowers(t *testing.T) {
+func TestBusyLeaderReplicatesLazily(t *testing.T) {
 	for _, want := range [][]int{{10, 10}, {10, 10, 1}, {10, 10, 10, 1}, {10, 10, 10, 1, 1}} {
 		c, leader := busyCluster(t, len(want))
 		for _, m := range c.members {
@@ -46,7 +46,7 @@ func TestBusyLeaderSparesFollowers(t *testing.T) {
 	}
 }
 
-func TestSparedFollowerTakesOver(t *testing.T) {
+func TestLazyFollowerTakesOver(t *testing.T) {
 	c, leader := busyCluster(t, 3)
 	c.lose = isolate(2)
 	p := c.propose(leader, 10)
@@ -126,15 +126,15 @@ func TestLoadOutlastsTwoEmptyTicks(t *testing.T) {
 	c, leader := busyCluster(t, 3)
 	c.commit(leader, 100)
 	c.tick(3)
-	require.True(t, leader.pace.busy())
+	require.True(t, leader.lazy.busy())
 	c.tick(1)
-	require.False(t, leader.pace.busy())
+	require.False(t, leader.lazy.busy())
 }
 
 // A follower that catches up may get a change of members long after the leader has appended it.
 func TestChangeOfMembersComesWithTheCommitIndex(t *testing.T) {
 	for typ, want := range map[raftpb.EntryType]uint64{raftpb.EntryNormal: 10, raftpb.EntryConfChange: 12} {
-		p := pace{needed: 1, followers: []*follower{{id: 2, told: 10}}}
+		p := lazyReplication{needed: 1, followers: []*follower{{id: 2, told: 10}}}
 		sent := p.filter([]*raftpb.Message{{
 			Type: raftpb.MsgApp.Enum(), To: new(uint64(2)), Index: new(uint64(12)), Commit: new(uint64(12)),
 			Entries: []*raftpb.Entry{{Type: &typ}},

@@ -17,7 +17,7 @@ const untoldEntries = 8
 // watchedMark is the Context of an acknowledgement whose sender has watches. Raft has no use for that field there.
 const watchedMark = "w"
 
-// pace spares the followers of a busy leader what nobody waits for. A commit needs the quickest followers that make a quorum
+// lazyReplication delays the messages of a busy leader that no client waits for. A commit needs the quickest followers that make a quorum
 // with the leader; for the others the entries of many commits are joined in one message, which is one wake-up and one sync.
 // The news of a commit goes with later entries. A follower whose own clients wait, for a read or events, gets everything
 // at once, and one that has proposed until that is committed.
@@ -26,7 +26,7 @@ const watchedMark = "w"
 // Nothing here but withholdCommit bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
 // continue each other say together what one would that raft made later. Nor on liveness: [Replica.Flush] and every tick send
 // all that waits, and a follower that then overtakes another one takes its place.
-type pace struct {
+type lazyReplication struct {
 	appends   int               // with entries, since the last tick, and some of the surplus before it
 	followers []*follower       // voters that keep up, who acknowledged most first; none unless this is a busy leader
 	needed    int               // of them, for a quorum
@@ -35,7 +35,7 @@ type pace struct {
 	watched   bool              // this member has watches
 }
 
-// follower is what pace knows of one.
+// follower is what lazyReplication knows of one.
 type follower struct {
 	id, match uint64
 	told      uint64          // the commit index that it was sent last
@@ -49,22 +49,22 @@ type follower struct {
 
 // Deferred reports whether messages or proposals wait for [Replica.Flush].
 func (r *Replica) Deferred() bool {
-	return r.lingering() || slices.ContainsFunc(r.pace.followers, func(f *follower) bool { return f.deferred != nil })
+	return r.deferringProposals() || slices.ContainsFunc(r.lazy.followers, func(f *follower) bool { return f.deferred != nil })
 }
 
 // Flush has the next Work send what a busy leader has deferred. The owner calls it a moment after Deferred became true: so
 // long may a follower lag, and a commit wait for a member that has stopped.
 func (r *Replica) Flush() {
-	r.pace.flush()
-	r.queue.pressing, r.held.pressing = r.queue.len() > 0, len(r.held.messages) > 0
+	r.lazy.flush()
+	r.queue.urgent, r.held.urgent = r.queue.len() > 0, len(r.held.messages) > 0
 }
 
 // SetWatched tells whether somebody waits for events at this member, so that its leader defers nothing.
-func (r *Replica) SetWatched(watched bool) { r.pace.watched = watched }
+func (r *Replica) SetWatched(watched bool) { r.lazy.watched = watched }
 
-// tickPace decides who is paced until the next tick.
-func (r *Replica) tickPace() {
-	p := &r.pace
+// tickLazyReplication decides which followers may get their entries late, until the next tick.
+func (r *Replica) tickLazyReplication() {
+	p := &r.lazy
 	before, surplus := p.followers, p.appends-r.cfg.BusyAppends
 	p.stop()
 	if r.cfg.BusyAppends == 0 || surplus < 0 || r.view.role != Leader {
@@ -89,31 +89,31 @@ func (r *Replica) tickPace() {
 	}
 }
 
-func (p *pace) busy() bool { return len(p.followers) > 0 }
+func (p *lazyReplication) busy() bool { return len(p.followers) > 0 }
 
 // anyEager reports whether clients have waited at some follower lately.
-func (p *pace) anyEager() bool {
+func (p *lazyReplication) anyEager() bool {
 	return slices.ContainsFunc(p.followers, func(f *follower) bool { return f.eager > 0 || f.writing > 0 })
 }
 
-func (p *pace) rank(id uint64) int {
+func (p *lazyReplication) rank(id uint64) int {
 	return slices.IndexFunc(p.followers, func(f *follower) bool { return f.id == id })
 }
 
-func (p *pace) flush() {
+func (p *lazyReplication) flush() {
 	for _, f := range p.followers {
 		p.due = f.release(p.due)
 	}
 }
 
 // stop sends what waits, and defers nothing until the leader was busy for another tick.
-func (p *pace) stop() {
+func (p *lazyReplication) stop() {
 	p.flush()
 	p.followers, p.appends = nil, 0
 }
 
 // appended counts an append. A change of members changes who is needed.
-func (p *pace) appended(entries []*raftpb.Entry) {
+func (p *lazyReplication) appended(entries []*raftpb.Entry) {
 	p.appends++
 	p.lone = false
 	for _, f := range p.followers {
@@ -127,7 +127,7 @@ func (p *pace) appended(entries []*raftpb.Entry) {
 }
 
 // heard notes what a message tells of its sender, who stays eager for so many ticks if it is.
-func (p *pace) heard(m *raftpb.Message, ticks int) {
+func (p *lazyReplication) heard(m *raftpb.Message, ticks int) {
 	i := p.rank(m.GetFrom())
 	if i < 0 {
 		return
@@ -152,7 +152,7 @@ func (p *pace) heard(m *raftpb.Message, ticks int) {
 }
 
 // filter returns what is to be sent now, of messages and of what waits.
-func (p *pace) filter(messages []*raftpb.Message) []*raftpb.Message {
+func (p *lazyReplication) filter(messages []*raftpb.Message) []*raftpb.Message {
 	out := messages[:0] // each adds one at most, so none is overwritten before it is read
 	for _, m := range messages {
 		if p.watched && m.GetType() == raftpb.MsgAppResp {
