@@ -289,7 +289,6 @@ func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) 
 }
 
 func (c *Claim) run(ctx context.Context, enter func(context.Context) error, result chan<- error) {
-	growStack(0)
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	c.endWith(cancel)

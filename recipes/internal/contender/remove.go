@@ -19,7 +19,6 @@ func (c *Claim) undo() { c.removal.Do(func() { go c.remove() }) }
 // It goes on until it knows, or until the session ends and the lease takes the
 // keys along: a key that was forgotten would keep all others waiting.
 func (c *Claim) remove() {
-	growStack(0)
 	defer close(c.removed)
 	c.stop()
 	lost, gone := c.loss()
