@@ -53,7 +53,7 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	rec.Machine.TakeLeaseEvents()
 	s.adopt(rec.Machine)
 	s.logSettings(rec.Machine)
-	return s.openFronts()
+	return s.openAPI()
 }
 
 func (s *Server) assembleNode(log replica.Recovered) (err error) {
@@ -67,7 +67,7 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 			LogLost: func(err error) { s.cluster.LogLost(err) },
 			Woke:    func() bool { return s.hub.Woke() },
 
-			AuthEvents: s.front.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
+			AuthEvents: s.api.tokens.Follow, Applied: s.applied, Install: s.install, Fail: s.fail,
 			SyncTook: s.metrics.walSync.Observe, ApplyTook: s.metrics.applyTook,
 			SlowWrite: func(w node.SlowWrite) { s.watchdog.Observe(w) },
 		},

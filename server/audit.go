@@ -13,15 +13,15 @@ func (s *Server) openAudit() (err error) {
 	if s.cfg.Audit.File == "" {
 		return nil
 	}
-	s.front.audit, err = audit.Open(audit.Config{
-		File: s.cfg.Audit.File, Reads: s.cfg.Audit.Reads, Who: s.front.guard.Who, Logger: s.log,
+	s.api.audit, err = audit.Open(audit.Config{
+		File: s.cfg.Audit.File, Reads: s.cfg.Audit.Reads, Who: s.api.guard.Who, Logger: s.log,
 	})
 	return err
 }
 
 // audited adds the audit log: outside the permission check for unary calls, and inside it for streams, where the check
 // wraps each message.
-func (f *fronts) audited(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) (grpc.UnaryServerInterceptor, grpc.StreamServerInterceptor) {
+func (f *apiServers) audited(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor) (grpc.UnaryServerInterceptor, grpc.StreamServerInterceptor) {
 	if f.audit == nil {
 		return unary, stream
 	}
@@ -35,7 +35,7 @@ func (f *fronts) audited(unary grpc.UnaryServerInterceptor, stream grpc.StreamSe
 }
 
 // closeAudit closes the audit log, after the last request has ended.
-func (f *fronts) closeAudit() error {
+func (f *apiServers) closeAudit() error {
 	if f.audit == nil {
 		return nil
 	}

@@ -37,7 +37,7 @@ func (b backend) ScanLeases(fn func(key string) bool) {
 // assembleAuth creates the token store and the permission guard.
 func (s *Server) assembleAuth() error {
 	var err error
-	s.front.tokens, err = auth.NewTokens(auth.Config{Spec: s.cfg.Auth.Token, TTL: s.cfg.Auth.TokenTTL, Logger: s.log})
+	s.api.tokens, err = auth.NewTokens(auth.Config{Spec: s.cfg.Auth.Token, TTL: s.cfg.Auth.TokenTTL, Logger: s.log})
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (s *Server) assembleAuth() error {
 		name = func(context.Context) string { return "" }
 	}
 	limits := rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}
-	s.front.guard = rpc.NewGuard(backend{s}, s.front.tokens, limits, name)
+	s.api.guard = rpc.NewGuard(backend{s}, s.api.tokens, limits, name)
 	return nil
 }
 

@@ -35,10 +35,10 @@ func (s *Server) Client() *client.Client {
 	}
 	if len(conf.Endpoints) == 0 { // the member has no client certificate for its own listener
 		conf.Endpoints = []string{"in-process"}
-		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.front.clients.Dial(), nil }
+		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.api.clients.Dial(), nil }
 	}
 	// A program that holds the Server can read its data anyway, so these calls run as root.
-	conf.Token = func(context.Context) (string, error) { return s.front.tokens.Local(), nil }
+	conf.Token = func(context.Context) (string, error) { return s.api.tokens.Local(), nil }
 	c, err := client.New(conf)
 	if err != nil {
 		panic(fmt.Sprintf("server: client of %v: %v", conf.Endpoints, err)) // the addresses are those it listens on

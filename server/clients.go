@@ -58,8 +58,8 @@ type Extensions struct {
 	HTTPHandlers map[string]http.Handler
 }
 
-// fronts is where clients' calls come in.
-type fronts struct {
+// apiServers is where clients' calls come in.
+type apiServers struct {
 	clients *listener.Server
 	http    *listener.Server // plain HTTP on addresses of its own
 	metrics *listener.Server // metrics and health
@@ -75,10 +75,10 @@ type fronts struct {
 	audit     *audit.Log // nil for none
 }
 
-// openFronts makes the servers of the client ports. It fails if a method is
+// openAPI makes the servers of the client ports. It fails if a method is
 // registered that the permission table does not know.
-func (s *Server) openFronts() error {
-	f, limits := &s.front, s.cfg.Limits
+func (s *Server) openAPI() error {
+	f, limits := &s.api, s.cfg.Limits
 	g := grpc.NewServer(grpcOptions(s.cfg)...)
 	s.registerServices(g)
 	site, err := s.newSite()
@@ -133,7 +133,7 @@ func grpcOptions(cfg Config) []grpc.ServerOption {
 
 // registerServices registers the member's own services.
 func (s *Server) registerServices(g *grpc.Server) {
-	b, f, ext := backend{s}, &s.front, s.cfg.Extensions
+	b, f, ext := backend{s}, &s.api, s.cfg.Extensions
 	intercept := rpc.Chain(rpc.RequireLeader(b), contentionCodes(f.guard.Unary))
 	unary, stream := f.audited(intercept, rpc.LearnerStreams(b, f.guard.Stream))
 	r := rpc.NewRegistry(g, rpc.RegistryConfig{
@@ -185,14 +185,14 @@ func (s *Server) newSite() (*web.Site, error) {
 	}
 	if !s.cfg.Web.DisableGateway {
 		cfg.Gateway = &web.Gateway{
-			Conn: rpc.ForGateway(s.front.local), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
+			Conn: rpc.ForGateway(s.api.local), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
 		}
 	}
 	return web.New(cfg)
 }
 
 // leave lets the requests of clients be answered, and sends the clients away.
-func (f *fronts) leave(ctx context.Context) {
+func (f *apiServers) leave(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, each := range []*listener.Server{f.http, f.metrics, f.clients} {
 		wg.Go(func() { each.Shutdown(ctx) })
@@ -201,7 +201,7 @@ func (f *fronts) leave(ctx context.Context) {
 }
 
 // stop ends all connections of clients, and waits for the services' goroutines.
-func (f *fronts) stop() {
+func (f *apiServers) stop() {
 	f.http.Close()
 	f.metrics.Close()
 	f.clients.Close()

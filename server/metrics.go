@@ -81,7 +81,7 @@ func (s *Server) collectMaintenance(e web.Emitter) {
 	e.Counter("latchkey_slow_disk_handovers_total", "Leaderships handed over because of a slow disk.", float64(handovers))
 	e.Counter("latchkey_comparisons_total", "Comparisons of the members' states that all of them answered.", float64(checks))
 	e.Counter("latchkey_divergences_total", "Members that a comparison found to differ.", float64(divergences))
-	if a := s.front.audit; a != nil {
+	if a := s.api.audit; a != nil {
 		e.Counter("latchkey_audit_failures_total", "Lines that could not be written to the audit log.", float64(a.Failed()))
 	}
 	e.Counter("latchkey_refusals_total", "Requests refused by the quota or an alarm.", float64(s.quota.Refusals()))
@@ -199,14 +199,14 @@ func (s *Server) collectSecurity(e web.Emitter) {
 }
 
 func (s *Server) collectClients(e web.Emitter) {
-	c := s.front.clients.Traffic()
-	held, refused := s.front.responses.Stats()
+	c := s.api.clients.Traffic()
+	held, refused := s.api.responses.Stats()
 	e.Gauge("latchkey_response_memory_bytes", "Memory that large responses hold until they are sent.", float64(held))
 	e.Counter("latchkey_responses_refused_total", "Responses that did not fit the response memory.", float64(refused))
 	e.Counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.", float64(c.BytesReceived))
 	e.Counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.", float64(c.BytesSent))
 	e.Gauge("latchkey_client_connections", "Connections of clients.", float64(c.Connections))
-	for _, m := range s.front.registry.Stats() {
+	for _, m := range s.api.registry.Stats() {
 		labels := []string{"grpc_type", m.Type, "grpc_service", m.Service, "grpc_method", m.Method}
 		e.Counter("grpc_server_started_total", "Calls started.", float64(m.Started), labels...)
 		e.Counter("grpc_server_msg_received_total", "Messages received.", float64(m.Received), labels...)

@@ -107,7 +107,7 @@ func (s *Server) install(snap *raftpb.Snapshot) error {
 func (s *Server) adopt(m *state.Machine) {
 	s.checker.Dismiss(m.Accusations())
 	if s.store.Auth().Revision() != m.Auth().Revision() {
-		s.front.tokens.Clear() // the entries that revoked them may have been skipped
+		s.api.tokens.Clear() // the entries that revoked them may have been skipped
 	}
 	s.node.Adopt(m)
 }

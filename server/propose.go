@@ -26,7 +26,7 @@ type backend struct{ *Server }
 // Propose sends c through the log, as the caller of ctx, and waits until it is
 // applied here.
 func (b backend) Propose(ctx context.Context, c state.Command) (proto.Message, error) {
-	return b.front.guard.Propose(ctx, c, func(c state.Command) (proto.Message, error) {
+	return b.api.guard.Propose(ctx, c, func(c state.Command) (proto.Message, error) {
 		return b.proposeAndWait(ctx, c)
 	})
 }

@@ -46,7 +46,7 @@ type Server struct {
 	watchdog     *maintenance.Watchdog
 	peers        *peer.Transport
 	hub          *watch.Hub
-	front        fronts
+	api          apiServers
 	inProcess    lazyClient
 	security     security
 
@@ -104,7 +104,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		if s.hub != nil {
 			s.hub.Close()
 		}
-		return nil, errors.Join(err, s.front.closeAudit(), s.dir.Close())
+		return nil, errors.Join(err, s.api.closeAudit(), s.dir.Close())
 	}
 	s.run()
 	return s, nil
@@ -139,13 +139,13 @@ func (s *Server) run() {
 		s.workers.Go(func() { s.servePeers(l, s.cfg.ListenPeerURLs[i]) })
 	}
 	for _, l := range s.listeners.client {
-		s.workers.Go(func() { s.serve(s.front.clients, l) })
+		s.workers.Go(func() { s.serve(s.api.clients, l) })
 	}
 	for _, l := range s.listeners.http {
-		s.workers.Go(func() { s.serve(s.front.http, l) })
+		s.workers.Go(func() { s.serve(s.api.http, l) })
 	}
 	for _, l := range s.listeners.metrics {
-		s.workers.Go(func() { s.serve(s.front.metrics, l) })
+		s.workers.Go(func() { s.serve(s.api.metrics, l) })
 	}
 	go s.shutdown()
 }

@@ -41,7 +41,7 @@ func (s *Server) Stop(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()
 		close(s.stopping)
-		s.front.leave(ctx)
+		s.api.leave(ctx)
 		s.graceful.Store(true)
 		s.end(ErrStopped)
 	})
@@ -70,7 +70,7 @@ func (s *Server) shutdown() {
 		defer close(s.done)
 	}
 	s.inProcess.close()
-	s.front.stop()
+	s.api.stop()
 	s.peers.Close()
 	s.hub.Close()
 	s.node.Stop()
@@ -81,7 +81,7 @@ func (s *Server) shutdown() {
 			s.log.Error("cannot write the final checkpoint", "err", err)
 		}
 	}
-	if err := s.front.closeAudit(); err != nil {
+	if err := s.api.closeAudit(); err != nil {
 		s.log.Error("cannot close the audit log", "err", err)
 	}
 	if err := s.dir.Close(); err != nil {
