@@ -79,7 +79,7 @@ func TestResponseBudget(t *testing.T) {
 		deleted, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, PrevKv: true})
 		require.NoError(t, err)
 		require.Len(t, deleted.PrevKvs, keys)
-		held, _ := m.front.responses.Stats()
+		held, _ := m.api.responses.Stats()
 		require.Zero(t, held)
 	})
 }
@@ -114,7 +114,7 @@ func leaveUnread(ctx context.Context, t *testing.T, m *Server, kv pb.KVClient, a
 	require.NoError(t, stream.SendMsg(all))
 	_, err = stream.Header() // the response is encoded by now
 	require.NoError(t, err)
-	held, _ := m.front.responses.Stats()
+	held, _ := m.api.responses.Stats()
 	require.Greater(t, held, int64(4<<20))
 	require.NoError(t, conn.Close())
 	_, err = kv.Range(ctx, all) // waits for that memory
