@@ -195,7 +195,7 @@ func match(members []state.Member, cluster map[string][]string, mine []string, n
 			known = known || same(m.PeerURLs, urls)
 		}
 		if !known {
-			return me, fmt.Errorf("PeerURLs: no match peerView for existing member (%s, %s)", hex(m.ID), strings.Join(m.PeerURLs, ","))
+			return me, fmt.Errorf("PeerURLs: no match found for existing member (%s, %s)", hex(m.ID), strings.Join(m.PeerURLs, ","))
 		}
 	}
 	return me, nil
