@@ -68,7 +68,13 @@ func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
 	for i := range cap(done) {
 		w := newWire(2*seed+uint64(i), 0.12)
 		wires = append(wires, w)
-		go func() { done <- h.haunt(ctx, w, seen) }()
+		go func() {
+			err := h.haunt(ctx, w, seen)
+			if err != nil { // now, since the queue may never drain without this process
+				t.Errorf("worker process %d has ended: %v", i, err)
+			}
+			done <- err
+		}()
 	}
 	w := newWire(seed+1000, 0.12)
 	wires = append(wires, w)
