@@ -44,15 +44,19 @@ func checkLostMarker(l layout) error {
 	return fmt.Errorf("%w: %s", ErrDataLost, strings.TrimSpace(string(reason)))
 }
 
-// peerIndexes is the file with a JSON object of member ids and indexes, and its CRC-32. It is not synced: older or
-// missing values are safe.
+// peerIndexesFormat is the first byte of the file peerIndexes.
+const peerIndexesFormat = 1
+
+// peerIndexes is the file with a format byte, a JSON object of member ids and indexes, and their CRC-32. It is not synced,
+// and an unknown format counts as empty: older or missing values are safe.
 func (l layout) peerIndexes() string { return filepath.Join(l.member(), "peer-indexes") }
 
 // PeerIndexes returns what SavePeerIndexes wrote, or an empty map if the file is missing or corrupt.
 func (d *Dir) PeerIndexes() map[uint64]uint64 {
 	var indexes map[uint64]uint64
 	b, _ := os.ReadFile(d.layout.peerIndexes())
-	if n := len(b) - crc32.Size; n < 0 || crc32.ChecksumIEEE(b[:n]) != binary.BigEndian.Uint32(b[n:]) || json.Unmarshal(b[:n], &indexes) != nil {
+	n := len(b) - crc32.Size
+	if n < 1 || b[0] != peerIndexesFormat || crc32.ChecksumIEEE(b[:n]) != binary.BigEndian.Uint32(b[n:]) || json.Unmarshal(b[1:n], &indexes) != nil {
 		return make(map[uint64]uint64)
 	}
 	return indexes
@@ -64,5 +68,6 @@ func (d *Dir) SavePeerIndexes(indexes map[uint64]uint64) error {
 	if err != nil {
 		return err
 	}
+	b = append([]byte{peerIndexesFormat}, b...)
 	return os.WriteFile(d.layout.peerIndexes(), binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)), 0o600)
 }
