@@ -17,7 +17,7 @@ import (
 func TestFileSystems(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) (disk.FS, string){
 		"os":  func(t *testing.T) (disk.FS, string) { return disk.OS(), t.TempDir() },
-		"mem": func(t *testing.T) (disk.FS, string) { return disktest.NewMem(1), "/data" },
+		"mem": func(*testing.T) (disk.FS, string) { return disktest.NewMem(1), "/data" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, root := open(t)

@@ -115,7 +115,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Serve accepts connections from l, and closes it. It returns nil after Shutdown or Close.
 func (s *Server) Serve(l net.Listener) error {
-	defer l.Close()
+	defer func() { _ = l.Close() }()
 	defer context.AfterFunc(s.accepting, func() { _ = l.Close() })()
 	for failures := 0; ; failures++ {
 		c, err := l.Accept()

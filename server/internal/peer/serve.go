@@ -47,7 +47,7 @@ func (t *Transport) acceptAll(l net.Listener, secure bool) error {
 		return nil
 	}
 	defer t.wg.Done()
-	defer l.Close()
+	defer func() { _ = l.Close() }()
 	defer context.AfterFunc(t.ctx, func() { _ = l.Close() })()
 	for failures := 0; ; {
 		c, err := l.Accept()
