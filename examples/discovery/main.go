@@ -169,7 +169,7 @@ func (s *show) verdict(killed, lost time.Time) error {
 		switch {
 		case c.err == nil:
 			continue
-		case c.at.Before(killed):
+		case c.ended.Before(killed):
 			before++
 		case c.at.Before(lost):
 			between++

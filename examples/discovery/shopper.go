@@ -24,9 +24,10 @@ const (
 
 // call is what became of one call.
 type call struct {
-	at  time.Time // when it was made
-	who string    // answered it
-	err error
+	at    time.Time // when it was made
+	ended time.Time
+	who   string // answered it
+	err   error
 }
 
 // shopper calls the service all the time.
@@ -69,6 +70,7 @@ func (s *shopper) shop(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		c.ended = time.Now()
 		if who := header.Get("who"); len(who) > 0 {
 			c.who = who[0]
 		}
