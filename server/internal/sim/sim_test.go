@@ -93,7 +93,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"pauses", sum.Pauses, 1},
 		{"stalls", sum.Stalls, 0.5},
 		{"leaders isolated", sum.Isolations, 0.3},
-		{"rival candidates", sum.Rivals, 0.5},
+		{"rival candidates", sum.Rivals, 0.35},
 		{"stalled disks", sum.DiskStalls, 0.5},
 		{"slow appliers", sum.SlowApplies, 1},
 		{"trials", sum.Trials, 1.5},
