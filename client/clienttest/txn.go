@@ -90,7 +90,7 @@ func testGuarded(t *testing.T, h *harness) {
 
 	_, err = h.Client.Delete(h.Ctx, "lock")
 	require.NoError(t, err)
-	h.Put("lock", "somebody else")
+	h.Put("lock", "another client")
 	_, err = h.Client.Delete(h.Ctx, "a")
 	require.NoError(t, err)
 	_, err = write()

@@ -139,6 +139,7 @@ func ownCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
+// String returns the header of a report.
 func (m Machine) String() string {
 	return fmt.Sprintf("%s, %d cores, %d MB, Linux %s, %s; fdatasync %v; three members and the client share the cores\n"+
 		"added: %v to each sync, %v to each message between members\n"+

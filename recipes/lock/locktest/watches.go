@@ -14,7 +14,7 @@ import (
 type lookout struct {
 	mu      sync.Mutex
 	watches map[int64]string // protected by mu; by the id that the client gave
-	changed chan struct{}    // protected by mu; closed, and made anew, at each change
+	changed chan struct{}    // protected by mu; closed and replaced at each change
 }
 
 func newLookout() *lookout {

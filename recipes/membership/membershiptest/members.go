@@ -65,8 +65,8 @@ func testDuplicate(t *testing.T, h *harness) {
 	h.leave(first)
 	second, ok := <-joined
 	require.True(t, ok)
-	// The other way round: somebody takes the key away from us.
-	_, err := h.Client.Put(h.Ctx, "team/a", []byte(`{"by":"somebody"}`))
+	// The other way round: another client takes the key away from us.
+	_, err := h.Client.Put(h.Ctx, "team/a", []byte(`{"by":"another client"}`))
 	require.NoError(t, err)
 	<-second.Context().Done()
 	require.ErrorIs(t, context.Cause(second.Context()), membership.ErrDuplicateID)

@@ -26,7 +26,7 @@ const electionBackoff = 2
 type member struct {
 	s        *sim
 	id       uint64
-	rate     float64       // of its clock, for ever
+	rate     float64       // of its clock; constant across restarts
 	distance time.Duration // added to the delay of its messages
 
 	// Survives everything.
@@ -109,7 +109,7 @@ func (n *member) start() {
 	}
 	var err error
 	if n.mach, err = n.store.load(n.machineConfig()); err != nil {
-		s.violate("state", "member %d can not load its checkpoint: %v", n.id, err)
+		s.violate("state", "member %d cannot load its checkpoint: %v", n.id, err)
 	}
 	s.note("start", n.id, n.store.index, uint64(len(rec.Entries)), rec.HardState.GetTerm())
 	s.oracle.compareDigest(n)

@@ -40,6 +40,7 @@ type DamageError struct {
 	Reason string
 }
 
+// Error names the file, the offset and the reason.
 func (e *DamageError) Error() string {
 	return fmt.Sprintf("wal: %s is corrupt at offset %d: %s", e.File, e.Offset, e.Reason)
 }
