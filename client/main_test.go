@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -15,7 +17,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // inBubble runs f with a cluster of n members and a client of it, on a clock of its own: hours take no time, and a
 // moment is exact. At the end everything must have stopped, or synctest fails the test.
 func inBubble(t *testing.T, n int, change func(cfg *Config), f func(ctx context.Context, fake *fakeCluster, c *Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		fake := newFakeCluster(n)
 		defer fake.stop()
 		cfg := fake.config()

@@ -23,6 +23,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 const (
@@ -32,7 +33,7 @@ const (
 
 // onPipes is inBubble with members that serve pipes.
 func onPipes(t *testing.T, n int, change func(cfg *Config), f func(ctx context.Context, fake *fakeCluster, c *Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		fake := newFakeCluster(n)
 		defer fake.stop()
 		for _, m := range fake.members {

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // The figures of a session of ten seconds, as the package documents them.
@@ -361,7 +363,7 @@ func (c *jumpClock) now() instant {
 // TestSuspension: after the machine was suspended, a session is not trusted until a fresh renewal is acknowledged, which
 // is asked for at once.
 func TestSuspension(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		fake := newFakeCluster(1)
 		defer fake.stop()
 		clock := &jumpClock{clock: systemClock()}

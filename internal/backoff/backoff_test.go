@@ -3,10 +3,11 @@ package backoff
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestDelayDoublesWithJitterUpToMax(t *testing.T) {
@@ -24,7 +25,7 @@ func TestDelayDoublesWithJitterUpToMax(t *testing.T) {
 }
 
 func TestSleepEndsWithItsContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		start := time.Now()

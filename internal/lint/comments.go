@@ -86,11 +86,15 @@ func checkSleep(s source) []Fault {
 			return true
 		}
 		switch pkg, name := callee(call); {
-		case pkg == "synctest" && name == "Test", strings.HasSuffix(name, "Bubble"):
+		case pkg == "synctest" && name == "Test":
+			faults = append(faults, s.fault(Sleep, call.Pos(), name, 0,
+				"synctest.Test can crash the race detector: use Test of internal/bubble"))
+			return false
+		case pkg == "bubble" && name == "Test", strings.HasSuffix(name, "Bubble"):
 			return false // virtual time inside
 		case pkg == "time" && name == "Sleep":
 			faults = append(faults, s.fault(Sleep, call.Pos(), name, 0,
-				"time.Sleep in a test: wait for a signal, or use testing/synctest"))
+				"time.Sleep in a test: wait for a signal, or use internal/bubble"))
 		case isPolling(pkg, name):
 			faults = append(faults, s.fault(Sleep, call.Pos(), name, 0,
 				"%s.%s polls: wait for a signal", pkg, name))

@@ -228,6 +228,7 @@ var Rules = map[string]Rule{
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
 
 	"internal/backoff":  {},
+	"internal/bubble":   {},
 	"internal/gateway":  {},
 	"internal/certtest": {},
 	"internal/lint":     {},

@@ -9,11 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // A room stays for who comes back within roomLinger, and is closed when nobody does.
 func TestRoomLingers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := new(client.Client)
 		r := &room{id: roomID{name: "b"}, ready: make(chan struct{}), changed: make(chan struct{}), stop: func() bool { return true }}
 		r.ctx, r.end = context.WithCancelCause(t.Context())

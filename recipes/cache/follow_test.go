@@ -3,12 +3,12 @@ package cache
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // A loop whose context is done ends, also where there is always something new.
@@ -36,7 +36,7 @@ func TestEventsEnd(t *testing.T) {
 
 // A cache whose filter hangs does not pass for one that follows its prefix.
 func TestErrReportsAStuckFunction(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := &Cache[int]{}
 		c.head.Store(&state[int]{})
 		go func() {

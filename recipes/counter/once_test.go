@@ -5,17 +5,17 @@ import (
 	"errors"
 	"net"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // A watch that waits for the cluster ends with the error of its context.
 func TestWatchEndsWithItsContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, err := client.New(client.Config{
 			Endpoints: []string{"none"}, RequestTimeout: time.Millisecond,
 			Dialer: func(context.Context, string) (net.Conn, error) { return nil, errors.New("refused") },

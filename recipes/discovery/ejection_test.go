@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -82,7 +83,7 @@ func (f *fakeSource) remove(ids ...string) {
 // inBubble runs f with a provider of instances in virtual time.
 func inBubble(t *testing.T, src *fakeSource, e Ejection, f func(t *testing.T, p *Provider[struct{}])) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		src.batches = make(chan client.WatchBatch)
 		o := providerOptions{watch: watchOptions{keepLost: defaultKeepLost}, ejection: e}
 		p := newProvider(src, "s", RoundRobin[struct{}](), o)

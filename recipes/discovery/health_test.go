@@ -6,10 +6,11 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // told is a change of an instance's health.
@@ -19,7 +20,7 @@ type told struct {
 }
 
 func TestHealthRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start := time.Now()
 		sickFrom, sickUntil := 12*time.Second, 33*time.Second
 		h := Health{Every: 5 * time.Second, Rise: 2, Check: func(context.Context) error {
@@ -39,7 +40,7 @@ func TestHealthRun(t *testing.T) {
 // A check that hangs is a failure after its timeout, and does not keep the others
 // from running.
 func TestHealthTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start := time.Now()
 		h := Health{Every: 5 * time.Second, Timeout: time.Second, Fall: 1, Check: func(ctx context.Context) error {
 			<-ctx.Done()
@@ -55,7 +56,7 @@ func TestHealthTimeout(t *testing.T) {
 
 // One failure between successes is none.
 func TestHealthBlip(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var n atomic.Int32 // the last check is not waited for
 		h := Health{Check: func(context.Context) error {
 			if n.Add(1)%2 == 0 {
@@ -71,7 +72,7 @@ func TestHealthBlip(t *testing.T) {
 }
 
 func TestHealthPass(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start, sick := time.Now(), errors.New("sick")
 		h := Health{Check: func(context.Context) error {
 			if time.Since(start) < 12*time.Second {
@@ -98,7 +99,7 @@ func TestHealthMisbehaves(t *testing.T) {
 		"Goexit": func(<-chan struct{}) { runtime.Goexit() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				var calls atomic.Int32
 				h := Health{Timeout: time.Second, Check: func(context.Context) error {
 					if calls.Add(1) <= 3 {

@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 var errSick = errors.New("sick")
 
 // A candidate waits until it is healthy, and looks once in each interval.
 func TestHealthIsAwaited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		checks := 0
 		h := health{interval: 3 * time.Second, check: func(context.Context) error {
 			if checks++; checks < 5 {
@@ -32,7 +34,7 @@ func TestHealthIsAwaited(t *testing.T) {
 }
 
 func TestHealthIsAwaitedWithinTheContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		why := errors.New("had enough")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 10*time.Second, why)
 		defer cancel()
@@ -48,7 +50,7 @@ func TestHealthIsAwaitedWithinTheContext(t *testing.T) {
 
 // The first failure is told, once, and a check that takes too long is one.
 func TestHealthIsWatched(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		told := make(chan error, 2)
 		var n atomic.Int32 // a check that times out is not waited for
 		health{check: func(ctx context.Context) error {
@@ -72,7 +74,7 @@ func TestHealthIsWatched(t *testing.T) {
 // Who does not stand any more is not checked, and a check that his end has
 // interrupted says nothing about his health.
 func TestHealthIsWatchedWhileItMatters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		health{check: func(ctx context.Context) error {
 			cancel()
@@ -86,7 +88,7 @@ func TestHealthIsWatchedWhileItMatters(t *testing.T) {
 // Only the first request of a term counts, whoever comes with others at the same
 // time.
 func TestFirstRequestCounts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLeadership(&Election[string]{})
 		for range 10 {
 			go l.stepDown(&StepDown{Kind: ErrAsked})
@@ -102,7 +104,7 @@ func TestFirstRequestCounts(t *testing.T) {
 
 // Checks that never return do not pile up.
 func TestHungChecksAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		var checks atomic.Int32

@@ -4,18 +4,18 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // A mark is renewed once in a period, and soon again after a failure, so that a
 // failure or two do not cost it its lease.
 func TestMarkIsRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const every = 4 * time.Second
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -42,7 +42,7 @@ func TestMarkIsRenewed(t *testing.T) {
 
 // One whose lease somebody has ended is not asked for in vain all the time.
 func TestMarkThatIsGone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		n := 0
@@ -58,7 +58,7 @@ func TestMarkThatIsGone(t *testing.T) {
 
 // One that never answers is given up in time for the next.
 func TestMarkThatHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		n := 0

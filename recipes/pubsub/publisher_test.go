@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // sent is what an outbox has committed, and when.
@@ -74,7 +76,7 @@ func (b *box) end() []sent {
 // lingerBubble runs an outbox in virtual time and compares what it has committed.
 func lingerBubble(t *testing.T, name string, took time.Duration, want []sent, do func(t *testing.T, b *box)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			b := newBox(publisherConfig{linger: 2 * time.Millisecond, queued: 10_000}, took)
 			synctest.Wait() // it is idle
 			do(t, b)
@@ -130,7 +132,7 @@ func TestTake(t *testing.T) {
 // TestOutboxBounds: who hands over more than is bounded waits, and is told when the
 // publisher closes.
 func TestOutboxBounds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := newBox(publisherConfig{queued: 10}, time.Second)
 		b.add(t, 1, 1, "")
 		synctest.Wait() // it is under way

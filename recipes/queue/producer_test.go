@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // sink is where a producer's requests go.
@@ -69,7 +70,7 @@ func send(t *testing.T, p *Producer[string], opts ...EnqueueOption) *Pending {
 // What comes within the time to linger shares a key, and no later than that it
 // goes; a full chunk goes at once.
 func TestProducerLingers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p, s := newSink(t, WithPack(3))
 		first := send(t, p)
 		time.Sleep(time.Millisecond)
@@ -106,7 +107,7 @@ func TestProducerLingers(t *testing.T) {
 
 // With too many pending, Send waits; what fails is told to all who share it.
 func TestProducerIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p, s := newSink(t, WithPack(2), WithPending(2))
 		s.hold, s.err = make(chan struct{}), errors.New("store is gone")
 		a, b := send(t, p), send(t, p)
@@ -186,7 +187,7 @@ func TestOldestShards(t *testing.T) {
 // What a sequence yields is packed, and has its place in the order whatever becomes
 // of it.
 func TestEnqueueSeq(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		q, s := newSinkQueue()
 		items := func(n int) iter.Seq[Item[string]] {
 			return func(yield func(Item[string]) bool) {

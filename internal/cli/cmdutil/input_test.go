@@ -5,9 +5,10 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestReadLines(t *testing.T) {
@@ -60,7 +61,7 @@ func TestPrintable(t *testing.T) {
 }
 
 func TestProgressIsDrawnAndErased(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		asked := make(chan struct{})
 		stop := drawProgress(t.Context(), &out, func(context.Context) string {
@@ -74,7 +75,7 @@ func TestProgressIsDrawnAndErased(t *testing.T) {
 }
 
 func TestStalledOutputEndsAfterASignal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
 		defer func() { _ = r.Close() }()
 		interrupt := make(chan struct{})

@@ -5,10 +5,11 @@ import (
 	"io"
 	"runtime"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestEveryEndOfAFunctionIsAResult(t *testing.T) {
@@ -22,7 +23,7 @@ func TestEveryEndOfAFunctionIsAResult(t *testing.T) {
 }
 
 func TestWithinDoesNotWaitForAHungFunction(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, io.EOF)
 		defer cancel()
 		release := make(chan struct{})

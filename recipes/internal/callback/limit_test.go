@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestLimitedCallsDoNotPileUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
 		stuck, start := make(chan struct{}), time.Now()
 		call := Limited(time.Second, func(context.Context, struct{}) error {
@@ -33,7 +35,7 @@ func TestLimitedCallsDoNotPileUp(t *testing.T) {
 }
 
 func TestNotifierLogsWhatFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		log := slog.New(slog.NewTextHandler(&out, nil))
 		Notifier(log, nil)(t.Context(), context.Canceled)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // fakeSession is a lifetime without a server.
@@ -39,7 +41,7 @@ func mustTry(t *testing.T, table *slotTable, id slotID) *turn {
 // Waiters get their turn in the order in which they came, one at a time, and
 // nothing is left in the table.
 func TestSlotIsFirstComeFirstServed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const waiters = 50
 		table, id := newTable(), slotID{newFakeSession(t), "a"}
 		first := mustTry(t, table, id)
@@ -71,7 +73,7 @@ func TestSlotIsFirstComeFirstServed(t *testing.T) {
 // A waiter that gives up is passed over; one whose turn comes in the very
 // moment hands it on.
 func TestSlotWaiterGivesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, id := newTable(), slotID{newFakeSession(t), "a"}
 		first := mustTry(t, table, id)
 		why := errors.New("had enough")
@@ -106,7 +108,7 @@ func TestSlotWaiterGivesUp(t *testing.T) {
 }
 
 func TestSlotEndsWithTheSession(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, session := newTable(), newFakeSession(t)
 		id := slotID{session, "a"}
 		first := mustTry(t, table, id)
@@ -127,7 +129,7 @@ func TestSlotEndsWithTheSession(t *testing.T) {
 // After a create without an answer, exactly one sweeper is asked for, and it
 // is let go when no such create can arrive any more.
 func TestSlotAsksForASweeper(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, id := newTable(), slotID{newFakeSession(t), "a"}
 		mine := mustTry(t, table, id)
 		mine.suspect()
@@ -147,7 +149,7 @@ func TestSlotAsksForASweeper(t *testing.T) {
 
 // A sweeper that looks at the key is waited for, and not taken for a holder.
 func TestTryWaitsForASweeper(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, id := newTable(), slotID{newFakeSession(t), "a"}
 		holder := mustTry(t, table, id)
 		sweeps := make(chan *turn, 1)
@@ -176,7 +178,7 @@ func TestTryWaitsForASweeper(t *testing.T) {
 }
 
 func TestSweeperEndsWithTheSession(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, session := newTable(), newFakeSession(t)
 		id := slotID{session, "a"}
 		mine := mustTry(t, table, id)
@@ -192,7 +194,7 @@ func TestSweeperEndsWithTheSession(t *testing.T) {
 // Turns for several slots come when all of them are free, in the order of the
 // calls in each slot, and never block each other for ever.
 func TestTurnsForSeveralSlots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, session := newTable(), newFakeSession(t)
 		a, b, c := slotID{session, "a"}, slotID{session, "b"}, slotID{session, "c"}
 		var order []string
@@ -232,7 +234,7 @@ func TestTurnsForSeveralSlots(t *testing.T) {
 
 // One who waits for several slots and gives up is in nobody's way.
 func TestTurnForSeveralSlotsGivenUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		table, session := newTable(), newFakeSession(t)
 		a, b := slotID{session, "a"}, slotID{session, "b"}
 		holder := mustTry(t, table, a)

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // response is the next result of a read or of a watch.
@@ -55,7 +55,7 @@ func (s *scriptedSource) WatchBatches(context.Context, string, ...client.WatchOp
 }
 
 func TestChangesReadsAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		src := &scriptedSource{t: t, responses: []response{
 			{err: client.ErrUnavailable},
 			{rev: 50}, {rev: 51}, {err: &client.CompactedError{Wanted: 52, Revision: 58}},

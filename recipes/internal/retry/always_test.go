@@ -3,16 +3,16 @@ package retry
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestAlwaysEndsOnlyWithTheClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		errs := []error{client.ErrUnavailable, client.ErrPermissionDenied, client.ErrNoSpace, client.ErrTooLarge, client.ErrClosed}
 		var troubles []error
 		err := Always(t.Context(), func(err error) { troubles = append(troubles, err) }, func() error { return errs[len(troubles)] })
@@ -22,7 +22,7 @@ func TestAlwaysEndsOnlyWithTheClient(t *testing.T) {
 }
 
 func TestAlwaysBacksOffAfterRefusals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		attempts, last := 0, time.Now()

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // What trying again may cure: with an uncertain outcome only for those who can repeat
@@ -40,7 +40,7 @@ func TestTemporary(t *testing.T) {
 // The pauses double, up to a bound, and nothing is repeated that trying again does not
 // cure.
 func TestDo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		final := errors.New("no")
 		var at []time.Duration
 		start := time.Now()
@@ -67,7 +67,7 @@ func TestDo(t *testing.T) {
 
 // The end of the context ends the pause, and is told together with the last answer.
 func TestDoEndsWithTheContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Millisecond)
 		defer cancel()
 		start, requests := time.Now(), 0
@@ -83,7 +83,7 @@ func TestDoEndsWithTheContext(t *testing.T) {
 }
 
 func TestLoopEndsOnlyWithAPermanentErrorOrItsContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		script := []error{client.ErrNoSpace, client.ErrUnavailable, client.ErrClusterChanged, client.ErrPermissionDenied}
 		var reported []error
 		n := 0

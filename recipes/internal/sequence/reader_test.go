@@ -8,13 +8,13 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -242,7 +242,7 @@ func (unreached) floor(context.Context) (floor, error) { return floor{}, client.
 
 // TestReaderEndsWithItsContext: the error says so also where the reader waits for the cluster.
 func TestReaderEndsWithItsContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Second, cancel)
 		for _, err := range newReader(Log{}, unreached{}).Read(ctx, Position{}) {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 const quota = 100 << 20
@@ -34,7 +34,7 @@ func (s *fakeStore) Usage(ctx context.Context) (client.Usage, error) {
 }
 
 func TestManyProducersStopBeforeTheQuota(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const size = 1 << 10
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
 		guards := make([]*Guard, 64)
@@ -71,7 +71,7 @@ func (s *laggingStore) Usage(context.Context) (client.Usage, error) {
 }
 
 func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := &laggingStore{size: 256 << 10}
 		for g := NewGuard(store); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
 			store.times = append(store.times, time.Now())
@@ -81,7 +81,7 @@ func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
 }
 
 func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
 		g := NewGuard(store)
 		for range 100 {
@@ -113,7 +113,7 @@ func TestUnknownUsageAdmitsEverything(t *testing.T) {
 		"no response":       {fakeStore{hangs: true}, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				g := NewGuard(&c.store)
 				for range 10 {
 					require.NoError(t, g.Admit(t.Context(), quota))

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 func TestHasher(t *testing.T) {
@@ -37,7 +39,7 @@ func TestHasher(t *testing.T) {
 
 // So many may wait and no more, and who does not want to wait any longer is let go.
 func TestHasherIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := NewHasher(CostMin)
 		for range cap(h.slots) {
 			require.NoError(t, h.enter(t.Context()))

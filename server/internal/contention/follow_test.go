@@ -19,6 +19,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -226,7 +227,7 @@ func (r *renewed) Renew(context.Context, int64) (int64, error) {
 
 // The lease that was made for a call is renewed while it waits, however often the one in front gives up.
 func TestRenewalsGoOnWhileOthersGiveUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m, r := newFakeMember(t), &renewed{}
 		const others = 4
 		for i := range others {

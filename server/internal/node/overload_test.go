@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
@@ -21,7 +22,7 @@ import (
 // A member that applies too slowly refuses what is new, at once and for certain,
 // and takes it again once it has caught up. What it took before is done.
 func TestTooMuchToApply(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := startAlone(t)
 		n.loop.owner.Lock()
 		n.loop.gapMax = 3

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // Messages of a stream arrive complete, in order and unchanged, in both directions at once.
@@ -78,7 +79,7 @@ func TestBatching(t *testing.T) {
 // A write that could not be sent does not go out when the members are connected again, long after its client was told that
 // it took too long.
 func TestWhatWaitedLongForASessionIsNotSent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s, c := newStream(), new(counters)
 		propose := func(index uint64) {
 			require.Zero(t, s.send(c, []*raftpb.Message{message(raftpb.MsgProp, 1, 2, index)}))

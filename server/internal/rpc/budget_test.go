@@ -3,16 +3,16 @@ package rpc
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 func TestBudgetKeepsRoomForSmallResponses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const limit = 256 << 20
 		b, ctx := NewBudget(limit), t.Context()
 		hog := b.reserve(ctx)

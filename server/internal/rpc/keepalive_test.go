@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // renewing is a client with so many renewals, and a member whose quorum answers when all else waits.
@@ -37,7 +39,7 @@ func (r *renewing) RenewAll(_ context.Context, ids []int64) ([]int64, error) {
 }
 
 func TestRenewalsShareARoundOfTheQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 2*renewalsMax + 1
 		r := &renewing{left: n}
 		require.NoError(t, NewLease(r, r, nil, nil, nil).LeaseKeepAlive(r))

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -339,7 +340,7 @@ func TestWatchProgressRequest(t *testing.T) {
 
 // Idle watchers that asked for it are told how far they are, about once an interval; others are not.
 func TestWatchProgressNotify(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := startWatch(t, WatchConfig{ProgressInterval: 5 * time.Second})
 		c := m.open()
 		c.create(&pb.WatchCreateRequest{Key: []byte("a")})

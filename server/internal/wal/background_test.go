@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -26,7 +27,7 @@ func onSpare(m *disktest.Mem, f func() error) {
 
 // TestBackgroundWork: appending, releasing and asking for figures at once, with the stock kept by its goroutine.
 func TestBackgroundWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := disktest.NewMem(1)
 		c := config(m, 8192)
 		c.Inline = false
@@ -65,7 +66,7 @@ func TestBackgroundWork(t *testing.T) {
 // TestRotationWaitsForTheSpare that is being made instead of making another, and a failure to make it is the log's.
 func TestRotationWaitsForTheSpare(t *testing.T) {
 	for _, fail := range []error{nil, errors.New("no room")} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			m := disktest.NewMem(1)
 			c := config(m, 4096)
 			c.Inline = false
@@ -101,7 +102,7 @@ func TestRotationWaitsForTheSpare(t *testing.T) {
 
 // TestCloseStopsTheBackgroundWork in the middle of a segment, and leaves nothing of it.
 func TestCloseStopsTheBackgroundWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := disktest.NewMem(1)
 		c := config(m, 64<<20)
 		c.Inline = false
@@ -129,7 +130,7 @@ func TestCloseStopsTheBackgroundWork(t *testing.T) {
 // TestCloseWhileAppendWaits for the spare that Close stops the making of: the batch gets a segment all the same, or comes
 // too late, and the log is closed as it is.
 func TestCloseWhileAppendWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := disktest.NewMem(1)
 		c := config(m, 1<<20)
 		c.Inline = false
