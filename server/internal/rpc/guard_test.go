@@ -120,7 +120,7 @@ func TestWatchForbiddenMeanwhile(t *testing.T) {
 	s := &watchStream{backend: m, config: &WatchConfig{}, stream: m.hub.NewStream()}
 	defer s.close()
 	s.rights = watchRights{guard: guard, stream: s.stream}
-	s.sink = watchSink{rpc: to, backend: m, rights: &s.rights, rooms: newWatchRooms()}
+	s.sink = watchSink{rpc: to, backend: m, rights: &s.rights}
 	s.rights.begin()
 	id, _, err := s.stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
 	require.NoError(t, err)

@@ -68,7 +68,6 @@ type Watch struct {
 	backend   WatchBackend
 	config    WatchConfig
 	receivers sync.WaitGroup
-	rooms     *sync.Pool // of *watchRoom
 }
 
 // NewWatch returns the watch service.
@@ -76,7 +75,7 @@ func NewWatch(b WatchBackend, c WatchConfig) *Watch {
 	c.RequestBytes = cmp.Or(c.RequestBytes, DefaultRequestBytes)
 	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, DefaultWatchProgressInterval), minWatchProgressInterval)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	return &Watch{backend: b, config: c, rooms: newWatchRooms()}
+	return &Watch{backend: b, config: c}
 }
 
 // Wait returns when no goroutine of the service runs any more. Each stream has one that receives, beside the handler that
@@ -100,7 +99,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 		rights:  watchRights{guard: w.config.Guard, stream: stream},
 		stream:  stream,
 		sink: watchSink{
-			rpc: rpc, backend: w.backend, rooms: w.rooms, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
+			rpc: rpc, backend: w.backend, fragmentBytes: w.config.RequestBytes + watchResponseOverhead,
 			shared: sharesEvents(ctx), firstInLine: w.config.FirstInLine,
 		},
 	}

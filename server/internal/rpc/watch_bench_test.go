@@ -103,7 +103,7 @@ func BenchmarkWatchSend(b *testing.B) {
 				require.NoError(b, err)
 			}
 			to := &nowhere{codec: Codec()}
-			sink := &watchSink{rpc: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
+			sink := &watchSink{rpc: to, backend: m, rights: new(watchRights)}
 			value := strings.Repeat("v", valueBytes)
 			b.ReportAllocs()
 			events := 0
@@ -179,7 +179,7 @@ func TestWatchBudget(t *testing.T) {
 			require.NoError(t, err)
 		}
 		to := &nowhere{codec: Codec()}
-		sink := &watchSink{rpc: to, backend: m, rights: new(watchRights), rooms: newWatchRooms()}
+		sink := &watchSink{rpc: to, backend: m, rights: new(watchRights)}
 		value := strings.Repeat("v", valueBytes)
 		event := func() {
 			m.put("a", value)

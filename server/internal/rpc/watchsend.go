@@ -4,13 +4,13 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
@@ -27,29 +27,14 @@ const (
 	idsBytesHint = 16
 )
 
-// Field numbers of etcd's messages WatchResponse and ResponseHeader.
+// Field numbers of etcd's message WatchResponse.
 const (
-	fieldWatchHeader   = 1
 	fieldWatchID       = 2
 	fieldWatchFragment = 7
-
-	fieldHeaderCluster  = 1
-	fieldHeaderMember   = 2
-	fieldHeaderRevision = 3
-	fieldHeaderTerm     = 4
 
 	// watchFragmentBytes is the size of the field fragment when it is set.
 	watchFragmentBytes = 2
 )
-
-// watchRoom is working space for responses with events. A stream has it while it sends, so an idle one holds none.
-type watchRoom struct {
-	message pb.ResponseHeader
-	body    []byte // of the field header
-	header  []byte
-}
-
-func newWatchRooms() *sync.Pool { return &sync.Pool{New: func() any { return new(watchRoom) }} }
 
 // watchSink sends the responses of one stream. It implements watch.Sink.
 type watchSink struct {
@@ -59,9 +44,7 @@ type watchSink struct {
 	shared        bool // the client takes one response for several watches
 	firstInLine   func(prefix string) int64
 	rights        *watchRights
-	rooms         *sync.Pool // of *watchRoom
-	room          *watchRoom // while events are sent
-	err           error      // of the transport
+	err           error // of the transport
 }
 
 // watchMessage is a response in its wire format.
@@ -74,9 +57,7 @@ func (m *watchMessage) encoded() mem.BufferSlice { return m.buffers }
 
 // control sends a response without events.
 func (s *watchSink) control(revision int64, r *pb.WatchResponse) error {
-	r.Header = new(pb.ResponseHeader)
-	s.backend.FillHeader(r.Header)
-	r.Header.Revision = revision
+	r.Header = s.header(revision)
 	s.err = s.rpc.SendMsg(r)
 	return s.err
 }
@@ -94,12 +75,10 @@ func (s *watchSink) Compacted(id, compactRevision int64) error {
 // Events implements watch.Sink.
 func (s *watchSink) Events(b *watch.Batch) error {
 	ids := s.rights.allowed(s.rpc, b.IDs)
-	s.room = s.rooms.Get().(*watchRoom)
-	defer func() {
-		s.rooms.Put(s.room)
-		s.room = nil
-	}()
-	header := s.header(b.Revision)
+	header, err := proto.Marshal(&pb.WatchResponse{Header: s.header(b.Revision)})
+	if err != nil {
+		return err
+	}
 	if next := s.successor(b.Awaited); next != 0 {
 		header = latchkeyv1.AppendSuccessor(header, next)
 	}
@@ -129,19 +108,12 @@ func (s *watchSink) successor(key string) int64 {
 	return s.firstInLine(line.Start)
 }
 
-// header returns the field header of a response.
-func (s *watchSink) header(revision int64) []byte {
-	h := &s.room.message
-	h.Reset()
+// header returns the header of a response. Unlike in other responses, a revision of 0 stays.
+func (s *watchSink) header(revision int64) *pb.ResponseHeader {
+	h := new(pb.ResponseHeader)
 	s.backend.FillHeader(h)
-	body := s.room.body[:0]
-	body = pbwire.Int(body, fieldHeaderCluster, h.GetClusterId())
-	body = pbwire.Int(body, fieldHeaderMember, h.GetMemberId())
-	body = pbwire.Int(body, fieldHeaderRevision, revision)
-	body = pbwire.Int(body, fieldHeaderTerm, h.GetRaftTerm())
-	s.room.body = body
-	s.room.header = pbwire.Bytes(s.room.header[:0], fieldWatchHeader, body)
-	return s.room.header
+	h.Revision = revision
+	return h
 }
 
 // idBytes is the size of the longest field watch_id.

@@ -36,7 +36,7 @@
 // # Cost
 //
 // [Hub.Publish] stores a pointer and wakes the dispatcher; it never takes a lock. Matching an event costs a hash
-// look-up for exact keys, one for each prefix length in use, and a walk down a balanced tree for other ranges. An
+// look-up for exact keys, and a walk down an interval tree for prefixes and other ranges. An
 // event is encoded once for all the watchers of all the streams, and once more if some want the previous version.
 //
 // # Failure handling

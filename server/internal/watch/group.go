@@ -31,7 +31,7 @@ type watcher struct {
 // or all reading for themselves from the same cursor (lagging). A group that changes from one to the other is replaced
 // by a new object, so that references in queues to the old one are recognised as stale by its having no watchers.
 //
-// Owned by the stream, except that the index it stands in owns next, prev and place, and the stream's mutex protects
+// Owned by the stream, except that the index it stands in owns next and prev, and the stream's mutex protects
 // lost.
 type group struct {
 	stream   *Stream
@@ -48,7 +48,6 @@ type group struct {
 	batch []*payload
 
 	next, prev *group
-	place      place
 }
 
 // join moves watchers into the group. None may be sent anything below from.

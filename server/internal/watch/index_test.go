@@ -52,8 +52,6 @@ func TestIndexIsAScan(t *testing.T) {
 		}
 		require.NoError(t, x.check())
 		require.Empty(t, x.exact)
-		require.Empty(t, x.prefixes)
-		require.Empty(t, x.lengths)
 		require.Nil(t, x.spans.root)
 	})
 }
@@ -66,55 +64,6 @@ func prefixEnd(prefix string) string {
 		}
 	}
 	return fromKey
-}
-
-// A range is taken for a prefix only if it is one to the byte: keys need not be text.
-func TestRangeAsPrefix(t *testing.T) {
-	for _, test := range []struct {
-		rng    Range
-		prefix bool
-	}{
-		{Range{"a", "b"}, true},
-		{Range{"a/", "a0"}, true},
-		{Range{"a\xff", "b"}, true},
-		{Range{"a\xff\xff", "b"}, true},
-		{Range{fromKey, fromKey}, true},
-		{Range{"", fromKey}, true},
-		{Range{"a", ""}, false},
-		{Range{"a\xfe", "b"}, false},
-		{Range{"a\ufffd", "b"}, false},
-		{Range{"a\xfe\xff", "b"}, false},
-		{Range{"\xff", fromKey}, false},
-		{Range{"\xff\xff", "\xff\xff\xff"}, false},
-		{Range{"a", "c"}, false},
-		{Range{"a", fromKey}, false},
-		{Range{"ab", "b"}, false},
-	} {
-		prefix, ok := test.rng.prefix()
-		require.Equal(t, test.prefix, ok, "%q", test.rng)
-		if ok && test.rng.End != fromKey {
-			require.Equal(t, test.rng.Start, prefix)
-		}
-	}
-}
-
-// Prefixes of so many lengths that a look-up for each would be dear are served from the tree.
-func TestIndexBoundsPrefixLengths(t *testing.T) {
-	var x index
-	var groups []*group
-	key := ""
-	for i := range 3 * prefixLengthsMax {
-		key += string(rune('a' + i%26))
-		g := &group{rng: Range{Start: key, End: prefixEnd(key)}}
-		x.add(g)
-		groups = append(groups, g)
-	}
-	require.Len(t, x.lengths, prefixLengthsMax)
-	require.ElementsMatch(t, groups, x.match(key, nil))
-	require.ElementsMatch(t, groups[:20], x.match(key[:20], nil))
-	x.remove(groups[0])
-	require.NoError(t, x.check())
-	require.ElementsMatch(t, groups[1:], x.match(key, nil))
 }
 
 func BenchmarkIndexMatch(b *testing.B) {

@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -383,13 +382,6 @@ func (x *index) check() error {
 	all := x.all(nil)
 	if len(all) != x.size {
 		return fmt.Errorf("index has %d groups, counts %d", len(all), x.size)
-	}
-	prefixes := 0
-	for _, l := range x.lengths {
-		prefixes += l.prefixes
-	}
-	if prefixes != len(x.prefixes) || !slices.IsSortedFunc(x.lengths, func(a, b prefixLength) int { return cmp.Compare(a.length, b.length) }) {
-		return fmt.Errorf("%d prefixes, lengths %v", len(x.prefixes), x.lengths)
 	}
 	return x.spans.root.check()
 }
