@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// With synctest.Test in place of Test, this crashes under the race detector.
+// With synctest.Test in place of Test, this often crashes under the race detector.
 func TestDueTimersOfManyGoroutines(t *testing.T) {
 	processors := runtime.GOMAXPROCS(0)
 	Test(t, func(t *testing.T) {
@@ -20,7 +20,7 @@ func TestDueTimersOfManyGoroutines(t *testing.T) {
 				for range 20_000 {
 					<-time.After(0)
 				}
-				time.Sleep(time.Hour)
+				<-time.After(time.Hour)
 			})
 		}
 		wg.Wait()
