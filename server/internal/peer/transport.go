@@ -25,7 +25,10 @@ var (
 	ErrNotConnected = errors.New("peer is not connected")
 )
 
-const refusalsMax = 64 // distinct refusals that are logged; see refuse
+const (
+	refusalsMax       = 64 // distinct refusals that are logged; see refuse
+	sendStackMessages = 64 // how many messages Send groups without allocating
+)
 
 // Handler is what a Transport tells. Its methods are called from many goroutines at once, and never after Close.
 type Handler interface {
@@ -107,7 +110,6 @@ type Transport struct {
 	peers    atomic.Pointer[map[uint64]*remote] // immutable map, replaced under mu
 	counters counters
 	incoming sync.Mutex // held while a snapshot is received
-	scratch  sync.Pool  // of *groups
 
 	mu       sync.Mutex // protects closed, the replacement of peers, and what follows
 	closed   bool
@@ -210,66 +212,35 @@ func (t *Transport) SetPeers(urls map[uint64][]string) {
 // messages must not change afterwards.
 func (t *Transport) Send(msgs []*raftpb.Message) {
 	peers := *t.peers.Load()
-	g, ok := t.scratch.Get().(*groups)
-	if !ok {
-		g = &groups{}
-	}
-	for _, m := range msgs {
-		to := m.GetTo()
-		r := peers[to]
-		switch {
-		case m.GetType() == raftpb.MsgSnap:
-			t.startSnapshot(r, m)
-		case r != nil && isBulk(m.GetType()):
-			g.add(to, r.bulk, m)
-		case r != nil:
-			g.add(to, r.control, m)
-		default:
-			g.add(to, nil, m)
+	batch, rest := make([]*raftpb.Message, 0, sendStackMessages), make([]*raftpb.Message, 0, sendStackMessages)
+	// Each pass sends the messages that go on the same stream as the first.
+	for ; len(msgs) > 0; msgs = rest {
+		to, bulk := msgs[0].GetTo(), isBulk(msgs[0].GetType())
+		batch, rest = batch[:0], rest[:0]
+		for _, m := range msgs {
+			switch {
+			case m.GetType() == raftpb.MsgSnap:
+				t.startSnapshot(peers[m.GetTo()], m)
+			case m.GetTo() == to && isBulk(m.GetType()) == bulk:
+				batch = append(batch, m)
+			default:
+				rest = append(rest, m)
+			}
 		}
-	}
-	for i := range g.used {
-		group := &g.all[i]
-		dropped := len(group.ms)
-		if group.stream != nil {
-			dropped = group.stream.send(&t.counters, group.ms)
+		dropped := len(batch)
+		if r := peers[to]; r != nil && len(batch) > 0 {
+			s := r.control
+			if bulk {
+				s = r.bulk
+			}
+			dropped = s.send(&t.counters, batch)
 		}
-		if dropped > 0 {
+		if dropped > 0 && t.enter() {
 			t.counters.dropped.Add(uint64(dropped))
-			t.unreachable(group.to)
-		}
-		clear(group.ms)
-		group.stream = nil
-	}
-	g.used = 0
-	t.scratch.Put(g)
-}
-
-// groups are the messages of one Send by stream, in memory that is used again.
-type groups struct {
-	all  []group
-	used int
-}
-
-type group struct {
-	to     uint64
-	stream *stream // nil: there is no such peer
-	ms     []*raftpb.Message
-}
-
-func (g *groups) add(to uint64, s *stream, m *raftpb.Message) {
-	for i := range g.used {
-		if of := &g.all[i]; of.to == to && of.stream == s {
-			of.ms = append(of.ms, m)
-			return
+			t.handler.Unreachable(to)
+			t.wg.Done()
 		}
 	}
-	if g.used == len(g.all) {
-		g.all = append(g.all, group{})
-	}
-	next := &g.all[g.used]
-	next.to, next.stream, next.ms = to, s, append(next.ms[:0], m)
-	g.used++
 }
 
 // Call asks member id and waits for its answer. It fails at once with ErrUnknownPeer, ErrNotConnected or ErrClosed; after
@@ -337,14 +308,6 @@ func (t *Transport) enter() bool {
 }
 
 func (t *Transport) known(id uint64) bool { return (*t.peers.Load())[id] != nil }
-
-func (t *Transport) unreachable(id uint64) {
-	if !t.enter() {
-		return
-	}
-	defer t.wg.Done()
-	t.handler.Unreachable(id)
-}
 
 // refuse logs why a stream or a message was refused, once a reason: the sender will be back within 250 ms. Reasons hold
 // ids that a stranger chose, so their number is bounded.
