@@ -27,12 +27,10 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	s.peers = peer.New(peer.Config{
 		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
-		Standing: peer.Standing{
-			Describe: func(ctx context.Context) ([]byte, error) { return s.cluster.Describe(ctx) },
-			Expelled: func(by uint64) { s.cluster.Expelled(by) },
-			Stranger: func(id uint64) { s.cluster.NoteUnknown(id) },
-		},
-		Versions: cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
+		Describe:    func(ctx context.Context) ([]byte, error) { return s.cluster.Describe(ctx) },
+		Removed:     func(by uint64) { s.cluster.Expelled(by) },
+		UnknownPeer: func(id uint64) { s.cluster.NoteUnknown(id) },
+		Versions:    cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
 	})
 	if err := s.assembleNode(rec.Log); err != nil {
 		return err

@@ -136,36 +136,30 @@ func (s *Server) run() {
 	s.workers.Go(s.cluster.Run)
 	s.workers.Go(s.join)
 	for i, l := range s.listeners.peer {
-		s.workers.Go(func() { s.servePeers(l, s.cfg.ListenPeerURLs[i]) })
+		s.workers.Go(func() { s.served(l, s.peers.Serve(l, endpoint.IsSecure(s.cfg.ListenPeerURLs[i]))) })
 	}
-	for _, l := range s.listeners.client {
-		s.workers.Go(func() { s.serve(s.api.clients, l) })
-	}
-	for _, l := range s.listeners.http {
-		s.workers.Go(func() { s.serve(s.api.http, l) })
-	}
-	for _, l := range s.listeners.metrics {
-		s.workers.Go(func() { s.serve(s.api.metrics, l) })
-	}
+	s.serveClients(s.api.clients, s.listeners.client)
+	s.serveClients(s.api.http, s.listeners.http)
+	s.serveClients(s.api.metrics, s.listeners.metrics)
 	go s.shutdown()
 }
 
-func (s *Server) serve(f *listener.Server, l net.Listener) {
-	if !s.checker.AwaitInitialCheck(s.stopped) {
-		_ = l.Close()
-		return
-	}
-	if err := f.Serve(l); err != nil {
-		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
+// serveClients serves the listeners once the member's data has passed its initial check.
+func (s *Server) serveClients(f *listener.Server, open []net.Listener) {
+	for _, l := range open {
+		s.workers.Go(func() {
+			if !s.checker.AwaitInitialCheck(s.stopped) {
+				_ = l.Close()
+				return
+			}
+			s.served(l, f.Serve(l))
+		})
 	}
 }
 
-func (s *Server) servePeers(l net.Listener, url string) {
-	serve := s.peers.ServePlain
-	if endpoint.IsSecure(url) {
-		serve = s.peers.Serve
-	}
-	if err := serve(l); err != nil {
+// served ends the member if a listener has failed.
+func (s *Server) served(l net.Listener, err error) {
+	if err != nil {
 		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
 	}
 }

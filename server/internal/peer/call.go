@@ -31,10 +31,9 @@ var (
 type calls struct {
 	room chan struct{} // holds a value for each; as many fit as may be under way
 
-	mu      sync.Mutex // protects all below
-	up      bool
-	last    uint64 // id; one is never used again
-	waiting map[uint64]chan outcome
+	mu      sync.Mutex              // protects all below
+	last    uint64                  // id; one is never used again
+	waiting map[uint64]chan outcome // nil while no session is up
 }
 
 // outcome is the end of a call.
@@ -43,13 +42,11 @@ type outcome struct {
 	err  error
 }
 
-func newCalls() calls { return calls{room: make(chan struct{}, callsMax)} }
-
 // begin registers a question. It returns false while no session is up.
 func (c *calls) begin() (id uint64, end chan outcome, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.up {
+	if c.waiting == nil {
 		return 0, nil, false
 	}
 	c.last++
@@ -87,7 +84,7 @@ func (c *calls) answer(body []byte) error {
 func (c *calls) open() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.up, c.waiting = true, make(map[uint64]chan outcome)
+	c.waiting = make(map[uint64]chan outcome)
 }
 
 // reset ends all of them.
@@ -97,7 +94,7 @@ func (c *calls) reset() {
 	for _, end := range c.waiting {
 		end <- outcome{err: errBroken}
 	}
-	c.up, c.waiting = false, nil
+	c.waiting = nil
 }
 
 // call asks the member. ctx ends it; so does the session's end.
@@ -178,8 +175,8 @@ func (in *inbound) question(ctx context.Context, t *Transport, body []byte) erro
 		return errFraming
 	}
 	id, method := binary.LittleEndian.Uint64(body), body[callIDBytes]
-	if method == methodVersions && t.versions != (Versions{}) {
-		in.say(answerFrame(id, t.versions.encode(), nil)) // the first frame of the connection: the write does not block
+	if method == methodVersions && t.cfg.Versions != (Versions{}) {
+		in.say(answerFrame(id, t.cfg.Versions.encode(), nil)) // the first frame of the connection: the write does not block
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -195,7 +192,7 @@ func (in *inbound) question(ctx context.Context, t *Transport, body []byte) erro
 	question := slices.Clone(body[callIDBytes+1:])
 	t.wg.Go(func() {
 		defer cancel()
-		answer, err := t.handler.Call(ctx, in.from, method, question)
+		answer, err := t.cfg.Handler.Call(ctx, in.from, method, question)
 		in.serving.remove(id)
 		if len(answer) > maxCallBytes {
 			err = fmt.Errorf("answer of %d bytes: %w", len(answer), errCallTooLarge)

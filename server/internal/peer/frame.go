@@ -113,7 +113,7 @@ func parseHeader(h []byte, limit int) (kind frameKind, length int, sum uint32, e
 }
 
 // encodeMessages packs a batch into one frame, in the memory of b. The messages are read, never changed: raft and other
-// senders read the same entries meanwhile (R23).
+// senders read the same entries meanwhile.
 func encodeMessages(b []byte, batch []*raftpb.Message) (frame []byte, err error) {
 	b = begin(b)
 	for _, m := range batch {

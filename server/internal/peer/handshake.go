@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -51,6 +52,18 @@ func newConnection(raw net.Conn) *connection {
 	c := &connection{link: newLink(raw)}
 	c.use(c.link)
 	return c
+}
+
+// expect returns the next frame, which must be of one of the kinds. A refusal is an error with its reason.
+func (c *connection) expect(kinds ...frameKind) (frameKind, []byte, error) {
+	kind, body, err := c.in.next()
+	switch {
+	case err != nil || slices.Contains(kinds, kind):
+		return kind, body, err
+	case kind == frameRefusal:
+		return 0, nil, fmt.Errorf("%w: %s", errRefused, body)
+	}
+	return 0, nil, errFraming
 }
 
 // dial connects to an address, with TLS if it asks for that, and calls greet. ctx bounds all of it.
@@ -114,15 +127,13 @@ func (c *connection) readHello() (hello, error) {
 	} else if v != protocolVersion {
 		return hello{}, fmt.Errorf("peer protocol mismatch: the other side speaks %q, this member %q", v, protocolVersion)
 	}
-	kind, body, err := c.in.next()
+	kind, body, err := c.expect(frameHello, frameExpelled)
 	switch {
 	case err != nil:
 		return hello{}, err
-	case kind == frameRefusal:
-		return hello{}, fmt.Errorf("%w: %s", errRefused, body)
 	case kind == frameExpelled:
 		return hello{}, errExpelled
-	case kind != frameHello || len(body) != helloBytes:
+	case len(body) != helloBytes:
 		return hello{}, errFraming
 	}
 	id := binary.LittleEndian.Uint64
@@ -164,7 +175,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 	if in.secure {
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
-		top, err := t.secure.Server(ctx, in.link)
+		top, err := t.cfg.Secure.Server(ctx, in.link)
 		if err != nil {
 			host, _, _ := net.SplitHostPort(in.RemoteAddr().String()) // a reason is logged once, ports differ
 			err = fmt.Errorf("secure connection from %s: %w", host, err)
@@ -178,7 +189,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 		return t.describe(ctx, in)
 	}
 	if err == nil {
-		err = h.check(t.cluster, t.id, 0)
+		err = h.check(t.cfg.ClusterID, t.cfg.ID, 0)
 	}
 	if err == nil && (h.kind < kindBulk || h.kind > kindSnapshot) {
 		err = fmt.Errorf("peer handshake: connection of unknown kind %d", h.kind)
@@ -190,19 +201,17 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 			in.reject(refusal(err))
 		}
 		return err
-	case t.expelled(h.from):
+	case t.isRemoved(h.from):
 		in.reject(sealed(frameExpelled))
 		return errExpelled
 	case !t.known(h.from):
-		if t.standing.Stranger != nil {
-			t.standing.Stranger(h.from)
-		}
+		t.cfg.UnknownPeer(h.from)
 		// Not logged: a member that was just added comes before the entry that adds it was applied here.
-		err = fmt.Errorf("member %x does not know member %x", t.id, h.from)
+		err = fmt.Errorf("member %x does not know member %x", t.cfg.ID, h.from)
 		in.reject(refusal(err))
 		return err
 	}
-	if _, err := in.top.Write(hello{t.cluster, t.id, h.from, h.kind}.encode()); err != nil {
+	if _, err := in.top.Write(hello{t.cfg.ClusterID, t.cfg.ID, h.from, h.kind}.encode()); err != nil {
 		return err
 	}
 	in.in.limit = frameMaxBytes
@@ -228,38 +237,26 @@ func (h hello) check(cluster, self, want uint64) error {
 
 func formatID(id uint64) string { return strconv.FormatUint(id, 16) }
 
-// wireTypes are the raft messages that members send each other on streams. Every other type is a member's talk with
-// itself, or a snapshot, which has its own connection. True: may be forwarded, so that its From need not be the sender.
-var wireTypes = map[raftpb.MessageType]bool{
-	raftpb.MsgProp:           true,
-	raftpb.MsgReadIndex:      true,
-	raftpb.MsgTransferLeader: true,
-	raftpb.MsgApp:            false,
-	raftpb.MsgAppResp:        false,
-	raftpb.MsgVote:           false,
-	raftpb.MsgVoteResp:       false,
-	raftpb.MsgPreVote:        false,
-	raftpb.MsgPreVoteResp:    false,
-	raftpb.MsgHeartbeat:      false,
-	raftpb.MsgHeartbeatResp:  false,
-	raftpb.MsgTimeoutNow:     false,
-	raftpb.MsgReadIndexResp:  false,
-}
-
 // isBulk tells which stream carries a type: bulk for what carries entries.
 func isBulk(t raftpb.MessageType) bool { return t == raftpb.MsgApp || t == raftpb.MsgProp }
 
 // checkMessage tells why a message received from member `from` must not reach raft; nil when it may.
 func (t *Transport) checkMessage(from uint64, m *raftpb.Message) error {
-	forwarded, ok := wireTypes[m.GetType()]
-	switch {
-	case !ok:
+	forwarded := false // its From need not be the sender
+	switch m.GetType() {
+	case raftpb.MsgProp, raftpb.MsgReadIndex, raftpb.MsgTransferLeader:
+		forwarded = true
+	case raftpb.MsgApp, raftpb.MsgAppResp, raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp, raftpb.MsgReadIndexResp,
+		raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
+	default: // local to a member, or a snapshot, which has its own connection
 		return fmt.Errorf("%v does not belong on a stream", m.GetType())
-	case m.GetTo() != t.id:
-		return fmt.Errorf("%v is addressed to member %x, this is %x", m.GetType(), m.GetTo(), t.id)
+	}
+	switch {
+	case m.GetTo() != t.cfg.ID:
+		return fmt.Errorf("%v is addressed to member %x, this is %x", m.GetType(), m.GetTo(), t.cfg.ID)
 	case m.GetFrom() != from && !forwarded:
 		return fmt.Errorf("%v claims to be from member %x on the stream of %x", m.GetType(), m.GetFrom(), from)
-	case m.GetFrom() != t.id && !t.known(m.GetFrom()):
+	case m.GetFrom() != t.cfg.ID && !t.known(m.GetFrom()):
 		return fmt.Errorf("%v is from the unknown member %x", m.GetType(), m.GetFrom())
 	}
 	return nil

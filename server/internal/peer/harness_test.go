@@ -84,6 +84,7 @@ func offer[T any](c chan T, v T) {
 type node struct {
 	*Transport
 	*recorder
+	id     uint64
 	addr   string
 	url    []string
 	served chan error // what Serve returned
@@ -105,16 +106,16 @@ func start(t testing.TB, id uint64, addr string, options ...nodeOption) *node {
 	l, err := net.Listen("tcp", cmp.Or(addr, "127.0.0.1:0"))
 	require.NoError(t, err)
 	recorder := newRecorder()
-	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}}, l, func(*timing) {}}
+	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}, Removed: func(uint64) {}, UnknownPeer: func(uint64) {}}, l, func(*timing) {}}
 	for _, o := range options {
 		o(s)
 	}
-	n := &node{recorder: recorder, addr: l.Addr().String(), served: make(chan error, 1)}
+	n := &node{id: id, recorder: recorder, addr: l.Addr().String(), served: make(chan error, 1)}
 	n.url = []string{"http://" + n.addr}
 	n.Transport = New(s.config)
 	s.timing(&n.timing)
 	go func() {
-		n.served <- n.Serve(s.listener)
+		n.served <- n.Serve(s.listener, s.config.Secure.Server != nil)
 		close(n.served)
 	}()
 	t.Cleanup(n.stop)

@@ -3,7 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
-	"sync/atomic"
+	"slices"
 	"time"
 )
 
@@ -16,52 +16,29 @@ var (
 	errAnswered = errors.New("the member list was sent to an unknown peer")
 )
 
-// Standing is about who belongs to the cluster, for those who come and those who had to go. All may be nil.
-type Standing struct {
-	// Describe returns what [Inquire] is told, at most 1 MiB.
-	Describe func(ctx context.Context) ([]byte, error)
-	// Expelled is called when member by says that this member was removed. It must not block; it may be called often.
-	Expelled func(by uint64)
-	// Stranger is called when one of the same cluster connects that SetPeers did not name: this member may be behind. It
-	// must not block, and is called again and again.
-	Stranger func(id uint64)
-}
-
-// standing is a Transport's Standing, and the members that were removed.
-type standing struct {
-	Standing
-	removed atomic.Pointer[map[uint64]bool] // immutable map
-}
-
 // SetRemoved tells which ids are those of former members. They are refused with a reason that makes them stop.
 func (t *Transport) SetRemoved(ids []uint64) {
-	removed := make(map[uint64]bool, len(ids))
-	for _, id := range ids {
-		removed[id] = true
-	}
-	t.standing.removed.Store(&removed)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.removed = slices.Clone(ids)
 	for in := range t.accepted {
-		if in.kind != 0 && removed[in.from] {
+		if in.kind != 0 && slices.Contains(ids, in.from) {
 			_ = in.Close() // it comes again, and is told why not
 		}
 	}
 }
 
-func (t *Transport) expelled(id uint64) bool {
-	removed := t.standing.removed.Load()
-	return removed != nil && (*removed)[id]
+func (t *Transport) isRemoved(id uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Contains(t.removed, id)
 }
 
-// describe answers a stranger who asks for the members. The connection ends with it.
+// describe answers an inquiry. The connection ends with it.
 func (t *Transport) describe(ctx context.Context, in *inbound) error {
-	body, err := []byte(nil), errors.New("this member does not serve the member list")
-	if t.standing.Describe != nil {
-		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
-		defer cancel()
-		body, err = t.standing.Describe(ctx)
-	}
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	body, err := t.cfg.Describe(ctx)
 	if err == nil && len(body) > maxCallBytes {
 		err = errCallTooLarge
 	}
@@ -69,7 +46,7 @@ func (t *Transport) describe(ctx context.Context, in *inbound) error {
 		in.reject(refusal(err))
 		return err
 	}
-	answer := append(hello{cluster: t.cluster, from: t.id, kind: kindInquiry}.encode(), sealed(frameMembers, body)...)
+	answer := append(hello{cluster: t.cfg.ClusterID, from: t.cfg.ID, kind: kindInquiry}.encode(), sealed(frameMembers, body)...)
 	if _, err := in.top.Write(answer); err != nil {
 		return err
 	}
@@ -77,7 +54,7 @@ func (t *Transport) describe(ctx context.Context, in *inbound) error {
 }
 
 // Inquire asks the member at a peer URL who the members of its cluster are, without being one. It returns the cluster's
-// id and what Standing.Describe of that member says. ctx bounds it, as do two seconds.
+// id and what Config.Describe of that member says. ctx bounds it, as do two seconds.
 func Inquire(ctx context.Context, peerURL string, secure Secure) (cluster uint64, body []byte, err error) {
 	a, err := parseAddress(peerURL, secure)
 	if err != nil {
@@ -90,11 +67,8 @@ func Inquire(ctx context.Context, peerURL string, secure Secure) (cluster uint64
 		if err != nil {
 			return err
 		}
-		var kind frameKind
 		cluster = h.cluster
-		if kind, body, err = c.in.next(); err == nil && kind != frameMembers {
-			return errFraming
-		}
+		_, body, err = c.expect(frameMembers)
 		return err
 	})
 	if err == nil {

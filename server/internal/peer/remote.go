@@ -1,11 +1,10 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,12 +14,12 @@ import (
 )
 
 const (
-	backoffBase = 20 * time.Millisecond
-	backoffMax  = 250 * time.Millisecond
-	stableAfter = time.Second
-
+	stableAfter    = time.Second
 	connectTimeout = time.Second
 )
+
+// reconnectDelays is the pause between two attempts to open a session.
+var reconnectDelays = backoff.Policy{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}
 
 var (
 	errSilent      = errors.New("peer stopped responding")
@@ -56,7 +55,7 @@ func (t *Transport) newRemote(id uint64, urls []string) *remote {
 		urls:    slices.Clone(urls),
 		bulk:    newStream(),
 		control: newStream(),
-		calls:   newCalls(),
+		calls:   calls{room: make(chan struct{}, callsMax)},
 		done:    make(chan struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(t.ctx)
@@ -67,7 +66,7 @@ func (t *Transport) newRemote(id uint64, urls []string) *remote {
 // parseURLs returns the usable ones, or an error when there is none.
 func (t *Transport) parseURLs(urls []string) (usable []address, bad error) {
 	for _, s := range urls {
-		if a, err := parseAddress(s, t.secure); err != nil {
+		if a, err := parseAddress(s, t.cfg.Secure); err != nil {
 			bad = err
 		} else {
 			usable = append(usable, a)
@@ -92,13 +91,13 @@ func (r *remote) open(ctx context.Context, kind connectionKind) (c *connection, 
 func (r *remote) openAt(ctx context.Context, a address, kind connectionKind) (*connection, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.t.timing.open, errOpenTimeout)
 	defer cancel()
-	return dial(ctx, a, r.t.secure, func(c *connection) error {
+	return dial(ctx, a, r.t.cfg.Secure, func(c *connection) error {
 		setUserTimeout(c.Conn, r.t.timing.patience(kind))
-		err := c.greet(hello{cluster: r.t.cluster, from: r.t.id, to: r.id, kind: kind})
-		if err != nil || kind != kindControl || r.t.versions == (Versions{}) {
+		err := c.greet(hello{cluster: r.t.cfg.ClusterID, from: r.t.cfg.ID, to: r.id, kind: kind})
+		if err != nil || kind != kindControl || r.t.cfg.Versions == (Versions{}) {
 			return err
 		}
-		version, err := c.negotiate(r.t.versions)
+		version, err := c.negotiate(r.t.cfg.Versions)
 		r.version.Store(version)
 		return err
 	})
@@ -116,9 +115,8 @@ func (r *remote) run(after <-chan struct{}) {
 		r.t.log.Error("cannot connect to a peer", "peer", formatID(r.id), "reason", r.err.Error())
 		<-r.ctx.Done()
 	}
-	var delay time.Duration
 	var reason string
-	for r.ctx.Err() == nil {
+	for failures := 0; r.ctx.Err() == nil; failures++ {
 		began := time.Now()
 		connected, err := r.session()
 		if r.ctx.Err() != nil {
@@ -127,8 +125,8 @@ func (r *remote) run(after <-chan struct{}) {
 		if connected {
 			reason = ""
 			r.t.log.Warn("lost a peer", "peer", formatID(r.id), "reason", err.Error())
-		} else if errors.Is(err, errExpelled) && r.t.standing.Expelled != nil {
-			r.t.standing.Expelled(r.id)
+		} else if errors.Is(err, errExpelled) {
+			r.t.cfg.Removed(r.id)
 		} else if err.Error() != reason {
 			reason = err.Error()
 			r.t.log.Warn("cannot connect to a peer", "peer", formatID(r.id), "reason", reason)
@@ -136,12 +134,11 @@ func (r *remote) run(after <-chan struct{}) {
 		// A session that lasted, or an attempt that took its time, needs no delay. What ends early is a refusal, or a
 		// session that the other side ends again and again.
 		if time.Since(began) >= stableAfter {
-			delay = 0
+			failures = 0
 		}
-		if delay > 0 {
-			backoff.Sleep(r.ctx, delay*4/5+rand.N(delay*2/5)) // so that restarted members do not come back in step
+		if failures > 0 {
+			reconnectDelays.Wait(r.ctx, failures-1)
 		}
-		delay = min(max(backoffBase, 2*delay), backoffMax)
 	}
 }
 
@@ -161,7 +158,7 @@ func (r *remote) session() (connected bool, _ error) {
 	r.calls.open()
 	r.since.Store(new(time.Now()))
 	r.t.log.Info("connected to a peer", "peer", formatID(r.id))
-	r.t.handler.Connected(r.id)
+	r.t.cfg.Handler.Connected(r.id)
 
 	var wg sync.WaitGroup
 	for s, c := range map[*stream]*connection{r.bulk: bulk, r.control: control} {
@@ -182,7 +179,7 @@ func (r *remote) session() (connected bool, _ error) {
 	r.since.Store(nil)
 	r.t.counters.dropped.Add(uint64(r.bulk.reset() + r.control.reset()))
 	r.calls.reset()
-	r.t.handler.Unreachable(r.id)
+	r.t.cfg.Handler.Unreachable(r.id)
 	return true, context.Cause(ctx)
 }
 
@@ -193,10 +190,7 @@ func (r *remote) connect() (bulk, control *connection, err error) {
 	wg.Go(func() { control, controlErr = r.open(r.ctx, kindControl) })
 	bulk, err = r.open(r.ctx, kindBulk)
 	wg.Wait()
-	if err == nil {
-		err = controlErr
-	}
-	if err == nil {
+	if err = cmp.Or(err, controlErr); err == nil {
 		return bulk, control, nil
 	}
 	for _, c := range []*connection{bulk, control} {
@@ -210,21 +204,17 @@ func (r *remote) connect() (bulk, control *connection, err error) {
 // listen takes what the other side of a connection says, which answers only on control, and ends when its pulse stops.
 func (r *remote) listen(c *connection, control bool) error {
 	for {
-		kind, body, err := c.in.next()
+		kind, body, err := c.expect(framePulse, frameAnswer)
 		switch {
 		case err == io.EOF:
 			return errEnded
-		case err != nil:
-			return err
-		case kind == framePulse:
 		case kind == frameAnswer && control:
-			if err := r.calls.answer(body); err != nil {
-				return err
-			}
-		case kind == frameRefusal:
-			return fmt.Errorf("%w: %s", errRefused, body)
-		default:
-			return errFraming
+			err = r.calls.answer(body)
+		case kind == frameAnswer:
+			err = errFraming
+		}
+		if err != nil {
+			return err
 		}
 	}
 }

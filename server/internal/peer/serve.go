@@ -34,14 +34,9 @@ type inbound struct {
 	serving serving
 }
 
-// Serve accepts connections of other members until Close, which closes l, and then returns nil. Any other end of l is
-// its error. Several listeners may be served.
-func (t *Transport) Serve(l net.Listener) error { return t.acceptAll(l, t.secure.Server != nil) }
-
-// ServePlain is Serve without TLS, whatever Config.Secure says.
-func (t *Transport) ServePlain(l net.Listener) error { return t.acceptAll(l, false) }
-
-func (t *Transport) acceptAll(l net.Listener, secure bool) error {
+// Serve accepts connections of other members, with TLS if secure, until Close, which closes l, and then returns nil.
+// Any other end of l is its error. Several listeners may be served.
+func (t *Transport) Serve(l net.Listener, secure bool) error {
 	if !t.enter() {
 		_ = l.Close()
 		return nil
@@ -57,7 +52,7 @@ func (t *Transport) acceptAll(l net.Listener, secure bool) error {
 			t.accept(c, secure)
 		case t.ctx.Err() != nil:
 			return nil
-		case exhausted(err):
+		case slices.ContainsFunc(transientErrors, func(e error) bool { return errors.Is(err, e) }):
 			acceptDelays.Wait(t.ctx, failures)
 			failures++
 		default:
@@ -66,22 +61,15 @@ func (t *Transport) acceptAll(l net.Listener, secure bool) error {
 	}
 }
 
-// exhausted tells errors of Accept that pass.
-func exhausted(err error) bool {
-	for _, e := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.ECONNABORTED} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
-}
+// transientErrors are the errors of Accept that pass.
+var transientErrors = []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.ECONNABORTED}
 
 // accept starts the goroutine of a connection, unless there are too many.
 func (t *Transport) accept(c net.Conn, secure bool) {
 	in := &inbound{connection: newConnection(c), secure: secure}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
+	if t.ctx.Err() != nil {
 		t.counters.rejected.Add(1)
 		_ = c.Close()
 		return
@@ -196,7 +184,7 @@ func (t *Transport) deliver(from uint64, ms []*raftpb.Message, more bool) error 
 	}
 	if len(good) > 0 {
 		t.counters.messagesReceived.Add(uint64(len(good)))
-		t.handler.Messages(from, good, more)
+		t.cfg.Handler.Messages(from, good, more)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"time"
@@ -24,7 +25,6 @@ const chunkBytes = 256 << 10 // of a checkpoint in one frame
 const lingerTimeout = time.Second
 
 var (
-	errNoSnapshotter  = errors.New("no snapshotter is configured")
 	errBusy           = errors.New("a snapshot is being received already")
 	errStalled        = errors.New("snapshot makes no progress")
 	errNotReadToEnd   = errors.New("handler returned before the snapshot's end")
@@ -37,15 +37,14 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 	if !t.enter() {
 		return
 	}
+	defer t.wg.Done()
 	if r == nil || r.err != nil || !r.sending.CompareAndSwap(false, true) {
-		defer t.wg.Done()
 		t.counters.dropped.Add(1)
-		t.handler.SnapshotSent(m.GetTo(), false)
+		t.cfg.Handler.SnapshotSent(m.GetTo(), false)
 		return
 	}
-	m = proto.CloneOf(m) // the snapshotter may rewrite it, and raft's own is read-only (R23)
+	m = proto.CloneOf(m) // it is rewritten, and raft's own is read-only
 	t.wg.Go(func() {
-		defer t.wg.Done()
 		began := time.Now()
 		size, err := r.sendSnapshot(m)
 		r.sending.Store(false) // before the report: raft may send the next one at once
@@ -54,16 +53,13 @@ func (t *Transport) startSnapshot(r *remote, m *raftpb.Message) {
 		} else {
 			t.log.Info("sent a snapshot", "peer", formatID(r.id), "bytes", size, "index", m.GetSnapshot().GetMetadata().GetIndex(), "took", time.Since(began))
 		}
-		t.handler.SnapshotSent(r.id, err == nil)
+		t.cfg.Handler.SnapshotSent(r.id, err == nil)
 	})
 }
 
 // sendSnapshot returns nil when the member has said that it has the checkpoint durably.
 func (r *remote) sendSnapshot(m *raftpb.Message) (size int64, err error) {
-	if r.t.openSnapshot == nil {
-		return 0, errNoSnapshotter
-	}
-	snapshot, err := r.t.openSnapshot(m)
+	snapshot, err := r.t.cfg.OpenSnapshot(m)
 	if err != nil {
 		return 0, fmt.Errorf("open snapshot: %w", err)
 	}
@@ -74,46 +70,28 @@ func (r *remote) sendSnapshot(m *raftpb.Message) (size int64, err error) {
 	}
 	defer c.Close()
 	defer context.AfterFunc(r.ctx, func() { _ = c.Close() })()
-	verdict := make(chan error, 1) // has one sender
+	result := make(chan error, 1) // has one sender
 	r.t.wg.Go(func() {
-		err := c.verdict()
+		_, _, err := c.expect(frameDone)
 		if err != nil {
 			_ = c.Close() // there is no use in sending the rest
 		}
-		verdict <- err
+		result <- err
 	})
 	w := &snapshotWriter{conn: c, stall: r.t.timing.stall, hash: sha256.New()}
-	err = w.copy(m, snapshot)
-	switch {
-	case err == nil:
-		if err = c.SetReadDeadline(time.Now().Add(w.stall)); err == nil {
-			err = <-verdict
-		}
-	case w.over: // the connection broke; the other side may have said why
+	if err = w.copy(m, snapshot); err == nil {
+		err = c.SetReadDeadline(time.Now().Add(w.stall))
+	}
+	if err != nil {
 		_ = c.Close()
-		err = errors.Join(err, <-verdict)
-	default:
-		_ = c.Close()
-		<-verdict
+	}
+	if reason := <-result; err == nil || !errors.Is(reason, net.ErrClosed) { // the other side may have said why it failed
+		err = errors.Join(err, reason)
 	}
 	if err != nil {
 		err = errors.Join(context.Cause(r.ctx), err)
 	}
 	return w.size, err
-}
-
-// verdict waits for what the receiver says in the end: nil when it has all of it.
-func (c *connection) verdict() error {
-	kind, body, err := c.in.next()
-	switch {
-	case err != nil:
-		return err
-	case kind == frameRefusal:
-		return fmt.Errorf("%w: %s", errRefused, body)
-	case kind != frameDone:
-		return errFraming
-	}
-	return nil
 }
 
 // snapshotWriter cuts a checkpoint into frames.
@@ -122,12 +100,10 @@ type snapshotWriter struct {
 	stall time.Duration // for one frame
 	hash  hash.Hash
 	size  int64
-	over  bool // the connection broke while sending
 }
 
 // copy sends head, data and end.
 func (w *snapshotWriter) copy(m *raftpb.Message, s Snapshot) error {
-	m = proto.CloneOf(m)
 	m.GetSnapshot().Data = nil
 	encoded, err := proto.Marshal(m)
 	if err != nil {
@@ -170,14 +146,13 @@ func (w *snapshotWriter) send(frame []byte) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errStalled
 	}
-	w.over = err != nil
 	return err
 }
 
 // serveSnapshot receives one checkpoint and tells the sender what became of it. Close ends it by closing the connection.
 func (t *Transport) serveSnapshot(in *inbound) {
 	err := errBusy
-	if t.incoming.TryLock() { // installs are serialised (R37)
+	if t.incoming.TryLock() {
 		err = t.receiveSnapshot(in)
 		t.incoming.Unlock()
 	}
@@ -207,12 +182,12 @@ func (t *Transport) receiveSnapshot(in *inbound) error {
 	if err := proto.Unmarshal(body[sizeBytes:], m); err != nil {
 		return fmt.Errorf("decode snapshot message: %w", err)
 	}
-	if m.GetType() != raftpb.MsgSnap || m.GetTo() != t.id || m.GetFrom() != in.from || m.GetSnapshot().GetMetadata() == nil {
+	if m.GetType() != raftpb.MsgSnap || m.GetTo() != t.cfg.ID || m.GetFrom() != in.from || m.GetSnapshot().GetMetadata() == nil {
 		t.counters.rejected.Add(1)
 		return fmt.Errorf("%v from %x to %x is not a snapshot for this member", m.GetType(), m.GetFrom(), m.GetTo())
 	}
 	r := &snapshotReader{in: in.in, hash: sha256.New(), left: size, total: size}
-	if err := t.handler.Snapshot(in.from, m, r); err != nil {
+	if err := t.cfg.Handler.Snapshot(in.from, m, r); err != nil {
 		return fmt.Errorf("store snapshot: %w", err)
 	}
 	if r.err != io.EOF {

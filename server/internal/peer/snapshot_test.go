@@ -176,7 +176,7 @@ func TestSnapshotDigest(t *testing.T) {
 			_, err := conn.Write(bytes.Join(c.frames, nil))
 			require.NoError(t, err)
 			require.NoError(t, conn.Conn.(*net.TCPConn).CloseWrite())
-			err = conn.verdict()
+			_, _, err = conn.expect(frameDone)
 			got := wait(t, read)
 			if c.want == nil {
 				require.NoError(t, err)
@@ -196,9 +196,11 @@ func TestSnapshotFailures(t *testing.T) {
 		a.Send([]*raftpb.Message{snapshotMessage(1, 9, 1)})
 		require.False(t, wait(t, a.sent))
 	})
-	t.Run("no snapshotter", func(t *testing.T) {
-		a, _ := pair(t)
-		a.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+	t.Run("no checkpoint", func(t *testing.T) {
+		_, a := pair(t, withConfig(func(c *Config) {
+			c.OpenSnapshot = func(*raftpb.Message) (Snapshot, error) { return nil, io.ErrUnexpectedEOF }
+		}))
+		a.Send([]*raftpb.Message{snapshotMessage(2, 1, 1)})
 		require.False(t, wait(t, a.sent))
 	})
 	t.Run("wrong size", func(t *testing.T) {

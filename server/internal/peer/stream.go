@@ -193,7 +193,7 @@ func (r *remote) dropLarge(batch []*raftpb.Message) []*raftpb.Message {
 	}
 	r.t.log.Error("dropped a message that is too large", "peer", formatID(r.id), "type", m.GetType().String(), "bytes", size)
 	r.t.counters.dropped.Add(1)
-	r.t.handler.Unreachable(r.id)
+	r.t.cfg.Handler.Unreachable(r.id)
 	return batch[1:]
 }
 

@@ -60,19 +60,23 @@ type Snapshot interface {
 	Close() error
 }
 
-// Snapshotter opens the checkpoint that goes with a MsgSnap. It is given a copy and may rewrite the metadata of its
-// snapshot to those of the checkpoint; Data is not sent. It is called on the goroutine that sends the checkpoint.
-type Snapshotter func(m *raftpb.Message) (Snapshot, error)
-
-// Config configures a Transport. ID, ClusterID and Handler are required.
+// Config configures a Transport.
 type Config struct {
 	ID, ClusterID uint64
 	Handler       Handler
-	OpenSnapshot  Snapshotter  // nil: every snapshot fails
-	Logger        *slog.Logger // nil: discarded
-	Secure        Secure       // zero: connections are not encrypted
-	Standing      Standing
-	Versions      Versions // zero: none is negotiated
+	// OpenSnapshot opens the checkpoint that goes with a MsgSnap. It is given a copy and may rewrite the metadata of its
+	// snapshot to those of the checkpoint; Data is not sent. It is called on the goroutine that sends the checkpoint.
+	OpenSnapshot func(m *raftpb.Message) (Snapshot, error)
+	// Describe returns what [Inquire] is told, at most 1 MiB.
+	Describe func(ctx context.Context) ([]byte, error)
+	// Removed is called when member by says that this member was removed. It must not block; it may be called often.
+	Removed func(by uint64)
+	// UnknownPeer is called when a member of the same cluster connects that SetPeers did not name: this member may be
+	// behind. It must not block; it may be called often.
+	UnknownPeer func(id uint64)
+	Logger      *slog.Logger // nil: discarded
+	Secure      Secure       // zero: connections are not encrypted
+	Versions    Versions     // zero: none is negotiated
 }
 
 // Secure puts TLS over connections. Both functions do the whole handshake before they return, and end with ctx. What they
@@ -80,7 +84,7 @@ type Config struct {
 type Secure struct {
 	// Client is for connections to https URLs; name is the host of the URL.
 	Client func(ctx context.Context, c net.Conn, name string) (net.Conn, error)
-	// Server is for all connections that Serve accepts.
+	// Server is for all connections that Serve accepts with TLS.
 	Server func(ctx context.Context, c net.Conn) (net.Conn, error)
 }
 
@@ -94,25 +98,20 @@ type Stats struct {
 
 // Transport exchanges messages with the other members. All methods are safe for concurrent use.
 type Transport struct {
-	id, cluster  uint64 // immutable, as is all up to mu
-	handler      Handler
-	openSnapshot Snapshotter
-	log          *slog.Logger
-	secure       Secure
-	standing     standing
-	versions     Versions
-	timing       timing
+	cfg    Config // immutable, as is all up to mu
+	log    *slog.Logger
+	timing timing
 
 	ctx    context.Context // ends at Close; the transport's own lifetime, not a caller's
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // sessions, snapshots, incoming streams and calls; grows only while !closed, under mu
+	wg     sync.WaitGroup // sessions, snapshots, incoming streams and calls; see enter
 
 	peers    atomic.Pointer[map[uint64]*remote] // immutable map, replaced under mu
 	counters counters
 	incoming sync.Mutex // held while a snapshot is received
 
-	mu       sync.Mutex // protects closed, the replacement of peers, and what follows
-	closed   bool
+	mu       sync.Mutex // protects the end of ctx, the replacement of peers, and what follows
+	removed  []uint64   // former members
 	accepted map[*inbound]struct{}
 	greeting []*inbound // of accepted, those that have not said yet who they are, oldest first
 	refused  map[string]struct{}
@@ -146,14 +145,8 @@ func (t timing) patience(kind connectionKind) time.Duration {
 func New(c Config) *Transport {
 	log := cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Transport{
-		id:           c.ID,
-		cluster:      c.ClusterID,
-		handler:      c.Handler,
-		openSnapshot: c.OpenSnapshot,
-		log:          log.With("component", "peer", "node", formatID(c.ID)),
-		secure:       c.Secure,
-		versions:     c.Versions,
-		standing:     standing{Standing: c.Standing},
+		cfg: c,
+		log: log.With("component", "peer", "node", formatID(c.ID)),
 		timing: timing{
 			pulse:   500 * time.Millisecond,
 			silence: 2 * time.Second,
@@ -168,19 +161,19 @@ func New(c Config) *Transport {
 	return t
 }
 
-// SetPeers tells the other members and their URLs ("http://host:port"; https where the DialOptions bring credentials).
+// SetPeers tells the other members and their URLs ("http://host:port"; https needs Secure.Client).
 // New ones are connected, missing ones disconnected, changed ones reconnected. This member's own row is ignored. A
 // member without a usable URL is known, but only its own connections reach it. It does not wait for connections.
 func (t *Transport) SetPeers(urls map[uint64][]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
+	if t.ctx.Err() != nil {
 		return
 	}
 	old := *t.peers.Load()
 	next := make(map[uint64]*remote, len(urls))
 	for id, u := range urls {
-		if id == t.id {
+		if id == t.cfg.ID {
 			continue
 		}
 		if r, ok := old[id]; ok && slices.Equal(r.urls, u) {
@@ -237,7 +230,7 @@ func (t *Transport) Send(msgs []*raftpb.Message) {
 		}
 		if dropped > 0 && t.enter() {
 			t.counters.dropped.Add(uint64(dropped))
-			t.handler.Unreachable(to)
+			t.cfg.Handler.Unreachable(to)
 			t.wg.Done()
 		}
 	}
@@ -290,7 +283,6 @@ func (t *Transport) Stats() Stats {
 // not be called from one. Closing twice is fine.
 func (t *Transport) Close() {
 	t.mu.Lock()
-	t.closed = true
 	t.cancel()
 	t.mu.Unlock()
 	t.wg.Wait()
@@ -300,7 +292,7 @@ func (t *Transport) Close() {
 func (t *Transport) enter() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
+	if t.ctx.Err() != nil {
 		return false
 	}
 	t.wg.Add(1)

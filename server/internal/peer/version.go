@@ -52,19 +52,16 @@ func (c *connection) negotiate(ours Versions) (uint32, error) {
 		return 0, err
 	}
 	for {
-		kind, body, err := c.in.next()
-		switch {
-		case err != nil:
+		kind, body, err := c.expect(framePulse, frameAnswer)
+		if err != nil {
 			return 0, fmt.Errorf("negotiate version: %w", err)
-		case kind == framePulse:
-		case kind == frameAnswer:
+		}
+		if kind == frameAnswer {
 			theirs, err := decodeVersions(body)
 			if err != nil {
 				return 0, err
 			}
 			return ours.highestCommon(theirs)
-		default:
-			return 0, errFraming
 		}
 	}
 }
