@@ -116,15 +116,17 @@ const (
 )
 
 // bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
-func (s *Server) bootstrap(ctx context.Context) (seed datadir.Seed, err error) {
+func (s *Server) bootstrap(ctx context.Context) (datadir.Seed, error) {
 	c, m := s.cfg, s.cfg.Membership
-	seed, s.cfg.InitialCluster, err = cluster.Bootstrap(ctx, cluster.BootstrapConfig{
+	b := cluster.BootstrapConfig{
 		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
 		Existing: c.InitialClusterState == "existing", PeersBound: c.Sockets.Peer != nil,
 		DNS:       m.DNS.records(),
 		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
 		Resolver:  m.resolver, Secure: s.peerSecure(), Logger: s.log,
-	})
+	}
+	seed, err := b.Bootstrap(ctx)
+	s.cfg.InitialCluster = b.InitialCluster
 	return seed, err
 }
 

@@ -42,11 +42,11 @@ func NewMemberFinder(c Config) (*MemberFinder, error) {
 // ClientURLs returns the client URLs of all members that have started. It asks the members of its last answer and the
 // configured ones, so it follows a cluster whose members are all replaced over time.
 func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
-	members, err := cluster.Ask(ctx, f.learned, f.secure)
+	view, err := cluster.Ask(ctx, f.learned, f.secure)
 	if err != nil {
 		var urls []string
 		if urls, err = f.configured(ctx); err == nil {
-			members, err = cluster.Ask(ctx, urls, f.secure)
+			view, err = cluster.Ask(ctx, urls, f.secure)
 		}
 	}
 	if err != nil {
@@ -54,7 +54,7 @@ func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
 	}
 	var clients []string
 	f.learned = nil
-	for _, m := range members {
+	for _, m := range view.Members {
 		f.learned = append(f.learned, m.PeerURLs...)
 		clients = append(clients, m.ClientURLs...)
 	}

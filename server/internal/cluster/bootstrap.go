@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -50,31 +51,21 @@ type BootstrapConfig struct {
 	Logger   *slog.Logger
 }
 
-// Bootstrap returns what the member's directory is to be created from, and initial-cluster as given or discovered.
-func Bootstrap(ctx context.Context, c BootstrapConfig) (seed datadir.Seed, initialCluster string, err error) {
-	b := &bootstrapper{cfg: c}
-	seed, err = b.run(ctx)
-	return seed, b.cfg.InitialCluster, err
-}
-
-// bootstrapper completes cfg with what it discovers.
-type bootstrapper struct{ cfg BootstrapConfig }
-
-func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
-	byDNS, byService := b.cfg.DNS.Domain != "", len(b.cfg.Discovery.Endpoints) > 0
+// Bootstrap returns what the member's directory is to be created from. It completes b with what it discovers, such as
+// InitialCluster.
+func (b *BootstrapConfig) Bootstrap(ctx context.Context) (seed datadir.Seed, err error) {
+	byDNS, byService := b.DNS.Domain != "", len(b.Discovery.Endpoints) > 0
 	if byDNS {
 		if err := b.findByDNS(ctx); err != nil {
-			return seed, err
+			return seed, fmt.Errorf("discovery by SRV records of %s: %w", b.DNS.Domain, err)
 		}
 	}
-	hosts := newHostMatcher(ctx, b.cfg.Resolver)
-	if b.cfg.Existing {
+	hosts := newHostMatcher(ctx, b.Resolver)
+	if b.Existing {
 		if byService {
 			return seed, errors.New("discovery is for new clusters: use initial-cluster with initial-cluster-state existing")
 		}
-		seed.Joining = true
-		seed.Members, seed.Identity, err = b.join(ctx, hosts)
-		return seed, err
+		return b.join(ctx, hosts)
 	}
 	mayHaveRun := true
 	if byService { // a member that the service did not know is new
@@ -82,7 +73,7 @@ func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
 			return seed, err
 		}
 	}
-	if seed.Members, seed.Identity, err = initialMembers(b.cfg.Founder, hosts.sameURLs); err != nil {
+	if seed, err = initialMembers(b.Founder, hosts.sameURLs); err != nil {
 		return seed, err
 	}
 	if byDNS {
@@ -94,18 +85,6 @@ func (b *bootstrapper) run(ctx context.Context) (seed datadir.Seed, err error) {
 		err = b.checkNew(ctx, seed.Identity)
 	}
 	return seed, err
-}
-
-// inquireUntil repeats firstResponse until a peer responds or the timeout is over.
-func (b *bootstrapper) inquireUntil(ctx context.Context, urls []string, timeout time.Duration) (peerView, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for {
-		v, err := firstResponse(ctx, urls, b.cfg.Secure)
-		if err == nil || !backoff.Sleep(ctx, inquireRetry) {
-			return v, err
-		}
-	}
 }
 
 // otherURLs are the peer URLs of all members of the initial cluster but name.
@@ -121,58 +100,62 @@ func otherURLs(cluster map[string][]string, name string) (urls []string) {
 
 // checkNew keeps a member whose directory was lost from bootstrapping again: it would forget its votes and the
 // entries that it has acknowledged.
-func (b *bootstrapper) checkNew(ctx context.Context, id wal.Identity) error {
-	cluster, err := Parse(b.cfg.InitialCluster)
+func (b *BootstrapConfig) checkNew(ctx context.Context, id wal.Identity) error {
+	cluster, err := Parse(b.InitialCluster)
 	if err != nil || len(cluster) < 2 {
 		return nil
 	}
 	timeout := checkNewTimeout
-	if b.cfg.PeersBound { // the others' may be bound already and not served yet
+	if b.PeersBound { // the others' may be bound already and not served yet
 		timeout = boundTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	v, err := firstResponse(ctx, otherURLs(cluster, b.cfg.Name), b.cfg.Secure)
+	v, err := Ask(ctx, otherURLs(cluster, b.Name), b.Secure)
 	if err != nil {
 		return nil // no peer is up yet; checkFirstStart asks again
 	}
-	if err := (newMember{Identity: id, peerURLs: cluster[b.cfg.Name]}).conflict(v); err != nil {
+	if err := (newMember{Identity: id, peerURLs: cluster[b.Name]}).conflict(v); err != nil {
 		return err
 	}
-	if v.cluster != id.ClusterID || slices.ContainsFunc(v.members, func(m state.Member) bool { return m.ID == id.MemberID }) {
+	if v.ClusterID != id.ClusterID || slices.ContainsFunc(v.Members, func(m state.Member) bool { return m.ID == id.MemberID }) {
 		return nil
 	}
 	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=...` and start it with initial-cluster-state existing",
-		ErrNotAdded, hex(id.MemberID), hex(v.cluster), b.cfg.Name)
+		ErrNotAdded, hex(id.MemberID), hex(v.ClusterID), b.Name)
 }
 
 // join asks a running cluster for this member's id. As in etcd, initial-cluster must list exactly the cluster's members.
-func (b *bootstrapper) join(ctx context.Context, p *hostMatcher) ([]state.Member, wal.Identity, error) {
-	fail := func(err error) ([]state.Member, wal.Identity, error) { return nil, wal.Identity{}, err }
-	cluster, err := Parse(b.cfg.InitialCluster)
+func (b *BootstrapConfig) join(ctx context.Context, p *hostMatcher) (seed datadir.Seed, _ error) {
+	cluster, err := Parse(b.InitialCluster)
 	if err != nil {
-		return fail(err)
+		return seed, err
 	}
-	mine, err := ownURLs(cluster, b.cfg.Founder, p.sameURLs)
+	mine, err := ownURLs(cluster, b.Founder, p.sameURLs)
 	if err != nil {
-		return fail(err)
+		return seed, err
 	}
-	others := otherURLs(cluster, b.cfg.Name)
+	others := otherURLs(cluster, b.Name)
 	if len(others) == 0 {
-		return fail(errors.New("initial-cluster names no other member: a joining member must list all members, itself included"))
+		return seed, errors.New("initial-cluster names no other member: a joining member must list all members, itself included")
 	}
-	v, err := b.inquireUntil(ctx, others, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	v, err := Ask(ctx, others, b.Secure)
+	for err != nil && backoff.Sleep(ctx, inquireRetry) {
+		v, err = Ask(ctx, others, b.Secure)
+	}
 	if err != nil {
-		return fail(fmt.Errorf("cannot fetch cluster info from peer urls: %w", err))
+		return seed, fmt.Errorf("cannot fetch cluster info from peer urls: %w", err)
 	}
-	me, err := match(v.members, cluster, mine, b.cfg.Name, endpoint.Same)
+	me, err := match(v.Members, cluster, mine, b.Name, endpoint.Same)
 	if err != nil { // one side may use host names and the other addresses
-		me, err = match(v.members, cluster, mine, b.cfg.Name, p.sameURLs)
+		me, err = match(v.Members, cluster, mine, b.Name, p.sameURLs)
 	}
 	if err != nil {
-		return fail(fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.cluster), err))
+		return seed, fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.ClusterID), err)
 	}
-	return v.members, wal.Identity{ClusterID: v.cluster, MemberID: me.ID}, checkNeverRan(me)
+	return datadir.Seed{Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID}}, checkNeverRan(me)
 }
 
 // match compares the cluster's members with initial-cluster, and returns the one that has this member's URLs.
@@ -189,12 +172,9 @@ func match(members []state.Member, cluster map[string][]string, mine []string, n
 	if len(members) != len(cluster) {
 		return me, fmt.Errorf("member count is unequal: the cluster has %d members, initial-cluster names %d", len(members), len(cluster))
 	}
+	listed := slices.Collect(maps.Values(cluster))
 	for _, m := range members {
-		known := false
-		for _, urls := range cluster {
-			known = known || same(m.PeerURLs, urls)
-		}
-		if !known {
+		if !slices.ContainsFunc(listed, func(urls []string) bool { return same(m.PeerURLs, urls) }) {
 			return me, fmt.Errorf("PeerURLs: no match found for existing member (%s, %s)", hex(m.ID), strings.Join(m.PeerURLs, ","))
 		}
 	}

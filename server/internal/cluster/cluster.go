@@ -12,10 +12,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -23,30 +22,6 @@ import (
 // removalGrace is how long a removed member, and its connections, last after the removal was applied: it still has
 // to learn of it, and to respond to the client that asked.
 const removalGrace = time.Second
-
-// Node is what a Cluster needs of raft.
-type Node interface {
-	Leader() uint64
-	Confirm(ctx context.Context) error
-	Status(ctx context.Context) (replica.Status, error)
-	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
-}
-
-// Leadership moves the leader.
-type Leadership interface {
-	HandOver(ctx context.Context, reason string) bool
-	TakeOver(ctx context.Context, leader uint64)
-	MoveLeader(ctx context.Context, to uint64) error
-}
-
-// Transport is the connections to the peers.
-type Transport interface {
-	SetPeers(urls map[uint64][]string)
-	SetRemoved(ids []uint64)
-	Active(id uint64) (since time.Time, ok bool)
-	Version(id uint64) uint32
-	Call(ctx context.Context, to uint64, method byte, body []byte) ([]byte, error)
-}
 
 // Config is everything that a Cluster uses.
 type Config struct {
@@ -62,12 +37,12 @@ type Config struct {
 	MaxLearners, MaxVersion int
 	RequestTimeout          time.Duration
 
-	Node        Node
-	Leadership  Leadership
-	Store       *node.Store
-	Transport   Transport
-	Secure      peer.Secure
-	PeerIndexes PeerIndexStore
+	Node      *node.Node
+	Store     *node.Store
+	Transport *peer.Transport
+	Secure    peer.Secure
+	// Dir keeps the peers' reported indexes across restarts. It may lose updates.
+	Dir *datadir.Dir
 	// Propose proposes with the permissions of the client in ctx, ProposeAsMember without a check. Both wait for the result.
 	Propose, ProposeAsMember func(context.Context, state.Command) (proto.Message, error)
 
@@ -107,7 +82,7 @@ func New(stopped context.Context, cfg Config) *Cluster {
 	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, unknown: make(chan uint64, 1)}
 	c.rejected, c.reject = context.WithCancel(context.Background())
 	c.unverified.Store(cfg.FirstStart)
-	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
+	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.Dir.PeerIndexes()}
 	return c
 }
 
@@ -126,8 +101,6 @@ func (c *Cluster) Version() state.ClusterVersion { return state.ClusterVersion(c
 // Verified reports whether the member may take raft messages. It must not while it may have lost data.
 func (c *Cluster) Verified() bool { return !c.unverified.Load() }
 
-func (c *Cluster) leading() bool { return c.cfg.Node.Leader() == c.cfg.Identity.MemberID }
-
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }
 
 // memberSet is the current and the removed members. It is immutable once published.
@@ -135,7 +108,6 @@ type memberSet struct {
 	members []state.Member
 	removed []uint64
 	learned []state.Member // from peers, ahead of the log; see resolveUnknown
-	version state.ClusterVersion
 }
 
 func (r *memberSet) all() []state.Member { return append(slices.Clone(r.members), r.learned...) }
@@ -176,15 +148,12 @@ func peerURLsOf(members []state.Member) (urls []string) {
 
 // Follow brings the transport in step with each applied membership, in order.
 func (c *Cluster) Follow(applied *node.Membership) {
-	r := &memberSet{members: applied.Members, removed: applied.Removed, version: applied.Version}
-	if before := c.version.Swap(uint32(r.version)); before != 0 && before != uint32(r.version) {
-		c.log.Info("cluster version raised", "from", before, "to", r.version)
+	r := &memberSet{members: applied.Members, removed: applied.Removed}
+	if before := c.version.Swap(uint32(applied.Version)); before != 0 && before != uint32(applied.Version) {
+		c.log.Info("cluster version raised", "from", before, "to", applied.Version)
 	}
-	id := c.cfg.Identity.MemberID
-	for _, m := range r.members {
-		if m.ID == id {
-			c.learner.Store(m.Learner)
-		}
+	if i := slices.IndexFunc(r.members, c.isSelf); i >= 0 {
+		c.learner.Store(r.members[i].Learner)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,7 +185,7 @@ func (c *Cluster) Follow(applied *node.Membership) {
 		defer c.mu.Unlock()
 		c.connectMembers(c.set)
 	})
-	if slices.Contains(r.removed, id) {
+	if slices.Contains(r.removed, c.cfg.Identity.MemberID) {
 		c.leave()
 	}
 }
@@ -225,10 +194,9 @@ func (c *Cluster) Follow(applied *node.Membership) {
 func (c *Cluster) leave() {
 	c.leaving.Do(func() {
 		time.AfterFunc(removalGrace, func() {
-			if c.stopped.Err() != nil {
-				return
+			if c.stopped.Err() == nil {
+				c.cfg.Removed(slices.Contains(c.current().removed, c.cfg.Identity.MemberID))
 			}
-			c.cfg.Removed(slices.Contains(c.current().removed, c.cfg.Identity.MemberID))
 		})
 	})
 }

@@ -38,23 +38,23 @@ type Discovery struct {
 
 // discover registers this member, waits for the others, and sets initial-cluster. known says that the member was
 // registered already, so it may have run before.
-func (b *bootstrapper) discover(ctx context.Context) (known bool, err error) {
-	cfg, d, advertised := &b.cfg, b.cfg.Discovery, b.cfg.PeerURLs
-	c, err := d.Connect(b.cfg.Logger)
+func (b *BootstrapConfig) discover(ctx context.Context) (known bool, err error) {
+	d := b.Discovery
+	c, err := d.Connect(b.Logger)
 	if err != nil {
 		return false, fmt.Errorf("discovery: %w", err)
 	}
 	defer func() { _ = c.Close() }()
 	r := &registry{
-		client: c, log: b.cfg.Logger.With("discovery-token", d.Token), root: path.Join(discoveryRoot, d.Token),
-		self: hex(memberID(advertised, d.Token)), value: formatMember(cfg.Name, advertised),
+		client: c, log: b.Logger.With("discovery-token", d.Token), root: path.Join(discoveryRoot, d.Token),
+		self: hex(memberID(b.PeerURLs, d.Token)), value: formatMember(b.Name, b.PeerURLs),
 	}
 	spec, known, err := r.join(ctx)
 	if err != nil {
 		return known, fmt.Errorf("discovery of %q at %s: %w", d.Token, strings.Join(d.Endpoints, ","), err)
 	}
-	b.cfg.Logger.Info("discovery has found the members", "initial-cluster", spec)
-	cfg.InitialCluster, cfg.Token = spec, d.Token
+	b.Logger.Info("discovery has found the members", "initial-cluster", spec)
+	b.InitialCluster, b.Token = spec, d.Token
 	return known, nil
 }
 
@@ -69,9 +69,10 @@ type registry struct {
 
 // registrations are the contents of a registry at one revision.
 type registrations struct {
-	size    int
-	members []client.KV // the oldest first
-	rev     client.Revision
+	size       int
+	members    []client.KV // the oldest first
+	rev        client.Revision
+	registered bool // this member is one of them
 }
 
 // join follows etcd's protocol: register unless the cluster is full, and wait. The first members by create revision form
@@ -81,9 +82,7 @@ func (r *registry) join(ctx context.Context) (spec string, known bool, err error
 	if err != nil {
 		return "", false, err
 	}
-	if known, err = r.checkAdmitted(before); err != nil {
-		return "", known, err
-	}
+	known = before.registered
 	if err := r.retry(ctx, "register", func() error {
 		_, err := r.client.Put(ctx, r.key(r.self), []byte(r.value))
 		return err
@@ -93,9 +92,6 @@ func (r *registry) join(ctx context.Context) (spec string, known bool, err error
 	for {
 		now, err := r.read(ctx)
 		if err != nil {
-			return "", known, err
-		}
-		if _, err := r.checkAdmitted(now); err != nil {
 			return "", known, err
 		}
 		if len(now.members) >= now.size {
@@ -114,7 +110,7 @@ func (r *registry) join(ctx context.Context) (spec string, known bool, err error
 
 func (r *registry) key(id string) string { return path.Join(r.root, "members") + "/" + id }
 
-// read reads the size and the members.
+// read reads the size and the members. It fails if the cluster is full without this member.
 func (r *registry) read(ctx context.Context) (found registrations, err error) {
 	err = r.retry(ctx, "read", func() error {
 		size, err := r.client.GetOne(ctx, path.Join(r.root, "_config/size"))
@@ -139,18 +135,13 @@ func (r *registry) read(ctx context.Context) (found registrations, err error) {
 			}
 			r.log.Warn("ignoring a key of the discovery service that is not a member", "key", kv.Key)
 		}
+		i := slices.IndexFunc(found.members, func(kv client.KV) bool { return kv.Key == r.key(r.self) })
+		if found.registered = i >= 0; i < 0 && len(found.members) >= found.size || i >= found.size {
+			return fmt.Errorf("%w: cluster is full: its size is %d, and other members registered first", ErrDiscovery, found.size)
+		}
 		return nil
 	})
 	return found, err
-}
-
-// checkAdmitted reports whether this member is registered, and fails if the cluster is full without it.
-func (r *registry) checkAdmitted(found registrations) (known bool, err error) {
-	i := slices.IndexFunc(found.members, func(kv client.KV) bool { return kv.Key == r.key(r.self) })
-	if i < 0 && len(found.members) >= found.size || i >= found.size {
-		return i >= 0, fmt.Errorf("%w: cluster is full: its size is %d, and other members registered first", ErrDiscovery, found.size)
-	}
-	return i >= 0, nil
 }
 
 // spec returns the members as Config.InitialCluster has them.

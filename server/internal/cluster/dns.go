@@ -30,27 +30,23 @@ type Resolver interface {
 
 // findByDNS sets initial-cluster from the records, and the peer URL by which they name this member: the others know it
 // by that, even if it advertises the address that the name resolves to.
-func (b *bootstrapper) findByDNS(ctx context.Context) error {
-	cfg := &b.cfg
-	d, names := cfg.DNS, cfg.Resolver
-	urls, err := d.Records(ctx, names)
-	if err == nil {
-		var mine string
-		if mine, err = pickMine(newHostMatcher(ctx, names), urls, cfg.PeerURLs, cfg.Name); err == nil {
-			parts := make([]string, len(urls))
-			for i, u := range urls {
-				parts[i] = u + "=" + u // the others' names are not known
-				if u == mine {
-					parts[i] = cfg.Name + "=" + u
-				}
-			}
-			cfg.InitialCluster = strings.Join(parts, ",")
-			b.cfg.Logger.Info("found the members in the DNS", "domain", d.Domain, "initial-cluster", cfg.InitialCluster)
-			cfg.PeerURLs = []string{mine}
-			return nil
-		}
+func (b *BootstrapConfig) findByDNS(ctx context.Context) error {
+	urls, err := b.DNS.Records(ctx, b.Resolver)
+	if err != nil {
+		return err
 	}
-	return fmt.Errorf("discovery by SRV records of %s: %w", d.Domain, err)
+	mine, err := pickMine(newHostMatcher(ctx, b.Resolver), urls, b.PeerURLs, b.Name)
+	if err != nil {
+		return err
+	}
+	parts := make([]string, len(urls))
+	for i, u := range urls {
+		parts[i] = u + "=" + u // the others' names are not known
+	}
+	parts[slices.Index(urls, mine)] = b.Name + "=" + mine
+	b.InitialCluster, b.PeerURLs = strings.Join(parts, ","), []string{mine}
+	b.Logger.Info("found the members in the DNS", "domain", b.DNS.Domain, "initial-cluster", b.InitialCluster)
+	return nil
 }
 
 // Records returns the sorted peer URLs of the records. A service may have none, but a failed lookup is an error, since

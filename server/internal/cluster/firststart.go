@@ -53,13 +53,13 @@ type newMember struct {
 
 // conflict returns why a peer's view of the cluster forbids the start. A restored cluster has ids that the flags do not
 // yield, so there the member is recognized by its peer URLs.
-func (n newMember) conflict(v peerView) error {
-	for _, m := range v.members {
+func (n newMember) conflict(v View) error {
+	for _, m := range v.Members {
 		switch {
-		case v.cluster == n.ClusterID && m.ID == n.MemberID:
+		case v.ClusterID == n.ClusterID && m.ID == n.MemberID:
 			return checkNeverRan(m)
-		case v.cluster != n.ClusterID && !n.restored && hasRun(m) && endpoint.Same(m.PeerURLs, n.peerURLs):
-			return fmt.Errorf("%w; to replace cluster %s by a new one, stop all of its members first", checkNeverRan(m), hex(v.cluster))
+		case v.ClusterID != n.ClusterID && !n.restored && hasRun(m) && endpoint.Same(m.PeerURLs, n.peerURLs):
+			return fmt.Errorf("%w; to replace cluster %s by a new one, stop all of its members first", checkNeverRan(m), hex(v.ClusterID))
 		}
 	}
 	return nil
@@ -76,13 +76,15 @@ func (c *Cluster) checkFirstStart() {
 		var conflict error
 		agreeing, running := 1, false
 		// Wait for every peer unless one is decisive: the first response may be that of another emptied member.
-		_ = askPeers(c.stopped, peerURLsOf(c.others()), c.cfg.Secure, func(v peerView) bool {
-			if conflict = self.conflict(v); conflict == nil && v.cluster == self.ClusterID {
+		for v, err := range askPeers(c.stopped, peerURLsOf(c.others()), c.cfg.Secure) {
+			if conflict = self.conflict(v); err == nil && v.ClusterID == self.ClusterID {
 				agreeing++
-				running = slices.ContainsFunc(v.members, hasRun)
+				running = slices.ContainsFunc(v.Members, hasRun)
 			}
-			return conflict != nil || running
-		})
+			if conflict != nil || running {
+				break
+			}
+		}
 		switch {
 		case conflict != nil:
 			c.lost.Do(func() { c.cfg.DataLost(conflict) })

@@ -19,13 +19,13 @@ import (
 
 // initialMembers computes the ids of a new cluster as etcd does: a member's is the hash of its peer URLs and the token,
 // and the cluster's the hash of its members' ids. Equal flags give equal ids on every member.
-func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.Member, wal.Identity, error) {
+func initialMembers(c datadir.Founder, same func(a, b []string) bool) (seed datadir.Seed, _ error) {
 	cluster, err := Parse(cmp.Or(c.InitialCluster, formatMember(c.Name, c.PeerURLs)))
 	if err != nil {
-		return nil, wal.Identity{}, err
+		return seed, err
 	}
 	if _, err := ownURLs(cluster, c, same); err != nil {
-		return nil, wal.Identity{}, err
+		return seed, err
 	}
 	var members []state.Member
 	var id wal.Identity
@@ -40,12 +40,12 @@ func initialMembers(c datadir.Founder, same func(a, b []string) bool) ([]state.M
 	h := sha1.New()
 	for i, m := range members {
 		if i > 0 && members[i-1].ID == m.ID {
-			return nil, wal.Identity{}, fmt.Errorf("initial-cluster gives %q and %q the same peer URLs", members[i-1].Name, m.Name)
+			return seed, fmt.Errorf("initial-cluster gives %q and %q the same peer URLs", members[i-1].Name, m.Name)
 		}
 		_ = binary.Write(h, binary.BigEndian, m.ID)
 	}
 	id.ClusterID = binary.BigEndian.Uint64(h.Sum(nil))
-	return members, id, nil
+	return datadir.Seed{Members: members, Identity: id}, nil
 }
 
 // ownURLs returns this member's URLs in initial-cluster, which must be the same as the advertised ones.
@@ -73,9 +73,8 @@ func memberID(urls []string, token string) uint64 {
 }
 
 // Founders implements datadir.Founders.
-func Founders(f datadir.Founder) (seed datadir.Seed, err error) {
-	seed.Members, seed.Identity, err = initialMembers(f, newHostMatcher(context.Background(), net.DefaultResolver).sameURLs)
-	return seed, err
+func Founders(f datadir.Founder) (datadir.Seed, error) {
+	return initialMembers(f, newHostMatcher(context.Background(), net.DefaultResolver).sameURLs)
 }
 
 // Parse reads "name=url,name=url".

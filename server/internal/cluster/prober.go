@@ -26,12 +26,6 @@ const (
 	probeTimeout  = time.Second
 )
 
-// PeerIndexStore keeps the peers' reported indexes across restarts. It may lose updates.
-type PeerIndexStore interface {
-	PeerIndexes() map[uint64]uint64
-	SavePeerIndexes(map[uint64]uint64) error
-}
-
 // pings is what the pings have shown, by member id.
 type pings struct {
 	wake chan struct{} // capacity 1: a peer may need its first ping
@@ -72,13 +66,12 @@ func (c *Cluster) Connected() {
 
 // probe pings until the member stops.
 func (c *Cluster) probe() {
-	ticker := time.NewTicker(probeInterval)
-	defer ticker.Stop()
+	probes := time.Tick(probeInterval)
 	for {
 		select {
 		case <-c.stopped.Done():
 			return
-		case <-ticker.C:
+		case <-probes:
 			c.ProbeAll(c.stopped)
 		case <-c.pings.wake:
 			for _, m := range c.others() {
@@ -108,7 +101,7 @@ func (c *Cluster) ProbeAll(ctx context.Context) {
 	c.pings.unsaved = false
 	c.pings.mu.Unlock()
 	if unsaved {
-		if err := c.cfg.PeerIndexes.SavePeerIndexes(reported); err != nil {
+		if err := c.cfg.Dir.SavePeerIndexes(reported); err != nil {
 			c.log.Warn("cannot save the peers' indexes", "err", err)
 		}
 	}

@@ -85,16 +85,10 @@ func (c *Cluster) mayRemove(id uint64) error {
 		return nil
 	}
 	members := c.cfg.Store.Members()
-	rest := members[:0:0]
-	for _, m := range members {
-		if m.ID == id && m.Learner {
-			return nil
-		}
-		if m.ID != id {
-			rest = append(rest, m)
-		}
+	if slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == id && m.Learner }) {
+		return nil
 	}
-	left, started := voters(rest)
+	left, started := voters(slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == id }))
 	if started < quorum(len(left)) {
 		return rpc.ErrNotEnoughStarted
 	}
@@ -122,12 +116,12 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, e
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, rpc.ErrTimeout)
 	defer cancel()
 	body := protowire.AppendVarint(nil, id)
-	return c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) })
+	return c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) }, c.membersNow)
 }
 
 // promoteBy asks until a leader responds. After a lost response, a
 // member that is not a learner was promoted.
-func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]*pb.Member, error) {
+func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error), members func(context.Context) ([]*pb.Member, error)) ([]*pb.Member, error) {
 	for lost := false; ; {
 		response, err := ask()
 		lost = lost || err != nil && !errors.Is(err, rpc.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
@@ -137,7 +131,7 @@ func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error)) ([]
 				err = proto.Unmarshal(response[1:], list)
 			}
 			if lost && errors.Is(err, state.ErrMemberNotLearner) {
-				return c.membersNow(ctx)
+				return members(ctx)
 			}
 			if !errors.Is(err, node.ErrNotLeading) {
 				return list.Members, err
@@ -235,14 +229,14 @@ func (c *Cluster) Learner() bool { return c.learner.Load() }
 
 // MoveLeader implements rpc.Mover.
 func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
-	if !c.leading() {
+	if !c.cfg.Node.Leading() {
 		return rpc.ErrNotLeader
 	}
 	voting, _ := voters(c.cfg.Store.Members())
 	if !slices.ContainsFunc(voting, func(m state.Member) bool { return m.ID == to }) {
 		return rpc.ErrBadLeaderTransferee
 	}
-	return c.cfg.Leadership.MoveLeader(ctx, to)
+	return c.cfg.Node.MoveLeader(ctx, to)
 }
 
 // AddMember implements rpc.Membership.
@@ -269,10 +263,10 @@ func (c *Cluster) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, er
 	// Move the leader first, so that no request waits for an election. If that fails, the removal proceeds.
 	switch {
 	case id != c.cfg.Node.Leader():
-	case c.leading():
-		c.cfg.Leadership.HandOver(ctx, "the member is being removed")
+	case c.cfg.Node.Leading():
+		c.cfg.Node.HandOver(ctx, "the member is being removed")
 	case !c.learner.Load():
-		c.cfg.Leadership.TakeOver(ctx, id)
+		c.cfg.Node.TakeOver(ctx, id)
 	}
 	if id == c.cfg.Identity.MemberID {
 		return c.removeSelf(ctx)
@@ -291,7 +285,7 @@ func (c *Cluster) removeSelf(ctx context.Context) ([]*pb.Member, error) {
 	if err == nil || c.rejected.Err() == nil {
 		return members, err
 	}
-	return memberProtos(slices.DeleteFunc(slices.Clone(c.cfg.Store.Members()), c.isSelf)), nil
+	return memberProtos(slices.DeleteFunc(c.cfg.Store.Members(), c.isSelf)), nil
 }
 
 // UpdateMember implements rpc.Membership.

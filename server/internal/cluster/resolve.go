@@ -49,7 +49,7 @@ func (c *Cluster) learnMembers() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := *c.set
-	for _, m := range v.members {
+	for _, m := range v.Members {
 		if !next.knows(m.ID) {
 			next.learned = append(slices.Clone(next.learned), m)
 			c.log.Info("learned of a new member from a peer", "id", hex(m.ID), "name", m.Name)
@@ -61,9 +61,9 @@ func (c *Cluster) learnMembers() bool {
 }
 
 // askOwnCluster returns the first response from urls, and whether it is from this cluster.
-func (c *Cluster) askOwnCluster(urls []string) (peerView, bool) {
+func (c *Cluster) askOwnCluster(urls []string) (View, bool) {
 	ctx, cancel := context.WithTimeout(c.stopped, joinTimeout)
 	defer cancel()
-	v, err := firstResponse(ctx, urls, c.cfg.Secure)
-	return v, err == nil && v.cluster == c.cfg.Identity.ClusterID
+	v, err := Ask(ctx, urls, c.cfg.Secure)
+	return v, err == nil && v.ClusterID == c.cfg.Identity.ClusterID
 }

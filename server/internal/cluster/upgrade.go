@@ -27,7 +27,7 @@ func (c *Cluster) highestVersion() state.ClusterVersion {
 // RaiseVersion raises the cluster version, if this member leads and all members support a higher one. A member that is
 // down counts as version 0, since it may return as any build.
 func (c *Cluster) RaiseVersion() {
-	if !c.leading() {
+	if !c.cfg.Node.Leading() {
 		return
 	}
 	lowest := c.highestVersion()
