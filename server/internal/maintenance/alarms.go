@@ -52,14 +52,15 @@ func (a *Alarms) Follow(b node.Batch, log *slog.Logger) bool {
 	return true
 }
 
-// clearAlarm proposes, on the leader, to end an alarm that a member raised.
-func clearAlarm(p Proposer, a state.Alarm) {
-	if !p.Leading() {
-		return
+// clear proposes, on the leader, to end the alarms that match and that a member raised.
+func (a *Alarms) clear(p Proposer, match func(state.Alarm) bool) {
+	for _, each := range a.List() {
+		if each.Raised && match(each) && p.Leading() {
+			_ = p.ProposeOnce(state.Command{Kind: state.KindRaise, Request: &pb.AlarmRequest{ // the caller's next round tries again
+				Action: pb.AlarmRequest_DEACTIVATE, MemberID: each.Member, Alarm: each.Type,
+			}})
+		}
 	}
-	_ = p.ProposeOnce(state.Command{Kind: state.KindRaise, Request: &pb.AlarmRequest{ // the caller's next round tries again
-		Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.Member, Alarm: a.Type,
-	}})
 }
 
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }

@@ -14,13 +14,8 @@ import (
 
 // archive reads for watchers what the event history in memory no longer holds.
 type archive struct {
-	rows  *checkpoint.Store
-	store *node.Store
-}
-
-// Scan implements watch.Archive.
-func (a archive) Scan(from, to int64, fn func(*state.Version) bool) error {
-	return a.rows.Scan(from, to, fn)
+	*checkpoint.Store // has Scan
+	store             *node.Store
 }
 
 // At implements watch.Archive.

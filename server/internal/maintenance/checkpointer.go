@@ -127,7 +127,7 @@ func (k *Checkpointer) Save(ctx context.Context) error {
 
 // save writes what changed since the last checkpoint. Only after the commit is
 // durable are the machine, the replica and the log told, so whatever they let
-// go of can be read from the checkpoint .
+// go of can be read from the checkpoint.
 func (k *Checkpointer) save() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -147,8 +147,7 @@ func (k *Checkpointer) save() error {
 	}
 	k.cfg.SaveTook(time.Since(began).Seconds())
 	k.cfg.Store.With(func(m *state.Machine) { m.Archived(changes.Revision) })
-	at := replica.Snapshot{Index: changes.Index, Term: changes.Term, ConfState: conf}
-	k.cfg.Checkpointed(at)
+	k.cfg.Checkpointed(replica.Snapshot{Index: changes.Index, Term: changes.Term, ConfState: conf})
 	return nil
 }
 

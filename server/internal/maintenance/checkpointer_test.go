@@ -88,7 +88,7 @@ func (c *Compactor) proposed() []int64 {
 // A history that is within its bounds stays whole, also that of a store which was never compacted.
 func TestNothingToCompact(t *testing.T) {
 	k, _ := overLimit()
-	k.policy.historyBytes++
+	k.cfg.HistoryBytes++
 	require.Empty(t, k.proposed())
 }
 

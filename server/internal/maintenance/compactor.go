@@ -22,10 +22,8 @@ type Retention struct {
 // ParseRetention reads etcd's pair of flags. A plain number is hours in the
 // periodic mode, as in etcd.
 func ParseRetention(mode, value string) (Retention, error) {
-	n, numeric := int64(0), false
-	if v, err := strconv.ParseInt(value, 10, 64); err == nil {
-		n, numeric = v, true
-	}
+	n, err := strconv.ParseInt(value, 10, 64)
+	numeric := err == nil
 	switch mode {
 	case "periodic":
 		d, err := time.ParseDuration(value)
@@ -52,26 +50,40 @@ type sample struct {
 	revision int64
 }
 
-// compactionPolicy decides up to which revision history may be dropped.
-type compactionPolicy struct {
-	keep         Retention
-	historyBytes int64
-	samples      []sample  // ascending; of the last period, at most samplesMax
-	retained     int64     // how far the retention alone allowed the last target to go
-	warned       time.Time // when compaction against the retention was last logged
+// CompactorConfig is everything that a Compactor uses.
+type CompactorConfig struct {
+	Retention Retention
+	// HistoryBytes is the size beyond which history is dropped whatever the retention.
+	HistoryBytes int64
+
+	Node   Proposer
+	Store  *node.Store
+	Quota  *Quota
+	Logger *slog.Logger
 }
+
+// Compactor proposes compactions. Only the Checkpointer's goroutine calls it.
+type Compactor struct {
+	cfg      CompactorConfig
+	samples  []sample  // ascending; of the last period, at most samplesMax
+	retained int64     // how far the retention alone allowed the last target to go
+	warned   time.Time // when compaction against the retention was last logged
+}
+
+// NewCompactor returns a Compactor.
+func NewCompactor(c CompactorConfig) *Compactor { return &Compactor{cfg: c} }
 
 // earlyCompactionLogInterval is the least time between two warnings about history that is compacted against the retention.
 const earlyCompactionLogInterval = time.Hour
 
 // warnIfEarly logs a compaction that drops history which the retention would keep.
-func (c *compactionPolicy) warnIfEarly(log *slog.Logger, now time.Time, target int64) {
+func (c *Compactor) warnIfEarly(now time.Time, target int64) {
 	if target <= c.retained || !c.warned.IsZero() && now.Sub(c.warned) < earlyCompactionLogInterval {
 		return
 	}
 	c.warned = now
-	log.Warn("history is compacted earlier than auto-compaction-retention asks, for lack of space; "+
-		"raise history-bytes and quota-backend-bytes to keep more", "revision", target, "history-bytes", c.historyBytes)
+	c.cfg.Logger.Warn("history is compacted earlier than auto-compaction-retention asks, for lack of space; "+
+		"raise history-bytes and quota-backend-bytes to keep more", "revision", target, "history-bytes", c.cfg.HistoryBytes)
 }
 
 // samplesMax is how many times within a period the revision is sampled: the
@@ -80,16 +92,16 @@ const samplesMax = 60
 
 // target returns the revision up to which history may be compacted now, or 0.
 // history is the size of what is not current.
-func (c *compactionPolicy) target(now time.Time, revision, compacted, history int64) int64 {
+func (c *Compactor) target(now time.Time, revision, compacted, history int64) int64 {
 	target := int64(0)
-	if c.keep.Revisions > 0 {
-		target = revision - c.keep.Revisions
+	if c.cfg.Retention.Revisions > 0 {
+		target = revision - c.cfg.Retention.Revisions
 	}
-	if c.keep.Period > 0 {
+	if c.cfg.Retention.Period > 0 {
 		target = max(target, c.periodic(now, revision))
 	}
 	c.retained = target
-	if history > c.historyBytes {
+	if history > c.cfg.HistoryBytes {
 		// Half of the history goes at once, so that a store at its bound does not
 		// compact with every batch. Revisions are a fair measure of bytes.
 		target = max(target, halfway(compacted, revision))
@@ -110,40 +122,17 @@ func halfway(compacted, revision int64) int64 {
 }
 
 // periodic returns the revision of one period ago, 0 while there is none.
-func (c *compactionPolicy) periodic(now time.Time, revision int64) int64 {
-	every := c.keep.Period / samplesMax
+func (c *Compactor) periodic(now time.Time, revision int64) int64 {
+	every := c.cfg.Retention.Period / samplesMax
 	if n := len(c.samples); n == 0 || now.Sub(c.samples[n-1].at) >= every {
 		c.samples = append(c.samples, sample{now, revision})
 	}
 	old := int64(0)
-	for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= c.keep.Period {
+	for len(c.samples) > 0 && now.Sub(c.samples[0].at) >= c.cfg.Retention.Period {
 		old = c.samples[0].revision
 		c.samples = c.samples[1:]
 	}
 	return old
-}
-
-// CompactorConfig is everything that a Compactor uses.
-type CompactorConfig struct {
-	Retention Retention
-	// HistoryBytes is the size beyond which history is dropped whatever the retention.
-	HistoryBytes int64
-
-	Node   Proposer
-	Store  *node.Store
-	Quota  *Quota
-	Logger *slog.Logger
-}
-
-// Compactor proposes compactions. Only the Checkpointer's goroutine calls it.
-type Compactor struct {
-	cfg    CompactorConfig
-	policy compactionPolicy
-}
-
-// NewCompactor returns a Compactor.
-func NewCompactor(c CompactorConfig) *Compactor {
-	return &Compactor{cfg: c, policy: compactionPolicy{keep: c.Retention, historyBytes: c.HistoryBytes}}
 }
 
 // propose proposes, on the leader, to drop the history that is past its retention or takes too much space.
@@ -155,7 +144,7 @@ func (c *Compactor) propose(now time.Time) {
 		sweeping = m.SweptTo() < compacted
 	})
 	c.cfg.Store.RefreshSize() // after the look at sweeping: if that is over, the size is the final one
-	target := c.policy.target(now, revision, compacted, c.cfg.Store.HistoryBytes())
+	target := c.target(now, revision, compacted, c.cfg.Store.HistoryBytes())
 	if q := c.cfg.Quota; q.historyCrowds() || q.alarmRaised() && q.crowded() {
 		target = max(target, halfway(compacted, revision))
 	}
@@ -165,7 +154,7 @@ func (c *Compactor) propose(now time.Time) {
 		return
 	}
 	if err := c.cfg.Node.ProposeOnce(state.Command{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: target}}); err == nil {
-		c.policy.warnIfEarly(c.cfg.Logger, now, target)
+		c.warnIfEarly(now, target)
 		c.cfg.Logger.Debug("compaction proposed", "revision", target, "current", revision)
 	}
 }

@@ -39,14 +39,14 @@ func TestCompactorTargets(t *testing.T) {
 	start := time.Unix(1000, 0)
 
 	t.Run("keeps the last revisions", func(t *testing.T) {
-		c := compactionPolicy{keep: Retention{Revisions: 100}, historyBytes: 1 << 20}
+		c := NewCompactor(CompactorConfig{Retention: Retention{Revisions: 100}, HistoryBytes: 1 << 20})
 		require.Zero(t, c.target(start, 90, -1, 0), "nothing to cut yet")
 		require.EqualValues(t, 400, c.target(start, 500, -1, 0))
 		require.Zero(t, c.target(start, 500, 400, 0), "already cut")
 	})
 
 	t.Run("keeps a period", func(t *testing.T) {
-		c := compactionPolicy{keep: Retention{Period: time.Hour}, historyBytes: 1 << 20}
+		c := NewCompactor(CompactorConfig{Retention: Retention{Period: time.Hour}, HistoryBytes: 1 << 20})
 		revision := int64(1)
 		for minute := range 60 {
 			require.Zero(t, c.target(start.Add(time.Duration(minute)*time.Minute), revision, -1, 0))
@@ -58,7 +58,7 @@ func TestCompactorTargets(t *testing.T) {
 	})
 
 	t.Run("cuts half when history is too large", func(t *testing.T) {
-		c := compactionPolicy{historyBytes: 1000}
+		c := NewCompactor(CompactorConfig{HistoryBytes: 1000})
 		require.Zero(t, c.target(start, 500, 100, 1000))
 		require.EqualValues(t, 300, c.target(start, 500, 100, 1001))
 	})
@@ -67,10 +67,10 @@ func TestCompactorTargets(t *testing.T) {
 func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
 	var out bytes.Buffer
 	log, start := slog.New(slog.NewTextHandler(&out, nil)), time.Now()
-	c := compactionPolicy{keep: Retention{Revisions: 900}, historyBytes: 100}
+	c := NewCompactor(CompactorConfig{Retention: Retention{Revisions: 900}, HistoryBytes: 100, Logger: log})
 	compact := func(after time.Duration, history int64) (warnings int) {
 		now := start.Add(after)
-		c.warnIfEarly(log, now, c.target(now, 1000, 0, history))
+		c.warnIfEarly(now, c.target(now, 1000, 0, history))
 		return strings.Count(out.String(), "WARN")
 	}
 	require.Equal(t, 0, compact(0, 100))

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,21 +88,14 @@ func (c *Checker) Dismiss(reports uint64) { c.dismissed.Store(reports) }
 
 // Run scrubs this member's values and, while it leads, compares the members, until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	ticker := time.NewTicker(c.cfg.Interval)
-	defer ticker.Stop()
-	var hashes <-chan time.Time
-	if c.cfg.HashInterval > 0 {
-		t := time.NewTicker(c.cfg.HashInterval)
-		defer t.Stop()
-		hashes = t.C
-	}
-	last := uint64(0) // index of the last comparison's entry
-	scrubbed := ""    // key up to which values were compared with their checksums
+	states, hashes := time.Tick(c.cfg.Interval), time.Tick(c.cfg.HashInterval) // nil for 0
+	last := uint64(0)                                                          // index of the last comparison's entry
+	scrubbed := ""                                                             // key up to which values were compared with their checksums
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-states:
 			scrubbed = c.scrub(scrubbed)
 			if c.cfg.Node.Leading() && c.cfg.Store.Applied() != last {
 				last = c.compareStates(ctx, last)
@@ -142,7 +137,7 @@ func (c *Checker) compareStates(ctx context.Context, before uint64) uint64 {
 	}
 	index := uint64(r.HashRevision)
 	mine := c.fingerprint(index)
-	votes := c.poll(ctx, others, peer.CallFingerprint, protowire.AppendVarint(nil, index))
+	votes := c.poll(ctx, others, peer.CallFingerprint, index)
 	votes[c.cfg.MemberID] = mine
 	c.raiseOrClear(votes, len(others)+1, func(member uint64, majority string) state.Command {
 		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member, Index: index, Sum: []byte(majority)}}
@@ -155,23 +150,28 @@ func (c *Checker) compareStates(ctx context.Context, before uint64) uint64 {
 func (c *Checker) CompareHashes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
 	defer cancel()
-	h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
+	others := c.others()
+	votes, _, err := c.pollHashes(ctx, others)
 	if err != nil {
 		c.cfg.Logger.Warn("cannot compare hashes", "err", err)
 		return
 	}
-	others := c.others()
-	votes := c.poll(ctx, others, peer.CallHashKV, protowire.AppendVarint(nil, uint64(h.Revision)))
-	mine := encodeHash(h)
-	for member, vote := range votes {
-		if !sameCompact(vote, mine) {
-			delete(votes, member) // compacted in between: not comparable
-		}
-	}
-	votes[c.cfg.MemberID] = mine
 	c.raiseOrClear(votes, len(others)+1, func(member uint64, _ string) state.Command {
 		return state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: member}}
 	})
+}
+
+// pollHashes returns the hashes of this member and of the others at this member's revision. Those of another range of
+// revisions, after a compaction in between, are left out.
+func (c *Checker) pollHashes(ctx context.Context, others []uint64) (votes map[uint64]string, revision int64, _ error) {
+	h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	votes = c.poll(ctx, others, peer.CallHashKV, uint64(h.Revision))
+	maps.DeleteFunc(votes, func(_ uint64, vote string) bool { return !strings.HasPrefix(vote, string(encodeCompact(h))) })
+	votes[c.cfg.MemberID] = string(encodeHash(h))
+	return votes, h.Revision, nil
 }
 
 // raiseOrClear raises the CORRUPT alarm for each member that differs from the majority, and clears the alarms once all
@@ -189,13 +189,8 @@ func (c *Checker) raiseOrClear(votes map[uint64]string, members int, report func
 		return
 	}
 	c.comparisons.Add(1)
-	if len(differing) > 0 {
-		return
-	}
-	for _, a := range c.cfg.Alarms.List() {
-		if a.Type == pb.AlarmType_CORRUPT && a.Raised && a.Member != 0 {
-			clearAlarm(c.cfg.Node, a)
-		}
+	if len(differing) == 0 {
+		c.cfg.Alarms.clear(c.cfg.Node, func(a state.Alarm) bool { return a.Type == pb.AlarmType_CORRUPT && a.Member != 0 })
 	}
 }
 
@@ -234,13 +229,13 @@ func (c *Checker) others() (ids []uint64) {
 }
 
 // poll calls the members and returns the responses that are not empty.
-func (c *Checker) poll(ctx context.Context, members []uint64, method byte, request []byte) map[uint64]string {
+func (c *Checker) poll(ctx context.Context, members []uint64, method byte, argument uint64) map[uint64]string {
 	var mu sync.Mutex // protects votes
 	votes := make(map[uint64]string)
 	var wg sync.WaitGroup
 	for _, id := range members {
 		wg.Go(func() {
-			answer, err := c.cfg.Call(ctx, id, method, request)
+			answer, err := c.cfg.Call(ctx, id, method, protowire.AppendVarint(nil, argument))
 			if err != nil || len(answer) == 0 {
 				c.cfg.Logger.Debug("a member did not answer a comparison", "member", hex(id), "err", err)
 				return
@@ -274,7 +269,7 @@ func (c *Checker) ServeCall(ctx context.Context, method byte, body []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
-	return []byte(encodeHash(h)), nil
+	return encodeHash(h), nil
 }
 
 // fingerprint returns the fingerprint taken at index, or "" if it is no longer kept.
@@ -287,16 +282,13 @@ func (c *Checker) fingerprint(index uint64) (sum string) {
 	return sum
 }
 
-func encodeHash(h checkpoint.KVHash) string {
-	b := protowire.AppendVarint(nil, uint64(h.Compact+1))
-	return string(protowire.AppendVarint(b, uint64(h.Hash)))
+// encodeHash returns the response to peer.CallHashKV, which begins with encodeCompact.
+func encodeHash(h checkpoint.KVHash) []byte {
+	return protowire.AppendVarint(encodeCompact(h), uint64(h.Hash))
 }
 
-// sameCompact reports whether two hashes are of the same range of revisions.
-func sameCompact(a, b string) bool {
-	x, n := protowire.ConsumeVarint([]byte(a))
-	y, k := protowire.ConsumeVarint([]byte(b))
-	return n > 0 && k > 0 && x == y
+func encodeCompact(h checkpoint.KVHash) []byte {
+	return protowire.AppendVarint(nil, uint64(h.Compact+1))
 }
 
 // CheckAlarm ends this member if the log says that its data is wrong. It is called when the alarms change, and once
@@ -346,23 +338,20 @@ func (c *Checker) agrees(ctx context.Context) (bool, error) {
 	defer cancel()
 	others := c.others()
 	for {
-		h, err := c.cfg.Checkpointer.hashKV(ctx, 0)
+		votes, revision, err := c.pollHashes(ctx, others)
 		if err != nil {
 			return false, nil // the member stops, or its checkpoint fails: others report that
 		}
-		mine, same := encodeHash(h), 1
-		for member, vote := range c.poll(ctx, others, peer.CallHashKV, protowire.AppendVarint(nil, uint64(h.Revision))) {
-			if vote == mine {
-				same++
-			} else if sameCompact(vote, mine) {
-				return false, fmt.Errorf("its hash at revision %d differs from that of member %s", h.Revision, hex(member))
+		for member, vote := range votes {
+			if vote != votes[c.cfg.MemberID] {
+				return false, fmt.Errorf("its hash at revision %d differs from that of member %s", revision, hex(member))
 			}
 		}
-		if same == len(others)+1 {
+		if len(votes) == len(others)+1 {
 			return true, nil
 		}
 		if !backoff.Sleep(ctx, initialCheckRetry) {
-			return same > (len(others)+1)/2, nil
+			return len(votes) > (len(others)+1)/2, nil
 		}
 	}
 }

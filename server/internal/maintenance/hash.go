@@ -58,7 +58,7 @@ func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (rpc.KVHash, error
 		return h, nil
 	}
 	found, err := k.hashKV(ctx, rev)
-	h := rpc.KVHash{Hash: found.Hash, Compact: found.Compact, Revision: found.Revision, Current: found.Current}
+	h := rpc.KVHash(found)
 	if err == nil {
 		k.given.add(h)
 	}

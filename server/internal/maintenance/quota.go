@@ -131,11 +131,7 @@ func (q *Quota) clearIfRoom(now time.Time) time.Duration {
 		q.fullSince = now
 	}
 	if !q.crowded() && now.Sub(q.fullSince) >= q.cfg.Hold {
-		for _, a := range q.cfg.Alarms.List() {
-			if isNoSpace(a) && a.Raised {
-				clearAlarm(q.cfg.Node, a)
-			}
-		}
+		q.cfg.Alarms.clear(q.cfg.Node, isNoSpace)
 	}
 	return noSpaceInterval
 }
