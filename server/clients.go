@@ -81,7 +81,7 @@ func (s *Server) openAPI() error {
 	f, limits := &s.api, s.cfg.Limits
 	g := grpc.NewServer(grpcOptions(s.cfg)...)
 	s.registerServices(g)
-	site, err := s.newSite()
+	site, monitoring, err := s.newSite()
 	if err = cmp.Or(err, auth.CheckMethods(f.registry.Methods())); err != nil {
 		g.Stop()
 		return err
@@ -94,7 +94,7 @@ func (s *Server) openAPI() error {
 			GRPC: g, HTTP: h, HandshakeTimeout: limits.HandshakeTimeout, MaxStreams: limits.maxStreams(), Logger: s.log,
 		})
 	}
-	f.http, f.metrics = serve(nil, site), serve(nil, site.Health())
+	f.http, f.metrics = serve(nil, site), serve(nil, monitoring)
 	if len(s.listeners.http) > 0 {
 		f.clients = serve(g, nil)
 	} else {
@@ -178,14 +178,16 @@ func (s *Server) registerServices(g *grpc.Server) {
 }
 
 // newSite makes what the member serves over plain HTTP.
-func (s *Server) newSite() (*web.Site, error) {
+func (s *Server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
 		Node: webNode{backend{s}}, Metrics: s.metrics.web, Logger: s.log,
+		Versions: web.Versions{Server: etcdVersion, Cluster: clusterVersion, Storage: storageVersion}, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {
 		cfg.Gateway = &web.Gateway{
-			Conn: rpc.ForGateway(s.api.local), MaxRequestBytes: s.cfg.MaxRequestBytes, NeedsUsers: s.needsUsers,
+			Conn: rpc.ForGateway(s.api.local), MaxRequestBytes: s.cfg.MaxRequestBytes,
+			NeedsUsers: func() bool { return s.store.Auth().Enabled() },
 		}
 	}
 	return web.New(cfg)

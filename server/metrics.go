@@ -29,10 +29,10 @@ const slowApply = 100 * time.Millisecond
 
 func (m *metrics) init(s *Server) {
 	m.web = web.NewMetrics(s.collect)
-	const first, count = 0.001, 14 // as in etcd: 1 ms to 8 s
-	m.walSync = m.web.Histogram("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", first, count)
-	m.commit = m.web.Histogram("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.", first, count)
-	m.apply = m.web.Histogram("latchkey_apply_duration_seconds", "Duration of applying a batch of entries.", 0.00001, 20)
+	disk := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
+	m.walSync = m.web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", disk)()
+	m.commit = m.web.Histograms("etcd_disk_backend_commit_duration_seconds", "Duration of checkpoint commits.", disk)()
+	m.apply = m.web.Histograms("latchkey_apply_duration_seconds", "Duration of applying a batch of entries.", web.Doubling(0.00001, 20))()
 	m.roundTrip = m.web.Histograms("etcd_network_peer_round_trip_time_seconds", "Round-trip time to other members.",
 		web.Doubling(0.0001, 16), "To")
 	if s.cfg.Web.ExtensiveMetrics {

@@ -5,21 +5,8 @@ import "context"
 // clusterVersion is the version that the members have agreed to serve.
 const clusterVersion = "3.7.0"
 
-// needsUsers reports whether authentication is enabled.
-func (s *Server) needsUsers() bool { return backend{s}.Auth().Enabled() }
-
 // webNode implements web.Node.
 type webNode struct{ backend }
-
-// Versions implements web.Node. The cluster's version is known once the member has joined.
-func (n webNode) Versions() (server, cluster, storage string, known bool) {
-	select {
-	case <-n.ready:
-		known = true
-	default:
-	}
-	return etcdVersion, clusterVersion, storageVersion, known
-}
 
 // Alarms implements web.Node.
 func (n webNode) Alarms() []string {

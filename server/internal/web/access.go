@@ -59,11 +59,9 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodOptions {
 		return
 	}
-	if a.foreign != nil {
-		if err := a.foreign.Check(r); err != nil {
-			http.Error(w, "Cross-origin requests are not allowed. List the origin with --cors.", http.StatusForbidden)
-			return
-		}
+	if a.foreign != nil && a.foreign.Check(r) != nil {
+		http.Error(w, "Cross-origin requests are not allowed. List the origin with --cors.", http.StatusForbidden)
+		return
 	}
 	a.next.ServeHTTP(w, r)
 }

@@ -1,9 +1,9 @@
 package web
 
 import (
-	"encoding/json"
 	"expvar"
 	"fmt"
+	"io"
 	"net/http"
 	"runtime"
 	"runtime/pprof"
@@ -13,20 +13,22 @@ import (
 	"time"
 )
 
+// Versions is the body of /version.
+type Versions struct {
+	Server  string `json:"etcdserver"`
+	Cluster string `json:"etcdcluster"`
+	Storage string `json:"storage"`
+}
+
 // serveVersion answers /version. Clients take the versions apart, so there is no answer before the cluster's is known.
-func serveVersion(w http.ResponseWriter, n Node) {
-	server, cluster, storage, known := n.Versions()
-	if !known {
+func serveVersion(w http.ResponseWriter, cfg Config) {
+	select {
+	case <-cfg.Ready:
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(plain(cfg.Versions))
+	default:
 		http.Error(w, "the member has not joined its cluster yet", http.StatusServiceUnavailable)
-		return
 	}
-	b, _ := json.Marshal(struct { // strings always encode
-		Server  string `json:"etcdserver"`
-		Cluster string `json:"etcdcluster"`
-		Storage string `json:"storage"`
-	}{server, cluster, storage})
-	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(b)
 }
 
 // serveVars answers /debug/vars with the process's variables, but for its command line, which may hold secrets.
@@ -74,7 +76,7 @@ func handleProfiles(mux *http.ServeMux) {
 		binaryUnless(w, level > 0, name)
 		_ = p.WriteTo(w, level)
 	})
-	timed := func(kind string, usual time.Duration, start func(w http.ResponseWriter) error, stop func()) {
+	timed := func(kind string, usual time.Duration, start func(io.Writer) error, stop func()) {
 		mux.HandleFunc(profilePrefix+kind, func(w http.ResponseWriter, r *http.Request) {
 			binaryUnless(w, false, kind)
 			if err := start(w); err != nil {
@@ -89,8 +91,8 @@ func handleProfiles(mux *http.ServeMux) {
 			}
 		})
 	}
-	timed("profile", profileDefault, func(w http.ResponseWriter) error { return pprof.StartCPUProfile(w) }, pprof.StopCPUProfile)
-	timed("trace", traceDefault, func(w http.ResponseWriter) error { return trace.Start(w) }, trace.Stop)
+	timed("profile", profileDefault, pprof.StartCPUProfile, pprof.StopCPUProfile)
+	timed("trace", traceDefault, trace.Start, trace.Stop)
 	mux.HandleFunc(profilePrefix+"symbol", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprint(w, "num_symbols: 0\n") // the profiles have their symbols
 	})

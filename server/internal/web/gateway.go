@@ -65,12 +65,14 @@ func newGateway(cfg Gateway) (*gateway, error) {
 	g := &gateway{limit: 2 * int64(cfg.MaxRequestBytes)}
 	g.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler()),
-		runtime.WithErrorHandler(writeError),
+		runtime.WithErrorHandler(func(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+			writeError(w, err)
+		}),
 		runtime.WithIncomingHeaderMatcher(incoming),
 		runtime.WithMetadata(token),
 	)
 	ctx, cc := context.Background(), quietConn{cfg.Conn}
-	err := errors.Join(
+	return g, errors.Join(
 		gw.RegisterKVHandlerClient(ctx, g.mux, pb.NewKVClient(cc)),
 		gw.RegisterWatchHandlerClient(ctx, g.mux, pb.NewWatchClient(cc)),
 		gw.RegisterLeaseHandlerClient(ctx, g.mux, pb.NewLeaseClient(cc)),
@@ -79,10 +81,6 @@ func newGateway(cfg Gateway) (*gateway, error) {
 		gw.RegisterAuthHandlerClient(ctx, g.mux, pb.NewAuthClient(cc)),
 		lockgw.RegisterLockHandlerClient(ctx, g.mux, v3lockpb.NewLockClient(cc)),
 		electiongw.RegisterElectionHandlerClient(ctx, g.mux, v3electionpb.NewElectionClient(cc)))
-	if err != nil {
-		return nil, err
-	}
-	return g, nil
 }
 
 // token passes the user's token on: a header "Authorization", which may begin as bearer tokens do.
@@ -113,7 +111,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if streaming[r.URL.Path] || observing[r.URL.Path] {
 		defer g.streams.Add(-1)
 		if g.streams.Add(1) > streamsMax {
-			g.refuse(w, r, rpctypes.ErrGRPCRequestTooManyRequests)
+			writeError(w, rpctypes.ErrGRPCRequestTooManyRequests)
 			return
 		}
 	}
@@ -124,7 +122,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := g.body(w, r)
 	defer g.held.Add(-int64(cap(body)))
 	if err != nil {
-		g.refuse(w, r, err)
+		writeError(w, err)
 		return
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
@@ -139,11 +137,6 @@ func (g *gateway) short(r *http.Request) bool {
 	return r.ProtoMajor == 1 && 0 <= r.ContentLength && r.ContentLength <= g.limit
 }
 
-func (g *gateway) refuse(w http.ResponseWriter, r *http.Request, err error) {
-	_, out := runtime.MarshalerForRequest(g.mux, r)
-	writeError(r.Context(), g.mux, out, w, r, err)
-}
-
 // bodyStep is the least room that a body is read into.
 const bodyStep = 512
 
@@ -153,25 +146,18 @@ func (g *gateway) body(w http.ResponseWriter, r *http.Request) (b []byte, err er
 	if err := rc.SetReadDeadline(time.Now().Add(bodyTimeout)); err == nil {
 		defer func() { _ = rc.SetReadDeadline(time.Time{}) }()
 	}
-	grow := func(n int64) error {
-		if g.held.Add(n) > bodiesMax {
-			g.held.Add(-n)
-			return rpctypes.ErrGRPCRequestTooManyRequests
-		}
-		next := make([]byte, len(b), int64(cap(b))+n)
-		copy(next, b)
-		b = next
-		return nil
-	}
 	for {
 		if size := max(r.ContentLength, int64(len(b))); size > g.limit {
 			_, _ = io.CopyN(io.Discard, r.Body, drainMax) // or the client, which is sending, does not see the answer
 			return b, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, g.limit)
 		}
 		if len(b) == cap(b) {
-			if err := grow(max(int64(cap(b)), bodyStep)); err != nil {
-				return b, err
+			more := max(cap(b), bodyStep)
+			if g.held.Add(int64(more)) > bodiesMax {
+				g.held.Add(-int64(more))
+				return b, rpctypes.ErrGRPCRequestTooManyRequests
 			}
+			b = append(make([]byte, 0, cap(b)+more), b...)
 		}
 		n, err := r.Body.Read(b[len(b):cap(b)])
 		b = b[:len(b)+n]

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -26,19 +27,20 @@ type check struct {
 // handleHealth adds /health, and /livez and /readyz with a path for each of their checks.
 func handleHealth(mux *http.ServeMux, cfg Config) {
 	n := cfg.Node
-	read := func(name string, linearizable bool) check {
-		return check{name, func(ctx context.Context) error { return n.Read(ctx, linearizable) }}
-	}
+	serializable := check{"serializable_read", func(ctx context.Context) error { return n.Read(ctx, false) }}
 	mux.HandleFunc("/health", get(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		reason := unhealthy(r.Context(), n, q["exclude"], q.Get("serializable") == "true")
 		cfg.Metrics.countHealth(reason == "")
-		writeHealth(w, reason)
+		body, _ := json.Marshal(healthBody{Health: strconv.FormatBool(reason == ""), Reason: reason}) // strings always encode
 		if reason != "" {
+			http.Error(w, string(body), http.StatusServiceUnavailable)
 			cfg.Logger.Warn("unhealthy", "reason", reason)
+			return
 		}
+		_, _ = w.Write(body)
 	}))
-	handleChecks(mux, cfg, "livez", []check{read("serializable_read", false)})
+	handleChecks(mux, cfg, "livez", []check{serializable})
 	handleChecks(mux, cfg, "readyz", []check{
 		{"data_corruption", func(context.Context) error {
 			if slices.Contains(n.Alarms(), "CORRUPT") {
@@ -46,7 +48,7 @@ func handleHealth(mux *http.ServeMux, cfg Config) {
 			}
 			return nil
 		}},
-		read("serializable_read", false),
+		serializable,
 		{"linearizable_read", func(ctx context.Context) error { // probes know etcd's checks by name, so it covers writes too
 			if err := n.Commits(ctx); err != nil {
 				return err
@@ -81,19 +83,6 @@ func unhealthy(ctx context.Context, n Node, excluded []string, serializable bool
 		return "RANGE ERROR:" + err.Error()
 	}
 	return ""
-}
-
-func writeHealth(w http.ResponseWriter, reason string) {
-	body := healthBody{Health: "true", Reason: reason}
-	if reason != "" {
-		body.Health = "false"
-	}
-	b, _ := json.Marshal(body) // strings always encode
-	if reason != "" {
-		http.Error(w, string(b), http.StatusServiceUnavailable)
-		return
-	}
-	_, _ = w.Write(b)
 }
 
 func handleChecks(mux *http.ServeMux, cfg Config, kind string, checks []check) {

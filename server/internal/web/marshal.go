@@ -2,7 +2,6 @@ package web
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -48,17 +47,13 @@ type statusMessage interface {
 
 // Marshal implements runtime.Marshaler.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
-	switch v := v.(type) {
-	case statusMessage:
-		return plain(errorBody{Error: v.GetMessage(), Message: v.GetMessage(), Code: int(v.GetCode())})
-	case map[string]proto.Message: // what the runtime makes of an error on a stream
-		if s, ok := v["error"].(statusMessage); ok {
-			code := runtime.HTTPStatusFromCode(codes.Code(s.GetCode()))
-			return plain(map[string]streamError{"error": {
-				GRPCCode: int(s.GetCode()), HTTPCode: code, Message: s.GetMessage(),
-				HTTPStatus: http.StatusText(code), Code: int(s.GetCode()),
-			}})
-		}
+	chunk, _ := v.(map[string]proto.Message) // what the runtime makes of an error on a stream
+	if s, ok := chunk["error"].(statusMessage); ok {
+		code := runtime.HTTPStatusFromCode(codes.Code(s.GetCode()))
+		return plain(map[string]streamError{"error": {
+			GRPCCode: int(s.GetCode()), HTTPCode: code, Message: s.GetMessage(),
+			HTTPStatus: http.StatusText(code), Code: int(s.GetCode()),
+		}}), nil
 	}
 	b, err := m.JSONPb.Marshal(v)
 	if err != nil {
@@ -71,14 +66,12 @@ func (m *marshaler) Marshal(v any) ([]byte, error) {
 }
 
 // plain is JSON as it is, without HTML's entities.
-func plain(v any) ([]byte, error) {
+func plain[T errorBody | map[string]streamError | Versions](v T) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
-		return nil, err
-	}
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+	_ = e.Encode(v) // strings and numbers always encode
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }
 
 // NewDecoder implements runtime.Marshaler. It tells a body of several documents where one ends. The first that can not be
@@ -99,7 +92,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 }
 
 // writeError answers a request with an error.
-func writeError(_ context.Context, _ *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+func writeError(w http.ResponseWriter, err error) {
 	s := status.Convert(err)
 	h := w.Header()
 	h.Del("Trailer")
@@ -108,10 +101,6 @@ func writeError(_ context.Context, _ *runtime.ServeMux, m runtime.Marshaler, w h
 	if s.Code() == codes.Unauthenticated {
 		h.Set("WWW-Authenticate", s.Message())
 	}
-	body, merr := m.Marshal(s.Proto())
-	if merr != nil { // a text that is not UTF-8
-		body = []byte(`{"error":"unknown","message":"unknown","code":13}`)
-	}
 	w.WriteHeader(runtime.HTTPStatusFromCode(s.Code()))
-	_, _ = w.Write(body)
+	_, _ = w.Write(plain(errorBody{Error: s.Message(), Message: s.Message(), Code: int(s.Code())}))
 }

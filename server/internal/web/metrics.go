@@ -40,11 +40,6 @@ func NewMetrics(collect func(Emitter)) *Metrics {
 	return m
 }
 
-// Histogram adds a histogram with count buckets from first seconds up, each twice as wide as the one before.
-func (m *Metrics) Histogram(name, help string, first float64, count int) Histogram {
-	return m.Histograms(name, help, Doubling(first, count))()
-}
-
 // Doubling returns the bounds of count buckets from first seconds up, each twice as wide as the one before.
 func Doubling(first float64, count int) []float64 {
 	return prometheus.ExponentialBuckets(first, 2, count)

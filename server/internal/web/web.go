@@ -9,9 +9,6 @@ import (
 
 // Node is the member as this package sees it.
 type Node interface {
-	// Versions returns the versions of the server, the cluster and the storage; known is false before the cluster's is
-	// agreed on.
-	Versions() (server, cluster, storage string, known bool)
 	// HasLeader reports whether the member knows a leader now.
 	HasLeader() bool
 	// Learner reports whether the member has no vote.
@@ -25,11 +22,14 @@ type Node interface {
 	Commits(ctx context.Context) error
 }
 
-// Config configures a Site. Node, Metrics and Logger are required.
+// Config configures the site. Node, Metrics, Logger and Ready are required.
 type Config struct {
 	Node    Node
 	Metrics *Metrics
 	Logger  *slog.Logger
+	// Versions are served once Ready is closed: before that the cluster's is not known.
+	Versions Versions
+	Ready    <-chan struct{}
 	// Gateway configures the JSON gateway; nil switches it off.
 	Gateway *Gateway
 	// Hosts are the host names by which the site may be asked without TLS; empty or "*": all.
@@ -42,20 +42,14 @@ type Config struct {
 	Handlers map[string]http.Handler
 }
 
-// Site is everything that a client's port serves over plain HTTP.
-type Site struct {
-	access http.Handler
-	health http.Handler
-}
-
-// New makes the site.
-func New(cfg Config) (*Site, error) {
+// New returns the site, which a client port serves, and its part for a metrics listener: metrics and health.
+func New(cfg Config) (site, monitoring http.Handler, _ error) {
 	full, small := http.NewServeMux(), http.NewServeMux()
 	for _, mux := range []*http.ServeMux{full, small} {
 		mux.Handle("/metrics", cfg.Metrics.handler())
 		handleHealth(mux, cfg)
 	}
-	full.HandleFunc("/version", get(func(w http.ResponseWriter, _ *http.Request) { serveVersion(w, cfg.Node) }))
+	full.HandleFunc("/version", get(func(w http.ResponseWriter, _ *http.Request) { serveVersion(w, cfg) }))
 	full.HandleFunc("/debug/vars", get(serveVars))
 	if cfg.Pprof {
 		handleProfiles(full)
@@ -64,21 +58,18 @@ func New(cfg Config) (*Site, error) {
 	if cfg.Gateway != nil {
 		g, err := newGateway(*cfg.Gateway)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		full.Handle(gatewayPrefix, g)
 		users = cfg.Gateway.NeedsUsers
 	}
 	for pattern, h := range cfg.Handlers {
 		if err := handle(full, pattern, h); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	a, err := newAccess(cfg, users, full)
-	if err != nil {
-		return nil, err
-	}
-	return &Site{access: a, health: small}, nil
+	return a, small, err
 }
 
 // handle is mux.Handle with an error in place of its panic.
@@ -91,12 +82,6 @@ func handle(mux *http.ServeMux, pattern string, h http.Handler) (err error) {
 	mux.Handle(pattern, h)
 	return nil
 }
-
-// ServeHTTP implements http.Handler.
-func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.access.ServeHTTP(w, r) }
-
-// Health returns the part that a listener for metrics serves: metrics and health.
-func (s *Site) Health() http.Handler { return s.health }
 
 // get serves GET alone, as etcd does: HEAD is refused.
 func get(f http.HandlerFunc) http.HandlerFunc {
