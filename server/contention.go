@@ -16,24 +16,19 @@ import (
 // lease calls go through the same interceptor as a client's.
 func registerContention(r grpc.ServiceRegistrar, b backend, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
 	own := rpc.AsCaller{Intercept: intercept, KV: kv, Lease: lease}
-	c := contention.Config{KV: own, Leases: own, Renewer: b.lessor, Member: b, Logger: b.log}
-	v3lockpb.RegisterLockServer(r, contention.NewLock(c))
-	v3electionpb.RegisterElectionServer(r, contention.NewElection(c))
+	c := &contention.Service{KV: own, Renewer: b.lessor, Member: b, Logger: b.log}
+	v3lockpb.RegisterLockServer(r, c)
+	v3electionpb.RegisterElectionServer(r, c)
 }
 
 // contentionCodes gives a lock or election call that next denies the status code
 // that etcd returns, whose services get the error from their own KV calls.
 func contentionCodes(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
-	services := []string{"/" + v3lockpb.Lock_ServiceDesc.ServiceName + "/", "/" + v3electionpb.Election_ServiceDesc.ServiceName + "/"}
+	locks, elections := "/"+v3lockpb.Lock_ServiceDesc.ServiceName+"/", "/"+v3electionpb.Election_ServiceDesc.ServiceName+"/"
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		resp, err := next(ctx, req, info, handler)
-		if err == nil {
-			return resp, nil
-		}
-		for _, service := range services {
-			if strings.HasPrefix(info.FullMethod, service) {
-				return resp, contention.Refusal(err)
-			}
+		if err != nil && (strings.HasPrefix(info.FullMethod, locks) || strings.HasPrefix(info.FullMethod, elections)) {
+			err = contention.Refusal(err)
 		}
 		return resp, err
 	}

@@ -18,7 +18,7 @@ import (
 
 // follower watches keys on behalf of one call, on its goroutine.
 type follower struct {
-	config   Config
+	member   Member
 	start    int64            // the first revision of interest
 	noPut    bool             // only deletions are
 	renewals <-chan time.Time // nil for none
@@ -27,8 +27,8 @@ type follower struct {
 
 // follow hands the events of the ranges to handle, in order and with the revision that they reach, until it is done or
 // fails. It returns nil as well when events were compacted away: whoever called it has to look again.
-func (f follower) follow(ctx context.Context, ranges []watch.Range, handle func([]*mvccpb.Event, int64) (bool, error)) error {
-	stream := f.config.Member.Hub().NewStream()
+func (f follower) follow(ctx context.Context, ranges []watch.Range, handle sink) error {
+	stream := f.member.Hub().NewStream()
 	defer stream.Close()
 	for _, r := range ranges {
 		if _, _, err := stream.Create(watch.Request{Range: r, Start: f.start, NoPut: f.noPut}); err != nil {
@@ -37,19 +37,18 @@ func (f follower) follow(ctx context.Context, ranges []watch.Range, handle func(
 	}
 	var leaderless <-chan struct{}
 	if requiresLeader(ctx) {
-		leaderless = f.config.Member.Leaderless()
+		leaderless = f.member.Leaderless()
 	}
-	sink := &sink{handle: handle}
 	for {
 		var err error
 		select {
 		case <-stream.Ready():
-			err = sink.drain(ctx, stream)
+			err = handle.drain(ctx, stream)
 		case <-f.renewals:
 			err = f.renew()
 		case <-leaderless:
 			err = rpctypes.ErrGRPCNoLeader
-		case <-f.config.Member.Stopping():
+		case <-f.member.Stopping():
 			err = rpctypes.ErrGRPCStopped
 		case <-ctx.Done():
 			err = contextError(ctx)
@@ -67,12 +66,10 @@ func (f follower) follow(ctx context.Context, ranges []watch.Range, handle func(
 var errDone = errors.New("done")
 
 // sink hands on what a stream writes.
-type sink struct {
-	handle func([]*mvccpb.Event, int64) (bool, error)
-}
+type sink func(events []*mvccpb.Event, revision int64) (done bool, err error)
 
 // drain takes what the stream has.
-func (s *sink) drain(ctx context.Context, stream *watch.Stream) error {
+func (s sink) drain(ctx context.Context, stream *watch.Stream) error {
 	for more := true; more; {
 		var err error
 		if more, err = stream.Step(s); err != nil {
@@ -86,7 +83,7 @@ func (s *sink) drain(ctx context.Context, stream *watch.Stream) error {
 }
 
 // Events implements watch.Sink.
-func (s *sink) Events(b *watch.Batch) error {
+func (s sink) Events(b *watch.Batch) error {
 	// Each element is a field "events" as it stands in an encoded WatchResponse, and fields may be joined.
 	var all pb.WatchResponse
 	for _, field := range b.Events {
@@ -94,7 +91,7 @@ func (s *sink) Events(b *watch.Batch) error {
 			return status.Errorf(codes.Internal, "decode event: %v", err)
 		}
 	}
-	done, err := s.handle(all.Events, b.Revision)
+	done, err := s(all.Events, b.Revision)
 	if err == nil && done {
 		err = errDone
 	}
@@ -102,10 +99,10 @@ func (s *sink) Events(b *watch.Batch) error {
 }
 
 // Progress implements watch.Sink. Nobody asks for it.
-func (s *sink) Progress(int64, int64) error { return nil }
+func (s sink) Progress(int64, int64) error { return nil }
 
 // Compacted implements watch.Sink.
-func (s *sink) Compacted(int64, int64) error { return errDone }
+func (s sink) Compacted(int64, int64) error { return errDone }
 
 func requiresLeader(ctx context.Context) bool {
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/api/v3electionpb"
+	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
@@ -38,15 +40,11 @@ var (
 	errNoLeaderKey     = status.Error(codes.Unknown, `"leader" field must be provided`)
 )
 
-// KV reads and writes as the caller of the context may.
+// KV reads and writes keys, and grants and revokes leases, as the caller of the context may.
 type KV interface {
 	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
 	DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error)
 	Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
-}
-
-// Leases makes and ends leases as the caller of the context may.
-type Leases interface {
 	LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 }
@@ -69,13 +67,15 @@ type Member interface {
 	Stopping() <-chan struct{}
 }
 
-// Config is what the services work with. All fields are required.
-type Config struct {
+// Service is both the lock and the election service. All named fields are required.
+type Service struct {
 	KV      KV
-	Leases  Leases
 	Renewer Renewer
 	Member  Member
 	Logger  *slog.Logger
+
+	v3lockpb.UnsafeLockServer
+	v3electionpb.UnsafeElectionServer
 }
 
 // contender is one call's place in the line for a name.
@@ -93,12 +93,12 @@ type contender struct {
 func prefixOf(name []byte) []byte { return fmt.Appendf(nil, "%s/", name) }
 
 // contend gets a lease for the caller if it has none.
-func (c Config) contend(ctx context.Context, name []byte, lease int64) (*contender, error) {
+func (s *Service) contend(ctx context.Context, name []byte, lease int64) (*contender, error) {
 	p := &contender{lease: lease, prefix: prefixOf(name)}
 	if lease == 0 {
 		lasting, done := outlast(ctx)
 		defer done()
-		granted, err := c.Leases.LeaseGrant(lasting, &pb.LeaseGrantRequest{TTL: sessionTTL})
+		granted, err := s.KV.LeaseGrant(lasting, &pb.LeaseGrantRequest{TTL: sessionTTL})
 		if err != nil {
 			return nil, plain(err)
 		}
@@ -109,11 +109,11 @@ func (c Config) contend(ctx context.Context, name []byte, lease int64) (*contend
 }
 
 // enter puts the contender at the end of the line, unless it stands there already, and reports whether it is the first.
-func (c Config) enter(ctx context.Context, p *contender, value []byte) (first bool, h *pb.ResponseHeader, err error) {
+func (s *Service) enter(ctx context.Context, p *contender, value []byte) (first bool, h *pb.ResponseHeader, err error) {
 	front := rangeOp(firstOf(p.prefix))
 	lasting, done := outlast(ctx)
 	defer done()
-	resp, err := c.txn(lasting, &pb.TxnRequest{
+	resp, err := s.txn(lasting, &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(p.key, 0)},
 		Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: p.key, Value: value, Lease: p.lease}), front},
 		Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: p.key}), front},
@@ -146,15 +146,14 @@ func outlast(ctx context.Context) (lasting context.Context, done func()) {
 
 // wait returns once the contender is the first, with the header of the answer that said so, or with expired once its
 // key is gone.
-func (c Config) wait(ctx context.Context, p *contender, expired error) (*pb.ResponseHeader, error) {
-	f := follower{config: c, noPut: true}
+func (s *Service) wait(ctx context.Context, p *contender, expired error) (*pb.ResponseHeader, error) {
+	f := follower{member: s.Member, noPut: true}
 	if p.own {
-		ticker := time.NewTicker(renewInterval) // it goes on when the one in front gives up
-		defer ticker.Stop()
-		f.renewals, f.renew = ticker.C, func() error { return c.renew(ctx, p, expired) }
+		// One ticker for the whole wait: it goes on when the one in front gives up.
+		f.renewals, f.renew = time.Tick(renewInterval), func() error { return s.renew(ctx, p, expired) }
 	}
 	for {
-		resp, err := c.txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
+		resp, err := s.txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 			rangeOp(&pb.RangeRequest{Key: p.key, KeysOnly: true}),
 			rangeOp(&pb.RangeRequest{
 				Key: p.prefix, RangeEnd: endOf(p.prefix), MaxCreateRevision: p.rev - 1, Limit: 1, KeysOnly: true,
@@ -183,10 +182,10 @@ func (c Config) wait(ctx context.Context, p *contender, expired error) (*pb.Resp
 
 // renew keeps the lease that was made for the call. That it got no answer is no reason to give up: the key tells when
 // it is too late.
-func (c Config) renew(ctx context.Context, p *contender, expired error) error {
+func (s *Service) renew(ctx context.Context, p *contender, expired error) error {
 	ctx, cancel := context.WithTimeout(ctx, renewInterval/2)
 	defer cancel()
-	if _, err := c.Renewer.Renew(ctx, p.lease); errors.Is(err, state.ErrLeaseNotFound) {
+	if _, err := s.Renewer.Renew(ctx, p.lease); errors.Is(err, state.ErrLeaseNotFound) {
 		return expired
 	}
 	return nil
@@ -194,9 +193,8 @@ func (c Config) renew(ctx context.Context, p *contender, expired error) error {
 
 // leave removes what the call put into the store, after it failed. The caller may be gone already, and its rights are
 // still those that count; that it wants to be refused without a leader is not meant for this.
-func (c Config) leave(ctx context.Context, p *contender) {
-	md, _ := metadata.FromIncomingContext(ctx)
-	md = md.Copy()
+func (s *Service) leave(ctx context.Context, p *contender) {
+	md, _ := metadata.FromIncomingContext(ctx) // a copy
 	md.Delete(rpctypes.MetadataRequireLeaderKey)
 	ctx = metadata.NewIncomingContext(context.WithoutCancel(ctx), md)
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
@@ -204,30 +202,28 @@ func (c Config) leave(ctx context.Context, p *contender) {
 	var err error
 	switch {
 	case p.own:
-		_, err = c.Leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: p.lease})
+		_, err = s.KV.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: p.lease})
 		if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 			err = nil
 		}
 	case p.made:
-		_, err = c.KV.Txn(ctx, &pb.TxnRequest{
+		_, err = s.KV.Txn(ctx, &pb.TxnRequest{
 			Compare: []*pb.Compare{createdAt(p.key, p.rev)},
 			Success: []*pb.RequestOp{deleteOp(p.key)},
 		})
 	}
 	if err != nil {
-		c.Logger.Warn("cannot remove the key of a cancelled waiter; it expires with its lease", "lease", p.lease, "err", err)
+		s.Logger.Warn("cannot remove the key of a cancelled waiter; it expires with its lease", "lease", p.lease, "err", err)
 	}
 }
 
-// ---- requests
-
-func (c Config) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	resp, err := c.KV.Txn(ctx, r)
+func (s *Service) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	resp, err := s.KV.Txn(ctx, r)
 	return resp, plain(err)
 }
 
-func (c Config) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	resp, err := c.KV.Range(ctx, r)
+func (s *Service) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	resp, err := s.KV.Range(ctx, r)
 	return resp, plain(err)
 }
 
