@@ -27,7 +27,9 @@ func CheckAddress(ctx context.Context, names Resolver, c *x509.Certificate, remo
 		return fmt.Errorf("peer address: %w", err)
 	}
 	addr := from.Addr().Unmap().WithZone("")
+	var listed []string
 	for _, ip := range c.IPAddresses {
+		listed = append(listed, ip.String())
 		if a, ok := netip.AddrFromSlice(ip); ok && a.Unmap() == addr {
 			return nil
 		}
@@ -56,14 +58,5 @@ func CheckAddress(ctx context.Context, names Resolver, c *x509.Certificate, remo
 			}
 		}
 	}
-	return fmt.Errorf("the certificate is valid for %s, but the peer connects from %s", strings.Join(Names(c), ", "), addr)
-}
-
-// Names are the addresses and hosts that a certificate is for.
-func Names(c *x509.Certificate) []string {
-	var all []string
-	for _, ip := range c.IPAddresses {
-		all = append(all, ip.String())
-	}
-	return append(all, c.DNSNames...)
+	return fmt.Errorf("the certificate is valid for %s, but the peer connects from %s", strings.Join(append(listed, c.DNSNames...), ", "), addr)
 }

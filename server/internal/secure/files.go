@@ -23,8 +23,8 @@ const settleTime = 2 * time.Second
 // material is what the files say. It is immutable.
 type material struct {
 	certificate tls.Certificate
-	client      *tls.Certificate // to connect with; nil: certificate
-	authorities *x509.CertPool   // nil: the system's
+	client      tls.Certificate // to connect with
+	authorities *x509.CertPool  // nil: the system's
 	revoked     revocation
 }
 
@@ -51,10 +51,7 @@ func newFiles(s Settings) (*files, error) {
 	if f.made {
 		f.settings.CertFile, f.settings.KeyFile = s.Auto.cert(), s.Auto.key()
 	}
-	if err := f.refresh(); err != nil {
-		return nil, err
-	}
-	return f, nil
+	return f, f.refresh()
 }
 
 // current is called when a handshake begins.
@@ -141,8 +138,7 @@ func (f *files) unreadable(flag, name string, err error) error {
 	if f.settings.Flag == "" && flag == "crl-file" {
 		flag = "client-crl-file"
 	}
-	var path *os.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*os.PathError](err); ok {
 		err = path.Err
 	}
 	return fmt.Errorf("%s%s: %s: %w", f.settings.Flag, flag, name, err)
@@ -157,12 +153,11 @@ func (f *files) parse() (*material, error) {
 	if m.certificate, err = f.pair("", s.CertFile, s.KeyFile); err != nil {
 		return nil, err
 	}
+	m.client = m.certificate
 	if s.ClientCertFile != "" {
-		c, err := f.pair("client-", s.ClientCertFile, s.ClientKeyFile)
-		if err != nil {
+		if m.client, err = f.pair("client-", s.ClientCertFile, s.ClientKeyFile); err != nil {
 			return nil, err
 		}
-		m.client = &c
 	}
 	if s.TrustedCAFile != "" {
 		if m.authorities, err = authorities(f.content(s.TrustedCAFile)); err != nil {
@@ -179,10 +174,9 @@ func (f *files) parse() (*material, error) {
 
 func (f *files) pair(which, cert, key string) (tls.Certificate, error) {
 	c, err := tls.X509KeyPair(f.content(cert), f.content(key))
-	if err == nil {
-		return c, nil
-	}
 	switch {
+	case err == nil:
+		return c, nil
 	case len(pemBlocks(f.content(cert), "CERTIFICATE")) == 0:
 		return c, f.unreadable(which+"cert-file", cert, errors.New("it holds no certificate in PEM"))
 	case len(pemBlocks(f.content(key), "PRIVATE KEY")) == 0:

@@ -141,12 +141,8 @@ func (p *Policy) Client(name string) *tls.Config {
 	c.ServerName, c.RootCAs = name, now.authorities
 	// A made certificate is its member's own secret: nobody can check it.
 	c.InsecureSkipVerify = p.settings.auto()
-	mine := now.certificate
-	if now.client != nil {
-		mine = *now.client
-	}
 	// Whatever authorities the server names: if it does not like this one, its error says so.
-	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &mine, nil }
+	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &now.client, nil }
 	c.VerifyConnection = func(s tls.ConnectionState) error { return p.verify(s, now) }
 	return c
 }
@@ -169,10 +165,9 @@ func (p *Policy) verify(s tls.ConnectionState, now *material) error {
 	if cns := p.settings.AllowedCN; len(cns) > 0 && !slices.Contains(cns, leaf.Subject.CommonName) {
 		return fmt.Errorf("client certificate authentication failed: the common name %q is not allowed", leaf.Subject.CommonName)
 	}
-	if names := p.settings.AllowedHostnames; len(names) > 0 {
-		if !slices.ContainsFunc(names, func(n string) bool { return leaf.VerifyHostname(n) == nil }) {
-			return fmt.Errorf("client certificate authentication failed: the certificate is not valid for any of %s", strings.Join(names, ", "))
-		}
+	validFor := func(name string) bool { return leaf.VerifyHostname(name) == nil }
+	if names := p.settings.AllowedHostnames; len(names) > 0 && !slices.ContainsFunc(names, validFor) {
+		return fmt.Errorf("client certificate authentication failed: the certificate is not valid for any of %s", strings.Join(names, ", "))
 	}
 	if allowed := p.settings.AllowedURIs; len(allowed) > 0 && !slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return allows(allowed, u.String()) }) {
 		return fmt.Errorf("client certificate authentication failed: the certificate has none of the URIs %s", strings.Join(allowed, ", "))

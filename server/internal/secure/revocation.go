@@ -34,9 +34,6 @@ func parseRevocation(content []byte) (revocation, error) {
 
 // check looks at every certificate that was shown, and at every one of the chains that vouch for it.
 func (r revocation) check(shown []*x509.Certificate, chains [][]*x509.Certificate) error {
-	if len(r) == 0 {
-		return nil
-	}
 	for _, chain := range append([][]*x509.Certificate{shown}, chains...) {
 		for _, c := range chain {
 			if _, revoked := r[string(c.SerialNumber.Bytes())]; revoked {

@@ -308,3 +308,11 @@ func TestCheckAddress(t *testing.T) {
 		require.Equal(t, c.ok, err == nil, "%v %v %s: %v", c.ips, c.names, c.remote, err)
 	}
 }
+
+func TestOldNamesOfSuites(t *testing.T) {
+	ids, err := suites([]string{"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"})
+	require.NoError(t, err)
+	require.Equal(t, []uint16{tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256}, ids)
+	_, err = suites([]string{"TLS_ECDHE_RSA_WITH_AES_128_GCM"})
+	require.Error(t, err)
+}

@@ -7,58 +7,36 @@ import (
 	"strings"
 )
 
-// versionNames are the versions that can be asked for.
-var versionNames = map[string]uint16{"TLS1.2": tls.VersionTLS12, "TLS1.3": tls.VersionTLS13}
+// versionNames are the versions that can be asked for; "" is no bound.
+var versionNames = map[string]uint16{"": 0, "TLS1.2": tls.VersionTLS12, "TLS1.3": tls.VersionTLS13}
 
 // versions reads the bounds. What is not given is TLS 1.2 and no bound.
 func versions(least, most string) (lo, hi uint16, err error) {
-	lo = tls.VersionTLS12
-	for _, v := range []struct {
-		flag, name string
-		to         *uint16
-	}{{"tls-min-version", least, &lo}, {"tls-max-version", most, &hi}} {
-		if v.name == "" {
-			continue
+	for _, v := range [][2]string{{"tls-min-version", least}, {"tls-max-version", most}} {
+		if _, ok := versionNames[v[1]]; !ok {
+			return 0, 0, fmt.Errorf("%s: unexpected TLS version %q (must be one of: TLS1.2, TLS1.3)", v[0], v[1])
 		}
-		id, ok := versionNames[v.name]
-		if !ok {
-			return 0, 0, fmt.Errorf("%s: unexpected TLS version %q (must be one of: TLS1.2, TLS1.3)", v.flag, v.name)
-		}
-		*v.to = id
 	}
+	lo, hi = max(versionNames[least], tls.VersionTLS12), versionNames[most]
 	if hi != 0 && lo > hi {
 		return 0, 0, fmt.Errorf("tls-min-version %s is above tls-max-version %s", tls.VersionName(lo), tls.VersionName(hi))
 	}
 	return lo, hi, nil
 }
 
-// oldSuites are names that etcd knows besides those of crypto/tls.
-var oldSuites = map[string]uint16{
-	"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-	"TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
-}
-
 // suites reads the names of cipher suites; nil if there is none.
-func suites(names []string) ([]uint16, error) {
-	var ids []uint16
+func suites(names []string) (ids []uint16, _ error) {
+	known := slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites())
 	for _, name := range names {
-		id, ok := suite(name)
-		if !ok {
+		i := slices.IndexFunc(known, func(s *tls.CipherSuite) bool { // etcd also has the ChaCha20 suites' old names
+			return s.Name == name || strings.HasSuffix(name, "_WITH_CHACHA20_POLY1305") && s.Name == name+"_SHA256"
+		})
+		if i < 0 {
 			return nil, fmt.Errorf("cipher-suites: unexpected TLS cipher suite %q, did you mean %s?", name, nearestSuite(name))
 		}
-		ids = append(ids, id)
+		ids = append(ids, known[i].ID)
 	}
 	return ids, nil
-}
-
-func suite(name string) (uint16, bool) {
-	for _, s := range slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()) {
-		if s.Name == name {
-			return s.ID, true
-		}
-	}
-	id, ok := oldSuites[name]
-	return id, ok
 }
 
 // nearestSuite is the good suite that has most of its words in common with name, and the fewest others.
