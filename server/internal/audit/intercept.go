@@ -13,9 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Identify returns the name of the user who makes a call.
-type Identify func(ctx context.Context) string
-
 // Unary is the interceptor of unary methods. It belongs around the one that decides about rights.
 func (l *Log) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	m, ok := req.(proto.Message)
@@ -64,7 +61,7 @@ func (s *stream) RecvMsg(m any) error {
 }
 
 func (l *Log) begin(ctx context.Context, method string, m proto.Message) entry {
-	e := entry{Time: time.Now(), Method: method, User: text(l.who(ctx))}
+	e := entry{Time: time.Now(), Method: method, User: text(l.cfg.Who(ctx))}
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		e.From = p.Addr.String()
 	}
@@ -74,7 +71,7 @@ func (l *Log) begin(ctx context.Context, method string, m proto.Message) entry {
 
 // end writes a line about what deserves one.
 func (l *Log) end(e entry, reads bool, err error) {
-	if reads && !l.reads && !refused(err) {
+	if reads && !l.cfg.Reads && !refused(err) {
 		return
 	}
 	s := status.Convert(err)

@@ -1,6 +1,8 @@
 package audit
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -20,21 +22,18 @@ type Config struct {
 	// Reads has requests written that only read, too.
 	Reads bool
 	// Who returns the name of the user who makes a call, "" if he does not say or is not believed.
-	Who Identify
+	Who func(ctx context.Context) string
 	// Logger may be nil.
 	Logger *slog.Logger
 }
 
 // Log is an audit log. It is safe for concurrent use.
 type Log struct {
-	reads  bool
-	who    Identify
-	logger *slog.Logger
+	cfg    Config
 	failed atomic.Int64
 
 	mu       sync.Mutex // protects the rest
 	file     *os.File
-	line     []byte
 	torn     bool // the file ends in the middle of a line
 	reported time.Time
 }
@@ -45,10 +44,8 @@ func Open(cfg Config) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open audit log: %w", err)
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
-	return &Log{file: f, torn: torn(cfg.File), reads: cfg.Reads, who: cfg.Who, logger: cfg.Logger}, nil
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &Log{file: f, torn: torn(cfg.File), cfg: cfg}, nil
 }
 
 // torn reports whether a file ends in the middle of a line, as far as it can be read.
@@ -97,18 +94,16 @@ type keys struct {
 // write appends a line by one write, so that lines of several processes do not mix. What a full disk has left of an
 // earlier one stands on a line of its own.
 func (l *Log) write(e entry) {
-	b, err := json.Marshal(e)
+	line, err := json.Marshal(e)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.line = l.line[:0]
-		if l.torn {
-			l.line = append(l.line, '\n')
+		if line = append(line, '\n'); l.torn {
+			line = append([]byte{'\n'}, line...)
 		}
-		l.line = append(append(l.line, b...), '\n')
 		var n int
-		if n, err = l.file.Write(l.line); n > 0 {
-			l.torn = err != nil && l.line[n-1] != '\n'
+		if n, err = l.file.Write(line); n > 0 {
+			l.torn = err != nil && line[n-1] != '\n'
 		}
 	}
 	if err == nil {
@@ -117,6 +112,6 @@ func (l *Log) write(e entry) {
 	l.failed.Add(1)
 	if now := time.Now(); now.Sub(l.reported) > reportInterval {
 		l.reported = now
-		l.logger.Error("cannot write to the audit log", "lines", l.failed.Load(), "err", err)
+		l.cfg.Logger.Error("cannot write to the audit log", "lines", l.failed.Load(), "err", err)
 	}
 }

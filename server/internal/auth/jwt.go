@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,19 +20,20 @@ type signer struct {
 	sealed any // the key to sign with; nil if there is none
 	open   any // the key to check with
 	ttl    time.Duration
+	now    func() time.Time
 	parser *jwt.Parser
 }
 
 // claims is what a token says. All of it is required.
 type claims struct {
-	Username *string  `json:"username"`
-	Revision *float64 `json:"revision"`
+	Username string  `json:"username"`
+	Revision float64 `json:"revision"`
 	jwt.RegisteredClaims
 }
 
 // newSigner reads etcd's options: sign-method, pub-key, priv-key, ttl.
-func newSigner(options string, log *slog.Logger) (*signer, error) {
-	s := &signer{ttl: TokenTTLDefault}
+func newSigner(options string, now func() time.Time, log *slog.Logger) (*signer, error) {
+	s := &signer{ttl: TokenTTLDefault, now: now}
 	values := make(map[string]string)
 	for option := range strings.SplitSeq(options, ",") {
 		name, value, ok := strings.Cut(option, "=")
@@ -39,12 +41,8 @@ func newSigner(options string, log *slog.Logger) (*signer, error) {
 			return nil, fmt.Errorf("auth-token: jwt option %q is not name=value, or is repeated", name)
 		}
 		values[name] = value
-		switch name {
-		case "sign-method", "pub-key", "priv-key", "ttl":
-		default:
-			if log != nil {
-				log.Warn("unknown jwt option", "option", name)
-			}
+		if !slices.Contains([]string{"sign-method", "pub-key", "priv-key", "ttl"}, name) && log != nil {
+			log.Warn("unknown jwt option", "option", name)
 		}
 	}
 	if ttl := values["ttl"]; ttl != "" {
@@ -98,10 +96,10 @@ func (s *signer) readKeys(private, public string) error {
 	if err != nil {
 		return err
 	}
-	s.parser = jwt.NewParser(jwt.WithValidMethods([]string{s.method.Alg()}), jwt.WithExpirationRequired())
+	s.parser = jwt.NewParser(jwt.WithValidMethods([]string{s.method.Alg()}), jwt.WithExpirationRequired(), jwt.WithTimeFunc(s.now))
 	// A key of another kind or curve than the method's shows now, and not with the first user.
 	if s.sealed != nil {
-		_, err = s.sign(Identity{User: "root"}, time.Now())
+		_, err = s.sign(Identity{User: "root"})
 	}
 	return err
 }
@@ -133,27 +131,20 @@ func takeKeys[S, P any](s *signer, sealed, open []byte, private func([]byte) (S,
 	return nil
 }
 
-func (s *signer) sign(id Identity, now time.Time) (string, error) {
+func (s *signer) sign(id Identity) (string, error) {
 	if s.sealed == nil {
 		return "", ErrVerifyOnly
 	}
 	return jwt.NewWithClaims(s.method, jwt.MapClaims{
-		"username": id.User, "revision": id.Revision, "exp": now.Add(s.ttl).Unix(),
+		"username": id.User, "revision": id.Revision, "exp": s.now().Add(s.ttl).Unix(),
 	}).SignedString(s.sealed)
 }
 
-func (s *signer) verify(token string, now time.Time) (Identity, bool) {
+func (s *signer) verify(token string) (Identity, bool) {
 	var c claims
-	parsed, err := s.parser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return s.open, nil })
-	if err != nil || !parsed.Valid || c.Username == nil || c.Revision == nil || *c.Username == "" {
+	_, err := s.parser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return s.open, nil })
+	if r := c.Revision; err != nil || c.Username == "" || r < 1 || r != math.Trunc(r) || r > 1<<53 { // 0 would be any revision
 		return Identity{}, false
 	}
-	if c.ExpiresAt == nil || !now.Before(c.ExpiresAt.Time) {
-		return Identity{}, false
-	}
-	r := *c.Revision
-	if r < 1 || r != math.Trunc(r) || r > 1<<53 { // 0 would be any revision
-		return Identity{}, false
-	}
-	return Identity{User: *c.Username, Revision: uint64(r)}, true
+	return Identity{User: c.Username, Revision: uint64(c.Revision)}, true
 }

@@ -24,7 +24,7 @@ type Row struct {
 // Visit calls visit for what the request needs, until visit returns an error, and returns that. A request of a type that
 // the method does not have needs root.
 func (r Row) Visit(m proto.Message, visit func(state.Need) error) error {
-	if r.Open || r.needs == nil {
+	if r.needs == nil {
 		return nil
 	}
 	return r.needs(m, visit)
@@ -68,8 +68,8 @@ var rights = map[string]Row{
 	pb.Watch_Watch_FullMethodName: of(watch),
 
 	pb.Lease_LeaseGrant_FullMethodName:      user,
-	pb.Lease_LeaseRevoke_FullMethodName:     of(leaseRevoke),
-	pb.Lease_LeaseKeepAlive_FullMethodName:  of(leaseKeepAlive),
+	pb.Lease_LeaseRevoke_FullMethodName:     of(leaseOwner[*pb.LeaseRevokeRequest]),
+	pb.Lease_LeaseKeepAlive_FullMethodName:  of(leaseOwner[*pb.LeaseKeepAliveRequest]),
 	pb.Lease_LeaseTimeToLive_FullMethodName: of(leaseTimeToLive),
 	pb.Lease_LeaseLeases_FullMethodName:     leases,
 
@@ -167,11 +167,8 @@ func watch(r *pb.WatchRequest) []state.Need {
 	return []state.Need{{Right: state.RightRead, Key: key, End: c.GetRangeEnd()}}
 }
 
-func leaseRevoke(r *pb.LeaseRevokeRequest) []state.Need {
-	return []state.Need{{Right: state.RightUser}, {Right: state.RightWriteLeased, Lease: r.GetID()}}
-}
-
-func leaseKeepAlive(r *pb.LeaseKeepAliveRequest) []state.Need {
+// leaseOwner: revoking and renewing need write permission on all keys of the lease.
+func leaseOwner[M interface{ GetID() int64 }](r M) []state.Need {
 	return []state.Need{{Right: state.RightUser}, {Right: state.RightWriteLeased, Lease: r.GetID()}}
 }
 

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/big"
 	"strings"
 	"sync"
 	"time"
@@ -81,7 +82,7 @@ func NewTokens(c Config) (*Tokens, error) {
 		return t, nil
 	case "jwt":
 		var err error
-		t.jwt, err = newSigner(options, c.Logger)
+		t.jwt, err = newSigner(options, t.now, c.Logger)
 		return t, err
 	default:
 		return nil, fmt.Errorf("auth-token %q is neither \"simple\" nor \"jwt,...\"", c.Spec)
@@ -97,15 +98,10 @@ func (t *Tokens) Local() string { return t.local }
 // Secret returns a new random part of a simple token, and its name in the log. After that name was assigned, the token
 // is what Join makes of the secret and the answer.
 func (t *Tokens) Secret() (secret, name string) {
-	b := make([]byte, 0, tokenLetters)
-	for len(b) < tokenLetters {
-		var random [2 * tokenLetters]byte
-		_, _ = rand.Read(random[:]) // never fails
-		for _, r := range random {
-			if int(r) < 256/len(letters)*len(letters) && len(b) < tokenLetters {
-				b = append(b, letters[int(r)%len(letters)])
-			}
-		}
+	b := make([]byte, tokenLetters)
+	for i := range b {
+		n, _ := rand.Int(rand.Reader, big.NewInt(int64(len(letters)))) // the system's reader never fails
+		b[i] = letters[n.Int64()]
 	}
 	return string(b), nameOf(string(b))
 }
@@ -122,7 +118,7 @@ func Join(secret, assigned string) string {
 }
 
 // Sign returns a token for a user whose password was found right. It is for those that are not simple.
-func (t *Tokens) Sign(id Identity) (string, error) { return t.jwt.sign(id, t.now()) }
+func (t *Tokens) Sign(id Identity) (string, error) { return t.jwt.sign(id) }
 
 // Identify returns whose token it is; ok is false for one that is not valid, or no longer.
 func (t *Tokens) Identify(token string) (id Identity, ok bool) {
@@ -133,7 +129,7 @@ func (t *Tokens) Identify(token string) (id Identity, ok bool) {
 		return Identity{User: "root"}, true
 	}
 	if t.jwt != nil {
-		return t.jwt.verify(token, t.now())
+		return t.jwt.verify(token)
 	}
 	secret, index, ok := strings.Cut(token, ".")
 	if !ok {
@@ -184,12 +180,10 @@ func (t *Tokens) Clear() { t.Follow([]state.AuthEvent{{}}) }
 
 // end forgets the tokens of a user, of all users for "". The caller holds mu.
 func (t *Tokens) end(user string) {
-	for e := t.used.Front(); e != nil; {
-		next := e.Next()
+	for _, e := range t.byKey {
 		if user == "" || e.Value.(*held).user == user {
 			t.forget(e)
 		}
-		e = next
 	}
 }
 
