@@ -13,8 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-var _ rpc.AuthBackend = backend{}
-
 // Auth implements rpc.AuthBackend.
 func (b backend) Auth() *state.Auth { return b.store.Auth() }
 

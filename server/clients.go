@@ -135,7 +135,10 @@ func grpcOptions(cfg Config) []grpc.ServerOption {
 func (s *Server) registerServices(g *grpc.Server) {
 	b, f, ext := backend{s}, &s.api, s.cfg.Extensions
 	intercept := rpc.Chain(rpc.RequireLeader(b), contentionCodes(f.guard.Unary))
-	unary, stream := f.audited(intercept, rpc.LearnerStreams(b, f.guard.Stream))
+	unary, stream := intercept, rpc.LearnerStreams(b, f.guard.Stream)
+	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
+		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
+	}
 	r := rpc.NewRegistry(g, rpc.RegistryConfig{
 		Unary: unary, Stream: stream, OuterUnary: ext.UnaryInterceptors, OuterStream: ext.StreamInterceptors,
 		MessageBytes: s.cfg.MaxRequestBytes + messageOverhead,

@@ -15,8 +15,6 @@ import (
 // peerHandler passes what the transport receives to the parts of the member.
 type peerHandler struct{ s *Server }
 
-var _ peer.Handler = peerHandler{}
-
 // Messages implements peer.Handler.
 func (h peerHandler) Messages(from uint64, ms []*raftpb.Message, more bool) {
 	if h.s.cluster.Accepts(from, ms) {

@@ -11,14 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// The interfaces that backend implements.
-var (
-	_ rpc.Store        = backend{}
-	_ rpc.Async        = backend{}
-	_ rpc.Node         = backend{}
-	_ rpc.WatchBackend = backend{}
-)
-
 // backend adapts the Server to the rpc services, and keeps those methods out of
 // the exported API.
 type backend struct{ *Server }
@@ -58,7 +50,7 @@ type refusal struct{ rpc.Completion }
 
 func (r refusal) Done(proto.Message, error) { r.Completion.Done(nil, rpc.ErrNoSpace) }
 
-// ProposeTo implements rpc.Store.
+// ProposeTo implements rpc.Async.
 func (b backend) ProposeTo(c state.Command, to rpc.Completion) error {
 	full, err := b.quota.Admit(&c)
 	if err != nil {
@@ -79,7 +71,7 @@ func (s *Server) commandLimit() int {
 	return s.cfg.MaxRequestBytes
 }
 
-// ReadTo implements rpc.Store.
+// ReadTo implements rpc.Async.
 func (b backend) ReadTo(to rpc.Completion) error { return b.node.ConfirmTo(to) }
 
 // Read returns a view with every write that completed before the call.
@@ -87,8 +79,7 @@ func (b backend) Read(ctx context.Context) (*state.View, error) {
 	if err := b.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	b.metrics.reads.Add(1)
-	return b.store.View(), nil
+	return b.View(), nil
 }
 
 // View returns what is applied here.

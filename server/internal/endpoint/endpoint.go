@@ -14,14 +14,8 @@ import (
 	"syscall"
 )
 
-// Schemes of URLs of sockets in the file system, without and with TLS.
-const (
-	schemeUnix  = "unix"
-	schemeUnixs = "unixs"
-)
-
 // isUnix reports whether a URL names a socket in the file system.
-func isUnix(u *url.URL) bool { return u.Scheme == schemeUnix || u.Scheme == schemeUnixs }
+func isUnix(u *url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
 
 // socketPath is the file of such a URL. Like etcd it takes unix:///path as well
 // as unix://name, a file in the working directory, of which name may look like
@@ -85,7 +79,7 @@ func removeStaleSocket(ctx context.Context, path string) error {
 // Of is the URL at which clients reach a listener without TLS.
 func Of(l net.Listener) string {
 	if a, ok := l.Addr().(*net.UnixAddr); ok {
-		return schemeUnix + "://" + a.Name
+		return "unix://" + a.Name
 	}
 	return "http://" + l.Addr().String()
 }

@@ -39,7 +39,6 @@ const (
 type Stats struct {
 	Connections int    // now
 	Handshakes  int    // now
-	Accepted    uint64 // connections that came in
 	Refused     uint64 // for Bounds.Connections
 	RefusedHost uint64 // for Bounds.PerHost
 	Failed      uint64 // handshakes that failed, were too slow, or were evicted
@@ -89,7 +88,6 @@ func (g *Gate) admit(c net.Conn) *conn {
 		g.stats.RefusedHost++
 		g.report("refused a client connection: too many are open from its host", host, g.bounds.PerHost)
 	default:
-		g.stats.Accepted++
 		g.stats.Connections++
 		if host.IsValid() {
 			g.hosts[host]++

@@ -161,7 +161,7 @@ func TestConnections(t *testing.T) {
 	}()
 	hungUp(t, dial(t, addr))
 	hungUp(t, dial(t, addr))
-	require.Equal(t, Stats{Connections: 2, Accepted: 2, Refused: 2}, g.Stats())
+	require.Equal(t, Stats{Connections: 2, Refused: 2}, g.Stats())
 	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("refused a client connection: too many are open")))
 	require.NoError(t, got[0].Close())
 	_ = got[0].Close()
