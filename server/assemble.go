@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
-// assemble connects the parts; nothing runs yet.
+// assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.
 func (s *Server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
 	s.metrics.init(s)

@@ -100,8 +100,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	if err := s.assemble(rec); err != nil {
+		s.end(err)
 		s.listeners.close()
-		if s.hub != nil {
+		if s.hub != nil { // the last step failed
+			s.peers.Close()
 			s.hub.Close()
 		}
 		return nil, errors.Join(err, s.api.closeAudit(), s.dir.Close())
