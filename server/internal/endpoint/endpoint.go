@@ -22,6 +22,9 @@ func isUnix(u *url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" 
 // a host and a port.
 func socketPath(u *url.URL) string { return u.Host + u.Path + u.Opaque }
 
+// address is the host and port of a URL, or the path of its socket.
+func address(u *url.URL) string { return strings.TrimSuffix(socketPath(u), "/") }
+
 // Check checks a URL at which clients or members connect.
 func Check(raw string) error {
 	switch u, err := url.Parse(raw); {
@@ -103,7 +106,7 @@ func Listen(ctx context.Context, kind string, urls []string, given net.Listener)
 			_ = l.Close()
 		}
 		if errors.Is(err, syscall.EADDRINUSE) {
-			return nil, fmt.Errorf("%s is in use by another process: stop it or change listen-%s-urls", strings.TrimSuffix(socketPath(u), "/"), kind)
+			return nil, fmt.Errorf("%s is in use by another process: stop it or change listen-%s-urls", address(u), kind)
 		}
 		return nil, fmt.Errorf("listen for %ss on %s: %w", kind, raw, err)
 	}
@@ -142,7 +145,7 @@ func Distinct(urls []string) []string {
 func Shared(a, b string) bool {
 	u, err := url.Parse(a)
 	v, verr := url.Parse(b)
-	return err == nil && verr == nil && u.Host == v.Host && u.Path == v.Path && u.Port() != "0" && IsSecure(a) != IsSecure(b)
+	return err == nil && verr == nil && isUnix(u) == isUnix(v) && address(u) == address(v) && u.Port() != "0" && IsSecure(a) != IsSecure(b)
 }
 
 // Ports returns the URLs without their hosts.
