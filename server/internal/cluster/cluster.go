@@ -12,9 +12,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -22,6 +23,33 @@ import (
 // removalGrace is how long a removed member, and its connections, last after the removal was applied: it still has
 // to learn of it, and to respond to the client that asked.
 const removalGrace = time.Second
+
+// Node is what a Cluster needs of raft.
+type Node interface {
+	Leader() uint64
+	Leading() bool
+	Confirm(ctx context.Context) error
+	Status(ctx context.Context) (replica.Status, error)
+	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
+	HandOver(ctx context.Context, reason string) bool
+	TakeOver(ctx context.Context, leader uint64)
+	MoveLeader(ctx context.Context, to uint64) error
+}
+
+// Transport is the connections to the peers.
+type Transport interface {
+	SetPeers(urls map[uint64][]string)
+	SetRemoved(ids []uint64)
+	Active(id uint64) (since time.Time, ok bool)
+	Version(id uint64) uint32
+	Call(ctx context.Context, to uint64, method byte, body []byte) ([]byte, error)
+}
+
+// PeerIndexStore keeps the peers' reported indexes across restarts. It may lose updates.
+type PeerIndexStore interface {
+	PeerIndexes() map[uint64]uint64
+	SavePeerIndexes(map[uint64]uint64) error
+}
 
 // Config is everything that a Cluster uses.
 type Config struct {
@@ -37,12 +65,11 @@ type Config struct {
 	MaxLearners, MaxVersion int
 	RequestTimeout          time.Duration
 
-	Node      *node.Node
-	Store     *node.Store
-	Transport *peer.Transport
-	Secure    peer.Secure
-	// Dir keeps the peers' reported indexes across restarts. It may lose updates.
-	Dir *datadir.Dir
+	Node        Node
+	Store       *node.Store
+	Transport   Transport
+	Secure      peer.Secure
+	PeerIndexes PeerIndexStore
 	// Propose proposes with the permissions of the client in ctx, ProposeAsMember without a check. Both wait for the result.
 	Propose, ProposeAsMember func(context.Context, state.Command) (proto.Message, error)
 
@@ -82,7 +109,7 @@ func New(stopped context.Context, cfg Config) *Cluster {
 	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, unknown: make(chan uint64, 1)}
 	c.rejected, c.reject = context.WithCancel(context.Background())
 	c.unverified.Store(cfg.FirstStart)
-	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.Dir.PeerIndexes()}
+	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
 	return c
 }
 

@@ -101,7 +101,7 @@ func (c *Cluster) ProbeAll(ctx context.Context) {
 	c.pings.unsaved = false
 	c.pings.mu.Unlock()
 	if unsaved {
-		if err := c.cfg.Dir.SavePeerIndexes(reported); err != nil {
+		if err := c.cfg.PeerIndexes.SavePeerIndexes(reported); err != nil {
 			c.log.Warn("cannot save the peers' indexes", "err", err)
 		}
 	}
