@@ -78,5 +78,6 @@ func loadNotices(tx *bolt.Tx, l *state.Loader) error {
 			n.Downgrade = d.TargetVersion
 		}
 	}
-	return l.Notices(n)
+	l.Notices(n)
+	return nil
 }

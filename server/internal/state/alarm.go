@@ -22,12 +22,6 @@ type Notices struct {
 	Downgrade string  // the version that a downgrade was announced to, such as "3.6.0"; empty for none
 }
 
-// notices is the machine's end of Notices.
-type notices struct {
-	Notices
-	noSpace, corrupt bool // what the alarms forbid
-}
-
 // Message returns the alarm as etcd's message.
 func (a Alarm) Message() *pb.AlarmMember { return &pb.AlarmMember{MemberID: a.Member, Alarm: a.Type} }
 
@@ -81,46 +75,31 @@ func (m *Machine) alarm(r *pb.AlarmRequest, raised bool) *pb.AlarmResponse {
 	default:
 		return response
 	}
-	n.judge()
 	m.pending.notices = true
 	return response
 }
 
-// judge works out what the alarms forbid. A CORRUPT alarm that a member raised about one member concerns that one alone,
-// which keeps itself from serving: the others agree with each other and go on. Any other stops the cluster, as in etcd.
-func (n *notices) judge() {
-	n.noSpace, n.corrupt = false, false
-	for _, a := range n.Alarms {
-		switch a.Type {
-		case pb.AlarmType_NOSPACE:
-			n.noSpace = true
-		case pb.AlarmType_CORRUPT:
-			n.corrupt = n.corrupt || !a.Raised || a.Member == 0
-		}
-	}
-}
-
-// Barred tells whether alarms forbid a command: ErrNoSpace, ErrCorrupt or nil. Apply asks the same.
+// Barred tells whether alarms forbid a command: ErrNoSpace, ErrCorrupt or nil. Apply asks the same. The end of leases
+// whose time is up is never forbidden: it makes room, and it was promised.
 func Barred(alarms []Alarm, c *Command) error {
-	n := notices{Notices: Notices{Alarms: alarms}}
-	n.judge()
-	return n.barred(c)
-}
-
-// barred tells whether the alarms forbid a command. The end of leases whose time is up is never forbidden: it makes room,
-// and it was promised.
-func (n *notices) barred(c *Command) error {
 	switch c.Request.(type) {
 	case *pb.PutRequest, *pb.LeaseGrantRequest, *pb.TxnRequest,
 		*pb.DeleteRangeRequest, *pb.CompactionRequest, *pb.LeaseRevokeRequest:
-		if n.corrupt {
+		if slices.ContainsFunc(alarms, Alarm.stopsCluster) {
 			return ErrCorrupt
 		}
 	}
-	if n.noSpace && !c.Reserve && Cost(c) > 0 {
+	noSpace := func(a Alarm) bool { return a.Type == pb.AlarmType_NOSPACE }
+	if slices.ContainsFunc(alarms, noSpace) && !c.Reserve && Cost(c) > 0 {
 		return ErrNoSpace
 	}
 	return nil
+}
+
+// stopsCluster holds for every CORRUPT alarm, as in etcd, except one that a member raised about one member. That member
+// keeps itself from serving: the others agree with each other and go on.
+func (a Alarm) stopsCluster() bool {
+	return a.Type == pb.AlarmType_CORRUPT && (!a.Raised || a.Member == 0)
 }
 
 // leaseCost is what the quota charges for a lease, in bytes; etcd's.
@@ -135,7 +114,7 @@ func Cost(c *Command) int64 {
 	case *pb.LeaseGrantRequest:
 		return leaseCost
 	case *pb.TxnRequest:
-		return costOfTxn(r)
+		return max(costOfOps(r.GetSuccess()), costOfOps(r.GetFailure()))
 	default:
 		return 0
 	}
@@ -145,17 +124,13 @@ func costOfPut(r *pb.PutRequest) int64 {
 	return int64(len(r.GetKey()) + len(r.GetValue()) + liveKeyBytes)
 }
 
-func costOfTxn(r *pb.TxnRequest) int64 {
-	return max(costOfOps(r.GetSuccess()), costOfOps(r.GetFailure()))
-}
-
 func costOfOps(ops []*pb.RequestOp) (cost int64) {
 	for _, op := range ops {
 		if p := op.GetRequestPut(); p != nil {
 			cost += costOfPut(p)
 		}
 		if t := op.GetRequestTxn(); t != nil {
-			cost += costOfTxn(t)
+			cost += max(costOfOps(t.GetSuccess()), costOfOps(t.GetFailure()))
 		}
 	}
 	return cost
@@ -180,11 +155,9 @@ func (m *Machine) downgrade(r *pb.DowngradeRequest) (*pb.DowngradeResponse, erro
 }
 
 // Notices adds what the cluster said of itself.
-func (l *Loader) Notices(n Notices) error {
+func (l *Loader) Notices(n Notices) {
 	n.Alarms = slices.SortedFunc(slices.Values(n.Alarms), Alarm.compare)
-	l.m.notices.Notices = n
-	l.m.notices.judge()
-	return nil
+	l.m.notices = n
 }
 
 func (m *Machine) checkNotices() error {
@@ -193,9 +166,6 @@ func (m *Machine) checkNotices() error {
 		if i > 0 && n.Alarms[i-1].compare(a) >= 0 || a.Type == pb.AlarmType_NONE {
 			return broken("alarms ascend by type and member, each once", "%+v", n.Alarms)
 		}
-	}
-	if n.judge(); n.noSpace != m.notices.noSpace || n.corrupt != m.notices.corrupt {
-		return broken("what is forbidden follows from the alarms", "%+v", m.notices)
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func (m *Machine) TakeChanges() Changes {
 		Versions: p.versions, Removed: p.removed, SweptTo: p.sweptTo, Auth: m.auth.take(), ClusterVersion: p.version,
 	}
 	if p.notices {
-		c.Notices = new(m.notices.Notices)
+		c.Notices = new(m.notices)
 	}
 	slices.Sort(p.leases)
 	for _, id := range slices.Compact(p.leases) {

@@ -57,7 +57,7 @@ func (m *Machine) Dump() Changes {
 		Auth: m.auth.dump(), ClusterVersion: m.version,
 	}
 	if len(m.notices.Alarms) > 0 || m.notices.Downgrade != "" {
-		c.Notices = new(m.notices.Notices)
+		c.Notices = new(m.notices)
 	}
 	r := m.reader()
 	merge(m.live, m.dead, "", func(v *Version) bool {

@@ -86,7 +86,7 @@ type Machine struct {
 
 	clusterID uint64
 	archive   Archive
-	notices   notices
+	notices   Notices
 	prints    prints
 
 	revision    int64 // of the last command that wrote something
@@ -149,8 +149,8 @@ func (m *Machine) Apply(index, term uint64, batch []Command) []Result {
 
 // apply carries out one command. Each case keeps a nil message of a concrete type out of the interface.
 func (m *Machine) apply(c *Command) (proto.Message, error) {
-	if m.notices.noSpace || m.notices.corrupt {
-		if err := m.notices.barred(c); err != nil {
+	if len(m.notices.Alarms) > 0 {
+		if err := Barred(m.notices.Alarms, c); err != nil {
 			return nil, err
 		}
 	}

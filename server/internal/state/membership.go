@@ -154,7 +154,6 @@ func (m *Machine) forgetAlarms(id uint64) {
 	gone := func(a Alarm) bool { return a.Member == id && a.Raised }
 	if slices.ContainsFunc(n.Alarms, gone) {
 		n.Alarms = slices.DeleteFunc(slices.Clone(n.Alarms), gone)
-		n.judge()
 		m.pending.notices = true
 	}
 }
