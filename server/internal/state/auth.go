@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"slices"
+	"sort"
 
 	"github.com/tidwall/btree"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -126,12 +127,7 @@ func mergeSpans(spans []span) []span {
 
 // reach returns the end of the span that holds key, and whether there is one.
 func reach(spans []span, key string) (to string, ok bool) {
-	i, _ := slices.BinarySearchFunc(spans, key, func(s span, key string) int {
-		if s.from <= key {
-			return -1
-		}
-		return 1
-	})
+	i := sort.Search(len(spans), func(i int) bool { return spans[i].from > key })
 	if i == 0 {
 		return "", false
 	}
@@ -146,7 +142,7 @@ func (a *Auth) covers(u *authpb.User, s span, write bool) bool {
 		s.to = s.from + "\x00"
 	}
 	for at := s.from; ; {
-		furthest, any := at, false
+		furthest, found := at, false
 		for _, name := range u.GetRoles() {
 			r, ok := a.roles.Get(name)
 			if !ok {
@@ -156,12 +152,12 @@ func (a *Auth) covers(u *authpb.User, s span, write bool) bool {
 			if write {
 				spans = r.write
 			}
-			if to, ok := reach(spans, at); ok && (!any || beyond(to, furthest)) {
-				furthest, any = to, true
+			if to, ok := reach(spans, at); ok && (!found || beyond(to, furthest)) {
+				furthest, found = to, true
 			}
 		}
 		switch {
-		case !any:
+		case !found:
 			return false
 		case furthest == "" || s.to != "" && furthest >= s.to:
 			return true

@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"encoding/base64"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -53,57 +54,58 @@ func (m *Machine) writing() *Auth {
 	return m.auth.state
 }
 
+// revising is writing for a change that counts as a revision. A command calls it at most once.
+func (m *Machine) revising() *Auth {
+	m.auth.state.revision++
+	return m.writing()
+}
+
 func (m *Machine) noteTokens(e AuthEvent) {
 	m.auth.pending.events = append(m.auth.pending.events, e)
 }
 
 func (m *Machine) setUser(u *authpb.User) {
-	m.writing().users.Set(string(u.GetName()), u)
+	m.revising().users.Set(string(u.GetName()), u)
 	m.auth.pending.users = append(m.auth.pending.users, string(u.GetName()))
 }
 
 func (m *Machine) setRole(r *authpb.Role) {
-	m.writing().setRole(r)
+	m.revising().setRole(r)
 	m.auth.pending.roles = append(m.auth.pending.roles, string(r.GetName()))
 }
 
-// applyAuth carries out a command about users and roles. ok is false when the request is none.
-func (m *Machine) applyAuth(c *Command) (response proto.Message, ok bool, err error) {
+// applyAuth carries out a command about users and roles. Any other request is ErrCommand.
+func (m *Machine) applyAuth(c *Command) (proto.Message, error) {
 	switch r := c.Request.(type) {
 	case *pb.AuthEnableRequest:
-		response, err = &pb.AuthEnableResponse{Header: m.header()}, m.authEnable()
+		return result(&pb.AuthEnableResponse{Header: m.header()}, m.authEnable())
 	case *pb.AuthDisableRequest:
 		m.authDisable()
-		response = &pb.AuthDisableResponse{Header: m.header()}
+		return &pb.AuthDisableResponse{Header: m.header()}, nil
 	case *pb.InternalAuthenticateRequest:
-		var token string
-		token, err = m.authenticate(r, c.AuthRevision)
-		response = &pb.AuthenticateResponse{Header: m.header(), Token: token}
+		token, err := m.authenticate(r, c.AuthRevision)
+		return result(&pb.AuthenticateResponse{Header: m.header(), Token: token}, err)
 	case *pb.AuthUserAddRequest:
-		response, err = &pb.AuthUserAddResponse{Header: m.header()}, m.userAdd(r)
+		return result(&pb.AuthUserAddResponse{Header: m.header()}, m.userAdd(r))
 	case *pb.AuthUserDeleteRequest:
-		response, err = &pb.AuthUserDeleteResponse{Header: m.header()}, m.userDelete(r.GetName())
+		return result(&pb.AuthUserDeleteResponse{Header: m.header()}, m.userDelete(r.GetName()))
 	case *pb.AuthUserChangePasswordRequest:
-		response, err = &pb.AuthUserChangePasswordResponse{Header: m.header()}, m.userChangePassword(r)
+		return result(&pb.AuthUserChangePasswordResponse{Header: m.header()}, m.userChangePassword(r))
 	case *pb.AuthUserGrantRoleRequest:
-		response, err = &pb.AuthUserGrantRoleResponse{Header: m.header()}, m.userGrantRole(r.GetUser(), r.GetRole())
+		return result(&pb.AuthUserGrantRoleResponse{Header: m.header()}, m.userGrantRole(r.GetUser(), r.GetRole()))
 	case *pb.AuthUserRevokeRoleRequest:
-		response, err = &pb.AuthUserRevokeRoleResponse{Header: m.header()}, m.userRevokeRole(r.GetName(), r.GetRole())
+		return result(&pb.AuthUserRevokeRoleResponse{Header: m.header()}, m.userRevokeRole(r.GetName(), r.GetRole()))
 	case *pb.AuthRoleAddRequest:
-		response, err = &pb.AuthRoleAddResponse{Header: m.header()}, m.roleAdd(r.GetName())
+		return result(&pb.AuthRoleAddResponse{Header: m.header()}, m.roleAdd(r.GetName()))
 	case *pb.AuthRoleDeleteRequest:
-		response, err = &pb.AuthRoleDeleteResponse{Header: m.header()}, m.roleDelete(r.GetRole())
+		return result(&pb.AuthRoleDeleteResponse{Header: m.header()}, m.roleDelete(r.GetRole()))
 	case *pb.AuthRoleGrantPermissionRequest:
-		response, err = &pb.AuthRoleGrantPermissionResponse{Header: m.header()}, m.roleGrant(r)
+		return result(&pb.AuthRoleGrantPermissionResponse{Header: m.header()}, m.roleGrant(r))
 	case *pb.AuthRoleRevokePermissionRequest:
-		response, err = &pb.AuthRoleRevokePermissionResponse{Header: m.header()}, m.roleRevoke(r)
+		return result(&pb.AuthRoleRevokePermissionResponse{Header: m.header()}, m.roleRevoke(r))
 	default:
-		return nil, false, nil
+		return nil, fmt.Errorf("apply %T: %w", c.Request, ErrCommand)
 	}
-	if err != nil {
-		return nil, true, err
-	}
-	return response, true, nil
 }
 
 func (m *Machine) authEnable() error {
@@ -125,9 +127,7 @@ func (m *Machine) authDisable() {
 	if !m.auth.state.enabled {
 		return
 	}
-	a := m.writing()
-	a.enabled = false
-	a.revision++
+	m.revising().enabled = false
 	m.noteTokens(AuthEvent{})
 }
 
@@ -157,18 +157,18 @@ func (m *Machine) userAdd(r *pb.AuthUserAddRequest) error {
 	case m.auth.state.User(r.GetName()) != nil:
 		return ErrUserAlreadyExist
 	}
-	u := &authpb.User{
-		Name:    []byte(r.GetName()),
-		Options: &authpb.UserAddOptions{NoPassword: r.GetOptions().GetNoPassword()},
-	}
-	if !u.Options.NoPassword {
-		var err error
-		if u.Password, err = base64.StdEncoding.DecodeString(r.GetHashedPassword()); err != nil {
+	options := &authpb.UserAddOptions{NoPassword: r.GetOptions().GetNoPassword()}
+	return m.setUserWithPassword(&authpb.User{Name: []byte(r.GetName()), Options: options}, r.GetHashedPassword())
+}
+
+// setUserWithPassword is setUser for a new message, which gets the hash unless the user is one without a password.
+func (m *Machine) setUserWithPassword(u *authpb.User, hash string) (err error) {
+	if !u.GetOptions().GetNoPassword() {
+		if u.Password, err = base64.StdEncoding.DecodeString(hash); err != nil {
 			return ErrNoPasswordUser
 		}
 	}
 	m.setUser(u)
-	m.auth.state.revision++
 	return nil
 }
 
@@ -179,9 +179,7 @@ func (m *Machine) userDelete(name string) error {
 	case m.auth.state.User(name) == nil:
 		return ErrUserNotFound
 	}
-	a := m.writing()
-	a.users.Delete(name)
-	a.revision++
+	m.revising().users.Delete(name)
 	m.auth.pending.users = append(m.auth.pending.users, name)
 	m.noteTokens(AuthEvent{User: name})
 	return nil
@@ -193,14 +191,9 @@ func (m *Machine) userChangePassword(r *pb.AuthUserChangePasswordRequest) error 
 		return ErrUserNotFound
 	}
 	u := &authpb.User{Name: []byte(r.GetName()), Roles: old.GetRoles(), Options: old.Options}
-	if !old.GetOptions().GetNoPassword() {
-		var err error
-		if u.Password, err = base64.StdEncoding.DecodeString(r.GetHashedPassword()); err != nil {
-			return ErrNoPasswordUser
-		}
+	if err := m.setUserWithPassword(u, r.GetHashedPassword()); err != nil {
+		return err
 	}
-	m.setUser(u)
-	m.auth.state.revision++
 	m.noteTokens(AuthEvent{User: r.GetName()})
 	return nil
 }
@@ -223,7 +216,6 @@ func (m *Machine) userGrantRole(name, role string) error {
 	roles := append(slices.Clone(u.GetRoles()), role)
 	slices.Sort(roles)
 	m.setUser(withRoles(u, roles))
-	m.auth.state.revision++
 	return nil
 }
 
@@ -238,13 +230,12 @@ func (m *Machine) userRevokeRole(name, role string) error {
 	case !hasRole(u, role):
 		return ErrRoleNotGranted
 	}
-	m.setUser(withRoles(u, without(u.GetRoles(), role)))
-	m.auth.state.revision++
+	m.setUser(withoutRole(u, role))
 	return nil
 }
 
-func without(roles []string, role string) []string {
-	return slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return r == role })
+func withoutRole(u *authpb.User, role string) *authpb.User {
+	return withRoles(u, slices.DeleteFunc(slices.Clone(u.GetRoles()), func(r string) bool { return r == role }))
 }
 
 func (m *Machine) roleAdd(name string) error {
@@ -255,7 +246,6 @@ func (m *Machine) roleAdd(name string) error {
 		return ErrRoleAlreadyExist
 	}
 	m.setRole(&authpb.Role{Name: []byte(name)})
-	m.auth.state.revision++
 	return nil
 }
 
@@ -266,15 +256,15 @@ func (m *Machine) roleDelete(name string) error {
 	case m.auth.state.Role(name) == nil:
 		return ErrRoleNotFound
 	}
-	a := m.writing()
+	a := m.revising()
 	a.roles.Delete(name)
 	m.auth.pending.roles = append(m.auth.pending.roles, name)
 	for _, u := range a.users.Values() {
 		if hasRole(u, name) {
-			m.setUser(withRoles(u, without(u.GetRoles(), name)))
+			a.users.Set(string(u.GetName()), withoutRole(u, name))
+			m.auth.pending.users = append(m.auth.pending.users, string(u.GetName()))
 		}
 	}
-	a.revision++
 	return nil
 }
 
@@ -294,9 +284,7 @@ func (m *Machine) roleGrant(r *pb.AuthRoleGrantPermissionRequest) error {
 	}
 	granted := &authpb.Permission{PermType: p.GetPermType(), Key: p.GetKey(), RangeEnd: p.GetRangeEnd()}
 	permissions := slices.Clone(old.GetKeyPermission())
-	at, _ := slices.BinarySearchFunc(permissions, granted.Key, func(p *authpb.Permission, key []byte) int {
-		return bytes.Compare(p.GetKey(), key)
-	})
+	at, _ := slices.BinarySearchFunc(permissions, granted, comparePermissions)
 	if at < len(permissions) && sameRange(permissions[at], granted.Key, granted.RangeEnd) {
 		permissions[at] = granted
 	} else {
@@ -304,7 +292,6 @@ func (m *Machine) roleGrant(r *pb.AuthRoleGrantPermissionRequest) error {
 		slices.SortStableFunc(permissions, comparePermissions)
 	}
 	m.setRole(&authpb.Role{Name: old.GetName(), KeyPermission: permissions})
-	m.auth.state.revision++
 	return nil
 }
 
@@ -324,7 +311,6 @@ func (m *Machine) roleRevoke(r *pb.AuthRoleRevokePermissionRequest) error {
 		return ErrPermissionNotGranted
 	}
 	m.setRole(&authpb.Role{Name: old.GetName(), KeyPermission: rest})
-	m.auth.state.revision++
 	return nil
 }
 

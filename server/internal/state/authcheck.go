@@ -1,6 +1,8 @@
 package state
 
 import (
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
@@ -58,16 +60,11 @@ func (a *Auth) Check(c Caller, n Need, leases Leases) error {
 		return a.checkUser(c)
 	case RightRoot:
 		return a.checkRoot(c)
-	case RightSelf:
-		if err := a.checkRoot(c); err != nil && n.Name != c.User {
-			return err
+	case RightSelf, RightRole:
+		if n.Right == RightSelf && n.Name == c.User || n.Right == RightRole && hasRole(a.User(c.User), n.Name) {
+			return nil
 		}
-		return nil
-	case RightRole:
-		if err := a.checkRoot(c); err != nil && !hasRole(a.User(c.User), n.Name) {
-			return err
-		}
-		return nil
+		return a.checkRoot(c)
 	default:
 		return ErrPermissionDenied
 	}
@@ -134,79 +131,56 @@ func (a *Auth) checkRoot(c Caller) error {
 
 // VisitNeeds calls visit for what a request to read or write keys needs, nested transactions and both of their branches
 // included, until it returns an error, and returns that. Of other requests it knows no needs.
-func VisitNeeds(request any, visit func(Need) error) error {
+func VisitNeeds(request any, visit func(Need) error) (err error) {
+	allNeeds(request, func(n Need) bool {
+		err = visit(n)
+		return err == nil
+	})
+	return err
+}
+
+// allNeeds reports whether met holds for all needs of a request, and stops at the first for which it does not.
+func allNeeds(request any, met func(Need) bool) bool {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
-		return visit(Need{Right: RightRead, Key: r.GetKey(), End: r.GetRangeEnd()})
+		return met(Need{Right: RightRead, Key: r.GetKey(), End: r.GetRangeEnd()})
 	case *pb.PutRequest:
-		return visitPut(r, visit)
+		// Attaching a key to a lease needs write access to all keys of the lease, since its end deletes them too.
+		return met(Need{Right: RightWrite, Key: r.GetKey()}) &&
+			(r.GetLease() == 0 || met(Need{Right: RightWriteLeased, Lease: r.GetLease()})) &&
+			(!r.GetPrevKv() || met(Need{Right: RightRead, Key: r.GetKey()}))
 	case *pb.DeleteRangeRequest:
-		return visitDelete(r, visit)
-	case *pb.TxnRequest:
-		return visitTxn(r, visit)
+		return met(Need{Right: RightWrite, Key: r.GetKey(), End: r.GetRangeEnd()}) &&
+			(!r.GetPrevKv() || met(Need{Right: RightRead, Key: r.GetKey(), End: r.GetRangeEnd()}))
 	case *pb.LeaseRevokeRequest:
-		return visit(Need{Right: RightWriteLeased, Lease: r.GetID()})
+		return met(Need{Right: RightWriteLeased, Lease: r.GetID()})
+	case *pb.TxnRequest:
+		for _, c := range r.GetCompare() {
+			if !met(Need{Right: RightRead, Key: c.GetKey(), End: c.GetRangeEnd()}) {
+				return false
+			}
+		}
+		unmet := func(op *pb.RequestOp) bool { return !allNeeds(requestOf(op), met) }
+		return !slices.ContainsFunc(r.GetSuccess(), unmet) && !slices.ContainsFunc(r.GetFailure(), unmet)
+	default:
+		return true
+	}
+}
+
+// requestOf returns the request in an operation of a transaction, nil if it is empty.
+func requestOf(op *pb.RequestOp) any {
+	switch o := op.GetRequest().(type) {
+	case *pb.RequestOp_RequestRange:
+		return o.RequestRange
+	case *pb.RequestOp_RequestPut:
+		return o.RequestPut
+	case *pb.RequestOp_RequestDeleteRange:
+		return o.RequestDeleteRange
+	case *pb.RequestOp_RequestTxn:
+		return o.RequestTxn
 	default:
 		return nil
 	}
-}
-
-func visitTxn(r *pb.TxnRequest, visit func(Need) error) error {
-	for _, c := range r.GetCompare() {
-		if err := visit(Need{Right: RightRead, Key: c.GetKey(), End: c.GetRangeEnd()}); err != nil {
-			return err
-		}
-	}
-	for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
-		for _, op := range branch {
-			if err := visitOp(op, visit); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func visitOp(op *pb.RequestOp, visit func(Need) error) error {
-	switch o := op.GetRequest().(type) {
-	case *pb.RequestOp_RequestRange:
-		return VisitNeeds(o.RequestRange, visit)
-	case *pb.RequestOp_RequestPut:
-		return visitPut(o.RequestPut, visit)
-	case *pb.RequestOp_RequestDeleteRange:
-		return visitDelete(o.RequestDeleteRange, visit)
-	case *pb.RequestOp_RequestTxn:
-		return visitTxn(o.RequestTxn, visit)
-	default:
-		return nil // does nothing
-	}
-}
-
-// visitPut: who attaches a key to a lease must be able to write all that the lease has, or he could have its end delete
-// what he can not.
-func visitPut(r *pb.PutRequest, visit func(Need) error) error {
-	if err := visit(Need{Right: RightWrite, Key: r.GetKey()}); err != nil {
-		return err
-	}
-	if id := r.GetLease(); id != 0 {
-		if err := visit(Need{Right: RightWriteLeased, Lease: id}); err != nil {
-			return err
-		}
-	}
-	if r.GetPrevKv() {
-		return visit(Need{Right: RightRead, Key: r.GetKey()})
-	}
-	return nil
-}
-
-func visitDelete(r *pb.DeleteRangeRequest, visit func(Need) error) error {
-	if err := visit(Need{Right: RightWrite, Key: r.GetKey(), End: r.GetRangeEnd()}); err != nil {
-		return err
-	}
-	if r.GetPrevKv() {
-		return visit(Need{Right: RightRead, Key: r.GetKey(), End: r.GetRangeEnd()})
-	}
-	return nil
 }
 
 // permit decides on a command as of the state that it meets, so that all members decide alike.

@@ -193,10 +193,7 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	case *pb.DowngradeRequest:
 		return result(m.downgrade(r))
 	default:
-		if response, ok, err := m.applyAuth(c); ok {
-			return response, err
-		}
-		return nil, fmt.Errorf("apply %T: %w", c.Request, ErrCommand)
+		return m.applyAuth(c)
 	}
 }
 
