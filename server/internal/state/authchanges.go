@@ -27,22 +27,8 @@ func (y *authority) take() AuthChanges {
 	}
 	a := y.state
 	c := AuthChanges{Touched: true, Enabled: a.enabled, Revision: a.revision}
-	slices.Sort(p.users)
-	for _, name := range slices.Compact(p.users) {
-		if u := a.User(name); u != nil {
-			c.Users = append(c.Users, u)
-		} else {
-			c.DeletedUsers = append(c.DeletedUsers, name)
-		}
-	}
-	slices.Sort(p.roles)
-	for _, name := range slices.Compact(p.roles) {
-		if r := a.Role(name); r != nil {
-			c.Roles = append(c.Roles, r)
-		} else {
-			c.DeletedRoles = append(c.DeletedRoles, name)
-		}
-	}
+	c.Users, c.DeletedUsers = lookUp(p.users, a.users.Get)
+	c.Roles, c.DeletedRoles = lookUp(p.roles, func(name string) (*authpb.Role, bool) { return a.Role(name), a.Role(name) != nil })
 	*p = authPending{events: p.events}
 	return c
 }
@@ -71,14 +57,6 @@ func (l *Loader) Role(r *authpb.Role) error {
 	return nil
 }
 
-// checkLoaded tells whether there is somebody who can administer users.
-func (a *Auth) checkLoaded() error {
-	if a.enabled && !hasRole(a.User(rootName), rootName) {
-		return fmt.Errorf("load users: they are needed, but there is no root: %w", errLoad)
-	}
-	return nil
-}
-
 // checkAuth checks users and roles.
 func (m *Machine) checkAuth() error {
 	a := m.auth.state
@@ -91,24 +69,20 @@ func (m *Machine) checkAuth() error {
 	if s := m.auth.shared; s != nil && (s.enabled != a.enabled || s.revision != a.revision) {
 		return broken("what is shared of users and roles shows the present", "revision %d, not %d", s.revision, a.revision)
 	}
-	var err error
-	a.users.Scan(func(name string, u *authpb.User) bool {
-		err = a.checkUserRow(name, u)
-		return err == nil
-	})
-	if err != nil {
-		return err
+	for name, u := range a.users.Scan {
+		if err := a.checkUserRow(name, u); err != nil {
+			return err
+		}
 	}
-	a.roles.Scan(func(name string, r *role) bool {
+	for name, r := range a.roles.Scan {
 		switch {
 		case string(r.message.GetName()) != name || name == "":
-			err = broken("a role stands under its own name", "%q", name)
+			return broken("a role stands under its own name", "%q", name)
 		case !slices.IsSortedFunc(r.message.GetKeyPermission(), comparePermissions):
-			err = broken("the permissions of a role ascend", "%q", name)
+			return broken("the permissions of a role ascend", "%q", name)
 		}
-		return err == nil
-	})
-	return err
+	}
+	return nil
 }
 
 func (a *Auth) checkUserRow(name string, u *authpb.User) error {
@@ -133,14 +107,13 @@ func (a *Auth) checkUserRow(name string, u *authpb.User) error {
 func (a *Auth) digest(d *digester) {
 	d.flag(a.enabled)
 	d.numbers(int64(a.revision), int64(a.users.Len()), int64(a.roles.Len()))
-	a.users.Scan(func(name string, u *authpb.User) bool {
+	for name, u := range a.users.Scan {
 		d.text(name)
 		d.text(string(u.GetPassword()))
 		d.flag(u.GetOptions().GetNoPassword())
 		d.texts(u.GetRoles())
-		return true
-	})
-	a.roles.Scan(func(name string, r *role) bool {
+	}
+	for name, r := range a.roles.Scan {
 		d.text(name)
 		d.numbers(int64(len(r.message.GetKeyPermission())))
 		for _, p := range r.message.GetKeyPermission() {
@@ -148,6 +121,5 @@ func (a *Auth) digest(d *digester) {
 			d.text(string(p.GetKey()))
 			d.text(string(p.GetRangeEnd()))
 		}
-		return true
-	})
+	}
 }

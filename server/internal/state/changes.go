@@ -1,6 +1,9 @@
 package state
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Changes is what changed between two points of the log, for the checkpoint: applied to the state at the first point
 // it gives the state at the second. Versions are to be written before Removed are deleted, since one may be both. A
@@ -58,25 +61,24 @@ func (m *Machine) TakeChanges() Changes {
 	if p.notices {
 		c.Notices = new(m.notices)
 	}
-	slices.Sort(p.leases)
-	for _, id := range slices.Compact(p.leases) {
-		if info, ok := m.Lease(id); ok {
-			c.Leases = append(c.Leases, info)
-		} else {
-			c.RevokedLeases = append(c.RevokedLeases, id)
-		}
-	}
-	slices.Sort(p.members)
-	for _, id := range slices.Compact(p.members) {
-		if at, ok := m.findMember(id); ok {
-			c.Members = append(c.Members, m.members[at])
-		} else {
-			c.RemovedMembers = append(c.RemovedMembers, id)
-		}
-	}
+	c.Leases, c.RevokedLeases = lookUp(p.leases, m.Lease)
+	c.Members, c.RemovedMembers = lookUp(p.members, m.member)
 	*p = pending{leaseEvents: p.leaseEvents}
 	if m.sweep.active && c.SweptTo == 0 && len(c.Removed) < removedHeld {
 		c.Removed, p.removed = nil, c.Removed
 	}
 	return c
+}
+
+// lookUp returns what the keys name now, and the keys that name nothing any more: ascending, and each once. It sorts keys.
+func lookUp[K cmp.Ordered, V any](keys []K, get func(K) (V, bool)) (found []V, gone []K) {
+	slices.Sort(keys)
+	for _, k := range slices.Compact(keys) {
+		if v, ok := get(k); ok {
+			found = append(found, v)
+		} else {
+			gone = append(gone, k)
+		}
+	}
+	return found, gone
 }

@@ -88,33 +88,37 @@ func (m *Machine) fingerprint() [sha256.Size]byte {
 	d := digester{h: sha256.New()}
 	d.numbers(int64(m.clusterID), m.revision, m.compact, int64(m.prints.live), int64(m.prints.leases))
 	d.numbers(int64(m.size.Keys), m.size.Live, int64(m.LeaseCount()))
-	m.digestMembers(&d)
-	m.digestNotices(&d)
-	m.auth.state.digest(&d)
-	d.flush()
-	return [sha256.Size]byte(d.h.Sum(nil))
-}
-
-func (m *Machine) digestNotices(d *digester) {
+	for _, member := range m.members {
+		d.numbers(int64(member.ID))
+		d.text(member.Name)
+		d.flag(member.Learner)
+		d.texts(member.PeerURLs)
+		d.texts(member.ClientURLs)
+	}
+	d.numbers(int64(len(m.removed)))
+	for _, id := range m.removed {
+		d.numbers(int64(id))
+	}
 	d.numbers(int64(len(m.notices.Alarms)))
 	for _, a := range m.notices.Alarms {
 		d.numbers(int64(a.Type), int64(a.Member))
 		d.flag(a.Raised)
 	}
 	d.text(m.notices.Downgrade)
+	m.auth.state.digest(&d)
+	d.flush()
+	return [sha256.Size]byte(d.h.Sum(nil))
 }
 
 // checkPrints compares the sums with what they are of.
 func (m *Machine) checkPrints() error {
 	var want prints
-	m.live.Scan(func(_ string, v *Version) bool {
+	for _, v := range m.live.Scan {
 		want.replace(v, nil)
-		return true
-	})
-	m.leases.grants.Scan(func(id int64, g grant) bool {
+	}
+	for id, g := range m.leases.grants.Scan {
 		want.leases += g.row(id)
-		return true
-	})
+	}
 	if want.live != m.prints.live || want.leases != m.prints.leases {
 		return broken("the sums are those of what is held", "%x, %x, not %x, %x",
 			m.prints.live, m.prints.leases, want.live, want.leases)

@@ -1,6 +1,9 @@
 package state
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // Check returns an error that tells the first broken invariant, nil when all hold. It reads everything in memory and is
 // meant to be called after every step of a test.
@@ -39,16 +42,14 @@ func (m *Machine) checkNumbers() error {
 // checkKeys checks each key by itself, and the sizes over all of them.
 func (m *Machine) checkKeys() error {
 	var size Size
-	var err error
 	last, first := "", true
-	merge(m.live, m.dead, "", func(v *Version) bool {
+	for v := range m.newest {
 		if !first && v.Key <= last {
-			err = broken("no key is both live and dead, and keys ascend", "%q after %q", v.Key, last)
-			return false
+			return broken("no key is both live and dead, and keys ascend", "%q after %q", v.Key, last)
 		}
 		last, first = v.Key, false
-		if err = m.checkVersion(v); err == nil {
-			err = m.checkOlder(v)
+		if err := cmp.Or(m.checkVersion(v), m.checkOlder(v)); err != nil {
+			return err
 		}
 		for _, p := range v.older {
 			size.History += historyBytes(len(v.Key), int(p.size))
@@ -59,12 +60,11 @@ func (m *Machine) checkKeys() error {
 			size.Live += liveBytes(v)
 			size.Keys++
 		}
-		return err == nil
-	})
-	if err == nil && size != m.size {
+	}
+	if size != m.size {
 		return broken("the sizes are those of the keys held", "%+v, not %+v", m.size, size)
 	}
-	return err
+	return nil
 }
 
 // checkVersion checks the newest version of a key.
@@ -120,28 +120,26 @@ func (m *Machine) checkOlder(v *Version) error {
 
 // checkLeases checks both directions of the attachment.
 func (m *Machine) checkLeases() error {
-	var err error
 	attached := 0
-	m.live.Scan(func(key string, v *Version) bool {
+	for key, v := range m.live.Scan {
 		if v.Lease == 0 {
-			return true
+			continue
 		}
 		attached++
 		if _, ok := m.leases.keys.tree.Get(leasedKey{v.Lease, key}); !ok || !m.leases.has(v.Lease) {
-			err = broken("a key with a lease is attached to it", "%q, lease %x", key, v.Lease)
+			return broken("a key with a lease is attached to it", "%q, lease %x", key, v.Lease)
 		}
-		return err == nil
-	})
+	}
 	for _, l := range m.Leases() {
 		attached -= l.Keys
 		if l.ID == 0 || l.TTL < 1 || l.TTL > MaxLeaseTTL {
 			return broken("a lease has an id and a TTL in bounds", "%+v", l)
 		}
 	}
-	if err == nil && attached != 0 {
+	if attached != 0 {
 		return broken("a lease holds only keys that are attached to it", "%d more keys than attachments", -attached)
 	}
-	return err
+	return nil
 }
 
 // checkWindow checks the events in memory.

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+
 	"github.com/tidwall/btree"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -118,10 +120,9 @@ func (m *Machine) LeaseCount() int { return m.leases.grants.Len() }
 // Leases returns all leases, ascending by ID.
 func (m *Machine) Leases() []LeaseInfo {
 	infos := make([]LeaseInfo, 0, m.LeaseCount())
-	m.leases.grants.Scan(func(id int64, g grant) bool {
+	for id, g := range m.leases.grants.Scan {
 		infos = append(infos, m.leases.info(id, g))
-		return true
-	})
+	}
 	return infos
 }
 
@@ -199,22 +200,13 @@ func (m *Machine) revokeLease(id int64) (*pb.LeaseRevokeResponse, error) {
 // expireLeases ends each lease that still exists, in the order given. Each is a revision of its own, so that a watcher
 // sees the keys of one lease go together, and those of another apart.
 func (m *Machine) expireLeases(r *ExpireLeases) *pb.LeaseRevokeResponse {
-	for _, id := range r.ids() {
+	for _, id := range cmp.Or(r, &ExpireLeases{}).IDs {
 		if g, ok := m.leases.grants.Get(id); ok && (r.Seen == 0 || g.index <= r.Seen) {
 			m.endLease(id)
-			if m.subs > 0 {
-				m.revision, m.subs = m.revision+1, 0
-			}
+			m.revision, m.subs = m.now(), 0
 		}
 	}
 	return &pb.LeaseRevokeResponse{Header: m.header()}
-}
-
-func (e *ExpireLeases) ids() []int64 {
-	if e == nil {
-		return nil
-	}
-	return e.IDs
 }
 
 // endLease deletes the lease and its keys in sorted order (etcd #6558: an order that depends on the member tears the

@@ -92,18 +92,13 @@ func (l *Loader) Finish(index, term uint64, revision, compact int64) (*Machine, 
 	if revision < max(l.last.Main, firstRevision) || compact < neverCompacted || compact > revision {
 		return nil, fmt.Errorf("load revision %d, compacted %d, newest version %v: %w", revision, compact, l.last, errLoad)
 	}
-	var err error
-	m.live.Scan(func(key string, v *Version) bool {
+	for key, v := range m.live.Scan {
 		if v.Lease != 0 && !m.leases.attach(v.Lease, key) {
-			err = fmt.Errorf("load %q: attached to unknown lease %x: %w", key, v.Lease, errLoad)
+			return nil, fmt.Errorf("load %q: attached to unknown lease %x: %w", key, v.Lease, errLoad)
 		}
-		return err == nil
-	})
-	if err == nil {
-		err = m.auth.state.checkLoaded()
 	}
-	if err != nil {
-		return nil, err
+	if a := m.auth.state; a.enabled && !hasRole(a.User(rootName), rootName) {
+		return nil, fmt.Errorf("load users: they are needed, but there is no root: %w", errLoad)
 	}
 	m.index, m.term, m.revision, m.compact, m.subs = index, term, revision, compact, 0
 	m.pending = pending{}

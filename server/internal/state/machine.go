@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -106,10 +107,7 @@ type Machine struct {
 
 // New returns an empty store.
 func New(c Config) *Machine {
-	limit := c.HistoryBytes
-	if limit <= 0 {
-		limit = DefaultHistoryBytes
-	}
+	limit := cmp.Or(max(c.HistoryBytes, 0), DefaultHistoryBytes)
 	m := &Machine{
 		live:      btree.NewMap[string, *Version](treeDegree),
 		dead:      btree.NewMap[string, *Version](treeDegree),
@@ -140,9 +138,7 @@ func (m *Machine) Apply(index, term uint64, batch []Command) []Result {
 	results := make([]Result, len(batch))
 	for i := range batch {
 		results[i].Response, results[i].Err = m.apply(&batch[i])
-		if m.subs > 0 {
-			m.revision, m.subs = m.revision+1, 0
-		}
+		m.revision, m.subs = m.now(), 0
 	}
 	return results
 }
@@ -242,6 +238,9 @@ func (m *Machine) now() int64 {
 	}
 	return m.revision
 }
+
+// newest yields the newest version of every key, live or dead, in the order of the keys.
+func (m *Machine) newest(yield func(*Version) bool) { merge(m.live, m.dead, "", yield) }
 
 // reader returns the present state for reading.
 func (m *Machine) reader() reader {

@@ -79,7 +79,7 @@ func (m *Machine) changeMembers(kind Kind, c *MemberChange) (*pb.MemberListRespo
 	if _, removed := slices.BinarySearch(m.removed, c.ID); removed {
 		return nil, ErrMemberRemoved
 	}
-	at, found := m.findMember(c.ID)
+	member, found := m.member(c.ID)
 	if kind == KindMemberAdd {
 		if err := m.checkAdd(c, found); err != nil {
 			return nil, err
@@ -90,13 +90,12 @@ func (m *Machine) changeMembers(kind Kind, c *MemberChange) (*pb.MemberListRespo
 	if !found {
 		return nil, ErrMemberNotFound
 	}
-	member := m.members[at]
 	switch kind {
 	case KindMemberRemove:
 		if voters, _ := m.Voters(); !member.Learner && len(voters) == 1 {
 			return nil, ErrLastVoter
 		}
-		m.removeMember(at)
+		m.removeMember(c.ID)
 	case KindMemberPromote:
 		if !member.Learner {
 			return nil, ErrMemberNotLearner
@@ -139,8 +138,8 @@ func (m *Machine) changedMember(member Member) {
 }
 
 // removeMember takes a member away for ever: its id is never given again.
-func (m *Machine) removeMember(at int) {
-	id := m.members[at].ID
+func (m *Machine) removeMember(id uint64) {
+	at, _ := m.findMember(id)
 	m.members = slices.Delete(slices.Clone(m.members), at, at+1)
 	m.setRemoved(id)
 	m.pending.members = append(m.pending.members, id)
@@ -166,17 +165,21 @@ func (m *Machine) setRemoved(id uint64) {
 
 // resetMembers removes all members but one, which becomes a voter.
 func (m *Machine) resetMembers(id uint64) {
-	for at := len(m.members) - 1; at >= 0; at-- {
-		if m.members[at].ID != id {
-			m.removeMember(at)
+	for _, other := range m.Members() {
+		if other.ID != id {
+			m.removeMember(other.ID)
 		}
 	}
-	survivor := Member{ID: id}
-	if at, found := m.findMember(id); found {
-		survivor = m.members[at]
-	}
-	survivor.Learner = false
+	survivor, _ := m.member(id)
+	survivor.ID, survivor.Learner = id, false
 	m.changedMember(survivor)
+}
+
+func (m *Machine) member(id uint64) (Member, bool) {
+	if at, found := m.findMember(id); found {
+		return m.members[at], true
+	}
+	return Member{}, false
 }
 
 func (m *Machine) findMember(id uint64) (at int, found bool) {
