@@ -57,18 +57,17 @@ func (r *reader) countAt(b bounds, rev int64) int {
 
 // selectLive offers the live versions of the range to s until it has enough, and returns the number of keys in the range.
 func (r *reader) selectLive(b bounds, s *selection) int {
-	n := 0
+	n, open := 0, true
 	visit := func(v *Version) bool {
-		n++
-		return s.add(v)
+		n, open = n+1, s.add(v)
+		return open
 	}
-	all := false
 	if s.reverse {
-		all = r.descend(b, visit)
+		r.descend(b, visit)
 	} else {
-		all = r.ascend(b, visit)
+		r.ascend(b, visit)
 	}
-	if all {
+	if open {
 		return n
 	}
 	return r.count(b)
@@ -84,12 +83,9 @@ func (r *reader) selectAt(b bounds, rev int64, s *selection) (count int, err err
 	var places []place // only for the reverse order
 	open := true
 	offer := func(newest *Version, i int) bool {
-		v, e := r.load(newest, i)
-		if e != nil {
-			err = e
-			return false
-		}
-		return s.add(v)
+		var v *Version
+		v, err = r.load(newest, i)
+		return err == nil && s.add(v)
 	}
 	r.ascendAt(b, rev, func(newest *Version, i int) bool {
 		count++
@@ -115,8 +111,8 @@ type selection struct {
 	reverse bool
 	sorted  bool // an order other than the walk's
 	sign    int  // -1 when that order descends
-	// bounded: versions is a heap of the best limit so far, its root the worst of them. Otherwise it is a list, and the
-	// walk may end when the list has one more than limit.
+	// bounded: versions has the best limit so far, and fewer than as many others. Otherwise it is a list, and the walk
+	// may end when the list has one more than limit.
 	bounded  bool
 	versions []*Version
 	listed   int64 // versions of the list, with those that were only counted
@@ -196,59 +192,38 @@ func (s *selection) compare(a, b *Version) int {
 	return cmp.Compare(a.Key, b.Key)
 }
 
-// offer puts v into the heap, in place of the worst when it is full.
+// offer keeps v unless limit better versions are known, and cuts when it has twice as many as it needs.
 func (s *selection) offer(v *Version) {
-	h := s.versions
-	if int64(len(h)) < s.limit {
-		h = append(h, v)
-		for i := len(h) - 1; i > 0; {
-			parent := (i - 1) / 2
-			if s.compare(h[i], h[parent]) <= 0 {
-				break
-			}
-			h[i], h[parent] = h[parent], h[i]
-			i = parent
-		}
-		s.versions = h
+	if s.more && s.compare(v, s.versions[s.limit-1]) > 0 {
 		return
 	}
-	s.more = true
-	if s.compare(v, h[0]) >= 0 {
-		return
+	if s.versions == nil {
+		s.versions = make([]*Version, 0, 2) // all that a lock's limit of 1 takes
 	}
-	h[0] = v
-	for i := 0; ; {
-		worst := i
-		for child := 2*i + 1; child <= 2*i+2 && child < len(h); child++ {
-			if s.compare(h[child], h[worst]) > 0 {
-				worst = child
-			}
-		}
-		if worst == i {
-			return
-		}
-		h[i], h[worst] = h[worst], h[i]
-		i = worst
+	if s.versions = append(s.versions, v); int64(len(s.versions)/2) == s.limit {
+		s.cut()
 	}
 }
 
-// result returns the selected versions in order.
-func (s *selection) result() ([]*Version, error) {
-	if s.bounded {
-		for _, v := range s.versions {
-			s.meter.add(s.q, v)
-		}
-	}
-	if err := s.meter.settle(); err != nil {
-		return nil, err
-	}
+// cut puts the versions in order and drops those beyond the limit.
+func (s *selection) cut() {
 	if s.sorted {
 		slices.SortFunc(s.versions, s.compare)
 	}
 	if int64(len(s.versions)) > s.limit {
 		s.versions, s.more = s.versions[:s.limit], true
 	}
-	return s.versions, nil
+}
+
+// result returns the selected versions in order.
+func (s *selection) result() ([]*Version, error) {
+	s.cut()
+	if s.bounded {
+		for _, v := range s.versions {
+			s.meter.add(s.q, v)
+		}
+	}
+	return s.versions, s.meter.settle()
 }
 
 // rangeResponse is a response and its header in one allocation.
@@ -295,12 +270,11 @@ type pointResponse struct {
 
 // answerOne is answer for the range of one key, whose version is v, nil when it does not exist.
 func (r *reader) answerOne(q *pb.RangeRequest, v *Version) *pb.RangeResponse {
-	if v == nil || q.GetCountOnly() || !matches(q, v) {
-		n := 0
-		if v != nil {
-			n = 1
-		}
-		return r.answer(q, nil, n, false)
+	switch {
+	case v == nil:
+		return r.answer(q, nil, 0, false)
+	case q.GetCountOnly() || !matches(q, v):
+		return r.answer(q, nil, 1, false)
 	}
 	a := new(pointResponse)
 	a.header.Revision = r.revision

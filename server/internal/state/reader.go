@@ -33,7 +33,7 @@ func boundsOf(key, end []byte) bounds {
 	return bounds{
 		from: text(key), to: text(end),
 		single: len(end) == 0,
-		open:   len(end) == 1 && end[0] == 0,
+		open:   isOpen(end),
 	}
 }
 
@@ -63,45 +63,25 @@ func (r *reader) resolve(rev int64) (int64, error) {
 	}
 }
 
-// ascend calls fn for the live versions in the range, in the order of their keys, until it returns false. It reports
-// whether fn saw them all.
-func (r *reader) ascend(b bounds, fn func(*Version) bool) bool {
-	all := true
-	if b.single {
-		if v, ok := r.live.Get(b.from); ok {
-			all = fn(v)
-		}
-		return all
+// ascend calls fn for the live versions in the range, in the order of their keys, until it returns false.
+func (r *reader) ascend(b bounds, fn func(*Version) bool) {
+	if !b.single {
+		r.live.Ascend(b.from, func(key string, v *Version) bool { return !b.above(key) && fn(v) })
+	} else if v, ok := r.live.Get(b.from); ok {
+		fn(v)
 	}
-	r.live.Ascend(b.from, func(key string, v *Version) bool {
-		if b.above(key) {
-			return false
-		}
-		all = fn(v)
-		return all
-	})
-	return all
 }
 
 // descend is ascend in the reverse order, for ranges that are not single.
-func (r *reader) descend(b bounds, fn func(*Version) bool) bool {
-	all := true
+func (r *reader) descend(b bounds, fn func(*Version) bool) {
 	visit := func(key string, v *Version) bool {
-		if key < b.from {
-			return false
-		}
-		if b.above(key) { // the end itself
-			return true
-		}
-		all = fn(v)
-		return all
+		return key >= b.from && (b.above(key) || fn(v)) // the walk may begin at the end itself
 	}
 	if b.open {
 		r.live.Reverse(visit)
 	} else {
 		r.live.Descend(b.to, visit)
 	}
-	return all
 }
 
 // countTo returns the number of live keys in the range, or limit if there are more.
@@ -132,31 +112,21 @@ func (r *reader) rank(key string) int {
 	})
 }
 
-// current stands for the newest version where an index into older is meant.
-const current = -1
-
 // ascendAt calls fn for the keys in the range that exist at revision rev, in order, until it returns false: newest is
-// the key's newest version, i the index in its older of the version at rev, or current. It reads no values.
+// the key's newest version, i the index for its record of the version at rev. It reads no values.
 func (r *reader) ascendAt(b bounds, rev int64, fn func(newest *Version, i int) bool) {
 	merge(r.live, r.dead, b.from, func(v *Version) bool {
 		if b.above(v.Key) {
 			return false
 		}
-		i, newest, ok := v.at(rev)
-		switch {
-		case !ok:
-			return true
-		case newest:
-			return v.Deleted || fn(v, current)
-		default:
-			return v.older[i].deleted() || fn(v, i)
-		}
+		i := v.at(rev)
+		return i < 0 || v.record(i).deleted() || fn(v, i)
 	})
 }
 
 // load returns the version that ascendAt named, from memory or from the archive.
 func (r *reader) load(newest *Version, i int) (*Version, error) {
-	if i == current {
+	if i == len(newest.older) {
 		return newest, nil
 	}
 	p := newest.older[i]

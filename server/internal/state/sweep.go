@@ -29,12 +29,7 @@ func (m *Machine) Sweep(limit int) (more bool) {
 		// A revision supersedes one version, as a rule.
 		m.pending.removed = slices.Grow(m.pending.removed, int(min(s.target-s.done, m.size.History/historyBytes(0, 0), removedHeld)))
 	}
-	type find struct {
-		v     *Version
-		older int
-		all   bool
-	}
-	var finds []find // the trees must not change under the walk
+	var finds []*Version // the trees must not change under the walk
 	seen, begun, after := 0, s.begun, s.after
 	merge(m.live, m.dead, after, func(v *Version) bool {
 		if begun && v.Key == after {
@@ -46,12 +41,12 @@ func (m *Machine) Sweep(limit int) (more bool) {
 		seen++
 		s.begun, s.after = true, v.Key
 		if older, all := v.discarded(s.target); older > 0 || all {
-			finds = append(finds, find{v, older, all})
+			finds = append(finds, v)
 		}
 		return true
 	})
-	for _, f := range finds {
-		m.discard(f.v, f.older, f.all)
+	for _, v := range finds {
+		m.discard(v, s.target)
 	}
 	if seen < limit {
 		s.active, s.done = false, s.target
@@ -60,8 +55,9 @@ func (m *Machine) Sweep(limit int) (more bool) {
 	return s.done < m.compact
 }
 
-// discard removes the n oldest versions of a key, and its tombstone v when all.
-func (m *Machine) discard(v *Version, n int, all bool) {
+// discard removes what a compaction at rev discards of the key whose newest version is v.
+func (m *Machine) discard(v *Version, rev int64) {
+	n, all := v.discarded(rev)
 	for _, p := range v.older[:n] {
 		m.pending.removed = append(m.pending.removed, p.revision())
 		m.size.History -= historyBytes(len(v.Key), int(p.size))

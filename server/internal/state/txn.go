@@ -125,16 +125,11 @@ func (t *txn) check(r *pb.TxnRequest) error {
 // checkRevision is resolve for a range within a transaction. A quirk of etcd's (#13871): a negative revision is
 // compared with the compact revision there, instead of meaning the current one.
 func (r *reader) checkRevision(rev int64) error {
-	switch {
-	case rev == 0:
-		return nil
-	case rev > r.revision:
-		return ErrFutureRevision
-	case rev < r.compact:
+	if rev < 0 && rev < r.compact {
 		return ErrCompacted
-	default:
-		return nil
 	}
+	_, err := r.resolve(rev)
+	return err
 }
 
 // execute is the third pass. As in etcd, the header of a nested response is empty.
@@ -186,9 +181,7 @@ func (t *txn) executeOp(op *pb.RequestOp, to *pb.ResponseOp) {
 	case *pb.RequestOp_RequestTxn:
 		to.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: t.execute(o.RequestTxn)}
 	}
-	if t.err == nil {
-		t.err = err
-	}
+	t.err = cmp.Or(t.err, err)
 }
 
 // rangeKeys reads the state as the transaction has made it so far.

@@ -134,14 +134,21 @@ func (v *Version) past() past {
 func (p past) deleted() bool      { return p.sub&1 != 0 }
 func (p past) revision() Revision { return Revision{Main: p.main, Sub: int64(p.sub >> 1)} }
 
-// at finds the version of the key that was current at revision rev: v itself (newest true), or older[i], or none (ok
-// false) because the key did not exist yet. The version found may be a tombstone.
-func (v *Version) at(rev int64) (i int, newest, ok bool) {
-	if v.Mod <= rev {
-		return 0, true, true
+// record returns older[i], or the record of v itself for i == len(older).
+func (v *Version) record(i int) past {
+	if i == len(v.older) {
+		return v.past()
 	}
-	i = sort.Search(len(v.older), func(i int) bool { return v.older[i].main > rev }) - 1
-	return i, false, i >= 0
+	return v.older[i]
+}
+
+// at returns the index for record of the version that was current at revision rev, which may be a tombstone; -1 if the
+// key did not exist yet.
+func (v *Version) at(rev int64) int {
+	if v.Mod <= rev {
+		return len(v.older)
+	}
+	return sort.Search(len(v.older), func(i int) bool { return v.older[i].main > rev }) - 1
 }
 
 // discarded returns how many of the oldest entries of older a compaction at revision rev discards, and whether it
@@ -151,15 +158,11 @@ func (v *Version) discarded(rev int64) (older int, all bool) {
 	if v.Mod <= rev {
 		return len(v.older), v.Deleted && v.Mod < rev
 	}
-	i, _, ok := v.at(rev)
-	switch {
-	case !ok:
-		return 0, false
-	case v.older[i].deleted() && v.older[i].main < rev:
+	i := v.at(rev)
+	if i >= 0 && v.older[i].deleted() && v.older[i].main < rev {
 		return i + 1, false
-	default:
-		return i, false
 	}
+	return max(i, 0), false
 }
 
 // trimmed returns a copy of v without the n oldest entries of older. The rest moves to an array of its own, so that the

@@ -30,9 +30,6 @@ func (v *View) Revision() int64 { return v.reader.revision }
 // CompactRevision returns the lowest revision that the view can read, -1 when nothing was ever compacted.
 func (v *View) CompactRevision() int64 { return v.reader.compact }
 
-// AppliedIndex returns the index of the last entry whose effects the view shows.
-func (v *View) AppliedIndex() uint64 { return v.index }
-
 // History returns the events that were in memory when the view was taken.
 func (v *View) History() History { return v.reader.history }
 
@@ -62,9 +59,7 @@ func (v *View) Range(r *pb.RangeRequest) (*pb.RangeResponse, error) { return v.R
 // the compact revision. It reads no values, and so no archive.
 func (v *View) At(key string, rev int64) (at Revision, ok bool) {
 	v.reader.ascendAt(bounds{from: key, single: true}, rev, func(newest *Version, i int) bool {
-		if at, ok = newest.Revision(), true; i != current {
-			at = newest.older[i].revision()
-		}
+		at, ok = newest.record(i).revision(), true
 		return false
 	})
 	return at, ok

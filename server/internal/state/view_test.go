@@ -16,7 +16,7 @@ func TestView(t *testing.T) {
 	f.compact(3)
 	v := f.m.View()
 	require.Equal(t, [2]int64{5, 3}, [2]int64{v.Revision(), v.CompactRevision()})
-	require.EqualValues(t, 5, v.AppliedIndex())
+	require.EqualValues(t, 5, v.index)
 	require.EqualValues(t, 5, v.History().Last())
 	require.Nil(t, v.Get("b"))
 	require.Equal(t, "a=2(2.4.2)", show([]*mvccKeyValue{v.Get("a").KeyValue()}))
