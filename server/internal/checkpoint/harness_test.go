@@ -148,7 +148,7 @@ func (h *history) entry(machines ...*state.Machine) {
 func clone(batch []state.Command) []state.Command {
 	out := make([]state.Command, len(batch))
 	for i, c := range batch {
-		b, err := c.AppendTo(nil)
+		b, err := c.Encode()
 		if err == nil {
 			out[i], err = state.DecodeCommand(b)
 		}

@@ -45,7 +45,7 @@ func (n *Node) Propose(c state.Command, to rpc.Completion) (Pending, error) {
 
 // ProposeOnce proposes a decision of the leader without waiting. A change of leader may drop it.
 func (n *Node) ProposeOnce(c state.Command) error {
-	data, err := c.AppendTo(nil)
+	data, err := c.Encode()
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (n *Node) ProposeOnce(c state.Command) error {
 // ProposeInTerm proposes a command that takes effect in the given term or not at all (ErrStale). It does not run the
 // loop, so the caller may hold a lock that a hook needs. With a nil to, the caller waits on the result.
 func (n *Node) ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (Pending, error) {
-	data, err := c.AppendTo(nil)
+	data, err := c.Encode()
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ func checkThenApply(t *testing.T, kind byte, data []byte) {
 	apply := func(kind state.Kind, request any) {
 		index, _ := machine.Applied()
 		command := state.Command{Kind: kind, Request: request}
-		encoded, err := command.AppendTo(nil)
+		encoded, err := command.Encode()
 		require.NoError(t, err)
 		decoded, err := state.DecodeCommand(encoded)
 		require.NoError(t, err)

@@ -56,8 +56,5 @@ func cutCaller(b []byte) (c Caller, rest []byte, err error) {
 	if n < 0 {
 		return c, nil, fmt.Errorf("decode user: %w", ErrCommand)
 	}
-	if b = b[n:]; len(b) > 0 && Kind(b[0]) == kindCalled {
-		return c, nil, fmt.Errorf("decode command with two callers: %w", ErrCommand)
-	}
-	return Caller{User: user, AuthRevision: revision}, b, nil
+	return Caller{User: user, AuthRevision: revision}, b[n:], nil
 }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 
@@ -52,21 +53,13 @@ type Command struct {
 }
 
 // NewCommand returns the command that a client's request is. body is the request's encoding, which is only borrowed, and
-// r the message to decode it into, which nobody may change afterwards: AppendTo and Encode then repeat what the client has
+// r the message to decode it into, which nobody may change afterwards: Encode then repeats what the client has
 // sent. The error is protobuf's, as it is.
 func NewCommand(kind Kind, r proto.Message, body []byte) (Command, error) {
 	if err := proto.Unmarshal(body, r); err != nil {
 		return Command{}, err
 	}
 	return Command{Kind: kind, Request: r, encoded: append(append(make([]byte, 0, 1+len(body)), byte(kind)), body...)}, nil
-}
-
-// Encode is AppendTo for a buffer of its own, which nobody may write to.
-func (c Command) Encode() ([]byte, error) {
-	if c.encoded != nil && c.Caller == (Caller{}) && !c.Reserve {
-		return c.encoded, nil
-	}
-	return c.AppendTo(nil)
 }
 
 // ExpireLeases revokes the leases whose time is up by the leader's clock. Unknown ids are ignored: they were revoked
@@ -87,10 +80,13 @@ type Member struct {
 	Learner    bool
 }
 
-// AppendTo appends the encoding of c to b: its Caller, if it has one, a byte with the kind, then the request as protobuf. It fails with ErrCommand
-// when the request is not of the kind's type.
-func (c Command) AppendTo(b []byte) ([]byte, error) {
-	out := b
+// Encode returns the encoding of c, which nobody may write to: its Caller, if it has one, a byte with the kind, then the
+// request as protobuf. It fails with ErrCommand when the request is not of the kind's type.
+func (c Command) Encode() ([]byte, error) {
+	if c.encoded != nil && c.Caller == (Caller{}) && !c.Reserve {
+		return c.encoded, nil
+	}
+	var out []byte
 	if c.Reserve {
 		out = append(out, byte(kindReserve))
 	}
@@ -109,15 +105,15 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 		}
 	case ClusterVersion:
 		if c.Kind == KindClusterVersion {
-			return r.appendTo(append(b, byte(c.Kind))), nil
+			return r.appendTo([]byte{byte(c.Kind)}), nil
 		}
 	case *Divergence:
 		if c.Kind == KindDivergence && r != nil {
-			return r.appendTo(append(b, byte(c.Kind))), nil
+			return r.appendTo([]byte{byte(c.Kind)}), nil
 		}
 	case *MemberChange:
 		if c.Kind.ChangesMembers() && r != nil {
-			return r.appendTo(append(b, byte(c.Kind))), nil
+			return r.appendTo([]byte{byte(c.Kind)}), nil
 		}
 	case proto.Message:
 		if want := requestTypes[c.Kind]; want == nil || want().ProtoReflect().Type() != r.ProtoReflect().Type() {
@@ -125,23 +121,17 @@ func (c Command) AppendTo(b []byte) ([]byte, error) {
 		}
 		out, err := proto.MarshalOptions{}.MarshalAppend(append(out, byte(c.Kind)), r)
 		if err != nil {
-			return b, fmt.Errorf("encode command of kind %d: %w", c.Kind, err)
+			return nil, fmt.Errorf("encode command of kind %d: %w", c.Kind, err)
 		}
 		return out, nil
 	}
-	return b, fmt.Errorf("encode %T as kind %d: %w", c.Request, c.Kind, ErrCommand)
+	return nil, fmt.Errorf("encode %T as kind %d: %w", c.Request, c.Kind, ErrCommand)
 }
 
-// DecodeCommand decodes what AppendTo appended. The command shares no memory with b. Bytes that are no command give an
+// DecodeCommand decodes what Encode returned. The command shares no memory with b. Bytes that are no command give an
 // error that wraps ErrCommand.
 func DecodeCommand(b []byte) (Command, error) {
-	if len(b) == 0 {
-		return Command{}, fmt.Errorf("decode empty command: %w", ErrCommand)
-	}
-	reserve := Kind(b[0]) == kindReserve
-	if reserve {
-		b = b[1:]
-	}
+	b, reserve := bytes.CutPrefix(b, []byte{byte(kindReserve)})
 	caller, b, err := cutCaller(b)
 	if err != nil || len(b) == 0 {
 		return Command{}, fmt.Errorf("decode command of %q: %w", caller.User, cmp.Or(err, ErrCommand))
@@ -251,16 +241,16 @@ func (m *Member) appendTo(b []byte) []byte {
 }
 
 func (m *Member) decode(b []byte) error {
-	return pbwire.Fields(b, func(num protowire.Number, n uint64, bytes []byte) {
+	return pbwire.Fields(b, func(num protowire.Number, n uint64, field []byte) {
 		switch num {
 		case fieldMemberID:
 			m.ID = n
 		case fieldMemberName:
-			m.Name = string(bytes)
+			m.Name = string(field)
 		case fieldMemberPeerURL:
-			m.PeerURLs = append(m.PeerURLs, string(bytes))
+			m.PeerURLs = append(m.PeerURLs, string(field))
 		case fieldMemberClientURL:
-			m.ClientURLs = append(m.ClientURLs, string(bytes))
+			m.ClientURLs = append(m.ClientURLs, string(field))
 		case fieldMemberLearner:
 			m.Learner = protowire.DecodeBool(n)
 		}

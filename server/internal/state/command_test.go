@@ -56,11 +56,9 @@ func requireSameCommand(t *testing.T, want, got Command) {
 
 func TestCommandRoundTrip(t *testing.T) {
 	for _, c := range oneOfEach() {
-		prefix := []byte("before")
-		b, err := c.AppendTo(prefix)
+		b, err := c.Encode()
 		require.NoError(t, err)
-		require.Equal(t, "before", string(b[:len(prefix)]))
-		got, err := DecodeCommand(b[len(prefix):])
+		got, err := DecodeCommand(b)
 		require.NoError(t, err)
 		clear(b) // the command must not share the bytes
 		requireSameCommand(t, c, got)
@@ -89,7 +87,7 @@ func TestCommandBytes(t *testing.T) {
 		got, err := DecodeCommand([]byte(want))
 		require.NoError(t, err, "%q", want)
 		requireSameCommand(t, c, got)
-		b, err := c.AppendTo(nil)
+		b, err := c.Encode()
 		require.NoError(t, err)
 		require.Equal(t, want, string(b))
 	}
@@ -117,9 +115,9 @@ func TestCommandRefused(t *testing.T) {
 		{}, {Kind: KindPut, Request: nil}, {Kind: KindPut, Request: &pb.TxnRequest{}}, {Kind: KindPut, Request: &ExpireLeases{}}, {Kind: KindMember, Request: &ExpireLeases{}},
 		{Kind: KindExpireLeases, Request: &Member{}}, {Kind: 99, Request: &pb.PutRequest{}}, {Kind: KindPut, Request: "text"}, {Kind: KindMember, Request: (*Member)(nil)},
 	} {
-		b, err := c.AppendTo([]byte("before"))
+		b, err := c.Encode()
 		require.ErrorIs(t, err, ErrCommand)
-		require.Equal(t, "before", string(b))
+		require.Nil(t, b)
 	}
 	// A field that a later version adds to our own messages is skipped.
 	c, err := DecodeCommand([]byte("\x08\x08\x05\x31\x01\x02\x03\x04\x05\x06\x07\x08\x3a\x01x\x40\x01"))
@@ -130,7 +128,7 @@ func TestCommandRefused(t *testing.T) {
 // Whatever decodes can be applied, and encodes to something that decodes to the same.
 func FuzzDecodeCommand(f *testing.F) {
 	for _, c := range oneOfEach() {
-		b, err := c.AppendTo(nil)
+		b, err := c.Encode()
 		require.NoError(f, err)
 		f.Add(b)
 	}
@@ -140,7 +138,7 @@ func FuzzDecodeCommand(f *testing.F) {
 			require.ErrorIs(t, err, ErrCommand)
 			return
 		}
-		again, err := c.AppendTo(nil)
+		again, err := c.Encode()
 		require.NoError(t, err)
 		got, err := DecodeCommand(again)
 		require.NoError(t, err)
@@ -163,24 +161,22 @@ func TestNewCommand(t *testing.T) {
 		if !ok || c.Caller != (Caller{}) {
 			continue
 		}
-		want, err := c.AppendTo(nil)
+		want, err := c.Encode()
 		require.NoError(t, err)
 		for _, odd := range []string{"", "\xf8\x07\x01"} { // a field that nobody knows
 			body := []byte(string(want[1:]) + odd)
 			got, err := NewCommand(c.Kind, r.ProtoReflect().New().Interface(), body)
 			require.NoError(t, err)
 			clear(body)
-			for _, encode := range []func() ([]byte, error){got.Encode, func() ([]byte, error) { return got.AppendTo(nil) }} {
-				b, err := encode()
-				require.NoError(t, err)
-				require.Equal(t, string(want)+odd, string(b))
-			}
+			b, err := got.Encode()
+			require.NoError(t, err)
+			require.Equal(t, string(want)+odd, string(b))
 			got.Caller = Caller{User: "u", AuthRevision: 7}
 			called := c
 			called.Caller = got.Caller
-			wantCalled, err := called.AppendTo(nil)
+			wantCalled, err := called.Encode()
 			require.NoError(t, err)
-			b, err := got.Encode()
+			b, err = got.Encode()
 			require.NoError(t, err)
 			require.Equal(t, string(wantCalled)+odd, string(b))
 		}

@@ -30,7 +30,7 @@ func TestExpiryLeavesLaterGrantsAlone(t *testing.T) {
 
 func TestExpireLeasesEncoding(t *testing.T) {
 	want := &ExpireLeases{IDs: []int64{1, -2, 1 << 40}, Seen: 1 << 50}
-	data, err := Command{Kind: KindExpireLeases, Request: want}.AppendTo(nil)
+	data, err := Command{Kind: KindExpireLeases, Request: want}.Encode()
 	require.NoError(t, err)
 	got, err := DecodeCommand(data)
 	require.NoError(t, err)

@@ -112,13 +112,13 @@ func TestRemovedMembersAlarms(t *testing.T) {
 func TestMemberChangeEncoding(t *testing.T) {
 	for _, kind := range []Kind{KindMemberAdd, KindMemberRemove, KindMemberPromote, KindMemberUpdate} {
 		want := &MemberChange{ID: 1 << 63, PeerURLs: []string{"a", ""}, Learner: true, MaxLearners: 7}
-		b, err := Command{Kind: kind, Request: want}.AppendTo(nil)
+		b, err := Command{Kind: kind, Request: want}.Encode()
 		require.NoError(t, err)
 		got, err := DecodeCommand(b)
 		require.NoError(t, err)
 		require.Equal(t, Command{Kind: kind, Request: want}, got)
 	}
-	_, err := Command{Kind: KindPut, Request: &MemberChange{}}.AppendTo(nil)
+	_, err := Command{Kind: KindPut, Request: &MemberChange{}}.Encode()
 	require.ErrorIs(t, err, ErrCommand)
 	_, err = DecodeCommand([]byte{byte(KindMemberReset)})
 	require.ErrorIs(t, err, ErrCommand, "never in a log")

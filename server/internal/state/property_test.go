@@ -164,7 +164,7 @@ func (w *world) apply() {
 	w.index++
 	others := make([]Command, len(batch))
 	for i, c := range batch {
-		b, err := c.AppendTo(nil)
+		b, err := c.Encode()
 		require.NoError(w, err)
 		defer clear(b) // the twin must keep nothing of the entry's memory
 		others[i], err = DecodeCommand(b)
@@ -186,7 +186,7 @@ func (w *world) apply() {
 func (w *world) copies(batch []Command) []Command {
 	out := make([]Command, len(batch))
 	for i, c := range batch {
-		b, err := c.AppendTo(nil)
+		b, err := c.Encode()
 		require.NoError(w, err)
 		out[i], err = DecodeCommand(b)
 		require.NoError(w, err)
