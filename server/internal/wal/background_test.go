@@ -37,7 +37,7 @@ func TestBackgroundWork(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for i := range appended {
-				if err := l.Release(i); err != nil {
+				if err := l.ReleaseBeyond(i, 0); err != nil {
 					t.Error(err)
 				}
 				l.Stats()
@@ -171,7 +171,7 @@ func TestOperatingSystem(t *testing.T) {
 		b := wal.Batch{Entries: []*raftpb.Entry{entry(i, 1, make([]byte, 2000))}, HardState: hard(1, 2, i)}
 		require.NoError(t, l.Append(b, i%100 == 0))
 		want = want.apply(b)
-		require.NoError(t, l.Release(i/2))
+		require.NoError(t, l.ReleaseBeyond(i/2, 0))
 	}
 	require.NoError(t, l.Close())
 	for range 2 {

@@ -59,7 +59,7 @@ type Config struct {
 	// SegmentBytes is the size that segments grow to; the first ones are smaller. Default DefaultSegmentBytes.
 	SegmentBytes int64
 	// Inline does the work of the background goroutine (writing zeros ahead, removing released segments) inside Append
-	// and Release. For simulations, which have one goroutine.
+	// and ReleaseBeyond. For simulations, which have one goroutine.
 	Inline bool
 	// Salt makes a segment's records differ from those of any other segment; it is called once a segment. The default
 	// draws from crypto/rand.

@@ -202,7 +202,7 @@ func requireFinal(t *testing.T, m *disktest.Mem, l *wal.Log, fault error) {
 	before := m.Ops()
 	err := l.Append(wal.Batch{HardState: hard(9, 9, 9)}, true)
 	require.Error(t, err)
-	require.Equal(t, err, l.Release(1<<40))
+	require.Equal(t, err, l.ReleaseBeyond(1<<40, 0))
 	if !errors.Is(err, wal.ErrClosed) {
 		require.ErrorIs(t, err, fault)
 	}

@@ -38,69 +38,43 @@ var (
 	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// segmentHeader is the first sector of a segment. It is written with the segment's first batch, once.
+// segmentHeader is the first sector of a segment, for encodeSector. It is written with the segment's first batch, once.
+// The sector's checksum is the chain value after it.
 type segmentHeader struct {
-	identity Identity
-	number   uint64 // of the segment, from 1
-	batch    uint64 // number of its first batch
-	base     Base   // all its entries are above; where the log is cut, or restarted, before they are added
-	reset    bool   // restarted: what older segments hold is forgotten
-	salt     uint64
-	size     int64  // length of the file
-	previous uint32 // chain value before this segment
-	chain    uint32 // the header's own checksum: the chain value after it
+	Flags    uint32
+	Identity Identity
+	Number   uint64 // of the segment, from 1
+	Batch    uint64 // number of its first batch
+	Base     Base   // all its entries are above; where the log is cut, or restarted, before they are added
+	Salt     uint64
+	Size     int64  // length of the file
+	Previous uint32 // chain value before this segment
 }
 
-func (h *segmentHeader) encode(b []byte) {
-	clear(b[:headerBytes])
-	copy(b, segmentMagic[:])
-	le := binary.LittleEndian
-	le.PutUint32(b[8:], formatVersion)
-	if h.reset {
-		le.PutUint32(b[12:], segmentIsReset)
-	}
-	le.PutUint64(b[16:], h.identity.ClusterID)
-	le.PutUint64(b[24:], h.identity.MemberID)
-	le.PutUint64(b[32:], h.number)
-	le.PutUint64(b[40:], h.batch)
-	le.PutUint64(b[48:], h.base.Index)
-	le.PutUint64(b[56:], h.base.Term)
-	le.PutUint64(b[64:], h.salt)
-	le.PutUint64(b[72:], uint64(h.size))
-	le.PutUint32(b[80:], h.previous)
-	h.chain = crc32.Checksum(b[:headerCRCAt], castagnoli)
-	le.PutUint32(b[headerCRCAt:], h.chain)
+// reset reports whether the log is restarted: what older segments hold is forgotten.
+func (h *segmentHeader) reset() bool { return h.Flags&segmentIsReset != 0 }
+
+// encodeSector writes the first sector of b: the magic, the version, the fields as they are declared, zeros, the checksum.
+func encodeSector[T segmentHeader | mark](b []byte, magic [8]byte, fields *T) {
+	clear(b[:sectorBytes])
+	copy(b, magic[:])
+	binary.LittleEndian.PutUint32(b[8:], formatVersion)
+	_, _ = binary.Encode(b[12:], binary.LittleEndian, fields) // they have fixed sizes, and fit
+	binary.LittleEndian.PutUint32(b[headerCRCAt:], sectorSum(b))
 }
 
-// decode reads a header; version is what the sector says it is, and the rest is set only for a known one. A reason is
-// given when the sector is no header of any version.
-func (h *segmentHeader) decode(b []byte) (version uint32, reason string) {
-	le := binary.LittleEndian
-	if [8]byte(b) != segmentMagic {
-		return 0, "this is not a segment header"
-	}
-	h.chain = le.Uint32(b[headerCRCAt:])
-	if crc32.Checksum(b[:headerCRCAt], castagnoli) != h.chain {
-		return 0, "the segment header's checksum does not match"
-	}
-	version = le.Uint32(b[8:])
-	if version != formatVersion {
-		return version, ""
-	}
-	h.reset = le.Uint32(b[12:])&segmentIsReset != 0
-	h.identity = Identity{ClusterID: le.Uint64(b[16:]), MemberID: le.Uint64(b[24:])}
-	h.number = le.Uint64(b[32:])
-	h.batch = le.Uint64(b[40:])
-	h.base = Base{Index: le.Uint64(b[48:]), Term: le.Uint64(b[56:])}
-	h.salt = le.Uint64(b[64:])
-	h.size = int64(le.Uint64(b[72:]))
-	h.previous = le.Uint32(b[80:])
-	return version, ""
+// decodeSector reads what encodeSector wrote. The fields mean nothing unless the sector is intact and the version is
+// formatVersion.
+func decodeSector[T segmentHeader | mark](b []byte, fields *T) (magic [8]byte, version uint32, intact bool) {
+	_, _ = binary.Decode(b[12:], binary.LittleEndian, fields)
+	return [8]byte(b), binary.LittleEndian.Uint32(b[8:]), sectorSum(b) == binary.LittleEndian.Uint32(b[headerCRCAt:])
 }
+
+func sectorSum(b []byte) uint32 { return crc32.Checksum(b[:headerCRCAt], castagnoli) }
 
 // seed is what the checksums of the segment's frame headers begin with: that of the salt.
 func (h *segmentHeader) seed() uint32 {
-	return crc32.Checksum(binary.LittleEndian.AppendUint64(nil, h.salt), castagnoli)
+	return crc32.Checksum(binary.LittleEndian.AppendUint64(nil, h.Salt), castagnoli)
 }
 
 // frame is the header of a batch or a seal.
@@ -117,10 +91,13 @@ type frame struct {
 	chain   uint32 // chain value before it
 }
 
-// hardState is raft's, by value.
+// hardState is raft's, by value. The zero value stands for none.
 type hardState struct{ term, vote, commit uint64 }
 
 func (h hardState) proto() *raftpb.HardState {
+	if h == (hardState{}) {
+		return nil
+	}
 	return &raftpb.HardState{Term: &h.term, Vote: &h.vote, Commit: &h.commit}
 }
 
@@ -128,10 +105,8 @@ func (h hardState) proto() *raftpb.HardState {
 func (f *frame) bytes() int64 { return frameBytes(int64(f.payload)) }
 
 func frameBytes(payload int64) int64 {
-	return roundUp(frameHeader+payload+frameTrailer, sectorBytes)
+	return (frameHeader + payload + frameTrailer + sectorBytes - 1) / sectorBytes * sectorBytes
 }
-
-func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
 // encodeHeader writes the header. The segment's seed is in its checksum, and the header is in that of the frame: nothing written
 // for another segment passes for a part of this one.

@@ -15,7 +15,7 @@ func TestTermsAgainstATable(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		base := rng.Uint64N(5)
 		var (
-			runs  terms
+			runs  = termsAfter(Base{Index: base})
 			table []uint64 // of entries from base+1
 			term  uint64
 		)
@@ -33,10 +33,11 @@ func TestTermsAgainstATable(t *testing.T) {
 			default:
 				term += uint64(rng.IntN(8) / 7)
 				table = append(table, term)
-				runs.add(base+uint64(len(table)), term)
+				runs.add(term)
 			}
-			last, ok := runs.last()
-			require.Equal(t, len(table) > 0, ok && last.Index > base)
+			last := runs.last()
+			require.Equal(t, base, runs.base())
+			require.Equal(t, base+uint64(len(table)), last.Index)
 			if len(table) > 0 {
 				require.Equal(t, Base{Index: base + uint64(len(table)), Term: table[len(table)-1]}, last)
 			}

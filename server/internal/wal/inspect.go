@@ -23,7 +23,7 @@ func Inspect(c Config) (Inspection, error) {
 	}
 	i := Inspection{Recovery: o.recovery(), Identity: o.config.Identity, Segments: len(o.held), Clean: o.mark != nil}
 	if o.used > o.end {
-		i.Torn = &Torn{File: c.path(segmentName(o.header.number)), Offset: o.end, Bytes: o.used - o.end}
+		i.Torn = &Torn{File: c.path(segmentName(o.header.Number)), Offset: o.end, Bytes: o.used - o.end}
 	}
 	return i, nil
 }

@@ -25,7 +25,7 @@ const (
 	// firstSegmentBytes is where sizes begin: each segment is twice as long as the one before it, up to
 	// Config.SegmentBytes, so that a log that is hardly used is small and made at once.
 	firstSegmentBytes = 1 << 20
-	// keptSegments is how many Release leaves whatever it is told.
+	// keptSegments is how many ReleaseBeyond leaves whatever it is told.
 	keptSegments = 2
 	// maxIdleBuffer bounds what the encoder keeps between batches.
 	maxIdleBuffer = 4 << 20
@@ -55,9 +55,7 @@ type Log struct {
 	synced uint64     // the highest batch known durable
 	chain  uint32
 	hard   hardState
-	wrote  bool      // hard was ever set
-	base   Base      // what the log starts after
-	terms  terms     // of the entries above base
+	terms  terms
 	held   []segment // oldest first; the last one is being written
 	buffer []byte    // reused by every Append
 	stats  Stats
@@ -77,7 +75,17 @@ type segment struct {
 	max    uint64 // the highest index ever written in it; 0 when a Reset made all its entries void
 }
 
-// stock is the work that is done ahead of Append and behind Release, and its result. Protected by Log.mu.
+// hold adds the segment that h begins. After a Reset no entry of the older ones counts, so they can be released.
+func hold(held []segment, h *segmentHeader) []segment {
+	if h.reset() {
+		for i := range held {
+			held[i].max = 0
+		}
+	}
+	return append(held, segment{number: h.Number, size: h.Size, base: h.Base, reset: h.reset()})
+}
+
+// stock is the work that is done ahead of Append and behind ReleaseBeyond, and its result. Protected by Log.mu.
 type stock struct {
 	wake      sync.Cond
 	spare     disk.File // zeros of spareSize bytes, durable; nil when there is none
@@ -109,9 +117,9 @@ func Create(c Config, base Base) (*Log, error) {
 		return nil, err
 	}
 	l := newLog(c)
-	l.base = base
+	l.terms = termsAfter(base)
 	// A segment never stands under its name without a complete batch, so the first one gets one that says nothing.
-	if err := l.begin(&Batch{}, base, false); err != nil {
+	if err := l.begin(&Batch{}, base); err != nil {
 		return nil, errors.Join(err, l.closeFiles())
 	}
 	l.stats = Stats{}
@@ -175,10 +183,7 @@ func (l *Log) fail(err error) error {
 }
 
 func (l *Log) append(b *Batch, sync bool) error {
-	if hs := b.HardState; hs.GetTerm()|hs.GetVote()|hs.GetCommit() == 0 {
-		b.HardState = nil
-	}
-	if len(b.Entries) == 0 && b.HardState == nil && b.Reset == nil {
+	if len(b.Entries) == 0 && hardStateOf(b.HardState) == (hardState{}) && b.Reset == nil {
 		if sync {
 			return l.flush()
 		}
@@ -204,7 +209,7 @@ func (l *Log) append(b *Batch, sync bool) error {
 }
 
 // fits says whether a batch may go to the last segment. A segment's entries are all above its base: so what remains after
-// Release never lacks the term before its first entry. Entries that replace others below the base, which takes a change of
+// ReleaseBeyond never lacks the term before its first entry. Entries that replace others below the base, which takes a change of
 // leader just then, begin a segment.
 func (l *Log) fits(cut Base, need int64) bool {
 	last := &l.held[len(l.held)-1]
@@ -228,14 +233,14 @@ func (l *Log) write(b *Batch, cut Base, need int64, sync bool) error {
 
 // check says where the log is cut before the batch's entries are added, which is at its end when there are none.
 func (l *Log) check(b *Batch) (cut Base, err error) {
-	cut, base := l.last(), l.base
+	cut, base := l.terms.last(), l.terms.base()
 	if b.Reset != nil {
-		cut, base = *b.Reset, *b.Reset
+		cut, base = *b.Reset, b.Reset.Index
 	}
 	if len(b.Entries) > 0 {
 		first := b.Entries[0].GetIndex()
-		if first <= base.Index || first > cut.Index+1 {
-			return cut, fmt.Errorf("entries from %d do not continue a WAL of %d to %d", first, base.Index+1, cut.Index)
+		if first <= base || first > cut.Index+1 {
+			return cut, fmt.Errorf("entries from %d do not continue a WAL of %d to %d", first, base+1, cut.Index)
 		}
 		for i, e := range b.Entries {
 			if e.GetIndex() != first+uint64(i) {
@@ -246,7 +251,7 @@ func (l *Log) check(b *Batch) (cut Base, err error) {
 			}
 		}
 		if first <= cut.Index {
-			cut = Base{Index: first - 1, Term: l.termAt(first - 1)}
+			cut = Base{Index: first - 1, Term: l.terms.at(first - 1)}
 		}
 	}
 	if n := payloadBytes(b.Entries); n > MaxBatchBytes {
@@ -259,14 +264,12 @@ func (l *Log) check(b *Batch) (cut Base, err error) {
 func (l *Log) encode(buf []byte, b *Batch, seed uint32, chain uint32) uint32 {
 	f := frame{
 		kind: kindBatch, payload: int(payloadBytes(b.Entries)), count: uint32(len(b.Entries)),
-		batch: l.batch + 1, synced: l.synced, chain: chain,
+		batch: l.batch + 1, synced: l.synced, hard: hardStateOf(b.HardState), chain: chain,
 	}
 	if f.count > 0 {
 		f.first = b.Entries[0].GetIndex()
 	}
-	if b.HardState != nil {
-		f.hard, f.hasHard = hardStateOf(b.HardState), true
-	}
+	f.hasHard = f.hard != hardState{}
 	return f.encode(buf, seed, b.Entries)
 }
 
@@ -280,15 +283,13 @@ func (l *Log) took(b *Batch, cut Base, chain uint32, n int64) {
 	l.chain = chain
 	l.stats.Appends++
 	l.stats.Bytes += uint64(n)
-	if b.HardState != nil {
-		l.hard, l.wrote = hardStateOf(b.HardState), true
-	}
+	l.hard = cmp.Or(hardStateOf(b.HardState), l.hard)
 	if len(b.Entries) > 0 {
 		last := &l.held[len(l.held)-1]
 		last.max = max(last.max, b.Entries[len(b.Entries)-1].GetIndex())
 		l.terms.cut(cut.Index)
 		for _, e := range b.Entries {
-			l.terms.add(e.GetIndex(), e.GetTerm())
+			l.terms.add(e.GetTerm())
 		}
 	}
 }
@@ -318,27 +319,9 @@ func (l *Log) room(n int64) []byte {
 	return buf
 }
 
-// last is the last entry, or the base of an empty log.
-func (l *Log) last() Base {
-	if last, ok := l.terms.last(); ok {
-		return last
-	}
-	return l.base
-}
-
-// termAt is the term of an entry from the base to the last.
-func (l *Log) termAt(index uint64) uint64 {
-	if index == l.base.Index {
-		return l.base.Term
-	}
-	return l.terms.at(index)
-}
-
-// Release gives up segments whose entries are all at or below index: the caller has them durably in another form. The
-// two newest segments stay. They are removed, or made ready to be used again, in the background, oldest first.
-func (l *Log) Release(index uint64) error { return l.ReleaseBeyond(index, 0) }
-
-// ReleaseBeyond is Release, but keeps at least keepBytes of completed segments for [Log.Read].
+// ReleaseBeyond gives up segments whose entries are all at or below index: the caller has them durably in another form.
+// The two newest segments stay, and at least keepBytes of completed ones for [Log.Read]. The others are removed, or made
+// ready to be used again, in the background, oldest first.
 func (l *Log) ReleaseBeyond(index uint64, keepBytes int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -360,8 +343,7 @@ func (l *Log) ReleaseBeyond(index uint64, keepBytes int64) error {
 	}
 	l.stock.garbage = append(l.stock.garbage, l.held[:n]...)
 	l.held = append([]segment(nil), l.held[n:]...)
-	l.base = baseOf(l.held)
-	l.terms.release(l.base.Index)
+	l.terms.release(baseOf(l.held).Index)
 	l.startWork()
 	return l.err
 }
@@ -409,7 +391,7 @@ func (l *Log) markClosed() error {
 		return fmt.Errorf("wal: close: remove spare segment: %w", err)
 	}
 	last := l.held[len(l.held)-1]
-	m := mark{identity: l.config.Identity, segment: last.number, end: l.end, batch: l.batch, chain: l.chain}
+	m := mark{Identity: l.config.Identity, Segment: last.number, End: l.end, Batch: l.batch, Chain: l.chain}
 	if err := m.write(l.config); err != nil {
 		return fmt.Errorf("wal: close: %w", err)
 	}

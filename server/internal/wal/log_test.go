@@ -66,7 +66,7 @@ func TestCreateAndOpenSayWhatIsThere(t *testing.T) {
 	require.NoError(t, l.Close())
 	require.ErrorIs(t, l.Close(), wal.ErrClosed)
 	require.ErrorIs(t, l.Append(wal.Batch{}, true), wal.ErrClosed)
-	require.ErrorIs(t, l.Release(1), wal.ErrClosed)
+	require.ErrorIs(t, l.ReleaseBeyond(1, 0), wal.ErrClosed)
 	require.Equal(t, []string{"/wal/0.wal", "/wal/0000000000000001.wal", "/wal/closed"}, m.Names())
 
 	l, rec := mustOpen(t, c)
@@ -139,7 +139,7 @@ func TestOverlap(t *testing.T) {
 	// With the first segment released the log says that it begins after 8, until it is told of less: the segment of 7
 	// says what comes before it.
 	appendRun(t, l, 4, 5, 4, 100)
-	require.NoError(t, l.Release(8))
+	require.NoError(t, l.ReleaseBeyond(8, 0))
 	_, rec = reopened(t, c, m)
 	require.Equal(t, "2@1: 3@4 4@4 5@4", spans(rec))
 }
@@ -251,15 +251,15 @@ func TestReleaseKeepsWhatIsNeeded(t *testing.T) {
 	require.NoError(t, l.Append(wal.Batch{HardState: hard(4, 5, 6)}, true))
 	appendRun(t, l, 1, 30, 1, 100) // 1-4, 5-10, 11-16, 17-22, 23-28, 29-30
 	require.Equal(t, 6, l.Stats().Segments)
-	require.NoError(t, l.Release(3))
+	require.NoError(t, l.ReleaseBeyond(3, 0))
 	require.Equal(t, 6, l.Stats().Segments)
-	require.NoError(t, l.Release(15))
+	require.NoError(t, l.ReleaseBeyond(15, 0))
 	require.Equal(t, 4, l.Stats().Segments)
 	l, rec := reopened(t, c, m)
 	require.Equal(t, wal.Base{Index: 10, Term: 1}, rec.Base)
 	require.Len(t, rec.Entries, 20)
 	require.Equal(t, hard(4, 5, 6).String(), rec.HardState.String())
-	require.NoError(t, l.Release(1<<60))
+	require.NoError(t, l.ReleaseBeyond(1<<60, 0))
 	require.Equal(t, 2, l.Stats().Segments)
 	l, rec = reopened(t, c, m)
 	require.Equal(t, wal.Base{Index: 22, Term: 1}, rec.Base)
@@ -282,7 +282,7 @@ func TestResetMakesRoom(t *testing.T) {
 	appendRun(t, l, 21, 22, 9, 100)
 	require.NoError(t, l.Append(wal.Batch{Reset: &wal.Base{Index: 50, Term: 10}, HardState: hard(10, 1, 50),
 		Entries: []*raftpb.Entry{entry(51, 10, nil)}}, true))
-	require.NoError(t, l.Release(1))
+	require.NoError(t, l.ReleaseBeyond(1, 0))
 	require.Equal(t, 2, l.Stats().Segments)
 	l, rec = reopened(t, c, m)
 	require.Equal(t, "50@10: 51@10", spans(rec))
@@ -375,7 +375,7 @@ func TestRecycledSegments(t *testing.T) {
 	for i := uint64(1); i <= 60; i++ {
 		appendRun(t, l, i, i, 1, 300)
 		if i%6 == 1 { // right after a rotation
-			require.NoError(t, l.Release(i))
+			require.NoError(t, l.ReleaseBeyond(i, 0))
 		}
 	}
 	require.Greater(t, renamed, 4)
@@ -496,6 +496,6 @@ func TestFailureIsTheFirstOne(t *testing.T) {
 	require.ErrorIs(t, l.Append(wal.Batch{HardState: hard(1, 1, 1)}, true), first)
 	m.SetFault(func(disktest.Op) error { return errors.New("second") })
 	require.ErrorIs(t, l.Append(wal.Batch{HardState: hard(1, 1, 1)}, true), first)
-	require.ErrorIs(t, l.Release(1), first)
+	require.ErrorIs(t, l.ReleaseBeyond(1, 0), first)
 	require.ErrorIs(t, l.Close(), first)
 }

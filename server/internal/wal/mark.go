@@ -1,42 +1,30 @@
 package wal
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 )
-
-const markBytes = sectorBytes
 
 var markMagic = [8]byte{'L', 'A', 'T', 'C', 'H', 'E', 'N', 'D'}
 
 // mark is the file that a clean stop leaves: where the log ends. The next start removes it, durably, before the first
 // batch. While it is there, a log that ends elsewhere has lost something, and nothing in it is torn.
 type mark struct {
-	identity Identity
-	segment  uint64 // number of the last one
-	end      int64  // of the last batch in it
-	batch    uint64 // number of the last batch
-	chain    uint32 // after the last batch
+	_        uint32
+	Identity Identity
+	Segment  uint64 // number of the last one
+	End      int64  // of the last batch in it
+	Batch    uint64 // number of the last batch
+	Chain    uint32 // after the last batch
 }
 
 // write makes the mark, durably and at once: it is never seen in part.
 func (m *mark) write(c Config) error {
-	b := make([]byte, markBytes)
-	copy(b, markMagic[:])
-	le := binary.LittleEndian
-	le.PutUint32(b[8:], formatVersion)
-	le.PutUint64(b[16:], m.identity.ClusterID)
-	le.PutUint64(b[24:], m.identity.MemberID)
-	le.PutUint64(b[32:], m.segment)
-	le.PutUint64(b[40:], uint64(m.end))
-	le.PutUint64(b[48:], m.batch)
-	le.PutUint32(b[56:], m.chain)
-	le.PutUint32(b[markBytes-4:], crc32.Checksum(b[:markBytes-4], castagnoli))
+	b := make([]byte, sectorBytes)
+	encodeSector(b, markMagic, m)
 	if err := writeFile(c, markTemp, b); err != nil {
 		return fmt.Errorf("write clean-stop marker: %w", err)
 	}
@@ -56,7 +44,7 @@ func readMark(c Config) (*mark, error) {
 	if err != nil {
 		return nil, fmt.Errorf("wal: open clean-stop marker: %w", err)
 	}
-	b := make([]byte, markBytes+1)
+	b := make([]byte, sectorBytes+1)
 	n, err := file.ReadAt(b, 0)
 	if err == io.EOF {
 		err = nil
@@ -64,17 +52,14 @@ func readMark(c Config) (*mark, error) {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("wal: read clean-stop marker: %w", err)
 	}
-	le := binary.LittleEndian
-	if n != markBytes || [8]byte(b) != markMagic || crc32.Checksum(b[:markBytes-4], castagnoli) != le.Uint32(b[markBytes-4:]) {
+	m := new(mark)
+	magic, version, intact := decodeSector(b, m)
+	if n != sectorBytes || magic != markMagic || !intact {
 		return nil, &DamageError{File: name, Reason: "the clean-stop marker is corrupt; " +
 			"without this file the stop counts as a crash, and corruption at the end of the WAL may go unnoticed"}
 	}
-	if v := le.Uint32(b[8:]); v != formatVersion {
-		return nil, fmt.Errorf("%w %d in %s", ErrVersion, v, name)
-	}
-	m := &mark{
-		identity: Identity{ClusterID: le.Uint64(b[16:]), MemberID: le.Uint64(b[24:])},
-		segment:  le.Uint64(b[32:]), end: int64(le.Uint64(b[40:])), batch: le.Uint64(b[48:]), chain: le.Uint32(b[56:]),
+	if version != formatVersion {
+		return nil, fmt.Errorf("%w %d in %s", ErrVersion, version, name)
 	}
 	return m, nil
 }

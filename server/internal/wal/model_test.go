@@ -166,7 +166,7 @@ func (d *driver) step() error {
 			d.commit = max(d.commit, d.now().last().Index-min(d.now().last().Index-d.commit, d.rng.Uint64N(4)))
 		}
 		d.released = max(d.released, d.commit)
-		return d.log.Release(d.commit)
+		return d.log.ReleaseBeyond(d.commit, 0)
 	case p < 12:
 		d.did["reopen"]++
 		if err := d.log.Close(); err != nil {

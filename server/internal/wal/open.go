@@ -66,9 +66,9 @@ func Open(c Config) (*Log, Recovery, error) {
 	l := newLog(c)
 	l.file, l.seed, l.end, l.held = o.file, o.seed, o.end, o.held
 	l.batch, l.synced, l.chain = o.next-1, o.next-1, o.chain
-	l.hard, l.wrote, l.base = o.hard, o.wrote, o.base
+	l.hard, l.terms = o.hard, termsAfter(o.base)
 	for _, e := range o.entries {
-		l.terms.add(e.GetIndex(), e.GetTerm())
+		l.terms.add(e.GetTerm())
 	}
 	l.start()
 	rec := o.recovery()
@@ -131,8 +131,8 @@ func (o *opening) read() (err error) {
 		}
 	}
 	for i, number := range o.dir.segments {
-		if i > 0 && number != o.header.number+1 {
-			return &DamageError{File: c.path(segmentName(o.header.number + 1)), Reason: "the segment is missing"}
+		if i > 0 && number != o.header.Number+1 {
+			return &DamageError{File: c.path(segmentName(o.header.Number + 1)), Reason: "the segment is missing"}
 		}
 		newest := i == len(o.dir.segments)-1
 		if err := o.segment(number, i == 0, newest); err != nil {
@@ -169,16 +169,16 @@ func (o *opening) checkMark() error {
 	if m == nil {
 		return nil
 	}
-	if m.identity != o.config.Identity {
-		return foreign(o.config.path(markName), m.identity, o.config.Identity)
+	if m.Identity != o.config.Identity {
+		return foreign(o.config.path(markName), m.Identity, o.config.Identity)
 	}
-	if m.segment != o.header.number {
-		return &DamageError{File: o.config.path(segmentName(m.segment)),
-			Reason: fmt.Sprintf("the WAL was closed in this segment, but it ends in segment %x", o.header.number)}
+	if m.Segment != o.header.Number {
+		return &DamageError{File: o.config.path(segmentName(m.Segment)),
+			Reason: fmt.Sprintf("the WAL was closed in this segment, but it ends in segment %x", o.header.Number)}
 	}
-	if m.end != o.end || m.batch != o.next-1 || m.chain != o.chain {
+	if m.End != o.end || m.Batch != o.next-1 || m.Chain != o.chain {
 		return o.damage(o.end, fmt.Sprintf("the WAL was closed after batch %d at offset %d, but it ends after batch %d here",
-			m.batch, m.end, o.next-1))
+			m.Batch, m.End, o.next-1))
 	}
 	if o.used != o.end {
 		return o.damage(o.end, "the WAL was closed here, but bytes follow that are not zero")
@@ -188,5 +188,5 @@ func (o *opening) checkMark() error {
 
 // damage says that the segment at hand is damaged.
 func (o *opening) damage(offset int64, reason string) error {
-	return &DamageError{File: o.config.path(segmentName(o.header.number)), Offset: offset, Reason: reason}
+	return &DamageError{File: o.config.path(segmentName(o.header.Number)), Offset: offset, Reason: reason}
 }

@@ -19,11 +19,11 @@ var ErrNotHeld = errors.New("wal: entries are not in the WAL")
 func (l *Log) Read(after, last uint64, maxBytes int) (term uint64, entries []*raftpb.Entry, err error) {
 	r := &reading{opening: opening{config: l.config}, next: after + 1, last: last, room: maxBytes}
 	l.mu.Lock()
-	if l.err != nil || after < l.base.Index || after >= last || last > l.last().Index {
+	if l.err != nil || after < l.terms.base() || after >= last || last > l.terms.end {
 		defer l.mu.Unlock()
 		return 0, nil, errors.Join(ErrNotHeld, l.err)
 	}
-	term, r.terms.runs = l.termAt(after), slices.Clone(l.terms.runs)
+	term, r.terms.runs = l.terms.at(after), slices.Clone(l.terms.runs)
 	held := slices.Clone(l.held)
 	l.mu.Unlock()
 

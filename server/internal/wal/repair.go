@@ -53,7 +53,7 @@ func (o *opening) repair() (torn *Torn, err error) {
 // durable: a copy found under that name says that they may not be, even if they are what a read shows.
 func (o *opening) discardTorn() (*Torn, error) {
 	c := o.config
-	prefix := segmentName(o.header.number) + tornInfix
+	prefix := segmentName(o.header.Number) + tornInfix
 	if o.used > o.end {
 		name := prefix + strconv.FormatInt(o.end, 16) + tempSuffix
 		if err := writeFile(c, name, o.data[o.end:o.used]); err != nil {
@@ -75,10 +75,10 @@ func (o *opening) discardTorn() (*Torn, error) {
 		}
 		final := strings.TrimSuffix(name, tempSuffix)
 		if at, ok := strings.CutPrefix(final, prefix); ok && at == strconv.FormatInt(o.end, 16) {
-			if err := zeroRange(o.file, o.end, o.header.size, nil); err != nil {
+			if err := zeroRange(o.file, o.end, o.header.Size, nil); err != nil {
 				return nil, fmt.Errorf("wal: zero torn bytes: %w", err)
 			}
-			torn = &Torn{File: c.path(segmentName(o.header.number)), Offset: o.end, Bytes: o.used - o.end, Copy: c.path(final)}
+			torn = &Torn{File: c.path(segmentName(o.header.Number)), Offset: o.end, Bytes: o.used - o.end, Copy: c.path(final)}
 		}
 		if err := c.FS.Rename(c.path(name), c.path(final)); err != nil {
 			return nil, fmt.Errorf("wal: rename copy of torn bytes: %w", err)
@@ -100,7 +100,7 @@ func (o *opening) rewrite() error {
 	if o.synced == o.next-1 {
 		return nil
 	}
-	from := o.offsets[o.synced+1-o.header.batch]
+	from := o.offsets[o.synced+1-o.header.Batch]
 	if _, err := o.file.WriteAt(o.data[from:o.end], from); err != nil {
 		return fmt.Errorf("wal: write recovered batches again: %w", err)
 	}
@@ -121,5 +121,5 @@ func (o *opening) sealPrevious() error {
 	if err != nil {
 		return fmt.Errorf("wal: open segment to seal it: %w", err)
 	}
-	return p.seal(file, o.header.batch)
+	return p.seal(file, o.header.Batch)
 }

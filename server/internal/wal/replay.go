@@ -12,7 +12,6 @@ type replay struct {
 	base    Base
 	entries []*raftpb.Entry // contiguous from base.Index+1
 	hard    hardState
-	wrote   bool   // hard was set
 	next    uint64 // number of the next batch
 	synced  uint64 // the highest batch that is known to have been durable
 	chain   uint32
@@ -20,11 +19,7 @@ type replay struct {
 
 // recovery is what Open returns, but for Torn.
 func (r *replay) recovery() Recovery {
-	rec := Recovery{Base: r.base, Entries: r.entries}
-	if r.wrote {
-		rec.HardState = r.hard.proto()
-	}
-	return rec
+	return Recovery{Base: r.base, Entries: r.entries, HardState: r.hard.proto()}
 }
 
 func (r *replay) last() Base {
@@ -34,30 +29,30 @@ func (r *replay) last() Base {
 	return r.base
 }
 
-// begin goes on to a segment. The oldest one is taken at its word, as everything before it was released. A reason is
-// given when the segment does not continue what was read.
-func (r *replay) begin(h *segmentHeader, oldest bool) (reason string) {
+// begin goes on to a segment, whose header has the checksum sum. The oldest one is taken at its word, as everything before
+// it was released. A reason is given when the segment does not continue what was read.
+func (r *replay) begin(h *segmentHeader, sum uint32, oldest bool) (reason string) {
 	switch {
 	case oldest:
-		r.next, r.base = h.batch, h.base
-	case h.batch != r.next || h.previous != r.chain:
+		r.next, r.base = h.Batch, h.Base
+	case h.Batch != r.next || h.Previous != r.chain:
 		return fmt.Sprintf("the segment begins with batch %d and does not continue the one before, which ends before batch %d",
-			h.batch, r.next)
-	case h.reset:
-		r.base, r.entries = h.base, nil
-	case h.base.Index > r.last().Index:
-		return fmt.Sprintf("the segment begins after entry %d, and the one before ends with entry %d", h.base.Index, r.last().Index)
-	case h.base.Index < r.base.Index:
-		r.base, r.entries = h.base, nil
+			h.Batch, r.next)
+	case h.reset():
+		r.base, r.entries = h.Base, nil
+	case h.Base.Index > r.last().Index:
+		return fmt.Sprintf("the segment begins after entry %d, and the one before ends with entry %d", h.Base.Index, r.last().Index)
+	case h.Base.Index < r.base.Index:
+		r.base, r.entries = h.Base, nil
 	default:
-		r.entries = r.entries[:h.base.Index-r.base.Index]
-		if last := r.last(); last != h.base {
+		r.entries = r.entries[:h.Base.Index-r.base.Index]
+		if last := r.last(); last != h.Base {
 			return fmt.Sprintf("the segment begins after entry %d of term %d, which has term %d in the one before",
-				h.base.Index, h.base.Term, last.Term)
+				h.Base.Index, h.Base.Term, last.Term)
 		}
 	}
-	r.chain = h.chain
-	r.synced = h.batch // a segment gets its name after its first batch was durable
+	r.chain = sum
+	r.synced = h.Batch // a segment gets its name after its first batch was durable
 	return ""
 }
 
@@ -71,14 +66,14 @@ func (r *replay) apply(f *frame, buf []byte, h *segmentHeader) (reason string) {
 		return fmt.Sprintf("batch %d says that batch %d was durable before it", f.batch, f.synced)
 	}
 	if f.count > 0 {
-		if f.first <= h.base.Index || f.first > r.last().Index+1 {
+		if f.first <= h.Base.Index || f.first > r.last().Index+1 {
 			return fmt.Sprintf("batch %d has entries from %d, which do not continue a WAL of %d to %d",
-				f.batch, f.first, h.base.Index+1, r.last().Index)
+				f.batch, f.first, h.Base.Index+1, r.last().Index)
 		}
 		r.entries = append(r.entries[:f.first-r.base.Index-1], entries...)
 	}
 	if f.hasHard {
-		r.hard, r.wrote = f.hard, true
+		r.hard = f.hard
 	}
 	r.synced = max(r.synced, f.synced)
 	r.next++

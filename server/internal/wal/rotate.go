@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -24,7 +25,7 @@ func (l *Log) rotate(b *Batch, cut Base) error {
 		return err
 	}
 	file, old := l.file, ended{seed: l.seed, end: l.end, chain: l.chain}
-	if err := l.begin(b, cut, b.Reset != nil); err != nil {
+	if err := l.begin(b, cut); err != nil {
 		return err
 	}
 	return old.seal(file, l.batch)
@@ -43,10 +44,8 @@ func (e *ended) seal(file disk.File, next uint64) error {
 
 // begin makes the next segment with its first batch, durably, and goes on in it. The log is whole without any older
 // segment, so the batch brings the HardState along.
-func (l *Log) begin(b *Batch, base Base, reset bool) error {
-	if b.HardState == nil && l.wrote {
-		b.HardState = l.hard.proto()
-	}
+func (l *Log) begin(b *Batch, base Base) error {
+	b.HardState = cmp.Or(hardStateOf(b.HardState), l.hard).proto()
 	need := frameBytes(payloadBytes(b.Entries))
 	number, size := uint64(1), min(firstSegmentBytes, l.config.SegmentBytes)
 	if n := len(l.held); n > 0 {
@@ -57,23 +56,22 @@ func (l *Log) begin(b *Batch, base Base, reset bool) error {
 		return err
 	}
 	h := segmentHeader{
-		identity: l.config.Identity, number: number, batch: l.batch + 1, base: base, reset: reset,
-		salt: l.config.Salt(), size: size, previous: l.chain,
+		Identity: l.config.Identity, Number: number, Batch: l.batch + 1, Base: base, Salt: l.config.Salt(), Size: size, Previous: l.chain,
+	}
+	if b.Reset != nil {
+		h.Flags = segmentIsReset
 	}
 	buf := l.room(headerBytes + need)
-	h.encode(buf)
-	chain := l.encode(buf[headerBytes:], b, h.seed(), h.chain)
+	encodeSector(buf, segmentMagic, &h)
+	chain := l.encode(buf[headerBytes:], b, h.seed(), sectorSum(buf))
 	if err := l.place(file, buf, temp, segmentName(number)); err != nil {
 		_ = file.Close() // the log has failed already, with err
 		return err
 	}
-	if reset {
-		for i := range l.held {
-			l.held[i].max = 0 // no entry of theirs counts: the next Release may have them
-		}
-		l.base, l.terms = base, terms{}
+	if h.reset() {
+		l.terms = termsAfter(base)
 	}
-	l.held = append(l.held, segment{number: number, size: size, base: base, reset: reset})
+	l.held = hold(l.held, &h)
 	l.file, l.seed, l.end = file, h.seed(), headerBytes+need
 	l.took(b, base, chain, need)
 	l.synced = l.batch

@@ -13,15 +13,10 @@ func (o *opening) segment(number uint64, oldest, newest bool) error {
 	if err := o.openSegment(number); err != nil {
 		return err
 	}
-	if reason := o.begin(&o.header, oldest); reason != "" {
+	if reason := o.begin(&o.header, sectorSum(o.data), oldest); reason != "" {
 		return o.damage(0, reason)
 	}
-	if o.header.reset {
-		for i := range o.held {
-			o.held[i].max = 0
-		}
-	}
-	o.held = append(o.held, segment{number: number, size: o.header.size, base: o.header.base, reset: o.header.reset})
+	o.held = hold(o.held, &o.header)
 	if err := o.frames(); err != nil {
 		return err
 	}
@@ -45,7 +40,7 @@ func (o *opening) segment(number uint64, oldest, newest bool) error {
 // openSegment opens a segment, checks its header and reads all of it into data.
 func (o *opening) openSegment(number uint64) (err error) {
 	name := o.config.path(segmentName(number))
-	o.header, o.offsets, o.sealed, o.end = segmentHeader{number: number}, nil, false, 0
+	o.header, o.offsets, o.sealed, o.end = segmentHeader{Number: number}, nil, false, 0
 	if o.file, err = o.config.FS.Open(name); err != nil {
 		return fmt.Errorf("wal: open segment: %w", err)
 	}
@@ -61,21 +56,23 @@ func (o *opening) openSegment(number uint64) (err error) {
 		return err
 	}
 	var h segmentHeader
-	version, reason := h.decode(b)
+	magic, version, intact := decodeSector(b, &h)
 	if o.anyIdentity {
-		o.config.Identity, o.anyIdentity = h.identity, false
+		o.config.Identity, o.anyIdentity = h.Identity, false
 	}
 	switch {
-	case reason != "":
-		return o.damage(0, reason)
+	case magic != segmentMagic:
+		return o.damage(0, "this is not a segment header")
+	case !intact:
+		return o.damage(0, "the segment header's checksum does not match")
 	case version != formatVersion:
 		return fmt.Errorf("%w %d in %s", ErrVersion, version, name)
-	case h.identity != o.config.Identity:
-		return foreign(name, h.identity, o.config.Identity)
-	case h.number != number:
-		return o.damage(0, fmt.Sprintf("the file name does not match the segment number %x", h.number))
-	case h.size != size:
-		return o.damage(size, fmt.Sprintf("the segment is %d bytes long, but was created with %d", size, h.size))
+	case h.Identity != o.config.Identity:
+		return foreign(name, h.Identity, o.config.Identity)
+	case h.Number != number:
+		return o.damage(0, fmt.Sprintf("the file name does not match the segment number %x", h.Number))
+	case h.Size != size:
+		return o.damage(size, fmt.Sprintf("the segment is %d bytes long, but was created with %d", size, h.Size))
 	}
 	o.header, o.seed = h, h.seed()
 	size -= size % sectorBytes

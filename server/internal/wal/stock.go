@@ -56,7 +56,7 @@ func (l *Log) hasWork() bool {
 	return l.err == nil && (len(l.stock.garbage) > 0 || l.wantsSpare())
 }
 
-// wantsSpare holds from the middle of a segment on: by then Release has usually given one back that can be used again.
+// wantsSpare holds from the middle of a segment on: by then ReleaseBeyond has usually given one back that can be used again.
 func (l *Log) wantsSpare() bool {
 	return l.stock.spare == nil && l.end >= l.held[len(l.held)-1].size/2
 }

@@ -59,11 +59,11 @@ func TestTrace(t *testing.T) {
 		put(l, i, true)
 	}
 	say("release 10: there is a spare, so the segment is removed")
-	require.NoError(t, l.Release(10))
+	require.NoError(t, l.ReleaseBeyond(10, 0))
 	say("append 18: another segment")
 	put(l, 18, true)
 	say("release 17: the oldest segment becomes the spare")
-	require.NoError(t, l.Release(17))
+	require.NoError(t, l.ReleaseBeyond(17, 0))
 	say("append a reset")
 	require.NoError(t, l.Append(wal.Batch{Reset: &wal.Base{Index: 30, Term: 2}, HardState: hard(2, 0, 30)}, true))
 	say("close")
