@@ -44,11 +44,24 @@ func (s *Store) Version(rev state.Revision) (*state.Version, error) {
 // once more when Scan has returned.
 func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 	for next := (&state.Revision{Main: max(from, 0)}); next != nil; {
-		var batch []*state.Version
-		err := s.view(func(tx *bolt.Tx) (err error) {
-			batch, next, err = scan(tx, *next, to)
-			return err
-		})
+		start, total := *next, 0
+		var batch []*state.Version // at least one version, if there is any
+		next = nil
+		collect := func(k, row []byte) error {
+			v := &state.Version{}
+			switch err := decodeVersion(v, k, row); {
+			case err != nil:
+				return damaged(err)
+			case v.Mod > to:
+				return errEnough
+			case len(batch) == scanRowsMax || total >= scanBytesMax:
+				next = new(v.Revision())
+				return errEnough
+			}
+			batch, total = append(batch, v), total+len(row)
+			return nil
+		}
+		err := s.view(func(tx *bolt.Tx) error { return eachVersion(tx, start, collect) })
 		if err != nil {
 			return fmt.Errorf("scan revisions %d-%d of checkpoint %s: %w", from, to, s.path, err)
 		}
@@ -59,25 +72,4 @@ func (s *Store) Scan(from, to int64, fn func(*state.Version) bool) error {
 		}
 	}
 	return nil
-}
-
-// scan reads a batch, at least one version if there is any, and returns where the next begins; nil if there is none.
-func scan(tx *bolt.Tx, from state.Revision, to int64) (batch []*state.Version, next *state.Revision, err error) {
-	total := 0
-	err = eachVersion(tx, from, func(k, row []byte) error {
-		v := &state.Version{}
-		switch err := decodeVersion(v, k, row); {
-		case err != nil:
-			return damaged(err)
-		case v.Mod > to:
-			return errEnough
-		case len(batch) == scanRowsMax || total >= scanBytesMax:
-			next = new(v.Revision())
-			return errEnough
-		}
-		total += len(row)
-		batch = append(batch, v)
-		return nil
-	})
-	return batch, next, err
 }

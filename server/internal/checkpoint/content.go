@@ -46,12 +46,3 @@ func (t table) insert(k, v []byte) error {
 	t.content.add(t.name, k, v)
 	return t.bucket.Put(k, v)
 }
-
-// uncount takes the row k out of content before it is replaced or deleted, and reports whether there is one.
-func (t table) uncount(k []byte) bool {
-	old := t.bucket.Get(k)
-	if old != nil {
-		t.content.remove(t.name, k, old)
-	}
-	return old != nil
-}

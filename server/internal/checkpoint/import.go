@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 
@@ -15,9 +16,6 @@ const (
 	importRowsMax  = 20_000
 	importBytesMax = 8 << 20
 )
-
-// keptBuckets go over as they are. Everything else is decoded, or made anew.
-var keptBuckets = [][]byte{alarmBucket, authBucket, usersBucket, rolesBucket}
 
 // ImportConfig says what the new checkpoint does not take from its source.
 type ImportConfig struct {
@@ -82,14 +80,14 @@ func (m *importer) run(db *bolt.DB, s *Source, c ImportConfig) error {
 	if _, err := walk(s.file, s.layout, nil, m.row); err != nil {
 		return err
 	}
-	if err := m.detach(); err != nil {
-		return err
-	}
+	w.fail(m.detach())
 	if m.pos.compact >= 0 {
 		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: m.pos.compact}, false))
 	}
-	w.finish()
-	return m.commit()
+	if w.finish(); w.err != nil {
+		return w.err
+	}
+	return w.tx.Commit()
 }
 
 func (m *importer) begin() error {
@@ -102,40 +100,32 @@ func (m *importer) begin() error {
 	return nil
 }
 
-func (m *importer) commit() error {
-	if m.writer.err != nil {
-		return m.writer.err
-	}
-	return m.writer.tx.Commit()
-}
-
 // row takes over one row. Its bytes are copied: they are valid for this call only.
 func (m *importer) row(bucket, k, row []byte) error {
-	switch {
-	case string(bucket) == string(keyBucket):
-		if err := expand(k, row, m.version); err != nil {
-			return err
-		}
-	case string(bucket) == string(leaseBucket):
+	w := &m.writer
+	switch string(bucket) {
+	case string(keyBucket):
+		w.fail(expand(k, row, m.version))
+	case string(leaseBucket):
 		l, err := decodeLease(k, row)
 		if err != nil {
 			return damaged(err)
 		}
 		l.Index, l.TTL = 0, min(max(l.TTL, 1), state.MaxLeaseTTL)
-		m.put(bucket, leaseKey(l.ID), encodeLease(l))
-	case string(bucket) == string(alarmBucket) && isOwnSpaceAlarm(k, row):
-		return nil
-	case isKept(bucket):
-		m.put(bucket, append([]byte(nil), k...), append([]byte(nil), row...))
-	default:
+		w.set(bucket, leaseKey(l.ID), encodeLease(l))
+	case string(alarmBucket), string(authBucket), string(usersBucket), string(rolesBucket):
+		if !bytes.Equal(bucket, alarmBucket) || !isOwnSpaceAlarm(k, row) {
+			w.set(bucket, k, bytes.Clone(row))
+		}
+	default: // made anew
 		return nil
 	}
 	m.rows++
 	m.bytes += len(k) + len(row)
-	if m.rows < importRowsMax && m.bytes < importBytesMax {
-		return m.writer.err
+	if w.err != nil || m.rows < importRowsMax && m.bytes < importBytesMax {
+		return w.err
 	}
-	if err := m.commit(); err != nil {
+	if err := w.tx.Commit(); err != nil {
 		return err
 	}
 	return m.begin()
@@ -146,12 +136,6 @@ func (m *importer) row(bucket, k, row []byte) error {
 func isOwnSpaceAlarm(k, row []byte) bool {
 	a, err := decodeAlarm(k, row)
 	return err == nil && a.Type == pb.AlarmType_NOSPACE && a.Raised
-}
-
-func (m *importer) put(bucket, k, v []byte) {
-	if m.writer.err == nil {
-		m.writer.err = m.writer.table(bucket).insert(k, v)
-	}
 }
 
 func (m *importer) version(k, row []byte) error {
@@ -167,9 +151,7 @@ func (m *importer) version(k, row []byte) error {
 	} else if len(m.dangling) > 0 {
 		delete(m.dangling, v.Key)
 	}
-	m.writer.tx.Bucket(keyBucket).FillPercent = keyFill
-	m.put(keyBucket, appendRevision(nil, v.Revision(), v.Deleted), m.writer.keep(&v))
-	return nil
+	return m.writer.keys().insert(appendRevision(nil, v.Revision(), v.Deleted), m.writer.keep(&v))
 }
 
 // detach takes the lease off the keys whose newest version names one that does not exist.
@@ -183,5 +165,5 @@ func (m *importer) detach() error {
 		v.Lease = 0
 		m.writer.set(keyBucket, k, m.writer.keep(&v))
 	}
-	return m.writer.err
+	return nil
 }

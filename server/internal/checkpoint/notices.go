@@ -26,7 +26,7 @@ type downgrade struct {
 
 // notices writes all that the cluster says of itself: there is little of it.
 func (w *writer) notices(n *state.Notices) {
-	if n == nil || w.err != nil {
+	if n == nil {
 		return
 	}
 	alarms := w.tx.Bucket(alarmBucket)

@@ -65,21 +65,19 @@ func readLayout(head []byte) (l layout, ok bool) {
 			n(metaSumOffset) != sum.Sum64() || pageBytes < pageBytesMin || pageBytes > pageBytesMax || n(40) > math.MaxInt64>>16 {
 			return 0
 		}
-		if !ok || n(48) > l.newest {
-			metas := l.metas
-			l, ok = layout{pageBytes: pageBytes, root: n(16), freelist: n(32), pages: n(40), newest: n(48), metas: metas}, true
+		if l.metas == 0 || n(48) > l.newest {
+			l = layout{pageBytes: pageBytes, root: n(16), freelist: n(32), pages: n(40), newest: n(48), metas: l.metas}
 		}
 		l.metas++
 		return pageBytes
 	}
 	if size := try(0); size > 0 {
 		try(size)
-		return l, true
 	}
-	for size := pageBytesMin; size <= pageBytesMax && !ok; size *= 2 {
+	for size := pageBytesMin; size <= pageBytesMax && l.metas == 0; size *= 2 {
 		try(size)
 	}
-	return l, ok
+	return l, l.metas > 0
 }
 
 // walker reads all rows of a file page by page, and trusts nothing that it reads: bbolt itself panics or faults on a

@@ -42,16 +42,11 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	if s.failed != nil {
 		return s.failed
 	}
-	db, p, err := s.current()
-	if err != nil {
-		return err
-	}
-	old := p
+	db, p := s.file.db, s.pos
 	var size int64
-	err = guard(func() error {
+	err := guard(func() error {
 		defer s.arena.reset()
 		return db.Update(func(tx *bolt.Tx) error {
-			p = old
 			w := writer{tx: tx, pos: &p, arena: &s.arena}
 			write(&w)
 			if conf != nil {
@@ -63,7 +58,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 		})
 	})
 	if err != nil {
-		s.failed = fmt.Errorf("save checkpoint %s after index %d: %w", s.path, old.index, err)
+		s.failed = fmt.Errorf("save checkpoint %s after index %d: %w", s.path, s.pos.index, err)
 		return s.failed
 	}
 	unmap(db, size)
@@ -77,7 +72,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	return nil
 }
 
-// writer writes rows in a transaction. Its first error stays, and nothing is written after it.
+// writer writes rows in a transaction. Its first error stays, and the caller then rolls back.
 type writer struct {
 	tx    *bolt.Tx
 	pos   *position
@@ -105,26 +100,23 @@ func (w *writer) fail(err error) {
 
 // set puts a row in place of the one that may be there.
 func (w *writer) set(bucket, k, v []byte) {
-	if w.err != nil {
-		return
-	}
 	t := w.table(bucket)
-	t.uncount(k)
-	w.err = t.insert(k, v)
+	if old := t.bucket.Get(k); old != nil {
+		t.content.remove(bucket, k, old)
+	}
+	w.fail(t.insert(k, v))
 }
 
 // delete removes a row if it is there.
 func (w *writer) delete(bucket, k []byte) {
-	if t := w.table(bucket); w.err == nil && t.uncount(k) {
-		w.err = t.bucket.Delete(k)
+	t := w.table(bucket)
+	if old := t.bucket.Get(k); old != nil {
+		t.content.remove(bucket, k, old)
+		w.fail(t.bucket.Delete(k))
 	}
 }
 
-func (w *writer) own(k, v []byte) {
-	if w.err == nil {
-		w.err = w.tx.Bucket(ownBucket).Put(k, v)
-	}
-}
+func (w *writer) own(k, v []byte) { w.fail(w.tx.Bucket(ownBucket).Put(k, v)) }
 
 // initialize creates the buckets of a new file.
 func (w *writer) initialize(m Meta, members []state.Member) {
@@ -204,9 +196,6 @@ func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
 	keys, inRuns := w.keys(), worthRuns(versions)
 	last := state.Revision{Main: w.pos.revision, Sub: 1<<63 - 1}
 	for _, v := range versions {
-		if w.err != nil {
-			return
-		}
 		rev := v.Revision()
 		if rev.Compare(last) <= 0 {
 			w.fail(fmt.Errorf("version at %v after %v: %w", rev, last, errOrder))

@@ -102,9 +102,6 @@ func (s *Store) Install(temp string) error {
 		return s.failed
 	}
 	doing := func(err error) error { return fmt.Errorf("install checkpoint %s as %s: %w", temp, s.path, err) }
-	if _, _, err := s.current(); err != nil {
-		return doing(err)
-	}
 	v, err := verify(temp)
 	if err != nil {
 		return doing(err)

@@ -10,7 +10,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -137,28 +136,21 @@ func checkHash(f *os.File) error {
 	return nil
 }
 
-// surveyed are the rows that say something about the file as a whole.
-var surveyed = []string{
-	"meta/consistent_index", "meta/term", "meta/confState", "meta/storageVersion", "meta/scheduledCompactRev",
-	"meta/finishedCompactRev", "latchkey/identity", "latchkey/state",
-}
-
 // survey reads all rows once.
 type survey struct {
+	*census
 	about  *About
-	crc    uint32
-	all    content             // etcd's buckets, as our own row `state` counts them
 	digest content             // what a restore keeps
 	keys   map[string]struct{} // that exist
 	leases map[int64]bool
-	rows   map[string][]byte // those of surveyed
-	newest int64             // revision of the last version
+	newest int64 // revision of the last version
 }
 
 func (s *Source) survey() error {
-	v := &survey{about: &s.about, keys: make(map[string]struct{}), leases: make(map[int64]bool), rows: make(map[string][]byte)}
-	buckets, err := walk(s.file, s.layout,
-		func(name []byte) { v.crc = crc32.Update(v.crc, castagnoli, name) }, v.row)
+	a := &s.about
+	s.leases = make(map[int64]bool)
+	v := &survey{census: newCensus(), about: a, keys: make(map[string]struct{}), leases: s.leases}
+	buckets, err := walk(s.file, s.layout, func(name []byte) { a.Hash = crc32.Update(a.Hash, castagnoli, name) }, v.row)
 	if err != nil {
 		return err
 	}
@@ -167,28 +159,17 @@ func (s *Source) survey() error {
 			return fmt.Errorf("has no bucket %q: %w", name, ErrForeign)
 		}
 	}
-	if err := v.finish(buckets[string(ownBucket)]); err != nil {
+	a.Keys, a.Leases, a.Bytes = len(v.keys), len(v.leases), s.layout.size()
+	if err := v.finish(); err != nil || !buckets[string(ownBucket)] {
 		return err
 	}
-	s.leases = v.leases
-	a := &s.about
-	a.Hash, a.Keys, a.Leases, a.Bytes = v.crc, len(v.keys), len(v.leases), s.layout.size()
-	return nil
+	return v.finishOwn()
 }
 
 func (v *survey) row(bucket, k, row []byte) error {
-	v.crc = crc32.Update(crc32.Update(v.crc, castagnoli, k), castagnoli, row)
-	name := string(bucket)
-	if name == string(ownBucket) || name == string(metaBucket) {
-		if id := name + "/" + string(k); slices.Contains(surveyed, id) {
-			v.rows[id] = bytes.Clone(row)
-		}
-	}
-	if name == string(ownBucket) {
-		return nil
-	}
-	v.all.add(bucket, k, row)
-	switch name {
+	v.about.Hash = crc32.Update(crc32.Update(v.about.Hash, castagnoli, k), castagnoli, row)
+	v.add(bucket, k, row)
+	switch string(bucket) {
 	case string(membersBucket):
 		v.about.Members++
 	case string(keyBucket):
@@ -201,10 +182,8 @@ func (v *survey) row(bucket, k, row []byte) error {
 		v.leases[lease.ID] = true
 		lease.Index = 0
 		v.digest.add(bucket, k, encodeLease(lease))
-	default:
-		if isKept(bucket) {
-			v.digest.add(bucket, k, row)
-		}
+	case string(alarmBucket), string(authBucket), string(usersBucket), string(rolesBucket):
+		v.digest.add(bucket, k, row)
 	}
 	return nil
 }
@@ -236,19 +215,17 @@ func (v *survey) key(k, row []byte) error {
 func isBump(deleted bool, row []byte) bool { return !deleted && len(row) == 0 }
 
 // finish makes sense of the rows about the file as a whole.
-func (v *survey) finish(own bool) error {
+func (v *survey) finish() (err error) {
 	a := v.about
-	meta := func(key []byte) []byte { return v.rows[string(metaBucket)+"/"+string(key)] }
-	var err error
-	if a.Index, err = number(meta(indexKey)); err != nil {
+	if a.Index, err = number(v.meta[string(indexKey)]); err != nil {
 		return err
 	}
-	if a.Term, err = number(meta(termKey)); err != nil {
+	if a.Term, err = number(v.meta[string(termKey)]); err != nil {
 		return err
 	}
 	a.Compact = -1
 	for _, key := range [][]byte{scheduledKey, finishedKey} {
-		if row := meta(key); row != nil {
+		if row := v.meta[string(key)]; row != nil {
 			rev, _, err := parseRevision(row)
 			if err != nil {
 				return damaged(fmt.Errorf("%s: %w", key, err))
@@ -258,26 +235,22 @@ func (v *survey) finish(own bool) error {
 	}
 	a.Revision = max(v.newest, a.Compact, 1)
 	a.Origin, a.Digest = OriginEtcd, v.digest.sum+v.digest.rows
-	a.Version = string(meta(storageVersionKey))
-	if !own {
-		return nil
-	}
-	return v.finishOwn()
+	a.Version = string(v.meta[string(storageVersionKey)])
+	return nil
 }
 
 // finishOwn looks at our own bucket. etcd carries it along when it runs on a file of ours, and its rows are then stale:
 // the applied index, which we write in the same transaction, is another.
 func (v *survey) finishOwn() error {
 	a := v.about
-	ours, err := describe(v.rows[string(ownBucket)+"/"+string(identityKey)], v.rows[string(ownBucket)+"/"+string(stateKey)],
-		v.rows[string(metaBucket)+"/"+string(confStateKey)])
+	ours, err := v.describe()
 	if err != nil {
 		return err
 	}
 	p := ours.position
-	same := v.all // but for these two, that damage must not make our rows look stale
+	same := v.content // but for these two, that damage must not make our rows look stale
 	for key, n := range map[string]uint64{string(indexKey): p.index, string(termKey): p.term} {
-		if row := v.rows[string(metaBucket)+"/"+key]; row != nil {
+		if row := v.meta[key]; row != nil {
 			same.remove(metaBucket, []byte(key), row)
 			same.add(metaBucket, []byte(key), leaseKey(int64(n)))
 		}
@@ -285,8 +258,8 @@ func (v *survey) finishOwn() error {
 	if p.content != same && (p.index != a.Index || p.term != a.Term) {
 		return nil
 	}
-	if p.content != v.all {
-		return fmt.Errorf("content differs from its checksum (%d rows of %d): %w", v.all.rows, p.content.rows, ErrDamaged)
+	if p.content != v.content {
+		return fmt.Errorf("content differs from its checksum (%d rows of %d): %w", v.content.rows, p.content.rows, ErrDamaged)
 	}
 	a.Origin, a.Revision, a.Compact = OriginLatchkey, p.revision, p.compact
 	a.ClusterID, a.MemberID = ours.identity.cluster, ours.identity.member
@@ -315,9 +288,4 @@ func number(row []byte) (uint64, error) {
 		return binary.BigEndian.Uint64(row), nil
 	}
 	return 0, damaged(errRow)
-}
-
-// isKept says whether a restore keeps the rows of a bucket as they are.
-func isKept(bucket []byte) bool {
-	return slices.ContainsFunc(keptBuckets, func(name []byte) bool { return bytes.Equal(bucket, name) })
 }

@@ -53,15 +53,14 @@ type Store struct {
 	path string // immutable
 
 	writing sync.Mutex   // held by Save, Install and Close
-	failed  error        // of the Save that failed, protected by writing
+	failed  error        // of the Save that failed, or ErrClosed; protected by writing
 	arena   arena        // of the Save under way, protected by writing
 	step    func(string) // tests look at the directory between the steps of an Install; nil otherwise
 
-	mu     sync.Mutex // protects what follows, and is never held over I/O
-	file   *file
-	meta   Meta
-	pos    position
-	closed bool
+	mu   sync.Mutex // protects what follows, and is never held over I/O; a change needs writing too, so either allows a read
+	file *file      // nil when closed
+	meta Meta
+	pos  position
 }
 
 // file is an open database. Readers hold it open when an Install or Close has taken it out of the store.
@@ -224,10 +223,9 @@ func (s *Store) Close() error {
 	defer s.writing.Unlock()
 	s.mu.Lock()
 	f := s.file
-	wasClosed := s.closed
-	s.closed = true
+	s.file, s.failed = nil, cmp.Or(s.failed, ErrClosed)
 	s.mu.Unlock()
-	if wasClosed {
+	if f == nil {
 		return nil
 	}
 	if err := s.release(f); err != nil {
@@ -236,21 +234,11 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// current returns what Save works on. writing is held, so that nothing changes it meanwhile.
-func (s *Store) current() (*bolt.DB, position, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil, position{}, ErrClosed
-	}
-	return s.file.db, s.pos, nil
-}
-
 // acquire keeps the present file open until release.
 func (s *Store) acquire() (*file, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.file == nil {
 		return nil, ErrClosed
 	}
 	s.file.refs++
@@ -281,19 +269,14 @@ func (s *Store) view(fn func(tx *bolt.Tx) error) error {
 // pages that are in use; bbolt rebuilds it by a walk over the file that Open has just verified. Neither Save nor Open of
 // 500,000 rows showed a difference to a stored list.
 func options() *bolt.Options {
-	o := &bolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: pageBytes}
-	if is64bit {
-		o.InitialMmapSize = mapBytes
+	return &bolt.Options{
+		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType, PageSize: pageBytes, InitialMmapSize: mapBytes,
 	}
-	return o
 }
 
 // pageBytes is the size of a page in a new file; others keep theirs. bbolt makes a node and a system call for each page that
 // it writes, and a checkpoint writes hundreds of rows side by side.
 const pageBytes = 16 << 10
-
-// is64bit tells whether the address space has room for mapBytes.
-const is64bit = ^uint(0)>>63 == 1
 
 func openError(err error) error {
 	switch {

@@ -78,18 +78,9 @@ func verifyFile(f *os.File) (v verified, err error) {
 	if err := readAhead(f, l.size()); err != nil {
 		return v, err
 	}
-	own := make(map[string][]byte)
-	var conf []byte
-	var got content
+	c := newCensus()
 	buckets, err := walk(f, l, nil, func(bucket, k, v []byte) error {
-		switch {
-		case bytes.Equal(bucket, ownBucket):
-			own[string(k)] = bytes.Clone(v)
-			return nil
-		case bytes.Equal(bucket, metaBucket) && bytes.Equal(k, confStateKey):
-			conf = bytes.Clone(v)
-		}
-		got.add(bucket, k, v)
+		c.add(bucket, k, v)
 		return nil
 	})
 	if err != nil {
@@ -103,14 +94,37 @@ func verifyFile(f *os.File) (v verified, err error) {
 			return v, fmt.Errorf("has no bucket %q: %w", name, ErrDamaged)
 		}
 	}
-	if v, err = describe(own[string(identityKey)], own[string(stateKey)], conf); err != nil {
+	if v, err = c.describe(); err != nil {
 		return v, err
 	}
-	if got != v.position.content {
+	if c.content != v.position.content {
 		return v, fmt.Errorf("content differs from its checksum (%d rows of %d): changed by another program, or %w",
-			got.rows, v.position.content.rows, ErrDamaged)
+			c.content.rows, v.position.content.rows, ErrDamaged)
 	}
 	return v, nil
+}
+
+// census counts the rows of a walk as Save does, and keeps those that concern the file as a whole.
+type census struct {
+	content   content // of etcd's buckets
+	own, meta map[string][]byte
+}
+
+func newCensus() *census { return &census{own: make(map[string][]byte), meta: make(map[string][]byte)} }
+
+func (c *census) add(bucket, k, v []byte) {
+	switch string(bucket) {
+	case string(ownBucket):
+		c.own[string(k)] = bytes.Clone(v)
+		return
+	case string(metaBucket):
+		c.meta[string(k)] = bytes.Clone(v)
+	}
+	c.content.add(bucket, k, v)
+}
+
+func (c *census) describe() (verified, error) {
+	return describe(c.own[string(identityKey)], c.own[string(stateKey)], c.meta[string(confStateKey)])
 }
 
 // readAhead reads the file once in order, into the page cache: the walk over its pages, and after it bbolt, which maps
