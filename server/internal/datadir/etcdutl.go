@@ -45,16 +45,11 @@ func convertEtcdutlRestore(l layout, founders Founders, log *slog.Logger) error 
 	return errors.Join(os.RemoveAll(l.converting()), disk.OS().SyncDir(l.root))
 }
 
-func importEtcdutlRestore(l layout, founders Founders) (out Restored, err error) {
+func importEtcdutlRestore(l layout, founders Founders) (Restored, error) {
 	cluster, err := etcddir.Read(l.converting())
 	if err != nil {
-		return out, err
+		return Restored{}, err
 	}
-	src, err := openSnapshot(filepath.Join(l.converting(), "snap", "db"), false)
-	if err != nil {
-		return out, err
-	}
-	defer func() { err = errors.Join(err, src.Close()) }()
 	var initial []string
 	for _, m := range cluster.Members {
 		for _, u := range m.PeerURLs {
@@ -65,11 +60,10 @@ func importEtcdutlRestore(l layout, founders Founders) (out Restored, err error)
 		Name: cluster.Self.Name, PeerURLs: cluster.Self.PeerURLs,
 		InitialCluster: strings.Join(initial, ","), Token: strconv.FormatUint(cluster.ClusterID, 16), // which stands for etcdutl's token
 	}
-	plan, err := planRestore(member, founders, src, 0) // etcdutl has made the bump that was asked for
-	if err != nil {
-		return out, err
-	}
-	return plan.write(l)
+	// No Bump: etcdutl has made the one that was asked for.
+	return Restore(RestoreConfig{
+		Snapshot: filepath.Join(l.converting(), "snap", "db"), Path: l.root, Member: member, Founders: founders, claimed: true,
+	})
 }
 
 // explainEtcdDir replaces the error of opening a directory of etcd by one that says how to move.

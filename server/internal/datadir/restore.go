@@ -35,6 +35,8 @@ type RestoreConfig struct {
 	Founders Founders
 	// Bump is added to the snapshot's revision.
 	Bump int64
+
+	claimed bool // the caller has locked Path, which holds no member
 }
 
 // Restored describes a restored directory.
@@ -52,53 +54,35 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 		return out, err
 	}
 	defer func() { err = errors.Join(err, src.Close()) }()
-	plan, err := planRestore(c.Member, c.Founders, src, c.Bump)
-	if err != nil {
+	if err := src.CheckVersion(); err != nil {
+		return out, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
+	}
+	out.Snapshot = src.About()
+	c.Member.Token += restoredToken(out.Snapshot, c.Bump)
+	if out.Seed, err = c.Founders(c.Member); err != nil {
 		return out, err
 	}
 	dir := layout{root: c.Path}
-	lock, err := claimEmptyDir(dir)
-	if err != nil {
-		return out, err
+	if !c.claimed {
+		var lock *os.File
+		if lock, err = claimEmptyDir(dir); err != nil {
+			return out, err
+		}
+		defer func() { err = errors.Join(err, lock.Close()) }()
 	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	return plan.write(dir)
-}
-
-// restorePlan is a restore whose input has been checked.
-type restorePlan struct {
-	src  *checkpoint.Source
-	bump int64
-	seed Seed
-}
-
-func planRestore(member Founder, founders Founders, src *checkpoint.Source, bump int64) (p restorePlan, err error) {
-	if err := src.CheckVersion(); err != nil {
-		return p, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
-	}
-	member.Token += restoredToken(src.About(), bump)
-	p = restorePlan{src: src, bump: bump}
-	p.seed, err = founders(member)
-	return p, err
-}
-
-// write makes the member's directory in dir, which is locked and holds no member.
-func (p restorePlan) write(dir layout) (Restored, error) {
-	var done checkpoint.Imported
-	var size state.Size
-	err := makeMember(dir, p.seed, func(path string, m checkpoint.Meta) (err error) {
-		if done, err = p.src.Import(path, checkpoint.ImportConfig{Meta: m, Members: p.seed.Members, Bump: p.bump}); err == nil {
-			size, err = loadedSize(path)
+	err = makeMember(dir, out.Seed, func(path string, m checkpoint.Meta) (err error) {
+		if out.Imported, err = src.Import(path, checkpoint.ImportConfig{Meta: m, Members: out.Members, Bump: c.Bump}); err == nil {
+			out.Size, err = loadedSize(path)
 		}
 		return err
 	})
 	if err != nil {
-		return Restored{}, errors.Join(err, os.RemoveAll(dir.staging()))
+		return out, errors.Join(err, os.RemoveAll(dir.staging()))
 	}
-	if p.bump > 0 {
-		size.History = 0 // it is compacted, and removed after the first start
+	if c.Bump > 0 {
+		out.Size.History = 0 // it is compacted, and removed after the first start
 	}
-	return Restored{Seed: p.seed, Imported: done, Snapshot: p.src.About(), Size: size}, nil
+	return out, nil
 }
 
 // restoredToken makes the cluster id depend on the snapshot and the bump.
