@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"strings"
@@ -15,15 +14,11 @@ func LockHolder(path string) (pid int) {
 	if unix.Stat(path, &stat) != nil {
 		return 0
 	}
-	f, err := os.Open("/proc/locks")
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
+	locks, _ := os.ReadFile("/proc/locks") // without it the holder is not known
 	inode := fmt.Sprintf(":%d", stat.Ino)
-	for lines := bufio.NewScanner(f); lines.Scan(); {
+	for line := range strings.Lines(string(locks)) {
 		// 1: FLOCK  ADVISORY  WRITE 1234 fd:01:5678 0 EOF
-		fields := strings.Fields(lines.Text())
+		fields := strings.Fields(line)
 		if len(fields) < 6 || fields[1] != "FLOCK" || fields[3] != "WRITE" || !strings.HasSuffix(fields[5], inode) {
 			continue
 		}

@@ -22,21 +22,9 @@ func OS() FS { return osFS{} }
 
 type osFS struct{}
 
-func (osFS) Create(name string) (File, error) {
-	f, err := openFile(name, true)
-	if err != nil {
-		return nil, err
-	}
-	return osFile{f}, nil
-}
+func (osFS) Create(name string) (File, error) { return asFile(openFile(name, true)) }
 
-func (osFS) Open(name string) (File, error) {
-	f, err := openFile(name, false)
-	if err != nil {
-		return nil, err
-	}
-	return osFile{f}, nil
-}
+func (osFS) Open(name string) (File, error) { return asFile(openFile(name, false)) }
 
 func (osFS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
 
@@ -92,6 +80,13 @@ func (osFS) SyncDir(dir string) error {
 }
 
 type osFile struct{ *os.File }
+
+func asFile(f *os.File, err error) (File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return osFile{f}, nil
+}
 
 func (f osFile) Size() (int64, error) {
 	info, err := f.Stat()

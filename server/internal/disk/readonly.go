@@ -12,14 +12,7 @@ func ReadOnly() FS { return readOnlyFS{} }
 
 type readOnlyFS struct{ osFS }
 
-func (readOnlyFS) Open(name string) (File, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	return osFile{f}, nil
-}
-
+func (readOnlyFS) Open(name string) (File, error)   { return asFile(os.Open(name)) }
 func (readOnlyFS) Create(name string) (File, error) { return nil, denied("create", name) }
 func (readOnlyFS) Rename(oldname, _ string) error   { return denied("rename", oldname) }
 func (readOnlyFS) Remove(name string) error         { return denied("remove", name) }

@@ -171,7 +171,7 @@ func TestEveryFailure(t *testing.T) {
 				d := newDriver(m, seed)
 				var kind disktest.OpKind
 				at(m, n, func(op disktest.Op) error {
-					if kind == 0 {
+					if kind == "" {
 						kind = op.Kind
 						return fault
 					}

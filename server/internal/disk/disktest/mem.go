@@ -4,7 +4,6 @@ package disktest
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
@@ -348,55 +347,23 @@ func pathError(op, name string, err error) error {
 }
 
 // OpKind says what an operation does.
-type OpKind uint8
+type OpKind string
 
 // The operations of FS and File.
 const (
-	OpCreate OpKind = iota + 1
-	OpOpen
-	OpRename
-	OpRemove
-	OpList
-	OpMkdirAll
-	OpSyncDir
-	OpRead
-	OpWrite
-	OpSize
-	OpSync
-	OpClose
+	OpCreate   OpKind = "create"
+	OpOpen     OpKind = "open"
+	OpRename   OpKind = "rename"
+	OpRemove   OpKind = "remove"
+	OpList     OpKind = "list"
+	OpMkdirAll OpKind = "mkdir"
+	OpSyncDir  OpKind = "syncdir"
+	OpRead     OpKind = "read"
+	OpWrite    OpKind = "write"
+	OpSize     OpKind = "size"
+	OpSync     OpKind = "sync"
+	OpClose    OpKind = "close"
 )
-
-// String is the operation's name in lower case.
-func (k OpKind) String() string {
-	switch k {
-	case OpCreate:
-		return "create"
-	case OpOpen:
-		return "open"
-	case OpRename:
-		return "rename"
-	case OpRemove:
-		return "remove"
-	case OpList:
-		return "list"
-	case OpMkdirAll:
-		return "mkdir"
-	case OpSyncDir:
-		return "syncdir"
-	case OpRead:
-		return "read"
-	case OpWrite:
-		return "write"
-	case OpSize:
-		return "size"
-	case OpSync:
-		return "sync"
-	case OpClose:
-		return "close"
-	default:
-		return fmt.Sprintf("op %d", uint8(k))
-	}
-}
 
 // Op is one operation on a Mem.
 type Op struct {

@@ -214,7 +214,7 @@ func TestFaultsFailEveryOperation(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	var kinds []string
 	for i, op := range seen {
-		kinds = append(kinds, op.Kind.String())
+		kinds = append(kinds, string(op.Kind))
 		require.Equal(t, before+30+uint64(i)+1, op.N)
 	}
 	require.Equal(t, []string{"create", "open", "rename", "remove", "list", "mkdir", "syncdir", "read", "size", "sync", "close"}, kinds)

@@ -130,7 +130,7 @@ func (f *memFile) begin(kind OpKind, off int64, n int) error {
 	err := f.mem.begin(Op{Kind: kind, Offset: off, Length: n}, f.file)
 	f.mem.mu.Lock()
 	if err != nil {
-		return pathError(kind.String(), f.file.name, err)
+		return pathError(string(kind), f.file.name, err)
 	}
 	return f.usable(kind)
 }
@@ -138,9 +138,9 @@ func (f *memFile) begin(kind OpKind, off int64, n int) error {
 func (f *memFile) usable(kind OpKind) error {
 	switch {
 	case f.generation != f.mem.generation:
-		return pathError(kind.String(), f.file.name, ErrPowerCut)
+		return pathError(string(kind), f.file.name, ErrPowerCut)
 	case f.closed:
-		return pathError(kind.String(), f.file.name, fs.ErrClosed)
+		return pathError(string(kind), f.file.name, fs.ErrClosed)
 	default:
 		return nil
 	}
