@@ -131,7 +131,7 @@ func (d *Dir) recover(c Config, rec *Recovered) (err error) {
 // before the WAL is reset, so a WAL that does not reach the checkpoint is reset here. Its entries are in the
 // checkpoint or were never committed. Its term and vote stay.
 func (d *Dir) openWAL(c Config, rec *Recovered, meta checkpoint.Meta) error {
-	log, found, err := wal.Open(wal.Config{FS: c.FS, Dir: d.layout.wal(), Identity: d.Identity, Logger: c.Logger})
+	log, found, err := wal.Open(wal.Config{FS: c.FS, Dir: d.layout.wal(), Identity: d.Identity, Checkpointed: meta.Index, Logger: c.Logger})
 	if err != nil {
 		return err
 	}

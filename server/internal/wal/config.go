@@ -56,6 +56,9 @@ type Config struct {
 	FS       disk.FS
 	Dir      string
 	Identity Identity
+	// Checkpointed is the last entry that the caller has in another form. Open verifies the entries up to it but does not
+	// return them, so they take no memory; [Log.Read] still finds them.
+	Checkpointed uint64
 	// SegmentBytes is the size that segments grow to; the first ones are smaller. Default DefaultSegmentBytes.
 	SegmentBytes int64
 	// Inline does the work of the background goroutine (writing zeros ahead, removing released segments) inside Append
@@ -80,7 +83,7 @@ type Batch struct {
 
 // Recovery is what Open found.
 type Recovery struct {
-	Base      Base
+	Base      Base              // of the log, or the last entry left out for Config.Checkpointed
 	Entries   []*raftpb.Entry   // contiguous from Base.Index+1
 	HardState *raftpb.HardState // nil when none was ever appended
 	Torn      *Torn             // nil when nothing was discarded

@@ -116,6 +116,7 @@ func (o *opening) close() error {
 
 func (o *opening) read() (err error) {
 	c := o.config
+	o.skip = c.Checkpointed
 	o.dir, err = listDirectory(c)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && len(o.dir.segments) == 0 && !o.dir.mark:

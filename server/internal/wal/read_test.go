@@ -3,6 +3,7 @@ package wal_test
 import (
 	"bytes"
 	"math/rand/v2"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -51,4 +52,46 @@ func TestReadFindsTheEntriesThatCount(t *testing.T) {
 	_, got, err := log.Read(last-50, last-1, keep)
 	require.NoError(t, err)
 	require.Len(t, got, 49)
+}
+
+// Open returns only the entries above the checkpoint, wherever in a batch or segment that is, and Read finds all.
+func TestOpenLeavesOutWhatIsCheckpointed(t *testing.T) {
+	const base, last = 2, 62
+	c := config(disktest.NewMem(1), 4<<10)
+	log := mustCreate(t, c, wal.Base{Index: base, Term: base / 10})
+	data := func(index uint64) []byte { return bytes.Repeat([]byte{byte(index)}, 200) }
+	for i := uint64(base + 1); i <= last; i += 3 {
+		batch := []*raftpb.Entry{entry(i, i/10, data(i)), entry(i+1, (i+1)/10, data(i+1)), entry(i+2, (i+2)/10, data(i+2))}
+		require.NoError(t, log.Append(wal.Batch{Entries: batch}, true))
+	}
+	require.NoError(t, log.Close())
+	for c.Checkpointed = range uint64(last + 3) {
+		log, rec := mustOpen(t, c)
+		after := min(max(c.Checkpointed, base), last)
+		require.Equal(t, wal.Base{Index: after, Term: after / 10}, rec.Base)
+		require.Len(t, rec.Entries, int(last-after))
+		for i, e := range rec.Entries {
+			require.Equal(t, data(after+1+uint64(i)), e.GetData())
+		}
+		_, all, err := log.Read(base, last, 1<<20)
+		require.NoError(t, err)
+		require.Len(t, all, last-base)
+		require.NoError(t, log.Close())
+	}
+}
+
+// A member keeps far more WAL for its followers than it needs itself, and a start must not copy that into memory.
+func TestOpenDoesNotCopyWhatIsCheckpointed(t *testing.T) {
+	const entries, entryBytes = 512, 16 << 10
+	c := config(disktest.NewMem(1), 256<<10)
+	log := mustCreate(t, c, wal.Base{})
+	appendRun(t, log, 1, entries, 1, entryBytes)
+	require.NoError(t, log.Close())
+	c.Checkpointed = entries
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	log, _ = mustOpen(t, c)
+	runtime.ReadMemStats(&after)
+	require.NoError(t, log.Close())
+	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(entries*entryBytes/4))
 }

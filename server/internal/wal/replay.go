@@ -3,6 +3,7 @@ package wal
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -10,7 +11,8 @@ import (
 // replay is the log as far as it was read.
 type replay struct {
 	base    Base
-	entries []*raftpb.Entry // contiguous from base.Index+1
+	entries []*raftpb.Entry // contiguous from base.Index+1; those up to skip may have Data that is overwritten
+	skip    uint64          // Config.Checkpointed
 	hard    hardState
 	next    uint64 // number of the next batch
 	synced  uint64 // the highest batch that is known to have been durable
@@ -19,7 +21,11 @@ type replay struct {
 
 // recovery is what Open returns, but for Torn.
 func (r *replay) recovery() Recovery {
-	return Recovery{Base: r.base, Entries: r.entries, HardState: r.hard.proto()}
+	base, entries := r.base, r.entries
+	for ; len(entries) > 0 && base.Index < r.skip; entries = entries[1:] {
+		base = Base{Index: entries[0].GetIndex(), Term: entries[0].GetTerm()}
+	}
+	return Recovery{Base: base, Entries: slices.Clone(entries), HardState: r.hard.proto()} // the clone lets go of the others
 }
 
 func (r *replay) last() Base {
@@ -58,7 +64,11 @@ func (r *replay) begin(h *segmentHeader, sum uint32, oldest bool) (reason string
 
 // apply takes in a batch that verified. A reason is given when it makes no sense all the same.
 func (r *replay) apply(f *frame, buf []byte, h *segmentHeader) (reason string) {
-	entries, reason := decodeEntries(bytes.Clone(buf[frameHeader:][:f.payload]), f)
+	payload := buf[frameHeader:][:f.payload]
+	if f.first+uint64(f.count) > r.skip+1 { // an entry may be returned, and buf is reused
+		payload = bytes.Clone(payload)
+	}
+	entries, reason := decodeEntries(payload, f)
 	if reason != "" {
 		return reason
 	}
