@@ -49,7 +49,11 @@ func (x *examiner) run() {
 	lock, err := shareDataDir(x.l)
 	switch {
 	case errors.Is(err, ErrDataDirInUse):
-		x.inUse()
+		holder := "a process"
+		if pid := disk.LockHolder(x.l.lock()); pid > 0 {
+			holder = fmt.Sprint("process ", pid)
+		}
+		x.conclude(DirInUse, "lock", "%s has the directory open", holder)
 		return
 	case err != nil:
 		x.conclude(DirUnreadable, "lock", "%s", err)
@@ -98,14 +102,6 @@ func (x *examiner) restoredByEtcdutl() bool {
 	x.Members, x.Revision = len(cluster.Members), info.Revision
 	x.report(SeverityOK, "files", "etcdutl has restored %d keys here for member %s; the first start converts the directory", info.Keys, cluster.Self.Name)
 	return true
-}
-
-func (x *examiner) inUse() {
-	if pid := disk.LockHolder(x.l.lock()); pid > 0 {
-		x.conclude(DirInUse, "lock", "process %d has the directory open", pid)
-		return
-	}
-	x.conclude(DirInUse, "lock", "a process has the directory open")
 }
 
 // member reports whether the directory holds a Latchkey member.

@@ -63,20 +63,14 @@ func (r *Received) Receive(index uint64, content io.Reader) (string, error) {
 		return "", err
 	}
 	if !slices.Contains(r.kept, index) {
-		r.evictOldest()
+		if len(r.kept) == keptMax { // the oldest goes: raft has caught up from entries since, or asks the leader again
+			_ = os.Remove(r.path(r.kept[0])) // an orphan is removed at the next start
+			r.kept = r.kept[1:]
+		}
 		r.kept = append(r.kept, index)
 		slices.Sort(r.kept)
 	}
 	return r.path(index), nil
-}
-
-// evictOldest removes the oldest snapshot when there are too many. Raft has caught up from entries since, or asks the
-// leader again. The caller holds mu.
-func (r *Received) evictOldest() {
-	if len(r.kept) == keptMax {
-		_ = os.Remove(r.path(r.kept[0])) // an orphan is removed at the next start
-		r.kept = r.kept[1:]
-	}
 }
 
 // Claim returns the path of the snapshot at index, for installing it, and removes the older ones.
@@ -100,7 +94,7 @@ func (r *Received) Forget(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if at, ok := slices.BinarySearch(r.kept, index); ok {
-		_ = os.Remove(r.path(index)) // as in evictOldest
+		_ = os.Remove(r.path(index)) // as in Receive
 		r.kept = slices.Delete(r.kept, at, at+1)
 	}
 }

@@ -38,10 +38,8 @@ func (l *Loader) Version(v *Version) error {
 			v.Key, v.Revision(), v.Create, v.Count, v.Deleted, errLoad)
 	}
 	l.last = v.Revision()
-	c := &Version{
-		Key: v.Key, Value: v.Value, Create: v.Create, Mod: v.Mod, Sub: v.Sub, Count: v.Count, Lease: v.Lease,
-		Deleted: v.Deleted,
-	}
+	c := new(*v)
+	c.older = nil // v may be another machine's
 	m := l.m
 	var prev *Version
 	if c.Deleted {

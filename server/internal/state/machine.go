@@ -264,11 +264,10 @@ func (m *Machine) compactTo(rev int64) (*pb.CompactionResponse, error) {
 
 // updateMember sets what a member says of itself.
 func (m *Machine) updateMember(r *Member) (*pb.MemberUpdateResponse, error) {
-	i := slices.IndexFunc(m.members, func(old Member) bool { return r != nil && old.ID == r.ID })
-	if i < 0 {
+	updated, ok := m.member(cmp.Or(r, &Member{}).ID)
+	if !ok {
 		return nil, ErrMemberNotFound
 	}
-	updated := m.members[i]
 	updated.Name, updated.ClientURLs = r.Name, slices.Clone(r.ClientURLs)
 	m.changedMember(updated)
 	return &pb.MemberUpdateResponse{Header: m.header()}, nil
