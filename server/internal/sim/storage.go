@@ -143,7 +143,7 @@ func (a archive) Scan(from, to int64, fn func(*state.Version) bool) error {
 func (n *member) walConfig() wal.Config {
 	return wal.Config{
 		FS: n.disk, Dir: logDir, Identity: wal.Identity{ClusterID: clusterID, MemberID: n.id},
-		SegmentBytes: n.s.SegmentBytes, Inline: true, Salt: n.s.rng.Uint64,
+		SegmentBytes: n.s.SegmentBytes, Inline: true, Salt: n.s.rng.Uint64, Checkpointed: n.store.index,
 	}
 }
 
