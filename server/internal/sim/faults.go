@@ -72,7 +72,11 @@ func (s *sim) stallDisk() {
 	if n.up {
 		s.counts.DiskStalls++
 		n.diskStall.closed = true
-		s.afterOn(n, slowWrite/2+s.around(slowWrite), func() { n.open(&n.diskStall) })
+		s.afterOn(n, slowWrite/2+s.around(slowWrite), func() {
+			if s.faulty { // otherwise heal has ended this stall, and a closed gate is a trial's
+				n.open(&n.diskStall)
+			}
+		})
 	}
 }
 
