@@ -30,6 +30,7 @@ func newOthers() others {
 type foreign struct {
 	kv      KV
 	entries []Entry
+	deleted bool // while we tried to adopt it: by us or by its worker, which another attempt tells
 }
 
 // setForeign notes what another's journal says. Items that are not in it any
@@ -97,6 +98,7 @@ func (s *Shard) Journal(kv KV) {
 	case kv.Create == 0 && !s.adopting(worker):
 		s.dropForeign(worker)
 	case kv.Create == 0:
+		f.deleted = true
 	default:
 		s.setForeign(worker, kv)
 	}
@@ -110,7 +112,11 @@ func (s *Shard) Journals(kvs []KV) {
 		s.Journal(kv)
 	}
 	for _, worker := range slices.Sorted(maps.Keys(s.foreign)) {
-		if !seen[worker] && !s.adopting(worker) {
+		switch {
+		case seen[worker]:
+		case s.adopting(worker):
+			s.foreign[worker].deleted = true
+		default:
 			s.dropForeign(worker)
 		}
 	}
@@ -123,10 +129,10 @@ func (s *Shard) adopting(worker string) bool {
 		slices.ContainsFunc(s.doubts, func(w *write) bool { return w.adopted == worker })
 }
 
-// orphaned returns a worker whose session is over and whose journal fits into ours, or "".
+// orphaned returns a worker whose journal is to be adopted and fits into ours, or "".
 func (s *Shard) orphaned() (first string) {
 	for worker, f := range s.foreign {
-		if !s.workers[worker] && len(s.claims)+len(f.entries) <= journalMax && (first == "" || worker < first) {
+		if (f.deleted || !s.workers[worker]) && len(s.claims)+len(f.entries) <= journalMax && (first == "" || worker < first) {
 			first = worker
 		}
 	}
@@ -145,7 +151,7 @@ func (s *Shard) adoptable() string {
 // a worker, except those that were not started since the last time.
 func (s *Shard) adopt(worker string, w *write, t *Txn) {
 	f := s.foreign[worker]
-	w.adopted = worker
+	w.adopted, f.deleted = worker, false
 	t.If = append(t.If, modIs(f.kv.Key, f.kv.Mod), missing(WorkerKey(worker)))
 	t.Then = append(t.Then, del(f.kv.Key))
 	t.Else = append(t.Else, get(f.kv.Key))

@@ -227,6 +227,7 @@ func (s *Shard) sorted() []*Claim {
 // once.
 func (s *Shard) written(w *write, a *Answer, again bool) {
 	s.writing, s.current = false, nil
+	s.revivable = s.revivable || again && s.jMod == 0 && s.token != 0
 	if a.Succeeded {
 		if w.flags && s.token != 0 {
 			s.token = a.Revision
@@ -266,11 +267,11 @@ func (s *Shard) written(w *write, a *Answer, again bool) {
 			s.jMod, s.jCreate, s.dirty = journal.Mod, journal.Create, true
 		}
 	}
-	if w.adopted != "" && s.foreign[w.adopted] != nil {
-		if kv := a.Results[2].one(); kv.Key != "" {
-			s.setForeign(Record(kv.Key), kv)
-		} else {
+	if f := s.foreign[w.adopted]; w.adopted != "" && f != nil {
+		if kv := a.Results[2].one(); kv.Key == "" {
 			s.dropForeign(w.adopted)
+		} else if !f.deleted { // else the read may be older than the deletion
+			s.setForeign(Record(kv.Key), kv)
 		}
 	}
 }

@@ -146,6 +146,7 @@ type journal struct {
 	writing       bool      // a write of it, or of the token, is under way
 	dirty         bool      // it does not say yet what it should
 	stale         bool      // it names jobs that have ended
+	revivable     bool      // a write that creates it was sent twice, and can again while the token stays
 	picked        []*Claim  // to be added by the next write
 	pickedOps     int       // operations that those need beside the journal
 	current       *write    // under way

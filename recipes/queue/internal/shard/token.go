@@ -163,7 +163,9 @@ func (s *Shard) lose() {
 	}
 	s.picked, s.pickedOps = nil, 0
 	s.forget()
-	s.dirty = s.dirty || s.stale // the next owner waits for the groups that the journal names
+	// The next owner waits for the groups that the journal names. A write removes the jobs that
+	// have ended, and finds a journal that a late duplicate has created.
+	s.dirty, s.revivable = s.dirty || s.stale || s.revivable, false
 }
 
 // forget drops what only a follower of the shard needs.
@@ -184,12 +186,13 @@ func (s *Shard) Release() {
 	if s.token == 0 || s.writing || s.dirty || len(s.picked) > 0 {
 		return
 	}
-	token := s.token
+	token, revivable := s.token, s.revivable
+	s.revivable = false // the journal is checked once the token is gone
 	s.lose()
 	s.wishes = append(s.wishes, &Request{Alone: true, Txn: Txn{
 		If:   []Compare{modIs(TokenKey(s.N), token)},
 		Then: s.vacate(),
-	}, done: func(*Answer) {}})
+	}, done: func(*Answer) { s.dirty = s.dirty || revivable }})
 }
 
 // vacate returns what leaves the shard without an owner.
