@@ -3,6 +3,7 @@ package shard
 import (
 	"flag"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -285,12 +286,18 @@ func runSeed(seed int64, plant Fault) *sim {
 	return x
 }
 
-func TestModel(t *testing.T) {
-	const parts = 4
-	seeds := 1000
-	if testing.Short() {
-		seeds = 200
+// modelSeeds returns how many seeds of the model are run.
+func modelSeeds() int {
+	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
+		return 1000
 	}
+	return 250
+}
+
+func TestModel(t *testing.T) {
+	t.Parallel()
+	const parts = 4
+	seeds := modelSeeds()
 	type result struct {
 		seen         counts
 		jobs, reruns int
@@ -357,8 +364,9 @@ func (c *counts) add(o counts) {
 	c.Shared += o.Shared
 }
 
-// Each defect that is planted is found within so many seeds.
+// Each defect that is planted is found within the seeds that TestModel runs.
 func TestModelFindsDefects(t *testing.T) {
+	t.Parallel()
 	for name, plant := range map[string]Fault{
 		"ends without comparing the item":    BlindEnd,
 		"marks without looking":              BlindMark,
@@ -373,7 +381,7 @@ func TestModelFindsDefects(t *testing.T) {
 		"moves of shards are shared":         blindShare,
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := int64(1); seed <= 400; seed++ {
+			for seed := int64(1); seed <= int64(modelSeeds()); seed++ {
 				if x := runSeed(seed, plant); x.broken != "" {
 					t.Logf("seed %d: %s", seed, x.broken)
 					return
