@@ -139,36 +139,41 @@ func (h *harness) flood(q *queue.Queue[string], jobs int) {
 	require.NoError(h.T, p.Close(h.Ctx))
 }
 
-// haunt is a process whose workers lose their sessions again and again.
+// haunt is a process whose workers lose their sessions again and again. It starts a new
+// worker after every transient error, such as a timeout on a stalled machine.
 func (h *harness) haunt(ctx context.Context, w *wire, seen *faultCounts) error {
-	n := 0
+	var runs atomic.Int64 // a handler that hangs can outlast its worker
 	for ctx.Err() == nil {
 		c := h.NewClient(w.config())
 		s, err := c.NewSession(ctx)
 		if err != nil {
-			if ctx.Err() != nil {
-				return nil
+			if ctx.Err() != nil || client.IsTransient(err) {
+				continue
 			}
 			return err
 		}
 		q, err := queue.Open[string](ctx, c, "jobs", queue.WithShards(4), queue.WithBackoff(soon), queue.WithSession(s),
 			queue.WithMaxAttempts(1000), queue.WithMaxCrashes(stormCrashes))
 		if err == nil {
-			err = q.Run(ctx, func(_ context.Context, j *queue.Job[string]) error {
+			err = q.Run(ctx, func(jobCtx context.Context, j *queue.Job[string]) error {
 				if j.Attempt > 1 {
 					seen.reruns.Add(1)
 				}
-				if n++; n%17 == 0 || j.Value == stormPoison {
+				if runs.Add(1)%17 == 0 || j.Value == stormPoison {
 					seen.zombies.Add(1)
 					if err := h.Client.Revoke(h.Ctx, s.ID()); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
 						return err
 					}
 				}
+				if j.Value == stormPoison && j.Attempt > 2*stormCrashes {
+					// While watches lag, a zombie stores each failure in time, and no crash is ever counted.
+					<-jobCtx.Done()
+				}
 				return act(j)
 			}, queue.WithConcurrency(1), queue.WithDrainTimeout(0))
 		}
 		_ = s.Close(h.Ctx) // it may be gone
-		if err != nil && ctx.Err() == nil && !errors.Is(err, client.ErrSessionLost) && !errors.Is(err, client.ErrUncertain) {
+		if err != nil && ctx.Err() == nil && !client.IsTransient(err) {
 			return err
 		}
 	}
