@@ -33,7 +33,7 @@ func (c *Cluster) Announce(learner bool) int {
 	for _, opt := range c.opts {
 		opt(&cfg)
 	}
-	cfg.Sockets = server.Sockets{Client: c.bind("127.0.0.1:0"), Peer: c.bind("127.0.0.1:0")}
+	cfg.Sockets = server.Sockets{Client: c.bind(), Peer: c.bind()}
 	cfg.ListenClientURLs = []string{scheme(cfg.ClientTLS) + cfg.Sockets.Client.Addr().String()}
 	cfg.ListenPeerURLs = []string{scheme(cfg.PeerTLS) + cfg.Sockets.Peer.Addr().String()}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -89,7 +89,7 @@ func (c *Cluster) Start(i int) (*server.Server, error) {
 // next start, and returns its URL. The cluster is not told.
 func (c *Cluster) Move(i int) []string {
 	c.t.Helper()
-	l := c.bind("127.0.0.1:0")
+	l := c.bind()
 	c.configs[i].Sockets = server.Sockets{Peer: l}
 	c.configs[i].ListenPeerURLs = []string{scheme(c.configs[i].PeerTLS) + l.Addr().String()}
 	return c.configs[i].ListenPeerURLs

@@ -98,7 +98,7 @@ func (c *Cluster) configure(n int) {
 		for _, opt := range c.opts {
 			opt(&cfg)
 		}
-		cfg.Sockets = server.Sockets{Client: c.bind("127.0.0.1:0"), Peer: c.bind("127.0.0.1:0")}
+		cfg.Sockets = server.Sockets{Client: c.bind(), Peer: c.bind()}
 		cfg.ListenClientURLs = []string{scheme(cfg.ClientTLS) + cfg.Sockets.Client.Addr().String()}
 		cfg.ListenPeerURLs = []string{scheme(cfg.PeerTLS) + cfg.Sockets.Peer.Addr().String()}
 		initial = append(initial, cfg.Name+"="+cfg.ListenPeerURLs[0])
@@ -125,13 +125,40 @@ func (c *Cluster) UseTLS(conf *tls.Config) {
 	c.tls = conf
 }
 
-func (c *Cluster) bind(addr string) net.Listener {
+// bind listens on a free port, which stays reserved until the test ends.
+func (c *Cluster) bind() net.Listener {
 	c.t.Helper()
-	l, err := net.Listen("tcp", addr)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		c.t.Fatalf("listen: %v", err)
 	}
+	if err := c.reserve(l); err != nil {
+		_ = l.Close()
+		c.t.Fatalf("reserve %s: %v", l.Addr(), err)
+	}
 	return l
+}
+
+// reserve keeps a connection to l open until the test ends. While the member is down, the
+// system then gives its port to no socket that asks for a free one. New connections are
+// still refused, and the member can listen there again.
+func (c *Cluster) reserve(l net.Listener) error {
+	dialed, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		return err
+	}
+	c.t.Cleanup(func() { _ = dialed.Close() })
+	for {
+		accepted, err := l.Accept()
+		if err != nil {
+			return err
+		}
+		if accepted.RemoteAddr().String() == dialed.LocalAddr().String() {
+			c.t.Cleanup(func() { _ = accepted.Close() })
+			return nil
+		}
+		_ = accepted.Close() // meant for an earlier user of the port
+	}
 }
 
 func (c *Cluster) start(i int) error {
