@@ -69,6 +69,7 @@ func (a *audited) lines() []string {
 // Each change is a line, and each refusal, and nothing else is; with whom, about what and what came of it, by whatever way
 // it came.
 func TestAuditLog(t *testing.T) {
+	t.Parallel()
 	a := newAudited(t, false)
 	kv := a.members[0]
 	_, err := kv.Put(a.user, &pb.PutRequest{Key: []byte("a1"), Value: []byte("a secret value"), PrevKv: true})
@@ -136,6 +137,7 @@ func TestAuditLog(t *testing.T) {
 
 // Where it is asked for, reads and watches are lines as well.
 func TestAuditLogOfReads(t *testing.T) {
+	t.Parallel()
 	a := newAudited(t, true)
 	_, err := a.members[0].Range(a.user, get("a1"))
 	require.NoError(t, err)
@@ -160,6 +162,7 @@ func TestAuditLogOfReads(t *testing.T) {
 
 // A log that can not be opened keeps the member from starting.
 func TestAuditLogRefuses(t *testing.T) {
+	t.Parallel()
 	cfg := server.Config{DataDir: t.TempDir(), Audit: server.Audit{File: t.TempDir()}}
 	bindSockets(t, &cfg)
 	_, err := server.Start(testContext(t), cfg)

@@ -100,6 +100,7 @@ func (s *secured) revoke(ctx context.Context, key, end string) {
 // A token works on every member as soon as it is given, by either name of its metadata, and keys need what etcd says
 // that they need.
 func TestUsersOnThreeMembers(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 	for i, m := range s.members {
 		_, err := m.Put(s.user, put("a", "1"))
@@ -141,6 +142,7 @@ func TestUsersOnThreeMembers(t *testing.T) {
 
 // What is not about keys needs a user or root.
 func TestUsersAndTheirAdministration(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
 	m, a := s.members[0], s.auths[0]
 	_, err := m.Txn(s.ctx, &pb.TxnRequest{})
@@ -182,6 +184,7 @@ func TestUsersAndTheirAdministration(t *testing.T) {
 
 // A lease's keys decide who may end, renew or list it.
 func TestUsersAndLeases(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
 	m := s.members[0]
 	for _, id := range []int64{1, 2} {
@@ -216,6 +219,7 @@ func TestUsersAndLeases(t *testing.T) {
 
 // What is changed through one member counts on all of them at once.
 func TestUsersChange(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 	for _, m := range s.members {
 		s.grant(s.root, authpb.Permission_WRITE, "new", "")
@@ -243,6 +247,7 @@ func TestUsersChange(t *testing.T) {
 
 // A watch is refused, and ended, by an answer that says why.
 func TestUsersAndWatches(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 	m := s.members[1]
 	create := func(w pb.Watch_WatchClient, key string) *pb.WatchResponse {
@@ -288,6 +293,7 @@ func TestUsersAndWatches(t *testing.T) {
 
 // Users are there after a restart, and on a member that was given a checkpoint.
 func TestUsersOutliveAMember(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 	c := s.cluster
 	behind := (c.Leader() + 1) % 3
@@ -326,6 +332,7 @@ func putWith(ctx context.Context, c *client.Client, key, value string) error {
 
 // The permission check of a renewal needs the lease's keys, and does not wait for the applier to get them.
 func TestUserRenewsDuringLongApply(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
 	for id, key := range map[int64]string{1: "a", 2: "z"} {
 		_, err := s.members[0].LeaseGrant(s.root, &pb.LeaseGrantRequest{ID: id, TTL: 60})

@@ -16,6 +16,7 @@ import (
 // A client that has a name and a password works while users are not needed, when they are, when its token ends in the
 // middle, and when users change. So do its session and its watch.
 func TestClientWithPassword(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 		cheap(c)
 		c.Auth.TokenTTL = 300 * time.Millisecond
@@ -71,6 +72,7 @@ func TestClientWithPassword(t *testing.T) {
 
 // Who waits for the end of a key is told whose turn it is then, if he may read the line.
 func TestSuccessor(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t, servertest.WithConfig(cheap))
 	ctx, s := testContext(t), secure(t, c)
 	as := func(name, password string) *client.Client {

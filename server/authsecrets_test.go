@@ -35,6 +35,7 @@ func (r *record) Write(b []byte) (int, error) {
 
 // Passwords and tokens are neither in any log nor in any file of a member.
 func TestSecretsAreKept(t *testing.T) {
+	t.Parallel()
 	logs, dirs, audit := new(record), []string{}, ""
 	s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 		cheap(c)
@@ -93,6 +94,7 @@ func TestSecretsAreKept(t *testing.T) {
 
 // Signed tokens work on all members without the log, until users change.
 func TestSignedTokensOnThreeMembers(t *testing.T) {
+	t.Parallel()
 	key := filepath.Join(t.TempDir(), "key")
 	require.NoError(t, os.WriteFile(key, []byte("a key that all members share"), 0o600))
 	s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {

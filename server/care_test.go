@@ -131,6 +131,7 @@ func TestQuotaAlarmComesAndGoes(t *testing.T) {
 
 // An operator's alarm stays, over a restart too, until an operator ends it.
 func TestOperatorsAlarmStays(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	m := dial(t, c.Endpoints()[0])
@@ -157,6 +158,7 @@ func TestOperatorsAlarmStays(t *testing.T) {
 }
 
 func TestDowngrade(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	m := dial(t, c.Endpoints()[0])
@@ -225,6 +227,7 @@ func snapshotOf(t *testing.T, ctx context.Context, m api) []byte {
 
 // A snapshot holds what was acknowledged before it was asked for.
 func TestSnapshotRPC(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	m := dial(t, c.Endpoints()[0])
@@ -252,6 +255,7 @@ func TestSnapshotRPC(t *testing.T) {
 // The hashes of the members agree, at every revision that can be read, whatever
 // each has swept.
 func TestHashesAgree(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	var members []api

@@ -9,6 +9,7 @@ import (
 
 // What the typed client promises, on one member and on three.
 func TestClient(t *testing.T) {
+	t.Parallel()
 	t.Run("one", func(t *testing.T) {
 		t.Parallel()
 		clienttest.Run(t, servertest.One(t).Endpoints())

@@ -47,6 +47,7 @@ func TestStatusAsClientsReadIt(t *testing.T) {
 
 // Clients that keep the list of members (Patroni, JuiceFS, go-zero, eetcd) go on with the addresses that they find there.
 func TestMembersAreWhereTheySay(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	for _, endpoint := range c.Endpoints() {
@@ -85,6 +86,7 @@ func tell(m proto.Message, err error) string {
 
 // TestTransactionsAsClientsReadThem: stolon reads the header of a put's answer, JuiceFS and confd send 128 operations.
 func TestTransactionsAsClientsReadThem(t *testing.T) {
+	t.Parallel()
 	ctx, m := testContext(t), dial(t, servertest.One(t).Endpoints()[0])
 	r, err := m.Txn(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte("a"), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
@@ -118,6 +120,7 @@ func TestTransactionsAsClientsReadThem(t *testing.T) {
 
 // Every way in which clients narrow and sort a range.
 func TestRangesAsClientsAsk(t *testing.T) {
+	t.Parallel()
 	ctx, m := testContext(t), dial(t, servertest.One(t).Endpoints()[0])
 	for _, kv := range []string{"c1", "a3", "b2", "a1", "b3", "a2"} { // a: version 3, created at 3, changed at 7
 		_, err := m.Put(ctx, put("k/"+kv[:1], kv[1:]))

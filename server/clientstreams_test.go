@@ -41,6 +41,7 @@ func (w watcher) recv() string {
 // key and a revision; progress that was asked for is of watcher -1; what starts too early is created, and then canceled
 // with the revision to go on from; and nothing else comes, above all no answer without an event.
 func TestWatchAsClientsReadIt(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	m := dial(t, servertest.One(t).Endpoints()[0])
 	for range 3 { // revisions 2 to 4
@@ -88,6 +89,7 @@ func TestWatchAsClientsReadIt(t *testing.T) {
 // A report of progress promises that all events up to its revision were sent before it, on every member, while others
 // write; and a watcher that did not ask for reports gets no answer without an event.
 func TestProgressIsBehindTheEvents(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	stop, stopped := make(chan struct{}), make(chan error, 1)
@@ -137,6 +139,7 @@ func TestProgressIsBehindTheEvents(t *testing.T) {
 // Python's client sends one renewal, says that there is no other, and reads to the end. A lease that has ended is
 // answered with no TTL, not with an error.
 func TestKeepAliveIsDrained(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	for i, endpoint := range c.Endpoints() {
@@ -215,6 +218,7 @@ func TestStreamsThatWantALeader(t *testing.T) {
 
 // A range in chunks, merged, is the range; a client that probes for the method (Kubernetes) finds it.
 func TestRangeStreamMerges(t *testing.T) {
+	t.Parallel()
 	ctx, m := testContext(t), dial(t, servertest.One(t).Endpoints()[0])
 	_, err := m.Txn(ctx, &pb.TxnRequest{Success: manyPuts(100)})
 	require.NoError(t, err)

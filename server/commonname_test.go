@@ -15,6 +15,7 @@ import (
 
 // The name in a certificate counts if the certificate was verified, and not for a call that the gateway makes.
 func TestCommonName(t *testing.T) {
+	t.Parallel()
 	named := func(name string) *x509.Certificate { return &x509.Certificate{Subject: pkix.Name{CommonName: name}} }
 	on := func(info credentials.AuthInfo) context.Context {
 		return peer.NewContext(t.Context(), &peer.Peer{AuthInfo: info})

@@ -17,6 +17,7 @@ import (
 // The lock and election services do nothing for a user that he could not do
 // himself, and nothing more once he may not any more.
 func TestContentionRights(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
 	conn, err := grpc.NewClient("passthrough:///"+s.cluster.Endpoints()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)

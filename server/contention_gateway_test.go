@@ -13,6 +13,7 @@ import (
 
 // The lock and election services over JSON, as programs without gRPC use them.
 func TestContentionGateway(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()

@@ -106,6 +106,7 @@ func (c *contest) campaign(ctx context.Context, name, value string, lease int64)
 
 // Contenders on all members get the lock in the order in which they came, one at a time.
 func TestLockServiceServesInOrder(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 3)
 	const contenders = 6
 	var waiting [contenders]<-chan result[*v3lockpb.LockResponse]
@@ -132,6 +133,7 @@ func TestLockServiceServesInOrder(t *testing.T) {
 
 // One who leaves the middle of the line lets nobody pass who was not due.
 func TestLockServiceSurvivesAGapInTheLine(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	first := <-c.lock(c.ctx, 0, "jobs", c.lease())
 	require.NoError(t, first.err)
@@ -159,6 +161,7 @@ func TestLockServiceSurvivesAGapInTheLine(t *testing.T) {
 
 // Whose lease ends in the line hears of it at once, and not when it is its turn.
 func TestContendersWhoseLeaseEnds(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	held := <-c.lock(c.ctx, 0, "jobs", c.lease())
 	require.NoError(t, held.err)
@@ -178,6 +181,7 @@ func TestContendersWhoseLeaseEnds(t *testing.T) {
 
 // Without a lease the server makes one, which a call that fails takes away again.
 func TestLockServiceMakesALease(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	held := <-c.lock(c.ctx, 0, "jobs", 0)
 	require.NoError(t, held.err)
@@ -207,6 +211,7 @@ func TestLockServiceMakesALease(t *testing.T) {
 
 // The service and our recipe keep each other out.
 func TestLockServiceExcludesTheRecipe(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	held, err := lock.New(c.client, "jobs").Acquire(c.ctx)
 	require.NoError(t, err)
@@ -221,6 +226,7 @@ func TestLockServiceExcludesTheRecipe(t *testing.T) {
 
 // A member that stops does not keep those who wait, and not their keys either.
 func TestLockServiceEndsWithItsMember(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 3)
 	held := <-c.lock(c.ctx, 1, "jobs", c.lease())
 	require.NoError(t, held.err)
@@ -233,6 +239,7 @@ func TestLockServiceEndsWithItsMember(t *testing.T) {
 }
 
 func TestElectionService(t *testing.T) {
+	t.Parallel()
 	c := newContest(t, 1)
 	name := []byte("leader")
 	_, err := c.elections[0].Leader(c.ctx, &v3electionpb.LeaderRequest{Name: name})

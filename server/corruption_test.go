@@ -57,6 +57,7 @@ func quickChecks(every time.Duration) func(int, *Config) {
 // One member's state differs: whether it leads or follows, the log names it, it
 // ends with a message that says what to do, and the others go on.
 func TestOneMemberDiffers(t *testing.T) {
+	t.Parallel()
 	for _, leads := range []bool{false, true} {
 		t.Run(fmt.Sprint("leads=", leads), func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -159,6 +160,7 @@ func TestNobodyKnowsWhoDiffers(t *testing.T) {
 
 // Memory that changes by itself is noticed.
 func TestMemoryChanges(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	m, err := Start(ctx, Config{
@@ -239,6 +241,7 @@ func startAgain(ctx context.Context, t *testing.T, cfg Config) *Server {
 // A member that was found to be right after all goes on when it gets a checkpoint of the
 // others, though the alarm about it is still on.
 func TestPardonedMemberGetsACheckpoint(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	m, err := Start(ctx, Config{

@@ -158,6 +158,7 @@ func TestDiscoveryWaits(t *testing.T) {
 
 // What is wrong at the service is said, and nothing is founded.
 func TestDiscoveryRefuses(t *testing.T) {
+	t.Parallel()
 	service := servertest.One(t)
 	for size, want := range map[string]string{
 		"": "size key not found", "many": `size key is bad: "many"`, "0": "size key is bad", "1001": "size key is bad",
@@ -198,6 +199,7 @@ func TestDiscoveryRefuses(t *testing.T) {
 
 // The service may ask for TLS with certificates of both sides, and for a user.
 func TestDiscoveryIsSecure(t *testing.T) {
+	t.Parallel()
 	authority := certtest.New(t)
 	pair := authority.Issue("service", "127.0.0.1", "localhost")
 	service := servertest.One(t, servertest.WithConfig(func(c *server.Config) {

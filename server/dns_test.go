@@ -115,6 +115,7 @@ func TestDiscoveryByDNS(t *testing.T) {
 
 // What is wrong with the records is said, and nothing is founded.
 func TestDiscoveryByDNSRefuses(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		prepare func(z *zone, c *server.Config)
 		want    string
@@ -152,6 +153,7 @@ func TestDiscoveryByDNSRefuses(t *testing.T) {
 
 // The services may have another name.
 func TestDiscoveryByDNSOfAService(t *testing.T) {
+	t.Parallel()
 	z := newZone(t)
 	cfg := z.config("a", "etcd-server-x")
 	cfg.Membership.DNS.Service = "x"
@@ -163,6 +165,7 @@ func TestDiscoveryByDNSOfAService(t *testing.T) {
 // As for etcd, initial-cluster may name hosts whose addresses are advertised, and
 // the reverse; what is not the same place is refused.
 func TestInitialClusterNamesHosts(t *testing.T) {
+	t.Parallel()
 	z := newZone(t)
 	cfg := z.config("a", "etcd-server")
 	cfg.Membership.DNS = server.DNS{}

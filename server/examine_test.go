@@ -48,6 +48,7 @@ func flip(t *testing.T, path string, offset int64) {
 
 // Every condition is told by its files, where damage is named, and nothing is changed.
 func TestExamine(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	var dataDir string
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
@@ -152,6 +153,7 @@ func toEtcd(t *testing.T, path string) {
 
 // A crash may cut the log's end off. That is no damage, and said so.
 func TestExamineTornEnd(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	var dataDir string
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
@@ -176,6 +178,7 @@ func TestExamineTornEnd(t *testing.T) {
 
 // A start that fails on damage names the command that explains it.
 func TestDamagedStartNamesTheDoctor(t *testing.T) {
+	t.Parallel()
 	_, _, _, dataDir := backedUp(t)
 	flip(t, newestSegment(t, dataDir), 600)
 	_, err := server.Start(testContext(t), server.Config{

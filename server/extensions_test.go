@@ -56,6 +56,7 @@ func readOnly(ctx context.Context, r any, info *grpc.UnaryServerInfo, next grpc.
 }
 
 func TestExtensions(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	noWatches := func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 		if info.FullMethod == pb.Watch_Watch_FullMethodName {
@@ -91,6 +92,7 @@ func TestExtensions(t *testing.T) {
 }
 
 func TestServerOptionsSeeEveryRequest(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
 		c.Extensions.ServerOptions = []grpc.ServerOption{grpc.UnaryInterceptor(readOnly)}
 	})).Client()
@@ -101,6 +103,7 @@ func TestServerOptionsSeeEveryRequest(t *testing.T) {
 }
 
 func TestAConflictingHTTPHandlerIsAnError(t *testing.T) {
+	t.Parallel()
 	_, err := server.Start(testContext(t), server.Config{
 		DataDir: t.TempDir(), ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 		Extensions: server.Extensions{HTTPHandlers: map[string]http.Handler{"/metrics": http.NotFoundHandler()}},
@@ -109,6 +112,7 @@ func TestAConflictingHTTPHandlerIsAnError(t *testing.T) {
 }
 
 func TestOnePortServesEveryProtocol(t *testing.T) {
+	t.Parallel()
 	ctx, endpoint := testContext(t), servertest.One(t).Endpoints()[0]
 	for want, set := range map[string]func(*http.Protocols, bool){
 		"HTTP/1.1": (*http.Protocols).SetHTTP1, "HTTP/2.0": (*http.Protocols).SetUnencryptedHTTP2,

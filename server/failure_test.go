@@ -50,6 +50,7 @@ func (f syncFile) Sync() error {
 // After one failed sync the member ends: it acknowledges nothing more, does not
 // sync again, and tells why. What it acknowledged before is there on restart.
 func TestFailedSyncEndsTheMember(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	var broken atomic.Bool

@@ -212,6 +212,7 @@ func BenchmarkIdleConnection(b *testing.B) {
 
 // What is beyond a bound is refused, and everything else goes on.
 func TestBounds(t *testing.T) {
+	t.Parallel()
 	var log logBuffer
 	c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
 		c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: time.Second}
@@ -266,6 +267,7 @@ func TestBounds(t *testing.T) {
 // A member lets there be so many leases; one more is refused with a reason, and there
 // is room again when one ends.
 func TestLeasesAreBounded(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Limits.Leases = 3 })).Client()
 	ctx := testContext(t)
 	var last client.LeaseInfo

@@ -171,6 +171,7 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 // TestLearnerJoinsUnderLoad adds a learner, looks at what it serves, and promotes
 // it through a follower.
 func TestLearnerJoinsUnderLoad(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	l := startLoad(t, c.Endpoints(), "learn")
@@ -225,6 +226,7 @@ func TestLearnerJoinsUnderLoad(t *testing.T) {
 
 // TestLearnerThatIsNotThereIsNotPromoted asks the leader and a follower.
 func TestLearnerThatIsNotThereIsNotPromoted(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	c.Announce(true)
@@ -246,6 +248,7 @@ func TestLearnerThatIsNotThereIsNotPromoted(t *testing.T) {
 // TestRemovedWhileDown removes a member that is down: it learns of that when it
 // comes back, and from then on by itself.
 func TestRemovedWhileDown(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	gone := (c.Leader() + 1) % 3
@@ -267,6 +270,7 @@ func TestRemovedWhileDown(t *testing.T) {
 // another one. It answers, ends, and ends again if it is started again: at once if
 // it has heard of its removal in the log, and else when the others say so.
 func TestRemovedMember(t *testing.T) {
+	t.Parallel()
 	for name, behind := range map[string]int{"leader": 0, "follower": 1} {
 		t.Run(name, func(t *testing.T) {
 			ctx := testContext(t)
@@ -294,6 +298,7 @@ func TestRemovedMember(t *testing.T) {
 // TestWipedMember loses a directory: it may not come back as what it was, but as
 // a new learner.
 func TestWipedMember(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	l := startLoad(t, c.Endpoints(), "wipe")
@@ -323,6 +328,7 @@ func TestWipedMember(t *testing.T) {
 // TestRollingRestartUnderLoad restarts all three members twice. No request that
 // the client repeats safely fails.
 func TestRollingRestartUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	l := startLoad(t, c.Endpoints(), "roll")
 	for n := range 6 {
@@ -352,6 +358,7 @@ func TestMoveLeader(t *testing.T) {
 
 // TestUpdateMember moves a member's peer address.
 func TestUpdateMember(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	m := dial(t, c.Endpoints()[0])
@@ -406,6 +413,7 @@ func TestStrictReconfigCheck(t *testing.T) {
 
 // TestJoinRefusals names what is wrong with a member that wants to join.
 func TestJoinRefusals(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t)
 	peer := c.Config(0).ListenPeerURLs[0]
 	for _, join := range []struct{ cluster, says string }{
@@ -430,6 +438,7 @@ func TestJoinRefusals(t *testing.T) {
 
 // TestForceNewCluster rebuilds a cluster of which one member is left.
 func TestForceNewCluster(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	l := startLoad(t, c.Endpoints(), "force")
@@ -465,6 +474,7 @@ func TestForceNewCluster(t *testing.T) {
 // TestMemberThatMissedAChange was down while another joined and became the
 // leader, which it does not know and so refuses, until the third vouches for it.
 func TestMemberThatMissedAChange(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	down := (c.Leader() + 1) % 3
@@ -488,6 +498,7 @@ func TestMemberThatMissedAChange(t *testing.T) {
 // TestMemberThatOutlivedAllItKnew has nobody left to vouch for the others, until
 // its operator names one of them.
 func TestMemberThatOutlivedAllItKnew(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t, loose)
 	c.Kill(0)

@@ -99,6 +99,7 @@ func (p *pipe) same(ctx context.Context, m api, r proto.Message) error {
 
 // TestPipeUsers: each request on a pipe is looked at as its own, whatever was allowed when the pipe was opened.
 func TestPipeUsers(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
 	p, m := openPipe(t, s.cluster.Endpoints()[0]), s.members[0]
 	wrong := metadata.AppendToOutgoingContext(s.ctx, "token", "wrong.1")
@@ -139,6 +140,7 @@ func TestPipeUsers(t *testing.T) {
 
 // TestPipeAnswers: what is refused is refused in the same words.
 func TestPipeAnswers(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.MaxRequestBytes = 100_000 }))
 	m, p := dial(t, c.Endpoints()[0]), openPipe(t, c.Endpoints()[0])
 	ctx := testContext(t)
@@ -296,6 +298,7 @@ func carried(t *testing.T, c *servertest.Cluster) (lines []string) {
 
 // TestPipeOfOwnClient: a member's own client, and those of servertest, send their requests on pipes.
 func TestPipeOfOwnClient(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t)
 	for _, cl := range []*client.Client{c.Member(0).Client(), c.Client()} {
 		before := carried(t, c)

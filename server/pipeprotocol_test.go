@@ -38,6 +38,7 @@ func (p *pipe) responses(n int) map[uint64]*latchkeyv1.Response {
 }
 
 func TestPipeProtocol(t *testing.T) {
+	t.Parallel()
 	// A put of the key "stuck" waits until its client gives up.
 	cancelled := make(chan struct{}, 10)
 	stuck := func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {

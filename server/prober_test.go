@@ -12,6 +12,7 @@ import (
 )
 
 func TestRoundTripsAreMeasured(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	members := threeMembers(t)

@@ -14,6 +14,7 @@ import (
 // An idle watcher that asked for it is told how far it is, as often as the
 // configuration says and not every ten minutes.
 func TestWatchProgressInterval(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) {
 		cfg.WatchProgressInterval = 100 * time.Millisecond

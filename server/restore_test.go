@@ -100,6 +100,7 @@ func backedUp(t *testing.T) (kvs []*mvccpb.KeyValue, revision int64, file, dataD
 // A backup of a member that was killed has all that it acknowledged. Restored, it is another cluster with the same keys
 // and leases, whose revisions are above all that the old one gave out.
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	kvs, revision, file, _ := backedUp(t)
 	var cfg server.RestoreConfig
@@ -150,6 +151,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 // Three members come up from one snapshot; one that was restored from nothing is none of them.
 func TestRestoreThreeMembers(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	kvs, revision, file, _ := backedUp(t)
 	var sockets [3]server.Sockets
@@ -203,6 +205,7 @@ func TestRestoreThreeMembers(t *testing.T) {
 
 // One of three members knows less of what is committed than all of them do. What its backup has is a state that was.
 func TestBackupOfOneOfThree(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	dirs := make(map[string]string)
 	c := servertest.New(t, 3, servertest.WithConfig(func(c *server.Config) { dirs[c.Name] = c.DataDir }))
@@ -230,6 +233,7 @@ func TestBackupOfOneOfThree(t *testing.T) {
 }
 
 func TestRestoreRefuses(t *testing.T) {
+	t.Parallel()
 	_, _, file, dataDir := backedUp(t)
 	good, err := os.ReadFile(file)
 	require.NoError(t, err)

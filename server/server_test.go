@@ -63,6 +63,7 @@ func prefix(p string) *pb.RangeRequest {
 }
 
 func TestOneMemberServesAndRemembers(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	m := dial(t, c.Endpoints()[0])
@@ -139,6 +140,7 @@ func TestStatusHealthAndMembers(t *testing.T) {
 // Every member answers writes and linearizable reads, and each write is at once
 // visible on every other.
 func TestThreeMembersAgree(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.Three(t)
 	var members []api
@@ -226,6 +228,7 @@ func (w *writer) requireAll(t *testing.T, c *servertest.Cluster, prefixOf string
 }
 
 func TestLeaderKilledUnderWrites(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	for round := range 3 {
 		leader := c.Leader()
@@ -243,6 +246,7 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 }
 
 func TestRollingRestartUnderWrites(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	w := startWriter(t, c, "w", 0, 1, 2)
 	for i := range 3 {
@@ -280,6 +284,7 @@ func TestPlannedStopFailsNoRequest(t *testing.T) {
 }
 
 func TestStartErrorsSayWhatToDo(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	taken := c.Endpoints()[0]
@@ -353,6 +358,7 @@ func damageFirstByteAfterHeader(t *testing.T, segments []string) {
 }
 
 func TestQuotaRefusesGrowthOnly(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) {
 		cfg.QuotaBytes = 64 << 10
@@ -375,6 +381,7 @@ func TestQuotaRefusesGrowthOnly(t *testing.T) {
 }
 
 func TestCompactionPhysicalAndOldRevisions(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	c := servertest.One(t)
 	m := dial(t, c.Endpoints()[0])
@@ -400,6 +407,7 @@ func TestCompactionPhysicalAndOldRevisions(t *testing.T) {
 }
 
 func TestListenerGivenAhead(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

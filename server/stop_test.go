@@ -11,6 +11,7 @@ import (
 // A program that embeds a member holds nothing once it has stopped it: the sessions of the member's own client are
 // revoked before it stops, and not left to their TTL.
 func TestStopEndsItsClientsSessions(t *testing.T) {
+	t.Parallel()
 	cfg := Config{DataDir: t.TempDir(), ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"}}
 	s, err := Start(t.Context(), cfg)
 	require.NoError(t, err)
@@ -28,6 +29,7 @@ func TestStopEndsItsClientsSessions(t *testing.T) {
 
 // A member that is alone leads as soon as it runs, the first time and after a restart.
 func TestAloneItLeadsAtOnce(t *testing.T) {
+	t.Parallel()
 	cfg := Config{
 		DataDir: t.TempDir(), ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 		ElectionTimeout: 40 * time.Second,

@@ -105,6 +105,7 @@ func (l *logBuffer) option() servertest.Option {
 
 // Clients without a certificate, with one of somebody else, or with a revoked one are refused, by gRPC and by HTTP/1.
 func TestClientsMustShowACertificate(t *testing.T) {
+	t.Parallel()
 	a, stranger := certtest.New(t), certtest.New(t)
 	alice, bob, mallory := a.Issue("alice"), a.Issue("bob"), stranger.Issue("alice")
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
@@ -141,6 +142,7 @@ func TestClientsMustShowACertificate(t *testing.T) {
 
 // A cluster over TLS of both kinds works, restarts, and takes new certificates while it runs.
 func TestThreeMembersOverTLS(t *testing.T) {
+	t.Parallel()
 	a := certtest.New(t)
 	own, mine := a.Issue("member"), a.Issue("client")
 	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
@@ -181,6 +183,7 @@ func TestThreeMembersOverTLS(t *testing.T) {
 
 // Certificates that nobody gave: members and clients are encrypted.
 func TestAutoTLS(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 		c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
 	}))
@@ -191,6 +194,7 @@ func TestAutoTLS(t *testing.T) {
 
 // One that is added is secured as the others are.
 func TestAutoTLSOfAnAddedMember(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
 		c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
 	}))
@@ -202,6 +206,7 @@ func TestAutoTLSOfAnAddedMember(t *testing.T) {
 
 // Without the right certificate nobody is a member.
 func TestStrangersAreNoMembers(t *testing.T) {
+	t.Parallel()
 	a := certtest.New(t)
 	var log logBuffer
 	own, other, elsewhere := a.Issue("member"), a.Issue("client"), a.Issue("member2", "10.1.2.3")
@@ -240,6 +245,7 @@ func TestStrangersAreNoMembers(t *testing.T) {
 
 // A user is who the certificate says, once users are required.
 func TestTheCertificateNamesTheUser(t *testing.T) {
+	t.Parallel()
 	a := certtest.New(t)
 	alice, nobody := a.Issue("alice"), a.Issue("nobody")
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS = mutual(a, a.Issue("server")) }))
@@ -358,6 +364,7 @@ func TestBothOnOneAddress(t *testing.T) {
 
 // A certificate of the data directory is the same after a restart, and good for who is given it.
 func TestAutoTLSIsKept(t *testing.T) {
+	t.Parallel()
 	var dir string
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS.Auto, dir = true, c.DataDir }))
 	roots := x509.NewCertPool()
@@ -379,6 +386,7 @@ func TestAutoTLSIsKept(t *testing.T) {
 
 // What can not work is said before anything is written, in one line.
 func TestSecuritySettingsThatContradict(t *testing.T) {
+	t.Parallel()
 	a := certtest.New(t)
 	p := a.Issue("server")
 	for want, c := range map[string]server.Config{

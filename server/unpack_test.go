@@ -15,6 +15,7 @@ import (
 // A busy member writes runs of versions, which etcd does not read. One that was
 // stopped leaves a row for each.
 func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
+	t.Parallel()
 	const keys, rounds = 500, 3
 	members := threeMembers(t)
 	for range rounds {

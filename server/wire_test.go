@@ -168,6 +168,7 @@ func refusals() []refusal {
 // An error is one frame, of headers that end the stream: eetcd (Erlang) fails on headers that go on to an empty body.
 // Its code and its text are etcd's, to the letter.
 func TestErrorsAreTrailersOnly(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t)
 	ctx, m := testContext(t), dial(t, c.Endpoints()[0])
 	w := dialWire(t, c.Endpoints()[0])
@@ -194,6 +195,7 @@ func TestErrorsAreTrailersOnly(t *testing.T) {
 
 // A token comes in either of two fields, raw, as each client has it; what calls without one may do is as in etcd.
 func TestTokenFields(t *testing.T) {
+	t.Parallel()
 	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
 	w := dialWire(t, s.cluster.Endpoints()[0])
 	login, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "u", Password: userPassword})
@@ -223,6 +225,7 @@ func TestTokenFields(t *testing.T) {
 
 // Clients ping while they idle (dskit, Rust), some every two seconds (Portworx). Go's own server would send them away.
 func TestClientsMayPing(t *testing.T) {
+	t.Parallel()
 	w := dialWire(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) {
 		c.Limits.KeepAliveMinTime = time.Hour
 	})).Endpoints()[0])
