@@ -78,7 +78,9 @@ func (h *harness) storm(seed uint64, jobs int, seen *faultCounts) {
 	}
 	w := newWire(seed+1000, 0.12)
 	wires = append(wires, w)
-	q := h.openWith(h.NewClient(w.config()))
+	producer := w.config()
+	producer.SessionTTL = caseTimeout // if a stall ended its session, enqueues would be uncertain
+	q := h.openWith(h.NewClient(producer))
 	_, err := q.Enqueue(h.Ctx, stormPoison)
 	require.NoError(t, err)
 	h.flood(q, jobs)
