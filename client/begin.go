@@ -24,7 +24,8 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 // transaction has ended.
 //
 // After [ErrUncertain], calling Commit again resends the same request. That is safe only if a guard must fail once the
-// first request has been applied.
+// first request has been applied. The error stays ErrUncertain while no member serves the request, because the first one
+// may still be applied.
 func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	r := tx.run
 	switch {
@@ -42,7 +43,11 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	}
 	rev, err := r.commitBegun(ctx)
 	if errors.Is(err, ErrUncertain) {
+		r.unsure = true
 		return 0, err
+	}
+	if r.unsure && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOverloaded)) {
+		return 0, fmt.Errorf("%w: %w", ErrUncertain, err)
 	}
 	r.ended = true
 	if err != nil {

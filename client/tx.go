@@ -25,6 +25,7 @@ type txRun struct {
 	epoch  uint64 // the client's, when the run began
 	ended  bool
 	begun  bool  // by Begin: its holder commits it
+	unsure bool  // an earlier Commit may have been applied, or may still be
 	err    error // a read failed, or a call can not be carried out: nothing may be committed
 	stale  bool  // the revision that the run reads at is compacted: it must run again
 
