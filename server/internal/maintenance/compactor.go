@@ -90,9 +90,11 @@ func (c *Compactor) warnIfEarly(now time.Time, target int64) {
 // precision of a periodic retention.
 const samplesMax = 60
 
+// historyKept is the share of HistoryBytes that remains after a compaction for size.
+const historyKept = 7.0 / 8
+
 // target returns the revision up to which history may be compacted now, or 0.
-// history is the size of what is not current.
-func (c *Compactor) target(now time.Time, revision, compacted, history int64) int64 {
+func (c *Compactor) target(now time.Time, revision, compacted int64, size state.Size) int64 {
 	target := int64(0)
 	if c.cfg.Retention.Revisions > 0 {
 		target = revision - c.cfg.Retention.Revisions
@@ -101,10 +103,12 @@ func (c *Compactor) target(now time.Time, revision, compacted, history int64) in
 		target = max(target, c.periodic(now, revision))
 	}
 	c.retained = target
-	if history > c.cfg.HistoryBytes {
-		// Half of the history goes at once, so that a store at its bound does not
-		// compact with every batch. Revisions are a fair measure of bytes.
-		target = max(target, halfway(compacted, revision))
+	if size.History > c.cfg.HistoryBytes {
+		// All members delete a compaction's rows at the same time, which delays requests, so the steps are small. But a
+		// sweep visits every key, and should drop as many revisions. Revisions are a fair measure of bytes.
+		excess := 1 - historyKept*float64(c.cfg.HistoryBytes)/float64(size.History)
+		step := max(1, int64(size.Keys), int64(excess*float64(revision-compacted)))
+		target = max(target, min(compacted+step, halfway(compacted, revision)))
 	}
 	if target <= max(compacted, 1) {
 		return 0
@@ -139,12 +143,13 @@ func (c *Compactor) periodic(now time.Time, revision int64) int64 {
 func (c *Compactor) propose(now time.Time) {
 	var revision, compacted int64
 	var sweeping bool
+	var size state.Size
 	c.cfg.Store.With(func(m *state.Machine) {
-		revision, compacted = m.Revision(), m.CompactRevision()
+		revision, compacted, size = m.Revision(), m.CompactRevision(), m.Size()
 		sweeping = m.SweptTo() < compacted
 	})
 	c.cfg.Store.RefreshSize() // after the look at sweeping: if that is over, the size is the final one
-	target := c.target(now, revision, compacted, c.cfg.Store.HistoryBytes())
+	target := c.target(now, revision, compacted, size)
 	if q := c.cfg.Quota; q.historyCrowds() || q.alarmRaised() && q.crowded() {
 		target = max(target, halfway(compacted, revision))
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 func TestParseRetention(t *testing.T) {
@@ -40,27 +42,31 @@ func TestCompactorTargets(t *testing.T) {
 
 	t.Run("keeps the last revisions", func(t *testing.T) {
 		c := NewCompactor(CompactorConfig{Retention: Retention{Revisions: 100}, HistoryBytes: 1 << 20})
-		require.Zero(t, c.target(start, 90, -1, 0), "nothing to cut yet")
-		require.EqualValues(t, 400, c.target(start, 500, -1, 0))
-		require.Zero(t, c.target(start, 500, 400, 0), "already cut")
+		require.Zero(t, c.target(start, 90, -1, state.Size{}), "nothing to cut yet")
+		require.EqualValues(t, 400, c.target(start, 500, -1, state.Size{}))
+		require.Zero(t, c.target(start, 500, 400, state.Size{}), "already cut")
 	})
 
 	t.Run("keeps a period", func(t *testing.T) {
 		c := NewCompactor(CompactorConfig{Retention: Retention{Period: time.Hour}, HistoryBytes: 1 << 20})
 		revision := int64(1)
 		for minute := range 60 {
-			require.Zero(t, c.target(start.Add(time.Duration(minute)*time.Minute), revision, -1, 0))
+			require.Zero(t, c.target(start.Add(time.Duration(minute)*time.Minute), revision, -1, state.Size{}))
 			revision += 10
 		}
-		got := c.target(start.Add(61*time.Minute), revision, -1, 0)
+		got := c.target(start.Add(61*time.Minute), revision, -1, state.Size{})
 		require.EqualValues(t, 11, got, "the revision of one hour ago, not a later one")
 		require.LessOrEqual(t, len(c.samples), samplesMax+1)
 	})
 
-	t.Run("cuts half when history is too large", func(t *testing.T) {
+	t.Run("cuts in steps when history is too large", func(t *testing.T) {
 		c := NewCompactor(CompactorConfig{HistoryBytes: 1000})
-		require.Zero(t, c.target(start, 500, 100, 1000))
-		require.EqualValues(t, 300, c.target(start, 500, 100, 1001))
+		require.Zero(t, c.target(start, 500, 100, state.Size{History: 1000}))
+		require.EqualValues(t, 150, c.target(start, 500, 100, state.Size{History: 1001}), "an eighth")
+		require.EqualValues(t, 220, c.target(start, 500, 100, state.Size{History: 1250}), "down to seven eighths of the limit")
+		require.EqualValues(t, 190, c.target(start, 500, 100, state.Size{History: 1001, Keys: 90}), "a revision for each key")
+		require.EqualValues(t, 300, c.target(start, 500, 100, state.Size{History: 9000, Keys: 9000}), "at most half")
+		require.EqualValues(t, 101, c.target(start, 101, 100, state.Size{History: 1001}), "one revision that is too large")
 	})
 }
 
@@ -70,7 +76,7 @@ func TestCompactionAgainstTheRetentionIsLoggedHourly(t *testing.T) {
 	c := NewCompactor(CompactorConfig{Retention: Retention{Revisions: 900}, HistoryBytes: 100, Logger: log})
 	compact := func(after time.Duration, history int64) (warnings int) {
 		now := start.Add(after)
-		c.warnIfEarly(now, c.target(now, 1000, 0, history))
+		c.warnIfEarly(now, c.target(now, 1000, 0, state.Size{History: history}))
 		return strings.Count(out.String(), "WARN")
 	}
 	require.Equal(t, 0, compact(0, 100))
