@@ -96,16 +96,16 @@ func TestNothingToCompact(t *testing.T) {
 // space left, writes wait for it.
 func TestLostCompactionIsProposedAgain(t *testing.T) {
 	k, _ := overLimit()
-	require.Equal(t, []int64{11}, k.proposed())
-	require.Equal(t, []int64{11}, k.proposed())
+	require.Equal(t, []int64{49}, k.proposed())
+	require.Equal(t, []int64{49}, k.proposed())
 }
 
-// One step of a history that is too large goes, and no more, although no later batch tells that it went.
+// Half of a history that is too large goes, and no more, although no later batch tells that it went.
 func TestHistoryIsCutOnce(t *testing.T) {
 	k, m := overLimit()
-	require.Equal(t, []int64{11}, k.proposed())
+	require.Equal(t, []int64{49}, k.proposed())
 	index, term := m.Applied()
-	m.Apply(index+1, term, []state.Command{{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: 11}}})
+	m.Apply(index+1, term, []state.Command{{Kind: state.KindCompact, Request: &pb.CompactionRequest{Revision: 49}}})
 	require.Empty(t, k.proposed(), "it has not gone yet")
 	require.False(t, m.Sweep(500))
 	require.Empty(t, k.proposed())

@@ -64,10 +64,11 @@ type CompactorConfig struct {
 
 // Compactor proposes compactions. Only the Checkpointer's goroutine calls it.
 type Compactor struct {
-	cfg      CompactorConfig
-	samples  []sample  // ascending; of the last period, at most samplesMax
-	retained int64     // how far the retention alone allowed the last target to go
-	warned   time.Time // when compaction against the retention was last logged
+	cfg       CompactorConfig
+	samples   []sample  // ascending; of the last period, at most samplesMax
+	retained  int64     // how far the retention alone allowed the last target to go
+	compacted sample    // the compact revision, and when it was first seen
+	warned    time.Time // when compaction against the retention was last logged
 }
 
 // NewCompactor returns a Compactor.
@@ -90,8 +91,8 @@ func (c *Compactor) warnIfEarly(now time.Time, target int64) {
 // precision of a periodic retention.
 const samplesMax = 60
 
-// historyKept is the share of HistoryBytes that remains after a compaction for size.
-const historyKept = 7.0 / 8
+// smallStepInterval is the least time after a compaction for the next one to be a small step.
+const smallStepInterval = 5 * time.Second
 
 // target returns the revision up to which history may be compacted now, or 0.
 func (c *Compactor) target(now time.Time, revision, compacted int64, size state.Size) int64 {
@@ -103,12 +104,17 @@ func (c *Compactor) target(now time.Time, revision, compacted int64, size state.
 		target = max(target, c.periodic(now, revision))
 	}
 	c.retained = target
+	if compacted != c.compacted.revision {
+		c.compacted = sample{now, compacted}
+	}
 	if size.History > c.cfg.HistoryBytes {
-		// All members delete a compaction's rows at the same time, which delays requests, so the steps are small. But a
-		// sweep visits every key, and should drop as many revisions. Revisions are a fair measure of bytes.
-		excess := 1 - historyKept*float64(c.cfg.HistoryBytes)/float64(size.History)
-		step := max(1, int64(size.Keys), int64(excess*float64(revision-compacted)))
-		target = max(target, min(compacted+step, halfway(compacted, revision)))
+		// All members delete a compaction's rows at the same time, which delays requests, so a step is an eighth of the
+		// revisions. But each sweep visits every key: with many keys or fast writes, up to half goes at once.
+		step := halfway(compacted, revision) - compacted
+		if now.Sub(c.compacted.at) >= smallStepInterval {
+			step = min(step, max(1, (revision-compacted)/8, int64(size.Keys)))
+		}
+		target = max(target, compacted+step)
 	}
 	if target <= max(compacted, 1) {
 		return 0

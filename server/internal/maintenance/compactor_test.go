@@ -60,13 +60,14 @@ func TestCompactorTargets(t *testing.T) {
 	})
 
 	t.Run("cuts in steps when history is too large", func(t *testing.T) {
-		c := NewCompactor(CompactorConfig{HistoryBytes: 1000})
+		c, later := NewCompactor(CompactorConfig{HistoryBytes: 1000}), start.Add(smallStepInterval)
 		require.Zero(t, c.target(start, 500, 100, state.Size{History: 1000}))
-		require.EqualValues(t, 150, c.target(start, 500, 100, state.Size{History: 1001}), "an eighth")
-		require.EqualValues(t, 220, c.target(start, 500, 100, state.Size{History: 1250}), "down to seven eighths of the limit")
-		require.EqualValues(t, 190, c.target(start, 500, 100, state.Size{History: 1001, Keys: 90}), "a revision for each key")
-		require.EqualValues(t, 300, c.target(start, 500, 100, state.Size{History: 9000, Keys: 9000}), "at most half")
-		require.EqualValues(t, 101, c.target(start, 101, 100, state.Size{History: 1001}), "one revision that is too large")
+		require.EqualValues(t, 300, c.target(start, 500, 100, state.Size{History: 1001}), "half, soon after a compaction")
+		require.EqualValues(t, 150, c.target(later, 500, 100, state.Size{History: 1001}), "an eighth")
+		require.EqualValues(t, 190, c.target(later, 500, 100, state.Size{History: 1001, Keys: 90}), "a revision for each key")
+		require.EqualValues(t, 300, c.target(later, 500, 100, state.Size{History: 1001, Keys: 9000}), "at most half")
+		require.EqualValues(t, 101, c.target(later, 101, 100, state.Size{History: 1001}), "one revision that is too large")
+		require.EqualValues(t, 325, c.target(later, 500, 150, state.Size{History: 1001}), "half, if the step was not enough")
 	})
 }
 
