@@ -79,7 +79,7 @@ func (s *Server) assembleCluster(rec *datadir.Recovered) {
 		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
 		StartIndex: max(rec.Log.Snapshot.Index, rec.Log.BaseIndex+uint64(len(rec.Log.Entries))), PeerIndexes: s.dir,
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
-		RequestTimeout: s.requestTimeout, Node: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
+		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
 		Propose: backend{s}.Propose, ProposeAsMember: backend{s}.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
 		Removed: func(applied bool) {
 			if applied { // the last checkpoint tells the next start

@@ -31,6 +31,10 @@ type Node interface {
 	Confirm(ctx context.Context) error
 	Status(ctx context.Context) (replica.Status, error)
 	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
+}
+
+// Leadership moves the leader.
+type Leadership interface {
 	HandOver(ctx context.Context, reason string) bool
 	TakeOver(ctx context.Context, leader uint64)
 	MoveLeader(ctx context.Context, to uint64) error
@@ -66,6 +70,7 @@ type Config struct {
 	RequestTimeout          time.Duration
 
 	Node        Node
+	Leadership  Leadership
 	Store       *node.Store
 	Transport   Transport
 	Secure      peer.Secure

@@ -236,7 +236,7 @@ func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
 	if !slices.ContainsFunc(voting, func(m state.Member) bool { return m.ID == to }) {
 		return rpc.ErrBadLeaderTransferee
 	}
-	return c.cfg.Node.MoveLeader(ctx, to)
+	return c.cfg.Leadership.MoveLeader(ctx, to)
 }
 
 // AddMember implements rpc.Membership.
@@ -264,9 +264,9 @@ func (c *Cluster) RemoveMember(ctx context.Context, id uint64) ([]*pb.Member, er
 	switch {
 	case id != c.cfg.Node.Leader():
 	case c.cfg.Node.Leading():
-		c.cfg.Node.HandOver(ctx, "the member is being removed")
+		c.cfg.Leadership.HandOver(ctx, "the member is being removed")
 	case !c.learner.Load():
-		c.cfg.Node.TakeOver(ctx, id)
+		c.cfg.Leadership.TakeOver(ctx, id)
 	}
 	if id == c.cfg.Identity.MemberID {
 		return c.removeSelf(ctx)
