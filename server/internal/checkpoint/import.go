@@ -117,7 +117,7 @@ func (m *importer) row(bucket, k, row []byte) error {
 		if !bytes.Equal(bucket, alarmBucket) || !isOwnSpaceAlarm(k, row) {
 			w.set(bucket, k, bytes.Clone(row))
 		}
-	default: // made anew
+	default: // the import writes the other buckets itself
 		return nil
 	}
 	m.rows++
