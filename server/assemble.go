@@ -14,7 +14,7 @@ import (
 )
 
 // assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.
-func (s *Server) assemble(rec *datadir.Recovered) error {
+func (s *server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
 	s.metrics.init(s)
 	s.store, s.scheduler = node.NewStore(rec.Machine), node.NewGoroutines(s.cfg.now)
@@ -54,7 +54,7 @@ func (s *Server) assemble(rec *datadir.Recovered) error {
 	return s.openAPI()
 }
 
-func (s *Server) assembleNode(log replica.Recovered) (err error) {
+func (s *server) assembleNode(log replica.Recovered) (err error) {
 	s.node, err = node.New(s.stopped, node.Config{
 		ID: s.identity.MemberID, Log: log, Store: s.store, WAL: s.dir.WAL, Transport: s.peers, Scheduler: s.scheduler,
 		HeartbeatInterval: s.cfg.HeartbeatInterval, ElectionTimeout: s.cfg.ElectionTimeout, RequestTimeout: s.requestTimeout,
@@ -73,14 +73,14 @@ func (s *Server) assembleNode(log replica.Recovered) (err error) {
 	return err
 }
 
-func (s *Server) assembleCluster(rec *datadir.Recovered) {
+func (s *server) assembleCluster(rec *datadir.Recovered) {
 	m := s.cfg.Membership
 	s.cluster = cluster.New(s.stopped, cluster.Config{
 		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
 		StartIndex: max(rec.Log.Snapshot.Index, rec.Log.BaseIndex+uint64(len(rec.Log.Entries))), PeerIndexes: s.dir,
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
 		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
-		Propose: backend{s}.Propose, ProposeAsMember: backend{s}.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
+		Propose: s.Propose, ProposeAsMember: s.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
 		Removed: func(applied bool) {
 			if applied { // the last checkpoint tells the next start
 				s.graceful.Store(true)
@@ -91,7 +91,7 @@ func (s *Server) assembleCluster(rec *datadir.Recovered) {
 	})
 }
 
-func (s *Server) assembleMaintenance() error {
+func (s *server) assembleMaintenance() error {
 	retention, err := maintenance.ParseRetention(s.cfg.AutoCompactionMode, s.cfg.AutoCompactionRetention)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (s *Server) assembleMaintenance() error {
 	})
 	s.checker = maintenance.NewChecker(maintenance.CheckerConfig{
 		MemberID: s.identity.MemberID, Interval: checks.every, HashInterval: checks.CorruptInterval, Initial: checks.InitialCorrupt,
-		RequestTimeout: s.requestTimeout, Node: s.node, Propose: backend{s}.Propose, Call: s.peers.Call,
+		RequestTimeout: s.requestTimeout, Node: s.node, Propose: s.Propose, Call: s.peers.Call,
 		Store: s.store, Alarms: &s.alarms, Checkpointer: s.checkpointer, Ready: s.ready, Fail: s.fail, Logger: s.log,
 	})
 	s.watchdog = maintenance.NewWatchdog(maintenance.WatchdogConfig{
@@ -122,7 +122,7 @@ func (s *Server) assembleMaintenance() error {
 }
 
 // applied passes each applied batch to the parts that follow the machine.
-func (s *Server) applied(b node.Batch) {
+func (s *server) applied(b node.Batch) {
 	if b.Membership != nil {
 		s.cluster.Follow(b.Membership)
 	}

@@ -5,7 +5,7 @@ import (
 )
 
 // openAudit opens the audit log, if one is configured.
-func (s *Server) openAudit() (err error) {
+func (s *server) openAudit() (err error) {
 	if s.cfg.Audit.File == "" {
 		return nil
 	}

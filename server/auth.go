@@ -14,26 +14,26 @@ import (
 )
 
 // Auth implements rpc.AuthBackend.
-func (b backend) Auth() *state.Auth { return b.store.Auth() }
+func (s *server) Auth() *state.Auth { return s.store.Auth() }
 
 // AuthChanged implements rpc.AuthBackend.
-func (b backend) AuthChanged() <-chan struct{} { return b.store.AuthChanged() }
+func (s *server) AuthChanged() <-chan struct{} { return s.store.AuthChanged() }
 
 // Confirm implements rpc.AuthBackend.
-func (b backend) Confirm(ctx context.Context) error { return b.node.Confirm(ctx) }
+func (s *server) Confirm(ctx context.Context) error { return s.node.Confirm(ctx) }
 
 // ScanLease implements state.Leases.
-func (b backend) ScanLease(id int64, fn func(key string) bool) {
-	b.store.LeasedKeys().ScanLease(id, fn)
+func (s *server) ScanLease(id int64, fn func(key string) bool) {
+	s.store.LeasedKeys().ScanLease(id, fn)
 }
 
 // ScanLeases implements state.Leases.
-func (b backend) ScanLeases(fn func(key string) bool) {
-	b.store.LeasedKeys().ScanLeases(fn)
+func (s *server) ScanLeases(fn func(key string) bool) {
+	s.store.LeasedKeys().ScanLeases(fn)
 }
 
 // assembleAuth creates the token store and the permission guard.
-func (s *Server) assembleAuth() error {
+func (s *server) assembleAuth() error {
 	var err error
 	s.api.tokens, err = auth.NewTokens(auth.Config{Spec: s.cfg.Auth.Token, TTL: s.cfg.Auth.TokenTTL, Logger: s.log})
 	if err != nil {
@@ -44,7 +44,7 @@ func (s *Server) assembleAuth() error {
 		name = func(context.Context) string { return "" }
 	}
 	limits := rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}
-	s.api.guard = rpc.NewGuard(backend{s}, s.api.tokens, limits, name)
+	s.api.guard = rpc.NewGuard(s, s.api.tokens, limits, name)
 	return nil
 }
 

@@ -69,7 +69,7 @@ func TestResponseBudget(t *testing.T) {
 		require.Equal(t, codes.Unknown, status.Code(err))
 		require.ErrorContains(t, err, "the write was applied")
 		for _, each := range members {
-			view, err := backend{each}.Read(ctx)
+			view, err := each.Read(ctx)
 			require.NoError(t, err)
 			require.NotNil(t, view.Get("written"))
 		}
@@ -85,7 +85,7 @@ func TestResponseBudget(t *testing.T) {
 }
 
 // readInTurns reads everything in each way that a response takes, all at once.
-func readInTurns(t *testing.T, ctx context.Context, m *Server, kv pb.KVClient, all *pb.RangeRequest, keys int) {
+func readInTurns(t *testing.T, ctx context.Context, m *server, kv pb.KVClient, all *pb.RangeRequest, keys int) {
 	past := &pb.RangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, Revision: m.store.Revision()}
 	var wg sync.WaitGroup
 	for range 3 {
@@ -105,7 +105,7 @@ func readInTurns(t *testing.T, ctx context.Context, m *Server, kv pb.KVClient, a
 }
 
 // leaveUnread has a response stuck behind flow control when its connection breaks.
-func leaveUnread(ctx context.Context, t *testing.T, m *Server, kv pb.KVClient, all *pb.RangeRequest) {
+func leaveUnread(ctx context.Context, t *testing.T, m *server, kv pb.KVClient, all *pb.RangeRequest) {
 	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10))
 	require.NoError(t, err)

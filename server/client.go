@@ -17,10 +17,7 @@ type lazyClient struct {
 	closed bool
 }
 
-// Client returns a client of this member alone, for a program that embeds it.
-// Stop closes it first, so that its sessions are revoked; the caller need not. It is
-// nil from then on. While authentication is enabled it acts as root.
-func (s *Server) Client() *client.Client {
+func (s *server) Client() *client.Client {
 	l := &s.inProcess
 	l.mu.Lock()
 	defer l.mu.Unlock()

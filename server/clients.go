@@ -77,7 +77,7 @@ type apiServers struct {
 
 // openAPI makes the servers of the client ports. It fails if a method is
 // registered that the permission table does not know.
-func (s *Server) openAPI() error {
+func (s *server) openAPI() error {
 	f, limits := &s.api, s.cfg.Limits
 	g := grpc.NewServer(grpcOptions(s.cfg)...)
 	s.registerServices(g)
@@ -132,10 +132,10 @@ func grpcOptions(cfg Config) []grpc.ServerOption {
 }
 
 // registerServices registers the member's own services.
-func (s *Server) registerServices(g *grpc.Server) {
-	b, f, ext := backend{s}, &s.api, s.cfg.Extensions
-	intercept := rpc.Chain(rpc.RequireLeader(b), contentionCodes(f.guard.Unary))
-	unary, stream := intercept, rpc.LearnerStreams(b, f.guard.Stream)
+func (s *server) registerServices(g *grpc.Server) {
+	f, ext := &s.api, s.cfg.Extensions
+	intercept := rpc.Chain(rpc.RequireLeader(s), contentionCodes(f.guard.Unary))
+	unary, stream := intercept, rpc.LearnerStreams(s, f.guard.Stream)
 	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
 		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
 	}
@@ -147,8 +147,8 @@ func (s *Server) registerServices(g *grpc.Server) {
 	})
 	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
 
-	kv := rpc.NewKV(b, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses)
-	f.lease = rpc.NewLease(b, s.lessor, b, f.guard, f.responses)
+	kv := rpc.NewKV(s, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses)
+	f.lease = rpc.NewLease(s, s.lessor, s, f.guard, f.responses)
 	watching := rpc.WatchConfig{
 		RequestBytes: s.cfg.MaxRequestBytes, ProgressInterval: s.cfg.WatchProgressInterval, Logger: s.log,
 		Guard: f.guard, FirstInLine: s.store.FirstInLine,
@@ -156,14 +156,14 @@ func (s *Server) registerServices(g *grpc.Server) {
 	if f.audit != nil {
 		watching.Decided = f.audit.Watch
 	}
-	f.watches = rpc.NewWatch(b, watching)
+	f.watches = rpc.NewWatch(s, watching)
 	pb.RegisterKVServer(r, kv)
 	pb.RegisterLeaseServer(r, f.lease)
 	pb.RegisterWatchServer(r, f.watches)
-	pb.RegisterClusterServer(r, rpc.NewCluster(b, b, s.cluster))
-	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(b, b, s.checkpointer, s.cluster))
-	pb.RegisterAuthServer(r, rpc.NewAuth(b, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
-	registerContention(r, b, kv, f.lease, intercept)
+	pb.RegisterClusterServer(r, rpc.NewCluster(s, s, s.cluster))
+	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(s, s, s.checkpointer, s.cluster))
+	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
+	registerContention(r, s, kv, f.lease, intercept)
 	healthpb.RegisterHealthServer(r, health.NewServer())
 	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflection.ServerOptions{Services: g}))
 	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflection.ServerOptions{Services: g}))
@@ -173,7 +173,7 @@ func (s *Server) registerServices(g *grpc.Server) {
 		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
 	}
 	if f.audit == nil && len(ext.UnaryInterceptors) == 0 && ext.StatsHandler == nil {
-		piping.Async = b
+		piping.Async = s
 	}
 	if f.pipes = rpc.NewPipe(piping); len(ext.ServerOptions) == 0 {
 		latchkeyv1.RegisterPipeServer(r, f.pipes)
@@ -181,9 +181,9 @@ func (s *Server) registerServices(g *grpc.Server) {
 }
 
 // newSite makes what the member serves over plain HTTP.
-func (s *Server) newSite() (site, monitoring http.Handler, _ error) {
+func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
-		Node: webNode{backend{s}}, Metrics: s.metrics.web, Logger: s.log,
+		Node: webNode{s}, Metrics: s.metrics.web, Logger: s.log,
 		Versions: web.Versions{Server: etcdVersion, Cluster: clusterVersion, Storage: storageVersion}, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}

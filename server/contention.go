@@ -14,9 +14,9 @@ import (
 
 // registerContention registers the lock and the election service. Their KV and
 // lease calls go through the same interceptor as a client's.
-func registerContention(r grpc.ServiceRegistrar, b backend, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
+func registerContention(r grpc.ServiceRegistrar, s *server, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
 	own := rpc.AsCaller{Intercept: intercept, KV: kv, Lease: lease}
-	c := &contention.Service{KV: own, Renewer: b.lessor, Member: b, Logger: b.log}
+	c := &contention.Service{KV: own, Renewer: s.lessor, Member: s, Logger: s.log}
 	v3lockpb.RegisterLockServer(r, c)
 	v3electionpb.RegisterElectionServer(r, c)
 }

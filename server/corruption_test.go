@@ -15,8 +15,8 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-func putOn(ctx context.Context, m *Server, key, value string) error {
-	_, err := backend{m}.Propose(ctx, state.Command{
+func putOn(ctx context.Context, m *server, key, value string) error {
+	_, err := m.Propose(ctx, state.Command{
 		Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte(value)},
 	})
 	return err
@@ -24,7 +24,7 @@ func putOn(ctx context.Context, m *Server, key, value string) error {
 
 // plant makes a member's state differ from the others': it has applied a write
 // that the log does not have.
-func plant(m *Server) {
+func plant(m *server) {
 	m.store.With(func(machine *state.Machine) {
 		index, term := machine.Applied()
 		clone := state.NewLoader(state.Config{})
@@ -91,7 +91,7 @@ func TestOneMemberDiffers(t *testing.T) {
 }
 
 // awaitChecks waits until the leaders have completed n comparisons.
-func awaitChecks(t *testing.T, ctx context.Context, members []*Server, n int64) {
+func awaitChecks(t *testing.T, ctx context.Context, members []*server, n int64) {
 	t.Helper()
 	for i := 0; ; i++ {
 		require.NoError(t, putOn(ctx, members[0], "beat", fmt.Sprint(i))) // an idle cluster is not compared
@@ -163,7 +163,7 @@ func TestMemoryChanges(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	m, err := Start(ctx, Config{
+	m, err := start(ctx, Config{
 		DataDir:          t.TempDir(),
 		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 		Checks: Checks{every: 20 * time.Millisecond},
@@ -227,12 +227,12 @@ func TestCheckpointDiffers(t *testing.T) {
 }
 
 // startAgain starts a member that had sockets from its test, at its peer address.
-func startAgain(ctx context.Context, t *testing.T, cfg Config) *Server {
+func startAgain(ctx context.Context, t *testing.T, cfg Config) *server {
 	t.Helper()
 	cfg.ListenClientURLs = []string{"http://127.0.0.1:0"}
 	cfg.ListenPeerURLs = []string{"http://" + cfg.Sockets.Peer.Addr().String()}
 	cfg.Sockets = Sockets{}
-	m, err := Start(ctx, cfg)
+	m, err := start(ctx, cfg)
 	require.NoError(t, err)
 	t.Cleanup(m.Kill)
 	return m
@@ -244,7 +244,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	m, err := Start(ctx, Config{
+	m, err := start(ctx, Config{
 		DataDir:          t.TempDir(),
 		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 	})
@@ -253,7 +253,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	<-m.Ready()
 	m.checker.Dismiss(1)
 	accusation := state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: m.ID()}}
-	_, err = backend{m}.Propose(ctx, accusation)
+	_, err = m.Propose(ctx, accusation)
 	require.NoError(t, err)
 	require.Len(t, m.alarms.List(), 1)
 	require.NoError(t, m.checkpointer.Save(ctx))
@@ -267,7 +267,7 @@ func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	require.NoError(t, m.stopped.Err())
 	require.Len(t, m.alarms.List(), 1)
 
-	_, _ = backend{m}.Propose(ctx, accusation) // the next one counts
+	_, _ = m.Propose(ctx, accusation) // the next one counts
 	<-m.Done()
 	require.ErrorIs(t, m.Err(), ErrDiverged)
 }

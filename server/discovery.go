@@ -116,7 +116,7 @@ const (
 )
 
 // bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
-func (s *Server) bootstrap(ctx context.Context) (datadir.Seed, error) {
+func (s *server) bootstrap(ctx context.Context) (datadir.Seed, error) {
 	c, m := s.cfg, s.cfg.Membership
 	b := cluster.BootstrapConfig{
 		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},

@@ -29,7 +29,8 @@ type Resolver interface {
 func SetResolver(c *Config, r Resolver) { c.Membership.resolver = r }
 
 // AwaitClusterVersion returns once the member has applied the cluster version.
-func AwaitClusterVersion(ctx context.Context, s *Server, version int) error {
+func AwaitClusterVersion(ctx context.Context, public *Server, version int) error {
+	s := public.control.(*server)
 	for int(s.cluster.Version()) < version {
 		if err := s.node.Confirm(ctx); err != nil {
 			return err
@@ -39,7 +40,8 @@ func AwaitClusterVersion(ctx context.Context, s *Server, version int) error {
 }
 
 // Probe waits until the member is connected to its peers, and runs the round of pings that it runs every few seconds.
-func Probe(ctx context.Context, s *Server) error {
+func Probe(ctx context.Context, public *Server) error {
+	s := public.control.(*server)
 	for _, m := range s.cluster.Members() {
 		for up := m.ID == s.ID(); !up && ctx.Err() == nil; runtime.Gosched() {
 			_, up = s.peers.Active(m.ID)
@@ -50,4 +52,4 @@ func Probe(ctx context.Context, s *Server) error {
 }
 
 // DuringApply runs f while the store is locked, as by a long apply.
-func DuringApply(s *Server, f func()) { s.store.With(func(*state.Machine) { f() }) }
+func DuringApply(s *Server, f func()) { s.control.(*server).store.With(func(*state.Machine) { f() }) }

@@ -66,11 +66,11 @@ func TestFailedSyncEndsTheMember(t *testing.T) {
 			return nil
 		}},
 	}
-	m, err := Start(ctx, cfg)
+	m, err := start(ctx, cfg)
 	require.NoError(t, err)
 	<-m.Ready()
-	put := func(m *Server, key string) error {
-		_, err := backend{m}.Propose(ctx, state.Command{
+	put := func(m *server, key string) error {
+		_, err := m.Propose(ctx, state.Command{
 			Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte("v")},
 		})
 		return err
@@ -100,11 +100,11 @@ func TestFailedSyncEndsTheMember(t *testing.T) {
 	broken.Store(false)
 	ctx, cancel = context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	m, err = Start(ctx, cfg)
+	m, err = start(ctx, cfg)
 	require.NoError(t, err)
 	defer m.Kill()
 	<-m.Ready()
-	view, err := backend{m}.Read(ctx)
+	view, err := m.Read(ctx)
 	require.NoError(t, err)
 	for i := range 20 {
 		require.NotNil(t, view.Get(fmt.Sprint("before", i)))

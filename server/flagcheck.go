@@ -8,9 +8,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// Cluster returns the members and their peer URLs as this member knows them, in the form of Config.InitialCluster. A
-// member that has no name yet is listed by its id.
-func (s *Server) Cluster() string { return cluster.Format(backend{s}.Members()) }
+func (s *server) Cluster() string { return cluster.Format(s.Members()) }
 
 // quotaWarnPercent is the share of the quota above which a start warns.
 const quotaWarnPercent = 80
@@ -29,7 +27,7 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 }
 
 // logSettings logs the effective membership, and warns about settings that have no effect.
-func (s *Server) logSettings(m *state.Machine) {
+func (s *server) logSettings(m *state.Machine) {
 	s.log.Info("current membership", "cluster-id", hex(s.identity.ClusterID), "cluster-version", m.ClusterVersion(),
 		"members", cluster.Format(m.Members()))
 	flags := cluster.Settings{

@@ -24,7 +24,7 @@ import (
 )
 
 // threeMembers starts a cluster whose members' insides the test can reach.
-func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*Server {
+func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*server {
 	t.Helper()
 	var configs []Config
 	var initial []string
@@ -41,10 +41,10 @@ func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*Server {
 		initial = append(initial, fmt.Sprintf("%s=http://%s", cfg.Name, cfg.Sockets.Peer.Addr()))
 		configs = append(configs, cfg)
 	}
-	var members []*Server
+	var members []*server
 	for _, cfg := range configs {
 		cfg.InitialCluster = strings.Join(initial, ",")
-		m, err := Start(t.Context(), cfg)
+		m, err := start(t.Context(), cfg)
 		require.NoError(t, err)
 		t.Cleanup(m.Kill)
 		members = append(members, m)
@@ -55,7 +55,7 @@ func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*Server {
 	return members
 }
 
-func leaderOf(t *testing.T, members []*Server) (leader int) {
+func leaderOf(t *testing.T, members []*server) (leader int) {
 	t.Helper()
 	id, err := members[0].WaitLeader(t.Context())
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func leaderOf(t *testing.T, members []*Server) (leader int) {
 }
 
 // grantMany grants leases with a key each, through many callers at once.
-func grantMany(t *testing.T, ctx context.Context, m *Server, leases int, ttl int64) {
+func grantMany(t *testing.T, ctx context.Context, m *server, leases int, ttl int64) {
 	t.Helper()
 	const callers = 256
 	var wg sync.WaitGroup
@@ -77,10 +77,10 @@ func grantMany(t *testing.T, ctx context.Context, m *Server, leases int, ttl int
 		wg.Go(func() {
 			for i := c; i < leases; i += callers {
 				id := int64(i + 1)
-				_, err := backend{m}.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
+				_, err := m.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: id, TTL: ttl}})
 				if err == nil {
 					put := &pb.PutRequest{Key: fmt.Appendf(nil, "lease/%06d", i), Lease: id}
-					_, err = backend{m}.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
+					_, err = m.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
 				}
 				if err != nil {
 					t.Errorf("lease %d: %v", i, err)
@@ -139,10 +139,10 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	for {
 		start := time.Now()
 		put := &pb.PutRequest{Key: []byte("beat"), Value: []byte("x")}
-		_, err := backend{m}.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
+		_, err := m.Propose(ctx, state.Command{Kind: state.KindPut, Request: put})
 		require.NoError(t, err)
 		slowest, puts = max(slowest, time.Since(start)), puts+1
-		view, err := backend{m}.Read(ctx)
+		view, err := m.Read(ctx)
 		require.NoError(t, err)
 		left, err := view.Range(all)
 		require.NoError(t, err)
@@ -159,8 +159,8 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	require.Less(t, ended.Sub(ending), last+15*time.Second)
 	require.Less(t, time.Since(ended), 15*time.Second)
 	require.Less(t, slowest, time.Second)
-	for _, each := range []*Server{m, members[(leader+2)%3]} {
-		_, err := backend{each}.Read(ctx) // waits until the follower has applied what the leader has
+	for _, each := range []*server{m, members[(leader+2)%3]} {
+		_, err := each.Read(ctx) // waits until the follower has applied what the leader has
 		require.NoError(t, err)
 		require.Empty(t, each.lessor.Leases())
 	}

@@ -69,7 +69,7 @@ func (l Limits) validate() error {
 
 // newGate creates the limits of client connections. It stays below the limit of open files, because a member that runs
 // out of file descriptors cannot write its WAL.
-func (s *Server) newGate() *listener.Gate {
+func (s *server) newGate() *listener.Gate {
 	l := s.cfg.Limits
 	connections := l.Connections
 	if files, limited := disk.OpenFilesLimit(); limited && files < uint64(connections)+reservedFiles {

@@ -27,7 +27,7 @@ type metrics struct {
 // etcd's default.
 const slowApply = 100 * time.Millisecond
 
-func (m *metrics) init(s *Server) {
+func (m *metrics) init(s *server) {
 	m.web = web.NewMetrics(s.collect)
 	disk := web.Doubling(0.001, 14) // as in etcd: 1 ms to 8 s
 	m.walSync = m.web.Histograms("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL writes, including the sync.", disk)()
@@ -64,7 +64,7 @@ func (m *metrics) leases(events []state.LeaseEvent) {
 }
 
 // collect reports the values of one scrape.
-func (s *Server) collect(e web.Emitter) {
+func (s *server) collect(e web.Emitter) {
 	s.collectRaft(e)
 	s.collectStore(e)
 	s.collectWatches(e)
@@ -74,7 +74,7 @@ func (s *Server) collect(e web.Emitter) {
 	s.collectMaintenance(e)
 }
 
-func (s *Server) collectMaintenance(e web.Emitter) {
+func (s *server) collectMaintenance(e web.Emitter) {
 	slowSyncs, handovers := s.watchdog.Stats()
 	checks, divergences := s.checker.Stats()
 	e.Counter("latchkey_slow_syncs_total", "WAL writes that took longer than an election timeout.", float64(slowSyncs))
@@ -94,7 +94,7 @@ func flag(b bool) float64 {
 	return 0
 }
 
-func (s *Server) collectRaft(e web.Emitter) {
+func (s *server) collectRaft(e web.Emitter) {
 	raft, ok := s.node.Stats()
 	if !ok {
 		return
@@ -117,11 +117,11 @@ func (s *Server) collectRaft(e web.Emitter) {
 	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(s.installed.Load()))
 }
 
-func (s *Server) collectStore(e web.Emitter) {
+func (s *server) collectStore(e web.Emitter) {
 	totals := s.store.Totals()
 	size, counts := totals.Size, totals.Counts
 	renewed, expired := s.lessor.Stats()
-	leases, auth := s.store.LeaseCount(), backend{s}.Auth().Revision()
+	leases, auth := s.store.LeaseCount(), s.Auth().Revision()
 	total, used := s.dir.Checkpoint.Size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
@@ -156,14 +156,14 @@ func (s *Server) collectStore(e web.Emitter) {
 	e.Gauge("latchkey_wal_segments", "Segment files of the WAL.", float64(w.Segments))
 }
 
-func (s *Server) collectWatches(e web.Emitter) {
+func (s *server) collectWatches(e web.Emitter) {
 	h := s.hub.Stats()
 	e.Gauge("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", float64(h.Streams))
 	e.Gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", float64(h.Watchers))
 	e.Gauge("etcd_debugging_mvcc_slow_watcher_total", "Groups of watchers that are catching up.", float64(h.Lagging))
 }
 
-func (s *Server) collectPeers(e web.Emitter) {
+func (s *server) collectPeers(e web.Emitter) {
 	p := s.peers.Stats()
 	me := hex(s.identity.MemberID)
 	for _, m := range s.cluster.Members() {
@@ -183,7 +183,7 @@ func (s *Server) collectPeers(e web.Emitter) {
 }
 
 // collectSecurity reports refused connections and certificate expiry.
-func (s *Server) collectSecurity(e web.Emitter) {
+func (s *server) collectSecurity(e web.Emitter) {
 	clients, monitors := s.security.gate.Stats(), s.security.monitors.Stats()
 	const refused = "latchkey_client_connections_refused_total"
 	const help = "Connections of clients that were closed because too many were open."
@@ -198,7 +198,7 @@ func (s *Server) collectSecurity(e web.Emitter) {
 	}
 }
 
-func (s *Server) collectClients(e web.Emitter) {
+func (s *server) collectClients(e web.Emitter) {
 	c := s.api.clients.Traffic()
 	held, refused := s.api.responses.Stats()
 	e.Gauge("latchkey_response_memory_bytes", "Memory that large responses hold until they are sent.", float64(held))

@@ -13,7 +13,7 @@ import (
 )
 
 // peerHandler passes what the transport receives to the parts of the member.
-type peerHandler struct{ s *Server }
+type peerHandler struct{ s *server }
 
 // Messages implements peer.Handler.
 func (h peerHandler) Messages(from uint64, ms []*raftpb.Message, more bool) {
@@ -64,7 +64,7 @@ func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error
 // openSnapshot opens the newest checkpoint for a follower. It may be newer
 // than the one that raft named: the message is changed to say so, which raft
 // allows because the follower answers with the index that it really has.
-func (s *Server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
+func (s *server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
 	snap, err := s.checkpointer.SnapshotFor(s.stopped, m.GetTo())
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (s *Server) openSnapshot(m *raftpb.Message) (peer.Snapshot, error) {
 
 // install runs on the appender's goroutine. The machine is replaced by the
 // applier between two batches, so nothing is applied to the old one.
-func (s *Server) install(snap *raftpb.Snapshot) error {
+func (s *server) install(snap *raftpb.Snapshot) error {
 	meta := snap.GetMetadata()
 	path, err := s.dir.Received.Claim(meta.GetIndex())
 	if err != nil {
@@ -102,7 +102,7 @@ func (s *Server) install(snap *raftpb.Snapshot) error {
 
 // adopt puts a machine that came from another member in place. Watchers keep
 // their next revision and read on from the new history.
-func (s *Server) adopt(m *state.Machine) {
+func (s *server) adopt(m *state.Machine) {
 	s.checker.Dismiss(m.Accusations())
 	if s.store.Auth().Revision() != m.Auth().Revision() {
 		s.api.tokens.Clear() // the entries that revoked them may have been skipped
@@ -112,7 +112,7 @@ func (s *Server) adopt(m *state.Machine) {
 
 func hex(id uint64) string { return fmt.Sprintf("%x", id) }
 
-func (s *Server) refuseLostData(reason error) {
+func (s *server) refuseLostData(reason error) {
 	if err := s.dir.MarkDataLost(reason); err != nil {
 		s.log.Error("cannot mark the data directory", "err", err)
 	}

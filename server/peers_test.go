@@ -12,7 +12,7 @@ import (
 // A checkpoint that raft does not want does not stay on the disk.
 func TestCheckpointThatNobodyWantsGoes(t *testing.T) {
 	t.Parallel()
-	m, err := Start(t.Context(), Config{
+	m, err := start(t.Context(), Config{
 		DataDir:          t.TempDir(),
 		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 	})

@@ -11,27 +11,23 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// backend adapts the Server to the rpc services, and keeps those methods out of
-// the exported API.
-type backend struct{ *Server }
-
 // Propose sends c through the log, as the caller of ctx, and waits until it is
 // applied here.
-func (b backend) Propose(ctx context.Context, c state.Command) (proto.Message, error) {
-	return b.api.guard.Propose(ctx, c, func(c state.Command) (proto.Message, error) {
-		return b.proposeAndWait(ctx, c)
+func (s *server) Propose(ctx context.Context, c state.Command) (proto.Message, error) {
+	return s.api.guard.Propose(ctx, c, func(c state.Command) (proto.Message, error) {
+		return s.proposeAndWait(ctx, c)
 	})
 }
 
-func (b backend) proposeAndWait(ctx context.Context, c state.Command) (proto.Message, error) {
-	full, err := b.quota.Admit(&c)
+func (s *server) proposeAndWait(ctx context.Context, c state.Command) (proto.Message, error) {
+	full, err := s.quota.Admit(&c)
 	if err != nil {
 		return nil, err
 	}
 	if full {
-		c = b.quota.Alarm()
+		c = s.quota.Alarm()
 	}
-	p, err := b.node.Propose(c, nil)
+	p, err := s.node.Propose(c, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -51,20 +47,20 @@ type refusal struct{ rpc.Completion }
 func (r refusal) Done(proto.Message, error) { r.Completion.Done(nil, rpc.ErrNoSpace) }
 
 // ProposeTo implements rpc.Async.
-func (b backend) ProposeTo(c state.Command, to rpc.Completion) error {
-	full, err := b.quota.Admit(&c)
+func (s *server) ProposeTo(c state.Command, to rpc.Completion) error {
+	full, err := s.quota.Admit(&c)
 	if err != nil {
 		return err
 	}
 	if full {
-		c, to = b.quota.Alarm(), refusal{to}
+		c, to = s.quota.Alarm(), refusal{to}
 	}
-	_, err = b.node.Propose(c, to)
+	_, err = s.node.Propose(c, to)
 	return err
 }
 
 // commandLimit is the size of the largest command that every member can receive.
-func (s *Server) commandLimit() int {
+func (s *server) commandLimit() int {
 	if s.cluster.Version() < state.ClusterVersion2 {
 		return min(s.cfg.MaxRequestBytes, peer.MaxCommandBytesV1)
 	}
@@ -72,53 +68,53 @@ func (s *Server) commandLimit() int {
 }
 
 // ReadTo implements rpc.Async.
-func (b backend) ReadTo(to rpc.Completion) error { return b.node.ConfirmTo(to) }
+func (s *server) ReadTo(to rpc.Completion) error { return s.node.ConfirmTo(to) }
 
 // Read returns a view with every write that completed before the call.
-func (b backend) Read(ctx context.Context) (*state.View, error) {
-	if err := b.node.Confirm(ctx); err != nil {
+func (s *server) Read(ctx context.Context) (*state.View, error) {
+	if err := s.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	return b.View(), nil
+	return s.View(), nil
 }
 
 // View returns what is applied here.
-func (b backend) View() *state.View {
-	b.metrics.reads.Add(1)
-	return b.store.View()
+func (s *server) View() *state.View {
+	s.metrics.reads.Add(1)
+	return s.store.View()
 }
 
 // Flush implements rpc.Async.
-func (b backend) Flush() { b.node.Flush() }
+func (s *server) Flush() { s.node.Flush() }
 
 // TryView implements rpc.Async.
-func (b backend) TryView() (*state.View, bool) {
-	view, ok := b.store.TryView()
+func (s *server) TryView() (*state.View, bool) {
+	view, ok := s.store.TryView()
 	if ok {
-		b.metrics.reads.Add(1)
+		s.metrics.reads.Add(1)
 	}
 	return view, ok
 }
 
 // FillHeader completes a response header.
-func (b backend) FillHeader(h *pb.ResponseHeader) {
-	h.ClusterId, h.MemberId = b.identity.ClusterID, b.identity.MemberID
-	h.RaftTerm = b.node.Term()
+func (s *server) FillHeader(h *pb.ResponseHeader) {
+	h.ClusterId, h.MemberId = s.identity.ClusterID, s.identity.MemberID
+	h.RaftTerm = s.node.Term()
 	if h.Revision == 0 {
-		h.Revision = b.store.Revision()
+		h.Revision = s.store.Revision()
 	}
 }
 
 // WaitCompacted waits for the sweep up to revision and for the checkpoint that
 // has dropped the same versions.
-func (b backend) WaitCompacted(ctx context.Context, revision int64) error {
-	done, err := b.node.Swept(revision)
+func (s *server) WaitCompacted(ctx context.Context, revision int64) error {
+	done, err := s.node.Swept(revision)
 	if err != nil {
 		return err
 	}
 	select {
 	case <-done:
-		return b.checkpointer.Save(ctx)
+		return s.checkpointer.Save(ctx)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

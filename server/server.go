@@ -24,8 +24,8 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
-// Server is one running member. All methods are safe for concurrent use.
-type Server struct {
+// server holds the parts of one member. It implements [Server], and what the rpc services need.
+type server struct {
 	// Immutable after Start.
 	cfg            Config
 	log            *slog.Logger
@@ -68,11 +68,7 @@ type lifecycle struct {
 	workers  sync.WaitGroup
 }
 
-// Start starts a member and returns once it listens; Ready tells when it has
-// joined its cluster. ctx limits only the start. The errors are one line each
-// and say what to change: a wrong field, an address in use, a data directory
-// that is locked, foreign (ErrForeignDataDir) or damaged (ErrDamagedDataDir).
-func Start(ctx context.Context, cfg Config) (*Server, error) {
+func start(ctx context.Context, cfg Config) (*server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -80,7 +76,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	s := &Server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
+	s := &server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
 	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
 	s.stopped, s.end = context.WithCancelCause(context.Background())
 	s.ready, s.done, s.stopping = make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -117,7 +113,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 const requestTimeoutBase = 5 * time.Second
 
 // open opens the data directory, and bootstraps the member if it is new.
-func (s *Server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
+func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 	m := s.cfg.Membership
 	if (m.Discovery.wanted() || m.DNS.wanted()) && datadir.HasMember(s.cfg.DataDir) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
@@ -130,7 +126,7 @@ func (s *Server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 }
 
 // run starts the member's goroutines; shutdown ends them.
-func (s *Server) run() {
+func (s *server) run() {
 	s.node.Start()
 	s.scheduler.Start()
 	s.workers.Go(s.checkpointer.Run)
@@ -147,7 +143,7 @@ func (s *Server) run() {
 }
 
 // serveClients serves the listeners once the member's data has passed its initial check.
-func (s *Server) serveClients(f *listener.Server, open []net.Listener) {
+func (s *server) serveClients(f *listener.Server, open []net.Listener) {
 	for _, l := range open {
 		s.workers.Go(func() {
 			if !s.checker.AwaitInitialCheck(s.stopped) {
@@ -160,7 +156,7 @@ func (s *Server) serveClients(f *listener.Server, open []net.Listener) {
 }
 
 // served ends the member if a listener has failed.
-func (s *Server) served(l net.Listener, err error) {
+func (s *server) served(l net.Listener, err error) {
 	if err != nil {
 		s.fail(fmt.Errorf("serve %s: %w", l.Addr(), err))
 	}
@@ -168,7 +164,7 @@ func (s *Server) served(l net.Listener, err error) {
 
 // fail stops the member at once, after an error that it cannot recover from. Nothing
 // is flushed and nothing is acknowledged after it.
-func (s *Server) fail(err error) {
+func (s *server) fail(err error) {
 	s.log.Error("stopping after a fatal error", "err", err)
 	s.end(err)
 }
@@ -178,13 +174,13 @@ const joinRetry = 20 * time.Millisecond
 
 // join publishes the member's name and addresses once there is a leader, and
 // then reports it ready. It then runs the cluster version upgrader.
-func (s *Server) join() {
+func (s *server) join() {
 	me := state.Member{
 		ID: s.identity.MemberID, Name: s.cfg.Name,
 		ClientURLs: s.listeners.advertiseClients(s.cfg),
 	}
 	for {
-		_, err := backend{s}.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})
+		_, err := s.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})
 		switch {
 		case err == nil:
 			if err := s.checker.CheckInitially(s.stopped); err != nil {

@@ -18,20 +18,19 @@ const (
 )
 
 // Hub implements rpc.WatchBackend.
-func (b backend) Hub() *watch.Hub { return b.hub }
+func (s *server) Hub() *watch.Hub { return s.hub }
 
 // Leaderless implements rpc.WatchBackend.
-func (b backend) Leaderless() <-chan struct{} { return b.node.Leaderless() }
+func (s *server) Leaderless() <-chan struct{} { return s.node.Leaderless() }
 
 // Stopping implements rpc.WatchBackend.
-func (b backend) Stopping() <-chan struct{} { return b.stopping }
+func (s *server) Stopping() <-chan struct{} { return s.stopping }
 
 // Members implements rpc.Node.
-func (b backend) Members() []state.Member { return b.store.Members() }
+func (s *server) Members() []state.Member { return s.store.Members() }
 
 // Status implements rpc.Node.
-func (b backend) Status() rpc.Status {
-	s := b.Server
+func (s *server) Status() rpc.Status {
 	total, _ := s.dir.Checkpoint.Size()
 	st := rpc.Status{
 		Leader: s.node.Leader(), Term: s.node.Term(), Applied: s.store.Applied(),
@@ -50,22 +49,15 @@ func (b backend) Status() rpc.Status {
 	return st
 }
 
-// ID returns the member's id, which is in every response header.
-func (s *Server) ID() uint64 { return s.identity.MemberID }
+func (s *server) ID() uint64 { return s.identity.MemberID }
 
-// InstalledCheckpoints returns how many snapshots from the leader this member
-// has installed since it started, because its log was too far behind.
-func (s *Server) InstalledCheckpoints() int64 { return s.installed.Load() }
+func (s *server) InstalledCheckpoints() int64 { return s.installed.Load() }
 
-// HasLeader reports whether the member knows a leader now.
-func (s *Server) HasLeader() bool { return s.node.Leader() != 0 }
+func (s *server) HasLeader() bool { return s.node.Leader() != 0 }
 
-// WaitLeader returns the id of the member that leads, once one does.
-func (s *Server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }
+func (s *server) WaitLeader(ctx context.Context) (uint64, error) { return s.node.WaitLeader(ctx) }
 
-// ClusterVersion returns the highest version of commands and file formats that all members of the cluster support, as
-// far as this member has applied the log. It only rises; a build that does not support it cannot be a member any more.
-func (s *Server) ClusterVersion() int { return int(s.cluster.Version()) }
+func (s *server) ClusterVersion() int { return int(s.cluster.Version()) }
 
 // Learner implements rpc.Node.
-func (b backend) Learner() bool { return b.cluster.Learner() }
+func (s *server) Learner() bool { return s.cluster.Learner() }

@@ -37,7 +37,7 @@ func (d *stallingDisk) resume() {
 
 // stallingMembers starts three members. They hand over after slowDisk, and their election
 // timeout is long enough for a loaded machine.
-func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *Config)) ([]*Server, []*stallingDisk) {
+func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *Config)) ([]*server, []*stallingDisk) {
 	disks := []*stallingDisk{{}, {}, {}}
 	members := threeMembers(t, func(i int, cfg *Config) {
 		cfg.ElectionTimeout, cfg.Checks.slowDisk = 500*time.Millisecond, slowDisk
@@ -57,7 +57,7 @@ func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *
 	return members, disks
 }
 
-func connectTo(t *testing.T, m *Server) *grpc.ClientConn {
+func connectTo(t *testing.T, m *server) *grpc.ClientConn {
 	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 	require.NoError(t, err)
@@ -65,7 +65,7 @@ func connectTo(t *testing.T, m *Server) *grpc.ClientConn {
 	return conn
 }
 
-func httpGet(t *testing.T, ctx context.Context, m *Server, path string) (code int, body string) {
+func httpGet(t *testing.T, ctx context.Context, m *server, path string) (code int, body string) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.listeners.client[0].Addr().String()+path, nil)
 	require.NoError(t, err)
 	req.Close = true
@@ -104,13 +104,13 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 	require.NoError(t, putOn(ctx, follower, "committed", "without the leader's disk"))
 
 	for began := time.Now(); time.Since(began) < (ttl+1)*time.Second; {
-		for _, m := range []*Server{leader, follower} {
+		for _, m := range []*server{leader, follower} {
 			got, err := m.lessor.Renew(ctx, 1)
 			require.NoError(t, err)
 			require.EqualValues(t, ttl, got)
 		}
 	}
-	view, err := backend{follower}.Read(ctx)
+	view, err := follower.Read(ctx)
 	require.NoError(t, err)
 	require.NotNil(t, view.Get("lease/000000"))
 	_, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte("stuck"), Serializable: true})
@@ -121,7 +121,7 @@ func TestStalledLeaderRenewsLeases(t *testing.T) {
 	require.Equal(t, http.StatusOK, code)
 
 	// A lease whose grant the leader has not applied is not reported as gone.
-	_, err = backend{follower}.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
+	_, err = follower.Propose(ctx, state.Command{Kind: state.KindLeaseGrant, Request: &pb.LeaseGrantRequest{ID: 2, TTL: 60}})
 	require.NoError(t, err)
 	time.AfterFunc(300*time.Millisecond, disks[at].resume) // longer than a renewal usually waits for the applier
 	got, err := follower.lessor.Renew(ctx, 2)

@@ -9,18 +9,11 @@ import (
 // drainTimeout limits how long a graceful stop waits for requests in flight.
 const drainTimeout = time.Second
 
-// Ready is closed once the member has joined its cluster: there is a leader,
-// and the member's addresses are published.
-func (s *Server) Ready() <-chan struct{} { return s.ready }
+func (s *server) Ready() <-chan struct{} { return s.ready }
 
-// Done is closed when nothing of the member runs any more; after ErrStalled
-// it is closed at once, because a goroutine that waits for the disk cannot be
-// interrupted.
-func (s *Server) Done() <-chan struct{} { return s.done }
+func (s *server) Done() <-chan struct{} { return s.done }
 
-// Err returns nil while the member runs, then the reason of its end:
-// ErrStopped, ErrKilled, or the failure that ended it.
-func (s *Server) Err() error {
+func (s *server) Err() error {
 	select {
 	case <-s.done:
 		return context.Cause(s.stopped)
@@ -29,12 +22,7 @@ func (s *Server) Err() error {
 	}
 }
 
-// Stop shuts the member down gracefully: its own client is closed, a leader hands over
-// to the most up-to-date follower, streams are ended so that clients move on,
-// requests in flight are answered, the state is written to the checkpoint. It
-// returns when all of it is over; ctx limits the wait for the hand-over and for
-// requests. Stopping twice is harmless.
-func (s *Server) Stop(ctx context.Context) error {
+func (s *server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
 		s.inProcess.close() // while there is a member that ends its sessions
 		s.node.HandOver(ctx, "the member stops")
@@ -52,17 +40,14 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
-// Kill ends the member abruptly, as a crash would: no leadership transfer, no
-// notice to clients, and no further writes. It is meant for tests and
-// demonstrations.
-func (s *Server) Kill() {
+func (s *server) Kill() {
 	s.end(ErrKilled)
 	<-s.done
 }
 
 // shutdown waits for the member's end and then stops its parts from the outside in: clients, peers, watches, the node,
 // the background workers, and last the files that all of them use.
-func (s *Server) shutdown() {
+func (s *server) shutdown() {
 	<-s.stopped.Done()
 	if stalled := errors.Is(context.Cause(s.stopped), ErrStalled); stalled {
 		close(s.done) // goroutines that wait for the disk may do so forever

@@ -13,14 +13,14 @@ import (
 func TestStopEndsItsClientsSessions(t *testing.T) {
 	t.Parallel()
 	cfg := Config{DataDir: t.TempDir(), ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"}}
-	s, err := Start(t.Context(), cfg)
+	s, err := start(t.Context(), cfg)
 	require.NoError(t, err)
 	_, err = s.Client().Session(t.Context())
 	require.NoError(t, err)
 	require.Len(t, s.lessor.Leases(), 1)
 	require.NoError(t, s.Stop(t.Context()))
 
-	s, err = Start(t.Context(), cfg)
+	s, err = start(t.Context(), cfg)
 	require.NoError(t, err)
 	<-s.Ready()
 	require.Empty(t, s.lessor.Leases())
@@ -37,7 +37,7 @@ func TestAloneItLeadsAtOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), cfg.ElectionTimeout/2)
 	defer cancel()
 	for range 2 {
-		s, err := Start(ctx, cfg)
+		s, err := start(ctx, cfg)
 		require.NoError(t, err)
 		_, err = s.WaitLeader(ctx)
 		require.NoError(t, err)

@@ -95,7 +95,7 @@ func (c Config) validateTLS() error {
 }
 
 // loadSecurity creates the connection limits, and reads or generates the certificates that are needed.
-func (s *Server) loadSecurity() (err error) {
+func (s *server) loadSecurity() (err error) {
 	s.security.gate = s.newGate()
 	s.security.monitors = listener.New(listener.Bounds{Connections: monitorsMax, HandshakeTimeout: s.cfg.Limits.HandshakeTimeout}, s.log)
 	if urls := s.cfg.clientURLs(); slices.ContainsFunc(urls, endpoint.IsSecure) {
@@ -116,7 +116,7 @@ func (s *Server) loadSecurity() (err error) {
 }
 
 // loadPolicy returns nil if no certificate is configured. It warns about those of urls that do not use TLS.
-func (s *Server) loadPolicy(settings secure.Settings, urls []string) (*secure.Policy, error) {
+func (s *server) loadPolicy(settings secure.Settings, urls []string) (*secure.Policy, error) {
 	if !settings.Configured() {
 		return nil, nil
 	}
@@ -133,7 +133,7 @@ func (s *Server) loadPolicy(settings secure.Settings, urls []string) (*secure.Po
 }
 
 // guard adds TLS and connection limits to the listeners that were opened for the distinct ones of urls.
-func (s *Server) guard(g *listener.Gate, open []net.Listener, urls []string) {
+func (s *server) guard(g *listener.Gate, open []net.Listener, urls []string) {
 	each := endpoint.Distinct(urls)
 	for i, l := range open {
 		switch u := each[min(i, len(each)-1)]; {
@@ -156,7 +156,7 @@ func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn
 }
 
 // peerSecure returns the TLS handshakes for peer connections.
-func (s *Server) peerSecure() peer.Secure {
+func (s *server) peerSecure() peer.Secure {
 	p := s.security.members
 	if p == nil {
 		return peer.Secure{}

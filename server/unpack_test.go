@@ -24,10 +24,10 @@ func TestStoppedMemberLeavesRowsOfEtcd(t *testing.T) {
 			put := &pb.PutRequest{Key: fmt.Append(nil, i)}
 			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 		}
-		_, err := backend{members[0]}.Propose(t.Context(), state.Command{Kind: state.KindTxn, Request: txn})
+		_, err := members[0].Propose(t.Context(), state.Command{Kind: state.KindTxn, Request: txn})
 		require.NoError(t, err)
 	}
-	rows := func(m *Server) (n int) {
+	rows := func(m *server) (n int) {
 		db, err := bolt.Open(filepath.Join(m.cfg.DataDir, "member", "snap", "db"), 0, &bolt.Options{ReadOnly: true})
 		require.NoError(t, err)
 		defer db.Close()

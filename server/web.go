@@ -6,7 +6,7 @@ import "context"
 const clusterVersion = "3.7.0"
 
 // webNode implements web.Node.
-type webNode struct{ backend }
+type webNode struct{ *server }
 
 // Alarms implements web.Node.
 func (n webNode) Alarms() []string {
