@@ -38,7 +38,7 @@ func TestTopicCommands(t *testing.T) {
 	require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--latest"))
 	require.Equal(t, "billing 0\n", sh.must("", "topic", "groups", "orders"))
 	require.Equal(t, "0\n", sh.must("", "topic", "trim", "orders"))
-	require.Equal(t, "3\n", sh.must("", "topic", "trim", "orders", "--max-messages=1"))
+	require.Regexp(t, `^[34]\n$`, sh.must("", "topic", "trim", "orders", "--max-messages=1"), "three and four share a key if they were one batch")
 	require.Equal(t, "once\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=1"))
 	sh.must("", "topic", "pub", "other/a", "x", "--unlimited")
 	require.Equal(t, "orders\nother/a\n", sh.must("", "topic", "list"))
