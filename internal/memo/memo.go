@@ -9,7 +9,8 @@ import (
 )
 
 // restFactor keeps a slow read from occupying the cluster: its result is used for at
-// least this many times as long as the read took, up to restMax.
+// least this many times as long as the read took, up to restMax. The shorter of the
+// last two reads counts, because a single slow one may have waited for an outage to end.
 const (
 	restFactor = 5
 	restMax    = time.Minute
@@ -32,6 +33,7 @@ type result[T any] struct {
 	done    chan struct{}
 	value   T
 	err     error
+	took    time.Duration // of the latest read that succeeded
 	expires time.Time
 }
 
@@ -55,14 +57,18 @@ func (v *Value[T]) Get(ctx context.Context, maxAge time.Duration, load func() (T
 			return zero, ctx.Err()
 		}
 	}
-	r = &result[T]{done: make(chan struct{})}
+	r = &result[T]{done: make(chan struct{}), took: restMax}
+	if last != nil {
+		r.took = last.took
+	}
 	v.loading = r
 	v.mu.Unlock()
 
 	defer v.finish(r)
 	start := time.Now()
 	if r.value, r.err = load(); r.err == nil {
-		maxAge = max(maxAge, min(restFactor*time.Since(start), restMax))
+		took := time.Since(start)
+		maxAge, r.took = max(maxAge, min(restFactor*min(took, r.took), restMax)), took
 		if v.Items != nil {
 			maxAge = max(maxAge, time.Duration(v.Items(r.value))*restPerItem)
 		}
@@ -113,13 +119,13 @@ func (m *Map[T]) Get(ctx context.Context, key string, maxAge time.Duration, load
 	return v.Get(ctx, maxAge, load)
 }
 
-// Prune frees the results that have expired.
+// Prune frees the results that expired more than a minute ago.
 func (m *Map[T]) Prune() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key, v := range m.values {
 		v.mu.Lock()
-		if v.loading == nil && v.last != nil && time.Now().After(v.last.expires) {
+		if v.loading == nil && v.last != nil && time.Since(v.last.expires) > restMax {
 			delete(m.values, key)
 		}
 		v.mu.Unlock()

@@ -41,3 +41,24 @@ func TestCallersShareOneReadAndSlowReadsRest(t *testing.T) {
 		require.Equal(t, 3, get(), "a read that began before Forget is not kept")
 	})
 }
+
+func TestAReadThatWaitedForAnOutageDoesNotRest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var v Value[int]
+		reads := 0
+		get := func(takes time.Duration) int {
+			time.Sleep(time.Second)
+			n, err := v.Get(t.Context(), time.Second, func() (int, error) {
+				time.Sleep(takes)
+				reads++
+				return reads, nil
+			})
+			require.NoError(t, err)
+			return n
+		}
+		require.Equal(t, 1, get(time.Millisecond))
+		require.Equal(t, 2, get(15*time.Second))
+		require.Equal(t, 3, get(2*time.Second), "one slow read is not a slow cluster")
+		require.Equal(t, 3, get(0), "two are")
+	})
+}
