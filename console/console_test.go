@@ -12,13 +12,16 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -272,6 +275,63 @@ func TestVisitorsHaveTheirOwnPermissions(t *testing.T) {
 	viewer.await("locks", 401)
 }
 
+func openEvents(ctx context.Context, t *testing.T, web *httptest.Server, path string) io.Reader {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+path, nil)
+	require.NoError(t, err)
+	r.Header.Set("Accept", "text/event-stream")
+	res, err := web.Client().Do(r)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = res.Body.Close() })
+	return res.Body
+}
+
+// awaitEvents returns a function that reads a stream until an event contains a text.
+func awaitEvents(t *testing.T, stream io.Reader) func(text string) {
+	lines := bufio.NewScanner(stream)
+	return func(text string) {
+		t.Helper()
+		for !strings.Contains(lines.Text(), text) {
+			require.True(t, lines.Scan(), "no event with %q", text)
+		}
+	}
+}
+
+func TestOutageIsShownWhileAPageIsRead(t *testing.T) {
+	t.Parallel()
+	var armed, down atomic.Bool
+	back := make(chan struct{})
+	conf := conformance.Intercept(func(ctx context.Context, req, _ any, send func() error) error {
+		if r, ok := req.(*pb.RangeRequest); ok && string(r.Key) == "shown/" && armed.CompareAndSwap(true, false) {
+			down.Store(true)
+			select {
+			case <-back:
+			case <-ctx.Done():
+			}
+			down.Store(false)
+		}
+		if down.Load() {
+			return errors.New("no route")
+		}
+		return send()
+	})
+	conf.Endpoints = servertest.One(t).Endpoints()
+	c, err := client.New(conf)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, c.Close()) })
+	put(t, c, "shown/greeting", "hello")
+	web := httptest.NewServer(open(t, c, Config{}).handler)
+	defer web.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), pageTimeout*2/3)
+	defer cancel()
+
+	await := awaitEvents(t, openEvents(ctx, t, web, "/keys?prefix=shown/"))
+	await("hello")
+	armed.Store(true)
+	await(`"trouble":`)
+	close(back)
+	await("hello")
+}
+
 func TestEventsFollowChangesAndOutages(t *testing.T) {
 	t.Parallel()
 	cluster := servertest.One(t)
@@ -282,24 +342,13 @@ func TestEventsFollowChangesAndOutages(t *testing.T) {
 	defer cancel()
 	var streams []io.Reader
 	for range streamsMax + 1 {
-		r, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+"/keys", nil)
-		require.NoError(t, err)
-		r.Header.Set("Accept", "text/event-stream")
-		res, err := web.Client().Do(r)
-		require.NoError(t, err)
-		defer func() { _ = res.Body.Close() }()
-		streams = append(streams, res.Body)
+		streams = append(streams, openEvents(ctx, t, web, "/keys"))
 	}
 	single, err := io.ReadAll(streams[streamsMax])
 	require.NoError(t, err, "a further tab does not keep one of the browser's connections")
 	require.Contains(t, string(single), "No keys")
 
-	lines := bufio.NewScanner(streams[0])
-	await := func(text string) {
-		for !strings.Contains(lines.Text(), text) {
-			require.True(t, lines.Scan(), "no event with %q", text)
-		}
-	}
+	await := awaitEvents(t, streams[0])
 	await("No keys")
 	put(t, c, "greeting", "hello")
 	await("hello")

@@ -2,9 +2,7 @@ package console
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"html/template"
 	"io"
 	"net/http"
@@ -16,7 +14,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -220,45 +217,6 @@ func (c *Console) writePage(w http.ResponseWriter, v view) {
 		{"Overview", "./"}, {"Queues", "queues"}, {"Topics", "topics"}, {"Locks", "locks"}, {"Elections", "elections"},
 		{"Barriers", "barriers"}, {"Services", "services"}, {"Keys", "keys"}, {"Leases", "leases"},
 	}, c.visitors.base.Prefix(), c.conf.ReadOnly})))
-}
-
-// serveEvents sends a page now and whenever it has changed.
-func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request, name string) {
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	defer context.AfterFunc(c.ctx, cancel)()
-	keep := c.countStream(r, 1) <= streamsMax
-	defer c.countStream(r, -1)
-
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no")
-	control := http.NewResponseController(w)
-	for last := (view{}); ctx.Err() == nil; backoff.Sleep(ctx, refreshEvery) {
-		v := c.view(r.WithContext(ctx), name)
-		event := ":\n\n" // a comment, so that a dead connection is noticed
-		if v != last {
-			data, err := json.Marshal(v)
-			if err != nil {
-				return
-			}
-			event, last = fmt.Sprintf("retry: %d\ndata: %s\n\n", refreshEvery.Milliseconds(), data), v
-		}
-		_ = control.SetWriteDeadline(time.Now().Add(pageTimeout)) // not every ResponseWriter has one
-		if _, err := io.WriteString(w, event); err != nil || control.Flush() != nil || !keep || v.Login {
-			return
-		}
-	}
-}
-
-func (c *Console) countStream(r *http.Request, delta int) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	host := hostOf(r.RemoteAddr)
-	n := c.streams[host] + delta
-	if c.streams[host] = n; n == 0 {
-		delete(c.streams, host)
-	}
-	return n
 }
 
 // link returns the relative URL of a page with pairs of parameter names and values.

@@ -111,7 +111,7 @@ func newVisitors(ctx context.Context, c *client.Client, conf Config) *visitors {
 // find returns the visitor with a session id, or errLoginNeeded. If the cluster is
 // unreachable it returns that error, together with the visitor if one is known.
 func (vs *visitors) find(ctx context.Context, id string) (*visitor, error) {
-	_, err := vs.auth.Get(ctx, checkEvery, vs.checkAuth)
+	err := vs.check(ctx)
 	vs.mu.Lock()
 	v, enabled := vs.anonymous, vs.authEnabled
 	if enabled {
@@ -137,6 +137,12 @@ func (vs *visitors) find(ctx context.Context, id string) (*visitor, error) {
 		return nil, errLoginNeeded
 	}
 	return v, nil
+}
+
+// check runs checkAuth at most once per checkEvery, and returns its error.
+func (vs *visitors) check(ctx context.Context) error {
+	_, err := vs.auth.Get(ctx, checkEvery, vs.checkAuth)
+	return err
 }
 
 // checkAuth asks whether authentication is on, and ends the visitors of the other mode.
@@ -219,7 +225,7 @@ func (vs *visitors) endLocked(id string) {
 // Its first check starts the sampling, so that charts have a history on the first visit.
 func (vs *visitors) maintain() {
 	for running := true; running; {
-		_, _ = vs.auth.Get(vs.ctx, checkEvery, vs.checkAuth) // find reports the error
+		_ = vs.check(vs.ctx) // find reports the error
 		running = backoff.Sleep(vs.ctx, 5*checkEvery)
 		vs.mu.Lock()
 		for id, v := range vs.sessions {
