@@ -10,9 +10,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // inBubble runs f with a cluster of n members and a client of it, on a clock of its own: hours take no time, and a
 // moment is exact. At the end everything must have stopped, or synctest fails the test.

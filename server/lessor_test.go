@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -108,7 +109,8 @@ func (c *skewedClock) install(_ int, cfg *Config) {
 // every lease its full TTL from the moment that it leads. The TTL is longer than
 // the slowest machine takes to grant them, and all but its end is skipped.
 func TestManyLeasesEndTogether(t *testing.T) {
-	const leases, ttl, last = manyLeases, 10 * time.Minute, 2 * time.Second
+	const ttl, last = 10 * time.Minute, 2 * time.Second
+	leases := testrun.Size(20_000, 100_000)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var clock skewedClock
@@ -146,7 +148,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 		require.NoError(t, err)
 		left, err := view.Range(all)
 		require.NoError(t, err)
-		if left.Count < leases && ended.IsZero() {
+		if left.Count < int64(leases) && ended.IsZero() {
 			ended = time.Now()
 			require.GreaterOrEqual(t, time.Since(ending), last, "leases ended early")
 		}

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
 // running counts the bubbles of parallel tests.
@@ -22,7 +24,7 @@ var running struct {
 
 // Test is [synctest.Test].
 func Test(t *testing.T, f func(*testing.T)) {
-	if raceEnabled {
+	if testrun.Race {
 		enter()
 		defer leave()
 	}

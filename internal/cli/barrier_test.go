@@ -13,6 +13,7 @@ import (
 )
 
 func TestGateCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready"))
 	require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready", "--wait=0"))
@@ -38,6 +39,7 @@ func TestGateCommands(t *testing.T) {
 
 // Two commands begin when both have come, and both ends wait for each other.
 func TestBarrierEnter(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	pipe := clitest.FIFO(t)
 	script := `echo "$LATCHKEY_BARRIER_INDEX $LATCHKEY_BARRIER_PARTIES $LATCHKEY_BARRIER_GENERATION $LATCHKEY_BARRIER_TOKEN"; `
@@ -59,6 +61,7 @@ func TestBarrierEnter(t *testing.T) {
 
 // One of two is cut off: the command of the other one is stopped.
 func TestBarrierEnterBreaks(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	script := "trap 'echo bye; exit 0' TERM; echo running; " + clitest.Busy
 	lines, stop := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script)
@@ -96,6 +99,7 @@ func TestBarrierEnterUsage(t *testing.T) {
 }
 
 func TestCounterCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Equal(t, "0\n", sh.must("", "counter", "get", "orders"))
 	require.Equal(t, "1\n", sh.must("", "counter", "add", "orders"))

@@ -71,6 +71,7 @@ func (s *shell) begin(args ...string) (lines *bufio.Scanner, stop func() int) {
 }
 
 func TestKeyCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Equal(t, "OK\n", sh.must("", "put", "greeting", "hello"))
 	require.Equal(t, "OK\n", sh.must("from\nstdin", "put", "config/a", "-"))
@@ -93,6 +94,7 @@ func TestKeyCommands(t *testing.T) {
 }
 
 func TestTxnCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	const text = "version(\"stock\") = 0\n\nput stock \"12 left\"\nget stock\n\nget stock --print-value-only\ndel stock\n"
 	require.Equal(t, "SUCCESS\n\nOK\n\nstock\n12 left\n", sh.must(text, "txn"))
@@ -103,6 +105,7 @@ func TestTxnCommand(t *testing.T) {
 }
 
 func TestWatchCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "put", "w/a", "1")
 	lines, stop := sh.begin("watch", "w/", "--prefix", "--rev=1")
@@ -117,6 +120,7 @@ func TestWatchCommand(t *testing.T) {
 }
 
 func TestLeaseCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	granted := jsonOf(t, sh.must("", "lease", "grant", "60", "--output=json"))
 	id := granted["id"].(string)
@@ -135,6 +139,7 @@ func TestLeaseCommands(t *testing.T) {
 }
 
 func TestClusterCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Contains(t, sh.must("", "status"), ", leader, ")
 	require.Contains(t, sh.must("", "status", "--cluster", "--output=table"), "ENDPOINT")
@@ -156,6 +161,7 @@ func TestNobodyThere(t *testing.T) {
 }
 
 func TestLockCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	out := sh.must("input", "lock", "jobs/a", "--", "/bin/sh", "-c", `echo "$LATCHKEY_LOCK_TOKEN $LATCHKEY_LOCK_KEY"; cat`)
 	require.Regexp(t, `^[1-9][0-9]* jobs/a/[0-9a-f]+\ninput$`, out)
@@ -172,6 +178,7 @@ func TestLockCommand(t *testing.T) {
 }
 
 func TestLockCommandContends(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	pipe := clitest.FIFO(t)
 	lines, _ := sh.begin("lock", "jobs/a", "--", "/bin/sh", "-c", "echo running; read x <"+pipe+"; echo $x")
@@ -194,6 +201,7 @@ func TestLockCommandContends(t *testing.T) {
 
 // Somebody deletes the key: the command is stopped, and the exit code says so.
 func TestLockCommandStopsWhatItRunsWhenTheLockIsLost(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, stop := sh.begin("lock", "jobs/a", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)
@@ -216,6 +224,7 @@ func jsonOf(t *testing.T, text string) map[string]any {
 
 // A lease is renewed as soon as there is a leader again, however long there was none.
 func TestKeepAliveOutlastsALeader(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	sh := &shell{t, c.Endpoints()[0]}
 	id := strings.Fields(sh.must("", "lease", "grant", "600"))[1]

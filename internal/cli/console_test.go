@@ -26,6 +26,7 @@ func consolePage(t *testing.T, lines *bufio.Scanner, page string) string {
 }
 
 func TestConsoleCommand(t *testing.T) {
+	t.Parallel()
 	s := newShell(t)
 	s.must("", "put", "app/greeting", "hello")
 	lines, stop := s.begin("console", "--listen=127.0.0.1:0", "--namespace=app/", "--read-only")

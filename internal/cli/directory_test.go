@@ -13,6 +13,7 @@ import (
 
 // The examples of the article that most people know etcd v2 from.
 func TestCommandsOfVersion2(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	fails := func(message string, args ...string) {
 		t.Helper()
@@ -53,6 +54,7 @@ func TestCommandsOfVersion2(t *testing.T) {
 }
 
 func TestTTLIsALeaseOfItsOwn(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "set", "k", "v", "--ttl=90")
 	key := jsonOf(t, sh.must("", "get", "k", "-w=json"))["keys"].([]any)[0].(map[string]any)
@@ -65,6 +67,7 @@ func TestTTLIsALeaseOfItsOwn(t *testing.T) {
 }
 
 func TestListDirectories(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, key := range []string{"a", "b/c/d", "b/e", "b0", "c/", "/x"} {
 		sh.must("", "put", key, "v")
@@ -90,6 +93,7 @@ func TestListDirectories(t *testing.T) {
 
 // A directory of more keys than a page has, with directories larger than that in it.
 func TestListPages(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	cl, err := client.New(client.Config{Endpoints: strings.Split(sh.endpoints, ",")})
 	require.NoError(t, err)
@@ -119,6 +123,7 @@ func TestListPages(t *testing.T) {
 }
 
 func TestWatchLikeVersion2(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	revision := func(out string) string { return cmdutil.Decimal(int64(jsonOf(t, out)["revision"].(float64))) }
 	first := revision(sh.must("", "put", "w/a", "1", "-w=json"))
@@ -140,6 +145,7 @@ func TestWatchLikeVersion2(t *testing.T) {
 }
 
 func TestExecWatchPassesOnTheExitCode(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "put", "k", "v")
 	code, _, errOut := sh.run("", "exec-watch", "k", "--rev=1", "--", "/bin/sh", "-c", "exit 9")
@@ -150,6 +156,7 @@ func TestExecWatchPassesOnTheExitCode(t *testing.T) {
 }
 
 func TestHealthCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Regexp(t, `^`+sh.endpoints+` is healthy: took = [0-9.]+[mµ]?s\n$`, sh.must("", "health"))
 	require.Contains(t, sh.must("", "endpoint", "health", "--cluster", "-w=json"), `"healthy":true`)

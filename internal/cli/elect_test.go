@@ -14,6 +14,7 @@ import (
 )
 
 func TestElectCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	out := sh.must("input", "elect", "svc", "me", "--", "/bin/sh", "-c",
 		`echo "$LATCHKEY_ELECTION_TERM $LATCHKEY_ELECTION_KEY"; cat`)
@@ -40,6 +41,7 @@ func untilStopped(t *testing.T) []string {
 }
 
 func TestElectionsAreObserved(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	code, _, errOut := sh.run("", "elect", "observe", "svc", "--once")
 	require.Equal(t, cmdutil.ExitError, code)
@@ -77,6 +79,7 @@ func TestElectionsAreObserved(t *testing.T) {
 // The leader is asked to step down in favour of another: its command ends, and
 // then the other's begins.
 func TestElectStepDown(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	first, stop := sh.begin(append([]string{"elect", "svc", "a"}, untilStopped(t)...)...)
 	require.True(t, first.Scan())

@@ -25,6 +25,7 @@ func (s *shell) fails(code int, args ...string) string {
 }
 
 func TestHabitsOfEtcdctl(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "set", "k", "v", "--ttl", "0")
 	for _, line := range []string{
@@ -42,6 +43,7 @@ func TestHabitsOfEtcdctl(t *testing.T) {
 }
 
 func TestNamespaceAndDenial(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, line := range []string{
 		"user add root:r", "role add root", "user grant-role root root", "user add ann:p", "role add a",
@@ -59,6 +61,7 @@ func TestNamespaceAndDenial(t *testing.T) {
 
 // Each line is handled when it arrives, and a signal ends a command that waits for input.
 func TestInputStreamsUntilASignal(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for line, streams := range map[string]bool{
 		"queue push q --lines": true, "topic pub t --unlimited": true, "queue push q": false, "put k -": false, "txn": false,
@@ -82,6 +85,7 @@ func TestInputStreamsUntilASignal(t *testing.T) {
 }
 
 func TestQueuesAndTopicsReadLinesAlike(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	const input = "\ufeffa\r\n\r\n \t\r\nb\r\n"
 	sh.must("", "queue", "create", "q", "--shards=1")
@@ -92,6 +96,7 @@ func TestQueuesAndTopicsReadLinesAlike(t *testing.T) {
 }
 
 func TestQueueCommandsSayWhatHappened(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "queue", "create", "q", "--priorities=2")
 	require.Contains(t, sh.fails(cmdutil.ExitError, "queue", "create", "q", "--shards=3"), "other settings")
@@ -113,6 +118,7 @@ func TestQueueCommandsSayWhatHappened(t *testing.T) {
 }
 
 func TestTopicGroupCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	offsets := strings.Fields(sh.must("a\nbad\nc\n", "topic", "pub", "t", "--unlimited", "--message-key=k"))
 	require.Equal(t, "a\n", sh.must("", "topic", "sub", "t", "--group=g", "--earliest", "--count=1"))
@@ -134,6 +140,7 @@ func TestTopicGroupCommands(t *testing.T) {
 }
 
 func TestTryNamesTheHolder(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, line := range []string{"lock l --owner=ann", "rwlock r --owner=ann", "semaphore s --limit=1 --owner=ann"} {
 		pipe := clitest.FIFO(t)

@@ -14,6 +14,7 @@ import (
 
 // An operator sees a lock, asks its holder and takes it away.
 func TestLocksCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Empty(t, sh.must("", "locks", "list"))
 	lines, stop := sh.begin("lock", "jobs/a", "--owner=w1", "--info=nightly", "--", "/bin/sh", "-c",
@@ -48,6 +49,7 @@ func TestLocksCommand(t *testing.T) {
 // A command that yields is stopped when somebody asks, and whoever asks can wait
 // for that.
 func TestLockCommandYields(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, stop := sh.begin("lock", "jobs/a", "--yield", "--delay=1m", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)
@@ -75,6 +77,7 @@ func TestLockCommandYields(t *testing.T) {
 
 // Those who have permits yield too, and whoever asks need not know what it is.
 func TestSemaphoreCommandYields(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, stop := sh.begin("semaphore", "builds", "--limit=2", "--yield", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)
@@ -99,9 +102,7 @@ func TestLockPassesSignalsOn(t *testing.T) {
 	for n, s := range []os.Signal{syscall.SIGTERM, syscall.SIGTERM, cmdutil.Endings()[len(cmdutil.Endings())-1]} {
 		require.True(t, lines.Scan())
 		require.Equal(t, strconv.Itoa(n), lines.Text())
-		self, err := os.FindProcess(os.Getpid())
-		require.NoError(t, err)
-		require.NoError(t, self.Signal(s))
+		signalSelf(t, s)
 	}
 	require.True(t, lines.Scan())
 	require.False(t, lines.Scan())
@@ -111,6 +112,7 @@ func TestLockPassesSignalsOn(t *testing.T) {
 
 // No time to wait is enough for what is free.
 func TestLockWithoutTimeToWait(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	require.Equal(t, "held\n", sh.must("", "lock", "jobs/a", "--wait=0", "--", "echo", "held"))
 	lines, _ := sh.begin("lock", "jobs/a", "--", "/bin/sh", "-c", "echo held; read x <"+clitest.FIFO(t))

@@ -12,6 +12,7 @@ import (
 // Once users are asked who they are, the commands say it with --user or by the
 // environment, and each user may do what his roles allow.
 func TestLogin(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "user", "add", "root:top")
 	sh.must("", "role", "add", "root")

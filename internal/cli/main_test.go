@@ -6,11 +6,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
-// signalSelf sends a signal to the test process.
+// signalSelf sends a signal to the test process, and so to every running command: the test must not be parallel.
 func signalSelf(t *testing.T, s os.Signal) {
 	t.Helper()
 	self, err := os.FindProcess(os.Getpid())

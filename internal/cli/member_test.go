@@ -17,6 +17,7 @@ import (
 // TestMemberCommands adds a member, starts it with the printed command, and goes
 // through the others.
 func TestMemberCommands(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
 	sh := &shell{t, strings.Join(c.Endpoints(), ",")}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -73,6 +74,7 @@ func TestMemberCommands(t *testing.T) {
 }
 
 func TestMemberCommandsSayWhyTheClusterRefuses(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	leader := c.Leader()
 	follower, other := (leader+1)%3, (leader+2)%3

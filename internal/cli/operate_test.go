@@ -61,6 +61,7 @@ func TestGatewayAndProxyOutliveAMember(t *testing.T) {
 }
 
 func TestStatusAndHealthFailOnTwoClusters(t *testing.T) {
+	t.Parallel()
 	both := &shell{t, servertest.One(t).Endpoints()[0] + "," + servertest.One(t).Endpoints()[0]}
 	for _, command := range []string{"status", "health", "endpoint health"} {
 		code, out, errOut := both.run("", strings.Fields(command)...)

@@ -33,6 +33,7 @@ func (sh *shell) jobs(args ...string) []listedJob {
 
 // Jobs are done by a command, whose exit code decides what becomes of them.
 func TestQueueCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	ids := strings.Fields(sh.must("", "queue", "push", "mail", "done", "dead"))
 	require.Len(t, ids, 2)
@@ -75,6 +76,7 @@ func TestQueueCommand(t *testing.T) {
 
 // Only push and work make a queue, and beside a Kubernetes only if they are told.
 func TestQueueCommandMakes(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, args := range []string{"list", "stats", "pause", "resume", "dead", "redrive", "purge"} {
 		code, _, errOut := sh.run("", "queue", args, "mial")
@@ -91,6 +93,7 @@ func TestQueueCommandMakes(t *testing.T) {
 }
 
 func TestQueueCommandPauses(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "queue", "push", "mail", "first")
 	require.Equal(t, "1\n", sh.must("", "queue", "purge", "mail"))
@@ -114,6 +117,7 @@ func TestQueueCommandPauses(t *testing.T) {
 // After the last job of --max the commands that run have the time that they take. After a
 // signal they have that of --drain, and what they did not do is for others.
 func TestQueueCommandLetsCommandsFinish(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	pipe := clitest.FIFO(t)
 	script := "exec 3<>" + pipe + `; trap 'echo stopped; exit 1' TERM
@@ -145,6 +149,7 @@ func TestQueueCommandLetsCommandsFinish(t *testing.T) {
 }
 
 func TestQueueWorkLimitsItsRate(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "queue", "push", "mail", "a", "b", "c", "d")
 	began := time.Now()
@@ -153,6 +158,7 @@ func TestQueueWorkLimitsItsRate(t *testing.T) {
 }
 
 func TestQueueWorkTrimsDeadLetters(t *testing.T) {
+	t.Parallel()
 	for flag, want := range map[string][]string{"--dead-max-count=1": {"new"}, "--dead-max-age=1ms": nil} {
 		t.Run(flag, func(t *testing.T) {
 			sh := newShell(t)
@@ -177,6 +183,7 @@ func TestQueueWorkTrimsDeadLetters(t *testing.T) {
 }
 
 func TestQueueWorkRefusesBadLimits(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, flag := range []string{"--rate=-1", "--rate=NaN", "--dead-max-age=-1s", "--dead-max-count=-1"} {
 		code, _, errOut := sh.run("", "queue", "work", "mail", flag, "--", "cat")

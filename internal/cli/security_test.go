@@ -15,6 +15,7 @@ import (
 
 // Command lines against a member that wants a certificate, by flags and by the environment.
 func TestClientFlagsForTLS(t *testing.T) {
+	t.Parallel()
 	a := certtest.New(t)
 	own, mine := a.Issue("server"), a.Issue("client")
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {

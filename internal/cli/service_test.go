@@ -12,6 +12,7 @@ import (
 )
 
 func TestServiceRegister(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	out := sh.must("input", "service", "register", "mail", "h:1", "--id=a", "--zone=east", "--weight=3", `--meta={"shard":7}`,
 		"--app-version=1.2", "--", "/bin/sh", "-c", `echo "$LATCHKEY_SERVICE_ID"; cat`)
@@ -43,6 +44,7 @@ func TestServiceUsage(t *testing.T) {
 // What is registered is listed and watched, and one that is drained from elsewhere
 // ends.
 func TestServiceDrain(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	events, _ := sh.begin("service", "watch", "mail", "--output=json")
 	next := func(want string) {
@@ -77,6 +79,7 @@ func TestServiceDrain(t *testing.T) {
 
 // Somebody else takes the id: the command is stopped.
 func TestServiceRegisterStopsWhatItRunsWhenTheIDIsLost(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, stop := sh.begin("service", "register", "mail", "h:1", "--id=a", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)
@@ -93,6 +96,7 @@ func TestServiceRegisterStopsWhatItRunsWhenTheIDIsLost(t *testing.T) {
 
 // Without a command: until interrupted. With a check: only while it is listening.
 func TestServiceRegisterAlone(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -110,6 +114,7 @@ func TestServiceRegisterAlone(t *testing.T) {
 
 // Without a command the id is what is printed, in the form that is asked for.
 func TestServiceRegisterPrintsTheID(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, _ := sh.begin("service", "register", "mail", "h:1", "--id=a", "--drain=0s", "--output=json")
 	require.True(t, lines.Scan())

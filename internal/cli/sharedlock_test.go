@@ -11,6 +11,7 @@ import (
 )
 
 func TestRWLockCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	pipe := clitest.FIFO(t)
 	lines, _ := sh.begin("rwlock", "jobs/a", "--shared", "--", "/bin/sh", "-c", "echo running; read x <"+pipe+"; echo $x")
@@ -44,6 +45,7 @@ func TestRWLockCommand(t *testing.T) {
 }
 
 func TestSemaphoreCommand(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	pipe := clitest.FIFO(t)
 	lines, _ := sh.begin("semaphore", "builds", "--limit=3", "--weight=2", "--", "/bin/sh", "-c",
@@ -81,6 +83,7 @@ func TestSemaphoreCommand(t *testing.T) {
 
 // Somebody deletes the key: the command is stopped, and told why.
 func TestSemaphoreCommandStopsWhatItRunsWhenPermitsAreLost(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	lines, stop := sh.begin("semaphore", "builds", "--limit=3", "--", "/bin/sh", "-c",
 		"trap 'echo bye; exit 0' TERM; echo running; "+clitest.Busy)

@@ -36,6 +36,7 @@ func stoppedMember(t *testing.T) (sh *shell, dataDir string) {
 }
 
 func TestBackupStatusRestore(t *testing.T) {
+	t.Parallel()
 	sh, dataDir := stoppedMember(t)
 	dir := filepath.Join(t.TempDir(), "backup")
 	file := filepath.Join(dir, "snapshot.db")

@@ -9,6 +9,7 @@ import (
 )
 
 func TestTopicCommands(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	code, _, errOut := sh.run("", "topic", "pub", "orders", "none")
 	require.Equal(t, cmdutil.ExitError, code)
@@ -61,6 +62,7 @@ func offsetOf(t *testing.T, sh *shell, n int) string {
 }
 
 func TestTopicCommandsFollow(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	sh.must("", "topic", "pub", "a", "old", "--unlimited")
 	lines, stop := sh.begin("topic", "sub", "a", "--earliest", "--output=table")
@@ -74,6 +76,7 @@ func TestTopicCommandsFollow(t *testing.T) {
 }
 
 func TestTopicCommandsRefuse(t *testing.T) {
+	t.Parallel()
 	sh := newShell(t)
 	for _, args := range [][]string{
 		{"topic", "sub", "a", "--earliest", "--since=1h"},

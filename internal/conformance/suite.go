@@ -10,7 +10,6 @@
 package conformance
 
 import (
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -22,16 +21,6 @@ const ShortTTL = 2 * time.Second
 
 // concurrency limits how many concurrent cases of one suite run at a time.
 const concurrency = 4
-
-// Size returns quick, or full if LATCHKEY_TEST_FULL is set, as `make regressions` does.
-// Quick values are a few rounds and time limits that hold on a busy machine; full values
-// are the figures in docs/regressions.md.
-func Size[T any](quick, full T) T {
-	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
-		return full
-	}
-	return quick
-}
 
 // Harness is the type on which a suite declares its own helpers.
 type Harness interface{ ~struct{ *Env } }

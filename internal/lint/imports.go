@@ -161,14 +161,14 @@ var Rules = map[string]Rule{
 	"recipes/fence/fencegrpc":       {Own: []string{"recipes/fence"}, External: []string{grpc}},
 	"recipes/internal/contender":    {Own: []string{"client", "recipes/internal/retry", "recipes/internal/naming"}},
 	"recipes/lock":                  {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
-	"recipes/lock/locktest":         {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/fence", "recipes/lock"}, External: []string{etcdAPI, grpc, testify}},
+	"recipes/lock/locktest":         {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "internal/testrun", "recipes/fence", "recipes/lock"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/election":              {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
 	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/election", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/cache":                 {Own: []string{"client", "recipes/internal/ephemeral"}},
 	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/cache"}, External: []string{etcdAPI, protobuf, testify}},
 
 	"recipes/barrier":             {Own: []string{"client", "recipes/fence", "recipes/internal/retry", "recipes/internal/naming"}},
-	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
+	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "internal/testrun", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/counter":             {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/counter"}, External: []string{etcdAPI, testify}},
 
@@ -228,10 +228,11 @@ var Rules = map[string]Rule{
 	"examples/discovery": {Own: []string{"client", "recipes/discovery", "recipes/discovery/discoverygrpc", "server"}, External: []string{grpc}},
 
 	"internal/backoff":  {},
-	"internal/bubble":   {},
+	"internal/bubble":   {Own: []string{"internal/testrun"}},
 	"internal/gateway":  {},
 	"internal/certtest": {},
 	"internal/lint":     {},
+	"internal/testrun":  {},
 }
 
 // CheckImports returns one sentence for each import of p that rules forbid,

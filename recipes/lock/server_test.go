@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/lock/locktest"
@@ -37,7 +37,7 @@ func newClient(t *testing.T, cluster *servertest.Cluster, cfg client.Config) *cl
 func TestOneClientHoldsManyLocks(t *testing.T) {
 	c, ctx := servertest.One(t).Client(), t.Context()
 	var sets []*lock.HeldSet
-	for i := range conformance.Size(12_000, 50_000) / 40 {
+	for i := range testrun.Size(12_000, 50_000) / 40 {
 		names := make([]string, 40)
 		for j := range names {
 			names[j] = fmt.Sprintf("object/%d-%d", i, j)

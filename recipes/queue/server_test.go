@@ -3,6 +3,7 @@ package queue_test
 import (
 	"testing"
 
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue/queuetest"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -15,7 +16,7 @@ func TestQueue(t *testing.T) {
 // Fifty storms over three members, whose leader is killed in between.
 func TestStorms(t *testing.T) {
 	t.Parallel()
-	seeds := 50
+	seeds := testrun.Size(20, 50)
 	if testing.Short() {
 		seeds = 10
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -20,7 +20,7 @@ const (
 	chaosKillPart = 12
 )
 
-var chaosGenerations = conformance.Size(60, 1000)
+var chaosGenerations = testrun.Size(60, 1000)
 
 // ledger is what the members of a cyclic barrier have done, to be compared with what they
 // were told.

@@ -15,12 +15,15 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/server"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Overlap()
+	goleak.VerifyTestMain(m)
+}
 
 // outage is one kind of trouble. It has passed when happen returns; happen calls
 // last to let it go on for outageTime while the calls are given work.
@@ -122,7 +125,7 @@ func (r *rig) revokeAll() {
 // resumeLimit is the time within which a call must be back at work: the longest
 // pause between two attempts, one TTL, and one round of the test's own probe. The
 // quick size allows for a busy machine.
-var resumeLimit = retry.MaxPause + sessionTTL + probeTime + conformance.Size(20*time.Second, 0)
+var resumeLimit = retry.MaxPause + sessionTTL + probeTime + testrun.Size(20*time.Second, 0)
 
 // TestEveryCallResumesAfterEveryOutage runs all calls side by side through each outage.
 func TestEveryCallResumesAfterEveryOutage(t *testing.T) {

@@ -205,7 +205,9 @@ func TestReaderOrder(t *testing.T) {
 	var entries, late, crashes, trimmed, compacted int
 	for seed := range *seeds {
 		w := newRun(int64(seed), mutation{})
-		require.Empty(t, w.check(t), "seed %d", seed)
+		bubble.Test(t, func(t *testing.T) { // the reader pauses after a compaction
+			require.Empty(t, w.check(t), "seed %d", seed)
+		})
 		entries += w.consumed
 		late += w.late
 		crashes += w.crashes

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/internal/conformance/fault"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -125,7 +126,7 @@ func testAllLost(t *testing.T, h *harness) {
 // stand still here.
 func testAllRandom(t *testing.T, h *harness) {
 	const clients, locks = 4, 5
-	rounds := conformance.Size(240, 100_000) / (2 * clients)
+	rounds := testrun.Size(240, 100_000) / (2 * clients)
 	names := []string{"k", "l", "m", "n", "o"}
 	witnesses := make([]conformance.Exclusion, locks)
 	var wg sync.WaitGroup

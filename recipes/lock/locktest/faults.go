@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/internal/conformance/fault"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -19,7 +20,7 @@ import (
 // The caller gives up while the create is under way: before it has reached the
 // server, and after it was executed but before the answer came. No key is left.
 func testCancelInFlight(t *testing.T, h *harness) {
-	rounds := conformance.Size(200, 10_000)
+	rounds := testrun.Size(200, 10_000)
 	var cancel context.CancelFunc
 	var w clienttest.Wire
 	round, created := 0, 0

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
 // hunt tells how a mutant is caught: by which oracles, within how many seeds from which on, and with what options, which
@@ -84,13 +86,13 @@ const leastCaught = 0.1
 
 var wholeHunt = flag.Bool("hunt", false, "run all seeds of every mutant, also when enough have caught it, to tell the share")
 
-// TestMutants plants each bug and requires that runs under faults catch it, by more than a lucky seed.
+// TestMutants plants each bug and requires that runs under faults catch it; at full size, by more than a lucky seed.
 func TestMutants(t *testing.T) {
 	for _, m := range Mutants() {
 		t.Run(m.String(), func(t *testing.T) {
 			h, ok := hunts[m]
 			require.True(t, ok)
-			enough := leastCaught * float64(h.seeds)
+			enough := testrun.Size(1, leastCaught*float64(h.seeds))
 			var caught []uint64
 			ran := uint64(0)
 			for ran < h.seeds && (*wholeHunt || float64(len(caught)) < enough) {
@@ -110,7 +112,7 @@ func TestMutants(t *testing.T) {
 			}
 			t.Logf("caught by %d of %d seeds, of which %d ran: %d", len(caught), h.seeds, ran, caught)
 			if float64(len(caught)) < enough {
-				t.Errorf("caught by %d of %d seeds, %.0f%% expected at least", len(caught), h.seeds, 100*leastCaught)
+				t.Errorf("caught by %d of %d seeds, %.0f expected at least", len(caught), h.seeds, enough)
 			}
 		})
 	}

@@ -3,12 +3,13 @@ package shard
 import (
 	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
 // expire ends sessions: soon those of workers that are no more, now and then one
@@ -287,12 +288,7 @@ func runSeed(seed int64, plant Fault) *sim {
 }
 
 // modelSeeds returns how many seeds of the model are run.
-func modelSeeds() int {
-	if os.Getenv("LATCHKEY_TEST_FULL") != "" {
-		return 1000
-	}
-	return 250
-}
+func modelSeeds() int { return testrun.Size(250, 1000) }
 
 func TestModel(t *testing.T) {
 	t.Parallel()
