@@ -28,6 +28,8 @@ const (
 	moment = 4 * time.Millisecond
 )
 
+var errSessionEnded = fmt.Errorf("%w: the session ended before a response arrived", client.ErrUncertain)
+
 // committer gathers calls into batches: what comes while others are under way is
 // the next batch. A call that is alone in its batch commits it itself. It starts no
 // goroutine that outlives its batch.
@@ -215,9 +217,13 @@ func (m *committer) commit(ch *chain, b *batch) error {
 			ch.session = nil      // a new chain
 			retry.Pause(b.ctx, n) // if the lease is the session's, that takes a moment to notice
 			continue
-		case err != nil && !again && !errors.Is(err, client.ErrUncertain) && b.ctx.Err() == nil && ch.session.Err() != nil:
-			ch.session = nil // it has ended, and nothing was executed: a new chain
-			continue
+		case err != nil && b.ctx.Err() == nil && ch.session.Err() != nil:
+			ended := ch.session.Err()
+			ch.session = nil
+			if again {
+				return fmt.Errorf("%w: %w", errSessionEnded, ended)
+			}
+			continue // nothing was executed: a new chain
 		case err != nil:
 			ch.session = nil
 			return certain(err, again)
@@ -235,7 +241,7 @@ func (m *committer) commit(ch *chain, b *batch) error {
 		case shard.Lost:
 			ch.session = nil
 			if again {
-				return fmt.Errorf("%w: the session ended before a response arrived", client.ErrUncertain)
+				return errSessionEnded
 			}
 		case shard.Stale: // the answer has told a newer revision
 		}
