@@ -114,6 +114,7 @@ func TestUpdateRunsAgainInAChangedCluster(t *testing.T) {
 }
 
 func TestOneAddressIsDialedAgainWhenItsMemberCannotServe(t *testing.T) {
+	t.Parallel()
 	for name, useless := range map[string]func(t *testing.T) string{
 		"no leader": func(t *testing.T) string {
 			cl := servertest.Three(t)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -144,23 +145,23 @@ func TestGrowAndShrinkUnderLoad(t *testing.T) {
 
 	l = startLoad(t, c.Endpoints(), "shrink")
 	survivor := c.Member(4)
-	for range 4 {
-		leader, gone := c.Leader(), 0
-		if c.Member(leader) == survivor {
-			for c.Member(gone) == nil {
-				gone++
-			}
-		} else {
-			gone = leader
-		}
-		m := c.Member(gone)
-		left, err := l.client.RemoveMember(ctx, m.ID())
+	all := []*server.Server{c.Member(0), c.Member(1), c.Member(2), c.Member(3)}
+	for others := slices.Clone(all); len(others) > 0; {
+		leader, err := survivor.WaitLeader(ctx)
 		require.NoError(t, err)
-		require.NotContains(t, left, m.ID())
-		requireEnds(t, m, server.ErrRemoved)
-		c.Kill(gone)
+		// The leader goes first, unless it is the survivor.
+		i := max(0, slices.IndexFunc(others, func(m *server.Server) bool { return m.ID() == leader }))
+		left, err := l.client.RemoveMember(ctx, others[i].ID())
+		require.NoError(t, err)
+		require.False(t, slices.ContainsFunc(left, func(m client.Member) bool { return m.ID == others[i].ID() }))
+		others = slices.Delete(others, i, i+1)
 		l.more(20)
 	}
+	for i, m := range all {
+		requireEnds(t, m, server.ErrRemoved)
+		c.Kill(i)
+	}
+	l.more(20)
 	members, err := l.client.Members(ctx)
 	require.NoError(t, err)
 	require.Len(t, members, 1)

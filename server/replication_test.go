@@ -18,6 +18,7 @@ import (
 func TestWhateverIsAcceptedIsReplicated(t *testing.T) {
 	for name, version := range map[string]int{"version 1": 1, "version 2": 2} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			ctx := testContext(t)
 			c := servertest.Three(t, servertest.WithConfig(func(cfg *server.Config) {
 				cfg.MaxRequestBytes, cfg.Membership.MaxClusterVersion = 32<<20, version

@@ -223,6 +223,7 @@ var simCases = []simCase{
 // A topic keeps no less than its limits, and no more than a tenth and a pass beyond
 // them, from seconds to a year and whatever one host's clock says.
 func TestRetentionOverAYear(t *testing.T) {
+	t.Parallel()
 	for _, c := range simCases {
 		for seed := range uint64(2) {
 			require.Empty(t, simulate(seed, c.r, c.pause, c.passes, c.skew, mutant{}), "%+v", c)
@@ -231,6 +232,7 @@ func TestRetentionOverAYear(t *testing.T) {
 }
 
 func TestRetentionMutants(t *testing.T) {
+	t.Parallel()
 	for name, m := range map[string]mutant{
 		"all neighbours are merged at once": {saved: func(h *history, _ *string) {
 			for i := 0; len(h.Segments) >= segmentsMax-i && i < segmentsMax/2; i++ {

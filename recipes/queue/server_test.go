@@ -25,13 +25,9 @@ func TestQueue(t *testing.T) {
 // Storms over three members, whose leader is killed in between.
 func TestStorms(t *testing.T) {
 	t.Parallel()
-	seeds := testrun.Size(20, 50)
-	if testing.Short() {
-		seeds = 10
-	}
 	c := servertest.Three(t)
 	down := -1
-	queuetest.Storm(t, c.Endpoints(), seeds, func(seed int) {
+	queuetest.Storm(t, c.Endpoints(), testrun.Size(10, 50), func(seed int) {
 		if down >= 0 {
 			c.Restart(down)
 			down = -1

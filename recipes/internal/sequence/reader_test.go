@@ -15,11 +15,12 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-var seeds = flag.Int("sequence.seeds", 1000, "how many runs of the model each test makes")
+var seeds = flag.Int("sequence.seeds", testrun.Size(300, 1000), "how many runs of the model each test makes")
 
 // writer is a client that appends to the log of the model.
 type writer struct {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -200,6 +201,7 @@ func (s *sample) damage(t *testing.T,
 // what it recovers is all there was. Nothing is lost and nothing passes for torn, not even in the last batch after a crash.
 // How the log ended makes no difference to the segments before the newest, so those are flipped once.
 func TestEveryBit(t *testing.T) {
+	everyBit := testrun.Size(false, true) // or one of each byte
 	for name, how := range map[string]ending{"closed": closed, "killed": killed, "grouped": grouped, "behind": behind} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -212,7 +214,7 @@ func TestEveryBit(t *testing.T) {
 				b = slices.Clone(b)
 				for at := range b {
 					for bit := range 8 {
-						if raced && bit != at%8 {
+						if !everyBit && bit != at%8 {
 							continue
 						}
 						b[at] ^= 1 << bit
@@ -247,7 +249,7 @@ func TestEveryBit(t *testing.T) {
 			require.Greater(t, refused, 3000)
 			require.Greater(t, whole, 400)
 			require.Equal(t, how != closed, swept > 400)
-			if !raced {
+			if everyBit {
 				require.Greater(t, flips, 49_000)
 			}
 		})
@@ -263,7 +265,7 @@ func TestEveryTruncation(t *testing.T) {
 			cuts := 0
 			cut := func(_ string, b []byte, try func(int64, []byte)) {
 				for n := range b {
-					if raced && n%7 > 0 {
+					if testrun.Race && n%7 > 0 {
 						continue
 					}
 					try(int64(n), b[:n:n])

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 // fewer is how many of n seeds are run: all, or some of them with the race detector, for which there is little to find in
 // one goroutine.
 func fewer(n uint64) uint64 {
-	if raced {
+	if testrun.Race {
 		return max(2, n/6)
 	}
 	return n

@@ -1,6 +1,0 @@
-//go:build race
-
-package wal_test
-
-// raced says that the race detector is on, which makes opening a log ten times slower.
-const raced = true
