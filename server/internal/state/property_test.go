@@ -124,9 +124,8 @@ func shortRun(t *rapid.T) {
 func TestMachineAgreesWithModelForLong(t *testing.T) {
 	const runs, steps = 25, 250
 	met := tally{}
-	for range runs {
-		seed := rand.Uint64()
-		t.Logf("seed %#x", seed)
+	for seed := range uint64(runs) {
+		t.Logf("seed %d", seed)
 		r := rand.New(rand.NewPCG(seed, 0))
 		newWorld(t, func(n int, _ string) int { return r.IntN(n) }, met).run(steps)
 	}
