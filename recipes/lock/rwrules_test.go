@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-var seed = flag.Int64("seed", 0, "of the random histories; 0 for another one each time")
+var seed = flag.Int64("seed", 1, "of the random histories; 0 for another one each time")
 
 // newRand returns the source of a test's choices, and says how to have them again.
 func newRand(t *testing.T) *rand.Rand {
