@@ -60,9 +60,10 @@ const (
 // without anybody's help; what an operator does besides is no error.
 func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	t.Parallel() // it mostly waits
+	const pageBytes = 4096
 	ctx := testContext(t)
 	quota := func(cfg *server.Config) {
-		cfg.QuotaBytes = int64(13 * os.Getpagesize())
+		cfg.QuotaBytes = 13 * pageBytes
 		server.SetQuotaHold(cfg, 2*time.Second)
 	}
 	c := servertest.Three(t, servertest.WithConfig(quota))
@@ -70,7 +71,7 @@ func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	m := dial(t, c.Endpoints()[follower])
 	_, err := m.Put(ctx, put("1st", strings.Repeat("a", 64)))
 	require.NoError(t, err)
-	page := strings.Repeat("b", os.Getpagesize())
+	page := strings.Repeat("b", pageBytes)
 	for i := 0; err == nil; i++ {
 		require.Less(t, i, 50, "the quota refuses nothing")
 		_, err = m.Put(ctx, put("2nd", page))
@@ -102,16 +103,17 @@ func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	require.Empty(t, list.Alarms)
 
 	// Live data is not cut, so the alarm stays until something is deleted.
-	for i := 0; ; i++ {
-		if _, err = m.Put(ctx, put(fmt.Sprint("live", i), page)); err == nil {
-			continue
-		}
-		requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-		require.Less(t, i, 1000)
-		if list, err = m.Alarm(ctx, alarmRequest(alarmGet, 0, 0)); err == nil && len(list.Alarms) > 0 && i > 100 {
-			break
-		}
+	for i := range 11 { // with "2nd", too much for the alarm to clear
+		until(t, ctx, "history makes room", func() bool {
+			_, err := m.Put(ctx, put(fmt.Sprint("live", i), page))
+			return err == nil
+		})
 	}
+	_, err = m.Put(ctx, put("live11", page))
+	requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
+	list, err = m.Alarm(ctx, alarmRequest(alarmGet, 0, 0))
+	require.NoError(t, err)
+	require.Len(t, list.Alarms, 1)
 	require.Equal(t, pb.AlarmType_NOSPACE, list.Alarms[0].Alarm)
 	_, err = m.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put("x", "y")}}}})
 	requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
