@@ -35,7 +35,7 @@ type Member struct {
 }
 
 // Cluster returns the state of the members. Without a quorum it still asks the members
-// that it knew, and returns their answers together with the error.
+// that it knew, and returns their responses together with the error.
 func (s *Sampler) Cluster(ctx context.Context) (Cluster, error) {
 	return s.cluster.Get(ctx, s.conf.Interval, s.readCluster)
 }

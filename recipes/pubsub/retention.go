@@ -19,7 +19,7 @@ type Retention struct {
 	Interest bool `json:"interest,omitempty"`
 }
 
-// String returns the bounds.
+// String returns the limits.
 func (r Retention) String() string {
 	var parts []string
 	if r.Age > 0 {
