@@ -108,7 +108,7 @@ func (o *overviewPage) addMembers() {
 		switch {
 		case m.Err != nil && !notAsked:
 			row.Role = "down"
-			o.add(critical, subject, "", "does not answer")
+			o.add(critical, subject, "", "does not respond")
 		case m.ID == o.Leader:
 			row.Role = "leader"
 			o.LeaderRow = row

@@ -44,7 +44,7 @@ func TestFindings(t *testing.T) {
 		got = append(got, f.Subject+" "+f.Text)
 	}
 	require.Equal(t, []string{
-		"Member down does not answer",
+		"Member down does not respond",
 		"Member slow is 5,000 log entries behind",
 		"Alarm NOSPACE is raised on member 3",
 		"Storage is 85% full: delete keys or raise the quota",

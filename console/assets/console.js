@@ -72,7 +72,7 @@ function connect() {
   };
   source.onerror = () => {
     // The server may end a stream after an event. That is no failure.
-    if (!heard) trouble("The console does not answer.");
+    if (!heard) trouble("The console does not respond.");
     heard = false;
     if (source.readyState === EventSource.CLOSED) setTimeout(() => source === stream && connect(), 2000);
   };

@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           description: "The others serve as long as they are a majority. See its log: the last line says why it ended."
       - alert: LatchkeyMajorityAtRisk
         expr: |

@@ -356,7 +356,7 @@ func failures(b tab, members []*server.Server) {
 			survivor = m
 		}
 	}
-	b.see("#attention", "does not answer")
+	b.see("#attention", "does not respond")
 	b.wait("document.querySelector('[data-role=down]') && document.querySelector('[data-role=leader]') && document.getElementById('trouble').hidden")
 	survivor.Kill()
 	b.see("#trouble", "unreachable")

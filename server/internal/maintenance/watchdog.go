@@ -62,11 +62,11 @@ func (w *Watchdog) Observe(s node.SlowWrite) {
 	if s.ID != w.write {
 		w.write, w.outpaced = s.ID, time.Time{}
 		w.slowWrites++
-		w.cfg.Logger.Warn("the log's disk is slow", "waited", s.Took, "leading", leading)
+		w.cfg.Logger.Warn("WAL writes are slow", "waited", s.Took, "leading", leading)
 	}
 	if s.Took > w.cfg.StallTimeout && !w.failed {
 		w.failed = true
-		w.cfg.Fail(fmt.Errorf("%w: one write of the log has taken %s", ErrStalled, s.Took.Round(time.Millisecond)))
+		w.cfg.Fail(fmt.Errorf("%w: one WAL write has taken %s", ErrStalled, s.Took.Round(time.Millisecond)))
 	}
 	// Without a quorum that is ahead of this disk, no other member could be elected.
 	if w.failed || w.handingOver || !leading || s.Raft.Commit <= s.Raft.Durable {

@@ -23,7 +23,7 @@ var reconnectDelays = backoff.Policy{Min: 20 * time.Millisecond, Max: 250 * time
 
 var (
 	errSilent      = errors.New("peer stopped responding")
-	errOpenTimeout = errors.New("peer does not answer the handshake")
+	errOpenTimeout = errors.New("peer does not respond to the handshake")
 	errNoURL       = errors.New("peer has no usable URL")
 	errEnded       = errors.New("the other side ended the connection")
 	errBroken      = errors.New("the connection broke; the call may have been handled")
