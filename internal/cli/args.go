@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/daemon"
 )
 
 // commandLine rewrites a command line that begins with a flag. Connection flags may precede a client command, as for
@@ -26,6 +27,9 @@ func commandLine(root *cobra.Command, args []string) ([]string, error) {
 	case slices.Contains([]string{"-h", "--h", "-help", "--help"}, rest[0]):
 		return append([]string{"help"}, rest[1:]...), nil
 	case strings.HasPrefix(rest[0], "-"), rest[0] == "server":
+		if err := checkServerLine(root, rest); err != nil {
+			return nil, err
+		}
 		return append([]string{"server"}, args...), nil
 	}
 	// A command that connects to nothing ignores these flags, so that they can be part of a shell alias.
@@ -37,6 +41,20 @@ func commandLine(root *cobra.Command, args []string) ([]string, error) {
 		}
 	}
 	return append(line, rest...), nil
+}
+
+// checkServerLine returns an error if args begin with a flag that the server does not have, and name another command.
+func checkServerLine(root *cobra.Command, args []string) error {
+	flag, _, _ := strings.Cut(args[0], "=")
+	if flag == "server" || daemon.HasFlag(strings.TrimLeft(flag, "-")) {
+		return nil
+	}
+	for i := range args {
+		if c, _, _ := root.Find(args[i:]); c != root && c.Name() != "server" && !strings.HasPrefix(args[i], "-") {
+			return cmdutil.UsageErrorf("%s cannot precede the command: %s --help lists the flags", flag, c.CommandPath())
+		}
+	}
+	return nil
 }
 
 type flagValue struct{ name, value string }

@@ -86,7 +86,7 @@ func TestBarrierEnterUsage(t *testing.T) {
 		{"barrier enter job -- true", "--count 0: give the number of processes"},
 		{"barrier enter job --count=2", "a command after --"},
 		{"barrier enter job --count=2 --on-loss=cry -- true", `--on-loss "cry": choose break, wait or shrink`},
-		{"counter add", "takes a name and at most one number, not 0 arguments"},
+		{"counter add", "takes 1 or 2 arguments, not 0"},
 		{"counter add a x", `"x" is not a 64-bit integer`},
 		{"counter set a", "takes NAME and NUMBER"},
 		{"counter next a --count=0", "--count 0: at least 1"},

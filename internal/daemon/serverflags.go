@@ -67,6 +67,12 @@ func findFlag(name string) (serverFlag, bool) {
 	return serverFlag{}, false
 }
 
+// HasFlag reports whether the server has a flag with this name.
+func HasFlag(name string) bool {
+	_, ok := findFlag(name)
+	return ok
+}
+
 // ParseFlags reads flags in the syntax of Go's flag package (-f and --f, the
 // value behind = or a space, the last one wins) and, for what they do not set,
 // the environment, given as "NAME=value". If either names a configuration file,

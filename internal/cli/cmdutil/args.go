@@ -39,6 +39,14 @@ func FlagError(c *cobra.Command, err error) error {
 	return UsageErrorf("%w: see %s --help", err, c.CommandPath())
 }
 
+// Arguments returns a number of arguments in words.
+func Arguments(n int) string {
+	if n == 1 {
+		return "1 argument"
+	}
+	return fmt.Sprintf("%d arguments", n)
+}
+
 // Exactly checks the arguments of a command against the names in its use line.
 func Exactly(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
@@ -49,7 +57,7 @@ func Exactly(names ...string) cobra.PositionalArgs {
 		if len(names) > 0 {
 			want = strings.Join(names, " and ")
 		}
-		return UsageErrorf("%s takes %s, not %d arguments: %s", c.CommandPath(), want, len(args), c.UseLine())
+		return UsageErrorf("%s takes %s, not %s: %s", c.CommandPath(), want, Arguments(len(args)), c.UseLine())
 	}
 }
 

@@ -264,7 +264,7 @@ func parseFlags(name string, args []string, bind func(*pflag.FlagSet), want int)
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if f.NArg() != want {
-		return nil, fmt.Errorf("%s takes %d arguments, not %d", name, want, f.NArg())
+		return nil, fmt.Errorf("%s takes %s, not %d", name, cmdutil.Arguments(want), f.NArg())
 	}
 	return f.Args(), nil
 }

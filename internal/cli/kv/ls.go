@@ -25,12 +25,7 @@ however deep.`,
 		Example: `  latchkey ls
   latchkey ls /config
   latchkey ls /config --recursive --output=json`,
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) > 1 {
-				return cmdutil.UsageErrorf("%s takes one directory at most, not %d arguments: %s", c.CommandPath(), len(args), c.UseLine())
-			}
-			return nil
-		},
+		Args: cmdutil.Between(0, 1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if flags.serializable && flags.consistent {
 				return errConsistency

@@ -114,14 +114,14 @@ func TestReadTxnPromptsBeforeEachBlock(t *testing.T) {
 func TestParseTxnOperations(t *testing.T) {
 	tests := []struct{ text, want string }{
 		{"get a --prefix --limit 3", ""},
-		{"get", "get takes 1 arguments, not 0"},
+		{"get", "get takes 1 argument, not 0"},
 		{"get a --perfix", "get: unknown flag: --perfix"},
 		{"put a", "put takes 2 arguments, not 1"},
 		{"put a -- -1", ""},
 		{"put a b --lease=12ab", ""},
 		{"put a b --lease=zz", `put: "zz" is not the id of a lease, such as 694d77aa9e38260f`},
 		{"del a --prefix", ""},
-		{"del a b", "del takes 1 arguments, not 2"},
+		{"del a b", "del takes 1 argument, not 2"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.text, func(t *testing.T) {

@@ -58,12 +58,7 @@ func newCounterAdd(a *app) *cobra.Command {
 		Long:  "Add a number, 1 if none is given, exactly once, and print the sum. A negative one goes after --.",
 		Example: `  latchkey counter add orders
   latchkey counter add stock/4711 -- -3`,
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) < 1 || len(args) > 2 {
-				return cmdutil.UsageErrorf("%s takes a name and at most one number, not %d arguments: %s", c.CommandPath(), len(args), c.UseLine())
-			}
-			return nil
-		},
+		Args: cmdutil.Between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			d := int64(1)
 			if len(args) > 1 {

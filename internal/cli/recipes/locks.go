@@ -36,7 +36,7 @@ func (a *app) locksList() *cobra.Command {
 		Long: `Print the names below PREFIX that are held, or all. They are found by the form of their keys, NAME/LEASE, which
 elections have as well.`,
 		Example: "  latchkey locks list jobs/ --output=table",
-		Args:    cobra.MaximumNArgs(1),
+		Args:    cmdutil.Between(0, 1),
 		RunE: func(c *cobra.Command, args []string) error {
 			prefix := ""
 			if len(args) > 0 {

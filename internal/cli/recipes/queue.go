@@ -124,7 +124,7 @@ for byte. With --lines, each line that is not blank is a job, and is enqueued as
   latchkey queue push urls --lines <urls.txt`,
 		Args: someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := cmdutil.NotNegative(c.Flags(), "delay", "job-timeout"); err != nil {
+			if err := cmdutil.NotNegative(c.Flags(), "delay", "ttl", "job-timeout", "attempts"); err != nil {
 				return err
 			}
 			return a.openQueue(c.Context(), args[0], beside(flags.kubernetes), func(q *queue.Queue[[]byte]) error {

@@ -85,7 +85,7 @@ func newTopicList(a *app) *cobra.Command {
 		Long: `List topics, with what they keep. In a pattern, * stands for one segment of a name, and ** at its end for one or more.
 Without a pattern all are listed.`,
 		Example: "  latchkey topic list\n  latchkey topic list 'chat/*' --output=json",
-		Args:    cobra.MaximumNArgs(1),
+		Args:    cmdutil.Between(0, 1),
 		RunE: func(c *cobra.Command, args []string) error {
 			pattern := strings.Join(append(args, "**")[:1], "")
 			return a.WithClient(func(cl *client.Client) error {

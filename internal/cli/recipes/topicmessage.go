@@ -34,7 +34,7 @@ created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or 
 		Example: `  latchkey topic pub orders '{"id":7}' --message-key=customer-3
   latchkey topic pub orders '{"id":7}' --max-age=24h        # makes the topic
   latchkey topic pub orders --header=source=import < orders.jsonl`,
-		Args: cobra.RangeArgs(1, 2),
+		Args: cmdutil.Between(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			options, err := flags.topic(c)
 			if err != nil {
