@@ -152,3 +152,17 @@ func TestTryNamesTheHolder(t *testing.T) {
 		require.False(t, lines.Scan())
 	}
 }
+
+func TestSignalEndsTheWaitForAConfigFile(t *testing.T) {
+	pipe := clitest.FIFO(t)
+	ctx, cancel := context.WithCancelCause(t.Context())
+	code := make(chan int)
+	go func() {
+		code <- run(ctx, &cmdutil.App{Out: io.Discard, ErrOut: io.Discard}, []string{"server", "--config-file=" + pipe})
+	}()
+	feed, err := os.OpenFile(pipe, os.O_WRONLY, 0) // returns when the server reads
+	require.NoError(t, err)
+	cancel(cmdutil.Interrupted{Signal: syscall.SIGTERM})
+	require.Equal(t, 143, <-code)
+	require.NoError(t, feed.Close())
+}

@@ -1,14 +1,19 @@
 package cli
 
 import (
+	"bufio"
+	"context"
+	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 func TestServiceRegister(t *testing.T) {
@@ -121,4 +126,21 @@ func TestServiceRegisterPrintsTheID(t *testing.T) {
 	require.Equal(t, map[string]any{"id": "a"}, jsonOf(t, lines.Text()))
 	sh.must("", "service", "drain", "mail", "a")
 	require.False(t, lines.Scan())
+}
+
+func TestServiceRegisterEndsWithoutACluster(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.One(t)
+	sh := &shell{t, cluster.Endpoints()[0]}
+	printed, out := io.Pipe()
+	ctx, cancel := context.WithCancelCause(t.Context())
+	code := make(chan int, 1)
+	go func() {
+		defer out.Close()
+		code <- run(ctx, sh.app(nil, out, io.Discard), strings.Fields("service register mail h:1 --drain=0s --timeout=1s"))
+	}()
+	require.True(t, bufio.NewScanner(printed).Scan())
+	cluster.Kill(0)
+	cancel(cmdutil.Interrupted{Signal: syscall.SIGTERM})
+	require.Equal(t, 143, <-code)
 }

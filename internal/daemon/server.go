@@ -60,7 +60,7 @@ func newGRPCProxyCommand() *cobra.Command {
 
 // runServer runs a member until a signal or a fatal error ends it.
 func (a *app) runServer(ctx context.Context, args []string) error {
-	o, err := ParseFlags(args, a.Environ)
+	o, err := cmdutil.Await(ctx, func() (Options, error) { return ParseFlags(args, a.Environ) }) // the file may be a pipe
 	switch {
 	case err != nil:
 		return err

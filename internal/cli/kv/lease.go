@@ -144,7 +144,7 @@ func (a *app) keepAlive(ctx context.Context, cl *client.Client, id client.LeaseI
 				return err
 			}
 			pause.Reset(lease.TTL / renewalsPerTTL)
-		case !once && isPassing(err):
+		case !once && isPassing(err) && ctx.Err() == nil:
 			a.Notef("%s; trying again", cmdutil.MessageOf(err))
 			pause.Reset(time.Second)
 		default:

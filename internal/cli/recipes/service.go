@@ -153,7 +153,7 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 		o.id = rand.Text()
 	}
 	k := newRegistrar(ctx)
-	go k.keep(ctx, c, o.instance(name, addr), o.options(addr), a.Timeout)
+	go k.keep(ctx, c, o.instance(name, addr), o, a.Timeout)
 	code, err := cmdutil.ExitFailed, error(nil)
 	// What is not there before it listens cannot be waited for before it is started.
 	if o.check && len(argv) > 0 {
@@ -231,14 +231,14 @@ func (k *registrar) finish() {
 
 // keep registers the instance, and takes it out when the command has ended.
 func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Instance[json.RawMessage],
-	opts []discovery.RegisterOption, timeout time.Duration,
+	o registerOptions, timeout time.Duration,
 ) {
 	defer close(k.ended)
 	defer k.lose(nil)
 	registering, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(k.stop, func() { cancel(context.Cause(k.stop)) })()
-	r, err := discovery.Register(registering, c, in, opts...)
+	r, err := discovery.Register(registering, c, in, o.options(in.Addr)...)
 	k.registered <- err
 	if err != nil {
 		if i, ok := cmdutil.SignalOf(ctx); ok {
@@ -249,6 +249,11 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 		<-k.finished
 		return
 	}
+	drain := func() {
+		bounded, cancel := context.WithTimeout(k.stop, timeout+o.drain) // Drain itself waits through an outage
+		defer cancel()
+		_ = r.Drain(bounded) // watchers that cannot be told find out when the key is gone
+	}
 	why := cmdutil.Interrupted{Signal: syscall.SIGTERM}
 	select {
 	case <-k.finished:
@@ -256,10 +261,10 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 		k.lose(context.Cause(r.Context()))
 	case <-ctx.Done():
 		why, _ = cmdutil.SignalOf(ctx)
-		_ = r.Drain(k.stop) // who cannot be told finds out when the key is gone
+		drain()
 	case <-r.Draining():
 		k.drained = true
-		_ = r.Drain(k.stop)
+		drain()
 	}
 	k.end(why)
 	<-k.finished
