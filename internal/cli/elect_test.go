@@ -131,3 +131,15 @@ func TestElectStepDown(t *testing.T) {
 	require.False(t, second.Scan())
 	require.Equal(t, cmdutil.ExitFailed, <-ended)
 }
+
+func TestElectWithoutWaiting(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	require.Equal(t, "led\n", sh.must("", "elect", "svc", "me", "--wait=0", "--", "echo", "led"))
+	lines, stop := sh.begin("elect", "svc", "me", "--identity=ann", "--", "/bin/sh", "-c", "echo running; read x <"+clitest.FIFO(t)+"; :")
+	require.True(t, lines.Scan())
+	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, "elect", "svc", "me", "--wait=0", "--", "true"), `"ann" leads`)
+	sh.fails(cmdutil.ExitNotAcquired, "elect", "svc", "me", "--wait=1us", "--", "true")
+	sh.must("", "elect", "step-down", "svc")
+	stop()
+}

@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -106,6 +107,12 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 	if o.preempt {
 		opts = append(opts, election.WithPreempt())
 	}
+	if o.bounded && o.wait <= 0 {
+		if leader, err := election.New[[]byte](c, name).Leader(ctx); err == nil {
+			return cmdutil.ExitCode{Code: cmdutil.ExitNotAcquired, Err: fmt.Errorf("campaign for %q: %q leads", name, leader.ID)}
+		}
+		o.wait = a.Timeout // a campaign takes time even without a rival
+	}
 	run, stopRun := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stopRun(nil)
 	line := a.standInLine(ctx, stopRun, o)
@@ -146,7 +153,7 @@ func (a *app) standInLine(ctx context.Context, leave context.CancelCauseFunc, o 
 // electedCode makes the exit code of an election: err is how it ended, code and
 // failed how the command did.
 func (a *app) electedCode(ctx context.Context, err error, code int, failed error) error {
-	if errors.Is(err, client.ErrUncertain) {
+	if errors.Is(err, client.ErrUncertain) && !errors.Is(err, errWaited) {
 		// The command is gone, so nothing is lost if the resignation fails: the
 		// leadership ends by itself after the time to live.
 		a.Notef("%s", cmdutil.MessageOf(err))
@@ -156,11 +163,10 @@ func (a *app) electedCode(ctx context.Context, err error, code int, failed error
 		if i, ok := cmdutil.SignalOf(ctx); ok {
 			return cmdutil.ExitCode{Code: i.Code()}
 		}
-		code := cmdutil.ExitFailed
 		if errors.Is(err, errWaited) {
-			code = cmdutil.ExitNotAcquired
+			return cmdutil.ExitCode{Code: cmdutil.ExitNotAcquired, Err: err}
 		}
-		return cmdutil.ExitCode{Code: code, Err: a.Explain(err)}
+		return cmdutil.ExitCode{Code: cmdutil.ExitFailed, Err: a.Explain(err)}
 	}
 	if i, ok := cmdutil.SignalOf(ctx); ok && code == cmdutil.ExitFailed && failed == nil {
 		return cmdutil.ExitCode{Code: i.Code()} // it came when we were just elected
