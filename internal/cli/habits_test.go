@@ -98,7 +98,7 @@ func TestQueuesAndTopicsReadLinesAlike(t *testing.T) {
 func TestQueueCommandsSayWhatHappened(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	sh.must("", "queue", "create", "q", "--priorities=2")
+	sh.must("", "queue", "create", "q", "--priorities=2", "--shards=0")
 	require.Contains(t, sh.fails(cmdutil.ExitError, "queue", "create", "q", "--shards=3"), "other settings")
 	require.Equal(t, "q\n", sh.must("", "queue", "list"))
 	ids := strings.Fields(sh.must("", "queue", "push", "q", "a", "b"))
@@ -165,4 +165,22 @@ func TestSignalEndsTheWaitForAConfigFile(t *testing.T) {
 	cancel(cmdutil.Interrupted{Signal: syscall.SIGTERM})
 	require.Equal(t, 143, <-code)
 	require.NoError(t, feed.Close())
+}
+
+// The library's errors name its options; a user of the command line needs the flag.
+func TestHintsNameWhatToType(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	sh.must("", "topic", "pub", "t", "a", "--unlimited")
+	require.Contains(t, sh.fails(cmdutil.ExitError, "topic", "pub", "t", "a", "--max-age=1h"), "topic trim")
+	require.Contains(t, sh.fails(cmdutil.ExitFailed, "semaphore", "s", "--", "true"), "--limit")
+	sh.must("", "put", "/registry/namespaces/kube-system", "x")
+	sh.must("", "put", "compact_rev_key", "1")
+	require.Contains(t, sh.fails(cmdutil.ExitError, "queue", "push", "q", "a"), "--beside-kubernetes")
+	require.Contains(t, sh.fails(cmdutil.ExitError, "topic", "pub", "u", "a", "--unlimited"), "--beside-kubernetes")
+	missing := "unix://" + filepath.Join(t.TempDir(), "none")
+	for _, line := range []string{"status", "defrag", "endpoint hashkv"} {
+		args := append(strings.Fields(line), "--timeout=100ms", "--endpoints="+missing)
+		require.Contains(t, sh.fails(cmdutil.ExitError, args...), "is a member running at "+missing+"?")
+	}
 }

@@ -65,7 +65,7 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 	var answered []client.Status
 	for i, err := range errs {
 		if err != nil {
-			a.Notef("%s: %s", endpoints[i], cmdutil.MessageOf(err))
+			a.NoteEndpoint(endpoints[i], err)
 			continue
 		}
 		answered = append(answered, statuses[i])

@@ -309,7 +309,7 @@ func (a *app) hashKV(ctx context.Context, cl *client.Client, revision int64) err
 	for _, endpoint := range a.Endpoints {
 		hash, err := cl.HashKV(ctx, endpoint, client.Revision(revision))
 		if err != nil {
-			a.Notef("%s: %s", endpoint, cmdutil.MessageOf(err))
+			a.NoteEndpoint(endpoint, err)
 			continue
 		}
 		hashes = append(hashes, hash)

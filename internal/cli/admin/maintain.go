@@ -133,7 +133,7 @@ func (a *app) defrag(ctx context.Context, cl *client.Client) error {
 	failed := 0
 	for _, endpoint := range a.Endpoints {
 		if err := cl.Defragment(ctx, endpoint); err != nil {
-			a.Notef("%s: %s", endpoint, cmdutil.MessageOf(err))
+			a.NoteEndpoint(endpoint, err)
 			failed++
 			continue
 		}

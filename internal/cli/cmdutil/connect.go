@@ -91,6 +91,13 @@ func (a *App) Explain(err error) error {
 	return err
 }
 
+// NoteEndpoint writes a line about the failure of one of several endpoints.
+func (a *App) NoteEndpoint(endpoint string, err error) {
+	alone := *a
+	alone.Endpoints = []string{endpoint}
+	a.Notef("%s: %s", endpoint, MessageOf(alone.Explain(err)))
+}
+
 // isSecurity reports whether something answered, and TLS is why nothing came of
 // it. What a dial fails with has no type behind gRPC, only a text.
 func isSecurity(err error) bool {

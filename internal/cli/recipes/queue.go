@@ -82,7 +82,7 @@ func (a *app) openQueue(ctx context.Context, name string, opts []queue.Option, f
 	return a.WithClient(func(cl *client.Client) error {
 		q, err := queue.Open[[]byte](ctx, cl, name, append(opts, queue.WithCodec[[]byte](bytesCodec{}))...)
 		if err != nil {
-			return err
+			return withHint(err)
 		}
 		return f(q)
 	})

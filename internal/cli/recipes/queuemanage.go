@@ -51,10 +51,10 @@ func newQueueCreateCommand(a *app) *cobra.Command {
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
 			opts := beside(kubernetes)
-			if c.Flags().Changed("shards") {
+			if shards != 0 {
 				opts = append(opts, queue.WithShards(shards))
 			}
-			if c.Flags().Changed("priorities") {
+			if priorities != 0 {
 				opts = append(opts, queue.WithPriorities(priorities))
 			}
 			return a.openQueue(c.Context(), args[0], opts, func(q *queue.Queue[[]byte]) error {
@@ -62,7 +62,7 @@ func newQueueCreateCommand(a *app) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if c.Flags().Changed("shards") && st.Shards != shards || c.Flags().Changed("priorities") && st.Priorities != priorities {
+				if shards != 0 && st.Shards != shards || priorities != 0 && st.Priorities != priorities {
 					return fmt.Errorf("create queue %q: %w: %d shards, %d priorities", args[0], queue.ErrMismatch, st.Shards, st.Priorities)
 				}
 				return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("OK"), JSON: map[string]int{"shards": st.Shards, "priorities": st.Priorities}})

@@ -124,7 +124,7 @@ func (a *app) work(ctx context.Context, name string, argv []string, flags workFl
 	log := slog.New(slog.NewTextHandler(w.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	q, err := queue.Open[[]byte](ctx, c, name, flags.queueOptions(log)...)
 	if err != nil {
-		return a.Explain(err)
+		return a.Explain(withHint(err))
 	}
 	drained, cut := context.WithCancel(context.Background())
 	defer cut()

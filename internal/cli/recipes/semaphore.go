@@ -51,7 +51,7 @@ func newSemaphoreCommand(a *app) *cobra.Command {
 					func(ctx context.Context) (*lock.Permit, error) { return s.TryAcquire(ctx, weight) },
 					func(ctx context.Context) (*lock.Permit, error) { return s.Acquire(ctx, weight) })
 				if err != nil {
-					return nil, nil, nameHolders(err, func() ([]lock.Contender, error) {
+					return nil, nil, nameHolders(withHint(err), func() ([]lock.Contender, error) {
 						info, err := s.Inspect(ctx)
 						return info.Holders, err
 					})

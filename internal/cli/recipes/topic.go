@@ -159,7 +159,7 @@ func openTopic(ctx context.Context, c *client.Client, name string, opts ...pubsu
 	if errors.Is(err, pubsub.ErrUnbounded) {
 		return nil, fmt.Errorf("topic %q not found: topic pub creates one with --max-age, --max-bytes, --max-messages or --unlimited", name)
 	}
-	return t, err
+	return t, withHint(err)
 }
 
 // groupJSON is a group in JSON.
