@@ -44,6 +44,7 @@ func TestDemoCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	s := newShell(t)
 	t.Setenv("TMPDIR", dir)
+	t.Setenv("LATCHKEY_NAMESPACE", "other/") // which is meant for another cluster
 	lines, stop := s.begin("demo", "--listen=127.0.0.1:0")
 	require.Contains(t, consolePage(t, lines, "metrics"), `latchkey_queue_jobs{queue="thumbnails",state="ready"}`)
 	files, err := os.ReadDir(dir)

@@ -184,3 +184,13 @@ func TestHintsNameWhatToType(t *testing.T) {
 		require.Contains(t, sh.fails(cmdutil.ExitError, args...), "is a member running at "+missing+"?")
 	}
 }
+
+func TestValuesFromFiles(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	sh.must("", "put", "k", "v", "--namespace=a/\r", "--ttl= 60\r", "--endpoints="+sh.endpoints+" "+sh.endpoints)
+	require.Equal(t, "a/k\nv\n", sh.must("", "get", "a/k"))
+	sh.must("", "put", "k", "v", "--ttl=0\r")
+	sh.must("", "lease", "revoke", strings.Fields(sh.must("", "lease", "grant", "60\r"))[1]+"\r")
+	require.Contains(t, sh.fails(cmdutil.ExitError, "member", "promote", "12ab\r"), "not found")
+}

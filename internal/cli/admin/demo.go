@@ -34,7 +34,7 @@ its URL. Break locks and purge queues as you like: the fleet recovers. Ctrl-C st
 			if err != nil {
 				return errors.Join(err, socket.Close())
 			}
-			a.Endpoints = d.Endpoints
+			a.UsePlain(d.Endpoints)
 			fmt.Fprintf(a.Out, "The demo is running; Ctrl-C stops it. For the other commands:\n  export LATCHKEY_ENDPOINTS=%s\n", strings.Join(d.Endpoints, ","))
 			return errors.Join(a.serveConsole(c.Context(), socket, console.Config{}), d.Stop())
 		},

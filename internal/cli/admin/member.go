@@ -170,7 +170,7 @@ func newMoveLeaderCommand(a *app) *cobra.Command {
 }
 
 func parseMemberID(s string) (uint64, error) {
-	id, err := strconv.ParseUint(s, 16, 64)
+	id, err := strconv.ParseUint(strings.TrimSpace(s), 16, 64)
 	if err != nil {
 		return 0, cmdutil.UsageErrorf("%q is not a member's id: latchkey member list shows them, in hexadecimal", s)
 	}

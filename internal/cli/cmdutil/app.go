@@ -68,6 +68,11 @@ func (a *App) defaultEndpoints() []string {
 	return []string{DefaultEndpoint}
 }
 
+// UsePlain connects to endpoints without the namespace and TLS settings that the environment has for another cluster.
+func (a *App) UsePlain(endpoints []string) {
+	a.Endpoints, a.namespace, a.security = endpoints, "", security{insecure: true}
+}
+
 // Getenv returns the last value that the environment has for name.
 func (a *App) Getenv(name string) string {
 	value := ""
@@ -79,8 +84,21 @@ func (a *App) Getenv(name string) string {
 	return value
 }
 
-// CheckGlobals validates the shared flags after they were parsed.
+// splitAtSpaces splits endpoints that spaces separate. Only the path of a socket can contain one.
+func splitAtSpaces(endpoints []string) (list []string) {
+	for _, e := range endpoints {
+		if scheme, _, _ := strings.Cut(strings.ToLower(e), ":"); scheme == "unix" || scheme == "unixs" {
+			list = append(list, e)
+		} else {
+			list = append(list, strings.Fields(e)...)
+		}
+	}
+	return list
+}
+
+// CheckGlobals cleans and validates the shared flags after they were parsed.
 func (a *App) CheckGlobals() error {
+	a.Endpoints, a.namespace = splitAtSpaces(a.Endpoints), strings.TrimRight(a.namespace, "\r\n")
 	switch a.Output = strings.ToLower(a.Output); a.Output {
 	case "", "simple", "table", "json":
 	default:

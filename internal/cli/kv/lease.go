@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -183,7 +184,7 @@ func newLeaseList(a *app) *cobra.Command {
 
 // parseLease reads a lease id as all commands print it: in hexadecimal.
 func parseLease(s string) (client.LeaseID, error) {
-	n, err := strconv.ParseInt(s, 16, 64)
+	n, err := strconv.ParseInt(strings.TrimSpace(s), 16, 64)
 	if err != nil || n == 0 {
 		return 0, cmdutil.UsageErrorf("%q is not the id of a lease, such as 694d77aa9e38260f", s)
 	}
@@ -195,6 +196,7 @@ const ttlMax = time.Duration(1<<63-1) / time.Second
 
 // parseTTL reads whole seconds, or a duration with its unit.
 func parseTTL(s string) (time.Duration, error) {
+	s = strings.TrimSpace(s)
 	seconds, err := strconv.ParseInt(s, 10, 64)
 	if err == nil && seconds > 0 && seconds <= int64(ttlMax) {
 		return time.Duration(seconds) * time.Second, nil
