@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -193,4 +194,21 @@ func TestValuesFromFiles(t *testing.T) {
 	sh.must("", "put", "k", "v", "--ttl=0\r")
 	sh.must("", "lease", "revoke", strings.Fields(sh.must("", "lease", "grant", "60\r"))[1]+"\r")
 	require.Contains(t, sh.fails(cmdutil.ExitError, "member", "promote", "12ab\r"), "not found")
+}
+
+func TestConfirmationsQuoteNames(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	peer, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer peer.Close()
+	const name = "a\u009b\u202eb"
+	for _, line := range []string{
+		"user add %s --no-password", "role add %s", "user grant-role %s %s", "barrier hold %s", "member add %s --learner http://" + peer.Addr().String(),
+		"doctor %s",
+	} {
+		_, out, _ := sh.run("", strings.Fields(strings.ReplaceAll(line, "%s", name))...)
+		require.Contains(t, out, `a\u009b\u202eb`, line)
+		require.NotContains(t, out, name, line)
+	}
 }

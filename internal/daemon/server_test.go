@@ -24,3 +24,14 @@ func TestServerLogOnAFullDisk(t *testing.T) {
 	require.Contains(t, errOut.String(), "no space")
 	require.NoError(t, closeLog())
 }
+
+func TestServerLogEscapesText(t *testing.T) {
+	for _, format := range []string{"text", "json"} {
+		var errOut bytes.Buffer
+		log, closeLog, err := (&app{&cmdutil.App{ErrOut: &errOut}}).newLogger(Options{logOutput: []string{"stderr"}, logFormat: format})
+		require.NoError(t, err)
+		log.Info("member removed", "name", "a\u009b\u202e\nb")
+		require.Regexp(t, `^.*"a\\u009b\\u202e\\nb"}?\n$`, errOut.String())
+		require.NoError(t, closeLog())
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"os"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
 )
 
 // logFileMode lets a group read a log file, and nobody else.
@@ -45,7 +47,7 @@ func (a *app) newLogger(o Options) (log *slog.Logger, closeFiles func() error, e
 	}
 	options := &slog.HandlerOptions{Level: o.logLevel}
 	if o.logFormat == "json" {
-		return slog.New(slog.NewJSONHandler(out, options)), closeFiles, nil
+		return slog.New(slog.NewJSONHandler(cmdutil.SafeJSON{To: out}, options)), closeFiles, nil
 	}
 	return slog.New(slog.NewTextHandler(out, options)), closeFiles, nil
 }

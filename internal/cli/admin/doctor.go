@@ -89,8 +89,8 @@ func doctorAnswer(x server.Examination) cmdutil.Answer {
 	}
 	return cmdutil.Answer{JSON: object, Table: t, Simple: func(w *cmdutil.Printer) {
 		for _, f := range x.Findings {
-			fmt.Fprintf(w, "%-8s %-11s %s\n", f.Severity, f.Part, f.Text)
+			fmt.Fprintf(w, "%-8s %-11s %s\n", f.Severity, f.Part, cmdutil.Printable(f.Text))
 		}
-		fmt.Fprintf(w, "%s: %s\n%s\n", x.DataDir, x.Condition, x.Advice)
+		cmdutil.Lines("%s: %s\n%s", x.DataDir, x.Condition, x.Advice)(w)
 	}}
 }

@@ -220,7 +220,7 @@ func addedAnswer(name string, added client.Member, all []client.Member) cmdutil.
 		for _, e := range env {
 			fmt.Fprintf(w, "%s=%q\n", e[0], e[1])
 		}
-		fmt.Fprintf(w, "\n%s\n", strings.Join(command, " "))
+		fmt.Fprintf(w, "\n%s\n", cmdutil.Printable(strings.Join(command, " ")))
 	}
 	return r
 }

@@ -170,7 +170,7 @@ func newUserRole(a *app, name, short, verb string, do func(*client.Client, conte
 					return err
 				}
 				return a.Print(cmdutil.Answer{
-					Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, "user %s %s role %s\n", args[0], verb, args[1]) },
+					Simple: cmdutil.Lines("user %s %s role %s", args[0], verb, args[1]),
 					JSON:   map[string]string{"user": args[0], "role": args[1]},
 				})
 			})
@@ -190,7 +190,7 @@ func (a *app) change(name, kind, format string, do func(*client.Client) error) e
 
 func doneAnswer(kind, name, format string) cmdutil.Answer {
 	return cmdutil.Answer{
-		Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, format, name) },
+		Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, format, cmdutil.Printable(name)) },
 		JSON:   map[string]string{kind: name},
 	}
 }

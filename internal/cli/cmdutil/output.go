@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,14 +29,11 @@ func (a *App) Print(r Answer) error {
 	_, out.terminal = TerminalOf(a.Out)
 	switch {
 	case a.Output == "json":
-		encoder := json.NewEncoder(&out)
+		encoder := json.NewEncoder(SafeJSON{&out})
 		encoder.SetEscapeHTML(false)
 		if err := encoder.Encode(r.JSON); err != nil {
 			return fmt.Errorf("print result: %w", err)
 		}
-		line := escapeUnsafe(strings.TrimSuffix(out.String(), "\n"))
-		out.Reset()
-		out.WriteString(line + "\n")
 	case a.Output == "table" && r.Table != nil:
 		r.Table.write(&out, ColorOf(a.Out))
 	default:
@@ -178,7 +176,13 @@ func Decimal[N ~int64 | ~uint64](n N) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
-// Lines is a simple form that is text.
+// Lines is a simple form that is text. Arguments of type string are made printable.
 func Lines(format string, args ...any) func(w *Printer) {
+	args = slices.Clone(args)
+	for i, arg := range args {
+		if s, ok := arg.(string); ok {
+			args[i] = Printable(s)
+		}
+	}
 	return func(w *Printer) { fmt.Fprintf(w, format+"\n", args...) }
 }

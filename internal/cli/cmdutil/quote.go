@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"unicode"
@@ -33,6 +34,17 @@ func escapeUnsafe(s string) string {
 		}
 	}
 	return out.String()
+}
+
+// SafeJSON escapes the unsafe runes that JSON encoders leave. Each write must be one line of JSON.
+type SafeJSON struct{ To io.Writer }
+
+// Write implements io.Writer.
+func (w SafeJSON) Write(line []byte) (int, error) {
+	if _, err := io.WriteString(w.To, escapeUnsafe(strings.TrimSuffix(string(line), "\n"))+"\n"); err != nil {
+		return 0, err
+	}
+	return len(line), nil
 }
 
 // Printer collects the text of one result.

@@ -115,7 +115,7 @@ func (a *app) withGate(name, state string, ctx context.Context, do func(*barrier
 			return err
 		}
 		return a.Print(cmdutil.Answer{
-			Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, "gate %s is %s\n", name, state) },
+			Simple: cmdutil.Lines("gate %s is %s", name, state),
 			JSON:   map[string]any{"name": cmdutil.Text(name), "closed": state == "closed"},
 		})
 	})

@@ -335,7 +335,7 @@ that was registered by latchkey service register ends.`,
 					return err
 				}
 				return a.Print(cmdutil.Answer{
-					Simple: func(w *cmdutil.Printer) { fmt.Fprintf(w, "Instance %s drains\n", args[1]) },
+					Simple: cmdutil.Lines("Instance %s drains", args[1]),
 					JSON:   map[string]any{"service": args[0], "id": args[1], "state": discovery.Draining.String()},
 				})
 			})
