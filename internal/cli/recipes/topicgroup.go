@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -241,10 +242,14 @@ func deadLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string,
 func (a *app) changeLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string, done string,
 	change func(context.Context, *deadLetter) error,
 ) error {
+	var changed atomic.Int64
+	stop := a.ShowProgress(ctx, func(context.Context) string { return fmt.Sprintf("%d dead letters %s", changed.Load(), done) })
 	letters, err := deadLetters(ctx, g, offsets, 0)
 	for i := 0; err == nil && i < len(letters); i++ {
 		err = change(ctx, letters[i])
+		changed.Add(1)
 	}
+	stop()
 	return a.printCount(done, len(letters), err)
 }
 
