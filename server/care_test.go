@@ -90,24 +90,24 @@ func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	require.NoError(t, err)
 
 	// Again, and nobody helps.
+	putSoon := func(key, value string) {
+		until(t, ctx, "no space for "+key, func() bool {
+			_, err := m.Put(ctx, put(key, value))
+			return err == nil
+		})
+	}
 	for err = nil; err == nil; {
 		_, err = m.Put(ctx, put("2nd", page))
 	}
 	requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
-	until(t, ctx, "space is found", func() bool {
-		_, err := m.Put(ctx, put("5th", "small"))
-		return err == nil
-	})
+	putSoon("5th", "small")
 	list, err := m.Alarm(ctx, alarmRequest(alarmGet, 0, 0))
 	require.NoError(t, err)
 	require.Empty(t, list.Alarms)
 
 	// Live data is not cut, so the alarm stays until something is deleted.
 	for i := range 11 { // with "2nd", too much for the alarm to clear
-		until(t, ctx, "history makes room", func() bool {
-			_, err := m.Put(ctx, put(fmt.Sprint("live", i), page))
-			return err == nil
-		})
+		putSoon(fmt.Sprint("live", i), page)
 	}
 	_, err = m.Put(ctx, put("live11", page))
 	requireStatus(t, rpctypes.ErrGRPCNoSpace, err)
@@ -125,10 +125,7 @@ func TestQuotaAlarmComesAndGoes(t *testing.T) {
 	require.Equal(t, list.Alarms[0].String(), status.Errors[0])
 	_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("live"), RangeEnd: []byte("livf")})
 	require.NoError(t, err)
-	until(t, ctx, "the alarm goes", func() bool {
-		_, err := m.Put(ctx, put("6th", "small"))
-		return err == nil
-	})
+	putSoon("6th", "small")
 }
 
 // An operator's alarm stays, over a restart too, until an operator ends it.
