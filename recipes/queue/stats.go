@@ -288,8 +288,8 @@ func (c *census) findOldest(ctx context.Context, heads []*client.GetResult) erro
 			}
 		}
 	}
-	slices.SortFunc(lanes, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
-	slices.SortFunc(due, func(a, b client.KV) int { return cmp.Compare(c.dueOf(a), c.dueOf(b)) })
+	slices.SortStableFunc(lanes, func(a, b client.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	slices.SortStableFunc(due, func(a, b client.KV) int { return cmp.Compare(c.dueOf(a), c.dueOf(b)) })
 	if err := c.firstRunnable(ctx, lanes); err != nil {
 		return err
 	}
