@@ -108,7 +108,9 @@ type Error struct {
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Op)
-	if e.Key != "" {
+	if e.Key == "\x00" { // where a range of all keys begins
+		b.WriteString(" all keys")
+	} else if e.Key != "" {
 		fmt.Fprintf(&b, " %q", e.Key)
 	}
 	if e.Endpoint != "" {
