@@ -149,7 +149,7 @@ func TestClusterCommands(t *testing.T) {
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, out, ", leader, ")
 	require.Contains(t, errOut, "127.0.0.1:1: ")
-	require.Contains(t, errOut, "1 of 2 endpoints did not respond")
+	require.Contains(t, errOut, "1 of 2 endpoints failed")
 }
 
 func TestNobodyThere(t *testing.T) {

@@ -37,7 +37,7 @@ UTF-8 are ` + "`{\"base64\": \"...\"}`" + ` there. Colours are for terminals, un
 Keys and values go to a pipe or file byte for byte. On a terminal, and in tables and lists, text with control characters is quoted.
 
 Connection flags may come before or after the command. ` + "`--write-out` and `--command-timeout`" + ` are etcdctl's names for
-` + "`--output` and `--timeout`. `--ttl` takes seconds or a duration. `--namespace` (or `LATCHKEY_NAMESPACE`)" + ` puts a prefix before every
+` + "`--output` and `--timeout`; its `--dial-timeout`, `--keepalive-time` and `--keepalive-timeout` have no effect.\n`--ttl` takes seconds or a duration. `--namespace` (or `LATCHKEY_NAMESPACE`)" + ` puts a prefix before every
 key and name, so a user with permissions on one prefix can run every recipe.
 
 | input | how it is read |
@@ -88,7 +88,7 @@ func globalFlags(root *cobra.Command) []string {
 	c, _, _ := root.Find([]string{"status"})
 	var names []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if isGlobal(f) {
+		if isGlobal(f) && !f.Hidden {
 			names = append(names, "`--"+f.Name+"`")
 		}
 	})

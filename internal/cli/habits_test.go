@@ -32,6 +32,7 @@ func TestHabitsOfEtcdctl(t *testing.T) {
 	for _, line := range []string{
 		"--endpoints=127.0.0.1:1,," + sh.endpoints + " -w json get k", "--insecure-skip-tls-verify -wjson get k",
 		"--command-timeout 9s --write-out=JSON get k", "get k --write-out json",
+		"--dial-timeout 3s --keepalive-time=2s get k --keepalive-timeout=6s -w json",
 	} {
 		out := sh.must("", strings.Fields(line)...)
 		require.Contains(t, out, `"value":"v"`, line)
@@ -56,6 +57,7 @@ func TestNamespaceAndDenial(t *testing.T) {
 	sh.must("", "--user=ann:p", "--namespace=a/", "put", "k", "v")
 	require.Equal(t, "a/k\nv\n", sh.must("", "--user=ann:p", "get", "a/k"))
 	require.Regexp(t, `put "k" .*permission denied.*--namespace`, sh.fails(cmdutil.ExitError, "--user=ann:p", "put", "k", "v"))
+	require.Regexp(t, `get all keys .*permission denied`, sh.fails(cmdutil.ExitError, "--user=ann:p", "ls"))
 	require.Contains(t, sh.fails(cmdutil.ExitError, "--user=ann:p", "--namespace=b/", "mk", "k", "v"), `"b/k"`)
 	require.Contains(t, sh.fails(cmdutil.ExitError, "--user=ann:p", "--namespace=b/", "watch", "k"), `"b/k"`)
 }

@@ -82,6 +82,7 @@ func TestMemberCommandsSayWhyTheClusterRefuses(t *testing.T) {
 	sh := &shell{t, c.Endpoints()[follower]}
 	_, _, errOut := sh.run("", "move-leader", cmdutil.HexID(c.Member(follower).ID()).String(), "--timeout=500ms")
 	require.Contains(t, errOut, "--endpoints must include the leader")
+	require.NotContains(t, errOut, "majority")
 	_, _, errOut = sh.run("", "member", "add", "d", "--peer-urls="+c.Config(other).ListenClientURLs[0])
 	require.Contains(t, errOut, "the change could cost the quorum")
 }

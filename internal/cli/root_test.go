@@ -70,7 +70,7 @@ func TestWrongUse(t *testing.T) {
 		{"queue push q a --endpoints= --ttl=-10", `--ttl -10s is negative`},
 		{"queue push q a --endpoints= --attempts=-1", `--attempts -1 is negative`},
 		{"watch k --endpoints= --rev=-1", `--rev -1 is negative`},
-		{"--dial-timeout=2s get k", `--dial-timeout cannot precede the command: latchkey get --help lists the flags`},
+		{"--max-recv-bytes=1 get k", `--max-recv-bytes cannot precede the command: latchkey get --help lists the flags`},
 		{"--endpoints a:1 --prefix get k", `--prefix cannot precede the command: latchkey get --help lists the flags`},
 		{"--name get --nmae=a", `unknown flag --nmae, did you mean --name?`},
 		{"server --nmae=a", "unknown flag --nmae, did you mean --name?"},

@@ -78,8 +78,8 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 	if err := a.checkNotSplit(ctx, answered); err != nil {
 		return err
 	}
-	if silent := len(endpoints) - len(answered); silent > 0 {
-		return fmt.Errorf("%d of %d endpoints did not respond", silent, len(endpoints))
+	if failed := len(endpoints) - len(answered); failed > 0 {
+		return fmt.Errorf("%d of %d endpoints failed", failed, len(endpoints))
 	}
 	return nil
 }

@@ -319,8 +319,8 @@ func (a *app) hashKV(ctx context.Context, cl *client.Client, revision int64) err
 			return err
 		}
 	}
-	if silent := len(a.Endpoints) - len(hashes); silent > 0 {
-		return fmt.Errorf("%d of %d endpoints did not respond", silent, len(a.Endpoints))
+	if failed := len(a.Endpoints) - len(hashes); failed > 0 {
+		return fmt.Errorf("%d of %d endpoints failed", failed, len(a.Endpoints))
 	}
 	return nil
 }

@@ -156,8 +156,10 @@ func newMoveLeaderCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.WithClient(func(cl *client.Client) error { return cl.MoveLeader(c.Context(), id) }); errors.Is(err, context.DeadlineExceeded) {
-				return fmt.Errorf("%w; --endpoints must include the leader, which latchkey status --cluster shows", err)
+			err = a.WithClient(func(cl *client.Client) error { return cl.MoveLeader(c.Context(), id) })
+			if errors.Is(err, client.ErrNoLeader) { // also the response of a follower that has one
+				return fmt.Errorf("move leader: no member at %s leads: --endpoints must include the leader, which latchkey status --cluster shows",
+					strings.Join(a.Endpoints, ","))
 			} else if err != nil {
 				return err
 			}

@@ -42,6 +42,10 @@ func (a *App) AddGlobals(c *cobra.Command) *cobra.Command {
 	f.StringVar(&a.namespace, "namespace", CleanValue(a.Getenv("LATCHKEY_NAMESPACE")), "put this `PREFIX` before every key and name (or LATCHKEY_NAMESPACE)")
 	a.AddOutput(c)
 	f.DurationVar(&a.Timeout, "timeout", defaultTimeout, "how long to wait for a response (or --command-timeout)")
+	for _, name := range []string{"dial-timeout", "keepalive-time", "keepalive-timeout"} {
+		f.Duration(name, 0, "etcdctl's flag, without effect")
+		f.Lookup(name).Hidden = true
+	}
 	a.Login.addTo(f)
 	a.security.addTo(f, a)
 	return c
