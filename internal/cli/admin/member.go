@@ -157,10 +157,13 @@ func newMoveLeaderCommand(a *app) *cobra.Command {
 				return err
 			}
 			err = a.WithClient(func(cl *client.Client) error { return cl.MoveLeader(c.Context(), id) })
-			if errors.Is(err, client.ErrNoLeader) { // also the response of a follower that has one
-				return fmt.Errorf("move leader: no member at %s leads: --endpoints must include the leader, which latchkey status --cluster shows",
-					strings.Join(a.Endpoints, ","))
-			} else if err != nil {
+			const hint = "--endpoints must include the leader, which latchkey status --cluster shows"
+			switch {
+			case errors.Is(err, client.ErrNoLeader): // also the response of a follower that has one
+				return fmt.Errorf("move leader: no member at %s leads: %s", strings.Join(a.Endpoints, ","), hint)
+			case errors.Is(err, context.DeadlineExceeded):
+				return fmt.Errorf("%w; %s", err, hint)
+			case err != nil:
 				return err
 			}
 			return a.Print(cmdutil.Answer{
