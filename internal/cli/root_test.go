@@ -72,7 +72,7 @@ func TestWrongUse(t *testing.T) {
 		{"watch k --endpoints= --rev=-1", `--rev -1 is negative`},
 		{"--max-recv-bytes=1 get k", `--max-recv-bytes cannot precede the command: latchkey get --help lists the flags`},
 		{"--endpoints a:1 --prefix get k", `--prefix cannot precede the command: latchkey get --help lists the flags`},
-		{"--name get --nmae=a", `unknown flag --nmae, did you mean --name?`},
+		{"--name get --namez=a", `unknown flag --namez, did you mean --name?`},
 		{"server --nmae=a", "unknown flag --nmae, did you mean --name?"},
 		{"--nmae=a", "unknown flag --nmae, did you mean --name?"},
 		{"grpc-proxy start", "latchkey has no grpc-proxy: clients connect to the members themselves, or through latchkey gateway start"},
