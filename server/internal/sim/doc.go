@@ -50,8 +50,8 @@
 //
 // # Mutants
 //
-// [Mutants] lists planted bugs, at the injected boundaries. Each must be caught by a tenth of its seeds at least; a
-// simulator that does not catch them proves nothing.
+// [Mutants] lists planted bugs, at the injected boundaries. Each must be caught, and at full size by a tenth of its
+// seeds at least; a simulator that does not catch them proves nothing.
 //
-//	go test ./server/internal/sim -run TestMutants -v -hunt
+//	LATCHKEY_TEST_FULL=1 go test ./server/internal/sim -run TestMutants -v -hunt
 package sim
