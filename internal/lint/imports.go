@@ -177,6 +177,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/callback":         {},
 	"recipes/internal/outage":           {},
+	"recipes/internal/optiontest":       {Own: []string{"internal/testrun"}, External: []string{testify}},
 	"recipes/internal/follow":           {Own: []string{"client", "recipes/internal/naming"}},
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},
