@@ -138,16 +138,18 @@ func (ms *markers) put(m *marker) {
 
 // resolve finds out what became of a transaction whose outcome is uncertain, by making sure that it is not executed from
 // now on. It returns the transaction's revision, zero if it was not executed, or the uncertain error.
-func (ms *markers) resolve(ctx context.Context, co *core, m *marker, uncertain error) (Revision, error) {
+func (ms *markers) resolve(ctx context.Context, co *core, m *marker, epoch uint64, uncertain error) (Revision, error) {
 	m.pinned = m.pinned || m.rev == 0
 	req := &pb.TxnRequest{
 		Compare: []*pb.Compare{m.compare()},
 		Success: []*pb.RequestOp{m.write(markerVoid)},
 		Failure: []*pb.RequestOp{m.read()},
 	}
+	method := methodTxn
+	method.epoch = &epoch // a restored cluster has the marker as an earlier transaction left it
 	for attempt := 0; ; attempt++ {
 		var resp pb.TxnResponse
-		err := co.call(ctx, methodTxn, req, &resp)
+		err := co.call(ctx, method, req, &resp)
 		if errors.Is(err, ErrUncertain) && ctx.Err() == nil && co.pause(ctx, attempt) {
 			continue // void may have been written now; then the next attempt reads it
 		}

@@ -20,7 +20,8 @@ type Txn struct {
 	compares []Compare
 	thenOps  []Op
 	elseOps  []Op
-	local    bool // see Serializable
+	local    bool    // see Serializable
+	epoch    *uint64 // see InEpoch
 }
 
 // TxnResult is the result of a transaction.
@@ -69,6 +70,14 @@ func (t *Txn) Serializable() *Txn {
 	return t
 }
 
+// InEpoch ties the transaction to one [Client.Epoch]. If the cluster has been re-created or restored since, Commit returns
+// [ErrClusterChanged] and nothing is executed. Use it when the conditions or values come from an earlier read, because
+// another cluster uses the same revisions again. Take the epoch before that read.
+func (t *Txn) InEpoch(epoch uint64) *Txn {
+	t.epoch = &epoch
+	return t
+}
+
 // Commit executes the transaction. A false condition is not an error; check Succeeded.
 //
 // Errors include [ErrTooManyOps], [ErrDuplicateKey], those of the operations, and [ErrUncertain] if it may have
@@ -82,6 +91,7 @@ func (t *Txn) Commit(ctx context.Context) (*TxnResult, error) {
 	if !t.writes() {
 		m = methodTxnRead
 	}
+	m.epoch = t.epoch
 	if t.local {
 		if !m.read {
 			return nil, &Error{Op: m.name, Kind: ErrInvalid, Message: "a transaction that writes cannot be serializable"}

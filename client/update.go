@@ -113,7 +113,7 @@ func (c *Client) commit(ctx context.Context, tx *Tx, conf updateConfig) (Revisio
 	}
 	resp, err := tx.run.send(ctx, c.core, m)
 	if errors.Is(err, ErrUncertain) {
-		return c.core.markers.resolve(ctx, c.core, m, err)
+		return c.core.markers.resolve(ctx, c.core, m, tx.run.epoch, err)
 	}
 	defer c.core.markers.put(m) // whose revision is known again
 	if errors.Is(err, ErrLeaseNotFound) && m.session.gone(ctx) {
