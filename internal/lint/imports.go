@@ -196,6 +196,10 @@ var Rules = map[string]Rule{
 	"internal/conformance":       {Own: []string{"client", "recipes/fence"}, External: []string{etcdAPI, grpc, testify}},
 	"internal/conformance/fault": {Own: []string{"client/clienttest", "internal/conformance"}, External: []string{testify}},
 
+	// The fault sweep and its table, on the public API alone.
+	"internal/sweep":      {Own: []string{"api/latchkey/v1", "client", "client/clienttest", "internal/conformance"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"internal/sweep/rows": {Own: []string{"client", "internal/sweep", "recipes/..."}, External: []string{testify}},
+
 	// What shows a cluster, on the public API alone.
 	"observe/metrics":        {External: []string{prometheus}},
 	"observe/tracing":        {External: []string{otel}},

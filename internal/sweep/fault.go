@@ -1,0 +1,80 @@
+package sweep
+
+// delivery is what becomes of the request at which a fault strikes.
+type delivery uint8
+
+const (
+	untouched       delivery = iota // there is no such request
+	changeFirst                     // the change happens, then the request is served
+	changeAfter                     // the request is served, the change happens, then the response arrives
+	requestLost                     // the connection breaks before the request is served; the change precedes the retry
+	responseLost                    // the connection breaks after the request is served; the change precedes the retry
+	requestLate                     // like requestLost, but the request is served after the call has returned
+	requestStalled                  // the request is not served, and the deadline passes
+	responseStalled                 // the request is served, and the deadline passes
+)
+
+// change is what happens in the cluster at that request.
+type change uint8
+
+const (
+	nothing change = iota
+	otherWriter
+	sessionLost
+	storeFull
+	objectRecreated
+	clusterRestored
+	clusterRecreated
+	busyNeighbors // at every request
+)
+
+// Fault is one kind of failure.
+type Fault struct {
+	Name     string
+	delivery delivery
+	change   change
+}
+
+// noFault is the run that counts a row's requests.
+var noFault = Fault{Name: "none"}
+
+// Faults are the columns of the sweep.
+var Faults = []Fault{
+	{"response-lost", responseLost, nothing},
+	{"request-lost", requestLost, nothing},
+	{"request-late", requestLate, nothing},
+	{"other-writer,response-lost", responseLost, otherWriter},
+	{"other-writer,request-lost", requestLost, otherWriter},
+	{"deadline,response-lost", responseStalled, nothing},
+	{"deadline,request-lost", requestStalled, nothing},
+	{"session-lost", changeFirst, sessionLost},
+	{"session-lost,response-lost", responseLost, sessionLost},
+	{"store-full", changeFirst, storeFull},
+	{"store-full,response-lost", responseLost, storeFull},
+	{"object-recreated", changeFirst, objectRecreated},
+	{"object-recreated,response-lost", responseLost, objectRecreated},
+	{"restored", changeAfter, clusterRestored},
+	{"restored,request-lost", requestLost, clusterRestored},
+	{"restored,response-lost", responseLost, clusterRestored},
+	{"recreated", changeAfter, clusterRecreated},
+	{"recreated,response-lost", responseLost, clusterRecreated},
+	{"busy-neighbors", untouched, busyNeighbors},
+}
+
+// stalls reports whether the fault makes the call's deadline pass.
+func (f Fault) stalls() bool { return f.delivery == requestStalled || f.delivery == responseStalled }
+
+// replacesCluster reports whether the fault affects all trials at once.
+func (f Fault) replacesCluster() bool {
+	return f.change == clusterRestored || f.change == clusterRecreated
+}
+
+// destroys reports whether the fault removes state.
+func (f Fault) destroys() bool {
+	return f.replacesCluster() || f.change == sessionLost || f.change == objectRecreated
+}
+
+// demandsSuccess reports whether op has no excuse to fail.
+func (f Fault) demandsSuccess(op Op) bool {
+	return f.delivery == untouched || op.Resolves && f.change == nothing && !f.stalls()
+}

@@ -1,0 +1,5 @@
+package rows
+
+import "github.com/latchkey-go/latchkey/internal/sweep"
+
+func barrierRows() []sweep.Row { return nil }

@@ -1,0 +1,5 @@
+package rows
+
+import "github.com/latchkey-go/latchkey/internal/sweep"
+
+func lockRows() []sweep.Row { return nil }
