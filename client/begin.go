@@ -24,8 +24,8 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 // transaction has ended.
 //
 // After [ErrUncertain], calling Commit again resends the same request. That is safe only if a guard must fail once the
-// first request has been applied. The error stays ErrUncertain while no member serves the request, because the first one
-// may still be applied.
+// first request has been applied. Unless the second request is evaluated, its error is also ErrUncertain, because it says
+// nothing about the first.
 func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	r := tx.run
 	switch {
@@ -46,10 +46,11 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 		r.unsure = true
 		return 0, err
 	}
-	if r.unsure && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOverloaded)) {
+	r.ended = true
+	if r.unsure && err != nil && !errors.Is(err, ErrGuardFailed) && !errors.Is(err, ErrConflict) {
+		r.ended = !errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrNoLeader) && !errors.Is(err, ErrOverloaded)
 		return 0, fmt.Errorf("%w: %w", ErrUncertain, err)
 	}
-	r.ended = true
 	if err != nil {
 		return 0, err
 	}
@@ -61,7 +62,7 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 
 func (r *txRun) commitBegun(ctx context.Context) (Revision, error) {
 	switch {
-	case r.stale:
+	case r.stale && !errors.Is(r.err, ErrClusterChanged):
 		return 0, fmt.Errorf("commit: %w", ErrConflict)
 	case r.err != nil:
 		return 0, r.err

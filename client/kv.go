@@ -141,7 +141,9 @@ func (c *Client) Compact(ctx context.Context, rev Revision, opts ...CompactOptio
 		o.applyCompact(req)
 	}
 	var resp pb.CompactionResponse
-	return c.core.callRepeatable(ctx, methodCompact, req, &resp, ErrCompacted)
+	m := methodCompact
+	m.epoch = new(c.Epoch()) // a retry must not discard the history of another cluster
+	return c.core.callRepeatable(ctx, m, req, &resp, ErrCompacted)
 }
 
 // ---- from the wire

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -97,7 +98,11 @@ func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
 	g.ttl = seconds(resp.TTL)
 	if t := (trust{sentAt: g.sentAt, ttl: g.ttl}); t.state(co.clock.now()) != Active {
 		// The answer with the TTL was lost, or there was nobody to ask for long. A renewal counts from its own start.
-		return co.keepAliveOnce(ctx, g.id)
+		renewed, err := co.keepAliveOnce(ctx, g.id)
+		if err != nil && !errors.Is(err, ErrLeaseNotFound) {
+			err = fmt.Errorf("%w: %w", ErrUncertain, err) // the lease exists until it expires
+		}
+		return renewed, err
 	}
 	return g, nil
 }

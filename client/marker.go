@@ -136,8 +136,8 @@ func (ms *markers) put(m *marker) {
 	ms.free = append(ms.free, m)
 }
 
-// resolve finds out what became of a transaction whose outcome is uncertain, by making sure that it is not executed from
-// now on. It returns the transaction's revision, zero if it was not executed, or the uncertain error.
+// resolve finds out what became of a transaction that was sent in epoch and ended with the error uncertain, and makes sure
+// that it is not executed from now on. It returns the transaction's revision, zero if it was not executed, or an error.
 func (ms *markers) resolve(ctx context.Context, co *core, m *marker, epoch uint64, uncertain error) (Revision, error) {
 	m.pinned = m.pinned || m.rev == 0
 	req := &pb.TxnRequest{
@@ -149,26 +149,58 @@ func (ms *markers) resolve(ctx context.Context, co *core, m *marker, epoch uint6
 	method.epoch = &epoch // a restored cluster has the marker as an earlier transaction left it
 	for attempt := 0; ; attempt++ {
 		var resp pb.TxnResponse
-		err := co.call(ctx, method, req, &resp)
-		if errors.Is(err, ErrUncertain) && ctx.Err() == nil && co.pause(ctx, attempt) {
+		err := co.call(WithReserve(ctx), method, req, &resp)
+		switch {
+		case errors.Is(err, ErrNoSpace):
+			return ms.resolveWhenFull(ctx, co, m, epoch, uncertain)
+		case errors.Is(err, ErrUncertain) && ctx.Err() == nil && co.pause(ctx, attempt):
 			continue // void may have been written now; then the next attempt reads it
-		}
-		if err != nil {
+		case errors.Is(err, ErrClusterChanged):
+			return 0, fmt.Errorf("%w: %w", uncertain, ErrClusterChanged)
+		case err != nil:
 			return 0, uncertain
-		}
-		if resp.Succeeded {
+		case resp.Succeeded:
 			m.rev = revisionOf(resp.Header)
 			ms.put(m)
 			return 0, nil
 		}
-		kv := m.found(resp.Responses[0])
-		if kv == nil {
-			return 0, uncertain // somebody has deleted the marker, or its lease has ended
-		}
-		ms.put(m)
-		if string(kv.Value) == markerVoid {
-			return 0, nil
-		}
-		return m.rev, nil
+		return ms.outcome(m, resp.Responses[0], uncertain)
 	}
+}
+
+// resolveWhenFull is resolve for a store that only allows reads. An unchanged marker shows that the transaction has not
+// been executed so far. That is final only if the server itself answered it, as etcd does with "no space" whether or not
+// it has executed the transaction.
+func (ms *markers) resolveWhenFull(ctx context.Context, co *core, m *marker, epoch uint64, uncertain error) (Revision, error) {
+	method := methodTxnRead
+	method.epoch = &epoch
+	req := &pb.TxnRequest{Compare: []*pb.Compare{m.compare()}, Success: []*pb.RequestOp{m.read()}, Failure: []*pb.RequestOp{m.read()}}
+	var resp pb.TxnResponse
+	if err := co.call(ctx, method, req, &resp); err != nil {
+		return 0, uncertain
+	}
+	if !resp.Succeeded {
+		return ms.outcome(m, resp.Responses[0], uncertain)
+	}
+	var refusal *Error
+	if !errors.As(uncertain, &refusal) || !errors.Is(refusal.Kind, ErrNoSpace) || m.rev == 0 && m.session.gone(ctx) {
+		return 0, uncertain
+	}
+	ms.put(m)
+	refusal.Uncertain = false
+	return 0, refusal
+}
+
+// outcome returns the results of resolve from the response to read, for a marker that has changed.
+func (ms *markers) outcome(m *marker, read *pb.ResponseOp, uncertain error) (Revision, error) {
+	before := m.rev
+	kv := m.found(read)
+	if m.rev <= before {
+		return 0, uncertain // the marker was deleted, its lease has ended, or the cluster went back
+	}
+	ms.put(m)
+	if string(kv.Value) == markerVoid {
+		return 0, nil
+	}
+	return m.rev, nil
 }

@@ -27,7 +27,7 @@ type txRun struct {
 	begun  bool  // by Begin: its holder commits it
 	unsure bool  // an earlier Commit may have been applied, or may still be
 	err    error // a read failed, or a call can not be carried out: nothing may be committed
-	stale  bool  // the revision that the run reads at is compacted: it must run again
+	stale  bool  // the run's revision is compacted, or of another cluster: it must run again
 
 	rev      Revision                  // that all reads see; 0 before the first
 	read     map[string]KV             // by key; ModRevision is 0 when the key does not exist
@@ -296,8 +296,12 @@ func (r *txRun) fetch(keys keyRange, limit int64) (*GetResult, error) {
 	resp, err := r.client.get(r.ctx, &getRequest{
 		pb: pb.RangeRequest{Revision: int64(r.rev), Limit: limit}, keys: keys,
 	})
+	if r.client.Epoch() != r.epoch {
+		// The same revision of another cluster has other data.
+		err = &Error{Op: methodRange.name, Kind: ErrClusterChanged}
+	}
 	if err != nil {
-		r.stale = errors.Is(err, ErrCompacted)
+		r.stale = errors.Is(err, ErrCompacted) || errors.Is(err, ErrClusterChanged)
 		r.fail(err)
 		return nil, err
 	}

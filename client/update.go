@@ -28,13 +28,14 @@ func (o updateOption) applyUpdate(c *updateConfig) { o(c) }
 
 // ExactlyOnce makes Update resolve an uncertain outcome. The transaction also writes an idempotency key,
 // "latchkey.tx/<lease>/<n>" in the client's namespace, which shows afterwards whether it was applied. This costs one
-// more write and needs the client's session. Update then returns [ErrUncertain] only if the session is lost or ctx ends
-// before the outcome is known.
+// more write and needs the client's session. Update then returns [ErrUncertain] only if ctx ends, the session is lost,
+// the cluster is replaced or the store becomes full before the outcome is known.
 func ExactlyOnce() UpdateOption { return updateOption(func(c *updateConfig) { c.exactlyOnce = true }) }
 
 // Update runs fn in an optimistic transaction and commits what it staged. If a key that fn read changes before the
-// commit, Update pauses briefly and runs fn again with fresh reads. After 64 attempts it returns [ErrConflict]. fn must
-// have no side effects other than on tx and on variables that it resets in each attempt.
+// commit, or the cluster is re-created or restored, Update pauses briefly and runs fn again with fresh reads. After 64
+// attempts it returns [ErrConflict]. fn must have no side effects other than on tx and on variables that it resets in
+// each attempt.
 //
 // An error from fn is returned unchanged, and nothing is committed. A transaction without writes is not sent; its reads
 // came from one revision, no older than the call. Config.RequestTimeout applies if ctx has no deadline. See
@@ -80,7 +81,7 @@ func (c *Client) updateOnce(ctx context.Context, fn func(tx *Tx) error, conf upd
 	}
 	rev := r.rev
 	if !r.pure() {
-		if rev, err = c.commit(ctx, tx, conf); errors.Is(err, ErrClusterChanged) {
+		if rev, err = c.commit(ctx, tx, conf); errors.Is(err, ErrClusterChanged) && !errors.Is(err, ErrUncertain) {
 			return false, nil // it was not sent
 		} else if err != nil || rev == 0 {
 			return false, err

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/protobuf/proto"
-
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -46,7 +44,8 @@ var userAnswers = []answer{
 	{"etcdserver: invalid auth management", refused, ErrRootNeeded},
 }
 
-// The calls about users and roles. All but the questions are repeatable: asking twice leaves the same.
+// The calls about users and roles. A change is not repeated after an uncertain outcome: it could undo what another
+// administrator has done in between, or take an existing user for the one that it was to create.
 var (
 	methodAuthEnable       = method{full: pb.Auth_AuthEnable_FullMethodName, name: "enable authentication"}
 	methodAuthDisable      = method{full: pb.Auth_AuthDisable_FullMethodName, name: "disable authentication"}
@@ -103,12 +102,12 @@ type AuthStatus struct {
 
 // EnableAuth enables authentication. It returns [ErrNoRoot] unless a user root has the role root.
 func (c *Client) EnableAuth(ctx context.Context) error {
-	return c.change(ctx, methodAuthEnable, &pb.AuthEnableRequest{}, &pb.AuthEnableResponse{}, nil)
+	return c.core.call(ctx, methodAuthEnable, &pb.AuthEnableRequest{}, &pb.AuthEnableResponse{})
 }
 
 // DisableAuth disables authentication, which gives every client full access.
 func (c *Client) DisableAuth(ctx context.Context) error {
-	return c.change(ctx, methodAuthDisable, &pb.AuthDisableRequest{}, &pb.AuthDisableResponse{}, nil)
+	return c.core.call(ctx, methodAuthDisable, &pb.AuthDisableRequest{}, &pb.AuthDisableResponse{})
 }
 
 // AuthStatus reports whether authentication is enabled.
@@ -121,26 +120,26 @@ func (c *Client) AuthStatus(ctx context.Context) (AuthStatus, error) {
 // AddUser creates a user with a password and no roles, or returns [ErrUserExists].
 func (c *Client) AddUser(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Password: password, Options: &authpb.UserAddOptions{}}
-	return c.change(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{}, ErrUserExists)
+	return c.core.call(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{})
 }
 
 // AddUserWithoutPassword creates a user who cannot log in with a password, for example one who uses a client
 // certificate.
 func (c *Client) AddUserWithoutPassword(ctx context.Context, name string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
-	return c.change(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{}, ErrUserExists)
+	return c.core.call(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{})
 }
 
 // DeleteUser deletes a user, whose access ends at once, or returns [ErrUserNotFound].
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	req := &pb.AuthUserDeleteRequest{Name: name}
-	return c.change(ctx, methodUserDelete, req, &pb.AuthUserDeleteResponse{}, ErrUserNotFound)
+	return c.core.call(ctx, methodUserDelete, req, &pb.AuthUserDeleteResponse{})
 }
 
 // ChangePassword sets a user's password, or returns [ErrUserNotFound].
 func (c *Client) ChangePassword(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserChangePasswordRequest{Name: name, Password: password}
-	return c.change(ctx, methodUserPassword, req, &pb.AuthUserChangePasswordResponse{}, nil)
+	return c.core.call(ctx, methodUserPassword, req, &pb.AuthUserChangePasswordResponse{})
 }
 
 // Users lists the names of all users.
@@ -160,24 +159,24 @@ func (c *Client) UserRoles(ctx context.Context, name string) ([]string, error) {
 // GrantRole grants a role to a user. Errors include [ErrUserNotFound] and [ErrRoleNotFound].
 func (c *Client) GrantRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserGrantRoleRequest{User: user, Role: role}
-	return c.change(ctx, methodUserGrant, req, &pb.AuthUserGrantRoleResponse{}, nil)
+	return c.core.call(ctx, methodUserGrant, req, &pb.AuthUserGrantRoleResponse{})
 }
 
 // RevokeRole revokes a role from a user. Errors include [ErrUserNotFound] and [ErrRoleNotGranted].
 func (c *Client) RevokeRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}
-	return c.change(ctx, methodUserRevoke, req, &pb.AuthUserRevokeRoleResponse{}, ErrRoleNotGranted)
+	return c.core.call(ctx, methodUserRevoke, req, &pb.AuthUserRevokeRoleResponse{})
 }
 
 // AddRole creates a role without permissions, or returns [ErrRoleExists].
 func (c *Client) AddRole(ctx context.Context, name string) error {
-	return c.change(ctx, methodRoleAdd, &pb.AuthRoleAddRequest{Name: name}, &pb.AuthRoleAddResponse{}, ErrRoleExists)
+	return c.core.call(ctx, methodRoleAdd, &pb.AuthRoleAddRequest{Name: name}, &pb.AuthRoleAddResponse{})
 }
 
 // DeleteRole deletes a role and revokes it from all users, or returns [ErrRoleNotFound].
 func (c *Client) DeleteRole(ctx context.Context, name string) error {
 	req := &pb.AuthRoleDeleteRequest{Role: name}
-	return c.change(ctx, methodRoleDelete, req, &pb.AuthRoleDeleteResponse{}, ErrRoleNotFound)
+	return c.core.call(ctx, methodRoleDelete, req, &pb.AuthRoleDeleteResponse{})
 }
 
 // Roles lists the names of all roles.
@@ -208,7 +207,7 @@ func (c *Client) GrantPermission(ctx context.Context, role string, access Access
 	req := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{
 		PermType: authpb.Permission_Type(access), Key: []byte(keys.key), RangeEnd: []byte(keys.end),
 	}}
-	return c.change(ctx, methodPermissionGrant, req, &pb.AuthRoleGrantPermissionResponse{}, nil)
+	return c.core.call(ctx, methodPermissionGrant, req, &pb.AuthRoleGrantPermissionResponse{})
 }
 
 // RevokePermission revokes a role's permission for exactly these keys. Errors include [ErrRoleNotFound] and
@@ -216,12 +215,7 @@ func (c *Client) GrantPermission(ctx context.Context, role string, access Access
 func (c *Client) RevokePermission(ctx context.Context, role, key string, over ...RangeOption) error {
 	keys := keysOf(key, over).in(c.ns)
 	req := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(keys.key), RangeEnd: []byte(keys.end)}
-	return c.change(ctx, methodPermissionRevoke, req, &pb.AuthRoleRevokePermissionResponse{}, ErrPermissionNotGranted)
-}
-
-// change is callRepeatable. done is what a second attempt is told when the first one did it; nil for nothing special.
-func (c *Client) change(ctx context.Context, m method, req, resp proto.Message, done error) error {
-	return c.core.callRepeatable(ctx, m, req, resp, done)
+	return c.core.call(ctx, methodPermissionRevoke, req, &pb.AuthRoleRevokePermissionResponse{})
 }
 
 func keysOf(key string, over []RangeOption) keyRange {

@@ -83,6 +83,9 @@ func (t *Trial) RestorePoint() {
 // Destroyed reports whether the fault has removed state: the session, the object or the cluster's recent history.
 func (t *Trial) Destroyed() bool { return t.destroyed.Load() }
 
+// Leases returns the leases that Client has asked for, whether or not they exist.
+func (t *Trial) Leases() []client.LeaseID { return t.wire.granted() }
+
 // Keys returns the keys with the prefix, without idempotency keys and busy neighbors.
 func (t *Trial) Keys(prefix string) []client.KV {
 	res, err := t.Other.Get(t.Ctx, prefix, client.Prefix())

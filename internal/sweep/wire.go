@@ -72,7 +72,7 @@ func (w *wire) granted() []client.LeaseID {
 func (w *wire) note(req any) (int, context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if grant, ok := req.(*pb.LeaseGrantRequest); ok {
+	if grant, ok := req.(*pb.LeaseGrantRequest); ok && !slices.Contains(w.leases, client.LeaseID(grant.ID)) {
 		w.leases = append(w.leases, client.LeaseID(grant.ID))
 	}
 	if w.call == nil {

@@ -52,7 +52,8 @@
 //     can add a full TTL.
 //   - The key is deleted, or the session is lost: the key is written again, and [Persistent.States] reports it.
 //   - A write is rejected: it is retried. Wait and Set return a permanent error at once.
-//   - Another writer has the key: Wait reports [ErrTaken], and the key is written once the other is gone.
+//   - Another writer has the key, even a Persistent of the same client: Wait reports [ErrTaken], and the key is written
+//     once the other is gone.
 //   - A response is lost: the conditional write is repeated until its outcome is known. A write that arrives up to 30 s
 //     after Close is deleted.
 //

@@ -16,7 +16,8 @@ var ErrTaken = errors.New("key belongs to another writer")
 // Persistent keeps one key in the store until it is closed or the process dies. The key is attached to a session, and
 // is written again if the session is replaced or the key is deleted. It is safe for concurrent use.
 //
-// It never overwrites another writer's key, and waits until that key is gone.
+// It never overwrites another writer's key, and waits until that key is gone. Another Persistent of the same client or
+// session is another writer too.
 type Persistent[T any] struct {
 	name    string
 	codec   client.Codec[T]
@@ -100,8 +101,9 @@ func (p *Persistent[T]) States(ctx context.Context) iter.Seq[PersistentState] {
 // local and can be stale; use a lock where that matters.
 func (p *Persistent[T]) Rev() client.Revision { return p.key.Status().Rev }
 
-// Set changes the key's value, for this and later sessions, and waits until it is stored. If ctx ends first, the write
-// continues in the background.
+// Set changes the key's value, for this and later sessions, and waits until it is stored. If ctx ends first, or the
+// cluster rejects the write, the Persistent keeps trying in the background, and the error is also
+// [client.ErrUncertain]. Calling Set again is safe.
 //
 // Errors are those of the codec and of [Persistent.Wait].
 func (p *Persistent[T]) Set(ctx context.Context, val T) error {
@@ -110,7 +112,10 @@ func (p *Persistent[T]) Set(ctx context.Context, val T) error {
 		return err
 	}
 	p.key.Set(func([]byte) []byte { return value })
-	return p.Wait(ctx)
+	if err = p.Wait(ctx); err != nil && p.key.Context().Err() == nil {
+		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+	}
+	return err
 }
 
 // Wait waits until the key is in the store with its latest value.
@@ -126,8 +131,9 @@ func (p *Persistent[T]) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Close stops the Persistent and deletes the key if it owns it. If ctx ends first, it returns ctx's error, and the
-// deletion continues in the background while the session lives. Later calls wait for the same deletion.
+// Close stops the Persistent and deletes the key if it owns it. If ctx ends first, it returns ctx's error and
+// [client.ErrUncertain], and the deletion continues in the background while the session lives. Later calls wait for the
+// same deletion.
 //
 // If a recent write got no response, a key that appears within 30 s is also deleted.
 func (p *Persistent[T]) Close(ctx context.Context) error {

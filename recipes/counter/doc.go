@@ -22,18 +22,19 @@
 //
 //   - A response is lost, or a request arrives late: the call determines the outcome with an idempotency key (see
 //     [client.ExactlyOnce]). Nothing is applied twice.
-//   - The context or session ends first: the error is [client.ErrUncertain] if the update may have been applied. A
-//     Sequence loses at most one block.
+//   - The context or session ends first, or the cluster is replaced: the error is [client.ErrUncertain] if the update
+//     may have been applied. A Sequence loses at most one block.
 //   - Updates conflict: the loser retries after a short random pause. With hundreds of concurrent writers, use a
 //     Sequence or several counters.
 //   - The sum overflows: [ErrOverflow], and nothing changes.
 //   - The key holds other data: [ErrNotNumber] or a [*client.DecodeError]. A watch continues.
-//   - The key is deleted: an Int64 is 0, and a Value has revision 0.
+//   - The key is deleted: an Int64 is 0, and a Value has revision 0. A running Sequence continues above its last block.
 //   - History is compacted: a watch skips to the newest value.
 //   - The cluster is unreachable: watches and [Sequence.Next] wait. Other calls time out with a transient error.
 //   - The store is full: [client.ErrNoSpace], and nothing changes.
-//   - The cluster is re-created or restored: values go back, and watches yield them again. Sequences go back too, and
-//     repeat ids unless they are advanced before programs start.
+//   - The cluster is re-created or restored: values go back, and watches yield them again. A running Sequence drops
+//     its block and continues above it, so it never repeats its own numbers. It can repeat those of another process:
+//     advance the key before programs continue.
 //
 // # Keys
 //

@@ -77,12 +77,14 @@ func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 // After [ErrOverflow], [ErrNotNumber] or [client.ErrConflict] (every attempt conflicted), nothing was added. After
 // [client.ErrUncertain], d may have been added.
 func (n *Int64) Add(ctx context.Context, d int64) (int64, error) {
-	return n.Update(ctx, func(v int64) (int64, error) {
-		if d > 0 && v > math.MaxInt64-d || d < 0 && v < math.MinInt64-d {
-			return 0, fmt.Errorf("%w: %d + %d does not fit in an int64", ErrOverflow, v, d)
-		}
-		return v + d, nil
-	})
+	return n.Update(ctx, func(v int64) (int64, error) { return sum(v, d) })
+}
+
+func sum(v, d int64) (int64, error) {
+	if d > 0 && v > math.MaxInt64-d || d < 0 && v < math.MinInt64-d {
+		return 0, fmt.Errorf("%w: %d + %d does not fit in an int64", ErrOverflow, v, d)
+	}
+	return v + d, nil
 }
 
 // errUnchanged ends an update that has nothing to write.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // roundsMax bounds how often an update is begun anew after it has lost all of its runs
@@ -15,14 +16,14 @@ const roundsMax = 16
 
 // once executes a transaction exactly once.
 func once(ctx context.Context, c *client.Client, fn func(tx *client.Tx) error) error {
-	var err error
-	for range roundsMax {
-		err = c.Update(ctx, fn, client.ExactlyOnce())
-		if !errors.Is(err, client.ErrConflict) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-			break
-		}
+	rounds := 0
+	again := func(err error) bool {
+		return errors.Is(err, client.ErrConflict) && !errors.Is(err, context.DeadlineExceeded) && rounds < roundsMax
 	}
-	return err
+	return retry.While(ctx, again, func() error {
+		rounds++
+		return c.Update(ctx, fn, client.ExactlyOnce())
+	})
 }
 
 // changes yields a key as it is now, and then after each change; a ModRevision of

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -20,21 +21,23 @@ var ErrBlock = errors.New("invalid block size")
 type Sequence struct {
 	blocks *Int64
 	size   int64
-	turn   chan struct{} // capacity 1: full while somebody uses what follows
-	next   int64
-	end    int64 // the last one of the block; less than next when it is used up
+	turn   chan struct{} // capacity 1: full while a call uses the fields below
+	end    int64         // the last number of the last block; math.MinInt64 before the first
+	left   int64         // unused numbers of that block
+	epoch  uint64        // the client's, when the block was reserved
 }
 
 // NewSequence returns the named sequence without contacting the cluster. It reserves block numbers at a time, from 1 to
 // 1,000,000; otherwise Next returns [ErrBlock]. Users of one name may have different block sizes.
 func NewSequence(c *client.Client, name string, block int64) *Sequence {
-	return &Sequence{blocks: NewInt64(c, name), size: block, turn: make(chan struct{}, 1), next: 1}
+	return &Sequence{blocks: NewInt64(c, name), size: block, turn: make(chan struct{}, 1), end: math.MinInt64}
 }
 
 // Name returns the sequence's name, which is its key.
 func (s *Sequence) Name() string { return s.blocks.name }
 
-// Next returns the next number. It contacts the cluster only once for each block.
+// Next returns the next number. It contacts the cluster only once for each block. When the client finds the cluster
+// re-created or restored, the rest of the block is dropped, and the next one begins above it.
 //
 // Errors include ctx's error, [ErrOverflow], [ErrNotNumber] and [ErrBlock]. An error never causes a number to be issued
 // twice.
@@ -52,23 +55,31 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 		}
 	}
 	defer func() { <-s.turn }()
-	if s.next > s.end {
-		end, err := s.take(ctx)
-		if err != nil {
+	// Another cluster does not know that the block is taken.
+	for s.left == 0 || s.epoch != s.blocks.client.Epoch() {
+		if err := s.reserve(ctx); err != nil {
 			return 0, fmt.Errorf("sequence %q: %w", s.Name(), err)
 		}
-		s.next, s.end = end-s.size+1, end
 	}
-	s.next++
-	return s.next - 1, nil
+	s.left--
+	return s.end - s.left, nil
 }
 
-// take takes a block and returns its last number. A block of which it is not known whether
-// it was taken is not used by anybody.
-func (s *Sequence) take(ctx context.Context) (end int64, err error) {
-	err = retry.Do(ctx, func() (err error) {
-		end, err = s.blocks.Add(ctx, s.size)
+// reserve takes the next block. It lies above the previous one even if the stored number has gone back. A block whose
+// reservation has an uncertain outcome is never used.
+func (s *Sequence) reserve(ctx context.Context) error {
+	again := func(err error) bool {
+		return retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
+	}
+	return retry.While(ctx, again, func() error {
+		var epoch uint64
+		end, err := s.blocks.Update(ctx, func(v int64) (int64, error) {
+			epoch = s.blocks.client.Epoch() // the commit succeeds only in this epoch
+			return sum(max(v, s.end), s.size)
+		})
+		if err == nil {
+			s.end, s.left, s.epoch = end, s.size, epoch
+		}
 		return err
 	})
-	return end, err
 }

@@ -232,10 +232,10 @@ func (r *jobRun) commit() (bool, error) {
 	again := false
 	for n := 0; ; n++ {
 		rev, err = r.tx.Commit(r.worker.life)
-		if !errors.Is(err, client.ErrUncertain) || !pause(r.worker.life, n) {
+		again = again || errors.Is(err, client.ErrUncertain)
+		if !errors.Is(err, client.ErrUncertain) || retry.Rejected(err) || !pause(r.worker.life, n) {
 			break
 		}
-		again = true
 	}
 	switch {
 	case err == nil:

@@ -1,5 +1,5 @@
 // Package rows is the table of the fault sweep: a row for every exported operation that writes. A file has the rows of
-// one package.
+// one recipe, or of one part of the client.
 package rows
 
 import (
@@ -10,5 +10,6 @@ import (
 
 // All returns the table.
 func All() []sweep.Row {
-	return slices.Concat(counterRows(), lockRows(), electionRows(), barrierRows(), discoveryRows(), membershipRows())
+	return slices.Concat(keyRows(), leaseRows(), userRows(), counterRows(), cacheRows(),
+		lockRows(), electionRows(), barrierRows(), discoveryRows(), membershipRows())
 }

@@ -10,7 +10,8 @@
 //	                                          └─────────────┘
 //	                     the key, the session or the desired state has changed
 //
-// That goroutine runs no user code, so a callback that hangs cannot stop it.
+// That goroutine runs no user code, so a callback that hangs cannot stop it. The
+// client owns it: Client.Close ends it and waits for it.
 //
 // Ownership survives sessions, so a key that still has the old lease is moved to
 // the new one. See [Config].Owns for how it is recognized.

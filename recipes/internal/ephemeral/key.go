@@ -39,7 +39,8 @@ type Config struct {
 	Key     string
 	// Owns, if set, reports whether a value has this owner's unique mark. Edits by
 	// others that keep the mark are adopted. Without Owns, a key is ours if it has the
-	// lease of one of our sessions, and edits are overwritten.
+	// lease of one of our sessions, and edits are overwritten. Only one such Key at a
+	// time uses a session; for the others the key is taken.
 	Owns     func(value []byte) bool
 	Conflict Conflict
 	// Taken returns the recipe's error for another owner's key.
@@ -101,10 +102,19 @@ func Start(cfg Config, value []byte) *Key {
 		state: state{value: value, version: 1}, interrupt: func() {},
 	}
 	k.ctx, k.end = context.WithCancelCause(context.Background())
-	if cfg.Recipe != nil && report.On(cfg.Client) {
-		go k.observe()
+	w := &writer{Key: k, patient: cfg.Conflict != Fail}
+	err := cfg.Client.Go(func(life context.Context) {
+		var observer sync.WaitGroup
+		defer observer.Wait()
+		if cfg.Recipe != nil && report.On(cfg.Client) {
+			observer.Go(k.observe)
+		}
+		w.run(life)
+	})
+	if err != nil {
+		k.end(err)
+		close(k.gone)
 	}
-	go (&writer{Key: k, patient: cfg.Conflict != Fail}).run()
 	return k
 }
 

@@ -27,7 +27,9 @@ const (
 type writer struct {
 	*Key
 	session *client.Session
-	leases  []client.LeaseID // of this and earlier sessions
+	epoch   uint64           // the client's, when the session was opened; stored belongs to it
+	release func()           // ends the claim on this session; nil without one
+	leases  []client.LeaseID // of the sessions, this and earlier ones, on which the key was claimed
 
 	stored  client.KV       // the key as last seen, ours or not; zero if there was none
 	seen    client.Revision // of the last change of the key that we know of
@@ -39,7 +41,9 @@ type writer struct {
 	logged    string // the last warning since a successful write
 }
 
-func (w *writer) run() {
+// run keeps the key, and removes it when the Key has ended. life ends when the client is closed.
+func (w *writer) run(life context.Context) {
+	defer context.AfterFunc(life, func() { w.end(context.Cause(life)) })()
 	for w.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(w.ctx)
 		w.mu.Lock()
@@ -54,9 +58,13 @@ func (w *writer) run() {
 		close(w.gone)
 		return
 	}
-	w.remove()
+	ctx, cancel := context.WithCancel(w.session.Context())
+	defer cancel()
+	defer context.AfterFunc(life, cancel)()
+	w.remove(ctx)
+	w.unclaim()
 	close(w.gone)
-	w.sweep()
+	w.deleteLateCreation(ctx)
 }
 
 // maintain writes the desired state, then waits until the key changes, the session is
@@ -65,6 +73,10 @@ func (w *writer) maintain(ctx context.Context) error {
 	if err := w.open(); err != nil {
 		want, _ := w.snapshot()
 		return w.report(want, err, w.ctx.Err() != nil)
+	}
+	if released := w.claim(); released != nil {
+		w.awaitClaim(ctx, released)
+		return nil
 	}
 	for done := false; !done; {
 		want, _ := w.snapshot()
@@ -79,8 +91,7 @@ func (w *writer) maintain(ctx context.Context) error {
 		case want.hidden:
 			done, err = w.delete()
 		case w.stored.ModRevision != 0 && !w.ours():
-			if err := w.conflict(); err != nil {
-				w.end(err)
+			if !w.conflict(w.stored) {
 				return nil
 			}
 			return w.awaitChange(ctx)
@@ -116,7 +127,8 @@ func (w *writer) open() error {
 	}
 	// The cluster may have been replaced, so the old mod revision must not be compared.
 	w.stored, w.unsure, w.session = client.KV{}, w.session != nil, s
-	w.leases = append(w.leases[max(0, len(w.leases)+1-leasesMax):], s.ID())
+	w.epoch = w.cfg.Client.Epoch()
+	w.unclaim()
 	return nil
 }
 
@@ -131,15 +143,27 @@ func (w *writer) ours() bool {
 	return slices.Contains(w.leases, w.stored.Lease)
 }
 
-// conflict handles another owner's key. It returns an error if the Key must end.
-func (w *writer) conflict() error {
-	err := w.cfg.Taken(w.stored)
+// conflict reports another owner's key, and whether to wait for it. If not, it ends the Key.
+func (w *writer) conflict(theirs client.KV) (wait bool) {
+	err := w.cfg.Taken(theirs)
 	if !w.patient {
-		return err
+		w.end(err)
+		return false
 	}
 	w.publish(func(s *state) { s.err, s.refused = err, false })
 	w.warn(err)
-	return nil
+	return true
+}
+
+// awaitClaim waits until another Key of the session has released its claim, the session is lost, or ctx ends.
+func (w *writer) awaitClaim(ctx context.Context, released <-chan struct{}) {
+	if w.conflict(client.KV{Key: w.cfg.Key, Lease: w.session.ID()}) {
+		select {
+		case <-released:
+		case <-w.session.Context().Done():
+		case <-ctx.Done():
+		}
+	}
 }
 
 // put makes one attempt to store the value. If done is false and there is no error,
@@ -176,7 +200,7 @@ func (w *writer) delete() (done bool, err error) {
 // was not. Only the end of the session cancels the request: the outcome is needed
 // even if the desired state changes meanwhile.
 func (w *writer) write(op client.Op) (client.Revision, error) {
-	res, err := w.cfg.Client.Txn().
+	res, err := w.cfg.Client.Txn().InEpoch(w.epoch).
 		If(client.ModRevision(w.cfg.Key).Equal(w.stored.ModRevision)).
 		Then(op).
 		Else(client.OpGet(w.cfg.Key)).
@@ -311,8 +335,8 @@ func (w *writer) awaitChange(ctx context.Context) error {
 }
 
 // remove deletes the key if it is ours, unless the session ends first.
-func (w *writer) remove() {
-	err := retry.Always(w.session.Context(), w.warn, w.deleteOurs)
+func (w *writer) remove(ctx context.Context) {
+	err := retry.Always(ctx, w.warn, w.deleteOurs)
 	if err != nil {
 		w.removeErr = fmt.Errorf("remove key %q: the session ended before a response arrived: %w", w.cfg.Key, errors.Join(w.session.Err(), err))
 	}
@@ -330,13 +354,19 @@ func (w *writer) deleteOurs() error {
 	}
 }
 
-// sweep deletes the key again if a late creation brings it back.
-func (w *writer) sweep() {
-	ctx, cancel := context.WithDeadline(w.session.Context(), w.lateUntil)
+// deleteLateCreation deletes the key again if a late creation brings it back.
+func (w *writer) deleteLateCreation(ctx context.Context) {
+	ctx, cancel := context.WithDeadline(ctx, w.lateUntil)
 	defer cancel()
 	_ = retry.Always(ctx, nil, func() error { // what stays behind expires with the session
 		for ctx.Err() == nil {
-			if err := errors.Join(w.awaitChange(ctx), w.deleteOurs()); err != nil {
+			err := w.awaitChange(ctx)
+			if w.claim() != nil {
+				return nil // a successor on the same session takes such a key for its own
+			}
+			err = errors.Join(err, w.deleteOurs())
+			w.unclaim()
+			if err != nil {
 				return err
 			}
 		}

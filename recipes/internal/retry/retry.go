@@ -1,5 +1,5 @@
-// Package retry has the recipes' two ways to try again: [Loop] for long-running
-// calls, and [Do] for one request.
+// Package retry has the recipes' ways to try again: [Loop] for long-running calls,
+// [Always] for background work, [Do] for one request, and [While] for any other condition.
 package retry
 
 import (
@@ -56,23 +56,36 @@ func Loop(ctx context.Context, trouble func(error), attempt func() error) error 
 // may have been applied.
 func Do(ctx context.Context, request func() error) error {
 	uncertain := false
-	for n := 0; ; n++ {
+	err := While(ctx, func(err error) bool { return Temporary(err) && !Rejected(err) }, func() error {
 		err := request()
-		if err == nil {
-			return nil
-		}
-		if Temporary(err) && ctx.Err() == nil {
-			if Pause(ctx, n) {
-				uncertain = uncertain || errors.Is(err, client.ErrUncertain)
-				continue
-			}
-			err = withWhy(ctx, err)
-		}
-		if uncertain && !errors.Is(err, client.ErrUncertain) {
-			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
-		}
+		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
 		return err
+	})
+	if err != nil && uncertain && !errors.Is(err, client.ErrUncertain) {
+		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
 	}
+	return err
+}
+
+// While repeats attempt, after a pause, while again holds for its error. An error that is
+// returned because ctx has ended is also ctx's error and cause.
+func While(ctx context.Context, again func(error) bool, attempt func() error) error {
+	for n := 0; ; n++ {
+		err := attempt()
+		if err == nil || !again(err) {
+			return err
+		}
+		if ctx.Err() != nil || !Pause(ctx, n) {
+			return withWhy(ctx, err)
+		}
+	}
+}
+
+// Rejected reports whether the same request would fail in the same way if it were sent
+// again now. Its outcome can be uncertain all the same.
+func Rejected(err error) bool {
+	return errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrClusterChanged) ||
+		errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrClosed)
 }
 
 // Temporary reports whether a request got no response: it is [Unreached], or its
