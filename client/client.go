@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/client/internal/renew"
+	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
 // Defaults and bounds of Config.
@@ -119,8 +121,9 @@ type core struct {
 	identity  *identity
 	transport transport
 	clock     clock
-	keeper    *keeper
-	watches   [2]*watchHub // with and without a leader required
+	now       func() renew.Instant // the clocks of sessions
+	renewer   *renew.Renewer
+	watches   [2]*watchmux.Mux[Event] // with and without a leader required
 	own       ownSession
 	markers   markers
 	seen      atomic.Int64 // see Seen
@@ -137,14 +140,14 @@ type core struct {
 // New validates cfg and starts connecting in the background. It does not wait for a connection, so an unreachable
 // cluster is reported by the first call. The caller must Close the client.
 func New(cfg Config) (*Client, error) {
-	co, err := newCore(cfg, pipeTransport{}, systemClock())
+	co, err := newCore(cfg, pipeTransport{}, renew.SystemClock())
 	if err != nil {
 		return nil, err
 	}
 	return &Client{core: co, ns: cfg.Namespace}, nil
 }
 
-func newCore(cfg Config, tr transport, cl clock) (*core, error) {
+func newCore(cfg Config, tr transport, now func() renew.Instant) (*core, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -156,17 +159,14 @@ func newCore(cfg Config, tr transport, cl clock) (*core, error) {
 	case cfg.Token != nil:
 		tr = tokened{tr, cfg.Token}
 	}
-	co := &core{cfg: cfg, log: cfg.Logger, clock: cl, closed: make(chan struct{})}
+	co := &core{cfg: cfg, log: cfg.Logger, clock: systemClock(), now: now, closed: make(chan struct{})}
 	co.identity = &identity{transport: tr, core: co}
 	co.transport = reserving{co.identity}
 	co.monitor = &monitor{core: co, wake: make(chan struct{}, 1)}
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
-	co.keeper = newKeeper(co)
+	co.renewer = renew.New(renew.Config{Cluster: renewCluster{co}, Now: now, Context: co.ctx, Go: co.start})
 	co.guide = newGuide(co)
-	co.watches = [2]*watchHub{newWatchHub(co, true), newWatchHub(co, false)}
-	for _, h := range co.watches {
-		h.user = cfg.Username != "" || cfg.Token != nil
-	}
+	co.watches = [2]*watchmux.Mux[Event]{newWatchMux(co, true), newWatchMux(co, false)}
 	co.own.init()
 	co.pool = &pool{core: co, piped: piped && len(cfg.DialOptions) == 0, changed: make(chan struct{})}
 	if err := co.pool.configure(cfg.Endpoints); err != nil {
@@ -203,11 +203,11 @@ func (c *Client) Close() error {
 	}
 	defer close(co.closed)
 	// Sessions end first for this process, so that nobody relies on keys that the revocation is about to delete.
-	ids := co.keeper.closeAll()
+	ids := co.renewer.Close(ErrClosed)
 	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
 	for _, id := range ids {
-		if err := co.revoke(ctx, id); err != nil {
-			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", id.String(), "error", err)
+		if err := co.revoke(ctx, LeaseID(id)); err != nil {
+			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", LeaseID(id).String(), "error", err)
 		}
 	}
 	cancel()

@@ -40,6 +40,8 @@ const (
 	streamSilence  = 2 * time.Second
 	probeInterval  = time.Second
 	probeTimeout   = time.Second
+	// linkOpenTimeout bounds the opening of a stream at a connected endpoint.
+	linkOpenTimeout = time.Second
 	// drainTimeout is how long requests in flight may go on at an endpoint that was removed.
 	drainTimeout = time.Second
 	// responseBytesMax bounds one answer of a server.

@@ -2,15 +2,23 @@ package client
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/client/internal/renew"
 )
 
 // NewSuspendable is New for a client on a machine that can be suspended: resume lets its wall clock be ahead of its
 // monotonic one by as long as it has slept.
 func NewSuspendable(cfg Config) (c *Client, resume func(slept time.Duration), err error) {
-	clock := &jumpClock{clock: systemClock()}
-	co, err := newCore(cfg, pipeTransport{}, clock)
-	return &Client{core: co}, func(slept time.Duration) { clock.jump.Add(int64(slept)) }, err
+	var jump atomic.Int64
+	system := renew.SystemClock()
+	co, err := newCore(cfg, pipeTransport{}, func() renew.Instant {
+		now := system()
+		now.Wall += time.Duration(jump.Load())
+		return now
+	})
+	return &Client{core: co}, func(slept time.Duration) { jump.Add(int64(slept)) }, err
 }
 
 // CheckCluster does now what the client's monitor does in the background.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -46,7 +47,8 @@ type fakeMember struct {
 	onTxn func(*pb.TxnRequest) error
 	// onCreate, if set, answers a watch's creation instead of the store.
 	onCreate func(*pb.WatchCreateRequest) *pb.WatchResponse
-	pipes    *fakePipes // nil for a server without pipes
+	watching atomic.Int32 // open Watch streams
+	pipes    *fakePipes   // nil for a server without pipes
 }
 
 // start brings the member up.
@@ -180,7 +182,7 @@ func (m *fakeMember) sign(answer any) {
 func (m *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	reign := m.store.reign.Load()
 	if reign == nil {
-		return nil, rpctypes.ErrGRPCNoLeader
+		return &pb.StatusResponse{}, nil
 	}
 	return &pb.StatusResponse{Header: &pb.ResponseHeader{}, Leader: reign.leader.id(), RaftTerm: reign.term}, nil
 }
@@ -302,6 +304,8 @@ type fakeWatch struct {
 
 // Watch is one loop: it takes requests, and sends to each watch what has happened since it last looked.
 func (m *fakeMember) Watch(stream pb.Watch_WatchServer) error {
+	m.watching.Add(1)
+	defer m.watching.Add(-1)
 	requests := make(chan *pb.WatchRequest)
 	go func() {
 		defer close(requests)

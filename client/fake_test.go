@@ -107,6 +107,14 @@ func (f *fakeCluster) using(c *Client) *fakeMember {
 	return f.members[c.core.pool.inUse().name]
 }
 
+// watchStreams counts the open Watch streams of all members.
+func (f *fakeCluster) watchStreams() (n int32) {
+	for _, m := range f.members {
+		n += m.watching.Load()
+	}
+	return n
+}
+
 // total counts the calls of an RPC on all members.
 func (f *fakeCluster) total(method string) int {
 	n := 0

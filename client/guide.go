@@ -108,7 +108,7 @@ func (g *guide) followIfBusy(leader *endpoint) {
 	}
 	pool.use(leader)
 	for _, h := range g.core.watches {
-		notify(h.moved)
+		h.Moved()
 	}
 }
 

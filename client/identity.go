@@ -230,9 +230,9 @@ func (id *identity) record(at *endpoint, epoch uint64, now position, advertised 
 	co.seen.Store(now.revision)
 	co.guide.restart()
 	id.epoch.Add(1) // before the watches end: a watch that begins after that sees the new epoch
-	co.keeper.endAll(ErrClusterChanged, errors.New(reason))
+	co.renewer.EndAll(ErrClusterChanged, errors.New(reason))
 	for _, h := range co.watches {
-		h.endEpoch(&Error{Op: methodWatch.name, Kind: ErrClusterChanged, Message: reason})
+		h.EndEpoch(&Error{Op: methodWatch.name, Kind: ErrClusterChanged, Message: reason})
 	}
 	return true
 }

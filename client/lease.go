@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
@@ -32,7 +33,7 @@ type LeaseInfo struct {
 // It returns [ErrUncertain] only if ctx ends first; a lease that was created then expires.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
 	g, err := c.core.grant(ctx, ttl)
-	return LeaseInfo{ID: g.id, TTL: g.ttl}, err
+	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
 }
 
 // Revoke ends a lease and deletes its keys, or returns [ErrLeaseNotFound]. It retries after an uncertain outcome.
@@ -61,7 +62,7 @@ func (c *Client) TimeToLive(ctx context.Context, id LeaseID) (LeaseInfo, error) 
 // KeepAliveOnce resets a lease to its full TTL, or returns [ErrLeaseNotFound].
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	g, err := c.core.keepAliveOnce(ctx, id)
-	return LeaseInfo{ID: g.id, TTL: g.ttl}, err
+	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
 }
 
 // Leases lists the ids of all leases, regardless of the namespace.
@@ -79,9 +80,8 @@ func (c *Client) Leases(ctx context.Context) ([]LeaseID, error) {
 
 // granted is a lease that a server has just granted or renewed.
 type granted struct {
-	id     LeaseID
-	ttl    time.Duration
-	sentAt instant // before the request left: the server's count began later
+	id LeaseID
+	renew.Deadline
 }
 
 // grant makes a lease with an id of our choice, so that a request whose outcome is uncertain can be repeated: that the
@@ -89,14 +89,14 @@ type granted struct {
 func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	g := granted{id: LeaseID(1 + rand.Int64N(math.MaxInt64)), sentAt: co.clock.now()}
+	g := granted{LeaseID(1 + rand.Int64N(math.MaxInt64)), renew.Deadline{SentAt: co.now()}}
 	req := &pb.LeaseGrantRequest{ID: int64(g.id), TTL: wholeSeconds(ttl)}
 	var resp pb.LeaseGrantResponse
 	if err := co.callRepeatable(ctx, methodGrant, req, &resp, ErrLeaseExists); err != nil {
 		return granted{}, err
 	}
-	g.ttl = seconds(resp.TTL)
-	if t := (trust{sentAt: g.sentAt, ttl: g.ttl}); t.state(co.clock.now()) != Active {
+	g.TTL = seconds(resp.TTL)
+	if g.State(co.now()) != renew.Active {
 		// The answer with the TTL was lost, or there was nobody to ask for long. A renewal counts from its own start.
 		renewed, err := co.keepAliveOnce(ctx, g.id)
 		if err != nil && !errors.Is(err, ErrLeaseNotFound) {
@@ -138,10 +138,10 @@ func (co *core) keepAliveOnce(ctx context.Context, id LeaseID) (granted, error) 
 		if err != nil {
 			return granted{}, unavailable(methodKeepAlive, err, last)
 		}
-		g := granted{id: id, sentAt: co.clock.now()}
+		g := granted{id, renew.Deadline{SentAt: co.now()}}
 		resp, err := co.keepAliveAt(ctx, ep, id)
 		if err == nil {
-			if g.ttl = seconds(resp.TTL); g.ttl <= 0 {
+			if g.TTL = seconds(resp.TTL); g.TTL <= 0 {
 				return granted{}, &Error{Op: methodKeepAlive.name, Endpoint: ep.name, Kind: ErrLeaseNotFound}
 			}
 			return g, nil

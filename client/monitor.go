@@ -183,7 +183,7 @@ func (m *monitor) failing(failure *Error) {
 	if now.Sub(m.failingSince) >= outageAfter && m.outage.CompareAndSwap(nil, failure) {
 		co.log.Warn("cluster lost", "reason", failure)
 		for _, h := range co.watches {
-			h.wakeAll()
+			h.WakeForOutage()
 		}
 	}
 	// Without demand nothing is changed: the client may be meant for serializable reads at one member.
@@ -222,5 +222,12 @@ func (m *monitor) redial(ep *endpoint) {
 func (m *monitor) setFallbacks(urls []string) {
 	if err := m.core.pool.setFallbacks(urls); err != nil {
 		m.core.log.Warn("cannot use the members' advertised URLs", "error", err)
+	}
+}
+
+func notify(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // a signal is pending
 	}
 }

@@ -69,7 +69,7 @@ type watchRequest struct {
 	noPut         bool
 	noDelete      bool
 	withoutLeader bool
-	trouble       *func(error) // a pointer, so that requests are comparable
+	trouble       func(error)
 }
 
 // listRequest is what the options of a Tx.List make.
@@ -255,9 +255,5 @@ func WithoutLeader() WatchOption {
 // OnTrouble calls f with the reason, once per outage and on the loop's goroutine, when the watch is waiting for the
 // cluster; see [Client.Trouble]. The watch resumes when the cluster is back.
 func OnTrouble(f func(error)) WatchOption {
-	return watchOption(func(r *watchRequest) {
-		if r.trouble = nil; f != nil {
-			r.trouble = &f
-		}
-	})
+	return watchOption(func(r *watchRequest) { r.trouble = f })
 }

@@ -117,7 +117,7 @@ func (p *pool) retire(ep *endpoint) {
 	ep.retired.Store(true)
 	p.core.guide.forget(ep)
 	for _, h := range p.core.watches {
-		notify(h.moved)
+		h.Moved()
 	}
 	p.core.start(func() {
 		p.core.sleep(ep.ctx, drainTimeout)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/client/internal/renew"
 )
 
 // State is how far a session can be trusted.
@@ -16,12 +19,12 @@ type State uint8
 // The states of a session. Active and Suspect alternate; Lost is final.
 const (
 	// Active means that a renewal was acknowledged less than half a TTL ago.
-	Active State = iota
+	Active = State(renew.Active)
 	// Suspect means that no renewal was acknowledged for half a TTL, or that the process was suspended since the last
 	// one. The session can recover.
-	Suspect
-	// Lost means that the trust deadline passed, the server reported the lease gone, or the session was closed.
-	Lost
+	Suspect = State(renew.Suspect)
+	// Lost means that the local deadline passed, the server reported the lease gone, or the session was closed.
+	Lost = State(renew.Lost)
 )
 
 // String returns "active", "suspect" or "lost".
@@ -57,15 +60,12 @@ type Session struct {
 	id     LeaseID
 	ctx    context.Context // done when the session is lost
 	cancel context.CancelCauseFunc
-
-	trust atomic.Pointer[trust] // written by the keeper, never nil
+	lease  *renew.Lease
 
 	revoked sync.Once // Close has begun to revoke
 
 	mu      sync.Mutex    // protects changed
 	changed chan struct{} // closed and replaced at each change of state
-
-	renewal // owned by the keeper
 }
 
 // Session returns the client's default session, which recipes share unless given another. It is created on first use
@@ -85,27 +85,64 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 	if err != nil {
 		return nil, fmt.Errorf("new session: %w", err)
 	}
-	s := newSession(c.core, g)
-	if err := c.core.keeper.add(s); err != nil {
+	s := &Session{core: c.core, id: g.id, changed: make(chan struct{})}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	if s.lease, err = c.core.renewer.Add(int64(g.id), g.Deadline, sessionOwner{s}); err != nil {
 		s.cancel(err)
-		return nil, notAdded("new session", err, sessionsMax, "sessions")
+		if !errors.Is(err, renew.ErrLimit) {
+			return nil, &Error{Op: "new session", Kind: ErrClosed}
+		}
+		return nil, notAdded("new session", ErrLimit, renew.LeasesMax, "sessions")
 	}
 	s.observe()
 	return s, nil
 }
 
-func newSession(co *core, g granted) *Session {
-	s := &Session{core: co, id: g.id, changed: make(chan struct{})}
-	s.ctx, s.cancel = context.WithCancelCause(context.Background())
-	s.trust.Store(&trust{sentAt: g.sentAt, ttl: g.ttl})
-	return s
+// sessionOwner passes what the renewer reports on to a session.
+type sessionOwner struct{ s *Session }
+
+func (o sessionOwner) StateChanged() { o.s.announce() }
+
+func (o sessionOwner) Ended(end renew.End) {
+	s, co := o.s, o.s.core
+	err := &SessionError{ID: s.id, Reason: end.Reason, Renewed: time.Now().Add(-end.Elapsed - end.Suspended), cause: end.Cause}
+	switch {
+	case errors.Is(end.Reason, renew.ErrRevoked):
+		err.Reason = ErrSessionRevoked
+	case errors.Is(end.Reason, renew.ErrExpired):
+		err.Reason, err.cause = ErrSessionExpired, co.whyExpired(end)
+	}
+	s.cancel(err)
+	s.announce()
+	if !err.lost() {
+		return
+	}
+	co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
+	if !errors.Is(err.Reason, ErrSessionRevoked) {
+		// Holders were promised the rest of the TTL to stop in. Only monotonic time counts: the wall clock may have been set.
+		co.revokeLater(s.id, end.TTL-end.Elapsed)
+	}
+}
+
+// whyExpired returns why no renewal was acknowledged in time, or nil if that is not known.
+func (co *core) whyExpired(end renew.End) error {
+	if end.Suspended > 0 {
+		return fmt.Errorf("the machine was suspended, or its clock set forward, for %v", end.Suspended.Round(time.Millisecond))
+	}
+	if errors.Is(end.Cause, ErrUnauthenticated) {
+		return end.Cause
+	}
+	if e := co.monitor.refusal.Load(); e != nil && errors.Is(e, ErrUnauthenticated) {
+		return e // a login can take longer than a stream may take to open
+	}
+	return cmp.Or(co.monitor.why(), end.Cause)
 }
 
 // ID returns the session's lease, to attach keys to.
 func (s *Session) ID() LeaseID { return s.id }
 
 // TTL returns the lease's TTL as the server granted it last.
-func (s *Session) TTL() time.Duration { return s.trust.Load().ttl }
+func (s *Session) TTL() time.Duration { return s.lease.TTL() }
 
 // State returns the session's state now. It is a cheap, local call.
 func (s *Session) State() State {
@@ -121,29 +158,25 @@ func (s *Session) Remaining() time.Duration {
 	return remaining
 }
 
-// look judges the session now. Who finds that the process was suspended asks for a renewal at once.
 func (s *Session) look() (State, time.Duration) {
 	if s.ctx.Err() != nil {
 		return Lost, 0
 	}
-	t, now := s.trust.Load(), s.core.clock.now()
-	if t.suspended(now) {
-		s.core.keeper.poke()
-	}
-	return t.state(now), t.remaining(now)
+	state, remaining := s.lease.State()
+	return State(state), remaining
 }
 
 // Doubt requests an immediate renewal without waiting for it. Call it after an error such as [ErrLeaseNotFound]
 // suggests that the lease is gone. If it is, the session becomes Lost when the response arrives, rather than up to a
 // third of a TTL later.
-func (s *Session) Doubt() { s.core.keeper.hurry(s) }
+func (s *Session) Doubt() { s.lease.RenewNow() }
 
 // gone says whether the session is Lost, and asks the server if that is not known here: for whoever was told that some
 // lease does not exist.
 func (s *Session) gone(ctx context.Context) bool {
 	if s.State() != Lost {
 		if _, err := s.core.keepAliveOnce(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {
-			s.core.keeper.end(s, ErrSessionRevoked)
+			s.lease.End(ErrSessionRevoked)
 		}
 	}
 	return s.State() == Lost
@@ -186,7 +219,7 @@ func (s *Session) Client() *Client { return &Client{core: s.core} }
 // Close returns the error and the client keeps trying in the background. Config.RequestTimeout applies if ctx has no
 // deadline. Later calls do nothing.
 func (s *Session) Close(ctx context.Context) error {
-	s.core.keeper.end(s, ErrSessionClosed)
+	s.lease.End(ErrSessionClosed)
 	var err error
 	s.revoked.Do(func() {
 		if err = s.core.revoke(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {

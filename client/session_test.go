@@ -11,8 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
+	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
@@ -21,34 +20,6 @@ const (
 	suspectAfter = 5 * time.Second
 	lostAfter    = 10*time.Second - 10*time.Millisecond - 250*time.Millisecond
 )
-
-func TestTrust(t *testing.T) {
-	trusted := &trust{sentAt: instant{mono: 100 * time.Second, wall: 100 * time.Second}, ttl: 10 * time.Second}
-	for _, c := range []struct {
-		name          string
-		elapsed, jump time.Duration
-		state         State
-		remaining     time.Duration
-	}{
-		{"at once", 0, 0, Active, lostAfter},
-		{"later", 4 * time.Second, 0, Active, lostAfter - 4*time.Second},
-		{"just active", suspectAfter - 1, 0, Active, lostAfter - suspectAfter + 1},
-		{"suspect", suspectAfter, 0, Suspect, lostAfter - suspectAfter},
-		{"just suspect", lostAfter - 1, 0, Suspect, 1},
-		{"lost", lostAfter, 0, Lost, 0},
-		{"long lost", time.Hour, 0, Lost, 0},
-		{"a correction of the clock", time.Second, 200 * time.Millisecond, Active, lostAfter - 1200*time.Millisecond},
-		{"suspended", time.Second, 3 * time.Second, Suspect, lostAfter - 4*time.Second},
-		{"suspended for long", time.Second, time.Hour, Suspect, 0},
-		{"clock set back", time.Second, -time.Hour, Active, lostAfter - time.Second},
-	} {
-		now := instant{mono: 100*time.Second + c.elapsed, wall: 100*time.Second + c.elapsed + c.jump}
-		require.Equal(t, c.state, trusted.state(now), c.name)
-		require.Equal(t, c.remaining, trusted.remaining(now), c.name)
-	}
-	short := &trust{ttl: 2 * time.Second}
-	require.Equal(t, 2*time.Second-2*time.Millisecond-100*time.Millisecond, short.lifetime())
-}
 
 // change is a state of a session, and when it began.
 type change struct {
@@ -210,14 +181,8 @@ func TestDeadlineWhileSending(t *testing.T) {
 		require.NoError(t, err)
 		late := took(func() { <-s.Context().Done() }) - lostAfter
 		require.GreaterOrEqual(t, late, time.Duration(0))
-		require.LessOrEqual(t, late, ackTimeoutMin)
+		require.LessOrEqual(t, late, renew.AckTimeoutMin)
 	})
-}
-
-// TestLongestTTL: the longest one that a server grants is renewed like any other.
-func TestLongestTTL(t *testing.T) {
-	ttl := seconds(9_000_000_000)
-	require.InDelta(t, float64(ttl)/renewPart, float64(nextRenewal(ttl)), float64(ttl)/renewPart*renewJitter/100)
 }
 
 // TestSessionThatWasWaitedFor is not lost when it is made, however long there was nobody to grant it.
@@ -278,41 +243,6 @@ func TestSlowClusterKeepsSessions(t *testing.T) {
 	})
 }
 
-// TestLostIsFinal: an acknowledgement that comes after the deadline raises nothing.
-func TestLostIsFinal(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
-		s, err := c.Session(ctx)
-		require.NoError(t, err)
-		k := c.core.keeper
-		l := &link{cancel: func() {}}
-		late := c.core.clock.now()
-		late.mono += lostAfter
-		k.mu.Lock()
-		k.link, s.waiting, s.sentAt = l, true, late
-		k.mu.Unlock()
-		k.acknowledge(l, &pb.LeaseKeepAliveResponse{ID: int64(s.ID()), TTL: 10}, late)
-		require.ErrorIs(t, s.Err(), ErrSessionExpired)
-	})
-}
-
-// TestAcknowledgementOfAnOldLink can not be told from one of a newer renewal, so it must not count as such.
-func TestAcknowledgementOfAnOldLink(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
-		s, err := c.Session(ctx)
-		require.NoError(t, err)
-		k, before := c.core.keeper, s.trust.Load()
-		now := c.core.clock.now()
-		k.mu.Lock()
-		s.waiting, s.sentAt = true, now
-		k.mu.Unlock()
-		k.acknowledge(&link{}, &pb.LeaseKeepAliveResponse{ID: int64(s.ID()), TTL: 10}, now)
-		require.Same(t, before, s.trust.Load())
-		k.mu.Lock()
-		s.waiting = false
-		k.mu.Unlock()
-	})
-}
-
 func TestSessionRevoked(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		s, err := c.Session(ctx)
@@ -348,52 +278,38 @@ func TestDoubt(t *testing.T) {
 	})
 }
 
-// jumpClock is a wall clock that can jump.
-type jumpClock struct {
-	clock
-	jump atomic.Int64
-}
-
-func (c *jumpClock) now() instant {
-	now := c.clock.now()
-	now.wall += time.Duration(c.jump.Load())
-	return now
-}
-
-// TestSuspension: after the machine was suspended, a session is not trusted until a fresh renewal is acknowledged, which
-// is asked for at once.
+// TestSuspension: after a short suspension a session is Suspect until a new renewal is acknowledged. After one that outlasts
+// the local deadline its context ends, with or without a cluster, although the program does not look at it.
 func TestSuspension(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		fake := newFakeCluster(1)
-		defer fake.stop()
-		clock := &jumpClock{clock: systemClock()}
-		co, err := newCore(fake.config(), grpcTransport{}, clock)
-		require.NoError(t, err)
-		c := &Client{core: co}
-		defer func() { require.NoError(t, c.Close()) }()
-		s, err := c.Session(t.Context())
-		require.NoError(t, err)
-		synctest.Wait() // the keeper is at rest: it does not see the jump before the session is looked at
+	for _, reachable := range []bool{true, false} {
+		bubble.Test(t, func(t *testing.T) {
+			fake := newFakeCluster(1)
+			defer fake.stop()
+			c, resume, err := NewSuspendable(fake.config())
+			require.NoError(t, err)
+			defer func() { require.NoError(t, c.Close()) }()
+			s, err := c.Session(t.Context())
+			require.NoError(t, err)
+			synctest.Wait() // the renewer waits, and does not see the jump before the session does
 
-		clock.jump.Add(int64(6 * time.Second))
-		state, remaining := s.look() // once, as the renewal that it asks for may be quick
-		require.Equal(t, Suspect, state)
-		require.Equal(t, lostAfter-6*time.Second, remaining)
-		synctest.Wait() // the look itself has asked for a renewal
-		require.Equal(t, Active, s.State())
-		require.Equal(t, 1, fake.total("renew"))
+			resume(6 * time.Second)
+			state, remaining := s.look() // once, because the renewal that it requests may be quick
+			require.Equal(t, Suspect, state)
+			require.Equal(t, lostAfter-6*time.Second, remaining)
+			synctest.Wait()
+			require.Equal(t, Active, s.State())
+			require.Equal(t, 1, fake.total("renew"))
 
-		// While nobody answers, it stays so, but a jump of the clock alone is no loss.
-		fake.members["a"].stop()
-		synctest.Wait()
-		clock.jump.Add(int64(time.Hour))
-		require.Equal(t, Suspect, s.State())
-		require.Zero(t, s.Remaining())
-		synctest.Wait()
-		require.Equal(t, Suspect, s.State())
-		require.NoError(t, s.Err())
-		require.Equal(t, lostAfter, took(func() { <-s.Context().Done() }))
-	})
+			if !reachable {
+				fake.members["a"].stop()
+				synctest.Wait()
+			}
+			resume(time.Hour)
+			require.LessOrEqual(t, took(func() { <-s.Context().Done() }), renew.ClockInterval)
+			require.ErrorIs(t, s.Err(), ErrSessionExpired)
+			require.ErrorContains(t, s.Err(), "suspended, or its clock set forward, for 1h0m0s")
+		})
+	}
 }
 
 // TestOwnSessionIsMadeOnce, however many ask for it at the same time, and not by one who has given up.
@@ -477,12 +393,4 @@ func TestCloseRevokes(t *testing.T) {
 		require.ErrorIs(t, s.Err(), ErrClosed)
 		require.NotErrorIs(t, s.Err(), ErrSessionLost)
 	})
-}
-
-func TestSessionsAreBounded(t *testing.T) {
-	k := newKeeper(nil)
-	for id := range LeaseID(sessionsMax) {
-		k.sessions[id] = nil
-	}
-	require.ErrorIs(t, k.add(&Session{}), ErrLimit)
 }

@@ -18,7 +18,7 @@ import (
 var givenEndpoints = flag.String("endpoints", "", "the `cluster` for TestSuspendedHolder, in place of a member of its own")
 
 // TestSuspendedHolder: a holder's machine sleeps, and its monotonic clock with it, while the lease ends and the lock
-// passes on. It distrusts the lock from the moment it wakes, before anybody could tell it.
+// passes on. Its context ends when it wakes, although it cannot reach the cluster.
 func TestSuspendedHolder(t *testing.T) {
 	const ttl = time.Hour // only the jump of the clock can use it up
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -45,6 +45,11 @@ func TestSuspendedHolder(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, old.Valid(), "by its monotonic clock alone")
 	resume(ttl)
+	select {
+	case <-old.Context().Done():
+	case <-ctx.Done():
+		t.Fatal("the holder's context has not ended")
+	}
 	require.False(t, old.Valid())
 
 	reconnect()

@@ -1,9 +1,19 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
 // EventType specifies what happened to a key.
@@ -87,27 +97,13 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 		o.applyWatch(&req)
 	}
 	return func(yield func(WatchBatch, error) bool) {
-		fail := func(kind error) { yield(WatchBatch{}, &Error{Op: methodWatch.name, Kind: kind}) }
-		if req.keys.single() && req.keys.key == "" {
-			fail(ErrEmptyKey)
-			return
+		err := c.watch(ctx, req, func(b WatchBatch) bool { return yield(b, nil) })
+		var e *Error
+		if errors.As(err, &e) && errors.Is(e.Kind, ErrPermissionDenied) {
+			denied := *e // other watches may have ended with the same value
+			denied.Key, err = c.Prefix()+key, &denied
 		}
-		h := c.core.watches[0]
-		if req.withoutLeader {
-			h = c.core.watches[1]
-		}
-		w := newWatcher(req, c.ns)
-		if err := h.add(w); err != nil {
-			yield(WatchBatch{}, notAdded(methodWatch.name, err, watchesMax, "watches"))
-			return
-		}
-		defer h.remove(w)
-		if err := w.consume(ctx, h, func(b WatchBatch) bool { return yield(b, nil) }); err != nil {
-			var e *Error
-			if errors.As(err, &e) && errors.Is(e.Kind, ErrPermissionDenied) {
-				denied := *e // other watches may have ended with the same value
-				denied.Key, err = c.Prefix()+key, &denied
-			}
+		if err != nil {
 			yield(WatchBatch{}, err)
 		}
 	}
@@ -117,46 +113,112 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 // [WithProgress] receive it as a batch. The server ignores the request while a watch on the stream is catching up, or
 // starts at a future revision (the client handles that case after a second ignored request). Call it again if no
 // notification arrives. The client also requests progress every 30 s.
+//
+// No notification follows behind etcd grpc-proxy, which does not support the request, or on etcd before 3.4.25 and
+// 3.5.8, where the response can overtake events. The client logs a warning once.
 func (c *Client) AskProgress() {
-	for _, h := range c.core.watches {
-		h.askProgress()
+	for _, mux := range c.core.watches {
+		mux.AskProgress()
 	}
 }
 
-// consume yields what is received until the watch ends, and returns why, or nil when yield does not want more.
-func (w *watcher) consume(ctx context.Context, h *watchHub, yield func(WatchBatch) bool) error {
-	defer context.AfterFunc(ctx, func() { notify(w.wake) })() // one channel to wait on costs half as much as two
-	var reported *Error                                       // the last outage that the loop was told of
+// watch yields batches until the watch ends, and returns why, or nil when yield has returned false.
+func (c *Client) watch(ctx context.Context, req watchRequest, yield func(WatchBatch) bool) error {
+	if req.keys.single() && req.keys.key == "" {
+		return &Error{Op: methodWatch.name, Kind: ErrEmptyKey}
+	}
+	keys := req.keys.in(c.ns)
+	if !keys.single() && !keys.holds(keys.key) { // etcd's proxy would refuse it without a reason, again and again
+		return &Error{Op: methodWatch.name, Kind: ErrInvalid, Message: fmt.Sprintf("watcher range is empty: %q is not before %q", keys.key, keys.end)}
+	}
+	mux := c.core.watches[0]
+	if req.withoutLeader {
+		mux = c.core.watches[1]
+	}
+	w, err := mux.Add(watchmux.Request{
+		Key: keys.key, End: keys.end, Namespace: c.ns, From: int64(req.from),
+		PrevKV: req.prev, Progress: req.progress, NoPut: req.noPut, NoDelete: req.noDelete,
+	}, req.trouble != nil)
+	if err == nil {
+		defer mux.Remove(w)
+		err = c.core.consume(ctx, mux, w, req.trouble, yield)
+	}
+	switch {
+	case errors.Is(err, watchmux.ErrLimit):
+		return notAdded(methodWatch.name, ErrLimit, watchmux.WatchesMax, "watches")
+	case errors.Is(err, watchmux.ErrClosed):
+		return &Error{Op: methodWatch.name, Kind: ErrClosed}
+	}
+	return err
+}
+
+// consume is the loop of watch. It calls trouble, if that is set, once for each outage that it waits out.
+func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchmux.Watch[Event], trouble func(error), yield func(WatchBatch) bool) error {
+	defer context.AfterFunc(ctx, w.Wake)() // waiting on one channel costs half as much as on two
+	var reported *Error
 	for {
-		batches, err := h.take(w)
+		batches, err := mux.Take(w)
 		for _, b := range batches {
 			if ctx.Err() != nil {
 				break
 			}
-			if !yield(b) {
+			batch := WatchBatch{Revision: Revision(b.Revision), Events: b.Events, Successor: Revision(b.Successor), Created: b.Created, Progress: b.Progress}
+			if !yield(batch) {
 				return nil
 			}
 		}
 		if ctx.Err() != nil {
 			e := &Error{Op: methodWatch.name, causes: []error{ctxError(ctx)}}
-			if why := h.core.monitor.why(); why != nil {
+			if why := co.monitor.why(); why != nil {
 				e.join(why)
 			}
 			return e
 		}
 		if err != nil {
-			if err == ErrClosed { //nolint:errorlint // it is that very value
-				err = &Error{Op: methodWatch.name, Kind: ErrClosed}
-			}
 			return err
 		}
 		if len(batches) > 0 {
 			continue
 		}
-		if outage := h.core.monitor.outage.Load(); outage != nil && outage != reported && w.req.trouble != nil {
+		if outage := co.monitor.outage.Load(); outage != nil && outage != reported && trouble != nil {
 			reported = outage
-			(*w.req.trouble)(outage)
+			trouble(outage)
 		}
-		<-w.wake
+		w.Wait()
 	}
+}
+
+// watchEvent returns an event as a client with namespace ns sees it.
+func watchEvent(ev *mvccpb.Event, ns string) Event {
+	out := Event{KV: keyValue(ev.Kv, ns), Prev: keyValueOrNil(ev.PrevKv, ns)}
+	if ev.Type == mvccpb.Event_DELETE {
+		out.Type = EventDelete
+	}
+	return out
+}
+
+// canceledError returns the error that ends a canceled watch, or nil if it should resume on a new stream.
+func canceledError(c watchmux.Cancellation, hasUser bool) error {
+	reason := plainReason(c.Response)
+	a, known := answered(reason)
+	switch {
+	case c.Response.CompactRevision > 0, errors.Is(a.kind, ErrCompacted):
+		return &CompactedError{Wanted: Revision(c.Next), Revision: Revision(c.Response.CompactRevision)}
+	case hasUser && needsToken(reason) && (!c.Repeated || c.Established && tokenCanBeReplaced(reason)):
+		return nil // the next stream has another token
+	case errors.Is(a.kind, ErrOverloaded) && !c.Established:
+		// Another stream would be as full, and the established watches must not suffer for a new one.
+		return &Error{Op: methodWatch.name, Kind: ErrLimit, Message: "the member's watch limit is reached; see --max-watches-per-stream and --max-watches"}
+	case reason == "", known && a.fate != refused:
+		return nil
+	}
+	return &Error{Op: methodWatch.name, Code: codes.Unknown, Message: reason, Kind: cmp.Or(a.kind, ErrInvalid)}
+}
+
+// plainReason returns the server's reason for canceling a watch, without the gRPC status text that may surround it.
+func plainReason(resp *pb.WatchResponse) string {
+	if _, desc, ok := strings.Cut(resp.CancelReason, " desc = "); ok {
+		return desc
+	}
+	return resp.CancelReason
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
 // watchOne returns the next event of a key after a revision.
@@ -51,29 +53,8 @@ func TestWatchIsContinued(t *testing.T) {
 		require.Equal(t, 3, creates, "another key")
 		require.Equal(t, 1, fake.total("Watch"))
 
-		pass(2*spareTime + time.Millisecond)
-		h := c.core.watches[0]
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		require.False(t, h.running, "nobody came back")
-		require.Empty(t, h.spares)
-	})
-}
-
-// TestSpareIsNotFlooded: what happens to a key while nobody watches it is not collected for ever.
-func TestSpareIsNotFlooded(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
-		last := Revision(fake.put("a", ""))
-		watchOne(t, ctx, c, "a", last-1)
-		for range spareBatchesMax + 2 {
-			fake.put("a", "")
-			synctest.Wait()
-		}
-		h := c.core.watches[0]
-		h.mu.Lock()
-		require.Empty(t, h.spares)
-		h.mu.Unlock()
-		require.Equal(t, last+1, watchOne(t, ctx, c, "a", last).KV.ModRevision)
+		pass(2*watchmux.SpareTime + time.Millisecond)
+		require.Zero(t, fake.watchStreams())
 	})
 }
 
@@ -93,7 +74,7 @@ func TestContinuedWatchMissesNothing(t *testing.T) {
 				case 1:
 					synctest.Wait()
 				case 2:
-					pass(time.Duration(rng.Int64N(int64(2 * spareTime))))
+					pass(time.Duration(rng.Int64N(int64(2 * watchmux.SpareTime))))
 				}
 				if seen == written {
 					continue
@@ -110,18 +91,4 @@ func TestContinuedWatchMissesNothing(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestSpareThatBeganLater: what was before a watch can not be had from it, though its loop has taken nothing.
-func TestSpareThatBeganLater(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
-		first, second := Revision(fake.put("a", "1")), Revision(fake.put("a", "2"))
-		h := c.core.watches[0]
-		w := newWatcher(watchRequest{keys: keyRange{key: "a"}, from: second}, "")
-		require.NoError(t, h.add(w))
-		synctest.Wait()
-		h.remove(w) // which has taken nothing, not even that it stands
-		require.Len(t, h.spares, 1)
-		require.Equal(t, "1", string(watchOne(t, ctx, c, "a", first-1).KV.Value))
-	})
 }

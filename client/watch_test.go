@@ -15,10 +15,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
 // follow runs a watch on a goroutine and returns what it has yielded so far, and a way to end it.
@@ -135,7 +136,7 @@ func TestWatchAsksForProgress(t *testing.T) {
 		for range 100 {
 			fake.put("b", "")
 		}
-		pass(progressInterval)
+		pass(watchmux.ProgressInterval)
 		require.Equal(t, WatchBatch{Revision: 101, Progress: true}, fresh()[1])
 		require.Len(t, seen(), 1, "who did not ask for it is not told")
 		fake.compact(100)
@@ -245,11 +246,9 @@ func TestWatchesShareAStream(t *testing.T) {
 			require.ErrorIs(t, stop(), context.Canceled)
 		}
 		synctest.Wait()
-		c.core.watches[0].mu.Lock()
-		require.False(t, c.core.watches[0].running, "without a watch there is no stream")
-		c.core.watches[0].mu.Unlock()
+		require.Zero(t, fake.watchStreams(), "without a watch there is no stream")
 
-		// The hub starts anew for the next one.
+		// The stream is opened again for the next one.
 		seen, stop := follow(ctx, c, "a")
 		fake.put("a", "again")
 		_ = seen()
@@ -264,7 +263,7 @@ func TestWatchesShareAStream(t *testing.T) {
 func TestSlowLoopIsTakenOffTheStream(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		const n = 30
-		big := strings.Repeat("x", watchQueueBytesMax/10)
+		big := strings.Repeat("x", watchmux.QueueBytesMax/10)
 		creates := 0
 		fake.members["a"].set(func(m *fakeMember) {
 			m.onCreate = func(*pb.WatchCreateRequest) *pb.WatchResponse { creates++; return nil }
@@ -280,12 +279,6 @@ func TestSlowLoopIsTakenOffTheStream(t *testing.T) {
 					synctest.Wait()
 				}
 				require.Equal(t, n+1, len(quick())) // require.Len would print megabytes
-				h := c.core.watches[0]
-				h.mu.Lock()
-				for w := range h.all {
-					require.LessOrEqual(t, w.bytes, watchQueueBytesMax)
-				}
-				h.mu.Unlock()
 				continue
 			}
 			require.Equal(t, next, b.Revision)
@@ -379,13 +372,13 @@ func TestWatchLeavesMemberThatIsMute(t *testing.T) {
 		seen, stop := follow(ctx, c, "a")
 		seen()
 		for range 10 { // one that is quiet is not mute
-			pass(progressInterval)
+			pass(watchmux.ProgressInterval)
 		}
 		m := fake.using(c)
 		require.Equal(t, 1, m.called("Watch"))
 		m.set(func(m *fakeMember) { m.mute = true })
 		fake.put("a", "1")
-		pass((mutePeriods + 1) * progressInterval)
+		pass((watchmux.SilentIntervals + 1) * watchmux.ProgressInterval)
 		require.Equal(t, "1", values(seen()))
 		require.NotSame(t, m, fake.using(c))
 		require.Error(t, stop())
@@ -422,7 +415,7 @@ func TestWatchLeavesBrokenStream(t *testing.T) {
 		c.core.transport = deaf
 		seen, stop := follow(ctx, c, "a")
 		synctest.Wait()
-		pass(2 * lastWordTimeout)
+		pass(2 * watchmux.SendErrorTimeout)
 		fake.put("a", "1")
 		require.Equal(t, "1", values(seen()))
 		require.EqualValues(t, 2, deaf.opened.Load())
@@ -477,80 +470,9 @@ func TestWatchEnds(t *testing.T) {
 			require.NoError(t, err)
 			break
 		}
-		for _, h := range c.core.watches {
-			h.mu.Lock()
-			require.Empty(t, h.all)
-			h.mu.Unlock()
-		}
+		pass(2*watchmux.SpareTime + time.Millisecond)
+		require.Zero(t, fake.watchStreams())
 	})
-}
-
-// ---- what no well-behaved server does
-
-// feed gives a hub answers as if from a server, without a stream.
-func feed(t *testing.T, w *watcher, responses ...*pb.WatchResponse) *watchHub {
-	h := newWatchHub(nil, true)
-	w.wake = make(chan struct{}, 1)
-	h.all[w] = struct{}{}
-	h.putOnLocked(w)
-	_, any := h.wanted()
-	require.True(t, any)
-	for _, r := range responses {
-		require.NoError(t, h.dispatch(r))
-	}
-	return h
-}
-
-func header(rev int64) *pb.ResponseHeader { return &pb.ResponseHeader{Revision: rev} }
-
-func events(id int64, revs ...int64) *pb.WatchResponse {
-	resp := &pb.WatchResponse{Header: header(1000), WatchId: id}
-	for _, rev := range revs {
-		kv := &mvccpb.KeyValue{Key: []byte("k"), ModRevision: rev, Value: fmt.Append(nil, rev)}
-		resp.Events = append(resp.Events, &mvccpb.Event{Kv: kv})
-	}
-	return resp
-}
-
-func TestDispatch(t *testing.T) {
-	created := func(rev int64) *pb.WatchResponse {
-		return &pb.WatchResponse{Header: header(rev), WatchId: 1, Created: true}
-	}
-	progress := func(id, rev int64) *pb.WatchResponse { return &pb.WatchResponse{Header: header(rev), WatchId: id} }
-	for _, c := range []struct {
-		name      string
-		from      Revision
-		responses []*pb.WatchResponse
-		want      string
-		next      Revision
-	}{
-		{"now", 0, []*pb.WatchResponse{created(9)}, "", 10},
-		{"events from before now", 0, []*pb.WatchResponse{created(9), events(1, 8, 9, 10)}, "10", 11},
-		{"repeated events", 5, []*pb.WatchResponse{created(9), events(1, 5, 6), events(1, 5, 6), events(1, 6, 7)}, "5 6 7", 8},
-		{"the header is not how far it is", 5, []*pb.WatchResponse{created(9), events(1, 5)}, "5", 6},
-		{"events of another", 5, []*pb.WatchResponse{created(9), events(7, 5)}, "", 5},
-		{"progress", 5, []*pb.WatchResponse{created(9), progress(1, 8)}, "", 9},
-		{"progress of all", 5, []*pb.WatchResponse{created(9), progress(-1, 8)}, "", 9},
-		{"progress before it was created", 5, []*pb.WatchResponse{progress(-1, 8), progress(1, 8), created(9)}, "", 5},
-		{"progress of a member that lags", 50, []*pb.WatchResponse{created(9), progress(-1, 8)}, "", 50},
-	} {
-		w := &watcher{req: watchRequest{keys: keyRange{key: "k"}}, next: c.from}
-		h := feed(t, w, c.responses...)
-		batches, err := h.take(w)
-		require.NoError(t, err)
-		require.Equal(t, c.want, values(batches), c.name)
-		require.Equal(t, c.next, w.next, c.name)
-	}
-
-	// Answers that make the stream useless.
-	w := &watcher{req: watchRequest{keys: keyRange{key: "k"}}, next: 5}
-	h := feed(t, w, created(9))
-	require.ErrorContains(t, h.dispatch(created(9)), "not requested")
-	require.ErrorContains(t, h.dispatch(&pb.WatchResponse{Header: header(9), WatchId: 1, Canceled: true}), "canceled watch 1")
-	require.Equal(t, Revision(5), w.next, "it will go on where it was")
-	require.NoError(t, h.dispatch(&pb.WatchResponse{Header: header(9), WatchId: 1, Canceled: true}), "nobody's watch")
-	_, err := h.take(w)
-	require.NoError(t, err)
 }
 
 // TestWatchSurvivesACancelWithoutReason, as a proxy in between may send it.
@@ -562,7 +484,7 @@ func TestWatchSurvivesACancelWithoutReason(t *testing.T) {
 				if n++; n > 3 {
 					return nil
 				}
-				return &pb.WatchResponse{Header: header(1), WatchId: r.WatchId, Created: true, Canceled: true}
+				return &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: 1}, WatchId: r.WatchId, Created: true, Canceled: true}
 			}
 		})
 		seen, stop := follow(ctx, c, "a", FromRevision(2))
@@ -586,12 +508,4 @@ func TestWatchAfterClose(t *testing.T) {
 		synctest.Wait() // the first loop has ended as well, and not because of stop
 		require.ErrorIs(t, stop(), ErrClosed)
 	})
-}
-
-func TestWatchesAreBounded(t *testing.T) {
-	h := newWatchHub(nil, true)
-	for range watchesMax {
-		h.all[&watcher{}] = struct{}{}
-	}
-	require.ErrorIs(t, h.add(&watcher{}), ErrLimit)
 }

@@ -1,0 +1,118 @@
+package renew
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// The figures of a lease of ten seconds.
+const (
+	suspectAfter = 5 * time.Second
+	lostAfter    = 10*time.Second - 10*time.Millisecond - 250*time.Millisecond
+)
+
+func TestDeadline(t *testing.T) {
+	d := Deadline{SentAt: Instant{Mono: 100 * time.Second, Wall: 100 * time.Second}, TTL: 10 * time.Second}
+	for _, c := range []struct {
+		name          string
+		elapsed, jump time.Duration
+		state         State
+		remaining     time.Duration
+	}{
+		{"at once", 0, 0, Active, lostAfter},
+		{"later", 4 * time.Second, 0, Active, lostAfter - 4*time.Second},
+		{"just active", suspectAfter - 1, 0, Active, lostAfter - suspectAfter + 1},
+		{"suspect", suspectAfter, 0, Suspect, lostAfter - suspectAfter},
+		{"just suspect", lostAfter - 1, 0, Suspect, 1},
+		{"lost", lostAfter, 0, Lost, 0},
+		{"long lost", time.Hour, 0, Lost, 0},
+		{"a correction of the clock", time.Second, 200 * time.Millisecond, Active, lostAfter - 1200*time.Millisecond},
+		{"suspended", time.Second, 3 * time.Second, Suspect, lostAfter - 4*time.Second},
+		{"suspended for long", time.Second, time.Hour, Lost, 0},
+		{"clock set back", time.Second, -time.Hour, Active, lostAfter - time.Second},
+	} {
+		now := Instant{Mono: 100*time.Second + c.elapsed, Wall: 100*time.Second + c.elapsed + c.jump}
+		require.Equal(t, c.state, d.State(now), c.name)
+		require.Equal(t, c.remaining, d.remaining(now), c.name)
+	}
+	short := Deadline{TTL: 2 * time.Second}
+	require.Equal(t, 2*time.Second-2*time.Millisecond-100*time.Millisecond, short.lifetime())
+}
+
+// TestLongestTTL: the longest one that a server grants is renewed like any other.
+func TestLongestTTL(t *testing.T) {
+	const ttl = 9_000_000_000 * time.Second
+	require.InDelta(t, float64(ttl)/renewPart, float64(renewalInterval(ttl)), float64(ttl)/renewPart*renewJitterPercent/100)
+}
+
+// fixture is a Renewer without goroutines, with one lease whose first renewal is outstanding.
+type fixture struct {
+	*Renewer
+	now   Instant
+	lease *Lease
+	ends  []End
+}
+
+func (*fixture) StateChanged()   {}
+func (f *fixture) Ended(end End) { f.ends = append(f.ends, end) }
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{}
+	f.Renewer = New(Config{Now: func() Instant { return f.now }, Context: context.Background(), Go: func(func()) bool { return true }})
+	var err error
+	f.lease, err = f.Add(1, Deadline{TTL: 10 * time.Second}, f)
+	require.NoError(t, err)
+	f.attempt = &attempt{cancel: func() {}, stream: struct{ Stream }{}}
+	f.now = Instant{4 * time.Second, 4 * time.Second}
+	p, _ := f.plan(f.now)
+	require.Equal(t, []int64{1}, p.due)
+	return f
+}
+
+var renewed = &pb.LeaseKeepAliveResponse{ID: 1, TTL: 10}
+
+func TestLostIsFinal(t *testing.T) {
+	t.Run("a late response", func(t *testing.T) {
+		f := newFixture(t)
+		f.now = Instant{lostAfter, lostAfter}
+		f.acknowledge(f.attempt, renewed)
+		require.Equal(t, []End{{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: lostAfter}}, f.ends)
+		require.Zero(t, f.AnyID())
+	})
+	t.Run("a clock that is set back", func(t *testing.T) {
+		f := newFixture(t)
+		for _, jump := range []time.Duration{time.Hour, -time.Hour} {
+			f.now.Wall += jump
+			state, _ := f.lease.State()
+			require.Equal(t, Lost, state)
+		}
+		require.Equal(t, []End{{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: 4 * time.Second, Suspended: time.Hour}}, f.ends)
+	})
+}
+
+// TestResponseOnAnOldStream cannot be told from that of a newer renewal, so it does not count.
+func TestResponseOnAnOldStream(t *testing.T) {
+	f := newFixture(t)
+	f.acknowledge(&attempt{}, renewed)
+	_, remaining := f.lease.State()
+	require.Equal(t, lostAfter-4*time.Second, remaining)
+	f.acknowledge(f.attempt, renewed)
+	_, remaining = f.lease.State()
+	require.Equal(t, lostAfter, remaining)
+	require.EqualValues(t, 1, f.AnyID())
+}
+
+func TestLeasesAreBounded(t *testing.T) {
+	f := newFixture(t)
+	for id := int64(2); id <= LeasesMax; id++ {
+		_, err := f.Add(id, Deadline{TTL: time.Minute}, f)
+		require.NoError(t, err)
+	}
+	_, err := f.Add(LeasesMax+1, Deadline{TTL: time.Minute}, f)
+	require.ErrorIs(t, err, ErrLimit)
+}

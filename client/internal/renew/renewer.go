@@ -1,0 +1,275 @@
+package renew
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	// LeasesMax limits the leases of one Renewer.
+	LeasesMax = 1000
+	// ClockInterval is how soon a suspension is noticed after the machine wakes.
+	ClockInterval = 250 * time.Millisecond
+
+	// A lease is renewed three times in a TTL, with jitter so that a fleet does not renew in step.
+	renewPart          = 3
+	renewJitterPercent = 10
+
+	// AckTimeoutMin and ackTimeoutMax bound the wait for a response, which is an eighth of the TTL. The renewal then
+	// goes to another member, soon enough that the loss of one does not make a lease Suspect.
+	AckTimeoutMin       = 200 * time.Millisecond
+	ackTimeoutMax       = time.Second
+	ackTimeoutPart      = 8
+	ackTimeoutDoublings = 2
+)
+
+// Renewer renews leases. It is safe for concurrent use.
+type Renewer struct {
+	cfg  Config
+	wake chan struct{} // capacity 1: something has changed
+
+	mu       sync.Mutex // protects what follows, and the renewal state of each lease
+	leases   map[int64]*Lease
+	running  bool
+	closed   bool
+	attempt  *attempt      // nil between two
+	failures int           // attempts that failed since the last response
+	failure  error         // of the last of them whose error is known
+	retryAt  time.Duration // monotonic: no new attempt before
+}
+
+// New returns a Renewer. It has no goroutine and no stream while it has no leases.
+func New(cfg Config) *Renewer {
+	return &Renewer{cfg: cfg, wake: make(chan struct{}, 1), leases: make(map[int64]*Lease)}
+}
+
+func (r *Renewer) wakeUp() {
+	select {
+	case r.wake <- struct{}{}:
+	default: // a signal is pending
+	}
+}
+
+// Add starts renewing a lease that has just been granted. The owner may be called before Add returns.
+func (r *Renewer) Add(id int64, d Deadline, owner Owner) (*Lease, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.closed:
+		return nil, ErrClosed
+	case len(r.leases) >= LeasesMax:
+		return nil, ErrLimit
+	case !r.running && !r.cfg.Go(r.run):
+		return nil, ErrClosed
+	}
+	l := &Lease{renewer: r, id: id, owner: owner, dueAt: d.SentAt.Mono + renewalInterval(d.TTL)}
+	l.deadline.Store(&d)
+	r.running, r.leases[id] = true, l
+	r.retryAt = 0 // the pause that suits longer TTLs may outlast this one
+	r.wakeUp()
+	return l, nil
+}
+
+// AnyID returns the id of a lease that is not Lost, or 0 if there is none.
+func (r *Renewer) AnyID() int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.cfg.Now()
+	for id, l := range r.leases {
+		if l.deadline.Load().State(now) != Lost {
+			return id
+		}
+	}
+	return 0
+}
+
+// EndAll ends all leases.
+func (r *Renewer) EndAll(reason, cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, l := range r.leases {
+		r.endLocked(l, reason, cause)
+	}
+}
+
+// Close ends all leases, refuses new ones, and returns the ids for the caller to revoke.
+func (r *Renewer) Close(reason error) []int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	ids := make([]int64, 0, len(r.leases))
+	for id, l := range r.leases {
+		ids = append(ids, id)
+		r.endLocked(l, reason, nil)
+	}
+	return ids
+}
+
+func (r *Renewer) endLocked(l *Lease, reason, cause error) {
+	if l.ended.Load() {
+		return
+	}
+	delete(r.leases, l.id)
+	d, now := l.deadline.Load(), r.cfg.Now()
+	elapsed, _ := now.since(d.SentAt)
+	l.owner.Ended(End{Reason: reason, Cause: cause, TTL: d.TTL, Elapsed: elapsed, Suspended: d.suspended(now)})
+	l.ended.Store(true)
+	r.wakeUp()
+}
+
+// updateLocked reports a change of the lease's state, and ends it if it is Lost.
+func (r *Renewer) updateLocked(l *Lease, now Instant) {
+	d := l.deadline.Load()
+	if d.suspended(now) > 0 && !l.outstanding {
+		l.dueAt = now.Mono // only a new renewal tells what has happened meanwhile
+	}
+	switch state := d.State(now); {
+	case state == Lost:
+		r.endLocked(l, ErrExpired, r.failure)
+	case state != l.reported:
+		l.reported = state
+		l.owner.StateChanged()
+	}
+}
+
+// run renews until no lease is left.
+func (r *Renewer) run() {
+	timer := time.NewTimer(ClockInterval)
+	defer timer.Stop()
+	for {
+		p, ok := r.plan(r.cfg.Now())
+		if !ok {
+			return
+		}
+		for _, id := range p.due {
+			// A small message does not block, unless gRPC is reopening the stream and waits for a connection. The
+			// receiver gets any error.
+			giveUp := time.AfterFunc(AckTimeoutMin, p.attempt.cancel)
+			_ = p.attempt.stream.Send(&pb.LeaseKeepAliveRequest{ID: id})
+			giveUp.Stop()
+		}
+		timer.Reset(p.wait)
+		select {
+		case <-timer.C:
+		case <-r.wake:
+		}
+	}
+}
+
+// plan is the work of one iteration of run.
+type plan struct {
+	due     []int64  // the leases to renew now
+	attempt *attempt // has an open stream if any are due
+	wait    time.Duration
+}
+
+// plan updates the leases' states and replaces a failed stream. It returns false, and stops the Renewer, if no lease is left.
+func (r *Renewer) plan(now Instant) (plan, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, l := range r.leases {
+		r.updateLocked(l, now)
+	}
+	if len(r.leases) == 0 {
+		if r.attempt != nil {
+			r.attempt.cancel()
+		}
+		r.attempt, r.running = nil, false
+		return plan{}, false
+	}
+	if r.attempt != nil && (r.attempt.failed || r.overdueLocked(now)) {
+		r.abandonLocked(now)
+	}
+	if r.attempt == nil && now.Mono >= r.retryAt {
+		r.connectLocked()
+	}
+	due := r.takeDueLocked(now)
+	return plan{due: due, attempt: r.attempt, wait: r.waitLocked(now)}, true
+}
+
+// overdueLocked reports whether a renewal has waited too long for its response.
+func (r *Renewer) overdueLocked(now Instant) bool {
+	for _, l := range r.leases {
+		if l.outstanding && now.Mono >= r.ackDeadlineLocked(l) {
+			return true
+		}
+	}
+	return false
+}
+
+// takeDueLocked marks the renewals that are due as outstanding and returns their ids, if a stream is open.
+func (r *Renewer) takeDueLocked(now Instant) (ids []int64) {
+	if !r.attempt.open() {
+		return nil
+	}
+	for _, l := range r.leases {
+		if !l.outstanding && now.Mono >= l.dueAt {
+			l.outstanding, l.sentAt = true, now
+			ids = append(ids, l.id)
+		}
+	}
+	return ids
+}
+
+// waitLocked returns the time until the next iteration.
+func (r *Renewer) waitLocked(now Instant) time.Duration {
+	wait := ClockInterval
+	if r.attempt == nil {
+		wait = min(wait, r.retryAt-now.Mono)
+	}
+	for _, l := range r.leases {
+		d := l.deadline.Load()
+		wait = min(wait, d.remaining(now))
+		if untilSuspect := d.suspectAfter() - (now.Mono - d.SentAt.Mono); untilSuspect > 0 {
+			wait = min(wait, untilSuspect)
+		}
+		switch {
+		case l.outstanding:
+			wait = min(wait, r.ackDeadlineLocked(l)-now.Mono)
+		case r.attempt.open():
+			wait = min(wait, l.dueAt-now.Mono)
+		}
+	}
+	return max(0, wait)
+}
+
+// acknowledge handles the response to a renewal.
+func (r *Renewer) acknowledge(a *attempt, resp *pb.LeaseKeepAliveResponse) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	l := r.leases[resp.ID]
+	if a != r.attempt || l == nil || !l.outstanding {
+		return
+	}
+	now := r.cfg.Now()
+	if r.updateLocked(l, now); l.ended.Load() {
+		return
+	}
+	l.outstanding = false
+	r.failures, r.failure = 0, nil
+	if resp.TTL <= 0 {
+		r.endLocked(l, ErrRevoked, nil)
+		return
+	}
+	d := &Deadline{SentAt: l.sentAt, TTL: time.Duration(resp.TTL) * time.Second}
+	l.deadline.Store(d)
+	l.dueAt = l.sentAt.Mono + renewalInterval(d.TTL)
+	r.updateLocked(l, now)
+	r.wakeUp()
+}
+
+// ackDeadlineLocked is when an outstanding renewal is given up, on the monotonic clock. Each failure doubles the timeout,
+// so that leases survive a cluster whose members are all slow.
+func (r *Renewer) ackDeadlineLocked(l *Lease) time.Duration {
+	timeout := min(ackTimeoutMax, max(AckTimeoutMin, l.TTL()/ackTimeoutPart))
+	return l.sentAt.Mono + timeout<<min(r.failures, ackTimeoutDoublings)
+}
+
+// renewalInterval draws the time from one renewal to the next.
+func renewalInterval(ttl time.Duration) time.Duration {
+	spread := ttl / renewPart / 100 * renewJitterPercent // in this order, because a TTL can be 285 years
+	return ttl/renewPart - spread + rand.N(2*spread+1)
+}

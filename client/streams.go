@@ -1,0 +1,168 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client/internal/renew"
+	"github.com/latchkey-go/latchkey/client/internal/watchmux"
+)
+
+// This file connects the watch multiplexer and the lease renewer to the client's endpoints.
+
+// stream is an open bidirectional RPC with typed messages.
+type stream[Req, Resp any] struct {
+	rpc   grpc.ClientStream
+	co    *core
+	ep    *endpoint
+	close func()
+}
+
+// openStream opens a stream that ends with ctx. The caller must close it.
+func openStream[Req, Resp any](ctx context.Context, co *core, ep *endpoint, desc *grpc.StreamDesc, m method) (stream[Req, Resp], error) {
+	ctx, cancel := context.WithCancel(ctx)
+	ep.streams.Add(1)
+	s := stream[Req, Resp]{co: co, ep: ep, close: func() { cancel(); ep.streams.Add(-1) }}
+	giveUp := time.AfterFunc(ep.openTimeout(), cancel)
+	var err error
+	s.rpc, err = co.transport.stream(ctx, ep, desc, m.full)
+	if !giveUp.Stop() && err == nil {
+		err = context.DeadlineExceeded
+	}
+	if err != nil {
+		s.Close()
+	}
+	return s, err
+}
+
+func (s stream[Req, Resp]) Send(req *Req) error { return s.rpc.SendMsg(req) }
+
+func (s stream[Req, Resp]) Recv() (*Resp, error) {
+	resp := new(Resp)
+	if err := s.rpc.RecvMsg(resp); err != nil {
+		return nil, err
+	}
+	s.ep.heard(s.co.clock.now())
+	return resp, nil
+}
+
+func (s stream[Req, Resp]) Close() { s.close() }
+
+// newWatchMux returns a multiplexer whose streams require a leader, or not.
+func newWatchMux(co *core, leader bool) *watchmux.Mux[Event] {
+	hasUser := co.cfg.Username != "" || co.cfg.Token != nil
+	return watchmux.New(watchmux.Config[Event]{
+		Cluster: watchCluster{co, leader}, Context: co.ctx, Go: co.start, Logger: co.log,
+		Convert:  watchEvent,
+		Revision: func(ev *Event) int64 { return int64(ev.KV.ModRevision) },
+		Classify: func(c watchmux.Cancellation) error { return canceledError(c, hasUser) },
+	})
+}
+
+type watchCluster struct {
+	co     *core
+	leader bool
+}
+
+func (c watchCluster) Pick(ctx context.Context) (watchmux.Member, error) {
+	ep, err := c.co.pool.pick(ctx)
+	return watchMember{c.co, ep, c.leader}, err
+}
+
+func (c watchCluster) Pause(ctx context.Context, failures int) bool { return c.co.pause(ctx, failures) }
+func (c watchCluster) Seen() int64                                  { return c.co.seen.Load() }
+
+type watchMember struct {
+	co     *core
+	ep     *endpoint
+	leader bool
+}
+
+func (m watchMember) Name() string { return m.ep.name }
+func (m watchMember) InUse() bool  { return m.co.pool.inUse() == m.ep }
+
+func (m watchMember) Watch(ctx context.Context) (watchmux.Stream, error) {
+	if m.leader {
+		ctx = requireLeader(ctx)
+	}
+	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.SharedEvents, "true")
+	s, err := openStream[pb.WatchRequest, pb.WatchResponse](ctx, m.co, m.ep, streamWatch, methodWatch)
+	return watchStream{s}, err
+}
+
+func (m watchMember) Version(ctx context.Context) (string, error) {
+	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.Probe, "true")
+	var resp pb.StatusResponse
+	_, err := m.co.transport.unary(ctx, m.ep, request{method: methodStatus.full, body: &pb.StatusRequest{}}, &resp)
+	if err == nil {
+		return resp.Version, nil
+	}
+	if transient, refusal := m.Refusal(err); refusal != nil && !transient {
+		return "", nil
+	}
+	return "", err
+}
+
+func (m watchMember) Refusal(err error) (transient bool, refusal error) {
+	e := judge(methodWatch, m.ep.name, true, err)
+	if what, _ := fateOf(e.Code, e.Message); what == refused && e.Kind != ErrOverloaded {
+		return IsTransient(e), e
+	}
+	return false, nil
+}
+
+func (m watchMember) Leave(err error) {
+	m.co.log.Debug("watch stream ended", "endpoint", m.ep.name, "error", err)
+	m.co.pool.leave(m.ep)
+}
+
+type watchStream struct {
+	stream[pb.WatchRequest, pb.WatchResponse]
+}
+
+func (s watchStream) Observe(resp *pb.WatchResponse) {
+	s.co.saw(s.ep, resp)
+	raise(&s.co.seen, resp.CompactRevision) // such a response may have no other revision
+}
+
+type renewCluster struct{ co *core }
+
+func (c renewCluster) Pick(ctx context.Context) (renew.Member, error) {
+	ep, err := c.co.pool.pick(ctx)
+	return renewMember{c.co, ep}, err
+}
+
+type renewMember struct {
+	co *core
+	ep *endpoint
+}
+
+func (m renewMember) KeepAlive(ctx context.Context) (renew.Stream, error) {
+	s, err := openStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse](requireLeader(ctx), m.co, m.ep, streamKeepAlive, methodKeepAlive)
+	return renewStream{s}, err
+}
+
+func (m renewMember) Explain(err error) error {
+	m.co.log.Debug("lease renewal stream ended", "endpoint", m.ep.name, "error", err)
+	return judge(methodKeepAlive, m.ep.name, true, err)
+}
+
+func (m renewMember) Leave() { m.co.pool.leave(m.ep) }
+
+type renewStream struct {
+	stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
+}
+
+func (s renewStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
+	resp, err := s.stream.Recv()
+	if err == nil {
+		s.co.saw(s.ep, resp)
+	}
+	return resp, err
+}
