@@ -19,6 +19,7 @@ type Exception struct {
 // its Size is larger than what it excuses.
 var Exceptions = []Exception{
 	{WideAPI, "server/internal/disk/disk.go", "FS", 7, "seven is what a file system takes: four for files, three for folders"},
+	{InitFunction, "recipes/discovery/discoverygrpc/weights.go", "init", 1, "gRPC's registry of balancers has no lock, and may be written only during initialization"},
 }
 
 // applyExceptions drops the faults that are excused and adds one sentence for

@@ -184,7 +184,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/retry":            {Own: []string{"client"}},
 	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},
 	"recipes/discovery/discoverygrpc":   {Own: []string{"client", "recipes/discovery", "recipes/internal/naming"}, External: []string{grpc}},
-	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/discovery", "recipes/discovery/discoverygrpc"}, External: []string{etcdAPI, grpc, testify}},
+	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/discovery", "recipes/discovery/discoverygrpc"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/membership":                {Own: []string{"client", "recipes/fence", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous", "recipes/lock"}, External: []string{uuid}},
 	"recipes/membership/membershiptest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/fence", "recipes/internal/rendezvous", "recipes/lock", "recipes/membership"}, External: []string{testify}},
 	"recipes/pubsub":                    {Own: []string{"client", "recipes/internal/naming", "recipes/internal/sequence", "recipes/internal/space"}, External: []string{uuid}},

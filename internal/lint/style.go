@@ -128,7 +128,7 @@ func checkInit(s source) []Fault {
 	var faults []Fault
 	for _, decl := range s.syntax.Decls {
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Name.Name == "init" {
-			faults = append(faults, s.fault(InitFunction, f.Pos(), "init", 0,
+			faults = append(faults, s.fault(InitFunction, f.Pos(), "init", 1,
 				"init runs for everybody who imports the package: call it where it is needed"))
 		}
 	}

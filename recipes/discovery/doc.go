@@ -24,12 +24,13 @@
 //   - An id belongs to one instance. A second registration, even in the same process, gets [ErrDuplicateID].
 //   - A registration that loses its session or key restores itself with its latest value. It ends only with Close, when
 //     another instance takes its id, or when the client or a session given by [WithSession] ends.
-//   - Each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Revisions go
-//     back only if the cluster was re-created or restored. Only that and compaction can hide a change, and then the
-//     snapshot is marked Resynced.
+//   - Each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Each revision
+//     that changes the service has its own snapshot, also after a reconnect. Revisions go back only if the cluster was
+//     re-created or restored. Only that and compaction can hide a change, and then the snapshot is marked Resynced.
 //   - A [Provider] picks from the instances that are up and not ejected. If there are none, it falls back to ejected,
 //     then draining, then recently lost instances. A failure of the cluster therefore does not take down a working
 //     service.
+//   - A Provider applies a change without visiting the other instances. A snapshot is a copy of all of them.
 //
 // # Failure handling
 //
@@ -37,7 +38,8 @@
 //     Each change of the cluster's leader can add a full TTL. If it is still alive, it registers again.
 //   - Its health check fails, hangs or panics: with [WithHealth], it removes its key and is lost until it is healthy
 //     again; see [Health].
-//   - Requests to it fail: the provider ejects it for a while; see [Ejection].
+//   - Requests to it fail: the provider ejects it for a while. If too many fail for that, such as a whole zone, nine
+//     requests in ten go to the instances that do not; see [Ejection].
 //   - All instances are lost: providers use them for [KeepLost] (5 minutes), then return [ErrNoInstance]. The gRPC
 //     resolver keeps them only if configured to.
 //   - A client cannot reach the cluster: it uses the instances that it knows, and calls [OnTrouble] after about 2 s.

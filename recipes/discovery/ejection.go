@@ -10,6 +10,8 @@ const (
 	defaultEjectShare  = 50
 	// ejectDoublings bounds how often the time is doubled.
 	ejectDoublings = 16
+	// probeEvery is the number of requests of which one may go to a failing instance.
+	probeEvery = 10
 )
 
 // Ejection configures when a Provider stops using a registered instance that fails. A zero value selects the field's
@@ -23,8 +25,9 @@ type Ejection struct {
 	Window time.Duration // default 30 s
 	Time   time.Duration // default 30 s
 	Max    time.Duration // default 5 min
-	// Share is the percentage of instances that can be ejected at once. If more fail, the fault is probably elsewhere.
-	// Default 50.
+	// Share is the percentage of instances that can be ejected at once. If more fail, the fault may be elsewhere, so
+	// the others stay in use, and one success clears them. As long as some instance does not fail, they get only one
+	// request in ten, whatever the strategy prefers. Default 50.
 	Share int
 	// Off disables ejection.
 	Off bool
@@ -51,18 +54,22 @@ func (e Ejection) withDefaults() Ejection {
 
 // conduct is how an instance has behaved. It is protected by its Provider's mutex.
 type conduct struct {
-	failures  []time.Time // without a success since, the oldest first; at most Ejection.Errors
-	until     time.Time   // of the ejection
-	ejections int         // one after the other; not zero after the end of one means probation
+	failures     []time.Time // without a success since, the oldest first; at most Ejection.Errors
+	until        time.Time   // of the ejection
+	failingUntil time.Time   // it has deserved an ejection that Ejection.Share did not allow
+	ejections    int         // one after the other; not zero after the end of one means probation
 }
 
 // ejected says whether the instance is not to be used.
 func (c *conduct) ejected(now time.Time) bool { return now.Before(c.until) }
 
+// failing reports whether the instance is to be used only for probes, or if all others fail too.
+func (c *conduct) failing(now time.Time) bool { return now.Before(c.failingUntil) }
+
 // success clears an instance.
 func (c *conduct) success(now time.Time) {
 	if !c.ejected(now) {
-		c.failures, c.ejections = nil, 0
+		*c = conduct{}
 	}
 }
 
@@ -75,12 +82,19 @@ func (c *conduct) failure(now time.Time, e Ejection) bool {
 		c.failures = c.failures[1:]
 	}
 	c.failures = append(c.failures, now)
-	return c.ejections > 0 || len(c.failures) >= e.Errors
+	return c.ejections > 0 || c.failing(now) || len(c.failures) >= e.Errors
 }
 
-// eject begins an ejection.
-func (c *conduct) eject(now time.Time, e Ejection) {
-	c.failures = nil
+// eject begins an ejection, and returns its end.
+func (c *conduct) eject(now time.Time, e Ejection) time.Time {
+	c.failures, c.failingUntil = nil, time.Time{}
 	c.until = now.Add(min(e.Max, e.Time<<min(c.ejections, ejectDoublings)))
 	c.ejections++
+	return c.until
+}
+
+// markFailing takes the place of an ejection that is not allowed, and returns when the mark expires.
+func (c *conduct) markFailing(now time.Time, e Ejection) time.Time {
+	c.failingUntil = now.Add(min(e.Max, e.Time))
+	return c.failingUntil
 }

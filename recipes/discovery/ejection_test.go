@@ -3,8 +3,11 @@ package discovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"log/slog"
+	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -209,6 +212,80 @@ func TestEjectionShare(t *testing.T) {
 	inBubble(t, newFakeSource("a", "b"), Ejection{Off: true}, func(t *testing.T, p *Provider[struct{}]) {
 		require.Equal(t, map[string]int{"a": 5, "b": 5}, use(t, p, 10, "a", "b"))
 	})
+}
+
+// retaining is a user's strategy. It takes the first candidate, and keeps each slice with a copy.
+type retaining struct{ given, copies [][]*Candidate[struct{}] }
+
+func (k *retaining) Choose(candidates []*Candidate[struct{}], _ string) *Candidate[struct{}] {
+	k.given, k.copies = append(k.given, candidates), append(k.copies, slices.Clone(candidates))
+	return candidates[0]
+}
+
+// More instances fail than can be ejected, and the strategy prefers them.
+func TestRequestsLeaveFailingInstances(t *testing.T) {
+	for name, s := range map[string]Strategy[struct{}]{
+		"zone": ZoneFirst("east", RoundRobin[struct{}]()), "load": LeastLoaded[struct{}](),
+		"hash": ConsistentHash[struct{}](), "turns": RoundRobin[struct{}](), "user's": &retaining{},
+	} {
+		t.Run(name, func(t *testing.T) {
+			src := newFakeSource("west")
+			inBubble(t, src, Ejection{}, func(t *testing.T, p *Provider[struct{}]) {
+				p.strategy = s
+				east := []string{"a", "b", "c", "d", "e"}
+				for _, id := range east {
+					src.put(id, `{"Addr":"h:1","zone":"east","weight":1000}`)
+				}
+				use(t, p, 1000, east...)
+				require.GreaterOrEqual(t, use(t, p, 100, east...)["west"], 90)
+				use(t, p, 20)
+				require.LessOrEqual(t, use(t, p, 100)["west"], 1, "those that were not ejected are back")
+			})
+		})
+	}
+}
+
+func TestUsersStrategyMayKeepItsCandidates(t *testing.T) {
+	src := newFakeSource("a", "b", "c")
+	inBubble(t, src, Ejection{}, func(t *testing.T, p *Provider[struct{}]) {
+		k := &retaining{}
+		p.strategy = ZoneFirst("nowhere", k)
+		use(t, p, 1)
+		src.remove("a")
+		require.Equal(t, map[string]int{"b": 1}, use(t, p, 1))
+		require.Equal(t, k.copies, k.given)
+	})
+}
+
+// A change is an instance that joins, is updated or is lost, followed by a request.
+func TestWorkOfAChangeDoesNotGrow(t *testing.T) {
+	const rounds = 100
+	bytesPerChange := func(instances int) (bytes uint64) {
+		ids := make([]string, instances)
+		for i := range ids {
+			ids[i] = fmt.Sprintf("%05d", i)
+		}
+		src := newFakeSource(ids...)
+		inBubble(t, src, Ejection{}, func(t *testing.T, p *Provider[struct{}]) {
+			p.strategy = LeastLoaded[struct{}]()
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			for i := range rounds {
+				id := ids[i*instances/rounds] + "x"
+				src.put(id, `{"Addr":"h:1"}`)
+				use(t, p, 1)
+				src.put(id, `{"Addr":"h:2"}`)
+				use(t, p, 1)
+				src.remove(id)
+				use(t, p, 1)
+			}
+			runtime.ReadMemStats(&after)
+			bytes = (after.TotalAlloc - before.TotalAlloc) / (3 * rounds)
+		})
+		t.Logf("%d instances: %d bytes allocated per change", instances, bytes)
+		return bytes
+	}
+	require.Less(t, bytesPerChange(10_000), 2*bytesPerChange(100))
 }
 
 // How an instance has behaved stays with it when others change its weight, and is

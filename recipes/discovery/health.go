@@ -14,7 +14,7 @@ const (
 	defaultHealthRise  = 1
 )
 
-// Health configures an instance's health check. Check is required; a zero value selects another field's default.
+// Health configures an instance's health check. Without Check there is none; a zero value selects another field's default.
 type Health struct {
 	// Check returns nil when the instance can serve. A check fails if it returns an
 	// error, panics, or has not returned after Timeout, when its context ends. The next

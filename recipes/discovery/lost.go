@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
 // lostMax limits the lost instances that KeepLost remembers; the oldest go first.
@@ -12,7 +14,7 @@ const lostMax = 1024
 // lostSet is the instances that were lost recently, for [KeepLost].
 type lostSet[M any] struct {
 	keep time.Duration
-	lost []lostInstance[M] // oldest first
+	lost []*lostInstance[M] // oldest first
 }
 
 type lostInstance[M any] struct {
@@ -20,38 +22,37 @@ type lostInstance[M any] struct {
 	until time.Time
 }
 
-// apply records the losses of a snapshot, and fills an empty one with the instances
-// that have not expired.
-func (l *lostSet[M]) apply(s *Snapshot[M], now time.Time) {
+// apply records the losses of a delta, and forgets the instances that are back.
+func (l *lostSet[M]) apply(d follow.Delta[Instance[M]], now time.Time) {
 	if l.keep <= 0 {
 		return
 	}
-	l.lost = slices.DeleteFunc(l.lost, func(old lostInstance[M]) bool {
-		_, back := slices.BinarySearchFunc(s.Instances, old.in, compareIDs)
-		return back || !now.Before(old.until)
-	})
-	for _, in := range s.Lost {
-		in.State = Lost
-		l.lost = append(l.lost, lostInstance[M]{in, now.Add(l.keep)})
+	if len(d.Added) > 0 {
+		l.lost = slices.DeleteFunc(l.lost, func(old *lostInstance[M]) bool {
+			_, back := slices.BinarySearchFunc(d.Added, old.in.ID, compareID)
+			return back
+		})
+	}
+	for _, in := range d.Removed {
+		if in.State != Draining {
+			in.State = Lost
+			l.lost = append(l.lost, &lostInstance[M]{in, now.Add(l.keep)})
+		}
 	}
 	l.lost = l.lost[max(0, len(l.lost)-lostMax):]
-	if len(s.Instances) > 0 || len(l.lost) == 0 {
-		return
+}
+
+// instances returns those that have not expired, sorted by id, and when the first of them does.
+func (l *lostSet[M]) instances(now time.Time) (instances []Instance[M], expiry time.Time) {
+	l.lost = slices.DeleteFunc(l.lost, func(old *lostInstance[M]) bool { return !now.Before(old.until) })
+	if len(l.lost) == 0 {
+		return nil, time.Time{}
 	}
-	s.Stale = true
 	for _, old := range l.lost {
-		s.Instances = append(s.Instances, old.in)
+		instances = append(instances, old.in)
 	}
-	slices.SortFunc(s.Instances, compareIDs)
+	slices.SortFunc(instances, func(a, b Instance[M]) int { return compareID(a, b.ID) })
+	return instances, l.lost[0].until
 }
 
-// expiry returns a channel that fires when the oldest instance expires, or nil if the
-// last snapshot did not show the lost instances.
-func (l *lostSet[M]) expiry(shown bool) <-chan time.Time {
-	if !shown {
-		return nil
-	}
-	return time.After(time.Until(l.lost[0].until))
-}
-
-func compareIDs[M any](a, b Instance[M]) int { return strings.Compare(a.ID, b.ID) }
+func compareID[M any](in Instance[M], id string) int { return strings.Compare(in.ID, id) }

@@ -14,7 +14,7 @@ import (
 // [Registration.Draining] channel is closed. It also works on instances registered by etcd's clients, but only users of
 // this package honor the state.
 //
-// Errors include [ErrNoInstance] and [ErrName].
+// Errors include [ErrNoInstance], [ErrName] and [client.ErrUncertain], after which it is safe to call Drain again.
 func Drain(ctx context.Context, c *client.Client, service, id string) error {
 	if err := errors.Join(checkService(service), checkID(id)); err != nil {
 		return err
@@ -57,8 +57,11 @@ func List[M any](ctx context.Context, c *client.Client, service string) (Snapsho
 	if err != nil {
 		return Snapshot[M]{}, err
 	}
-	l, _ := newDirectory[M](service).Apply(follow.Update{Revision: res.Revision, Reset: true, KVs: res.KVs})
-	s := snapshotOf(service, l)
+	var s Snapshot[M]
+	t := newTracker[M](service, 0, nil)
+	for d := range t.dir.Apply(follow.Update{Revision: res.Revision, Reset: true, KVs: res.KVs}) {
+		s = t.snapshot(d)
+	}
 	s.Joined = nil
 	return s, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -43,13 +44,12 @@ type Provider[M any] struct {
 	ended    chan struct{} // closed when the goroutine is gone
 	synced   chan struct{} // closed when the service was read once
 
-	mu       sync.Mutex               // protects what follows, and each conduct
-	known    map[string]*Candidate[M] // by id
-	pickable []*Candidate[M]          // in the order of their ids; replaced, never changed
-	ejecting time.Time                // until then, one of them may be ejected
-	stale    bool
+	mu       sync.Mutex // protects what follows, and each conduct
+	known    candidateSet[M]
+	troubled time.Time     // until then, an instance may be ejected or failing
+	holdOff  int           // picks until a failing instance is offered to the strategy again
 	err      error         // why the service cannot be watched, or why an instance is left out
-	changed  chan struct{} // closed and replaced when one of these changes
+	changed  chan struct{} // closed and replaced when known or err changes
 }
 
 // NewProvider starts to watch the service. The caller must Close the Provider.
@@ -73,7 +73,8 @@ func newProvider[M any](src source, service string, s Strategy[M], o providerOpt
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Provider[M]{
 		src: src, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
-		ended: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}), known: make(map[string]*Candidate[M]),
+		ended: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}),
+		known: candidateSet[M]{byID: make(map[string]*Candidate[M])},
 	}
 	go p.run(ctx, o.watch)
 	return p
@@ -87,12 +88,13 @@ func (p *Provider[M]) run(ctx context.Context, o watchOptions) {
 		p.fail(err)
 		report(ctx, err)
 	}
+	t := newTracker[M](p.service, o.keepLost, report)
 	err := retry.Always(ctx, refused, func() error {
-		for s, err := range watch[M](ctx, p.src, p.service, o.keepLost, report) {
+		for deltas, err := range t.follow(ctx, p.src) {
 			if err != nil {
 				return err
 			}
-			p.update(s)
+			p.update(t, deltas)
 		}
 		return nil
 	})
@@ -129,32 +131,34 @@ func (p *Provider[M]) announceLocked() {
 	}
 }
 
-// update takes over a snapshot. How an instance has behaved stays with it, unless it
-// has moved.
-func (p *Provider[M]) update(s Snapshot[M]) {
+// update applies changes that have arrived together. Picks see only the last state, so none
+// goes to an instance that came and went during an outage.
+func (p *Provider[M]) update(t *tracker[M], deltas deltas[M]) {
+	var ids []string
+	changed := false
+	for d := range deltas {
+		ids, changed = append(ids, d.IDs...), true
+	}
+	if !changed {
+		return
+	}
+	stale := t.stale()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := make(map[string]*Candidate[M], len(s.Instances))
-	var up, draining []*Candidate[M]
-	for _, in := range s.Instances {
-		c := &Candidate[M]{Instance: in, usage: &usage{}}
-		if old := p.known[in.ID]; old != nil && old.Addr == in.Addr {
-			c.usage = old.usage
-		}
-		known[in.ID] = c
-		if in.State == Draining {
-			draining = append(draining, c)
-		} else {
-			up = append(up, c)
+	for _, c := range p.known.byState[Lost].items {
+		ids = append(ids, c.ID)
+	}
+	for _, id := range ids {
+		if in, ok := t.dir.Record(id); ok {
+			p.known.put(in)
+		} else if _, kept := slices.BinarySearchFunc(stale, id, compareID); !kept {
+			p.known.remove(id)
 		}
 	}
-	if len(up) == 0 {
-		up = draining // they still serve what they get
+	for _, in := range stale {
+		p.known.put(in)
 	}
-	p.known, p.pickable, p.stale, p.err = known, up, s.Stale, nil
-	if len(s.undecodable) > 0 {
-		p.err = s.undecodable[0]
-	}
+	p.err = t.dir.Err()
 	p.announceLocked()
 }
 
@@ -165,13 +169,16 @@ func (p *Provider[M]) update(s Snapshot[M]) {
 // instances are lost at once, it picks from the last known ones.
 //
 // Errors include [ErrClosed], ctx's error, and [ErrNoInstance], with the reason if the cluster rejects the read or an
-// instance does not decode (a [*client.DecodeError]).
+// instance does not decode (a [*client.DecodeError]). A nil strategy is [client.ErrInvalid].
 func (p *Provider[M]) Pick(ctx context.Context) (in Instance[M], done func(error), err error) {
 	return p.PickKey(ctx, "")
 }
 
 // PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash].
 func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], done func(error), err error) {
+	if err := checkStrategy(p.strategy); err != nil {
+		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
+	}
 	select {
 	case <-p.ended:
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrClosed)
@@ -184,39 +191,53 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 	case <-ctx.Done():
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, p.why(ctx))
 	}
-	candidates, err := p.usable(time.Now())
+	c, err := p.choose(key, time.Now())
 	if err != nil {
-		return in, nil, err
+		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
 	}
-	c := p.strategy.Choose(candidates, key)
 	c.usage.inFlight.Add(1)
 	var once sync.Once
 	return c.Instance, func(err error) { once.Do(func() { p.done(c.usage, err) }) }, nil
 }
 
-// usable returns the candidates for a request: those that are not ejected, or all
-// if there are no others.
-func (p *Provider[M]) usable(now time.Time) ([]*Candidate[M], error) {
+// choose asks the strategy, without holding the lock.
+func (p *Provider[M]) choose(key string, now time.Time) (*Candidate[M], error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch {
-	case len(p.pickable) == 0 && p.err != nil:
-		return nil, fmt.Errorf("pick an instance of %q: %w: %w", p.service, ErrNoInstance, p.err)
-	case len(p.pickable) == 0:
-		return nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrNoInstance)
-	case !now.Before(p.ejecting):
-		return p.pickable, nil
+	candidates, readers := p.known.pickable().read()
+	troubled, err := now.Before(p.troubled), p.err
+	if troubled {
+		candidates = p.healthiestLocked(candidates, now)
 	}
-	rest := make([]*Candidate[M], 0, len(p.pickable))
-	for _, c := range p.pickable {
-		if !c.usage.conduct.ejected(now) {
-			rest = append(rest, c)
+	p.mu.Unlock()
+	if isBuiltIn(p.strategy) { // another one may keep the slice
+		defer readers.Add(-1)
+	}
+	switch {
+	case len(candidates) == 0 && err != nil:
+		return nil, fmt.Errorf("%w: %w", ErrNoInstance, err)
+	case len(candidates) == 0:
+		return nil, ErrNoInstance
+	}
+	c := p.strategy.Choose(candidates, key)
+	if troubled {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if c.usage.conduct.failing(now) {
+			p.holdOff = probeEvery - 1
 		}
 	}
-	if len(rest) == 0 {
-		return p.pickable, nil
+	return c, nil
+}
+
+// healthiestLocked leaves out the candidates that are ejected, and the failing ones unless a
+// probe is due. It never leaves out all.
+func (p *Provider[M]) healthiestLocked(candidates []*Candidate[M], now time.Time) []*Candidate[M] {
+	candidates = prefer(candidates, func(c *Candidate[M]) bool { return !c.usage.conduct.ejected(now) })
+	if p.holdOff == 0 {
+		return candidates
 	}
-	return rest, nil
+	p.holdOff--
+	return prefer(candidates, func(c *Candidate[M]) bool { return !c.usage.conduct.failing(now) })
 }
 
 // done notes what became of a request.
@@ -229,24 +250,30 @@ func (p *Provider[M]) done(u *usage, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
+		if u.conduct.failing(now) {
+			p.holdOff = 0 // the others may have recovered too
+		}
 		u.conduct.success(now)
 		return
 	}
 	if !u.conduct.failure(now, p.ejection) {
 		return
 	}
+	pickable := p.known.pickable().items
 	ejected := 1 // with this one
-	for _, c := range p.pickable {
+	for _, c := range pickable {
 		if c.usage.conduct.ejected(now) {
 			ejected++
 		}
 	}
-	if ejected*100 > len(p.pickable)*p.ejection.Share {
-		return
+	var until time.Time
+	if ejected*100 > len(pickable)*p.ejection.Share {
+		until = u.conduct.markFailing(now, p.ejection)
+	} else {
+		until = u.conduct.eject(now, p.ejection)
 	}
-	u.conduct.eject(now, p.ejection)
-	if u.conduct.until.After(p.ejecting) {
-		p.ejecting = u.conduct.until
+	if until.After(p.troubled) {
+		p.troubled = until
 	}
 }
 
@@ -255,10 +282,10 @@ func (p *Provider[M]) done(u *usage, err error) {
 func (p *Provider[M]) Instances() (instances []Instance[M], stale bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, c := range p.pickable {
+	for _, c := range p.known.pickable().items {
 		instances = append(instances, c.Instance)
 	}
-	return instances, p.stale
+	return instances, len(p.known.byState[Lost].items) > 0
 }
 
 // Wait waits until the instances that requests go to satisfy ok, for example until

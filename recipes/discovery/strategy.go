@@ -1,10 +1,12 @@
 package discovery
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/rendezvous"
 )
 
@@ -109,7 +111,8 @@ func (consistentHash[M]) Choose(candidates []*Candidate[M], key string) *Candida
 	return best
 }
 
-// ZoneFirst applies another strategy to the usable instances in zone, or to all instances if there are none.
+// ZoneFirst applies another strategy to the usable instances in zone, or to all instances if there are none. Requests
+// leave a zone whose instances fail, and return when they recover; see [Ejection].
 func ZoneFirst[M any](zone string, among Strategy[M]) Strategy[M] {
 	return zoneFirst[M]{zone, among}
 }
@@ -120,14 +123,41 @@ type zoneFirst[M any] struct {
 }
 
 func (s zoneFirst[M]) Choose(candidates []*Candidate[M], key string) *Candidate[M] {
-	near := make([]*Candidate[M], 0, len(candidates))
+	return s.among.Choose(prefer(candidates, func(c *Candidate[M]) bool { return c.Zone == s.zone }), key)
+}
+
+// prefer returns the candidates that satisfy ok, or all if none does.
+func prefer[M any](candidates []*Candidate[M], ok func(*Candidate[M]) bool) []*Candidate[M] {
+	preferred := make([]*Candidate[M], 0, len(candidates))
 	for _, c := range candidates {
-		if c.Zone == s.zone {
-			near = append(near, c)
+		if ok(c) {
+			preferred = append(preferred, c)
 		}
 	}
-	if len(near) == 0 {
-		near = candidates
+	if len(preferred) == 0 {
+		return candidates
 	}
-	return s.among.Choose(near, key)
+	return preferred
+}
+
+// isBuiltIn reports whether s consists of this package's strategies, which do not keep
+// the candidates after Choose.
+func isBuiltIn[M any](s Strategy[M]) bool {
+	switch s := s.(type) {
+	case *roundRobin[M], leastLoaded[M], consistentHash[M]:
+		return true
+	case zoneFirst[M]:
+		return isBuiltIn(s.among)
+	}
+	return false
+}
+
+func checkStrategy[M any](s Strategy[M]) error {
+	switch s := s.(type) {
+	case nil:
+		return fmt.Errorf("%w: the strategy is nil; use one such as RoundRobin", client.ErrInvalid)
+	case zoneFirst[M]:
+		return checkStrategy(s.among)
+	}
+	return nil
 }

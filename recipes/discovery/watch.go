@@ -8,7 +8,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
-	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
 // WatchOption is an option of Watch.
@@ -64,13 +63,11 @@ type Snapshot[M any] struct {
 	// Resynced reports that the service was read again after compaction or a change of cluster. Instances that came and
 	// went in between are missing.
 	Resynced bool
-
-	undecodable []*client.DecodeError // the reasons for Invalid
 }
 
-// Watch yields a snapshot of the service now and after each change. It continues through outages, compaction and a
-// re-created or restored cluster; only the last can make the revision go back. During an outage it yields nothing new.
-// A slow loop falls behind but misses nothing.
+// Watch yields a snapshot of the service now and after each revision that changes it. It continues through outages,
+// compaction and a re-created or restored cluster; only the last can make the revision go back. During an outage it
+// yields nothing new. A slow or reconnecting loop falls behind but misses nothing.
 //
 // The loop ends with ctx's error or a permanent one; see [client.IsTransient].
 func Watch[M any](ctx context.Context, c *client.Client, service string, opts ...WatchOption) iter.Seq2[Snapshot[M], error] {
@@ -79,7 +76,20 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 		opt.applyWatch(&o)
 	}
 	o.observe(c, service)
-	return watch[M](ctx, c, service, o.keepLost, o.reporter(c.Logger()))
+	return func(yield func(Snapshot[M], error) bool) {
+		t := newTracker[M](service, o.keepLost, o.reporter(c.Logger()))
+		for deltas, err := range t.follow(ctx, c) {
+			if err != nil {
+				yield(Snapshot[M]{}, err)
+				return
+			}
+			for d := range deltas {
+				if !yield(t.snapshot(d), nil) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // reporter returns the function that reports trouble. It logs what the client does not.
@@ -98,99 +108,23 @@ func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
 	}
 }
 
-func watch[M any](ctx context.Context, src follow.Source, service string, keepLost time.Duration,
-	report func(context.Context, error),
-) iter.Seq2[Snapshot[M], error] {
-	return func(yield func(Snapshot[M], error) bool) {
-		if err := checkService(service); err != nil {
-			yield(Snapshot[M]{}, err)
-			return
-		}
-		steps, stop := startFollowing(ctx, src, service)
-		defer stop()
-		dir, lost := newDirectory[M](service), lostSet[M]{keep: keepLost}
-		for last := (Snapshot[M]{}); ; {
-			select {
-			case <-lost.expiry(last.Stale):
-				last = Snapshot[M]{Service: service, Revision: last.Revision, Invalid: last.Invalid, undecodable: last.undecodable}
-			case step := <-steps:
-				if step.trouble != nil {
-					report(ctx, step.trouble)
-					continue
-				}
-				if step.err != nil {
-					yield(Snapshot[M]{}, step.err)
-					return
-				}
-				l, changed := dir.Apply(step.update)
-				if !changed {
-					continue
-				}
-				for _, err := range l.Broken {
-					report(ctx, err)
-				}
-				last = snapshotOf(service, l)
-			}
-			lost.apply(&last, time.Now())
-			if !yield(last, nil) {
-				return
-			}
-		}
-	}
-}
-
-// step is an update, a transient error, or the error that ends a watch.
-type step struct {
-	update       follow.Update
-	trouble, err error
-}
-
-// startFollowing follows a service on a goroutine, so that the caller can also wait for
-// a timer. stop ends the goroutine and waits for it.
-func startFollowing(ctx context.Context, src follow.Source, service string) (_ <-chan step, stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	steps := make(chan step)
-	go func() {
-		defer close(steps)
-		conf := follow.Config{Key: prefix(service), Range: client.Prefix(), Trouble: func(err error) { steps <- step{trouble: err} }}
-		for u, err := range follow.Changes(ctx, src, conf) {
-			steps <- step{update: u, err: err}
-		}
-	}()
-	return steps, func() {
-		cancel()
-		for open := true; open; {
-			_, open = <-steps
-		}
-	}
-}
-
-func snapshotOf[M any](service string, l follow.Listing[Instance[M]]) Snapshot[M] {
-	s := Snapshot[M]{
-		Service: service, Revision: l.Revision, Resynced: l.Resynced,
-		Instances: l.Records, Joined: l.Added, Changed: l.Changed, Invalid: l.InvalidKeys(), undecodable: l.Invalid,
-	}
-	for _, in := range l.Removed {
-		if in.State == Draining {
-			s.Left = append(s.Left, in)
-		} else {
-			s.Lost = append(s.Lost, in)
-		}
-	}
-	return s
-}
-
-// Losses yields each instance that is lost while the loop runs, as soon as the cluster detects it. It ends like Watch.
+// Losses yields each instance that is lost while the loop runs, as soon as the cluster detects it, even if it has come
+// back since. Only compaction or a change of cluster can hide a loss; [Watch] reports those as Resynced. The loop ends
+// like Watch.
 func Losses[M any](ctx context.Context, c *client.Client, service string) iter.Seq2[Instance[M], error] {
+	var o watchOptions
+	o.observe(c, service)
 	return func(yield func(Instance[M], error) bool) {
-		for s, err := range Watch[M](ctx, c, service) {
+		for deltas, err := range newTracker[M](service, 0, o.reporter(c.Logger())).follow(ctx, c) {
 			if err != nil {
 				yield(Instance[M]{}, err)
 				return
 			}
-			for _, in := range s.Lost {
-				if !yield(in, nil) {
-					return
+			for d := range deltas {
+				for _, in := range d.Removed {
+					if in.State != Draining && !yield(in, nil) {
+						return
+					}
 				}
 			}
 		}

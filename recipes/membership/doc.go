@@ -15,9 +15,13 @@
 //
 //   - An id belongs to one member. A second Join gets [ErrDuplicateID]. A membership that loses its session or key
 //     restores itself.
-//   - Each view shows the group at one revision. Revisions go back only if the cluster was re-created or restored.
+//   - Each view shows the group at one revision, and each revision that changes it has its own view. Revisions go back
+//     only if the cluster was re-created or restored. Only that and compaction can hide a change, and then the view is
+//     marked Resynced.
 //   - Items are assigned by rendezvous hashing of member ids and item names. All members therefore agree without
 //     coordination, and a member that joins or leaves moves only the items that it gains or held.
+//   - With [WithEvenAssignment] on all members, the numbers of items of members with the same list differ by at most one.
+//     Items that only some members list are divided evenly among those.
 //   - Each item is a lock. When it moves, the old member's function returns, then the lock is released, and only then
 //     does the new member start.
 //   - Two functions serve an item at once only if a process was paused beyond its lease. For that case each [Share] has
@@ -36,6 +40,7 @@
 //   - A function fails or panics: Run releases all items and returns an error.
 //   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer]. A
 //     member of build 7e1e5af counts as having every item.
+//   - Only some members have WithEvenAssignment: all use the default assignment, and OnTrouble gets [ErrModesDiffer].
 //   - A member's metadata has another type: Members lists it in Invalid. Assignment is unaffected.
 //   - A share's key is deleted: the share is lost and acquired again.
 //

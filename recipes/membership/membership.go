@@ -38,6 +38,7 @@ type Option func(*options)
 type options struct {
 	session  *client.Session
 	conflict ephemeral.Conflict
+	even     bool
 	trouble  *func(error) // a pointer keeps options comparable, which is part of the API
 }
 
@@ -49,10 +50,17 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 // old membership can last until its lease expires.
 func WithWait() Option { return func(o *options) { o.conflict = ephemeral.WaitAtStart } }
 
+// WithEvenAssignment makes the member's Partitioners divide the items evenly: members with the same items get the same
+// number, or one more. In return, a member that joins or leaves also moves a few items between the others.
+//
+// It takes effect while every member that runs a Partitioner has this option. Otherwise all use the default assignment,
+// and [OnTrouble] gets [ErrModesDiffer], so a group can change its mode in a rolling deploy.
+func WithEvenAssignment() Option { return func(o *options) { o.even = true } }
+
 // OnTrouble calls f with the problems that the member's Partitioner works around: each transient error, the loss of the
-// cluster, [ErrItemsDiffer], and a [*client.DecodeError] for a key in the group that is not a valid member. f may be
-// called concurrently and should return quickly: after a second the Partitioner continues without waiting, and a panic
-// is logged.
+// cluster, [ErrItemsDiffer], [ErrModesDiffer], and a [*client.DecodeError] for a key in the group that is not a valid
+// member. f may be called concurrently and should return quickly: after a second the Partitioner continues without
+// waiting, and a panic is logged.
 func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = &f } }
 
 // record is the value of a member's key.
@@ -60,6 +68,7 @@ type record struct {
 	Meta   json.RawMessage `json:"meta"`
 	Shares bool            `json:"shares,omitempty"`
 	Items  []string        `json:"items,omitzero"` // sorted; nil if a member that shares does not list them
+	Even   bool            `json:"even,omitempty"` // it asks for the even assignment
 	By     string          `json:"by"`
 }
 
@@ -116,7 +125,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 	m.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
 		Recipe: reporter, Name: group,
-	}, editRecord(nil, func(r *record) { r.Meta, r.By = encoded, m.by }))
+	}, editRecord(nil, func(r *record) { r.Meta, r.Even, r.By = encoded, o.even, m.by }))
 	if err != nil {
 		return nil, fmt.Errorf("join: %w", err)
 	}
@@ -198,7 +207,7 @@ type View[M any] struct {
 	Resynced bool
 }
 
-// Members yields the group as it is, and then a view after each change. It continues
+// Members yields the group as it is, and then a view after each revision that changes it. It continues
 // through outages, compaction and a re-created or restored cluster; only the last can
 // make the revision go back. The reason why a key is Invalid goes to the client's
 // logger. The loop ends with a break, or with an error when ctx is done or the error
@@ -209,43 +218,32 @@ func Members[M any](ctx context.Context, c *client.Client, group string) iter.Se
 			yield(View[M]{}, err)
 			return
 		}
-		for l, err := range listings(ctx, c, group, decodePeer[M], func(err error) { warn(c.Logger(), group, err) }) {
+		trouble := func(err error) { warn(c.Logger(), group, err) }
+		dir := follow.NewDirectory(prefix(group), decodePeer[M])
+		for u, err := range changes(ctx, c, group, trouble) {
 			if err != nil {
 				yield(View[M]{}, err)
 				return
 			}
-			v := View[M]{
-				Group: group, Revision: l.Revision, Resynced: l.Resynced,
-				Members: l.Records, Joined: l.Added, Changed: l.Changed, Left: l.Removed, Invalid: l.InvalidKeys(),
-			}
-			if !yield(v, nil) {
-				return
+			for d := range dir.Apply(u) {
+				for _, err := range d.Broken {
+					trouble(err)
+				}
+				v := View[M]{
+					Group: group, Revision: dir.Revision(), Resynced: d.Resynced,
+					Members: dir.Records(), Joined: d.Added, Changed: d.Changed, Left: d.Removed, Invalid: dir.InvalidKeys(),
+				}
+				if !yield(v, nil) {
+					return
+				}
 			}
 		}
 	}
 }
 
-// listings yields the decoded records of a group after each change. trouble is called
-// with transient errors and with values that do not decode.
-func listings[T any](ctx context.Context, c *client.Client, group string, decode func(id string, value []byte) (T, error),
-	trouble func(error),
-) iter.Seq2[follow.Listing[T], error] {
-	return func(yield func(follow.Listing[T], error) bool) {
-		dir := follow.NewDirectory(prefix(group), decode)
-		for u, err := range follow.Changes(ctx, c, follow.Config{Key: prefix(group), Range: client.Prefix(), Trouble: trouble}) {
-			if err != nil {
-				yield(follow.Listing[T]{}, err)
-				return
-			}
-			l, changed := dir.Apply(u)
-			for _, err := range l.Broken {
-				trouble(err)
-			}
-			if changed && !yield(l, nil) {
-				return
-			}
-		}
-	}
+// changes follows the keys of a group. trouble is called with transient errors.
+func changes(ctx context.Context, c *client.Client, group string, trouble func(error)) iter.Seq2[follow.Update, error] {
+	return follow.Changes(ctx, c, follow.Config{Key: prefix(group), Range: client.Prefix(), Trouble: trouble})
 }
 
 // warn logs a problem, unless it is an outage, which the client logs.

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -31,6 +32,9 @@ var (
 	// ErrItemsDiffer is passed to [OnTrouble], and logged, when another member was given
 	// other items. It does not end Run.
 	ErrItemsDiffer = errors.New("members have different items")
+	// ErrModesDiffer is passed to [OnTrouble], and logged, when only some members have
+	// [WithEvenAssignment]. It does not end Run.
+	ErrModesDiffer = errors.New("members have different assignment modes")
 )
 
 // Share is one period of ownership of an item. It is safe for concurrent use.
@@ -164,25 +168,42 @@ type worker struct {
 // follow starts and stops workers as the group changes, until the run ends.
 func (r *running[M]) follow() error {
 	m := r.p.member
+	dir := follow.NewDirectory(prefix(m.group), decodeSharer)
+	var sharers []sharer // that the workers were last assigned for
 	var told disagreements
-	for l, err := range listings(r.ctx, m.client, m.group, decodeSharer, r.trouble) {
+	for u, err := range changes(r.ctx, m.client, m.group, r.trouble) {
 		if err != nil {
 			return err
 		}
-		for _, item := range r.p.items {
-			w, mine := r.workers[item], owner(l.Records, item) == m.id
-			switch {
-			case mine && w == nil:
-				r.start(item)
-			case !mine && w != nil:
-				w.stop(ErrMoved)
-				delete(r.workers, item)
-				r.leaving[item] = w
+		for d := range dir.Apply(u) { // only the last state of a batch moves items
+			for _, err := range d.Broken {
+				r.trouble(err)
 			}
 		}
-		told = told.report(l.Records, m.id, r.trouble)
+		next := slices.DeleteFunc(dir.Records(), func(s sharer) bool { return !s.shares })
+		if slices.EqualFunc(sharers, next, sharer.equal) {
+			continue
+		}
+		sharers = next
+		r.reassign(assign(sharers, r.p.items))
+		told = told.report(sharers, m.id, r.trouble)
 	}
 	return nil
+}
+
+// reassign starts and stops workers, given the owner of each item.
+func (r *running[M]) reassign(owners map[string]string) {
+	for _, item := range r.p.items {
+		w, mine := r.workers[item], owners[item] == r.p.member.id
+		switch {
+		case mine && w == nil:
+			r.start(item)
+		case !mine && w != nil:
+			w.stop(ErrMoved)
+			delete(r.workers, item)
+			r.leaving[item] = w
+		}
+	}
 }
 
 func (r *running[M]) trouble(err error) {

@@ -8,11 +8,15 @@ import (
 	"log/slog"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"

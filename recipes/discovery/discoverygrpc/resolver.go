@@ -14,6 +14,16 @@
 //   - It reports the instances that are up, sorted by id, or the draining ones if there are no others.
 //   - If there are no instances, a call fails at once unless it waits for readiness. With [discovery.KeepLost], a
 //     service that has lost all its instances keeps them for that time.
+//   - During an outage a connection uses the instances that it knows. gRPC stops the resolver of an idle connection, by
+//     default after 30 minutes. If the service cannot be read within half a second of the next call, the connection gets
+//     the instances that its builder saw last. With grpc.WithIdleTimeout(0) those are always current.
+//   - The policy round_robin divides calls among the connected instances in proportion to their weights.
+//
+// # Balancers
+//
+// gRPC's round_robin ignores weights, so importing this package wraps it. The wrapper changes only which connection a
+// call uses, and only for instances from this resolver whose weights differ. Endpoints also have gRPC's own weight
+// attribute, which ring_hash reads. Without a service config gRPC uses pick_first, which sends all calls to one instance.
 //
 // Balancers read an instance's other fields with [FromEndpoint], or with [FromAddress] if they use only addresses, like
 // those built on gRPC's balancer/base. A change to those fields does not break a connection.
@@ -25,9 +35,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
+	"sync"
+	"time"
 
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/experimental/balancer/weight"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -38,6 +50,10 @@ import (
 
 // DefaultScheme is the scheme of targets unless [Scheme] gives another one.
 const DefaultScheme = "latchkey"
+
+// firstReadPatience is how long a resolver waits for its first read before it uses remembered
+// instances, which may be long gone.
+const firstReadPatience = 500 * time.Millisecond
 
 // Option is an option of NewBuilder.
 type Option func(*builder)
@@ -53,18 +69,44 @@ func Watching(opts ...discovery.WatchOption) Option {
 // NewBuilder returns a builder for grpc.WithResolvers. The client must live longer
 // than the connections that use it.
 func NewBuilder(c *client.Client, opts ...Option) resolver.Builder {
-	b := &builder{client: c, scheme: DefaultScheme}
+	b := &builder{client: c, scheme: DefaultScheme, last: make(map[string]known)}
 	for _, opt := range opts {
 		opt(b)
 	}
 	return b
 }
 
-// builder is immutable after NewBuilder.
+// builder outlives the resolvers that it builds. Only last changes after NewBuilder.
 type builder struct {
 	client *client.Client
 	scheme string
 	watch  []discovery.WatchOption
+
+	mu   sync.Mutex
+	last map[string]known // by service; protected by mu
+}
+
+// known is the instances of a service, as read in one epoch of the client.
+type known struct {
+	instances []discovery.Instance[json.RawMessage]
+	epoch     uint64
+}
+
+func (b *builder) remember(service string, k known) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.last[service] = k
+	if len(k.instances) == 0 {
+		delete(b.last, service)
+	}
+}
+
+// recall returns the instances that a resolver saw last, unless they are from another cluster.
+func (b *builder) recall(service string) (k known, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k, ok = b.last[service]
+	return k, ok && k.epoch == b.client.Epoch()
 }
 
 // Scheme implements resolver.Builder.
@@ -77,52 +119,53 @@ func (b *builder) Build(target resolver.Target, conn resolver.ClientConn, _ reso
 		return nil, fmt.Errorf("discoverygrpc: target %s: %w", target.URL.String(), err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watcher{service: service, conn: conn, cancel: cancel, ended: make(chan struct{})}
-	go w.run(ctx, b)
+	w := &watcher{builder: b, service: service, conn: conn, cancel: cancel, latest: make(chan known, 1), troubles: make(chan error, 1)}
+	w.running.Go(func() { w.watch(ctx) })
+	w.running.Go(func() { w.report(ctx) })
 	return w, nil
 }
 
-// watcher is the resolver of one connection.
+// watcher is the resolver of one connection. One goroutine watches the service, and another
+// reports to gRPC, so that states that are outdated by then are skipped.
 type watcher struct {
-	service string
-	conn    resolver.ClientConn
-	cancel  context.CancelFunc
-	ended   chan struct{} // closed when the goroutine is gone
+	builder  *builder
+	service  string
+	conn     resolver.ClientConn
+	cancel   context.CancelFunc
+	running  sync.WaitGroup
+	latest   chan known // holds the newest state that has not been reported
+	troubles chan error // holds the oldest error that has not been reported
 }
 
 // ResolveNow implements resolver.Resolver. Changes come by themselves.
 func (w *watcher) ResolveNow(resolver.ResolveNowOptions) {}
 
-// Close implements resolver.Resolver. It waits for the goroutine.
+// Close implements resolver.Resolver. It waits for the goroutines.
 func (w *watcher) Close() {
 	w.cancel()
-	<-w.ended
+	w.running.Wait()
 }
 
-// run reports the service until Close.
-func (w *watcher) run(ctx context.Context, b *builder) {
-	defer close(w.ended)
-	var resolved atomic.Bool // gRPC has addresses, or knows that there are none
-	trouble := func(err error) {
-		var undecodable *client.DecodeError
-		if !resolved.Load() && !errors.As(err, &undecodable) {
-			w.conn.ReportError(fmt.Errorf("discovery of %q: %w", w.service, err))
-		}
-	}
-	opts := append([]discovery.WatchOption{discovery.OnTrouble(trouble)}, b.watch...)
+// watch follows the service until Close.
+func (w *watcher) watch(ctx context.Context) {
+	c := w.builder.client
+	opts := append([]discovery.WatchOption{discovery.OnTrouble(w.trouble)}, w.builder.watch...)
 	refused := func(err error) {
-		b.client.Logger().Warn("gRPC resolver cannot watch its service", "service", w.service, "error", err)
-		trouble(err)
+		c.Logger().Warn("gRPC resolver cannot watch its service", "service", w.service, "error", err)
+		w.trouble(err)
 	}
 	err := retry.Always(ctx, refused, func() error {
-		for s, err := range discovery.Watch[json.RawMessage](ctx, b.client, w.service, opts...) {
+		for s, err := range discovery.Watch[json.RawMessage](ctx, c, w.service, opts...) {
 			if err != nil {
 				return err
 			}
-			resolved.Store(true)
-			// An error means that the balancer rejects the state, such as an empty one. The
-			// next change is reported anyway.
-			_ = w.conn.UpdateState(stateOf(s))
+			k := known{s.Instances, c.Epoch()}
+			w.builder.remember(w.service, k)
+			select {
+			case <-w.latest:
+			default:
+			}
+			w.latest <- k
 		}
 		return nil
 	})
@@ -131,18 +174,64 @@ func (w *watcher) run(ctx context.Context, b *builder) {
 	}
 }
 
+// trouble passes on why the service cannot be read. It does not block.
+func (w *watcher) trouble(err error) {
+	var undecodable *client.DecodeError
+	if errors.As(err, &undecodable) {
+		return
+	}
+	select {
+	case w.troubles <- err:
+	default:
+	}
+}
+
+// report tells gRPC the instances until Close. While it has none, it falls back on those that
+// the builder remembers, or else reports the error.
+func (w *watcher) report(ctx context.Context) {
+	patience := firstReadPatience
+	if w.builder.client.Trouble() != nil {
+		patience = 0
+	}
+	late := time.After(patience)
+	for resolved := false; ; {
+		var k known
+		var ok bool
+		var err error
+		select {
+		case k, ok = <-w.latest:
+		case err = <-w.troubles:
+		case <-late:
+		case <-ctx.Done():
+			return
+		}
+		if !ok && !resolved {
+			k, ok = w.builder.recall(w.service)
+		}
+		if ok {
+			resolved = true
+			// An error means that the balancer rejects the state, such as an empty one. The
+			// next change is reported anyway.
+			_ = w.conn.UpdateState(stateOf(k.instances))
+		} else if err != nil && !resolved {
+			w.conn.ReportError(fmt.Errorf("discovery of %q: %w", w.service, err))
+		}
+	}
+}
+
 // stateOf lists the instances to send requests to twice: as endpoints, and as addresses
 // for the balancers that read only those, such as the ones built on balancer/base.
-func stateOf(s discovery.Snapshot[json.RawMessage]) resolver.State {
+func stateOf(all []discovery.Instance[json.RawMessage]) resolver.State {
 	draining := func(in discovery.Instance[json.RawMessage]) bool { return in.State == discovery.Draining }
-	instances := slices.DeleteFunc(slices.Clone(s.Instances), draining)
+	instances := slices.DeleteFunc(slices.Clone(all), draining)
 	if len(instances) == 0 {
-		instances = s.Instances
+		instances = all
 	}
 	state := resolver.State{Endpoints: make([]resolver.Endpoint, 0, len(instances))}
 	for _, in := range instances {
 		attrs := attributes.New(instanceKey{}, attribute{in})
-		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: in.Addr}}, Attributes: attrs})
+		endpoint := resolver.Endpoint{Addresses: []resolver.Address{{Addr: in.Addr}}, Attributes: attrs}
+		state.Endpoints = append(state.Endpoints, weight.Set(endpoint, weight.EndpointInfo{Weight: in.Weight}))
 		// BalancerAttributes, unlike Attributes, are not part of a connection's identity.
 		//lint:ignore SA1019 balancers built on base have nothing else
 		state.Addresses = append(state.Addresses, resolver.Address{Addr: in.Addr, BalancerAttributes: attrs}) //nolint:staticcheck // base has nothing else

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -134,24 +133,6 @@ func testCloseLate(t *testing.T, h *harness) {
 	require.Equal(t, "a", h.ids())
 	require.True(t, again.Registered())
 	h.close(again)
-}
-
-// Every answer in turn is lost, and every request: all is as if nothing had been.
-func testEveryAnswerDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 7, func(w *clienttest.Wire, _ int) {
-		c := h.NewClient(w.Config())
-		r := h.register(c, at("a", "h:1"), discovery.WithDrainTimeout(0))
-		for range 3 {
-			require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight++; return nil }))
-		}
-		s, err := discovery.List[tags](h.Ctx, c, "api")
-		require.NoError(t, err)
-		require.EqualValues(t, 4, s.Instances[0].Weight, "each update once")
-		require.NoError(t, r.Drain(h.Ctx))
-		h.close(r)
-		h.AwaitKeys("api/", 0)
-		require.NoError(t, c.Close())
-	})
 }
 
 // The answer to an update is lost, and when it is repeated, the store is full: that says

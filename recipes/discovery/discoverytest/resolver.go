@@ -45,13 +45,19 @@ func (c *conn) ParseServiceConfig(string) *serviceconfig.ParseResult { panic("no
 // resolve starts a resolver of the service "api".
 func (h *harness) resolve(c *client.Client, opts ...discoverygrpc.Option) *conn {
 	h.T.Helper()
+	to, _ := h.build(discoverygrpc.NewBuilder(c, opts...))
+	return to
+}
+
+func (h *harness) build(b resolver.Builder) (*conn, resolver.Resolver) {
+	h.T.Helper()
 	target, err := url.Parse("latchkey:///api")
 	require.NoError(h.T, err)
 	to := &conn{reports: make(chan report, 100)}
-	r, err := discoverygrpc.NewBuilder(c, opts...).Build(resolver.Target{URL: *target}, to, resolver.BuildOptions{})
+	r, err := b.Build(resolver.Target{URL: *target}, to, resolver.BuildOptions{})
 	require.NoError(h.T, err)
 	h.T.Cleanup(r.Close)
-	return to
+	return to, r
 }
 
 // state waits for the next report, which has to be a state.
@@ -166,6 +172,22 @@ func testResolverUnreachable(t *testing.T, h *harness) {
 	default:
 	}
 	h.close(r)
+}
+
+// gRPC closes the resolver of an idle connection, and builds another one at the next call.
+func testResolverIdle(_ *testing.T, h *harness) {
+	link := clienttest.NewLink()
+	b := discoverygrpc.NewBuilder(h.NewClient(client.Config{Dialer: link.Dial}))
+	h.Put("api/a", `{"Addr":"h:1"}`)
+	to, r := h.build(b)
+	to.until(h, "h:1")
+	r.Close()
+	restore := link.Down()
+	h.Put("api/b", `{"Addr":"h:2"}`)
+	to, _ = h.build(b)
+	to.until(h, "h:1")
+	restore()
+	to.until(h, "h:1 h:2")
 }
 
 // All instances are lost at once: who wants to keep them does.
@@ -313,4 +335,31 @@ func testGRPC(t *testing.T, h *harness) {
 		err = errors.Join(err, bad.Close())
 	}
 	require.Error(t, err, "a target without a name")
+}
+
+// The documented policy, round_robin, follows the weights and their changes.
+func testGRPCWeights(t *testing.T, h *harness) {
+	const calls = 200
+	heavy, light := h.serve(), h.serve()
+	r := h.register(h.Client, instance{Service: "api", Addr: heavy.addr, Weight: 9})
+	h.register(h.Client, at("light", light.addr))
+	c := h.dial("latchkey:///api")
+	c.untilOnly(heavy, light)
+	share := func() (n int) {
+		for range calls {
+			addr, err := c.call()
+			require.NoError(t, err)
+			if addr == heavy.addr {
+				n++
+			}
+		}
+		return n
+	}
+	n := share()
+	t.Logf("weights 9:1 give %d:%d", n, calls-n)
+	require.InDelta(t, calls*9/10, n, 3)
+	require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight = 1; return nil }))
+	for n != calls/2 { // until the update has arrived; a call fails when the case times out
+		n = share()
+	}
 }

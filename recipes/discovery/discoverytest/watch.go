@@ -114,6 +114,30 @@ func testWatchCut(t *testing.T, h *harness) {
 	}
 }
 
+// While the watcher is cut off, one instance is lost and comes back, and another joins and is lost.
+func testEveryRevision(t *testing.T, h *harness) {
+	const value = `{"Addr":"h:1"}`
+	link := clienttest.NewLink()
+	c := h.NewClient(client.Config{Dialer: link.Dial})
+	h.Put("api/a", value)
+	w := h.watch(c)
+	w.step()
+	restore := link.Down()
+	for _, key := range []string{"api/a", "api/b"} {
+		h.Put(key, value)
+		_, err := h.Client.Delete(h.Ctx, key)
+		require.NoError(t, err)
+		h.Put("api/a", value)
+	}
+	restore()
+	var got []string
+	for range 4 {
+		s := w.step()
+		got = append(got, fmt.Sprintf("%s +%s -%s %v", idsOf(s.Instances), idsOf(s.Joined), idsOf(s.Lost), s.Resynced))
+	}
+	require.Equal(t, []string{" + -a false", "a +a - false", "a b +b - false", "a + -b false"}, got)
+}
+
 // What happens while the watcher is cut off is compacted before it can see it. etcd's
 // naming watcher ends there for ever, and its addresses are frozen.
 func testCompactedUnseen(t *testing.T, h *harness) {

@@ -11,13 +11,17 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// directoryUpdate parses "a=1 -b": a put and a delete. After "reset", the puts are a read.
+// directoryUpdate parses "a=1 -b | c=1": a put and a delete at one revision, and a put at the next.
+// After "reset", the puts are a read.
 func directoryUpdate(script string) (u Update) {
 	script, u.Reset = strings.CutPrefix(script, "reset")
+	u.Revision = 1
 	for word := range strings.FieldsSeq(script) {
 		id, value, isPut := strings.Cut(word, "=")
-		kv := client.KV{Key: "p/" + strings.TrimPrefix(id, "-"), Value: []byte(value)}
+		kv := client.KV{Key: "p/" + strings.TrimPrefix(id, "-"), Value: []byte(value), ModRevision: u.Revision}
 		switch {
+		case word == "|":
+			u.Revision++
 		case u.Reset:
 			u.KVs = append(u.KVs, kv)
 		case isPut:
@@ -36,27 +40,31 @@ func TestDirectory(t *testing.T) {
 		}
 		return id + string(value), nil
 	})
-	for _, step := range []struct{ update, want string }{ // records, added, changed, removed, invalid, how many are new
-		{"reset", "[] [] [] [] [] 0"},
-		{"b=1 a=1", "[a1 b1] [a1 b1] [] [] [] 0"},
-		{"a=1 deeper/x=1 db.limit=bad c=1 -c", "unchanged"},
-		{"a=2 host.limit=1", "[a2 b1 host.limit1] [host.limit1] [a2] [] [] 0"},
-		{"a=3 -a -host.limit", "[b1] [] [] [a3 host.limit1] [] 0"},
-		{"b=bad x=bad", "[] [] [] [] [p/b p/x] 2"},
-		{"c=1", "[c1] [c1] [] [] [p/b p/x] 0"},
-		{"b=2 -x", "[b2 c1] [] [b2] [] [] 0"},
-		{"-b b=2", "unchanged"},
-		{"reset c=1 d=1", "[c1 d1] [d1] [] [b2] [] 0 resynced"},
-		{"reset c=1 d=1", "[c1 d1] [] [] [] [] 0 resynced"},
+	// For each delta: revision, records, added, changed, removed, invalid, and how many of those are new.
+	for _, step := range []struct{ update, want string }{
+		{"reset", "1 [] [] [] [] [] 0"},
+		{"b=1 a=1", "1 [a1 b1] [a1 b1] [] [] [] 0"},
+		{"", ""},
+		{"a=1 deeper/x=1 db.limit=bad -c", ""},
+		{"a=2 host.limit=1", "1 [a2 b1 host.limit1] [host.limit1] [a2] [] [] 0"},
+		{"a=3 | -a -host.limit", "1 [a3 b1 host.limit1] [] [a3] [] [] 0 | 2 [b1] [] [] [a3 host.limit1] [] 0"},
+		{"c=1 | b=1 | -c", "1 [b1 c1] [c1] [] [] [] 0 | 3 [b1] [] [] [c1] [] 0"},
+		{"b=bad x=bad", "1 [] [] [] [] [p/b p/x] 2"},
+		{"c=1", "1 [c1] [c1] [] [] [p/b p/x] 0"},
+		{"b=2 -x", "1 [b2 c1] [] [b2] [] [] 0"},
+		{"-b | b=2", "1 [c1] [] [] [b2] [] 0 | 2 [b2 c1] [b2] [] [] [] 0"},
+		{"b=bad", "1 [c1] [] [] [] [p/b] 1"},
+		{"reset c=1 d=1", "1 [c1 d1] [d1] [] [b2] [] 0 resynced"},
+		{"reset c=1 d=1", "1 [c1 d1] [] [] [] [] 0 resynced"},
 	} {
-		l, changed := dir.Apply(directoryUpdate(step.update))
-		got := fmt.Sprint(l.Records, l.Added, l.Changed, l.Removed, l.InvalidKeys(), len(l.Broken))
-		if l.Resynced {
-			got += " resynced"
+		var got []string
+		for d := range dir.Apply(directoryUpdate(step.update)) {
+			text := fmt.Sprint(dir.Revision(), dir.Records(), d.Added, d.Changed, d.Removed, dir.InvalidKeys(), len(d.Broken))
+			if d.Resynced {
+				text += " resynced"
+			}
+			got = append(got, text)
 		}
-		if !changed {
-			got = "unchanged"
-		}
-		require.Equal(t, step.want, got, step.update)
+		require.Equal(t, step.want, strings.Join(got, " | "), step.update)
 	}
 }

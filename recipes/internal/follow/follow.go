@@ -54,6 +54,27 @@ type Update struct {
 	Events []client.Event
 }
 
+// ByRevision splits an update into one for each revision of its events. A batch can span
+// many revisions, after a reconnect or behind a slow consumer, and a consumer that
+// compares only the states before and after it misses what came and went in between.
+func (u Update) ByRevision() iter.Seq[Update] {
+	return func(yield func(Update) bool) {
+		if len(u.Events) == 0 {
+			yield(u)
+		}
+		for events := u.Events; len(events) > 0; {
+			rev, n := events[0].KV.ModRevision, 1
+			for n < len(events) && events[n].KV.ModRevision == rev {
+				n++
+			}
+			if !yield(Update{Revision: rev, Epoch: u.Epoch, Events: events[:n:n]}) {
+				return
+			}
+			events = events[n:]
+		}
+	}
+}
+
 // errStopped says that the consumer has left the loop.
 var errStopped = errors.New("consumer stopped")
 

@@ -29,11 +29,12 @@ func Score(candidate, item string, weight uint32) float64 {
 		return 0
 	}
 	// A number above 0 and below 1, each equally likely.
-	u := (float64(hash(candidate, item)>>(64-mantissaBits)) + 0.5) / (1 << mantissaBits)
+	u := (float64(Hash(candidate, item)>>(64-mantissaBits)) + 0.5) / (1 << mantissaBits)
 	return -float64(weight) / math.Log(u)
 }
 
-func hash(candidate, item string) uint64 {
+// Hash returns the number that a score is made from. At equal weights, a larger hash is a larger score.
+func Hash(candidate, item string) uint64 {
 	h := uint64(fnvOffset)
 	for i := range len(candidate) {
 		h = (h ^ uint64(candidate[i])) * fnvPrime

@@ -22,7 +22,7 @@ func TestHashIsFixed(t *testing.T) {
 		{"node-1", "shard-17", 0xdbf0d207a60dcedf},
 		{"ä", "漢", 0x0d74fd25f51df0bf},
 	} {
-		require.Equal(t, c.want, hash(c.candidate, c.item), "%q %q", c.candidate, c.item)
+		require.Equal(t, c.want, Hash(c.candidate, c.item), "%q %q", c.candidate, c.item)
 	}
 }
 

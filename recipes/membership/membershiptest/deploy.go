@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -90,6 +91,35 @@ func testItemsDiffer(t *testing.T, h *harness) {
 	l.await(h, by(n-7, "new"))
 	next.end()
 	require.Empty(t, newTold)
+}
+
+// A group changes to the even mode in a rolling deploy. It keeps the default assignment until
+// the last member has changed, and both sides are told.
+func testModesDiffer(t *testing.T, h *harness) {
+	const n = 16
+	l := newLedger(t)
+	told := make(chan error, 10)
+	tell := membership.OnTrouble(func(err error) { told <- err })
+	old := h.partake(h.join(h.Client, "old", tell), items(n), l.serve("old"))
+	all := []*partaker{h.partake(h.join(h.Client, "new-0", tell, membership.WithEvenAssignment()), items(n), l.serve("new-0"))}
+	for range 2 {
+		err := conformance.Receive(h.Env, told)
+		require.ErrorIs(t, err, membership.ErrModesDiffer)
+		require.ErrorContains(t, err, `"new-0" has WithEvenAssignment and "old" does not`)
+	}
+	l.await(h, by(n, "old", "new-0"))
+	old.end()
+	for i := 1; i < 8; i++ {
+		id := fmt.Sprint("new-", i)
+		all = append(all, h.partake(h.join(h.Client, id, membership.WithEvenAssignment()), items(n), l.serve(id)))
+	}
+	l.await(h, func(serves map[string]string) bool {
+		return !slices.ContainsFunc(all, func(p *partaker) bool { return !serving(p.m.ID(), 2)(serves) })
+	})
+	for _, p := range all {
+		p.end()
+	}
+	require.Empty(t, told)
 }
 
 // A member that does not list its items counts as having all, so both sides compute the

@@ -152,3 +152,17 @@ func testSession(t *testing.T, h *harness) {
 	require.ErrorIs(t, context.Cause(m.Context()), client.ErrSessionClosed)
 	h.AwaitKeys("team/", 0)
 }
+
+// A member joins and leaves while the watcher is cut off.
+func testEveryRevision(t *testing.T, h *harness) {
+	link := clienttest.NewLink()
+	w := h.watch(h.NewClient(client.Config{Dialer: link.Dial}))
+	w.step()
+	restore := link.Down()
+	h.leave(h.join(h.Client, "a"))
+	h.join(h.Client, "b")
+	restore()
+	require.Equal(t, "a", idsOf(w.step().Joined))
+	require.Equal(t, "a", idsOf(w.step().Left))
+	require.Equal(t, "b", idsOf(w.step().Members))
+}

@@ -33,6 +33,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Members/Life", Run: testLife},
 		{Name: "Members/Names", Run: testNames},
 		{Name: "Members/Views", Run: testViews},
+		{Name: "Members/EveryRevision", Run: testEveryRevision},
 		{Name: "Members/Compacted", Run: testCompacted},
 		{Name: "Members/Heal", Run: testHeal},
 		{Name: "Members/Session", Run: testSession},
@@ -51,6 +52,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Deploy/OtherMeta", Run: testOtherMeta},
 		{Name: "Deploy/ItemsDiffer", Run: testItemsDiffer},
 		{Name: "Deploy/UnlistedItems", Run: testUnlistedItems},
+		{Name: "Deploy/ModesDiffer", Run: testModesDiffer},
 		{Name: "Peers/CuratorUniqueIDUnenforced", Run: testDuplicate},
 	},
 }
