@@ -32,8 +32,8 @@ type info interface {
 	InstalledCheckpoints() int64
 }
 
-// Start starts a member and returns once it listens; Ready tells when it has
-// joined its cluster. ctx limits only the start. The errors are one line each
+// Start starts a member and returns once it has loaded its data; Ready tells when it has
+// joined its cluster, and clients wait for that. /livez and /metrics respond meanwhile. ctx limits only the start. The errors are one line each
 // and say what to change: a wrong field, an address in use, a data directory
 // that is locked, foreign (ErrForeignDataDir) or damaged (ErrDamagedDataDir).
 func Start(ctx context.Context, cfg Config) (*Server, error) {

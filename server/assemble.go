@@ -16,7 +16,6 @@ import (
 // assemble connects the parts. Only the watch hub and the connections to the peers run afterwards.
 func (s *server) assemble(rec *datadir.Recovered) error {
 	s.identity = s.dir.Identity
-	s.metrics.init(s)
 	s.store, s.scheduler = node.NewStore(rec.Machine), node.NewGoroutines(s.cfg.now)
 	if err := s.assembleAuth(); err != nil {
 		return err
@@ -51,7 +50,7 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	rec.Machine.TakeLeaseEvents()
 	s.adopt(rec.Machine)
 	s.logSettings(rec.Machine)
-	return s.openAPI()
+	return s.assembleAPI()
 }
 
 func (s *server) assembleNode(log replica.Recovered) (err error) {

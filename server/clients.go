@@ -1,9 +1,9 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"math"
+	"net"
 	"net/http"
 	"sync"
 
@@ -39,7 +39,8 @@ const (
 // port, and see the calls of the member's.
 type Extensions struct {
 	// RegisterServices adds gRPC services. The member's users and roles do not
-	// apply to them.
+	// apply to them. Like the member's own, they are reachable once it has joined,
+	// or has data and finds no quorum.
 	RegisterServices func(*grpc.Server)
 	// UnaryInterceptors and StreamInterceptors surround every call, the first one
 	// outermost: those of added services, requests on a pipe, and calls of the
@@ -55,6 +56,7 @@ type Extensions struct {
 	ServerOptions []grpc.ServerOption
 	// HTTPHandlers are served beside the member's own routes, by http.ServeMux
 	// pattern, wherever those are. A pattern that conflicts with them is an error.
+	// Their routes respond with 503 until Start returns.
 	HTTPHandlers map[string]http.Handler
 }
 
@@ -64,6 +66,7 @@ type apiServers struct {
 	http    *listener.Server // plain HTTP on addresses of its own
 	metrics *listener.Server // metrics and health
 
+	grpc      *grpc.Server
 	registry  *rpc.Registry
 	local     *rpc.Local
 	watches   *rpc.Watch
@@ -75,32 +78,49 @@ type apiServers struct {
 	audit     *audit.Log // nil for none
 }
 
-// openAPI makes the servers of the client ports. It fails if a method is
-// registered that the permission table does not know.
-func (s *server) openAPI() error {
+// serveClientPorts starts the servers of the client ports, before the data directory is opened: see admit.go.
+func (s *server) serveClientPorts() error {
 	f, limits := &s.api, s.cfg.Limits
-	g := grpc.NewServer(grpcOptions(s.cfg)...)
-	s.registerServices(g)
+	s.metrics.init(s)
+	f.local = rpc.NewLocal()
 	site, monitoring, err := s.newSite()
-	if err = cmp.Or(err, auth.CheckMethods(f.registry.Methods())); err != nil {
-		g.Stop()
+	if err != nil {
+		return err
+	}
+	serve := func(g *grpc.Server, h http.Handler, open []net.Listener) *listener.Server {
+		server := listener.NewServer(listener.Config{
+			GRPC: g, HTTP: h, HandshakeTimeout: limits.HandshakeTimeout, MaxStreams: limits.maxStreams(), Logger: s.log,
+		})
+		for _, l := range open {
+			s.workers.Go(func() { s.served(l, server.Serve(l)) })
+		}
+		return server
+	}
+	f.http, f.metrics = serve(nil, site, s.listeners.http), serve(nil, monitoring, s.listeners.metrics)
+	if len(s.listeners.http) > 0 {
+		site = nil
+	}
+	f.grpc = grpc.NewServer(grpcOptions(s.cfg)...)
+	f.clients = serve(f.grpc, site, s.listeners.client)
+	return nil
+}
+
+// assembleAPI registers the services. It fails if a method is registered that the permission table does not know.
+func (s *server) assembleAPI() error {
+	s.registerServices(s.api.grpc)
+	if err := auth.CheckMethods(s.api.registry.Methods()); err != nil {
 		return err
 	}
 	if register := s.cfg.Extensions.RegisterServices; register != nil {
-		register(g)
-	}
-	serve := func(g *grpc.Server, h http.Handler) *listener.Server {
-		return listener.NewServer(listener.Config{
-			GRPC: g, HTTP: h, HandshakeTimeout: limits.HandshakeTimeout, MaxStreams: limits.maxStreams(), Logger: s.log,
-		})
-	}
-	f.http, f.metrics = serve(nil, site), serve(nil, monitoring)
-	if len(s.listeners.http) > 0 {
-		f.clients = serve(g, nil)
-	} else {
-		f.clients = serve(g, site)
+		register(s.api.grpc)
 	}
 	return nil
+}
+
+// admit lets gRPC connections and calls of the JSON gateway in. It may be called again.
+func (f *apiServers) admit() {
+	f.local.Open(f.registry)
+	f.clients.OpenGRPC()
 }
 
 func (l Limits) maxStreams() uint32 {
@@ -134,8 +154,9 @@ func grpcOptions(cfg Config) []grpc.ServerOption {
 // registerServices registers the member's own services.
 func (s *server) registerServices(g *grpc.Server) {
 	f, ext := &s.api, s.cfg.Extensions
-	intercept := rpc.Chain(rpc.RequireLeader(s), contentionCodes(f.guard.Unary))
-	unary, stream := intercept, rpc.LearnerStreams(s, f.guard.Stream)
+	admission := rpc.Admission{Member: s}
+	intercept := rpc.Chain(admission.Unary, contentionCodes(f.guard.Unary))
+	unary, stream := intercept, rpc.ChainStreams(admission.Stream, f.guard.Stream)
 	if f.audit != nil { // outside the permission check for unary calls, and inside it for streams, where it wraps each message
 		unary, stream = rpc.Chain(f.audit.Unary, unary), rpc.ChainStreams(stream, f.audit.Stream)
 	}
@@ -145,7 +166,7 @@ func (s *server) registerServices(g *grpc.Server) {
 		Observe:      s.metrics.calls,
 		OuterStats:   ext.StatsHandler,
 	})
-	f.registry, f.local, f.responses = r, rpc.NewLocal(r), rpc.NewBudget(s.cfg.Limits.ResponseBytes)
+	f.registry, f.responses = r, rpc.NewBudget(s.cfg.Limits.ResponseBytes)
 
 	kv := rpc.NewKV(s, f.guard, rpc.Limits{RequestBytes: s.cfg.MaxRequestBytes, TxnOps: s.cfg.MaxTxnOps}, f.responses)
 	f.lease = rpc.NewLease(s, s.lessor, s, f.guard, f.responses)
@@ -169,7 +190,7 @@ func (s *server) registerServices(g *grpc.Server) {
 	reflectionv1alpha.RegisterServerReflectionServer(r, reflection.NewServer(reflection.ServerOptions{Services: g}))
 
 	piping := rpc.PipeConfig{
-		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Stopping: s.stopping,
+		Registry: r, KV: kv, Lease: f.lease, Guard: f.guard, Member: s, Stopping: s.stopping,
 		RequestsMax: min(s.cfg.Limits.StreamsPerConnection, rpc.PipeRequestsMax),
 	}
 	if f.audit == nil && len(ext.UnaryInterceptors) == 0 && ext.StatsHandler == nil {
@@ -184,13 +205,13 @@ func (s *server) registerServices(g *grpc.Server) {
 func (s *server) newSite() (site, monitoring http.Handler, _ error) {
 	cfg := web.Config{
 		Node: webNode{s}, Metrics: s.metrics.web, Logger: s.log,
-		Versions: web.Versions{Server: etcdVersion, Cluster: clusterVersion, Storage: storageVersion}, Ready: s.ready,
+		Versions: web.Versions{Server: etcdVersion, Cluster: clusterVersion, Storage: storageVersion}, Loaded: s.loaded, Ready: s.ready,
 		Hosts: s.cfg.Web.HostWhitelist, Origins: s.cfg.Web.CORS, Pprof: s.cfg.Web.Pprof, Handlers: s.cfg.Extensions.HTTPHandlers,
 	}
 	if !s.cfg.Web.DisableGateway {
 		cfg.Gateway = &web.Gateway{
 			Conn: rpc.ForGateway(s.api.local), MaxRequestBytes: s.cfg.MaxRequestBytes,
-			NeedsUsers: func() bool { return s.store.Auth().Enabled() },
+			NeedsUsers: func() bool { return isClosed(s.loaded) && s.store.Auth().Enabled() },
 		}
 	}
 	return web.New(cfg)
@@ -205,11 +226,16 @@ func (f *apiServers) leave(ctx context.Context) {
 	wg.Wait()
 }
 
-// stop ends all connections of clients, and waits for the services' goroutines.
-func (f *apiServers) stop() {
+// close ends all connections of clients.
+func (f *apiServers) close() {
 	f.http.Close()
 	f.metrics.Close()
 	f.clients.Close()
+}
+
+// stop is close, and waits for the services' goroutines.
+func (f *apiServers) stop() {
+	f.close()
 	f.local.Wait()
 	f.pipes.Wait()
 	f.watches.Wait()

@@ -5,8 +5,10 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -53,3 +55,16 @@ func Probe(ctx context.Context, public *Server) error {
 
 // DuringApply runs f while the store is locked, as by a long apply.
 func DuringApply(s *Server, f func()) { s.control.(*server).store.With(func(*state.Machine) { f() }) }
+
+// DuringLoad has a member call f before it opens its WAL.
+func DuringLoad(c *Config, f func()) { c.files = &loadingFS{FS: disk.OS(), f: sync.OnceFunc(f)} }
+
+type loadingFS struct {
+	disk.FS
+	f func()
+}
+
+func (l *loadingFS) List(dir string) ([]string, error) {
+	l.f()
+	return l.FS.List(dir)
+}

@@ -65,6 +65,13 @@ func (m *metrics) leases(events []state.LeaseEvent) {
 
 // collect reports the values of one scrape.
 func (s *server) collect(e web.Emitter) {
+	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.", flag(s.Joined()))
+	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(webNode{s}.HasLeader()))
+	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
+	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
+	if !isClosed(s.loaded) {
+		return
+	}
 	s.collectRaft(e)
 	s.collectStore(e)
 	s.collectWatches(e)
@@ -100,7 +107,6 @@ func (s *server) collectRaft(e web.Emitter) {
 		return
 	}
 	learner := s.cluster.Learner()
-	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(s.HasLeader()))
 	e.Gauge("etcd_server_is_leader", "Whether the member leads.", flag(s.node.Leading()))
 	e.Gauge("etcd_server_is_learner", "Whether the member has no vote.", flag(learner))
 	e.Counter("etcd_server_leader_changes_seen_total", "Leader changes seen by the member.", float64(raft.LeaderChanges))
@@ -109,8 +115,6 @@ func (s *server) collectRaft(e web.Emitter) {
 	e.Gauge("etcd_server_proposals_pending", "Requests that wait for the log or for the leader.", float64(raft.Pending))
 	e.Counter("etcd_server_proposals_failed_total", "Requests that failed with an unknown outcome.", float64(raft.Failed))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.metrics.slow.Load()))
-	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
-	e.Gauge("etcd_server_go_version", "The version of Go.", 1, "server_go_version", runtime.Version())
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(s.identity.MemberID))
 	e.Gauge("etcd_cluster_version", "The cluster's version.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
 	e.Gauge("latchkey_raft_term", "The term.", float64(s.node.Term()))

@@ -15,7 +15,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
-	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
@@ -63,6 +62,7 @@ type lifecycle struct {
 	graceful atomic.Bool
 	stopOnce sync.Once
 	stopping chan struct{} // closed when streams are to end
+	loaded   chan struct{} // closed once all parts exist; until then HTTP handlers must not use them
 	ready    chan struct{} // closed once the member has joined and published its addresses
 	done     chan struct{} // closed when nothing of the member runs any more
 	workers  sync.WaitGroup
@@ -79,7 +79,8 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 	s := &server{cfg: cfg, log: cfg.Logger.With("member", cfg.Name)}
 	s.requestTimeout = requestTimeoutBase + 2*cfg.ElectionTimeout
 	s.stopped, s.end = context.WithCancelCause(context.Background())
-	s.ready, s.done, s.stopping = make(chan struct{}), make(chan struct{}), make(chan struct{})
+	s.loaded, s.ready = make(chan struct{}), make(chan struct{})
+	s.stopping, s.done = make(chan struct{}), make(chan struct{})
 	if err := s.loadSecurity(); err != nil {
 		return nil, err
 	}
@@ -90,22 +91,33 @@ func start(ctx context.Context, cfg Config) (*server, error) {
 	s.guard(s.security.gate, s.listeners.client, cfg.ListenClientURLs)
 	s.guard(s.security.gate, s.listeners.http, cfg.Web.ListenClientHTTPURLs)
 	s.guard(s.security.monitors, s.listeners.metrics, cfg.Web.ListenMetricsURLs)
-	rec, err := s.open(ctx)
-	if err != nil {
+	if err := s.serveClientPorts(); err != nil {
 		s.listeners.close()
 		return nil, err
 	}
+	rec, err := s.open(ctx)
+	if err != nil {
+		s.abandonStart(err)
+		return nil, err
+	}
 	if err := s.assemble(rec); err != nil {
-		s.end(err)
-		s.listeners.close()
+		s.abandonStart(err)
 		if s.hub != nil { // the last step failed
 			s.peers.Close()
 			s.hub.Close()
 		}
 		return nil, errors.Join(err, s.api.closeAudit(), s.dir.Close())
 	}
-	s.run()
+	s.run(summarize(rec))
 	return s, nil
+}
+
+// abandonStart closes the sockets of a member that cannot start.
+func (s *server) abandonStart(err error) {
+	s.end(err)
+	s.api.close()
+	s.listeners.close()
+	s.workers.Wait()
 }
 
 // requestTimeoutBase, plus two election timeouts, is how long a request may
@@ -126,33 +138,19 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 }
 
 // run starts the member's goroutines; shutdown ends them.
-func (s *server) run() {
+func (s *server) run(rec recovered) {
 	s.node.Start()
 	s.scheduler.Start()
+	close(s.loaded)
 	s.workers.Go(s.checkpointer.Run)
 	s.workers.Go(func() { s.checker.Run(s.stopped) })
 	s.workers.Go(s.cluster.Run)
 	s.workers.Go(s.join)
+	s.workers.Go(func() { s.admitOperators(rec) })
 	for i, l := range s.listeners.peer {
 		s.workers.Go(func() { s.served(l, s.peers.Serve(l, endpoint.IsSecure(s.cfg.ListenPeerURLs[i]))) })
 	}
-	s.serveClients(s.api.clients, s.listeners.client)
-	s.serveClients(s.api.http, s.listeners.http)
-	s.serveClients(s.api.metrics, s.listeners.metrics)
 	go s.shutdown()
-}
-
-// serveClients serves the listeners once the member's data has passed its initial check.
-func (s *server) serveClients(f *listener.Server, open []net.Listener) {
-	for _, l := range open {
-		s.workers.Go(func() {
-			if !s.checker.AwaitInitialCheck(s.stopped) {
-				_ = l.Close()
-				return
-			}
-			s.served(l, f.Serve(l))
-		})
-	}
 }
 
 // served ends the member if a listener has failed.
@@ -189,6 +187,7 @@ func (s *server) join() {
 			}
 			s.cluster.RaiseVersion()
 			close(s.ready)
+			s.api.admit()
 			s.checker.CheckAlarm()
 			s.cluster.RunUpgrader()
 			return

@@ -1,30 +1,51 @@
 package server
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // clusterVersion is the version that the members have agreed to serve.
 const clusterVersion = "3.7.0"
 
-// webNode implements web.Node.
-type webNode struct{ *server }
+var errNotJoined = errors.New("the member has not joined its cluster yet")
+
+// webNode implements web.Node, also before the member is loaded.
+type webNode struct{ s *server }
+
+// HasLeader implements web.Node.
+func (n webNode) HasLeader() bool { return isClosed(n.s.loaded) && n.s.HasLeader() }
+
+// Learner implements web.Node.
+func (n webNode) Learner() bool { return isClosed(n.s.loaded) && n.s.Learner() }
 
 // Alarms implements web.Node.
 func (n webNode) Alarms() []string {
 	var names []string
-	for _, a := range n.alarms.List() {
+	for _, a := range n.s.alarms.List() {
 		names = append(names, a.Type.String())
 	}
 	return names
 }
 
 // Commits implements web.Node.
-func (n webNode) Commits(ctx context.Context) error { return n.node.CheckCommits(ctx) }
-
-// Read implements web.Node.
-func (n webNode) Read(ctx context.Context, linearizable bool) error {
-	if linearizable {
-		return n.node.Confirm(ctx)
+func (n webNode) Commits(ctx context.Context) error {
+	if !n.s.Joined() {
+		return errNotJoined
 	}
-	_ = n.store.View()
+	return n.s.node.CheckCommits(ctx)
+}
+
+// Read implements web.Node. The serializable read is the liveness check, which a member passes while it starts: a restart
+// would not make it load or join sooner.
+func (n webNode) Read(ctx context.Context, linearizable bool) error {
+	switch joined := n.s.Joined(); {
+	case linearizable && joined:
+		return n.s.node.Confirm(ctx)
+	case linearizable:
+		return errNotJoined
+	case joined:
+		_ = n.s.store.View()
+	}
 	return nil
 }

@@ -224,7 +224,7 @@ var Rules = map[string]Rule{
 	"internal/cli/cmdutil": {Own: []string{"client"}, External: []string{grpc, cobra, pflag, "golang.org/x/term", "golang.org/x/text"}},
 	"internal/cli/child":   {Own: []string{"internal/cli/cmdutil"}, External: []string{sys}},
 	"internal/cli/clitest": {Own: []string{"internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify"}},
-	"internal/cli/kv":      {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil"}, External: []string{cobra, pflag}},
+	"internal/cli/kv":      {Own: []string{"api/latchkey/v1", "client", "internal/cli/child", "internal/cli/cmdutil"}, External: []string{grpc, cobra, pflag}},
 	"internal/cli/recipes": {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil", "recipes/..."}, External: []string{cobra, pflag}},
 	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "server"}, External: []string{cobra, pflag}},
 	"internal/daemon": {

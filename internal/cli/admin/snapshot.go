@@ -81,6 +81,9 @@ func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) 
 	if err != nil {
 		return err
 	}
+	if status.Leader == 0 {
+		a.Notef("%s has no leader, so the snapshot may lack the cluster's newest writes", status.Endpoint)
+	}
 	return a.Print(savedAnswer(file, info))
 }
 

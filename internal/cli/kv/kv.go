@@ -8,7 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc/metadata"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
 )
@@ -38,6 +40,14 @@ func (g *getFlags) bind(f *pflag.FlagSet) {
 func bindConsistency(f *pflag.FlagSet, serializable, consistent *bool) {
 	f.BoolVar(serializable, "serializable", false, "read the member's local state, which may be stale")
 	f.BoolVar(consistent, "consistent", false, "read the cluster's newest state (the default)")
+}
+
+// inspecting marks serializable reads as an operator's, which a member serves even if it cannot join its cluster.
+func inspecting(ctx context.Context, serializable bool) context.Context {
+	if !serializable {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, latchkeyv1.Inspect, "true")
 }
 
 var errConsistency = cmdutil.UsageErrorf("--serializable and --consistent contradict each other")
@@ -150,7 +160,7 @@ Keys are names as they are: /a and a are two keys. A directory is the keys that 
 				return err
 			}
 			return a.WithClient(func(cl *client.Client) error {
-				res, err := cl.Get(c.Context(), flags.key(args[0]), options...)
+				res, err := cl.Get(inspecting(c.Context(), flags.serializable), flags.key(args[0]), options...)
 				if err != nil {
 					return err
 				}

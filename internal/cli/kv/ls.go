@@ -32,7 +32,7 @@ however deep.`,
 			}
 			dir := directory(strings.Join(args, ""))
 			return a.WithClient(func(cl *client.Client) error {
-				names, revision, err := flags.list(c.Context(), cl, dir)
+				names, revision, err := flags.list(inspecting(c.Context(), flags.serializable), cl, dir)
 				if err != nil {
 					return err
 				}

@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -92,9 +91,6 @@ func (s *Service) Leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v
 // Observe sends the leader and what follows.
 func (s *Service) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
 	ctx, prefix := stream.Context(), prefixOf(r.Name)
-	if requiresLeader(ctx) && !s.Member.HasLeader() {
-		return rpctypes.ErrGRPCNoLeader
-	}
 	for {
 		resp, err := s.read(ctx, firstOf(prefix))
 		if err != nil {

@@ -50,7 +50,6 @@ func newFakeMember(t *testing.T) *fakeMember {
 
 func (m *fakeMember) Hub() *watch.Hub               { return m.hub }
 func (m *fakeMember) FillHeader(*pb.ResponseHeader) {}
-func (m *fakeMember) HasLeader() bool               { return true }
 func (m *fakeMember) Leaderless() <-chan struct{}   { return m.leaderless }
 func (m *fakeMember) Stopping() <-chan struct{}     { return m.stopping }
 

@@ -59,8 +59,6 @@ type Member interface {
 	Hub() *watch.Hub
 	// FillHeader sets the cluster id, member id and term of a response header.
 	FillHeader(h *pb.ResponseHeader)
-	// HasLeader reports whether this member knows a leader now.
-	HasLeader() bool
 	// Leaderless returns a channel that is closed once this member has known no leader for long.
 	Leaderless() <-chan struct{}
 	// Stopping returns a channel that is closed when the member begins to stop.

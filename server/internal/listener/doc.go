@@ -8,4 +8,6 @@
 //
 // The choice is made once for each connection, so a proxy must not mix gRPC and plain requests on one. A client that
 // connects and sends nothing delays no other client.
+//
+// HTTP is served from the start. gRPC connections are held, without the server's greeting, until [Server.OpenGRPC].
 package listener

@@ -29,10 +29,10 @@ var acceptDelays = backoff.Policy{Min: 5 * time.Millisecond, Max: time.Second}
 
 // Config configures a Server. At least one of GRPC and HTTP is required, as are the other fields.
 type Config struct {
-	// GRPC must have been made with the option of [Credentials]. The Server stops it.
+	// GRPC must have been made with the option of [Credentials]. The Server starts it at OpenGRPC, and stops it.
 	GRPC *grpc.Server
 	HTTP http.Handler
-	// HandshakeTimeout limits the wait for a connection's first bytes, and for the headers of an HTTP/1 request.
+	// HandshakeTimeout limits the wait for a connection's first bytes, for the headers of an HTTP/1 request, and for OpenGRPC.
 	HandshakeTimeout time.Duration
 	// MaxStreams limits the concurrent requests of an HTTP/2 connection.
 	MaxStreams uint32
@@ -48,6 +48,9 @@ type Server struct {
 	cancel         context.CancelFunc
 	accepting      context.Context // ends with Shutdown or Close
 	stopAccepting  context.CancelFunc
+	held           context.Context // ends with OpenGRPC
+	release        context.CancelFunc
+	opening        sync.Once
 	running        sync.WaitGroup // the two servers, sniffers and HTTP handlers; added to with mu held
 	received, sent atomic.Uint64
 
@@ -62,19 +65,38 @@ type Traffic struct {
 	BytesReceived, BytesSent uint64 // on gRPC connections, frames included
 }
 
-// NewServer starts the servers. The caller must Close the result.
+// NewServer starts the HTTP server. The caller must Close the result.
 func NewServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, toGRPC: newHandoff(), toHTTP: newHandoff(), conns: make(map[*servedConn]struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.accepting, s.stopAccepting = context.WithCancel(s.ctx)
-	if cfg.GRPC != nil {
-		s.running.Go(func() { _ = cfg.GRPC.Serve(s.toGRPC) }) // both return only when they are stopped
-	}
+	s.held, s.release = context.WithCancel(context.Background())
 	if cfg.HTTP != nil {
 		s.http = s.newHTTPServer()
-		s.running.Go(func() { _ = s.http.Serve(s.toHTTP) })
+		s.running.Go(func() { _ = s.http.Serve(s.toHTTP) }) // it returns only when it is stopped
 	}
 	return s
+}
+
+// OpenGRPC starts the gRPC server, whose services must be registered by now. Until then its connections get no SETTINGS
+// frame, so that their clients do not count them as ready. Only the first call has an effect.
+func (s *Server) OpenGRPC() {
+	s.opening.Do(func() {
+		if s.spawn(func() { _ = s.cfg.GRPC.Serve(s.toGRPC) }) { // it returns only when it is stopped
+			s.release()
+		}
+	})
+}
+
+// passGRPC passes a connection to the gRPC server, or closes it if that is not opened in time.
+func (s *Server) passGRPC(c *servedConn) {
+	select {
+	case <-s.held.Done():
+		s.toGRPC.pass(grpcConn{c})
+	case <-c.ctx.Done():
+	case <-time.After(s.cfg.HandshakeTimeout):
+		_ = c.Close()
+	}
 }
 
 type connKey struct{}
@@ -166,7 +188,7 @@ func (s *Server) spawn(f func()) bool {
 // Dial returns a gRPC connection to the server from within the process.
 func (s *Server) Dial() net.Conn {
 	ours, theirs := net.Pipe()
-	s.start(ours, func(c *servedConn) { s.toGRPC.pass(grpcConn{c}) })
+	s.start(ours, s.passGRPC)
 	return theirs
 }
 
@@ -194,18 +216,18 @@ func (s *Server) start(raw net.Conn, route func(*servedConn)) {
 // route passes a connection to its server.
 func (s *Server) route(c *servedConn) {
 	if s.cfg.HTTP == nil {
-		s.toGRPC.pass(grpcConn{c})
+		s.passGRPC(c)
 		return
 	}
 	if s.cfg.GRPC == nil {
 		s.toHTTP.pass(httpConn{c, &c.conn})
 		return
 	}
-	switch p, err := sniff(&c.conn, s.cfg.HandshakeTimeout, s.cfg.MaxStreams); {
+	switch p, err := sniff(s.held, &c.conn, s.cfg.HandshakeTimeout, s.cfg.MaxStreams); {
 	case err != nil:
 		_ = c.Close()
 	case p == protocolGRPC:
-		s.toGRPC.pass(grpcConn{c})
+		s.passGRPC(c)
 	case p == protocolHTTP2:
 		s.toHTTP.pass(httpConn{c, newAckFilter(&c.conn)})
 	default:

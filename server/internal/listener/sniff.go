@@ -2,9 +2,11 @@ package listener
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -32,8 +34,9 @@ const (
 // sniff reads up to the first request's headers, and leaves all of it to be read again.
 //
 // A gRPC client sends no request before it has the server's SETTINGS, so sniff sends a SETTINGS frame of its own. The
-// server that takes over sends another, which HTTP/2 allows.
-func sniff(c *conn, timeout time.Duration, maxStreams uint32) (protocol, error) {
+// server that takes over sends another, which HTTP/2 allows. The frame is withheld until held ends, or the client shows
+// that it does not wait for it.
+func sniff(held context.Context, c *conn, timeout time.Duration, maxStreams uint32) (protocol, error) {
 	var read bytes.Buffer
 	in := io.TeeReader(io.LimitReader(c.Conn, sniffBytesMax), &read)
 	defer func() {
@@ -54,28 +57,36 @@ func sniff(c *conn, timeout time.Duration, maxStreams uint32) (protocol, error) 
 	framer := http2.NewFramer(c.Conn, in)
 	framer.ReadMetaHeaders, framer.MaxHeaderListSize = hpack.NewDecoder(headerTableBytes, nil), HeaderBytesMax
 	framer.SetMaxReadFrameSize(HeaderBytesMax)
-	if err := framer.WriteSettings(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: maxStreams}); err != nil {
+	greet := sync.OnceValue(func() error {
+		if err := framer.WriteSettings(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: maxStreams}); err != nil {
+			return err
+		}
+		return c.SetReadDeadline(time.Now().Add(min(timeout, firstRequestTimeout)))
+	})
+	stop := context.AfterFunc(held, func() { _ = greet() }) // the call below waits for it, and returns its error
+	p, err := firstRequest(framer)
+	switch {
+	case !stop() || p == protocolHTTP2:
+		return p, greet()
+	case err != nil:
 		return 0, err
 	}
-	if err := c.SetReadDeadline(time.Now().Add(min(timeout, firstRequestTimeout))); err != nil {
-		return 0, err
-	}
-	return firstRequest(framer), nil
+	return p, nil
 }
 
 // firstRequest returns the protocol of an HTTP/2 connection. After a timeout or any other error that is gRPC, whose server
 // then meets the same bytes and reports what is wrong with them.
-func firstRequest(framer *http2.Framer) protocol {
+func firstRequest(framer *http2.Framer) (protocol, error) {
 	for {
 		frame, err := framer.ReadFrame()
 		if err != nil {
-			return protocolGRPC
+			return protocolGRPC, err
 		}
 		if headers, ok := frame.(*http2.MetaHeadersFrame); ok {
 			if slices.ContainsFunc(headers.RegularFields(), isGRPC) {
-				return protocolGRPC
+				return protocolGRPC, nil
 			}
-			return protocolHTTP2
+			return protocolHTTP2, nil
 		}
 	}
 }

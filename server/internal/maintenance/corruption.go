@@ -71,12 +71,11 @@ type CheckerConfig struct {
 type Checker struct {
 	cfg                      CheckerConfig
 	dismissed                atomic.Uint64 // how many divergence reports do not concern this member's current data
-	checked                  chan struct{} // closed once CheckInitially has passed
 	comparisons, divergences atomic.Int64
 }
 
 // NewChecker returns a Checker that does not run yet.
-func NewChecker(c CheckerConfig) *Checker { return &Checker{cfg: c, checked: make(chan struct{})} }
+func NewChecker(c CheckerConfig) *Checker { return &Checker{cfg: c} }
 
 // Stats returns the number of comparisons that all members answered, and of members found to differ.
 func (c *Checker) Stats() (comparisons, divergences int64) {
@@ -299,13 +298,13 @@ func (c *Checker) CheckAlarm() {
 	default:
 		return
 	}
-	if c.alarmed() && c.cfg.Alarms.reports.Load() != c.dismissed.Load() && !c.repaired() {
+	if c.Alarmed() && c.cfg.Alarms.reports.Load() != c.dismissed.Load() && !c.repaired() {
 		c.cfg.Fail(ErrDiverged)
 	}
 }
 
-// alarmed reports whether an alarm that members raised names this member.
-func (c *Checker) alarmed() bool {
+// Alarmed reports whether an alarm that members raised names this member.
+func (c *Checker) Alarmed() bool {
 	return slices.Contains(c.cfg.Alarms.List(), state.Alarm{Type: pb.AlarmType_CORRUPT, Member: c.cfg.MemberID, Raised: true})
 }
 
@@ -319,7 +318,7 @@ func (c *Checker) repaired() (ok bool) {
 // replaying the WAL has not repaired its state. It is called once the member has joined.
 func (c *Checker) CheckInitially(ctx context.Context) error {
 	reports := c.cfg.Alarms.reports.Load()
-	suspect := c.alarmed() && !c.repaired()
+	suspect := c.Alarmed() && !c.repaired()
 	if suspect || c.cfg.Initial {
 		agreed, err := c.agrees(ctx)
 		if err != nil || suspect && !agreed {
@@ -327,7 +326,6 @@ func (c *Checker) CheckInitially(ctx context.Context) error {
 		}
 	}
 	c.dismissed.Store(min(reports, c.cfg.Alarms.reports.Load())) // fewer if a checkpoint came meanwhile
-	close(c.checked)
 	return nil
 }
 
@@ -353,19 +351,5 @@ func (c *Checker) agrees(ctx context.Context) (bool, error) {
 		if !backoff.Sleep(ctx, initialCheckRetry) {
 			return len(votes) > (len(others)+1)/2, nil
 		}
-	}
-}
-
-// AwaitInitialCheck returns once clients may be served, false if the member
-// ends before.
-func (c *Checker) AwaitInitialCheck(ctx context.Context) bool {
-	if !c.cfg.Initial && !c.alarmed() {
-		return true
-	}
-	select {
-	case <-c.checked:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

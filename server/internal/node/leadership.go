@@ -27,6 +27,8 @@ type leadership struct {
 	// replaces it, so the holder of a channel hears of the first long absence since it
 	// asked.
 	absent chan struct{}
+	// overdue is like absent, but closed after timeout even during a slow election.
+	overdue chan struct{}
 }
 
 const (
@@ -39,7 +41,7 @@ const (
 )
 
 func newLeadership(timeout time.Duration) *leadership {
-	l := &leadership{timeout: timeout, limit: timeout, absent: make(chan struct{})}
+	l := &leadership{timeout: timeout, limit: timeout, absent: make(chan struct{}), overdue: make(chan struct{})}
 	l.current, l.change = context.WithCancel(context.Background())
 	return l
 }
@@ -48,6 +50,9 @@ func newLeadership(timeout time.Duration) *leadership {
 func (l *leadership) advance(d time.Duration) {
 	if l.leader.Load() != 0 || l.limit == 0 {
 		return
+	}
+	if l.waited < l.timeout && l.waited+d >= l.timeout {
+		close(l.overdue)
 	}
 	switch l.waited += d; {
 	case l.waited < l.limit:
@@ -65,6 +70,9 @@ func (l *leadership) changed() {
 	defer l.mu.Unlock()
 	if l.limit == 0 {
 		l.absent = make(chan struct{})
+	}
+	if l.waited >= l.timeout {
+		l.overdue = make(chan struct{})
 	}
 	l.waited, l.limit = 0, l.timeout
 	l.contact.Store(false)
@@ -133,4 +141,11 @@ func (n *Node) Leaderless() <-chan struct{} {
 	n.leadership.mu.Lock()
 	defer n.leadership.mu.Unlock()
 	return n.leadership.absent
+}
+
+// ElectionOverdue is like Leaderless, but does not wait longer while peers are heard from: they may be a minority.
+func (n *Node) ElectionOverdue() <-chan struct{} {
+	n.leadership.mu.Lock()
+	defer n.leadership.mu.Unlock()
+	return n.leadership.overdue
 }

@@ -40,6 +40,7 @@ func TestAbsenceOfALeader(t *testing.T) {
 	require.True(t, closed(l.absent))
 
 	lead(1)
+	require.False(t, closed(l.overdue))
 	second := l.absent
 	require.False(t, closed(second))
 	lead(0)
@@ -58,4 +59,18 @@ func TestAbsenceDuringAnElection(t *testing.T) {
 		l.advance(step)
 	}
 	require.Equal(t, slowElectionMax, waited)
+}
+
+// Peers that are heard from may be a minority, so they do not keep new calls waiting.
+func TestElectionIsOverdueDespiteContact(t *testing.T) {
+	const timeout = 600 * time.Millisecond
+	l := newLeadership(timeout)
+	l.contact.Store(true)
+	l.advance(timeout - time.Millisecond)
+	require.False(t, closed(l.overdue))
+	l.advance(time.Millisecond)
+	require.True(t, closed(l.overdue))
+	require.False(t, closed(l.absent))
+	l.advance(time.Hour)
+	require.True(t, closed(l.overdue))
 }

@@ -79,12 +79,8 @@ type LeaseStatus struct {
 type Node interface {
 	Members() []state.Member
 	Status() Status
-	// HasLeader reports whether this member knows a leader now.
-	HasLeader() bool
 	// Leaderless is as in [WatchBackend].
 	Leaderless() <-chan struct{}
-	// Learner reports whether this member only learns and does not vote.
-	Learner() bool
 }
 
 // Status is what Maintenance.Status reports of this member.

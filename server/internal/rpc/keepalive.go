@@ -12,9 +12,7 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	ctx := stream.Context()
 	var leaderless <-chan struct{} // a client that waits between two renewals is told, too
 	if requiresLeader(ctx) {
-		if leaderless = s.node.Leaderless(); !s.node.HasLeader() {
-			return wireError(ErrNoLeader)
-		}
+		leaderless = s.node.Leaderless()
 	}
 	in := receive(&s.receivers, stream, renewalsMax)
 	for {

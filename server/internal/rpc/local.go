@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -15,19 +16,39 @@ import (
 // Local calls the methods of a Registry in this process. A method sees the values of its caller's context, such as the
 // peer, and its outgoing metadata as incoming. Messages pass in their wire format; headers and trailers are dropped.
 type Local struct {
+	opening  sync.Once
+	open     chan struct{} // closed once registry is set
 	registry *Registry
 	streams  sync.WaitGroup
 }
 
+// openWait is how long a call waits for Open. It covers an ordinary start, so that a script may call as soon as the port is open.
+const openWait = 2 * time.Second
+
 var _ grpc.ClientConnInterface = (*Local)(nil)
 
-// NewLocal returns a connection to the methods of r.
-func NewLocal(r *Registry) *Local { return &Local{registry: r} }
+// NewLocal returns a connection that refuses calls until Open.
+func NewLocal() *Local { return &Local{open: make(chan struct{})} }
+
+// Open connects l to the methods of r. Only the first call has an effect.
+func (l *Local) Open(r *Registry) {
+	l.opening.Do(func() {
+		l.registry = r
+		close(l.open)
+	})
+}
 
 // Wait returns when the handlers of all streams have; they end with their callers' contexts.
 func (l *Local) Wait() { l.streams.Wait() }
 
 func (l *Local) find(ctx context.Context, path string) (*method, context.Context, error) {
+	select {
+	case <-l.open:
+	case <-time.After(openWait):
+		return nil, nil, errNotJoined
+	case <-ctx.Done():
+		return nil, nil, statusOf(ctx.Err()).Err()
+	}
 	m := l.registry.methods[path]
 	if m == nil {
 		return nil, nil, status.Errorf(codes.Unimplemented, "unknown method %s", path)

@@ -42,6 +42,7 @@ type PipeConfig struct {
 	KV       *KV
 	Lease    *Lease
 	Guard    *Guard
+	Member   Admitter
 	// Async lets writes and short reads be served without a goroutine each, and so without the registry's interceptors.
 	// It is nil if those must see every call.
 	Async Async

@@ -99,7 +99,9 @@ func (c *pipeCall) spawn(f func(ctx context.Context) (proto.Message, error)) {
 
 // startHandler serves the call like one that came by itself.
 func (c *pipeCall) startHandler() {
-	c.spawn(func(ctx context.Context) (proto.Message, error) { return c.method.callUnary(ctx, c.request.Body) })
+	c.spawn(func(ctx context.Context) (proto.Message, error) {
+		return c.method.callUnary(context.WithValue(ctx, pipedKey{}, true), c.request.Body)
+	})
 }
 
 // metadata returns the stream's metadata, with what a request has in fields of its own.
@@ -118,8 +120,8 @@ func (c *pipeCall) metadata() metadata.MD {
 // startAsync starts the call without a goroutine. It returns false, with nothing done, if that is not possible.
 func (c *pipeCall) startAsync() bool {
 	cfg, body := &c.pipe.cfg, c.request.Body
-	if node := cfg.Lease.node; node.Learner() || c.request.RequireLeader && !node.HasLeader() {
-		return false
+	if m := cfg.Member; !m.Joined() || m.Learner() || c.request.RequireLeader && !m.HasLeader() {
+		return false // Admission decides
 	}
 	switch c.request.Method {
 	case latchkeyv1.Method_METHOD_RANGE:

@@ -32,8 +32,6 @@ type WatchBackend interface {
 	Hub() *watch.Hub
 	// FillHeader sets the cluster id, member id and term of a response header.
 	FillHeader(h *pb.ResponseHeader)
-	// HasLeader reports whether this member knows a leader now.
-	HasLeader() bool
 	// Leaderless returns a channel that is closed once this member has known no leader for three election timeouts.
 	// When there is a leader again, later calls return another channel.
 	Leaderless() <-chan struct{}
@@ -88,9 +86,6 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 	var leaderless <-chan struct{}
 	if requiresLeader(ctx) {
 		leaderless = w.backend.Leaderless()
-		if !w.backend.HasLeader() {
-			return wireError(ErrNoLeader)
-		}
 	}
 	stream := w.backend.Hub().NewStream()
 	s := &watchStream{

@@ -32,13 +32,11 @@ type watchMember struct {
 	hub     *watch.Hub
 	conn    *grpc.ClientConn
 
-	leader     bool
 	leaderless chan struct{}
 	stopping   chan struct{}
 }
 
 func (m *watchMember) Hub() *watch.Hub             { return m.hub }
-func (m *watchMember) HasLeader() bool             { return m.leader }
 func (m *watchMember) Learner() bool               { return false }
 func (m *watchMember) Leaderless() <-chan struct{} { return m.leaderless }
 func (m *watchMember) Stopping() <-chan struct{}   { return m.stopping }
@@ -50,7 +48,7 @@ func (m *watchMember) FillHeader(h *pb.ResponseHeader) {
 // startWatch serves the watch service over a pipe until the test ends.
 func startWatch(t testing.TB, c WatchConfig) *watchMember {
 	m := &watchMember{
-		t: t, machine: state.New(state.Config{}), leader: true,
+		t: t, machine: state.New(state.Config{}),
 		leaderless: make(chan struct{}), stopping: make(chan struct{}),
 	}
 	m.hub = watch.NewHub(watch.Config{}, m.machine.History(), m.machine.CompactRevision())

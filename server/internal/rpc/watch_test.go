@@ -375,7 +375,6 @@ func TestWatchRequiresLeader(t *testing.T) {
 	c.create(&pb.WatchCreateRequest{Key: []byte("a")})
 	other := m.open()
 	other.create(&pb.WatchCreateRequest{Key: []byte("a")})
-	m.leader = false
 	close(m.leaderless)
 	_, err := c.stream.Recv()
 	require.Equal(t, rpctypes.ErrNoLeader, rpctypes.Error(err))

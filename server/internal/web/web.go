@@ -22,7 +22,7 @@ type Node interface {
 	Commits(ctx context.Context) error
 }
 
-// Config configures the site. Node, Metrics, Logger and Ready are required.
+// Config configures the site. Node, Metrics, Logger, Loaded and Ready are required.
 type Config struct {
 	Node    Node
 	Metrics *Metrics
@@ -38,8 +38,9 @@ type Config struct {
 	Origins []string
 	// Pprof serves Go's profiles under /debug/pprof.
 	Pprof bool
-	// Handlers are further routes, by http.ServeMux pattern.
+	// Handlers are further routes, by http.ServeMux pattern. They are served once Loaded is closed.
 	Handlers map[string]http.Handler
+	Loaded   <-chan struct{}
 }
 
 // New returns the site, which a client port serves, and its part for a metrics listener: metrics and health.
@@ -64,7 +65,7 @@ func New(cfg Config) (site, monitoring http.Handler, _ error) {
 		users = cfg.Gateway.NeedsUsers
 	}
 	for pattern, h := range cfg.Handlers {
-		if err := handle(full, pattern, h); err != nil {
+		if err := handle(full, pattern, h, cfg.Loaded); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -72,14 +73,24 @@ func New(cfg Config) (site, monitoring http.Handler, _ error) {
 	return a, small, err
 }
 
-// handle is mux.Handle with an error in place of its panic.
-func handle(mux *http.ServeMux, pattern string, h http.Handler) (err error) {
+// handle is mux.Handle with an error in place of its panic, and with 503 until loaded is closed.
+func handle(mux *http.ServeMux, pattern string, h http.Handler, loaded <-chan struct{}) (err error) {
+	if h == nil {
+		return fmt.Errorf("HTTP handler %q is nil", pattern)
+	}
 	defer func() {
 		if problem := recover(); problem != nil {
 			err = fmt.Errorf("HTTP handler %q: %v", pattern, problem)
 		}
 	}()
-	mux.Handle(pattern, h)
+	mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-loaded:
+			h.ServeHTTP(w, r)
+		default:
+			http.Error(w, "the member has not loaded its data yet", http.StatusServiceUnavailable)
+		}
+	})
 	return nil
 }
 
