@@ -167,7 +167,7 @@ func TestShortElectionFailsNoCall(t *testing.T) {
 	lease, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
 	require.NoError(t, err)
 	c.Kill(leader)
-	require.Eventually(t, func() bool { return !c.Member(1 - leader).HasLeader() }, time.Minute, time.Millisecond)
+	server.AwaitLossOfLeader(c.Member(1 - leader))
 
 	watch, err := m.Watch(ctx)
 	require.NoError(t, err)

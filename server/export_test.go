@@ -68,3 +68,11 @@ func (l *loadingFS) List(dir string) ([]string, error) {
 	l.f()
 	return l.FS.List(dir)
 }
+
+// AwaitLossOfLeader returns once the member knows no leader.
+func AwaitLossOfLeader(public *Server) {
+	s := public.control.(*server)
+	for tenure := s.node.Tenure(); s.HasLeader(); tenure = s.node.Tenure() {
+		<-tenure.Done()
+	}
+}

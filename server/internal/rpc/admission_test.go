@@ -3,13 +3,14 @@ package rpc
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
 // electing is a member that has a leader after the election's duration.
@@ -39,7 +40,7 @@ func TestCallsWaitForAnElection(t *testing.T) {
 		"no wait on a pipe": {election: 30 * time.Millisecond, piped: true, want: rpctypes.ErrGRPCNoLeader},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
