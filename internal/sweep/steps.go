@@ -215,7 +215,7 @@ func (t *Trial) checkAfterwards(op Op) {
 		return nil
 	}))
 	if t.wire.fault.change == busyNeighbors {
-		for _, key := range neighbors(op) {
+		for _, key := range t.neighbors(op) {
 			kv, err := t.Other.GetOne(t.Ctx, key)
 			require.True(t, err == nil && isNeighbor(kv), "the unrelated key %q was changed: %q, %v", key, kv.Value, err)
 		}
@@ -233,9 +233,13 @@ func (t *Trial) eventually(check func() error) error {
 	return err
 }
 
-func neighbors(op Op) (keys []string) {
+func (t *Trial) neighbors(op Op) (keys []string) {
+	below := "/x"
+	if t.row.OwnsChildren {
+		below = "/x/y"
+	}
 	for _, key := range append([]string{Name}, op.Keys...) {
-		keys = append(keys, key+".x", key+"0", key+"/x")
+		keys = append(keys, key+".x", key+"0", key+below)
 	}
 	return keys
 }
@@ -244,7 +248,7 @@ func isNeighbor(kv client.KV) bool { return string(kv.Value) == neighborValue }
 
 func (t *Trial) writeNeighbors(op Op) {
 	txn := t.Other.Txn()
-	for _, key := range neighbors(op) {
+	for _, key := range t.neighbors(op) {
 		txn.Then(client.OpPut(key, []byte(neighborValue)))
 	}
 	_, err := txn.Commit(t.Ctx)
