@@ -20,6 +20,9 @@ const overtakenMax = 100
 // errStale ends an update whose base value was replaced before it was stored.
 var errStale = errors.New("value has changed")
 
+// errEditedMeanwhile ends an update that the adopted value may already contain, so it must not be applied to that value.
+var errEditedMeanwhile = fmt.Errorf("%w: the response was lost, and another client has edited the value since", client.ErrUncertain)
+
 // Conflict says what a Key does when another owner's key is in its place.
 type Conflict uint8
 
@@ -205,7 +208,8 @@ func (k *Key) Wait(ctx context.Context) error {
 // stored. next runs on the calling goroutine, and again if the value changes
 // meanwhile; its error is returned unchanged. If the cluster refuses the write, the
 // previous value is kept. If ctx ends first, the update may still be applied, and the
-// error is also client.ErrUncertain.
+// error is also client.ErrUncertain. So it is if a response is lost and another client
+// edits the value before the retry.
 func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error)) error {
 	for overtaken := 0; overtaken < overtakenMax; {
 		base, err := k.await(ctx, func(s state) bool { return s.update == nil && ctx.Err() == nil && k.ctx.Err() == nil })

@@ -240,6 +240,9 @@ func (w *writer) observe(kv client.KV) {
 		pending := s.saved < s.version || s.update != nil && bytes.Equal(kv.Value, s.update.value)
 		if edited && !pending && !bytes.Equal(kv.Value, s.value) {
 			s.value = kv.Value
+			if s.update != nil && s.update.uncertain {
+				s.finish(errEditedMeanwhile)
+			}
 			s.finish(errStale)
 			w.cfg.Changed(s.value)
 		}

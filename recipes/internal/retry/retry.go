@@ -67,15 +67,15 @@ func Do(ctx context.Context, request func() error) error {
 	return err
 }
 
-// While repeats attempt, after a pause, while again holds for its error. An error that is
-// returned because ctx has ended is also ctx's error and cause.
+// While repeats attempt, after a pause, while again holds for its error. If ctx ends during a
+// pause, the error is also ctx's error and cause.
 func While(ctx context.Context, again func(error) bool, attempt func() error) error {
 	for n := 0; ; n++ {
 		err := attempt()
-		if err == nil || !again(err) {
+		if err == nil || !again(err) || ctx.Err() != nil {
 			return err
 		}
-		if ctx.Err() != nil || !Pause(ctx, n) {
+		if !Pause(ctx, n) {
 			return withWhy(ctx, err)
 		}
 	}
