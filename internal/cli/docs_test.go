@@ -19,6 +19,7 @@ const docsHead = `# The command line
 
 ` + "`latchkey`" + ` is the server and its client in one binary. The client commands work on a cluster of etcd as well.
 ` + "`latchkey COMMAND --help`" + ` has examples and explains every flag; this page lists what there is.
+[Running a command](commands.md) says how ` + "`lock`, `elect`" + ` and the workers start and stop yours.
 
 The commands and flags of etcd v2's etcdctl work too, on v3 data. Three things differ,
 because v3 does not have them:

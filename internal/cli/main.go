@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/latchkey-go/latchkey/internal/cli/child"
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
 )
 
 // Main executes the command line of the process and returns the code to exit with.
 func Main() int {
+	child.Init()
 	a := &cmdutil.App{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr, Environ: os.Environ()}
 	return run(context.Background(), a, os.Args[1:])
 }

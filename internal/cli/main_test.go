@@ -7,10 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/cli/child"
 	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
 func TestMain(m *testing.M) {
+	child.Init()
 	testrun.Overlap()
 	goleak.VerifyTestMain(m)
 }

@@ -218,13 +218,13 @@ var Rules = map[string]Rule{
 	// Programs.
 	"cmd/latchkey": {Own: []string{"internal/cli"}},
 	"internal/cli": {
-		Own:      []string{"internal/cli/admin", "internal/cli/cmdutil", "internal/cli/kv", "internal/cli/recipes", "internal/daemon"},
+		Own:      []string{"internal/cli/admin", "internal/cli/child", "internal/cli/cmdutil", "internal/cli/kv", "internal/cli/recipes", "internal/daemon"},
 		External: []string{cobra, pflag},
 	},
 	"internal/cli/cmdutil": {Own: []string{"client"}, External: []string{grpc, cobra, pflag, "golang.org/x/term", "golang.org/x/text"}},
 	"internal/cli/child":   {Own: []string{"internal/cli/cmdutil"}, External: []string{sys}},
-	"internal/cli/clitest": {Own: []string{"internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify"}},
 	"internal/cli/kv":      {Own: []string{"api/latchkey/v1", "client", "internal/cli/child", "internal/cli/cmdutil"}, External: []string{grpc, cobra, pflag}},
+	"internal/cli/clitest": {Own: []string{"internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify", sys}},
 	"internal/cli/recipes": {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil", "recipes/..."}, External: []string{cobra, pflag}},
 	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "server"}, External: []string{cobra, pflag}},
 	"internal/daemon": {

@@ -54,11 +54,16 @@ exist. Otherwise it goes on until it is interrupted, which is passed on to the c
 }
 
 func (a *app) execWatch(ctx context.Context, cl *client.Client, key string, options []client.WatchOption, argv []string) error {
+	var supervisor child.Supervisor
+	defer supervisor.Close()
 	for event, err := range cl.Watch(ctx, key, options...) {
 		if err != nil {
 			return explainWatch(err)
 		}
-		g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Env: eventEnv(a.Environ, event), Grace: child.DefaultGrace}
+		g := &child.Command{
+			Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Env: eventEnv(a.Environ, event), Grace: child.DefaultGrace,
+			Supervisor: &supervisor,
+		}
 		if code, err := g.Run(ctx, context.Background()); code != cmdutil.ExitOK || err != nil {
 			return cmdutil.ExitCode{Code: code, Err: err}
 		}

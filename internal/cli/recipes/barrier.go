@@ -123,9 +123,11 @@ func (a *app) withGate(name, state string, ctx context.Context, do func(*barrier
 
 const enterLong = `Wait until --count processes have arrived, run a command, and wait until the commands of all have ended.
 
-With --on-loss=break (the default) a process that dies takes the others along: their commands are stopped, with SIGTERM
-and, after --grace, with SIGKILL. With wait, another party takes its place if the commands have not begun yet, and
-with shrink the others continue without it. All must use the same setting.
+With --on-loss=break (the default) a process that dies takes the others along: their commands are stopped. With wait,
+another party takes its place if the commands have not begun yet, and with shrink the others continue without it. All
+must use the same setting.
+
+` + stoppingLong + `
 
 The command finds its number, from 0, in LATCHKEY_BARRIER_INDEX, how many there are in LATCHKEY_BARRIER_PARTIES, which
 round it is in LATCHKEY_BARRIER_GENERATION, and a fencing token, the same for all of them and larger than in the rounds
@@ -202,13 +204,19 @@ func (a *app) runInside(ctx context.Context, name string, argv []string, o enter
 		}
 		return cmdutil.ExitCode{Code: cmdutil.ExitFailed, Err: a.Explain(err)}
 	}
-	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errBarrier}
+	var supervisor child.Supervisor
+	defer supervisor.Close()
+	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errBarrier, Supervisor: &supervisor}
 	at := in.Arrival()
 	g.Env = append(append(g.Env, a.Environ...),
 		"LATCHKEY_BARRIER_INDEX="+strconv.Itoa(at.Index), "LATCHKEY_BARRIER_PARTIES="+strconv.Itoa(at.Parties),
 		"LATCHKEY_BARRIER_GENERATION="+strconv.FormatUint(at.Generation, 10),
 		"LATCHKEY_BARRIER_TOKEN="+strconv.FormatUint(uint64(at.Token), 10))
-	code, err := g.Run(ctx, in.Context())
+	code, err := runLeased(ctx, in.Context(), c, g)
+	if errors.Is(err, child.ErrExpiring) {
+		// Leaving would tell the others that the command has finished. Closing the client reports a loss.
+		return cmdutil.ExitCode{Code: code, Err: err}
+	}
 	if left := a.leave(ctx, in); left != nil && err == nil {
 		code, err = cmdutil.ExitFailed, left
 	}

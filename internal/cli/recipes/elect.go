@@ -17,11 +17,11 @@ import (
 
 const electLong = `Campaign in an election, run a command while leading, and resign when it ends.
 
-The command is stopped when the leadership is lost, because no member could be reached for the time to live or because
-its key was deleted, and when the leader is asked to step down, by step-down or by a candidate that preempts: with
-SIGTERM and, after --grace, with SIGKILL, along with its child processes. (On a terminal, only the command itself.) A
-leader that is asked to step down leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the
-command.
+The command is stopped if the leader's key is deleted, if its lease is about to expire because no member can be reached,
+and when it is asked to step down, by step-down or by a candidate that preempts. A leader that is asked to step down
+leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the command.
+
+` + stoppingLong + `
 
 Everybody sees the leader's VALUE. The command finds the fencing token of its term in LATCHKEY_ELECTION_TERM, which
 grows from leader to leader, and the key in LATCHKEY_ELECTION_KEY. etcdctl elect and concurrency.Election take part.
@@ -115,17 +115,19 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 	}
 	run, stopRun := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stopRun(nil)
+	var supervisor child.Supervisor
+	defer supervisor.Close()
 	line := a.standInLine(ctx, stopRun, o)
 	code, failed := cmdutil.ExitFailed, error(nil)
 	err = election.New[string](c, name, opts...).Run(run, value, func(work context.Context, l *election.Leadership[string]) error {
 		if !line() {
 			return election.ErrStop // it was left just before
 		}
-		g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errLed}
+		g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errLed, Supervisor: &supervisor}
 		g.Env = append(append(g.Env, a.Environ...),
 			"LATCHKEY_ELECTION_TERM="+strconv.FormatUint(uint64(l.Term()), 10), "LATCHKEY_ELECTION_KEY="+l.Key())
-		code, failed = g.Run(ctx, work)
-		if !o.again || work.Err() == nil || ctx.Err() != nil {
+		code, failed = runLeased(ctx, work, c, g)
+		if lost := work.Err() != nil || errors.Is(failed, errLed); !o.again || !lost || ctx.Err() != nil {
 			return election.ErrStop
 		}
 		a.Notef("%s; campaigning again", cmdutil.MessageOf(failed))

@@ -17,11 +17,17 @@ import (
 
 const defaultLockTTL = 10 * time.Second
 
+// stoppingLong is part of the help of every command that runs another under a lease.
+const stoppingLong = `A command is stopped with SIGTERM and, after --grace, with SIGKILL. It is gone before its lease expires: when renewals
+fail, SIGTERM comes early, and the grace is at most a third of --ttl. On Linux that covers its whole process group, also
+if latchkey is killed or suspended. On macOS and Windows it covers only the first process, and only while latchkey runs.`
+
 const lockLong = `Wait for a lock, run a command while holding it, and release it.
 
-If the lock is lost, because no member could be reached for the time to live or because its key was deleted, the
-command is stopped: with SIGTERM and, after --grace, with SIGKILL, along with its child processes. (On a terminal,
-only the command itself.) SIGINT, SIGTERM and SIGHUP are passed on to the command, and the lock is kept until it ends.
+The command is stopped if the lock's key is deleted, or its lease is about to expire because no member can be reached.
+SIGINT, SIGTERM and SIGHUP are passed on to the command, and the lock is kept until it ends.
+
+` + stoppingLong + `
 
 The command finds the fencing token in LATCHKEY_LOCK_TOKEN. It grows from holder to holder: a resource that remembers
 the largest one it has seen, and refuses smaller ones, is safe from holders who woke up too late. The key is in
@@ -150,7 +156,7 @@ func (a *app) runLocked(
 	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: o.lost}
 	g.Env = append(append(g.Env, a.Environ...), variables...)
 	working, stop := a.heed(held, o.yield)
-	code, err := g.Run(ctx, working)
+	code, err := runLeased(ctx, working, c, g)
 	stop()
 
 	// The command is gone, so nothing is lost if the release fails: what was held
@@ -164,6 +170,16 @@ func (a *app) runLocked(
 		return nil
 	}
 	return cmdutil.ExitCode{Code: code, Err: err}
+}
+
+// runLeased runs a command while held lasts, and stops it before the lease of the client's session ends.
+func runLeased(ctx, held context.Context, c *client.Client, g *child.Command) (int, error) {
+	session, err := c.Session(held)
+	if err != nil {
+		return cmdutil.ExitFailed, err
+	}
+	g.Lease = session
+	return g.Run(ctx, held)
 }
 
 // heed tells the user of requests to release the lock until stop is called. It

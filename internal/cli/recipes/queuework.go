@@ -27,9 +27,11 @@ What the command's exit code says about the job:
   75   not now: it is tried again in a while, which does not count as a failure (EX_TEMPFAIL)
   else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
 
-If the job is lost, because no member could be reached for the time to live, or is cancelled, the command is stopped:
-with SIGTERM and, after --grace, with SIGKILL. On SIGINT, SIGTERM and SIGHUP the worker starts nothing more and waits
-for the commands that run, for --drain at most.
+The command is stopped if the job is cancelled or times out, or the worker's lease is about to expire because no member
+can be reached. On SIGINT, SIGTERM and SIGHUP the worker starts nothing more and waits for the commands that run, for
+--drain at most.
+
+` + stoppingLong + `
 
 Each failed attempt gets a line on standard error. If the command cannot be started at all, no job fails: the worker
 exits with 127 (not found) or 126 (not executable).`
@@ -87,7 +89,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 
 func (f workFlags) queueOptions(log *slog.Logger) []queue.Option {
 	return append(beside(f.kubernetes), queue.WithCodec[[]byte](bytesCodec{}), queue.WithMaxAttempts(f.attempts), queue.WithLogger(log),
-		queue.WithTimeout(f.timeout), queue.WithDeadMaxAge(f.deadAge), queue.WithDeadMaxCount(f.deadCount))
+		queue.WithDeadMaxAge(f.deadAge), queue.WithDeadMaxCount(f.deadCount))
 }
 
 func (f workFlags) runOptions() []queue.RunOption {
@@ -121,6 +123,8 @@ func (a *app) work(ctx context.Context, name string, argv []string, flags workFl
 			a.Notef("%s", cmdutil.MessageOf(cerr))
 		}
 	}()
+	w.client, w.timeout, w.errTimeout = c, flags.timeout, queue.ErrTimeout
+	defer w.supervisor.Close()
 	log := slog.New(slog.NewTextHandler(w.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	q, err := queue.Open[[]byte](ctx, c, name, flags.queueOptions(log)...)
 	if err != nil {
@@ -136,24 +140,25 @@ func (a *app) work(ctx context.Context, name string, argv []string, flags workFl
 		}
 	})()
 	var started atomic.Int64
-	err = q.Run(claiming, func(ctx context.Context, j *queue.Job[[]byte]) error {
+	err = q.Run(claiming, func(handler context.Context, j *queue.Job[[]byte]) error {
 		if n := started.Add(1); flags.max > 0 && n >= int64(flags.max) {
 			stop(nil)
 			if n > int64(flags.max) {
 				return queue.Snooze(0) // left for other workers
 			}
 		}
-		ctx, end := context.WithCancelCause(ctx)
+		ctx, end := context.WithCancelCause(handler)
 		defer end(nil)
 		defer context.AfterFunc(drained, func() { end(errDrained) })()
-		return w.handleJob(ctx, j, flags.snooze)
+		return w.handleJob(ctx, handler, j, flags.snooze)
 	}, flags.runOptions()...)
 	return a.Explain(w.finish(ctx, err))
 }
 
 // handleJob runs the command for one job; its exit code decides what becomes of the job.
-func (w *commandWorker) handleJob(ctx context.Context, j *queue.Job[[]byte], snooze time.Duration) error {
-	err := w.run(ctx, j.Value, "LATCHKEY_JOB_ID="+string(j.ID), "LATCHKEY_JOB_ATTEMPT="+strconv.Itoa(j.Attempt), "LATCHKEY_JOB_GROUP="+j.Group)
+func (w *commandWorker) handleJob(ctx, handler context.Context, j *queue.Job[[]byte], snooze time.Duration) error {
+	err := w.run(ctx, handler, j.Value,
+		"LATCHKEY_JOB_ID="+string(j.ID), "LATCHKEY_JOB_ATTEMPT="+strconv.Itoa(j.Attempt), "LATCHKEY_JOB_GROUP="+j.Group)
 	switch {
 	case err == nil:
 		return nil

@@ -22,7 +22,9 @@ offset, key and attempt in LATCHKEY_MESSAGE_OFFSET, LATCHKEY_MESSAGE_KEY and LAT
 key are handled in order, and each at least once. A new group begins with the oldest message by default.
 
 Exit code 0 means handled, and 65 makes the message a dead letter at once. Any other code is a failure: the message is
-retried, up to --attempts times, and then becomes a dead letter (see latchkey topic dead).`
+retried, up to --attempts times, and then becomes a dead letter (see latchkey topic dead).
+
+` + stoppingLong
 
 func newTopicWork(a *app) *cobra.Command {
 	var from startFlags
@@ -44,7 +46,7 @@ func newTopicWork(a *app) *cobra.Command {
 			if err = errors.Join(err, cmdutil.NotNegative(c.Flags(), "concurrency", "attempts", "handler-timeout", "drain")); err != nil {
 				return err
 			}
-			opts := []pubsub.RunOption{pubsub.Concurrency(concurrency), pubsub.HandlerTimeout(timeout), pubsub.DrainTimeout(drain)}
+			opts := []pubsub.RunOption{pubsub.Concurrency(concurrency), pubsub.DrainTimeout(drain)}
 			if attempts > 0 {
 				opts = append(opts, pubsub.MaxAttempts(attempts))
 			}
@@ -58,6 +60,8 @@ func newTopicWork(a *app) *cobra.Command {
 				return err
 			}
 			return a.WithClientAs(client.Config{SessionTTL: ttl}, func(cl *client.Client) error {
+				w.client, w.timeout, w.errTimeout = cl, timeout, pubsub.ErrTimeout
+				defer w.supervisor.Close()
 				t, err := openTopic(ctx, cl, args[0])
 				if err != nil {
 					return err
@@ -79,7 +83,7 @@ func newTopicWork(a *app) *cobra.Command {
 
 // handleMessage runs the command for one message.
 func (w *commandWorker) handleMessage(ctx context.Context, m *pubsub.Msg[[]byte]) error {
-	err := w.run(ctx, m.Value, "LATCHKEY_MESSAGE_OFFSET="+m.Offset.String(), "LATCHKEY_MESSAGE_KEY="+m.Key,
+	err := w.run(ctx, ctx, m.Value, "LATCHKEY_MESSAGE_OFFSET="+m.Offset.String(), "LATCHKEY_MESSAGE_KEY="+m.Key,
 		"LATCHKEY_MESSAGE_ATTEMPT="+strconv.Itoa(m.Attempt))
 	if err == nil {
 		return nil

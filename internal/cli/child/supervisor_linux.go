@@ -1,0 +1,164 @@
+package child
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Supervisor does for commands' process groups what a shell does for its jobs, and keeps one watchdog for all of them.
+// The zero value is ready to use, and it is safe for concurrent use.
+//
+// It lasts as long as the command line has work to do, because a Go program that has once caught SIGTSTP ignores it
+// from then on.
+type Supervisor struct {
+	watchdog watchdog
+
+	mu       sync.Mutex // protects what follows; held while this process is suspended, so that no command starts
+	groups   []*process
+	terminal terminal
+	stop     func() // ends the goroutine that handles signals; nil before the first command
+}
+
+// Close ends the watchdog. A command that still runs is killed.
+func (s *Supervisor) Close() {
+	s.mu.Lock()
+	stop := s.stop
+	for _, p := range s.groups {
+		p.signal(unix.SIGKILL)
+	}
+	s.mu.Unlock()
+	if stop != nil {
+		stop()
+	}
+	s.watchdog.close()
+}
+
+// start starts a command, which the watchdog kills at the deadline.
+func (s *Supervisor) start(cmd *exec.Cmd, deadline time.Time) (*process, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stop == nil {
+		if err := s.watchdog.open(); err != nil && cmd.Stderr != nil {
+			fmt.Fprintf(cmd.Stderr, "latchkey: %v; the command may go on running if latchkey is killed or stopped\n", err)
+		}
+		s.terminal = openTerminal()
+		s.stop = s.handleSignals()
+	}
+	// A command that does not have our input has no use for the terminal, and must not get its signals.
+	p := &process{supervisor: s, cmd: cmd, exited: make(chan struct{}), detached: cmd.Stdin != os.Stdin}
+	p.interactive = !p.detached && s.terminal.isForCommand()
+	if err := p.spawn(); err != nil {
+		if p.interactive {
+			s.terminal.giveTo(unix.Getpgrp()) // the child took it before its exec failed
+		}
+		return nil, err
+	}
+	p.killAt(deadline)
+	s.groups = append(s.groups, p)
+	return p, nil
+}
+
+// remove forgets a command that has ended, and takes the terminal back.
+func (s *Supervisor) remove(p *process) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.groups = slices.DeleteFunc(s.groups, func(other *process) bool { return other == p })
+	p.hadTerminal = s.terminal.takeFrom(p.id)
+	s.watchdog.release(p.id)
+}
+
+func (s *Supervisor) handleSignals() (stop func()) {
+	suspend, changed := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	if !ignored(unix.SIGTSTP) {
+		signal.Notify(suspend, unix.SIGTSTP)
+	}
+	signal.Notify(changed, unix.SIGCHLD)
+	quit := make(chan struct{})
+	var handler sync.WaitGroup
+	terminal := s.terminal
+	handler.Go(func() {
+		for {
+			select {
+			case <-suspend:
+				s.suspend()
+			case <-changed:
+				s.handleStops()
+			case <-quit:
+				return
+			}
+		}
+	})
+	return sync.OnceFunc(func() {
+		signal.Stop(suspend)
+		signal.Stop(changed)
+		close(quit)
+		handler.Wait()
+		terminal.close()
+	})
+}
+
+// handleStops looks after the commands that the terminal has stopped.
+func (s *Supervisor) handleStops() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.groups {
+		by := p.stoppedBy()
+		needsTerminal := by == unix.SIGTTIN || by == unix.SIGTTOU
+		p.interactive = p.interactive || needsTerminal
+		switch {
+		case by == 0:
+		case needsTerminal && s.terminal.belongsTo(unix.Getpgrp()):
+			s.resume(p)
+		case needsTerminal, s.terminal.belongsTo(p.id):
+			// The shell waits for our group, which would have got the same signal without a group for the command.
+			_ = unix.Kill(0, unix.SIGTSTP) // cannot fail: this process is in the group
+		}
+	}
+}
+
+// suspend stops the commands and then this process, and resumes them when this process is continued. The lease is not
+// renewed meanwhile, so the watchdog kills the commands if that takes too long.
+func (s *Supervisor) suspend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if session, _ := unix.Getsid(0); session == unix.Getpgrp() {
+		// No shell would continue this process, so Ctrl-Z has no effect, as on any orphaned process group.
+		for _, p := range s.groups {
+			if s.terminal.belongsTo(p.id) {
+				p.signal(unix.SIGCONT)
+			}
+		}
+		return
+	}
+	for _, p := range s.groups {
+		s.terminal.takeFrom(p.id)
+		if p.detached {
+			p.signal(unix.SIGSTOP) // the kernel discards SIGTSTP for an orphaned group
+		} else {
+			p.signal(unix.SIGTSTP)
+		}
+	}
+	// Sent to this very thread, the signal takes effect before the call returns.
+	runtime.LockOSThread()
+	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), unix.SIGSTOP) // cannot fail for the caller's own thread
+	runtime.UnlockOSThread()
+	for _, p := range s.groups {
+		s.resume(p)
+	}
+}
+
+// resume continues a command, with the terminal if it uses that and we have it.
+func (s *Supervisor) resume(p *process) {
+	if p.interactive && s.terminal.belongsTo(unix.Getpgrp()) {
+		s.terminal.giveTo(p.id)
+	}
+	p.signal(unix.SIGCONT)
+}

@@ -1,0 +1,75 @@
+package child
+
+import (
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// terminal is a descriptor of the controlling terminal, or -1 if there is none. Only its foreground process group can
+// read it, and gets Ctrl-C and Ctrl-Z.
+type terminal int
+
+func openTerminal() terminal {
+	fd, err := unix.Open("/dev/tty", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return -1
+	}
+	return terminal(fd)
+}
+
+func (t terminal) close() { _ = unix.Close(int(t)) } // nothing was written
+
+// belongsTo reports whether the group is in the foreground.
+func (t terminal) belongsTo(group int) bool {
+	foreground, err := unix.IoctlGetUint32(int(t), unix.TIOCGPGRP)
+	return err == nil && int(foreground) == group
+}
+
+// isForCommand reports whether a command gets the terminal from its start. Otherwise it gets it when it first uses it,
+// because a later part of a pipeline, such as a pager, may need it more. That relies on SIGTTIN, which shells ignore
+// in a command substitution.
+func (t terminal) isForCommand() bool {
+	if ours := unix.Getpgrp(); !t.belongsTo(ours) || !terminal(unix.Stdin).belongsTo(ours) {
+		return false
+	}
+	out, err := os.Stdout.Stat()
+	return err != nil || out.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 || ignored(unix.SIGTTIN)
+}
+
+// takeFrom moves our group to the foreground if the given one is there, and reports whether it was.
+func (t terminal) takeFrom(group int) bool {
+	had := t.belongsTo(group)
+	if had {
+		t.giveTo(unix.Getpgrp())
+	}
+	return had
+}
+
+// giveTo moves a group to the foreground. That fails only if the terminal or the group is gone.
+func (t terminal) giveTo(group int) {
+	// Unless SIGTTOU is blocked, the request stops a caller that is in the background.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var all, before unix.Sigset_t
+	for i := range all.Val {
+		all.Val[i] = ^all.Val[i]
+	}
+	if unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before) == nil {
+		_ = unix.IoctlSetPointerInt(int(t), unix.TIOCSPGRP, group)
+		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil) // succeeds like the call above
+	}
+}
+
+// ignored reports whether this process ignores a signal. signal.Ignored does not know that for those of job control.
+func ignored(s syscall.Signal) bool {
+	status, _ := os.ReadFile("/proc/self/status") // without it, none is ignored
+	_, rest, _ := strings.Cut(string(status), "\nSigIgn:\t")
+	mask, _, _ := strings.Cut(rest, "\n")
+	bits, _ := strconv.ParseUint(mask, 16, 64)
+	return bits&(1<<(s-1)) != 0
+}
