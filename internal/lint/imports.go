@@ -236,6 +236,7 @@ var Rules = map[string]Rule{
 
 	"internal/backoff":  {},
 	"internal/bubble":   {Own: []string{"internal/testrun"}},
+	"internal/exported": {External: []string{testify}},
 	"internal/gateway":  {},
 	"internal/certtest": {},
 	"internal/lint":     {},

@@ -3,6 +3,8 @@ package sweep
 import (
 	"context"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
 // Name is the name that a row gives its object. The busy keys stand beside it.
@@ -19,6 +21,8 @@ type Row struct {
 	// OwnsChildren says that the object is documented to reject foreign keys directly below its name, as locks do. The
 	// busy key "name/x" is then "name/x/y".
 	OwnsChildren bool
+	// Configure, if set, changes the configuration of the trial's clients.
+	Configure func(*client.Config)
 	// Setup prepares a trial. Its requests meet no fault.
 	Setup func(t *Trial) Op
 }

@@ -140,7 +140,7 @@ func runRound(t *testing.T, cluster Cluster, trials []*Trial) {
 	if fault.change == clusterRestored {
 		atSnapshot.Wait()
 		snapshot = filepath.Join(t.TempDir(), "snapshot.db")
-		err = saveSnapshot(t.Context(), cluster, snapshot)
+		err = saveSnapshot(t.Context(), trials[0].config(), snapshot)
 	}
 	close(r.snapshotTaken)
 	if fault.replacesCluster() && err == nil {
@@ -170,8 +170,8 @@ func (t *Trial) runAndClean(ctx context.Context) {
 	t.run()
 }
 
-func saveSnapshot(ctx context.Context, cluster Cluster, path string) error {
-	c, err := client.New(cluster.Config())
+func saveSnapshot(ctx context.Context, cfg client.Config, path string) error {
+	c, err := client.New(cfg)
 	if err != nil {
 		return err
 	}

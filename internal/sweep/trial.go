@@ -56,17 +56,21 @@ func (t *Trial) Cleanup(f func()) {
 }
 
 // NewClient returns one more client like Other.
-func (t *Trial) NewClient() *client.Client { return t.connect(t.round.cluster.Config()) }
+func (t *Trial) NewClient() *client.Client { return t.Connect(func(*client.Config) {}) }
+
+func (t *Trial) config() client.Config {
+	cfg := t.round.cluster.Config()
+	cfg.Namespace = t.namespace
+	if t.row.Configure != nil {
+		t.row.Configure(&cfg)
+	}
+	return cfg
+}
 
 // Connect is NewClient with a configuration that change has modified.
 func (t *Trial) Connect(change func(*client.Config)) *client.Client {
-	cfg := t.round.cluster.Config()
+	cfg := t.config()
 	change(&cfg)
-	return t.connect(cfg)
-}
-
-func (t *Trial) connect(cfg client.Config) *client.Client {
-	cfg.Namespace = t.namespace
 	c, err := client.New(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })

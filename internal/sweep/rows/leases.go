@@ -35,6 +35,17 @@ func leaseRows() []sweep.Row {
 			return t.Client.Revoke(ctx, s.ID())
 		}),
 		revokeRow("Session.Close", func(ctx context.Context, _ *sweep.Trial, s *client.Session) error { return s.Close(ctx) }),
+		{Name: "client.Client.Close", Setup: func(t *sweep.Trial) sweep.Op {
+			s, err := t.Client.Session(t.Ctx) // it expires if Close gives up
+			require.NoError(t, err)
+			require.NoError(t, errOf(t.Client.Put(t.Ctx, sweep.Name, nil, client.WithLease(s.ID()))))
+			return sweep.Op{
+				Call:     func(context.Context) error { return t.Client.Close() },
+				Resolves: true,
+				Effects:  func() int { return 1 - liveLeases(t) },
+				Works:    func(context.Context) error { return t.Client.Close() },
+			}
+		}},
 	}
 }
 

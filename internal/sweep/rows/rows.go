@@ -10,6 +10,6 @@ import (
 
 // All returns the table.
 func All() []sweep.Row {
-	return slices.Concat(keyRows(), leaseRows(), userRows(), counterRows(), cacheRows(),
+	return slices.Concat(keyRows(), leaseRows(), userRows(), clusterRows(), counterRows(), cacheRows(),
 		lockRows(), electionRows(), barrierRows(), discoveryRows(), membershipRows())
 }

@@ -1,0 +1,60 @@
+package interop_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/sweep"
+	"github.com/latchkey-go/latchkey/internal/sweep/rows"
+	"github.com/latchkey-go/latchkey/interop/harness"
+)
+
+// TestSweepOnEtcd runs the table of the fault sweep, with every fault, on an etcd process.
+func TestSweepOnEtcd(t *testing.T) {
+	t.Parallel()
+	table := rows.All()
+	t.Logf("%d rows, %d trials", len(table), sweep.Run(t, onEtcd, table))
+}
+
+func onEtcd(t *testing.T, f func(*testing.T, sweep.Cluster)) {
+	// The trials start a member hundreds of times, and never crash its machine.
+	c, err := harness.Start(t.Context(), harness.Config{Kind: harness.Etcd, Flags: []string{
+		"--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=50", "--bcrypt-cost=4",
+	}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, c.Close()) }()
+	f(t, etcdCluster{t, c})
+}
+
+type etcdCluster struct {
+	t       *testing.T
+	cluster *harness.Cluster
+}
+
+func (c etcdCluster) Config() client.Config { return client.Config{Endpoints: c.cluster.Endpoints()} }
+
+// Replace keeps the cluster id after a restore, as an operator's restore with the same flags does.
+func (c etcdCluster) Replace(snapshot string) error {
+	m := c.cluster.Members[0]
+	if err := m.Kill(); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(m.DataDir); err != nil {
+		return err
+	}
+	if snapshot != "" {
+		tool(c.t, harness.ToolEtcdutl, "snapshot", "restore", snapshot, "--name="+m.Name, "--data-dir="+m.DataDir,
+			fmt.Sprintf("--initial-cluster=%s=%s", m.Name, m.PeerURL), "--initial-advertise-peer-urls="+m.PeerURL,
+			"--initial-cluster-token=interop")
+	} else {
+		m.AddFlags("--initial-cluster-token=recreated")
+	}
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
+	defer cancel()
+	return m.Start(ctx)
+}
