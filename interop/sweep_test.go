@@ -38,8 +38,10 @@ type etcdCluster struct {
 
 func (c etcdCluster) Config() client.Config { return client.Config{Endpoints: c.cluster.Endpoints()} }
 
-// Replace keeps the cluster id after a restore, as an operator's restore with the same flags does.
+// Replace gives the new cluster another id. With the old one, the writes of the first trials to resume would take the
+// revision and the raft index past what the others have seen, which a client cannot detect.
 func (c etcdCluster) Replace(snapshot string) error {
+	const token = "--initial-cluster-token=replaced"
 	m := c.cluster.Members[0]
 	if err := m.Kill(); err != nil {
 		return err
@@ -49,11 +51,9 @@ func (c etcdCluster) Replace(snapshot string) error {
 	}
 	if snapshot != "" {
 		tool(c.t, harness.ToolEtcdutl, "snapshot", "restore", snapshot, "--name="+m.Name, "--data-dir="+m.DataDir,
-			fmt.Sprintf("--initial-cluster=%s=%s", m.Name, m.PeerURL), "--initial-advertise-peer-urls="+m.PeerURL,
-			"--initial-cluster-token=interop")
-	} else {
-		m.AddFlags("--initial-cluster-token=recreated")
+			fmt.Sprintf("--initial-cluster=%s=%s", m.Name, m.PeerURL), "--initial-advertise-peer-urls="+m.PeerURL, token)
 	}
+	m.AddFlags(token)
 	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
 	return m.Start(ctx)

@@ -53,7 +53,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Update/Phantoms", Run: testUpdatePhantoms},
 		{Name: "Update/OwnWrites", Run: testUpdateOwnWrites},
 		{Name: "Update/Hooks", Run: testUpdateHooks},
-		{Name: "Update/LostAnswers", Run: testUpdateLostAnswers},
 		{Name: "Update/Begin", Run: testBegin},
 		{Name: "Typed/Values", Run: testTyped},
 		{Name: "Typed/Watch", Run: testTypedWatch},

@@ -1,17 +1,14 @@
 package clienttest
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -258,43 +255,4 @@ func checkUpdateGuards(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, client.ErrGuardFailed)
 	}
 	require.Equal(t, 4, runs)
-}
-
-// testUpdateLostAnswers drops answers of commits. A plain update says that it does not know; with ExactlyOnce, every
-// update that returns has been executed once.
-func testUpdateLostAnswers(t *testing.T, h *harness) {
-	const rounds = 60
-	// Every third transaction fails, and every second of those does not reach the server.
-	var w Wire
-	var txns, lost atomic.Int64
-	w.Before(func(_ context.Context, c *Call) Fate {
-		if _, isTxn := c.Req.(*pb.TxnRequest); !isTxn || txns.Add(1)%3 != 0 {
-			return Arrives
-		}
-		if lost.Add(1)%2 == 0 {
-			return RequestLost
-		}
-		return AnswerDropped
-	})
-	c := h.NewClient(w.Config())
-	uncertain := 0
-	for range rounds {
-		err := c.Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "plain") })
-		if errors.Is(err, client.ErrUncertain) {
-			uncertain++
-			continue
-		}
-		require.NoError(t, err)
-	}
-	require.Equal(t, rounds/3, uncertain)
-	n, err := strconv.Atoi(h.Value("plain"))
-	require.NoError(t, err)
-	require.Equal(t, rounds-uncertain/2, n, "half of the uncertain ones were executed")
-
-	lost.Store(0)
-	for range rounds {
-		require.NoError(t, c.Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "exact") }, client.ExactlyOnce()))
-	}
-	require.Equal(t, fmt.Sprint(rounds), h.Value("exact"))
-	require.GreaterOrEqual(t, lost.Load(), int64(rounds/3), "too little was lost to prove anything")
 }

@@ -2,7 +2,6 @@
 package exported
 
 import (
-	"cmp"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -31,7 +30,7 @@ func Funcs(t *testing.T, dir string) map[string]Func {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)
 	var decls []*ast.FuncDecl
-	embedder := make(map[string]string)
+	embedders := make(map[string][]string)
 	for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_test.go") }) {
 		syntax, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
 		require.NoError(t, err)
@@ -42,7 +41,7 @@ func Funcs(t *testing.T, dir string) map[string]Func {
 			case *ast.TypeSpec:
 				for _, inner := range embedded(n) {
 					if n.Name.IsExported() && !token.IsExported(inner) {
-						embedder[inner] = n.Name.Name
+						embedders[inner] = append(embedders[inner], n.Name.Name)
 					}
 				}
 			}
@@ -50,13 +49,18 @@ func Funcs(t *testing.T, dir string) map[string]Func {
 	}
 	funcs := make(map[string]Func)
 	for _, f := range decls {
-		name := f.Name.Name
+		names := []string{f.Name.Name}
 		if f.Recv != nil {
 			receiver := typeName.FindString(typesOf(f.Recv)[0])
-			name = cmp.Or(embedder[receiver], receiver) + "." + name
+			names = nil
+			for _, owner := range append([]string{receiver}, embedders[receiver]...) {
+				names = append(names, owner+"."+f.Name.Name)
+			}
 		}
-		if f.Name.IsExported() && token.IsExported(name) {
-			funcs[name] = Func{Params: typesOf(f.Type.Params), Results: typesOf(f.Type.Results)}
+		for _, name := range names {
+			if f.Name.IsExported() && token.IsExported(name) {
+				funcs[name] = Func{Params: typesOf(f.Type.Params), Results: typesOf(f.Type.Results)}
+			}
 		}
 	}
 	for name, f := range funcs {

@@ -172,7 +172,7 @@ var Rules = map[string]Rule{
 	"recipes/barrier":             {Own: []string{"client", "recipes/fence", "recipes/internal/retry", "recipes/internal/naming"}},
 	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "internal/testrun", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/counter":             {Own: []string{"client", "recipes/internal/retry"}},
-	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "recipes/counter"}, External: []string{etcdAPI, testify}},
+	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/counter"}, External: []string{etcdAPI, testify}},
 
 	"recipes/internal/ephemeral":        {Own: []string{"client"}},
 	"recipes/internal/space":            {Own: []string{"client", "internal/backoff"}},

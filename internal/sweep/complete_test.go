@@ -14,25 +14,44 @@ import (
 )
 
 // unswept are the recipes that have no rows. Their suites lose each response.
-var unswept = []string{"queue", "pubsub"}
+var unswept = []string{"queue", "pubsub", "lock", "election", "fence", "barrier"}
 
 // noRow are the operations that look as if they could write, and have no row.
-var noRow = strings.Fields(
+var noRow = []string{
 	// They only read, or wait.
-	`
-	` +
-		// They only change the process.
-		`
-	` +
-		// They change nothing that could be counted: a renewal, the layout of a file, an alarm that its cause raises again.
-		`client.Client.KeepAliveOnce client.Client.Defragment client.Client.Disarm
-	` +
-		// They need a second running member. Like AddMember, each is one request that is never repeated.
-		`client.Client.PromoteMember client.Client.MoveLeader`)
+	"barrier.Gate.Closed", "barrier.Gate.Wait", "barrier.Inspect", "barrier.Latch.Left", "barrier.Latch.Wait",
+	"barrier.Phaser.Phase",
+	"cache.New", "cache.Cache.Events", "cache.Cache.Sync", "cache.Cache.WaitRev", "cache.Cache.WaitSynced",
+	"cache.Persistent.States", "cache.Persistent.Wait",
+	"client.New", "client.Client.Alarms", "client.Client.AskProgress", "client.Client.AuthStatus", "client.Client.Get",
+	"client.Client.GetOne", "client.Client.HashKV", "client.Client.Leases", "client.Client.Members", "client.Client.Permissions",
+	"client.Client.Roles", "client.Client.Snapshot", "client.Client.Status", "client.Client.TimeToLive", "client.Client.Usage",
+	"client.Client.UserRoles", "client.Client.Users", "client.Client.Watch", "client.Client.WatchBatches",
+	"client.Session.States", "client.Typed.Get", "client.Typed.GetTx", "client.Typed.List", "client.Typed.ListTx",
+	"client.Typed.Watch",
+	"counter.Int64.Get", "counter.Int64.Watch", "counter.Value.Get", "counter.Value.Watch",
+	"discovery.List", "discovery.Losses", "discovery.NewProvider", "discovery.Provider.Pick", "discovery.Provider.PickKey",
+	"discovery.Provider.Wait", "discovery.Watch", "membership.Members",
+
+	// They only change the process.
+	"cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
+	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
+	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.WithReserve",
+	"client.WithoutReserve",
+
+	// They change nothing that could be counted: a renewal, the layout of a file, an alarm that its cause raises again.
+	"client.Client.KeepAliveOnce", "client.Session.Doubt", "client.Client.Defragment", "client.Client.Disarm",
+
+	// They need a second running member. Like AddMember, each is one request that is never repeated.
+	"client.Client.PromoteMember", "client.Client.MoveLeader",
+}
 
 // couldWrite tells by its shape whether a function can reach the cluster: it takes a context or a transaction, starts
 // something that must be closed, or does something and has no other result than an error.
-func couldWrite(f exported.Func) bool {
+func couldWrite(name string, f exported.Func) bool {
+	if strings.HasSuffix(name, "Err") || strings.HasSuffix(name, ".Unwrap") {
+		return false
+	}
 	reaches := func(param string) bool { return param == "context.Context" || param == "*Tx" || param == "*client.Tx" }
 	return slices.ContainsFunc(f.Params, reaches) || f.Opens || len(f.Results) == 0 || slices.Equal(f.Results, []string{"error"})
 }
@@ -46,14 +65,11 @@ func TestSweepIsComplete(t *testing.T) {
 		covered = append(covered, row.Operations()...)
 	}
 	for _, dir := range append(dirs, "../../client") {
-		if slices.Contains(unswept, filepath.Base(dir)) {
-			continue
-		}
 		for name, f := range exported.Funcs(t, dir) {
 			name = filepath.Base(dir) + "." + name
 			found = append(found, name)
 			hasRow, excused := slices.Contains(covered, name), slices.Contains(noRow, name)
-			if couldWrite(f) && !hasRow && !excused && !strings.HasSuffix(name, ".Unwrap") && !strings.HasSuffix(name, ".Err") {
+			if couldWrite(name, f) && !hasRow && !excused && !slices.Contains(unswept, filepath.Base(dir)) {
 				t.Errorf("%s has no row in package rows; if it does not write, add it to noRow", name)
 			}
 			assert.False(t, hasRow && excused, "%s has a row and is in noRow", name)

@@ -36,10 +36,10 @@ type Member struct {
 	listenURL string   // where it listens for other members; PeerURL is where they dial
 	network   *network // nil without one; immutable after Start, like what follows
 	disk      *disk    // nil unless syncs can be delayed
-	args      []string
 	env       []string
 
 	mu     sync.Mutex
+	args   []string      // mu protects
 	binary string        // mu protects
 	run    *process      // mu protects; nil when not running
 	past   time.Duration // mu protects; CPU time of ended processes
@@ -263,4 +263,11 @@ func (m *Member) Usage() (Usage, error) {
 	}
 	u.CPU += m.past
 	return u, nil
+}
+
+// AddFlags adds flags for the member's next start. They override earlier ones of the same name.
+func (m *Member) AddFlags(flags ...string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.args = append(m.args, flags...)
 }

@@ -60,9 +60,21 @@ func persistentOp(t *sweep.Trial, p func() *cache.Persistent[string], call func(
 				return err
 			}
 			require.Equal(t, `"last"`, string(readKey(t, sweep.Name).Value))
-			return p().Close(ctx)
+			return errors.Join(p().Close(ctx), checkSuccessor(ctx, t))
 		},
 	}
+}
+
+// checkSuccessor checks that a closed Persistent, which may still expect a late write, leaves the next one's key alone.
+func checkSuccessor(ctx context.Context, t *sweep.Trial) error {
+	p := newPersistent(t, "successor")
+	if err := p.Wait(ctx); err != nil {
+		return err
+	}
+	rev := p.Rev()
+	time.Sleep(500 * time.Millisecond)
+	require.Equal(t, rev, readKey(t, sweep.Name).ModRevision, "the successor's key was touched")
+	return p.Close(ctx)
 }
 
 // takeKeyBriefly overwrites the key with a lease that expires soon.

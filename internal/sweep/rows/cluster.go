@@ -15,12 +15,13 @@ import (
 const (
 	learnerURL = "unix://sweep-learner:1"
 	movedURL   = "unix://sweep-learner:2"
+	nextURL    = "unix://sweep-learner:3" // etcd derives a member's id from its URL and the second, and never reuses one
 )
 
 // clusterRows change the whole cluster.
 func clusterRows() []sweep.Row {
 	return []sweep.Row{
-		compactRow(), authRow("EnableAuth", true), authRow("DisableAuth", false),
+		compactRow(), passwordRow(), authRow("EnableAuth", true), authRow("DisableAuth", false),
 		learnerRow("AddMember", "", learnerURL, func(ctx context.Context, c *client.Client, _ uint64) error {
 			_, _, err := c.AddMember(ctx, []string{learnerURL}, true)
 			return err
@@ -46,6 +47,27 @@ func compactRow() sweep.Row {
 			},
 			Works: func(ctx context.Context) error { return t.Client.Compact(ctx, putKey(t, sweep.Name, "last")) },
 			Keeps: []string{sweep.Name},
+		}
+	}}
+}
+
+// passwordRow counts the changes of the cluster's users, and so needs it alone.
+func passwordRow() sweep.Row {
+	return sweep.Row{Name: "client.Client.ChangePassword", Alone: true, Setup: func(t *sweep.Trial) sweep.Op {
+		changes := func() int {
+			status, err := t.Other.AuthStatus(t.Ctx)
+			require.NoError(t, err)
+			return int(status.Revision)
+		}
+		require.NoError(t, t.Other.AddUser(t.Ctx, sweep.Name, "first"))
+		before := changes()
+		return sweep.Op{
+			Call:    func(ctx context.Context) error { return t.Client.ChangePassword(ctx, sweep.Name, "second") },
+			Effects: func() int { return changes() - before },
+			Works: func(ctx context.Context) error {
+				_ = t.Other.AddUser(ctx, sweep.Name, "first") // unless it still exists
+				return t.Client.ChangePassword(ctx, sweep.Name, "third")
+			},
 		}
 	}}
 }
@@ -101,7 +123,7 @@ func learnerRow(method, from, to string, call func(context.Context, *client.Clie
 				if id := learner().ID; id != 0 {
 					return errOf(t.Client.RemoveMember(ctx, id))
 				}
-				_, _, err := t.Client.AddMember(ctx, []string{learnerURL}, true)
+				_, _, err := t.Client.AddMember(ctx, []string{nextURL}, true)
 				return err
 			},
 		}

@@ -42,7 +42,6 @@ func discoveryRows() []sweep.Row {
 				return r.Update(ctx, func(in *discoveryInstance) error { in.Meta++; return nil })
 			}
 			op.Effects = func() int { return discoverySum(t, func(in discoveryInstance) int { return in.Meta }) }
-			op.Interfere = nil
 		}),
 		discoveryRow("Registration.Drain", func(_ *sweep.Trial, r *discoveryRegistration, op *sweep.Op) {
 			op.Call, op.Repeat = r.Drain, r.Drain

@@ -123,7 +123,8 @@ func keyRows() []sweep.Row {
 // has read from two clusters. Each AfterCommit hook that runs must belong to a write.
 func updateRow(name string, opts ...client.UpdateOption) sweep.Row {
 	const twin, scratch = sweep.Name + "-twin", "scratch"
-	return sweep.Row{Name: "client." + name, Covers: []string{"client.Typed.PutTx", "client.Typed.DeleteTx"}, Setup: func(t *sweep.Trial) sweep.Op {
+	staging := []string{"client.Typed.PutTx", "client.Typed.DeleteTx", "client.Tx.Put", "client.Tx.Delete"}
+	return sweep.Row{Name: "client." + name, Covers: staging, Setup: func(t *sweep.Trial) sweep.Op {
 		values, hooks := client.NewTyped[string](t.Client, ""), 0
 		set := func(ctx context.Context, value string) error {
 			return t.Client.Update(ctx, func(tx *client.Tx) error {

@@ -57,7 +57,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Persistent/Heals", Run: testPersistentHeals},
 		{Name: "Persistent/Taken", Run: testPersistentTaken},
 		{Name: "Persistent/OfASession", Run: testPersistentOfASession},
-		{Name: "Persistent/AnswersLost", Run: testPersistentAnswersLost},
+		{Name: "Persistent/TwoOfOneClient", Run: testPersistentTwoOfOneClient},
 		{Name: "Persistent/Refused", Run: testPersistentRefused},
 		{Name: "Persistent/LateCreate", Run: testPersistentLateCreate},
 	},

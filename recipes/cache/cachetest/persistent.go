@@ -193,40 +193,23 @@ func testPersistentOfASession(t *testing.T, h *harness) {
 	require.Empty(t, res.KVs)
 }
 
-// Each answer in turn is lost, and each request: the key is there once, has the
-// value that it should have, and is gone at the end.
-func testPersistentAnswersLost(t *testing.T, h *harness) {
-	for _, what := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		for k := 1; ; k++ {
-			n, lost := 0, false
-			var w clienttest.Wire
-			w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-				if _, isTxn := c.Req.(*pb.TxnRequest); !isTxn {
-					return clienttest.Arrives
-				}
-				if n++; n == k {
-					lost = true
-					return what
-				}
-				return clienttest.Arrives
-			})
-			c := h.NewClient(w.Config())
-			p := h.persistent(c)
-			require.Equal(t, 1, h.key().Value)
-			require.NoError(t, p.Set(h.Ctx, 2))
-			require.Equal(t, 2, h.key().Value)
-			require.Equal(t, h.key().Revision, p.Rev())
-			require.NoError(t, p.Close(h.Ctx))
-			res, err := h.Client.Get(h.Ctx, "n/p")
-			require.NoError(t, err)
-			require.Empty(t, res.KVs)
-			require.NoError(t, c.Close())
-			if !lost {
-				require.Greater(t, k, 3)
-				break
-			}
-		}
+// Two Persistents of one client share a lease. The second waits, and its Close leaves the first one's key alone.
+func testPersistentTwoOfOneClient(t *testing.T, h *harness) {
+	first := h.persistent(h.Client)
+	before := h.key()
+	waiting := func(value int) *cache.Persistent[int] {
+		p, err := cache.NewPersistent(h.Client.Namespace("n/"), "p", value)
+		require.NoError(t, err)
+		h.takenAway(p)
+		return p
 	}
+	second, third := waiting(2), waiting(3)
+	require.NoError(t, second.Close(h.Ctx))
+	require.Equal(t, before, h.key())
+	require.NoError(t, first.Close(h.Ctx))
+	require.NoError(t, third.Wait(h.Ctx))
+	require.Equal(t, 3, h.key().Value)
+	require.NoError(t, third.Close(h.Ctx))
 }
 
 // A create arrives long after it was given up, when the key that its retry made is

@@ -30,10 +30,8 @@ var suite = conformance.Suite[harness]{
 		{Name: "Int64/NotNumber", Run: testNotNumber},
 		{Name: "Int64/Concurrent", Run: testConcurrent},
 		{Name: "Int64/StaleGuess", Run: testStaleGuess},
-		{Name: "Int64/EveryAnswerDropped", Run: testEveryAnswerDropped},
 		{Name: "Int64/ExactSumP28", Run: testExactSum},
 		{Name: "Int64/LateAddition", Run: testLateAddition},
-		{Name: "Int64/GivenUp", Run: testGivenUp},
 		{Name: "Int64/Watch", Run: testWatch},
 		{Name: "Int64/WatchCompacted", Run: testWatchCompacted},
 		{Name: "Value/Operations", Run: testValue},
@@ -41,9 +39,10 @@ var suite = conformance.Suite[harness]{
 		{Name: "Value/LateSet", Run: testLateSet},
 		{Name: "Value/Watch", Run: testValueWatch},
 		{Name: "Sequence/Unique", Run: testSequence},
-		{Name: "Sequence/LostAnswers", Run: testSequenceLostAnswers},
+		{Name: "Sequence/KeyDeleted", Run: testSequenceKeyDeleted},
 		{Name: "Sequence/Errors", Run: testSequenceErrors},
 	},
+	Retired: []string{"Int64/EveryAnswerDropped", "Int64/GivenUp", "Sequence/LostAnswers"},
 }
 
 // harness adds this suite's helpers to the environment of a case.

@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 )
 
@@ -133,21 +132,6 @@ func testStaleGuess(t *testing.T, h *harness) {
 	require.Equal(t, int64(1), h.add(n, 1))
 }
 
-// Every request and every answer in turn is lost.
-func testEveryAnswerDropped(t *testing.T, h *harness) {
-	round := 0
-	fault.LoseEach(h.Env, 3, func(w *clienttest.Wire, _ int) {
-		round++
-		n := counter.NewInt64(h.NewClient(w.Config()), fmt.Sprint("n", round))
-		require.Equal(t, int64(3), h.add(n, 3))
-		swapped, err := n.CompareAndSwap(h.Ctx, 3, 8)
-		require.NoError(t, err)
-		require.True(t, swapped, "that it was this call which swapped is known")
-		require.Equal(t, int64(7), h.add(n, -1))
-		require.Equal(t, "7", h.Value(n.Name()))
-	})
-}
-
 // A third of all answers is lost: of some the request was executed before, of some it is
 // executed later, at any time, and of some never. Several processes add random numbers
 // all the while, and a plain sum says what must come out.
@@ -228,28 +212,6 @@ func testLateAddition(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	require.False(t, resp.(*pb.TxnResponse).Succeeded)
 	require.Empty(t, h.Value("n"))
-}
-
-// The caller gives up before it is known what became of his addition, and is told so.
-func testGivenUp(t *testing.T, h *harness) {
-	ctx, cancel := context.WithCancel(h.Ctx)
-	var w clienttest.Wire
-	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if ctx.Err() == nil && c.Puts() {
-			return clienttest.AnswerDropped
-		}
-		return clienttest.Arrives
-	})
-	w.After = func(c *clienttest.Call, _ error) {
-		if c.Puts() {
-			cancel()
-		}
-	}
-	n := counter.NewInt64(h.NewClient(w.Config()), "n")
-	_, err := n.Add(ctx, 1)
-	require.ErrorIs(t, err, client.ErrUncertain)
-	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, int64(11), h.add(n, 10))
 }
 
 func testWatch(t *testing.T, h *harness) {

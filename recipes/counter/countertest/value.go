@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"math"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -185,32 +185,16 @@ func testSequence(t *testing.T, h *harness) {
 	require.Equal(t, 50, got)
 }
 
-// A block of which it is not known whether it was taken is at worst lost.
-func testSequenceLostAnswers(t *testing.T, h *harness) {
-	var all []*counter.Sequence
-	var lost atomic.Int64
-	for i := range 3 {
-		var w clienttest.Wire
-		puts := 0 // Before is called for one call at a time
-		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if !c.Puts() {
-				return clienttest.Arrives
-			}
-			puts++
-			switch puts % 4 {
-			case 1:
-				lost.Add(1)
-				return clienttest.AnswerDropped
-			case 2:
-				lost.Add(1)
-				return clienttest.RequestLost
-			}
-			return clienttest.Arrives
-		})
-		all = append(all, counter.NewSequence(h.NewClient(w.Config()), "ids", int64(i+1)))
+// A running Sequence continues above its own numbers when its key has gone back.
+func testSequenceKeyDeleted(t *testing.T, h *harness) {
+	s := counter.NewSequence(h.Client, "ids", 2)
+	for want := int64(1); want <= 5; want++ {
+		n, err := s.Next(h.Ctx)
+		require.NoError(t, err)
+		require.Equal(t, want, n)
+		_, err = h.Client.Delete(h.Ctx, "ids")
+		require.NoError(t, err)
 	}
-	require.Len(t, h.sequences(30, all...), 90)
-	require.Greater(t, lost.Load(), int64(20))
 }
 
 func testSequenceErrors(t *testing.T, h *harness) {
@@ -231,6 +215,13 @@ func testSequenceErrors(t *testing.T, h *harness) {
 	}
 	_, err = s.Next(h.Ctx)
 	require.ErrorIs(t, err, counter.ErrOverflow)
+	h.Put("last", "9223372036854775806")
+	s = counter.NewSequence(h.Client, "last", 1)
+	n, err := s.Next(h.Ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, math.MaxInt64, n)
+	_, err = s.Next(h.Ctx)
+	require.ErrorIs(t, err, counter.ErrOverflow, "a block that ends with the largest number does not wrap around")
 	ctx, cancel := context.WithCancel(h.Ctx)
 	cancel()
 	_, err = counter.NewSequence(h.Client, "other", 5).Next(ctx)
