@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
@@ -32,8 +33,8 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	if co.ctx.Err() != nil {
 		return &Error{Op: m.name, Kind: ErrClosed}
 	}
-	r := request{method: m.full, body: req, leader: !m.local, epoch: m.epoch}
-	ep := co.ready(m)
+	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Epoch: m.epoch}
+	ep := co.pool.Ready(m.write)
 	if _, ok := ctx.Deadline(); ok || ep == nil {
 		ctx, cancel := co.bounded(ctx)
 		defer cancel()
@@ -41,24 +42,24 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	}
 	// The first attempt is mostly the only one: it does without a context with a deadline.
 	begin := time.Now()
-	r.limit = co.cfg.RequestTimeout
-	sent, err := co.attempt(ctx, ep, m, r, resp)
+	r.Limit = co.cfg.RequestTimeout
+	sent, err := co.attempt(ctx, ep, r, resp)
 	if err == nil {
 		return nil
 	}
-	ctx, cancel := context.WithDeadline(ctx, begin.Add(r.limit))
+	ctx, cancel := context.WithDeadline(ctx, begin.Add(r.Limit))
 	defer cancel()
-	r.limit = 0
+	r.Limit = 0
 	last := co.failed(ctx, m, r, ep, sent, err)
 	if !last.again {
 		return last
 	}
-	co.pool.leave(ep)
+	co.pool.Leave(ep)
 	return co.callUntil(ctx, m, r, resp, last)
 }
 
 // callUntil is call within ctx, after an attempt that failed with last, if that is not nil.
-func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.Message, last *Error) error {
+func (co *core) callUntil(ctx context.Context, m method, r conn.Request, resp proto.Message, last *Error) error {
 	attempt := 0
 	if last != nil {
 		attempt = 1
@@ -68,14 +69,14 @@ func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.M
 			last.endedBy(ctx)
 			return last
 		}
-		ep, err := co.ready(m), error(nil)
+		ep, err := co.pool.Ready(m.write), error(nil)
 		if ep == nil {
-			ep, err = co.pool.pick(ctx)
+			ep, err = co.pool.Pick(ctx)
 		}
 		if err != nil {
 			return unavailable(m, err, last)
 		}
-		sent, err := co.attempt(ctx, ep, m, r, resp)
+		sent, err := co.attempt(ctx, ep, r, resp)
 		if err == nil {
 			return nil
 		}
@@ -87,15 +88,18 @@ func (co *core) callUntil(ctx context.Context, m method, r request, resp proto.M
 			}
 			return last
 		}
-		co.pool.leave(ep)
+		co.pool.Leave(ep)
 	}
 }
 
 // failed makes an error of an attempt. It is again if another attempt may follow.
-func (co *core) failed(ctx context.Context, m method, r request, ep *endpoint, sent bool, err error) *Error {
-	last := judge(m, ep.name, sent, err)
+func (co *core) failed(ctx context.Context, m method, r conn.Request, ep *conn.Endpoint, sent bool, err error) *Error {
+	last := judge(m, ep.Name(), sent, err)
 	if errors.Is(last.Kind, ErrPermissionDenied) {
-		last.Key = firstKey(r.body)
+		last.Key = firstKey(r.Body)
+	}
+	if sent && !m.read && responseTooLarge(last, r.Body) {
+		last.Uncertain = true
 	}
 	if co.ctx.Err() != nil {
 		last.Kind, last.again = ErrClosed, false
@@ -103,7 +107,7 @@ func (co *core) failed(ctx context.Context, m method, r request, ep *endpoint, s
 	if ctx.Err() != nil {
 		last.endedBy(ctx)
 		last.again = false
-		if why := co.monitor.why(); why != nil && last.Message == "" {
+		if why := co.pool.Why(); why != nil && last.Message == "" {
 			last.join(why)
 		}
 	}
@@ -129,33 +133,16 @@ func firstKey(req proto.Message) string {
 	return ""
 }
 
-// ready returns a connected endpoint for a request: the leader's for a write, if it is known. Nil if there is none.
-func (co *core) ready(m method) *endpoint {
-	if m.write {
-		if ep := co.guide.forWrites(); ep != nil {
-			return ep
-		}
-	}
-	return co.pool.ready()
-}
-
 // attempt sends the request to one endpoint, once.
-func (co *core) attempt(ctx context.Context, ep *endpoint, m method, r request, resp proto.Message) (sent bool, err error) {
-	ep.requests.Add(1)
-	defer ep.requests.Add(-1)
+func (co *core) attempt(ctx context.Context, ep *conn.Endpoint, r conn.Request, resp proto.Message) (sent bool, err error) {
 	proto.Reset(resp)
-	sent, err = co.transport.unary(ctx, ep, r, resp)
-	if err == nil {
-		ep.heard(co.clock.now())
-		co.guide.answered(ep, m, co.saw(ep, resp))
-	}
-	return sent, err
+	return co.transport.Unary(ctx, ep, r, resp)
 }
 
 // pause waits before the next attempt: not at all while there are endpoints that were not asked yet. It returns false
 // when ctx ends first.
 func (co *core) pause(ctx context.Context, attempt int) bool {
-	round := attempt + 1 - len(co.pool.all())
+	round := attempt + 1 - co.pool.Len()
 	if round < 0 {
 		return true
 	}
@@ -169,21 +156,6 @@ func (co *core) sleep(ctx context.Context, d time.Duration) bool {
 	defer context.AfterFunc(co.ctx, cancel)()
 	return backoff.Sleep(ctx, d)
 }
-
-// ctxError returns why ctx is done; both its error and its cause, when those differ.
-func ctxError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if cause == err {
-		return err
-	}
-	return &causedError{err: err, cause: cause}
-}
-
-// causedError is a context's error and its cause.
-type causedError struct{ err, cause error }
-
-func (e *causedError) Error() string   { return e.err.Error() + ": " + e.cause.Error() }
-func (e *causedError) Unwrap() []error { return []error{e.err, e.cause} }
 
 // callRepeatable is call for a request that may be executed twice: it asks again while the outcome is uncertain. Once an
 // attempt was uncertain, the condition done means that it was that one which succeeded.
@@ -205,7 +177,7 @@ func (co *core) callRepeatable(ctx context.Context, m method, req, resp proto.Me
 			return err
 		}
 		uncertain = true
-		if ctx.Err() != nil || co.ctx.Err() != nil || !co.pause(ctx, attempt) {
+		if errors.Is(err, ErrNoSpace) || errors.Is(err, ErrTooLarge) || ctx.Err() != nil || co.ctx.Err() != nil || !co.pause(ctx, attempt) {
 			return err
 		}
 	}

@@ -289,7 +289,7 @@ func TestConfig(t *testing.T) {
 		want string
 	}{
 		{Config{}, "Config.Endpoints is empty"},
-		{Config{Endpoints: []string{strings.Repeat("a:1,", endpointsMax+1)}}, "the limit is 64"},
+		{Config{Endpoints: []string{strings.Repeat("a:1,", 65)}}, "the limit is 64"},
 		{Config{Endpoints: []string{"", " , "}}, "Config.Endpoints is empty"},
 		{Config{Endpoints: []string{"ftp://a"}}, `scheme "ftp"`},
 		{Config{Endpoints: []string{"a:1"}, RequestTimeout: -1}, "Config.RequestTimeout is negative"},

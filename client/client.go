@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
@@ -22,7 +22,6 @@ const (
 	defaultDialTimeout    = 2 * time.Second
 	defaultRequestTimeout = 5 * time.Second
 	defaultSessionTTL     = 10 * time.Second
-	endpointsMax          = 64
 	// closeTimeout bounds the revocation of sessions in Close.
 	closeTimeout = time.Second
 )
@@ -34,6 +33,10 @@ type Config struct {
 	// loss of a member. The limit is 64. An element may be a comma-separated list; spaces and empty entries are
 	// ignored.
 	Endpoints []string
+	// ClusterID pins the client to one cluster: it uses no other, and does not follow a restore or a re-creation. The
+	// value comes from [Client.ClusterID]. By default the client chooses the cluster that its endpoints lead to; see "One
+	// cluster" in the package documentation.
+	ClusterID string
 	// DisableFallback restricts the client to its Endpoints. By default, when all of them fail, it falls back to the
 	// URLs that the members advertise; see "Failover" in the package documentation. A client with a Dialer never falls
 	// back.
@@ -75,7 +78,7 @@ type Config struct {
 // withDefaults checks the configuration and fills in what is not set.
 func (cfg Config) withDefaults() (Config, error) {
 	var err error
-	if cfg.Endpoints, err = cleanEndpoints(cfg.Endpoints); err != nil {
+	if cfg.Endpoints, err = conn.CleanEndpoints(cfg.Endpoints); err != nil {
 		return cfg, fmt.Errorf("client: Config.Endpoints %w", err)
 	}
 	if cfg.Token != nil && cfg.Username != "" {
@@ -115,18 +118,13 @@ type Client struct {
 type core struct {
 	cfg       Config
 	log       *slog.Logger
-	pool      *pool
-	guide     *guide
-	monitor   *monitor
-	identity  *identity
-	transport transport
-	clock     clock
+	pool      *conn.Pool
+	transport conn.Transport       // the pool, with the handling of a full store
 	now       func() renew.Instant // the clocks of sessions
 	renewer   *renew.Renewer
 	watches   [2]*watchmux.Mux[Event] // with and without a leader required
 	own       ownSession
 	markers   markers
-	seen      atomic.Int64 // see Seen
 
 	ctx    context.Context // done, with ErrClosed, when the client is closed; parent of the background work only
 	cancel context.CancelCauseFunc
@@ -140,40 +138,28 @@ type core struct {
 // New validates cfg and starts connecting in the background. It does not wait for a connection, so an unreachable
 // cluster is reported by the first call. The caller must Close the client.
 func New(cfg Config) (*Client, error) {
-	co, err := newCore(cfg, pipeTransport{}, renew.SystemClock())
+	co, err := newCore(cfg, renew.SystemClock())
 	if err != nil {
 		return nil, err
 	}
 	return &Client{core: co, ns: cfg.Namespace}, nil
 }
 
-func newCore(cfg Config, tr transport, now func() renew.Instant) (*core, error) {
+func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	_, piped := tr.(pipeTransport)
-	switch {
-	case cfg.Username != "":
-		tr = newAuthenticated(tr, cfg.Username, cfg.Password)
-	case cfg.Token != nil:
-		tr = tokened{tr, cfg.Token}
-	}
-	co := &core{cfg: cfg, log: cfg.Logger, clock: systemClock(), now: now, closed: make(chan struct{})}
-	co.identity = &identity{transport: tr, core: co}
-	co.transport = reserving{co.identity}
-	co.monitor = &monitor{core: co, wake: make(chan struct{}, 1)}
+	co := &core{cfg: cfg, log: cfg.Logger, now: now, closed: make(chan struct{})}
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
 	co.renewer = renew.New(renew.Config{Cluster: renewCluster{co}, Now: now, Context: co.ctx, Go: co.start})
-	co.guide = newGuide(co)
 	co.watches = [2]*watchmux.Mux[Event]{newWatchMux(co, true), newWatchMux(co, false)}
 	co.own.init()
-	co.pool = &pool{core: co, piped: piped && len(cfg.DialOptions) == 0, changed: make(chan struct{})}
-	if err := co.pool.configure(cfg.Endpoints); err != nil {
+	if co.pool, err = newPool(co); err != nil {
 		co.cancel(err)
-		return nil, err
+		return nil, fmt.Errorf("client: %w", err)
 	}
-	co.start(co.monitor.run)
+	co.transport = quotaTransport{co.pool, co.pool}
 	return co, nil
 }
 
@@ -212,7 +198,7 @@ func (c *Client) Close() error {
 	}
 	cancel()
 	co.cancel(ErrClosed)
-	co.pool.close() // ends what is in flight
+	co.pool.Close() // ends what is in flight
 	co.wg.Wait()
 	return nil
 }
@@ -225,20 +211,24 @@ func (c *Client) Namespace(prefix string) *Client { return &Client{core: c.core,
 func (c *Client) Prefix() string { return c.ns }
 
 // Endpoints returns the endpoints of the client, as configured.
-func (c *Client) Endpoints() []string { return c.core.pool.names() }
+func (c *Client) Endpoints() []string { return c.core.pool.Endpoints() }
 
 // SetEndpoints replaces the endpoints of the client and all its views; they are given as in Config.Endpoints. Sessions
-// and watches move to the new ones, and requests in flight at a removed one get a second to finish. After an error
-// nothing has changed.
+// and watches move to the new ones, and requests in flight at a removed one get a second to finish. The client
+// forgets the URLs that the old members advertised. If no endpoint is kept and the new ones lead to another cluster, it
+// moves there as after a restore, see [ErrClusterChanged]. After an error nothing has changed.
 func (c *Client) SetEndpoints(endpoints ...string) error {
 	if c.core.ctx.Err() != nil {
 		return &Error{Op: "set endpoints", Kind: ErrClosed}
 	}
-	names, err := cleanEndpoints(endpoints)
+	names, err := conn.CleanEndpoints(endpoints)
 	if err != nil {
 		return fmt.Errorf("client: the list of endpoints %w", err)
 	}
-	return c.core.pool.configure(names)
+	if err := c.core.pool.SetEndpoints(names); err != nil {
+		return fmt.Errorf("client: %w", err)
+	}
+	return nil
 }
 
 // Logger returns Config.Logger, or one that discards everything if that was not set.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 // Sentinel errors, for use with errors.Is. See "Outcomes" in the package documentation.
@@ -18,11 +20,11 @@ var (
 	// was not applied unless the error also matches ErrUncertain.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrClosed means that the client was closed.
-	ErrClosed = errors.New("client is closed")
+	ErrClosed = conn.ErrClosed
 
 	// ErrClusterChanged means that the cluster was re-created or restored from a snapshot, so known revisions and
 	// leases are no longer valid. It ends sessions and watches, but the client remains usable. Read the state again.
-	ErrClusterChanged = errors.New("cluster was re-created or restored")
+	ErrClusterChanged = errors.New(conn.TextClusterChanged)
 
 	// ErrLimit means that a limit of the client, such as its number of watches, was reached.
 	ErrLimit = errors.New("client limit reached")
@@ -48,7 +50,8 @@ var (
 	ErrDuplicateKey = errors.New("transaction writes a key twice")
 	// ErrTooManyOps means that a transaction has more compares or operations than the server allows.
 	ErrTooManyOps = errors.New("transaction has too many operations")
-	// ErrTooLarge means that the request is larger than the server allows.
+	// ErrTooLarge means that the request or its response is larger than allowed. If it was the response to a write, the
+	// error also matches ErrUncertain.
 	ErrTooLarge = errors.New("request is too large")
 	// ErrInvalid means that the request is invalid for another reason.
 	ErrInvalid = errors.New("request is invalid")
@@ -60,7 +63,8 @@ var (
 	ErrLeaseTTLTooLarge = errors.New("lease TTL is too large")
 	// ErrNoLeader means that the member has no leader.
 	ErrNoLeader = errors.New("member has no leader")
-	// ErrNoSpace means that the store is full and accepts only reads and deletes.
+	// ErrNoSpace means that the store is full and accepts only reads and deletes. etcd applies a write that crosses
+	// its quota before it refuses it, so there the error can also match ErrUncertain.
 	ErrNoSpace = errors.New("store is full")
 	// ErrOverloaded means that every reachable member had too many pending requests until the call timed out.
 	ErrOverloaded = errors.New("server is overloaded")

@@ -13,7 +13,7 @@ import (
 func NewSuspendable(cfg Config) (c *Client, resume func(slept time.Duration), err error) {
 	var jump atomic.Int64
 	system := renew.SystemClock()
-	co, err := newCore(cfg, pipeTransport{}, func() renew.Instant {
+	co, err := newCore(cfg, func() renew.Instant {
 		now := system()
 		now.Wall += time.Duration(jump.Load())
 		return now
@@ -23,9 +23,9 @@ func NewSuspendable(cfg Config) (c *Client, resume func(slept time.Duration), er
 
 // CheckCluster does now what the client's monitor does in the background.
 func CheckCluster(ctx context.Context, c *Client) error {
-	ep, err := c.core.pool.pick(ctx)
+	ep, err := c.core.pool.Pick(ctx)
 	if err != nil {
 		return err
 	}
-	return c.core.identity.check(ctx, ep)
+	return c.core.pool.Check(ctx, ep)
 }

@@ -172,7 +172,7 @@ func (m *fakeMember) id() uint64 { return uint64(m.name[0]) }
 
 // sign adds who answers, and in which term, to an answer.
 func (m *fakeMember) sign(answer any) {
-	h, ok := answer.(headed)
+	h, ok := answer.(interface{ GetHeader() *pb.ResponseHeader })
 	if reign := m.store.reign.Load(); ok && reign != nil && h.GetHeader() != nil {
 		h.GetHeader().MemberId, h.GetHeader().RaftTerm = m.id(), reign.term
 	}

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client/internal/pipe"
 )
 
 // fakePipes serves the pipes of a member, by the generated code.
@@ -164,7 +165,7 @@ func (p *fakePipe) begin(r *latchkeyv1.Request) {
 // execute does what an RPC of the request's method does.
 func (p *fakePipe) execute(ctx context.Context, r *latchkeyv1.Request) (proto.Message, error) {
 	names := maps.Collect(func(yield func(latchkeyv1.Method, string) bool) {
-		for name, method := range pipeMethods {
+		for name, method := range pipe.Methods {
 			if !yield(method, name) {
 				return
 			}

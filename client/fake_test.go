@@ -104,7 +104,7 @@ func (f *fakeCluster) compact(rev int64) {
 
 // using returns the member that the client uses now.
 func (f *fakeCluster) using(c *Client) *fakeMember {
-	return f.members[c.core.pool.inUse().name]
+	return f.members[c.core.pool.InUse().Name()]
 }
 
 // watchStreams counts the open Watch streams of all members.

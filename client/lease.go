@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
@@ -134,7 +135,7 @@ func (co *core) keepAliveOnce(ctx context.Context, id LeaseID) (granted, error) 
 	defer cancel()
 	var last *Error
 	for attempt := 0; ; attempt++ {
-		ep, err := co.pool.pick(ctx)
+		ep, err := co.pool.Pick(ctx)
 		if err != nil {
 			return granted{}, unavailable(methodKeepAlive, err, last)
 		}
@@ -142,27 +143,26 @@ func (co *core) keepAliveOnce(ctx context.Context, id LeaseID) (granted, error) 
 		resp, err := co.keepAliveAt(ctx, ep, id)
 		if err == nil {
 			if g.TTL = seconds(resp.TTL); g.TTL <= 0 {
-				return granted{}, &Error{Op: methodKeepAlive.name, Endpoint: ep.name, Kind: ErrLeaseNotFound}
+				return granted{}, &Error{Op: methodKeepAlive.name, Endpoint: ep.Name(), Kind: ErrLeaseNotFound}
 			}
 			return g, nil
 		}
-		last = judge(methodKeepAlive, ep.name, true, err)
+		last = judge(methodKeepAlive, ep.Name(), true, err)
 		if ctx.Err() != nil {
 			last.endedBy(ctx)
 		}
-		co.pool.leave(ep)
+		co.pool.Leave(ep)
 		if !last.again || ctx.Err() != nil || !co.pause(ctx, attempt) {
 			return granted{}, last
 		}
 	}
 }
 
-func (co *core) keepAliveAt(ctx context.Context, ep *endpoint, id LeaseID) (*pb.LeaseKeepAliveResponse, error) {
-	ctx, cancel := context.WithCancel(requireLeader(ctx))
+func (co *core) keepAliveAt(ctx context.Context, ep *conn.Endpoint, id LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+	ctx, cancel := context.WithCancel(conn.RequireLeader(ctx))
 	defer cancel()
-	ep.streams.Add(1)
-	defer ep.streams.Add(-1)
-	stream, err := co.transport.stream(ctx, ep, streamKeepAlive, methodKeepAlive.full)
+	defer ep.TrackStream()()
+	stream, err := co.transport.Stream(ctx, ep, streamKeepAlive, methodKeepAlive.full)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (co *core) keepAliveAt(ctx context.Context, ep *endpoint, id LeaseID) (*pb.
 	if err := stream.RecvMsg(&resp); err != nil {
 		return nil, err
 	}
-	ep.heard(co.clock.now())
+	ep.Heard()
 	return &resp, nil
 }
 

@@ -13,6 +13,21 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testrun"
 )
 
+// The figures of "Failover" in the package documentation.
+const (
+	redialDelayMax  = 250 * time.Millisecond
+	requestSilence  = time.Second
+	streamSilence   = 2 * time.Second
+	probeInterval   = time.Second
+	probeTimeout    = time.Second
+	drainTimeout    = time.Second
+	pipeRetry       = time.Second
+	leaderSilence   = 150 * time.Millisecond
+	searchWritesMin = 16
+	busyWrites      = 32
+	busyTime        = time.Second
+)
+
 func TestMain(m *testing.M) {
 	testrun.Overlap()
 	goleak.VerifyTestMain(m)

@@ -8,6 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 // The RPCs of this file.
@@ -97,20 +99,20 @@ func (co *core) ask(ctx context.Context, endpoint string, m method, req, resp pr
 	if co.ctx.Err() != nil {
 		return "", &Error{Op: m.name, Kind: ErrClosed}
 	}
-	ep := co.pool.named(endpoint)
+	ep := co.pool.Named(endpoint)
 	if ep == nil {
 		return "", &Error{Op: m.name, Endpoint: endpoint, Kind: ErrInvalid, Message: "not an endpoint of this client"}
 	}
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	if _, err := co.attempt(ctx, ep, m, request{method: m.full, body: req}, resp); err != nil {
-		e := judge(m, ep.name, true, err)
+	if _, err := co.attempt(ctx, ep, conn.Request{Method: m.full, Body: req, AnyCluster: true, Header: m.header}, resp); err != nil {
+		e := judge(m, ep.Name(), true, err)
 		if ctx.Err() != nil {
 			e.endedBy(ctx)
 		}
 		return "", e
 	}
-	return ep.name, nil
+	return ep.Name(), nil
 }
 
 // errSnapshotDamaged: what arrived is not what was sent.
@@ -127,14 +129,12 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ep, err := co.pool.pick(ctx)
+	ep, err := co.pool.Pick(ctx)
 	if err != nil {
 		return 0, unavailable(methodSnapshot, err, nil)
 	}
-	ep.streams.Add(1)
-	defer ep.streams.Add(-1)
-	ep.snapshots.Add(1)
-	defer ep.snapshots.Add(-1)
+	defer ep.TrackStream()()
+	defer ep.Protect()()
 	n, err := co.receiveSnapshot(ctx, ep, w)
 	var writing *writeError
 	switch {
@@ -143,9 +143,9 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	case errors.As(err, &writing):
 		return n, writing.err
 	case errors.Is(err, errSnapshotDamaged):
-		return n, &Error{Op: methodSnapshot.name, Endpoint: ep.name, Message: errSnapshotDamaged.Error()}
+		return n, &Error{Op: methodSnapshot.name, Endpoint: ep.Name(), Message: errSnapshotDamaged.Error()}
 	}
-	e := judge(methodSnapshot, ep.name, true, err)
+	e := judge(methodSnapshot, ep.Name(), true, err)
 	if ctx.Err() != nil {
 		e.endedBy(ctx)
 	}
@@ -157,10 +157,10 @@ type writeError struct{ err error }
 
 func (e *writeError) Error() string { return e.err.Error() }
 
-func (co *core) receiveSnapshot(ctx context.Context, ep *endpoint, w io.Writer) (n int64, err error) {
+func (co *core) receiveSnapshot(ctx context.Context, ep *conn.Endpoint, w io.Writer) (n int64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := co.transport.stream(ctx, ep, streamSnapshot, methodSnapshot.full)
+	stream, err := co.transport.Stream(ctx, ep, streamSnapshot, methodSnapshot.full)
 	if err != nil {
 		return 0, err
 	}

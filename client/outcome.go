@@ -8,6 +8,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 // fate is what an error says about a request that changes something.
@@ -42,15 +45,15 @@ var answers = []answer{
 	{"etcdserver: lease already exists", refused, ErrLeaseExists},
 	{"etcdserver: too large lease TTL", refused, ErrLeaseTTLTooLarge},
 	{"etcdserver: permission denied", refused, ErrPermissionDenied},
-	{textInvalidToken, refused, ErrUnauthenticated},
-	{textOldRevision, refused, ErrUnauthenticated},
-	{textUserEmpty, refused, ErrUnauthenticated},
+	{conn.TextInvalidToken, refused, ErrUnauthenticated},
+	{conn.TextOldRevision, refused, ErrUnauthenticated},
+	{conn.TextUserEmpty, refused, ErrUnauthenticated},
 	{"etcdserver: authentication failed", refused, ErrUnauthenticated},
 	{"auth: authentication failed", refused, ErrUnauthenticated},
 	{"etcdserver: corrupt cluster", refused, ErrCorrupt},
 	{"etcdserver: unhealthy cluster", refused, ErrUnavailable},
 	{"etcdserver: re-configuration failed due to not enough started members", refused, ErrUnavailable},
-	{ErrClusterChanged.Error(), refused, ErrClusterChanged}, // from the client itself, see identity
+	{conn.TextClusterChanged, refused, ErrClusterChanged}, // from the client itself
 	{"etcdserver: no leader", misdirected, ErrNoLeader},
 	{"etcdserver: not leader", misdirected, ErrNoLeader},
 	{"etcdserver: rpc not supported for learner", misdirected, ErrNotSupported},
@@ -88,7 +91,7 @@ func judge(m method, endpoint string, sent bool, err error) *Error {
 		e.again = what == misdirected || (what == unknown && e.Code != codes.Unknown)
 		return e
 	}
-	e.Uncertain = what == unknown
+	e.Uncertain = what == unknown || sent && m.write && errors.Is(kind, ErrNoSpace) // see quotaTransport
 	e.again = what == misdirected
 	return e
 }
@@ -134,16 +137,22 @@ func judgeCode(code codes.Code, message string) (fate, error) {
 	return unknown, nil
 }
 
-// judgeSize tells a request that was too large, for us to send or for the server to receive, from an answer that was too
-// large for us to receive, in which case the request was executed.
+// judgeSize tells the meaning of ResourceExhausted. Only responseTooLarge can tell which message was too large.
 func judgeSize(message string) (fate, error) {
-	if strings.Contains(message, fmt.Sprintf("vs. %d)", responseBytesMax)) {
-		return unknown, ErrTooLarge
-	}
-	if strings.Contains(message, "larger than max") {
+	switch {
+	case strings.Contains(message, "larger than max"), strings.Contains(message, "message too large"):
 		return refused, ErrTooLarge
+	case strings.Contains(message, "RST_STREAM"): // gRPC's code for a reset with ENHANCE_YOUR_CALM or FLOW_CONTROL_ERROR
+		return unknown, ErrUnavailable
 	}
 	return refused, ErrOverloaded
+}
+
+// responseTooLarge reports whether e may be about the size of the response to req, which was then executed. The client, a
+// proxy and the server all have limits in both directions, with the same words. Only the size names the message.
+func responseTooLarge(e *Error, req proto.Message) bool {
+	fromGRPC := e.Code == codes.ResourceExhausted && errors.Is(e.Kind, ErrTooLarge) && strings.Contains(e.Message, "message ")
+	return fromGRPC && !strings.Contains(e.Message, fmt.Sprintf("(%d vs. ", proto.Size(req)))
 }
 
 // unavailable makes an error of a call for which no endpoint was found in time. What an earlier attempt said explains it
@@ -163,7 +172,7 @@ func unavailable(m method, err error, last *Error) *Error {
 
 // endedBy notes that the call failed because ctx is done, which then needs no words of gRPC's.
 func (e *Error) endedBy(ctx context.Context) {
-	e.causes = []error{ctxError(ctx)}
+	e.causes = []error{conn.ContextError(ctx)}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		if e.Kind == nil {
 			e.Kind = ErrUnavailable

@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,7 +28,6 @@ var judgeCases = []struct {
 	{rpctypes.ErrGRPCInvalidSortOption, ErrInvalid, false, false, false},
 	{rpctypes.ErrGRPCCompacted, ErrCompacted, false, false, false},
 	{rpctypes.ErrGRPCFutureRev, ErrFutureRevision, false, false, false},
-	{rpctypes.ErrGRPCNoSpace, ErrNoSpace, false, false, false},
 	{rpctypes.ErrGRPCLeaseNotFound, ErrLeaseNotFound, false, false, false},
 	{rpctypes.ErrGRPCLeaseExist, ErrLeaseExists, false, false, false},
 	{rpctypes.ErrGRPCLeaseTTLTooLarge, ErrLeaseTTLTooLarge, false, false, false},
@@ -64,7 +62,7 @@ var judgeCases = []struct {
 	{status.Error(codes.Internal, "stream terminated by RST_STREAM"), nil, true, false, true},
 	{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), ErrUnavailable, true, false, true},
 	{status.Error(codes.Unknown, "something else"), nil, true, false, false},
-	{status.Error(codes.ResourceExhausted, fmt.Sprintf("grpc: received message larger than max (2147483648 vs. %d)", responseBytesMax)), ErrTooLarge, true, false, true},
+	{status.Error(codes.ResourceExhausted, "stream terminated by RST_STREAM with error code: ENHANCE_YOUR_CALM"), ErrUnavailable, true, false, true},
 }
 
 // TestJudge holds the published table of outcomes against them: what each means for a write that was sent, for one that

@@ -16,13 +16,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client/internal/pipe"
 	"github.com/latchkey-go/latchkey/internal/bubble"
 )
 
@@ -86,7 +84,7 @@ func TestPipeCarriesRequests(t *testing.T) {
 			n, _ := pipes.got(method)
 			require.Equal(t, want, n, method)
 		}
-		_, err = c.Put(ctx, "k", make([]byte, pipeRequestBytesMax+1))
+		_, err = c.Put(ctx, "k", make([]byte, pipe.RequestBytesMax+1))
 		require.NoError(t, err)
 		n, _ := pipes.got(pipedPut)
 		require.Equal(t, 1, n, "a large request is an RPC")
@@ -261,71 +259,6 @@ func TestPipeHung(t *testing.T) {
 	})
 }
 
-// stuckStream is a stream that takes, as gRPC's, what comes while it has room, and then nothing until it is released.
-type stuckStream struct {
-	grpc.ClientStream
-	room     *atomic.Int64
-	released chan struct{}
-}
-
-func (s stuckStream) SendMsg(m any) error {
-	if s.room.Load() > 0 {
-		s.room.Add(-int64(proto.Size(m.(proto.Message))))
-		return nil
-	}
-	<-s.released
-	return errors.New("too late")
-}
-
-// TestPipeDirectNeverBlocks: who sends by himself does not count as read what others gave up.
-func TestPipeDirectNeverBlocks(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, _ *fakeCluster, c *Client) {
-		stream := stuckStream{room: new(atomic.Int64), released: make(chan struct{})}
-		stream.room.Store(64 << 10)
-		p := &pipe{core: c.core, ep: c.core.pool.inUse(), stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
-		timer := time.AfterFunc(time.Second, func() { close(stream.released) })
-		for range 10 {
-			ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
-			require.Equal(t, 10*time.Millisecond, took(func() {
-				_, _, err := p.do(ctx, request{body: &pb.PutRequest{Value: make([]byte, 20<<10)}}, pipedPut, new(pb.PutResponse))
-				require.Error(t, err)
-			}))
-			cancel()
-		}
-		require.True(t, timer.Stop())
-		close(stream.released)
-	})
-}
-
-// TestPipeHungQueue: what waits for a member that reads nothing is bounded.
-func TestPipeHungQueue(t *testing.T) {
-	inBubble(t, 1, nil, func(ctx context.Context, _ *fakeCluster, c *Client) {
-		stream := stuckStream{room: new(atomic.Int64), released: make(chan struct{})}
-		defer close(stream.released)
-		p := &pipe{core: c.core, ep: c.core.pool.inUse(), stream: stream, calls: make(map[uint64]*pipeCall), max: 1000}
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
-		defer cancel()
-		var wg sync.WaitGroup
-		var declined atomic.Int32
-		for range 200 {
-			wg.Go(func() {
-				r := request{body: &pb.PutRequest{Value: make([]byte, 50<<10)}}
-				if taken, _, _ := p.do(ctx, r, pipedPut, new(pb.PutResponse)); !taken {
-					declined.Add(1)
-				}
-			})
-		}
-		wg.Wait()
-		require.Positive(t, declined.Load())
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		// Whoever sends may have taken a message meanwhile.
-		require.Greater(t, p.queued, pipeQueueBytes-pipeBatchBytes-pipeRequestBytesMax)
-		require.LessOrEqual(t, p.queued, pipeQueueBytes+pipeRequestBytesMax)
-		require.Empty(t, p.calls)
-	})
-}
-
 // TestPipeCloses: a server that wants no more still answers what it has; what is new is an RPC until there is another
 // pipe.
 func TestPipeCloses(t *testing.T) {
@@ -399,8 +332,14 @@ func TestTokenTakesLong(t *testing.T) {
 				return 0
 			}
 		})
-		login := c.core.identity.transport.(*authenticated)
-		login.rejected(textInvalidToken, login.token) // the monitor has logged in already
+		fake.members["a"].set(func(m *fakeMember) { // the monitor has logged in already
+			m.drop = func(method string, _ int) (before, after error) {
+				if method == "Put" {
+					return rpctypes.ErrGRPCInvalidAuthToken, nil
+				}
+				return nil, nil
+			}
+		})
 		var calls sync.WaitGroup
 		for range 3 {
 			calls.Go(func() {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 )
 
@@ -132,10 +133,10 @@ func (co *core) whyExpired(end renew.End) error {
 	if errors.Is(end.Cause, ErrUnauthenticated) {
 		return end.Cause
 	}
-	if e := co.monitor.refusal.Load(); e != nil && errors.Is(e, ErrUnauthenticated) {
+	if e := co.pool.Refusal(); errors.Is(e, ErrUnauthenticated) {
 		return e // a login can take longer than a stream may take to open
 	}
-	return cmp.Or(co.monitor.why(), end.Cause)
+	return cmp.Or(co.pool.Why(), end.Cause)
 }
 
 // ID returns the session's lease, to attach keys to.
@@ -268,8 +269,8 @@ func (o *ownSession) get(ctx context.Context, c *Client) (*Session, error) {
 	select {
 	case <-o.turn:
 	case <-ctx.Done():
-		e := &Error{Op: "session", Kind: ErrUnavailable, causes: []error{ctxError(ctx)}}
-		if why := c.core.monitor.why(); why != nil {
+		e := &Error{Op: "session", Kind: ErrUnavailable, causes: []error{conn.ContextError(ctx)}}
+		if why := c.core.pool.Why(); why != nil {
 			e.join(why)
 		}
 		return nil, e

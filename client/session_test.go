@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/internal/bubble"
 )
@@ -163,13 +164,13 @@ func TestSessionBesideALongerOne(t *testing.T) {
 }
 
 // fullTransport opens streams that take nothing, as gRPC's do while it opens them anew and waits for a connection.
-type fullTransport struct{ transport }
+type fullTransport struct{ conn.Transport }
 
 type fullStream struct{ deafStream }
 
 func (s fullStream) SendMsg(any) error { <-s.ctx.Done(); return s.ctx.Err() }
 
-func (fullTransport) stream(ctx context.Context, _ *endpoint, _ *grpc.StreamDesc, _ string) (grpc.ClientStream, error) {
+func (fullTransport) Stream(ctx context.Context, _ *conn.Endpoint, _ *grpc.StreamDesc, _ string) (grpc.ClientStream, error) {
 	return fullStream{deafStream{ctx: ctx}}, nil
 }
 

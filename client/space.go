@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 // Usage is how much of the store's quota is in use, in bytes.
@@ -23,7 +24,7 @@ type Usage struct {
 // Usage asks any member how full the store is. With authentication enabled, Latchkey answers every user; etcd may
 // require the root role and return [ErrPermissionDenied].
 func (c *Client) Usage(ctx context.Context) (Usage, error) {
-	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.Probe, "true") // recipes ask between the caller's own requests
+	ctx = conn.Probe(ctx) // recipes ask between the caller's own requests
 	var resp pb.StatusResponse
 	if err := c.core.call(ctx, methodStatus, &pb.StatusRequest{}, &resp); err != nil {
 		return Usage{}, err
@@ -45,14 +46,54 @@ func WithoutReserve(ctx context.Context) context.Context {
 	return context.WithValue(ctx, reserveKey{}, false)
 }
 
-// reserving is a transport that repeats a request with a claim on the reserve when a full store has refused it and its
-// context allows that. The first attempt carries no claim because a request with metadata cannot use the pipe.
-type reserving struct{ transport }
+// quotaTransport handles the response "database space exceeded".
+//
+// Latchkey has then not executed the request. If the context allows it, the request is repeated with a claim on the
+// reserve; the first attempt has no claim because a request with metadata cannot use the pipe.
+//
+// etcd gives the same response before it proposes a write, and after it has applied one that crossed the quota. The write
+// counts as not executed only if the revision is still one that the client had seen before.
+type quotaTransport struct {
+	conn.Transport
+	revisions interface{ Seen() int64 }
+}
 
-func (t reserving) unary(ctx context.Context, ep *endpoint, r request, resp proto.Message) (sent bool, err error) {
-	sent, err = t.transport.unary(ctx, ep, r, resp)
-	if err == nil || ctx.Value(reserveKey{}) != true || status.Convert(err).Message() != rpctypes.ErrNoSpace.Error() {
+func (t quotaTransport) Unary(ctx context.Context, ep *conn.Endpoint, r conn.Request, resp proto.Message) (sent bool, err error) {
+	before := t.revisions.Seen()
+	if sent, err = t.Transport.Unary(ctx, ep, r, resp); !r.Write || !isNoSpace(err) {
 		return sent, err
 	}
-	return t.transport.unary(metadata.AppendToOutgoingContext(ctx, latchkeyv1.MetadataReserve, "true"), ep, r, resp)
+	if !ep.IsLatchkey() && !t.unchanged(ctx, ep, r, before) {
+		return sent, err
+	}
+	if ctx.Value(reserveKey{}) != true {
+		return false, err
+	}
+	sent, err = t.Transport.Unary(metadata.AppendToOutgoingContext(ctx, latchkeyv1.MetadataReserve, "true"), ep, r, resp)
+	if isNoSpace(err) && (ep.IsLatchkey() || t.unchanged(ctx, ep, r, before)) {
+		return false, err
+	}
+	return sent, err
+}
+
+func isNoSpace(err error) bool {
+	return err != nil && status.Convert(err).Message() == rpctypes.ErrNoSpace.Error()
+}
+
+// unchanged reports whether r has certainly had no effect: its lease does not exist, or the revision is still before.
+func (t quotaTransport) unchanged(ctx context.Context, ep *conn.Endpoint, r conn.Request, before int64) bool {
+	read := conn.RevisionRequest()
+	read.Limit = r.Limit
+	var now pb.TxnResponse
+	if _, err := t.Transport.Unary(conn.Probe(ctx), ep, read, &now); err != nil {
+		return false
+	}
+	grant, ok := r.Body.(*pb.LeaseGrantRequest)
+	if !ok {
+		return before != 0 && now.GetHeader().GetRevision() == before
+	}
+	var lease pb.LeaseTimeToLiveResponse
+	read.Method, read.Body = methodTimeToLive.full, &pb.LeaseTimeToLiveRequest{ID: grant.ID}
+	_, err := t.Transport.Unary(conn.Probe(ctx), ep, read, &lease)
+	return err == nil && lease.GrantedTTL == 0
 }

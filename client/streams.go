@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
@@ -20,18 +21,18 @@ import (
 type stream[Req, Resp any] struct {
 	rpc   grpc.ClientStream
 	co    *core
-	ep    *endpoint
+	ep    *conn.Endpoint
 	close func()
 }
 
 // openStream opens a stream that ends with ctx. The caller must close it.
-func openStream[Req, Resp any](ctx context.Context, co *core, ep *endpoint, desc *grpc.StreamDesc, m method) (stream[Req, Resp], error) {
+func openStream[Req, Resp any](ctx context.Context, co *core, ep *conn.Endpoint, desc *grpc.StreamDesc, m method) (stream[Req, Resp], error) {
 	ctx, cancel := context.WithCancel(ctx)
-	ep.streams.Add(1)
-	s := stream[Req, Resp]{co: co, ep: ep, close: func() { cancel(); ep.streams.Add(-1) }}
-	giveUp := time.AfterFunc(ep.openTimeout(), cancel)
+	done := ep.TrackStream()
+	s := stream[Req, Resp]{co: co, ep: ep, close: func() { cancel(); done() }}
+	giveUp := time.AfterFunc(ep.OpenTimeout(), cancel)
 	var err error
-	s.rpc, err = co.transport.stream(ctx, ep, desc, m.full)
+	s.rpc, err = co.transport.Stream(ctx, ep, desc, m.full)
 	if !giveUp.Stop() && err == nil {
 		err = context.DeadlineExceeded
 	}
@@ -48,7 +49,7 @@ func (s stream[Req, Resp]) Recv() (*Resp, error) {
 	if err := s.rpc.RecvMsg(resp); err != nil {
 		return nil, err
 	}
-	s.ep.heard(s.co.clock.now())
+	s.ep.Heard()
 	return resp, nil
 }
 
@@ -71,25 +72,25 @@ type watchCluster struct {
 }
 
 func (c watchCluster) Pick(ctx context.Context) (watchmux.Member, error) {
-	ep, err := c.co.pool.pick(ctx)
+	ep, err := c.co.pool.Pick(ctx)
 	return watchMember{c.co, ep, c.leader}, err
 }
 
 func (c watchCluster) Pause(ctx context.Context, failures int) bool { return c.co.pause(ctx, failures) }
-func (c watchCluster) Seen() int64                                  { return c.co.seen.Load() }
+func (c watchCluster) Seen() int64                                  { return c.co.pool.Seen() }
 
 type watchMember struct {
 	co     *core
-	ep     *endpoint
+	ep     *conn.Endpoint
 	leader bool
 }
 
-func (m watchMember) Name() string { return m.ep.name }
-func (m watchMember) InUse() bool  { return m.co.pool.inUse() == m.ep }
+func (m watchMember) Name() string { return m.ep.Name() }
+func (m watchMember) InUse() bool  { return m.co.pool.InUse() == m.ep }
 
 func (m watchMember) Watch(ctx context.Context) (watchmux.Stream, error) {
 	if m.leader {
-		ctx = requireLeader(ctx)
+		ctx = conn.RequireLeader(ctx)
 	}
 	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.SharedEvents, "true")
 	s, err := openStream[pb.WatchRequest, pb.WatchResponse](ctx, m.co, m.ep, streamWatch, methodWatch)
@@ -97,9 +98,8 @@ func (m watchMember) Watch(ctx context.Context) (watchmux.Stream, error) {
 }
 
 func (m watchMember) Version(ctx context.Context) (string, error) {
-	ctx = metadata.AppendToOutgoingContext(ctx, latchkeyv1.Probe, "true")
 	var resp pb.StatusResponse
-	_, err := m.co.transport.unary(ctx, m.ep, request{method: methodStatus.full, body: &pb.StatusRequest{}}, &resp)
+	_, err := m.co.transport.Unary(conn.Probe(ctx), m.ep, conn.Request{Method: methodStatus.full, Body: &pb.StatusRequest{}}, &resp)
 	if err == nil {
 		return resp.Version, nil
 	}
@@ -110,7 +110,7 @@ func (m watchMember) Version(ctx context.Context) (string, error) {
 }
 
 func (m watchMember) Refusal(err error) (transient bool, refusal error) {
-	e := judge(methodWatch, m.ep.name, true, err)
+	e := judge(methodWatch, m.ep.Name(), true, err)
 	if what, _ := fateOf(e.Code, e.Message); what == refused && e.Kind != ErrOverloaded {
 		return IsTransient(e), e
 	}
@@ -118,8 +118,8 @@ func (m watchMember) Refusal(err error) (transient bool, refusal error) {
 }
 
 func (m watchMember) Leave(err error) {
-	m.co.log.Debug("watch stream ended", "endpoint", m.ep.name, "error", err)
-	m.co.pool.leave(m.ep)
+	m.co.log.Debug("watch stream ended", "endpoint", m.ep.Name(), "error", err)
+	m.co.pool.Leave(m.ep)
 }
 
 type watchStream struct {
@@ -127,33 +127,32 @@ type watchStream struct {
 }
 
 func (s watchStream) Observe(resp *pb.WatchResponse) {
-	s.co.saw(s.ep, resp)
-	raise(&s.co.seen, resp.CompactRevision) // such a response may have no other revision
+	s.co.pool.Saw(s.ep, max(resp.GetHeader().GetRevision(), resp.CompactRevision)) // a compaction may have no header revision
 }
 
 type renewCluster struct{ co *core }
 
 func (c renewCluster) Pick(ctx context.Context) (renew.Member, error) {
-	ep, err := c.co.pool.pick(ctx)
+	ep, err := c.co.pool.Pick(ctx)
 	return renewMember{c.co, ep}, err
 }
 
 type renewMember struct {
 	co *core
-	ep *endpoint
+	ep *conn.Endpoint
 }
 
 func (m renewMember) KeepAlive(ctx context.Context) (renew.Stream, error) {
-	s, err := openStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse](requireLeader(ctx), m.co, m.ep, streamKeepAlive, methodKeepAlive)
+	s, err := openStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse](conn.RequireLeader(ctx), m.co, m.ep, streamKeepAlive, methodKeepAlive)
 	return renewStream{s}, err
 }
 
 func (m renewMember) Explain(err error) error {
-	m.co.log.Debug("lease renewal stream ended", "endpoint", m.ep.name, "error", err)
-	return judge(methodKeepAlive, m.ep.name, true, err)
+	m.co.log.Debug("lease renewal stream ended", "endpoint", m.ep.Name(), "error", err)
+	return judge(methodKeepAlive, m.ep.Name(), true, err)
 }
 
-func (m renewMember) Leave() { m.co.pool.leave(m.ep) }
+func (m renewMember) Leave() { m.co.pool.Leave(m.ep) }
 
 type renewStream struct {
 	stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
@@ -162,7 +161,7 @@ type renewStream struct {
 func (s renewStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	resp, err := s.stream.Recv()
 	if err == nil {
-		s.co.saw(s.ep, resp)
+		s.co.pool.Saw(s.ep, resp.GetHeader().GetRevision())
 	}
 	return resp, err
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 // permanent conditions need another program, configuration or permission. They take precedence: an error can be one of
@@ -35,7 +37,7 @@ func IsTransient(err error) bool {
 		if errors.As(err, &lost) && lost.cause != nil {
 			err = lost.cause
 		}
-		return errors.As(err, &e) && tokenCanBeReplaced(e.Message)
+		return errors.As(err, &e) && conn.TokenCanBeReplaced(e.Message)
 	case slices.ContainsFunc(transient, is):
 		return true
 	}

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 )
 
 func TestIsTransient(t *testing.T) {
@@ -21,7 +23,7 @@ func TestIsTransient(t *testing.T) {
 		answer(rpctypes.ErrGRPCNoLeader), answer(rpctypes.ErrGRPCTimeout), answer(rpctypes.ErrGRPCNoSpace),
 		answer(rpctypes.ErrGRPCRequestTooManyRequests), answer(rpctypes.ErrGRPCCorrupt), answer(rpctypes.ErrGRPCLeaseNotFound),
 		answer(rpctypes.ErrGRPCInvalidAuthToken), answer(rpctypes.ErrGRPCAuthOldRevision),
-		answer(status.Error(codes.Unauthenticated, textNoToken+"the identity provider is down")),
+		answer(status.Error(codes.Unauthenticated, conn.TextNoToken+"the identity provider is down")),
 		judge(methodRange, "m", true, status.Error(codes.DeadlineExceeded, "")),
 		judge(methodRange, "m", true, status.Error(codes.Unknown, "raft: stopped")),
 		&CompactedError{}, lost(ErrSessionExpired, nil), lost(ErrSessionRevoked, nil), lost(ErrClusterChanged, errors.New("id")),

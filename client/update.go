@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
@@ -52,7 +53,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error, opts ...Upda
 	defer cancel()
 	for n := range updateRunsMax {
 		if n > 0 && !c.core.sleep(ctx, updateDelays.Delay(n-1)) && ctx.Err() != nil {
-			return &Error{Op: "update", Kind: ErrConflict, causes: []error{ctxError(ctx)}}
+			return &Error{Op: "update", Kind: ErrConflict, causes: []error{conn.ContextError(ctx)}}
 		}
 		done, err := c.updateOnce(ctx, fn, conf)
 		if done || err != nil {

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
@@ -155,7 +156,7 @@ func (c *Client) watch(ctx context.Context, req watchRequest, yield func(WatchBa
 // consume is the loop of watch. It calls trouble, if that is set, once for each outage that it waits out.
 func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchmux.Watch[Event], trouble func(error), yield func(WatchBatch) bool) error {
 	defer context.AfterFunc(ctx, w.Wake)() // waiting on one channel costs half as much as on two
-	var reported *Error
+	var reported error
 	for {
 		batches, err := mux.Take(w)
 		for _, b := range batches {
@@ -168,8 +169,8 @@ func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchm
 			}
 		}
 		if ctx.Err() != nil {
-			e := &Error{Op: methodWatch.name, causes: []error{ctxError(ctx)}}
-			if why := co.monitor.why(); why != nil {
+			e := &Error{Op: methodWatch.name, causes: []error{conn.ContextError(ctx)}}
+			if why := co.pool.Why(); why != nil {
 				e.join(why)
 			}
 			return e
@@ -180,7 +181,7 @@ func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchm
 		if len(batches) > 0 {
 			continue
 		}
-		if outage := co.monitor.outage.Load(); outage != nil && outage != reported && trouble != nil {
+		if outage := co.pool.Outage(); outage != nil && !errors.Is(outage, reported) && trouble != nil {
 			reported = outage
 			trouble(outage)
 		}
@@ -204,7 +205,7 @@ func canceledError(c watchmux.Cancellation, hasUser bool) error {
 	switch {
 	case c.Response.CompactRevision > 0, errors.Is(a.kind, ErrCompacted):
 		return &CompactedError{Wanted: Revision(c.Next), Revision: Revision(c.Response.CompactRevision)}
-	case hasUser && needsToken(reason) && (!c.Repeated || c.Established && tokenCanBeReplaced(reason)):
+	case hasUser && conn.NeedsToken(reason) && (!c.Repeated || c.Established && conn.TokenCanBeReplaced(reason)):
 		return nil // the next stream has another token
 	case errors.Is(a.kind, ErrOverloaded) && !c.Established:
 		// Another stream would be as full, and the established watches must not suffer for a new one.

@@ -19,6 +19,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
 )
 
@@ -387,7 +388,7 @@ func TestWatchLeavesMemberThatIsMute(t *testing.T) {
 
 // deafTransport opens a first stream on which nothing can be sent, and whose receiver is not told why.
 type deafTransport struct {
-	transport
+	conn.Transport
 	opened atomic.Int32
 }
 
@@ -399,11 +400,11 @@ type deafStream struct {
 func (s deafStream) SendMsg(any) error { return io.EOF }
 func (s deafStream) RecvMsg(any) error { <-s.ctx.Done(); return s.ctx.Err() }
 
-func (d *deafTransport) stream(ctx context.Context, ep *endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
+func (d *deafTransport) Stream(ctx context.Context, ep *conn.Endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
 	if d.opened.Add(1) == 1 {
 		return deafStream{ctx: ctx}, nil
 	}
-	return d.transport.stream(ctx, ep, desc, method)
+	return d.Transport.Stream(ctx, ep, desc, method)
 }
 
 // TestWatchLeavesBrokenStream: gRPC may fail to send on a stream and never tell the receiver. It opens a stream anew by
@@ -411,7 +412,7 @@ func (d *deafTransport) stream(ctx context.Context, ep *endpoint, desc *grpc.Str
 // repeats what was sent.
 func TestWatchLeavesBrokenStream(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
-		deaf := &deafTransport{transport: c.core.transport}
+		deaf := &deafTransport{Transport: c.core.transport}
 		c.core.transport = deaf
 		seen, stop := follow(ctx, c, "a")
 		synctest.Wait()
@@ -428,7 +429,7 @@ func TestLeaseLeavesBrokenStream(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		lease, err := c.Grant(ctx, time.Minute)
 		require.NoError(t, err)
-		deaf := &deafTransport{transport: c.core.transport}
+		deaf := &deafTransport{Transport: c.core.transport}
 		c.core.transport = deaf
 		_, err = c.KeepAliveOnce(ctx, lease.ID)
 		require.NoError(t, err)

@@ -153,6 +153,8 @@ var Rules = map[string]Rule{
 	// What users import: no server, no raft, no bbolt, no cobra.
 	"client":                        {Own: []string{"api/latchkey/v1", "client/internal/..."}, External: []string{etcdAPI, protobuf, grpc, genproto, uuid}},
 	"client/clienttest":             {Own: []string{"api/latchkey/v1", "client", "internal/conformance"}, External: []string{etcdAPI, protobuf, grpc, testify}},
+	"client/internal/conn":          {Own: []string{"api/latchkey/v1", "client/internal/pipe"}, External: []string{etcdAPI, protobuf, grpc}},
+	"client/internal/pipe":          {Own: []string{"api/latchkey/v1"}, External: []string{etcdAPI, protobuf, grpc}},
 	"client/internal/renew":         {External: []string{etcdAPI}},
 	"client/internal/watchmux":      {Own: []string{"api/latchkey/v1"}, External: []string{etcdAPI, grpc}},
 	"client/hooks":                  {},

@@ -1,4 +1,4 @@
-package client
+package conn
 
 import (
 	"context"
@@ -11,8 +11,11 @@ import (
 	"strings"
 )
 
-// cleanEndpoints splits comma-separated lists, and drops the space around each endpoint and the empty entries of a list.
-func cleanEndpoints(list []string) ([]string, error) {
+// endpointsMax bounds the configured endpoints, and the fallbacks.
+const endpointsMax = 64
+
+// CleanEndpoints splits comma-separated lists, and drops the space around each endpoint and the empty entries of a list.
+func CleanEndpoints(list []string) ([]string, error) {
 	var names []string
 	for _, entry := range list {
 		parts := strings.Split(strings.TrimPrefix(entry, "\ufeff"), ",")
@@ -78,14 +81,14 @@ func (a address) local() bool {
 	return a.network == "unix" || host == "" || strings.EqualFold(host, "localhost") || ip.IsLoopback() || ip.IsUnspecified()
 }
 
-// dial connects, resolving the name each time. Normally the resolver's first working address is taken. A turn above 0
+// dial connects, resolving the name each time. Normally the resolver's first working address is taken. An attempt above 0
 // selects among the addresses instead, so that a name with several members behind it does not always lead to the same.
-func (a address) dial(ctx context.Context, turn uint32) (net.Conn, error) {
+func (a address) dial(ctx context.Context, attempt uint32) (net.Conn, error) {
 	target := a.target
-	if host, port, err := net.SplitHostPort(target); turn > 0 && a.network == "tcp" && err == nil {
+	if host, port, err := net.SplitHostPort(target); attempt > 0 && a.network == "tcp" && err == nil {
 		if ips, _ := net.DefaultResolver.LookupHost(ctx, host); len(ips) > 1 { // the dial reports a failed lookup
 			slices.Sort(ips)
-			target = net.JoinHostPort(ips[turn%uint32(len(ips))], port)
+			target = net.JoinHostPort(ips[attempt%uint32(len(ips))], port)
 		}
 	}
 	return (&net.Dialer{}).DialContext(ctx, a.network, target)

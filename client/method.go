@@ -9,83 +9,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
-
-// transport carries requests to one endpoint, one attempt each. Everything that the client asks of a server passes
-// through it, so a faster way to carry requests replaces it in one place.
-type transport interface {
-	// unary sends a request and fills in resp. sent is false only when no server can have got the request, nor ever will.
-	unary(ctx context.Context, ep *endpoint, r request, resp proto.Message) (sent bool, err error)
-	// stream opens a stream, which ends when ctx is done.
-	stream(ctx context.Context, ep *endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error)
-}
-
-// request is what a transport is to send.
-type request struct {
-	method string // gRPC's name
-	body   proto.Message
-	token  string // of the user; "" for none
-	leader bool   // a member without a leader is to refuse it
-	// limit bounds the attempt; 0 leaves that to the context. It costs less than a context with a deadline.
-	limit time.Duration
-	epoch *uint64 // as in method
-}
-
-// grpcTransport sends each request as the unary RPC that it is in etcd's API.
-type grpcTransport struct{}
-
-func (grpcTransport) unary(ctx context.Context, ep *endpoint, r request, resp proto.Message) (bool, error) {
-	if r.limit > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.limit)
-		defer cancel()
-	}
-	if r.leader {
-		ctx = requireLeader(ctx)
-	}
-	// gRPC fills in the peer exactly when the request was given to a connection that stood. A request that was refused
-	// for want of a connection, or that a server declared unprocessed, leaves it empty.
-	var to peer.Peer
-	err := ep.conn.Load().Invoke(withToken(ctx, r.token), r.method, r.body, resp, grpc.Peer(&to))
-	return to.Addr != nil, err
-}
-
-func (grpcTransport) stream(ctx context.Context, ep *endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
-	return ep.conn.Load().NewStream(ctx, desc, method)
-}
-
-// The metadata of RPCs. With hasLeader a member without a leader refuses a request instead of letting it wait: a write
-// then has a certain outcome, and the client another member to ask.
-const (
-	tokenKey       = "token" // of a user
-	hasLeaderKey   = "hasleader"
-	hasLeaderValue = "true"
-)
-
-// requireLeader adds hasLeader to what an RPC carries.
-func requireLeader(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, hasLeaderKey, hasLeaderValue)
-}
-
-// requiresLeader says that ctx comes from requireLeader.
-func requiresLeader(ctx context.Context) bool {
-	md, _ := metadata.FromOutgoingContext(ctx)
-	return len(md.Get(hasLeaderKey)) > 0
-}
-
-// withToken adds a token, if there is one, to what an RPC carries.
-func withToken(ctx context.Context, token string) context.Context {
-	if token == "" {
-		return ctx
-	}
-	return metadata.AppendToOutgoingContext(ctx, tokenKey, token)
-}
 
 // method is an RPC, and how it may be treated.
 type method struct {
@@ -99,6 +27,8 @@ type method struct {
 	write bool
 	// epoch, if set, is the only one in which the request may be sent: it was built from what was read then.
 	epoch *uint64
+	// header, if set, receives the header metadata of a response to core.ask.
+	header *metadata.MD
 }
 
 // The RPCs of the client.

@@ -1,4 +1,4 @@
-package client
+package conn
 
 import (
 	"crypto/tls"
@@ -16,7 +16,7 @@ func TestEndpointListsAsPeopleTypeThem(t *testing.T) {
 		{[]string{"unix:///run/one,two/s"}, []string{"unix:///run/one,two/s"}},
 		{[]string{"unix:///run/a, "}, []string{"unix:///run/a"}},
 	} {
-		got, err := cleanEndpoints(c.typed)
+		got, err := CleanEndpoints(c.typed)
 		require.NoError(t, err)
 		require.Equal(t, c.want, got)
 	}

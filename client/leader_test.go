@@ -9,15 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// guided is a client of three members with pipes, one of which leads and is not the one in use.
-func guided(t *testing.T, f func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember)) {
+// withLeader is a client of three members with pipes, one of which leads and is not the one in use.
+func withLeader(t *testing.T, f func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember)) {
 	onPipes(t, 3, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		using := fake.using(c)
 		leader := fake.other(using)
 		fake.lead(leader)
-		write(ctx, t, c, guideWritesMin)
+		write(ctx, t, c, searchWritesMin)
 		synctest.Wait()
-		require.Equal(t, guideWritesMin, using.called("Put"), "it takes some writes until the leader is looked for")
+		require.Equal(t, searchWritesMin, using.called("Put"), "it takes some writes until the leader is looked for")
 		f(ctx, fake, c, using, leader)
 	})
 }
@@ -47,7 +47,7 @@ func write(ctx context.Context, t *testing.T, c *Client, n int) {
 
 // TestWritesGoToTheLeader: and reads do not; a new leader is found, and one that is gone costs nothing.
 func TestWritesGoToTheLeader(t *testing.T) {
-	guided(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
+	withLeader(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
 		write(ctx, t, c, 10)
 		require.Equal(t, 10, leader.called("Put"))
 		_, err := c.Txn().Then(OpPut("k", nil)).Commit(ctx)
@@ -64,22 +64,22 @@ func TestWritesGoToTheLeader(t *testing.T) {
 		fake.lead(next)
 		write(ctx, t, c, 1) // its answer tells the term
 		require.Equal(t, 11, leader.called("Put"))
-		write(ctx, t, c, guideWritesMin)
+		write(ctx, t, c, searchWritesMin)
 		synctest.Wait()
-		require.Equal(t, 2*guideWritesMin, using.called("Put"))
+		require.Equal(t, 2*searchWritesMin, using.called("Put"))
 		write(ctx, t, c, 10)
 		require.Equal(t, 10, next.called("Put"))
 
 		next.stop()
 		synctest.Wait()
 		require.Zero(t, took(func() { write(ctx, t, c, 1) }))
-		require.Equal(t, 2*guideWritesMin+1, using.called("Put"))
+		require.Equal(t, 2*searchWritesMin+1, using.called("Put"))
 	})
 }
 
 // TestHungLeaderIsLeft: as soon as another one is known, and not before.
 func TestHungLeaderIsLeft(t *testing.T) {
-	guided(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
+	withLeader(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
 		write(ctx, t, c, 1)
 		require.Equal(t, 1, leader.called("Put"))
 		asked := fake.total("Status")
@@ -104,10 +104,10 @@ func TestHungLeaderIsLeft(t *testing.T) {
 func TestLeaderIsElsewhere(t *testing.T) {
 	onPipes(t, 2, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		fake.lead(&fakeMember{name: "z"})
-		write(ctx, t, c, guideWritesMin)
+		write(ctx, t, c, searchWritesMin)
 		synctest.Wait()
 		require.Equal(t, 2, fake.total("Status"))
-		write(ctx, t, c, 2*guideWritesMin-1)
+		write(ctx, t, c, 2*searchWritesMin-1)
 		synctest.Wait()
 		require.Equal(t, 2, fake.total("Status"))
 		write(ctx, t, c, 1)
@@ -118,15 +118,15 @@ func TestLeaderIsElsewhere(t *testing.T) {
 
 // TestBusyWriterMovesToTheLeader: with its reads and its watches, which miss nothing. One that takes its time stays.
 func TestBusyWriterMovesToTheLeader(t *testing.T) {
-	guided(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
+	withLeader(t, func(ctx context.Context, fake *fakeCluster, c *Client, using, leader *fakeMember) {
 		seen, stop := follow(ctx, c, "k")
 		for range 3 * busyWrites {
 			<-time.After(2 * busyTime / busyWrites)
 			write(ctx, t, c, 1)
 		}
 		require.Same(t, using, fake.using(c))
-		left := c.core.pool.inUse()
-		require.EqualValues(t, 1, left.streams.Load())
+		left := c.core.pool.InUse()
+		require.EqualValues(t, 1, left.Streams())
 
 		write(ctx, t, c, 2*busyWrites)
 		events := 0
@@ -135,7 +135,7 @@ func TestBusyWriterMovesToTheLeader(t *testing.T) {
 		}
 		require.Equal(t, 5*busyWrites, events)
 		require.Same(t, leader, fake.using(c))
-		require.Zero(t, left.streams.Load())
+		require.Zero(t, left.Streams())
 		require.ErrorIs(t, stop(), context.Canceled)
 	})
 }
