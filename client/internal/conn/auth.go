@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -54,10 +55,29 @@ func withToken(ctx context.Context, token string) context.Context {
 
 // login is an endpoint's token. Each has its own, so that another cluster cannot invalidate or replace a working one.
 type login struct {
-	lock     chan struct{} // capacity 1; protects what follows, and is held during a login
-	token    string        // "" while there is none
-	off      bool          // the cluster has authentication disabled, as far as is known
-	rejected string        // the last token that the member rejected
+	turn chan struct{} // capacity 1: held during a login
+
+	mu       sync.Mutex // protects what follows
+	token    string     // "" while there is none
+	off      bool       // the cluster has authentication disabled, as far as is known
+	rejected string     // the last token that the member rejected
+}
+
+// get returns the token and whether it is usable. Without one it takes offer, if that is set and was not rejected.
+func (l *login) get(offer *string) (token string, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.token == "" && !l.off && offer != nil && *offer != l.rejected {
+		l.token = *offer
+	}
+	return l.token, l.token != "" || l.off
+}
+
+// set stores the result of a login; "" means that authentication is disabled.
+func (l *login) set(token string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.token, l.off = token, token == ""
 }
 
 // passwordAuth is a transport that logs in and sends the token with every request. If a member rejects the token, it logs
@@ -97,35 +117,32 @@ func (a *passwordAuth) Stream(ctx context.Context, ep *Endpoint, desc *grpc.Stre
 // token returns the endpoint's token, or "" if authentication is disabled. Without one it borrows the newest token if
 // that is allowed, or else logs in within limit.
 func (a *passwordAuth) token(ctx context.Context, ep *Endpoint, limit time.Duration, borrow bool) (string, error) {
-	l := &ep.login
-	select {
-	case l.lock <- struct{}{}:
-	default: // a login may be in progress
-		wait, cancel := within(ctx, limit)
-		defer cancel()
-		if err := acquire(wait, l.lock); err != nil {
-			return "", err
-		}
+	var offer *string
+	if borrow {
+		offer = a.newest.Load()
 	}
-	defer func() { <-l.lock }()
-	if l.token != "" || l.off {
-		return l.token, nil
+	if token, ok := ep.login.get(offer); ok {
+		return token, nil
 	}
-	if newest := a.newest.Load(); borrow && newest != nil && *newest != l.rejected {
-		l.token = *newest
-		return l.token, nil
+	ctx, cancel := within(ctx, limit)
+	defer cancel()
+	if err := acquire(ctx, ep.login.turn); err != nil {
+		return "", err
+	}
+	defer func() { <-ep.login.turn }()
+	if token, ok := ep.login.get(nil); ok {
+		return token, nil
 	}
 	var resp pb.AuthenticateResponse
 	body := &pb.AuthenticateRequest{Name: a.name, Password: a.password}
-	_, err := a.next.Unary(ctx, ep, Request{Method: pb.Auth_Authenticate_FullMethodName, Body: body, Leader: true, Limit: limit}, &resp)
-	switch {
-	case err == nil:
-		l.token = resp.Token
+	_, err := a.next.Unary(ctx, ep, Request{Method: pb.Auth_Authenticate_FullMethodName, Body: body, Leader: true}, &resp)
+	if err == nil {
 		a.newest.Store(&resp.Token)
-	case strings.HasPrefix(status.Convert(err).Message(), textNotEnabled):
-		l.off, err = true, nil
+	} else if !strings.HasPrefix(status.Convert(err).Message(), textNotEnabled) {
+		return "", err
 	}
-	return l.token, err
+	ep.login.set(resp.Token)
+	return resp.Token, nil
 }
 
 // drop forgets the token if the message rejects it, and reports whether it does.
@@ -133,8 +150,8 @@ func (l *login) drop(message, token string) bool {
 	if !NeedsToken(message) {
 		return false
 	}
-	l.lock <- struct{}{} // held for one request at most
-	defer func() { <-l.lock }()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.token == token { // otherwise it has been replaced already
 		l.token, l.off, l.rejected = "", false, token
 	}

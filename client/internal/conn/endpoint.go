@@ -73,7 +73,7 @@ func newEndpoint(ctx context.Context, cfg Config, name string, fallback bool) (*
 		return nil, fmt.Errorf("endpoint %q: %w", name, err)
 	}
 	ep := &Endpoint{name: name, fallback: fallback, created: time.Now(), verifying: make(chan struct{}, 1)}
-	ep.login.lock = make(chan struct{}, 1)
+	ep.login.turn = make(chan struct{}, 1)
 	ep.generation.Store(1)
 	ep.verdict.Store(&verdict{})
 	dialer := func(ctx context.Context, _ string) (conn net.Conn, err error) {

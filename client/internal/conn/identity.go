@@ -139,6 +139,7 @@ func (id *identity) verify(ctx context.Context, ep *Endpoint, leader bool, limit
 			return v.generation, nil
 		case v.standing == excluded || ep.retired.Load():
 			return 0, status.Error(codes.Unavailable, cmp.Or(v.reason, "the endpoint was removed"))
+		case id.prober.refused(err) && v == &noVerdict: // the check was overtaken by a new connection or new endpoints
 		case id.prober.refused(err) && id.pin.id == 0 && !id.known().established():
 			return ep.generation.Load(), nil // the request may need no user; otherwise its own error says more
 		case err != nil:
