@@ -64,16 +64,16 @@ func TestWritesGoToTheLeader(t *testing.T) {
 		fake.lead(next)
 		write(ctx, t, c, 1) // its answer tells the term
 		require.Equal(t, 11, leader.called("Put"))
-		write(ctx, t, c, searchWritesMin)
+		write(ctx, t, c, searchWritesMin-1) // the write above counts too
 		synctest.Wait()
-		require.Equal(t, 2*searchWritesMin, using.called("Put"))
+		require.Equal(t, 2*searchWritesMin-1, using.called("Put"))
 		write(ctx, t, c, 10)
 		require.Equal(t, 10, next.called("Put"))
 
 		next.stop()
 		synctest.Wait()
 		require.Zero(t, took(func() { write(ctx, t, c, 1) }))
-		require.Equal(t, 2*searchWritesMin+1, using.called("Put"))
+		require.Equal(t, 2*searchWritesMin, using.called("Put"))
 	})
 }
 
