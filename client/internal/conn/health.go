@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,7 +41,7 @@ func (p *Pool) supervise(ctx context.Context, ep *Endpoint) {
 				log.Debug("connected")
 				ep.failure.Store(nil)
 				ep.Heard()
-				notify(p.monitor.wake) // to verify it before a failover needs it
+				p.verifyAhead(ep)
 			}
 			p.announce() // also after a reconnection too short to be seen here
 		case connectivity.TransientFailure:
@@ -56,6 +57,14 @@ func (p *Pool) supervise(ctx context.Context, ep *Endpoint) {
 			p.Leave(ep)
 			ep.reset()
 		}
+	}
+}
+
+// verifyAhead checks a new connection in the background, so that a failover does not wait for that. Until some endpoint
+// has a verdict it leaves that to the monitor, whose single login then serves all endpoints.
+func (p *Pool) verifyAhead(ep *Endpoint) {
+	if slices.ContainsFunc(p.all(), func(other *Endpoint) bool { return other.verdict.Load().generation != 0 }) {
+		p.start(func() { _, _ = p.identity.verify(ep.ctx, ep, false, checkTimeout) }) // the verdict is the result
 	}
 }
 
