@@ -24,9 +24,9 @@
 //   - An id belongs to one instance. A second registration, even in the same process, gets [ErrDuplicateID].
 //   - A registration that loses its session or key restores itself with its latest value. It ends only with Close, when
 //     another instance takes its id, or when the client or a session given by [WithSession] ends.
-//   - Each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Each revision
-//     that changes the service has its own snapshot, also after a reconnect. Revisions go back only if the cluster was
-//     re-created or restored. Only that and compaction can hide a change, and then the snapshot is marked Resynced.
+//   - Each snapshot shows the service at one revision, and a transaction's changes are in one snapshot. Every join,
+//     change and loss is reported, also after a reconnect. Revisions go back only if the cluster was re-created or
+//     restored. Only that and compaction can hide a change, and then the snapshot is marked Resynced.
 //   - A [Provider] picks from the instances that are up and not ejected. If there are none, it falls back to ejected,
 //     then draining, then recently lost instances. A failure of the cluster therefore does not take down a working
 //     service.

@@ -3,6 +3,7 @@ package discovery
 import (
 	"context"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -80,6 +81,33 @@ func (t *tracker[M]) stale() (instances []Instance[M]) {
 		instances, t.expiry = t.lost.instances(time.Now())
 	}
 	return instances
+}
+
+// snapshots yields one snapshot for each delta, except that an empty one is merged into the
+// next. An outage can make all instances lose their leases and register again; a consumer
+// that replayed this afterwards would close all its connections.
+func (t *tracker[M]) snapshots(deltas deltas[M]) iter.Seq[Snapshot[M]] {
+	return func(yield func(Snapshot[M]) bool) {
+		var empty *Snapshot[M]
+		for d := range deltas {
+			s := t.snapshot(d)
+			if empty != nil {
+				s.Left, s.Lost = append(empty.Left, s.Left...), append(empty.Lost, s.Lost...)
+				s.Resynced = slices.ContainsFunc(slices.Concat(s.Left, s.Lost), func(gone Instance[M]) bool {
+					_, back := slices.BinarySearchFunc(s.Joined, gone.ID, compareID)
+					return back
+				})
+			}
+			if empty = nil; len(s.Instances) == 0 {
+				empty = &s
+			} else if !yield(s) {
+				return
+			}
+		}
+		if empty != nil {
+			yield(*empty)
+		}
+	}
 }
 
 // snapshot returns the service as it is after the delta.

@@ -61,13 +61,16 @@ type Snapshot[M any] struct {
 	// Stale reports that the service has no instance, and that Instances holds the last known ones; see [KeepLost].
 	Stale bool
 	// Resynced reports that the service was read again after compaction or a change of cluster. Instances that came and
-	// went in between are missing.
+	// went in between are missing. It is also set if an instance has both gone and joined since the snapshot before.
+	// In either case, take the state from Instances.
 	Resynced bool
 }
 
 // Watch yields a snapshot of the service now and after each revision that changes it. It continues through outages,
 // compaction and a re-created or restored cluster; only the last can make the revision go back. During an outage it
 // yields nothing new. A slow or reconnecting loop falls behind but misses nothing.
+//
+// A loop that catches up is not shown an empty service that has instances again: those losses are in the next snapshot.
 //
 // The loop ends with ctx's error or a permanent one; see [client.IsTransient].
 func Watch[M any](ctx context.Context, c *client.Client, service string, opts ...WatchOption) iter.Seq2[Snapshot[M], error] {
@@ -83,8 +86,8 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 				yield(Snapshot[M]{}, err)
 				return
 			}
-			for d := range deltas {
-				if !yield(t.snapshot(d), nil) {
+			for s := range t.snapshots(deltas) {
+				if !yield(s, nil) {
 					return
 				}
 			}

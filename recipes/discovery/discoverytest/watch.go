@@ -120,6 +120,7 @@ func testEveryRevision(t *testing.T, h *harness) {
 	link := clienttest.NewLink()
 	c := h.NewClient(client.Config{Dialer: link.Dial})
 	h.Put("api/a", value)
+	h.Put("api/z", value)
 	w := h.watch(c)
 	w.step()
 	restore := link.Down()
@@ -135,7 +136,7 @@ func testEveryRevision(t *testing.T, h *harness) {
 		s := w.step()
 		got = append(got, fmt.Sprintf("%s +%s -%s %v", idsOf(s.Instances), idsOf(s.Joined), idsOf(s.Lost), s.Resynced))
 	}
-	require.Equal(t, []string{" + -a false", "a +a - false", "a b +b - false", "a + -b false"}, got)
+	require.Equal(t, []string{"z + -a false", "a z +a - false", "a b z +b - false", "a z + -b false"}, got)
 }
 
 // What happens while the watcher is cut off is compacted before it can see it. etcd's
