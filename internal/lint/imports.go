@@ -240,6 +240,7 @@ var Rules = map[string]Rule{
 	"internal/bubble":   {Own: []string{"internal/testrun"}},
 	"internal/exported": {External: []string{testify}},
 	"internal/gateway":  {},
+	"internal/inmemory": {Own: []string{"client", "server"}, External: []string{grpc, testify}},
 	"internal/certtest": {},
 	"internal/lint":     {},
 	"internal/testrun":  {},

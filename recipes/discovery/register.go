@@ -94,6 +94,9 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if in.Addr == "" {
 		return nil, fmt.Errorf("register %s: Addr is empty: %w", r.Key(), client.ErrInvalid)
 	}
+	if o.session != nil && o.session.Err() != nil { // before the wait for health
+		return nil, fmt.Errorf("register %s: %w", r.Key(), o.session.Err())
+	}
 	rec, err := recordOf(in, r.by)
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)

@@ -241,24 +241,23 @@ func (r *running[M]) work(ctx context.Context, item string) error {
 		opts = append(opts, lock.WithSession(m.session))
 	}
 	l := lock.New(m.client, lockName(m.group, item), opts...)
-	for n := 0; ; n++ {
+	for ctx.Err() == nil {
 		var held *lock.Held
-		err := retry.Loop(ctx, r.trouble, func() (err error) {
-			held, err = l.Acquire(ctx)
-			return err
+		err := retry.While(ctx, func(err error) bool { return errors.Is(err, lock.ErrLost) }, func() error {
+			return retry.Loop(ctx, r.trouble, func() (err error) {
+				held, err = l.Acquire(ctx)
+				return err
+			})
 		})
 		if err == nil {
-			n = 0
 			if err := r.serve(ctx, &Share{item, held}); err != nil {
 				return err
 			}
-		} else if ctx.Err() == nil && !errors.Is(err, lock.ErrLost) {
+		} else if ctx.Err() == nil {
 			return fmt.Errorf("share %q of group %q: %w", item, m.group, err)
 		}
-		if !retry.Pause(ctx, n) {
-			return nil
-		}
 	}
+	return nil
 }
 
 // lockName returns the name of an item's lock. Items whose names are reserved for other

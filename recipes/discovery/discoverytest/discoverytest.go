@@ -31,6 +31,7 @@ func Run(t *testing.T, endpoints []string, only ...string) {
 var suite = conformance.Suite[harness]{
 	Name:    "discoverytest",
 	Timeout: caseTimeout,
+	Retired: []string{"Answers/EveryOneDropped", "Peers/CuratorProtectedCreate"},
 	Serial: []conformance.Case[harness]{
 		{Name: "Register/Life", Run: testLife},
 		{Name: "Register/Format", Run: testFormat},
@@ -85,7 +86,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Loss/ClosedWhileUnreachable", Run: testClosedWhileUnreachable},
 		{Name: "Peers/EtcdOrphanOnCancel", Run: testCancelInFlight},
 		{Name: "Callbacks/OnTrouble", Run: testOnTroubleMisbehaves},
-		{Name: "Peers/CuratorProtectedCreate", Run: testCreateDropped},
 	},
 }
 

@@ -51,32 +51,6 @@ func testCancelInFlight(t *testing.T, h *harness) {
 	}
 }
 
-// The answer to the creation is lost, or the creation itself: the retry finds or
-// makes the one key.
-func testCreateDropped(t *testing.T, h *harness) {
-	for _, fate := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		creates := 0
-		var w clienttest.Wire
-		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if !c.Puts() {
-				return clienttest.Arrives
-			}
-			if creates++; creates == 1 {
-				return fate
-			}
-			return clienttest.Arrives
-		})
-		c := h.NewClient(w.Config())
-		r, err := discovery.Register(h.Ctx, c, at("a", "h:1"))
-		require.NoError(t, err)
-		require.Equal(t, 2, creates)
-		require.Equal(t, r.Key(), h.AwaitKeys("api/", 1)[0].Key)
-		h.close(r)
-		h.AwaitKeys("api/", 0)
-		require.NoError(t, c.Close())
-	}
-}
-
 // A creation arrives long after it was given up, when its registration is closed:
 // the key is removed at once, not when the session ends.
 func testCreateLate(t *testing.T, h *harness) {

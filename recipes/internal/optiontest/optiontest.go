@@ -80,7 +80,8 @@ func (g Generator[C]) Draw(r *rand.Rand, config *C) (names []string) {
 }
 
 // Complete fails unless g has exactly the options of the packages in dirs. An option is an exported function whose
-// result's type name ends in "Option", or an exported type with a method whose name starts with "apply".
+// result's type name ends in "Option" or is an interface of such types, or an exported type with a method whose name
+// starts with "apply".
 func (g Generator[C]) Complete(t require.TestingT, dirs ...string) {
 	found := make(map[string]bool)
 	for _, dir := range dirs {
@@ -105,7 +106,7 @@ func optionName(f *ast.FuncDecl) string {
 	switch results := f.Type.Results; {
 	case f.Recv != nil && strings.HasPrefix(f.Name.Name, "apply"):
 		return strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*")
-	case f.Recv == nil && results.NumFields() == 1 && strings.HasSuffix(types.ExprString(results.List[0].Type), "Option"):
+	case f.Recv == nil && results.NumFields() == 1 && strings.HasSuffix(strings.TrimSuffix(types.ExprString(results.List[0].Type), "}"), "Option"):
 		return f.Name.Name
 	}
 	return ""

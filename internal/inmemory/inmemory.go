@@ -1,0 +1,83 @@
+// Package inmemory starts a member whose connections are in memory, so that a test can run it in a
+// testing/synctest bubble.
+package inmemory
+
+import (
+	"context"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/server"
+)
+
+const bufferSize = 8 << 10
+
+// Member is a cluster of one. It ends with the test.
+type Member struct {
+	t        *testing.T
+	listener *bufconn.Listener
+}
+
+// Start returns a member that is ready.
+func Start(t *testing.T) *Member {
+	m := &Member{t, bufconn.Listen(bufferSize)}
+	s, err := server.Start(t.Context(), server.Config{
+		DataDir: t.TempDir(), HeartbeatInterval: 200 * time.Millisecond,
+		AdvertiseClientURLs: []string{"http://member.invalid:2379"}, AdvertisePeerURLs: []string{"http://member.invalid:2380"},
+		Sockets: server.Sockets{Client: m.listener, Peer: bufconn.Listen(bufferSize)},
+	})
+	require.NoError(t, err)
+	t.Cleanup(s.Kill)
+	select {
+	case <-s.Ready():
+	case <-s.Done():
+		require.NoError(t, s.Err())
+	}
+	return m
+}
+
+// Client returns a new client, which is closed with the test.
+func (m *Member) Client() *client.Client {
+	c, _ := m.CuttableClient()
+	return c
+}
+
+// CuttableClient is Client with a function that breaks the client's connections, and refuses new ones for d.
+func (m *Member) CuttableClient() (c *client.Client, cut func(d time.Duration)) {
+	var mu sync.Mutex // protects conns and downUntil
+	var conns []net.Conn
+	var downUntil time.Time
+	c, err := client.New(client.Config{Endpoints: []string{"member.invalid:2379"}, Dialer: func(ctx context.Context, _ string) (net.Conn, error) {
+		conn, err := m.listener.DialContext(ctx)
+		if err != nil {
+			return nil, err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Now().Before(downUntil) {
+			_ = conn.Close()
+			return nil, net.ErrClosed
+		}
+		conns = append(conns, conn)
+		return conn, nil
+	}})
+	require.NoError(m.t, err)
+	m.t.Cleanup(func() { _ = c.Close() })
+	return c, func(d time.Duration) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, conn := range conns {
+			_ = conn.Close()
+		}
+		conns, downUntil = nil, time.Now().Add(d)
+	}
+}
+
+// Elapse lets d pass on the bubble's clock, which advances only while the member and its clients are idle.
+func (m *Member) Elapse(d time.Duration) { time.Sleep(d) }
