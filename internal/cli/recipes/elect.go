@@ -78,7 +78,7 @@ func newElectCommand(a *app) *cobra.Command {
 	f := c.Flags()
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the leadership at most (no limit)")
 	f.BoolVar(&o.again, "again", false, "when the leadership ends before the command, campaign and run it again")
-	f.StringVar(&o.identity, "identity", "", "name of the candidate; after a restart it takes its former place at once")
+	f.StringVar(&o.identity, "identity", "", "name of the candidate; a restart leads again at once, beside a predecessor that is only cut off")
 	f.IntVar(&o.priority, "priority", 0, "candidates with a higher priority lead next")
 	f.BoolVar(&o.preempt, "preempt", false, "ask a leader of lower priority to step down")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long others wait for the leadership after this command was cut off")
