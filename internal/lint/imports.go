@@ -172,7 +172,7 @@ var Rules = map[string]Rule{
 	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/cache"}, External: []string{etcdAPI, protobuf, testify}},
 
 	"recipes/barrier":             {Own: []string{"client", "recipes/fence", "recipes/internal/retry", "recipes/internal/naming"}},
-	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/conformance/fault", "internal/testrun", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
+	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/testrun", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
 	"recipes/counter":             {Own: []string{"client", "recipes/internal/retry"}},
 	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/counter"}, External: []string{etcdAPI, testify}},
 

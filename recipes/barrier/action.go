@@ -43,10 +43,10 @@ type stage struct {
 
 // claim makes one of our members the one that runs the action, if we have one that
 // takes part. Otherwise it is up to another process, which sees the same.
-func (r *room) claim(v *view) (done bool, err error) {
+func (r *room) claim(ctx context.Context, v *view) (done bool, err error) {
 	next := *v.rec
 	var more []client.Compare
-	if next.Acting = v.rec.Acting; next.Acting == nil {
+	if next.Acting == nil {
 		next.Acting = &acting{trip: trip{At: v.at, Members: v.places(r.gathering())}}
 		more = r.complete(v)
 	}
@@ -55,7 +55,7 @@ func (r *room) claim(v *view) (done bool, err error) {
 		return true, nil
 	}
 	next.Acting = &acting{By: m.id, trip: next.Acting.trip}
-	if done, err = r.decide(r.ctx, v, &next, append(more, m.isOurs())); done {
+	if done, err = r.decide(ctx, v, &next, append(more, m.isOurs())); done {
 		now, _ := r.now()
 		r.perform(&now)
 	}
@@ -88,26 +88,31 @@ func (r *room) perform(v *view) {
 	}
 	ctx, end := context.WithCancelCause(fence.NewContext(m.ctx, r.name, fence.Token(v.rev)))
 	r.stage = &stage{rev: v.rev, end: end}
-	go r.run(ctx, m, v)
+	if err := r.spawn(func() { r.run(ctx, m, v) }); err != nil {
+		end(err)
+	}
 }
 
 // run runs the action, and ends the phase accordingly, unless somebody else has it
 // by now.
 func (r *room) run(ctx context.Context, m *member, v *view) {
 	t := v.rec.Acting.trip
-	err := callback.Run(func() error { return m.act(ctx, &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), room: r, rev: v.rev}) })
+	trip := &Trip{Arrival: newArrival(m, v.rec, v.rev, &t), room: r, rev: v.rev}
+	// An action that hangs must not keep the client from closing.
+	err := callback.Within(r.ctx, func(context.Context) error { return m.act(ctx, trip) })
+	if err != nil && m.ctx.Err() != nil {
+		return // it was interrupted, and has not failed: another member runs it once this one is gone
+	}
 	next := v.next(&t)
 	if err != nil {
 		failed := *v.rec
 		failed.Acting, failed.Broken = nil, &broken{Reason: naming.Truncate(err.Error(), reasonBytesMax), Action: true}
 		next = &failed
 	}
-	for n := 0; r.ctx.Err() == nil; n++ {
+	// All members wait for this, so even a refusal is retried. The only error is the end of the room or its client.
+	_ = retry.Always(r.ctx, nil, func() error {
 		_, err := r.decide(r.ctx, v, next, []client.Compare{m.isOurs()}, client.OpDelete(r.keys.arrivals, client.Prefix()))
-		if err == nil {
-			break // decided, by us or somebody else
-		}
-		retry.Pause(r.ctx, n) // also if it is refused, as by a store that is full: all wait for it
-	}
+		return err
+	})
 	r.settle(nil)
 }

@@ -20,7 +20,7 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 }
 
 // Join makes the caller a member. If the barrier already has all its parties, Join waits until one leaves or is lost.
-// From then on every generation waits for this member.
+// It also waits for an action that is running. From then on every generation waits for this member.
 //
 // ctx applies only to the wait. Errors are those of [Double.Enter].
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
@@ -60,7 +60,7 @@ func (p *Party) Context() context.Context { return p.ctx }
 //
 // Errors include ctx's error, [ErrBroken] if a member was lost or the action failed, [ErrLost] if this member was lost,
 // [ErrLeft] if another goroutine calls Leave, and [ErrBusy] if another goroutine is in Await. [client.ErrUncertain]
-// means that the generation ended, but this process fell so far behind that its member list is no longer available.
+// without ctx's error means that the generation ended, but this process fell so far behind that its member list is no longer available.
 func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	select {
 	case p.turn <- struct{}{}:
@@ -107,8 +107,8 @@ func (p *Party) await(ctx context.Context) (Arrival, error) {
 			return newArrival(m, &rec, w.then.rev, t), nil
 		case t != nil, !p.sent:
 			continue // it was complete without us: the next one, then
-		case w.then.rec.Phase == w.phase+1:
-			return Arrival{}, m.passed(w)
+		case w.then.rec.outcome(w.phase) == abandoned:
+			return Arrival{}, m.room.wasReset(w.phase)
 		}
 		return Arrival{}, fmt.Errorf("generation %d has ended and its member list is no longer available: %w", w.phase, client.ErrUncertain)
 	}

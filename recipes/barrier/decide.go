@@ -2,6 +2,9 @@ package barrier
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -18,6 +21,9 @@ const (
 	reasonDeleted = "its state was deleted"
 )
 
+// txn starts a transaction for the room's cluster: a restored or re-created one uses the same revisions again.
+func (r *room) txn() *client.Txn { return r.client.Txn().InEpoch(r.epoch) }
+
 // look reads the barrier: in one transaction, so at one revision, and always the
 // same few operations, however many members there are. With roster it reads the
 // first to arrive as well.
@@ -29,7 +35,7 @@ func (r *room) look(ctx context.Context, roster bool) (view, error) {
 	}
 	var res *client.TxnResult
 	err := retry.Do(ctx, func() (err error) {
-		res, err = r.client.Txn().Then(ops...).Commit(ctx)
+		res, err = r.txn().Then(ops...).Commit(ctx)
 		return err
 	})
 	if err != nil {
@@ -37,7 +43,7 @@ func (r *room) look(ctx context.Context, roster bool) (view, error) {
 	}
 	v := view{at: res.Revision}
 	if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
-		if v.rec, err = decodeRecord(r.name, kvs[0].Value); err != nil {
+		if v.rec, err = recordOf(r.name, kvs[0]); err != nil {
 			return view{}, err
 		}
 		v.rev = kvs[0].ModRevision
@@ -96,7 +102,7 @@ func (r *room) gathering() string {
 func (r *room) lookForActor(ctx context.Context, v *view) error {
 	return retry.Do(ctx, func() error {
 		res, err := r.client.Get(ctx, r.keys.members+v.rec.Acting.By, client.CountOnly())
-		v.actor = err == nil && res.Count > 0
+		v.actorGone = err == nil && res.Count == 0
 		return err
 	})
 }
@@ -106,41 +112,58 @@ func (r *room) lookForActor(ctx context.Context, v *view) error {
 // are changes of the record that have its last revision as a condition, so one
 // of them counts, and which one makes no difference.
 func (r *room) settle(v *view) {
-	err := retry.Loop(r.ctx, nil, func() error {
+	if err := r.takeSteps(r.ctx, v); err != nil {
+		r.refuse(err)
+	}
+}
+
+func (r *room) takeSteps(ctx context.Context, v *view) error {
+	return retry.Loop(ctx, nil, func() error {
 		for {
-			done, err := r.tryStep(v)
+			done, err := r.tryStep(ctx, v)
 			if v = nil; done || err != nil {
 				return err
 			}
 		}
 	})
-	if err != nil {
-		r.refuse(err)
-	}
 }
 
 // settleWithin is settle for a caller with a context. When that ends first, the
 // step is still taken: other members wait for it.
 func (r *room) settleWithin(ctx context.Context, v *view) {
-	if v.step() == stay && v.rec.Acting == nil {
-		return
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
+	if r.takeSteps(ctx, v) != nil {
+		r.settleLater()
 	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		r.settle(v)
-	}()
+}
+
+// settleLater has the room settle in the background.
+func (r *room) settleLater() {
 	select {
-	case <-done:
-	case <-ctx.Done():
+	case r.unsettled <- struct{}{}:
+	default:
+	}
+}
+
+// settleOnRequest serves settleLater until the room ends.
+func (r *room) settleOnRequest() {
+	for {
+		select {
+		case <-r.unsettled:
+			r.settle(nil)
+		case <-r.ctx.Done():
+			return
+		}
 	}
 }
 
 // tryStep takes the step that a view asks for. done is false when the barrier has
-// changed meanwhile, or it is not known whether the step was taken.
-func (r *room) tryStep(v *view) (done bool, err error) {
+// changed meanwhile, it is not known whether the step was taken, or another one follows.
+func (r *room) tryStep(ctx context.Context, v *view) (done bool, err error) {
 	if v == nil {
-		fresh, err := r.look(r.ctx, false)
+		fresh, err := r.look(ctx, false)
 		if err != nil {
 			return false, err
 		}
@@ -152,38 +175,69 @@ func (r *room) tryStep(v *view) (done bool, err error) {
 	if v.rec.Acting != nil {
 		r.perform(v)
 	}
-	what := v.step()
-	if v.hasRoster() && (what == advance || what == claim && v.rec.Acting == nil) {
-		fresh, err := r.look(r.ctx, true)
-		if err != nil {
+	if v.isComplete() && v.hasRoster() {
+		fresh, err := r.look(ctx, true)
+		if err != nil || fresh.rev != v.rev {
 			return false, err
 		}
-		v, what = &fresh, fresh.step()
+		v = &fresh
 	}
-	switch what {
+	if v.isComplete() && v.lost() > 0 {
+		if found, err := r.deleteOrphan(ctx); found || err != nil {
+			return false, err
+		}
+	}
+	switch v.step() {
 	case advance:
-		return r.advance(v)
+		return r.advance(ctx, v)
 	case claim:
-		return r.claim(v)
+		return r.claim(ctx, v)
 	case fall:
 		next := *v.rec
 		next.Broken = &broken{Reason: reasonLost}
-		return r.decide(r.ctx, v, &next, nil)
+		done, err = r.decide(ctx, v, &next, nil)
+		return done && v.present > 0, err // without members, no departure follows that would renew it
 	case renew:
-		return r.renew(r.ctx, v)
+		return r.renew(ctx, v)
 	case stay:
 	}
 	return true, nil
 }
 
+// deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would be
+// counted in place of a member that has not arrived.
+func (r *room) deleteOrphan(ctx context.Context) (found bool, err error) {
+	res, err := r.txn().Then(
+		client.OpGet(r.keys.members, client.Prefix(), client.KeysOnly()), client.OpGet(r.keys.arrivals, client.Prefix(), client.KeysOnly()),
+	).Commit(ctx)
+	if err != nil {
+		return false, err
+	}
+	present := make(map[string]bool)
+	for _, kv := range res.Results[0].Get.KVs {
+		present[strings.TrimPrefix(kv.Key, r.keys.members)] = true
+	}
+	for _, kv := range res.Results[1].Get.KVs {
+		if id := strings.TrimPrefix(kv.Key, r.keys.arrivals); !present[id] {
+			// Writing a counter invalidates every view that has counted the arrival: see complete.
+			_, err := r.txn().If(client.Exists(kv.Key)).Then(client.OpDelete(kv.Key), client.OpPut(r.keys.gaveUp, []byte(id))).Commit(ctx)
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // decide changes the record, if it is still that of the view and more holds.
 func (r *room) decide(ctx context.Context, v *view, next *record, more []client.Compare, ops ...client.Op) (done bool, err error) {
-	res, err := r.client.Txn().
+	res, err := r.txn().
 		If(append(more, client.ModRevision(r.keys.record).Equal(v.rev))...).
 		Then(append(ops, client.OpPut(r.keys.record, next.encode()))...).
 		Commit(ctx)
 	if err != nil || !res.Succeeded {
 		return false, err
+	}
+	if v.rev == 0 {
+		next.created = res.Revision
 	}
 	r.learn(view{rec: next, rev: res.Revision, at: res.Revision})
 	return true, nil
@@ -197,9 +251,9 @@ func (r *room) renew(ctx context.Context, v *view) (done bool, err error) {
 }
 
 // advance ends a phase in which all have arrived.
-func (r *room) advance(v *view) (done bool, err error) {
+func (r *room) advance(ctx context.Context, v *view) (done bool, err error) {
 	t := &trip{At: v.at, Members: v.places(r.gathering())}
-	return r.decide(r.ctx, v, v.next(t), r.complete(v), r.cleanup(v))
+	return r.decide(ctx, v, v.next(t), r.complete(v), r.cleanup(v))
 }
 
 // cleanup deletes what a phase leaves behind.
@@ -248,26 +302,39 @@ func (r *room) complete(v *view) []client.Compare {
 // It is done in two steps, so that the members hear that the barrier is broken before
 // they see that their keys are gone.
 func (r *room) reset(ctx context.Context) error {
-	phase, known := uint64(0), false
-	for done := false; !done; {
-		err := retry.Do(ctx, func() error {
+	var target *record // the record that the last attempt was to change
+	written := false
+	err := retry.Do(ctx, func() error {
+		for {
 			v, err := r.look(ctx, false)
-			if done = v.rec == nil || known && v.rec.Phase != phase; err != nil || done {
+			if err != nil || v.rec == nil || target != nil && v.rec.abandons(target) {
 				return err
 			}
-			phase, known = v.rec.Phase, true
-			if v.rec.Broken == nil || v.rec.Broken.Reason != reasonReset {
-				next := *v.rec
-				next.Broken, next.Acting = &broken{Reason: reasonReset}, nil
-				_, err = r.decide(ctx, &v, &next, nil)
-			} else {
-				_, err = r.decide(ctx, &v, v.fresh(v.rec.terms), nil, client.OpDelete(r.keys.all, client.Prefix()))
+			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(r.keys.all, client.Prefix())}
+			if target = v.rec; target.Broken == nil || target.Broken.Reason != reasonReset {
+				breaking := *target
+				breaking.Broken, breaking.Acting = &broken{Reason: reasonReset}, nil
+				next, ops = &breaking, nil
 			}
-			return err
-		})
-		if err != nil {
-			return err
+			done, err := r.decide(ctx, &v, next, nil, ops...)
+			if err != nil || done && next.Broken == nil {
+				return err
+			}
+			if done {
+				target, written = next, true
+			}
 		}
+	})
+	if written {
+		return markUncertain(err)
 	}
-	return nil
+	return err
+}
+
+// markUncertain adds client.ErrUncertain to the error of a call that has, or may have, taken effect.
+func markUncertain(err error) error {
+	if err == nil || errors.Is(err, client.ErrUncertain) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", client.ErrUncertain, err)
 }

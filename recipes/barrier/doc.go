@@ -27,11 +27,15 @@
 //   - Generations do not mix. A fast member that returns is not counted in the previous round, and keys left by one
 //     round do not open the next.
 //   - Every lost member is detected, even by members that never saw it, because the store counts how many joined.
-//   - The action runs after all members have arrived and before any continues. It runs once, unless its process dies.
+//   - The action runs after all members have arrived and before any continues. It runs once, unless its member is lost
+//     or leaves.
+//   - An arrival counts once, also when Await or Arrive is called again after a deadline.
+//   - A generation or phase that was broken or reset is never reported as completed. While release 0.2.0 or older also
+//     uses a phaser, [Phaser.AwaitAdvance] knows that only of the phase just before the current one.
 //   - [Arrival.Token] is a fencing token. It is the same for all members, and larger than that of every earlier
 //     generation.
 //   - A latch counts an id once, however often it is reported. The last count opens the latch in the same transaction.
-//     Counts outlive the processes that made them.
+//     Counts outlive the processes that made them. A latch that is deleted and made again starts without counts.
 //
 // # Failure handling
 //
@@ -46,7 +50,7 @@
 //   - A member dies or is cut off: it is lost when its lease expires, one TTL after the last renewal. Each change of
 //     the cluster's leader can add a full TTL.
 //   - The caller's context ends: the call returns at once. Enter and Join are undone in the background, which counts as
-//     a loss. Leave and Await still take effect, and can be called again.
+//     a loss. Leave still takes effect. Leave, Await and Arrive can be called again.
 //   - The action's process dies: another member runs the action again with a larger token, and the first run's
 //     transactions fail.
 //   - The action fails or panics: all members get ErrBroken and [ErrAction].

@@ -1,7 +1,9 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -17,7 +19,7 @@ import (
 type Double struct{ base }
 
 // NewDouble returns the named double barrier, for 1 to 4096 parties, without contacting the cluster. If an argument is
-// invalid, every call returns an error.
+// invalid, or is [WithAction], every call returns an error.
 func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Double {
 	return &Double{newBase(c, name, terms{Recipe: double, Parties: int64(parties)}, newOptions(options{}, opts))}
 }
@@ -99,8 +101,8 @@ func (in *Inside) Txn() *client.GuardedTxn {
 // Leave marks this member as finished, ends its context, and waits for all other members. A member that dies inside
 // counts as having left, except under the policy Break, where Leave returns [ErrBroken].
 //
-// ctx applies only to the wait; if it ends, the member still leaves, in the background. Call Leave again to keep
-// waiting.
+// ctx applies only to the wait; if it ends, Leave returns ctx's error with [client.ErrUncertain], and the member still
+// leaves, in the background. Call Leave again to keep waiting.
 func (in *Inside) Leave(ctx context.Context) (err error) {
 	span := reporter.Wait(ctx, in.member.room.client, in.member.room.name)
 	defer func() { span.End(err) }()
@@ -111,13 +113,17 @@ func (in *Inside) Leave(ctx context.Context) (err error) {
 		m.leaving = lost == nil
 		m.end(ErrLeft)
 		r.mu.Unlock()
-		go in.depart(lost)
+		if err := r.spawn(func() { in.depart(lost) }); err != nil {
+			m.forget() // the key goes with the session
+			in.err = fmt.Errorf("leave barrier %q: %w", r.name, cmp.Or(lost, err))
+			close(in.left)
+		}
 	})
 	select {
 	case <-in.left:
 		return in.err
 	case <-ctx.Done():
-		return fmt.Errorf("leave barrier %q: %w", in.member.room.name, retry.GaveUp(ctx, in.member.room.client))
+		return fmt.Errorf("leave barrier %q: %w", in.member.room.name, markUncertain(retry.GaveUp(ctx, in.member.room.client)))
 	}
 }
 
@@ -136,11 +142,17 @@ func (in *Inside) depart(lost error) {
 		err = m.await(r.session.Context(), w)
 	}
 	if err == nil {
+		err = r.verdict(w.then.rec, w.phase) // this process may have missed the record that broke it
+	}
+	if err == nil {
 		m.forget() // the key went with those of all
 		return
 	}
 	if lost := r.session.Err(); lost != nil {
 		err = &LostError{Name: r.name, Reason: lost, At: time.Now()}
+	}
+	if w.sent && errors.Is(err, ErrLost) {
+		err = markUncertain(err)
 	}
 	in.err = fmt.Errorf("leave barrier %q: %w", r.name, err)
 	m.remove(goodbye)

@@ -31,8 +31,11 @@ var (
 	ErrName = errors.New("invalid barrier name")
 	// ErrParties means that the number of parties is below 1 or, except for a latch, above 4096.
 	ErrParties = errors.New("invalid number of parties")
-	// ErrPolicy means that a phaser was given the policy Wait. It has no fixed number of slots to refill.
+	// ErrPolicy means that the loss policy does not exist, or that a phaser was given the policy Wait. It has no fixed
+	// number of slots to refill.
 	ErrPolicy = errors.New("invalid loss policy")
+	// ErrOption means that this kind of barrier does not support an option.
+	ErrOption = errors.New("unsupported option")
 	// ErrAction is a reason for ErrBroken: the action returned an error or panicked.
 	ErrAction = errors.New("barrier action failed")
 )

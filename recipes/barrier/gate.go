@@ -18,14 +18,20 @@ type Gate struct {
 	client  *client.Client
 	name    string
 	session *client.Session
-	err     error // what is wrong with the name; each call returns it
+	err     error // what is wrong with the arguments; each call returns it
 }
 
 // NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
 // the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
+//
+// A gate has no members, so [WithMember] and [WithOnLoss] have no effect. [WithAction] gives [ErrOption].
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
-	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
+	g := &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
+	if o.action != nil {
+		g.err = errNoAction(name)
+	}
+	return g
 }
 
 // Name returns the gate's name, which is its key.
@@ -77,33 +83,32 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
-	for open := false; !open; {
-		err := retry.Do(ctx, func() (err error) {
-			open, err = g.tryOpen(ctx)
-			return err
-		})
-		if err != nil {
-			return fmt.Errorf("open gate %q: %w", g.name, err)
-		}
+	if err := deleteOnce(ctx, g.client, g.name); err != nil {
+		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}
 	return nil
 }
 
-// tryOpen returns false when the gate was opened and closed meanwhile.
-func (g *Gate) tryOpen(ctx context.Context) (open bool, err error) {
-	kv, err := g.client.GetOne(ctx, g.name)
-	if errors.Is(err, client.ErrNotFound) {
-		return true, nil
+// deleteOnce deletes a key as it is now, and runs more in the same transaction. A request that is repeated or arrives
+// late spares a key that was made again since: the one that was meant is gone either way.
+func deleteOnce(ctx context.Context, c *client.Client, key string, more ...client.Op) error {
+	var epoch uint64
+	var kv client.KV
+	err := retry.Do(ctx, func() (err error) {
+		epoch = c.Epoch()
+		kv, err = c.GetOne(ctx, key)
+		return err
+	})
+	if missing := errors.Is(err, client.ErrNotFound); missing && len(more) == 0 {
+		return nil
+	} else if err != nil && !missing {
+		return err
 	}
-	if err != nil {
-		return false, err
-	}
-	// It names the key that was seen, so it can be repeated, and if it arrives late it does
-	// not open a gate that was closed since.
-	res, err := g.client.Txn().
-		If(client.CreateRevision(g.name).Equal(kv.CreateRevision)).
-		Then(client.OpDelete(g.name)).Commit(ctx)
-	return err == nil && res.Succeeded, err
+	return retry.Do(ctx, func() error {
+		_, err := c.Txn().InEpoch(epoch).
+			If(client.CreateRevision(key).Equal(kv.CreateRevision)).Then(client.OpDelete(key)).Then(more...).Commit(ctx)
+		return err
+	})
 }
 
 // Closed reports whether the gate is closed.
@@ -125,7 +130,7 @@ func (g *Gate) Wait(ctx context.Context) error {
 		return g.err
 	}
 	span := reporter.Wait(ctx, g.client, g.name)
-	err := awaitKey(ctx, g.client, g.name, client.EventDelete)
+	err := awaitKey(ctx, g.client, follow.Config{Key: g.name}, client.EventDelete)
 	span.End(err)
 	if err != nil {
 		return fmt.Errorf("wait at gate %q: %w", g.name, err)
@@ -135,12 +140,12 @@ func (g *Gate) Wait(ctx context.Context) error {
 
 // awaitKey returns when a key is there, or is not, as after an event of the given type;
 // or was at some moment since the call.
-func awaitKey(ctx context.Context, c *client.Client, key string, what client.EventType) error {
-	filter := client.WithoutPuts()
+func awaitKey(ctx context.Context, c *client.Client, conf follow.Config, what client.EventType) error {
+	conf.Watch = []client.WatchOption{client.WithoutPuts()}
 	if what == client.EventPut {
-		filter = client.WithoutDeletes()
+		conf.Watch = []client.WatchOption{client.WithoutDeletes()}
 	}
-	for u, err := range follow.Changes(ctx, c, follow.Config{Key: key, Watch: []client.WatchOption{filter}}) {
+	for u, err := range follow.Changes(ctx, c, conf) {
 		if err != nil || len(u.Events) > 0 || u.Reset && (len(u.KVs) > 0) == (what == client.EventPut) {
 			return err
 		}

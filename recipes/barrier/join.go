@@ -54,7 +54,7 @@ func (b *base) join(ctx context.Context, gather bool) (*member, *wait, error) {
 	}
 	result := make(chan joined) // unbuffered: either the caller takes it, or the goroutine sees that he left
 	a := &joiner{room: r, opts: &b.opts, gather: gather}
-	go func() {
+	err = r.spawn(func() {
 		defer r.leave()
 		j := a.join(ctx)
 		select {
@@ -65,7 +65,11 @@ func (b *base) join(ctx context.Context, gather bool) (*member, *wait, error) {
 				j.member.remove(giveUp)
 			}
 		}
-	}()
+	})
+	if err != nil {
+		r.leave()
+		return nil, nil, err
+	}
 	select {
 	case j := <-result:
 		if err = j.err; err == nil {
@@ -104,44 +108,43 @@ func (a *joiner) join(ctx context.Context) (j joined) {
 		defer func() { <-r.joining }()
 	}
 	err := retry.Loop(ctx, func(err error) { a.obstacle.Store(&err) }, func() error {
-		if j = a.try(ctx); errors.Is(j.err, ErrLost) {
+		err := retry.While(ctx, func(err error) bool { return errors.Is(err, errMoved) }, func() error {
+			for j = a.try(ctx, false); j.err == nil && j.member == nil; {
+				j = a.try(ctx, true)
+			}
+			return j.err
+		})
+		if errors.Is(j.err, ErrLost) {
 			return nil // however transient its reason
 		}
-		return j.err
+		return err
 	})
 	j.err = cmp.Or(err, j.err)
 	return j
 }
 
-// try is join until the first error.
-func (a *joiner) try(ctx context.Context) joined {
-	r, full := a.room, false
-	for n := 0; ; n++ {
-		if v, _ := r.now(); r.crowded.Load() || v.rec != nil && v.rec.inside() {
-			a.obstacle.Store(&ErrFull)
-		}
-		v, err := r.admit(ctx, full)
-		if err != nil {
-			return joined{err: err}
-		}
-		a.obstacle.Store(nil)
-		m := r.newMember(ctx, a.opts)
-		j, how := m.enter(ctx, v, a.gather)
-		if j.err == nil && j.member != nil {
-			return j
-		}
-		if full = j.err == nil; full {
-			a.obstacle.Store(&ErrFull)
-		}
-		m.end(ErrLeft)
-		m.remove(how)
-		if j.err != nil && !errors.Is(j.err, errMoved) {
-			return j
-		}
-		if j.err != nil && !retry.Pause(ctx, n) {
-			return joined{err: retry.Why(ctx)}
-		}
+// try makes one attempt. full says that the last one found no room; so does a result with neither a member nor an error.
+func (a *joiner) try(ctx context.Context, full bool) joined {
+	r := a.room
+	if v, _ := r.now(); full || r.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
+		a.obstacle.Store(&ErrFull)
 	}
+	v, err := r.admit(ctx, full)
+	if err != nil {
+		return joined{err: err}
+	}
+	a.obstacle.Store(nil)
+	m := r.newMember(ctx, a.opts)
+	j, how := m.enter(ctx, v, a.gather)
+	if j.member != nil {
+		return j
+	}
+	if j.err == nil {
+		a.obstacle.Store(&ErrFull)
+	}
+	m.end(ErrLeft)
+	m.remove(how)
+	return j
 }
 
 // take waits for a slot in a channel that counts them.
@@ -161,6 +164,7 @@ func (r *room) take(ctx context.Context, slots chan<- struct{}) error {
 // member has to go when it is not in.
 func (m *member) enter(ctx context.Context, v view, gather bool) (j joined, how going) {
 	r := m.room
+	m.first = v.rec.Phase
 	w := m.expect(v.rec.Phase)
 	after, err := m.come(v)
 	switch {
@@ -193,17 +197,31 @@ func (m *member) enter(ctx context.Context, v view, gather bool) (j joined, how 
 	}
 	switch t := w.trip(); {
 	case t == nil:
-		return joined{err: m.passed(w)}, goodbye
+		return joined{err: r.wasReset(w.phase)}, goodbye
 	case m.index(t) < 0:
 		return joined{}, goodbye
 	}
 	return joined{member: m, wait: w}, goodbye
 }
 
-// passed is the error of a member whose phase ended without a trip.
-func (m *member) passed(w *wait) error {
-	r := m.room
-	return &BrokenError{Name: r.name, Generation: generationOf(r.id.terms.Recipe, w.phase), Reason: reasonReset}
+// wasReset is the error for a phase that has ended without a trip.
+func (r *room) wasReset(phase uint64) error {
+	return &BrokenError{Name: r.name, Generation: generationOf(r.id.terms.Recipe, phase), Reason: reasonReset}
+}
+
+// errForgotten means that the record no longer says how a phase has ended.
+var errForgotten = fmt.Errorf("%w: the phase ended too long ago to tell whether it was completed", client.ErrUncertain)
+
+// verdict returns nil if a phase before that of rec was completed, and otherwise the error to report for it.
+func (r *room) verdict(rec *record, phase uint64) error {
+	switch rec.outcome(phase) {
+	case abandoned:
+		return r.wasReset(phase)
+	case forgotten:
+		return errForgotten
+	case completed:
+	}
+	return nil
 }
 
 // stopWaiting ends a wait that nobody needs, and returns why the member is lost, if it
@@ -228,14 +246,14 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 	}()
 	for {
 		v, changed := r.now()
-		if full || v.rev == 0 || v.rec.terms != r.id.terms {
+		if full || v.rev == 0 || v.rec.terms != r.id.terms || v.rec.Broken != nil {
 			var err error
 			if v, err = r.look(ctx, false); err != nil {
 				return view{}, err
 			}
 		}
 		switch {
-		case (v.rev == 0 || v.rec.terms != r.id.terms) && v.present == 0:
+		case (v.rev == 0 || v.rec.terms != r.id.terms || v.rec.Broken != nil) && v.present == 0:
 			if _, err := r.renew(ctx, &v); err != nil {
 				return view{}, err
 			}
@@ -244,6 +262,7 @@ func (r *room) admit(ctx context.Context, full bool) (view, error) {
 		case v.rec.terms != r.id.terms:
 			return view{}, &ConflictError{Name: r.name, Theirs: v.rec.terms.String(), Ours: r.id.terms.String()}
 		case v.rec.Broken != nil, v.rec.inside():
+		case v.rec.Acting != nil: // a newcomer could neither take over the action nor let the barrier be renewed
 		case full && v.present >= r.id.terms.Parties:
 		default:
 			return v, nil

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -55,6 +56,9 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 			return err
 		}
 		tx.Put(l.count, strconv.AppendInt(nil, int64(n), 10))
+		for _, op := range l.clearCounts() { // those of a latch whose target was deleted by hand
+			tx.Stage(op)
+		}
 		tx.AfterCommit(func(client.Revision) { made = true })
 		return nil
 	}, client.ExactlyOnce())
@@ -64,8 +68,28 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	return made, nil
 }
 
+func (l *Latch) clearCounts() []client.Op {
+	return []client.Op{client.OpDelete(l.done, client.Prefix()), client.OpDelete(l.downs), client.OpDelete(l.open)}
+}
+
+// Delete deletes the latch with its counts, so that Init can make it again, with any target. Waiters then wait for that
+// latch. It does nothing if the latch does not exist.
+func (l *Latch) Delete(ctx context.Context) error {
+	if l.err != nil {
+		return l.err
+	}
+	if err := deleteOnce(ctx, l.client, l.count, l.clearCounts()...); err != nil {
+		return fmt.Errorf("delete latch %q: %w", l.name, err)
+	}
+	return nil
+}
+
+// errLatchReplaced is why a count whose response was lost is not repeated.
+var errLatchReplaced = errors.New("the latch was reset or made again meanwhile")
+
 // CountDown counts id unless it was already counted, and returns how many counts remain; zero means that the latch is
-// open. It is idempotent, so call it again after ErrUncertain or a crash.
+// open. It is idempotent, so call it again after ErrUncertain or a crash. One call never counts both before and after a
+// reset.
 //
 // It returns [ErrName] if id is empty, contains "/" or is longer than 512 bytes, and [client.ErrNotFound] if the latch
 // does not exist.
@@ -76,34 +100,43 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
-	for again := true; again && err == nil; {
-		err = retry.Do(ctx, func() (err error) {
-			left, again, err = l.tryCountDown(ctx, id)
-			return err
-		})
-	}
+	var uncertain *latchState // the latch in which an earlier attempt may have counted
+	err = retry.Do(ctx, func() error {
+		for {
+			state, err := l.read(ctx)
+			if err != nil {
+				return err
+			}
+			if uncertain != nil && (state.era != uncertain.era || state.epoch != uncertain.epoch) {
+				return errLatchReplaced
+			}
+			var again bool
+			if left, again, err = l.tryCountDown(ctx, id, state); errors.Is(err, client.ErrUncertain) {
+				uncertain = &state
+			}
+			if !again {
+				return err
+			}
+		}
+	})
 	if err != nil {
 		return 0, fmt.Errorf("count down latch %q: %w", l.name, err)
 	}
 	return left, nil
 }
 
-// tryCountDown counts the id in the latch's present era. again says that the era has
+// tryCountDown counts the id in the era of state. again says that the era has
 // changed meanwhile.
 //
 // The last id opens the latch, in its own transaction, so there is no moment at which
 // all are counted and it is not open. No condition can count keys; but the version of a
 // key counts its changes, and the ids' keys are only made together with one.
-func (l *Latch) tryCountDown(ctx context.Context, id string) (left int, again bool, err error) {
-	state, err := l.read(ctx)
-	if err != nil {
-		return 0, false, err
-	}
+func (l *Latch) tryCountDown(ctx context.Context, id string, state latchState) (left int, again bool, err error) {
 	if state.open {
 		return 0, false, nil
 	}
 	last := client.OpTxn([]client.Compare{client.Version(l.downs).Equal(state.n - 1)}, []client.Op{client.OpPut(l.open, []byte(id))}, nil)
-	res, err := l.client.Txn().
+	res, err := l.client.Txn().InEpoch(state.epoch).
 		If(client.ModRevision(l.count).Equal(state.era)).
 		Then(client.OpTxn(
 			[]client.Compare{client.Missing(l.done + id)},
@@ -126,12 +159,25 @@ func (l *Latch) Wait(ctx context.Context) error {
 		return l.err
 	}
 	span := reporter.Wait(ctx, l.client, l.name)
-	err := awaitKey(ctx, l.client, l.open, client.EventPut)
+	err := awaitKey(ctx, l.client, follow.Config{Key: l.open, Read: l.readOpen}, client.EventPut)
 	span.End(err)
 	if err != nil {
 		return fmt.Errorf("wait for latch %q: %w", l.name, err)
 	}
 	return nil
+}
+
+// readOpen reads the key that says that the latch is open. That of a latch whose target was deleted does not count.
+func (l *Latch) readOpen(ctx context.Context) (*client.GetResult, error) {
+	res, err := l.client.Txn().If(client.Exists(l.count)).Then(client.OpGet(l.open)).Commit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	open := &client.GetResult{Revision: res.Revision}
+	if res.Succeeded {
+		open.KVs = res.Results[0].Get.KVs
+	}
+	return open, nil
 }
 
 // Left returns how many counts remain; zero means that the latch is open. It returns [client.ErrNotFound] if the latch
@@ -162,10 +208,9 @@ func (l *Latch) Reset(ctx context.Context) error {
 		// That the era is another one means that it was this request, executed after all,
 		// or somebody else's: the latch was reset. So it may be repeated, and come late.
 		err = retry.Do(ctx, func() error {
-			_, err := l.client.Txn().
+			_, err := l.client.Txn().InEpoch(state.epoch).
 				If(client.ModRevision(l.count).Equal(state.era)).
-				Then(client.OpPut(l.count, strconv.AppendInt(nil, state.n, 10)), client.OpDelete(l.done, client.Prefix()),
-					client.OpDelete(l.downs), client.OpDelete(l.open)).
+				Then(client.OpPut(l.count, strconv.AppendInt(nil, state.n, 10))).Then(l.clearCounts()...).
 				Commit(ctx)
 			return err
 		})
@@ -180,6 +225,7 @@ func (l *Latch) Reset(ctx context.Context) error {
 type latchState struct {
 	n, counts int64
 	era       client.Revision
+	epoch     uint64 // of the client
 	open      bool
 }
 
@@ -191,6 +237,7 @@ func (s *latchState) left() int {
 }
 
 func (l *Latch) read(ctx context.Context) (latchState, error) {
+	epoch := l.client.Epoch()
 	res, err := l.client.Txn().Then(client.OpGet(l.count), client.OpGet(l.downs), client.OpGet(l.open, client.CountOnly())).Commit(ctx)
 	if err != nil {
 		return latchState{}, err
@@ -203,7 +250,7 @@ func (l *Latch) read(ctx context.Context) (latchState, error) {
 	if err != nil || n < 1 {
 		return latchState{}, &ConflictError{Name: l.name, Theirs: "unrecognized data", Ours: "a latch"}
 	}
-	s := latchState{n: n, era: kvs[0].ModRevision, open: res.Results[2].Get.Count > 0}
+	s := latchState{n: n, era: kvs[0].ModRevision, epoch: epoch, open: res.Results[2].Get.Count > 0}
 	if downs := res.Results[1].Get.KVs; len(downs) > 0 {
 		s.counts = downs[0].Version
 	}

@@ -16,12 +16,13 @@ import (
 // member is one key of ours in a barrier, from before its creation until it is
 // known to be gone.
 type member struct {
-	room *room
-	id   string // "<lease>.<n>"; never used for another member
-	key  string // proves that the member is there
-	mark string // the key of its arrival in the present phase
-	name string
-	act  Action // nil when the barrier has none
+	room  *room
+	id    string // "<lease>.<n>"; never used for another member
+	key   string // proves that the member is there
+	mark  string // the key of its arrival in the present phase
+	name  string
+	act   Action // nil when the barrier has none
+	first uint64 // the phase in which it joined
 
 	ctx context.Context // ends when the member is lost, leaves, or its barrier breaks
 	end context.CancelCauseFunc
@@ -38,6 +39,7 @@ type member struct {
 // one's context has ended.
 type wait struct {
 	phase uint64
+	sent  bool          // an arrival was or may have been written; belongs to the goroutine that arrives
 	over  chan struct{} // closed when the next two are final
 	then  view          // the first record that was seen of a later phase
 	err   error         // the phase is broken, or the member lost
@@ -99,7 +101,7 @@ func (m *member) loseLocked(reason error) {
 func (m *member) observeLocked() {
 	r := m.room
 	rec := r.seen.rec
-	if rec == nil {
+	if rec == nil || m.token != 0 && m.token < rec.created {
 		if m.token != 0 && m.token < r.seen.at {
 			m.loseLocked(&BrokenError{Name: r.name, Reason: reasonDeleted})
 		}
@@ -153,6 +155,9 @@ func (m *member) come(v view) (view, error) {
 	err := r.client.Update(ctx, func(tx *client.Tx) error {
 		if runs++; runs > 1 {
 			return errMoved
+		}
+		if r.client.Epoch() != r.epoch {
+			return client.ErrClusterChanged
 		}
 		tx.If(client.ModRevision(r.keys.record).Equal(v.rev))
 		tx.Put(m.key, m.badge(), client.WithLease(r.session.ID()))
@@ -224,7 +229,7 @@ func (m *member) arrive(ctx context.Context, w *wait) (arrived bool, err error) 
 		return err
 	})
 	if err != nil && ctx.Err() != nil {
-		go m.room.settle(nil) // the arrival may have been applied, and completed the phase
+		m.room.settleLater() // the arrival may have been applied, and completed the phase
 	}
 	return arrived, cmp.Or(lost, err)
 }
@@ -236,11 +241,12 @@ func (m *member) tryArrive(ctx context.Context, w *wait) (bool, error) {
 	if v.rec == nil || v.rec.Phase != w.phase || v.rec.Broken != nil {
 		return false, nil // the watch has told us, or is about to
 	}
-	res, err := r.client.Txn().
+	res, err := r.txn().
 		If(client.ModRevision(r.keys.record).Equal(v.rev), m.isOurs()).
 		Then(append([]client.Op{client.OpPut(m.mark, m.badge(), client.WithLease(r.session.ID()))}, r.counts()...)...).
 		Else(client.OpGet(m.key, client.CountOnly())).
 		Commit(ctx)
+	w.sent = w.sent || errors.Is(err, client.ErrUncertain) || err == nil && res.Succeeded
 	switch {
 	case errors.Is(err, client.ErrLeaseNotFound):
 		return false, &LostError{Name: r.name, Reason: client.ErrSessionRevoked, At: time.Now()}
@@ -297,15 +303,13 @@ func (m *member) remove(how going) {
 		counter = r.keys.gaveUp
 	}
 	ctx := r.session.Context()
-	for n := 0; ; n++ {
-		_, err := r.client.Txn().
+	_ = retry.Always(ctx, nil, func() error { // fails only with the session
+		_, err := r.txn().
 			If(client.CreateRevision(m.key).Equal(token)).
 			Then(client.OpDelete(m.key), client.OpDelete(m.mark), client.OpPut(counter, []byte(m.id))).
 			Commit(ctx)
-		if err == nil || !retry.Pause(ctx, n) {
-			return
-		}
-	}
+		return err
+	})
 }
 
 // depart removes the member in the background, once, and waits for that. A goroutine
@@ -315,10 +319,14 @@ func (m *member) depart(ctx context.Context, once *sync.Once, gone chan struct{}
 	m.loseLocked(ErrLeft) // no effect on one that was lost
 	m.room.mu.Unlock()
 	once.Do(func() {
-		go func() {
+		err := m.room.spawn(func() {
 			defer close(gone)
 			m.remove(goodbye)
-		}()
+		})
+		if err != nil { // the key goes with the session
+			m.forget()
+			close(gone)
+		}
 	})
 	select {
 	case <-gone:

@@ -46,6 +46,7 @@ func WithOnLoss(p LossPolicy) Option { return func(o *options) { o.onLoss = p } 
 
 // WithAction makes one member of a cyclic barrier run a after all have arrived and before any continues. All members
 // must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
+// Other kinds of barrier refuse the option with [ErrOption].
 //
 // The action runs once per generation, unless its process dies or loses its session. Another member then runs it again.
 // The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
@@ -85,10 +86,20 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	if t.Recipe == phaser && t.OnLoss == Wait {
 		b.err = fmt.Errorf("phaser %q: %w: %s; use Break or Shrink", name, ErrPolicy, t.OnLoss)
 	}
+	if t.OnLoss > Shrink {
+		b.err = fmt.Errorf("barrier %q: %w: %d; use Break, Wait or Shrink", name, ErrPolicy, t.OnLoss)
+	}
+	if t.Recipe != cyclic && t.Action {
+		b.err = errNoAction(name)
+	}
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		b.err = err
 	}
 	return b
+}
+
+func errNoAction(name string) error {
+	return fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
 }
 
 // Name returns the barrier's name.
@@ -113,7 +124,8 @@ func (b *base) enter(ctx context.Context) (*room, error) {
 }
 
 // Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
-// broken barrier resets itself when all its members have left.
+// broken barrier resets itself when all its members have left. After [client.ErrUncertain] a generation may have
+// been ended, and another call ends the next one too.
 func (b *base) Reset(ctx context.Context) error {
 	r, err := b.enter(ctx)
 	if err != nil {

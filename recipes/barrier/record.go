@@ -3,6 +3,7 @@ package barrier
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -72,6 +73,45 @@ type record struct {
 	Trip   *trip   `json:"trip,omitempty"`   // the end of the phase before; nil if it was broken or reset
 	Acting *acting `json:"acting,omitempty"` // the phase is complete, and its action runs
 	Broken *broken `json:"broken,omitempty"` // the phase will never be complete
+	// Abandoned has the latest phases that ended without being complete, in order. Release 0.2.0 and older drop it when
+	// they write the record.
+	Abandoned []uint64 `json:"abandoned,omitempty"`
+
+	created client.Revision // of the key: a record that was deleted and made again is another barrier
+}
+
+// abandonedMax bounds record.Abandoned.
+const abandonedMax = 32
+
+// outcome is how a phase has ended.
+type outcome uint8
+
+const (
+	completed outcome = iota
+	abandoned
+	forgotten // too many phases were abandoned since
+)
+
+// outcome returns how a phase before the record's has ended.
+func (r *record) outcome(phase uint64) outcome {
+	switch {
+	case slices.Contains(r.Abandoned, phase), r.Phase == phase+1 && r.Trip == nil:
+		return abandoned
+	case len(r.Abandoned) == abandonedMax && phase < r.Abandoned[0]:
+		return forgotten
+	}
+	return completed
+}
+
+// abandons reports whether the phase of an earlier record has ended without being completed.
+func (r *record) abandons(earlier *record) bool {
+	return r.created != earlier.created || r.Phase > earlier.Phase && (earlier.Broken != nil || r.outcome(earlier.Phase) != completed)
+}
+
+// abandonedWith returns Abandoned with one more phase.
+func (r *record) abandonedWith(phase uint64) []uint64 {
+	list := append(slices.Clone(r.Abandoned), phase)
+	return list[max(0, len(list)-abandonedMax):]
 }
 
 // trip is a complete phase.
@@ -131,6 +171,15 @@ func decodeRecord(name string, b []byte) (*record, error) {
 	return &r, nil
 }
 
+// recordOf decodes the record's key.
+func recordOf(name string, kv client.KV) (*record, error) {
+	r, err := decodeRecord(name, kv.Value)
+	if err == nil {
+		r.created = kv.CreateRevision
+	}
+	return r, err
+}
+
 // view is what one read, at one revision, says of a barrier.
 type view struct {
 	rec *record
@@ -140,7 +189,7 @@ type view struct {
 	came, left int64 // versions of the counters: how many members came, and how many left by themselves
 	present    int64 // members that are there
 	arrived    int64 // those of them that have arrived in this phase
-	actor      bool  // the member that runs the action is there
+	actorGone  bool  // the member that runs the action was looked for, and is not there
 
 	roster []client.KV // the first to arrive, in order; only where it was asked for
 }
@@ -185,7 +234,7 @@ func (v *view) step() step {
 		return renew
 	case r.Broken != nil:
 		return stay
-	case r.Acting != nil && !v.actor:
+	case r.Acting != nil && v.actorGone:
 		return claim
 	case r.Acting != nil:
 		return stay
@@ -199,6 +248,12 @@ func (v *view) step() step {
 		return claim
 	}
 	return advance
+}
+
+// isComplete says that all have arrived, and the record does not say so yet.
+func (v *view) isComplete() bool {
+	what := v.step()
+	return what == advance || what == claim && v.rec.Acting == nil
 }
 
 // stale says that the phase can not go on from here without its members.
@@ -232,14 +287,14 @@ type badge struct {
 
 // next returns the record after the present phase's end.
 func (v *view) next(t *trip) *record {
-	return &record{terms: v.rec.terms, Phase: v.rec.Phase + 1, Trip: t}
+	return &record{terms: v.rec.terms, Phase: v.rec.Phase + 1, Trip: t, Abandoned: v.rec.Abandoned, created: v.rec.created}
 }
 
 // fresh returns the record of a phase that begins with nobody.
 func (v *view) fresh(t terms) *record {
 	next := &record{terms: t}
 	if v.rec != nil {
-		next.Phase = v.rec.Phase + 1
+		next.Phase, next.Abandoned, next.created = v.rec.Phase+1, v.rec.abandonedWith(v.rec.Phase), v.rec.created
 	}
 	if t.Recipe == double && next.Phase%2 == 1 {
 		next.Phase++

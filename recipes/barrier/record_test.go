@@ -73,7 +73,7 @@ func TestStep(t *testing.T) {
 		{"lost from a phaser that breaks", phases(Break), 2, 0, 1, 1, false, fall},
 		{"deregistered", phases(Break), 2, 1, 1, 1, false, advance},
 	} {
-		v := view{rec: &tt.rec, rev: 7, came: tt.came, left: tt.left, present: tt.present, arrived: tt.arrived, actor: tt.actor}
+		v := view{rec: &tt.rec, rev: 7, came: tt.came, left: tt.left, present: tt.present, arrived: tt.arrived, actorGone: !tt.actor}
 		require.Equal(t, tt.want, v.step(), tt.name)
 	}
 	require.Equal(t, stay, (&view{}).step(), "there is no record")
@@ -90,6 +90,23 @@ func TestFresh(t *testing.T) {
 		require.Equal(t, tt.want, v.fresh(tt.terms).Phase)
 	}
 	require.Zero(t, (&view{}).fresh(d).Phase)
+}
+
+// The record remembers the latest abandoned phases, and says so when it cannot tell.
+func TestOutcomeOfEarlierPhases(t *testing.T) {
+	v := view{rec: &record{terms: terms{Recipe: phaser}}}
+	for range abandonedMax + 1 { // even phases are completed
+		v.rec = v.next(&trip{})
+		v.rec = v.fresh(v.rec.terms)
+	}
+	for phase := range v.rec.Phase {
+		want := []outcome{completed, abandoned}[phase%2]
+		if phase < 3 {
+			want = forgotten
+		}
+		require.Equal(t, want, v.rec.outcome(phase), phase)
+	}
+	require.Equal(t, abandoned, (&record{Phase: 4}).outcome(3), "as release 0.2.0 writes it")
 }
 
 func TestRecord(t *testing.T) {

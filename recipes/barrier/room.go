@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -45,10 +46,13 @@ type room struct {
 	session *client.Session
 	name    string // without the client's namespace
 	keys    keys
+	epoch   uint64 // of the client; the session ends with it
 
 	ctx   context.Context // ends with the session, or when the room is closed
 	end   context.CancelCauseFunc
 	ready chan struct{} // closed when the record was read for the first time, or can not be
+
+	unsettled chan struct{} // capacity 1: a step may be due, and no caller is taking it
 
 	// Waiters take turns, so that their cost does not grow with their number.
 	admitting chan struct{} // capacity 1: held in admit
@@ -97,7 +101,10 @@ func openRoom(ctx context.Context, c *client.Client, s *client.Session, name str
 	if r == nil {
 		r = newRoom(c, id, name)
 		rooms.all[id] = r
-		go r.follow()
+		if err := r.spawn(r.follow); err != nil {
+			r.end(err)
+			r.open()
+		}
 	}
 	r.refs++
 	if r.idle != nil {
@@ -119,9 +126,9 @@ func openRoom(ctx context.Context, c *client.Client, s *client.Session, name str
 
 func newRoom(c *client.Client, id roomID, name string) *room {
 	r := &room{
-		id: id, client: c, session: id.session, name: name, keys: keysOf(name),
+		id: id, client: c, session: id.session, name: name, keys: keysOf(name), epoch: c.Epoch(),
 		ready: make(chan struct{}), changed: make(chan struct{}), members: make(map[string]*member),
-		admitting: make(chan struct{}, 1),
+		admitting: make(chan struct{}, 1), unsettled: make(chan struct{}, 1),
 	}
 	if id.terms.Parties > 0 {
 		r.joining = make(chan struct{}, id.terms.Parties)
@@ -160,6 +167,15 @@ func (r *room) leave() {
 			r.fail(context.Canceled)
 		}
 	})
+}
+
+// spawn runs f on a goroutine that the session's client waits for when it is closed. f must return when the session ends.
+// If that client is closed already, spawn returns the loss of the members and does not call f.
+func (r *room) spawn(f func()) error {
+	if err := r.session.Client().Go(func(context.Context) { f() }); err != nil {
+		return &LostError{Name: r.name, Reason: cmp.Or(r.session.Err(), err), At: time.Now()}
+	}
+	return nil
 }
 
 // fail closes the room, and ends all who are in it for the reason.
@@ -213,8 +229,9 @@ func (r *room) learn(v view) {
 
 // follow watches the record for as long as there is a room.
 func (r *room) follow() {
-	var watched sync.WaitGroup
-	defer watched.Wait()
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	workers.Go(r.settleOnRequest)
 	var v view
 	conf := follow.Config{Key: r.keys.record, Read: func(ctx context.Context) (_ *client.GetResult, err error) {
 		v, err = r.look(ctx, false)
@@ -226,7 +243,7 @@ func (r *room) follow() {
 		r.settle(&v)
 		r.open()
 		at := v.at
-		watched.Go(func() { r.mind(at) })
+		workers.Go(func() { r.mind(at) })
 	})
 	for u, err := range follow.Held(r.ctx, r.client, conf, nil) {
 		if err == nil {
@@ -269,7 +286,7 @@ func (r *room) observeAll(events []client.Event) (err error) {
 	for _, ev := range events {
 		rec := (*record)(nil)
 		if ev.Type == client.EventPut {
-			if rec, err = decodeRecord(r.name, ev.KV.Value); err != nil {
+			if rec, err = recordOf(r.name, ev.KV); err != nil {
 				return err
 			}
 		}

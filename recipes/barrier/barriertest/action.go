@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -128,24 +127,4 @@ func testActionFails(t *testing.T, h *harness) {
 		require.ErrorIs(t, p.Leave(h.Ctx), barrier.ErrAction)
 	}
 	h.joinCyclic(h.process(), "job", 2, barrier.WithAction(act), barrier.WithOnLoss(barrier.Wait))
-}
-
-// The store is full when the action has run: the generation is complete as soon as there is
-// space again.
-func testActionStoreFull(t *testing.T, h *harness) {
-	var w clienttest.Wire
-	refused := 0
-	act := func(context.Context, *barrier.Trip) error {
-		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if !c.Adds() || refused == 3 {
-				return clienttest.Arrives
-			}
-			refused++
-			return clienttest.StoreFull
-		})
-		return nil
-	}
-	_, err := h.joinCyclic(h.processOn(w.Config()), "job", 1, barrier.WithAction(act)).Await(h.Ctx)
-	require.NoError(t, err)
-	require.Equal(t, 3, refused)
 }

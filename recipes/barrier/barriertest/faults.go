@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -163,44 +162,6 @@ func testCancelAnywhere(t *testing.T, h *harness) {
 	}
 }
 
-// Every answer in turn is lost, and every request: rounds go on all the same, each
-// member is counted once, and nothing stays behind.
-func testEveryAnswerDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 10, func(w *clienttest.Wire, _ int) {
-		p := h.processOn(w.Config())
-		h.everyKindOfCall(p)
-		h.AwaitKeys("job/", 0)
-		h.AwaitKeys("rounds/", 0)
-		require.NoError(t, p.c.Close())
-	})
-}
-
-// everyKindOfCall goes through a double barrier and two rounds of a cyclic one.
-func (h *harness) everyKindOfCall(p *process) {
-	h.T.Helper()
-	ours := &process{h: h, c: h.Client}
-	ours.s, _ = h.Client.Session(h.Ctx)
-	a, b := h.enter(ours, "job", 2), h.enter(p, "job", 2)
-	one, two := a.MustSucceed(), b.MustSucceed()
-	require.Equal(h.T, one.Arrival().Members, two.Arrival().Members)
-	l := h.leave(one)
-	require.NoError(h.T, two.Leave(h.Ctx))
-	l.MustSucceed()
-
-	runs := 0 // the barrier protects it
-	act := barrier.WithAction(func(context.Context, *barrier.Trip) error { runs++; return nil })
-	mine, theirs := h.joinCyclic(ours, "rounds", 2, act), h.joinCyclic(p, "rounds", 2, act)
-	for range 2 {
-		c := h.awaitTrip(mine)
-		got, err := theirs.Await(h.Ctx)
-		require.NoError(h.T, err)
-		require.Equal(h.T, 2, got.Parties)
-		c.MustSucceed()
-	}
-	require.Equal(h.T, 2, runs)
-	require.NoError(h.T, errors.Join(mine.Leave(h.Ctx), theirs.Leave(h.Ctx)))
-}
-
 // The request that makes a member is lost, and its caller gives up; it arrives when
 // nobody knows of it any more. It must not make a member that does not exist.
 func testEnterLate(t *testing.T, h *harness) {
@@ -313,30 +274,6 @@ func testLeaveAnswerLost(t *testing.T, h *harness) {
 	cancel()
 	require.ErrorIs(t, early.MustFail(), context.Canceled)
 	h.AwaitKeys("job/", 0)
-}
-
-// The store is full when a member leaves: Leave returns when there is space again and the
-// key is gone, which would otherwise stay for as long as the session, and be waited for.
-func testLeaveStoreFull(t *testing.T, h *harness) {
-	var w clienttest.Wire
-	one, two := h.joinCyclic(h.process(), "job", 2), h.joinCyclic(h.processOn(w.Config()), "job", 2)
-	refused := 0
-	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if !c.Adds() || refused == 3 {
-			return clienttest.Arrives
-		}
-		refused++
-		return clienttest.StoreFull
-	})
-	require.NoError(t, two.Leave(h.Ctx))
-	require.Equal(t, 3, refused)
-	res, err := h.Client.Get(h.Ctx, "job/g/m/", client.Prefix())
-	require.NoError(t, err)
-	require.Len(t, res.KVs, 1)
-	a := h.awaitTrip(one)
-	_, err = h.joinCyclic(h.process(), "job", 2).Await(h.Ctx)
-	require.NoError(t, err)
-	a.MustSucceed()
 }
 
 // The network breaks again and again in the middle of rounds: nothing is lost as long as

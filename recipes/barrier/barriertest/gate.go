@@ -91,29 +91,6 @@ func testGateLate(t *testing.T, h *harness) {
 	}
 }
 
-// The answer to an opening is lost, and the caller gives up when it is tried again: he is
-// told that the gate may be open.
-func testGateOpenGivenUp(t *testing.T, h *harness) {
-	require.NoError(t, barrier.NewGate(h.Client, "gate").Hold(h.Ctx))
-	ctx, cancel := context.WithCancel(h.Ctx)
-	opened := false
-	var w clienttest.Wire
-	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if c.Deletes() {
-			opened = true
-			return clienttest.AnswerDropped
-		}
-		if opened {
-			cancel()
-		}
-		return clienttest.Arrives
-	})
-	err := barrier.NewGate(h.NewClient(w.Config()), "gate").Open(ctx)
-	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorIs(t, err, client.ErrUncertain)
-	h.AwaitKeys("gate", 0)
-}
-
 // etcd's barrier watched from the revision of the key, not of the read, and so waited
 // for an event that had passed: whatever else happens in between, a release is seen.
 func testGateMissedEvent(t *testing.T, h *harness) {

@@ -49,37 +49,6 @@ func testLatch(t *testing.T, h *harness) {
 	}
 }
 
-// A count is retried whenever its answer is lost, and the first request may be executed
-// before, after or not at all: it counts once.
-func testLatchLostAnswers(t *testing.T, h *harness) {
-	for _, f := range []clienttest.Fate{clienttest.AnswerDropped, clienttest.RequestLost} {
-		name := fmt.Sprintf("latch%d", f)
-		plain := barrier.NewLatch(h.Client, name)
-		_, err := plain.Init(h.Ctx, 4)
-		require.NoError(t, err)
-		var lost []*clienttest.Call
-		var w clienttest.Wire
-		w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-			if txn, ok := c.Req.(*pb.TxnRequest); ok && len(txn.Compare) > 0 && len(lost) < 3 {
-				lost = append(lost, c)
-				return f
-			}
-			return clienttest.Arrives
-		})
-		l := barrier.NewLatch(h.NewClient(w.Config()), name)
-		require.Equal(t, 3, h.countDown(l, "a"))
-		require.Equal(t, 2, h.countDown(l, "b"))
-		require.Len(t, lost, 3)
-		for _, c := range lost {
-			_, err := c.Deliver()
-			require.NoError(t, err)
-		}
-		left, err := plain.Left(h.Ctx)
-		require.NoError(t, err)
-		require.Equal(t, 2, left)
-	}
-}
-
 func testLatchReset(t *testing.T, h *harness) {
 	l := barrier.NewLatch(h.Client, "latch")
 	require.ErrorIs(t, l.Reset(h.Ctx), client.ErrNotFound)

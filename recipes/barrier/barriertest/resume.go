@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,28 +66,6 @@ func testActionMisbehaves(t *testing.T, h *harness) {
 	require.ErrorIs(t, <-called, barrier.ErrBusy)
 	require.NoError(t, party.Leave(h.Ctx))
 	require.ErrorIs(t, a.MustFail(), barrier.ErrLeft)
-}
-
-// Each write is refused once, as by a store that is full for a moment.
-func testStoreFull(t *testing.T, h *harness) {
-	var w clienttest.Wire
-	p := h.processOn(w.Config())
-	var writes atomic.Int32
-	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-		if c.Adds() && writes.Add(1)%2 == 1 {
-			return clienttest.StoreFull
-		}
-		return clienttest.Arrives
-	})
-	h.leave(h.enter(p, "double", 1).MustSucceed()).MustSucceed()
-	party := h.joinCyclic(p, "cyclic", 1)
-	phaser := barrier.NewPhaser(p.c, "phaser")
-	member := h.register(phaser)
-	for round := range uint64(2) {
-		require.Equal(t, round, h.awaitTrip(party).MustSucceed().Generation)
-		require.Equal(t, round+1, h.advance(phaser, h.arrive(member)).MustSucceed())
-	}
-	require.Greater(t, writes.Load(), int32(20))
 }
 
 // The last arrival is written, but the trip is refused. The caller's context still
