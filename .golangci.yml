@@ -1,4 +1,4 @@
-# For code written since the released commit, tests included: `.ci/run lint`.
+# For code written since 0.1.0, tests included: `.ci/run lint`.
 version: "2"
 
 run:

@@ -21,7 +21,7 @@ type Status struct {
 	ClusterID uint64
 	MemberID  uint64
 	Leader    uint64 // the member that it considers the leader; zero for none
-	Version   string
+	Version   string // of etcd, or of etcd's API on Latchkey
 	Learner   bool
 	Revision  Revision
 	Term      uint64 // raft term
@@ -30,6 +30,11 @@ type Status struct {
 	Size      int64  // database size in bytes
 	SizeInUse int64  // bytes of Size that are in use
 	Errors    []string
+
+	// LatchkeyVersion is the release that the member runs, and ClusterVersion the highest version of commands and formats
+	// that all members support. Both are zero on etcd, before Latchkey 0.3.0, and behind a proxy that drops metadata.
+	LatchkeyVersion string
+	ClusterVersion  int
 }
 
 // Members lists the members of the cluster. The read is linearizable.

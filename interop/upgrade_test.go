@@ -16,24 +16,25 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
 // program is the path of a build of latchkey.
 type program string
 
-// eachRelease runs a test for every released build, together with the current one.
-func eachRelease(t *testing.T, test func(t *testing.T, released, current program)) {
+// eachRelease runs a test for every earlier release, together with the current build.
+func eachRelease(t *testing.T, test func(t *testing.T, r release.Release, released, current program)) {
 	current, err := harness.Build(t.Context(), harness.ToolLatchkey)
 	require.NoError(t, err)
-	for _, commit := range harness.Releases {
-		t.Run(commit, func(t *testing.T) {
-			released, err := harness.BuildRelease(t.Context(), commit)
+	for _, r := range release.Earlier {
+		t.Run(r.Version, func(t *testing.T) {
+			released, err := harness.BuildRelease(t.Context(), r.Commit)
 			if errors.Is(err, harness.ErrNoHistory) {
 				t.Skip(err)
 			}
 			require.NoError(t, err)
-			test(t, program(released), program(current))
+			test(t, r, program(released), program(current))
 		})
 	}
 }
@@ -213,8 +214,9 @@ func catchUpBySnapshot(t *testing.T, p program, c *harness.Cluster, i int) {
 // A cluster is upgraded member by member under load. While it is mixed, either build leads, is killed, and sends its
 // checkpoint to the other, and an upgraded member is rolled back.
 func TestRollingUpgrade(t *testing.T) {
-	eachRelease(t, func(t *testing.T, released, current program) {
+	eachRelease(t, func(t *testing.T, r release.Release, released, current program) {
 		c := released.start(t, harness.Config{Members: 3})
+		raised := fmt.Sprintf("from=%d to=%d", r.ClusterVersion, release.Current.ClusterVersion) // in "cluster version raised"
 		released.writeBacklog(t, c)
 		load := startUpgradeLoad(t, c)
 		load.progress(t)
@@ -231,12 +233,15 @@ func TestRollingUpgrade(t *testing.T) {
 		released.replace(t, c.Members[0]) // the leader, with the WAL and the checkpoint that the current build wrote
 		load.progress(t)
 		current.replace(t, c.Members[0])
-		require.NotContains(t, c.Members[1].Output(), "cluster version raised")
+		require.NotContains(t, c.Members[1].Output(), raised)
+		versions := current.run(t, c, "version", "--cluster")
+		require.Contains(t, versions, fmt.Sprintf("%s: latchkey unknown,", c.Members[2].ClientURL))
+		require.Regexp(t, fmt.Sprintf(`%s: latchkey %s\S*, cluster version %d\n`, c.Members[1].ClientURL, release.Current.Version, r.ClusterVersion), versions)
 		lead(t, current, c, 2)
 		load.progress(t)
 
 		current.replace(t, c.Members[2])
-		for !strings.Contains(c.Members[2].Output(), "cluster version raised") {
+		for !strings.Contains(c.Members[2].Output(), raised) {
 			load.progress(t)
 		}
 		for _, m := range c.Members {
@@ -249,7 +254,7 @@ func TestRollingUpgrade(t *testing.T) {
 		late := c.Members[0]
 		require.NoError(t, late.Terminate(testContext(t)))
 		late.SetBinary(string(released))
-		require.ErrorContains(t, late.Start(testContext(t)), "format version 2", "a late rollback is refused by name")
+		require.ErrorContains(t, late.Start(testContext(t)), fmt.Sprint("format version ", release.Current.ClusterVersion), "a late rollback is refused by name")
 
 		// The way back is a snapshot that the current build restores.
 		dir := t.TempDir()
@@ -259,10 +264,10 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// With --max-cluster-version=1 the released build still starts on the directory of a member that was alone.
+// With --max-cluster-version an earlier release still starts on the directory of a member that was alone.
 func TestRollbackOfAPinnedCluster(t *testing.T) {
-	eachRelease(t, func(t *testing.T, released, current program) {
-		c := current.start(t, harness.Config{Env: []string{"LATCHKEY_MAX_CLUSTER_VERSION=1"}})
+	eachRelease(t, func(t *testing.T, r release.Release, released, current program) {
+		c := current.start(t, harness.Config{Env: []string{fmt.Sprint("LATCHKEY_MAX_CLUSTER_VERSION=", r.ClusterVersion)}})
 		furnish(t, connect(t, c))
 		want := survey(t, connect(t, c))
 		released.replace(t, c.Members[0])
@@ -271,7 +276,7 @@ func TestRollbackOfAPinnedCluster(t *testing.T) {
 }
 
 func TestDataOfReleasedBuildsOpens(t *testing.T) {
-	eachRelease(t, func(t *testing.T, released, current program) {
+	eachRelease(t, func(t *testing.T, _ release.Release, released, current program) {
 		c := released.start(t, harness.Config{})
 		old := connect(t, c)
 		furnish(t, old)

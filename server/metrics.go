@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server/internal/secure"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
@@ -65,6 +66,7 @@ func (m *metrics) leases(events []state.LeaseEvent) {
 
 // collect reports the values of one scrape.
 func (s *server) collect(e web.Emitter) {
+	e.Gauge("latchkey_build_info", "The version of Latchkey that the member runs.", 1, "version", release.Version)
 	e.Gauge("latchkey_joined", "Whether the member has joined its cluster since it started, and serves clients.", flag(s.Joined()))
 	e.Gauge("etcd_server_has_leader", "Whether the member knows a leader.", flag(webNode{s}.HasLeader()))
 	e.Gauge("etcd_server_version", "The version of etcd that is served.", 1, "server_version", etcdVersion)
@@ -116,7 +118,8 @@ func (s *server) collectRaft(e web.Emitter) {
 	e.Counter("etcd_server_proposals_failed_total", "Requests that failed with an unknown outcome.", float64(raft.Failed))
 	e.Counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", float64(s.metrics.slow.Load()))
 	e.Gauge("etcd_server_id", "The member's id.", 1, "server_id", hex(s.identity.MemberID))
-	e.Gauge("etcd_cluster_version", "The cluster's version.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
+	e.Gauge("etcd_cluster_version", "The version of etcd that the cluster serves.", 1, "cluster_version", strings.TrimSuffix(clusterVersion, ".0"))
+	e.Gauge("latchkey_cluster_version", "The cluster version: the highest that all members support.", float64(s.cluster.Version()))
 	e.Gauge("latchkey_raft_term", "The term.", float64(s.node.Term()))
 	e.Counter("latchkey_checkpoints_installed_total", "Snapshots from the leader that were installed.", float64(s.installed.Load()))
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
@@ -36,6 +37,7 @@ func (s *server) Status() rpc.Status {
 		Leader: s.node.Leader(), Term: s.node.Term(), Applied: s.store.Applied(),
 		FileBytes: total, LiveBytes: s.store.LiveBytes(), QuotaBytes: s.cfg.QuotaBytes,
 		EtcdVersion: etcdVersion, DataVersion: storageVersion, Learner: s.cluster.Learner(),
+		LatchkeyVersion: release.Version, ClusterVersion: s.ClusterVersion(),
 	}
 	s.store.With(func(m *state.Machine) {
 		st.Alarms, st.Downgrade = m.Alarms(), m.Downgrade()

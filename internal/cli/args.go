@@ -33,6 +33,9 @@ func commandLine(root *cobra.Command, args []string) ([]string, error) {
 		return append([]string{"server"}, args...), nil
 	}
 	// A command that connects to nothing ignores these flags, so that they can be part of a shell alias.
+	if slices.Equal(rest, []string{"version"}) {
+		return rest, nil
+	}
 	target, _, _ := root.Find(rest) // an unknown command is reported when it runs
 	var line []string
 	for _, f := range flags {

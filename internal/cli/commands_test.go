@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -142,6 +143,9 @@ func TestClusterCommands(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
 	require.Contains(t, sh.must("", "status"), ", leader, ")
+	require.Regexp(t, ", "+release.Current.Version+`, \d\n`, sh.must("", "status"))
+	require.Regexp(t, "\nmember .*: latchkey "+release.Current.Version+`, cluster version \d\n`, sh.must("", "version", "--cluster"))
+	require.NotContains(t, sh.must("", "version"), "member")
 	require.Contains(t, sh.must("", "status", "--cluster", "--output=table"), "ENDPOINT")
 	require.Contains(t, sh.must("", "member", "list"), ", started, m0, ")
 

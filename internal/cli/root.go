@@ -47,18 +47,7 @@ func newRoot(a *cmdutil.App) *cobra.Command {
 	root.SetOut(a.Out)
 	root.SetErr(a.ErrOut)
 	root.SetFlagErrorFunc(cmdutil.FlagError)
-	root.AddCommand(newVersionCommand(a))
 	root.AddCommand(slices.Concat(daemon.Commands(a), kv.Commands(a), recipes.Commands(a), admin.Commands(a))...)
 	groupCommands(root)
 	return root
-}
-
-func newVersionCommand(a *cmdutil.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "version",
-		Short:   "print the version",
-		Example: "  latchkey version",
-		Args:    cmdutil.Exactly(),
-		RunE:    func(*cobra.Command, []string) error { return cmdutil.PrintVersion(a.Out) },
-	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/release"
 )
 
 // runApp runs a command line that needs no member.
@@ -103,9 +104,9 @@ func TestHelpAndVersion(t *testing.T) {
 		{"server --help", "--initial-cluster-token=TEXT"},
 		{"server -h", "--initial-cluster-token=TEXT"},
 		{"help server", "--initial-cluster-token=TEXT"},
-		{"version", "latchkey " + cmdutil.Version},
+		{"version", "latchkey " + release.Version},
 		{"--version", "etcd Version: " + cmdutil.EtcdVersion + "\n"},
-		{"-version", "Latchkey Version: " + cmdutil.Version + "\n"},
+		{"-version", "Latchkey Version: " + release.Version + "\n"},
 		{"server --version", "etcd Version: " + cmdutil.EtcdVersion + "\n"},
 	}
 	for _, tt := range tests {

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-go/latchkey/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -99,7 +100,7 @@ func (a *app) runMember(ctx context.Context, log *slog.Logger, o Options) error 
 	log.LogAttrs(ctx, slog.LevelInfo, "member started", summary(o.Config, s.ID(), s.Cluster())...)
 	select {
 	case <-s.Ready():
-		announce(ctx, log, "ready to serve client requests", slog.String("version", cmdutil.Version))
+		announce(ctx, log, "ready to serve client requests", slog.String("version", release.Version))
 		if err := a.notify(notifyReady); err != nil {
 			log.Warn("systemd does not know that the member is ready", "err", err)
 		}
@@ -143,7 +144,7 @@ func summary(c server.Config, id uint64, cluster string) []slog.Attr {
 	urls := func(given []string, otherwise string) string { return or(strings.Join(given, ","), otherwise) }
 	name := or(c.Name, "default")
 	return []slog.Attr{
-		slog.String("version", cmdutil.Version),
+		slog.String("version", release.Version),
 		slog.String("name", name),
 		slog.String("id", strconv.FormatUint(id, 16)),
 		slog.String("data-dir", or(c.DataDir, name+".latchkey")),

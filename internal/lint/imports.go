@@ -133,7 +133,7 @@ var Rules = map[string]Rule{
 	},
 	"server": {
 		Own: []string{
-			"api/v3lockpb", "api/v3electionpb", "client", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
+			"api/v3lockpb", "api/v3electionpb", "client", "internal/release", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
 			"server/internal/contention", "server/internal/disk", "server/internal/datadir", "server/internal/listener", "api/latchkey/v1",
 			"server/internal/cluster", "server/internal/endpoint", "server/internal/maintenance", "server/internal/node",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
@@ -223,14 +223,14 @@ var Rules = map[string]Rule{
 		Own:      []string{"internal/cli/admin", "internal/cli/child", "internal/cli/cmdutil", "internal/cli/kv", "internal/cli/recipes", "internal/daemon"},
 		External: []string{cobra, pflag},
 	},
-	"internal/cli/cmdutil": {Own: []string{"client"}, External: []string{grpc, cobra, pflag, "golang.org/x/term", "golang.org/x/text"}},
+	"internal/cli/cmdutil": {Own: []string{"client", "internal/release"}, External: []string{grpc, cobra, pflag, "golang.org/x/term", "golang.org/x/text"}},
 	"internal/cli/child":   {Own: []string{"internal/cli/cmdutil"}, External: []string{sys}},
 	"internal/cli/kv":      {Own: []string{"api/latchkey/v1", "client", "internal/cli/child", "internal/cli/cmdutil"}, External: []string{grpc, cobra, pflag}},
 	"internal/cli/clitest": {Own: []string{"internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify", sys}},
 	"internal/cli/recipes": {Own: []string{"client", "internal/cli/child", "internal/cli/cmdutil", "recipes/..."}, External: []string{cobra, pflag}},
-	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "server"}, External: []string{cobra, pflag}},
+	"internal/cli/admin":   {Own: []string{"client", "console", "internal/cli/cmdutil", "internal/demo", "internal/release", "server"}, External: []string{cobra, pflag}},
 	"internal/daemon": {
-		Own:      []string{"api/latchkey/v1", "client", "internal/cli/cmdutil", "internal/gateway", "server"},
+		Own:      []string{"api/latchkey/v1", "client", "internal/cli/cmdutil", "internal/gateway", "internal/release", "server"},
 		External: []string{grpc, cobra, yaml, otel, otelgrpc},
 	},
 	"examples/...":       {Own: []string{"client", "examples/internal/cluster", "recipes/...", "server", "server/servertest"}},
@@ -243,6 +243,7 @@ var Rules = map[string]Rule{
 	"internal/inmemory": {Own: []string{"client", "server"}, External: []string{grpc, testify}},
 	"internal/certtest": {},
 	"internal/lint":     {},
+	"internal/release":  {},
 	"internal/testrun":  {},
 }
 

@@ -1,6 +1,6 @@
 // Command common runs etcd's own black-box suite, package tests/common of etcd
 // 3.7.3, with latchkey in the place of the etcd binary and stock etcdctl and
-// etcdutl, and the same suite with etcd itself. It writes a table of both to
+// etcdutl, and the same suite with etcd itself. It writes a summary to
 // docs/etcd-common.md and fails if a test that passes with etcd does not pass
 // with latchkey.
 //
@@ -11,5 +11,5 @@
 //	go run . -reuse etcd      the same, with etcd's results from the log of the last run
 //	go run . -servers latchkey -run 'TestAuth|TestMember'
 //
-// A run of one server or of some tests leaves the table as it is.
+// A run of one server or of some tests leaves the page as it is.
 package main

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -122,55 +123,29 @@ func (r Results) Summary(server string) string {
 	return fmt.Sprintf("%s: %d passed, %d failed, %d skipped", server, r.count(pass), r.count(fail), r.count(skip))
 }
 
-// table renders the results for docs/: a row for each top-level test with the
-// number of its subtests that passed, failed and were skipped.
-func table(results map[string]Results) []byte {
+// page renders the results for docs/: the totals, and the tests whose outcome differs between the servers.
+func page(results map[string]Results) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# etcd's own suite, against latchkey\n\n")
-	fmt.Fprintf(&b, "Package `tests/common` of etcd %s, with `etcdctl` and `etcdutl` of that version. A row is a test with its\n", suiteVersion)
-	fmt.Fprintf(&b, "subtests, counted as passed, failed and skipped. Made by `make etcd-common` on %s, %d cores.\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU())
-	servers := slices.Sorted(maps.Keys(results))
-	for _, s := range servers {
-		fmt.Fprintf(&b, "- %s\n", results[s].Summary(s))
+	etcd, ours := results["etcd"], results["latchkey"]
+	fmt.Fprintf(&b, "# etcd's own test suite\n\n")
+	fmt.Fprintf(&b, "`make etcd-common` runs package `tests/common` of etcd %s against both servers, with `etcdctl` and `etcdutl` of that version.\n", suiteVersion)
+	fmt.Fprintf(&b, "It covers keys, transactions, watches, leases, users, members and maintenance, with and without TLS.\n")
+	fmt.Fprintf(&b, "It wrote this page on %s, on %d cores. Subtests count as tests.\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU())
+	b.WriteString("| Server | Passed | Failed | Skipped by the suite |\n|---|---|---|---|\n")
+	for _, server := range slices.Sorted(maps.Keys(results)) {
+		r := results[server]
+		fmt.Fprintf(&b, "| %s | %d | %d | %d |\n", server, r.count(pass), r.count(fail), r.count(skip))
 	}
-	b.WriteString("\n| test |")
-	for _, s := range servers {
-		fmt.Fprintf(&b, " %s |", s)
+	all := maps.Clone(etcd)
+	maps.Copy(all, ours)
+	differing := slices.DeleteFunc(all.Names(), func(name string) bool { return etcd[name] == ours[name] })
+	if len(differing) == 0 {
+		b.WriteString("\nEvery test has the same outcome on both.\n")
+		return b.Bytes()
 	}
-	b.WriteString("\n|---|" + strings.Repeat("---|", len(servers)) + "\n")
-	tests := make(map[string]bool)
-	for _, r := range results {
-		for name := range r {
-			top, _, _ := strings.Cut(name, "/")
-			tests[top] = true
-		}
-	}
-	for _, top := range slices.Sorted(maps.Keys(tests)) {
-		fmt.Fprintf(&b, "| %s |", top)
-		for _, s := range servers {
-			fmt.Fprintf(&b, " %s |", results[s].row(top))
-		}
-		b.WriteByte('\n')
+	b.WriteString("\n| Test | etcd | latchkey |\n|---|---|---|\n")
+	for _, name := range differing {
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", name, cmp.Or(etcd[name], "not run"), cmp.Or(ours[name], "not run"))
 	}
 	return b.Bytes()
-}
-
-// row tells how a test and its subtests ended.
-func (r Results) row(top string) string {
-	own := make(Results)
-	for name, outcome := range r {
-		if name == top || strings.HasPrefix(name, top+"/") {
-			own[name] = outcome
-		}
-	}
-	if len(own) == 0 {
-		return "-"
-	}
-	var parts []string
-	for _, outcome := range []string{pass, fail, skip} {
-		if n := own.count(outcome); n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, outcome))
-		}
-	}
-	return strings.Join(parts, ", ")
 }

@@ -9,9 +9,6 @@ import (
 	"path/filepath"
 )
 
-// Releases are the commits whose members and data the current build must work with, oldest first.
-var Releases = []string{"7e1e5af"}
-
 // ErrNoHistory says that the checkout lacks a commit, as a shallow clone or a source archive does.
 var ErrNoHistory = errors.New("harness: the commit is not in the git history")
 

@@ -39,7 +39,7 @@
 //   - A function returns nil: the item stays with the member, idle.
 //   - A function fails or panics: Run releases all items and returns an error.
 //   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer]. A
-//     member of build 7e1e5af counts as having every item.
+//     member of 0.1.0 counts as having every item.
 //   - Only some members have WithEvenAssignment: all use the default assignment, and OnTrouble gets [ErrModesDiffer].
 //   - A member's metadata has another type: Members lists it in Invalid. Assignment is unaffected.
 //   - A share's key is deleted: the share is lost and acquired again.

@@ -20,19 +20,13 @@ func newStatusCommand(a *app) *cobra.Command {
 		Short: "print the status of each endpoint",
 		Long: `Print the status of each endpoint. One that does not respond is reported on standard error, and makes the exit code 1,
 as do two leaders or two cluster ids.
-With --cluster the endpoints are taken from the list of members.`,
+With --cluster the endpoints are taken from the list of members.
+VERSION is that of etcd's API. The last two columns are the member's Latchkey version and the cluster version.`,
 		Example: `  latchkey status
   latchkey status --cluster
   latchkey status --endpoints=10.0.0.1:2379,10.0.0.2:2379 --output=json`,
 		Args: cmdutil.Exactly(),
-		RunE: func(c *cobra.Command, _ []string) error {
-			if all {
-				if err := a.useMembers(c.Context()); err != nil {
-					return err
-				}
-			}
-			return a.WithClient(func(cl *client.Client) error { return a.status(c.Context(), cl) })
-		},
+		RunE: func(c *cobra.Command, _ []string) error { return a.printStatuses(c.Context(), all, statusAnswer) },
 	}
 	c.Flags().BoolVar(&all, "cluster", false, "ask all members, not only the endpoints given")
 	return a.AddGlobals(c)
@@ -53,7 +47,17 @@ func (a *app) useMembers(ctx context.Context) error {
 	})
 }
 
-func (a *app) status(ctx context.Context, cl *client.Client) error {
+// printStatuses asks the endpoints, or all members, for their status, and prints what format makes of the responses.
+func (a *app) printStatuses(ctx context.Context, all bool, format func([]client.Status) cmdutil.Answer) error {
+	if all {
+		if err := a.useMembers(ctx); err != nil {
+			return err
+		}
+	}
+	return a.WithClient(func(cl *client.Client) error { return a.status(ctx, cl, format) })
+}
+
+func (a *app) status(ctx context.Context, cl *client.Client, format func([]client.Status) cmdutil.Answer) error {
 	endpoints := a.Endpoints
 	statuses := make([]client.Status, len(endpoints))
 	errs := make([]error, len(endpoints))
@@ -71,7 +75,7 @@ func (a *app) status(ctx context.Context, cl *client.Client) error {
 		answered = append(answered, statuses[i])
 	}
 	if len(answered) > 0 {
-		if err := a.Print(statusAnswer(answered)); err != nil {
+		if err := a.Print(format(answered)); err != nil {
 			return err
 		}
 	}
@@ -123,16 +127,20 @@ func statusAnswer(statuses []client.Status) cmdutil.Answer {
 		Size      int64           `json:"size_bytes"`
 		SizeInUse int64           `json:"size_in_use_bytes"`
 		Errors    []string        `json:"errors"`
+		versionsJSON
 	}
 	object := []statusJSON{}
-	t := &cmdutil.Table{Header: []string{"ENDPOINT", "ID", "VERSION", "SIZE", "ROLE", "REVISION", "RAFT TERM", "RAFT INDEX", "APPLIED", "ERRORS"}}
+	t := &cmdutil.Table{Header: []string{ // scripts count the columns, so new ones go last
+		"ENDPOINT", "ID", "VERSION", "SIZE", "ROLE", "REVISION", "RAFT TERM", "RAFT INDEX", "APPLIED", "ERRORS", "LATCHKEY", "CLUSTER VERSION",
+	}}
 	for _, s := range statuses {
 		object = append(object, statusJSON{
 			s.Endpoint, cmdutil.HexID(s.ClusterID), cmdutil.HexID(s.MemberID), cmdutil.HexID(s.Leader), s.Version, s.Learner, s.Revision,
-			s.Term, s.Index, s.Applied, s.Size, s.SizeInUse, append([]string{}, s.Errors...),
+			s.Term, s.Index, s.Applied, s.Size, s.SizeInUse, append([]string{}, s.Errors...), versionsJSON{s.LatchkeyVersion, s.ClusterVersion},
 		})
+		own, cluster := versionsOf(s)
 		t.Add(s.Endpoint, cmdutil.HexID(s.MemberID).String(), s.Version, cmdutil.BytesOf(s.Size), roleOf(s), cmdutil.Decimal(s.Revision),
-			cmdutil.Decimal(s.Term), cmdutil.Decimal(s.Index), cmdutil.Decimal(s.Applied), strings.Join(s.Errors, "; "))
+			cmdutil.Decimal(s.Term), cmdutil.Decimal(s.Index), cmdutil.Decimal(s.Applied), strings.Join(s.Errors, "; "), own, cluster)
 	}
 	return cmdutil.Answer{Simple: t.Commas, Table: t, JSON: map[string]any{"members": object}}
 }

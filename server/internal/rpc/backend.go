@@ -93,6 +93,8 @@ type Status struct {
 	Alarms                   []state.Alarm
 	Downgrade                string // announced; empty for none
 	EtcdVersion, DataVersion string
+	LatchkeyVersion          string
+	ClusterVersion           int
 }
 
 // Limits bounds what one request may ask.

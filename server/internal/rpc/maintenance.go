@@ -3,9 +3,13 @@ package rpc
 import (
 	"context"
 	"io"
+	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -60,8 +64,10 @@ const emptyStoreBytes = 512
 
 // Status tells what this member knows of itself and of the leader; it asks
 // nobody and always answers.
-func (s *Maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (s *Maintenance) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.node.Status()
+	versions := metadata.Pairs(latchkeyv1.MemberVersion, st.LatchkeyVersion, latchkeyv1.ClusterVersion, strconv.Itoa(st.ClusterVersion))
+	_ = grpc.SetHeader(ctx, versions) // it fails only if an interceptor has sent the header already
 	inUse := st.LiveBytes + emptyStoreBytes
 	resp := &pb.StatusResponse{
 		Header:           newHeader(s.store),

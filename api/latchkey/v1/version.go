@@ -1,0 +1,10 @@
+package latchkeyv1
+
+// The header metadata keys in which a response to Status carries Latchkey's own versions; the response's fields have those
+// of etcd's API. They are absent on etcd, before Latchkey 0.3.0, and behind a proxy that drops metadata.
+const (
+	// MemberVersion is the release that the member runs, such as "0.3.0".
+	MemberVersion = "latchkey-version"
+	// ClusterVersion is the cluster version as the member has applied it, a decimal number.
+	ClusterVersion = "latchkey-cluster-version"
+)
