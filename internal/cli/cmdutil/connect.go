@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -80,6 +81,8 @@ func (a *App) Explain(err error) error {
 		return fmt.Errorf("%w: is a majority of the members running? (latchkey status --cluster)", err)
 	case errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "unhealthy cluster"):
 		return fmt.Errorf("%w: the change could cost the quorum; members count as healthy 5 s after they connect (latchkey health --cluster)", err)
+	case errors.Is(err, client.ErrUnavailable) && isHeld(err):
+		return fmt.Errorf("%w: the member may still be loading its data or waiting to join its cluster; see its log", err)
 	case errors.Is(err, client.ErrUnavailable) && isSecurity(err):
 		return fmt.Errorf("%w: check the TLS settings (https:// in --endpoints, --cacert, --cert, --key)", err)
 	case errors.As(err, &failed) && failed.Code == codes.DeadlineExceeded:
@@ -109,4 +112,9 @@ func (a *App) WithEndpoint(endpoint string, f func(*client.Client) error) error 
 	alone := *a
 	alone.Endpoints = []string{endpoint}
 	return alone.WithClientAs(client.Config{DisableFallback: true}, f)
+}
+
+// isHeld reports whether the client gave up on a connection that was accepted and never greeted.
+func isHeld(err error) bool {
+	return strings.Contains(err.Error(), "reading server preface") && strings.Contains(err.Error(), net.ErrClosed.Error())
 }
