@@ -2,8 +2,13 @@ package client
 
 import (
 	"context"
+	"strconv"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 )
 
 // Member is a member of the cluster.
@@ -105,10 +110,13 @@ func (c *Client) MoveLeader(ctx context.Context, id uint64) error {
 // if the member does not respond.
 func (c *Client) Status(ctx context.Context, endpoint string) (Status, error) {
 	var resp pb.StatusResponse
-	name, err := c.core.ask(ctx, endpoint, methodStatus, &pb.StatusRequest{}, &resp)
+	m := methodStatus
+	m.header = new(metadata.MD)
+	name, err := c.core.ask(ctx, endpoint, m, &pb.StatusRequest{}, &resp)
 	if err != nil {
 		return Status{}, err
 	}
+	clusterVersion, _ := strconv.Atoi(strings.Join(m.header.Get(latchkeyv1.ClusterVersion), ",")) // 0 if there is none
 	return Status{
 		Endpoint:  name,
 		ClusterID: resp.Header.GetClusterId(),
@@ -123,5 +131,8 @@ func (c *Client) Status(ctx context.Context, endpoint string) (Status, error) {
 		Size:      resp.DbSize,
 		SizeInUse: resp.DbSizeInUse,
 		Errors:    resp.Errors,
+
+		LatchkeyVersion: strings.Join(m.header.Get(latchkeyv1.MemberVersion), ","),
+		ClusterVersion:  clusterVersion,
 	}, nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
@@ -169,6 +170,13 @@ func TestPagesOfAnEmptyCluster(t *testing.T) {
 	}
 	require.Equal(t, 404, b.status("unknown"))
 	require.EqualValues(t, 1, c.Seen(), "nothing was written")
+}
+
+func TestOverviewShowsVersions(t *testing.T) {
+	cluster := servertest.One(t)
+	page := open(t, cluster.Client(), Config{}).page("")
+	require.Contains(t, page, release.Version)
+	require.Contains(t, page, fmt.Sprint("cluster version ", cluster.Member(0).ClusterVersion()))
 }
 
 func TestMountedUnderAPath(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -18,7 +19,7 @@ import (
 
 // Producers may switch tracing on before their workers are upgraded.
 func TestReleasedWorkersRunTracedJobs(t *testing.T) {
-	eachRelease(t, func(t *testing.T, released, _ program) {
+	eachRelease(t, func(t *testing.T, _ release.Release, released, _ program) {
 		ctx, cluster := testContext(t), released.start(t, harness.Config{Members: 1})
 		c, err := client.New(client.Config{Endpoints: cluster.Endpoints(), Hooks: hooks.Set{
 			Begin: func(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
