@@ -80,7 +80,7 @@ type fakeMaintenance struct {
 }
 
 func (f *fakeMaintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	return &pb.StatusResponse{DbSize: int64(len(f.data))}, nil
+	return &pb.StatusResponse{Leader: 1, DbSize: int64(len(f.data))}, nil
 }
 
 func (f *fakeMaintenance) Snapshot(_ *pb.SnapshotRequest, to grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
