@@ -27,6 +27,8 @@ x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
   ETCD_INITIAL_CLUSTER_STATE: ${LATCHKEY_CLUSTER_STATE:-new}
+  # Members that have lost their volumes never found a new cluster while another may have the data.
+  LATCHKEY_WAIT_FOR_ALL_FOUNDERS: "true"
 
 services:
   a:

@@ -26,8 +26,9 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	s.peers = peer.New(peer.Config{
 		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
 		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
-		Describe:    func(ctx context.Context) ([]byte, error) { return s.cluster.Describe(ctx) },
-		Removed:     func(by uint64) { s.cluster.Expelled(by) },
+		Describe:    func(ctx context.Context, asker uint64) ([]byte, error) { return s.cluster.Describe(ctx, asker) },
+		Introduced:  func(d peer.Description) { s.cluster.Introduced(d) },
+		Verify:      func(ctx context.Context, id uint64, refusal error) error { return s.cluster.Verify(ctx, id, refusal) },
 		UnknownPeer: func(id uint64) { s.cluster.NoteUnknown(id) },
 		Versions:    cluster.OfferedVersions(s.cfg.Membership.MaxClusterVersion, rec.Machine.ClusterVersion()),
 	})
@@ -68,24 +69,20 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 			SyncTook: s.metrics.walSync.Observe, ApplyTook: s.metrics.applyTook,
 			SlowWrite: func(w node.SlowWrite) { s.watchdog.Observe(w) },
 		},
-	})
+	}.WithGuard(s.dir.Guard))
 	return err
 }
 
 func (s *server) assembleCluster(rec *datadir.Recovered) {
 	m := s.cfg.Membership
 	s.cluster = cluster.New(s.stopped, cluster.Config{
-		Identity: s.identity, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
-		StartIndex: max(rec.Log.Snapshot.Index, rec.Log.BaseIndex+uint64(len(rec.Log.Entries))), PeerIndexes: s.dir,
+		Identity: s.identity, Guard: s.dir.Guard, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
+		StartIndex: rec.LastIndex(), StartCommit: rec.CommitIndex(), PeerIndexes: s.dir,
+		WaitForAllFounders: m.WaitForAllFounders, PeersBound: s.cfg.Sockets.Peer != nil, NewPeerAddress: s.cfg.hasNewPeerAddress(),
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
 		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
 		Propose: s.Propose, ProposeAsMember: s.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
-		Removed: func(applied bool) {
-			if applied { // the last checkpoint tells the next start
-				s.graceful.Store(true)
-			}
-			s.fail(ErrRemoved)
-		},
+		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail,
 		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },
 	})
 }

@@ -216,7 +216,7 @@ func TestForceNewClusterIssuesNoRevisionTwice(t *testing.T) {
 	c.Kill(2)
 	c.Config(2).Membership.ForceNewCluster = false
 	c.Restart(2)
-	require.Equal(t, kept+server.DefaultBumpRevision+1, putOn(t, c.Member(2), "next"))
+	require.Greater(t, putOn(t, c.Member(2), "next"), lost+server.DefaultBumpRevision)
 
 	m := dial(t, c.Endpoints()[2])
 	r, err := m.Range(testContext(t), get("kept"))

@@ -5,6 +5,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 )
 
@@ -52,7 +53,11 @@ var (
 	// ErrNotAdded: the running cluster does not expect this member.
 	ErrNotAdded = cluster.ErrNotAdded
 	// ErrStartedBefore: a member of this id has run already, and must not rejoin without its data.
-	ErrStartedBefore = cluster.ErrStartedBefore
+	ErrStartedBefore = identity.ErrStartedBefore
 	// ErrDiscovery: discovery did not find or did not admit this member.
 	ErrDiscovery = cluster.ErrDiscovery
 )
+
+// ErrClusterAlive means that Start has refused Membership.ForceNewCluster, and changed nothing, because the member's
+// cluster has a leader, or would have a quorum with this member.
+var ErrClusterAlive = identity.ErrClusterAlive

@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/cluster"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -45,8 +49,8 @@ func (h peerHandler) Call(ctx context.Context, from uint64, method byte, body []
 // Snapshot stores a snapshot durably before it steps the message that announces
 // it, so the file is there when raft asks for it to be installed.
 func (h peerHandler) Snapshot(from uint64, m *raftpb.Message, r io.Reader) error {
-	if !h.s.cluster.Verified() {
-		return errors.New("this member is not verified yet")
+	if !h.s.cluster.Accepts(from, []*raftpb.Message{m}) {
+		return errors.New("this member has not verified that both have one history")
 	}
 	index := m.GetSnapshot().GetMetadata().GetIndex()
 	path, err := h.s.dir.Received.Receive(index, r)
@@ -117,4 +121,31 @@ func (s *server) refuseLostData(reason error) {
 		s.log.Error("cannot mark the data directory", "err", err)
 	}
 	s.fail(fmt.Errorf("%w: %w", ErrDataLost, reason))
+}
+
+func (s *server) recordRemoval(reason error) {
+	if err := s.dir.MarkRemoved(reason); err != nil {
+		s.log.Error("cannot mark the data directory", "err", err)
+	}
+}
+
+func (s *server) removed(reason error, applied bool) {
+	if applied { // the last checkpoint has the removal too
+		s.graceful.Store(true)
+	}
+	s.fail(fmt.Errorf("%w: %w", ErrRemoved, reason))
+}
+
+// hasNewPeerAddress reports whether the system has chosen the peer port, so that no other member can know it.
+func (c Config) hasNewPeerAddress() bool {
+	return c.Sockets.Peer != nil || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !strings.HasSuffix(u, ":0") })
+}
+
+// checkForce returns the check that precedes ForceNewCluster, or nil without that setting.
+func (s *server) checkForce(ctx context.Context) func(identity.Self) error {
+	if !s.cfg.Membership.ForceNewCluster {
+		return nil
+	}
+	c := cluster.ForceConfig{Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, Secure: s.peerSecure(), Logger: s.log}
+	return func(self identity.Self) error { return c.CheckForce(ctx, self) }
 }

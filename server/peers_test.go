@@ -21,6 +21,7 @@ func TestCheckpointThatNobodyWantsGoes(t *testing.T) {
 	<-m.Ready()
 	const other, index = 99, 1_000_000
 	err = peerHandler{m}.Snapshot(other, &raftpb.Message{
+		Vote: new(uint64(m.dir.Guard.Record().ID)),
 		Type: raftpb.MsgSnap.Enum(), From: new(uint64(other)), To: new(m.ID()), Term: new(m.node.Term()),
 		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(index)), Term: new(m.node.Term())}},
 	}, strings.NewReader("a checkpoint"))

@@ -10,7 +10,7 @@ import (
 )
 
 // DefaultBumpRevision is how much Restore adds to the revision: more than a
-// cluster is likely to have written after the snapshot was taken.
+// cluster is likely to have written after the snapshot was taken. See RestoreConfig.BumpRevision.
 const DefaultBumpRevision = datadir.DefaultBumpRevision
 
 // RestoreConfig says what to restore, and for which member of a new cluster.
@@ -35,6 +35,10 @@ type RestoreConfig struct {
 	// there count as compacted: fencing tokens and watch positions that were
 	// issued after the snapshot was taken are never issued again. Default
 	// DefaultBumpRevision; negative: revisions continue where the snapshot ends.
+	//
+	// With the default or more, the cluster's first leader then raises the revision to the Unix time in microseconds,
+	// so that a second restore of the snapshot repeats none either. To a revision that is already such a time, the
+	// default adds only 100,000.
 	BumpRevision int64
 }
 
@@ -44,7 +48,7 @@ type Restored struct {
 	ClusterID, MemberID uint64
 	Members             int
 	Snapshot            SnapshotInfo
-	// Revision and CompactRevision are those that the new cluster begins with.
+	// Revision and CompactRevision are those of the directory. The first start may raise them: see BumpRevision.
 	Revision, CompactRevision int64
 	// Detached counts the keys whose lease does not exist. They are kept without it.
 	Detached int

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -116,8 +117,8 @@ func TestBackupAndRestore(t *testing.T) {
 	m := dial(t, c.Endpoints()[0])
 	got, now := all(t, ctx, m)
 	sameKeys(t, kvs, got)
-	require.Equal(t, revision+server.DefaultBumpRevision, now)
-	require.Equal(t, now, made.Revision)
+	require.Equal(t, revision+server.DefaultBumpRevision, made.Revision)
+	require.InDelta(t, time.Now().UnixMicro(), now, float64(time.Minute.Microseconds()), "the first start goes on to the clock")
 	require.NotEqual(t, made.Snapshot.ClusterID, made.ClusterID)
 
 	lease, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 0x77, Keys: true})
@@ -139,7 +140,7 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, r.Events)
 		if r.Canceled {
-			require.Equal(t, made.CompactRevision, r.CompactRevision, "the watcher is told where to begin anew")
+			require.Equal(t, now, r.CompactRevision, "the watcher is told where to begin anew")
 			break
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -131,7 +132,7 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
 	}
 	s.dir, rec, err = datadir.Open(datadir.Config{
-		Path: s.cfg.DataDir, FS: s.cfg.files, ForceNewCluster: m.ForceNewCluster, Logger: s.log,
+		Path: s.cfg.DataDir, FS: s.cfg.files, Force: s.checkForce(ctx), Logger: s.log,
 		Bootstrap: func() (datadir.Seed, error) { return s.bootstrap(ctx) }, Founders: cluster.Founders,
 	})
 	return rec, err
@@ -175,7 +176,11 @@ const joinRetry = 20 * time.Millisecond
 func (s *server) join() {
 	me := state.Member{
 		ID: s.identity.MemberID, Name: s.cfg.Name,
-		ClientURLs: s.listeners.advertiseClients(s.cfg),
+		ClientURLs: s.listeners.advertiseClients(s.cfg), Nonce: rand.Uint64(),
+	}
+	if err := s.cluster.AwaitFounding(); err != nil {
+		s.fail(err)
+		return
 	}
 	for {
 		_, err := s.Propose(s.stopped, state.Command{Kind: state.KindMember, Request: &me})

@@ -132,10 +132,13 @@ type Membership struct {
 	LooseReconfigCheck bool
 	// MaxLearners limits the learners of the cluster. Default 1.
 	MaxLearners int
-	// ForceNewCluster makes this member the only one of its cluster, keeping
-	// its data: the last resort when a majority is permanently lost. Like Restore,
-	// it adds DefaultBumpRevision to the revision and compacts all history.
+	// ForceNewCluster makes this member the only one of a cluster with a new identity, keeping its data: the last
+	// resort when a majority is permanently lost. As after Restore, the revision jumps and all history is compacted.
+	// Start returns ErrClusterAlive if a quorum of the old members responds.
 	ForceNewCluster bool
+	// WaitForAllFounders keeps an empty member from founding a cluster until all members of InitialCluster have responded
+	// that they are empty too. Default: a majority suffices, so emptied members that reach no survivor found an empty cluster.
+	WaitForAllFounders bool
 	// MaxClusterVersion keeps the cluster's version from rising above it, so that
 	// members can still be rolled back to a build that supports no higher one.
 	// One member's setting is enough. Default: the highest that this build supports.

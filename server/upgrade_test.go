@@ -38,16 +38,16 @@ func TestClusterVersionRisesWhenEveryMemberSupportsIt(t *testing.T) {
 	c.Config(2).Membership.MaxClusterVersion = 0
 	c.Restart(2)
 	for i := range 3 {
-		awaitClusterVersion(t, c, i, 2)
+		awaitClusterVersion(t, c, i, 3)
 	}
 
 	c.Stop(0)
 	c.Config(0).Membership.MaxClusterVersion = 1
 	c.Restart(0)
-	require.Equal(t, 2, c.Member(0).ClusterVersion(), "the version is in the checkpoint, and never falls")
+	require.Equal(t, 3, c.Member(0).ClusterVersion(), "the version is in the checkpoint, and never falls")
 }
 
 func TestSingleMemberIsAtTheLatestVersionWhenReady(t *testing.T) {
 	t.Parallel()
-	require.Equal(t, 2, servertest.One(t).Member(0).ClusterVersion())
+	require.Equal(t, 3, servertest.One(t).Member(0).ClusterVersion())
 }

@@ -88,8 +88,9 @@ spec:
             - name: ETCD_INITIAL_CLUSTER
               value: >-
                 latchkey-0=http://latchkey-0.latchkey-peers.$(POD_NAMESPACE).svc:2380,latchkey-1=http://latchkey-1.latchkey-peers.$(POD_NAMESPACE).svc:2380,latchkey-2=http://latchkey-2.latchkey-peers.$(POD_NAMESPACE).svc:2380
-            # Change this to "existing" once all members have started: emptied members then never form a new cluster.
             - {name: ETCD_INITIAL_CLUSTER_STATE, value: new}
+            # Members that have lost their volumes never found a new cluster while another may have the data.
+            - {name: LATCHKEY_WAIT_FOR_ALL_FOUNDERS, value: "true"}
             - {name: ETCD_LOG_FORMAT, value: json}
           ports:
             - {name: client, containerPort: 2379}

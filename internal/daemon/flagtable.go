@@ -41,6 +41,8 @@ var memberFlags = []flagGroup{
 			into(parseInverted, func(c *server.Config) *bool { return &c.Membership.LooseReconfigCheck })},
 		{"max-learners", "N", "1", "most learners in the cluster",
 			into(parseLimit, func(c *server.Config) *int { return &c.Membership.MaxLearners })},
+		{"wait-for-all-founders", "", "false", "found a new cluster only when all members of initial-cluster are there and empty",
+			into(parseSwitch, func(c *server.Config) *bool { return &c.Membership.WaitForAllFounders })},
 		{"max-cluster-version", "N", "the latest", "highest version that the cluster may reach: keeps a rollback possible",
 			into(parsePositive, func(c *server.Config) *int { return &c.Membership.MaxClusterVersion })},
 		{"force-new-cluster", "", "false", "make this member the only one, keeping its data: when a majority is permanently lost",

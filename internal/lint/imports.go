@@ -83,9 +83,13 @@ var Rules = map[string]Rule{
 	"server/internal/checkpoint":    {Own: []string{"server/internal/disk", "server/internal/pbwire", "server/internal/state"}, External: []string{bbolt, etcdAPI, raft, protobuf, sys}},
 
 	// The parts of a member. None imports package server.
+	"server/internal/identity": {
+		Own:      []string{"server/internal/endpoint", "server/internal/pbwire", "server/internal/replica", "server/internal/state"},
+		External: []string{etcdAPI, raft, protobuf},
+	},
 	"server/internal/datadir": {
 		Own: []string{
-			"server/internal/checkpoint", "server/internal/disk", "server/internal/etcddir", "server/internal/replica",
+			"server/internal/checkpoint", "server/internal/disk", "server/internal/etcddir", "server/internal/identity", "server/internal/replica",
 			"server/internal/state", "server/internal/wal",
 		},
 		External: []string{raft},
@@ -96,7 +100,7 @@ var Rules = map[string]Rule{
 	},
 	"server/internal/cluster": {
 		Own: []string{
-			"client", "server/internal/datadir", "server/internal/endpoint", "server/internal/node", "server/internal/peer",
+			"client", "server/internal/datadir", "server/internal/endpoint", "server/internal/identity", "server/internal/node", "server/internal/peer",
 			"server/internal/replica", "server/internal/rpc", "server/internal/state", "server/internal/wal",
 		},
 		External: []string{etcdAPI, protobuf, raft},
@@ -135,7 +139,7 @@ var Rules = map[string]Rule{
 		Own: []string{
 			"api/v3lockpb", "api/v3electionpb", "client", "internal/release", "server/internal/audit", "server/internal/auth", "server/internal/checkpoint",
 			"server/internal/contention", "server/internal/disk", "server/internal/datadir", "server/internal/listener", "api/latchkey/v1",
-			"server/internal/cluster", "server/internal/endpoint", "server/internal/maintenance", "server/internal/node",
+			"server/internal/cluster", "server/internal/endpoint", "server/internal/identity", "server/internal/maintenance", "server/internal/node",
 			"server/internal/lease", "server/internal/peer", "server/internal/replica", "server/internal/rpc",
 			"server/internal/secure", "server/internal/state", "server/internal/wal", "server/internal/watch", "server/internal/web",
 		},
@@ -144,7 +148,7 @@ var Rules = map[string]Rule{
 	"server/servertest": {Own: []string{"client", "server"}, External: []string{grpc}},
 	"server/internal/sim": {
 		Own: []string{
-			"server/internal/disk", "server/internal/disk/disktest", "server/internal/lease", "server/internal/replica", "server/internal/state",
+			"server/internal/disk", "server/internal/disk/disktest", "server/internal/identity", "server/internal/lease", "server/internal/replica", "server/internal/state",
 			"server/internal/maintenance", "server/internal/node", "server/internal/rpc", "server/internal/wal",
 		},
 		External: []string{etcdAPI, raft, protobuf, checker},

@@ -27,9 +27,10 @@
 //
 //	latchkey         identity   format version, cluster id, member id, hash          4 * 8 bytes
 //	                 state      index, term, revision, compact, rows, sum, hash      7 * 8 bytes
+//	                 timeline   index and sum of each state.Mark, hash               from format 3 on
 //
-// The format version is the cluster's version (state.ClusterVersion) at the file's index. Format 1 is all that this comment
-// describes, runs included; format 2 has the same rows and says that the log may hold commands of cluster version 2. A new
+// The format version is the cluster's version (state.ClusterVersion) at the file's index. Format 1 has all other rows that this
+// comment describes, runs included; format 2 has the same and says that the log may hold commands of cluster version 2. A new
 // kind of row needs a new cluster version, and is written only to files of that format.
 //
 // A busy member writes many successive rows of `key` as one, a run (run.go). etcd does not read those, so [Store.Unpack]

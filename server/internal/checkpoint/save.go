@@ -182,6 +182,9 @@ func (w *writer) changes(ch state.Changes) {
 	w.auth(ch.Auth)
 	w.notices(ch.Notices)
 	w.format(ch.ClusterVersion)
+	if ch.Timeline != nil {
+		w.own(timelineKey, encodeTimeline(ch.Timeline))
+	}
 	if ch.Compact != w.pos.compact {
 		w.set(metaBucket, scheduledKey, appendRevision(nil, state.Revision{Main: ch.Compact}, false))
 	}

@@ -42,6 +42,7 @@ var (
 
 	identityKey = []byte("identity")
 	stateKey    = []byte("state")
+	timelineKey = []byte("timeline")
 )
 
 const (
@@ -229,6 +230,27 @@ func decodePosition(row []byte) (position, error) {
 	return position{
 		index: n[0], term: n[1], revision: int64(n[2]), compact: int64(n[3]), content: content{rows: n[4], sum: n[5]},
 	}, nil
+}
+
+func encodeTimeline(t state.Timeline) []byte {
+	var numbers []uint64
+	for _, m := range t {
+		numbers = append(numbers, m.Index, m.Sum)
+	}
+	return encodeNumbers(timelineKey, numbers...)
+}
+
+// decodeTimeline decodes a row that files below format 3 do not have.
+func decodeTimeline(row []byte) (t state.Timeline, err error) {
+	if row == nil {
+		return nil, nil
+	}
+	const markBytes = 2 * 8
+	n, err := decodeNumbers(timelineKey, row, len(row)/markBytes*markBytes+8)
+	for ; len(n) > 1; n = n[2:] {
+		t = append(t, state.Mark{Index: n[0], Sum: n[1]})
+	}
+	return t, err
 }
 
 // encodeNumbers makes a row of our own bucket. Its last number is a hash of the others, since no sum covers them.

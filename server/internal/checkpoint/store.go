@@ -172,8 +172,10 @@ func (s *Store) Load(c state.Config) (*state.Machine, error) {
 func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 	l, p := state.NewLoader(c), file.position
 	l.ClusterVersion(file.identity.format)
+	timeline, err := decodeTimeline(tx.Bucket(ownBucket).Get(timelineKey))
+	l.Timeline(timeline)
 	var v state.Version // the loader copies it
-	err := errors.Join(
+	err = errors.Join(err,
 		loadRows(tx, leaseBucket, decodeLease, l.Lease),
 		loadRows(tx, membersBucket, decodeMember, l.Member),
 		loadRows(tx, removedBucket, decodeRemoved, l.RemovedMember),

@@ -13,18 +13,17 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
-// Errors of a member that has no data directory yet.
-var (
-	// ErrNotAdded: the running cluster does not expect this member.
-	ErrNotAdded = errors.New("the cluster has no such member")
-	// ErrStartedBefore: a member with this id has run, and must not return without its data.
-	ErrStartedBefore = errors.New("the member has already been bootstrapped")
-)
+// ErrNotAdded means that the running cluster does not expect this member.
+var ErrNotAdded = errors.New("the cluster has no such member")
+
+// errAdded means that a running cluster expects a new member at a founder's peer URLs, so it joins instead.
+var errAdded = errors.New("the member was added to a running cluster")
 
 const (
 	// joinTimeout limits how long a joining member waits for a response.
@@ -82,7 +81,11 @@ func (b *BootstrapConfig) Bootstrap(ctx context.Context) (seed datadir.Seed, err
 		}
 	}
 	if mayHaveRun {
-		err = b.checkNew(ctx, seed.Identity)
+		err = b.checkNew(ctx, seed)
+	}
+	if errors.Is(err, errAdded) {
+		b.Logger.Info("joining the running cluster, which has added a member at this one's peer URLs")
+		return b.join(ctx, hosts)
 	}
 	return seed, err
 }
@@ -100,7 +103,7 @@ func otherURLs(cluster map[string][]string, name string) (urls []string) {
 
 // checkNew keeps a member whose directory was lost from bootstrapping again: it would forget its votes and the
 // entries that it has acknowledged.
-func (b *BootstrapConfig) checkNew(ctx context.Context, id wal.Identity) error {
+func (b *BootstrapConfig) checkNew(ctx context.Context, seed datadir.Seed) error {
 	cluster, err := Parse(b.InitialCluster)
 	if err != nil || len(cluster) < 2 {
 		return nil
@@ -115,14 +118,24 @@ func (b *BootstrapConfig) checkNew(ctx context.Context, id wal.Identity) error {
 	if err != nil {
 		return nil // no peer is up yet; checkFirstStart asks again
 	}
-	if err := (newMember{Identity: id, peerURLs: cluster[b.Name]}).conflict(v); err != nil {
-		return err
+	id := seed.Identity
+	self := identity.Self{
+		View:     identity.View{ClusterID: id.ClusterID, MemberID: id.MemberID, Members: seed.Members},
+		PeerURLs: cluster[b.Name], FirstStart: true,
+	}
+	if verdict, reason := identity.Judge(self, v); verdict == identity.Lost {
+		return reason
+	}
+	if !v.Blank() && slices.ContainsFunc(v.Members, func(m state.Member) bool {
+		return m.ID != id.MemberID && m.Name == "" && !identity.HasRun(m) && endpoint.Same(m.PeerURLs, self.PeerURLs)
+	}) {
+		return errAdded
 	}
 	if v.ClusterID != id.ClusterID || slices.ContainsFunc(v.Members, func(m state.Member) bool { return m.ID == id.MemberID }) {
 		return nil
 	}
-	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=...` and start it with initial-cluster-state existing",
-		ErrNotAdded, hex(id.MemberID), hex(v.ClusterID), b.Name)
+	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=%s`",
+		ErrNotAdded, hex(id.MemberID), hex(v.ClusterID), b.Name, strings.Join(self.PeerURLs, ","))
 }
 
 // join asks a running cluster for this member's id. As in etcd, initial-cluster must list exactly the cluster's members.
@@ -155,7 +168,7 @@ func (b *BootstrapConfig) join(ctx context.Context, p *hostMatcher) (seed datadi
 	if err != nil {
 		return seed, fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.ClusterID), err)
 	}
-	return datadir.Seed{Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID}}, checkNeverRan(me)
+	return datadir.Seed{Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID}}, identity.CheckNeverRan(me)
 }
 
 // match compares the cluster's members with initial-cluster, and returns the one that has this member's URLs.

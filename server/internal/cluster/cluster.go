@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -9,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -57,14 +59,20 @@ type PeerIndexStore interface {
 
 // Config is everything that a Cluster uses.
 type Config struct {
+	// Identity has etcd's ids of cluster and member, and Guard the cluster's random identity.
 	Identity wal.Identity
+	Guard    *identity.Guard
 	Name     string
 	// InitialCluster names further peers to ask when none of the known ones responds.
 	InitialCluster string
 	// FirstStart says that the WAL is empty, so the member may have lost its data.
 	FirstStart bool
-	// StartIndex is the last index of the WAL at the start.
-	StartIndex              uint64
+	// WaitForAllFounders says that a majority of empty founders does not suffice for a new cluster.
+	WaitForAllFounders bool
+	// PeersBound is as in BootstrapConfig. NewPeerAddress says that no other member can know this one's address.
+	PeersBound, NewPeerAddress bool
+	// StartIndex and StartCommit are the last index of the WAL and its commit index at the start.
+	StartIndex, StartCommit uint64
 	LooseReconfigCheck      bool
 	MaxLearners, MaxVersion int
 	RequestTimeout          time.Duration
@@ -78,9 +86,12 @@ type Config struct {
 	// Propose proposes with the permissions of the client in ctx, ProposeAsMember without a check. Both wait for the result.
 	Propose, ProposeAsMember func(context.Context, state.Command) (proto.Message, error)
 
-	// Removed and DataLost must end the member. applied says that it has applied its own removal.
-	Removed  func(applied bool)
+	// RecordRemoval makes it durable that the member was removed.
+	RecordRemoval func(reason error)
+	// Removed, DataLost and Fail must end the member. applied says that it has applied its own removal.
+	Removed  func(reason error, applied bool)
 	DataLost func(reason error)
+	Fail     func(error)
 	// RoundTrip gets the result of each probe.
 	RoundTrip func(member string, seconds float64)
 	Logger    *slog.Logger
@@ -94,12 +105,15 @@ type Cluster struct {
 
 	learner atomic.Bool // this member is one
 	version atomic.Uint32
-	// unverified is set while the member may have lost data.
-	unverified atomic.Bool
-	lost       sync.Once
+	// unverified is set until a founder knows that it is new, and barred for good when the member must not take part.
+	unverified, barred atomic.Bool
+	lost               sync.Once
+	candidate          identity.ID // what this member proposes if its cluster has no identity
+	foreignLogged      atomic.Pointer[time.Time]
 
-	unknown chan uint64 // capacity 1: an unknown peer has connected
-	pings   pings
+	unknown    chan uint64 // capacity 1: an unknown peer has connected
+	mismatched chan uint64 // capacity 1: a peer's message had another identity
+	pings      pings
 
 	rejected context.Context // ends when a peer has said that this member was removed
 	reject   context.CancelFunc
@@ -111,7 +125,8 @@ type Cluster struct {
 
 // New returns a Cluster whose work ends with stopped.
 func New(stopped context.Context, cfg Config) *Cluster {
-	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, unknown: make(chan uint64, 1)}
+	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, candidate: identity.NewID()}
+	c.unknown, c.mismatched = make(chan uint64, 1), make(chan uint64, 1)
 	c.rejected, c.reject = context.WithCancel(context.Background())
 	c.unverified.Store(cfg.FirstStart)
 	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
@@ -123,6 +138,7 @@ func (c *Cluster) Run() {
 	var wg sync.WaitGroup
 	wg.Go(c.checkFirstStart)
 	wg.Go(c.resolveUnknown)
+	wg.Go(c.verifyMismatched)
 	c.probe()
 	wg.Wait()
 }
@@ -130,8 +146,17 @@ func (c *Cluster) Run() {
 // Version is the cluster version as applied here: the gate for a command or format that is new in some version.
 func (c *Cluster) Version() state.ClusterVersion { return state.ClusterVersion(c.version.Load()) }
 
-// Verified reports whether the member may take raft messages. It must not while it may have lost data.
-func (c *Cluster) Verified() bool { return !c.unverified.Load() }
+// Identity implements rpc.Membership.
+func (c *Cluster) Identity() string {
+	if id := c.cfg.Guard.Record().ID; id != 0 {
+		return id.String()
+	}
+	return ""
+}
+
+// Verified reports whether the member may take raft messages. It must not while it may have lost data, or once a
+// peer has said that it was removed.
+func (c *Cluster) Verified() bool { return !c.unverified.Load() && !c.barred.Load() }
 
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }
 
@@ -140,6 +165,8 @@ type memberSet struct {
 	members []state.Member
 	removed []uint64
 	learned []state.Member // from peers, ahead of the log; see resolveUnknown
+
+	timeline state.Timeline
 }
 
 func (r *memberSet) all() []state.Member { return append(slices.Clone(r.members), r.learned...) }
@@ -180,7 +207,10 @@ func peerURLsOf(members []state.Member) (urls []string) {
 
 // Follow brings the transport in step with each applied membership, in order.
 func (c *Cluster) Follow(applied *node.Membership) {
-	r := &memberSet{members: applied.Members, removed: applied.Removed}
+	r := &memberSet{members: applied.Members, removed: applied.Removed, timeline: applied.Timeline}
+	if err := c.cfg.Guard.Follow(r.members); err != nil {
+		c.cfg.Fail(err)
+	}
 	if before := c.version.Swap(uint32(applied.Version)); before != 0 && before != uint32(applied.Version) {
 		c.log.Info("cluster version raised", "from", before, "to", applied.Version)
 	}
@@ -218,16 +248,18 @@ func (c *Cluster) Follow(applied *node.Membership) {
 		c.connectMembers(c.set)
 	})
 	if slices.Contains(r.removed, c.cfg.Identity.MemberID) {
-		c.leave()
+		c.leave(errors.New("the cluster has committed its removal"), removalGrace)
 	}
 }
 
-// leave ends a removed member after removalGrace.
-func (c *Cluster) leave() {
+// leave records the member's removal, and ends it after a delay.
+func (c *Cluster) leave(reason error, delay time.Duration) {
 	c.leaving.Do(func() {
-		time.AfterFunc(removalGrace, func() {
+		reason = fmt.Errorf("%w; to bring it back, run `latchkey member add` and start it with an empty data-dir", reason)
+		c.cfg.RecordRemoval(reason)
+		time.AfterFunc(delay, func() {
 			if c.stopped.Err() == nil {
-				c.cfg.Removed(slices.Contains(c.current().removed, c.cfg.Identity.MemberID))
+				c.cfg.Removed(reason, slices.Contains(c.current().removed, c.cfg.Identity.MemberID))
 			}
 		})
 	})
@@ -243,21 +275,18 @@ func (c *Cluster) connectMembers(r *memberSet) {
 	c.cfg.Transport.SetPeers(urls)
 }
 
-// Expelled is called by the transport when a peer says that this member was removed.
-func (c *Cluster) Expelled(by uint64) {
-	if c.stopped.Err() == nil && c.rejected.Err() == nil {
-		c.log.Info("a peer says that this member was removed", "peer", hex(by))
-		c.reject()
-		c.leave()
+// expelled ends a member that a peer has told of its removal. A cluster that was replaced by force may still have a quorum,
+// so its members take no further raft message and end at once.
+func (c *Cluster) expelled(reason error, replaced bool) {
+	c.barred.Store(true)
+	if c.stopped.Err() != nil || c.rejected.Err() != nil {
+		return
 	}
-}
-
-// Describe lists the members for one that has no id yet. With a quorum, the list includes every committed change.
-func (c *Cluster) Describe(ctx context.Context) ([]byte, error) {
-	if c.cfg.Node.Leader() != 0 {
-		if err := c.cfg.Node.Confirm(ctx); err != nil && ctx.Err() == nil {
-			return nil, err
-		}
+	c.log.Info("a peer says that this member was removed", "reason", reason)
+	c.reject()
+	if replaced {
+		c.leave(reason, 0)
+	} else {
+		c.leave(reason, removalGrace)
 	}
-	return proto.Marshal(&pb.MemberListResponse{Members: memberProtos(c.cfg.Store.Members())})
 }

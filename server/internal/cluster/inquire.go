@@ -8,52 +8,30 @@ import (
 	"iter"
 	"sync"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// View is the cluster as one peer knows it.
-type View struct {
-	ClusterID uint64
-	Members   []state.Member
-}
-
-func memberProtos(members []state.Member) (list []*pb.Member) {
-	for _, m := range members {
-		list = append(list, m.Proto())
-	}
-	return list
-}
-
-// inquire asks the member at a peer URL.
-func inquire(ctx context.Context, u string, secure peer.Secure) (View, error) {
-	list := &pb.MemberListResponse{}
-	cluster, body, err := peer.Inquire(ctx, u, secure)
+// inquire asks the member at a peer URL for its view, and tells it own, unless that is zero.
+func inquire(ctx context.Context, u string, secure peer.Secure, own peer.Description) (identity.View, error) {
+	d, err := peer.Inquire(ctx, u, secure, own)
+	var v identity.View
 	if err == nil {
-		err = proto.Unmarshal(body, list)
+		v, err = identity.DecodeView(d.Cluster, d.Member, d.Body)
 	}
 	if err != nil {
-		return View{}, fmt.Errorf("%s: %w", u, err)
-	}
-	v := View{ClusterID: cluster}
-	for _, m := range list.Members {
-		v.Members = append(v.Members, state.Member{
-			ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.IsLearner,
-		})
+		return identity.View{}, fmt.Errorf("%s: %w", u, err)
 	}
 	return v, nil
 }
 
 // askPeers asks all urls at once, and yields each response or failure as it arrives.
-func askPeers(ctx context.Context, urls []string, secure peer.Secure) iter.Seq2[View, error] {
+func askPeers(ctx context.Context, urls []string, secure peer.Secure, own peer.Description) iter.Seq2[identity.View, error] {
 	type response struct {
-		View
+		identity.View
 		err error
 	}
-	return func(yield func(View, error) bool) {
+	return func(yield func(identity.View, error) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(ctx)
@@ -61,7 +39,7 @@ func askPeers(ctx context.Context, urls []string, secure peer.Secure) iter.Seq2[
 		responses := make(chan response, len(urls))
 		for _, u := range urls {
 			wg.Go(func() {
-				v, err := inquire(ctx, u, secure)
+				v, err := inquire(ctx, u, secure, own)
 				responses <- response{v, err}
 			})
 		}
@@ -74,12 +52,32 @@ func askPeers(ctx context.Context, urls []string, secure peer.Secure) iter.Seq2[
 }
 
 // Ask returns the first response of the peers at urls, or else the first failure.
-func Ask(ctx context.Context, urls []string, secure peer.Secure) (_ View, failure error) {
-	for v, err := range askPeers(ctx, urls, secure) {
+func Ask(ctx context.Context, urls []string, secure peer.Secure) (identity.View, error) {
+	return first(askPeers(ctx, urls, secure, peer.Description{}))
+}
+
+func first(responses iter.Seq2[identity.View, error]) (_ identity.View, failure error) {
+	for v, err := range responses {
 		if err == nil {
 			return v, nil
 		}
 		failure = cmp.Or(failure, err)
 	}
-	return View{}, cmp.Or(failure, errors.New("no member to ask"))
+	return identity.View{}, cmp.Or(failure, errors.New("no member to ask"))
+}
+
+// poll asks the peers at urls, and waits for all of them unless one's view is decisive.
+func poll(ctx context.Context, urls []string, secure peer.Secure, decisive func(identity.View) bool) (p identity.Poll) {
+	for v, err := range askPeers(ctx, urls, secure, peer.Description{}) {
+		if errors.Is(err, peer.ErrNotReady) {
+			p.Loading++
+		}
+		if err != nil {
+			continue
+		}
+		if p.Add(v); decisive(v) {
+			break
+		}
+	}
+	return p
 }

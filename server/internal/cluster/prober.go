@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -34,15 +33,6 @@ type pings struct {
 	passed   map[uint64]bool
 	reported map[uint64]uint64
 	unsaved  bool
-}
-
-// Accepts reports whether raft may have these messages.
-func (c *Cluster) Accepts(from uint64, ms []*raftpb.Message) bool {
-	if slices.ContainsFunc(ms, isVote) && !c.passed(from) {
-		c.Connected()
-		return false
-	}
-	return c.Verified()
 }
 
 func isVote(m *raftpb.Message) bool {

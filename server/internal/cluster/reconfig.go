@@ -46,6 +46,13 @@ func voters(members []state.Member) (voting []state.Member, started int) {
 	return voting, started
 }
 
+func memberProtos(members []state.Member) (list []*pb.Member) {
+	for _, m := range members {
+		list = append(list, m.Proto())
+	}
+	return list
+}
+
 func quorum(n int) int { return n/2 + 1 }
 
 // healthy counts the members that this one is connected to for long enough,

@@ -6,18 +6,14 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 )
 
 // resolvePause is the minimum time between two lookups of unknown peers.
 const resolvePause = 200 * time.Millisecond
 
 // NoteUnknown is called by the transport when a member of this cluster connects that this one does not know.
-func (c *Cluster) NoteUnknown(id uint64) {
-	select {
-	case c.unknown <- id:
-	default:
-	}
-}
+func (c *Cluster) NoteUnknown(id uint64) { offer(c.unknown, id) }
 
 // resolveUnknown looks up members that were added while this one was down, one of which may lead and would be refused
 // forever. It asks the known members, and admits those that they name until the log has caught up.
@@ -27,6 +23,7 @@ func (c *Cluster) resolveUnknown() {
 		case <-c.stopped.Done():
 			return
 		case id := <-c.unknown:
+			c.checkSingleFounder(id)
 			if !c.current().knows(id) && !c.learnMembers() && warned != id {
 				warned = id
 				c.log.Warn("an unknown member connects, and no known member responds: if they were all replaced, "+
@@ -61,9 +58,9 @@ func (c *Cluster) learnMembers() bool {
 }
 
 // askOwnCluster returns the first response from urls, and whether it is from this cluster.
-func (c *Cluster) askOwnCluster(urls []string) (View, bool) {
+func (c *Cluster) askOwnCluster(urls []string) (identity.View, bool) {
 	ctx, cancel := context.WithTimeout(c.stopped, joinTimeout)
 	defer cancel()
 	v, err := Ask(ctx, urls, c.cfg.Secure)
-	return v, err == nil && v.ClusterID == c.cfg.Identity.ClusterID
+	return v, err == nil && c.meet(v) == nil
 }

@@ -25,7 +25,7 @@ func (c *Cluster) highestVersion() state.ClusterVersion {
 }
 
 // RaiseVersion raises the cluster version, if this member leads and all members support a higher one. A member that is
-// down counts as version 0, since it may return as any build.
+// down counts as version 0, since it may return as any build. It also gives an upgraded cluster its identity.
 func (c *Cluster) RaiseVersion() {
 	if !c.cfg.Node.Leading() {
 		return
@@ -37,11 +37,18 @@ func (c *Cluster) RaiseVersion() {
 	if lowest > c.Version() {
 		_, _ = c.cfg.ProposeAsMember(c.stopped, state.Command{Kind: state.KindClusterVersion, Request: lowest}) // RunUpgrader retries
 	}
+	if c.lacksIdentity() {
+		_ = c.identify() // likewise
+	}
 }
 
-// RunUpgrader repeats RaiseVersion until the cluster has this member's highest version, or the member stops.
+func (c *Cluster) lacksIdentity() bool {
+	return c.Version() >= state.ClusterVersion3 && c.cfg.Guard.Record().ID == 0
+}
+
+// RunUpgrader repeats RaiseVersion until the cluster has this member's highest version and an identity, or the member stops.
 func (c *Cluster) RunUpgrader() {
-	for c.Version() < c.highestVersion() && backoff.Sleep(c.stopped, upgradeInterval) {
+	for (c.Version() < c.highestVersion() || c.lacksIdentity()) && backoff.Sleep(c.stopped, upgradeInterval) {
 		c.RaiseVersion()
 	}
 }

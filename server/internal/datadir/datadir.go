@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -59,6 +60,8 @@ type Seed struct {
 	Members  []state.Member
 	// Joining is set for a member of a running cluster. It starts with an empty WAL and gets a snapshot from the leader.
 	Joining bool
+
+	advance bool // see identity.Record
 }
 
 // makeMember creates a member's directory; create writes the checkpoint at path and syncs it. All founders compute the
@@ -79,6 +82,11 @@ func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta)
 	snap := filepath.Join(l.staging(), "snap")
 	if err := create(filepath.Join(snap, "db"), meta); err != nil {
 		return fmt.Errorf("create checkpoint: %w", err)
+	}
+	if seed.advance {
+		if err := writeIdentity(l.staging(), identity.Record{Advance: true}); err != nil {
+			return fmt.Errorf("create identity file: %w", err)
+		}
 	}
 	log, err := wal.Create(wal.Config{Dir: filepath.Join(l.staging(), "wal"), Identity: id}, wal.Base{Index: meta.Index, Term: meta.Term})
 	if err != nil {

@@ -4,7 +4,9 @@
 //	member/wal/             the WAL
 //	member/snap/db          the checkpoint
 //	member/snap/received/   snapshots from the leader that wait to be installed
-//	member/DATA-LOST        why the member must not start again
+//	member/identity         the cluster's identity
+//	member/DATA-LOST        why a member that has lost data must not start again
+//	member/REMOVED          the same for a member that has learned of its removal
 //	member/peer-indexes     how far each peer had applied, to recognize one that was rolled back
 //	member.new/             a member directory that is not complete yet
 //	member.etcdutl/         a directory of etcdutl that is being converted

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -67,8 +68,20 @@ func (x *examiner) run() {
 	x.space()
 	x.permissions()
 	x.examineCheckpoint()
+	x.examineIdentity()
 	x.examineWAL()
 	x.examineMembership()
+}
+
+func (x *examiner) examineIdentity() {
+	switch r, err := readIdentity(x.l); {
+	case errors.Is(err, ErrDamagedDataDir):
+		x.conclude(DirDamaged, "checkpoint", "%s", err)
+	case err != nil:
+		x.conclude(DirUnreadable, "checkpoint", "%s", err)
+	case r.ID != 0:
+		x.report(SeverityOK, "checkpoint", "the cluster's identity is %s", r.ID)
+	}
 }
 
 // examineMembership reports a member that cannot start because it has lost data or was removed.
@@ -76,10 +89,12 @@ func (x *examiner) examineMembership() {
 	if x.Condition != DirHealthy {
 		return
 	}
-	if err := checkLostMarker(x.l); err != nil {
+	removed := checkMarker(x.l.removedMarker(), ErrRemoved)
+	if err := checkMarker(x.l.lostMarker(), ErrDataLost); err != nil {
 		x.conclude(DirDamaged, "together", "%s", err)
-	} else if x.checkpoint.Removed {
-		x.conclude(DirForeign, "together", "%s", ErrRemoved)
+		x.Advice = adviceReplace
+	} else if removed != nil || x.checkpoint.Removed {
+		x.conclude(DirForeign, "together", "%s", cmp.Or(removed, ErrRemoved))
 		x.Advice = "Add the member again with \"latchkey member add\", and start it with an empty data-dir."
 	}
 }

@@ -156,10 +156,12 @@ func (x *examiner) advise() {
 	}
 }
 
+const adviceReplace = "Keep the directory for diagnosis, remove this member from the cluster with \"latchkey member remove\", and add it again with an empty one."
+
 func (x *examiner) adviseDamaged() string {
 	switch {
 	case x.Members > 1:
-		return "Keep the directory for diagnosis, remove this member from the cluster with \"latchkey member remove\", and add it again with an empty one."
+		return adviceReplace
 	case x.checkpointOK:
 		return fmt.Sprintf("Keep the directory for diagnosis, and restore your newest snapshot, or %s with \"latchkey snapshot restore --skip-hash-check\", "+
 			"which has everything up to revision %d.", x.l.db(), x.Revision)

@@ -1,49 +1,80 @@
 package datadir
 
 import (
-	"log/slog"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// forceNewCluster makes this member the only one of its cluster. It applies the whole WAL, committed or not, since no
-// member is left that could tell which entries were acknowledged. The result goes to the checkpoint first; after a
-// crash before the WAL is reset, openWAL resets it.
-func (d *Dir) forceNewCluster(rec *Recovered, log *slog.Logger) error {
-	m, at := rec.Machine, rec.Log
-	index, term := m.Applied()
-	for _, e := range at.Entries {
-		if e.GetIndex() <= index {
+// forceNewCluster makes this member the only one of a cluster with a new identity, which it returns. It applies the whole
+// WAL, committed or not, since no member is left that could tell which entries were acknowledged. Nothing is written
+// before c.Force has agreed.
+func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (identity.Record, error) {
+	m := rec.Machine
+	if err := applyAll(m, rec.Log); err != nil {
+		return old, fmt.Errorf("force new cluster: %w", err)
+	}
+	if slices.Contains(m.RemovedMembers(), d.Identity.MemberID) {
+		return old, fmt.Errorf("%w: force another member, or restore a snapshot that `latchkey backup` makes of this one", ErrRemoved)
+	}
+	index, _ := m.Applied()
+	err := c.Force(identity.Self{View: identity.View{
+		ClusterID: d.Identity.ClusterID, MemberID: d.Identity.MemberID, Members: m.Members(), Removed: m.RemovedMembers(),
+		Complete: true, ID: old.ID, Former: old.Former, Applied: index,
+	}})
+	if err != nil {
+		return old, err
+	}
+	// The identity goes first: after a crash the old members refuse this one, whatever else was written.
+	record := old.Forced()
+	if err := writeIdentity(d.layout.member(), record); err != nil {
+		return old, fmt.Errorf("force new cluster: %w", err)
+	}
+	if err := d.dropOtherMembers(rec); err != nil {
+		return old, fmt.Errorf("force new cluster: %w", err)
+	}
+	c.Logger.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start",
+		"members removed", len(rec.Machine.RemovedMembers()), "revision", rec.Machine.Revision(), "identity", record.ID.String())
+	// No other member relies on lost data any more, and the member's own removal was another cluster's decision.
+	return record, errors.Join(os.RemoveAll(d.layout.lostMarker()), os.RemoveAll(d.layout.removedMarker()))
+}
+
+func applyAll(m *state.Machine, log replica.Recovered) error {
+	for _, e := range log.Entries {
+		if applied, _ := m.Applied(); e.GetIndex() <= applied {
 			continue
 		}
 		commands, err := decodeEntry(e)
 		if err != nil {
 			return err
 		}
-		index, term = e.GetIndex(), e.GetTerm()
-		m.Apply(index, term, commands)
+		m.Apply(e.GetIndex(), e.GetTerm(), commands)
 	}
-	index, term = index+1, max(term, at.HardState.GetTerm())
-	m.Apply(index, term, []state.Command{{
-		Kind: state.KindMemberReset, Request: &state.MemberChange{ID: d.Identity.MemberID},
-	}})
-	conf := replica.ConfState(m.Voters())
-	changes := m.TakeChanges()
-	// The lost members may have issued higher revisions, as fencing tokens among others.
-	changes.Revision += DefaultBumpRevision
-	changes.Compact = changes.Revision
-	err := d.Checkpoint.Save(changes, conf)
-	if err != nil {
+	return nil
+}
+
+// dropOtherMembers saves the machine with this member alone, at a revision above all that the others may have issued.
+// The checkpoint goes first; after a crash before the WAL is reset, openWAL resets it.
+func (d *Dir) dropOtherMembers(rec *Recovered) (err error) {
+	m := rec.Machine
+	index, term := m.Applied()
+	term = max(term, rec.Log.HardState.GetTerm())
+	m.Apply(index+1, term, []state.Command{
+		{Kind: state.KindMemberReset, Request: &state.MemberChange{ID: d.Identity.MemberID}},
+		{Kind: state.KindAdvance, Request: state.Advance(NextRevision(m.Revision(), time.Now()))},
+	})
+	if err := d.Checkpoint.Save(m.TakeChanges(), replica.ConfState(m.Voters())); err != nil {
 		return err
 	}
 	if rec.Machine, err = d.Checkpoint.Load(StateConfig()); err != nil {
 		return err
 	}
-	if rec.Log, err = d.resetWAL(d.Checkpoint.Meta(), term, 0); err != nil {
-		return err
-	}
-	log.Warn("this member is now the only one of its cluster; remove force-new-cluster before the next start",
-		"members removed", len(m.RemovedMembers()), "revision", changes.Revision)
-	return nil
+	rec.Log, err = d.resetWAL(d.Checkpoint.Meta(), term, 0)
+	return err
 }

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
@@ -25,14 +27,15 @@ type Config struct {
 	Bootstrap func() (Seed, error)
 	// Founders is used for a directory of `etcdutl snapshot restore`.
 	Founders Founders
-	// ForceNewCluster removes all other members.
-	ForceNewCluster bool
-	Logger          *slog.Logger
+	// Force, if set, makes the member a new cluster without the others, unless it returns an error.
+	Force  func(identity.Self) error
+	Logger *slog.Logger
 }
 
 // Dir is an open, locked data directory.
 type Dir struct {
 	Identity   wal.Identity
+	Guard      *identity.Guard
 	WAL        *wal.Log
 	Checkpoint *checkpoint.Store
 	Received   *Received
@@ -86,19 +89,24 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 	if err := d.recover(c, rec); err != nil {
 		return withDoctorHint(l, explainEtcdDir(l, directoryError(err)))
 	}
-	if c.ForceNewCluster {
-		if err := d.forceNewCluster(rec, c.Logger); err != nil {
-			return fmt.Errorf("force new cluster: %w", err)
-		}
-		if err := os.RemoveAll(l.lostMarker()); err != nil { // no other member relies on the lost data any more
+	record, err := readIdentity(l)
+	if err != nil {
+		return withDoctorHint(l, err)
+	}
+	if c.Force != nil {
+		if record, err = d.forceNewCluster(c, rec, record); err != nil {
 			return err
 		}
 	}
-	if err := checkLostMarker(l); err != nil {
+	if err := cmp.Or(checkMarker(l.removedMarker(), ErrRemoved), checkMarker(l.lostMarker(), ErrDataLost)); err != nil {
 		return err
 	}
 	if slices.Contains(rec.Machine.RemovedMembers(), d.Identity.MemberID) {
 		return fmt.Errorf("%w: start it with an empty data-dir after `latchkey member add`", ErrRemoved)
+	}
+	save := func(r identity.Record) error { return writeIdentity(l.member(), r) }
+	if d.Guard, err = identity.NewGuard(record, rec.Log.Entries, save); err != nil {
+		return err
 	}
 	return d.Received.clean()
 }
@@ -208,6 +216,16 @@ func directoryError(err error) error {
 	default:
 		return err
 	}
+}
+
+// LastIndex is the index of the WAL's last entry.
+func (rec *Recovered) LastIndex() uint64 {
+	return max(rec.Log.Snapshot.Index, rec.Log.BaseIndex+uint64(len(rec.Log.Entries)))
+}
+
+// CommitIndex is the index up to which the member can apply its WAL without a leader.
+func (rec *Recovered) CommitIndex() uint64 {
+	return min(rec.Log.HardState.GetCommit(), rec.LastIndex())
 }
 
 // IsFirstStart reports whether this is a founding member of a cluster of several that has not heard from a leader yet.

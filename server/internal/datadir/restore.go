@@ -13,9 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// DefaultBumpRevision is more revisions than a cluster is likely to have written since a snapshot.
-const DefaultBumpRevision = 1_000_000_000
-
 // Founder is one member of a new cluster, as its flags describe it.
 type Founder struct {
 	Name                  string
@@ -33,7 +30,7 @@ type RestoreConfig struct {
 	Path     string
 	Member   Founder
 	Founders Founders
-	// Bump is added to the snapshot's revision.
+	// Bump is added to the snapshot's revision. From DefaultBumpRevision on, the first leader raises it further.
 	Bump int64
 
 	claimed bool // the caller has locked Path, which holds no member
@@ -58,10 +55,15 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 		return out, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
 	}
 	out.Snapshot = src.About()
+	advance := c.Bump >= DefaultBumpRevision
+	if c.Bump == DefaultBumpRevision && FollowsClock(out.Snapshot.Revision) {
+		c.Bump = clockBump
+	}
 	c.Member.Token += restoredToken(out.Snapshot, c.Bump)
 	if out.Seed, err = c.Founders(c.Member); err != nil {
 		return out, err
 	}
+	out.advance = advance
 	dir := layout{root: c.Path}
 	if !c.claimed {
 		var lock *os.File

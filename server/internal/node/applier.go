@@ -61,10 +61,12 @@ type Membership struct {
 	Members []state.Member
 	Removed []uint64
 	Version state.ClusterVersion
+	// Timeline changes with each start of a member and each term.
+	Timeline state.Timeline
 }
 
 func membershipOf(m *state.Machine) *Membership {
-	return &Membership{Members: m.Members(), Removed: m.RemovedMembers(), Version: m.ClusterVersion()}
+	return &Membership{Members: m.Members(), Removed: m.RemovedMembers(), Version: m.ClusterVersion(), Timeline: m.Timeline()}
 }
 
 // changesMembership tells whether applying the commands may have changed the membership.
@@ -278,6 +280,7 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	s := a.store
 	began := a.cfg.Scheduler.Now()
 	m := s.machine
+	mark := m.Timeline().Last()
 	for i := range w.Entries {
 		e := &w.Entries[i]
 		results := a.cfg.Apply(m, e, commands[i])
@@ -304,7 +307,7 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	info.Live, info.History, info.LeaseCount = size.Live, size.History, m.LeaseCount()
 	info.Events = m.History()
 	info.Leases = m.TakeLeaseEvents()
-	if changesMembership(commands) {
+	if changesMembership(commands) || m.Timeline().Last() != mark {
 		info.Membership = membershipOf(m)
 	}
 	a.cfg.Hooks.AuthEvents(m.TakeAuthEvents())

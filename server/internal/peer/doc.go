@@ -29,7 +29,8 @@
 //
 // # Sessions and failure detection
 //
-// A session is up when the other member has answered the handshake on both connections. When either breaks, both are
+// A session is up when the other member has answered the handshake on both connections, and Config.Verify has agreed.
+// When either breaks, both are
 // closed, the queues are emptied, and the session is opened again: at once the first time, then with a delay that doubles
 // from 20 ms to 250 ms. The end of a process ends its sockets, so its peers are told within a round trip. A peer that is
 // silent without closing anything (a cut cable, a stopped process) is given up after two seconds: the accepting side of
@@ -68,12 +69,13 @@
 //	10 end       size uint64, SHA-256 of all bytes
 //	11 done      empty: the receiver has it durably
 //	12 expelled  empty, in place of a hello: you were removed from this cluster, for ever
-//	13 members   who the members are
+//	13 members   a member's description of itself and its cluster
 //
 // The first frame of each side is hello; the answer has from and to exchanged, or is a refusal. Then, on bulk, messages go
 // one way and pulses the other; on control, messages, questions and cancels one way, pulses and answers the other; on a
-// snapshot's connection head, data and end one way, done or a refusal the other. An inquiry's hello has ids of 0, as one
-// who asks has none yet; the answer is a hello with the ids of cluster and member, then members, and the connection ends.
+// snapshot's connection head, data and end one way, done or a refusal the other. An inquiry's answer is a hello with
+// the ids of cluster and member, then members. If the asker's hello had ids other than 0, it then sends its own members
+// frame, which releases before 0.3.0 do not read. Then the connection ends.
 //
 // # Versions
 //

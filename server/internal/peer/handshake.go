@@ -132,7 +132,7 @@ func (c *connection) readHello() (hello, error) {
 	case err != nil:
 		return hello{}, err
 	case kind == frameExpelled:
-		return hello{}, errExpelled
+		return hello{}, ErrExpelled
 	case len(body) != helloBytes:
 		return hello{}, errFraming
 	}
@@ -186,7 +186,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 	}
 	h, err := in.readHello()
 	if err == nil && h.kind == kindInquiry {
-		return t.describe(ctx, in)
+		return t.describe(ctx, in, h)
 	}
 	if err == nil {
 		err = h.check(t.cfg.ClusterID, t.cfg.ID, 0)
@@ -203,7 +203,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 		return err
 	case t.isRemoved(h.from):
 		in.reject(sealed(frameExpelled))
-		return errExpelled
+		return ErrExpelled
 	case !t.known(h.from):
 		t.cfg.UnknownPeer(h.from)
 		// Not logged: a member that was just added comes before the entry that adds it was applied here.

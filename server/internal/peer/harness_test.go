@@ -106,7 +106,7 @@ func start(t testing.TB, id uint64, addr string, options ...nodeOption) *node {
 	l, err := net.Listen("tcp", cmp.Or(addr, "127.0.0.1:0"))
 	require.NoError(t, err)
 	recorder := newRecorder()
-	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}, Removed: func(uint64) {}, UnknownPeer: func(uint64) {}}, l, func(*timing) {}}
+	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}, Verify: func(context.Context, uint64, error) error { return nil }, UnknownPeer: func(uint64) {}}, l, func(*timing) {}}
 	for _, o := range options {
 		o(s)
 	}

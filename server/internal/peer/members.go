@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -11,10 +12,18 @@ import (
 const describeTimeout = time.Second
 
 var (
-	// errExpelled: the other side says that this member was removed from the cluster.
-	errExpelled = errors.New("this member was removed from the cluster")
-	errAnswered = errors.New("the member list was sent to an unknown peer")
+	// ErrExpelled means that the other side refuses a connection because this member was removed from its cluster.
+	ErrExpelled = errors.New("this member was removed from the cluster")
+	// ErrNotReady means that a member accepted an inquiry's connection and gave no description, as it does while it loads.
+	ErrNotReady = errors.New("the member does not respond yet")
+	errAnswered = errors.New("an inquiry was answered")
 )
+
+// Description is what a member says about itself in an inquiry.
+type Description struct {
+	Cluster, Member uint64
+	Body            []byte // as from Config.Describe
+}
 
 // SetRemoved tells which ids are those of former members. They are refused with a reason that makes them stop.
 func (t *Transport) SetRemoved(ids []uint64) {
@@ -34,11 +43,11 @@ func (t *Transport) isRemoved(id uint64) bool {
 	return slices.Contains(t.removed, id)
 }
 
-// describe answers an inquiry. The connection ends with it.
-func (t *Transport) describe(ctx context.Context, in *inbound) error {
+// describe responds to an inquiry, and takes the asker's own description if it is a member. The connection ends with it.
+func (t *Transport) describe(ctx context.Context, in *inbound, asker hello) error {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	body, err := t.cfg.Describe(ctx)
+	body, err := t.cfg.Describe(ctx, asker.from)
 	if err == nil && len(body) > maxCallBytes {
 		err = errCallTooLarge
 	}
@@ -50,29 +59,41 @@ func (t *Transport) describe(ctx context.Context, in *inbound) error {
 	if _, err := in.top.Write(answer); err != nil {
 		return err
 	}
+	if asker.from != 0 {
+		in.in.limit = maxCallBytes
+		if _, body, err = in.expect(frameMembers); err != nil {
+			return err
+		}
+		t.cfg.Introduced(Description{Cluster: asker.cluster, Member: asker.from, Body: body})
+	}
 	return errAnswered
 }
 
-// Inquire asks the member at a peer URL who the members of its cluster are, without being one. It returns the cluster's
-// id and what Config.Describe of that member says. ctx bounds it, as do two seconds.
-func Inquire(ctx context.Context, peerURL string, secure Secure) (cluster uint64, body []byte, err error) {
+// Inquire returns the description of the member at a peer URL, whatever its cluster. A member passes its own, which goes
+// to Config.Introduced there; other askers pass the zero Description. ctx bounds it, as do two seconds.
+func Inquire(ctx context.Context, peerURL string, secure Secure, own Description) (d Description, err error) {
 	a, err := parseAddress(peerURL, secure)
 	if err != nil {
-		return 0, nil, err
+		return d, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errOpenTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, ErrNotReady) // connecting times out before
 	defer cancel()
 	c, err := dial(ctx, a, secure, func(c *connection) error {
-		h, err := c.exchange(hello{kind: kindInquiry})
+		h, err := c.exchange(hello{cluster: own.Cluster, from: own.Member, kind: kindInquiry})
 		if err != nil {
 			return err
 		}
-		cluster = h.cluster
-		_, body, err = c.expect(frameMembers)
+		d.Cluster, d.Member = h.cluster, h.from
+		if _, d.Body, err = c.expect(frameMembers); err == nil && own.Member != 0 {
+			_, _ = c.top.Write(sealed(frameMembers, own.Body)) // releases before 0.3.0 have closed the connection
+		}
 		return err
 	})
+	if errors.Is(err, errRefused) {
+		return d, fmt.Errorf("%w: %w", ErrNotReady, err)
+	}
 	if err == nil {
 		_ = c.Close() // the response is complete
 	}
-	return cluster, body, err
+	return d, err
 }

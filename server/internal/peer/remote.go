@@ -125,8 +125,6 @@ func (r *remote) run(after <-chan struct{}) {
 		if connected {
 			reason = ""
 			r.t.log.Warn("lost a peer", "peer", formatID(r.id), "reason", err.Error())
-		} else if errors.Is(err, errExpelled) {
-			r.t.cfg.Removed(r.id)
 		} else if err.Error() != reason {
 			reason = err.Error()
 			r.t.log.Warn("cannot connect to a peer", "peer", formatID(r.id), "reason", reason)
@@ -190,7 +188,10 @@ func (r *remote) connect() (bulk, control *connection, err error) {
 	wg.Go(func() { control, controlErr = r.open(r.ctx, kindControl) })
 	bulk, err = r.open(r.ctx, kindBulk)
 	wg.Wait()
-	if err = cmp.Or(err, controlErr); err == nil {
+	if err = cmp.Or(err, controlErr); err == nil || errors.Is(err, errRefused) || errors.Is(err, ErrExpelled) {
+		err = cmp.Or(r.t.cfg.Verify(r.ctx, r.id, err), err)
+	}
+	if err == nil {
 		return bulk, control, nil
 	}
 	for _, c := range []*connection{bulk, control} {

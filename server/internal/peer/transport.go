@@ -67,10 +67,13 @@ type Config struct {
 	// OpenSnapshot opens the checkpoint that goes with a MsgSnap. It is given a copy and may rewrite the metadata of its
 	// snapshot to those of the checkpoint; Data is not sent. It is called on the goroutine that sends the checkpoint.
 	OpenSnapshot func(m *raftpb.Message) (Snapshot, error)
-	// Describe returns what [Inquire] is told, at most 1 MiB.
-	Describe func(ctx context.Context) ([]byte, error)
-	// Removed is called when member by says that this member was removed. It must not block; it may be called often.
-	Removed func(by uint64)
+	// Describe returns what [Inquire] is told, at most 1 MiB. asker is 0 unless a member, of any cluster, inquires.
+	Describe func(ctx context.Context, asker uint64) ([]byte, error)
+	// Introduced gets the description of a member that has inquired.
+	Introduced func(Description)
+	// Verify is called before a session with member id is used, and with the reason after the member has refused one. An
+	// error keeps the session from opening.
+	Verify func(ctx context.Context, id uint64, refusal error) error
 	// UnknownPeer is called when a member of the same cluster connects that SetPeers did not name: this member may be
 	// behind. It must not block; it may be called often.
 	UnknownPeer func(id uint64)

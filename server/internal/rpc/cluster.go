@@ -5,6 +5,10 @@ import (
 	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 )
 
 // Errors of changes of members.
@@ -31,6 +35,8 @@ type Membership interface {
 	UpdateMember(ctx context.Context, id uint64, peerURLs []string) ([]*pb.Member, error)
 	// PromoteMember makes a learner a voter, if it is in sync with the leader.
 	PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, error)
+	// Identity returns the cluster's identity, or "" while it has none.
+	Identity() string
 }
 
 // Cluster serves the member list and its changes.
@@ -53,6 +59,9 @@ func (s *Cluster) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.
 		if _, err := s.store.Read(ctx); err != nil {
 			return nil, wireError(err)
 		}
+	}
+	if id := s.membership.Identity(); id != "" {
+		_ = grpc.SetHeader(ctx, metadata.Pairs(latchkeyv1.ClusterIdentity, id)) // it fails only for a caller that has gone
 	}
 	resp := &pb.MemberListResponse{Header: s.header()}
 	for _, m := range s.node.Members() {

@@ -23,6 +23,8 @@ type Changes struct {
 	Notices        *Notices // all of them; nil when they did not change
 	// ClusterVersion is the version that the cluster was raised to; 0 when it did not change.
 	ClusterVersion ClusterVersion
+	// Timeline is the whole timeline; nil when it did not change.
+	Timeline Timeline
 	// SweptTo is the compact revision whose physical removal was finished; 0 when none was.
 	SweptTo int64
 }
@@ -36,6 +38,7 @@ type pending struct {
 	members     []uint64       // changed or removed, in order, repeated
 	notices     bool           // changed
 	version     ClusterVersion // raised to
+	timeline    bool           // changed
 	sweptTo     int64
 	leaseEvents []LeaseEvent
 }
@@ -60,6 +63,9 @@ func (m *Machine) TakeChanges() Changes {
 	}
 	if p.notices {
 		c.Notices = new(m.notices)
+	}
+	if p.timeline {
+		c.Timeline = m.timeline
 	}
 	c.Leases, c.RevokedLeases = lookUp(p.leases, m.Lease)
 	c.Members, c.RemovedMembers = lookUp(p.members, m.member)

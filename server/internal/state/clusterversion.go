@@ -22,9 +22,11 @@ const (
 	ClusterVersion1 ClusterVersion = 1
 	// ClusterVersion2 adds KindClusterVersion, Command.Reserve and commands above 16 MiB.
 	ClusterVersion2 ClusterVersion = 2
+	// ClusterVersion3 adds KindAdvance and the Timeline. From it on, every member has the cluster's identity.
+	ClusterVersion3 ClusterVersion = 3
 
 	// LatestClusterVersion is the highest version that this build supports.
-	LatestClusterVersion = ClusterVersion2
+	LatestClusterVersion = ClusterVersion3
 )
 
 // KindClusterVersion raises the cluster's version. Its Request is a ClusterVersion. The leader proposes it when every
@@ -40,6 +42,7 @@ func (m *Machine) ClusterVersion() ClusterVersion { return max(m.version, Cluste
 func (m *Machine) raiseClusterVersion(v ClusterVersion) *pb.MemberUpdateResponse {
 	if v > m.ClusterVersion() {
 		m.version, m.pending.version = v, v
+		m.mark(0)
 	}
 	return &pb.MemberUpdateResponse{Header: m.header()}
 }

@@ -24,7 +24,7 @@ const (
 	KindLeaseGrant   Kind = 5 // *etcdserverpb.LeaseGrantRequest
 	KindLeaseRevoke  Kind = 6 // *etcdserverpb.LeaseRevokeRequest
 	KindExpireLeases Kind = 7 // *ExpireLeases
-	KindMember       Kind = 8 // *Member
+	KindMember       Kind = 8 // *Member, or Identify
 
 	KindAlarm       Kind = 24 // *etcdserverpb.AlarmRequest, an operator's
 	KindRaise       Kind = 25 // *etcdserverpb.AlarmRequest, a member's own: see Alarm.Raised
@@ -78,6 +78,8 @@ type Member struct {
 	PeerURLs   []string
 	ClientURLs []string
 	Learner    bool
+	// Nonce is a random number of this start of the member, for the Timeline. Only the command has it.
+	Nonce uint64
 }
 
 // Encode returns the encoding of c, which nobody may write to: its Caller, if it has one, a byte with the kind, then the
@@ -102,6 +104,14 @@ func (c Command) Encode() ([]byte, error) {
 	case *Member:
 		if c.Kind == KindMember && r != nil {
 			return r.appendTo(append(out, byte(c.Kind))), nil
+		}
+	case Identify:
+		if c.Kind == KindMember && r != 0 {
+			return r.appendTo([]byte{byte(c.Kind)}), nil
+		}
+	case Advance:
+		if c.Kind == KindAdvance {
+			return r.appendTo([]byte{byte(c.Kind)}), nil
 		}
 	case ClusterVersion:
 		if c.Kind == KindClusterVersion {
@@ -145,6 +155,11 @@ func DecodeCommand(b []byte) (Command, error) {
 	case KindMember:
 		r := new(Member)
 		request, err = r, r.decode(body)
+		if id := IdentityIn(b); id != 0 {
+			request = id
+		}
+	case KindAdvance:
+		request, err = decodeAdvance(body)
 	case KindMemberAdd, KindMemberRemove, KindMemberPromote, KindMemberUpdate:
 		r := new(MemberChange)
 		request, err = r, r.decode(body)
@@ -204,6 +219,8 @@ const (
 	fieldMemberPeerURL   = 3
 	fieldMemberClientURL = 4
 	fieldMemberLearner   = 5
+	fieldMemberNonce     = 6
+	fieldMemberIdentify  = 7
 )
 
 func (e *ExpireLeases) appendTo(b []byte) []byte {
@@ -237,7 +254,8 @@ func (m *Member) appendTo(b []byte) []byte {
 	b = pbwire.Bytes(b, fieldMemberName, m.Name)
 	b = pbwire.Bytes(b, fieldMemberPeerURL, m.PeerURLs...)
 	b = pbwire.Bytes(b, fieldMemberClientURL, m.ClientURLs...)
-	return pbwire.Varint(b, fieldMemberLearner, protowire.EncodeBool(m.Learner))
+	b = pbwire.Varint(b, fieldMemberLearner, protowire.EncodeBool(m.Learner))
+	return pbwire.Int(b, fieldMemberNonce, m.Nonce)
 }
 
 func (m *Member) decode(b []byte) error {
@@ -253,6 +271,8 @@ func (m *Member) decode(b []byte) error {
 			m.ClientURLs = append(m.ClientURLs, string(field))
 		case fieldMemberLearner:
 			m.Learner = protowire.DecodeBool(n)
+		case fieldMemberNonce:
+			m.Nonce = n
 		}
 	})
 }

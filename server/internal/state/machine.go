@@ -85,6 +85,8 @@ type Machine struct {
 	removed []uint64       // ids of former members, ascending; replaced, never written to
 	version ClusterVersion // 0 until it is first raised
 
+	timeline Timeline
+
 	clusterID uint64
 	archive   Archive
 	notices   Notices
@@ -133,8 +135,12 @@ func (m *Machine) Apply(index, term uint64, batch []Command) []Result {
 	if index <= m.index {
 		panic(fmt.Sprintf("state: apply index %d after %d", index, m.index))
 	}
+	newTerm := term != m.term
 	m.index, m.term, m.view = index, term, nil
 	m.pending.touched = true
+	if newTerm {
+		m.mark(0)
+	}
 	results := make([]Result, len(batch))
 	for i := range batch {
 		results[i].Response, results[i].Err = m.apply(&batch[i])
@@ -177,6 +183,10 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 		return result(m.updateMember(r))
 	case *MemberChange:
 		return result(m.changeMembers(c.Kind, r))
+	case Identify:
+		return &pb.MemberUpdateResponse{Header: m.header()}, nil
+	case Advance:
+		return m.advance(r), nil
 	case ClusterVersion:
 		return m.raiseClusterVersion(r), nil
 	case *pb.AlarmRequest:
@@ -270,6 +280,7 @@ func (m *Machine) updateMember(r *Member) (*pb.MemberUpdateResponse, error) {
 	}
 	updated.Name, updated.ClientURLs = r.Name, slices.Clone(r.ClientURLs)
 	m.changedMember(updated)
+	m.mark(r.Nonce)
 	return &pb.MemberUpdateResponse{Header: m.header()}, nil
 }
 

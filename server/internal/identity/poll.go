@@ -1,0 +1,73 @@
+package identity
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// Poll is the result of asking all peers for their views.
+type Poll struct {
+	// Views has at most one view of each member.
+	Views []View
+	// Loading counts the peers that accepted the connection and gave no view, as a member does while it loads its data.
+	Loading int
+}
+
+// Add adds a view, unless its member has responded before.
+func (p *Poll) Add(v View) {
+	if !slices.ContainsFunc(p.Views, func(w View) bool { return w.ClusterID == v.ClusterID && w.MemberID == v.MemberID }) {
+		p.Views = append(p.Views, v)
+	}
+}
+
+func quorum(voters int) int { return voters/2 + 1 }
+
+// MayStart reports whether a founder with an empty WAL may take part in raft: a running cluster expects it as a new
+// member, or enough founders are as empty as it is and none is still loading. Enough is a majority, or all of them.
+// The caller has judged each view first.
+func MayStart(self Self, p Poll, needAll bool) bool {
+	empty := 1
+	for _, v := range p.Views {
+		if verdict, _ := Judge(self, v); verdict != Same && verdict != Adopt {
+			continue
+		}
+		if !v.Blank() {
+			return true
+		}
+		empty++
+	}
+	founders := len(self.Members)
+	return empty >= founders || !needAll && empty >= quorum(founders) && p.Loading == 0
+}
+
+// MayForce returns an error that wraps ErrClusterAlive if the member's cluster, or one that has replaced it, has a leader,
+// or would have a quorum with this member.
+func MayForce(self Self, p Poll) error {
+	self.Checked = true // a member that has lost data may still be the last copy
+	voters := slices.DeleteFunc(slices.Clone(self.Members), func(m state.Member) bool { return m.Learner })
+	isVoter := func(id uint64) bool {
+		return slices.ContainsFunc(voters, func(m state.Member) bool { return m.ID == id })
+	}
+	responding := 0
+	for _, v := range p.Views {
+		verdict, _ := Judge(self, v)
+		switch {
+		case verdict == Foreign, v.Blank():
+		case v.HasLeader:
+			return fmt.Errorf("%w: member %x has a leader; remove force-new-cluster from this member's settings, or stop all other members first",
+				ErrClusterAlive, v.MemberID)
+		case isVoter(v.MemberID):
+			responding++
+		}
+	}
+	if responding > 0 && isVoter(self.MemberID) {
+		responding++
+	}
+	if responding >= quorum(len(voters)) {
+		return fmt.Errorf("%w: with this one, %d of its %d voting members run; remove force-new-cluster from this member's settings, "+
+			"or stop all other members first", ErrClusterAlive, responding, len(voters))
+	}
+	return nil
+}

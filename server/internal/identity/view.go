@@ -1,0 +1,133 @@
+package identity
+
+import (
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// View is what one member tells another about itself and its cluster.
+type View struct {
+	// ClusterID and MemberID are etcd's ids.
+	ClusterID, MemberID uint64
+	Members             []state.Member
+
+	// Complete is false for a release before 0.3.0, which sends none of the fields below.
+	Complete bool
+	ID       ID
+	Former   []ID
+	Removed  []uint64
+	// HasLeader says that the member knows a leader.
+	HasLeader bool
+	// Timeline is complete up to the index Applied.
+	Timeline state.Timeline
+	Applied  uint64
+	// Reported is the highest applied index that the receiver of this view has reported to its sender.
+	Reported uint64
+}
+
+// Self is a member's own view, and what it does not tell its peers.
+type Self struct {
+	View
+	PeerURLs []string
+	// FirstStart says that the WAL was empty at the start, and Restored that the data came from a snapshot.
+	FirstStart, Restored bool
+	// Pending is as in Record.
+	Pending bool
+	// StartIndex is the last index of the WAL at the start.
+	StartIndex uint64
+	// Checked says that the peer in question has confirmed StartIndex, and may know higher indexes of this run since.
+	Checked bool
+}
+
+// HasRun reports whether a member has ever joined: joining publishes its client URLs.
+func HasRun(m state.Member) bool { return len(m.ClientURLs) > 0 }
+
+// Blank reports whether the member has no history: its cluster is not founded yet, or it has heard nothing of it.
+func (v View) Blank() bool { return v.ID == 0 && !slices.ContainsFunc(v.Members, HasRun) }
+
+// Member returns the member with this id, or one that has only the id.
+func (v View) Member(id uint64) state.Member {
+	if i := slices.IndexFunc(v.Members, func(m state.Member) bool { return m.ID == id }); i >= 0 {
+		return v.Members[i]
+	}
+	return state.Member{ID: id}
+}
+
+// hasSeen reports whether the member with this id has run in v's history.
+func (v View) hasSeen(id uint64) bool { return HasRun(v.Member(id)) }
+
+// A view is encoded as a MemberListResponse, which is all that releases before 0.3.0 send and read, with these further
+// fields. The ids of cluster and member travel in the handshake.
+const (
+	fieldID protowire.Number = 1001 + iota
+	fieldFormer
+	fieldRemoved
+	fieldHasLeader
+	fieldMarkIndex
+	fieldMarkSum // of the mark whose index precedes it
+	fieldApplied
+	fieldReported
+)
+
+// Encode returns the view without ClusterID and MemberID.
+func (v View) Encode() ([]byte, error) {
+	list := &pb.MemberListResponse{}
+	for _, m := range v.Members {
+		list.Members = append(list.Members, m.Proto())
+	}
+	b, err := proto.Marshal(list)
+	b = pbwire.Varint(b, fieldID, uint64(v.ID))
+	for _, id := range v.Former {
+		b = pbwire.Varint(b, fieldFormer, uint64(id))
+	}
+	for _, id := range v.Removed {
+		b = pbwire.Varint(b, fieldRemoved, id)
+	}
+	for _, m := range v.Timeline {
+		b = pbwire.Varint(pbwire.Varint(b, fieldMarkIndex, m.Index), fieldMarkSum, m.Sum)
+	}
+	b = pbwire.Int(b, fieldHasLeader, protowire.EncodeBool(v.HasLeader))
+	return pbwire.Int(pbwire.Int(b, fieldApplied, v.Applied), fieldReported, v.Reported), err
+}
+
+// DecodeView decodes what a member of a cluster has sent.
+func DecodeView(cluster, member uint64, b []byte) (View, error) {
+	list := &pb.MemberListResponse{}
+	if err := proto.Unmarshal(b, list); err != nil {
+		return View{}, err
+	}
+	v := View{ClusterID: cluster, MemberID: member}
+	for _, m := range list.Members {
+		v.Members = append(v.Members, state.Member{
+			ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.IsLearner,
+		})
+	}
+	var markIndex uint64
+	err := pbwire.Fields(b, func(field protowire.Number, n uint64, _ []byte) {
+		switch field {
+		case fieldID:
+			v.ID, v.Complete = ID(n), true
+		case fieldFormer:
+			v.Former = append(v.Former, ID(n))
+		case fieldRemoved:
+			v.Removed = append(v.Removed, n)
+		case fieldHasLeader:
+			v.HasLeader = protowire.DecodeBool(n)
+		case fieldMarkIndex:
+			markIndex = n
+		case fieldMarkSum:
+			v.Timeline = append(v.Timeline, state.Mark{Index: markIndex, Sum: n})
+		case fieldApplied:
+			v.Applied = n
+		case fieldReported:
+			v.Reported = n
+		}
+	})
+	return v, err
+}
