@@ -31,7 +31,7 @@ type LeaseInfo struct {
 
 // Grant creates a lease. The TTL is rounded up to whole seconds, and the server may raise it. The lease is not renewed:
 // call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
-// It returns [ErrUncertain] only if ctx ends first; a lease that was created then expires.
+// It returns [ErrUncertain] only if ctx ends first; the client then revokes the lease in the background.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
 	g, err := c.core.grant(ctx, ttl)
 	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
@@ -94,6 +94,9 @@ func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
 	req := &pb.LeaseGrantRequest{ID: int64(g.id), TTL: wholeSeconds(ttl)}
 	var resp pb.LeaseGrantResponse
 	if err := co.callRepeatable(ctx, methodGrant, req, &resp, ErrLeaseExists); err != nil {
+		if errors.Is(err, ErrUncertain) {
+			co.revokeLater(g.id, 0) // the caller never learns the id
+		}
 		return granted{}, err
 	}
 	g.TTL = seconds(resp.TTL)
@@ -101,7 +104,8 @@ func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
 		// The answer with the TTL was lost, or there was nobody to ask for long. A renewal counts from its own start.
 		renewed, err := co.keepAliveOnce(ctx, g.id)
 		if err != nil && !errors.Is(err, ErrLeaseNotFound) {
-			err = fmt.Errorf("%w: %w", ErrUncertain, err) // the lease exists until it expires
+			co.revokeLater(g.id, 0)
+			err = fmt.Errorf("%w: %w", ErrUncertain, err) // the lease exists until then
 		}
 		return renewed, err
 	}
@@ -113,7 +117,7 @@ func (co *core) revoke(ctx context.Context, id LeaseID) error {
 	return co.callRepeatable(ctx, methodRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}, &resp, ErrLeaseNotFound)
 }
 
-// revokeLater revokes, after delay and as soon as the cluster allows, the lease of a session that has ended. Each new
+// revokeLater revokes, after delay and as soon as the cluster allows, a lease that is no longer used. Each new
 // leader gives every lease its full TTL, so after an outage the keys would otherwise block others for that long.
 func (co *core) revokeLater(id LeaseID, delay time.Duration) {
 	co.start(func() {

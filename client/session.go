@@ -93,6 +93,7 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 		if !errors.Is(err, renew.ErrLimit) {
 			return nil, &Error{Op: "new session", Kind: ErrClosed}
 		}
+		c.core.revokeLater(g.id, 0)
 		return nil, notAdded("new session", ErrLimit, renew.LeasesMax, "sessions")
 	}
 	s.observe()

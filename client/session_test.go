@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
@@ -196,6 +197,28 @@ func TestSessionThatWasWaitedFor(t *testing.T) {
 		s, err := c.Session(ctx)
 		require.NoError(t, err)
 		require.Equal(t, Active, s.State())
+	})
+}
+
+// TestFailedGrantLeavesNoLease: the server grants it, but no response arrives in time.
+func TestFailedGrantLeavesNoLease(t *testing.T) {
+	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
+		fake.members["a"].set(func(m *fakeMember) {
+			m.drop = func(method string, _ int) (before, after error) {
+				if method == "LeaseGrant" {
+					after = rpctypes.ErrGRPCTimeout
+				}
+				return nil, after
+			}
+		})
+		_, err := c.Grant(ctx, time.Hour)
+		require.ErrorIs(t, err, ErrUncertain)
+		_, err = c.NewSession(ctx, SessionTTL(time.Hour))
+		require.ErrorIs(t, err, ErrUncertain)
+		pass(time.Second)
+		fake.store.mu.Lock()
+		defer fake.store.mu.Unlock()
+		require.Empty(t, fake.store.leases)
 	})
 }
 
