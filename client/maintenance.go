@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -88,9 +89,10 @@ func (c *Client) HashKV(ctx context.Context, endpoint string, rev Revision) (KVH
 	if err != nil {
 		return KVHash{}, err
 	}
+	rev = cmp.Or(Revision(resp.HashRevision), rev, revisionOf(resp.Header)) // older versions of etcd leave the first out
 	return KVHash{
 		Endpoint: name, MemberID: resp.Header.GetMemberId(), Hash: resp.Hash,
-		Revision: Revision(resp.HashRevision), Compact: Revision(resp.CompactRevision),
+		Revision: rev, Compact: Revision(resp.CompactRevision),
 	}, nil
 }
 
