@@ -74,7 +74,8 @@
 //
 // The monotonic clock can stop while a machine is suspended. If the wall clock gets ahead of it by more than the
 // margin, the session becomes Suspect, [Session.Remaining] subtracts the difference, and a renewal is sent at once.
-// Only its acknowledgement makes the session [Active] again.
+// Only its acknowledgement makes the session [Active] again. If the difference carries it past the deadline, the
+// session is Lost within 250 ms of waking. A wall clock that is set forward has the same effect.
 //
 // A process can always be paused between a check and the write that relies on it. To be safe against that, write in a
 // guarded transaction ([Client.Guarded], [Tx.Require]), or have the external resource check a fencing token.
@@ -125,7 +126,8 @@
 //
 // A client's watches share one stream. The client requests progress on it every 30 s, so that a watch on an idle key
 // does not fall behind compaction and a silent member is detected. A slow loop buffers up to 4 MiB of events; then its
-// watch is paused until the loop catches up.
+// watch is paused until the loop catches up. Old versions of etcd and its gRPC proxy cannot report progress on request;
+// see [Client.ProgressErr].
 //
 // # Limits
 //

@@ -115,12 +115,24 @@ func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOpti
 // starts at a future revision (the client handles that case after a second ignored request). Call it again if no
 // notification arrives. The client also requests progress every 30 s.
 //
-// No notification follows behind etcd grpc-proxy, which does not support the request, or on etcd before 3.4.25 and
-// 3.5.8, where the response can overtake events. The client logs a warning once.
+// Some servers cannot report progress on request; see [Client.ProgressErr].
 func (c *Client) AskProgress() {
 	for _, mux := range c.core.watches {
 		mux.AskProgress()
 	}
+}
+
+// ProgressErr returns an error that matches [ErrNotSupported] and names the reason if the client has found that
+// [Client.AskProgress] has no effect on its watch stream: behind etcd grpc-proxy, and on etcd before 3.4.31 and 3.5.13,
+// which it finds out at the first request. Watches still yield every event, and the server's own periodic
+// notifications. It is a cheap, local call.
+func (c *Client) ProgressErr() error {
+	for _, mux := range c.core.watches {
+		if reason := mux.NoProgress(); reason != "" {
+			return &Error{Op: "request progress", Kind: ErrNotSupported, Message: reason}
+		}
+	}
+	return nil
 }
 
 // watch yields batches until the watch ends, and returns why, or nil when yield has returned false.

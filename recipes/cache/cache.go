@@ -18,6 +18,9 @@ const (
 	// otherwise. The pause doubles.
 	askMin = 5 * time.Millisecond
 	askMax = time.Second
+	// reloadAfter is the pause from which a cache whose server cannot report progress reads its prefix again. By then a
+	// pending event has usually arrived: etcd serves watches that are catching up every 100 ms.
+	reloadAfter = 80 * time.Millisecond
 	// heardLately is how long a report of the watch outweighs the client's last check of
 	// the cluster, which notices the end of an outage a moment later.
 	heardLately = time.Second
@@ -38,6 +41,8 @@ type Cache[T any] struct {
 	// decoding is when the call of the codec, filters and indexes that is running began;
 	// nil between calls.
 	decoding atomic.Pointer[time.Time]
+	// reload ends the watch, so that run reads the prefix again; nil from its use until that read is done.
+	reload atomic.Pointer[context.CancelFunc]
 
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when run has ended
@@ -106,7 +111,7 @@ func (c *Cache[T]) Len() int { return c.View().Len() }
 func (c *Cache[T]) Rev() client.Revision { return c.View().Rev() }
 
 // Stale returns the time since a member last confirmed that the cache is up to date, or since New before the first
-// sync. When healthy it stays below 30 s plus a round trip; see [client.Client.AskProgress].
+// sync. When healthy it stays below 30 s plus a round trip, unless [client.Client.ProgressErr] reports an error.
 //
 // It is only an estimate, because that member may itself be behind. Use [Cache.Sync] for a guarantee.
 func (c *Cache[T]) Stale() time.Duration { return time.Since(c.head.Load().heard) }
@@ -139,7 +144,7 @@ func (c *Cache[T]) current(s *state[T]) bool { return s.synced && s.epoch == c.c
 // permanent error such as [client.ErrPermissionDenied], at once; after the latter the cache keeps retrying. See
 // [client.IsTransient].
 func (c *Cache[T]) WaitSynced(ctx context.Context) error {
-	return c.wait(ctx, "wait for cache", func(s *state[T]) (bool, error) {
+	return c.wait(ctx, "wait for cache", 0, func(s *state[T]) (bool, error) {
 		if !s.synced && s.err != nil && !client.IsTransient(s.err) {
 			return false, s.err
 		}
@@ -153,13 +158,14 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 //
 // It returns [ErrClosed], or ctx's error with any error that is blocking the cache.
 func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
-	return c.wait(ctx, fmt.Sprintf("wait for revision %d in cache", rev), func(s *state[T]) (bool, error) {
+	return c.wait(ctx, fmt.Sprintf("wait for revision %d in cache", rev), rev, func(s *state[T]) (bool, error) {
 		return c.current(s) && s.view.rev >= rev, nil
 	})
 }
 
 // Sync waits until the cache reflects every write acknowledged before the call, so that later reads are linearizable
-// with respect to those writes. It costs one small read.
+// with respect to those writes. It costs one small read, and may read the whole prefix again where
+// [client.Client.ProgressErr] reports an error.
 //
 // Errors are those of the read and of [Cache.WaitRev].
 func (c *Cache[T]) Sync(ctx context.Context) error {
@@ -168,7 +174,7 @@ func (c *Cache[T]) Sync(ctx context.Context) error {
 		replaced := func() bool { return c.client.Epoch() != epoch } // the revision may be the old cluster's
 		res, err := c.store.Get(ctx, "", client.Prefix(), client.Limit(1), client.KeysOnly())
 		if err == nil {
-			err = c.wait(ctx, "sync cache", func(s *state[T]) (bool, error) {
+			err = c.wait(ctx, "sync cache", res.Revision, func(s *state[T]) (bool, error) {
 				return replaced() || c.current(s) && s.view.rev >= res.Revision, nil
 			})
 		} else {
@@ -180,8 +186,8 @@ func (c *Cache[T]) Sync(ctx context.Context) error {
 	}
 }
 
-// wait waits until enough returns true, or an error.
-func (c *Cache[T]) wait(ctx context.Context, doing string, enough func(*state[T]) (bool, error)) error {
+// wait waits until enough returns true, or an error. rev is the revision that the cache must reach for that.
+func (c *Cache[T]) wait(ctx context.Context, doing string, rev client.Revision, enough func(*state[T]) (bool, error)) error {
 	ask := time.NewTimer(askMin)
 	defer ask.Stop()
 	for pause := askMin; ; {
@@ -200,11 +206,34 @@ func (c *Cache[T]) wait(ctx context.Context, doing string, enough func(*state[T]
 		case <-s.changed:
 		case <-ask.C:
 			c.client.AskProgress()
+			if pause >= reloadAfter && c.client.ProgressErr() != nil {
+				c.reloadFor(ctx, rev)
+			}
 			pause = min(2*pause, askMax)
 			ask.Reset(pause)
 		case <-ctx.Done():
 			return fmt.Errorf("%s %q: %w", doing, c.prefix, errors.Join(retry.Why(ctx), c.Err()))
 		}
+	}
+}
+
+// reloadFor has the prefix read again if the store has reached rev and no event is on its way to the cache. Without progress
+// reports, nothing else gets it past revisions that changed other keys. After a failed read, wait calls it again.
+func (c *Cache[T]) reloadFor(ctx context.Context, rev client.Revision) {
+	at := c.Rev()
+	if at == 0 || at >= rev {
+		return
+	}
+	now, err := c.store.Get(ctx, "", client.Prefix(), client.MinModRevision(at+1), client.Limit(1), client.KeysOnly())
+	if err != nil || now.Revision < rev || len(now.KVs) > 0 {
+		return
+	}
+	then, err := c.store.Get(ctx, "", client.Prefix(), client.AtRevision(at), client.CountOnly())
+	if err == nil && then.Count != now.Count || err != nil && !errors.Is(err, client.ErrCompacted) {
+		return // a key was deleted, or that is not known
+	}
+	if cancel := c.reload.Swap(nil); cancel != nil {
+		(*cancel)()
 	}
 }
 

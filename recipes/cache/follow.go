@@ -29,6 +29,23 @@ const (
 // run follows the prefix until the cache or the client is closed.
 func (c *Cache[T]) run(ctx context.Context) {
 	defer close(c.done)
+	err := retry.Always(ctx, c.fail, func() error {
+		for {
+			if err := c.follow(ctx); err != nil {
+				return err
+			}
+		}
+	})
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	c.end(withClosed(err))
+}
+
+// follow reads the prefix and applies its changes until it fails. It returns nil if it was stopped through c.reload.
+func (c *Cache[T]) follow(ctx context.Context) error {
+	watching, reload := context.WithCancel(ctx)
+	defer reload()
 	conf := follow.Config{Range: client.Prefix(), Watch: []client.WatchOption{client.WithProgress()}}
 	conf.Read = func(ctx context.Context) (*client.GetResult, error) {
 		res, err := c.read(ctx)
@@ -37,25 +54,22 @@ func (c *Cache[T]) run(ctx context.Context) {
 		}
 		return res, err
 	}
-	err := retry.Always(ctx, c.fail, func() error {
-		for u, err := range follow.Changes(ctx, c.store, conf) {
-			switch {
-			case err != nil:
-			case u.Reset:
-				err = c.reset(ctx, u)
-			default:
-				err = c.apply(ctx, u)
-			}
-			if err != nil {
-				return err
-			}
+	for u, err := range follow.Changes(watching, c.store, conf) {
+		switch {
+		case err != nil && watching.Err() != nil && ctx.Err() == nil:
+			return nil
+		case err != nil:
+		case u.Reset:
+			err = c.reset(ctx, u)
+			c.reload.Store(&reload)
+		default:
+			err = c.apply(ctx, u)
 		}
-		return nil
-	})
-	if ctx.Err() != nil {
-		err = context.Cause(ctx)
+		if err != nil {
+			return err
+		}
 	}
-	c.end(withClosed(err))
+	return nil
 }
 
 // read reads the whole prefix in pages of one revision.

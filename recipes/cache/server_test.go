@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
@@ -137,4 +139,40 @@ func TestCacheReadsAReplacedCluster(t *testing.T) {
 		diff = append(diff, fmt.Sprint(d.Type, " ", d.Key, " ", d.New.Value))
 	}
 	require.Equal(t, []string{"modified 1 2", "deleted 2 0", "deleted 3 0", "deleted 4 0"}, diff)
+}
+
+// Where progress cannot be requested, Sync and WaitRev get past the revisions of other keys by reading the prefix again.
+func TestSyncWithoutProgress(t *testing.T) {
+	oldEtcd := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		err := invoke(ctx, method, req, reply, cc, opts...)
+		if status, ok := reply.(*pb.StatusResponse); ok {
+			status.Version = "3.4.23"
+		}
+		return err
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	cluster := servertest.One(t)
+	writer := cluster.Client()
+	c, err := client.New(client.Config{Endpoints: cluster.Endpoints(), DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(oldEtcd)}})
+	require.NoError(t, err)
+	defer c.Close()
+	ca, err := cache.New[int](c, "n/")
+	require.NoError(t, err)
+	defer ca.Close()
+	require.NoError(t, ca.WaitSynced(ctx))
+	for i, wait := range []func(client.Revision) error{
+		func(client.Revision) error { return ca.Sync(ctx) },
+		func(rev client.Revision) error { return ca.WaitRev(ctx, rev) },
+	} {
+		_, err = writer.Put(ctx, "n/a", fmt.Append(nil, i+1))
+		require.NoError(t, err)
+		other, err := writer.Put(ctx, "other", nil)
+		require.NoError(t, err)
+		require.NoError(t, wait(other.Revision))
+		item, _ := ca.Get("a")
+		require.Equal(t, i+1, item.Value)
+		require.Equal(t, other.Revision, ca.Rev())
+		require.NoError(t, ca.Err())
+	}
 }

@@ -15,7 +15,7 @@ type Config[E any] struct {
 	Context context.Context
 	// Go runs a function on a goroutine that the caller waits for, or returns false if it is closing.
 	Go func(func()) bool
-	// Logger gets one warning for each server limitation that is found.
+	// Logger gets one warning for each kind of server limitation.
 	Logger *slog.Logger
 	// Convert returns an event as the watches of a namespace see it. It runs once for all of them.
 	Convert func(ev *mvccpb.Event, namespace string) E

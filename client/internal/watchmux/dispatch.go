@@ -35,7 +35,7 @@ func (m *Mux[E]) dispatch(resp *pb.WatchResponse) error {
 		w.progressed(rev) // the server's periodic notification, which every version sends in order
 	case resp.WatchId == noWatchID:
 		s.progress.overdue = false
-		if s.progress.ordered {
+		if s.progress.reliable {
 			for _, w := range s.byID {
 				w.progressed(rev)
 			}

@@ -27,7 +27,7 @@ type Mux[E any] struct {
 	wake  chan struct{} // capacity 1: there may be something to send
 	moved chan struct{} // capacity 1: see Moved
 
-	warnProxy, warnVersion sync.Once
+	warnProgress, warnCompaction sync.Once
 
 	mu      sync.Mutex // protects what follows, and the state of each watch
 	running bool

@@ -132,7 +132,7 @@ func TestDispatch(t *testing.T) {
 		{"progress of a lagging member", 50, responses{created(1, 9), progress(-1, 8)}, "", 50},
 	} {
 		f := newFixture(t)
-		f.stream.progress.ordered = true
+		f.stream.progress.reliable = true
 		w := f.add(Request{Key: "k", From: c.from})
 		f.sent()
 		f.respond(c.responses...)
@@ -228,13 +228,12 @@ func TestProgressIsBelievedByVersion(t *testing.T) {
 		believed, warned bool
 	}{
 		{versioned{version: "3.3.27"}, false, true},
-		{versioned{version: "3.4.24"}, false, true},
-		{versioned{version: "3.4.25"}, true, true},
+		{versioned{version: "3.4.30"}, false, true},
 		{versioned{version: "3.4.31"}, true, false},
 		{versioned{version: "3.5.0-rc.1"}, false, true},
-		{versioned{version: "3.5.7"}, false, true},
-		{versioned{version: "3.5.8"}, true, true},
+		{versioned{version: "3.5.12"}, false, true},
 		{versioned{version: "3.5.13"}, true, false},
+		{versioned{version: "3.5.18"}, true, false},
 		{versioned{version: "3.6.0"}, true, false},
 		{versioned{version: "3.10.0"}, true, false},
 		{versioned{version: ""}, true, false},
@@ -251,7 +250,10 @@ func TestProgressIsBelievedByVersion(t *testing.T) {
 		require.Equal(t, "progress", f.sent())
 		f.respond(progress(-1, 9), events(1, 5))
 		require.Equal(t, c.believed, f.taken(w) == "", c.member)
-		require.Equal(t, c.warned, strings.Contains(f.log.String(), "version="+c.member.version), c.member)
+		require.Equal(t, c.warned, strings.Contains(f.log.String(), "etcd "+c.member.version), c.member)
+		require.Equal(t, c.warned, f.NoProgress() != "", c.member)
+		old := c.warned || c.member.version == "3.4.31" || c.member.version == "3.5.13"
+		require.Equal(t, old, strings.Contains(f.log.String(), "can miss a delete"), c.member)
 		f.AskProgress()
 		require.Equal(t, c.member.err != nil, f.plan(0).checkVersion, "only a failed lookup is repeated")
 	}

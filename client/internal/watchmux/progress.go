@@ -12,9 +12,10 @@ const versionTimeout = 2 * time.Second
 // progressState decides whether a stream's progress requests are sent, and their responses believed. The server's
 // version is looked up before the first request, so a stream that needs no progress costs nothing.
 type progressState struct {
-	lookup  lookupState
-	ordered bool // responses follow the events that they cover
-	overdue bool // the last request has had no response
+	lookup     lookupState
+	reliable   bool   // responses follow the events that they cover
+	limitation string // see NoProgress
+	overdue    bool   // the last request has had no response
 }
 
 type lookupState uint8
@@ -46,39 +47,49 @@ func (m *Mux[E]) checkVersion(ctx context.Context, member Member) {
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	version, err := member.Version(ctx)
-	if err == nil && !reliableProgress(version) {
-		m.warnVersion.Do(func() {
-			m.cfg.Logger.Warn("this etcd reports watch progress ahead of events, or not at all, so idle watches may not advance; "+
-				"upgrade to 3.4.31, 3.5.13 or later", "endpoint", member.Name(), "version", version)
+	reliable := reliableProgress(version)
+	if err == nil && !reliable {
+		m.limit(fmt.Sprintf("etcd %s at %s reports watch progress unreliably; upgrade to 3.4.31, 3.5.13 or later", version, member.Name()))
+	}
+	if err == nil && !hasFix(version, 36, 18) { // etcd-io/etcd#18089 and #19179
+		m.warnCompaction.Do(func() {
+			m.cfg.Logger.Warn("on this etcd, a watch that starts at the revision of a compaction can miss a delete; upgrade to 3.4.36, 3.5.18 or later",
+				"endpoint", member.Name(), "version", version)
 		})
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := &m.stream.progress
 	if p.lookup = lookupFailed; err == nil {
-		p.lookup, p.ordered = lookupDone, orderedProgress(version)
+		p.lookup, p.reliable = lookupDone, reliable
 	}
 	notify(m.wake)
 }
 
-func (m *Mux[E]) warnOfProxy(member Member) {
-	m.warnProxy.Do(func() {
-		m.cfg.Logger.Warn("the endpoint assigns its own watch ids, as etcd grpc-proxy does, so progress cannot be requested "+
-			"and idle watches may not advance; connect to the members, or through a TCP proxy", "endpoint", member.Name())
+// NoProgress returns why progress requests have no effect on the current stream, or "" if no reason is known.
+func (m *Mux[E]) NoProgress() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.stream.progress.limitation
+}
+
+// limit records why the stream has no progress, and logs the first such reason.
+func (m *Mux[E]) limit(reason string) {
+	m.mu.Lock()
+	m.stream.progress.limitation = reason
+	m.mu.Unlock()
+	m.warnProgress.Do(func() {
+		m.cfg.Logger.Warn("idle watches will not advance, and Cache.Sync must read its prefix again", "reason", reason)
 	})
 }
 
-// orderedProgress reports whether a server responds to a progress request only after the events that the response covers.
-// Older versions of etcd let it overtake them (etcd-io/etcd#15220).
-func orderedProgress(version string) bool { return atLeast(version, 25, 8) }
+// reliableProgress reports whether responses to progress requests can be used. Before 3.4.25 and 3.5.8, etcd lets them
+// overtake events (etcd-io/etcd#15220), and before 3.4.31 and 3.5.13 it can stop sending them (etcd-io/etcd#17507).
+func reliableProgress(version string) bool { return hasFix(version, 31, 13) }
 
-// reliableProgress reports whether a server also keeps responding. Older versions of etcd ignore all requests from one
-// that arrives while a watch is catching up until the stream's next event (etcd-io/etcd#17507).
-func reliableProgress(version string) bool { return atLeast(version, 31, 13) }
-
-// atLeast reports whether version has a fix that was released in 3.4.patch34, 3.5.patch35 and 3.6.0. A version that cannot
+// hasFix reports whether version has a fix that was released in 3.4.patch34, 3.5.patch35 and 3.6.0. A version that cannot
 // be parsed passes: the affected releases tell theirs to every user.
-func atLeast(version string, patch34, patch35 int) bool {
+func hasFix(version string, patch34, patch35 int) bool {
 	var minor, patch int
 	if _, err := fmt.Sscanf(version, "3.%d.%d", &minor, &patch); err != nil {
 		return true

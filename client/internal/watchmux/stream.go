@@ -140,7 +140,7 @@ func (m *Mux[E]) serve(ctx context.Context, member Member) error {
 			return nil
 		}
 		if out.proxied {
-			m.warnOfProxy(member)
+			m.limit(member.Name() + " assigns its own watch ids, as etcd grpc-proxy does, which ignores progress requests; connect to the members or through a TCP proxy")
 		}
 		if out.checkVersion {
 			helpers.Go(func() { m.checkVersion(ctx, member) })
@@ -200,7 +200,7 @@ func (m *Mux[E]) tick() bool {
 type plan struct {
 	requests     []*pb.WatchRequest
 	checkVersion bool // start checkVersion
-	proxied      bool // the server assigns the ids
+	proxied      bool // the server has turned out to assign the ids
 	idle         bool // there is no watch and no spare
 }
 
@@ -209,7 +209,7 @@ func (m *Mux[E]) plan(seen int64) plan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.stream
-	out := plan{proxied: s.ids == idsAssigned, idle: len(m.all)+len(m.spares) == 0}
+	out := plan{proxied: s.ids == idsAssigned && s.progress.limitation == "", idle: len(m.all)+len(m.spares) == 0}
 	ask := false
 	if m.ask && s.ids == idsEchoed {
 		ask, out.checkVersion = s.progress.request()
