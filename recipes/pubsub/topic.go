@@ -169,7 +169,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 	}
 	t := &topic{
 		client: c, name: name, keys: k, partitions: s.Partitions, log: k.all(s.Partitions),
-		mint: sequence.NewMint(), space: space.NewGuard(c), dedup: &dedup{client: c, conf: o.dedup},
+		mint: sequence.NewMint(), space: space.NewGuard(c, c.Logger()), dedup: &dedup{client: c, conf: o.dedup},
 	}
 	if o.outgoing != nil {
 		t.outgoing = *o.outgoing

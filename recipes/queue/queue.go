@@ -100,7 +100,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	q := &core{root: c, client: c.Namespace(rootPrefix + name + "/"), name: name, opts: o, mint: sequence.NewMint(), space: space.NewGuard(c)}
+	q := &core{root: c, client: c.Namespace(rootPrefix + name + "/"), name: name, opts: o, mint: sequence.NewMint(), space: space.NewGuard(c, c.Logger())}
 	q.writes.core, q.sends.core = q, q
 	q.length.init(q)
 	q.leases.core = q

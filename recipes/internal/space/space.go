@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -56,18 +57,22 @@ func Replacing(ctx context.Context, size int) context.Context {
 // Guard admits writes while the store has room. It starts no goroutine and is safe for concurrent use.
 type Guard struct {
 	store Store
+	log   *slog.Logger
 
 	lock    chan struct{} // capacity 1; protects the fields below and is held during a measurement
 	usage   client.Usage  // the last measurement
 	written int64         // bytes admitted since then
 	expires time.Time
+	warned  bool // that the quota is unknown
 	// recent has the bytes admitted in the current period of length lag, which ends at rotates, and in the one before.
 	recent  [2]int64
 	rotates time.Time
 }
 
-// NewGuard returns a guard for the producers of one queue or topic.
-func NewGuard(s Store) *Guard { return &Guard{store: s, lock: make(chan struct{}, 1)} }
+// NewGuard returns a guard for the producers of one queue or topic. It warns once if it cannot learn the quota.
+func NewGuard(s Store, log *slog.Logger) *Guard {
+	return &Guard{store: s, log: log, lock: make(chan struct{}, 1)}
+}
 
 // Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota.
 // A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
@@ -127,6 +132,16 @@ func (g *Guard) measure(ctx context.Context) {
 		age = 0 // the caller gave up, which says nothing about the server
 	case errors.Is(err, client.ErrPermissionDenied), errors.Is(err, client.ErrNotSupported):
 		age = unknownAge
+		g.warn(err.Error())
+	case err == nil && usage.Quota == 0:
+		g.warn("the server has no quota, or does not report it (etcd before 3.6)")
 	}
 	g.usage, g.written, g.expires = usage, 0, time.Now().Add(age)
+}
+
+func (g *Guard) warn(reason string) {
+	if !g.warned {
+		g.warned = true
+		g.log.Warn("producers cannot stop before the store is full; limit the queue's length or the topic's retention", "reason", reason)
+	}
 }

@@ -2,7 +2,9 @@ package space
 
 import (
 	"context"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +41,7 @@ func TestManyProducersStopBeforeTheQuota(t *testing.T) {
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
 		guards := make([]*Guard, 64)
 		for i := range guards {
-			guards[i] = NewGuard(store)
+			guards[i] = NewGuard(store, discard)
 		}
 		for admitted := true; admitted; {
 			admitted = false
@@ -73,7 +75,7 @@ func (s *laggingStore) Usage(context.Context) (client.Usage, error) {
 func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := &laggingStore{size: 256 << 10}
-		for g := NewGuard(store); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
+		for g := NewGuard(store, discard); g.Admit(t.Context(), int(store.size)) == nil; <-time.After(100 * time.Microsecond) {
 			store.times = append(store.times, time.Now())
 		}
 		require.InDelta(t, quota*90/100, int64(len(store.times))*store.size*3/2, quota/100)
@@ -83,7 +85,7 @@ func TestProducerDoesNotOutrunTheMeasurement(t *testing.T) {
 func TestOtherWritersAreSeenWithinASecond(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := &fakeStore{usage: client.Usage{Quota: quota}}
-		g := NewGuard(store)
+		g := NewGuard(store, discard)
 		for range 100 {
 			require.NoError(t, g.Admit(t.Context(), 100))
 		}
@@ -114,7 +116,7 @@ func TestUnknownUsageAdmitsEverything(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				g := NewGuard(&c.store)
+				g := NewGuard(&c.store, discard)
 				for range 10 {
 					require.NoError(t, g.Admit(t.Context(), quota))
 					require.NoError(t, g.Admit(t.Context(), quota))
@@ -122,6 +124,30 @@ func TestUnknownUsageAdmitsEverything(t *testing.T) {
 				}
 				require.Equal(t, c.asked, c.store.asked)
 			})
+		})
+	}
+}
+
+var discard = slog.New(slog.DiscardHandler)
+
+func TestUnknownQuotaIsLoggedOnce(t *testing.T) {
+	for _, c := range []struct {
+		store    fakeStore
+		warnings int
+	}{
+		{fakeStore{usage: client.Usage{Quota: quota}}, 0},
+		{fakeStore{err: client.ErrUnavailable}, 0},
+		{fakeStore{}, 1},
+		{fakeStore{err: client.ErrPermissionDenied}, 1},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			g := NewGuard(&c.store, slog.New(slog.NewTextHandler(&log, nil)))
+			for range 3 {
+				require.NoError(t, g.Admit(t.Context(), 1))
+				<-time.After(unknownAge)
+			}
+			require.Equal(t, c.warnings, strings.Count(log.String(), "producers cannot stop"))
 		})
 	}
 }
