@@ -1,9 +1,13 @@
 package interop_test
 
 import (
+	"flag"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/recipes/barrier/barriertest"
 	"github.com/latchkey-go/latchkey/recipes/cache/cachetest"
 	"github.com/latchkey-go/latchkey/recipes/counter/countertest"
@@ -47,6 +51,25 @@ func TestOurs(t *testing.T) {
 				s.run(t, startSide(t, kind, 1).cluster.Endpoints())
 			})
 		}
+	}
+}
+
+var oldEtcd = flag.String("old-etcd", "", "the `program` of the oldest supported etcd, 3.4, such as that of Debian 12's etcd-server")
+
+// TestOldEtcd is TestOurs on the oldest etcd that the recipes support.
+func TestOldEtcd(t *testing.T) {
+	if *oldEtcd == "" {
+		t.Skip("needs -old-etcd; .ci/run oldetcd fetches one")
+	}
+	t.Parallel()
+	for _, s := range suites {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			c, err := harness.Start(testContext(t), harness.Config{Kind: harness.Etcd, Binary: *oldEtcd})
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, c.Close()) })
+			s.run(t, c.Endpoints())
+		})
 	}
 }
 
