@@ -175,6 +175,9 @@ func (t *Trial) judge(op Op, err error, byFault int) {
 	}
 	if wrong != nil {
 		t.Errorf("%v", wrong)
+		for _, kv := range t.Keys("") {
+			t.Errorf("key %q, version %d at revision %d: %.200q", kv.Key, kv.Version, kv.ModRevision, kv.Value)
+		}
 		t.FailNow()
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"iter"
 	"math"
 	"strconv"
-	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 var reporter = &report.Recipe{Name: hooks.Counter}
@@ -41,11 +41,13 @@ func (e *ValueError) Error() string {
 func (e *ValueError) Is(target error) bool { return target == ErrNotNumber }
 
 // Int64 is a shared counter. All Int64 values with the same name, in any process, are the same counter. It is safe for
-// concurrent use.
+// concurrent use, and should be shared: the updates of one object wait for each other instead of conflicting.
 type Int64 struct {
 	client *client.Client
 	name   string
-	last   atomic.Pointer[number] // what was seen last, to be tried first; nil before
+	// turn is full while an update runs, so that the updates of one object do not conflict with each other. It protects last.
+	turn chan struct{}
+	last *number // the result of the last update, to be tried first; nil before
 }
 
 // number is a counter as it was at one revision, zero if it did not exist.
@@ -55,7 +57,9 @@ type number struct {
 }
 
 // NewInt64 returns the named counter without contacting the cluster.
-func NewInt64(c *client.Client, name string) *Int64 { return &Int64{client: c, name: name} }
+func NewInt64(c *client.Client, name string) *Int64 {
+	return &Int64{client: c, name: name, turn: make(chan struct{}, 1)}
+}
 
 // Name returns the counter's name, which is its key.
 func (n *Int64) Name() string { return n.name }
@@ -111,10 +115,23 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 	if n.name == "" {
 		return 0, ErrName
 	}
-	known := n.last.Load()
-	guess := known
+	var guess *number
 	var out number
+	hasTurn := false
+	defer func() {
+		if hasTurn {
+			<-n.turn
+		}
+	}()
 	err := once(ctx, n.client, func(tx *client.Tx) error {
+		if !hasTurn {
+			select {
+			case n.turn <- struct{}{}:
+				hasTurn, guess = true, n.last
+			case <-tx.Context().Done(): // it has the client's timeout
+				return fmt.Errorf("waiting for earlier updates: %w: %w", client.ErrUnavailable, retry.GaveUp(tx.Context(), n.client))
+			}
+		}
 		old, err := n.read(tx, guess)
 		if err != nil {
 			return err
@@ -137,7 +154,7 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 	if err != nil {
 		return 0, fmt.Errorf("update counter %q: %w", n.name, err)
 	}
-	n.remember(known, out)
+	n.last = &out
 	return out.value, nil
 }
 
@@ -157,17 +174,6 @@ func (n *Int64) read(tx *client.Tx, guess *number) (number, error) {
 		return number{}, err
 	}
 	return n.parse([]client.KV{kv})
-}
-
-// remember keeps the newest number that is known. out is newer than what was known
-// when its update began, even if a restore has taken the revision back.
-func (n *Int64) remember(known *number, out number) {
-	for {
-		last := n.last.Load()
-		if last != known && last.rev >= out.rev || n.last.CompareAndSwap(last, &out) {
-			return
-		}
-	}
 }
 
 // parse returns the number that a read has found.

@@ -29,6 +29,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Int64/Overflow", Run: testOverflow},
 		{Name: "Int64/NotNumber", Run: testNotNumber},
 		{Name: "Int64/Concurrent", Run: testConcurrent},
+		{Name: "Int64/Shared", Run: testShared},
 		{Name: "Int64/StaleGuess", Run: testStaleGuess},
 		{Name: "Int64/ExactSumP28", Run: testExactSum},
 		{Name: "Int64/LateAddition", Run: testLateAddition},

@@ -115,6 +115,24 @@ func testConcurrent(t *testing.T, h *harness) {
 	require.Equal(t, fmt.Sprint(clients*callers*each), h.Value("n"))
 }
 
+// The callers of one object do not conflict: each addition is one request.
+func testShared(t *testing.T, h *harness) {
+	const callers = 50
+	var w clienttest.Wire
+	n := counter.NewInt64(h.NewClient(w.Config()), "n")
+	h.add(n, 0)
+	before := w.Calls()
+	errs := make([]error, callers)
+	var wg sync.WaitGroup
+	for i := range callers {
+		wg.Go(func() { _, errs[i] = n.Add(h.Ctx, 1) })
+	}
+	wg.Wait()
+	require.NoError(t, errors.Join(errs...))
+	require.Equal(t, fmt.Sprint(callers), h.Value("n"))
+	require.Equal(t, callers, w.Calls()-before)
+}
+
 // What a counter has seen last is out of date: nothing is decided by it.
 func testStaleGuess(t *testing.T, h *harness) {
 	n := counter.NewInt64(h.Client, "n")
