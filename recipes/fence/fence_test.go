@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -42,6 +43,25 @@ func TestGateRaiseAndForget(t *testing.T) {
 	require.NoError(t, g.Admit("a", 7))
 	g.Forget("a")
 	require.NoError(t, g.Admit("a", 1))
+}
+
+// Forget takes effect when the calls in progress have returned, and only if none has recorded a token since.
+func TestGateForgetDuringAWrite(t *testing.T) {
+	var g fence.Gate
+	require.NoError(t, g.Do("a", 7, func() error { g.Forget("a"); return nil }))
+	require.Zero(t, g.Newest("a"))
+	for range 100 {
+		var wg sync.WaitGroup
+		require.NoError(t, g.Do("a", 7, func() error {
+			g.Forget("a")
+			wg.Go(func() { g.Raise("a", 9) })
+			runtime.Gosched()
+			return nil
+		}))
+		wg.Wait()
+		require.ErrorIs(t, g.Admit("a", 7), fence.ErrStale)
+		g.Forget("a")
+	}
 }
 
 func TestGateReturnsTheWritesError(t *testing.T) {

@@ -13,8 +13,8 @@ type Gate struct {
 type resource struct {
 	mu     sync.Mutex // held while a write is under way; protects newest
 	newest Token
-	users  int // protected by the gate's mu; callers that have a pointer to this
-	forget bool
+	users  int  // protected by the gate's mu; callers that have a pointer to this
+	forget bool // protected by the gate's mu; Forget was called, and no token was recorded since
 }
 
 // Admit records the token for the resource, or returns a [*StaleError] if a newer one has been seen. The write that
@@ -34,7 +34,7 @@ func (g *Gate) Do(name string, t Token, write func() error) error {
 	if t == 0 || t < r.newest {
 		return &StaleError{Resource: name, Token: t, Newest: r.newest}
 	}
-	r.newest = t
+	g.record(r, t)
 	return write()
 }
 
@@ -45,7 +45,15 @@ func (g *Gate) Raise(name string, t Token) {
 	defer g.leave(name, r)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	g.record(r, t)
+}
+
+// record raises the resource's newest token, and cancels a Forget that has not taken effect. The caller holds r.mu.
+func (g *Gate) record(r *resource, t Token) {
 	r.newest = max(r.newest, t)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	r.forget = false
 }
 
 // Newest returns the newest token that the resource has seen, or zero.
@@ -58,6 +66,9 @@ func (g *Gate) Newest(name string) Token {
 }
 
 // Forget drops the entry of a resource that no longer exists. If the name is used again, any token is admitted.
+//
+// Forget does not wait, and may be called from a write. While calls for the resource are in progress, older tokens are
+// still rejected. A token that is admitted or raised after Forget is never forgotten by it.
 func (g *Gate) Forget(name string) {
 	r := g.enter(name)
 	g.mu.Lock()
