@@ -29,8 +29,8 @@ type Key struct {
 	Value []byte
 }
 
-// Spec says what a recipe wants to have. All but Changed and Farewell is
-// required.
+// Spec says what a recipe wants to have. Changed, Farewell and Removed are
+// optional.
 type Spec struct {
 	Client  *client.Client
 	Session *client.Session
@@ -50,6 +50,9 @@ type Spec struct {
 	// of the keys, if they are given back and not lost, and the cluster does not
 	// refuse it.
 	Farewell func(c *Claim) []client.Op
+	// Removed is called after keys that were not lost have been deleted. Release
+	// does not wait for it. ctx ends with the session.
+	Removed func(ctx context.Context)
 }
 
 // Loss tells how a claim was lost.
@@ -80,6 +83,9 @@ type Claim struct {
 
 	token atomic.Int64 // the keys' create revision; zero until it is known, then immutable
 	watch *time.Timer  // starts guard; set before token is
+
+	workers   sync.WaitGroup // the goroutines of Go
+	uncertain bool           // owned by Run's goroutine: a create may have been applied although it failed
 
 	mu   sync.Mutex // protects what follows
 	lost error      // the cause of ctx, if that is a loss
@@ -125,6 +131,16 @@ func Try(ctx context.Context, spec Spec) (*Claim, error) {
 	return newClaim(ctx, spec, t), nil
 }
 
+// Turn is Take for a caller that creates no keys, and only wants the goroutines of
+// this process that name the same ones to run one at a time. It must call done.
+func Turn(ctx context.Context, spec Spec) (done func(), err error) {
+	t, err := slots.take(ctx, spec.slots(), false)
+	if err != nil {
+		return nil, spec.turnError(ctx)
+	}
+	return func() { t.give() }, nil
+}
+
 func (s *Spec) slots() []slotID {
 	ids := make([]slotID, len(s.Keys))
 	for i, k := range s.Keys {
@@ -164,6 +180,24 @@ func (c *Claim) Session() *client.Session { return c.spec.Session }
 // recipe made: by spec.Lost, or spec.Released. It has the values of the context
 // that the claim was taken with, but not its end.
 func (c *Claim) Context() context.Context { return c.ctx }
+
+// Go runs f on a goroutine that the claim owns, unless the claim has ended. f must
+// return when ctx, the claim's context, ends: the removal waits for it.
+func (c *Claim) Go(f func(ctx context.Context)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() == nil {
+		c.workers.Go(func() { f(c.ctx) })
+	}
+}
+
+// spawn runs f, which must return when the session ends, on a goroutine that the
+// session's client waits for when it is closed.
+func (c *Claim) spawn(f func()) {
+	if c.spec.Session.Client().Go(func(context.Context) { f() }) != nil {
+		go f() // the client is closing, so f only has to clean up in this process
+	}
+}
 
 // Remaining returns for how long the claim can be relied on if the cluster can
 // not be reached from now on; zero when it has ended. It is a cheap, local call.
@@ -273,13 +307,14 @@ func (c *Claim) release() {
 // Run executes enter, which is to create the keys and wait for its time, on a
 // goroutine of its own, and returns its error. So a caller who gives up need not
 // wait for an answer that is under way, and yet nothing that was asked for is
-// forgotten: whatever does not end with nil is undone.
+// forgotten: whatever does not end with nil is undone. An error of enter is
+// returned after that, unless it takes longer than undoTimeout.
 //
 // The context of enter ends with ctx and with the claim. When Run returns nil,
 // the claim lives on, whatever becomes of ctx.
 func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) error {
 	result := make(chan error) // unbuffered: either the caller takes it, or the goroutine sees that he left
-	go c.run(ctx, enter, result)
+	c.spawn(func() { c.run(ctx, enter, result) })
 	select {
 	case err := <-result:
 		return err
@@ -296,23 +331,17 @@ func (c *Claim) run(ctx context.Context, enter func(context.Context) error, resu
 	if lost := context.Cause(c.ctx); lost != nil {
 		err = lost
 	}
-	if err == nil {
-		// The caller's context is carried on by values only: the keys are held
-		// whatever becomes of it.
-		c.settle()
-		select {
-		case result <- nil:
-			return
-		case <-ctx.Done():
-		}
+	if err != nil {
+		c.abort(ctx)
 	} else {
-		select {
-		case result <- err:
-		case <-ctx.Done():
-		}
+		c.settle()
 	}
-	c.release()
-	c.undo()
+	select {
+	case result <- err:
+	case <-ctx.Done():
+		c.release()
+		c.undo()
+	}
 }
 
 // Release ends the claim and deletes the keys. The claim's context ends at once.

@@ -16,6 +16,8 @@ type Entry struct {
 	If   []client.Compare
 	Then []client.Op
 	Else []client.Op
+	// Value, if not nil, replaces the value of the first key.
+	Value []byte
 }
 
 // ForeignError: one of the keys exists and does not have the session's lease, so
@@ -44,7 +46,10 @@ func (e *ForeignError) Error() string {
 // client that waiting does not cure.
 func (c *Claim) Create(ctx context.Context, e Entry) (view View, created bool, err error) {
 	txn := c.spec.Client.Txn()
-	for _, k := range c.spec.Keys {
+	for i, k := range c.spec.Keys {
+		if i == 0 && e.Value != nil {
+			k.Value = e.Value
+		}
 		txn.If(client.Missing(k.Name))
 		txn.Then(client.OpPut(k.Name, k.Value, client.WithLease(c.spec.Session.ID())))
 		txn.Else(client.OpGet(k.Name))
@@ -99,7 +104,10 @@ func (c *Claim) attempt(ctx context.Context, request func() error) error {
 		case err == nil:
 		case c.spec.Session.Err() != nil: // which has ended the request as well, and nobody may have told us yet
 			c.lose(c.spec.Session.Err(), true)
+		case errors.Is(err, client.ErrNoSpace):
+			c.uncertain = true // etcd applies the write that crosses its quota, and then refuses it
 		case errors.Is(err, client.ErrUncertain):
+			c.uncertain = true
 			c.turn.suspect()
 		case errors.Is(err, client.ErrLeaseNotFound):
 			c.spec.Session.Doubt() // so that the next claim has another

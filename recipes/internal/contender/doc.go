@@ -47,8 +47,9 @@
 //
 // # Goroutines
 //
-// Run has one while it works. A claim that has its keys for more than a few
-// milliseconds has one for each key, which watches it. The removal has one, and
-// so has the sweep of a key whose creation may still arrive. None outlives the
-// session.
+// A claim owns the goroutines of [Claim.Go], and its removal waits for them. Among
+// them is one for each key, which watches it once it has existed for a few
+// milliseconds. Three more must outlast a caller that gives up, so they belong to the
+// session's client, and end with the session at the latest: that of Run, the removal,
+// and the sweep of a key whose creation may still arrive.
 package contender

@@ -1,6 +1,7 @@
 package contender
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -22,6 +23,7 @@ const (
 
 // settle has the keys watched soon: they are more than a place in line now.
 func (c *Claim) settle() {
+	c.turn.keep()
 	if c.watch.Stop() {
 		c.watch.Reset(guardDelay)
 	}
@@ -30,10 +32,12 @@ func (c *Claim) settle() {
 // guard watches the keys for as long as the claim lives, while it waits as well
 // as afterwards, and ends the claim when one of them is deleted or detached.
 func (c *Claim) guard() {
-	for i := range c.spec.Keys[1:] {
-		go c.guardKey(i + 1)
+	for i := range c.spec.Keys {
+		c.Go(func(context.Context) { c.guardKey(i) })
 	}
-	c.guardKey(0)
+	if lost, _ := c.loss(); lost != nil { // before there was a guard to remove the keys
+		c.undo()
+	}
 }
 
 func (c *Claim) guardKey(i int) {

@@ -1,6 +1,7 @@
 package contender
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,42 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
+// undoTimeout bounds how long a call that has failed waits for its keys to be deleted.
+const undoTimeout = 2 * time.Second
+
+// abort ends a claim that did not get what it wanted, and waits for the removal, so
+// that a caller who sees the error finds neither its keys nor its turn in the way.
+func (c *Claim) abort(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, undoTimeout)
+	defer cancel()
+	c.release()
+	if c.uncertain && c.Token() == 0 && c.spec.Session.Err() == nil && c.deleteUnknown(ctx) != nil {
+		c.turn.suspect()
+	}
+	c.undo()
+	select {
+	case <-c.removed:
+	case <-ctx.Done():
+	}
+}
+
+// deleteUnknown deletes the keys that a failed create may have made. It works on a full store.
+func (c *Claim) deleteUnknown(ctx context.Context) error {
+	var ours []client.Compare
+	txn := c.spec.Client.Txn()
+	for _, k := range c.spec.Keys {
+		ours = append(ours, client.Lease(k.Name).Equal(c.spec.Session.ID()))
+		txn.Then(client.OpDelete(k.Name))
+	}
+	if c.spec.Farewell != nil {
+		txn.Then(c.spec.Farewell(c)...)
+	}
+	_, err := txn.If(ours...).Commit(ctx)
+	return err
+}
+
 // undo starts remove, once.
-func (c *Claim) undo() { c.removal.Do(func() { go c.remove() }) }
+func (c *Claim) undo() { c.removal.Do(func() { c.spawn(c.remove) }) }
 
 // remove makes sure that the keys are gone, gives the turn back and leaves the
 // result in outcome. The claim has ended already.
@@ -19,7 +54,6 @@ func (c *Claim) undo() { c.removal.Do(func() { go c.remove() }) }
 // It goes on until it knows, or until the session ends and the lease takes the
 // keys along: a key that was forgotten would keep all others waiting.
 func (c *Claim) remove() {
-	defer close(c.removed)
 	c.stop()
 	lost, gone := c.loss()
 	if c.Token() != 0 {
@@ -32,7 +66,12 @@ func (c *Claim) remove() {
 		c.outcome = lost
 	}
 	for _, id := range c.turn.give() {
-		go sweep(c.spec.Client, c.spec.Session, id)
+		c.spawn(func() { sweep(c.spec.Client, c.spec.Session, id) })
+	}
+	c.workers.Wait()
+	close(c.removed)
+	if c.outcome == nil && c.spec.Removed != nil {
+		c.spec.Removed(c.spec.Session.Context())
 	}
 }
 
@@ -42,24 +81,24 @@ func (c *Claim) remove() {
 // attempt, somebody else has deleted them.
 func (c *Claim) delete(clean bool) error {
 	ctx := c.spec.Session.Context()
-	uncertain := false
-	for n := 0; ; n++ {
-		deleted, err := c.deleteOnce(ctx, clean)
-		switch {
-		case err == nil && (deleted || uncertain):
-			return nil
-		case err == nil:
-			return c.spec.Lost(Loss{Token: c.Token(), Reason: ErrDeleted, At: time.Now()})
-		case ctx.Err() != nil:
-			return fmt.Errorf("the session ended before a response arrived: %w", context.Cause(ctx))
-		case errors.Is(err, client.ErrUncertain):
-			uncertain = true
-		case !retry.Temporary(err):
-			c.refusal.Store(&err)
+	var deleted, uncertain bool
+	err := retry.Always(ctx, nil, func() (err error) {
+		deleted, err = c.deleteOnce(ctx, clean)
+		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
+		if err != nil && (!retry.Temporary(err) || errors.Is(err, client.ErrNoSpace)) {
+			refusal := err
+			c.refusal.Store(&refusal)
 			clean = false // it may be the farewell that is refused, such as by a store that is full
 		}
-		retry.Pause(ctx, n)
+		return err
+	})
+	switch {
+	case err != nil: // the keys are gone, or go with the lease
+		return fmt.Errorf("%w: the session ended before a response arrived: %w", client.ErrUncertain, cmp.Or(context.Cause(ctx), err))
+	case !deleted && !uncertain:
+		return c.spec.Lost(Loss{Token: c.Token(), Reason: ErrDeleted, At: time.Now()})
 	}
+	return nil
 }
 
 // deleteOnce returns whether it has deleted all keys, together. If one of them
@@ -92,37 +131,50 @@ func (c *Claim) deleteOnce(ctx context.Context, clean bool) (bool, error) {
 func sweep(c *client.Client, s *client.Session, id slotID) {
 	ctx := s.Context()
 	key := id.key[len(c.Prefix()):]
-	for n := 0; ; n++ {
-		var rev client.Revision
-		if t, err := slots.take(ctx, []slotID{id}, true); err == nil {
-			rev = sweepOnce(ctx, c, key, s.ID())
-			t.give()
-		}
-		until, ok := slots.sweepUntil(id)
-		if !ok {
-			return
-		}
-		wait, cancel := context.WithDeadline(ctx, until)
-		for _, err := range c.Watch(wait, key, client.FromRevision(rev+1), client.WithoutDeletes()) {
+	err := retry.Always(ctx, nil, func() error {
+		for {
+			rev, err := sweepOnce(ctx, c, s, id, key)
 			if err != nil {
-				retry.Pause(wait, n) // it is time, or the watch has to be opened again
+				return err
 			}
-			break
+			until, ok := slots.sweepUntil(id)
+			if !ok {
+				return nil
+			}
+			if err := awaitPut(ctx, c, key, rev, until); err != nil {
+				return err
+			}
 		}
-		cancel()
+	})
+	if err != nil { // the session is ending, and its lease takes the key along
+		<-ctx.Done()
+		slots.sweepUntil(id)
 	}
 }
 
-// sweepOnce deletes the key if it has our lease and returns the revision at
-// which there was none.
-func sweepOnce(ctx context.Context, c *client.Client, key string, lease client.LeaseID) client.Revision {
-	for n := 0; ; n++ {
-		res, err := c.Txn().If(client.Lease(key).Equal(lease)).Then(client.OpDelete(key)).Commit(ctx)
-		if err == nil {
-			return res.Revision
-		}
-		if !retry.Pause(ctx, n) {
-			return 0
+// sweepOnce deletes the key, in turn, if it has the session's lease. It returns the
+// revision at which there was none.
+func sweepOnce(ctx context.Context, c *client.Client, s *client.Session, id slotID, key string) (client.Revision, error) {
+	t, err := slots.take(ctx, []slotID{id}, true)
+	if err != nil {
+		return 0, err
+	}
+	defer t.give()
+	res, err := c.Txn().If(client.Lease(key).Equal(s.ID())).Then(client.OpDelete(key)).Commit(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return res.Revision, nil
+}
+
+// awaitPut returns nil when the key is written after rev, or at the time until.
+func awaitPut(ctx context.Context, c *client.Client, key string, rev client.Revision, until time.Time) error {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	for _, err := range c.Watch(ctx, key, client.FromRevision(rev+1), client.WithoutDeletes()) {
+		if ctx.Err() == nil {
+			return err
 		}
 	}
+	return nil
 }

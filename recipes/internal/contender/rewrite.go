@@ -32,40 +32,38 @@ func (c *Claim) Rewrite(ctx context.Context, i int, value []byte, only ...client
 func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.Compare) error {
 	key := c.Key(i)
 	seen := max(c.written[i], c.Token()) // the key's last change, if nobody else has written it since
-	uncertain := false
-	for n := 0; ; n++ {
-		res, err := c.spec.Client.Txn().
-			If(client.CreateRevision(key).Equal(c.Token()), client.ModRevision(key).Equal(seen)).
-			If(only...).
-			Then(client.OpPut(key, value, client.KeepLease())).
-			Else(client.OpGet(key)).
-			Commit(ctx)
-		switch {
-		case err == nil && res.Succeeded:
-			c.written[i] = res.Revision
-			return nil
-		case err == nil:
-			kvs := res.Results[0].Get.KVs
-			if len(kvs) == 0 || kvs[0].CreateRevision != c.Token() {
-				return c.Ended()
+	sent := false                        // an earlier attempt got no response
+	err := retry.Do(ctx, func() error {
+		for {
+			res, err := c.spec.Client.Txn().
+				If(client.CreateRevision(key).Equal(c.Token()), client.ModRevision(key).Equal(seen)).
+				If(only...).
+				Then(client.OpPut(key, value, client.KeepLease())).
+				Else(client.OpGet(key)).
+				Commit(ctx)
+			if err != nil {
+				sent = sent || errors.Is(err, client.ErrUncertain)
+				return err
 			}
-			if uncertain && string(kvs[0].Value) == string(value) {
-				c.written[i] = kvs[0].ModRevision
+			if res.Succeeded {
+				c.written[i] = res.Revision
 				return nil
 			}
-			if seen == kvs[0].ModRevision {
+			switch kvs := res.Results[0].Get.KVs; {
+			case len(kvs) == 0 || kvs[0].CreateRevision != c.Token():
+				return c.Ended()
+			case sent && string(kvs[0].Value) == string(value):
+				c.written[i] = kvs[0].ModRevision
+				return nil
+			case seen == kvs[0].ModRevision:
 				return ErrAgain
+			default:
+				seen = kvs[0].ModRevision
 			}
-			seen = kvs[0].ModRevision
-			continue
-		case errors.Is(err, client.ErrUncertain):
-			uncertain = true
 		}
-		if !retry.Temporary(err) || ctx.Err() != nil || !retry.Pause(ctx, n) {
-			if uncertain && !errors.Is(err, client.ErrUncertain) {
-				err = errors.Join(client.ErrUncertain, err) // of an attempt before
-			}
-			return errors.Join(err, retry.Why(ctx))
-		}
+	})
+	if err != nil && ctx.Err() != nil {
+		return errors.Join(err, retry.Why(ctx))
 	}
+	return err
 }

@@ -66,7 +66,10 @@ type turn struct {
 	look   bool          // it is a sweeper's, who only takes a look
 	ahead  int           // protected by the table's mu: queues in which others are before it
 	served chan struct{} // closed when there are none
-	given  bool          // protected by the table's mu
+	// decided is closed when a try has its keys, or has left. It is nil for other
+	// turns, and from then on. Protected by the table's mu.
+	decided chan struct{}
+	given   bool // protected by the table's mu
 }
 
 func (t *slotTable) get(id slotID) *slot {
@@ -78,19 +81,64 @@ func (t *slotTable) get(id slotID) *slot {
 	return s
 }
 
-// try returns the turn, or nil if somebody has a slot or waits for it. A sweeper
-// does not count: its look is waited for.
+// try returns the turn, or nil if another claim has a slot or waits for it. A
+// sweeper does not count: its look is waited for. So is the outcome of a try that
+// wants further keys, because it can fail while ours are free.
 func (t *slotTable) try(ctx context.Context, ids []slotID) (*turn, error) {
-	t.mu.Lock()
-	for _, id := range ids {
-		if s := t.slots[id]; s != nil && slices.ContainsFunc(s.queue, func(other *turn) bool { return !other.look }) {
+	for {
+		t.mu.Lock()
+		taken, undecided := t.rivals(ids)
+		if !taken && undecided == nil {
+			mine := t.join(ids, false)
+			mine.decided = make(chan struct{})
 			t.mu.Unlock()
+			return mine.wait(ctx)
+		}
+		t.mu.Unlock()
+		if taken {
 			return nil, nil
 		}
+		select {
+		case <-undecided:
+		case <-ctx.Done():
+			return nil, retry.Why(ctx)
+		}
 	}
-	mine := t.join(ids, false)
-	t.mu.Unlock()
-	return mine.wait(ctx)
+}
+
+// rivals reports what stands in the way of a try. The caller holds mu.
+func (t *slotTable) rivals(ids []slotID) (taken bool, undecided <-chan struct{}) {
+	for _, id := range ids {
+		s := t.slots[id]
+		if s == nil {
+			continue
+		}
+		for _, other := range s.queue {
+			further := slices.ContainsFunc(other.ids, func(id slotID) bool { return !slices.Contains(ids, id) })
+			switch {
+			case other.decided != nil && further:
+				undecided = other.decided
+			case !other.look:
+				return true, nil
+			}
+		}
+	}
+	return false, undecided
+}
+
+// keep notes that the turn's claim has got what it wanted.
+func (t *turn) keep() {
+	t.table.mu.Lock()
+	defer t.table.mu.Unlock()
+	t.decide()
+}
+
+// decide wakes the tries that wait for this one. The caller holds mu.
+func (t *turn) decide() {
+	if t.decided != nil {
+		close(t.decided)
+		t.decided = nil
+	}
 }
 
 // take waits for the turn; first come, first served. It gives up when ctx or
@@ -144,6 +192,7 @@ func (t *turn) wait(ctx context.Context) (*turn, error) {
 // leave takes the turn out of all queues, and lets those behind it move up. The
 // caller holds mu.
 func (t *turn) leave() {
+	t.decide()
 	for _, id := range t.ids {
 		s := t.table.slots[id]
 		i := slices.Index(s.queue, t)

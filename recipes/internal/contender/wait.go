@@ -65,6 +65,28 @@ func (c *Claim) Queue(ctx context.Context, r Rule) error {
 	return c.Await(ctx, r, &view)
 }
 
+// Attempt is Queue for a caller that does not wait: if the rule names a key to wait
+// for, it returns that, and the caller must fail so that Run removes the keys.
+func (c *Claim) Attempt(ctx context.Context, r Rule) (blocker string, err error) {
+	once := &noWait{Rule: r}
+	err = c.Queue(ctx, once)
+	return once.blocker, err
+}
+
+// noWait is a rule that records its blocker instead of waiting for it.
+type noWait struct {
+	Rule
+	blocker string
+}
+
+func (r *noWait) Blocker(ctx context.Context, v View) (*Wait, error) {
+	w, err := r.Rule.Blocker(ctx, v)
+	if w != nil {
+		r.blocker = w.Key
+	}
+	return nil, err
+}
+
 // Await waits until the rule names nobody to wait for, beginning with view, or,
 // if that is nil, with a new one. When it returns nil, the keys existed, with the
 // session's lease, at a revision at which there was nobody to wait for. After a
