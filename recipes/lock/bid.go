@@ -19,7 +19,6 @@ type bid struct {
 	names  []string // the i-th lock's
 	opts   options
 	record record // of each key
-	shared bool   // several can have it at once, so tokens are no fences
 	err    error  // what is wrong with the names; each call returns it
 }
 
@@ -80,7 +79,9 @@ func (b *bid) acquire(ctx context.Context) (*hold, error) {
 	if err != nil {
 		return nil, b.wrap(err)
 	}
-	if h := b.carried(ctx, s); h != nil {
+	if h, err := b.reenter(ctx, s); err != nil {
+		return nil, b.wrap(err)
+	} else if h != nil {
 		return h, nil
 	}
 	h := newHold(b)
@@ -97,7 +98,7 @@ func (b *bid) try(ctx context.Context) (*hold, error) {
 	if err != nil {
 		return nil, b.wrap(err)
 	}
-	if h := b.carried(ctx, s); h != nil {
+	if h, _ := b.reenter(ctx, s); h != nil { // what would deadlock is found held below
 		return h, nil
 	}
 	h := newHold(b)

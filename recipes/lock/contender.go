@@ -43,6 +43,7 @@ type record struct {
 	Permits int64    `json:"permits,omitempty"` // of a semaphore
 	Limit   int64    `json:"limit,omitempty"`   // that the contender of a semaphore came with
 	Waits   bool     `json:"waits,omitempty"`   // for permits; it says so when it has seen that it has to
+	Tries   bool     `json:"tries,omitempty"`   // with Waits: it leaves at once unless it gets the permits
 }
 
 // plainRecord is the value of nearly all keys: that of a lock without options.

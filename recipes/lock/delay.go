@@ -20,8 +20,6 @@ const (
 	markSuffix = ".delay"
 	// A mark is renewed as often as this in a TTL of the session.
 	markRenewals = 3
-	// markRetry is the pause after a request for a mark that has failed.
-	markRetry = 100 * time.Millisecond
 	// markTimeout bounds one renewal of a mark, and the end of its lease.
 	markTimeout = 5 * time.Second
 )
@@ -41,6 +39,8 @@ type markRecord struct {
 	Owner  string         `json:"owner,omitempty"`  // only if it is an identity
 	Digest string         `json:"digest,omitempty"` // of an owner that was truncated
 	Lease  client.LeaseID `json:"lease"`            // of the holder's session
+	// Process is the holder's ProcessID, if it has an Owner. Versions before 0.3.0 omit it.
+	Process string `json:"process,omitempty"`
 }
 
 // readMarks reads the marks of the names, if they count.
@@ -90,8 +90,8 @@ func (b *bid) sameMarks(ctx context.Context, found []client.OpResult) ([]client.
 
 // foreignMark returns the first mark that is to be waited for, of those that
 // were found when nobody was before us: those of holders that ended without a
-// release. One that an earlier life of ours has left is not, if that life's
-// lease is gone.
+// release. One that another process with our owner has left is not, if that
+// process's lease is gone: we are its restart.
 func (b *bid) foreignMark(ctx context.Context, found []client.OpResult) (*client.KV, error) {
 	for _, r := range found {
 		if len(r.Get.KVs) == 0 {
@@ -99,7 +99,8 @@ func (b *bid) foreignMark(ctx context.Context, found []client.OpResult) (*client
 		}
 		kv := &r.Get.KVs[0]
 		var m markRecord
-		if json.Unmarshal(kv.Value, &m) != nil || !b.opts.named || m.Owner != b.opts.owner || m.Digest != b.opts.digest {
+		if json.Unmarshal(kv.Value, &m) != nil || !b.opts.named || m.Owner != b.opts.owner || m.Digest != b.opts.digest ||
+			m.Process == ProcessID() {
 			return kv, nil
 		}
 		err := retry.Do(ctx, func() error { _, err := b.client.TimeToLive(ctx, m.Lease); return err })
@@ -131,10 +132,15 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	}
 	h.mark.lease = granted.ID
 	h.mark.left.Store(true)
-	go h.keepMark(ttl / markRenewals)
+	h.claim.Go(func(ctx context.Context) {
+		renew(ctx, ttl/markRenewals, func(ctx context.Context) error {
+			_, err := h.bid.client.KeepAliveOnce(ctx, granted.ID)
+			return err
+		})
+	})
 	m := markRecord{Token: fence.Token(h.claim.Token()), Lease: session.ID()}
 	if h.bid.opts.named {
-		m.Owner, m.Digest = h.bid.opts.owner, h.bid.opts.digest
+		m.Owner, m.Digest, m.Process = h.bid.opts.owner, h.bid.opts.digest, ProcessID()
 	}
 	value, err := json.Marshal(m)
 	if err != nil {
@@ -163,32 +169,28 @@ func (h *hold) farewell(*contender.Claim) []client.Op {
 	return ops
 }
 
-// keepMark renews the lease of the marks while the hold lasts. After a clean end
-// it ends the lease as well; otherwise that is to run out by itself.
-func (h *hold) keepMark(every time.Duration) {
-	renew(h.claim.Context(), every, func(ctx context.Context) error {
-		_, err := h.bid.client.KeepAliveOnce(ctx, h.mark.lease)
-		return err
-	})
-	session := h.claim.Session().Context()
-	if h.claim.Release(session) != nil {
+// revokeMark revokes the marks' lease after a release. After a loss, it must expire.
+func (h *hold) revokeMark(ctx context.Context) {
+	if !h.mark.left.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(session, markTimeout)
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
 	// If this fails, an empty lease runs out a little later.
 	_ = h.bid.client.Revoke(ctx, h.mark.lease)
 }
 
 // renew calls once at the end of each period, and soon again when that has failed,
-// until ctx ends. A lease that somebody has ended by hand does not come back sooner.
+// until ctx ends. A lease that was revoked by hand is not asked for sooner.
 func renew(ctx context.Context, every time.Duration, once func(context.Context) error) {
-	for next := every; backoff.Sleep(ctx, next); {
-		next = every
-		attempt, cancel := context.WithTimeout(ctx, markTimeout)
-		if err := once(attempt); err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
-			next = min(markRetry, every)
-		}
-		cancel()
+	for backoff.Sleep(ctx, every) {
+		_ = retry.Always(ctx, nil, func() error { // fails only when the claim or the client ends
+			attempt, cancel := context.WithTimeout(ctx, markTimeout)
+			defer cancel()
+			if err := once(attempt); !errors.Is(err, client.ErrLeaseNotFound) {
+				return err
+			}
+			return nil
+		})
 	}
 }

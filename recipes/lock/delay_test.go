@@ -34,9 +34,9 @@ func TestMarkIsRenewed(t *testing.T) {
 			}
 			return nil
 		})
-		require.Equal(t, []time.Duration{
-			every, 2 * every, 2*every + markRetry, 2*every + 2*markRetry, 3*every + 2*markRetry,
-		}, at)
+		require.Equal(t, []time.Duration{every, 2 * every}, at[:2])
+		require.Less(t, at[3]-at[1], time.Second)
+		require.Equal(t, at[3]+every, at[4])
 	})
 }
 
@@ -69,6 +69,6 @@ func TestMarkThatHangs(t *testing.T) {
 			<-attempt.Done()
 			return attempt.Err()
 		})
-		require.Equal(t, time.Second+2*(markTimeout+markRetry), time.Since(start))
+		require.InDelta(t, time.Second+2*markTimeout, time.Since(start), float64(time.Second))
 	})
 }

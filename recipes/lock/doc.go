@@ -24,8 +24,8 @@
 //   - A lock has at most one holder at any revision. A contender holds it from the revision at which no older key is
 //     left, until its own key is deleted by Release, by an operator or with its lease.
 //   - Waiters are served in the order in which their requests reached the cluster. Goroutines that share a session
-//     share one position in the queue, and are served one at a time in the order of their calls. TryAcquire never joins
-//     the queue.
+//     share one position in the queue, and are served one at a time in the order of their calls. TryAcquire never waits
+//     in the queue.
 //   - The fencing token is the key's create revision. It is larger than every earlier holder's and does not change
 //     during the hold.
 //   - [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still succeed
@@ -57,8 +57,8 @@
 //     after a create without a response, a key that appears late is removed.
 //   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
 //     background, and until then no other goroutine gets the lock with that session.
-//   - The store is full: holders and Release are unaffected, and waiters keep their positions. New calls get
-//     [client.ErrNoSpace].
+//   - The store is full: holders, Release and Break are unaffected, and waiters keep their positions. New calls get
+//     [client.ErrNoSpace], and hold nothing, even if etcd has applied the write that it refused.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again.
 //   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
 //     passes on when the lease expires.
@@ -75,8 +75,8 @@
 // other upgradeable holders, and can become a writer with [UpgradeableHeld.Upgrade], which waits only for the current
 // readers. [WriteHeld.Downgrade] turns a writer into a reader. No other writer gets in during either change.
 //
-// Writers' tokens increase, including those of upgraded holders. Readers overlap, so do not use a reader's token for
-// fencing.
+// Writers' tokens increase, including those of upgraded holders. A reader's token is no fencing token, and its
+// context does not carry it.
 //
 // The failures above apply, and also:
 //   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting.
@@ -90,7 +90,8 @@
 // A semaphore from [NewSemaphore] grants permits up to a limit. [Semaphore.Acquire] gets all the permits that it asks
 // for or none, in order of arrival unless [WithBarging] is given. A request is granted at the first revision at which
 // it fits within the limit, together with all earlier requests and any permits still held from an earlier limit.
-// Permits have no fencing token.
+// Permits have no fencing token. [Semaphore.TryAcquire] is refused only if the permits are held or waited for, however
+// many callers race for them.
 //
 // The limit is stored, so a program with a different one gets [ErrLimitConflict]. [Semaphore.SetLimit] changes it at
 // run time, and lowering it revokes nothing. Unless SetLimit set it, the stored limit is deleted with the last release;

@@ -32,7 +32,7 @@ var (
 	// ErrName means that the name is invalid. See "Names and keys" in the package documentation.
 	ErrName = errors.New("invalid lock name")
 
-	// ErrWouldDeadlock means that the caller already holds the read-write lock and would wait for itself.
+	// ErrWouldDeadlock means that the caller would wait for a lock that its own context holds.
 	ErrWouldDeadlock = errors.New("deadlock: the caller already holds the lock")
 	// ErrMode means that the lock is not held in the mode that the call requires.
 	ErrMode = errors.New("lock is held in another mode")

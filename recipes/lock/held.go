@@ -9,10 +9,10 @@ import (
 type Held struct{ *handle }
 
 // Name returns the lock's name.
-func (h *Held) Name() string { return h.hold.bid.names[0] }
+func (h *Held) Name() string { return h.names[0] }
 
 // Key returns the key of this acquisition, without the client's namespace.
-func (h *Held) Key() string { return h.hold.claim.Key(0) }
+func (h *Held) Key() string { return h.hold.claim.Key(h.index(h.Name())) }
 
 // Token returns the fencing token: the revision at which the key was created,
 // larger than that of every earlier holder.
@@ -20,4 +20,4 @@ func (h *Held) Token() fence.Token { return h.hold.token() }
 
 // Guard returns a transaction condition that is true exactly while the lock is held. Use it on the lock's cluster, in
 // the namespace of the lock's client.
-func (h *Held) Guard() client.Compare { return h.hold.claim.Guard()[0] }
+func (h *Held) Guard() client.Compare { return h.hold.claim.Guard()[h.index(h.Name())] }

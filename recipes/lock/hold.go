@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +22,8 @@ type hold struct {
 	bid   *bid
 	claim *contender.Claim // set before the hold is known to others
 	mark  mark
+	// shared says that the token is no fencing token: it is a reader's or a permit's.
+	shared bool
 
 	hearing  sync.Once   // starts hear, for who wants to know
 	reported atomic.Bool // the hooks know of it
@@ -36,7 +39,7 @@ func newHold(b *bid) *hold { return &hold{bid: b, requests: make(chan Request, 1
 func (h *hold) spec(s *client.Session, keys ...contender.Key) contender.Spec {
 	return contender.Spec{
 		Client: h.bid.client, Session: s, Keys: keys,
-		Lost: h.bid.lost, Released: ErrReleased, Changed: h.changed, Farewell: h.farewell,
+		Lost: h.bid.lost, Released: ErrReleased, Changed: h.changed, Farewell: h.farewell, Removed: h.revokeMark,
 	}
 }
 
@@ -85,38 +88,44 @@ func (h *hold) request(r Request) {
 
 // handle is the part that all handles have in common.
 type handle struct {
-	hold *hold
-	ctx  context.Context
-	end  context.CancelCauseFunc // of a reentrant lock's handle; else nil
-	once sync.Once               // counts the handle out
+	hold  *hold
+	names []string // sorted; after reentry, a subset of the hold's
+	ctx   context.Context
+	end   context.CancelCauseFunc // of a reentrant lock's handle; else nil
+	once  sync.Once               // counts the handle out
 }
 
-// handle returns another handle of the hold.
-func (h *hold) handle() *handle {
-	out := &handle{hold: h, ctx: h.values(h.claim.Context())}
+// handle returns a handle of the hold for a call of b with ctx.
+func (h *hold) handle(ctx context.Context, b *bid) *handle {
+	out := &handle{hold: h, names: b.names, ctx: h.claim.Context()}
 	if h.bid.opts.reentrant {
 		out.ctx, out.end = context.WithCancelCause(out.ctx)
+		out.ctx = withValues{Context: out.ctx, values: context.WithoutCancel(ctx)}
 	}
+	out.ctx = h.values(out.ctx)
 	return out
 }
 
-// values returns ctx with the tokens, and with the hold if that can be shared.
+// values returns ctx with the hold and its fencing tokens.
 func (h *hold) values(ctx context.Context) context.Context {
-	for _, name := range h.bid.names {
-		if !h.bid.shared {
+	if !h.shared {
+		for _, name := range h.bid.names {
 			ctx = fence.NewContext(ctx, name, h.token())
 		}
 	}
-	if h.bid.opts.reentrant {
-		ctx = context.WithValue(ctx, h.bid.carrier(h.claim.Session()), h)
-	}
-	return ctx
+	return carry(ctx, h)
+}
+
+// index returns the position of one of the handle's locks among the keys of the claim.
+func (h *handle) index(name string) int {
+	i, _ := slices.BinarySearch(h.hold.bid.names, name)
+	return i
 }
 
 // Context returns a context that lasts while the lock is held. After Release its cause is [ErrReleased]. After a loss
 // the cause is a [*LostError], and it ends before another process can get the lock, unless the key was deleted by hand.
-// It carries the token (see [fence.FromContext]) and the values of Acquire's context, but not that context's deadline
-// or cancellation.
+// It carries the values of Acquire's context, but not its deadline or cancellation. Except for a reader or a permit, it
+// also carries the token; see [fence.FromContext].
 func (h *handle) Context() context.Context { return h.ctx }
 
 // Valid reports whether the lock can be relied on now. It is a cheap, local call; make it right before each side

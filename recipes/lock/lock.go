@@ -3,6 +3,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -31,30 +32,31 @@ func (l *Lock) Name() string { return l.bid.names[0] }
 // key; a request still in flight is undone in the background. A waiter keeps its position through transient errors
 // while its session lives.
 //
-// Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], and
-// [client.ErrLimit] if the client has no watches left.
+// Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName],
+// [ErrWouldDeadlock] (see [WithReentrant]), and [client.ErrLimit] if the client has no watches left.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	h, err := l.bid.observed(ctx, lockRecipe, l.bid.acquire)
 	if err != nil {
 		return nil, err
 	}
-	return &Held{h.handle()}, nil
+	return &Held{h.handle(ctx, l.bid)}, nil
 }
 
-// TryAcquire takes the lock if it is free, and otherwise returns [ErrHeld]. It never joins the queue. A lock that other
+// TryAcquire takes the lock if it is free, and otherwise returns [ErrHeld]. It never waits in the queue. A lock that other
 // goroutines of this process are waiting for is not free. In other respects it is like [Lock.Acquire].
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	h, err := l.bid.observed(ctx, lockRecipe, l.bid.try)
 	if err != nil {
 		return nil, err
 	}
-	return &Held{h.handle()}, nil
+	return &Held{h.handle(ctx, l.bid)}, nil
 }
 
 // Do acquires the lock, calls fn, and releases the lock when fn returns. fn's context derives from ctx, carries the
 // token (see [fence.FromContext]), and ends with a [*LostError] if the lock is lost.
 //
-// Do returns fn's error, joined with the error of a loss or a failed release. It waits at most five seconds for the
+// Do returns fn's error, joined with the error of a loss or a failed release. That error also matches
+// [client.ErrUncertain], because fn has run; an error from before fn does not. Do waits at most five seconds for the
 // release to be confirmed. If fn panics or calls runtime.Goexit, Do releases the lock and lets the panic or exit
 // continue.
 func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
@@ -76,6 +78,9 @@ func (h *handle) do(ctx context.Context, fn func(ctx context.Context) error) (er
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
 		if released := h.Release(ctx); released != nil {
+			if !errors.Is(released, client.ErrUncertain) { // unlike a loss before fn, it does not make a retry safe
+				released = fmt.Errorf("%w: %w", client.ErrUncertain, released)
+			}
 			err = errors.Join(err, released)
 		}
 	}()

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,8 @@ const editTries = 32
 // RequestRelease asks the holders of a lock, read-write lock or semaphore to release it; see [Held.ReleaseRequested].
 // It does not wait, and a holder may ignore it. The latest request is visible in [Contender.Request].
 //
-// Errors include [ErrNotHeld], [ErrUnreachable] if all holders are etcd's clients, [ErrName] and [ErrConflict].
+// Errors include [ErrNotHeld], [ErrUnreachable] if all holders are etcd's clients, [ErrName], [ErrConflict], and
+// [client.ErrUncertain] if a holder may have received the request.
 func RequestRelease(ctx context.Context, c *client.Client, name string, r Request) error {
 	if r.By == "" {
 		r.By = defaultOwner()
@@ -34,7 +36,9 @@ func RequestRelease(ctx context.Context, c *client.Client, name string, r Reques
 			break
 		}
 		// If the holders leave meanwhile, the request is for the next ones.
-		if err = askAll(ctx, c, info, r); !errors.Is(err, client.ErrConflict) && !errors.Is(err, ErrNotHeld) {
+		// But not if they may have received it, and left because of it.
+		err = askAll(ctx, c, info, r)
+		if errors.Is(err, client.ErrUncertain) || !errors.Is(err, client.ErrConflict) && !errors.Is(err, ErrNotHeld) {
 			break
 		}
 	}
@@ -67,7 +71,7 @@ func ask(ctx context.Context, c *client.Client, name string, of Contender, r Req
 
 // Break removes the holder or waiter with token t from a lock, read-write lock or semaphore. The holder's context ends
 // with [ErrBroken] once it learns of this. Until then it may continue, so a resource that does not check tokens can see
-// two holders. Try [RequestRelease] first.
+// two holders. Try [RequestRelease] first. On a full store, the holder's cause is [ErrDeleted].
 //
 // Errors include [ErrNotHeld] if no contender has the token, [ErrName] and [ErrConflict].
 func Break(ctx context.Context, c *client.Client, name string, t fence.Token) error {
@@ -82,7 +86,8 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 		}
 		victim, err = find(ctx, c, name, t)
 	}
-	if err == nil || errors.Is(err, ErrUnreachable) {
+	if told := err == nil; told || errors.Is(err, ErrUnreachable) || errors.Is(err, client.ErrNoSpace) {
+		told = told || errors.Is(err, client.ErrUncertain)
 		err = retry.Do(ctx, func() error {
 			_, err := c.Txn().
 				If(client.CreateRevision(victim.Key).Equal(client.Revision(t))).
@@ -91,6 +96,9 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 				Commit(ctx)
 			return err
 		})
+		if err != nil && told && !errors.Is(err, client.ErrUncertain) { // the owner deletes its key itself
+			err = fmt.Errorf("%w: %w", client.ErrUncertain, err)
+		}
 	}
 	if found && errors.Is(err, ErrNotHeld) {
 		return nil // it is gone, be it because an attempt whose answer was lost has told its owner
@@ -129,35 +137,54 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 	return Contender{}, ErrNotHeld
 }
 
-// edit sets a field of the record in a contender's key. ErrConflict says that
-// somebody else wrote it meanwhile, or that an attempt whose answer was lost has;
-// ErrNotHeld that it is gone.
+// edit sets a field of the record in a contender's key.
 func edit(ctx context.Context, c *client.Client, of Contender, field string, v any) error {
-	return retry.Do(ctx, func() error { return editOnce(ctx, c, of, field, v) })
+	return putOnce(ctx, c, of, of.Key, client.KeepLease(), func(old []byte) ([]byte, error) { return edited(old, field, v) })
 }
 
-func editOnce(ctx context.Context, c *client.Client, of Contender, field string, v any) error {
-	ours := client.CreateRevision(of.Key).Equal(client.Revision(of.Token))
-	res, err := c.Get(ctx, of.Key)
+// putOnce changes the value of a key that is addressed to a contender, while that exists. It repeats the write only on
+// condition that the key is unchanged, so the contender sees it once. client.ErrConflict means that another client
+// wrote the key meanwhile, and ErrNotHeld that the contender is gone.
+func putOnce(
+	ctx context.Context, c *client.Client, of Contender, key string, lease client.PutOption, change func(old []byte) ([]byte, error),
+) error {
+	exists := client.CreateRevision(of.Key).Equal(client.Revision(of.Token))
+	var old client.KV
+	err := retry.Do(ctx, func() error {
+		res, err := c.Txn().If(exists).Then(client.OpGet(key)).Commit(ctx)
+		switch {
+		case err != nil:
+			return err
+		case !res.Succeeded:
+			return ErrNotHeld
+		case len(res.Results[0].Get.KVs) > 0:
+			old = res.Results[0].Get.KVs[0]
+		}
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	if len(res.KVs) == 0 || res.KVs[0].CreateRevision != client.Revision(of.Token) {
-		return ErrNotHeld
-	}
-	value, err := edited(res.KVs[0].Value, field, v)
+	value, err := change(old.Value)
 	if err != nil {
 		return err
 	}
-	done, err := c.Txn().
-		If(ours, client.ModRevision(of.Key).Equal(res.KVs[0].ModRevision)).
-		Then(client.OpPut(of.Key, value, client.KeepLease())).
-		Commit(ctx)
-	if err != nil {
-		return err
-	}
-	if !done.Succeeded {
-		return client.ErrConflict
-	}
-	return nil
+	return retry.Do(ctx, func() error {
+		res, err := c.Txn().
+			If(exists, client.ModRevision(key).Equal(old.ModRevision)).
+			Then(client.OpPut(key, value, lease)).
+			Else(client.OpTxn([]client.Compare{exists}, []client.Op{client.OpGet(key)}, nil)).
+			Commit(ctx)
+		if err != nil || res.Succeeded {
+			return err
+		}
+		now := res.Results[0].Txn
+		if !now.Succeeded {
+			return ErrNotHeld
+		}
+		if kvs := now.Results[0].Get.KVs; len(kvs) == 0 || !bytes.Equal(kvs[0].Value, value) {
+			return client.ErrConflict
+		}
+		return nil
+	})
 }

@@ -37,8 +37,9 @@ type options struct {
 // WithSession uses s instead of the client's default session. It must belong to the same cluster.
 func WithSession(s *client.Session) Option { return func(o *options) { o.session = s } }
 
-// WithOwner sets the owner that other processes see, truncated to 256 bytes. Default: the host name and process id. The
-// full owner is also the holder's identity for [WithDelay], so processes that run at the same time must not share one.
+// WithOwner sets the owner that other processes see, and lets a new process with that owner skip the [WithDelay] of its
+// predecessor, even one that is only paused or cut off. So processes that can run at the same time must not share an
+// owner. Other processes see its first 256 bytes. Default: the host name and process id, which skip no delay.
 func WithOwner(owner string) Option {
 	return func(o *options) { o.owner, o.named = owner, owner != "" }
 }
@@ -48,7 +49,11 @@ func WithInfo(info string) Option { return func(o *options) { o.info = info } }
 
 // WithReentrant lets a holder acquire the lock again. If the context given to Acquire, TryAcquire or Do derives from a
 // live [Held.Context] or Do context of the same lock, the call returns another handle to that acquisition at once. The
-// lock is released when all its handles are.
+// lock is released when all its handles are. The holder of a set can acquire any of its locks, or a subset, in this way,
+// and the whole set stays held until the last handle is released.
+//
+// Both calls need the option and the same session, and the inner one must not add locks to those that the outer one
+// holds. Otherwise an inner Acquire with the option returns [ErrWouldDeadlock] instead of waiting for its own caller.
 //
 // Passing such a context to another goroutine shares the lock with it.
 func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
@@ -58,10 +63,11 @@ func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 // time to notice and stop. The delay lasts at least d after the holder's key is gone, and at most d plus two session
 // TTLs, rounded up to seconds.
 //
-// All contenders must use the option; those without it, and etcd's clients, do not wait. A restarted holder with the
-// same [WithOwner] skips the delay once its old lease has expired. The option costs three more requests for each
-// acquisition, and one every third of a TTL.
-func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = d } }
+// All contenders must use the option; those without it, and etcd's clients, do not wait. Another process with the
+// holder's [WithOwner] counts as its restart, and skips the delay once the old lease has expired. The holder's own
+// process never does. The option costs three more requests for each acquisition, and one every third of a TTL. A d of
+// zero or less means no delay.
+func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = max(d, 0) } }
 
 func newOptions(opts []Option) options {
 	var o options

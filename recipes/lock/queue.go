@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
@@ -14,9 +15,10 @@ const (
 	// pageFactor times as many are.
 	pageFirst  = 4
 	pageFactor = 8
-	// freeTries bounds the attempts of TryAcquire at a lock below whose name
-	// other locks come and go all the time.
-	freeTries = 32
+	// freeTries bounds the conditional creates of a try. They fail without the lock
+	// being held if keys that do not block it keep changing below the name. The try
+	// then creates its keys unconditionally, and deletes them if one is not first.
+	freeTries = 4
 
 	anyRevision = client.Revision(1<<63 - 1)
 )
@@ -113,7 +115,14 @@ func (q *queue) seize(ctx context.Context) error {
 			return err
 		}
 	}
-	return &HeldError{Name: names[0]}
+	key, err := q.claim.Attempt(ctx, q)
+	if err != nil || key == "" {
+		return err
+	}
+	if name, ok := strings.CutSuffix(key, markSuffix); ok {
+		return &HeldError{Name: name, Delayed: true}
+	}
+	return &HeldError{Name: key[:strings.LastIndexByte(key, '/')], Holder: Contender{Key: key}}
 }
 
 // judge returns true if all locks are ours, because an earlier attempt has taken

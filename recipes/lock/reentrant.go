@@ -3,35 +3,92 @@ package lock
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// carrier is the key under which a context carries the hold of a reentrant lock.
-type carrier struct {
-	session *client.Session
-	names   string // with the client's namespace, each in quotes
+// holdsKey is the context key of the innermost carried hold.
+type holdsKey struct{}
+
+// carried is a context that carries a hold, and through outer those around it.
+type carried struct {
+	context.Context
+	hold  *hold
+	outer *carried
 }
 
-func (b *bid) carrier(s *client.Session) carrier {
-	names := make([]string, len(b.names))
-	for i, name := range b.names {
-		names[i] = b.client.Prefix() + name
+func (c *carried) Value(key any) any {
+	if key == (holdsKey{}) {
+		return c
 	}
-	return carrier{session: s, names: fmt.Sprintf("%q", names)}
+	return c.Context.Value(key)
 }
 
-// carried returns the hold of this lock that ctx carries, with one more handle
-// counted, or nil.
-func (b *bid) carried(ctx context.Context, s *client.Session) *hold {
+func carry(ctx context.Context, h *hold) context.Context {
+	return &carried{Context: ctx, hold: h, outer: innermost(ctx)}
+}
+
+func innermost(ctx context.Context) *carried {
+	c, _ := ctx.Value(holdsKey{}).(*carried)
+	return c
+}
+
+// withValues ends with its Context, and prefers the values of another, which never ends.
+type withValues struct {
+	context.Context
+	values context.Context
+}
+
+func (c withValues) Value(key any) any {
+	if v := c.values.Value(key); v != nil {
+		return v
+	}
+	return c.Context.Value(key)
+}
+
+// reenter returns the hold that ctx carries and that has all of b's locks, with one more handle counted. It returns
+// ErrWouldDeadlock if ctx carries any of them in a hold that b cannot share, and otherwise nil.
+func (b *bid) reenter(ctx context.Context, s *client.Session) (*hold, error) {
 	if !b.opts.reentrant {
-		return nil
+		return nil, nil
 	}
-	h, _ := ctx.Value(b.carrier(s)).(*hold)
-	if h == nil || !h.join() {
-		return nil
+	for c := innermost(ctx); c != nil; c = c.outer {
+		h, outer := c.hold, c.hold.bid
+		if h.claim.Context().Err() != nil || *h.claim.Session().Client() != *s.Client() {
+			continue
+		}
+		var reason string
+		switch n := b.overlap(outer); {
+		case n == 0:
+			continue
+		case !outer.opts.reentrant:
+			reason = "without WithReentrant"
+		case h.claim.Session() != s:
+			reason = "with another session"
+		case outer.client.Prefix() != b.client.Prefix():
+			reason = "in another namespace"
+		case n < len(b.names):
+			reason = "without the other locks; acquire the whole set first"
+		case h.join():
+			return h, nil
+		default: // its last handle is being released
+			continue
+		}
+		return nil, fmt.Errorf("%w: %q was acquired %s", ErrWouldDeadlock, outer.title(), reason)
 	}
-	return h
+	return nil, nil
+}
+
+// overlap returns how many of b's locks are also other's.
+func (b *bid) overlap(other *bid) (n int) {
+	for _, name := range b.names {
+		full := b.client.Prefix() + name
+		if slices.ContainsFunc(other.names, func(o string) bool { return other.client.Prefix()+o == full }) {
+			n++
+		}
+	}
+	return n
 }
 
 // join counts one more handle in, unless the hold has ended.

@@ -11,7 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // Who has a read-write lock is asked by a key beside the queue, "<name>.req/<token>":
@@ -37,32 +36,19 @@ func askRW(ctx context.Context, c *client.Client, name string, of Contender, r R
 	if !strings.Contains(of.Key[strings.LastIndexByte(of.Key, '/'):], ".") {
 		return ErrUnreachable
 	}
-	value, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return retry.Do(ctx, func() error {
-		res, err := c.Txn().
-			If(client.CreateRevision(of.Key).Equal(client.Revision(of.Token))).
-			Then(client.OpPut(requestKey(name, of.Token), value, client.WithLease(of.Lease))).
-			Commit(ctx)
-		if err == nil && !res.Succeeded {
-			return ErrNotHeld
-		}
-		return err
-	})
+	return putOnce(ctx, c, of, requestKey(name, of.Token), client.WithLease(of.Lease), func([]byte) ([]byte, error) { return json.Marshal(r) })
 }
 
 // listen starts hear, once.
-func (h *hold) listen() { h.hearing.Do(func() { go h.hear() }) }
+func (h *hold) listen() { h.hearing.Do(func() { h.claim.Go(h.hear) }) }
 
 // hear passes on the requests to a holder of a read-write lock, until that has
 // ended or they can not be read.
-func (h *hold) hear() {
+func (h *hold) hear(ctx context.Context) {
 	conf := follow.Config{Key: requestKey(h.bid.title(), h.token()), Watch: []client.WatchOption{client.WithoutDeletes()}}
 	seen := client.Revision(0)
-	for u, err := range follow.Held(h.claim.Context(), h.bid.client, conf, nil) {
-		if err != nil && h.claim.Context().Err() == nil {
+	for u, err := range follow.Held(ctx, h.bid.client, conf, nil) {
+		if err != nil && ctx.Err() == nil {
 			h.bid.client.Logger().Warn("cannot watch for release requests", "lock", h.bid.title(), "error", err)
 		}
 		for kv := range u.Written() {

@@ -51,7 +51,7 @@ type WriteHeld struct {
 func newWriteHeld(l *RWLock, h *Held, mode *holdMode, changed client.Revision) *WriteHeld {
 	w := &WriteHeld{lock: l, mode: mode, alone: mode.now(), whole: h, changed: changed}
 	ctx, cancel := context.WithCancelCause(h.ctx)
-	w.Held, w.end = &Held{&handle{hold: h.hold, ctx: ctx}}, cancel
+	w.Held, w.end = &Held{&handle{hold: h.hold, names: h.names, ctx: ctx}}, cancel
 	return w
 }
 

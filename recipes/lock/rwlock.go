@@ -32,7 +32,8 @@ func (l *RWLock) Name() string { return l.bid.names[0] }
 
 func (l *RWLock) prefix() string { return l.bid.names[0] + "/" }
 
-// RLock waits until no earlier writer is left, and takes the lock for reading.
+// RLock waits until no earlier writer is left, and takes the lock for reading. The handle's context carries no fencing
+// token: a reader's can be larger than that of an upgradeable holder, whose writes it would then fence out.
 //
 // ctx applies only to the wait, as in [Lock.Acquire]. If it derives from the context of a live handle of the same lock,
 // the caller could wait for itself, so RLock returns [ErrWouldDeadlock] instead of waiting. Other errors are those of
@@ -41,7 +42,7 @@ func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, true))
 }
 
-// TryRLock is like RLock, but returns [ErrHeld] if a writer holds or is waiting for the lock. It never joins the queue.
+// TryRLock is like RLock, but returns [ErrHeld] if a writer holds or is waiting for the lock. It never queues.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, false))
 }
@@ -52,7 +53,7 @@ func (l *RWLock) Lock(ctx context.Context) (*WriteHeld, error) {
 	return l.write(l.enter(ctx, ModeWrite, true))
 }
 
-// TryLock is like Lock, but returns [ErrHeld] instead of waiting. It never joins the queue.
+// TryLock is like Lock, but returns [ErrHeld] instead of waiting. It never queues.
 func (l *RWLock) TryLock(ctx context.Context) (*WriteHeld, error) {
 	return l.write(l.enter(ctx, ModeWrite, false))
 }
@@ -63,7 +64,7 @@ func (l *RWLock) ULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, true))
 }
 
-// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never joins the queue.
+// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never queues.
 func (l *RWLock) TryULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, false))
 }
@@ -74,7 +75,7 @@ func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHe
 	if err != nil {
 		return err
 	}
-	return l.do(ctx, w.whole, func(ctx context.Context) error { return fn(ctx, w) })
+	return w.whole.do(ctx, func(ctx context.Context) error { return fn(ctx, w) })
 }
 
 // RDo is [Lock.Do] with the read lock.
@@ -83,12 +84,7 @@ func (l *RWLock) RDo(ctx context.Context, fn func(ctx context.Context, h *Held) 
 	if err != nil {
 		return err
 	}
-	return l.do(ctx, h, func(ctx context.Context) error { return fn(ctx, h) })
-}
-
-// do is handle.do with a context that tells who has the lock.
-func (l *RWLock) do(ctx context.Context, h *Held, fn func(ctx context.Context) error) error {
-	return h.do(ctx, func(ctx context.Context) error { return fn(context.WithValue(ctx, l.contextKey(), h.hold)) })
+	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, h) })
 }
 
 // Inspect returns the holders and waiters at one revision, including etcd's clients.
@@ -150,27 +146,20 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	return info, nil
 }
 
-// rwKey is a lock, with the client's namespace, as a key of context values; the
-// value is the hold.
-type rwKey struct{ name string }
-
-func (l *RWLock) contextKey() rwKey { return rwKey{l.bid.client.Prefix() + l.Name()} }
-
 // enter acquires the lock in the mode m; if wait is false, only if that need not wait.
 func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
 	h, err := l.bid.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) { return l.claim(ctx, m, wait) })
 	if err != nil {
 		return nil, err
 	}
-	held := &Held{h.handle()}
-	held.ctx = context.WithValue(held.ctx, l.contextKey(), h)
-	return held, nil
+	return &Held{h.handle(ctx, l.bid)}, nil
 }
 
 func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 	s, err := l.bid.open(ctx)
 	for err == nil {
 		h := newHold(l.bid)
+		h.shared = m == ModeRead
 		var c *contender.Claim
 		spec := h.spec(s, l.newKey(s, m))
 		spec.Farewell = l.farewell
@@ -201,8 +190,12 @@ func (l *RWLock) farewell(c *contender.Claim) []client.Op {
 
 // heldBy says whether ctx comes from a handle of this lock that is still held.
 func (l *RWLock) heldBy(ctx context.Context) bool {
-	h, ok := ctx.Value(l.contextKey()).(*hold)
-	return ok && h.claim.Context().Err() == nil
+	for c := innermost(ctx); c != nil; c = c.outer {
+		if h := c.hold; l.bid.overlap(h.bid) > 0 && h.claim.Context().Err() == nil {
+			return true
+		}
+	}
+	return false
 }
 
 func (l *RWLock) read(h *Held, err error) (*Held, error) { return h, err }

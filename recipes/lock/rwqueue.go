@@ -167,7 +167,11 @@ func (q *rwQueue) seize(ctx context.Context) error {
 			}
 		}
 	}
-	return &HeldError{Name: q.lock.Name()}
+	key, err := q.claim.Attempt(ctx, q)
+	if err != nil || key == "" {
+		return err
+	}
+	return &HeldError{Name: q.lock.Name(), Holder: Contender{Key: key}}
 }
 
 // places returns what the keys are as contenders, the newest first, of those that

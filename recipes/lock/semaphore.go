@@ -2,6 +2,7 @@ package lock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -23,6 +24,7 @@ type Semaphore struct {
 
 // WithBarging makes a semaphore's Acquire take permits whenever enough are free, without joining the queue. It can
 // overtake, and starve, earlier barging callers that want more permits. It never overtakes callers in the queue.
+// A release wakes one barging caller for each session and number of permits, whereas the queue wakes only its head.
 // Default: first come, first served.
 func WithBarging() Option { return func(o *options) { o.barging = true } }
 
@@ -34,7 +36,7 @@ func WithBarging() Option { return func(o *options) { o.barging = true } }
 // set by [Semaphore.SetLimit] overrides the argument.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
 	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
-	s.bid.opts.reentrant, s.bid.opts.delay, s.bid.shared = false, 0, true
+	s.bid.opts.reentrant, s.bid.opts.delay = false, 0
 	if s.bid.err == nil && (limit < 0 || limit > limitMax) {
 		s.bid.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
 	}
@@ -55,7 +57,7 @@ func (s *Semaphore) Acquire(ctx context.Context, n int64) (*Permit, error) {
 }
 
 // TryAcquire takes n permits if that many are neither held nor waited for, and otherwise returns [ErrHeld]. It never
-// joins the queue.
+// waits for a holder. If it races with other callers, it waits for their outcome and is briefly listed as a waiter.
 func (s *Semaphore) TryAcquire(ctx context.Context, n int64) (*Permit, error) {
 	return s.enter(ctx, n, false)
 }
@@ -63,8 +65,7 @@ func (s *Semaphore) TryAcquire(ctx context.Context, n int64) (*Permit, error) {
 // Do acquires n permits, calls fn, and releases them when fn returns. fn's context derives from ctx, and ends with a
 // [*LostError] if the permits are lost.
 //
-// Do returns fn's error, joined with the error of a loss or a failed release. It waits at most five seconds for the
-// release to be confirmed.
+// Its result is that of [Lock.Do].
 func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context, p *Permit) error) error {
 	p, err := s.Acquire(ctx, n)
 	if err != nil {
@@ -78,7 +79,7 @@ func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, err
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
-	return &Permit{handle: h.handle(), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
+	return &Permit{handle: h.handle(ctx, s.bid), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
 }
 
 func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error) {
@@ -89,9 +90,41 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 	if n < 1 || n > limitMax {
 		return nil, fmt.Errorf("%w: must be at least 1 and at most the limit", ErrPermits)
 	}
+	if wait && !s.bid.opts.barging {
+		return s.attempt(ctx, session, n, func(q *semQueue, ctx context.Context) error { return q.claim.Queue(ctx, q) })
+	}
+	h, err := s.attempt(ctx, session, n, (*semQueue).seize)
+	if wait && errors.Is(err, ErrHeld) {
+		return s.barge(ctx, session, n)
+	}
+	return h, err
+}
+
+// barge waits for free permits. Of a session's callers that want the same number, one at a time does, since none fits
+// unless all do.
+func (s *Semaphore) barge(ctx context.Context, session *client.Session, n int64) (*hold, error) {
+	done, err := contender.Turn(ctx, contender.Spec{
+		Client: s.bid.client, Session: session, Lost: s.bid.lost,
+		Keys: []contender.Key{{Name: fmt.Sprintf("%s/%d", s.prefix(), n)}}, // no valid name has this key
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	for {
+		if h, err := s.attempt(ctx, session, n, (*semQueue).barge); !errors.Is(err, errRaceLost) {
+			return h, err
+		}
+	}
+}
+
+// attempt gets n permits by enter, with a new key.
+func (s *Semaphore) attempt(
+	ctx context.Context, session *client.Session, n int64, enter func(*semQueue, context.Context) error,
+) (*hold, error) {
 	h := newHold(s.bid)
-	key := contender.Key{Name: s.prefix() + ownKey(session), Value: s.record(n, false).encode()}
-	spec := h.spec(session, key)
+	h.shared = true
+	spec := h.spec(session, contender.Key{Name: s.prefix() + ownKey(session), Value: s.record(n, false).encode()})
 	spec.Farewell = s.farewell
 	c, err := contender.Take(ctx, spec)
 	if err != nil {
@@ -99,14 +132,7 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 	}
 	h.claim = c
 	q := &semQueue{sem: s, claim: c, want: n}
-	enter := func(ctx context.Context) error { return c.Queue(ctx, q) }
-	switch {
-	case !wait:
-		enter = q.seize
-	case s.bid.opts.barging:
-		enter = q.barge
-	}
-	if err := c.Run(ctx, enter); err != nil {
+	if err := c.Run(ctx, func(ctx context.Context) error { return enter(q, ctx) }); err != nil {
 		return nil, err
 	}
 	return h, nil

@@ -23,7 +23,8 @@ func (s *Semaphore) farewell(c *contender.Claim) []client.Op {
 	}
 	key := c.Key(0)
 	last := []client.Compare{
-		client.Missing(s.prefix(), client.Range(key)), client.Missing(key+"\x00", client.Range(s.Name()+"0")),
+		// Keys without a lease are no contenders.
+		client.Lease(s.prefix(), client.Range(key)).Equal(0), client.Lease(key+"\x00", client.Range(s.Name()+"0")).Equal(0),
 		client.Value(s.limitKey()).Equal(limitRecord{Limit: s.limit}.encode()),
 	}
 	return []client.Op{client.OpTxn(last, []client.Op{client.OpDelete(s.limitKey())}, nil)}

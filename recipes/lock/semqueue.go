@@ -11,10 +11,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
@@ -86,13 +84,12 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 		return nil, err
 	}
 	counted := older
-	if !inLine(older) && limit.changed > v.Token+1 { // those behind us may have got in under another limit
-		opts := append(oldestFirst(), client.MinCreateRevision(v.Token+1), client.MaxCreateRevision(limit.changed-1))
-		newer, err := q.tickets(ctx, v, nil, opts, nil)
+	if !inLine(older) {
+		newer, err := q.overtakers(ctx, v, limit)
 		if err != nil {
 			return nil, err
 		}
-		counted = append(slices.DeleteFunc(newer, func(t ticket) bool { return !counts(t, v.Token, limit.changed) }), older...)
+		counted = append(newer, older...)
 	}
 	switch {
 	case fits(counted, q.want, limit.permits):
@@ -112,6 +109,16 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 	return q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
 	}), nil
+}
+
+// overtakers returns the newer contenders that may have got in under another limit.
+func (q *semQueue) overtakers(ctx context.Context, v contender.View, limit semLimit) ([]ticket, error) {
+	if limit.changed <= v.Token+1 {
+		return nil, nil
+	}
+	opts := append(oldestFirst(), client.MinCreateRevision(v.Token+1), client.MaxCreateRevision(limit.changed-1))
+	newer, err := q.tickets(ctx, v, nil, opts, nil)
+	return slices.DeleteFunc(newer, func(t ticket) bool { return !counts(t, v.Token, limit.changed) }), err
 }
 
 // say writes into our key whether we wait, if it does not say so already.
@@ -141,80 +148,17 @@ func (q *semQueue) change(ends func(client.Event) bool) *contender.Wait {
 	}
 }
 
-// seize creates the key only if the permits are free, whoever waits. It is sure
-// that they are while nobody has come since it looked, and the limit has not been
-// changed: all others only go, or keep less.
-func (q *semQueue) seize(ctx context.Context) error {
-	limitKey, keys := q.sem.limitKey(), q.sem.prefix()
-	free := []client.Compare{
-		client.Missing(keys, client.Prefix()), client.Value(limitKey).Equal(limitRecord{Limit: q.sem.limit}.encode()),
-	}
-	if q.want > q.sem.limit {
-		free = append(free, client.Missing(limitKey)) // which is a contradiction: look first
-	}
-	held := &HeldError{Name: q.sem.Name()}
-	for range freeTries {
-		looks := []client.Op{client.OpGet(keys, append(oldestFirst(), client.Limit(q.page()))...), client.OpGet(limitKey)}
-		v, created, err := q.claim.Create(ctx, contender.Entry{If: free, Then: []client.Op{q.sem.limitOp()}, Else: looks})
-		if err != nil || created || v.Token != 0 { // now, or by an earlier attempt
-			return err
-		}
-		q.seen = v.Revision
-		limit, err := q.readLimit(ctx, v)
-		full := func(all []ticket) bool { return !fits(all, q.want, limit.permits) }
-		var all []ticket
-		if err == nil {
-			all, err = q.tickets(ctx, v, v.Results[0].Get, oldestFirst(), full)
-		}
-		switch {
-		case errors.Is(err, contender.ErrAgain), errors.Is(err, client.ErrCompacted):
-			continue
-		case err != nil:
-			return err
-		case len(all) > 0:
-			held.Holder = Contender{Key: all[0].key, Token: fence.Token(all[0].created), Permits: all[0].weight}
-		}
-		if full(all) {
-			break
-		}
-		free = []client.Compare{
-			client.CreateRevision(keys, client.Prefix()).Less(v.Revision + 1),
-			client.ModRevision(limitKey).Equal(limit.changed),
-		}
-	}
-	return held
-}
-
-// barge seizes the permits, again whenever some may have become free.
-func (q *semQueue) barge(ctx context.Context) error {
-	if err := q.seize(ctx); !errors.Is(err, ErrHeld) {
-		return err
-	}
-	freed := q.change(func(ev client.Event) bool { return !ev.Created() })
-	held := true // at q.seen
-	return retry.Loop(ctx, nil, func() error {
-		for {
-			if held {
-				held = false
-				if err := q.claim.Watch(ctx, freed, q.seen); err != nil {
-					return err
-				}
-			}
-			err := q.seize(ctx)
-			if held = errors.Is(err, ErrHeld); !held {
-				return err
-			}
-		}
-	})
-}
-
 // tickets returns the other contenders that opts select at the view's revision.
 // It starts with page, if that was read already, and reads larger pages until there
 // are no more keys or enough, which may be nil, returns true.
 func (q *semQueue) tickets(
 	ctx context.Context, v contender.View, page *client.GetResult, opts []client.GetOption, enough func([]ticket) bool,
 ) ([]ticket, error) {
-	for size := int64(contendersMax); ; page = nil {
+	size := int64(contendersMax)
+	if enough != nil {
+		size = q.page()
+	}
+	for ; ; page = nil {
 		if page == nil {
 			var err error
 			page, err = q.claim.Get(ctx, q.sem.prefix(), append(slices.Clip(opts), client.Limit(size), client.AtRevision(v.Revision))...)
@@ -254,7 +198,9 @@ func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
 	case recipe == naming.Semaphore:
 		var r record
 		_ = json.Unmarshal(kv.Value, &r) // without a number, it is one permit
-		return ticket{key: kv.Key, weight: max(r.Permits, 1), waits: r.Waits, limit: r.Limit, created: kv.CreateRevision}, true, nil
+		return ticket{
+			key: kv.Key, weight: max(r.Permits, 1), waits: r.Waits, tries: r.Tries, limit: r.Limit, created: kv.CreateRevision,
+		}, true, nil
 	}
 	return ticket{}, false, &ConflictError{Name: s.Name(), Key: kv.Key, Recipe: recipe}
 }

@@ -11,6 +11,7 @@ type ticket struct {
 	key     string
 	weight  int64
 	waits   bool            // it has said so; one that has not has permits, or is new and about to say so
+	tries   bool            // it is a provisional key of a try, which is about to get its permits or leave
 	limit   int64           // that it came with; zero if it takes the stored one, or does not tell
 	created client.Revision // the place in the queue
 }
@@ -70,4 +71,23 @@ func queued(older []ticket, weight int64, limit semLimit) bool {
 	}
 	p := older[0]
 	return p.waits || p.created > limit.changed && !fits(older[1:], p.weight, limit.permits)
+}
+
+// taken reports whether weight more permits exceed the limit even if all provisional keys leave.
+func taken(counted []ticket, weight, limit int64) bool {
+	return !fits(slices.DeleteFunc(slices.Clone(counted), func(t ticket) bool { return t.tries }), weight, limit)
+}
+
+// lastTry returns the provisional key whose outcome a try waits for, given the older keys, oldest first: the last one
+// among the fewest that leave no room for weight more permits. It has at least one if the permits are not taken.
+func lastTry(older []ticket, weight, limit int64) (last ticket) {
+	for _, t := range older {
+		if t.tries {
+			last = t
+		}
+		if weight += t.weight; weight > limit && last.tries {
+			break
+		}
+	}
+	return last
 }

@@ -28,10 +28,10 @@ func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...O
 	if err != nil {
 		return nil, err
 	}
-	return &HeldSet{h.handle()}, nil
+	return &HeldSet{h.handle(ctx, b)}, nil
 }
 
-// TryAcquireAll takes all the locks if all are free. Otherwise it takes none and returns [ErrHeld]. It never joins a
+// TryAcquireAll takes all the locks if all are free. Otherwise it takes none and returns [ErrHeld]. It never waits in a
 // queue.
 func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts ...Option) (*HeldSet, error) {
 	b, err := newSetBid(c, names, opts)
@@ -42,7 +42,7 @@ func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts .
 	if err != nil {
 		return nil, err
 	}
-	return &HeldSet{h.handle()}, nil
+	return &HeldSet{h.handle(ctx, b)}, nil
 }
 
 // DoAll is [Lock.Do] with all locks of these names.
@@ -68,15 +68,14 @@ func newSetBid(c *client.Client, names []string, opts []Option) (*bid, error) {
 type HeldSet struct{ *handle }
 
 // Names returns the names of the locks, sorted, each once.
-func (h *HeldSet) Names() []string { return slices.Clone(h.hold.bid.names) }
+func (h *HeldSet) Names() []string { return slices.Clone(h.names) }
 
 // Key returns the key of one of the locks, without the client's namespace, or "" if name is not in the set.
 func (h *HeldSet) Key(name string) string {
-	i, ok := slices.BinarySearch(h.hold.bid.names, name)
-	if !ok {
+	if !slices.Contains(h.names, name) {
 		return ""
 	}
-	return h.hold.claim.Key(i)
+	return h.hold.claim.Key(h.index(name))
 }
 
 // Token returns the fencing token: the revision at which the keys were created,

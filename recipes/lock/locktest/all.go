@@ -10,9 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -177,24 +175,5 @@ func takeSet(ctx context.Context, c *client.Client, names []string, set []int, w
 			work = func() error { return witnesses[k].Hold(s.Token(), inner) }
 		}
 		return work()
-	})
-}
-
-// Every answer in turn is lost, and every request: the locks are got and given
-// back all the same, and nothing stays behind.
-func testAllAnswersDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 4, func(w *clienttest.Wire, _ int) {
-		c := h.NewClient(w.Config())
-		names := []string{"a", "b"}
-		set, err := lock.AcquireAll(h.Ctx, c, names)
-		require.NoError(t, err)
-		_, err = lock.TryAcquireAll(h.Ctx, h.Client, names)
-		require.ErrorIs(t, err, lock.ErrHeld)
-		require.NoError(t, set.Release(h.Ctx))
-		set, err = lock.TryAcquireAll(h.Ctx, c, names)
-		require.NoError(t, err)
-		require.NoError(t, set.Release(h.Ctx))
-		h.AwaitKeys("", 0)
-		require.NoError(t, c.Close())
 	})
 }

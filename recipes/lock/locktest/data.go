@@ -98,6 +98,7 @@ func testDelayLongOwners(t *testing.T, h *harness) {
 	s := h.NewSession(h.Client)
 	h.acquire(as("a", lock.WithSession(s)))
 	require.NoError(t, s.Close(h.Ctx))
+	h.restart()
 	require.ErrorIs(t, second(as("b").TryAcquire(h.Ctx)), lock.ErrHeld)
 	h.release(h.acquire(as("a")))
 }

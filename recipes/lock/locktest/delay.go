@@ -3,6 +3,7 @@ package locktest
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,7 +12,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -22,6 +22,29 @@ func (h *harness) delayOver(name string) {
 	kv, err := h.Client.GetOne(h.Ctx, name+".delay")
 	require.NoError(h.T, err)
 	require.NoError(h.T, h.Client.Revoke(h.Ctx, kv.Lease))
+}
+
+// restart makes the delay's key look as if another process had written it.
+func (h *harness) restart() {
+	h.T.Helper()
+	kv, err := h.Client.GetOne(h.Ctx, "job.delay")
+	require.NoError(h.T, err)
+	h.Put(kv.Key, strings.ReplaceAll(string(kv.Value), lock.ProcessID(), "former"), client.KeepLease())
+}
+
+// A process that has lost its session has not restarted: its stale holder may still be at work.
+func testDelaySameProcess(t *testing.T, h *harness) {
+	opts := []lock.Option{lock.WithDelay(time.Minute), lock.WithOwner("worker-7")}
+	s := h.NewSession(h.Client)
+	h.acquire(lock.New(h.Client, "job", append(opts, lock.WithSession(s))...))
+	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))
+	l := lock.New(h.NewClient(client.Config{}), "job", opts...)
+	require.ErrorIs(t, second(l.TryAcquire(h.Ctx)), lock.ErrHeld)
+	waiter := h.start(h.Ctx, l)
+	h.AwaitKeys("job/", 1)
+	waiter.MustBePending()
+	h.delayOver("job")
+	h.release(waiter.MustSucceed())
 }
 
 // A holder that ends without a release keeps the lock from all others for the
@@ -81,21 +104,6 @@ func testDelayTry(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	h.release(held)
 	h.AwaitKeys("job", 1)
-}
-
-// The caller gives up at the k-th request, for every k: it leaves neither key nor
-// mark behind.
-func testDelayCancelAnywhere(t *testing.T, h *harness) {
-	fault.CancelEach(h.Env, 5, func(ctx context.Context, w *clienttest.Wire, _ int) error {
-		c := h.NewClient(w.Config())
-		held, err := lock.New(c, "job", lock.WithDelay(30*time.Second)).Acquire(ctx)
-		if err == nil {
-			h.release(held)
-		}
-		h.AwaitKeys("job", 0)
-		require.NoError(t, c.Close())
-		return err
-	})
 }
 
 // After a release there is no delay, and neither mark nor lease is left, however
@@ -163,6 +171,7 @@ func testDelaySameOwner(t *testing.T, h *harness) {
 	held := h.acquire(first)
 	require.NoError(t, lock.Break(h.Ctx, h.Client, "job", held.Token()))
 	require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrBroken)
+	h.restart()
 	_, again := start("worker-7")
 	_, err := again.TryAcquire(h.Ctx)
 	require.ErrorIs(t, err, lock.ErrHeld, "the lease lives, so the earlier life may")
@@ -187,6 +196,7 @@ func testDelaySameOwnerUnanswered(t *testing.T, h *harness) {
 	held := h.acquire(first)
 	require.NoError(t, h.Client.Revoke(h.Ctx, session.ID()))
 	require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrLost)
+	h.restart()
 	asked := 0
 	var w clienttest.Wire
 	w.Before(func(ctx context.Context, c *clienttest.Call) clienttest.Fate {

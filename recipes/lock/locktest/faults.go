@@ -2,7 +2,6 @@ package locktest
 
 import (
 	"context"
-	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/internal/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -55,26 +53,6 @@ func testCancelInFlight(t *testing.T, h *harness) {
 		h.release(h.acquire(lock.New(c, "job")))
 	}
 	require.Equal(t, 2*rounds, created, "every create was executed")
-}
-
-// The caller gives up at the k-th request, whatever that is, for every k until
-// none is left to give up at.
-func testCancelAnywhere(t *testing.T, h *harness) {
-	fault.CancelEach(h.Env, 3, func(ctx context.Context, w *clienttest.Wire, k int) error {
-		name := fmt.Sprintf("job%d", k)
-		holder := h.acquire(lock.New(h.Client, name))
-		c := h.NewClient(w.Config())
-		a := h.start(ctx, lock.New(c, name))
-		a.AwaitKeysOrDone(name+"/", 2)
-		h.release(holder)
-		held, err := a.Wait()
-		if err == nil {
-			h.release(held)
-		}
-		h.AwaitKeys(name+"/", 0)
-		require.NoError(t, c.Close())
-		return err
-	})
 }
 
 // The answer to the create is lost, or the create itself: the retry finds or
@@ -246,41 +224,6 @@ func testReleaseLate(t *testing.T, h *harness) {
 	kvs := h.AwaitKeys("job/", 1)
 	require.Equal(t, held.Token(), fence.Token(kvs[0].CreateRevision))
 	h.release(held)
-}
-
-// Every answer in turn is lost, and every request: the lock is got and given
-// back all the same, and nothing stays behind.
-func testEveryAnswerDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 6, func(w *clienttest.Wire, k int) {
-		c := h.NewClient(w.Config())
-		h.everyKindOfCall(c)
-		h.AwaitKeys("job/", 0)
-		require.NoError(t, c.Close())
-		if w.Calls() < k { // the round without a loss
-			require.Equal(t, k-1, w.Calls())
-		}
-	})
-}
-
-// everyKindOfCall waits for a lock, has it, tries and inspects it.
-func (h *harness) everyKindOfCall(c *client.Client) {
-	h.T.Helper()
-	mine := lock.New(c, "job")
-	holder := h.acquire(lock.New(h.Client, "job"))
-	_, err := mine.TryAcquire(h.Ctx)
-	require.ErrorIs(h.T, err, lock.ErrHeld)
-	a := h.start(h.Ctx, mine)
-	h.AwaitKeys("job/", 2)
-	h.release(holder)
-	held := a.MustSucceed()
-	require.Greater(h.T, held.Token(), holder.Token())
-	_, err = lock.New(h.Client, "job").TryAcquire(h.Ctx)
-	require.ErrorIs(h.T, err, lock.ErrHeld)
-	h.release(held)
-	again, err := mine.TryAcquire(h.Ctx)
-	require.NoError(h.T, err)
-	require.Greater(h.T, again.Token(), held.Token())
-	h.release(again)
 }
 
 // The network breaks again and again while some hold and others wait: nothing

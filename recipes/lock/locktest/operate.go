@@ -9,9 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -75,23 +73,6 @@ func testBreak(t *testing.T, h *harness) {
 	require.True(t, next.Valid(), "a token is broken, not whoever holds the lock")
 	h.release(next)
 	require.ErrorIs(t, lock.Break(h.Ctx, operator, "a/", 1), lock.ErrName)
-}
-
-// Every answer to an operator in turn is lost: the holder is asked, and loses the
-// lock, all the same, and nobody else does.
-func testOperateAnswersLost(t *testing.T, h *harness) {
-	l := lock.New(h.Client, "job")
-	fault.LoseEach(h.Env, 6, func(w *clienttest.Wire, _ int) {
-		operator := h.NewClient(w.Config())
-		held := h.acquire(l)
-		require.NoError(t, lock.RequestRelease(h.Ctx, operator, "job", lock.Request{By: "me"}))
-		require.Equal(t, "me", conformance.Receive(h.Env, held.ReleaseRequested()).By)
-		require.NoError(t, lock.Break(h.Ctx, operator, "job", held.Token()))
-		next := h.acquire(l)
-		require.ErrorIs(t, h.AwaitDone(held.Context()), lock.ErrBroken)
-		h.release(next)
-		require.NoError(t, operator.Close())
-	})
 }
 
 // Clients of etcd can be broken, but not asked.

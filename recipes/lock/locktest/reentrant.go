@@ -90,3 +90,34 @@ func testReentrantLoss(t *testing.T, h *harness) {
 	require.ErrorIs(t, inner.Release(h.Ctx), lock.ErrLost)
 	h.release(h.acquire(l))
 }
+
+// The holder of a set acquires its parts again. What it cannot share is refused at once.
+func testReentrantSet(t *testing.T, h *harness) {
+	again := lock.WithReentrant()
+	set, err := lock.AcquireAll(h.Ctx, h.Client, []string{"a", "b", "c"}, again)
+	require.NoError(t, err)
+	b, err := lock.New(h.Client, "b", again).Acquire(set.Context())
+	require.NoError(t, err)
+	require.Equal(t, "b", b.Name())
+	require.Equal(t, set.Key("b"), b.Key())
+	require.Equal(t, set.Guard()[1], b.Guard())
+	plain, err := lock.New(h.Client, "plain").Acquire(b.Context())
+	require.NoError(t, err)
+	part, err := lock.AcquireAll(plain.Context(), h.Client, []string{"c", "a"}, again)
+	require.NoError(t, err)
+	require.Equal(t, []string{"a", "c"}, part.Names())
+	require.Empty(t, part.Key("b"))
+
+	for _, err := range []error{
+		second(lock.AcquireAll(part.Context(), h.Client, []string{"c", "e"}, again)),
+		second(lock.New(h.Client, "plain", again).Acquire(part.Context())),
+		second(lock.New(h.Client, "a", again, lock.WithSession(h.NewSession(h.Client))).Acquire(part.Context())),
+	} {
+		require.ErrorIs(t, err, lock.ErrWouldDeadlock)
+	}
+	gone(h, set, part)
+	h.release(plain)
+	h.AwaitKeys("", 3)
+	h.release(b)
+	h.AwaitKeys("", 0)
+}

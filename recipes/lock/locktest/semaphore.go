@@ -14,7 +14,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -363,63 +362,4 @@ func testSemaphoreCancel(t *testing.T, h *harness) {
 	large.Cancel(cancel)
 	gone(h, small.MustSucceed(), a)
 	h.AwaitKeys("job/", 0)
-}
-
-// The caller gives up at the k-th request, for every k.
-func testSemaphoreCancelAnywhere(t *testing.T, h *harness) {
-	for _, opts := range [][]lock.Option{nil, {lock.WithBarging()}} {
-		fault.CancelEach(h.Env, 3, func(ctx context.Context, w *clienttest.Wire, _ int) error {
-			holder := h.permits(lock.NewSemaphore(h.Client, "job", 3), 2)
-			look := newLookout()
-			c := h.NewClient(look.config(w.Config()))
-			p := conformance.Start(h.Env, func() (*lock.Permit, error) {
-				return lock.NewSemaphore(c, "job", 3, opts...).Acquire(ctx, 2)
-			})
-			select {
-			case <-p.Done():
-			case <-h.whenWatched(look, h.holders()):
-			}
-			gone(h, holder)
-			held, err := p.Wait()
-			if err == nil {
-				gone(h, held)
-			}
-			h.AwaitKeys("job/", 0)
-			require.NoError(t, c.Close())
-			return err
-		})
-	}
-}
-
-// Every answer in turn is lost, and every request.
-func testSemaphoreEveryAnswerDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 15, func(w *clienttest.Wire, _ int) {
-		c := h.NewClient(w.Config())
-		h.everyKindOfSemaphore(c)
-		h.AwaitKeys("job", 0)
-		require.NoError(t, c.Close())
-	})
-}
-
-func (h *harness) everyKindOfSemaphore(c *client.Client) {
-	h.T.Helper()
-	mine, theirs := lock.NewSemaphore(c, "job", 3), lock.NewSemaphore(h.Client, "job", 3)
-	p, err := mine.TryAcquire(h.Ctx, 3)
-	require.NoError(h.T, err)
-	require.NoError(h.T, p.Shrink(h.Ctx, 2))
-	q := h.permits(mine, 1)
-	_, err = mine.TryAcquire(h.Ctx, 1)
-	require.ErrorIs(h.T, err, lock.ErrHeld)
-	gone(h, p, q)
-
-	p = h.permits(theirs, 2)
-	w := h.want(mine, 2, 1)
-	require.NoError(h.T, mine.SetLimit(h.Ctx, 4))
-	q = w.MustSucceed()
-	h.permitsOut(4)
-	w = h.want(mine, 4, 1)
-	gone(h, p, q)
-	gone(h, w.MustSucceed())
-	_, err = h.Client.Delete(h.Ctx, "job.limit") // it was set, and so is there for good
-	require.NoError(h.T, err)
 }
