@@ -52,6 +52,15 @@ type record struct {
 type succession struct {
 	To   string      `json:"to"`   // the last part of the candidate's key
 	Term fence.Token `json:"term"` // so that a later candidacy of the same session is not meant
+	// Preemptible says that HandOver did not choose the successor, so it can be preempted, except by the candidate
+	// Former: the leader that stepped down for it. Versions before 0.3.0 ignore both fields.
+	Preemptible bool   `json:"preemptible,omitempty"`
+	Former      string `json:"former,omitempty"`
+}
+
+// protects reports whether a leader that s named is safe from preemption by a candidate.
+func (s succession) protects(from string) bool {
+	return s.To != "" && (!s.Preemptible || s.Former == from)
 }
 
 // Keys of an election. Those of its candidates are etcd's; all others stand
@@ -73,14 +82,14 @@ func (k keys) requests(term fence.Token) string {
 	return string(k) + ".req/" + strconv.FormatUint(uint64(term), 10) + "/"
 }
 
-// beside spans all that stands beside the candidates: who is next, the records,
-// and the requests of all terms.
+// beside spans the records and the requests of all terms, for one watch. Unrelated keys, such as "<name>.queue", can be
+// in the range, so it is never read.
 func (k keys) beside() (from string, to client.RangeOption) {
-	return k.next(), client.Range(string(k) + ".req0")
+	return k.records(), client.Range(string(k) + ".req0")
 }
 
-// all spans everything that says who leads: what stands beside, and the
-// candidates. ('.' comes right before '/', and that right before '0'.)
+// all spans everything that says who leads, for one watch. It can have unrelated keys too.
+// ('.' comes right before '/', and that right before '0'.)
 func (k keys) all() (from string, to client.RangeOption) {
 	return k.next(), client.Range(string(k) + "0")
 }

@@ -16,7 +16,7 @@
 // Other processes call [Election.Leader] or follow [Election.Observe]. A leader changes its value with
 // [Leadership.Proclaim], and leaves with [Leadership.Resign] or [Leadership.HandOver]. [Election.RequestStepDown],
 // [WithPriority] and [WithPreempt] influence who leads. [WithHealth] excludes unhealthy candidates, and [WithIdentity]
-// lets a restarted process lead again at once.
+// lets a restarted process lead again at once, at the risk of overlapping with a predecessor that still runs.
 //
 // # Guarantees
 //
@@ -29,6 +29,9 @@
 //     seen to be deleted or the session is lost.
 //   - [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives. They can
 //     still succeed between the loss of the session and the expiry of its lease, when no other process leads.
+//   - [Leadership.Context] ends before the lease can expire, so a running leader that obeys it never overlaps with the
+//     next one, unless its key is deleted: by hand, or by a candidate with the same [WithIdentity].
+//   - Joining reads a bounded number of keys, however many candidates wait. The first candidate reads all priorities.
 //   - A step-down request is addressed to one term and cannot affect a later leader.
 //
 // A candidate that becomes first yields, before it has led, to the successor that the last leader named, or else to the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 var reporter = &report.Recipe{Name: hooks.Election, Outcomes: []report.Outcome{
@@ -32,7 +32,7 @@ type Election[T any] struct {
 	health  health
 	err     error // what is wrong with the name or the options; each call returns it
 
-	reborn atomic.Bool // no former life of ours is left to look for
+	replaced atomic.Bool // no earlier candidate with our identity is left to look for
 }
 
 // New returns the named election without contacting the cluster. If the name is invalid, every call returns [ErrName].
@@ -52,7 +52,7 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		e.err = err
 	}
-	e.reborn.Store(o.identity == "")
+	e.replaced.Store(o.identity == "")
 	return e
 }
 
@@ -109,19 +109,26 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 		return nil, err
 	}
 	standing, cancel := context.WithCancelCause(ctx)
+	var checker sync.WaitGroup
+	defer checker.Wait()
 	defer cancel(nil)
-	e.health.watch(standing, cancel)
+	if e.health.check != nil {
+		checker.Go(func() { e.health.watch(standing, cancel) })
+	}
 	line := &line{claim: l.claim, keys: e.keys, own: s.ID().String(), record: e.record}
 	err = l.claim.Run(standing, func(ctx context.Context) error {
+		former, err := e.predecessors(ctx, s)
+		if err != nil {
+			return err
+		}
 		view, created, err := l.claim.Create(ctx, contender.Entry{Then: line.Reads(0)})
 		if err != nil {
 			return err
 		}
-		changed, err := e.rebirth(ctx, l.claim)
-		if err != nil {
+		if err := e.replace(ctx, l.claim, former); err != nil {
 			return err
 		}
-		if !created || changed {
+		if !created || len(former) > 0 {
 			return l.claim.Await(ctx, line, nil)
 		}
 		return l.claim.Await(ctx, line, &view)
@@ -154,49 +161,4 @@ func (e *Election[T]) open(ctx context.Context) (*client.Session, error) {
 
 func (e *Election[T]) lost(loss contender.Loss) error {
 	return &LostError{Name: e.name, Term: fence.Token(loss.Token), Reason: loss.Reason, At: loss.At}
-}
-
-// rebirth removes the candidates of our identity that are not us: those of
-// earlier lives of this process. If one of them led, we are to lead next. It
-// does so once in the life of the Election, so that two processes that have one
-// identity by mistake do not replace each other for ever. It says whether it has
-// changed anything.
-func (e *Election[T]) rebirth(ctx context.Context, c *contender.Claim) (changed bool, err error) {
-	if e.reborn.Load() {
-		return false, nil
-	}
-	r, err := e.roll(ctx)
-	if err != nil {
-		return false, err
-	}
-	for id, rec := range r.records {
-		kv, stands := r.candidates[id]
-		if !stands || rec.ID != e.record.ID || rec.Digest != e.record.Digest || kv.Lease == c.Session().ID() {
-			continue
-		}
-		if err := e.bury(ctx, c, kv, id == r.leader); err != nil {
-			return false, err
-		}
-		changed = true
-	}
-	e.reborn.Store(true)
-	return changed, nil
-}
-
-// bury removes the candidate of an earlier life, and names us in its place if it
-// led. Doing it again does no harm, as both conditions name create revisions.
-func (e *Election[T]) bury(ctx context.Context, c *contender.Claim, former client.KV, led bool) error {
-	id, _ := e.keys.candidateID(former.Key)
-	ops := []client.Op{client.OpDelete(former.Key), client.OpDelete(e.keys.record(id))}
-	if led {
-		own, _ := e.keys.candidateID(c.Key(0))
-		next := encode(succession{To: own, Term: fence.Token(c.Token())})
-		ops = append(ops, client.OpPut(e.keys.next(), next, client.WithLease(c.Session().ID())))
-	}
-	return retry.Do(ctx, func() error {
-		_, err := e.client.Txn().
-			If(c.Guard()...).If(client.CreateRevision(former.Key).Equal(former.CreateRevision)).
-			Then(ops...).Commit(ctx)
-		return err
-	})
 }

@@ -70,16 +70,11 @@ func (h health) await(ctx context.Context) error {
 
 // watch checks until the candidate is not healthy, and tells so, or ctx ends.
 func (h health) watch(ctx context.Context, tell func(error)) {
-	if h.check == nil {
-		return
-	}
-	go func() {
-		var running atomic.Int32
-		for backoff.Sleep(ctx, h.every()) {
-			if sick := h.once(ctx, &running); sick != nil && ctx.Err() == nil {
-				tell(sick)
-				return
-			}
+	var running atomic.Int32
+	for backoff.Sleep(ctx, h.every()) {
+		if sick := h.once(ctx, &running); sick != nil && ctx.Err() == nil {
+			tell(sick)
+			return
 		}
-	}()
+	}
 }

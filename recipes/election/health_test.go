@@ -53,7 +53,7 @@ func TestHealthIsWatched(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		told := make(chan error, 2)
 		var n atomic.Int32 // a check that times out is not waited for
-		health{check: func(ctx context.Context) error {
+		go health{check: func(ctx context.Context) error {
 			if n.Add(1) == 4 {
 				<-ctx.Done()
 				return ctx.Err()

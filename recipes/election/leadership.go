@@ -62,21 +62,23 @@ func (l *Leadership[T]) spec(s *client.Session, proposal []byte) contender.Spec 
 func (l *Leadership[T]) farewell(c *contender.Claim) []client.Op {
 	keys, term := l.election.keys, fence.Token(c.Token())
 	ops := []client.Op{client.OpDelete(keys.requests(term), client.Prefix())}
+	ours := []client.Compare{client.Lease(keys.next()).Equal(c.Session().ID())}
+	forget := []client.Op{client.OpTxn(ours, []client.Op{client.OpDelete(keys.next())}, nil)}
 	if h := l.heir.Load(); h != nil {
 		stands := client.CreateRevision(h.key).Equal(client.Revision(h.next.Term))
 		name := client.OpPut(keys.next(), encode(h.next), client.WithLease(h.lease))
-		return append(ops, client.OpTxn([]client.Compare{stands}, []client.Op{name}, nil))
+		return append(ops, client.OpTxn([]client.Compare{stands}, []client.Op{name}, forget))
 	}
-	own, _ := keys.candidateID(c.Key(0))
-	ours := client.Value(keys.next()).Equal(encode(succession{To: own, Term: term}))
-	return append(ops, client.OpTxn([]client.Compare{ours}, []client.Op{client.OpDelete(keys.next())}, nil))
+	return append(ops, forget...)
 }
 
 // begin starts what goes on during a leadership.
 func (l *Leadership[T]) begin(line *line) {
 	l.ctx = fence.NewContext(l.claim.Context(), l.election.name, l.Term())
-	go l.listen(line)
-	l.election.health.watch(l.ctx, l.stepDown)
+	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line) })
+	if health := l.election.health; health.check != nil {
+		l.claim.Go(func(ctx context.Context) { health.watch(ctx, l.stepDown) })
+	}
 }
 
 // Name returns the election's name.
@@ -91,8 +93,8 @@ func (l *Leadership[T]) Term() fence.Token { return fence.Token(l.claim.Token())
 
 // Context returns a context that lasts as long as the leadership. After Resign or HandOver its cause is [ErrResigned].
 // After a loss the cause is a [*LostError], and it ends before another candidate can lead, unless the key was deleted
-// by hand. It carries the term (see [fence.FromContext]) and the values of Campaign's context, but not that context's
-// deadline or cancellation.
+// by hand or through [WithIdentity]. It carries the term (see [fence.FromContext]) and the values of Campaign's context,
+// but not that context's deadline or cancellation.
 func (l *Leadership[T]) Context() context.Context { return l.ctx }
 
 // Valid reports whether the leadership can be relied on now. It is a cheap, local call; make it right before each side
@@ -164,17 +166,21 @@ func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	}
 	for _, c := range r.line() {
 		if c.answersTo(to) && c.Key != l.Key() {
-			l.name(c)
+			l.name(c, false)
 			return l.Resign(ctx)
 		}
 	}
 	return fmt.Errorf("hand over election %q to %q: %w", l.election.name, to, ErrNoCandidate)
 }
 
-// name makes a candidate the heir.
-func (l *Leadership[T]) name(c Candidate) {
+// name makes a candidate the heir. A preemptible one is safe only from us.
+func (l *Leadership[T]) name(c Candidate, preemptible bool) {
 	id, _ := l.election.keys.candidateID(c.Key)
-	l.heir.Store(&heir{key: c.Key, lease: c.Lease, next: succession{To: id, Term: c.Term}})
+	next := succession{To: id, Term: c.Term, Preemptible: preemptible}
+	if preemptible {
+		next.Former = l.claim.Session().ID().String()
+	}
+	l.heir.Store(&heir{key: c.Key, lease: c.Lease, next: next})
 }
 
 // stepDown notes that we are asked to step down; only the first time counts.

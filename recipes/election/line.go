@@ -3,17 +3,15 @@ package election
 import (
 	"context"
 	"errors"
-	"strings"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 )
 
-// besideMax bounds the keys beside the candidates that are read at once: their
-// records, and requests. Of more candidates, some are overlooked by those who
-// look for one to pass their turn to.
-const besideMax = 10_000
+// recordsFirst records are read with each look at the queue. Only the first candidate needs them all.
+const recordsFirst = 4
 
 // errPassed ends a candidacy whose turn has come and was passed on.
 var errPassed = errors.New("the turn was passed on")
@@ -28,15 +26,22 @@ type line struct {
 
 	// Set when it is our turn, and we take it.
 	revision client.Revision // at which we were found to lead
-	named    bool            // by a hand-over: nobody preempts us
-	requests []client.KV     // that were there already
+	named    succession      // what named us, if anything did
+	known    []client.KV     // the records, and the requests to us, at that revision
 }
 
-// Reads reads the newest candidates before us, and what stands beside all of
-// them.
+// Reads reads the newest candidates before us, the successor, a few records, and the requests to us. Their size does
+// not depend on the number of candidates.
 func (l *line) Reads(token client.Revision) []client.Op {
-	from, to := l.keys.beside()
-	return []client.Op{contender.OpOlder(l.keys.candidates(), token), client.OpGet(from, to, client.Limit(besideMax))}
+	ops := []client.Op{
+		contender.OpOlder(l.keys.candidates(), token),
+		client.OpGet(l.keys.next()),
+		client.OpGet(l.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
+	}
+	if token != 0 {
+		ops = append(ops, client.OpGet(l.keys.requests(fence.Token(token)), client.Prefix()))
+	}
+	return ops
 }
 
 // Blocker returns the end of the candidate before us.
@@ -53,19 +58,9 @@ func (l *line) Blocker(ctx context.Context, v contender.View) (*contender.Wait, 
 
 // take takes the turn, or returns errPassed if it is another's.
 func (l *line) take(ctx context.Context, v contender.View) error {
-	records, next := make(map[string]record), succession{}
+	all, next := v.Results[2].Get, succession{}
 	for _, kv := range v.Results[1].Get.KVs {
-		if id, ok := l.keys.recordID(kv.Key); ok {
-			records[id] = decodeRecord(kv.Value)
-		} else if kv.Key == l.keys.next() {
-			next = decodeSuccession(kv.Value)
-		} else if strings.HasPrefix(kv.Key, l.keys.requests(fence.Token(v.Token))) {
-			l.requests = append(l.requests, kv)
-		}
-	}
-	l.revision = v.Revision
-	if l.named = next.To == l.own && next.Term == fence.Token(v.Token); l.named {
-		return nil
+		next = decodeSuccession(kv.Value)
 	}
 	if next.To != "" && next.To != l.own {
 		switch term, err := l.stands(ctx, next.To, v.Revision); {
@@ -73,6 +68,26 @@ func (l *line) take(ctx context.Context, v contender.View) error {
 			return err
 		case term != 0 && term == next.Term:
 			return errPassed
+		}
+	}
+	if all.More {
+		var err error
+		if all, err = l.claim.Get(ctx, l.keys.records(), client.Prefix(), client.AtRevision(v.Revision)); err != nil {
+			return err
+		}
+	}
+	l.revision, l.known = v.Revision, all.KVs
+	if len(v.Results) > 3 {
+		l.known = slices.Concat(v.Results[3].Get.KVs, all.KVs)
+	}
+	if next.To == l.own && next.Term == fence.Token(v.Token) {
+		l.named = next
+		return nil
+	}
+	records := make(map[string]record)
+	for _, kv := range all.KVs {
+		if id, ok := l.keys.recordID(kv.Key); ok {
+			records[id] = decodeRecord(kv.Value)
 		}
 	}
 	for _, id := range rivals(records, l.record.Priority) {

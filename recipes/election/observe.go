@@ -1,10 +1,10 @@
 package election
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
@@ -160,22 +160,31 @@ func (e *Election[T]) read(ctx context.Context) (*client.GetResult, error) {
 	if e.err != nil {
 		return nil, e.err
 	}
-	all := &client.GetResult{}
-	key, to := e.keys.all()
-	for {
-		res, err := e.client.Get(ctx, key, to, client.Limit(pageKeys), client.AtRevision(all.Revision))
-		if err != nil {
-			return nil, err
-		}
-		all.Revision = cmp.Or(all.Revision, res.Revision)
-		for _, kv := range res.KVs {
-			if e.keys.concerns(kv.Key) {
-				all.KVs = append(all.KVs, kv)
+	prefixes := []string{e.keys.candidates(), e.keys.records()}
+	txn := e.client.Txn()
+	for _, prefix := range prefixes {
+		txn.Then(client.OpGet(prefix, client.Prefix(), client.Limit(pageKeys)))
+	}
+	res, err := txn.Then(client.OpGet(e.keys.next())).Commit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := &client.GetResult{Revision: res.Revision}
+	for i, r := range res.Results {
+		for page := r.Get; ; {
+			for _, kv := range page.KVs {
+				if e.keys.concerns(kv.Key) {
+					all.KVs = append(all.KVs, kv)
+				}
+			}
+			if !page.More {
+				break
+			}
+			from, to := page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(strings.TrimSuffix(prefixes[i], "/")+"0")
+			if page, err = e.client.Get(ctx, from, to, client.Limit(pageKeys), client.AtRevision(res.Revision)); err != nil {
+				return nil, err
 			}
 		}
-		if !res.More {
-			return all, nil
-		}
-		key = res.KVs[len(res.KVs)-1].Key + "\x00"
 	}
+	return all, nil
 }

@@ -31,10 +31,15 @@ func WithSession(s *client.Session) Option { return func(o *options) { o.session
 // and other types as JSON. If the codec is not for the election's type, every call fails.
 func WithCodec[T any](codec client.Codec[T]) Option { return func(o *options) { o.codec = codec } }
 
-// WithIdentity identifies the candidate across restarts. The first 256 bytes become its ID, and the whole string is
-// compared. The Election's first campaign removes any candidate with the same identity. If that candidate was the
-// leader, the new one leads next with a new term, without waiting for the old lease to expire; etcd's clients do not
-// yield to it. Running processes must not share an identity, because the later one ends the other's leadership.
+// WithIdentity lets a restarted leader lead again at once, at the risk of two leaders: a predecessor that is cut off
+// rather than dead goes on leading for up to one session TTL. Use it only if the old process has certainly exited, or
+// the resource checks terms. Without it, the next leader waits for the old lease to expire.
+//
+// The first 256 bytes become the candidate's ID, and the whole string is compared. The Election's first campaign removes
+// any candidate with the same identity. If that candidate was the leader, the new one leads next with a new term, and
+// can be preempted; etcd's clients do not yield to it. A waiting predecessor with another priority or WithPreempt is
+// found only among the 32 oldest candidates, and otherwise expires with its lease. Running processes must not share an
+// identity, because the later one ends the other's leadership.
 func WithIdentity(id string) Option { return func(o *options) { o.identity = id } }
 
 // WithPriority sets the candidate's priority; the default is 0. A candidate that becomes first yields to the waiting
@@ -43,7 +48,8 @@ func WithIdentity(id string) Option { return func(o *options) { o.identity = id 
 func WithPriority(priority int) Option { return func(o *options) { o.priority = priority } }
 
 // WithPreempt makes the candidate ask a leader with a lower priority to step down, unless that leader was named by
-// HandOver. A leader in [Election.Run] steps down when its function has returned.
+// HandOver or RequestHandOver, or took over from this candidate after RequestStepDown. A leader in [Election.Run] steps
+// down when its function has returned.
 func WithPreempt() Option { return func(o *options) { o.preempt = true } }
 
 // WithHealth lets the candidate campaign only while check returns nil. check runs before each campaign and then every

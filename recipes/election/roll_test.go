@@ -187,7 +187,7 @@ func TestKeys(t *testing.T) {
 		require.Less(t, key, "svc/leader0")
 	}
 	from, _ = k.beside()
-	for _, key := range []string{k.record("1"), k.next(), k.requests(1) + "x"} {
+	for _, key := range []string{k.record("1"), k.requests(1) + "x"} {
 		require.GreaterOrEqual(t, key, from)
 		require.Less(t, key, "svc/leader.req0")
 	}

@@ -19,7 +19,8 @@ const resignTimeout = 5 * time.Second
 //
 // fn's context derives from ctx and carries the term (see [fence.FromContext]). It ends with a [*LostError] if the
 // leadership is lost, and with a [*StepDown] if the leader is asked to step down. Run resigns only after fn has
-// returned, so unless the leadership is lost, no other candidate leads while fn runs.
+// returned, so unless the leadership is lost, no other candidate leads while fn runs. If it is lost with
+// the session, fn's context ends first. [WithIdentity] gives up that order.
 //
 // What Run does next depends on fn's result:
 //   - nil: it resigns and rejoins at the end of the queue.
@@ -56,22 +57,23 @@ func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err e
 			})
 		}
 	}
-	for n := 0; ; n++ {
-		failed := retry.Loop(ctx, trouble, func() error {
-			if l, err = e.Campaign(ctx, val); e.sessionEnded() {
-				return nil // with err: there is no other session to try
-			}
-			return err
-		})
-		switch {
-		case failed == nil:
-			return l, err
-		case ctx.Err() != nil, !errors.Is(failed, ErrLost) && !errors.Is(failed, client.ErrLimit):
-			return nil, failed
+	again := func(err error) bool {
+		if e.sessionEnded() || !client.IsTransient(err) && !errors.Is(err, ErrLost) && !errors.Is(err, client.ErrLimit) {
+			return false
 		}
-		trouble(failed)
-		retry.Pause(ctx, n) // if ctx ends, the next campaign says so
+		if ctx.Err() == nil {
+			trouble(err)
+		}
+		return true
 	}
+	err = retry.While(ctx, again, func() error {
+		l, err = e.Campaign(ctx, val)
+		return err
+	})
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		err = errors.Join(retry.Why(ctx), err)
+	}
+	return l, err
 }
 
 // sessionEnded reports whether the session of WithSession has ended.
@@ -109,7 +111,7 @@ func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Lea
 }
 
 // leave gives the leadership up, for the heir if a request has asked for it. It
-// returns an error only if the outcome is not known: a loss is none of it.
+// returns an error only if the resignation is still pending after resignTimeout.
 func (l *Leadership[T]) leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resignTimeout)
 	defer cancel()
@@ -117,7 +119,7 @@ func (l *Leadership[T]) leave(ctx context.Context) error {
 	if errors.As(context.Cause(l.asked), &request) && request.Kind == ErrAsked && l.ctx.Err() == nil { //nolint:errorlint // the kind is that very value
 		l.appoint(ctx, request.To)
 	}
-	if err := l.Resign(ctx); errors.Is(err, client.ErrUncertain) {
+	if err := l.Resign(ctx); errors.Is(err, client.ErrUncertain) && ctx.Err() != nil {
 		return err
 	}
 	return nil
@@ -134,15 +136,16 @@ func (l *Leadership[T]) appoint(ctx context.Context, to string) {
 	own, _ := l.election.keys.candidateID(l.Key())
 	delete(r.candidates, own)
 	next, ok := r.first()
+	preemptible := true
 	if heir := r.heir(next); heir != "" {
 		next = heir
 	}
 	for id := range r.candidates {
 		if to != "" && r.candidate(id).answersTo(to) {
-			next, ok = id, true
+			next, ok, preemptible = id, true, false
 		}
 	}
 	if ok {
-		l.name(r.candidate(next))
+		l.name(r.candidate(next), preemptible)
 	}
 }

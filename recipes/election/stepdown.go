@@ -28,7 +28,7 @@ type request struct {
 // over to the next candidate. One from Campaign receives the request from StepDownRequested.
 //
 // The request is attached to the caller's session, and is withdrawn if ctx ends first. The leader may already have
-// received it.
+// received it, so ctx's error then also matches [client.ErrUncertain].
 //
 // Errors include [ErrNoLeader], [ErrUnheard] if the leader is an etcd client, and ctx's error.
 func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error {
@@ -81,7 +81,10 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	if err != nil || !res.Succeeded {
 		return err // nil: it does not lead any more
 	}
-	return e.awaitEnd(ctx, leader)
+	if err := e.awaitEnd(ctx, leader); err != nil { // the leader may have received the request
+		return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+	}
+	return nil
 }
 
 // withdraw removes a request. If that fails, it ends with the term, or with the
@@ -104,17 +107,23 @@ func (e *Election[T]) awaitEnd(ctx context.Context, leader Candidate) error {
 
 // listen hears what is asked of the leader for as long as it leads. A leader that
 // may not watch is not asked, and leads all the same.
-func (l *Leadership[T]) listen(line *line) {
-	c := l.election.client
-	from, to := l.election.keys.beside()
+func (l *Leadership[T]) listen(ctx context.Context, line *line) {
+	c, keys := l.election.client, l.election.keys
+	from, to := keys.beside()
 	conf := follow.Config{
 		Key: from, Range: to, Watch: []client.WatchOption{client.WithoutDeletes()},
 		Read: func(ctx context.Context) (*client.GetResult, error) {
-			return c.Get(ctx, from, to, client.Limit(besideMax))
+			res, err := c.Txn().
+				Then(client.OpGet(keys.requests(l.Term()), client.Prefix()), client.OpGet(keys.records(), client.Prefix())).
+				Commit(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return &client.GetResult{Revision: res.Revision, KVs: append(res.Results[0].Get.KVs, res.Results[1].Get.KVs...)}, nil
 		},
 	}
-	for u, err := range follow.Held(l.ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.requests}) {
-		if err != nil && l.ctx.Err() == nil {
+	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.known}) {
+		if err != nil && ctx.Err() == nil {
 			c.Logger().Warn("cannot watch for step-down requests", "election", l.Name(), "error", err)
 		}
 		for kv := range u.Written() {
@@ -135,8 +144,11 @@ func (l *Leadership[T]) hear(line *line, kv client.KV) {
 		return
 	}
 	id, ok := keys.recordID(kv.Key)
+	if !ok || line.named.protects(id) {
+		return
+	}
 	rec := decodeRecord(kv.Value)
-	if !ok || line.named || !rec.Preempts || rec.Priority <= l.election.record.Priority {
+	if !rec.Preempts || rec.Priority <= l.election.record.Priority {
 		return
 	}
 	// A record alone outranks nobody.

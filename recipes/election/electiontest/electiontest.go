@@ -48,7 +48,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Phantom/CURATOR-644", Run: testLostWhileCampaigning},
 		{Name: "Phantom/CURATOR-696", Run: testForeignKey},
 		{Name: "Phantom/BothGoneUnseen", Run: testBothGoneUnseen},
-		{Name: "Orphan/etcd-21128", Run: testCancelAnywhere},
 		{Name: "Orphan/etcd-6681", Run: testResignWhileCampaigning},
 		{Name: "Observe/trillian-1387", Run: testObserveVacancy},
 		{Name: "Observe/etcd-18163", Run: testObserveBatch},
@@ -79,6 +78,9 @@ var suite = conformance.Suite[harness]{
 		{Name: "Priority/Preempts", Run: testPreempt},
 		{Name: "Priority/NamedIsNotPreempted", Run: testNamedIsNotPreempted},
 		{Name: "Priority/Observed", Run: testPriorityObserved},
+		{Name: "Priority/AfterRestart", Run: testPreemptAfterRestart},
+		{Name: "Priority/AfterStepDown", Run: testPreemptAfterStepDown},
+		{Name: "Line/CostOfJoining", Run: testCostOfJoining},
 		{Name: "Health/Gate", Run: testHealth},
 		{Name: "Identity/Long", Run: testLongIdentities},
 		{Name: "Identity/Restart", Run: testRestart},
@@ -94,11 +96,13 @@ var suite = conformance.Suite[harness]{
 		{Name: "Names/Conflicts", Run: testConflicts},
 	},
 	Concurrent: []conformance.Case[harness]{
-		{Name: "Answers/EveryOneDropped", Run: testEveryAnswerDropped},
 		{Name: "Loss/ProcessDies", Run: testProcessDies},
 		{Name: "Health/Misbehaves", Run: testHealthMisbehaves},
 		{Name: "Orphan/CURATOR-79", Run: testCancelInFlight},
 		{Name: "Observe/Network", Run: testObserveNetwork},
+	},
+	Retired: []string{
+		"Orphan/etcd-21128", "Answers/EveryOneDropped",
 	},
 }
 

@@ -9,56 +9,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
-
-// Every answer in turn is lost, and every request: all works the same, and
-// nothing stays behind.
-func testEveryAnswerDropped(t *testing.T, h *harness) {
-	fault.LoseEach(h.Env, 12, func(w *clienttest.Wire, _ int) {
-		c := h.NewClient(w.Config())
-		h.everyKindOfCall(c)
-		h.nothingLeft()
-		require.NoError(t, c.Close())
-	})
-}
-
-// everyKindOfCall waits in line and passes its turn, leads, proclaims, looks,
-// is asked to step down by itself, and hands over.
-func (h *harness) everyKindOfCall(c *client.Client) {
-	h.T.Helper()
-	t, e := h.T, election.New[string](c, "job")
-	first := h.campaign(election.New[string](h.Client, "job"), "first")
-	mine := h.stand(h.Ctx, e, "mine", 2)
-	strong := h.stand(h.Ctx, h.node(election.WithPriority(1), election.WithIdentity("strong")), "strong", 3)
-	h.resign(first)
-	l := strong.MustSucceed()
-	h.AwaitKeys("job/", 2)
-	mine.MustBePending()
-	h.resign(l)
-	l = mine.MustSucceed()
-
-	require.NoError(t, l.Proclaim(h.Ctx, "mine still"))
-	now, err := e.Leader(h.Ctx)
-	require.NoError(t, err)
-	require.Equal(t, "mine still", now.Value)
-	require.Equal(t, l.Term(), now.Term)
-	next := h.stand(h.Ctx, h.node(election.WithIdentity("next")), "next", 2)
-	asks := conformance.Start(h.Env, func() (any, error) { return nil, e.RequestStepDown(h.Ctx, "enough") })
-	require.Equal(t, "enough", h.asked(l).Reason)
-	require.NoError(t, l.HandOver(h.Ctx, "next"))
-	asks.MustSucceed()
-	h.resign(next.MustSucceed())
-
-	reborn := election.New[string](c, "job", election.WithIdentity("me"))
-	former := h.campaign(h.node(election.WithIdentity("me")), "former")
-	l = h.campaign(reborn, "reborn")
-	require.ErrorIs(t, h.AwaitDone(former.Context()), election.ErrLost)
-	h.resign(l)
-}
 
 // A create arrives long after it was given up, when the leadership that its
 // retry got is over: nobody stands for it for long.

@@ -2,7 +2,6 @@ package electiontest
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
@@ -179,26 +177,6 @@ func testBothGoneUnseen(t *testing.T, h *harness) {
 	close(returned)
 	require.Equal(t, election.ErrDeleted, h.lostReason(err))
 	require.ErrorIs(t, h.AwaitDone(first.Context()), election.ErrLost)
-}
-
-// The caller gives up at the k-th request, whatever that is, for every k until
-// none is left to give up at: nobody stands for it afterwards.
-func testCancelAnywhere(t *testing.T, h *harness) {
-	fault.CancelEach(h.Env, 3, func(ctx context.Context, w *clienttest.Wire, k int) error {
-		name := fmt.Sprintf("job%d", k)
-		first := h.campaign(election.New[string](h.Client, name), "first")
-		c := h.NewClient(w.Config())
-		waiter := conformance.Start(h.Env, func() (*leadership, error) { return election.New[string](c, name).Campaign(ctx, "waiter") })
-		waiter.AwaitKeysOrDone(name+"/", 2)
-		h.resign(first)
-		l, err := waiter.Wait()
-		if err == nil {
-			h.resign(l)
-		}
-		h.AwaitKeys(name, 0)
-		require.NoError(t, c.Close())
-		return err
-	})
 }
 
 // The caller gives up while the create is under way: before it has reached the

@@ -194,3 +194,30 @@ func testIdentityTwice(t *testing.T, h *harness) {
 	h.resign(again.MustSucceed())
 	h.nothingLeft()
 }
+
+// A restarted leader is preempted like any other, also by a candidate that was already waiting.
+func testPreemptAfterRestart(t *testing.T, h *harness) {
+	h.campaign(h.node(election.WithIdentity("standby")), "first start")
+	l := h.campaign(h.node(election.WithIdentity("standby")), "second start")
+	primary := h.stand(h.Ctx, h.node(election.WithPriority(1), election.WithPreempt()), "primary", 2)
+	require.Equal(t, election.ErrPreempted, h.asked(l).Kind)
+	l = h.campaign(h.node(election.WithIdentity("standby"), election.WithPriority(-1)), "third start")
+	require.Equal(t, election.ErrPreempted, h.asked(l).Kind)
+	h.resign(l)
+	h.resign(primary.MustSucceed())
+	h.nothingLeft()
+}
+
+// The successor of a leader that stepped down is safe from that leader only.
+func testPreemptAfterStepDown(t *testing.T, h *harness) {
+	a := h.run(h.Ctx, h.node(election.WithPriority(9), election.WithPreempt()), "a")
+	now := a.lead()
+	b := h.stand(h.Ctx, h.node(), "b", 2)
+	asks := h.request(h.Ctx, "upgrade")
+	now.result <- h.AwaitDone(now.ctx)
+	asks.MustSucceed()
+	l := b.MustSucceed()
+	h.AwaitKeys("job/", 2)
+	h.stand(h.Ctx, h.node(election.WithPriority(1), election.WithPreempt(), election.WithIdentity("c")), "c", 3)
+	require.Equal(t, election.StepDown{Kind: election.ErrPreempted, Reason: "candidate c"}, *h.asked(l))
+}

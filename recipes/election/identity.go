@@ -1,0 +1,77 @@
+package election
+
+import (
+	"context"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+)
+
+// recordsSearched is how many of the oldest records are always searched for an identity.
+const recordsSearched = 32
+
+// predecessors returns the records of other sessions that have our identity. It looks only until they have been
+// replaced once, so that two processes that share an identity by mistake do not replace each other forever.
+//
+// The server compares our record with all others, and returns them all only if one is equal. A predecessor with another
+// priority has another record, and is found if it is among the oldest, as the leader is.
+func (e *Election[T]) predecessors(ctx context.Context, s *client.Session) (found []client.KV, err error) {
+	if e.replaced.Load() {
+		return nil, nil
+	}
+	prefix := e.keys.records()
+	err = retry.Do(ctx, func() error {
+		res, err := e.client.Txn().
+			If(client.Value(prefix, client.Prefix()).NotEqual(encode(e.record))).
+			Then(client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(recordsSearched))).
+			Else(client.OpGet(prefix, client.Prefix())).
+			Commit(ctx)
+		if err == nil {
+			found = res.Results[0].Get.KVs
+		}
+		return err
+	})
+	return slices.DeleteFunc(found, func(kv client.KV) bool {
+		_, ok := e.keys.recordID(kv.Key)
+		rec := decodeRecord(kv.Value)
+		return !ok || kv.Lease == s.ID() || rec.ID != e.record.ID || rec.Digest != e.record.Digest
+	}), err
+}
+
+// replace removes the candidates that have these records.
+func (e *Election[T]) replace(ctx context.Context, c *contender.Claim, records []client.KV) error {
+	for _, record := range records {
+		if err := retry.Loop(ctx, nil, func() error { return e.replaceOne(ctx, c, record) }); err != nil {
+			return err
+		}
+	}
+	e.replaced.Store(true)
+	return nil
+}
+
+// replaceOne removes a candidate, and names us as its successor if it is first. It can be repeated, because its
+// conditions name create revisions. A candidate's key has the create revision of its record.
+func (e *Election[T]) replaceOne(ctx context.Context, c *contender.Claim, record client.KV) error {
+	id, _ := e.keys.recordID(record.Key)
+	key, term := e.keys.candidate(id), record.CreateRevision
+	res, err := e.client.Txn().Then(contender.OpOlder(e.keys.candidates(), term)).Commit(ctx)
+	if err != nil {
+		return err
+	}
+	older, err := c.Older(ctx, e.keys.candidates(), contender.View{Token: term, Revision: res.Revision}, res.Results[0].Get)
+	if err != nil {
+		return err
+	}
+	ops := []client.Op{
+		client.OpDelete(key), client.OpDelete(record.Key), client.OpDelete(e.keys.requests(fence.Token(term)), client.Prefix()),
+	}
+	if older == nil {
+		next := succession{To: c.Session().ID().String(), Term: fence.Token(c.Token()), Preemptible: true}
+		ops = append(ops, client.OpPut(e.keys.next(), encode(next), client.WithLease(c.Session().ID())))
+	}
+	_, err = e.client.Txn().If(c.Guard()...).If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(ctx)
+	return err
+}
