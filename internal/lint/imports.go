@@ -171,7 +171,7 @@ var Rules = map[string]Rule{
 	"recipes/lock":                  {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
 	"recipes/lock/locktest":         {Own: []string{"client", "client/clienttest", "internal/conformance", "internal/testrun", "recipes/fence", "recipes/lock"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/election":              {Own: []string{"client", "recipes/fence", "recipes/internal/contender", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
-	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/election", "recipes/fence"}, External: []string{etcdAPI, testify}},
+	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/election", "recipes/fence"}, External: []string{etcdAPI, protobuf, testify}},
 	"recipes/cache":                 {Own: []string{"client", "recipes/internal/ephemeral"}},
 	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/cache"}, External: []string{etcdAPI, protobuf, testify}},
 

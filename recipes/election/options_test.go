@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -140,6 +141,7 @@ func (w *world) start(p *candidate) {
 		l, err := p.election.Campaign(w.ctx, p.value)
 		if p.term = l; err == nil {
 			w.elected <- p
+			_, _ = w.shared.Put(w.ctx, "elected", nil) // wakes awaitLine; it fails when the case is over
 		} else if w.ctx.Err() == nil {
 			w.t.Error(err)
 		}
@@ -199,9 +201,14 @@ func (w *world) awaitLeader(due *candidate) (*candidate, error) {
 
 // awaitLine returns the queue once the leader and all healthy waiters are in it.
 func (w *world) awaitLine() ([]election.Candidate, error) {
-	for ; len(w.elected) == 0; time.Sleep(time.Millisecond) {
-		line, err := election.New[string](w.shared, "job").Candidates(w.ctx)
-		if err != nil || len(line) == len(w.waiting)+1 {
+	for _, err := range follow.Changes(w.ctx, w.shared, follow.Config{Range: client.Prefix()}) {
+		if err != nil {
+			return nil, err
+		}
+		if len(w.elected) > 0 {
+			break
+		}
+		if line, err := election.New[string](w.shared, "job").Candidates(w.ctx); err != nil || len(line) == len(w.waiting)+1 {
 			return line, err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -179,6 +180,7 @@ type world struct {
 	acquire  acquireFunc
 	patience time.Duration
 	gate     fence.Gate
+	changed  chan struct{} // the store or the holders have changed
 
 	mu      sync.Mutex // protects holders and handles
 	holders []*caller
@@ -186,7 +188,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T, cluster *servertest.Cluster, k kind, c optiontest.Case) *world {
-	w := &world{rand: c.Rand, acquire: acquire, patience: time.Minute, handles: make(map[*caller]handle)}
+	w := &world{rand: c.Rand, acquire: acquire, patience: time.Minute, handles: make(map[*caller]handle), changed: make(chan struct{}, 1)}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errStuck)
 	t.Cleanup(cancel)
 	w.ctx, w.fail = context.WithCancelCause(ctx)
@@ -214,6 +216,14 @@ func newWorld(t *testing.T, cluster *servertest.Cluster, k kind, c optiontest.Ca
 
 // check returns the first violation of a guarantee.
 func (w *world) check() error {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer w.fail(nil)
+	watcher.Go(func() {
+		for range follow.Changes(w.ctx, w.admin, follow.Config{Range: client.Prefix()}) {
+			w.signal()
+		}
+	})
 	for _, phase := range []func(){w.tryTogether, w.waitTogether, w.churn, w.loseHolder} {
 		if phase(); w.ctx.Err() != nil {
 			break
@@ -234,10 +244,20 @@ func (w *world) ok(err error) bool {
 }
 
 func (w *world) await(failure error, done func() bool) {
-	for start := time.Now(); w.ctx.Err() == nil && !done(); time.Sleep(time.Millisecond) {
-		if time.Since(start) > w.patience {
+	for limit := time.After(w.patience); w.ctx.Err() == nil && !done(); {
+		select {
+		case <-w.changed:
+		case <-w.ctx.Done():
+		case <-limit:
 			w.fail(failure)
 		}
+	}
+}
+
+func (w *world) signal() {
+	select {
+	case w.changed <- struct{}{}:
+	default:
 	}
 }
 
@@ -268,6 +288,7 @@ func (w *world) enter(c *caller, wait bool) handle {
 	}
 	w.holders, w.handles[c] = append(w.holders, c), h
 	w.write(h.Context())
+	w.signal()
 	return h
 }
 
