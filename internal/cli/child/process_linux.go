@@ -73,10 +73,10 @@ func (p *process) terminate() { p.forward(unix.SIGTERM) }
 func (p *process) killAt(deadline time.Time) { p.supervisor.watchdog.guard(p.id, deadline) }
 
 // shareInterrupt passes a Ctrl-C that has ended the command on to our own group, which the terminal left out. A script
-// that runs latchkey thus ends as it would with any other program.
+// that runs latchkey thus ends as it would with any other program, and latchkey waits for nothing more.
 func (p *process) shareInterrupt() {
 	state := p.cmd.ProcessState
-	if !p.hadTerminal || state == nil || unix.Getpgrp() == os.Getpid() {
+	if !p.hadTerminal || state == nil {
 		return
 	}
 	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signal() == unix.SIGINT {
