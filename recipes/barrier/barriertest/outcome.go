@@ -76,7 +76,7 @@ func testLastOfBreakingPhaser(t *testing.T, h *harness) {
 	h.register(barrier.NewPhaser(dying.c, "job", barrier.WithOnLoss(barrier.Break)))
 	waiting := h.advance(p, 0)
 	waiting.MustBePending()
-	dying.die()
+	require.NoError(t, dying.c.Close()) // so that it takes no step itself
 	require.ErrorIs(t, waiting.MustFail(), barrier.ErrBroken)
 	h.advance(p, h.arrive(h.register(p))).MustSucceed()
 }
