@@ -204,7 +204,9 @@ func (r *Registration[M]) Draining() <-chan struct{} { return r.draining }
 // and its error is returned unchanged.
 //
 // Update returns once the change is stored, and waits through outages. If ctx ends first, the error can be
-// [client.ErrUncertain]: the change may still be applied. A failed Update never ends the registration.
+// [client.ErrUncertain]: the change may still be applied. That is also the error if a response was lost and an operator
+// has edited the instance since; [Registration.Instance] then shows what is stored. A failed Update never ends the
+// registration.
 func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) error) error {
 	return r.change(ctx, func(rec *record) error {
 		in, err := instanceOf[M](r.service, r.id, *rec)
