@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/server"
@@ -194,4 +195,25 @@ func TestMarkersDoNotPileUpOrShow(t *testing.T) {
 			break
 		}
 	}
+}
+
+func TestOnlyARequestThatIsTooLargeIsCertain(t *testing.T) {
+	t.Parallel()
+	limits := grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1000), grpc.MaxCallSendMsgSize(2000))
+	endpoints := servertest.One(t).Endpoints()
+	ctx, c := connect(t, client.Config{Endpoints: endpoints, DialOptions: []grpc.DialOption{limits}})
+	_, unlimited := connect(t, client.Config{Endpoints: endpoints})
+	for size, c := range map[int]*client.Client{3000: c, 20 << 20: unlimited} {
+		_, err := c.Put(ctx, "k", make([]byte, size))
+		require.ErrorIs(t, err, client.ErrTooLarge)
+		require.NotErrorIs(t, err, client.ErrUncertain)
+	}
+	_, err := c.Put(ctx, "k", make([]byte, 1500))
+	require.NoError(t, err)
+	_, err = c.Get(ctx, "k")
+	require.ErrorIs(t, err, client.ErrTooLarge)
+	require.NotErrorIs(t, err, client.ErrUncertain)
+	_, err = c.Delete(ctx, "k", client.PrevKV())
+	require.ErrorIs(t, err, client.ErrTooLarge)
+	require.ErrorIs(t, err, client.ErrUncertain)
 }

@@ -26,6 +26,7 @@ type fakePipes struct {
 	mu        sync.Mutex // protects the rest
 	max       uint32
 	opened    int
+	header    metadata.MD // of new pipes
 	requests  map[latchkeyv1.Method]int
 	cancelled []uint64
 	tokens    []string      // of the requests
@@ -82,8 +83,11 @@ type fakePipe struct {
 func (f *fakePipes) Carry(stream latchkeyv1.Pipe_CarryServer) error {
 	f.mu.Lock()
 	f.opened++
-	limit, closing := f.max, f.closing
+	limit, closing, header := f.max, f.closing, f.header
 	f.mu.Unlock()
+	if err := stream.SetHeader(header); err != nil {
+		return err
+	}
 	p := &fakePipe{fakePipes: f, stream: stream}
 	defer p.wg.Wait()
 	p.send(&latchkeyv1.Responses{RequestsMax: limit})

@@ -497,3 +497,17 @@ func TestPipeWhileClosing(t *testing.T) {
 		require.Empty(t, fake.store.leases)
 	})
 }
+
+// nginx ends a request, and so a pipe, after 1 MiB.
+func TestNoPipeThroughAnHTTPProxy(t *testing.T) {
+	onPipes(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
+		m := fake.members["a"]
+		m.pipes.set(func(f *fakePipes) { f.header = metadata.Pairs("server", "nginx") })
+		m.breakStreams()
+		pass(time.Minute)
+		write(ctx, t, c, 1)
+		piped, _ := m.pipes.got(pipedPut)
+		require.Zero(t, piped)
+		m.pipes.set(func(f *fakePipes) { require.Equal(t, 2, f.opened, "one attempt for each connection") })
+	})
+}

@@ -220,9 +220,9 @@ func (id *identity) examine(ctx context.Context, known knowledge, o observation)
 	if ep.current().standing == confirmed {
 		return "", nil
 	}
-	// A missing lease counts only against a new endpoint: at a known one, it has more likely been revoked.
+	// At a client's only endpoint, a missing lease would cause a move at once, and it has more likely been revoked.
 	lease := id.pool.cfg.Lease()
-	if lease == 0 || unproven == "" && before.wasConfirmed {
+	if lease == 0 || unproven == "" && before.wasConfirmed && len(id.pool.Endpoints()) == 1 {
 		return unproven, nil
 	}
 	found, err := id.prober.hasLease(ctx, ep, lease)
@@ -253,11 +253,12 @@ func (id *identity) checkRefused(ctx context.Context, known knowledge, o observa
 		return
 	}
 	unsupported := code == codes.Unimplemented || code == codes.PermissionDenied
-	if !known.established() && !unsupported && ep.current() == &noVerdict {
+	if !unsupported && !ep.fallback && ep.current() == &noVerdict && id.witness(ep) == nil {
 		_ = id.survey(ctx, known, o, "") // other endpoints may accept the credentials; if not, the refusal is the result
 		known = id.known()
 	}
-	stranger := known.id != 0 && known.established() && !known.replaced && !ep.verdict.Load().wasConfirmed
+	plausible := ep.verdict.Load().wasConfirmed && majorityConnected(id.pool.configuredEndpoints())
+	stranger := known.id != 0 && known.established() && !known.replaced && !plausible
 	switch {
 	case ep.fallback || stranger || id.witness(ep) != nil:
 		id.exclude(known, o, "does not say which cluster it belongs to: "+status.Convert(o.refusal).Message())

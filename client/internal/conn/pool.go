@@ -93,6 +93,10 @@ func (p *Pool) all() []*Endpoint {
 	return nil
 }
 
+func (p *Pool) configuredEndpoints() []*Endpoint {
+	return slices.DeleteFunc(slices.Clone(p.all()), func(ep *Endpoint) bool { return ep.fallback })
+}
+
 // Len returns the number of endpoints, including fallbacks.
 func (p *Pool) Len() int { return len(p.all()) }
 

@@ -9,8 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // A survey waits connectPatience for endpoints that are not connected. One that chooses the first cluster does not wait
@@ -21,33 +24,40 @@ const (
 )
 
 // survey observes all configured endpoints, and makes their cluster the client's if invariants 2 and 3 allow it. first is
-// the observation that prompted it, and objection says why that is not of the client's history, if it has one.
+// the observation that prompted it, and objection says why that is not of the client's history. If another endpoint is,
+// the survey only confirms that one.
 func (id *identity) survey(ctx context.Context, known knowledge, first observation, objection string) error {
 	if err := acquire(ctx, id.surveying); err != nil {
 		return err
 	}
 	defer func() { <-id.surveying }()
-	configured := slices.DeleteFunc(slices.Clone(id.pool.all()), func(ep *Endpoint) bool { return ep.fallback })
+	configured := id.pool.configuredEndpoints()
 	needsMajority := known.established() && !known.replaced
 	if id.known().version != known.version || needsMajority && !majorityConnected(configured) {
 		return nil
 	}
 	var found []observation
+	unidentified := false // a member responds that may be of the client's cluster
 	for _, o := range id.observeAll(ctx, configured, first, needsMajority) {
-		switch {
-		case o.id == 0 && needsMajority && responded(o):
-			return nil // it may be of the client's cluster
-		case o.id == 0 || !id.pin.allows(o.clusterID):
+		if o.id == 0 || !id.pin.allows(o.clusterID) {
+			unidentified = unidentified || o.id == 0 && responded(o)
 			continue
-		case known.established() && o.ep != first.ep:
-			if other, err := id.examine(ctx, known, o); other == "" {
-				if err == nil {
-					id.confirm(known, o)
-				}
+		}
+		if known.established() && o.ep != first.ep {
+			other, err := id.examine(ctx, known, o)
+			if err != nil {
 				return err
 			}
+			if other == "" {
+				id.confirm(known, o)
+				return nil
+			}
+			objection = cmp.Or(objection, other)
 		}
 		found = append(found, o)
+	}
+	if needsMajority && unidentified || known.established() && id.pin.id != 0 {
+		return nil
 	}
 	agreeing, conflict := id.agree(ctx, found)
 	switch {
@@ -88,11 +98,18 @@ func (id *identity) observeAll(ctx context.Context, endpoints []*Endpoint, first
 			continue
 		}
 		wg.Go(func() {
-			if !awaitConnection(ctx, ep, majorityPatience, awaitRedial) && (awaitRedial || !majorityConnected(endpoints)) {
-				awaitConnection(ctx, ep, connectPatience-majorityPatience, awaitRedial)
-			}
-			if ep.connected() {
-				all[i] = id.prober.observe(ctx, ep, probeTimeout)
+			for range 2 { // the first connection may be broken already
+				if !awaitConnection(ctx, ep, majorityPatience, awaitRedial) && (awaitRedial || !majorityConnected(endpoints)) {
+					awaitConnection(ctx, ep, connectPatience-majorityPatience, awaitRedial)
+				}
+				if !ep.connected() {
+					return
+				}
+				o := id.prober.observe(ctx, ep, probeTimeout)
+				if all[i] = o; o.id != 0 || responded(o) || status.Code(o.err) != codes.Unavailable {
+					return
+				}
+				backoff.Sleep(ctx, redialDelayMin)
 			}
 		})
 	}
