@@ -155,10 +155,8 @@ func TestFallbackOnAdvertisedURLs(t *testing.T) {
 	for _, c := range []*client.Client{c, strict} {
 		require.NoError(t, client.CheckCluster(ctx, c))
 	}
-	_, err := c.Session(ctx) // its lease is the proof where the cluster has no identity
-	require.NoError(t, err)
 	cl.Kill(0)
-	_, err = strict.Get(context.WithoutCancel(ctx), "k")
+	_, err := strict.Get(context.WithoutCancel(ctx), "k")
 	require.ErrorIs(t, err, client.ErrUnavailable)
 	require.ErrorContains(t, err, "refused")
 	_, err = c.Get(ctx, "k")

@@ -31,10 +31,12 @@
 //	"no leader", "not leader", "raft proposal dropped",
 //	  "rpc not supported for learner", "not capable",
 //	  "too many requests"                                   not applied; retried on another member
+//	"database space exceeded" from etcd, unless the
+//	  client can show that nothing has changed              uncertain
 //	another known message (key not found, lease not
 //	  found, compacted, no space, ...)                      not applied; returned
 //	"request timed out", "leader changed", "server stopped" uncertain
-//	the response is too large to receive                    uncertain
+//	the response is too large, or the stream was reset      uncertain
 //	InvalidArgument, NotFound, AlreadyExists, OutOfRange,
 //	  FailedPrecondition, ResourceExhausted, Unimplemented,
 //	  PermissionDenied, Unauthenticated                     not applied; returned
@@ -99,24 +101,33 @@
 // Every 5 s, and after each failure, the client checks that a member serves linearizable requests (MemberList and
 // Status). If none has for about a second while calls or streams are failing, the client:
 //   - resolves and dials its endpoints again, because an address may be a load balancer with a healthy member behind
-//     it;
+//     it. It keeps a connection on which renewals work;
 //   - falls back to the client URLs that the voting members advertise, until a configured endpoint works again. It
-//     skips URLs without TLS if a configured endpoint has TLS, loopback URLs unless a configured endpoint is one, and
-//     URLs that lead to another cluster id. Config.DisableFallback turns this off.
+//     skips URLs without TLS if a configured endpoint has TLS, and loopback URLs unless a configured endpoint is one.
+//     It uses a URL only with proof of the same cluster: its identity, or else the lease of a live session.
+//     Config.DisableFallback turns this off.
 //
 // After two seconds the client logs "cluster lost" with the reason, [Client.Trouble] returns that reason, and watches
 // call [OnTrouble]. It logs "cluster regained" when the outage ends. [Client.SetEndpoints] replaces the endpoints of a
 // running client.
 //
-// # A changed cluster
+// # One cluster
 //
-// The same check runs before the first request on every new connection. If the cluster id has changed, the revision or
-// raft index has gone back, or the revision has jumped, the cluster was re-created or restored from a snapshot.
-// Sessions and watches then end with [ErrClusterChanged] before any result from the new cluster is returned, and
-// [Client.Epoch] increases. The client continues with the new cluster, and the recipes reload their state.
+// A client uses the endpoints of one cluster only. It checks every connection before its first request, and then every
+// 30 s, or every 5 s while it is in use. An endpoint leads to another cluster if the cluster id or Latchkey's random
+// identity differs, if the revision or the raft index has gone back or jumped, or if its history does not match that of
+// the other endpoints. The client logs such an endpoint, names it in errors, and does not use it.
 //
-// The client cannot detect a new cluster that has the old id and has already passed both the old revision and the old
-// raft index. Latchkey gives a restored cluster a new id; give a re-created one a new initial cluster token.
+// At its start the client asks all endpoints, and waits up to a second for those that are still connecting. If they belong
+// to different clusters, calls fail with [ErrUnavailable] and the two endpoints until that is corrected.
+//
+// It moves to a re-created or restored cluster only when a majority of its endpoints, and all that respond, belong to the
+// new one. Sessions and watches then end with [ErrClusterChanged] before any result from the new cluster is returned, and
+// [Client.Epoch] increases. The recipes reload their state. A client with Config.ClusterID never moves.
+//
+// etcd has no identity. There the client can mistake a cluster for its own if that has the same id and has passed the old
+// revision and raft index, no other endpoint can be compared with it, and the client has no session or only one endpoint.
+// Give each etcd cluster its own initial cluster token.
 //
 // # Watches
 //
