@@ -259,7 +259,8 @@ func TestRollingUpgrade(t *testing.T) {
 		// The way back is a snapshot that the current build restores.
 		dir := t.TempDir()
 		current.run(t, nil, "backup", "--data-dir="+late.DataDir, "--backup-dir="+dir)
-		current.run(t, nil, "snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--name=m0", "--data-dir="+filepath.Join(dir, "m0"))
+		current.run(t, nil, "snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--name=m0", "--data-dir="+filepath.Join(dir, "m0"),
+			"--bump-revision=0")
 		require.Equal(t, "load/0/00000000\nv\n", released.run(t, released.start(t, harness.Config{Dir: dir}), "get", "load/0/00000000"))
 	})
 }
