@@ -25,6 +25,7 @@ func (m *Mux[E]) dispatch(resp *pb.WatchResponse) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s, rev := &m.stream, resp.GetHeader().GetRevision()
+	s.silent = 0
 	w := s.byID[resp.WatchId]
 	switch {
 	case resp.Created:
@@ -179,6 +180,7 @@ func (m *Mux[E]) arrivalsFor(ids []int64) (list []arrival[E]) {
 func (m *Mux[E]) deliver(ids []int64, arrivals []arrival[E]) (woken []*Watch[E]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.stream.silent = 0
 	for _, id := range ids {
 		w := m.stream.byID[id]
 		if w == nil {

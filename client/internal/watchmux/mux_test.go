@@ -72,7 +72,9 @@ func (f *fixture) sent() string {
 // respond receives the responses, and runs the send loop after each.
 func (f *fixture) respond(responses ...*pb.WatchResponse) (sent string) {
 	for _, resp := range responses {
-		f.noteResponse(resp)
+		if resp.Created {
+			f.noteCreated(resp)
+		}
 		require.NoError(f.t, f.dispatch(resp))
 		sent += f.sent()
 	}
@@ -191,7 +193,7 @@ func TestServerAssignsIDs(t *testing.T) {
 	gone, b := f.add(Request{Key: "gone", From: 5}), f.add(Request{Key: "b", From: 5})
 	f.AskProgress()
 	require.Equal(t, "create a@5", f.sent())
-	require.False(t, f.noteResponse(created(0, 99)), "the header may be made up")
+	require.False(t, f.noteCreated(created(0, 99)), "the header may be made up")
 	require.Equal(t, "create refused@5", f.respond(created(0, 99)))
 	require.Equal(t, "create gone@5", f.respond(denied))
 	f.Remove(gone)

@@ -262,7 +262,7 @@ func (m *Mux[E]) receive(stream Stream) error {
 		if err != nil {
 			return err
 		}
-		if m.noteResponse(resp) {
+		if !resp.Created || m.noteCreated(resp) {
 			stream.Observe(resp)
 		}
 		if err := m.dispatch(resp); err != nil {
@@ -271,17 +271,16 @@ func (m *Mux[E]) receive(stream Stream) error {
 	}
 }
 
-// noteResponse learns from a response that the stream is alive and who chooses its ids. It reports whether the header
+// noteCreated learns from the response to a create request who chooses the ids. It reports whether the header
 // can be believed: when etcd's proxy confirms a watch by itself, it puts the watch's start there, which may be in the future.
-func (m *Mux[E]) noteResponse(resp *pb.WatchResponse) bool {
+func (m *Mux[E]) noteCreated(resp *pb.WatchResponse) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.stream
-	s.silent = 0
-	if s.ids == idsUnknown && resp.Created && !resp.Canceled && len(s.creates) > 0 {
+	if s.ids == idsUnknown && !resp.Canceled && len(s.creates) > 0 {
 		if s.ids = idsAssigned; resp.WatchId == s.creates[0].id {
 			s.ids = idsEchoed
 		}
 	}
-	return !resp.Created || s.ids != idsAssigned
+	return s.ids != idsAssigned
 }
