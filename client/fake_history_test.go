@@ -86,6 +86,11 @@ func (h *history) admit(ctx context.Context, req any, info *grpc.UnaryServerInfo
 	case h.password == "" || info.FullMethod == pb.Auth_Authenticate_FullMethodName:
 	case len(md.Get("token")) == 0:
 		return nil, rpctypes.ErrGRPCUserEmpty
+	case md.Get("token")[0] != h.name && h.identity == "" && h.revision < 100: // etcd first waits for the token's raft index
+		h.mu.Unlock()
+		<-ctx.Done()
+		h.mu.Lock()
+		return nil, status.FromContextError(ctx.Err()).Err()
 	case md.Get("token")[0] != h.name:
 		return nil, rpctypes.ErrGRPCInvalidAuthToken
 	case info.FullMethod == pb.Maintenance_Status_FullMethodName:

@@ -205,6 +205,19 @@ func TestASurvivorWithoutALeaderPreventsAMove(t *testing.T) {
 	}
 }
 
+func TestATokenOfTheOldEtcdClusterIsReplaced(t *testing.T) {
+	own, restored := newHistory("O", 1, "", 100), newHistory("T", 1, "", 5)
+	own.password, restored.password = "p", "p"
+	withAddresses(t, own, func(t *testing.T, a *addresses) {
+		c := open(t, Config{Endpoints: []string{"a"}, Dialer: a.dial, Username: "u", Password: "p"})
+		require.NoError(t, put(t.Context(), c))
+		a.route("a", restored)
+		synctest.Wait()
+		require.Less(t, took(func() { require.NoError(t, put(t.Context(), c)) }), time.Second)
+		require.EqualValues(t, 1, c.Epoch())
+	})
+}
+
 func TestGainingAnIdentityIsNoChange(t *testing.T) {
 	own := newHistory("O", 0xab, "", 100)
 	withAddresses(t, own, func(t *testing.T, a *addresses) {

@@ -25,6 +25,9 @@ const (
 	textNotEnabled   = "etcdserver: authentication is not enabled"
 )
 
+// tokenPatience is how long a probe on a new connection waits before the client doubts its token.
+const tokenPatience = 300 * time.Millisecond
+
 // NeedsToken reports whether a message rejects a request's token, or its lack of one.
 func NeedsToken(message string) bool {
 	return strings.Contains(message, TextInvalidToken) || strings.Contains(message, TextOldRevision) || strings.Contains(message, TextUserEmpty)
@@ -93,11 +96,39 @@ func (a *passwordAuth) Unary(ctx context.Context, ep *Endpoint, r Request, resp 
 		if r.token, err = a.token(ctx, ep, r.Limit, !retry); err != nil {
 			return false, err // whatever became of the login, this request was not sent
 		}
-		sent, err = a.next.Unary(ctx, ep, r, resp)
+		if !retry && r.token != "" && r.probe && !ep.verified() {
+			sent, err = a.tryToken(ctx, ep, r, resp)
+		} else {
+			sent, err = a.next.Unary(ctx, ep, r, resp)
+		}
 		if err == nil || retry || !ep.login.drop(status.Convert(err).Message(), r.token) {
 			return sent, err
 		}
 		proto.Reset(resp)
+	}
+}
+
+// tryToken sends a probe with a token that may be another cluster's. etcd's simple tokens contain a raft index, and a member
+// waits until it has applied that index before it rejects one. If the probe is slow, it is repeated after a login.
+func (a *passwordAuth) tryToken(ctx context.Context, ep *Endpoint, r Request, resp proto.Message) (bool, error) {
+	limited := r
+	limited.Limit = tokenPatience
+	sent, err := a.next.Unary(ctx, ep, limited, resp)
+	if status.Code(err) != codes.DeadlineExceeded || ctx.Err() != nil {
+		return sent, err
+	}
+	if token, err := a.logIn(ctx, ep); err == nil { // otherwise the old token may still work
+		r.token = token
+	}
+	return a.next.Unary(ctx, ep, r, resp)
+}
+
+// forgetToken drops the token of an endpoint whose cluster has changed. A check may not have needed it, see tryToken.
+func (p *Pool) forgetToken(ep *Endpoint) {
+	if a, ok := p.transport.(*passwordAuth); ok {
+		a.newest.Store(nil)
+		token, _ := ep.login.get(nil)
+		ep.login.drop(TextInvalidToken, token)
 	}
 }
 
@@ -133,13 +164,18 @@ func (a *passwordAuth) token(ctx context.Context, ep *Endpoint, limit time.Durat
 	if token, ok := ep.login.get(nil); ok {
 		return token, nil
 	}
+	return a.logIn(ctx, ep)
+}
+
+func (a *passwordAuth) logIn(ctx context.Context, ep *Endpoint) (string, error) {
 	var resp pb.AuthenticateResponse
 	body := &pb.AuthenticateRequest{Name: a.name, Password: a.password}
 	_, err := a.next.Unary(ctx, ep, Request{Method: pb.Auth_Authenticate_FullMethodName, Body: body, Leader: true}, &resp)
-	if err == nil {
-		a.newest.Store(&resp.Token)
-	} else if !strings.HasPrefix(status.Convert(err).Message(), textNotEnabled) {
+	if err != nil && !strings.HasPrefix(status.Convert(err).Message(), textNotEnabled) {
 		return "", err
+	}
+	if err == nil && ep.verdict.Load().standing != excluded {
+		a.newest.Store(&resp.Token)
 	}
 	ep.login.set(resp.Token)
 	return resp.Token, nil

@@ -209,11 +209,12 @@ func (id *identity) examine(ctx context.Context, known knowledge, o observation)
 	}
 	if witness := id.witness(ep); witness != nil {
 		w, same, ok := id.prober.interleave(ctx, o, witness)
-		switch {
-		case ok && discontinuity(known.position, known.seen, w.position) != "": // the witness has changed itself
-		case ok && same:
+		switch v := witness.current(); {
+		case !ok || v.standing != confirmed || v.generation != w.generation: // the witness has lost its connection
+		case discontinuity(known.position, known.seen, w.position) != "": // or its cluster
+		case same:
 			return "", nil
-		case ok:
+		default:
 			return "it has the same cluster id as " + witness.name + ", but another history", nil
 		}
 	}
@@ -225,7 +226,7 @@ func (id *identity) examine(ctx context.Context, known knowledge, o observation)
 	if lease == 0 || unproven == "" && before.wasConfirmed && len(id.pool.Endpoints()) == 1 {
 		return unproven, nil
 	}
-	found, err := id.prober.hasLease(ctx, ep, lease)
+	found, err := id.prober.hasLease(ctx, o, lease)
 	switch {
 	case id.prober.refused(err):
 		return unproven, nil
@@ -317,6 +318,7 @@ func (id *identity) decideLocked(o observation, s standing, reason string) {
 	switch {
 	case s == excluded && before.standing != excluded:
 		id.pool.cfg.Logger.Warn("not using an endpoint", "endpoint", ep.name, "reason", reason)
+		id.pool.forgetToken(ep)
 		if before.generation == o.generation && before.admits(false) {
 			ep.reset() // ends the streams that were admitted on this connection
 		}

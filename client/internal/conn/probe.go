@@ -51,8 +51,10 @@ func Probe(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, latchkeyv1.Probe, "true")
 }
 
-func (p prober) call(ctx context.Context, ep *Endpoint, r Request, resp proto.Message) error {
-	_, err := p.transport.Unary(Probe(ctx), ep, r, resp)
+// call sends a request on the connection that o is about, and on no later one.
+func (p prober) call(ctx context.Context, o *observation, r Request, resp proto.Message) error {
+	r.probe, r.generation = true, o.generation
+	_, err := p.transport.Unary(Probe(ctx), o.ep, r, resp)
 	return err
 }
 
@@ -73,7 +75,7 @@ func (p prober) observe(ctx context.Context, ep *Endpoint, limit time.Duration) 
 		o.refusal = err
 	} else if o.id == 0 { // a learner, or a gRPC proxy
 		var st pb.StatusResponse
-		if p.call(ctx, ep, statusRequest(), &st) == nil {
+		if p.call(ctx, &o, statusRequest(), &st) == nil {
 			o.id = st.GetHeader().GetClusterId()
 		}
 	}
@@ -106,7 +108,7 @@ func (p prober) list(ctx context.Context, o *observation, linearizable bool) (*p
 	var list pb.MemberListResponse
 	var header metadata.MD
 	body := &pb.MemberListRequest{Linearizable: linearizable}
-	if err := p.call(ctx, o.ep, Request{Method: pb.Cluster_MemberList_FullMethodName, Body: body, Leader: linearizable, Header: &header}, &list); err != nil {
+	if err := p.call(ctx, o, Request{Method: pb.Cluster_MemberList_FullMethodName, Body: body, Leader: linearizable, Header: &header}, &list); err != nil {
 		return nil, err
 	}
 	o.clusterID = clusterID{id: list.GetHeader().GetClusterId(), identity: strings.Join(header.Get(latchkeyv1.ClusterIdentity), "")}
@@ -125,7 +127,7 @@ func (p prober) list(ctx context.Context, o *observation, linearizable bool) (*p
 // not call Status, an empty transaction gives the revision and the term.
 func (p prober) readPosition(ctx context.Context, o *observation, list *pb.MemberListResponse) error {
 	var st pb.StatusResponse
-	err := p.call(ctx, o.ep, statusRequest(), &st)
+	err := p.call(ctx, o, statusRequest(), &st)
 	if err != nil && !p.refused(err) {
 		return err
 	}
@@ -134,7 +136,7 @@ func (p prober) readPosition(ctx context.Context, o *observation, list *pb.Membe
 		return nil
 	}
 	var txn pb.TxnResponse
-	if err := p.call(ctx, o.ep, RevisionRequest(), &txn); err != nil && !p.refused(err) {
+	if err := p.call(ctx, o, RevisionRequest(), &txn); err != nil && !p.refused(err) {
 		return err
 	}
 	o.revision, o.term = txn.GetHeader().GetRevision(), txn.GetHeader().GetRaftTerm()
@@ -158,7 +160,7 @@ func (p prober) interleave(ctx context.Context, first observation, other *Endpoi
 		return middle, false, false
 	}
 	last := p.locate(ctx, first.ep, probeTimeout)
-	if last.err != nil {
+	if last.err != nil || last.generation != first.generation {
 		return middle, false, false
 	}
 	ordered := discontinuity(first.position, 0, middle.position) == "" && discontinuity(middle.position, 0, last.position) == ""
@@ -166,10 +168,10 @@ func (p prober) interleave(ctx context.Context, first observation, other *Endpoi
 	return middle, ordered && !otherMembers, true
 }
 
-// hasLease reports whether the member's cluster has a lease.
-func (p prober) hasLease(ctx context.Context, ep *Endpoint, id int64) (bool, error) {
+// hasLease reports whether the observed cluster has a lease.
+func (p prober) hasLease(ctx context.Context, o observation, id int64) (bool, error) {
 	var resp pb.LeaseTimeToLiveResponse
 	r := Request{Method: pb.Lease_LeaseTimeToLive_FullMethodName, Body: &pb.LeaseTimeToLiveRequest{ID: id}, Leader: true}
-	err := p.call(ctx, ep, r, &resp)
+	err := p.call(ctx, &o, r, &resp)
 	return resp.GrantedTTL > 0, err
 }

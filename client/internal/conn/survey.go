@@ -169,6 +169,7 @@ func (id *identity) adopt(known knowledge, observations []observation, objection
 		if !known.established() {
 			continue
 		}
+		id.pool.forgetToken(ep)
 		// Stop requests that were admitted to the old cluster. An observation of the present connection stays valid.
 		generation := ep.generation.Add(1)
 		for i, o := range observations {

@@ -48,6 +48,7 @@ type Request struct {
 	Header *metadata.MD
 
 	token      string // the user's; "" for none
+	probe      bool   // part of a check
 	generation uint64 // the only one of the endpoint in which it may be sent; 0 for any
 }
 
