@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -18,7 +19,7 @@ import (
 func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
 	table := rows.All()
-	t.Logf("%d rows, %d trials", len(table), sweep.Run(t, onEtcd, table))
+	sweep.Run(t, onEtcd, table, slices.Concat(sweep.Faults, sweep.EtcdFaults))
 }
 
 func onEtcd(t *testing.T, f func(*testing.T, sweep.Cluster)) {

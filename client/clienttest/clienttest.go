@@ -53,6 +53,7 @@ var suite = conformance.Suite[harness]{
 		{Name: "Update/Phantoms", Run: testUpdatePhantoms},
 		{Name: "Update/OwnWrites", Run: testUpdateOwnWrites},
 		{Name: "Update/Hooks", Run: testUpdateHooks},
+		{Name: "Update/FullStore", Run: testUpdateFullStore},
 		{Name: "Update/Begin", Run: testBegin},
 		{Name: "Typed/Values", Run: testTyped},
 		{Name: "Typed/Watch", Run: testTypedWatch},

@@ -1,6 +1,7 @@
 package clienttest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -255,4 +256,20 @@ func checkUpdateGuards(t *testing.T, h *harness) {
 		require.ErrorIs(t, err, client.ErrGuardFailed)
 	}
 	require.Equal(t, 4, runs)
+}
+
+// testUpdateFullStore: the idempotency key shows that a refused update was not applied, also where the server's "no space"
+// leaves that open.
+func testUpdateFullStore(t *testing.T, h *harness) {
+	var w Wire
+	w.Before(func(_ context.Context, c *Call) Fate {
+		if !c.Adds() {
+			return Arrives
+		}
+		h.Put("other", "") // so that the revision proves nothing
+		return StoreFull
+	})
+	err := h.NewClient(w.Config()).Update(h.Ctx, func(tx *client.Tx) error { return increment(tx, "n") }, client.ExactlyOnce())
+	require.ErrorIs(t, err, client.ErrNoSpace)
+	require.NotErrorIs(t, err, client.ErrUncertain)
 }

@@ -14,16 +14,17 @@ import (
 )
 
 // unswept are the recipes that have no rows. Their suites lose each response.
-var unswept = []string{"queue", "pubsub", "lock", "election", "fence", "barrier"}
+var unswept = []string{"queue", "pubsub"}
 
 // noRow are the operations that look as if they could write, and have no row.
 var noRow = []string{
 	// They only read, or wait.
 	"barrier.Gate.Closed", "barrier.Gate.Wait", "barrier.Inspect", "barrier.Latch.Left", "barrier.Latch.Wait",
-	"barrier.Phaser.Phase",
+	"barrier.Phaser.Phase", "barrier.Phaser.AwaitAdvance",
 	"cache.New", "cache.Cache.Events", "cache.Cache.Sync", "cache.Cache.WaitRev", "cache.Cache.WaitSynced",
 	"cache.Persistent.States", "cache.Persistent.Wait",
-	"client.New", "client.Client.Alarms", "client.Client.AskProgress", "client.Client.AuthStatus", "client.Client.Get",
+	"client.New", "client.Client.Alarms", "client.Client.AskProgress", "client.Client.AuthStatus",
+	"client.Client.ClusterID", "client.Client.Get",
 	"client.Client.GetOne", "client.Client.HashKV", "client.Client.Leases", "client.Client.Members", "client.Client.Permissions",
 	"client.Client.Roles", "client.Client.Snapshot", "client.Client.Status", "client.Client.TimeToLive", "client.Client.Usage",
 	"client.Client.UserRoles", "client.Client.Users", "client.Client.Watch", "client.Client.WatchBatches",
@@ -32,8 +33,11 @@ var noRow = []string{
 	"counter.Int64.Get", "counter.Int64.Watch", "counter.Value.Get", "counter.Value.Watch",
 	"discovery.List", "discovery.Losses", "discovery.NewProvider", "discovery.Provider.Pick", "discovery.Provider.PickKey",
 	"discovery.Provider.Wait", "discovery.Watch", "membership.Members",
+	"election.Election.Candidates", "election.Election.Leader", "election.Election.Observe", "election.Leadership.States",
+	"lock.Inspect", "lock.List", "lock.Watch", "lock.RWLock.Inspect", "lock.Semaphore.Inspect",
 
 	// They only change the process.
+	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.Forget", "fence.Gate.Raise",
 	"cache.Cache.Close", "discovery.Provider.Close", "client.Client.Begin", "client.Client.Go", "client.Client.Namespace",
 	"client.Client.SetEndpoints", "client.Client.Trouble", "client.Session.Client",
 	"client.Tx.AfterCommit", "client.Tx.BeforeCommit", "client.Tx.If", "client.Tx.Require", "client.WithReserve",

@@ -9,6 +9,7 @@ const (
 	changeAfter                     // the request is served, the change happens, then the response arrives
 	requestLost                     // the connection breaks before the request is served; the change precedes the retry
 	responseLost                    // the connection breaks after the request is served; the change precedes the retry
+	answeredNoSpace                 // the request is served, the change happens, and a request that adds data is answered "no space"
 	requestLate                     // like requestLost, but the request is served after the call has returned
 	requestStalled                  // the request is not served, and the deadline passes
 	responseStalled                 // the request is served, and the deadline passes
@@ -60,6 +61,9 @@ var Faults = []Fault{
 	{"recreated,response-lost", responseLost, clusterRecreated},
 	{"busy-neighbors", untouched, busyNeighbors},
 }
+
+// EtcdFaults are the further faults of etcd, which executes the write that exceeds its quota and then reports an error.
+var EtcdFaults = []Fault{{"store-full,applied", answeredNoSpace, storeFull}}
 
 // stalls reports whether the fault makes the call's deadline pass.
 func (f Fault) stalls() bool { return f.delivery == requestStalled || f.delivery == responseStalled }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -36,10 +37,12 @@ type Result struct {
 	Failure    string // "" if the trial passed
 }
 
-// Run sweeps the rows with every fault, each in a subtest, and returns the number of trials.
-func Run(t *testing.T, backend Backend, rows []Row) (trials int) {
+// Run sweeps the rows with each of the faults, in parallel subtests.
+func Run(t *testing.T, backend Backend, rows []Row, faults []Fault) {
+	var trials atomic.Int64
+	t.Cleanup(func() { t.Logf("%d rows, %d faults, %d trials", len(rows), len(faults), trials.Load()) })
 	check := func(t *testing.T, results []Result) {
-		trials += len(results)
+		trials.Add(int64(len(results)))
 		for _, r := range results {
 			if r.Failure != "" {
 				t.Errorf("%s, fault %s at request %d:\n%s", r.Row, r.Fault, r.Request, r.Failure)
@@ -48,12 +51,14 @@ func Run(t *testing.T, backend Backend, rows []Row) (trials int) {
 	}
 	counted := CountRequests(t, backend, rows)
 	if check(t, counted); t.Failed() {
-		return trials
+		return
 	}
-	for _, fault := range Faults {
-		t.Run(fault.Name, func(t *testing.T) { check(t, Inject(t, backend, rows, counted, fault)) })
+	for _, fault := range faults {
+		t.Run(fault.Name, func(t *testing.T) {
+			t.Parallel()
+			check(t, Inject(t, backend, rows, counted, fault))
+		})
 	}
-	return trials
 }
 
 // CountRequests runs each row once without a fault.

@@ -13,12 +13,20 @@ import (
 
 var only = flag.String("rows", "", "sweep only the rows whose name matches this `regexp`")
 
-// TestEveryOperationHappensOnce needs no goleak: a bubble fails if a goroutine outlives it. The quick size leaves
-// out the rows that start a cluster for each trial.
+var quickFaults = []string{
+	"response-lost", "other-writer,response-lost", "deadline,response-lost", "session-lost", "store-full", "object-recreated",
+	"restored,request-lost", "busy-neighbors",
+}
+
+// TestEveryOperationHappensOnce needs no goleak: a bubble fails if a goroutine outlives it. The quick size has
+// one fault of each kind, and leaves out the rows that start a cluster for each trial.
 func TestEveryOperationHappensOnce(t *testing.T) {
 	wanted := regexp.MustCompile(*only)
 	table := slices.DeleteFunc(rows.All(), func(r sweep.Row) bool {
 		return !wanted.MatchString(r.Name) || r.Alone && testrun.Size(true, false)
 	})
-	t.Logf("%d rows, %d trials", len(table), sweep.Run(t, inProcess, table))
+	faults := slices.DeleteFunc(slices.Clone(sweep.Faults), func(f sweep.Fault) bool {
+		return !slices.Contains(quickFaults, f.Name) && testrun.Size(true, false)
+	})
+	sweep.Run(t, inProcess, table, faults)
 }

@@ -116,20 +116,22 @@ func (w *wire) intercept(ctx context.Context, method string, req, reply any, cc 
 		w.late = func() { _ = invoke(context.WithoutCancel(ctx), method, held, out, cc) } // nothing waits for this response
 		w.mu.Unlock()
 	}
-	return w.strike(ctx, call, serve, opts)
+	return w.strike(ctx, call, req, serve, opts)
 }
 
 // strike applies the fault to one request, whose context is ctx.
-func (w *wire) strike(ctx, call context.Context, serve func() error, opts []grpc.CallOption) error {
+func (w *wire) strike(ctx, call context.Context, req any, serve func() error, opts []grpc.CallOption) error {
 	var err error
-	if d := w.fault.delivery; d == changeAfter || d == responseLost || d == responseStalled {
+	if d := w.fault.delivery; d == changeAfter || d == answeredNoSpace || d == responseLost || d == responseStalled {
 		err = serve()
 	}
 	w.change(call)
 	switch {
 	case w.fault.delivery == changeFirst:
 		return serve()
-	case w.fault.delivery == changeAfter:
+	case w.fault.delivery == answeredNoSpace && err == nil && w.refuses(req):
+		return rpctypes.ErrGRPCNoSpace
+	case w.fault.delivery == changeAfter, w.fault.delivery == answeredNoSpace:
 		return err
 	case w.fault.stalls():
 		select {
