@@ -1,17 +1,13 @@
 package conformance_test
 
 import (
-	"context"
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/conformance/fault"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -38,34 +34,6 @@ func TestSuiteOrder(t *testing.T) {
 		},
 	}.Run(t, servertest.One(t).Endpoints(), "send", "receive", "b", "a")
 	require.Equal(t, []string{"suite/SuiteOrder/a/", "suite/SuiteOrder/b/", "met"}, ran)
-}
-
-func TestFaultsReachEachRequest(t *testing.T) {
-	h := conformance.Suite[harness]{Name: "suite", Timeout: time.Minute}.NewHarness(t, servertest.One(t).Endpoints())
-	var rounds []string
-	fault.LoseEach(h.Env, 2, func(w *clienttest.Wire, k int) {
-		c, outcome := h.NewClient(w.Config()), fmt.Sprint(k)
-		for i := range 2 {
-			key := fmt.Sprint(len(rounds), "/", i)
-			_, err := c.Put(h.Ctx, key, []byte("stored"))
-			if err != nil {
-				outcome += fmt.Sprintf(" put %d failed: %q", i+1, h.Value(key))
-			}
-		}
-		rounds = append(rounds, outcome)
-	})
-	require.Equal(t, []string{
-		`1 put 1 failed: "stored"`, `2 put 2 failed: "stored"`, "3",
-		`1 put 1 failed: ""`, `2 put 2 failed: ""`, "3",
-	}, rounds)
-
-	var canceled []bool
-	fault.CancelEach(h.Env, 1, func(ctx context.Context, w *clienttest.Wire, _ int) error {
-		_, err := h.NewClient(w.Config()).Get(ctx, "key")
-		canceled = append(canceled, ctx.Err() != nil)
-		return err
-	})
-	require.Equal(t, []bool{true, false}, canceled)
 }
 
 func TestExclusionDetectsTwoHolders(t *testing.T) {

@@ -5,8 +5,8 @@
 // case gets an [Env]: a key namespace of its own, clients in that namespace, and a deadline
 // at which every wait fails. A suite adds its own helpers to a struct that embeds *Env.
 //
-// Faults are injected with clienttest's Wire and Link, which are public. Package fault
-// repeats a scenario with a fault at each of its requests.
+// Faults are injected with clienttest's Wire and Link, which are public. internal/sweep
+// repeats an operation with a fault at each of its requests.
 package conformance
 
 import (

@@ -201,8 +201,7 @@ var Rules = map[string]Rule{
 	"recipes/queue/queuetest":           {Own: []string{"client", "client/clienttest", "internal/conformance", "recipes/queue"}, External: []string{etcdAPI, protobuf, grpc, testify}},
 
 	// The harness of the *test packages above.
-	"internal/conformance":       {Own: []string{"client", "recipes/fence"}, External: []string{etcdAPI, grpc, testify}},
-	"internal/conformance/fault": {Own: []string{"client/clienttest", "internal/conformance"}, External: []string{testify}},
+	"internal/conformance": {Own: []string{"client", "recipes/fence"}, External: []string{etcdAPI, grpc, testify}},
 
 	// The fault sweep and its table, on the public API alone.
 	"internal/sweep":      {Own: []string{"api/latchkey/v1", "client", "client/clienttest", "internal/conformance"}, External: []string{etcdAPI, protobuf, grpc, testify}},

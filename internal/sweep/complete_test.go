@@ -35,6 +35,8 @@ var noRow = []string{
 	"discovery.Provider.Wait", "discovery.Watch", "membership.Members",
 	"election.Election.Candidates", "election.Election.Leader", "election.Election.Observe", "election.Leadership.States",
 	"lock.Inspect", "lock.List", "lock.Watch", "lock.RWLock.Inspect", "lock.Semaphore.Inspect",
+	"lock.Held.Check", "lock.Held.States", "lock.HeldSet.Check", "lock.HeldSet.States", "lock.Permit.Check", "lock.Permit.States",
+	"lock.WriteHeld.Check",
 
 	// They only change the process.
 	"fence.FromContext", "fence.NewContext", "fence.Tokens", "fence.Gate.Admit", "fence.Gate.Do", "fence.Gate.Forget", "fence.Gate.Raise",

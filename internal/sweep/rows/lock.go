@@ -89,7 +89,7 @@ func lockRows() []sweep.Row {
 	rows = append(rows, lockChangeRows()...)
 	return append(rows,
 		lockMutex.releaseRow("Held.Release"), lockDelayed.releaseRow("Held.Release/delay"), lockSets.releaseRow("HeldSet.Release"),
-		lockRW.releaseRow("WriteHeld.Release"), lockSem.releaseRow("Permit.Release"),
+		lockRW.releaseRow("Held.Release/write lock"), lockSem.releaseRow("Permit.Release"),
 		lockMutex.requestRow(""), lockRW.requestRow("/read-write lock"),
 		lockMutex.breakRow(""), lockRW.breakRow("/read-write lock"), lockSetLimitRow(),
 	)
