@@ -24,6 +24,8 @@ type hold struct {
 	mark  mark
 	// shared says that the token is no fencing token: it is a reader's or a permit's.
 	shared bool
+	// permits are those held of a semaphore.
+	permits atomic.Int64
 
 	hearing  sync.Once   // starts hear, for who wants to know
 	reported atomic.Bool // the hooks know of it
@@ -37,10 +39,11 @@ func newHold(b *bid) *hold { return &hold{bid: b, requests: make(chan Request, 1
 
 // spec says what the claim of this hold is.
 func (h *hold) spec(s *client.Session, keys ...contender.Key) contender.Spec {
-	return contender.Spec{
-		Client: h.bid.client, Session: s, Keys: keys,
-		Lost: h.bid.lost, Released: ErrReleased, Changed: h.changed, Farewell: h.farewell, Removed: h.revokeMark,
+	spec := contender.Spec{Client: h.bid.client, Session: s, Keys: keys, Lost: h.bid.lost, Released: ErrReleased, Changed: h.changed}
+	if h.bid.opts.delay > 0 {
+		spec.Farewell, spec.Removed = h.farewell, h.revokeMark
 	}
+	return spec
 }
 
 // run gets the locks by enter.

@@ -52,7 +52,7 @@ var options = optiontest.Generator[caller]{
 		c.opts = append(c.opts, lock.WithInfo(strings.Repeat("i", r.IntN(100))))
 	},
 	"WithReentrant": func(_ *rand.Rand, c *caller) {
-		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), c.kind == mutex
+		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), c.kind != rwLock
 	},
 	"WithDelay": func(_ *rand.Rand, c *caller) {
 		c.opts, c.delayed = append(c.opts, lock.WithDelay(time.Hour)), c.kind == mutex
@@ -381,6 +381,15 @@ func (w *world) use(c *caller, h handle) {
 	case *lock.WriteHeld:
 		if _, err := w.acquire(h.Context(), c, true); !errors.Is(err, lock.ErrWouldDeadlock) {
 			w.fail(fmt.Errorf("a writer locks again: %w", err))
+		}
+	case *lock.Permit:
+		all := *c
+		all.permits = c.limit
+		if !c.reentrant {
+			return
+		}
+		if _, err := w.acquire(h.Context(), &all, true); !errors.Is(err, lock.ErrWouldDeadlock) {
+			w.fail(fmt.Errorf("a holder asks for all permits: %w", err))
 		}
 	case *lock.Held, *lock.HeldSet:
 		if !c.reentrant {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -16,9 +15,6 @@ type Permit struct {
 	*handle
 	sem       *Semaphore
 	shrinking chan struct{} // capacity 1: held by Shrink, as the last number written must be the smallest
-
-	mu      sync.Mutex
-	permits int64 // protected by mu
 }
 
 // Name returns the semaphore's name.
@@ -32,11 +28,7 @@ func (p *Permit) Key() string { return p.hold.claim.Key(0) }
 func (p *Permit) Guard() client.Compare { return p.hold.claim.Guard()[0] }
 
 // Permits returns the number of permits held.
-func (p *Permit) Permits() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.permits
-}
+func (p *Permit) Permits() int64 { return p.hold.permits.Load() }
 
 // Shrink releases all but n permits. n must be from 1 to the number held.
 //
@@ -53,9 +45,7 @@ func (p *Permit) Shrink(ctx context.Context, n int64) error {
 	}
 	err := p.hold.claim.Rewrite(ctx, 0, p.sem.record(n, false).encode())
 	if err == nil || errors.Is(err, client.ErrUncertain) { // others may have the rest already
-		p.mu.Lock()
-		p.permits = n
-		p.mu.Unlock()
+		p.hold.permits.Store(n)
 	}
 	if err != nil {
 		return fmt.Errorf("keep %d permits of semaphore %q: %w", n, p.Name(), err)

@@ -191,7 +191,7 @@ func (l *RWLock) farewell(c *contender.Claim) []client.Op {
 // heldBy says whether ctx comes from a handle of this lock that is still held.
 func (l *RWLock) heldBy(ctx context.Context) bool {
 	for c := innermost(ctx); c != nil; c = c.outer {
-		if h := c.hold; l.bid.overlap(h.bid) > 0 && h.claim.Context().Err() == nil {
+		if h := c.hold; l.bid.overlap(h.bid) > 0 && ofRW(h.bid.title(), h.claim.Key(0)) && h.claim.Context().Err() == nil {
 			return true
 		}
 	}

@@ -20,6 +20,8 @@ const limitMax = 1 << 40
 type Semaphore struct {
 	bid   *bid
 	limit int64
+	// nests says that WithReentrant was given, so the program expects nested calls not to wait for their caller.
+	nests bool
 }
 
 // WithBarging makes a semaphore's Acquire take permits whenever enough are free, without joining the queue. It can
@@ -29,13 +31,15 @@ type Semaphore struct {
 func WithBarging() Option { return func(o *options) { o.barging = true } }
 
 // NewSemaphore returns the named semaphore without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. WithReentrant and WithDelay have no effect.
+// [ErrName]. WithDelay has no effect. WithReentrant shares no permits: it makes Acquire return [ErrWouldDeadlock] if the
+// permits that its context holds leave no room for it.
 //
 // limit is from 1 to 2^40, or zero to use the stored limit. The first contender stores it, and until the last one
 // leaves, callers with a different limit get [ErrLimitConflict]. A limit left by a crashed program is replaced. A limit
 // set by [Semaphore.SetLimit] overrides the argument.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
 	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
+	s.nests = s.bid.opts.reentrant
 	s.bid.opts.reentrant, s.bid.opts.delay = false, 0
 	if s.bid.err == nil && (limit < 0 || limit > limitMax) {
 		s.bid.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
@@ -79,7 +83,7 @@ func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, err
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
-	return &Permit{handle: h.handle(ctx, s.bid), sem: s, shrinking: make(chan struct{}, 1), permits: n}, nil
+	return &Permit{handle: h.handle(ctx, s.bid), sem: s, shrinking: make(chan struct{}, 1)}, nil
 }
 
 func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error) {
@@ -91,7 +95,7 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 		return nil, fmt.Errorf("%w: must be at least 1 and at most the limit", ErrPermits)
 	}
 	if wait && !s.bid.opts.barging {
-		return s.attempt(ctx, session, n, func(q *semQueue, ctx context.Context) error { return q.claim.Queue(ctx, q) })
+		return s.attempt(ctx, session, n, (*semQueue).wait)
 	}
 	h, err := s.attempt(ctx, session, n, (*semQueue).seize)
 	if wait && errors.Is(err, ErrHeld) {
@@ -103,14 +107,16 @@ func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error
 // barge waits for free permits. Of a session's callers that want the same number, one at a time does, since none fits
 // unless all do.
 func (s *Semaphore) barge(ctx context.Context, session *client.Session, n int64) (*hold, error) {
-	done, err := contender.Turn(ctx, contender.Spec{
-		Client: s.bid.client, Session: session, Lost: s.bid.lost,
-		Keys: []contender.Key{{Name: fmt.Sprintf("%s/%d", s.prefix(), n)}}, // no valid name has this key
-	})
-	if err != nil {
-		return nil, err
+	if !s.nests || innermost(ctx) == nil { // a nested call must get to check whether it waits for its caller
+		done, err := contender.Turn(ctx, contender.Spec{
+			Client: s.bid.client, Session: session, Lost: s.bid.lost,
+			Keys: []contender.Key{{Name: fmt.Sprintf("%s/%d", s.prefix(), n)}}, // no valid name has this key
+		})
+		if err != nil {
+			return nil, err
+		}
+		defer done()
 	}
-	defer done()
 	for {
 		if h, err := s.attempt(ctx, session, n, (*semQueue).barge); !errors.Is(err, errRaceLost) {
 			return h, err
@@ -124,6 +130,7 @@ func (s *Semaphore) attempt(
 ) (*hold, error) {
 	h := newHold(s.bid)
 	h.shared = true
+	h.permits.Store(n)
 	spec := h.spec(session, contender.Key{Name: s.prefix() + ownKey(session), Value: s.record(n, false).encode()})
 	spec.Farewell = s.farewell
 	c, err := contender.Take(ctx, spec)

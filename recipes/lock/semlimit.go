@@ -92,6 +92,9 @@ func (q *semQueue) readLimit(ctx context.Context, v contender.View) (semLimit, e
 	if limit.permits > 0 && q.want > limit.permits {
 		return semLimit{}, fmt.Errorf("%w: the limit is %d", ErrPermits, limit.permits)
 	}
+	if limit.permits > 0 && q.want+q.carried > limit.permits {
+		return semLimit{}, fmt.Errorf("%w: it has %d of %d permits", ErrWouldDeadlock, q.carried, limit.permits)
+	}
 	q.limit = limit.permits
 	return limit, nil
 }

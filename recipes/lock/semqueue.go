@@ -35,10 +35,27 @@ type semQueue struct {
 	sem   *Semaphore
 	claim *contender.Claim
 	want  int64
-	waits bool            // our key says so
-	dirty bool            // a write of our key has failed, so waits may be wrong
-	limit int64           // as it was read last; zero before
-	seen  client.Revision // of the last view of seize
+	// carried are the permits that the caller's context holds, if it has asked for WithReentrant.
+	carried int64
+	waits   bool            // our key says so
+	dirty   bool            // a write of our key has failed, so waits may be wrong
+	limit   int64           // as it was read last; zero before
+	seen    client.Revision // of the last view of seize
+}
+
+// wait queues for the permits.
+func (q *semQueue) wait(ctx context.Context) error {
+	q.countCarried(ctx)
+	return q.claim.Queue(ctx, q)
+}
+
+// countCarried sets carried. It is for calls that wait: a try is refused as held.
+func (q *semQueue) countCarried(ctx context.Context) {
+	for c := innermost(ctx); q.sem.nests && c != nil; c = c.outer {
+		if q.sem.bid.overlap(c.hold.bid) > 0 && c.hold.claim.Context().Err() == nil {
+			q.carried += c.hold.permits.Load()
+		}
+	}
 }
 
 // page returns how many keys are read at first: enough to fill the limit if all

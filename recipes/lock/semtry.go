@@ -160,6 +160,7 @@ func oldestBefore(token client.Revision) []client.GetOption {
 
 // barge seizes the permits, again whenever some may have become free.
 func (q *semQueue) barge(ctx context.Context) error {
+	q.countCarried(ctx)
 	freed := q.change(func(ev client.Event) bool { return !ev.Created() })
 	return retry.Loop(ctx, nil, func() error {
 		for {

@@ -193,9 +193,9 @@ func (c *Claim) Go(f func(ctx context.Context)) {
 
 // spawn runs f, which must return when the session ends, on a goroutine that the
 // session's client waits for when it is closed.
-func (c *Claim) spawn(f func()) {
-	if c.spec.Session.Client().Go(func(context.Context) { f() }) != nil {
-		go f() // the client is closing, so f only has to clean up in this process
+func (c *Claim) spawn(f func(context.Context)) {
+	if c.spec.Session.Client().Go(f) != nil {
+		go f(c.spec.Session.Context()) // the client is closing, so f only has to clean up in this process
 	}
 }
 
@@ -314,7 +314,7 @@ func (c *Claim) release() {
 // the claim lives on, whatever becomes of ctx.
 func (c *Claim) Run(ctx context.Context, enter func(ctx context.Context) error) error {
 	result := make(chan error) // unbuffered: either the caller takes it, or the goroutine sees that he left
-	c.spawn(func() { c.run(ctx, enter, result) })
+	c.spawn(func(context.Context) { c.run(ctx, enter, result) })
 	select {
 	case err := <-result:
 		return err

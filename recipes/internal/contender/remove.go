@@ -46,7 +46,7 @@ func (c *Claim) deleteUnknown(ctx context.Context) error {
 }
 
 // undo starts remove, once.
-func (c *Claim) undo() { c.removal.Do(func() { c.spawn(c.remove) }) }
+func (c *Claim) undo() { c.removal.Do(func() { c.spawn(func(context.Context) { c.remove() }) }) }
 
 // remove makes sure that the keys are gone, gives the turn back and leaves the
 // result in outcome. The claim has ended already.
@@ -66,7 +66,7 @@ func (c *Claim) remove() {
 		c.outcome = lost
 	}
 	for _, id := range c.turn.give() {
-		c.spawn(func() { sweep(c.spec.Client, c.spec.Session, id) })
+		c.spawn(func(context.Context) { sweep(c.spec.Client, c.spec.Session, id) })
 	}
 	c.workers.Wait()
 	close(c.removed)

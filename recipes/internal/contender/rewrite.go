@@ -3,6 +3,7 @@ package contender
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -41,6 +42,9 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 				Then(client.OpPut(key, value, client.KeepLease())).
 				Else(client.OpGet(key)).
 				Commit(ctx)
+			if !sent && errors.Is(err, client.ErrNoSpace) && errors.Is(err, client.ErrUncertain) {
+				return c.resolveRefusal(ctx, i, value, seen, err)
+			}
 			if err != nil {
 				sent = sent || errors.Is(err, client.ErrUncertain)
 				return err
@@ -66,4 +70,19 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 		return errors.Join(err, retry.Why(ctx))
 	}
 	return err
+}
+
+// resolveRefusal finds out whether etcd has applied a write that it refused for its quota. A caller that cannot know
+// must undo the write, which a full store refuses too, and would have to give up the claim.
+func (c *Claim) resolveRefusal(ctx context.Context, i int, value []byte, seen client.Revision, refusal error) error {
+	kv, err := c.spec.Client.GetOne(ctx, c.Key(i))
+	switch {
+	case err != nil || kv.CreateRevision != c.Token():
+	case kv.ModRevision == seen:
+		return fmt.Errorf("write %s: %w", kv.Key, client.ErrNoSpace)
+	case string(kv.Value) == string(value):
+		c.written[i] = kv.ModRevision
+		return nil
+	}
+	return refusal
 }
