@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -149,14 +150,14 @@ func (wire) Unary(ctx context.Context, ep *Endpoint, r Request, resp proto.Messa
 	if r.generation != 0 {
 		ctx = context.WithValue(ctx, generationKey{}, r.generation)
 	}
-	// gRPC sets the peer exactly if the request was written to a connection and the server did not declare it unprocessed.
+	// gRPC sets the peer if the request was written to a connection.
 	var to peer.Peer
 	options := []grpc.CallOption{grpc.Peer(&to)}
 	if r.Header != nil {
 		options = append(options, grpc.Header(r.Header))
 	}
 	err := ep.conn.Load().Invoke(withToken(ctx, r.token), r.Method, r.Body, resp, options...)
-	return to.Addr != nil, err
+	return to.Addr != nil && !errors.Is(err, errReplaced), err
 }
 
 func (wire) Stream(ctx context.Context, ep *Endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
@@ -166,6 +167,10 @@ func (wire) Stream(ctx context.Context, ep *Endpoint, desc *grpc.StreamDesc, met
 // generationKey is the context key of the generation in which an RPC may be sent.
 type generationKey struct{}
 
+// errReplaced is the error of an RPC that generationGuard has stopped. No earlier attempt was processed, or gRPC would not
+// have made another.
+var errReplaced = status.Error(codes.Unavailable, "the connection was replaced")
+
 // generationGuard stops an RPC that gRPC is about to send on a newer connection than the verified one, as it does with
 // calls that a closed connection has not processed. It poses as credentials because those are the only hook that runs
 // after the connection is chosen, on every attempt.
@@ -173,7 +178,7 @@ type generationGuard struct{ ep *Endpoint }
 
 func (g generationGuard) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	if want, ok := ctx.Value(generationKey{}).(uint64); ok && want != g.ep.generation.Load() {
-		return nil, status.Error(codes.Unavailable, "the connection was replaced")
+		return nil, errReplaced
 	}
 	return nil, nil
 }
