@@ -298,7 +298,7 @@ func TestMigrateFromEtcd(t *testing.T) {
 		s := startAt(t, harness.Latchkey, data)
 		got := survey(t, s)
 		requireMoved(t, want, got)
-		require.Equal(t, want.revision+1_000_000_000, got.revision)
+		require.InDelta(t, time.Now().UnixMicro(), got.revision, 120e6, "the revision continues at the clock")
 		requireForward(t, s, want.revision, got.revision)
 	})
 	t.Run("a copy of the file", func(t *testing.T) {
@@ -380,7 +380,7 @@ func TestMigrateToEtcdAndBack(t *testing.T) {
 		s := etcdRestore(t, filepath.Join(again, "snapshot.db"))
 		got := survey(t, s)
 		requireMoved(t, want, got)
-		require.Equal(t, want.revision+1_000_000_000, got.revision)
+		require.InDelta(t, time.Now().UnixMicro(), got.revision, 120e6, "the revision continues at the clock")
 		requireForward(t, s, want.revision, got.revision)
 	})
 }

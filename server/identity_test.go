@@ -289,6 +289,11 @@ func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 	c.Config(0).Membership.ForceNewCluster = false
 	c.Restart(0)
 	require.Equal(t, id, identityOf(t, c, 0))
+
+	killAndEmpty(t, c, 0, 2)
+	c.Config(0).Membership.ForceNewCluster = true
+	start(t, c, 0)
+	require.NoFileExists(t, filepath.Join(c.Config(0).DataDir, "member", "identity"), "an empty member has nothing to force")
 }
 
 func TestReplacedMembersRecordTheirRemoval(t *testing.T) {

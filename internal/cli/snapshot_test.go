@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"time"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -56,7 +57,7 @@ func TestBackupStatusRestore(t *testing.T) {
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = made }))
 	again := &shell{t, strings.Join(c.Endpoints(), ",")}
 	require.Equal(t, "a\nvalue of a\nc\nvalue of c\n", again.must("", "get", "", "--prefix"))
-	require.EqualValues(t, 1_000_000_006, jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"])
+	require.InDelta(t, time.Now().UnixMicro(), jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"], 60e6)
 
 	plain := jsonOf(t, sh.must("", "snapshot", "restore", file, "--data-dir="+made+"2", "--bump-revision=0", "--output=json"))
 	require.EqualValues(t, 5, plain["revision"])

@@ -31,7 +31,7 @@ func (c *Cluster) self(peer uint64) identity.Self {
 			ClusterID: c.cfg.Identity.ClusterID, MemberID: c.cfg.Identity.MemberID, Members: set.members, Removed: set.removed,
 			Complete: true, ID: r.ID, Former: r.Former, HasLeader: c.cfg.Node.Leader() != 0, Timeline: set.timeline, Applied: applied,
 		},
-		PeerURLs: c.Self().PeerURLs, FirstStart: c.cfg.FirstStart, Restored: c.cfg.Store.Revision() > 1, Pending: r.Pending,
+		PeerURLs: c.Self().PeerURLs, FirstStart: c.cfg.FirstStart, HasKeys: c.cfg.Store.Revision() > 1, Pending: r.Pending,
 		StartIndex: c.cfg.StartIndex,
 	}
 	c.pings.mu.Lock()

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +16,7 @@ import (
 // forceNewCluster makes this member the only one of a cluster with a new identity, which it returns. It applies the whole
 // WAL, committed or not, since no member is left that could tell which entries were acknowledged. Nothing is written
 // before c.Force has agreed.
-func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (identity.Record, error) {
+func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ identity.Record, err error) {
 	m := rec.Machine
 	if err := applyAll(m, rec.Log); err != nil {
 		return old, fmt.Errorf("force new cluster: %w", err)
@@ -24,15 +25,22 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (id
 		return old, fmt.Errorf("%w: force another member, or restore a snapshot that `latchkey backup` makes of this one", ErrRemoved)
 	}
 	index, _ := m.Applied()
-	err := c.Force(identity.Self{View: identity.View{
+	replaced := old
+	replaced.ID = cmp.Or(old.ID, identity.InLog(rec.Log.Entries)) // the member may never have applied that entry
+	self := identity.Self{HasKeys: m.Revision() > 1, View: identity.View{
 		ClusterID: d.Identity.ClusterID, MemberID: d.Identity.MemberID, Members: m.Members(), Removed: m.RemovedMembers(),
-		Complete: true, ID: old.ID, Former: old.Former, Applied: index,
-	}})
-	if err != nil {
+		Complete: true, ID: replaced.ID, Former: old.Former, Timeline: m.Timeline(), Applied: index,
+	}}
+	if identity.NothingToForce(self) {
+		c.Logger.Warn("force-new-cluster has no effect: this member has no data")
+		rec.Machine, err = d.Checkpoint.Load(StateConfig())
+		return old, err
+	}
+	if err := c.Force(self); err != nil {
 		return old, err
 	}
 	// The identity goes first: after a crash the old members refuse this one, whatever else was written.
-	record := old.Forced()
+	record := replaced.Forced(self.Members)
 	if err := writeIdentity(d.layout.member(), record); err != nil {
 		return old, fmt.Errorf("force new cluster: %w", err)
 	}

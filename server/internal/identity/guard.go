@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -36,24 +37,37 @@ func (id ID) String() string {
 	return fmt.Sprintf("%016x", uint64(id))
 }
 
-// formerMax limits Record.Former.
+// Former describes the clusters that a cluster has replaced by force.
+type Former struct {
+	// IDs are their identities, oldest first.
+	IDs []ID `json:"ids"`
+	// Members are those that had run in the last of them.
+	Members []uint64 `json:"members"`
+}
+
+// formerMax limits Former.IDs.
 const formerMax = 16
 
 // Record is what a directory stores about its cluster's identity. It is immutable.
 type Record struct {
-	ID ID `json:"id"`
-	// Former are the identities of the clusters that this one has replaced by force, oldest first.
-	Former []ID `json:"former,omitempty"`
+	ID     ID     `json:"id"`
+	Former Former `json:"former,omitzero"`
 	// Pending says that ID was learned from a peer, and that the log is not yet known to belong to it.
 	Pending bool `json:"pending,omitempty"`
 	// Advance says that the directory was restored, and that the first leader is to raise the revision.
 	Advance bool `json:"advance,omitempty"`
 }
 
-// Forced returns the record of a new cluster that replaces r's.
-func (r Record) Forced() Record {
-	former := append(slices.Clone(r.Former), r.ID)
-	return Record{ID: NewID(), Former: former[max(0, len(former)-formerMax):]}
+// Forced returns the record of a new cluster that replaces r's, which has these members.
+func (r Record) Forced(members []state.Member) Record {
+	ids := append(slices.Clone(r.Former.IDs), r.ID)
+	former := Former{IDs: ids[max(0, len(ids)-formerMax):]}
+	for _, m := range members {
+		if HasRun(m) {
+			former.Members = append(former.Members, m.ID)
+		}
+	}
+	return Record{ID: NewID(), Former: former}
 }
 
 // Confirmed reports whether the member has an identity to which its log belongs.
@@ -104,18 +118,24 @@ func (g *Guard) confirm(id ID) error {
 	})
 }
 
+// InLog returns the ID that the last Identify command among the entries proposes, or zero.
+func InLog(entries []*raftpb.Entry) (id ID) {
+	for _, raw := range entries {
+		e, _ := replica.Decode(raw) // the applier reports a malformed entry
+		for _, c := range e.Commands {
+			id = cmp.Or(ID(state.IdentityIn(c)), id)
+		}
+	}
+	return id
+}
+
 // Logged is told the entries that were written to the log.
 func (g *Guard) Logged(entries []*raftpb.Entry) error {
 	if g.Record().Confirmed() {
 		return nil
 	}
-	for _, raw := range entries {
-		e, _ := replica.Decode(raw) // the applier reports a malformed entry
-		for _, c := range e.Commands {
-			if id := state.IdentityIn(c); id != 0 {
-				g.logged.Store(uint64(id))
-			}
-		}
+	if id := InLog(entries); id != 0 {
+		g.logged.Store(uint64(id))
 	}
 	if id := ID(g.logged.Load()); id != 0 && id == g.Record().ID {
 		return g.confirm(id)
@@ -134,7 +154,8 @@ func (g *Guard) Applying(commands []state.Command) error {
 			return err
 		}
 		if own := g.Record().ID; own != ID(id) {
-			return fmt.Errorf("%w: it founds cluster %s, and this member has joined cluster %s", ErrMixedLog, ID(id), own)
+			return fmt.Errorf("%w: it founds cluster %s, and this member has joined cluster %s; start it with an empty data-dir",
+				ErrMixedLog, ID(id), own)
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func Judge(self Self, other View) (Verdict, error) {
 	switch {
 	case self.ClusterID != other.ClusterID:
 		return judgeOtherClusterID(self, other)
-	case self.ID != other.ID && slices.Contains(other.Former, self.ID) && (self.ID != 0 || removed):
+	case self.ID != other.ID && slices.Contains(other.Former.IDs, self.ID) && (self.ID != 0 || removed):
 		return Replaced, fmt.Errorf("member %x was made a new cluster with force-new-cluster", other.MemberID)
 	case self.ID != 0 && other.ID != 0 && self.ID != other.ID:
 		return judgeOtherIdentity(self, other)
@@ -74,7 +74,7 @@ func predates(old, founded View) bool {
 // URLs. Restored members may start while the cluster that they replace still runs.
 func judgeOtherClusterID(self Self, other View) (Verdict, error) {
 	for _, m := range other.Members {
-		if self.Blank() && !self.Restored && HasRun(m) && endpoint.Same(m.PeerURLs, self.PeerURLs) {
+		if self.Blank() && !self.HasKeys && HasRun(m) && endpoint.Same(m.PeerURLs, self.PeerURLs) {
 			return Lost, fmt.Errorf("%w; to replace cluster %x by a new one, stop all of its members first", CheckNeverRan(m), other.ClusterID)
 		}
 	}
@@ -87,9 +87,9 @@ func judgeOtherClusterID(self Self, other View) (Verdict, error) {
 // never seen the other's member run, while its own member has run there. That cannot hold for both. A forced cluster is
 // the operator's choice, and continues.
 func judgeOtherIdentity(self Self, other View) (Verdict, error) {
-	ranThere := other.hasSeen(self.MemberID) || len(other.Former) > 0 && slices.Contains(other.Removed, self.MemberID)
+	ranThere := other.hasSeen(self.MemberID) || slices.Contains(other.Former.Members, self.MemberID)
 	ranHere := self.hasSeen(other.MemberID) || slices.Contains(self.Removed, other.MemberID)
-	if !ranThere || ranHere || len(self.Former) > 0 {
+	if !ranThere || ranHere || len(self.Former.IDs) > 0 {
 		return Foreign, foreign(self, other)
 	}
 	return Lost, fmt.Errorf("it was started empty and has founded cluster %s, but member %x has the data of cluster %s, to which it "+

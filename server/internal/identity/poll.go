@@ -42,6 +42,10 @@ func MayStart(self Self, p Poll, needAll bool) bool {
 	return empty >= founders || !needAll && empty >= quorum(founders) && p.Loading == 0
 }
 
+// NothingToForce reports whether a member has no data from which a cluster could be forced. As in etcd, it then starts as
+// if it had not been asked to, and so cannot replace a cluster that has data.
+func NothingToForce(self Self) bool { return !self.hasSeen(self.MemberID) && !self.HasKeys }
+
 // MayForce returns an error that wraps ErrClusterAlive if the member's cluster, or one that has replaced it, has a leader,
 // or would have a quorum with this member.
 func MayForce(self Self, p Poll) error {

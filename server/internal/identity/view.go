@@ -20,7 +20,7 @@ type View struct {
 	// Complete is false for a release before 0.3.0, which sends none of the fields below.
 	Complete bool
 	ID       ID
-	Former   []ID
+	Former   Former
 	Removed  []uint64
 	// HasLeader says that the member knows a leader.
 	HasLeader bool
@@ -35,8 +35,9 @@ type View struct {
 type Self struct {
 	View
 	PeerURLs []string
-	// FirstStart says that the WAL was empty at the start, and Restored that the data came from a snapshot.
-	FirstStart, Restored bool
+	// FirstStart says that the WAL was empty at the start. HasKeys says that the store has been written to; a blank
+	// member that has keys was restored.
+	FirstStart, HasKeys bool
 	// Pending is as in Record.
 	Pending bool
 	// StartIndex is the last index of the WAL at the start.
@@ -66,7 +67,8 @@ func (v View) hasSeen(id uint64) bool { return HasRun(v.Member(id)) }
 // fields. The ids of cluster and member travel in the handshake.
 const (
 	fieldID protowire.Number = 1001 + iota
-	fieldFormer
+	fieldFormerID
+	fieldFormerMember
 	fieldRemoved
 	fieldHasLeader
 	fieldMarkIndex
@@ -83,8 +85,11 @@ func (v View) Encode() ([]byte, error) {
 	}
 	b, err := proto.Marshal(list)
 	b = pbwire.Varint(b, fieldID, uint64(v.ID))
-	for _, id := range v.Former {
-		b = pbwire.Varint(b, fieldFormer, uint64(id))
+	for _, id := range v.Former.IDs {
+		b = pbwire.Varint(b, fieldFormerID, uint64(id))
+	}
+	for _, id := range v.Former.Members {
+		b = pbwire.Varint(b, fieldFormerMember, id)
 	}
 	for _, id := range v.Removed {
 		b = pbwire.Varint(b, fieldRemoved, id)
@@ -113,8 +118,10 @@ func DecodeView(cluster, member uint64, b []byte) (View, error) {
 		switch field {
 		case fieldID:
 			v.ID, v.Complete = ID(n), true
-		case fieldFormer:
-			v.Former = append(v.Former, ID(n))
+		case fieldFormerID:
+			v.Former.IDs = append(v.Former.IDs, ID(n))
+		case fieldFormerMember:
+			v.Former.Members = append(v.Former.Members, n)
 		case fieldRemoved:
 			v.Removed = append(v.Removed, n)
 		case fieldHasLeader:

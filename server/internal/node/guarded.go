@@ -2,8 +2,10 @@ package node
 
 import (
 	"go.etcd.io/raft/v3/raftpb"
+	"slices"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -18,12 +20,16 @@ type Guard interface {
 // WithGuard returns a Config that shows g what the node writes, applies and sends.
 func (c Config) WithGuard(g Guard) Config {
 	apply, fail := c.Apply, c.Hooks.Fail
+	var failed error // protected by the applier's mutex; nothing is applied after it
 	c.WAL, c.Transport = guardedWAL{c.WAL, g}, guardedTransport{c.Transport, g}
 	c.Apply = func(m *state.Machine, e *replica.Entry, commands []state.Command) []state.Result {
-		if err := g.Applying(commands); err != nil {
-			fail(err)
+		if failed == nil {
+			if failed = g.Applying(commands); failed == nil {
+				return apply(m, e, commands)
+			}
+			fail(failed)
 		}
-		return apply(m, e, commands)
+		return slices.Repeat([]state.Result{{Err: rpc.ErrStopped}}, len(commands))
 	}
 	return c
 }

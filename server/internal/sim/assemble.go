@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -19,8 +20,7 @@ import (
 func (n *member) assemble(rec replica.Recovered) {
 	s, clock, log := n.s, scheduler{n}, slog.New(slog.DiscardHandler)
 	n.applied = node.NewStore(n.mach)
-	var err error
-	n.driver, err = node.New(context.Background(), node.Config{
+	cfg := node.Config{
 		ID: n.id, Log: rec, Store: n.applied, WAL: memberWAL{n}, Transport: transport{n}, Scheduler: clock, Apply: n.apply,
 		HeartbeatInterval: heartbeatInterval, ElectionTimeout: electionTimeout, RequestTimeout: requestTimeout, SlowWrite: slowWrite,
 		CommandLimit: func() int { return math.MaxInt }, Logger: log,
@@ -36,8 +36,13 @@ func (n *member) assemble(rec replica.Recovered) {
 
 			AuthEvents: func([]state.AuthEvent) {}, SyncTook: func(float64) {}, ApplyTook: func(time.Duration) {},
 		},
-	})
-	if err != nil {
+	}
+	if s.operator != nil {
+		n.openCluster(rec)
+		cfg = cfg.WithGuard(n.cluster.guard)
+	}
+	var err error
+	if n.driver, err = node.New(context.Background(), cfg); err != nil {
 		s.violate("log", "member %d cannot restart: %v", n.id, err)
 	}
 	n.lessor = lease.NewLessor(lease.Config{
@@ -65,6 +70,9 @@ func (n *member) fail(err error) {
 	case errors.Is(err, errSync), errors.Is(err, maintenance.ErrStalled):
 		n.failure = err
 		n.s.afterOn(n, 0, n.stopped)
+	case n.s.operator != nil && (errors.Is(err, replica.ErrLogLost) || errors.Is(err, identity.ErrMixedLog)):
+		n.cluster.verified = false
+		n.s.afterOn(n, 0, func() { n.stopFor(identity.Lost, err) })
 	default:
 		n.s.violate("log", "member %d fails: %v", n.id, err)
 	}
@@ -73,7 +81,7 @@ func (n *member) fail(err error) {
 func (n *member) leaderChanged(term uint64) {
 	st := n.rep.Status()
 	if st.Role == replica.Leader && (n.role != replica.Leader || n.term != st.Term) {
-		n.s.oracle.elected(n, st)
+		n.s.observer.elected(n, st)
 	}
 	n.term, n.role, n.lead = st.Term, st.Role, st.Leader
 	n.lessor.Lead(term)
@@ -84,9 +92,9 @@ func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Comm
 	if e.Index != n.index()+1 {
 		n.s.violate("log", "member %d applies entry %d after %d", n.id, e.Index, n.index())
 	}
-	n.s.oracle.applying(n, *e, commands)
+	n.s.observer.applying(n, *e, commands)
 	results := node.Apply(m, e, commands)
-	n.s.oracle.applied(n, *e)
+	n.s.observer.applied(n, *e)
 	if e.ConfChange != nil {
 		n.reconfigured = true
 		n.s.Mutant.changedMembers(results)

@@ -16,6 +16,7 @@ type Counts struct {
 	WatchesMoved, WatchesCompacted           int
 	CheckCounts
 	FaultCounts
+	MistakeCounts
 }
 
 // CheckCounts say how much the oracles have compared.
@@ -31,6 +32,12 @@ type FaultCounts struct {
 	Reconfigurations, Joined, Promoted        int
 	DiskStalls, SlowApplies, Trials           int
 	Removed                                   int
+}
+
+// MistakeCounts say what the operator did, and how often members refused a peer or stopped for it.
+type MistakeCounts struct {
+	Emptied, Rollbacks, Restores, Forces int
+	ForcesRefused, Refusals, Stops       int
 }
 
 // Add adds c to the sum.
@@ -95,6 +102,13 @@ func (c *Counts) fields() []countField {
 		{"members joined", &c.Joined},
 		{"learners promoted", &c.Promoted},
 		{"members removed", &c.Removed},
+		{"directories emptied", &c.Emptied},
+		{"rollbacks", &c.Rollbacks},
+		{"restores", &c.Restores},
+		{"forced starts", &c.Forces},
+		{"forced starts refused", &c.ForcesRefused},
+		{"peers refused", &c.Refusals},
+		{"members stopped", &c.Stops},
 		{"checkpoints", &c.Checkpoints},
 		{"snapshots installed", &c.Snapshots},
 		{"loads from the WAL", &c.Loads},

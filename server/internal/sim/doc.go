@@ -48,6 +48,23 @@
 //   - election: in a trial, the healthy majority has a leader that commits. A leader that stops or whose disk stalls hands
 //     over, and a short stall deposes none.
 //
+// # Operators' mistakes
+//
+// In a run with [Mistakes] an operator empties founders' directories, puts old copies back, restores snapshots and forces
+// members, between crashes and partitions. Package identity is real there. The operator keeps to the manual's limits of
+// detection: it rolls back only to copies that are older than the peers' records.
+//
+//	go test ./server/internal/sim -run TestMistakes -seeds=2000 -v
+//
+// Its oracles are:
+//
+//   - lineage: no member applies an entry, or installs a checkpoint, of another history than its own.
+//   - survivor: a member whose directory was not tampered with is never told that it has lost data.
+//   - founding: empty founders do not begin beside a member that has their old cluster's data.
+//   - force: no member is forced beside a leader of its history.
+//   - removed: a member that was told of its removal acknowledges nothing.
+//   - liveness: without a mistake all members serve; after any, a member that is forced alone does.
+//
 // # Mutants
 //
 // [Mutants] lists planted bugs, at the injected boundaries. Each must be caught, and at full size by a tenth of its

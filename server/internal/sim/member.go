@@ -39,6 +39,9 @@ type member struct {
 	lost       bool        // its log is damaged, so it never starts again
 	failure    error       // on which it last ended by itself
 	standing
+	files smallFiles
+	// The operator has replaced its directory; it was told of its removal; it is about to start.
+	tampered, told, loading bool
 
 	up          bool
 	epoch       int // counts starts and crashes
@@ -72,6 +75,9 @@ type process struct {
 	saving                         bool
 	reconfigured                   bool // raft's configuration is to be checked
 	mutantState
+
+	cluster clusterState
+	history *link // what it has applied
 }
 
 func newMember(s *sim, id uint64) *member {
@@ -112,7 +118,7 @@ func (n *member) start() {
 		s.violate("state", "member %d cannot load its checkpoint: %v", n.id, err)
 	}
 	s.note("start", n.id, n.store.index, uint64(len(rec.Entries)), rec.HardState.GetTerm())
-	s.oracle.compareDigest(n)
+	s.observer.loaded(n)
 	n.assemble(rec)
 	n.saveLater()
 }
@@ -125,7 +131,17 @@ func (n *member) restart() {
 		n.forget()
 	}
 	n.s.counts.Restarts++
-	n.start()
+	if n.s.operator != nil {
+		n.load()
+	} else {
+		n.start()
+	}
+}
+
+func (n *member) restartIfDown() {
+	if !n.up {
+		n.restart()
+	}
 }
 
 // kill ends the process: what was written stays, synced or not, and its connections break.
@@ -173,11 +189,7 @@ func (n *member) powerCut() {
 func (n *member) stopped() {
 	n.s.note("stopped", n.id)
 	n.kill()
-	n.s.after(n.s.around(n.s.Outage), func() {
-		if !n.up {
-			n.restart()
-		}
-	})
+	n.s.after(n.s.around(n.s.Outage), n.restartIfDown)
 }
 
 func (n *member) describe() string {

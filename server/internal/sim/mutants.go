@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
@@ -48,6 +49,11 @@ const (
 	StallNotHandedOver        // the watchdog's handover does nothing
 	LoopWaitsForDisk          // the loop does not run during a WAL write
 	ReaderWaitsForDisk        // control connections are not read during a WAL write
+	IdentityIgnored           // members tell their histories apart by etcd's ids alone
+	TimelineIgnored           // members do not compare their timelines
+	LoadingIgnored            // a founder takes a peer that is loading for one that is down
+	ForceUnchecked            // force-new-cluster asks no peer
+	RemovalForgotten          // a member does not record that it was told of its removal
 	mutants
 )
 
@@ -67,7 +73,7 @@ func (m Mutant) String() string {
 		"CheckpointAhead", "ExpireUnfenced", "ShortDeadlines", "RenewUnconfirmed", "DropVote", "StaleBatch",
 		"RepeatedBatch", "LockUnchecked", "WatchSkips", "LearnerVouches", "MinorityVouches", "Amnesia", "ForgetRemoved",
 		"CarriedOut", "RenewWaitsForApply", "TransferSkipped", "TransferNotRetried", "StallNotHandedOver", "LoopWaitsForDisk",
-		"ReaderWaitsForDisk",
+		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
 	}[m]
 }
 
@@ -105,6 +111,16 @@ func (m Mutant) write(n *member, b *wal.Batch, sync *bool, takes time.Duration) 
 func (m Mutant) changedMembers(results []state.Result) {
 	if m == CarriedOut && len(results) > 0 {
 		results[0].Err = nil
+	}
+}
+
+// describe spoils a member's view of itself.
+func (m Mutant) describe(self *identity.Self) {
+	if m == IdentityIgnored {
+		self.ID, self.Former, self.Complete, self.Reported = 0, identity.Former{}, false, 0
+	}
+	if m == IdentityIgnored || m == TimelineIgnored {
+		self.Timeline = nil
 	}
 }
 

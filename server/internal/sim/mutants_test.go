@@ -74,6 +74,24 @@ var hunts = map[Mutant]hunt{
 	StallNotHandedOver: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
 	LoopWaitsForDisk:   {first: 1, seeds: 20, oracles: []string{"election", "liveness"}, tune: only(Trial{Failure: StalledDisk})},
 	ReaderWaitsForDisk: {first: 1, seeds: 20, oracles: []string{"election"}, tune: only(Trial{Failure: StalledDisk})},
+
+	IdentityIgnored:  {first: 6, seeds: 10, oracles: mixed, tune: mistakes(400, 3000, Mistakes{Emptying: ms(2000)})},
+	TimelineIgnored:  {first: 1, seeds: 40, oracles: mixed, tune: mistakes(600, 0, Mistakes{Copies: ms(100), Rollbacks: ms(700)})},
+	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
+	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
+	RemovalForgotten: {first: 1, seeds: 20, oracles: []string{"removed"}, tune: mistakes(300, 1000, Mistakes{Forcing: ms(1000)})},
+}
+
+// mixed are the oracles that see two histories in one directory; raft itself panics when it sees that first.
+var mixed = []string{"lineage", "survivor", "log", "panic"}
+
+// mistakes makes a run one of three founders with these mistakes, and these milliseconds of outage and between faults.
+func mistakes(outage, faults int, m Mistakes) func(*Options) {
+	return func(o *Options) {
+		m.Recreation = ms(200)
+		o.Mistakes, o.Members, o.Active, o.Loss = m, 3, ms(15000), 0
+		o.Outage, o.Crashes, o.Partitions = ms(outage), ms(faults), ms(faults)
+	}
 }
 
 // only shortens the load, and adds a trial.
@@ -102,8 +120,8 @@ func TestMutants(t *testing.T) {
 				if v == nil {
 					continue
 				}
-				if len(caught) == 0 {
-					t.Logf("caught first by seed %d: %.160s", seed, v.Error())
+				if len(caught) == 0 || !slices.Contains(h.oracles, v.Oracle) {
+					t.Logf("caught by seed %d: %.160s", seed, v.Error())
 				}
 				caught = append(caught, seed)
 				if !slices.Contains(h.oracles, v.Oracle) {

@@ -100,7 +100,7 @@ func (w *network) reportBroken(n, other *member) {
 func (w *network) send(from *member, m *raftpb.Message) {
 	s := w.s
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgHeartbeat {
-		s.oracle.leads(m.GetTerm(), from)
+		s.observer.leads(m.GetTerm(), from)
 	}
 	if m.GetType() == raftpb.MsgSnap {
 		w.sendSnapshot(from, m)
@@ -115,7 +115,7 @@ func (w *network) send(from *member, m *raftpb.Message) {
 		return
 	}
 	to := s.nodes[m.GetTo()-1]
-	if !w.open(from.id, to.id) || s.chance(s.Loss) {
+	if !w.open(from.id, to.id) || !from.sendsTo(to) || s.chance(s.Loss) {
 		if s.chance(0.2) {
 			w.reportBroken(from, to)
 		}
@@ -135,7 +135,7 @@ func (w *network) send(from *member, m *raftpb.Message) {
 }
 
 func (w *network) deliver(from uint64, to *member, m *raftpb.Message) {
-	s := w.s
+	s, epoch := w.s, to.epoch
 	stream := 1
 	if t := m.GetType(); t == raftpb.MsgApp || t == raftpb.MsgProp {
 		stream = 0
@@ -145,7 +145,7 @@ func (w *network) deliver(from uint64, to *member, m *raftpb.Message) {
 			return
 		}
 		s.note("message", uint64(m.GetType()), from, to.id, m.GetTerm(), m.GetIndex(), m.GetCommit())
-		if !to.welcome(from) || s.Mutant.answers(to, m) {
+		if !to.accepts(s.nodes[from-1], epoch, m) || s.Mutant.answers(to, m) {
 			return
 		}
 		m := s.Mutant.arrived(to, m)
@@ -173,7 +173,7 @@ func (w *network) sendSnapshot(from *member, m *raftpb.Message) {
 	m = proto.Clone(m).(*raftpb.Message)
 	m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term, m.Snapshot.Metadata.ConfState = new(ck.index), new(ck.term), ck.conf
 	takes := min(5*w.delay()+time.Duration(len(ck.rows))*10*time.Microsecond, maxTransfer)
-	cut := s.chance(s.Loss * 2)
+	cut, toEpoch := s.chance(s.Loss*2) || !from.sendsTo(to), to.epoch
 	// A checkpoint from before the receiver was a member is of no use to it. The server makes one first; here it is sent
 	// with a later attempt.
 	known := slices.Contains(ck.conf.GetVoters(), to.id) || slices.Contains(ck.conf.GetLearners(), to.id)
@@ -181,7 +181,7 @@ func (w *network) sendSnapshot(from *member, m *raftpb.Message) {
 		s.afterOn(from, 0, from.save)
 	}
 	s.arriveAt(to, s.now+takes, func() {
-		ok := to.up && !cut && w.open(from.id, to.id) && known && to.welcome(from.id)
+		ok := to.up && !cut && w.open(from.id, to.id) && known && to.accepts(from, toEpoch, m)
 		if ok {
 			s.note("snapshot", from.id, to.id, ck.index, ck.term)
 			to.received[ck.index] = ck // durable, but not installed

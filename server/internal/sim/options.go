@@ -20,6 +20,7 @@ type Options struct {
 	Network
 	Faults
 	Tuning
+	Mistakes
 	Members     int
 	ClockSpread float64 // clocks run at 1 +- this, each at its own rate
 	Trials      []Trial // after the faults have healed
@@ -72,6 +73,21 @@ type Faults struct {
 	Campaigns    time.Duration
 	Reconfigs    time.Duration // changes of members, of which some are refused
 	LateApplies  time.Duration // of a member that applies far behind its log
+}
+
+// Mistakes are mean times between an operator's actions; 0 turns one off. Unless it is the zero value, the run has many
+// histories, and its own load and oracles.
+type Mistakes struct {
+	Emptying   time.Duration // of one founder's directory, a majority's, or all
+	Copies     time.Duration // of all directories
+	Rollbacks  time.Duration // to those copies
+	Restores   time.Duration
+	Forcing    time.Duration // of a member, whatever the others do
+	Recreation time.Duration // of a cluster in which a member has stopped for good
+	Growth     time.Duration // of a cluster of fewer than three members
+
+	Loading    time.Duration // mean time that a member takes to start
+	WaitForAll bool          // founders wait for all founders
 }
 
 // Tuning sets the limits of the members, low enough to be reached.
@@ -142,6 +158,25 @@ func Draw(seed uint64) Options {
 	}
 	for range 2 {
 		o.Trials = append(o.Trials, Trial{Failure(rng.IntN(int(failures))), rng.IntN(4) == 0, rng.IntN(2) == 0})
+	}
+	return o
+}
+
+// DrawMistakes makes the options of a seed for a run with Mistakes. A fifth of the seeds has only crashes and partitions,
+// early enough to disturb the founding.
+func DrawMistakes(seed uint64) Options {
+	o, rng := Draw(seed), rand.New(rand.NewPCG(seed, 0x0b711))
+	o.Members, o.Active, o.Loss = []int{1, 3, 3, 3}[rng.IntN(4)], 10*time.Second, o.Loss/3
+	o.Crashes, o.Partitions = ms(1500), ms(1500)
+	o.Mistakes = Mistakes{Growth: ms(300), Copies: ms(1000), Recreation: ms(1500), Loading: ms(5 + rng.IntN(300)), WaitForAll: rng.IntN(4) == 0}
+	if seed%5 == 0 {
+		o.Active, o.Crashes, o.Partitions, o.Outage, o.Loading = 2*time.Second, ms(150), ms(150), ms(100), ms(5)
+		return o
+	}
+	for _, mean := range []*time.Duration{&o.Emptying, &o.Rollbacks, &o.Restores, &o.Forcing} {
+		if rng.IntN(3) > 0 {
+			*mean = ms(1000 + rng.IntN(5000))
+		}
 	}
 	return o
 }

@@ -174,6 +174,8 @@ func (t *oracle) written(v *state.Version) {
 	}
 }
 
+func (t *oracle) loaded(n *member) { t.compareDigest(n) }
+
 // compareDigest compares a node's whole state with the others' at the same index, and checks it by itself.
 func (t *oracle) compareDigest(n *member) {
 	if err := n.mach.Check(); err != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -39,6 +40,9 @@ type sim struct {
 	counts Counts
 	trace  uint64
 
+	observer observer  // oracle, or operator
+	operator *operator // nil in a run without Mistakes
+
 	coroutines []func() // end the tasks' coroutines
 	closed     bool
 
@@ -53,6 +57,16 @@ type sim struct {
 	values   int // distinct values written
 }
 
+// observer is told what the members do.
+type observer interface {
+	leads(term uint64, n *member)
+	elected(n *member, st replica.Status)
+	applying(n *member, e replica.Entry, commands []state.Command)
+	applied(n *member, e replica.Entry)
+	// loaded is called when a member's machine was made from its checkpoint.
+	loaded(n *member)
+}
+
 // Run runs one cluster. It is deterministic as long as crypto/rand is; see the package comment.
 func Run(seed uint64, o Options) (r Report) {
 	s := &sim{Options: o, seed: seed, rng: newRand(seed), load: true, faulty: true}
@@ -64,6 +78,10 @@ func Run(seed uint64, o Options) (r Report) {
 		r.Counts, r.Trace, r.Time = s.counts, s.trace, s.now
 		s.close()
 	}()
+	if o.Mistakes != (Mistakes{}) {
+		s.runWithMistakes()
+		return r
+	}
 	s.boot()
 	s.startClients()
 	s.startFaults()
@@ -101,6 +119,7 @@ func (s *sim) violate(oracle, format string, args ...any) {
 func (s *sim) boot() {
 	s.net = newNetwork(s)
 	s.oracle = newOracle(s)
+	s.observer = s.oracle
 	for i := range s.Members {
 		s.nodes = append(s.nodes, newMember(s, uint64(i+1)))
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"testing"
 	"testing/cryptotest"
@@ -30,20 +31,22 @@ func run(t *testing.T, seed uint64, o Options) Report {
 func check(t *testing.T, seed uint64, o Options, r Report) {
 	t.Helper()
 	if r.Err != nil {
-		t.Errorf("seed %d, after %v: %v\noptions: %+v\ncounts: %v\nreplay: go test ./server/internal/sim -run TestSeeds -seed=%d",
-			seed, r.Time, r.Err, o, r.Counts, seed)
+		t.Errorf("seed %d, after %v: %v\noptions: %+v\ncounts: %v\nreplay: go test ./server/internal/sim -run %s -seed=%d",
+			seed, r.Time, r.Err, o, r.Counts, t.Name(), seed)
 	}
+}
+
+// seedRange returns the seeds that the flags ask for.
+func seedRange() (first, count uint64) {
+	if *oneSeed > 0 {
+		return *oneSeed, 1
+	}
+	return *firstSeed, cmp.Or(*manySeeds, quickSeeds)
 }
 
 // TestSeeds runs clusters under faults. One in a hundred runs twice, to see that a seed decides everything.
 func TestSeeds(t *testing.T) {
-	first, count := *firstSeed, uint64(quickSeeds)
-	if *manySeeds > 0 {
-		count = *manySeeds
-	}
-	if *oneSeed > 0 {
-		first, count = *oneSeed, 1
-	}
+	first, count := seedRange()
 	var sum Counts
 	began := time.Now()
 	for seed := first; seed < first+count; seed++ {

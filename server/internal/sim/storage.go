@@ -37,6 +37,9 @@ type checkpoint struct {
 	members           []state.Member
 	removed           []uint64
 	conf              *raftpb.ConfState
+	version           state.ClusterVersion
+	timeline          state.Timeline
+	history           *link // for the oracles
 }
 
 // save returns the checkpoint after the changes, as one transaction would leave it.
@@ -47,6 +50,10 @@ func (c *checkpoint) save(ch state.Changes) *checkpoint {
 			return slices.Contains(ch.RemovedMembers, m.ID)
 		}),
 		removed: append(slices.Clone(c.removed), ch.RemovedMembers...),
+		version: c.version, timeline: c.timeline,
+	}
+	if ch.Timeline != nil {
+		next.timeline = ch.Timeline
 	}
 	removed := make(map[state.Revision]bool, len(ch.Removed))
 	for _, rev := range ch.Removed {
@@ -92,6 +99,8 @@ func confOf(members []state.Member) *raftpb.ConfState {
 // load rebuilds the machine from the checkpoint.
 func (c *checkpoint) load(cfg state.Config) (*state.Machine, error) {
 	l := state.NewLoader(cfg)
+	l.ClusterVersion(c.version)
+	l.Timeline(c.timeline)
 	for _, m := range c.members {
 		if err := l.Member(m); err != nil {
 			return nil, fmt.Errorf("member: %w", err)
@@ -266,7 +275,7 @@ func (n *member) save() {
 		return
 	}
 	n.saving = true
-	installs := n.installs
+	installs, history := n.installs, n.history
 	n.s.afterOn(n, n.s.around(n.s.SaveTime), func() {
 		n.saving = false
 		if n.installs != installs {
@@ -277,6 +286,7 @@ func (n *member) save() {
 			n.s.violate("state", "member %d saves index %d over %d", n.id, ch.Index, n.store.index)
 		}
 		n.store = n.store.save(ch)
+		n.store.history = history
 		n.s.counts.Checkpoints++
 		n.s.note("checkpoint", n.id, ch.Index, uint64(len(n.store.rows)))
 		n.mach.Archived(ch.Revision)
@@ -295,7 +305,7 @@ func (n *member) install(snapshot *raftpb.Snapshot) error {
 				n.s.violate("state", "member %d cannot load an installed checkpoint: %v", n.id, err)
 			}
 			n.s.counts.Snapshots++
-			n.s.oracle.compareDigest(n)
+			n.s.observer.loaded(n)
 			n.driver.Adopt(n.mach)
 			n.reconfigured = true
 			n.s.afterOn(n, n.s.around(n.s.Sync), done)

@@ -1,0 +1,115 @@
+package sim
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/server/internal/identity"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
+	"github.com/latchkey-go/latchkey/server/internal/state"
+)
+
+// The oracles of a run with [Mistakes]. Such a run has many histories, which form a tree. The oracles know it from the
+// entries alone, not from identities or timelines.
+
+// link is an entry with commands, and through before the history that it continues.
+type link struct {
+	before *link
+	index  uint64
+}
+
+// continues reports whether l is earlier or a later state of it.
+func (l *link) continues(earlier *link) bool {
+	for l != nil && l != earlier {
+		l = l.before
+	}
+	return l == earlier
+}
+
+// entryKey names an entry. No command is proposed in two histories.
+type entryKey struct {
+	index    uint64
+	commands string
+}
+
+func (op *operator) leads(uint64, *member) {}
+
+func (op *operator) elected(*member, replica.Status) { op.s.counts.Elections++ }
+
+// applying checks that every member applies an entry after the same history.
+func (op *operator) applying(n *member, e replica.Entry, _ []state.Command) {
+	if len(e.Commands) == 0 {
+		return
+	}
+	key := entryKey{e.Index, string(bytes.Join(e.Commands, nil))}
+	l := op.entries[key]
+	if l == nil {
+		l = &link{before: n.history, index: e.Index}
+		op.entries[key] = l
+		op.s.counts.Entries++
+		op.s.note("apply", n.id, e.Index, e.Term)
+	}
+	if l.before != n.history {
+		op.s.violate("lineage", "member %d applies entry %d of another history than its own", n.id, e.Index)
+	}
+	n.history = l
+}
+
+func (op *operator) applied(n *member, _ replica.Entry) {
+	_ = n.cluster.guard.Follow(n.mach.Members()) // its save cannot fail
+}
+
+// loaded checks that a checkpoint continues what the process had applied.
+func (op *operator) loaded(n *member) {
+	if !n.store.history.continues(n.history) {
+		op.s.violate("lineage", "member %d installs a checkpoint of another history than its own", n.id)
+	}
+	n.history = n.store.history
+	if n.cluster.guard != nil {
+		op.applied(n, replica.Entry{})
+	}
+}
+
+// stopping checks that a member with keys is told that it has lost data only if its directory was tampered with.
+func (op *operator) stopping(n *member, verdict identity.Verdict, reason error) {
+	op.s.counts.Stops++
+	op.s.note("stop", n.id, uint64(verdict))
+	if verdict == identity.Lost && !n.tampered && n.store.revision > 1 {
+		op.s.violate("survivor", "member %d, which has all its data, is marked: %v", n.id, reason)
+	}
+	n.told = n.told || verdict != identity.Lost
+}
+
+// wrote checks that a member acknowledges nothing once it was told of its removal.
+func (op *operator) wrote(n *member, o outcome) {
+	if o != applied {
+		return
+	}
+	op.s.counts.Acked++
+	if n.told {
+		op.s.violate("removed", "member %d acknowledges a write after it was told of its removal", n.id)
+	}
+}
+
+// opened checks that empty founders do not begin beside a member that has their old cluster's data.
+func (op *operator) opened(n *member, p identity.Poll) {
+	if slices.ContainsFunc(p.Views, func(v identity.View) bool { return !v.Blank() }) {
+		return
+	}
+	for _, o := range op.founders() {
+		survivor := o.files.clusterID == n.files.clusterID && identity.HasRun(identity.View{Members: o.store.members}.Member(n.id))
+		if survivor && (op.s.WaitForAll || n.reaches(o) && (o.up || o.loading)) {
+			op.s.violate("founding", "the empty member %d may found a cluster, although member %d has the old one's data", n.id, o.id)
+		}
+	}
+}
+
+// forcing checks that a member is not forced beside a leader of its history.
+func (op *operator) forcing(n *member) {
+	for _, m := range n.mach.Members() {
+		o := op.s.nodes[m.ID-1]
+		if o.up && o.leads() && o.cluster.ready && n.reaches(o) && n.history != nil && o.history.continues(n.history) {
+			op.s.violate("force", "member %d is forced while member %d leads its cluster", n.id, o.id)
+		}
+	}
+}
