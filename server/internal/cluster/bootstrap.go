@@ -168,7 +168,10 @@ func (b *BootstrapConfig) join(ctx context.Context, p *hostMatcher) (seed datadi
 	if err != nil {
 		return seed, fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.ClusterID), err)
 	}
-	return datadir.Seed{Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID}}, identity.CheckNeverRan(me)
+	return datadir.Seed{
+		Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID},
+		Record: identity.Record{ID: v.ID, Former: v.Former},
+	}, identity.CheckNeverRan(me)
 }
 
 // match compares the cluster's members with initial-cluster, and returns the one that has this member's URLs.

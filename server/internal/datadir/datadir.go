@@ -60,8 +60,8 @@ type Seed struct {
 	Members  []state.Member
 	// Joining is set for a member of a running cluster. It starts with an empty WAL and gets a snapshot from the leader.
 	Joining bool
-
-	advance bool // see identity.Record
+	// Record has the identity of the cluster that the member joins, or says that it was restored.
+	Record identity.Record
 }
 
 // makeMember creates a member's directory; create writes the checkpoint at path and syncs it. All founders compute the
@@ -83,8 +83,8 @@ func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta)
 	if err := create(filepath.Join(snap, "db"), meta); err != nil {
 		return fmt.Errorf("create checkpoint: %w", err)
 	}
-	if seed.advance {
-		if err := writeIdentity(l.staging(), identity.Record{Advance: true}); err != nil {
+	if seed.Record.ID != 0 || seed.Record.Advance {
+		if err := writeIdentity(l.staging(), seed.Record); err != nil {
 			return fmt.Errorf("create identity file: %w", err)
 		}
 	}

@@ -63,7 +63,7 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 	if out.Seed, err = c.Founders(c.Member); err != nil {
 		return out, err
 	}
-	out.advance = advance
+	out.Record.Advance = advance
 	dir := layout{root: c.Path}
 	if !c.claimed {
 		var lock *os.File

@@ -191,7 +191,7 @@ func (op *operator) grow() {
 	leader.propose(command(state.KindMemberAdd, &state.MemberChange{ID: n.id, PeerURLs: peerURLs(n.id)}), func(o outcome, r *state.Result) {
 		if o == applied && r != nil && r.Err == nil {
 			s.counts.Joined++
-			n.files.clusterID = leader.files.clusterID
+			n.files.clusterID, n.files.record = leader.files.clusterID, leader.files.record
 			n.join(leader.mach.Members())
 		}
 	})
