@@ -141,8 +141,8 @@ func (c Config) hasNewPeerAddress() bool {
 	return c.Sockets.Peer != nil || !slices.ContainsFunc(c.ListenPeerURLs, func(u string) bool { return !strings.HasSuffix(u, ":0") })
 }
 
-// checkForce returns the check that precedes ForceNewCluster, or nil without that setting.
-func (s *server) checkForce(ctx context.Context) func(identity.Self) error {
+// forceCheck returns the check that precedes ForceNewCluster, or nil without that setting.
+func (s *server) forceCheck(ctx context.Context) func(identity.Self) error {
 	if !s.cfg.Membership.ForceNewCluster {
 		return nil
 	}

@@ -132,7 +132,7 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
 	}
 	s.dir, rec, err = datadir.Open(datadir.Config{
-		Path: s.cfg.DataDir, FS: s.cfg.files, Force: s.checkForce(ctx), Logger: s.log,
+		Path: s.cfg.DataDir, FS: s.cfg.files, Force: s.forceCheck(ctx), Logger: s.log,
 		Bootstrap: func() (datadir.Seed, error) { return s.bootstrap(ctx) }, Founders: cluster.Founders,
 	})
 	return rec, err
