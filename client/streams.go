@@ -57,12 +57,11 @@ func (s stream[Req, Resp]) Close() { s.close() }
 
 // newWatchMux returns a multiplexer whose streams require a leader, or not.
 func newWatchMux(co *core, leader bool) *watchmux.Mux[Event] {
-	hasUser := co.cfg.Username != "" || co.cfg.Token != nil
 	return watchmux.New(watchmux.Config[Event]{
 		Cluster: watchCluster{co, leader}, Context: co.ctx, Go: co.start, Logger: co.log,
 		Convert:  watchEvent,
 		Revision: func(ev *Event) int64 { return int64(ev.KV.ModRevision) },
-		Classify: func(c watchmux.Cancellation) error { return canceledError(c, hasUser) },
+		Classify: func(c watchmux.Cancellation) error { return canceledError(c, &co.cfg) },
 	})
 }
 

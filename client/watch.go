@@ -211,13 +211,15 @@ func watchEvent(ev *mvccpb.Event, ns string) Event {
 }
 
 // canceledError returns the error that ends a canceled watch, or nil if it should resume on a new stream.
-func canceledError(c watchmux.Cancellation, hasUser bool) error {
+func canceledError(c watchmux.Cancellation, cfg *Config) error {
 	reason := plainReason(c.Response)
 	a, known := answered(reason)
 	switch {
 	case c.Response.CompactRevision > 0, errors.Is(a.kind, ErrCompacted):
 		return &CompactedError{Wanted: Revision(c.Next), Revision: Revision(c.Response.CompactRevision)}
-	case hasUser && conn.NeedsToken(reason) && (!c.Repeated || c.Established && conn.TokenCanBeReplaced(reason)):
+	case cfg.Username != "" && conn.NeedsToken(reason):
+		return nil // each endpoint may have an outdated token; wrong credentials fail the next stream's login
+	case cfg.Token != nil && conn.NeedsToken(reason) && (!c.Repeated || c.Established && conn.TokenCanBeReplaced(reason)):
 		return nil // the next stream has another token
 	case errors.Is(a.kind, ErrOverloaded) && !c.Established:
 		// Another stream would be as full, and the established watches must not suffer for a new one.
