@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,11 +16,19 @@ import (
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
+// rowsAtOnce keeps a member's clients to about a hundred. With those of the whole table, health checks time out on a
+// busy machine, which adds faults that the trials do not expect.
+const rowsAtOnce = 12
+
 // TestSweepOnEtcd runs the table of the fault sweep, with every fault, on an etcd process.
 func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
 	table := rows.All()
-	sweep.Run(t, onEtcd, table, slices.Concat(sweep.Faults, sweep.EtcdFaults))
+	for part := range slices.Chunk(table, rowsAtOnce) {
+		t.Run("from "+strings.ReplaceAll(part[0].Name, "/", ","), func(t *testing.T) {
+			sweep.Run(t, onEtcd, part, slices.Concat(sweep.Faults, sweep.EtcdFaults))
+		})
+	}
 }
 
 func onEtcd(t *testing.T, f func(*testing.T, sweep.Cluster)) {
