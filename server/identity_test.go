@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/certtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -245,6 +247,48 @@ func TestEmptiedFounderIsReplacedWithUnchangedSettings(t *testing.T) {
 	_, err = c.Member(2).Client().GetOne(ctx, "kept")
 	require.NoError(t, err)
 	require.Equal(t, identityOf(t, c, 0), identityOf(t, c, 2))
+
+	lost = c.Member(2).ID()
+	killAndEmpty(t, c, 2)
+	_, err = c.Start(2)
+	require.ErrorIs(t, err, server.ErrStartedBefore, "the replacement is emptied too")
+	require.ErrorContains(t, err, fmt.Sprintf("member remove %x", lost))
+}
+
+func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+		c.Membership.WaitForAllFounders, c.Membership.LooseReconfigCheck = true, true
+	}))
+	putOn(t, c.Member(0), "kept")
+	killAndEmpty(t, c, 1, 2)
+	force(c, 0)
+	ctx, admin := testContext(t), dial(t, c.Endpoints()[0])
+	for _, i := range []int{1, 2} {
+		_, err := admin.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: c.Config(i).ListenPeerURLs})
+		require.NoError(t, err)
+		c.Restart(i)
+		_, err = c.Member(i).Client().GetOne(ctx, "kept")
+		require.NoError(t, err)
+	}
+}
+
+// No member contacts a removed one, so a single founder that is emptied after its removal founds a second cluster.
+func TestRemovedSingleFounderStopsWhenItIsAddedAgain(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
+	added := c.Add(false)
+	ctx, admin := testContext(t), dial(t, c.Endpoints()[added])
+	require.NoError(t, c.Member(0).Client().MoveLeader(ctx, c.Member(added).ID()))
+	_, err := admin.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: c.Member(0).ID()})
+	require.NoError(t, err)
+	c.Stop(added) // it may still be connecting to the founder
+	killAndEmpty(t, c, 0)
+	c.Restart(0)
+	c.Restart(added)
+	_, err = dial(t, c.Endpoints()[added]).MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: c.Config(0).ListenPeerURLs, IsLearner: true})
+	require.NoError(t, err)
+	requireRefusedForGood(t, c, 0)
 }
 
 func TestFoundersWait(t *testing.T) {
@@ -294,6 +338,27 @@ func TestForceIsRefusedBesideAQuorum(t *testing.T) {
 	c.Config(0).Membership.ForceNewCluster = true
 	start(t, c, 0)
 	require.NoFileExists(t, filepath.Join(c.Config(0).DataDir, "member", "identity"), "an empty member has nothing to force")
+}
+
+func TestForceIsRefusedBesideUntrustedMembers(t *testing.T) {
+	t.Parallel()
+	a, other := certtest.New(t), certtest.New(t)
+	own := a.Issue("member")
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.PeerTLS = mutual(a, own) }))
+	c.Stop(0)
+	c.Config(0).Membership.ForceNewCluster = true
+	for name, settings := range map[string]server.TLS{
+		"they reject it":  mutual(a, other.Issue("stranger")),
+		"it rejects them": mutual(other, own),
+	} {
+		c.Config(0).PeerTLS = settings
+		_, err := c.Start(0)
+		require.ErrorIs(t, err, server.ErrClusterAlive, name)
+		require.ErrorContains(t, err, "check the peer certificates", name)
+	}
+	c.Kill(1)
+	c.Kill(2)
+	c.Restart(0)
 }
 
 func TestReplacedMembersRecordTheirRemoval(t *testing.T) {

@@ -22,9 +22,6 @@ import (
 // ErrNotAdded means that the running cluster does not expect this member.
 var ErrNotAdded = errors.New("the cluster has no such member")
 
-// errAdded means that a running cluster expects a new member at a founder's peer URLs, so it joins instead.
-var errAdded = errors.New("the member was added to a running cluster")
-
 const (
 	// joinTimeout limits how long a joining member waits for a response.
 	joinTimeout  = 10 * time.Second
@@ -81,13 +78,9 @@ func (b *BootstrapConfig) Bootstrap(ctx context.Context) (seed datadir.Seed, err
 		}
 	}
 	if mayHaveRun {
-		err = b.checkNew(ctx, seed)
+		return b.checkNew(ctx, seed)
 	}
-	if errors.Is(err, errAdded) {
-		b.Logger.Info("joining the running cluster, which has added a member at this one's peer URLs")
-		return b.join(ctx, hosts)
-	}
-	return seed, err
+	return seed, nil
 }
 
 // otherURLs are the peer URLs of all members of the initial cluster but name.
@@ -102,11 +95,12 @@ func otherURLs(cluster map[string][]string, name string) (urls []string) {
 }
 
 // checkNew keeps a member whose directory was lost from bootstrapping again: it would forget its votes and the
-// entries that it has acknowledged.
-func (b *BootstrapConfig) checkNew(ctx context.Context, seed datadir.Seed) error {
+// entries that it has acknowledged. It returns the founder's seed, or that of a new member if a running cluster expects
+// one at its peer URLs. initial-cluster then need not list the current members: founders often share their settings.
+func (b *BootstrapConfig) checkNew(ctx context.Context, seed datadir.Seed) (datadir.Seed, error) {
 	cluster, err := Parse(b.InitialCluster)
 	if err != nil || len(cluster) < 2 {
-		return nil
+		return seed, nil
 	}
 	timeout := checkNewTimeout
 	if b.PeersBound { // the others' may be bound already and not served yet
@@ -116,7 +110,7 @@ func (b *BootstrapConfig) checkNew(ctx context.Context, seed datadir.Seed) error
 	defer cancel()
 	v, err := Ask(ctx, otherURLs(cluster, b.Name), b.Secure)
 	if err != nil {
-		return nil // no peer is up yet; checkFirstStart asks again
+		return seed, nil // no peer is up yet; checkFirstStart asks again
 	}
 	id := seed.Identity
 	self := identity.Self{
@@ -124,17 +118,16 @@ func (b *BootstrapConfig) checkNew(ctx context.Context, seed datadir.Seed) error
 		PeerURLs: cluster[b.Name], FirstStart: true,
 	}
 	if verdict, reason := identity.Judge(self, v); verdict == identity.Lost {
-		return reason
+		return seed, reason
 	}
-	if !v.Blank() && slices.ContainsFunc(v.Members, func(m state.Member) bool {
-		return m.ID != id.MemberID && m.Name == "" && !identity.HasRun(m) && endpoint.Same(m.PeerURLs, self.PeerURLs)
-	}) {
-		return errAdded
+	if m := v.At(self.PeerURLs); !v.Blank() && m.ID != 0 && m.ID != id.MemberID && m.Name == "" && !identity.HasRun(m) {
+		b.Logger.Info("joining the running cluster, which has added a member at this one's peer URLs")
+		return joining(v, m), nil
 	}
 	if v.ClusterID != id.ClusterID || slices.ContainsFunc(v.Members, func(m state.Member) bool { return m.ID == id.MemberID }) {
-		return nil
+		return seed, nil
 	}
-	return fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=%s`",
+	return seed, fmt.Errorf("%w: member %s is not, or no longer, one of cluster %s; add it with `latchkey member add %s --peer-urls=%s`",
 		ErrNotAdded, hex(id.MemberID), hex(v.ClusterID), b.Name, strings.Join(self.PeerURLs, ","))
 }
 
@@ -168,10 +161,15 @@ func (b *BootstrapConfig) join(ctx context.Context, p *hostMatcher) (seed datadi
 	if err != nil {
 		return seed, fmt.Errorf("initial-cluster does not agree with cluster %s: %w", hex(v.ClusterID), err)
 	}
+	return joining(v, me), identity.CheckNeverRan(me)
+}
+
+// joining returns the seed of member me of the cluster that v describes.
+func joining(v identity.View, me state.Member) datadir.Seed {
 	return datadir.Seed{
 		Joining: true, Members: v.Members, Identity: wal.Identity{ClusterID: v.ClusterID, MemberID: me.ID},
 		Record: identity.Record{ID: v.ID, Former: v.Former},
-	}, identity.CheckNeverRan(me)
+	}
 }
 
 // match compares the cluster's members with initial-cluster, and returns the one that has this member's URLs.

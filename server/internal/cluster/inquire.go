@@ -72,6 +72,9 @@ func poll(ctx context.Context, urls []string, secure peer.Secure, decisive func(
 		if errors.Is(err, peer.ErrNotReady) {
 			p.Loading++
 		}
+		if errors.Is(err, peer.ErrUntrusted) {
+			p.Untrusted = append(p.Untrusted, err)
+		}
 		if err != nil {
 			continue
 		}

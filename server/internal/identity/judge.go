@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -47,7 +46,7 @@ func Judge(self Self, other View) (Verdict, error) {
 	case self.ID != 0 && other.ID != 0 && self.ID != other.ID:
 		return judgeOtherIdentity(self, other)
 	case removed:
-		return Removed, fmt.Errorf("member %x says that it was removed", other.MemberID)
+		return judgeRemoved(self, other)
 	case (self.Blank() || self.Pending) && other.hasSeen(self.MemberID) && (self.FirstStart || other.ID != 0):
 		return Lost, CheckNeverRan(other.Member(self.MemberID))
 	case predates(self.View, other) || predates(other, self.View):
@@ -70,13 +69,19 @@ func predates(old, founded View) bool {
 		founded.ID != 0 && !founded.hasSeen(old.MemberID) && !slices.Contains(founded.Removed, old.MemberID)
 }
 
+// judgeRemoved recognizes an emptied replacement of a founder: its flags yield the id of that founder, which was removed.
+func judgeRemoved(self Self, other View) (Verdict, error) {
+	if m := other.At(self.PeerURLs); self.Blank() && HasRun(m) {
+		return Lost, CheckNeverRan(m)
+	}
+	return Removed, fmt.Errorf("member %x says that it was removed", other.MemberID)
+}
+
 // judgeOtherClusterID recognizes an emptied member of a restored cluster, whose ids the flags do not yield, by its peer
 // URLs. Restored members may start while the cluster that they replace still runs.
 func judgeOtherClusterID(self Self, other View) (Verdict, error) {
-	for _, m := range other.Members {
-		if self.Blank() && !self.HasKeys && HasRun(m) && endpoint.Same(m.PeerURLs, self.PeerURLs) {
-			return Lost, fmt.Errorf("%w; to replace cluster %x by a new one, stop all of its members first", CheckNeverRan(m), other.ClusterID)
-		}
+	if m := other.At(self.PeerURLs); self.Blank() && !self.HasKeys && HasRun(m) {
+		return Lost, fmt.Errorf("%w; to replace cluster %x by a new one, stop all of its members first", CheckNeverRan(m), other.ClusterID)
 	}
 	return Foreign, fmt.Errorf("member %x belongs to cluster id %x, and this member to %x: they were started with different "+
 		"initial-cluster or initial-cluster-token settings, or from different snapshots; stop the one that is not wanted",
@@ -85,14 +90,16 @@ func judgeOtherClusterID(self Self, other View) (Verdict, error) {
 
 // judgeOtherIdentity finds out which of two clusters with one cluster id was founded by emptied members: the one that has
 // never seen the other's member run, while its own member has run there. That cannot hold for both. A forced cluster is
-// the operator's choice, and continues.
+// the operator's choice, and continues. Removal counts as having run only for a single founder: in a larger cluster, the
+// emptied members may have removed the survivor.
 func judgeOtherIdentity(self Self, other View) (Verdict, error) {
-	ranThere := other.hasSeen(self.MemberID) || slices.Contains(other.Former.Members, self.MemberID)
+	ranThere := other.hasSeen(self.MemberID) || slices.Contains(other.Former.Members, self.MemberID) ||
+		len(self.Members) == 1 && len(self.Removed) == 0 && slices.Contains(other.Removed, self.MemberID)
 	ranHere := self.hasSeen(other.MemberID) || slices.Contains(self.Removed, other.MemberID)
 	if !ranThere || ranHere || len(self.Former.IDs) > 0 {
 		return Foreign, foreign(self, other)
 	}
-	return Lost, fmt.Errorf("it was started empty and has founded cluster %s, but member %x has the data of cluster %s, to which it "+
+	return Lost, fmt.Errorf("it was started empty or restored, and has founded cluster %s, but member %x has the data of cluster %s, to which it "+
 		"belonged before. To keep the old data, %s; if the old cluster has no quorum, start its survivor with force-new-cluster first. "+
 		"To keep the new data, stop the old cluster's members and delete member/DATA-LOST in this data-dir",
 		self.ID, other.MemberID, other.ID, replacement(self.Member(self.MemberID)))
@@ -110,7 +117,7 @@ func foreign(self Self, other View) error {
 // replacement says how to replace a member that has lost data.
 func replacement(m state.Member) string {
 	return fmt.Sprintf("remove it with `latchkey member remove %x`, add it again with `latchkey member add %s --peer-urls=%s`, "+
-		"and start it with an empty data-dir and initial-cluster-state existing", m.ID, m.Name, strings.Join(m.PeerURLs, ","))
+		"and start it with an empty data-dir and the settings that `member add` prints", m.ID, m.Name, strings.Join(m.PeerURLs, ","))
 }
 
 // CheckNeverRan refuses an empty directory for a member that has run.

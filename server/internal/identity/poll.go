@@ -13,6 +13,8 @@ type Poll struct {
 	Views []View
 	// Loading counts the peers that accepted the connection and gave no view, as a member does while it loads its data.
 	Loading int
+	// Untrusted has an error for each peer that runs, and with which the TLS handshake has failed over a certificate.
+	Untrusted []error
 }
 
 // Add adds a view, unless its member has responded before.
@@ -47,14 +49,14 @@ func MayStart(self Self, p Poll, needAll bool) bool {
 func NothingToForce(self Self) bool { return !self.hasSeen(self.MemberID) && !self.HasKeys }
 
 // MayForce returns an error that wraps ErrClusterAlive if the member's cluster, or one that has replaced it, has a leader,
-// or would have a quorum with this member.
+// or would have a quorum with this member. An untrusted peer counts as a voter of that cluster.
 func MayForce(self Self, p Poll) error {
 	self.Checked = true // a member that has lost data may still be the last copy
 	voters := slices.DeleteFunc(slices.Clone(self.Members), func(m state.Member) bool { return m.Learner })
 	isVoter := func(id uint64) bool {
 		return slices.ContainsFunc(voters, func(m state.Member) bool { return m.ID == id })
 	}
-	responding := 0
+	responding := len(p.Untrusted)
 	for _, v := range p.Views {
 		verdict, _ := Judge(self, v)
 		switch {
@@ -69,9 +71,13 @@ func MayForce(self Self, p Poll) error {
 	if responding > 0 && isVoter(self.MemberID) {
 		responding++
 	}
-	if responding >= quorum(len(voters)) {
-		return fmt.Errorf("%w: with this one, %d of its %d voting members run; remove force-new-cluster from this member's settings, "+
-			"or stop all other members first", ErrClusterAlive, responding, len(voters))
+	if responding < quorum(len(voters)) {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("%w: with this one, %d of its %d voting members run; remove force-new-cluster from this member's settings, "+
+		"or stop all other members first", ErrClusterAlive, min(responding, len(voters)), len(voters))
+	if len(p.Untrusted) > 0 {
+		return fmt.Errorf("%w; check the peer certificates: %w", err, p.Untrusted[0])
+	}
+	return err
 }

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -58,6 +59,14 @@ func (v View) Member(id uint64) state.Member {
 		return v.Members[i]
 	}
 	return state.Member{ID: id}
+}
+
+// At returns the member with these peer URLs, or the zero Member.
+func (v View) At(peerURLs []string) state.Member {
+	if i := slices.IndexFunc(v.Members, func(m state.Member) bool { return endpoint.Same(m.PeerURLs, peerURLs) }); i >= 0 {
+		return v.Members[i]
+	}
+	return state.Member{}
 }
 
 // hasSeen reports whether the member with this id has run in v's history.

@@ -2,8 +2,10 @@ package peer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 )
@@ -16,7 +18,9 @@ var (
 	ErrExpelled = errors.New("this member was removed from the cluster")
 	// ErrNotReady means that a member accepted an inquiry's connection and gave no description, as it does while it loads.
 	ErrNotReady = errors.New("the member does not respond yet")
-	errAnswered = errors.New("an inquiry was answered")
+	// ErrUntrusted means that one side of an inquiry has rejected the other's certificate.
+	ErrUntrusted = errors.New("a certificate was rejected")
+	errAnswered  = errors.New("an inquiry was answered")
 )
 
 // Description is what a member says about itself in an inquiry.
@@ -92,8 +96,19 @@ func Inquire(ctx context.Context, peerURL string, secure Secure, own Description
 	if errors.Is(err, errRefused) {
 		return d, fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
+	if rejectsCertificate(err) {
+		return d, fmt.Errorf("%w: %w", ErrUntrusted, err)
+	}
 	if err == nil {
 		_ = c.Close() // the response is complete
 	}
 	return d, err
+}
+
+// rejectsCertificate reports whether err is a failed verification, or an alert from the other side's TLS. crypto/tls
+// marks the latter only by its Op, and in TLS 1.3 it arrives after the handshake.
+func rejectsCertificate(err error) bool {
+	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+	op, isOp := errors.AsType[*net.OpError](err)
+	return unverified || isOp && op.Op == "remote error"
 }
