@@ -78,7 +78,7 @@ func (a *App) Explain(err error) error {
 	case errors.Is(err, client.ErrNoSpace):
 		return fmt.Errorf("%w: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list", err)
 	case errors.Is(err, client.ErrNoLeader):
-		return fmt.Errorf("%w: is a majority of the members running? (latchkey status --cluster)", err)
+		return fmt.Errorf("%w: is a majority of the members running? (latchkey status, with all of them in --endpoints)", err)
 	case errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "unhealthy cluster"):
 		return fmt.Errorf("%w: the change could cost the quorum; members count as healthy 5 s after they connect (latchkey health --cluster)", err)
 	case errors.Is(err, client.ErrUnavailable) && isHeld(err):
