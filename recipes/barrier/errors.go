@@ -45,7 +45,7 @@ type BrokenError struct {
 	Name       string
 	Generation uint64
 	// Reason is "a member was lost", "the barrier was reset", "its state was deleted", or the text of the action's
-	// error.
+	// error. A broken barrier resets itself, so a process that looks only afterwards gets "the barrier was reset".
 	Reason string
 	// Action reports that the action failed. The error then also matches ErrAction.
 	Action bool

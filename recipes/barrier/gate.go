@@ -18,20 +18,16 @@ type Gate struct {
 	client  *client.Client
 	name    string
 	session *client.Session
-	err     error // what is wrong with the arguments; each call returns it
+	err     error // what is wrong with the name; each call returns it
 }
 
 // NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
 // the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
 //
-// A gate has no members, so [WithMember] and [WithOnLoss] have no effect. [WithAction] gives [ErrOption].
+// A gate has no members, so [WithMember], [WithOnLoss] and [WithAction] have no effect.
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
-	g := &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
-	if o.action != nil {
-		g.err = errNoAction(name)
-	}
-	return g
+	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
 }
 
 // Name returns the gate's name, which is its key.

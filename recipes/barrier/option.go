@@ -46,7 +46,7 @@ func WithOnLoss(p LossPolicy) Option { return func(o *options) { o.onLoss = p } 
 
 // WithAction makes one member of a cyclic barrier run a after all have arrived and before any continues. All members
 // must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
-// Other kinds of barrier refuse the option with [ErrOption].
+// A double barrier refuses the option with [ErrOption]; a phaser and a gate ignore it.
 //
 // The action runs once per generation, unless its process dies or loses its session. Another member then runs it again.
 // The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
@@ -89,17 +89,13 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 	if t.OnLoss > Shrink {
 		b.err = fmt.Errorf("barrier %q: %w: %d; use Break, Wait or Shrink", name, ErrPolicy, t.OnLoss)
 	}
-	if t.Recipe != cyclic && t.Action {
-		b.err = errNoAction(name)
+	if t.Recipe == double && t.Action {
+		b.err = fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
 	}
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		b.err = err
 	}
 	return b
-}
-
-func errNoAction(name string) error {
-	return fmt.Errorf("barrier %q: %w: WithAction; only a cyclic barrier runs an action", name, ErrOption)
 }
 
 // Name returns the barrier's name.

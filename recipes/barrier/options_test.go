@@ -47,9 +47,10 @@ type meeting struct {
 	ctx     context.Context
 	fail    context.CancelCauseFunc // the first violation ends the case
 	callers int
-	parties int  // of the double barrier
-	loss    bool // one member is lost
-	hasty   bool // every other caller waits with short deadlines, and repeats the call
+	parties int   // of the double barrier
+	loss    bool  // one member is lost
+	hasty   bool  // every other caller waits with short deadlines, and repeats the call
+	runs    int32 // how often the action must run in a round
 	clients []*client.Client
 
 	arrived, actions [rounds]atomic.Int32
@@ -328,11 +329,14 @@ func (m *meeting) meetInRounds(caller int, policy barrier.LossPolicy, lost func(
 			return
 		}
 		m.check(int(m.arrived[round].Load()) == members, "a member has passed before all had arrived")
-		m.check(m.action == 0 || m.actions[round].Load() == 1, "the action has run %d times", m.actions[round].Load())
+		m.check(m.actions[round].Load() == m.runs, "the action has run %d times", m.actions[round].Load())
 	}
 }
 
 func (m *meeting) cyclic() {
+	if m.action > 0 {
+		m.runs = 1
+	}
 	policy := m.policy(barrier.Break)
 	if m.refuses(false, policy > barrier.Shrink, func(ctx context.Context) error {
 		_, err := barrier.NewCyclic(m.clients[0], "b", m.callers, m.options()...).Join(ctx)
@@ -366,7 +370,7 @@ func (m *meeting) cyclic() {
 
 func (m *meeting) phaser() {
 	policy := m.policy(barrier.Shrink)
-	if m.refuses(m.action > 0, policy == barrier.Wait || policy > barrier.Shrink, func(ctx context.Context) error {
+	if m.refuses(false, policy == barrier.Wait || policy > barrier.Shrink, func(ctx context.Context) error {
 		_, err := barrier.NewPhaser(m.clients[0], "b", m.options()...).Register(ctx)
 		return err
 	}) {
@@ -403,9 +407,6 @@ func (m *meeting) phaser() {
 
 // gate has every caller close the gate, and wait at it until the last one opens it.
 func (m *meeting) gate() {
-	if m.refuses(m.action > 0, false, barrier.NewGate(m.clients[0], "b", m.options()...).Hold) {
-		return
-	}
 	m.each(m.callers, func(_ int, c *client.Client, opts []barrier.Option) {
 		g := barrier.NewGate(c, "b", opts...)
 		m.expect(g.Hold(m.ctx), nil)

@@ -20,9 +20,11 @@ type Phaser struct{ base }
 // [ErrName].
 //
 // By default the phaser continues without a lost member ([Shrink]); with [Break] it breaks. [Wait] makes every call
-// return [ErrPolicy], and [WithAction] [ErrOption].
+// return [ErrPolicy]. [WithAction] has no effect.
 func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
-	return &Phaser{newBase(c, name, terms{Recipe: phaser}, newOptions(options{onLoss: Shrink}, opts))}
+	o := newOptions(options{onLoss: Shrink}, opts)
+	o.action = nil
+	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
 }
 
 // Register makes the caller a member, starting with the current phase. ctx applies only to the wait. Errors are those
