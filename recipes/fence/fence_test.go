@@ -64,6 +64,14 @@ func TestGateForgetDuringAWrite(t *testing.T) {
 	}
 }
 
+func TestGateNewestDuringAWrite(t *testing.T) {
+	var g fence.Gate
+	require.NoError(t, g.Do("a", 7, func() error {
+		require.Equal(t, fence.Token(7), g.Newest("a"))
+		return nil
+	}))
+}
+
 func TestGateReturnsTheWritesError(t *testing.T) {
 	var g fence.Gate
 	failed := errors.New("disk is full")

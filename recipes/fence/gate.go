@@ -11,10 +11,10 @@ type Gate struct {
 
 // resource is one resource's high-water mark.
 type resource struct {
-	mu     sync.Mutex // held while a write is under way; protects newest
-	newest Token
-	users  int  // protected by the gate's mu; callers that have a pointer to this
-	forget bool // protected by the gate's mu; Forget was called, and no token was recorded since
+	mu     sync.Mutex // held while a write is under way
+	newest Token      // changed with both this mu and the gate's, so either allows a read
+	users  int        // protected by the gate's mu; callers that have a pointer to this
+	forget bool       // protected by the gate's mu; Forget was called, and no token was recorded since
 }
 
 // Admit records the token for the resource, or returns a [*StaleError] if a newer one has been seen. The write that
@@ -26,6 +26,8 @@ func (g *Gate) Admit(name string, t Token) error {
 // Do admits the token and calls write, during which no other call for the resource is admitted. An older holder's write
 // therefore cannot finish after a newer holder has been admitted. For a stale token Do returns a [*StaleError] without
 // calling write. Otherwise it returns write's error, and the token counts as seen even if write fails.
+//
+// write must not call Admit, Do or Raise for the same resource: they would wait for it.
 func (g *Gate) Do(name string, t Token, write func() error) error {
 	r := g.enter(name)
 	defer g.leave(name, r)
@@ -50,19 +52,19 @@ func (g *Gate) Raise(name string, t Token) {
 
 // record raises the resource's newest token, and cancels a Forget that has not taken effect. The caller holds r.mu.
 func (g *Gate) record(r *resource, t Token) {
-	r.newest = max(r.newest, t)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r.forget = false
+	r.newest, r.forget = max(r.newest, t), false
 }
 
-// Newest returns the newest token that the resource has seen, or zero.
+// Newest returns the newest token that the resource has seen, or zero. It does not wait, and may be called from a write.
 func (g *Gate) Newest(name string) Token {
-	r := g.enter(name)
-	defer g.leave(name, r)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.newest
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if r := g.resources[name]; r != nil {
+		return r.newest
+	}
+	return 0
 }
 
 // Forget drops the entry of a resource that no longer exists. If the name is used again, any token is admitted.
@@ -101,7 +103,6 @@ func (g *Gate) leave(name string, r *resource) {
 	if r.users > 0 {
 		return
 	}
-	// Nobody else can hold r.mu now, nor come by: the lock is not needed.
 	if r.forget || r.newest == 0 {
 		delete(g.resources, name)
 	}
