@@ -76,12 +76,17 @@ type HeldError struct {
 	Holder Contender
 	// Delayed reports that the lock has no holder, but the delay set by [WithDelay] has not ended.
 	Delayed bool
+	// Paused reports that a semaphore's limit is zero. It may have no holder.
+	Paused bool
 }
 
 // Error returns the holder.
 func (e *HeldError) Error() string {
 	if e.Delayed {
 		return fmt.Sprintf("lock %q is unavailable until its lock delay ends; the last holder did not release it", e.Name)
+	}
+	if e.Paused {
+		return fmt.Sprintf("semaphore %q is paused: its limit is 0", e.Name)
 	}
 	if e.Holder.Key == "" {
 		return fmt.Sprintf("lock %q is held in this process", e.Name)

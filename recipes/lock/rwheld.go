@@ -71,7 +71,8 @@ func (w *WriteHeld) Txn() *client.GuardedTxn {
 func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn(), w.Key()) }
 
 // Downgrade turns the write lock into a read lock and returns the reader's handle. The key, queue position and token
-// stay the same, so no other writer gets in between.
+// stay the same, so no other writer gets in between. Unlike another reader's, the handle's context keeps the token, which
+// is smaller than that of every later writer.
 //
 // The writer's context ends first, with [ErrDowngraded], and its transactions fail from then on. Releasing either
 // handle releases the lock.

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
@@ -160,7 +159,9 @@ func (q *rwQueue) seize(ctx context.Context) error {
 		case b != nil && q.again:
 			return ErrWouldDeadlock
 		case b != nil:
-			return &HeldError{Name: q.lock.Name(), Holder: Contender{Key: b.key, Token: fence.Token(b.created), Mode: b.mode}}
+			holder := contenderOf(*b.stored)
+			holder.Mode = b.mode
+			return &HeldError{Name: q.lock.Name(), Holder: holder}
 		default:
 			for i, part := range parts {
 				free[i] = client.ModRevision(part, client.Prefix()).Less(v.Revision + 1)
@@ -203,7 +204,7 @@ func (l *RWLock) placeOf(kv client.KV) (place, bool, error) {
 	case kv.Lease == 0:
 		return place{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: contender.Unknown}
 	}
-	p := place{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision}
+	p := place{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision, stored: &kv}
 	if part == "read" {
 		p.mode = ModeRead
 	}

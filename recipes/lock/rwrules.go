@@ -33,6 +33,7 @@ type place struct {
 	mode    Mode
 	created client.Revision // the place in the queue
 	changed client.Revision // when it got its mode
+	stored  *client.KV      // for a HeldError
 }
 
 // blocker returns the newest contender that one of mode m has to wait for, given

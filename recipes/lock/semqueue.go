@@ -217,6 +217,7 @@ func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
 		_ = json.Unmarshal(kv.Value, &r) // without a number, it is one permit
 		return ticket{
 			key: kv.Key, weight: max(r.Permits, 1), waits: r.Waits, tries: r.Tries, limit: r.Limit, created: kv.CreateRevision,
+			stored: &kv,
 		}, true, nil
 	}
 	return ticket{}, false, &ConflictError{Name: s.Name(), Key: kv.Key, Recipe: recipe}

@@ -14,6 +14,7 @@ type ticket struct {
 	tries   bool            // it is a provisional key of a try, which is about to get its permits or leave
 	limit   int64           // that it came with; zero if it takes the stored one, or does not tell
 	created client.Revision // the place in the queue
+	stored  *client.KV      // for a HeldError
 }
 
 // semLimit is the limit at one revision.

@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -46,7 +45,7 @@ func (q *semQueue) seize(ctx context.Context) error {
 		case err != nil:
 			return err
 		case taken(all, q.want, limit.permits):
-			return q.held(all)
+			return q.held(all, limit)
 		case !fits(all, q.want, limit.permits):
 			return q.race(ctx)
 		}
@@ -64,10 +63,11 @@ func (q *semQueue) noRoom(limit semLimit) func([]ticket) bool {
 }
 
 // held returns the refusal, given the contenders that caused it, oldest first.
-func (q *semQueue) held(all []ticket) error {
-	held := &HeldError{Name: q.sem.Name()}
+func (q *semQueue) held(all []ticket, limit semLimit) error {
+	held := &HeldError{Name: q.sem.Name(), Paused: limit.permits == 0}
 	if len(all) > 0 {
-		held.Holder = Contender{Key: all[0].key, Token: fence.Token(all[0].created), Permits: all[0].weight}
+		held.Holder = contenderOf(*all[0].stored)
+		held.Holder.Permits = all[0].weight
 	}
 	return held
 }
@@ -132,7 +132,7 @@ func (r *semRace) Blocker(ctx context.Context, v contender.View) (*contender.Wai
 	next := lastTry(counted, q.want, limit.permits).key
 	// A key that stays provisional belongs to a process that is paused or dead, and counts as a holder's.
 	if taken(counted, q.want, limit.permits) || next == r.awaited && r.decided == 0 || r.wereTaken(ctx, v, limit) {
-		r.refusal = q.held(counted)
+		r.refusal = q.held(counted, limit)
 		return nil, nil
 	}
 	r.awaited, r.decided = next, 0

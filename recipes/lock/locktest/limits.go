@@ -96,6 +96,7 @@ func testLimitPauses(t *testing.T, h *harness) {
 	w := h.want(h.sem(2), 2, 1)
 	_, err := s.TryAcquire(h.Ctx, 1)
 	require.ErrorIs(t, err, lock.ErrHeld)
+	require.ErrorContains(t, err, "is paused")
 	require.True(t, p.Valid())
 	gone(h, p)
 	h.permitsOut(0)

@@ -264,6 +264,7 @@ func testRWTry(t *testing.T, h *harness) {
 		var who *lock.HeldError
 		require.ErrorAs(t, err, &who)
 		require.Equal(t, key, who.Holder.Key)
+		require.Equal(t, lock.ProcessID(), who.Holder.OwnerID)
 	}
 	r, err := mine.TryRLock(h.Ctx)
 	require.NoError(t, err)

@@ -182,6 +182,7 @@ func testSemaphoreTry(t *testing.T, h *harness) {
 	require.ErrorAs(t, err, &who)
 	require.Equal(t, a.Key(), who.Holder.Key)
 	require.Equal(t, int64(2), who.Holder.Permits)
+	require.ErrorContains(t, err, `held by "me"`)
 	h.AwaitKeys("job/", 1)
 	b, err := other.TryAcquire(h.Ctx, 1)
 	require.NoError(t, err)
