@@ -17,7 +17,8 @@ var ErrTaken = errors.New("key belongs to another writer")
 // is written again if the session is replaced or the key is deleted. It is safe for concurrent use.
 //
 // It never overwrites another writer's key, and waits until that key is gone. Another Persistent of the same client or
-// session is another writer too.
+// session is another writer too. Any other key with its session's lease, such as that of a lock or a registration of the
+// same client, counts as its own and is overwritten.
 type Persistent[T any] struct {
 	name    string
 	codec   client.Codec[T]
