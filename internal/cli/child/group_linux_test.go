@@ -311,6 +311,10 @@ func TestTerminal(t *testing.T) {
 	const asks = `$run sh -c '` + ask + `; ` + answer + `'`
 	const twice = `$run sh -c '` + ask + `; ` + answer + `; read x; ` + answer + `'`
 	const sleeps = `$run sh -c 'echo sle""eping >&2; exec sleep 60'`
+	const traps = `$run sh -c 'trap "exit 1" INT; echo sle""eping >&2; ` + idle + `'`
+	inScript := func(command string) string {
+		return `s="` + strings.NewReplacer(`$`, `\$`, `"`, `\"`).Replace(command) + `; exit 7"; sh -c "$s"` + "\n"
+	}
 	fifo := clitest.FIFO(t)
 	for name, dialogue := range map[string][]string{ // what is typed, what is expected, and so on
 		"reads":                   {asks + "\n", "asking", "a\n", "got a"},
@@ -324,7 +328,12 @@ func TestTerminal(t *testing.T) {
 		"returns it to a script":    {`sh -c '$run true; $run /no/such; $run /etc; ` + ask + `; ` + answer + "'\n", "asking", "a\n", "got a"},
 		"Ctrl-C":                    {sleeps + "\n", "sleeping", "\x03", "ready>", "echo code $?\n", "code 130"},
 		"Ctrl-C in a pipeline":      {sleeps + " | cat\n", "sleeping", "\x03", "ready>"},
-		"Ctrl-C ends a script":      {`s="` + strings.NewReplacer(`$`, `\$`, `"`, `\"`).Replace(sleeps) + `; exit 7"; sh -c "$s"` + "\n", "sleeping", "\x03", "ready>", "echo code $?\n", "code 130"},
+		"Ctrl-C ends a script":      {inScript(sleeps), "sleeping", "\x03", "ready>", "echo code $?\n", "code 130"},
+		"even if it is caught":      {inScript(traps), "sleeping", "\x03", "ready>", "echo code $?\n", "code 130"},
+		"or comes after a read":     {inScript(twice), "asking", "a\n", "got a", "\x03", "ready>", "echo code $?\n", "code 130"},
+		"is nested in a script":     {inScript("$run " + asks), "asking", "a\n", "got a"},
+		"is nested in a pipeline":   {"$run " + asks + " | cat\n", "asking", "a\n", "got a"},
+		"is behind timeout":         {inScript(strings.Replace(asks, "sh", "timeout --foreground 600 sh", 1)), "asking", "a\n", "got a"},
 		"Ctrl-Z":                    {twice + "\n", "asking", "a\n", "got a", "\x1a", "Stopped", "fg\nb\n", "got b"},
 		"Ctrl-Z without a shell":    {"exec " + twice + "\n", "asking", "a\n", "got a", "\x1a", "^Z", "b\n", "got b"},
 		"reads from the background": {"set -b; " + asks + " &\n", "Stopped", "fg\na\n", "got a"},

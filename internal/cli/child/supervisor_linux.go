@@ -7,11 +7,15 @@ import (
 	"os/signal"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
+
+// offerEvery is how often the terminal is offered to a command that cannot ask for it.
+const offerEvery = 200 * time.Millisecond
 
 // Supervisor does for commands' process groups what a shell does for its jobs, and keeps one watchdog for all of them.
 // The zero value is ready to use, and it is safe for concurrent use.
@@ -77,13 +81,17 @@ func (s *Supervisor) remove(p *process) {
 
 func (s *Supervisor) handleSignals() (stop func()) {
 	suspend, changed := make(chan os.Signal, 1), make(chan os.Signal, 1)
-	if !ignored(unix.SIGTSTP) {
+	if !ignores(self, unix.SIGTSTP) {
 		signal.Notify(suspend, unix.SIGTSTP)
 	}
 	signal.Notify(changed, unix.SIGCHLD)
 	quit := make(chan struct{})
 	var handler sync.WaitGroup
 	terminal := s.terminal
+	var offer <-chan time.Time
+	if terminal >= 0 {
+		offer = time.Tick(offerEvery)
+	}
 	handler.Go(func() {
 		for {
 			select {
@@ -91,6 +99,8 @@ func (s *Supervisor) handleSignals() (stop func()) {
 				s.suspend()
 			case <-changed:
 				s.handleStops()
+			case <-offer:
+				s.offerTerminal()
 			case <-quit:
 				return
 			}
@@ -112,14 +122,31 @@ func (s *Supervisor) handleStops() {
 	for _, p := range s.groups {
 		by := p.stoppedBy()
 		needsTerminal := by == unix.SIGTTIN || by == unix.SIGTTOU
+		firstUse := needsTerminal && !p.interactive
 		p.interactive = p.interactive || needsTerminal
 		switch {
 		case by == 0:
 		case needsTerminal && s.terminal.belongsTo(unix.Getpgrp()):
 			s.resume(p)
+		case firstUse:
+			stopOurGroup(by) // our parent may be another supervisor, which has the terminal and waits for this signal
+			s.resume(p)
 		case needsTerminal, s.terminal.belongsTo(p.id):
 			// The shell waits for our group, which would have got the same signal without a group for the command.
 			_ = unix.Kill(0, unix.SIGTSTP) // cannot fail: this process is in the group
+		}
+	}
+}
+
+// offerTerminal gives the terminal to a command whose first process ignores SIGTTIN, as timeout(1) does, because
+// handleStops would not notice that the others wait for it. A pipeline keeps the terminal.
+func (s *Supervisor) offerTerminal() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.groups {
+		if !p.detached && !p.interactive && s.terminal.isOurInput() && !writesToPipe() && ignores(strconv.Itoa(p.id), unix.SIGTTIN) {
+			p.interactive = true
+			s.resume(p)
 		}
 	}
 }

@@ -31,14 +31,21 @@ func (t terminal) belongsTo(group int) bool {
 }
 
 // isForCommand reports whether a command gets the terminal from its start. Otherwise it gets it when it first uses it,
-// because a later part of a pipeline, such as a pager, may need it more. That relies on SIGTTIN, which shells ignore
-// in a command substitution.
+// because others in our group need it too: a pager must read it, and a script must get Ctrl-C. That relies on SIGTTIN,
+// which shells ignore in a command substitution.
 func (t terminal) isForCommand() bool {
-	if ours := unix.Getpgrp(); !t.belongsTo(ours) || !terminal(unix.Stdin).belongsTo(ours) {
-		return false
-	}
+	return t.isOurInput() && (ignores(self, unix.SIGTTIN) || unix.Getpgrp() == os.Getpid() && !writesToPipe())
+}
+
+// isOurInput reports whether our group is in the foreground, and the terminal is our standard input.
+func (t terminal) isOurInput() bool {
+	ours := unix.Getpgrp()
+	return t.belongsTo(ours) && terminal(unix.Stdin).belongsTo(ours)
+}
+
+func writesToPipe() bool {
 	out, err := os.Stdout.Stat()
-	return err != nil || out.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 || ignored(unix.SIGTTIN)
+	return err == nil && out.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0
 }
 
 // takeFrom moves our group to the foreground if the given one is there, and reports whether it was.
@@ -53,6 +60,21 @@ func (t terminal) takeFrom(group int) bool {
 // giveTo moves a group to the foreground. That fails only if the terminal or the group is gone.
 func (t terminal) giveTo(group int) {
 	// Unless SIGTTOU is blocked, the request stops a caller that is in the background.
+	withSignalsBlocked(func() { _ = unix.IoctlSetPointerInt(int(t), unix.TIOCSPGRP, group) })
+}
+
+// stopOurGroup sends SIGTTIN or SIGTTOU to our group, and returns when this process is continued. It returns at once if
+// the group is orphaned, because the kernel then discards the signal.
+func stopOurGroup(s syscall.Signal) {
+	// The signal to this thread takes effect when it is unblocked, unless a SIGCONT has discarded it by then.
+	withSignalsBlocked(func() {
+		_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // cannot fail for the caller's own thread
+		_ = unix.Kill(0, s)                            // nor for its own group
+	})
+}
+
+// withSignalsBlocked calls f on a thread that blocks all signals.
+func withSignalsBlocked(f func()) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var all, before unix.Sigset_t
@@ -60,14 +82,17 @@ func (t terminal) giveTo(group int) {
 		all.Val[i] = ^all.Val[i]
 	}
 	if unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before) == nil {
-		_ = unix.IoctlSetPointerInt(int(t), unix.TIOCSPGRP, group)
+		f()
 		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil) // succeeds like the call above
 	}
 }
 
-// ignored reports whether this process ignores a signal. signal.Ignored does not know that for those of job control.
-func ignored(s syscall.Signal) bool {
-	status, _ := os.ReadFile("/proc/self/status") // without it, none is ignored
+// self is this process's name in /proc.
+const self = "self"
+
+// ignores reports whether a process ignores a signal. signal.Ignored does not know that for those of job control.
+func ignores(pid string, s syscall.Signal) bool {
+	status, _ := os.ReadFile("/proc/" + pid + "/status") // without it, none is ignored
 	_, rest, _ := strings.Cut(string(status), "\nSigIgn:\t")
 	mask, _, _ := strings.Cut(rest, "\n")
 	bits, _ := strconv.ParseUint(mask, 16, 64)
