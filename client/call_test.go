@@ -4,16 +4,22 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 )
 
 // TestKilledMemberCostsNoTime: the next call, whatever it is, goes to another member at once.
@@ -164,6 +170,27 @@ func TestHangingMember(t *testing.T) {
 		_, err := c.Put(ctx, "a", nil)
 		require.ErrorIs(t, err, ErrUncertain)
 		require.ErrorIs(t, err, ErrUnavailable)
+	})
+}
+
+// TestOwnChecksAreMarked: an interceptor that counts a program's calls must be able to leave out the client's own.
+func TestOwnChecksAreMarked(t *testing.T) {
+	var healthChecks atomic.Int64
+	marked := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		md, _ := metadata.FromOutgoingContext(ctx)
+		if method == healthpb.Health_Check_FullMethodName {
+			healthChecks.Add(1)
+			assert.NotEmpty(t, md.Get(latchkeyv1.Probe))
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	intercept := func(cfg *Config) { cfg.DialOptions = []grpc.DialOption{grpc.WithUnaryInterceptor(marked)} }
+	inBubble(t, 1, intercept, func(ctx context.Context, _ *fakeCluster, c *Client) {
+		seen, stop := follow(ctx, c, "a")
+		seen()
+		pass(time.Minute)
+		require.Error(t, stop())
+		require.Positive(t, healthChecks.Load())
 	})
 }
 

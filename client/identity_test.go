@@ -257,6 +257,14 @@ func TestAPinnedClientUsesNoOtherCluster(t *testing.T) {
 	}
 }
 
+func TestErrorStatesAnEndpointsReasonOnce(t *testing.T) {
+	withAddresses(t, newHistory("O", 1, "x", 100), func(t *testing.T, a *addresses) {
+		err := put(t.Context(), open(t, Config{Endpoints: []string{"a"}, Dialer: a.dial, ClusterID: "2"}))
+		require.ErrorIs(t, err, ErrUnavailable)
+		require.Equal(t, 1, strings.Count(err.Error(), "Config.ClusterID is 2"), err)
+	})
+}
+
 func TestOnlyAWholeNewListMovesWithoutAMajority(t *testing.T) {
 	own, next := newHistory("O", 1, "x", 100), newHistory("X", 2, "y", 1)
 	withAddresses(t, own, func(t *testing.T, a *addresses) {

@@ -91,7 +91,7 @@ func (ep *Endpoint) hangs(ctx context.Context) bool {
 }
 
 func (ep *Endpoint) checkHealth(ctx context.Context) error {
-	_, err := healthpb.NewHealthClient(ep.conn.Load()).Check(ctx, &healthpb.HealthCheckRequest{})
+	_, err := healthpb.NewHealthClient(ep.conn.Load()).Check(Probe(ctx), &healthpb.HealthCheckRequest{})
 	return err
 }
 
