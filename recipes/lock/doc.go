@@ -59,7 +59,8 @@
 //     background, and until then no other goroutine gets the lock with that session.
 //   - The store is full: holders, Release and Break are unaffected, and waiters keep their positions. New calls get
 //     [client.ErrNoSpace], and hold nothing, even if etcd has applied the write that it refused.
-//   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again.
+//   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again. The new cluster
+//     can grant the lock before a holder has noticed, unless it starts at least a TTL after the old one has stopped.
 //   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
 //     passes on when the lease expires.
 //   - The client (250,000) or its member has no watches left: a holder polls its key every second instead, and further
