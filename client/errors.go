@@ -131,7 +131,7 @@ func (e *Error) Error() string {
 	}
 	switch {
 	case e.Message == "":
-	case e.Kind != nil && strings.Contains(b.String(), ": "+e.Message+")"): // among a cause's reasons for each endpoint
+	case e.Endpoint != "" && strings.Contains(b.String(), e.Endpoint+": "+e.Message): // a cause lists each endpoint's reason
 	case e.Kind == nil && e.Code != codes.OK:
 		fmt.Fprintf(&b, ": %v: %s", e.Code, e.Message)
 	default: // which says what the code does
