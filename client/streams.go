@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/grpc"
@@ -110,7 +111,7 @@ func (m watchMember) Version(ctx context.Context) (string, error) {
 
 func (m watchMember) Refusal(err error) (transient bool, refusal error) {
 	e := judge(methodWatch, m.ep.Name(), true, err)
-	if what, _ := fateOf(e.Code, e.Message); what == refused && e.Kind != ErrOverloaded {
+	if what, _ := fateOf(e.Code, e.Message); what == refused && !errors.Is(e.Kind, ErrOverloaded) {
 		return IsTransient(e), e
 	}
 	return false, nil

@@ -20,11 +20,15 @@ type Release struct {
 //go:embed releases.txt
 var table string
 
-// Earlier are the releases whose programs, members and data must work with this one, oldest first. Current is this one.
-var Earlier, Current = parse(table)
+var (
+	releases = parse(table)
+	// Earlier are the releases whose programs, members and data must work with this one, oldest first.
+	Earlier = releases[:len(releases)-1]
+	// Current is this release.
+	Current = releases[len(releases)-1]
+)
 
-func parse(table string) (earlier []Release, current Release) {
-	var all []Release
+func parse(table string) (all []Release) {
 	for line := range strings.Lines(table) {
 		if strings.HasPrefix(line, "#") {
 			continue
@@ -35,7 +39,7 @@ func parse(table string) (earlier []Release, current Release) {
 		}
 		all = append(all, r)
 	}
-	return all[:len(all)-1], all[len(all)-1]
+	return all
 }
 
 // Version is the version of this build: its tag without the "v", or else Current's, with the commit if the go command

@@ -180,11 +180,10 @@ func saveSnapshot(ctx context.Context, cfg client.Config, path string) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
 	file, err := os.Create(path)
 	if err != nil {
-		return err
+		return errors.Join(err, c.Close())
 	}
 	_, err = c.Snapshot(ctx, file)
-	return errors.Join(err, file.Close())
+	return errors.Join(err, file.Close(), c.Close())
 }

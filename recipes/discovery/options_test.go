@@ -143,7 +143,10 @@ func (w *world) churn() {
 	c, cut := w.member.CuttableClient()
 	watching.Go(func() {
 		var last time.Time
-		for s := range discovery.Watch[int](ctx, c, "churn") {
+		for s, err := range discovery.Watch[int](ctx, c, "churn") {
+			if err != nil {
+				return
+			}
 			if w.defect == "batches are merged" && time.Now().Equal(last) {
 				continue
 			}

@@ -220,8 +220,10 @@ func (w *world) check() error {
 	defer watcher.Wait()
 	defer w.fail(nil)
 	watcher.Go(func() {
-		for range follow.Changes(w.ctx, w.admin, follow.Config{Range: client.Prefix()}) {
-			w.signal()
+		for _, err := range follow.Changes(w.ctx, w.admin, follow.Config{Range: client.Prefix()}) {
+			if w.signal(); err != nil {
+				return
+			}
 		}
 	})
 	for _, phase := range []func(){w.tryTogether, w.waitTogether, w.churn, w.loseHolder} {

@@ -97,7 +97,7 @@ func (p *Pool) Saw(ep *Endpoint, revision int64) {
 // ClusterID returns the client's cluster as Config.ClusterID takes it, or "" if that is not known.
 func (p *Pool) ClusterID() string {
 	if known := p.identity.known(); known.id != 0 {
-		return known.clusterID.String()
+		return known.String()
 	}
 	return ""
 }

@@ -111,7 +111,7 @@ func electionRequestRow(name string, call func(context.Context, *election.Electi
 		var asked atomic.Int32
 		t.Go(func() {
 			select {
-			case <-leader.term.StepDownRequested():
+			case <-leader.term.StepDownRequested(): //nolint:errcheck // a request, whose type is also an error
 				asked.Add(1)
 				leader.leave()
 			case <-t.Ctx.Done():
@@ -155,7 +155,7 @@ func (t *electionTrial) waiter(opts ...election.Option) {
 		}
 	})
 	if err == nil {
-		for range c.Watch(ctx, sweep.Name+"/"+s.ID().String(), client.FromRevision(max(rev, 1))) {
+		for range c.Watch(ctx, sweep.Name+"/"+s.ID().String(), client.FromRevision(max(rev, 1))) { //nolint:errcheck // an error ends the wait too
 			break
 		}
 	}
