@@ -16,8 +16,9 @@ then start the members as usual.
 
 Keys keep their values, versions, revisions and leases, and users and roles stay. The cluster and its members get new
 ids. Revisions jump by --bump-revision and everything below counts as compacted, so that no fencing token and no watcher
-goes backwards, whatever was written after the snapshot. With the default or more, the first start then raises the revision
-to the time in microseconds, so that a second restore repeats none either. --bump-revision=0 continues exactly where the snapshot ends.`
+goes backwards, whatever was written after the snapshot. With the default or more, the first start then raises the
+revision to the time in microseconds, so that a second restore repeats none either. --bump-revision=0 continues exactly
+where the snapshot ends.`
 
 func newSnapshotRestoreCommand(a *app) *cobra.Command {
 	var r server.RestoreConfig
