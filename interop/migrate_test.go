@@ -380,7 +380,7 @@ func TestMigrateToEtcdAndBack(t *testing.T) {
 		s := etcdRestore(t, filepath.Join(again, "snapshot.db"))
 		got := survey(t, s)
 		requireMoved(t, want, got)
-		require.InDelta(t, time.Now().UnixMicro(), got.revision, 120e6, "the revision continues at the clock")
+		require.Equal(t, want.revision+1_000_000_000, got.revision)
 		requireForward(t, s, want.revision, got.revision)
 	})
 }
