@@ -25,8 +25,21 @@ func TestEveryOperationHappensOnce(t *testing.T) {
 	table := slices.DeleteFunc(rows.All(), func(r sweep.Row) bool {
 		return !wanted.MatchString(r.Name) || r.Alone && testrun.Size(true, false)
 	})
+	if testrun.Race && *only == "" {
+		table = everyNth(table, raceRowStep)
+	}
 	faults := slices.DeleteFunc(slices.Clone(sweep.Faults), func(f sweep.Fault) bool {
 		return !slices.Contains(quickFaults, f.Name) && testrun.Size(true, false)
 	})
 	sweep.Run(t, inProcess, table, faults)
+}
+
+// raceRowStep thins the table under the race detector, which needs 7 GB and minutes for the clients of all rows.
+const raceRowStep = 6
+
+func everyNth(table []sweep.Row, n int) (sample []sweep.Row) {
+	for i := 0; i < len(table); i += n {
+		sample = append(sample, table[i])
+	}
+	return sample
 }
