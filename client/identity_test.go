@@ -357,7 +357,9 @@ func readUntil(ctx context.Context, c *Client, text string) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		_, err = c.Get(ctx, "k")
 		cancel()
-		if !IsTransient(err) || strings.Contains(fmt.Sprint(err), text+": ") {
+		// A deadline may pass during an attempt "at" the endpoint, which says nothing about its verdict.
+		_, reasons, _ := strings.Cut(fmt.Sprint(err), ": ")
+		if !IsTransient(err) || strings.Contains(reasons, text+": ") {
 			break
 		}
 	}
