@@ -140,7 +140,7 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, r.Events)
 		if r.Canceled {
-			require.Equal(t, now, r.CompactRevision, "the watcher is told where to begin anew")
+			require.Equal(t, now, r.CompactRevision, "the watcher is told where to begin again")
 			break
 		}
 	}

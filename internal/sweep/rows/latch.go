@@ -112,7 +112,7 @@ func latchOp(l *barrier.Latch, op sweep.Op) sweep.Op {
 	return op
 }
 
-// makeLatch makes the latch anew as another client, and counts the ids.
+// makeLatch makes the latch again as another client, and counts the ids.
 func makeLatch(t *sweep.Trial, target int, ids ...string) {
 	l := barrier.NewLatch(t.Other, sweep.Name)
 	require.NoError(t, l.Delete(t.Ctx))
