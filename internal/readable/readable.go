@@ -51,12 +51,6 @@ func Within(spans []Span, limit Span) []Span {
 	return out
 }
 
-// Without returns the parts of spans that lie outside a non-empty prefix.
-func Without(spans []Span, prefix string) []Span {
-	hole := Prefix(prefix)
-	return append(Within(spans, Span{End: hole.From}), Within(spans, Span{From: hole.End})...)
-}
-
 // Spans returns the sorted, disjoint ranges that user may read, relative to the
 // namespace of c, which must be logged in as that user. Without a user it is all keys.
 func Spans(ctx context.Context, c *client.Client, user string) ([]Span, error) {

@@ -24,8 +24,3 @@ func TestSpansOf(t *testing.T) {
 	all := []client.Permission{{Access: client.Read, Key: "\x00", End: "\x00"}}
 	require.Equal(t, []Span{{}}, spansOf(all, ""), "the same as for root")
 }
-
-func TestWithout(t *testing.T) {
-	require.Equal(t, []Span{{"", "q/"}, {"q0", ""}}, Without([]Span{{}}, "q/"))
-	require.Empty(t, Without([]Span{Prefix("q/a/")}, "q/"))
-}

@@ -1,0 +1,114 @@
+package recipekey
+
+import (
+	"bytes"
+	"strconv"
+	"strings"
+)
+
+// KV is a stored key, named without the prefix of its [Filter].
+type KV struct {
+	Key   string
+	Value []byte
+	Lease int64
+}
+
+// Codec is how a program stores its values.
+type Codec[T any] interface {
+	Encode(v T) ([]byte, error)
+	Decode(b []byte) (T, error)
+}
+
+// Filter recognizes the recipes' keys under a prefix. It is not safe for concurrent use.
+type Filter[T any] struct {
+	// Prefix includes the client's namespace.
+	Prefix string
+	Codec  Codec[T]
+
+	records map[string]bool // of the candidates, by key with the prefix
+}
+
+// Note remembers kv if it is a candidate's record. Call it for all keys of a read or a revision before Hides.
+func (f *Filter[T]) Note(kv KV) {
+	if kv.Lease == 0 || !IsRecord(f.Prefix, kv) {
+		return
+	}
+	if f.records == nil {
+		f.records = make(map[string]bool)
+	}
+	f.records[f.Prefix+kv.Key] = true
+}
+
+// Forget undoes Note for a key that was deleted.
+func (f *Filter[T]) Forget(key string) {
+	if len(f.records) > 0 {
+		delete(f.records, f.Prefix+key)
+	}
+}
+
+// Hides reports whether kv is a recipe's key. It may call the codec.
+func (f *Filter[T]) Hides(kv KV) bool {
+	if kv.Lease == 0 {
+		return strings.HasSuffix(kv.Key, limitSuffix) && limitValue.Match(kv.Value) && !f.mayWrite(kv.Value)
+	}
+	if parent, last := split(f.Prefix + kv.Key); parent != "" && leaseDigits(last) == strconv.FormatInt(kv.Lease, 16) {
+		return f.isLock(kv.Value) || IsRecord(f.Prefix, kv) || f.records[RecordOf(f.Prefix, kv)]
+	}
+	for _, kind := range leased {
+		if strings.HasSuffix(kv.Key, kind.suffix) {
+			return kind.format.matches(kv.Value)
+		}
+	}
+	if isMarker(f.Prefix, kv.Key) {
+		return marker.matches(kv.Value)
+	}
+	return isRequest(f.Prefix, kv.Key) && request.matches(kv.Value)
+}
+
+// isLock reports whether the value of a key that is named after its lease is a lock's.
+func (f *Filter[T]) isLock(value []byte) bool {
+	if len(value) == 0 { // as in etcd
+		return !f.mayWrite(value)
+	}
+	return isContender(value) && (!f.mayWrite(value) || !f.writesLockFields())
+}
+
+// mayWrite reports whether the codec decodes value and encodes it as the same bytes. For a codec that cannot encode, decoding
+// is enough.
+func (f *Filter[T]) mayWrite(value []byte) bool {
+	v, err := f.Codec.Decode(bytes.Clone(value))
+	if err != nil {
+		return false
+	}
+	again, err := f.Codec.Encode(v)
+	return err != nil || bytes.Equal(again, value)
+}
+
+// writesLockFields reports whether the program's type has an owner and only a lock's fields, so that even its empty value
+// resembles a lock's.
+func (f *Filter[T]) writesLockFields() bool {
+	v, err := f.Codec.Decode([]byte("{}"))
+	if err != nil {
+		return false
+	}
+	empty, err := f.Codec.Encode(v)
+	return err == nil && contender.matches(empty)
+}
+
+// RecordOf returns the key, with the prefix, of the record that kv has if it is a candidate. It returns "" if kv cannot be one.
+func RecordOf(prefix string, kv KV) string {
+	if kv.Lease == 0 {
+		return ""
+	}
+	parent, last := split(prefix + kv.Key)
+	if parent == "" || last != strconv.FormatInt(kv.Lease, 16) {
+		return ""
+	}
+	return parent + recordSuffix + "/" + last
+}
+
+// IsRecord reports whether kv is a candidate's record.
+func IsRecord(prefix string, kv KV) bool {
+	parent, last := split(prefix + kv.Key)
+	return strings.HasSuffix(parent, recordSuffix) && last == strconv.FormatInt(kv.Lease, 16) && record.matches(kv.Value)
+}
