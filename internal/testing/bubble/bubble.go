@@ -1,0 +1,64 @@
+// Package bubble runs tests in a testing/synctest bubble without crashing the race detector.
+//
+// In Go 1.26 all timers of a bubble share one race context, and a timer that is already due runs on the thread that sets
+// or reads it. Two threads that do so at once corrupt the context, and the test binary dies in ThreadSanitizer
+// (compare golang/go#78156). So under the race detector the process has one processor while a bubble runs. Races are
+// still reported, because the detector looks for missing synchronization and not for overlap in time.
+package bubble
+
+import (
+	"bytes"
+	"regexp"
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+)
+
+// running counts the bubbles of parallel tests.
+var running struct {
+	sync.Mutex
+	bubbles    int
+	processors int // before the first of them
+}
+
+// Test is [synctest.Test].
+func Test(t *testing.T, f func(*testing.T)) {
+	if testrun.Race {
+		enter()
+		defer leave()
+	}
+	synctest.Test(t, f)
+}
+
+func enter() {
+	running.Lock()
+	defer running.Unlock()
+	if running.bubbles++; running.bubbles == 1 {
+		running.processors = runtime.GOMAXPROCS(1)
+	}
+}
+
+func leave() {
+	running.Lock()
+	defer running.Unlock()
+	if running.bubbles--; running.bubbles == 0 {
+		runtime.GOMAXPROCS(running.processors)
+	}
+}
+
+// Goroutines waits until the caller's bubble is idle, and counts its goroutines. Those of parallel tests are not included.
+func Goroutines() int {
+	synctest.Wait()
+	stacks := make([]byte, 1<<20)
+	for n := runtime.Stack(stacks, true); n == len(stacks); n = runtime.Stack(stacks, true) {
+		stacks = make([]byte, 2*n)
+	}
+	own := bubbleLabel.Find(stacks) // the caller's stack is the first
+	return bytes.Count(stacks, own)
+}
+
+// bubbleLabel ends the first line of the stack of a goroutine in a bubble.
+var bubbleLabel = regexp.MustCompile(`synctest bubble \d+\]`)
