@@ -6,8 +6,11 @@ import (
 	"fmt"
 )
 
-// errNotBegun: Commit belongs to the transactions of Begin only.
-var errNotBegun = errors.New("Commit called on a transaction managed by Update")
+// The errors of a Commit by a caller that does not own the transaction.
+var (
+	errNotBegun = errors.New("Commit called on a transaction managed by Update")
+	errLent     = errors.New("Commit called on a transaction that is committed with the end of its job; return nil from the handler, or call Ack")
+)
 
 // Begin starts an optimistic transaction that the caller commits with [Tx.Commit]. It is for recipes that let a user
 // stage writes alongside their own; most programs want [Client.Update]. ctx applies to the reads.
@@ -17,11 +20,17 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 	return tx
 }
 
-// Commit executes a transaction started by [Client.Begin] and returns its revision.
+// Lend returns the same transaction, on which [Tx.Commit] is refused and has no effect. A recipe gives it to a handler
+// whose writes must commit only together with its own.
+func (tx *Tx) Lend() *Tx { return &Tx{run: tx.run, ns: tx.ns, lent: true} }
+
+// Commit executes a transaction started by [Client.Begin] and returns its revision. It is a request.
 //
 // It returns [ErrConflict] if a key that was read has changed or an If condition is false, the error of a failed guard
 // (see [Tx.Require]), BeforeCommit hook or read, or [ErrClusterChanged]. In these cases nothing was applied and the
 // transaction has ended.
+//
+// If the store refuses the request with [ErrNoSpace], Commit may be called again.
 //
 // After [ErrUncertain], calling Commit again resends the same request. That is safe only if a guard must fail once the
 // first request has been applied. Unless the second request is evaluated, its error is also ErrUncertain, because it says
@@ -29,6 +38,8 @@ func (c *Client) Begin(ctx context.Context) *Tx {
 func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 	r := tx.run
 	switch {
+	case tx.lent:
+		return 0, errLent
 	case !r.begun:
 		return 0, errNotBegun
 	case r.ended:
@@ -46,17 +57,16 @@ func (tx *Tx) Commit(ctx context.Context) (Revision, error) {
 		r.unsure = true
 		return 0, err
 	}
-	r.ended = true
+	full := r.err == nil && errors.Is(err, ErrNoSpace)
+	r.ended = !full
 	if r.unsure && err != nil && !errors.Is(err, ErrGuardFailed) && !errors.Is(err, ErrConflict) {
-		r.ended = !errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrNoLeader) && !errors.Is(err, ErrOverloaded)
+		r.ended = !full && !errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrNoLeader) && !errors.Is(err, ErrOverloaded)
 		return 0, fmt.Errorf("%w: %w", ErrUncertain, err)
 	}
 	if err != nil {
 		return 0, err
 	}
-	for _, f := range r.after {
-		f(rev)
-	}
+	r.committed(rev)
 	return rev, nil
 }
 
@@ -82,4 +92,4 @@ func (r *txRun) commitBegun(ctx context.Context) (Revision, error) {
 
 // Len returns the number of operations staged so far, not counting those that BeforeCommit hooks will add. Servers
 // limit this number (128 by default).
-func (tx *Tx) Len() int { return len(tx.run.order) + len(tx.run.staged) }
+func (tx *Tx) Len() int { return len(tx.run.order) + len(tx.run.staged) + tx.run.late.declared }

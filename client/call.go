@@ -34,7 +34,7 @@ func (co *core) call(ctx context.Context, m method, req, resp proto.Message) err
 	if co.ctx.Err() != nil {
 		return &Error{Op: m.name, Kind: ErrClosed}
 	}
-	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Epoch: m.epoch}
+	r := conn.Request{Method: m.full, Body: req, Leader: !m.local, Write: m.write, Once: !m.read, Epoch: m.epoch}
 	ep := co.pool.Ready(m.write)
 	if _, ok := ctx.Deadline(); ok || ep == nil {
 		ctx, cancel := co.bounded(ctx)

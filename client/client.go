@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,6 +16,8 @@ import (
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
 
 // Defaults and bounds of Config.
@@ -22,8 +25,6 @@ const (
 	defaultDialTimeout    = 2 * time.Second
 	defaultRequestTimeout = 5 * time.Second
 	defaultSessionTTL     = 10 * time.Second
-	// closeTimeout bounds the revocation of sessions in Close.
-	closeTimeout = time.Second
 )
 
 // Config describes how to reach a cluster. Only Endpoints is required; a zero value selects the field's default.
@@ -62,7 +63,9 @@ type Config struct {
 	// SessionTTL is the default TTL of the client's sessions. It is rounded up to whole seconds, and the server may
 	// raise it. Default 10 s.
 	SessionTTL time.Duration
-	// Logger receives outages, endpoint changes and session losses, and what the recipes log. Default: nothing is logged.
+	// Logger receives outages, lost sessions and holds, failed jobs and messages, and their recovery. A failure is logged
+	// at once, and its repetitions as a count each minute. By default, warnings and errors go to the logger that is
+	// [slog.Default] at that time. To log nothing, pass slog.New(slog.DiscardHandler).
 	Logger *slog.Logger
 	// Hooks observe the client's sessions and every recipe that uses the client, for metrics and tracing. Unlike
 	// DialOptions they do not change how requests are sent.
@@ -99,9 +102,10 @@ func (cfg Config) withDefaults() (Config, error) {
 		if *d.value == 0 {
 			*d.value = d.def
 		}
+		*d.value = forever.Cap(*d.value)
 	}
 	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
+		cfg.Logger = slog.New(defaultHandler{})
 	}
 	return cfg, nil
 }
@@ -117,7 +121,8 @@ type Client struct {
 // core is what all views of a client share. Every goroutine of the client is started by start and waited for by close.
 type core struct {
 	cfg       Config
-	log       *slog.Logger
+	log       *slog.Logger // Config.Logger, limited
+	detached  *slog.Logger // Config.Logger for connections and streams, which must not wait for it
 	pool      *conn.Pool
 	transport conn.Transport       // the pool, with the handling of a full store
 	now       func() renew.Instant // the clocks of sessions
@@ -125,13 +130,17 @@ type core struct {
 	watches   [2]*watchmux.Mux[Event] // with and without a leader required
 	own       ownSession
 	markers   markers
+	locals    sync.Map // see Local
 
 	ctx    context.Context // done, with ErrClosed, when the client is closed; parent of the background work only
 	cancel context.CancelCauseFunc
 
-	mu      sync.Mutex // protects closing
-	closing bool
-	closed  chan struct{} // closed when Close is through
+	closing  atomic.Bool
+	closed   chan struct{} // closed when Close is through
+	cleanups pending       // see Cleanup
+
+	mu      sync.Mutex // protects stopped
+	stopped bool       // Close is waiting for wg
 	wg      sync.WaitGroup
 }
 
@@ -150,7 +159,9 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, log: cfg.Logger, now: now, closed: make(chan struct{})}
+	co := &core{cfg: cfg, now: now, closed: make(chan struct{})}
+	co.log = co.logLimits().Limit(cfg.Logger)
+	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
 	co.renewer = renew.New(renew.Config{Cluster: renewCluster{co}, Now: now, Context: co.ctx, Go: co.start})
 	co.watches = [2]*watchmux.Mux[Event]{newWatchMux(co, true), newWatchMux(co, false)}
@@ -163,48 +174,20 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	return co, nil
 }
 
-// start runs f on a goroutine that close waits for, unless the client is closing already. f must end when co.ctx does.
+// start runs f on a goroutine that close waits for, unless the client is closed. f must end when co.ctx does.
 func (co *core) start(f func()) bool {
 	co.mu.Lock()
 	defer co.mu.Unlock()
-	if co.closing {
+	if co.stopped {
 		return false
 	}
 	co.wg.Go(f)
 	return true
 }
 
-// Close shuts down the client and all its views. It revokes the sessions, waiting at most a second for the cluster, and
-// ends watches and pending calls with [ErrClosed]. It returns when all of the client's goroutines have exited. Later
-// calls wait for the first.
-func (c *Client) Close() error {
-	co := c.core
-	co.mu.Lock()
-	first := !co.closing
-	co.closing = true
-	co.mu.Unlock()
-	if !first {
-		<-co.closed
-		return nil
-	}
-	defer close(co.closed)
-	// Sessions end first for this process, so that nobody relies on keys that the revocation is about to delete.
-	ids := co.renewer.Close(ErrClosed)
-	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
-	for _, id := range ids {
-		if err := co.revoke(ctx, LeaseID(id)); err != nil {
-			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", LeaseID(id).String(), "error", err)
-		}
-	}
-	cancel()
-	co.cancel(ErrClosed)
-	co.pool.Close() // ends what is in flight
-	co.wg.Wait()
-	return nil
-}
-
 // Namespace returns a view of the client that adds prefix to the keys in requests, ranges, compares and transactions,
 // and removes it from the keys in results and events. Namespaces nest. They do not apply to leases and sessions.
+// Closing a view closes the whole client, and logs a warning if that ends holds in other namespaces.
 func (c *Client) Namespace(prefix string) *Client { return &Client{core: c.core, ns: c.ns + prefix} }
 
 // Prefix returns the view's namespace, or "" if it has none.
@@ -230,6 +213,3 @@ func (c *Client) SetEndpoints(endpoints ...string) error {
 	}
 	return nil
 }
-
-// Logger returns Config.Logger, or one that discards everything if that was not set.
-func (c *Client) Logger() *slog.Logger { return c.core.log }

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -48,6 +50,21 @@ type Status struct {
 	BackupInterval time.Duration
 	LastBackup     time.Time
 	Certificates   []CertificateExpiry
+	// Connected are the other members to which it has been connected for at least a second. It is empty before Latchkey 0.4.0.
+	Connected []uint64
+	// Accounts are the few users that hold the largest part of one of the member's limits, the largest first. It is empty
+	// unless the caller is root or authentication is off, and before Latchkey 0.4.0.
+	Accounts []AccountUsage
+}
+
+// AccountUsage is what one user holds at a member.
+type AccountUsage struct {
+	// User is the user's name, or "(all clients)", "(no login)" or "(unidentified)" for callers that have none.
+	User        string
+	MemoryBytes int64 // of calls, streams and unwritten events
+	Watches     int64
+	Leases      int64  // in the whole cluster
+	Refusals    uint64 // since the member started
 }
 
 // CertificateExpiry is when a certificate that a member uses expires.
@@ -58,7 +75,7 @@ type CertificateExpiry struct {
 	NotAfter time.Time
 }
 
-// Members lists the members of the cluster. The read is linearizable.
+// Members lists the members of the cluster. The read is linearizable. It is a request.
 func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	var resp pb.MemberListResponse
 	if err := c.core.call(ctx, methodMembers, &pb.MemberListRequest{Linearizable: true}, &resp); err != nil {
@@ -77,7 +94,7 @@ func membersOf(list []*pb.Member) []Member {
 
 // AddMember adds a member with the given peer URLs, as a voter or as a learner, which replicates data but does not vote
 // until promoted. It returns the new member and the full member list, which the new member needs at startup. If too few
-// members are healthy, the error is [ErrUnavailable] and not [ErrUncertain].
+// members are healthy, the error is [ErrUnavailable] and not [ErrUncertain]. It is a request.
 func (c *Client) AddMember(ctx context.Context, peerURLs []string, learner bool) (added Member, all []Member, err error) {
 	var resp pb.MemberAddResponse
 	req := &pb.MemberAddRequest{PeerURLs: peerURLs, IsLearner: learner}
@@ -88,7 +105,7 @@ func (c *Client) AddMember(ctx context.Context, peerURLs []string, learner bool)
 }
 
 // RemoveMember removes a member permanently and returns the remaining members. The member stops, and its id is never
-// reused.
+// reused. It is a request.
 func (c *Client) RemoveMember(ctx context.Context, id uint64) ([]Member, error) {
 	var resp pb.MemberRemoveResponse
 	if err := c.core.call(ctx, methodRemove, &pb.MemberRemoveRequest{ID: id}, &resp); err != nil {
@@ -97,7 +114,7 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) ([]Member, error) 
 	return membersOf(resp.Members), nil
 }
 
-// UpdateMember changes a member's peer URLs.
+// UpdateMember changes a member's peer URLs. It is a request.
 func (c *Client) UpdateMember(ctx context.Context, id uint64, peerURLs []string) ([]Member, error) {
 	var resp pb.MemberUpdateResponse
 	if err := c.core.call(ctx, methodUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: peerURLs}, &resp); err != nil {
@@ -107,7 +124,7 @@ func (c *Client) UpdateMember(ctx context.Context, id uint64, peerURLs []string)
 }
 
 // PromoteMember makes a learner a voter. It returns [ErrNotSupported] if the member is not a learner or has not caught
-// up with the leader.
+// up with the leader. It is a request.
 func (c *Client) PromoteMember(ctx context.Context, id uint64) ([]Member, error) {
 	var resp pb.MemberPromoteResponse
 	if err := c.core.call(ctx, methodPromote, &pb.MemberPromoteRequest{ID: id}, &resp); err != nil {
@@ -117,13 +134,13 @@ func (c *Client) PromoteMember(ctx context.Context, id uint64) ([]Member, error)
 }
 
 // MoveLeader transfers leadership to member id and waits for the transfer. The client's endpoints must include the
-// current leader, because only the leader accepts the request.
+// current leader, because only the leader accepts the request. It is a request.
 func (c *Client) MoveLeader(ctx context.Context, id uint64) error {
 	return c.core.call(ctx, methodMoveLeader, &pb.MoveLeaderRequest{TargetID: id}, &pb.MoveLeaderResponse{})
 }
 
 // Status queries the member at endpoint, written as in Config.Endpoints, without failover. It returns [ErrUnavailable]
-// if the member does not respond.
+// if the member does not respond. It is a request.
 func (c *Client) Status(ctx context.Context, endpoint string) (Status, error) {
 	ep, err := c.core.named(endpoint, methodStatus)
 	if err != nil {
@@ -157,10 +174,26 @@ func (co *core) status(ctx context.Context, ep *conn.Endpoint) (Status, error) {
 
 		LatchkeyVersion: strings.Join(m.header.Get(latchkeyv1.MemberVersion), ","),
 		ClusterVersion:  clusterVersion,
+		Accounts:        accountsOf(*m.header),
 	}.withMaintenance(*m.header), nil
 }
 
-// withMaintenance adds what the header says of backups and certificates. Values that are absent or malformed are left out.
+// accountsOf returns the accounts in the header of a status. Values that are malformed are left out.
+func accountsOf(header metadata.MD) (accounts []AccountUsage) {
+	for value := range strings.SplitSeq(strings.Join(header.Get(latchkeyv1.LargestAccount), ","), ",") { // a proxy may join them
+		var a AccountUsage
+		if _, err := fmt.Sscan(value, &a.User, &a.MemoryBytes, &a.Watches, &a.Leases, &a.Refusals); err != nil {
+			continue
+		}
+		if user, err := url.QueryUnescape(a.User); err == nil {
+			a.User = user
+			accounts = append(accounts, a)
+		}
+	}
+	return accounts
+}
+
+// withMaintenance adds what the header says of backups, certificates and peers. Values that are absent or malformed are left out.
 func (s Status) withMaintenance(header metadata.MD) Status {
 	milliseconds := func(key string) (time.Duration, bool) {
 		d, err := time.ParseDuration(strings.Join(header.Get(key), ",") + "ms")
@@ -174,6 +207,11 @@ func (s Status) withMaintenance(header metadata.MD) Status {
 		use, at, _ := strings.Cut(strings.TrimSpace(value), "=")
 		if seconds, err := strconv.ParseInt(at, 10, 64); err == nil {
 			s.Certificates = append(s.Certificates, CertificateExpiry{Use: use, NotAfter: time.Unix(seconds, 0)})
+		}
+	}
+	for value := range strings.SplitSeq(strings.Join(header.Get(latchkeyv1.ConnectedMember), ","), ",") {
+		if id, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64); err == nil {
+			s.Connected = append(s.Connected, id)
 		}
 	}
 	return s

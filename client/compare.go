@@ -11,6 +11,14 @@ type Compare struct {
 	result pb.Compare_CompareResult
 	number int64
 	value  []byte
+	ns     *string // see In; nil for the namespace of the transaction
+}
+
+// In returns the condition on keys in the namespace of client, whichever namespace the transaction has. The recipes' guards
+// are made with it.
+func (c Compare) In(client *Client) Compare {
+	c.ns = &client.ns
+	return c
 }
 
 // Field is a field of a key, or of every key in a range, that a transaction can compare. For a range, the condition
@@ -89,6 +97,9 @@ func (f Field[V]) compare(result pb.Compare_CompareResult, v V) Compare {
 
 // wire returns the condition as the server must see it for a client with namespace ns.
 func (c Compare) wire(ns string) *pb.Compare {
+	if c.ns != nil {
+		ns = *c.ns
+	}
 	keys := c.keys.in(ns)
 	out := &pb.Compare{Key: []byte(keys.key), RangeEnd: []byte(keys.end), Target: c.target, Result: c.result}
 	switch c.target {

@@ -29,7 +29,7 @@ func (c *Client) Trouble() error { return c.core.pool.Trouble() }
 
 // ClusterID returns the value for Config.ClusterID that pins a client to this client's cluster. On Latchkey it includes
 // the cluster's random identity. On etcd, and through etcd's gRPC proxy, it is only the cluster id in hexadecimal, which
-// clusters started with the same flags share.
+// clusters started with the same flags share. It is a request.
 func (c *Client) ClusterID(ctx context.Context) (string, error) {
 	if _, err := c.Members(ctx); err != nil {
 		return "", err
@@ -45,7 +45,7 @@ func newPool(co *core) (*conn.Pool, error) {
 	return conn.New(conn.Config{
 		Endpoints: cfg.Endpoints, ClusterID: cfg.ClusterID, DisableFallback: cfg.DisableFallback,
 		Username: cfg.Username, Password: cfg.Password, Token: cfg.Token, TLS: cfg.TLS,
-		DialTimeout: cfg.DialTimeout, Dialer: cfg.Dialer, DialOptions: cfg.DialOptions, Logger: cfg.Logger,
+		DialTimeout: cfg.DialTimeout, Dialer: cfg.Dialer, DialOptions: cfg.DialOptions, Logger: co.detached,
 		Observer: poolObserver{co.renewer, co.watches}, Errors: checkErrors{}, Lease: co.renewer.AnyID,
 	})
 }

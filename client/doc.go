@@ -50,9 +50,16 @@
 // [ErrUncertain] only if they run out of time. For other writes the caller must find out, for example by reading the
 // key. A request still in flight can be applied after such a read.
 //
-// A call whose context has no deadline gets Config.RequestTimeout. When a context ends a call, errors.Is matches the
-// context's error and its cause, and after a deadline also [ErrUnavailable]. [IsTransient] reports whether starting
-// over can succeed.
+// # Requests and waits
+//
+// Each call that reaches the cluster, here and in the recipes, is one of two kinds, and its comment says which:
+//
+//	a request   gets Config.RequestTimeout if its context has no deadline
+//	a wait      lasts until its context ends, also through an outage
+//
+// Both return at once when their context ends, and clean up in the background. errors.Is then matches the context's
+// error and its cause, and after a request's deadline also [ErrUnavailable]. [IsTransient] reports whether starting over
+// can succeed. The reads of a [Tx] belong to its Update, or are requests with the context of Begin.
 //
 // # Sessions and trust
 //
@@ -133,12 +140,18 @@
 //
 // [Client.Watch] yields each event once and in order, and resumes from its last revision after a lost connection. If
 // the next events have been compacted, it ends with a [*CompactedError]. To read and then follow without a gap, call
-// Get and watch from the result's Revision + 1.
+// Get and watch from the result's Revision + 1. Calling Watch, then Get, and then looping also misses nothing, but may
+// yield changes that the read has seen.
 //
 // A client's watches share one stream. The client requests progress on it every 30 s, so that a watch on an idle key
 // does not fall behind compaction and a silent member is detected. A slow loop buffers up to 4 MiB of events; then its
 // watch is paused until the loop catches up. Old versions of etcd and its gRPC proxy cannot report progress on request;
 // see [Client.ProgressErr].
+//
+// # Shutting down
+//
+// Cancel the contexts, call [Client.Close] and wait for the goroutines, in any order. Close ends the contexts of the functions
+// and handlers that recipes are running, and gives up their locks and claims only when they have returned.
 //
 // # Limits
 //

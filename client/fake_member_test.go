@@ -274,6 +274,19 @@ func (m *fakeMember) LeaseRevoke(_ context.Context, r *pb.LeaseRevokeRequest) (*
 	return &pb.LeaseRevokeResponse{}, nil
 }
 
+func (m *fakeMember) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	s := m.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	resp := &pb.LeaseTimeToLiveResponse{ID: r.ID, TTL: 1, GrantedTTL: 1}
+	for _, kv := range s.at(s.rev, []byte{0}, []byte{0}) {
+		if kv.Lease == r.ID {
+			resp.Keys = append(resp.Keys, kv.Key)
+		}
+	}
+	return resp, nil
+}
+
 func (m *fakeMember) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	for {
 		r, err := stream.Recv()

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 var abc = []string{"a", "b", "c"}
@@ -153,6 +153,7 @@ func testArrangement(t *testing.T, s servers, r arrangement) {
 		switch running {
 		case 'O':
 			require.NoError(t, session.Err())
+			synctest.Wait() // another goroutine writes the log
 			require.Equal(t, strings.ContainsAny(string(r), "XT"), len(log.lines("not using an endpoint")) > 0)
 			require.Zero(t, c.Epoch())
 		case '-':
@@ -253,6 +254,32 @@ func TestAPinnedClientUsesNoOtherCluster(t *testing.T) {
 			a.route("b", own)
 			require.NoError(t, put(t.Context(), c), name)
 			require.Zero(t, other.uses(), name)
+		})
+	}
+}
+
+func TestAPinnedClientAcceptsItsOwnEtcdAgain(t *testing.T) {
+	for name, revision := range map[string]int64{"after an empty one": 1, "after one that is ahead": 5000} {
+		own, other := newHistory("O", 1, "", 100), newHistory("T", 1, "", revision)
+		withAddresses(t, own, func(t *testing.T, a *addresses) {
+			c := open(t, Config{Endpoints: abc, Dialer: a.dial, ClusterID: "1"})
+			_, err := c.Session(t.Context())
+			require.NoError(t, err)
+			serve := func(h *history) error {
+				for _, name := range abc {
+					a.route(name, nil)
+				}
+				for _, name := range abc {
+					a.route(name, h)
+				}
+				pass(20 * time.Second) // longer than the session lasts
+				return put(t.Context(), c)
+			}
+			require.ErrorIs(t, serve(other), ErrUnavailable, name)
+			require.ErrorIs(t, serve(other), ErrUnavailable, "%s, restarted", name)
+			require.NoError(t, serve(own), name)
+			require.Zero(t, other.uses(), name)
+			require.Zero(t, c.Epoch(), name)
 		})
 	}
 }

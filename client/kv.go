@@ -60,7 +60,7 @@ type DeleteResult struct {
 }
 
 // Get reads a key, or a range if an option selects one. Unless [Serializable] is given, the read is linearizable: it
-// sees every write acknowledged before it began. If no key matches, KVs is empty and the error is nil.
+// sees every write acknowledged before it began. If no key matches, KVs is empty and the error is nil. It is a request.
 //
 // A read at a revision can return [ErrCompacted] or [ErrFutureRevision].
 func (c *Client) Get(ctx context.Context, key string, opts ...GetOption) (*GetResult, error) {
@@ -71,7 +71,7 @@ func (c *Client) Get(ctx context.Context, key string, opts ...GetOption) (*GetRe
 	return getResult(resp, c.ns), nil
 }
 
-// GetOne reads one key, or returns [ErrNotFound].
+// GetOne reads one key, or returns [ErrNotFound]. It is a request.
 func (c *Client) GetOne(ctx context.Context, key string, opts ...ReadOption) (KV, error) {
 	r := OpGet(key).get
 	for _, o := range opts {
@@ -101,11 +101,15 @@ func (c *Client) get(ctx context.Context, r *getRequest) (*pb.RangeResponse, err
 	return resp, c.core.call(ctx, m, req, resp)
 }
 
-// Put writes a key. Without [WithLease] or [KeepLease], the key is detached from its lease.
+// Put writes a key. Without [WithLease] or [KeepLease], the key is detached from its lease. It is a request.
 //
 // Errors include [ErrLeaseNotFound], [ErrUncertain] and, with KeepValue or KeepLease, [ErrKeyNotFound].
 func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...PutOption) (*PutResult, error) {
-	r := OpPut(key, value, opts...).put
+	return c.put(ctx, OpPut(key, value, opts...).put)
+}
+
+// put uses r up.
+func (c *Client) put(ctx context.Context, r *putRequest) (*PutResult, error) {
 	req, err := r.address(c.ns, &r.pb)
 	if err != nil {
 		return nil, &Error{Op: methodPut.name, Kind: err}
@@ -118,7 +122,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...PutO
 }
 
 // Delete deletes a key, or a range if an option selects one. It is not an error if no key matches. Like every write, it
-// can return [ErrUncertain].
+// can return [ErrUncertain]. It is a request.
 func (c *Client) Delete(ctx context.Context, key string, opts ...DeleteOption) (*DeleteResult, error) {
 	req, err := OpDelete(key, opts...).delete.wire(c.ns)
 	if err != nil {
@@ -132,7 +136,7 @@ func (c *Client) Delete(ctx context.Context, key string, opts ...DeleteOption) (
 }
 
 // Compact discards the history before rev. Versions that were overwritten or deleted at or before rev can no longer be
-// read or watched. Compact retries after an uncertain outcome.
+// read or watched. Compact retries after an uncertain outcome. It is a request.
 //
 // Errors include [ErrFutureRevision], and [ErrCompacted] if rev is already compacted.
 func (c *Client) Compact(ctx context.Context, rev Revision, opts ...CompactOption) error {

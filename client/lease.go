@@ -31,18 +31,19 @@ type LeaseInfo struct {
 	Term uint64
 }
 
-// Grant creates a lease. The TTL is rounded up to whole seconds, and the server may raise it. The lease is not renewed:
-// call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
-// It returns [ErrUncertain] only if ctx ends first; the client then revokes the lease in the background.
+// Grant creates a lease. The TTL is rounded up to whole seconds, and the server may raise it or, above 285 years, refuse it.
+// The lease is not renewed: call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
+// It returns [ErrUncertain] only if ctx ends first; the client then revokes the lease in the background. It is a request.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
 	g, err := c.core.grant(ctx, ttl)
 	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
 }
 
 // Revoke ends a lease and deletes its keys, or returns [ErrLeaseNotFound]. It retries after an uncertain outcome.
+// It is a request.
 func (c *Client) Revoke(ctx context.Context, id LeaseID) error { return c.core.revoke(ctx, id) }
 
-// TimeToLive returns a lease's remaining time and attached keys, or [ErrLeaseNotFound].
+// TimeToLive returns a lease's remaining time and attached keys, or [ErrLeaseNotFound]. It is a request.
 func (c *Client) TimeToLive(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	var resp pb.LeaseTimeToLiveResponse
 	req := &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: true}
@@ -62,13 +63,13 @@ func (c *Client) TimeToLive(ctx context.Context, id LeaseID) (LeaseInfo, error) 
 	return info, nil
 }
 
-// KeepAliveOnce resets a lease to its full TTL, or returns [ErrLeaseNotFound].
+// KeepAliveOnce resets a lease to its full TTL, or returns [ErrLeaseNotFound]. It is a request.
 func (c *Client) KeepAliveOnce(ctx context.Context, id LeaseID) (LeaseInfo, error) {
 	g, err := c.core.keepAliveOnce(ctx, id)
 	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
 }
 
-// Leases lists the ids of all leases, regardless of the namespace.
+// Leases lists the ids of all leases, regardless of the namespace. It is a request.
 func (c *Client) Leases(ctx context.Context) ([]LeaseID, error) {
 	var resp pb.LeaseLeasesResponse
 	if err := c.core.call(ctx, methodLeases, &pb.LeaseLeasesRequest{}, &resp); err != nil {

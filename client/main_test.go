@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // The figures of "Failover" in the package documentation.
@@ -29,7 +29,9 @@ const (
 )
 
 func TestMain(m *testing.M) {
+	testrun.Quiet()
 	testrun.Overlap()
+	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }
 

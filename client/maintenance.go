@@ -51,7 +51,7 @@ type KVHash struct {
 	Compact  Revision // compaction revision, or -1; hashes are comparable only if it is equal
 }
 
-// Alarms lists the active alarms. The read is linearizable.
+// Alarms lists the active alarms. The read is linearizable. It is a request.
 func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 	var resp pb.AlarmResponse
 	if err := c.core.call(ctx, methodAlarmList, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}, &resp); err != nil {
@@ -65,7 +65,7 @@ func (c *Client) Alarms(ctx context.Context) ([]Alarm, error) {
 }
 
 // Disarm clears an alarm. The alarm is raised again if its cause remains. Clearing an inactive alarm is harmless, so
-// Disarm retries after an uncertain outcome.
+// Disarm retries after an uncertain outcome. It is a request.
 func (c *Client) Disarm(ctx context.Context, a Alarm) error {
 	req := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.Member, Alarm: pb.AlarmType(a.Type)}
 	var resp pb.AlarmResponse
@@ -74,7 +74,7 @@ func (c *Client) Disarm(ctx context.Context, a Alarm) error {
 
 // Defragment asks the member at endpoint (see [Client.Status]) to defragment its database file. A Latchkey member keeps
 // serving, and responds once its checkpoint holds everything it has applied. An etcd member serves no requests until it
-// has finished.
+// has finished. It is a request.
 func (c *Client) Defragment(ctx context.Context, endpoint string) error {
 	var resp pb.DefragmentResponse
 	_, err := c.core.ask(ctx, endpoint, methodDefragment, &pb.DefragmentRequest{}, &resp)
@@ -82,7 +82,7 @@ func (c *Client) Defragment(ctx context.Context, endpoint string) error {
 }
 
 // HashKV returns the hash of all key versions up to rev on the member at endpoint (see [Client.Status]). Zero means the
-// current revision. Errors include [ErrCompacted] and [ErrFutureRevision].
+// current revision. Errors include [ErrCompacted] and [ErrFutureRevision]. It is a request.
 func (c *Client) HashKV(ctx context.Context, endpoint string, rev Revision) (KVHash, error) {
 	var resp pb.HashKVResponse
 	name, err := c.core.ask(ctx, endpoint, methodHashKV, &pb.HashKVRequest{Revision: int64(rev)}, &resp)
@@ -121,7 +121,8 @@ func (co *core) named(endpoint string, m method) (*conn.Endpoint, error) {
 func (co *core) askAt(ctx context.Context, ep *conn.Endpoint, m method, req, resp proto.Message) error {
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	if _, err := co.attempt(ctx, ep, conn.Request{Method: m.full, Body: req, AnyCluster: true, Header: m.header}, resp); err != nil {
+	r := conn.Request{Method: m.full, Body: req, Once: !m.read, AnyCluster: true, Header: m.header}
+	if _, err := co.attempt(ctx, ep, r, resp); err != nil {
 		e := judge(m, ep.Name(), true, err)
 		if ctx.Err() != nil {
 			e.endedBy(ctx)
@@ -137,7 +138,7 @@ var errSnapshotDamaged = errors.New("snapshot is truncated or does not match its
 // Snapshot writes a copy of a member's data to w and returns the number of bytes written. The copy holds everything
 // that the member had applied at the time of the call, ends with its SHA-256, and can be restored by `latchkey
 // snapshot` or etcdutl. After an error, discard what was written. Only ctx limits the call; RequestTimeout does not
-// apply.
+// apply. It is a wait.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	co := c.core
 	if co.ctx.Err() != nil {
@@ -149,7 +150,6 @@ func (c *Client) Snapshot(ctx context.Context, w io.Writer) (int64, error) {
 	if err != nil {
 		return 0, unavailable(methodSnapshot, err, nil)
 	}
-	defer ep.TrackStream()()
 	defer ep.Protect()()
 	n, err := co.receiveSnapshot(ctx, ep, w)
 	var writing *writeError
@@ -190,7 +190,11 @@ func (co *core) receiveSnapshot(ctx context.Context, ep *conn.Endpoint, w io.Wri
 	var held []byte // the last part, which may be the checksum
 	for {
 		var resp pb.SnapshotResponse
+		// The member owes a response only while the stream is read. A proxy may hold up a connection, and its health
+		// checks, behind a stream that waits for w.
+		received := ep.TrackStream()
 		err := stream.RecvMsg(&resp)
+		received()
 		if errors.Is(err, io.EOF) {
 			break
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // KnownMembers returns the member list of the member at endpoint (see [Client.Status]). Unlike [Client.Members] it needs
-// no quorum, and may be out of date.
+// no quorum, and may be out of date. It is a request.
 func (c *Client) KnownMembers(ctx context.Context, endpoint string) ([]Member, error) {
 	var resp pb.MemberListResponse
 	if _, err := c.core.ask(ctx, endpoint, methodMembers, &pb.MemberListRequest{}, &resp); err != nil {
@@ -23,6 +23,7 @@ func (c *Client) KnownMembers(ctx context.Context, endpoint string) ([]Member, e
 // MemberStatus is [Client.Status] at the URLs that a member advertises, which need not be among the endpoints. It
 // connects only to those that the client could fall back to; see "Failover" in the package documentation. The error is
 // [ErrNotSupported] if there is none, or if they lead to another member, and [ErrUnavailable] if there is no response.
+// It is a request.
 func (c *Client) MemberStatus(ctx context.Context, m Member) (Status, error) {
 	if c.core.ctx.Err() != nil {
 		return Status{}, &Error{Op: methodStatus.name, Kind: ErrClosed}

@@ -72,6 +72,7 @@ func TestAnOutageIsReportedOnceWithItsReason(t *testing.T) {
 				fake.put("k", "v")
 				require.NoError(t, <-events)
 				pass(time.Second)
+				synctest.Wait() // another goroutine writes the log
 				require.Len(t, log.lines("cluster lost"), outage)
 				require.Contains(t, log.lines("cluster lost")[0], reason)
 				require.Len(t, log.lines("cluster regained"), outage)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
+	"github.com/latchkey-go/latchkey/internal/forever"
 )
 
 // State is how far a session can be trusted.
@@ -51,7 +52,7 @@ func (o sessionOption) applySession(c *sessionConfig) { o(c) }
 // SessionTTL is the TTL of the session's lease, instead of Config.SessionTTL. Rounded up to whole seconds; the server
 // may raise it.
 func SessionTTL(ttl time.Duration) SessionOption {
-	return sessionOption(func(c *sessionConfig) { c.ttl = ttl })
+	return sessionOption(func(c *sessionConfig) { c.ttl = forever.Cap(ttl) })
 }
 
 // Session is a lease that the client renews. It reports whether keys attached to the lease can still be relied on. It
@@ -63,24 +64,32 @@ type Session struct {
 	cancel context.CancelCauseFunc
 	lease  *renew.Lease
 
-	revoked sync.Once // Close has begun to revoke
+	leaseCtx  context.Context // done when the lease is no longer renewed; never before ctx
+	endLease  context.CancelCauseFunc
+	functions pending // see Enter
+
+	revoked sync.Once   // Close has begun to revoke
+	doubted atomic.Bool // Doubt was called, and Client.Session has not asked the server since
 
 	mu      sync.Mutex    // protects changed
 	changed chan struct{} // closed and replaced at each change of state
 }
 
 // Session returns the client's default session, which recipes share unless given another. It is created on first use
-// and again after a loss; ctx applies only to its creation. The returned session may be Suspect.
+// and again after a loss; ctx applies only to its creation. The returned session may be Suspect. It is a request.
 func (c *Client) Session(ctx context.Context) (*Session, error) {
 	return c.core.own.get(ctx, c)
 }
 
 // NewSession creates a separate session; ctx applies only to its creation. The caller should Close it. Closing the
-// client also closes it.
+// client also closes it. It is a request.
 func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Session, error) {
 	conf := sessionConfig{ttl: c.core.cfg.SessionTTL}
 	for _, o := range opts {
 		o.applySession(&conf)
+	}
+	if c.core.renewer.Sealed() {
+		return nil, &Error{Op: "new session", Kind: ErrClosed}
 	}
 	g, err := c.core.grant(ctx, conf.ttl)
 	if err != nil {
@@ -88,8 +97,10 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 	}
 	s := &Session{core: c.core, id: g.id, changed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	s.leaseCtx, s.endLease = context.WithCancelCause(context.Background())
 	if s.lease, err = c.core.renewer.Add(int64(g.id), g.Deadline, sessionOwner{s}); err != nil {
 		s.cancel(err)
+		s.endLease(err)
 		if !errors.Is(err, renew.ErrLimit) {
 			return nil, &Error{Op: "new session", Kind: ErrClosed}
 		}
@@ -115,11 +126,14 @@ func (o sessionOwner) Ended(end renew.End) {
 		err.Reason, err.cause = ErrSessionExpired, co.whyExpired(end)
 	}
 	s.cancel(err)
+	s.endLease(err)
 	s.announce()
 	if !err.lost() {
 		return
 	}
-	co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
+	co.start(func() { // the renewer's mutex is held, so a blocked log would keep the other sessions from expiring
+		co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
+	})
 	if !errors.Is(err.Reason, ErrSessionRevoked) {
 		// Holders were promised the rest of the TTL to stop in. Only monotonic time counts: the wall clock may have been set.
 		co.revokeLater(s.id, end.TTL-end.Elapsed)
@@ -170,8 +184,11 @@ func (s *Session) look() (State, time.Duration) {
 
 // Doubt requests an immediate renewal without waiting for it. Call it after an error such as [ErrLeaseNotFound]
 // suggests that the lease is gone. If it is, the session becomes Lost when the response arrives, rather than up to a
-// third of a TTL later.
-func (s *Session) Doubt() { s.lease.RenewNow() }
+// third of a TTL later. [Client.Session] asks the server before it returns this session again.
+func (s *Session) Doubt() {
+	s.doubted.Store(true)
+	s.lease.RenewNow()
+}
 
 // gone says whether the session is Lost, and asks the server if that is not known here: for whoever was told that some
 // lease does not exist.
@@ -184,6 +201,16 @@ func (s *Session) gone(ctx context.Context) bool {
 	return s.State() == Lost
 }
 
+// survivesDoubt asks the server about a doubted session, so that a caller that has just met its revocation and tries
+// again gets a new one. Without a response the session still counts.
+func (s *Session) survivesDoubt(ctx context.Context) bool {
+	if !s.doubted.Load() {
+		return true
+	}
+	defer s.doubted.Store(false)
+	return !s.gone(ctx)
+}
+
 // Context returns a context that is done when the session is Lost. Its cause is a [*SessionError], which is
 // [ErrSessionLost] after a loss and [ErrSessionClosed] after Close.
 func (s *Session) Context() context.Context { return s.ctx }
@@ -192,7 +219,7 @@ func (s *Session) Context() context.Context { return s.ctx }
 func (s *Session) Err() error { return context.Cause(s.ctx) }
 
 // States yields the state now and after each change, and ends after Lost or when ctx is done. A slow loop sees the
-// latest state only.
+// latest state only. It is a wait.
 func (s *Session) States(ctx context.Context) iter.Seq[State] {
 	return func(yield func(State) bool) {
 		for first, last := true, Lost; ; first = false {
@@ -219,11 +246,20 @@ func (s *Session) Client() *Client { return &Client{core: s.core} }
 
 // Close ends the session locally at once, then revokes its lease, which deletes the attached keys. If ctx ends first,
 // Close returns the error and the client keeps trying in the background. Config.RequestTimeout applies if ctx has no
-// deadline. Later calls do nothing.
+// deadline. Later calls do nothing. It is a request.
+//
+// Unlike [Client.Close], it does not wait for functions or releases. Closing the default session ends all that recipes hold
+// in it, and logs a warning if there is any.
 func (s *Session) Close(ctx context.Context) error {
+	live := s.Err() == nil
 	s.lease.End(ErrSessionClosed)
 	var err error
 	s.revoked.Do(func() {
+		ctx, cancel := s.core.bounded(ctx)
+		defer cancel()
+		if live {
+			s.warnIfShared(ctx)
+		}
 		if err = s.core.revoke(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {
 			err = nil
 		} else if err != nil {
@@ -262,7 +298,7 @@ func (o *ownSession) init() {
 }
 
 func (o *ownSession) get(ctx context.Context, c *Client) (*Session, error) {
-	if s := o.live(); s != nil {
+	if s := o.live(); s != nil && !s.doubted.Load() {
 		return s, nil
 	}
 	ctx, cancel := c.core.bounded(ctx)
@@ -279,7 +315,7 @@ func (o *ownSession) get(ctx context.Context, c *Client) (*Session, error) {
 		return nil, &Error{Op: "session", Kind: ErrClosed}
 	}
 	defer func() { o.turn <- struct{}{} }()
-	if s := o.live(); s != nil {
+	if s := o.live(); s != nil && s.survivesDoubt(ctx) {
 		return s, nil
 	}
 	s, err := c.NewSession(ctx)

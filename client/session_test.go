@@ -14,7 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/internal/conn"
 	"github.com/latchkey-go/latchkey/client/internal/renew"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // The figures of a session of ten seconds, as the package documents them.
@@ -299,6 +299,25 @@ func TestDoubt(t *testing.T) {
 		require.ErrorIs(t, s.Err(), ErrSessionRevoked)
 		require.Less(t, time.Since(begin), time.Second)
 		s.Doubt() // no effect
+	})
+}
+
+// A caller that has met the revocation and tries again at once must not get the same session.
+func TestDoubtedDefaultSessionIsCheckedBeforeItIsReturned(t *testing.T) {
+	inBubble(t, 1, nil, func(ctx context.Context, _ *fakeCluster, c *Client) {
+		first, err := c.Session(ctx)
+		require.NoError(t, err)
+		first.Doubt()
+		same, err := c.Session(ctx)
+		require.NoError(t, err)
+		require.Same(t, first, same)
+
+		require.NoError(t, c.Revoke(ctx, first.ID()))
+		first.Doubt()
+		next, err := c.Session(ctx)
+		require.NoError(t, err)
+		require.NotEqual(t, first.ID(), next.ID())
+		require.ErrorIs(t, first.Err(), ErrSessionRevoked)
 	})
 }
 

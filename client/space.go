@@ -22,7 +22,7 @@ type Usage struct {
 }
 
 // Usage asks any member how full the store is. With authentication enabled, Latchkey answers every user; etcd may
-// require the root role and return [ErrPermissionDenied].
+// require the root role and return [ErrPermissionDenied]. It is a request.
 func (c *Client) Usage(ctx context.Context) (Usage, error) {
 	ctx = conn.Probe(ctx) // recipes ask between the caller's own requests
 	var resp pb.StatusResponse

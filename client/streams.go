@@ -59,7 +59,7 @@ func (s stream[Req, Resp]) Close() { s.close() }
 // newWatchMux returns a multiplexer whose streams require a leader, or not.
 func newWatchMux(co *core, leader bool) *watchmux.Mux[Event] {
 	return watchmux.New(watchmux.Config[Event]{
-		Cluster: watchCluster{co, leader}, Context: co.ctx, Go: co.start, Logger: co.log,
+		Cluster: watchCluster{co, leader}, Context: co.ctx, Go: co.start, Logger: co.detached,
 		Convert:  watchEvent,
 		Revision: func(ev *Event) int64 { return int64(ev.KV.ModRevision) },
 		Classify: func(c watchmux.Cancellation) error { return canceledError(c, &co.cfg) },
@@ -118,7 +118,7 @@ func (m watchMember) Refusal(err error) (transient bool, refusal error) {
 }
 
 func (m watchMember) Leave(err error) {
-	m.co.log.Debug("watch stream ended", "endpoint", m.ep.Name(), "error", err)
+	m.co.detached.Debug("watch stream ended", "endpoint", m.ep.Name(), "error", err)
 	m.co.pool.Leave(m.ep)
 }
 
@@ -148,7 +148,7 @@ func (m renewMember) KeepAlive(ctx context.Context) (renew.Stream, error) {
 }
 
 func (m renewMember) Explain(err error) error {
-	m.co.log.Debug("lease renewal stream ended", "endpoint", m.ep.Name(), "error", err)
+	m.co.detached.Debug("lease renewal stream ended", "endpoint", m.ep.Name(), "error", err)
 	return judge(methodKeepAlive, m.ep.Name(), true, err)
 }
 

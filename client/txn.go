@@ -78,7 +78,7 @@ func (t *Txn) InEpoch(epoch uint64) *Txn {
 	return t
 }
 
-// Commit executes the transaction. A false condition is not an error; check Succeeded.
+// Commit executes the transaction. A false condition is not an error; check Succeeded. It is a request.
 //
 // Errors include [ErrTooManyOps], [ErrDuplicateKey], those of the operations, and [ErrUncertain] if it may have
 // written.
@@ -182,7 +182,7 @@ func (t *GuardedTxn) Then(ops ...Op) *GuardedTxn { t.inner.Then(ops...); return 
 // Else adds operations for the case that the guard holds but a condition does not.
 func (t *GuardedTxn) Else(ops ...Op) *GuardedTxn { t.inner.Else(ops...); return t }
 
-// Commit executes the transaction. The result is that of the caller's own If, Then and Else.
+// Commit executes the transaction. The result is that of the caller's own If, Then and Else. It is a request.
 func (t *GuardedTxn) Commit(ctx context.Context) (*TxnResult, error) {
 	outer := t.inner.client.Txn().If(t.guard...).Then(Op{txn: &t.inner})
 	res, err := outer.Commit(ctx)

@@ -1,14 +1,18 @@
 package client
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
+
+	"github.com/latchkey-go/latchkey/internal/recipekey"
 )
 
-// Codec turns values into bytes and back. It must be safe for concurrent use.
+// Codec turns values into bytes and back. It must be safe for concurrent use. Decode may keep or change its input.
 type Codec[T any] interface {
 	Encode(v T) ([]byte, error)
 	Decode(b []byte) (T, error)
@@ -26,8 +30,20 @@ func (jsonCodec[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
+// Raw returns the codec of values that are bytes already.
+func Raw() Codec[[]byte] { return rawCodec{} }
+
+type rawCodec struct{}
+
+func (rawCodec) Encode(v []byte) ([]byte, error) { return v, nil }
+
+func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
+
 // Typed is a set of keys under a prefix whose values are of type T. It is safe for concurrent use, immutable, and holds
 // nothing open.
+//
+// Locks, semaphores and elections may have names under the prefix. Reads and watches skip their keys, and a write that
+// would delete one or take it off its lease fails with [ErrInvalid]. See "Recipes among typed values" in docs/internals/keys.md.
 type Typed[T any] struct {
 	root   *Client // that of NewTyped
 	client *Client // with the prefix as its namespace
@@ -63,49 +79,61 @@ func NewTyped[T any](c *Client, prefix string, codec ...Codec[T]) *Typed[T] {
 }
 
 // Get reads one value. It returns [ErrNotFound] if the key is missing, and a [*DecodeError] if the value is not a T.
+// It is a request.
 func (t *Typed[T]) Get(ctx context.Context, key string, opts ...ReadOption) (Item[T], error) {
 	kv, err := t.client.GetOne(ctx, key, opts...)
 	if err != nil {
 		return Item[T]{}, err
 	}
-	return t.item(kv)
+	return t.found(kv, t.reader(ctx, opts...))
 }
 
 // List reads all values at one revision, sorted by key, and returns that revision. A watch from the next revision
-// misses nothing. List returns a [*DecodeError] if a value is not a T.
+// misses nothing. List returns a [*DecodeError] if a value is not a T. It is a request.
 func (t *Typed[T]) List(ctx context.Context, opts ...ReadOption) ([]Item[T], Revision, error) {
-	all := []GetOption{Prefix()}
+	req := OpGet("", Prefix()).get
 	for _, o := range opts {
-		all = append(all, o)
+		o.applyGet(req)
 	}
-	res, err := t.client.Get(ctx, "", all...)
+	at := Revision(max(req.pb.Revision, 0))
+	resp, err := t.client.get(ctx, req)
 	if err != nil {
 		return nil, 0, err
 	}
-	items, err := t.items(res.KVs)
-	return items, res.Revision, err
+	res := getResult(resp, t.client.ns)
+	items, err := t.items(t.data(res.KVs))
+	return items, cmp.Or(at, res.Revision), err
 }
 
-// Put writes a value unconditionally and returns the revision.
+// Put writes a value unconditionally and returns the revision. As with [Client.Put], the key loses its lease unless an
+// option says otherwise. It is a request.
 func (t *Typed[T]) Put(ctx context.Context, key string, v T, opts ...PutOption) (Revision, error) {
 	b, err := t.encode(key, v)
 	if err != nil {
 		return 0, err
 	}
-	res, err := t.client.Put(ctx, key, b, opts...)
+	op := OpPut(key, b, opts...)
+	if _, possible := t.mayHarm(key, op); possible {
+		res, err := t.commit(ctx, key, op)
+		if err != nil {
+			return 0, err
+		}
+		return res.Revision, nil
+	}
+	res, err := t.client.put(ctx, op.put)
 	if err != nil {
 		return 0, err
 	}
 	return res.Revision, nil
 }
 
-// Create writes a value if the key does not exist, and otherwise returns [ErrExists].
+// Create writes a value if the key does not exist, and otherwise returns [ErrExists]. It is a request.
 func (t *Typed[T]) Create(ctx context.Context, key string, v T, opts ...PutOption) (Revision, error) {
 	return t.swap(ctx, key, 0, v, opts, ErrExists)
 }
 
 // CompareAndSwap writes a value if the key was last changed at rev, and otherwise returns [ErrConflict]. Zero means
-// that the key must not exist.
+// that the key must not exist. Pass [KeepLease] to keep the key's lease. It is a request.
 func (t *Typed[T]) CompareAndSwap(ctx context.Context, key string, rev Revision, v T, opts ...PutOption) (Revision, error) {
 	return t.swap(ctx, key, rev, v, opts, ErrConflict)
 }
@@ -120,7 +148,9 @@ func (t *Typed[T]) swap(ctx context.Context, key string, rev Revision, v T, opts
 
 // Update replaces a value with the result of f, and retries if another writer changes it first. If the key does not
 // exist, old is the zero value and exists is false. An error from f is returned unchanged. The key keeps its lease. See
-// [Client.Update] for limits and uncertain outcomes.
+// [Client.Update] for limits and uncertain outcomes. It is a request.
+//
+// With the JSON codec, a number in an any that f leaves in its place keeps the digits that a float64 cannot hold.
 func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists bool) (T, error), opts ...UpdateOption) (Item[T], error) {
 	var item Item[T]
 	// Not from the client with the prefix: a marker of ExactlyOnce must not stand among the values.
@@ -133,6 +163,9 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		}
 		item = Item[T]{Key: key}
 		if exists {
+			if err := t.refusal(kv, t.reader(tx.Context())); err != nil {
+				return err
+			}
 			if item, err = t.item(kv); err != nil {
 				return err
 			}
@@ -143,6 +176,9 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		b, err := t.encode(key, item.Value)
 		if err != nil {
 			return err
+		}
+		if _, isJSON := t.codec.(jsonCodec[T]); isJSON {
+			b = keepLongNumbers[T](kv.Value, b)
 		}
 		if exists {
 			tx.Put(key, b, KeepLease())
@@ -163,13 +199,19 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 	return item, nil
 }
 
-// Delete deletes a value and reports whether it existed.
+// Delete deletes a value and reports whether it existed. It is a request.
 func (t *Typed[T]) Delete(ctx context.Context, key string) (bool, error) {
+	op := OpDelete(key)
+	if _, possible := t.mayHarm(key, op); possible {
+		res, err := t.commit(ctx, key, op)
+		return err == nil && res.Results[0].Delete.Deleted > 0, err
+	}
 	res, err := t.client.Delete(ctx, key)
 	return err == nil && res.Deleted > 0, err
 }
 
 // CompareAndDelete deletes a value if the key was last changed at rev, and otherwise returns [ErrConflict].
+// It is a request.
 func (t *Typed[T]) CompareAndDelete(ctx context.Context, key string, rev Revision) error {
 	_, err := t.commitIf(ctx, key, rev, OpDelete(key), ErrConflict)
 	return err
@@ -177,7 +219,7 @@ func (t *Typed[T]) CompareAndDelete(ctx context.Context, key string, rev Revisio
 
 // commitIf executes op if the key's last change is that of rev, or returns failed.
 func (t *Typed[T]) commitIf(ctx context.Context, key string, rev Revision, op Op, failed error) (Revision, error) {
-	res, err := t.client.Txn().If(ModRevision(key).Equal(rev)).Then(op).Commit(ctx)
+	res, err := t.commit(ctx, key, op, ModRevision(key).Equal(rev))
 	if err != nil {
 		return 0, err
 	}
@@ -189,25 +231,36 @@ func (t *Typed[T]) commitIf(ctx context.Context, key string, rev Revision, op Op
 
 // Watch yields every change to one value, or to all values with an empty key and [Prefix]. It behaves like
 // [Client.Watch], except that an undecodable value is yielded with a [*DecodeError] and does not end the watch.
+// It is a wait.
 func (t *Typed[T]) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[TypedEvent[T], error] {
+	req := newWatchRequest(key, opts)
+	if _, possible := recipekey.ByName(t.client.ns, key); !req.noDelete && (possible || !req.keys.single()) {
+		req.prev = true // shows whose key was deleted
+	}
+	batches := t.client.watchBatches(ctx, key, req)
 	return func(yield func(TypedEvent[T], error) bool) {
-		for ev, err := range t.client.Watch(ctx, key, opts...) {
+		filter := eventFilter[T]{typed: t, keys: req.keys.in(t.client.ns)}
+		for batch, err := range batches {
 			if err != nil {
 				yield(TypedEvent[T]{}, err)
 				return
 			}
-			if IsMarker(ev.KV.Key) {
-				continue
-			}
-			out := TypedEvent[T]{Type: ev.Type, Item: bareItem[T](ev.KV)}
-			if ev.Type == EventPut {
-				out.Item, err = t.item(ev.KV)
-			}
-			if !yield(out, err) {
-				return
+			for _, ev := range filter.data(ctx, batch.Events) {
+				if !yield(t.event(ev)) {
+					return
+				}
 			}
 		}
 	}
+}
+
+func (t *Typed[T]) event(ev Event) (TypedEvent[T], error) {
+	if ev.Type == EventDelete {
+		return TypedEvent[T]{Type: ev.Type, Item: bareItem[T](ev.KV)}, nil
+	}
+	ev.KV.Value = bytes.Clone(ev.KV.Value) // other watches share the event
+	item, err := t.item(ev.KV)
+	return TypedEvent[T]{Type: ev.Type, Item: item}, err
 }
 
 // GetTx is Get in a transaction.
@@ -217,13 +270,13 @@ func (t *Typed[T]) GetTx(tx *Tx, key string) (T, error) {
 	if err != nil {
 		return zero, err
 	}
-	item, err := t.item(kv)
+	item, err := t.found(kv, func(key string) (*GetResult, error) { return tx.run.fetch(keyRange{key: key}, 0) })
 	return item.Value, err
 }
 
-// ListTx is List in a transaction, with the limits of [Tx.List]. It accepts [Limit].
+// ListTx is List in a transaction, with the limits of [Tx.List]. It accepts [Limit], which counts values only.
 func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
-	kvs, err := tx.In(t.client).List("", append([]ListOption{Prefix()}, opts...)...)
+	kvs, err := tx.In(t.client).list("", append([]ListOption{Prefix()}, opts...), t.data)
 	if err != nil {
 		return nil, err
 	}
@@ -237,12 +290,19 @@ func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 		tx.run.fail(err)
 		return err
 	}
+	if err := tx.run.open("PutTx", t.client.ns+key); err != nil {
+		return err
+	}
+	t.protect(tx, key, OpPut(key, b, opts...))
 	tx.In(t.client).Put(key, b, opts...)
 	return nil
 }
 
 // DeleteTx is Delete in a transaction.
-func (t *Typed[T]) DeleteTx(tx *Tx, key string) { tx.In(t.client).Delete(key) }
+func (t *Typed[T]) DeleteTx(tx *Tx, key string) {
+	t.protect(tx, key, OpDelete(key))
+	tx.In(t.client).Delete(key)
+}
 
 func (t *Typed[T]) encode(key string, v T) ([]byte, error) {
 	b, err := t.codec.Encode(v)
@@ -270,9 +330,6 @@ func (t *Typed[T]) item(kv KV) (Item[T], error) {
 func (t *Typed[T]) items(kvs []KV) ([]Item[T], error) {
 	out := make([]Item[T], 0, len(kvs))
 	for _, kv := range kvs {
-		if IsMarker(kv.Key) {
-			continue
-		}
 		item, err := t.item(kv)
 		if err != nil {
 			return nil, err

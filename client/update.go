@@ -21,7 +21,7 @@ var updateDelays = backoff.Policy{Min: time.Millisecond, Max: 50 * time.Millisec
 // UpdateOption is an option of Update.
 type UpdateOption interface{ applyUpdate(*updateConfig) }
 
-type updateConfig struct{ exactlyOnce bool }
+type updateConfig struct{ exactlyOnce, timeoutPerRequest bool }
 
 type updateOption func(*updateConfig)
 
@@ -33,10 +33,16 @@ func (o updateOption) applyUpdate(c *updateConfig) { o(c) }
 // the cluster is replaced or the store becomes full before the outcome is known.
 func ExactlyOnce() UpdateOption { return updateOption(func(c *updateConfig) { c.exactlyOnce = true }) }
 
+// TimeoutPerRequest applies Config.RequestTimeout to each request of an Update, and not to the whole of it. Only ctx then
+// limits how long the function works.
+func TimeoutPerRequest() UpdateOption {
+	return updateOption(func(c *updateConfig) { c.timeoutPerRequest = true })
+}
+
 // Update runs fn in an optimistic transaction and commits what it staged. If a key that fn read changes before the
 // commit, or the cluster is re-created or restored, Update pauses briefly and runs fn again with fresh reads. After 64
 // attempts it returns [ErrConflict]. fn must have no side effects other than on tx and on variables that it resets in
-// each attempt.
+// each attempt. It is a request.
 //
 // An error from fn is returned unchanged, and nothing is committed. A transaction without writes is not sent; its reads
 // came from one revision, no older than the call. Config.RequestTimeout applies if ctx has no deadline. See
@@ -49,8 +55,11 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error, opts ...Upda
 	for _, o := range opts {
 		o.applyUpdate(&conf)
 	}
-	ctx, cancel := c.core.bounded(ctx)
-	defer cancel()
+	if !conf.timeoutPerRequest {
+		var cancel context.CancelFunc
+		ctx, cancel = c.core.bounded(ctx)
+		defer cancel()
+	}
 	for n := range updateRunsMax {
 		if n > 0 && !c.core.sleep(ctx, updateDelays.Delay(n-1)) && ctx.Err() != nil {
 			return &Error{Op: "update", Kind: ErrConflict, causes: []error{conn.ContextError(ctx)}}
@@ -82,22 +91,53 @@ func (c *Client) updateOnce(ctx context.Context, fn func(tx *Tx) error, conf upd
 	}
 	rev := r.rev
 	if !r.pure() {
-		if rev, err = c.commit(ctx, tx, conf); errors.Is(err, ErrClusterChanged) && !errors.Is(err, ErrUncertain) {
-			return false, nil // it was not sent
-		} else if err != nil || rev == 0 {
+		if err := r.overdue(); err != nil {
+			return false, err
+		}
+		rev, err = c.commit(ctx, tx, conf)
+		if r.stale || errors.Is(err, ErrClusterChanged) && !errors.Is(err, ErrUncertain) {
+			return false, nil // it was not applied
+		}
+		if err != nil || rev == 0 {
 			return false, err
 		}
 	}
-	r.ended = true
-	for _, f := range r.after {
-		f(rev)
-	}
+	r.committed(rev)
 	return true, nil
 }
 
+// overdueError says that the time of an Update was up before one of its requests. Like every deadline it matches
+// ErrUnavailable, but its text does not blame the cluster.
+type overdueError struct{}
+
+func (overdueError) Error() string {
+	return "the time was up before a request was sent; a slow function needs a later deadline, or TimeoutPerRequest"
+}
+
+func (overdueError) Is(target error) bool { return target == ErrUnavailable }
+
+// overdue returns an error if the deadline of an Update has passed while the cluster is healthy.
+func (r *txRun) overdue() error {
+	if r.begun || !errors.Is(r.ctx.Err(), context.DeadlineExceeded) || r.client.Trouble() != nil {
+		return nil
+	}
+	return &Error{Op: "update", causes: []error{conn.ContextError(r.ctx), overdueError{}}}
+}
+
+// committed ends the run and calls the hooks of AfterCommit, also those that a hook adds.
+func (r *txRun) committed(rev Revision) {
+	r.ended = true
+	for i := 0; i < len(r.after); i++ {
+		r.after[i](rev)
+	}
+}
+
+// writes counts what was staged.
+func (r *txRun) writes() int { return len(r.order) + len(r.staged) + len(r.late.writes) }
+
 // pure says that there is nothing to commit or to check: the reads alone were consistent when they were made.
 func (r *txRun) pure() bool {
-	return len(r.order) == 0 && len(r.staged) == 0 && len(r.ifs) == 0 && len(r.guards) == 0
+	return r.writes() == 0 && len(r.ifs) == 0 && len(r.guards) == 0
 }
 
 // commit sends the transaction and returns its revision; zero when it has to run again.
@@ -127,8 +167,8 @@ func (c *Client) commit(ctx context.Context, tx *Tx, conf updateConfig) (Revisio
 	return tx.run.settle(resp, m)
 }
 
-// send executes the commit.
-func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
+// sendOnce executes the commit as it is built now.
+func (r *txRun) sendOnce(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
 	req := &pb.TxnRequest{Compare: r.compares(), Success: r.ops()}
 	if m != nil {
 		req.Compare = append(req.Compare, m.compare())
@@ -144,7 +184,7 @@ func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse,
 	}
 	var resp pb.TxnResponse
 	method := methodTxn
-	if len(r.order) == 0 && len(r.staged) == 0 && m == nil {
+	if r.writes() == 0 && m == nil {
 		method = methodTxnRead
 	}
 	method.epoch = &r.epoch
@@ -179,8 +219,13 @@ func (r *txRun) settle(resp *pb.TxnResponse, m *marker) (Revision, error) {
 	return rev, nil
 }
 
-// compares are the conditions that nothing has changed since the reads, and those of If.
+// compares are the conditions that nothing has changed since the reads, and those of If and StageLate.
 func (r *txRun) compares() []*pb.Compare {
+	return append(append(r.readCompares(), r.ifs...), r.late.compares...)
+}
+
+// readCompares are the conditions that nothing has changed since the reads.
+func (r *txRun) readCompares() []*pb.Compare {
 	out := make([]*pb.Compare, 0, len(r.ranges)+len(r.readKeys)+len(r.ifs)+1)
 	for _, keys := range r.ranges {
 		over := spread{func(string) keyRange { return keys }}
@@ -189,7 +234,7 @@ func (r *txRun) compares() []*pb.Compare {
 	for _, key := range r.readKeys {
 		out = append(out, ModRevision(key).Equal(r.read[key].ModRevision).wire(""))
 	}
-	return append(out, r.ifs...)
+	return out
 }
 
 // ops are the staged writes and operations.
@@ -206,5 +251,5 @@ func (r *txRun) ops() []*pb.RequestOp {
 	for _, s := range r.staged {
 		out = append(out, s.op)
 	}
-	return out
+	return append(out, r.late.ops...)
 }

@@ -100,86 +100,86 @@ type AuthStatus struct {
 	Revision uint64 // counts the changes of users, roles and permissions
 }
 
-// EnableAuth enables authentication. It returns [ErrNoRoot] unless a user root has the role root.
+// EnableAuth enables authentication. It returns [ErrNoRoot] unless a user root has the role root. It is a request.
 func (c *Client) EnableAuth(ctx context.Context) error {
 	return c.core.call(ctx, methodAuthEnable, &pb.AuthEnableRequest{}, &pb.AuthEnableResponse{})
 }
 
-// DisableAuth disables authentication, which gives every client full access.
+// DisableAuth disables authentication, which gives every client full access. It is a request.
 func (c *Client) DisableAuth(ctx context.Context) error {
 	return c.core.call(ctx, methodAuthDisable, &pb.AuthDisableRequest{}, &pb.AuthDisableResponse{})
 }
 
-// AuthStatus reports whether authentication is enabled.
+// AuthStatus reports whether authentication is enabled. It is a request.
 func (c *Client) AuthStatus(ctx context.Context) (AuthStatus, error) {
 	var resp pb.AuthStatusResponse
 	err := c.core.call(ctx, methodAuthStatus, &pb.AuthStatusRequest{}, &resp)
 	return AuthStatus{Enabled: resp.Enabled, Revision: resp.AuthRevision}, err
 }
 
-// AddUser creates a user with a password and no roles, or returns [ErrUserExists].
+// AddUser creates a user with a password and no roles, or returns [ErrUserExists]. It is a request.
 func (c *Client) AddUser(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Password: password, Options: &authpb.UserAddOptions{}}
 	return c.core.call(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{})
 }
 
 // AddUserWithoutPassword creates a user who cannot log in with a password, for example one who uses a client
-// certificate.
+// certificate. It is a request.
 func (c *Client) AddUserWithoutPassword(ctx context.Context, name string) error {
 	req := &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}}
 	return c.core.call(ctx, methodUserAdd, req, &pb.AuthUserAddResponse{})
 }
 
-// DeleteUser deletes a user, whose access ends at once, or returns [ErrUserNotFound].
+// DeleteUser deletes a user, whose access ends at once, or returns [ErrUserNotFound]. It is a request.
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	req := &pb.AuthUserDeleteRequest{Name: name}
 	return c.core.call(ctx, methodUserDelete, req, &pb.AuthUserDeleteResponse{})
 }
 
-// ChangePassword sets a user's password, or returns [ErrUserNotFound].
+// ChangePassword sets a user's password, or returns [ErrUserNotFound]. It is a request.
 func (c *Client) ChangePassword(ctx context.Context, name, password string) error {
 	req := &pb.AuthUserChangePasswordRequest{Name: name, Password: password}
 	return c.core.call(ctx, methodUserPassword, req, &pb.AuthUserChangePasswordResponse{})
 }
 
-// Users lists the names of all users.
+// Users lists the names of all users. It is a request.
 func (c *Client) Users(ctx context.Context) ([]string, error) {
 	var resp pb.AuthUserListResponse
 	err := c.core.call(ctx, methodUserList, &pb.AuthUserListRequest{}, &resp)
 	return resp.Users, err
 }
 
-// UserRoles lists a user's roles, or returns [ErrUserNotFound].
+// UserRoles lists a user's roles, or returns [ErrUserNotFound]. It is a request.
 func (c *Client) UserRoles(ctx context.Context, name string) ([]string, error) {
 	var resp pb.AuthUserGetResponse
 	err := c.core.call(ctx, methodUserGet, &pb.AuthUserGetRequest{Name: name}, &resp)
 	return resp.Roles, err
 }
 
-// GrantRole grants a role to a user. Errors include [ErrUserNotFound] and [ErrRoleNotFound].
+// GrantRole grants a role to a user. Errors include [ErrUserNotFound] and [ErrRoleNotFound]. It is a request.
 func (c *Client) GrantRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserGrantRoleRequest{User: user, Role: role}
 	return c.core.call(ctx, methodUserGrant, req, &pb.AuthUserGrantRoleResponse{})
 }
 
-// RevokeRole revokes a role from a user. Errors include [ErrUserNotFound] and [ErrRoleNotGranted].
+// RevokeRole revokes a role from a user. Errors include [ErrUserNotFound] and [ErrRoleNotGranted]. It is a request.
 func (c *Client) RevokeRole(ctx context.Context, user, role string) error {
 	req := &pb.AuthUserRevokeRoleRequest{Name: user, Role: role}
 	return c.core.call(ctx, methodUserRevoke, req, &pb.AuthUserRevokeRoleResponse{})
 }
 
-// AddRole creates a role without permissions, or returns [ErrRoleExists].
+// AddRole creates a role without permissions, or returns [ErrRoleExists]. It is a request.
 func (c *Client) AddRole(ctx context.Context, name string) error {
 	return c.core.call(ctx, methodRoleAdd, &pb.AuthRoleAddRequest{Name: name}, &pb.AuthRoleAddResponse{})
 }
 
-// DeleteRole deletes a role and revokes it from all users, or returns [ErrRoleNotFound].
+// DeleteRole deletes a role and revokes it from all users, or returns [ErrRoleNotFound]. It is a request.
 func (c *Client) DeleteRole(ctx context.Context, name string) error {
 	req := &pb.AuthRoleDeleteRequest{Role: name}
 	return c.core.call(ctx, methodRoleDelete, req, &pb.AuthRoleDeleteResponse{})
 }
 
-// Roles lists the names of all roles.
+// Roles lists the names of all roles. It is a request.
 func (c *Client) Roles(ctx context.Context) ([]string, error) {
 	var resp pb.AuthRoleListResponse
 	err := c.core.call(ctx, methodRoleList, &pb.AuthRoleListRequest{}, &resp)
@@ -187,7 +187,7 @@ func (c *Client) Roles(ctx context.Context) ([]string, error) {
 }
 
 // Permissions lists a role's permissions, or returns [ErrRoleNotFound]. The keys are absolute: the client's namespace
-// is not removed.
+// is not removed. It is a request.
 func (c *Client) Permissions(ctx context.Context, role string) ([]Permission, error) {
 	var resp pb.AuthRoleGetResponse
 	if err := c.core.call(ctx, methodRoleGet, &pb.AuthRoleGetRequest{Role: role}, &resp); err != nil {
@@ -202,6 +202,7 @@ func (c *Client) Permissions(ctx context.Context, role string) ([]Permission, er
 
 // GrantPermission gives a role access to a key, or to a range if an option selects one, in the client's namespace. It
 // replaces the role's access to exactly the same keys. It returns [ErrRoleNotFound] if the role does not exist.
+// It is a request.
 func (c *Client) GrantPermission(ctx context.Context, role string, access Access, key string, over ...RangeOption) error {
 	keys := keysOf(key, over).in(c.ns)
 	req := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{
@@ -211,7 +212,7 @@ func (c *Client) GrantPermission(ctx context.Context, role string, access Access
 }
 
 // RevokePermission revokes a role's permission for exactly these keys. Errors include [ErrRoleNotFound] and
-// [ErrPermissionNotGranted].
+// [ErrPermissionNotGranted]. It is a request.
 func (c *Client) RevokePermission(ctx context.Context, role, key string, over ...RangeOption) error {
 	keys := keysOf(key, over).in(c.ns)
 	req := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(keys.key), RangeEnd: []byte(keys.end)}

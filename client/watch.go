@@ -72,11 +72,15 @@ type WatchBatch struct {
 //   - [ErrPermissionDenied] or another error if the server rejects the watch;
 //   - [ErrClosed].
 //
-// A slow loop falls behind and uses bounded memory. Without [FromRevision], the watch starts shortly after the loop
-// does. To miss nothing, read first and watch from the next revision.
+// A slow loop falls behind and uses bounded memory. It is a wait.
+//
+// Without [FromRevision], the call returns when a member has started the watch, and the first loop gets every later change:
+// watch, read, then loop misses nothing. In an outage, and after Config.RequestTimeout, the call returns without that, and
+// the loop starts after the last revision that the client had seen. A watch that has no loop holds nothing after a second.
 func (c *Client) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[Event, error] {
+	batches := c.WatchBatches(ctx, key, opts...)
 	return func(yield func(Event, error) bool) {
-		for batch, err := range c.WatchBatches(ctx, key, opts...) {
+		for batch, err := range batches {
 			if err != nil {
 				yield(Event{}, err)
 				return
@@ -91,14 +95,26 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...WatchOption) ite
 }
 
 // WatchBatches is like Watch but yields batches. The first reports that the watch is established, and each has the
-// revision that the watch has reached.
+// revision that the watch has reached. It is a wait.
 func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[WatchBatch, error] {
+	return c.watchBatches(ctx, key, newWatchRequest(key, opts))
+}
+
+func newWatchRequest(key string, opts []WatchOption) watchRequest {
 	req := watchRequest{keys: keyRange{key: key}}
 	for _, o := range opts {
 		o.applyWatch(&req)
 	}
+	return req
+}
+
+func (c *Client) watchBatches(ctx context.Context, key string, req watchRequest) iter.Seq2[WatchBatch, error] {
+	watch := c.watch
+	if req.from == 0 {
+		watch = c.startWatch(ctx, req).watch
+	}
 	return func(yield func(WatchBatch, error) bool) {
-		err := c.watch(ctx, req, func(b WatchBatch) bool { return yield(b, nil) })
+		err := watch(ctx, req, func(b WatchBatch) bool { return yield(b, nil) })
 		var e *Error
 		if errors.As(err, &e) && errors.Is(e.Kind, ErrPermissionDenied) {
 			denied := *e // other watches may have ended with the same value
@@ -137,12 +153,22 @@ func (c *Client) ProgressErr() error {
 
 // watch yields batches until the watch ends, and returns why, or nil when yield has returned false.
 func (c *Client) watch(ctx context.Context, req watchRequest, yield func(WatchBatch) bool) error {
+	mux, w, err := c.addWatch(req, req.trouble != nil)
+	if err != nil {
+		return err
+	}
+	defer mux.Remove(w)
+	return c.core.consume(ctx, mux, w, req.trouble, yield)
+}
+
+// addWatch adds a watch to the multiplexer that it returns. The caller must remove it.
+func (c *Client) addWatch(req watchRequest, outages bool) (*watchmux.Mux[Event], *watchmux.Watch[Event], error) {
 	if req.keys.single() && req.keys.key == "" {
-		return &Error{Op: methodWatch.name, Kind: ErrEmptyKey}
+		return nil, nil, &Error{Op: methodWatch.name, Kind: ErrEmptyKey}
 	}
 	keys := req.keys.in(c.ns)
 	if !keys.single() && !keys.holds(keys.key) { // etcd's proxy would refuse it without a reason, again and again
-		return &Error{Op: methodWatch.name, Kind: ErrInvalid, Message: fmt.Sprintf("watcher range is empty: %q is not before %q", keys.key, keys.end)}
+		return nil, nil, &Error{Op: methodWatch.name, Kind: ErrInvalid, Message: fmt.Sprintf("watcher range is empty: %q is not before %q", keys.key, keys.end)}
 	}
 	mux := c.core.watches[0]
 	if req.withoutLeader {
@@ -151,11 +177,12 @@ func (c *Client) watch(ctx context.Context, req watchRequest, yield func(WatchBa
 	w, err := mux.Add(watchmux.Request{
 		Key: keys.key, End: keys.end, Namespace: c.ns, From: int64(req.from),
 		PrevKV: req.prev, Progress: req.progress, NoPut: req.noPut, NoDelete: req.noDelete,
-	}, req.trouble != nil)
-	if err == nil {
-		defer mux.Remove(w)
-		err = c.core.consume(ctx, mux, w, req.trouble, yield)
-	}
+	}, outages)
+	return mux, w, muxError(err)
+}
+
+// muxError returns the multiplexer's own errors as the client's.
+func muxError(err error) error {
 	switch {
 	case errors.Is(err, watchmux.ErrLimit):
 		return notAdded(methodWatch.name, ErrLimit, watchmux.WatchesMax, "watches")
@@ -188,7 +215,7 @@ func (co *core) consume(ctx context.Context, mux *watchmux.Mux[Event], w *watchm
 			return e
 		}
 		if err != nil {
-			return err
+			return muxError(err)
 		}
 		if len(batches) > 0 {
 			continue

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 // caseTimeout bounds one case. The longest waits for a lease of two seconds, the shortest that etcd grants, to end.
@@ -55,6 +55,11 @@ var suite = conformance.Suite[harness]{
 		{Name: "Update/Hooks", Run: testUpdateHooks},
 		{Name: "Update/FullStore", Run: testUpdateFullStore},
 		{Name: "Update/Begin", Run: testBegin},
+		{Name: "Update/LikeDirectCalls", Run: testTxLikeDirectCalls},
+		{Name: "Update/WriteAfterCommit", Run: testWriteAfterCommit},
+		{Name: "Typed/ListAtRevision", Run: testTypedListAtRevision},
+		{Name: "Typed/CodecOwnsItsInput", Run: testCodecOwnsItsInput},
+		{Name: "Typed/LongNumbers", Run: testUpdateKeepsLongNumbers},
 		{Name: "Typed/Values", Run: testTyped},
 		{Name: "Typed/Watch", Run: testTypedWatch},
 		{Name: "Cluster/Status", Run: testCluster},

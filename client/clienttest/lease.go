@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 func testLeaseLife(t *testing.T, h *harness) {
@@ -127,7 +127,7 @@ func testSessionOutlivesTTL(t *testing.T, h *harness) {
 		require.Equal(t, "abandoned", ev.KV.Key)
 		break
 	}
-	require.Equal(t, client.Active, s.State())
+	require.NoError(t, s.Err()) // a late renewal may have made it Suspect
 	require.Equal(t, "kept", h.keys("", client.Prefix()))
 	require.NoError(t, s.Close(h.Ctx))
 }

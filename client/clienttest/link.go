@@ -45,6 +45,10 @@ func (l *Link) Dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.up != up { // Down was called during the dial, and cuts this connection too
+		_ = conn.Close()
+		return nil, net.ErrClosed
+	}
 	l.conns[conn] = struct{}{}
 	return conn, nil
 }

@@ -2,6 +2,7 @@ package clienttest
 
 import (
 	"errors"
+	"iter"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -123,6 +124,54 @@ func testTypedWatch(t *testing.T, h *harness) {
 		break
 	}
 	require.Equal(t, 3, n)
+}
+
+func testTypedListAtRevision(t *testing.T, h *harness) {
+	saved := h.Put("stock/x", "1")
+	h.Put("stock/x", "2")
+	items, rev, err := client.NewTyped[int](h.Client, "stock/").List(h.Ctx, client.AtRevision(saved))
+	require.NoError(t, err)
+	require.Equal(t, 1, items[0].Value)
+	require.Equal(t, saved, rev)
+}
+
+func testUpdateKeepsLongNumbers(t *testing.T, h *harness) {
+	h.Put("docs/a", `{"changed":9007199254740993,"id":9007199254740993,"ids":[1,1234567890123456789]}`)
+	_, err := client.NewTyped[map[string]any](h.Client, "docs/").Update(h.Ctx, "a", func(doc map[string]any, _ bool) (map[string]any, error) {
+		doc["changed"] = 1
+		return doc, nil
+	})
+	require.NoError(t, err)
+	require.Equal(t, `{"changed":1,"id":9007199254740993,"ids":[1,1234567890123456789]}`, h.Value("docs/a"))
+
+	h.Put("n", "9007199254740993")
+	_, err = client.NewTyped[int64](h.Client, "").Update(h.Ctx, "n", func(n int64, _ bool) (int64, error) { return n - 1, nil })
+	require.NoError(t, err)
+	require.Equal(t, "9007199254740992", h.Value("n"))
+}
+
+// erasing is a codec that overwrites its input.
+type erasing struct{}
+
+func (erasing) Encode(v string) ([]byte, error) { return []byte(v), nil }
+
+func (erasing) Decode(b []byte) (string, error) {
+	defer clear(b)
+	return string(b), nil
+}
+
+// Watches of one client may share their events. They start at the call, so both get the put.
+func testCodecOwnsItsInput(t *testing.T, h *harness) {
+	names := client.NewTyped(h.Client, "names/", client.Codec[string](erasing{}))
+	watches := []iter.Seq2[client.TypedEvent[string], error]{names.Watch(h.Ctx, "a"), names.Watch(h.Ctx, "a")}
+	h.Put("names/a", "ada")
+	for _, watch := range watches {
+		for ev, err := range watch {
+			require.NoError(t, err)
+			require.Equal(t, "ada", ev.Item.Value)
+			break
+		}
+	}
 }
 
 var errStop = errors.New("stop")

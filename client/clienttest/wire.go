@@ -8,12 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 // Call is one unary RPC on its way over a Wire.
@@ -120,7 +118,7 @@ func (w *Wire) Calls() int {
 }
 
 func (w *Wire) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	if md, _ := metadata.FromOutgoingContext(ctx); len(md.Get(latchkeyv1.Probe)) > 0 {
+	if conformance.IsProbe(ctx) {
 		return invoke(ctx, method, req, reply, cc, opts...) // the client's own check is not a call of the test
 	}
 	c := &Call{Req: req}

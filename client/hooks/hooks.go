@@ -7,7 +7,7 @@
 //		Hooks:     hooks.Join(m.Hooks(), tracer.Hooks()),
 //	})
 //
-// docs/observability.md lists what each recipe reports.
+// docs/internals/observability.md lists what each recipe reports.
 package hooks
 
 import (
@@ -27,6 +27,10 @@ type Set struct {
 	Trouble func(recipe Recipe, name string, cause Result)
 	// Drop is called when jobs or messages were deleted without having been processed.
 	Drop func(Drop)
+	// Expect is called when activities become possible, so that their counters can start at zero: with Send when a queue
+	// or topic is opened, and with Process when a worker, a group's member or a subscription starts. Only Kind, Recipe,
+	// Name and Group are set.
+	Expect func(Activity)
 }
 
 // Drop is a number of jobs or messages that will never be processed.
@@ -154,8 +158,8 @@ const (
 	DeadTrimmed Outcome = "dead_trimmed" // dead letters exceeded their limits
 )
 
-// Join returns hooks that call those of all sets: Begin, Trouble and Drop in order, and the
-// ends of activities in reverse order.
+// Join returns hooks that call those of all sets: Begin, Trouble, Drop and Expect in order,
+// and the ends of activities in reverse order.
 func Join(sets ...Set) Set {
 	var all Set
 	for _, s := range slices.Backward(sets) {
@@ -194,6 +198,12 @@ func join(first, second Set) Set {
 			second.Drop(d)
 		}
 	}
+	if second.Expect != nil {
+		both.Expect = func(a Activity) {
+			first.Announce(a)
+			second.Expect(a)
+		}
+	}
 	return both
 }
 
@@ -214,6 +224,13 @@ func (s Set) Start(ctx context.Context, a Activity) (context.Context, func(Resul
 func (s Set) Report(d Drop) {
 	if s.Drop != nil {
 		s.Drop(d)
+	}
+}
+
+// Announce calls Expect if it is set.
+func (s Set) Announce(a Activity) {
+	if s.Expect != nil {
+		s.Expect(a)
 	}
 }
 

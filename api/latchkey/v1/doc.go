@@ -1,3 +1,3 @@
 // Package latchkeyv1 has the messages of Latchkey's extension of etcd's API: [PipeClient] and [PipeServer], which carry
-// many requests on one stream, and a field that lets watches share events. docs/pipe.md tells how to speak both.
+// many requests on one stream, and a field that lets watches share events. docs/internals/pipe.md tells how to speak both.
 package latchkeyv1

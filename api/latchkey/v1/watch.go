@@ -7,7 +7,7 @@ import "google.golang.org/protobuf/encoding/protowire"
 // ignores the metadata, and answers each watch by itself.
 const SharedEvents = "latchkey-shared-events"
 
-// The fields that a WatchResponse may have on such a stream: see docs/pipe.md. etcd's own numbers are far below.
+// The fields that a WatchResponse may have on such a stream: see docs/internals/pipe.md. etcd's own numbers are far below.
 const (
 	fieldOtherWatches protowire.Number = 1001 // packed varints
 	fieldSuccessor    protowire.Number = 1002 // a varint

@@ -16,6 +16,8 @@
 //  2. The same identity is proof of the same cluster.
 //  3. Without an identity, the member's position must interleave with that of a verified endpoint. If there is none, the
 //     lease of a live session is the proof. A configured endpoint needs no proof if there is no evidence against it.
+//  4. A pinned client without a lease uses a configured endpoint again when the other history that it saw there has been
+//     replaced by one that continues its own.
 //
 // A survey reads the positions at all configured endpoints. It chooses the first cluster, and decides on a move.
 //
@@ -32,6 +34,7 @@
 //  5. Only verified endpoints change the known position, the highest revision seen, the leader and the advertised URLs.
 //  6. A fallback is used only with proof, never causes a move, and none of its errors reaches a caller before that.
 //  7. A failed or slow check never closes a connection that carries acknowledged renewals or a snapshot.
+//  8. One attempt delivers a request that is marked Once at most once, whatever the server or a proxy responds.
 //
 // Locks are taken in this order: identity.surveying, identity.mu, Pool.mu. [Pool.Close] waits for every goroutine.
 package conn

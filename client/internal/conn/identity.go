@@ -33,8 +33,25 @@ type verdict struct {
 	at         time.Time
 
 	// What earlier checks in this epoch have shown.
-	wasConfirmed bool // it has led to the client's cluster
-	needsProof   bool // it has led to another history with the same id since then
+	wasConfirmed bool     // it has led to the client's cluster
+	needsProof   bool     // it has led to another history with the same id since then
+	foreign      sighting // of that history, the latest
+}
+
+// sighting is a position, and the connection on which it was read.
+type sighting struct {
+	position
+	generation uint64
+}
+
+// replacedBy reports whether o, which continues the known history, shows that the history of s is no longer behind its
+// endpoint. Either o cannot follow s, or s could not follow the known position and another server has responded since.
+func (s sighting) replacedBy(o observation, known knowledge) bool {
+	if discontinuity(s.position, 0, o.position) != "" {
+		return true
+	}
+	sameServer := s.generation == o.generation && !o.proxied
+	return !sameServer && (s.revision == 0 || discontinuity(known.position, known.seen, s.position) != "")
 }
 
 var noVerdict verdict
@@ -63,6 +80,7 @@ type identity struct {
 	pin       clusterID
 	epoch     atomic.Uint64 // moves so far; written with mu held
 	seen      atomic.Int64  // the highest revision in this epoch's responses
+	first     atomic.Int64  // see Pool.FirstSeen
 	seenMu    sync.Mutex    // held to write seen, so that a response of the old cluster cannot raise it after a move
 	located   atomic.Bool   // an endpoint has been confirmed
 	surveying chan struct{} // capacity 1: held during a survey
@@ -80,6 +98,9 @@ func (p *Pool) Epoch() uint64 { return p.identity.epoch.Load() }
 // Seen returns the highest revision in this epoch's responses.
 func (p *Pool) Seen() int64 { return p.identity.seen.Load() }
 
+// FirstSeen returns the first revision that Seen has returned, or 0.
+func (p *Pool) FirstSeen() int64 { return p.identity.first.Load() }
+
 // Saw records a revision from a response of ep, if that is known to be of the client's history.
 func (p *Pool) Saw(ep *Endpoint, revision int64) {
 	id := p.identity
@@ -90,6 +111,7 @@ func (p *Pool) Saw(ep *Endpoint, revision int64) {
 	defer id.seenMu.Unlock()
 	v := ep.current()
 	if (v.admits(true) || v.standing == identified && !id.located.Load()) && revision > id.seen.Load() {
+		id.first.CompareAndSwap(0, revision)
 		id.seen.Store(revision)
 	}
 }
@@ -223,7 +245,14 @@ func (id *identity) examine(ctx context.Context, known knowledge, o observation)
 	}
 	// At a client's only endpoint, a missing lease would cause a move at once, and it has more likely been revoked.
 	lease := id.pool.cfg.Lease()
-	if lease == 0 || unproven == "" && before.wasConfirmed && len(id.pool.Endpoints()) == 1 {
+	if unproven == "" && before.wasConfirmed && len(id.pool.Endpoints()) == 1 {
+		return "", nil
+	}
+	// A pinned client never moves, and gets no new lease while it refuses every endpoint, so it cannot wait for proof.
+	if id.pin.id != 0 && !ep.fallback && before.foreign.replacedBy(o, known) {
+		unproven = ""
+	}
+	if lease == 0 {
 		return unproven, nil
 	}
 	found, err := id.prober.hasLease(ctx, o, lease)
@@ -302,17 +331,22 @@ func (id *identity) decideLocked(o observation, s standing, reason string) {
 	}
 	v := &verdict{
 		clusterID: o.clusterID, generation: o.generation, standing: s, reason: reason, proxied: o.proxied, at: time.Now(),
-		wasConfirmed: before.wasConfirmed, needsProof: before.needsProof,
+		wasConfirmed: before.wasConfirmed, needsProof: before.needsProof, foreign: before.foreign,
 	}
 	switch s {
 	case confirmed:
 		v.wasConfirmed, v.needsProof = true, false
+		v.foreign = sighting{}
 		id.located.Store(true)
 		id.last, id.advertised, id.replaced = id.last.advance(o.position), o.advertised, false
 	case identified:
 		id.last = id.last.advance(o.position)
 	case excluded:
-		v.needsProof = v.needsProof || o.id != 0 && !id.last.differs(o.clusterID)
+		sameID := o.id != 0 && !id.last.differs(o.clusterID)
+		v.needsProof = v.needsProof || sameID
+		if sameID && o.revision != 0 {
+			v.foreign = sighting{position: o.position, generation: o.generation}
+		}
 	}
 	ep.verdict.Store(v)
 	switch {

@@ -23,7 +23,7 @@ const (
 
 // leaderTracker remembers the leader's endpoint. Writes go there, which saves two messages and makes larger batches. Reads
 // and watches stay at the endpoint in use, to spread the load, unless the client is busy writing. Such a client mostly
-// waits for other clients' writes, as in a lock's wait queue, and the leader learns of those first (docs/decisions.md).
+// waits for other clients' writes, as in a lock's wait queue, and the leader learns of those first (docs/internals/decisions.md).
 //
 // A wrong guess is harmless, because every member accepts writes.
 type leaderTracker struct {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
 
 const (
@@ -49,6 +50,7 @@ type monitor struct {
 
 	// Owned by run.
 	failingSince time.Time
+	outageLogged time.Time
 	redialAt     time.Time
 	redialCount  int
 }
@@ -200,7 +202,7 @@ func (m *monitor) regained(ep *Endpoint) {
 	m.failure.Store(nil)
 	m.demand.Store(false)
 	if m.outage.Swap(nil) != nil {
-		pool.cfg.Logger.Info("cluster regained", "endpoint", ep.name, "after", time.Since(m.failingSince).Round(time.Millisecond))
+		pool.cfg.Logger.Warn("cluster regained", "endpoint", ep.name, "after", time.Since(m.failingSince).Round(time.Millisecond))
 	}
 	m.failingSince = time.Time{}
 	switch {
@@ -221,7 +223,12 @@ func (m *monitor) failing(f *failure) {
 	}
 	if now.Sub(m.failingSince) >= outageAfter && m.outage.CompareAndSwap(nil, f) {
 		pool.cfg.Logger.Warn("cluster lost", "reason", f.err)
+		m.outageLogged = now
 		pool.cfg.Observer.OutageBegan()
+	}
+	if m.outage.Load() != nil && now.Sub(m.outageLogged) >= loglimit.Period {
+		pool.cfg.Logger.Warn("cluster is still lost", "for", now.Sub(m.failingSince).Round(time.Second), "reason", f.err)
+		m.outageLogged = now
 	}
 	// Without demand nothing is changed: the client may be meant for serializable reads at one member.
 	if now.Before(m.redialAt) || !m.demand.Swap(false) && pool.waiting.Load() == 0 {

@@ -41,3 +41,24 @@ func TestPin(t *testing.T) {
 		require.ErrorContains(t, err, "Config.ClusterID", text)
 	}
 }
+
+func TestSightingIsReplaced(t *testing.T) {
+	at := func(revision int64) position { return position{clusterID: clusterID{id: 1}, revision: revision} }
+	known := knowledge{position: at(100)}
+	for _, c := range []struct {
+		name       string
+		seen       int64 // on connection 1
+		generation uint64
+		proxied    bool
+		want       bool
+	}{
+		{"behind, and a new connection", 5, 2, false, true},
+		{"behind, and grown on the same connection", 5, 1, false, false},
+		{"behind, through a proxy", 5, 1, true, true},
+		{"ahead, and grown", 150, 2, false, false},
+		{"ahead, and gone back", 5000, 1, false, true},
+	} {
+		o := observation{position: at(200), generation: c.generation, proxied: c.proxied}
+		require.Equal(t, c.want, sighting{at(c.seen), 1}.replacedBy(o, known), c.name)
+	}
+}

@@ -39,6 +39,8 @@ type Request struct {
 	Body   proto.Message
 	Leader bool // a member without a leader must refuse it
 	Write  bool // the leader appends it to the log
+	// Once says that the request changes something, so that one attempt must be at most one delivery.
+	Once bool
 	// AnyCluster sends the request without verifying the endpoint. It is for questions about that very member.
 	AnyCluster bool
 	// Limit bounds the attempt; 0 leaves that to the context. It is cheaper than a context with a deadline.
@@ -156,24 +158,37 @@ func (wire) Unary(ctx context.Context, ep *Endpoint, r Request, resp proto.Messa
 	if r.Header != nil {
 		options = append(options, grpc.Header(r.Header))
 	}
+	if r.Once {
+		options = append(options, noReplay)
+	}
 	err := ep.conn.Load().Invoke(withToken(ctx, r.token), r.Method, r.Body, resp, options...)
 	ep.noteLimit(err)
-	sent := to.Addr != nil && !errors.Is(err, errReplaced)
+	sent := to.Addr != nil && !errors.Is(err, errReplaced) && !errors.Is(err, errGoneAway)
 	if limit := ep.atLimit(); limit != nil && !sent && status.Code(err) == codes.Unavailable {
 		err = limit.Err()
 	}
 	return sent, err
 }
 
+// Stream lets gRPC repeat what was sent before the server's first response. That is harmless for watches, renewals and snapshots.
 func (wire) Stream(ctx context.Context, ep *Endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
 	return ep.conn.Load().NewStream(ctx, desc, method)
 }
 
+// noReplay keeps gRPC from sending a request twice. Even with retries disabled, gRPC repeats a call that is answered with
+// REFUSED_STREAM, which HAProxy also says of requests that it has forwarded. Without a buffer for the message, it repeats
+// only an attempt that failed before the message was given to the connection.
+var noReplay = grpc.MaxRetryRPCBufferSize(0)
+
+// errGoneAway equals gRPC's error for a call that a GOAWAY frame excludes. Unlike REFUSED_STREAM, that frame is about what its
+// sender has read, so the request was not forwarded either. Servers send it when they stop, and nginx after 1,000 requests.
+var errGoneAway = status.Error(codes.Unavailable, "the connection is draining")
+
 // generationKey is the context key of the generation in which an RPC may be sent.
 type generationKey struct{}
 
-// errReplaced is the error of an RPC that generationGuard has stopped. No earlier attempt was processed, or gRPC would not
-// have made another.
+// errReplaced is the error of an RPC that generationGuard has stopped. If the request is marked Once, no earlier attempt
+// has sent it: see noReplay.
 var errReplaced = status.Error(codes.Unavailable, "the connection was replaced")
 
 // generationGuard stops an RPC that gRPC is about to send on a newer connection than the verified one, as it does with

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,11 +14,13 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // goAway responds to the first request with a GOAWAY that declares it unprocessed, as nginx does after 1,000 requests.
-func goAway(c net.Conn) {
+func goAway(f *http2.Framer, _ uint32) error { return f.WriteGoAway(0, http2.ErrCodeNo, nil) }
+
+func serveFrames(c net.Conn, respond func(f *http2.Framer, stream uint32) error) {
 	defer func() { _ = c.Close() }()
 	framer := http2.NewFramer(c, c)
 	_, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface)))
@@ -27,27 +30,60 @@ func goAway(c net.Conn) {
 	for err == nil {
 		var frame http2.Frame
 		frame, err = framer.ReadFrame()
-		if _, ok := frame.(*http2.HeadersFrame); ok {
-			err = framer.WriteGoAway(0, http2.ErrCodeNo, nil)
+		if data, ok := frame.(*http2.DataFrame); ok && data.StreamEnded() {
+			err = respond(framer, data.StreamID)
 		}
 	}
 }
 
+// endpointOf returns a connected endpoint whose server responds to each complete request with respond.
+func endpointOf(t *testing.T, respond func(f *http2.Framer, stream uint32) error) *Endpoint {
+	l := bufconn.Listen(1 << 16)
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			go serveFrames(c, respond)
+		}
+	}()
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
+	ep, err := newEndpoint(t.Context(), Config{Dialer: dial, DialTimeout: time.Second}, "a", false)
+	require.NoError(t, err)
+	t.Cleanup(ep.close)
+	ep.conn.Load().Connect()
+	synctest.Wait()
+	return ep
+}
+
+func TestARefusedWriteIsNotSentAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var deliveries atomic.Int64
+		ep := endpointOf(t, func(f *http2.Framer, stream uint32) error {
+			deliveries.Add(1)
+			return f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
+		})
+		for _, size := range []int{0, 100, 32 << 10} {
+			put := Request{Method: pb.KV_Put_FullMethodName, Body: &pb.PutRequest{Value: make([]byte, size)}, Once: true}
+			sent, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
+			require.ErrorContains(t, err, "REFUSED_STREAM")
+			require.True(t, sent)
+			require.EqualValues(t, 1, deliveries.Swap(0))
+		}
+	})
+}
+
+func TestAWriteThatGoAwayExcludesIsNotUncertain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ep := endpointOf(t, goAway)
+		put := Request{Method: pb.KV_Put_FullMethodName, Body: &pb.PutRequest{}, Once: true, generation: ep.generation.Load()}
+		sent, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
+		require.ErrorIs(t, err, errGoneAway)
+		require.False(t, sent)
+	})
+}
+
 func TestAnUnprocessedRequestIsNotSentOnAnUnverifiedConnection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := bufconn.Listen(1 << 16)
-		defer func() { _ = l.Close() }()
-		go func() {
-			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-				go goAway(c)
-			}
-		}()
-		dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
-		ep, err := newEndpoint(t.Context(), Config{Dialer: dial, DialTimeout: time.Second}, "a", false)
-		require.NoError(t, err)
-		defer ep.close()
-		ep.conn.Load().Connect()
-		synctest.Wait()
+		ep := endpointOf(t, goAway)
 		put := Request{Method: pb.KV_Put_FullMethodName, Body: &pb.PutRequest{}, generation: ep.generation.Load()}
 		sent, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
 		require.ErrorIs(t, err, errReplaced)

@@ -9,7 +9,8 @@
 //
 // The invariants:
 //
-//  1. A request is sent at most once. A pipe never retries.
+//  1. A request is sent at most once. A pipe never retries, and it takes requests only after the server's first message,
+//     from which on gRPC does not repeat a stream.
 //  2. [Pipe.Do] reports a request as not sent only if it was never given to the stream, or the server said that it did
 //     not serve it. The error that ends the stream says nothing about the requests in flight.
 //  3. A caller's context always ends its call: a caller sends only as much as gRPC buffers without blocking.

@@ -23,6 +23,14 @@ type Lease struct {
 // TTL returns the TTL that the server granted last.
 func (l *Lease) TTL() time.Duration { return l.deadline.Load().TTL }
 
+// Owner returns the owner that was passed to [Renewer.Add].
+func (l *Lease) Owner() Owner { return l.owner }
+
+// SinceRenewal returns the monotonic time since the last acknowledged renewal was sent.
+func (l *Lease) SinceRenewal() time.Duration {
+	return l.renewer.cfg.Now().Mono - l.deadline.Load().SentAt.Mono
+}
+
 // State returns the lease's state and the time until its local deadline. It reads the clocks, so it is right even
 // before the Renewer has run again after a pause.
 func (l *Lease) State() (State, time.Duration) {

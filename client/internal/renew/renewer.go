@@ -1,7 +1,9 @@
 package renew
 
 import (
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,6 +95,21 @@ func (r *Renewer) EndAll(reason, cause error) {
 	for _, l := range r.leases {
 		r.endLocked(l, reason, cause)
 	}
+}
+
+// Seal refuses new leases, and returns those that it goes on renewing.
+func (r *Renewer) Seal() []*Lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	return slices.Collect(maps.Values(r.leases))
+}
+
+// Sealed reports whether Seal or Close was called.
+func (r *Renewer) Sealed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.closed
 }
 
 // Close ends all leases, refuses new ones, and returns the ids for the caller to revoke.

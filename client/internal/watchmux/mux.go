@@ -80,6 +80,17 @@ func (m *Mux[E]) Remove(w *Watch[E]) {
 	notify(m.wake)
 }
 
+// Start reports whether a server has confirmed w or w has ended, and returns its first revision if it was confirmed. It must
+// be called before Take.
+func (m *Mux[E]) Start(w *Watch[E]) (from int64, responded bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(w.queue) > 0 {
+		return w.queue[0].Revision + 1, true
+	}
+	return 0, w.err != nil
+}
+
 // Take returns the batches received since the last call or, if there are none, the error that has ended the watch.
 func (m *Mux[E]) Take(w *Watch[E]) ([]Batch[E], error) {
 	m.mu.Lock()

@@ -1,0 +1,198 @@
+package client
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// closeTimeout bounds each step of Close that waits for the cluster.
+const closeTimeout = time.Second
+
+// Close shuts down the client and all its views:
+//
+//  1. It lets pending releases finish.
+//  2. It ends the sessions' contexts with [ErrClosed], and so those of locks, leaderships, functions and handlers.
+//  3. It waits until the functions, handlers and actions that recipes are running have returned and have given up what they
+//     held. Meanwhile the leases are renewed and requests work, except those that need a session.
+//  4. It revokes the leases, and ends watches and pending calls with [ErrClosed].
+//
+// Close waits for a function for at most the TTL of its session, and then leaves that lease to expire. A function that calls
+// Close itself thus waits for one TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
+//
+// Close returns when all of the client's goroutines have exited. Later calls wait for the first.
+func (c *Client) Close() error {
+	if c.core.closing.CompareAndSwap(false, true) {
+		c.close()
+		close(c.core.closed)
+	}
+	<-c.core.closed
+	return nil
+}
+
+// Closed reports whether Close has been called on the client or any of its views. It is a cheap, local call.
+func (c *Client) Closed() bool { return c.core.closing.Load() }
+
+func (c *Client) close() {
+	co := c.core
+	co.cleanups.wait(co.ctx, closeTimeout)
+	leases := co.renewer.Seal()
+	sessions := make([]*Session, len(leases))
+	for i, l := range leases {
+		sessions[i] = l.Owner().(sessionOwner).s
+	}
+	c.warnOfOtherNamespaces(sessions)
+	// Sessions end first for this process, so that nothing relies on keys that the revocation is about to delete.
+	for i, s := range sessions {
+		s.cancel(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())})
+		s.announce()
+	}
+	var stuck []LeaseID
+	began := time.Now()
+	for i, s := range sessions {
+		ttl := leases[i].TTL()
+		if s.functions.wait(s.leaseCtx, ttl-time.Since(began)) || s.leaseCtx.Err() != nil {
+			continue
+		}
+		co.log.Warn("a function has not returned one TTL after Close; its lease is left to expire", "lease", s.id.String(), "ttl", ttl)
+		stuck = append(stuck, s.id)
+	}
+	if len(stuck) == 0 { // otherwise the cleanups have had a TTL, and some wait for the function
+		co.cleanups.wait(co.ctx, closeTimeout)
+	}
+	co.revokeSessions(stuck)
+	co.stop()
+	co.logLimits().Close()
+}
+
+// revokeSessions stops renewing all leases, and revokes those that are not in except.
+func (co *core) revokeSessions(except []LeaseID) {
+	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
+	defer cancel()
+	for _, n := range co.renewer.Close(ErrClosed) {
+		id := LeaseID(n)
+		if slices.Contains(except, id) {
+			continue
+		}
+		if err := co.revoke(ctx, id); err != nil {
+			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", id.String(), "error", err)
+		}
+	}
+}
+
+// stop ends what is in flight, and waits for the client's goroutines.
+func (co *core) stop() {
+	co.mu.Lock()
+	co.stopped = true
+	co.mu.Unlock()
+	co.cancel(ErrClosed)
+	co.pool.Close()
+	co.wg.Wait()
+}
+
+// warnOfOtherNamespaces logs if c is a view, and the sessions hold keys outside its namespace.
+func (c *Client) warnOfOtherNamespaces(sessions []*Session) {
+	if c.ns == c.core.cfg.Namespace {
+		return
+	}
+	others := slices.DeleteFunc(c.core.heldKeys(c.core.ctx, sessions), func(key string) bool { return strings.HasPrefix(key, c.ns) })
+	if len(others) > 0 {
+		c.core.log.Warn("Close on a namespace closes the whole client, and ends what it holds in other namespaces",
+			"namespace", c.ns, "keys", len(others), "first", others[0])
+	}
+}
+
+// warnIfShared logs if s is the default session and holds keys.
+func (s *Session) warnIfShared(ctx context.Context) {
+	if s.core.own.current.Load() != s {
+		return
+	}
+	if keys := s.core.heldKeys(ctx, []*Session{s}); len(keys) > 0 {
+		s.core.log.Warn("Close on the default session ends all that the client holds in it; use NewSession for a separate one",
+			"lease", s.id.String(), "keys", len(keys), "first", keys[0])
+	}
+}
+
+// heldKeys returns the keys of the sessions, with their namespaces and without markers. It is for a warning, so it asks only
+// if that would be logged, a member is connected and there is no outage. It omits what it cannot read quickly.
+func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []string) {
+	if !co.log.Enabled(ctx, slog.LevelWarn) || co.pool.Ready(false) == nil || co.pool.Trouble() != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout/2)
+	defer cancel()
+	for _, s := range sessions {
+		if info, err := s.Client().TimeToLive(ctx, s.id); err == nil {
+			keys = append(keys, slices.DeleteFunc(info.Keys, IsMarker)...)
+		}
+	}
+	return keys
+}
+
+// Enter is for recipes, which call it before a user's function that relies on the session. [Client.Close] then keeps the
+// lease until leave is called, which must happen once. If the session has ended, Enter returns its error, and the function
+// must not be called.
+func (s *Session) Enter() (leave func(), err error) {
+	s.functions.add() // before the check, because Close ends the session before it counts
+	if err := s.Err(); err != nil {
+		s.functions.done()
+		return nil, err
+	}
+	return s.functions.done, nil
+}
+
+// LeaseContext is for recipes, which use it to give up the session's keys. It ends with [Session.Context], except in
+// [Client.Close], where it lasts as long as the lease is renewed.
+func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
+
+// Cleanup is for recipes, which call it before they give up keys. [Client.Close] then waits for done, which must be called
+// once: for a second before it ends the sessions, and for another after their functions have returned.
+func (c *Client) Cleanup() (done func()) {
+	c.core.cleanups.add()
+	return c.core.cleanups.done
+}
+
+// pending counts work that Close waits for. Unlike a sync.WaitGroup, it allows additions during a wait, and a limit on it.
+type pending struct {
+	mu   sync.Mutex // protects what follows
+	n    int
+	idle chan struct{} // made by wait; closed when n reaches zero
+}
+
+func (p *pending) add() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.n++
+}
+
+func (p *pending) done() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.n--
+	if p.n == 0 && p.idle != nil {
+		close(p.idle)
+		p.idle = nil
+	}
+}
+
+// wait reports whether the count has reached zero before the timeout and the end of ctx. One goroutine at a time may call it.
+func (p *pending) wait(ctx context.Context, timeout time.Duration) bool {
+	p.mu.Lock()
+	if p.n == 0 {
+		p.mu.Unlock()
+		return true
+	}
+	idle := make(chan struct{})
+	p.idle = idle
+	p.mu.Unlock()
+	select {
+	case <-idle:
+		return true
+	case <-time.After(timeout):
+	case <-ctx.Done():
+	}
+	return false
+}

@@ -1,0 +1,23 @@
+package client
+
+import (
+	"reflect"
+	"sync"
+)
+
+// Local returns the one value of type T that belongs to a client and all its views. It is the zero value at first.
+// Recipes keep in it what their calls share; T should be unexported, and must be safe for concurrent use.
+func Local[T any](c *Client) *T { return local[T](&c.core.locals) }
+
+// TxLocal is [Local] for one run of a transaction.
+func TxLocal[T any](tx *Tx) *T { return local[T](&tx.run.locals) }
+
+// local returns the value of type T in a map from types to pointers.
+func local[T any](values *sync.Map) *T {
+	key := reflect.TypeFor[T]()
+	v, ok := values.Load(key)
+	if !ok {
+		v, _ = values.LoadOrStore(key, new(T))
+	}
+	return v.(*T)
+}

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"regexp"
+)
+
+// longNumber finds a number that may have more digits than a float64 holds.
+var longNumber = regexp.MustCompile(`[0-9]{16}`)
+
+// keepLongNumbers returns updated, the JSON of a value that was decoded from stored and then changed, with the stored digits of
+// each number that decoding has rounded and that was left as it was. encoding/json decodes a number in an any as a float64.
+func keepLongNumbers[T any](stored, updated []byte) []byte {
+	if !longNumber.Match(stored) {
+		return updated
+	}
+	v, err := jsonCodec[T]{}.Decode(stored)
+	if err != nil {
+		return updated
+	}
+	unchanged, err := json.Marshal(v)
+	if err != nil || bytes.Equal(unchanged, stored) {
+		return updated
+	}
+	tree, restored := restoreNumbers(exactJSON(stored), exactJSON(unchanged), exactJSON(updated))
+	if !restored {
+		return updated
+	}
+	out, err := json.Marshal(tree)
+	if err != nil {
+		return updated
+	}
+	return out
+}
+
+// exactJSON decodes valid JSON without rounding.
+func exactJSON(b []byte) (tree any) {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber()
+	_ = d.Decode(&tree) // it has been decoded or encoded before
+	return tree
+}
+
+// restoreNumbers puts the long numbers of stored into updated where that has the number of rounded, and reports whether any
+// differed.
+func restoreNumbers(stored, rounded, updated any) (_ any, restored bool) {
+	switch updated := updated.(type) {
+	case json.Number:
+		if exact, ok := stored.(json.Number); ok && rounded == updated && exact != updated && longNumber.MatchString(string(exact)) {
+			return exact, true
+		}
+	case map[string]any:
+		stored, _ := stored.(map[string]any)
+		rounded, _ := rounded.(map[string]any)
+		for name, field := range updated {
+			if exact, ok := restoreNumbers(stored[name], rounded[name], field); ok {
+				updated[name] = exact
+				restored = true
+			}
+		}
+	case []any:
+		stored, _ := stored.([]any)
+		rounded, _ := rounded.([]any)
+		for i := range min(len(stored), len(rounded), len(updated)) {
+			if exact, ok := restoreNumbers(stored[i], rounded[i], updated[i]); ok {
+				updated[i] = exact
+				restored = true
+			}
+		}
+	}
+	return updated, restored
+}
