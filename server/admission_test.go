@@ -52,7 +52,7 @@ func TestClientKnowsWhatAdmissionRefused(t *testing.T) {
 	_, err = c.Put(ctx, "k/0", nil)
 	require.NoError(t, err)
 
-	// Writes that cannot be applied hold the memory of this connection's calls.
+	// Writes that cannot be applied hold the memory of the clients' calls.
 	var burst sync.WaitGroup
 	value := make([]byte, 60<<10)
 	outcomes := make(chan error, 200)
@@ -65,8 +65,6 @@ func TestClientKnowsWhatAdmissionRefused(t *testing.T) {
 		}
 		refused := server.BudgetStats(member).Refusals
 		until(t, ctx, "a refusal", func() bool { return server.BudgetStats(member).Refusals > refused+10 })
-		_, err := dial(t, cluster.Endpoints()[0]).Put(ctx, &pb.PutRequest{Value: value})
-		require.ErrorIs(t, err, rpctypes.ErrGRPCEmptyKey, "another connection has room for a request")
 	})
 	burst.Wait()
 	for range cap(outcomes) {

@@ -59,7 +59,7 @@ type recovered struct {
 }
 
 func summarize(rec *datadir.Recovered) recovered {
-	return recovered{committed: rec.CommitIndex(), restored: rec.IsFirstStart() && rec.Machine.Revision() > 1}
+	return recovered{committed: rec.CommitIndex(), restored: rec.Stored.Restored()}
 }
 
 // admitOperators opens the client ports of a member that has data and no quorum. It returns when they are open.

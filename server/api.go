@@ -57,21 +57,26 @@ func (s *Server) Done() <-chan struct{} { return s.control.Done() }
 // ErrStopped, ErrKilled, or the failure that ended it.
 func (s *Server) Err() error { return s.control.Err() }
 
-// Stop shuts the member down gracefully: its own client is closed, a leader hands over
-// to the most up-to-date follower, streams are ended so that clients move on,
-// requests in flight are answered, the state is written to the checkpoint. It
-// returns when all of it is over; ctx limits the wait for the hand-over and for
-// requests. Stopping twice is harmless.
+// Stop shuts the member down gracefully, and returns when all of it is over:
+//
+//  1. Its own client is closed, which waits for running functions as [client.Client.Close] does.
+//  2. A leader hands over to the most up-to-date follower. ctx limits that wait, but not to less than two seconds.
+//  3. Streams are ended so that clients move on, and requests in flight get a second to be answered.
+//  4. The state is written to the checkpoint.
+//
+// A context that has already ended is therefore fine. Stopping twice is harmless.
 func (s *Server) Stop(ctx context.Context) error { return s.control.Stop(ctx) }
 
 // Kill ends the member abruptly, as a crash would: no leadership transfer, no
 // notice to clients, and no further writes. It is meant for tests and
-// demonstrations.
+// demonstrations. Like Stop, it returns only when the functions that run on its own client have, or after their TTL.
 func (s *Server) Kill() { s.control.Kill() }
 
-// Client returns a client of this member alone, for a program that embeds it.
-// Stop closes it first, so that its sessions are revoked; the caller need not. It is
-// nil from then on. While authentication is enabled it acts as root.
+// Client returns a client of this member alone, for a program that embeds it. While authentication is enabled it acts
+// as root. It is never nil: once the member has ended, its calls return [client.ErrClosed].
+//
+// All callers share the client, and Stop closes it. If a caller closes it, what was begun with it ends, and the next
+// call of Client returns a new one.
 func (s *Server) Client() *client.Client { return s.control.Client() }
 
 // ID returns the member's id, which is in every response header.

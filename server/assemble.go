@@ -5,6 +5,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/maintenance"
 	"github.com/latchkey-go/latchkey/server/internal/node"
@@ -38,14 +39,14 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	s.assembleCluster(rec)
 	s.lessor = lease.NewLessor(lease.Config{
 		MemberID: s.identity.MemberID, Node: s.node, Store: s.store, Call: s.peers.Call, Scheduler: s.scheduler,
-		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout, MaxLeases: s.cfg.Limits.Leases,
+		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout,
 		Stopped: s.stopped.Done(),
 	})
 	if err := s.assembleMaintenance(); err != nil {
 		return err
 	}
 	s.hub = watch.NewHub(watch.Config{
-		Archive: s.checkpointer.Archive(), WatchersMax: s.cfg.Limits.Watches, StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
+		Archive: s.checkpointer.Archive(), StreamWatchersMax: s.cfg.Limits.WatchesPerStream,
 	}, rec.Machine.History(), rec.Machine.CompactRevision())
 
 	rec.Machine.TakeLeaseEvents()
@@ -75,14 +76,17 @@ func (s *server) assembleNode(log replica.Recovered) (err error) {
 
 func (s *server) assembleCluster(rec *datadir.Recovered) {
 	m := s.cfg.Membership
+	seed := identity.View{Members: rec.Machine.Members()}.Member(s.identity.MemberID)
+	settings := identity.Settings{Name: s.cfg.Name, PeerURLs: seed.PeerURLs, JoinOnly: rec.Stored.Lost, WaitForAll: m.WaitForAllFounders}
 	s.cluster = cluster.New(s.stopped, cluster.Config{
-		Identity: s.identity, Guard: s.dir.Guard, Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, FirstStart: rec.IsFirstStart(),
+		Identity: s.identity, Guard: s.dir.Guard, InitialCluster: s.cfg.InitialCluster, Stored: rec.Stored, Settings: settings,
 		StartIndex: rec.LastIndex(), StartCommit: rec.CommitIndex(), PeerIndexes: s.dir,
-		WaitForAllFounders: m.WaitForAllFounders, PeersBound: s.cfg.Sockets.Peer != nil, NewPeerAddress: s.cfg.hasNewPeerAddress(),
+		ListsPeers: s.cfg.listsPeers(), PeersBound: s.cfg.Sockets.Peer != nil, NewPeerAddress: s.cfg.hasNewPeerAddress(),
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
-		RequestTimeout: s.requestTimeout, Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
+		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout,
+		Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
 		Propose: s.Propose, ProposeAsMember: s.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
-		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail,
+		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail, FallBack: s.fallBack,
 		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },
 	})
 }

@@ -32,10 +32,21 @@ func (s *server) ScanLeases(fn func(key string) bool) {
 	s.store.LeasedKeys().ScanLeases(fn)
 }
 
+// confirmedIdentity returns the cluster's identity, or zero while this member is not sure of it.
+func (s *server) confirmedIdentity() uint64 {
+	if r := s.dir.Guard.Record(); r.Confirmed() {
+		return uint64(r.ID)
+	}
+	return 0
+}
+
 // assembleAuth creates the token store and the permission guard.
 func (s *server) assembleAuth() error {
 	var err error
-	s.api.tokens, err = auth.NewTokens(auth.Config{Spec: s.cfg.Auth.Token, TTL: s.cfg.Auth.TokenTTL, Logger: s.log})
+	s.api.tokens, err = auth.NewTokens(auth.Config{
+		Spec: s.cfg.Auth.Token, ClusterID: s.identity.ClusterID, TTL: s.cfg.Auth.TokenTTL, Logger: s.log,
+		Incarnation: s.confirmedIdentity,
+	})
 	if err != nil {
 		return err
 	}

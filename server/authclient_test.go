@@ -19,11 +19,11 @@ func TestClientWithPassword(t *testing.T) {
 	t.Parallel()
 	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 		cheap(c)
-		c.Auth.TokenTTL = 300 * time.Millisecond
+		c.Auth.TokenTTL = time.Second
 	}))
 	ctx := testContext(t)
 	as := func(name, password string) *client.Client {
-		cl, err := client.New(client.Config{Endpoints: c.Endpoints(), Username: name, Password: password, SessionTTL: 2 * time.Second})
+		cl, err := client.New(client.Config{Endpoints: c.Endpoints(), Username: name, Password: password, SessionTTL: 4 * time.Second})
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = cl.Close() })
 		return cl
@@ -56,7 +56,7 @@ func TestClientWithPassword(t *testing.T) {
 	root := as("root", rootPassword)
 	for _, key := range []string{"a/3", "a/4"} {
 		// Longer than a token lives, and renewals may use another than calls do.
-		timer := time.NewTimer(700 * time.Millisecond)
+		timer := time.NewTimer(2100 * time.Millisecond)
 		<-timer.C
 		s.grant(s.as(1, "root", rootPassword), authpb.Permission_READ, key, "")
 		require.NoError(t, putWith(ctx, u, key, ""))

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -92,14 +93,13 @@ func TestSecretsAreKept(t *testing.T) {
 	require.True(t, found, "the key is not found: nothing was tested")
 }
 
-// Signed tokens work on all members without the log, until users change.
+// Signed tokens work on all members without the log, until their user's password changes.
 func TestSignedTokensOnThreeMembers(t *testing.T) {
 	t.Parallel()
-	key := filepath.Join(t.TempDir(), "key")
-	require.NoError(t, os.WriteFile(key, []byte("a key that all members share"), 0o600))
+	tokens := signedTokens(t, time.Hour)
 	s := secure(t, servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
 		cheap(c)
-		c.Auth.Token = "jwt,sign-method=HS256,ttl=5m,priv-key=" + key
+		c.Auth.Token = tokens
 	})))
 	for _, m := range s.members {
 		_, err := m.Put(s.user, put("a", "1"))
@@ -110,6 +110,12 @@ func TestSignedTokensOnThreeMembers(t *testing.T) {
 		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
 	}
 	_, err := s.auths[0].RoleAdd(s.root, &pb.AuthRoleAddRequest{Name: "other"})
+	require.NoError(t, err)
+	for _, m := range s.members {
+		_, err = m.Put(s.user, put("a", "1"))
+		require.NoError(t, err)
+	}
+	_, err = s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: userPassword})
 	require.NoError(t, err)
 	for i, m := range s.members {
 		_, err = m.Range(s.user, get("a"))

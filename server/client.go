@@ -10,20 +10,47 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 )
 
-// lazyClient is the member's own client, created on first use.
+// lazyClient is the member's own client. It is created on first use, and again after a user has closed it.
 type lazyClient struct {
-	mu     sync.Mutex // protects the fields below
-	client *client.Client
-	closed bool
+	mu      sync.Mutex // protects current and ended
+	current *client.Client
+	ended   bool           // the member stops, so a closed client is not replaced
+	closing sync.WaitGroup // the replaced clients, whose Close may still wait for users' functions
 }
 
-func (s *server) Client() *client.Client {
-	l := &s.inProcess
+// get returns the current client, after it has made one with create if necessary.
+func (l *lazyClient) get(create func() *client.Client) *client.Client {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.client != nil || l.closed {
-		return l.client
+	switch old := l.current; {
+	case old == nil:
+		l.current = create()
+		if l.ended {
+			_ = l.current.Close() // it runs no function yet
+		}
+	case old.Closed() && !l.ended:
+		l.closing.Go(func() { _ = old.Close() })
+		l.current = create()
 	}
+	return l.current
+}
+
+// close returns when all clients are closed. The functions that they wait for may call get.
+func (l *lazyClient) close() {
+	l.mu.Lock()
+	l.ended = true
+	current := l.current
+	l.mu.Unlock()
+	if current != nil {
+		_ = current.Close()
+	}
+	l.closing.Wait()
+}
+
+func (s *server) Client() *client.Client { return s.inProcess.get(s.newClient) }
+
+// newClient returns a client of this member alone.
+func (s *server) newClient() *client.Client {
 	conf := client.Config{Logger: s.log}
 	for i, u := range s.listeners.advertiseClients(Config{ListenClientURLs: s.cfg.ListenClientURLs}) {
 		if !endpoint.IsSecure(u) {
@@ -40,16 +67,5 @@ func (s *server) Client() *client.Client {
 	if err != nil {
 		panic(fmt.Sprintf("server: client of %v: %v", conf.Endpoints, err)) // the addresses are those it listens on
 	}
-	l.client = c
 	return c
-}
-
-func (l *lazyClient) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	if l.client != nil {
-		_ = l.client.Close()
-		l.client = nil
-	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/web"
 )
 
@@ -85,6 +86,8 @@ func (s *server) serveClientPorts() error {
 	f.local, f.budget = rpc.NewLocal(), rpc.NewBudget(rpc.BudgetConfig{
 		Bytes: limits.ResponseBytes, MessageBytes: s.cfg.MaxRequestBytes + messageOverhead, Stopped: s.stopped, Logger: s.log,
 		Applied:     func() uint64 { return s.store.Applied() }, // the store exists once calls are served
+		LeaseCounts: func() *state.LeaseCounts { return s.store.LeaseCounts() },
+		Watches:     limits.Watches, Leases: limits.Leases,
 		Intercepted: len(ext.UnaryInterceptors)+len(ext.StreamInterceptors)+len(ext.ServerOptions) > 0,
 	})
 	site, monitoring, err := s.newSite()
@@ -192,7 +195,9 @@ func (s *server) registerServices(g *grpc.Server) {
 	pb.RegisterLeaseServer(r, f.lease)
 	pb.RegisterWatchServer(r, f.watches)
 	pb.RegisterClusterServer(r, rpc.NewCluster(s, s, s.cluster))
-	pb.RegisterMaintenanceServer(r, rpc.NewMaintenance(s, s, s.checkpointer, s.cluster, s.log))
+	maintenance := rpc.NewMaintenance(s, s, s.checkpointer, s.cluster, s.log)
+	maintenance.Accounts = f.budget.LargestFor
+	pb.RegisterMaintenanceServer(r, maintenance)
 	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
 	registerContention(r, s, kv, f.lease, intercept)
 	healthpb.RegisterHealthServer(r, health.NewServer())

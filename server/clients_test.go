@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-// These tests hold what clients in other languages rely on, point by point of docs/clients.md.
+// These tests hold what clients in other languages rely on, point by point of docs/internals/clients.md.
 
 // What clients read of a status before they trust a member: Kubernetes the version, RabbitMQ and Cilium the leader.
 func TestStatusAsClientsReadIt(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 // lease calls go through the same interceptor as a client's.
 func registerContention(r grpc.ServiceRegistrar, s *server, kv *rpc.KV, lease *rpc.Lease, intercept grpc.UnaryServerInterceptor) {
 	own := rpc.AsCaller{Intercept: intercept, KV: kv, Lease: lease}
-	c := &contention.Service{KV: own, Renewer: s.lessor, Member: s, Logger: s.log}
+	c := &contention.Service{KV: own, Access: own, Renewer: s.lessor, Member: s, Logger: s.log}
 	v3lockpb.RegisterLockServer(r, c)
 	v3electionpb.RegisterElectionServer(r, c)
 }

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -211,7 +211,13 @@ func TestCheckpointDiffers(t *testing.T) {
 		}
 	})
 	require.NoError(t, members[bad].checkpointer.Save(ctx))
-	members[leaderOf(t, members)].checker.CompareHashes(ctx)
+	for _, m := range members { // a majority must have the revision that is compared
+		require.NoError(t, m.node.Confirm(ctx))
+	}
+	until(ctx, t, "the member ends", func() bool {
+		good.checker.CompareHashes(ctx)
+		return members[bad].Err() != nil
+	})
 	<-members[bad].Done()
 	require.ErrorIs(t, members[bad].Err(), ErrDiverged)
 
@@ -225,7 +231,7 @@ func TestCheckpointDiffers(t *testing.T) {
 		t.Fatal("it neither serves nor ends")
 	}
 	require.NoError(t, putOn(ctx, good, "later", "v"))
-	require.NotErrorIs(t, putOn(ctx, good, "later", "v"), rpc.ErrNoSpace)
+	require.NotErrorIs(t, putOn(ctx, good, "later", "v"), api.ErrNoSpace)
 }
 
 // startAgain starts a member that had sockets from its test, at its peer address.

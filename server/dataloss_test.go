@@ -17,13 +17,24 @@ func requireRefusedForGood(t *testing.T, c *servertest.Cluster, i int) {
 	t.Helper()
 	m := c.Member(i)
 	requireEnds(t, m, server.ErrDataLost)
-	require.ErrorContains(t, m.Err(), "latchkey member remove")
+	require.ErrorContains(t, m.Err(), "latchkey member replace")
 	c.Kill(i)
 	_, err := c.Start(i)
 	require.ErrorIs(t, err, server.ErrDataLost)
 	x := server.Examine(c.Config(i).DataDir)
 	require.Equal(t, server.DirDamaged, x.Condition)
-	require.Contains(t, x.Advice, "latchkey member remove")
+	require.Contains(t, x.Advice, "latchkey member replace")
+}
+
+// requireRefusedAsEmpty checks that member i, which is started empty, ends because it has run before, and stores nothing.
+func requireRefusedAsEmpty(t *testing.T, c *servertest.Cluster, i int) {
+	t.Helper()
+	m := c.Member(i)
+	requireEnds(t, m, server.ErrStartedBefore)
+	require.ErrorIs(t, m.Err(), server.ErrDataLost)
+	require.ErrorContains(t, m.Err(), "latchkey member replace "+c.Config(i).Name)
+	c.Kill(i)
+	require.NoDirExists(t, filepath.Join(c.Config(i).DataDir, "member"))
 }
 
 // putOn writes through one member and returns the revision.
@@ -177,7 +188,7 @@ func TestEmptiedMemberIsRefusedWhenPeersAnswerLate(t *testing.T) {
 				_, err := c.Start(i)
 				require.NoError(t, err)
 			}
-			requireRefusedForGood(t, c, 2)
+			requireRefusedAsEmpty(t, c, 2)
 			require.False(t, c.Member(0).HasLeader(), "the emptied member gave no vote")
 		})
 	}
@@ -195,9 +206,12 @@ func TestRestoredClusterRefusesAMemberThatStartsOver(t *testing.T) {
 	require.ErrorIs(t, err, server.ErrStartedBefore)
 
 	restoreMember(t, c.Config(2), snapshot)
-	_, err = c.Start(2)
-	require.NoError(t, err)
-	requireRefusedForGood(t, c, 2)
+	for range 2 {
+		start(t, c, 2)
+		requireEnds(t, c.Member(2), server.ErrDataLost)
+		c.Kill(2)
+		require.Greater(t, server.Examine(c.Config(2).DataDir).Revision, int64(1), "the restored keys are kept")
+	}
 }
 
 func TestForceNewClusterIssuesNoRevisionTwice(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Discovery lets the members of a new cluster find each other through another
@@ -116,11 +117,11 @@ const (
 )
 
 // bootstrap determines the identity of a member without data. A discovered initial-cluster replaces the configured one.
-func (s *server) bootstrap(ctx context.Context) (datadir.Seed, error) {
+func (s *server) bootstrap(ctx context.Context, known []state.Member) (datadir.Seed, error) {
 	c, m := s.cfg, s.cfg.Membership
 	b := cluster.BootstrapConfig{
 		Founder:  datadir.Founder{Name: c.Name, PeerURLs: s.listeners.advertisePeers(c), InitialCluster: c.InitialCluster, Token: c.InitialClusterToken},
-		Existing: c.InitialClusterState == "existing", PeersBound: c.Sockets.Peer != nil,
+		Existing: c.InitialClusterState == "existing", Known: known, PeersBound: c.Sockets.Peer != nil,
 		DNS:       m.DNS.records(),
 		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
 		Resolver:  m.resolver, Secure: s.peerSecure(), Logger: s.log,

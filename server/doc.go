@@ -2,7 +2,7 @@
 //
 //	m, err := server.Start(ctx, server.Config{DataDir: "/var/lib/app"})
 //	...
-//	defer m.Stop(ctx)
+//	defer m.Stop(ctx) // orderly also if ctx has ended
 //
 // The latchkey binary is a thin layer over it. Package servertest starts a member
 // for a test in one line.

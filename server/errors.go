@@ -51,12 +51,16 @@ var (
 // Errors of a member that has no data directory yet.
 var (
 	// ErrNotAdded: the running cluster does not expect this member.
-	ErrNotAdded = cluster.ErrNotAdded
+	ErrNotAdded = identity.ErrNotAdded
 	// ErrStartedBefore: a member of this id has run already, and must not rejoin without its data.
 	ErrStartedBefore = identity.ErrStartedBefore
 	// ErrDiscovery: discovery did not find or did not admit this member.
 	ErrDiscovery = cluster.ErrDiscovery
 )
+
+// ErrStartAgain is the reason for the end of a member that was waiting to found a cluster, and has stored the id under
+// which a running cluster now expects it. The next Start with the same Config joins that cluster.
+var ErrStartAgain = cluster.ErrStartAgain
 
 // ErrClusterAlive means that Start has refused Membership.ForceNewCluster, and changed nothing, because the member's
 // cluster has a leader, or would have a quorum with this member.

@@ -78,5 +78,8 @@ func AwaitLossOfLeader(public *Server) {
 	}
 }
 
+// Methods returns the full names of a member's own gRPC methods.
+func Methods(s *Server) []string { return s.control.(*server).api.registry.Methods() }
+
 // BudgetStats returns what clients hold at a member.
 func BudgetStats(s *Server) rpc.BudgetStats { return s.control.(*server).api.budget.Stats() }

@@ -17,7 +17,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -189,7 +190,7 @@ func TestSurvivorIsNotOverwrittenByARolledBackMajority(t *testing.T) {
 	t.Parallel()
 	c := servertest.Three(t)
 	for i := range 3 {
-		awaitClusterVersion(t, c, i, 3)
+		awaitClusterVersion(t, c, i, release.Current.ClusterVersion)
 	}
 	for i := range 3 {
 		c.Stop(i)
@@ -211,25 +212,6 @@ func TestSurvivorIsNotOverwrittenByARolledBackMajority(t *testing.T) {
 	start(t, c, 0)
 	refused()
 	requireOnlyKey(t, c, 0, "history/old")
-}
-
-func TestEmptiedFounderOfAGrownClusterServesNothing(t *testing.T) {
-	t.Parallel()
-	// The founder listens for only half a second. On a busy machine it may found a cluster first, and is refused then.
-	var identity string
-	for range 3 {
-		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
-		added := c.Add(false)
-		putOn(t, c.Member(added), "k")
-		killAndEmpty(t, c, 0)
-		start(t, c, 0)
-		requireRefusedForGood(t, c, 0)
-		identity = filepath.Join(c.Config(0).DataDir, "member", "identity")
-		if _, err := os.Stat(identity); err != nil {
-			break
-		}
-	}
-	require.NoFileExists(t, identity, "it has founded a cluster each time")
 }
 
 // On Kubernetes all pods have the same settings, and changing them restarts the healthy ones.
@@ -259,7 +241,7 @@ func TestEmptiedFounderIsReplacedWithUnchangedSettings(t *testing.T) {
 	killAndEmpty(t, c, 2)
 	_, err = c.Start(2)
 	require.ErrorIs(t, err, server.ErrStartedBefore, "the replacement is emptied too")
-	require.ErrorContains(t, err, fmt.Sprintf("member remove %x", lost))
+	require.ErrorContains(t, err, fmt.Sprintf("member %x (m2) has run before", lost))
 }
 
 func TestForcedClusterGrowsAgainWithUnchangedSettings(t *testing.T) {
@@ -320,8 +302,8 @@ func TestFoundersWait(t *testing.T) {
 			require.False(t, c.Member(1).HasLeader())
 			release()
 			start(t, c, 0)
-			requireRefusedForGood(t, c, 1)
-			requireRefusedForGood(t, c, 2)
+			requireRefusedAsEmpty(t, c, 1)
+			requireRefusedAsEmpty(t, c, 2)
 		})
 	}
 }
@@ -397,6 +379,7 @@ func TestRecoveriesRepeatNoRevision(t *testing.T) {
 		t.Helper()
 		first := putOn(t, c.Member(0), "k")
 		require.Greater(t, first, highest)
+		require.Less(t, first, int64(1e14), "Lua rounds larger numbers")
 		highest = putOn(t, c.Member(0), "k")
 	}
 	restore := func(snapshot string) {

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/lease"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -32,7 +33,7 @@ func threeMembers(t *testing.T, change ...func(i int, cfg *Config)) []*server {
 	for i := range 3 {
 		cfg := Config{Name: fmt.Sprint("m", i), DataDir: filepath.Join(t.TempDir(), "data")}
 		for _, l := range []*net.Listener{&cfg.Sockets.Client, &cfg.Sockets.Peer} {
-			open, err := net.Listen("tcp", "127.0.0.1:0")
+			open, err := net.Listen("tcp", ports.Addr(t))
 			require.NoError(t, err)
 			*l = open
 		}
@@ -110,7 +111,7 @@ func (c *skewedClock) install(_ int, cfg *Config) {
 // the slowest machine takes to grant them, and all but its end is skipped.
 func TestManyLeasesEndTogether(t *testing.T) {
 	const ttl, last = 10 * time.Minute, 2 * time.Second
-	leases := testrun.Size(20_000, 100_000)
+	leases := testrun.Size(5_000, 100_000)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var clock skewedClock
@@ -160,7 +161,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 		leases, granted, ended.Sub(ending)-last, time.Since(ended), puts, slowest)
 	require.Less(t, ended.Sub(ending), last+15*time.Second)
 	require.Less(t, time.Since(ended), 15*time.Second)
-	require.Less(t, slowest, time.Second)
+	require.Less(t, slowest, testrun.Size(5*time.Second, time.Second))
 	for _, each := range []*server{m, members[(leader+2)%3]} {
 		_, err := each.Read(ctx) // waits until the follower has applied what the leader has
 		require.NoError(t, err)

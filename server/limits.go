@@ -17,8 +17,6 @@ import (
 const (
 	defaultStreamsPerConnection = math.MaxInt32
 	defaultWatchesPerStream     = 250_000
-	defaultWatches              = 1_000_000
-	defaultLeases               = 1_000_000
 	defaultKeepAliveInterval    = 2 * time.Hour
 	defaultKeepAliveTimeout     = 20 * time.Second
 	defaultKeepAliveMinTime     = time.Second
@@ -34,8 +32,8 @@ func (l Limits) withDefaults() Limits {
 	l.ConnectionsPerHost = cmp.Or(l.ConnectionsPerHost, listener.DefaultPerHost)
 	l.StreamsPerConnection = cmp.Or(l.StreamsPerConnection, defaultStreamsPerConnection)
 	l.WatchesPerStream = cmp.Or(l.WatchesPerStream, defaultWatchesPerStream)
-	l.Watches = cmp.Or(l.Watches, defaultWatches)
-	l.Leases = cmp.Or(l.Leases, defaultLeases)
+	l.Watches = cmp.Or(l.Watches, rpc.DefaultWatches)
+	l.Leases = cmp.Or(l.Leases, rpc.DefaultLeases)
 	l.ResponseBytes = cmp.Or(l.ResponseBytes, rpc.DefaultResponseBytes)
 	l.HandshakeTimeout = cmp.Or(l.HandshakeTimeout, listener.DefaultHandshakeTimeout)
 	l.KeepAliveInterval = cmp.Or(max(0, l.KeepAliveInterval), defaultKeepAliveInterval)

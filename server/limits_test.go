@@ -21,7 +21,9 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -215,7 +217,7 @@ func TestBounds(t *testing.T) {
 	t.Parallel()
 	var log logBuffer
 	c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
-		c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: time.Second}
+		c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: 3 * time.Second}
 	}))
 	ctx := testContext(t)
 	api := dial(t, c.Endpoints()[0])
@@ -276,28 +278,30 @@ func TestClientBeyondTheConnectionLimit(t *testing.T) {
 	}
 	require.ErrorContains(t, err, "too many connections: the member accepts 4 (--max-connections)")
 
-	write := func(ctx context.Context, endpoints ...string) error {
-		cl, err := client.New(client.Config{Endpoints: endpoints})
+	cl, err := client.New(client.Config{Endpoints: append([]string{full}, c.Endpoints()...)})
+	require.NoError(t, err)
+	defer cl.Close()
+	for range 20 {
+		_, err = cl.Put(ctx, "k", nil)
 		require.NoError(t, err)
-		defer cl.Close()
-		for i := 0; err == nil && i < 20; i++ {
-			_, err = cl.Put(ctx, "k", nil)
-		}
-		return err
 	}
-	require.NoError(t, write(ctx, append([]string{full}, c.Endpoints()...)...))
-	// On a busy machine the member may disconnect before any write has reached it, so the client tries a few times.
-	for range 5 {
-		brief, cancel := context.WithTimeout(ctx, 3*time.Second)
-		err = write(brief, full)
-		cancel()
-		require.Error(t, err)
+}
+
+// The member keeps such a connection only briefly, so in real time a busy machine could miss its reason.
+func TestClientWithOnlyAFullMemberNamesTheLimit(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		m := inmemory.Start(t, func(c *server.Config) { c.Limits.Connections = 4 })
+		var err error
+		for i := 0; err == nil && i <= 4; i++ {
+			// The member greets every 500 ms. A deadline at the same instant would end the request before its refusal.
+			ctx, cancel := context.WithTimeout(t.Context(), 2750*time.Millisecond)
+			_, err = m.Client().Put(ctx, "k", nil)
+			cancel()
+		}
+		require.ErrorContains(t, err, "--max-connections")
 		require.NotErrorIs(t, err, client.ErrUncertain)
-		if strings.Contains(err.Error(), "--max-connections") {
-			break
-		}
-	}
-	require.ErrorContains(t, err, "--max-connections")
+	})
 }
 
 // A member lets there be so many leases; one more is refused with a reason, and there

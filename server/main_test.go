@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // A test is serial if it keeps the CPUs or the disk busy, uses process-wide state, needs a leader
@@ -19,5 +19,6 @@ func TestMain(m *testing.M) {
 		return
 	}
 	testrun.Overlap()
+	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }

@@ -321,7 +321,7 @@ func TestWipedMember(t *testing.T) {
 		c.Config(lost).InitialClusterState = state
 		_, err := c.Start(lost)
 		require.ErrorIs(t, err, server.ErrStartedBefore, state)
-		require.ErrorContains(t, err, "latchkey member remove")
+		require.ErrorContains(t, err, "latchkey member replace")
 	}
 	_, err := c.Client().RemoveMember(ctx, id)
 	require.NoError(t, err)
@@ -443,8 +443,7 @@ func TestJoinRefusals(t *testing.T) {
 	}
 	i := c.Announce(false)
 	c.Config(i).InitialCluster += ",third=http://127.0.0.1:3"
-	_, err := c.Start(i)
-	require.ErrorContains(t, err, "member count is unequal")
+	c.Restart(i) // the list only says whom to ask
 }
 
 // TestForceNewCluster rebuilds a cluster of which one member is left.

@@ -132,7 +132,7 @@ func (s *server) collectStore(e web.Emitter) {
 	totals := s.store.Totals()
 	size, counts := totals.Size, totals.Counts
 	renewed, expired := s.lessor.Stats()
-	leases, auth := s.store.LeaseCount(), s.Auth().Revision()
+	leases, auth := s.store.LeaseCounts().All(), s.Auth().Revision()
 	total, used := s.dir.Checkpoint.Size()
 	e.Gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the checkpoint.", float64(total))
 	e.Gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of what the checkpoint holds.", float64(used))
@@ -211,8 +211,14 @@ func (s *server) collectClients(e web.Emitter) {
 	c := s.api.clients.Traffic()
 	budget := s.api.budget.Stats()
 	e.Gauge("latchkey_response_memory_bytes", "Memory that calls hold, from the request until the response is sent.", float64(budget.CallBytes))
-	e.Gauge("latchkey_stream_memory_bytes", "Memory that open streams and watches hold.", float64(budget.StreamBytes))
-	e.Counter("latchkey_responses_refused_total", "Calls, streams and watches that admission control refused.", float64(budget.Refusals))
+	e.Gauge("latchkey_stream_memory_bytes", "Memory that open streams, watches and waiting calls hold.", float64(budget.StreamBytes))
+	e.Counter("latchkey_responses_refused_total", "Calls, streams, watches and leases that admission control refused.", float64(budget.Refusals))
+	for _, a := range s.api.budget.Largest() {
+		e.Gauge("latchkey_account_memory_bytes", "Memory that each of the largest accounts holds.", float64(a.MemoryBytes), "user", a.User)
+		e.Gauge("latchkey_account_watches", "Watches of each of the largest accounts.", float64(a.Watches), "user", a.User)
+		e.Gauge("latchkey_account_leases", "Leases of each of the largest accounts, in the cluster.", float64(a.Leases), "user", a.User)
+		e.Counter("latchkey_account_refusals_total", "Refusals of each of the largest accounts.", float64(a.Refusals), "user", a.User)
+	}
 	e.Counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.", float64(c.BytesReceived))
 	e.Counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.", float64(c.BytesSent))
 	e.Gauge("latchkey_client_connections", "Connections of clients.", float64(c.Connections))

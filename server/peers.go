@@ -120,9 +120,6 @@ func (s *server) install(snap *raftpb.Snapshot) error {
 // their next revision and read on from the new history.
 func (s *server) adopt(m *state.Machine) {
 	s.checker.Dismiss(m.Accusations())
-	if s.store.Auth().Revision() != m.Auth().Revision() {
-		s.api.tokens.Clear() // the entries that revoked them may have been skipped
-	}
 	s.node.Adopt(m)
 }
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
 // Each of these learners has the leader's whole log when its promotion is asked for, and would cost the quorum.
@@ -26,12 +26,12 @@ func TestLearnerThatCannotAcknowledgeIsNotPromoted(t *testing.T) {
 
 	d.stall()
 	_, err := leader.cluster.PromoteMember(ctx, learner.ID())
-	require.ErrorIs(t, err, rpc.ErrLearnerNotReady, "its disk has stalled")
+	require.ErrorIs(t, err, api.ErrLearnerNotReady, "its disk has stalled")
 	d.resume()
 	require.NoError(t, learner.node.Confirm(ctx))
 
 	learner.Kill()
 	_, err = leader.cluster.PromoteMember(ctx, learner.ID())
-	require.ErrorIs(t, err, rpc.ErrLearnerNotReady, "it is dead")
+	require.ErrorIs(t, err, api.ErrLearnerNotReady, "it is dead")
 	require.NoError(t, putOn(ctx, leader, "later", "v"))
 }

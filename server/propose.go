@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -38,16 +38,16 @@ func (s *server) proposeAndWait(ctx context.Context, c state.Command) (proto.Mes
 	case <-p.Done():
 	case <-ctx.Done():
 	}
-	return nil, rpc.ErrNoSpace
+	return nil, api.ErrNoSpace
 }
 
 // refusal answers a call that was over the quota once the alarm is on, so that its client finds the alarm.
-type refusal struct{ rpc.Completion }
+type refusal struct{ api.Completion }
 
-func (r refusal) Done(proto.Message, error) { r.Completion.Done(nil, rpc.ErrNoSpace) }
+func (r refusal) Done(proto.Message, error) { r.Completion.Done(nil, api.ErrNoSpace) }
 
 // ProposeTo implements rpc.Async.
-func (s *server) ProposeTo(c state.Command, to rpc.Completion) error {
+func (s *server) ProposeTo(c state.Command, to api.Completion) error {
 	full, err := s.quota.Admit(&c)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *server) commandLimit() int {
 }
 
 // ReadTo implements rpc.Async.
-func (s *server) ReadTo(to rpc.Completion) error { return s.node.ConfirmTo(to) }
+func (s *server) ReadTo(to api.Completion) error { return s.node.ConfirmTo(to) }
 
 // Read returns a view with every write that completed before the call.
 func (s *server) Read(ctx context.Context) (*state.View, error) {

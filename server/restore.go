@@ -3,7 +3,9 @@ package server
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
@@ -19,6 +21,8 @@ const DefaultBumpRevision = datadir.DefaultBumpRevision
 type RestoreConfig struct {
 	// Snapshot is the file: of latchkey, or of etcd 3.6 or 3.7.
 	Snapshot string
+	// SnapshotReader, if set, is read instead. Its content is kept in DataDir until Restore returns.
+	SnapshotReader io.Reader
 	// SkipHashCheck accepts a file without a hash at its end, such as a copy of
 	// the file member/snap/db of a member that is stopped.
 	SkipHashCheck bool
@@ -36,9 +40,10 @@ type RestoreConfig struct {
 	// issued after the snapshot was taken are never issued again. Default
 	// DefaultBumpRevision; negative: revisions continue where the snapshot ends.
 	//
-	// With the default or more, the cluster's first leader then raises the revision to the Unix time in microseconds,
-	// so that a second restore of the snapshot repeats none either. To a revision that is already such a time, the
-	// default adds only 100,000.
+	// With the default or more, the cluster's first leader then raises the revision to a clock, which counts units of
+	// 10 µs since 2026, so that a second restore of the snapshot repeats none either. A bump above the default that would
+	// pass the clock is refused, and the default adds next to nothing to a revision that already follows it. From 10¹⁴ on,
+	// the clock is the Unix time in microseconds, as in 0.3.0.
 	BumpRevision int64
 }
 
@@ -50,6 +55,9 @@ type Restored struct {
 	Snapshot            SnapshotInfo
 	// Revision and CompactRevision are those of the directory. The first start may raise them: see BumpRevision.
 	Revision, CompactRevision int64
+	// AheadOfClock says that Revision is above the clock, or that the clock is not set. Until the clock passes it, another
+	// restore may repeat this cluster's revisions.
+	AheadOfClock bool
 	// Detached counts the keys whose lease does not exist. They are kept without it.
 	Detached int
 	// PeerURLs are where the other members connect to this one, separated by commas.
@@ -81,7 +89,13 @@ func Restore(c RestoreConfig) (Restored, error) {
 	if err := conf.Validate(); err != nil {
 		return Restored{}, fmt.Errorf("restore: %w", err)
 	}
-	out, err := datadir.Restore(datadir.RestoreConfig{
+	restore := datadir.Restore
+	if c.SnapshotReader != nil {
+		restore = func(r datadir.RestoreConfig) (datadir.Restored, error) {
+			return datadir.RestoreFrom(c.SnapshotReader, r)
+		}
+	}
+	out, err := restore(datadir.RestoreConfig{
 		Snapshot: c.Snapshot, NeedHash: !c.SkipHashCheck, Path: conf.DataDir, Bump: max(cmp.Or(c.BumpRevision, DefaultBumpRevision), 0),
 		Member:   datadir.Founder{Name: conf.Name, PeerURLs: conf.AdvertisePeerURLs, InitialCluster: conf.InitialCluster, Token: conf.InitialClusterToken},
 		Founders: cluster.Founders,
@@ -93,7 +107,7 @@ func Restore(c RestoreConfig) (Restored, error) {
 		Name: conf.Name, DataDir: conf.DataDir, ClusterID: out.Identity.ClusterID, MemberID: out.Identity.MemberID,
 		Members: len(out.Members), Snapshot: snapshotInfo(out.Snapshot), PeerURLs: strings.Join(conf.AdvertisePeerURLs, ","),
 		Revision: out.Revision, CompactRevision: out.Compact, Detached: out.Detached,
-		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History,
+		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History, AheadOfClock: datadir.AheadOfClock(out.Revision, time.Now()),
 	}, nil
 }
 

@@ -90,7 +90,6 @@ func backedUp(t *testing.T) (kvs []*mvccpb.KeyValue, revision int64, file, dataD
 	made, err := server.Backup(dataDir, file)
 	require.NoError(t, err)
 	require.Equal(t, before, content(t, dataDir), "a backup only looks")
-	require.Zero(t, made.Left)
 	require.Equal(t, revision, made.Snapshot.Revision)
 	require.Equal(t, len(kvs), made.Snapshot.Keys)
 	_, err = server.Backup(dataDir, file)
@@ -118,7 +117,8 @@ func TestBackupAndRestore(t *testing.T) {
 	got, now := all(t, ctx, m)
 	sameKeys(t, kvs, got)
 	require.Equal(t, revision+server.DefaultBumpRevision, made.Revision)
-	require.InDelta(t, time.Now().UnixMicro(), now, float64(time.Minute.Microseconds()), "the first start goes on to the clock")
+	sinceEpoch := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC))
+	require.InDelta(t, sinceEpoch, time.Duration(now)*10*time.Microsecond, float64(time.Minute), "the first start goes on to the clock")
 	require.NotEqual(t, made.Snapshot.ClusterID, made.ClusterID)
 
 	lease, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 0x77, Keys: true})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/backup"
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
@@ -137,15 +138,21 @@ func (s *server) open(ctx context.Context) (rec *datadir.Recovered, err error) {
 		s.log.Info("discovery is not needed: this member has data", "data-dir", s.cfg.DataDir)
 	}
 	s.dir, rec, err = datadir.Open(datadir.Config{
-		Path: s.cfg.DataDir, FS: s.cfg.files, Force: s.forceCheck(ctx), Logger: s.log,
-		Bootstrap: func() (datadir.Seed, error) { return s.bootstrap(ctx) }, Founders: cluster.Founders,
+		Path: s.cfg.DataDir, FS: s.cfg.files, ListsPeers: s.cfg.listsPeers(), Force: s.forceCheck(ctx), Logger: s.log,
+		Bootstrap: func(known []state.Member) (datadir.Seed, error) { return s.bootstrap(ctx, known) }, Founders: cluster.Founders,
 	})
-	return rec, err
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkRestored(ctx, rec); err != nil {
+		return nil, errors.Join(err, s.dir.Close())
+	}
+	return rec, nil
 }
 
 // run starts the member's goroutines; shutdown ends them.
 func (s *server) run(rec recovered) {
-	s.node.Start()
+	s.cluster.StartRaft()
 	s.scheduler.Start()
 	close(s.loaded)
 	s.workers.Go(s.checkpointer.Run)
@@ -175,7 +182,7 @@ func (s *server) served(l net.Listener, err error) {
 // fail stops the member at once, after an error that it cannot recover from. Nothing
 // is flushed and nothing is acknowledged after it.
 func (s *server) fail(err error) {
-	s.log.Error("stopping after a fatal error", "err", err)
+	s.log.Error("stopping after a fatal error", "err", err, checkpoint.PanicStack(err))
 	s.end(err)
 }
 

@@ -38,7 +38,7 @@ func (s *server) Status() rpc.Status {
 		FileBytes: total, LiveBytes: s.store.LiveBytes(), QuotaBytes: s.cfg.QuotaBytes,
 		EtcdVersion: etcdVersion, DataVersion: storageVersion, Learner: s.cluster.Learner(),
 		LatchkeyVersion: release.Version, ClusterVersion: s.ClusterVersion(),
-		BackupInterval: s.cfg.Backups.Interval, Certificates: s.security.expiries(),
+		BackupInterval: s.cfg.Backups.Interval, Certificates: s.security.expiries(), Connected: s.cluster.ConnectedMembers(),
 	}
 	if s.backups != nil {
 		b := s.backups.Status()

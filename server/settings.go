@@ -74,15 +74,16 @@ type Limits struct {
 	// limit, as in etcd. A pipe carries at most 1,024 at once.
 	StreamsPerConnection int
 	// WatchesPerStream and Watches limit the watchers of a stream, and of the
-	// member. Defaults 250,000 and 1,000,000.
+	// member. Defaults 250,000 and 1,000,000. With authentication, a user gets four
+	// fifths of what the others leave of Watches, of Leases and of the memory.
 	WatchesPerStream, Watches int
 	// Leases limits the leases of the cluster, as this member sees it; further
 	// grants are refused. Default 1,000,000.
 	Leases int
 	// ResponseBytes is the memory for calls in flight, with their requests and responses,
-	// and again for open streams and watches. A call that does not fit waits, or is refused
-	// with ResourceExhausted. Clients can make a member hold three times as much in all.
-	// Default 1 GiB.
+	// again for open streams and watches, and half of it for unread events. A call that
+	// does not fit waits until its deadline, and is then refused with ResourceExhausted.
+	// Clients can make a member hold three times as much in all. Default 1 GiB.
 	ResponseBytes int64
 	// HandshakeTimeout limits a connection's TLS handshake and its first bytes.
 	// Default 10s.

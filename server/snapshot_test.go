@@ -47,6 +47,7 @@ func TestFollowerBehindTheLogGetsACheckpoint(t *testing.T) {
 	require.NotZero(t, c.Member(behind).InstalledCheckpoints(), "the follower caught up from the log: nothing was tested")
 	w.requireAll(t, c, "during", behind)
 
+	ctx = testContext(t) // the writes have used up much of the first one's time
 	f := dial(t, c.Endpoints()[behind])
 	got, err := f.Range(ctx, &pb.RangeRequest{Key: []byte("big/"), RangeEnd: []byte("big0"), CountOnly: true})
 	require.NoError(t, err)

@@ -42,21 +42,22 @@ type BackedUp struct {
 	Snapshot SnapshotInfo
 	// Replayed counts the WAL entries that were added to the checkpoint.
 	Replayed int
-	// Left counts the WAL entries that the member did not know to be committed.
-	// The other members may have them; a single-member cluster has none.
+	// Left is zero.
+	//
+	// Deprecated: a backup leaves out no entry of the WAL.
 	Left int
 }
 
 // Backup writes the data of a member that is stopped as a snapshot: the checkpoint,
-// and the committed part of the WAL above it. It changes nothing in dataDir. The
-// file must not exist. The member must not be running (ErrDataDirInUse); take a
-// snapshot of a running one instead.
+// and the whole WAL above it. That includes writes whose outcome their clients never
+// learned. It changes nothing in dataDir. The file must not exist. The member must
+// not be running (ErrDataDirInUse); take a snapshot of a running one instead.
 func Backup(dataDir, file string) (BackedUp, error) {
 	out, err := datadir.Backup(dataDir, file)
 	if err != nil {
 		return BackedUp{}, fmt.Errorf("backup of %s: %w", dataDir, err)
 	}
-	return BackedUp{File: file, Snapshot: snapshotInfo(out.Snapshot), Replayed: out.Replayed, Left: out.Left}, nil
+	return BackedUp{File: file, Snapshot: snapshotInfo(out.Snapshot), Replayed: out.Replayed}, nil
 }
 
 // ReadSnapshot reads a snapshot, all of it, and refuses one that is damaged. With

@@ -3,11 +3,17 @@ package server
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // drainTimeout limits how long a graceful stop waits for requests in flight.
 const drainTimeout = time.Second
+
+// handOverMin is how long a graceful stop allows for the leadership transfer even if its context has ended.
+const handOverMin = 2 * time.Second
 
 func (s *server) Ready() <-chan struct{} { return s.ready }
 
@@ -24,9 +30,9 @@ func (s *server) Err() error {
 
 func (s *server) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
-		s.inProcess.close() // while there is a member that ends its sessions
-		s.node.HandOver(ctx, "the member stops")
-		s.drain(ctx)
+		s.inProcess.close() // while the member still serves its functions and revokes its sessions
+		s.handOver(ctx)
+		s.drain()
 		s.graceful.Store(true)
 		s.end(ErrStopped)
 	})
@@ -37,10 +43,28 @@ func (s *server) Stop(ctx context.Context) error {
 	return nil
 }
 
+// handOver moves leadership to another member. The context of a deferred Stop has usually ended, so ctx counts only
+// after handOverMin.
+func (s *server) handOver(ctx context.Context) {
+	waiting, cancel := context.WithCancel(s.stopped)
+	var limiter sync.WaitGroup
+	limiter.Go(func() {
+		defer cancel()
+		backoff.Sleep(waiting, handOverMin)
+		select {
+		case <-ctx.Done():
+		case <-waiting.Done():
+		}
+	})
+	s.node.HandOver(waiting, "the member stops")
+	cancel()
+	limiter.Wait()
+}
+
 // drain ends the clients' streams, takes no new requests, and waits for those in flight.
-func (s *server) drain(ctx context.Context) {
+func (s *server) drain() {
 	s.drainOnce.Do(func() {
-		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+		ctx, cancel := context.WithTimeout(s.stopped, drainTimeout)
 		defer cancel()
 		close(s.stopping)
 		s.api.leave(ctx)
@@ -52,7 +76,7 @@ func (s *server) drain(ctx context.Context) {
 func (s *server) drainWhenRemoved() {
 	select {
 	case <-s.removal:
-		s.drain(s.stopped)
+		s.drain()
 	case <-s.stopped.Done():
 	}
 }
@@ -71,7 +95,9 @@ func (s *server) shutdown() {
 	} else {
 		defer close(s.done)
 	}
-	s.inProcess.close()
+	var ownClient sync.WaitGroup
+	ownClient.Go(s.inProcess.close) // after a failure or Kill, the other parts do not wait for users' functions
+	defer ownClient.Wait()
 	s.api.stop()
 	s.peers.Close()
 	s.hub.Close()
@@ -86,7 +112,7 @@ func (s *server) shutdown() {
 	if err := s.api.closeAudit(); err != nil {
 		s.log.Error("cannot close the audit log", "err", err)
 	}
-	if err := s.dir.Close(); err != nil {
+	if err := s.closeDir(); err != nil {
 		s.log.Error("cannot close the data directory", "err", err)
 	}
 	s.log.Info("stopped", "cause", context.Cause(s.stopped))

@@ -22,7 +22,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -279,21 +280,13 @@ func TestTheCertificateNamesTheUser(t *testing.T) {
 	require.Error(t, err)
 }
 
-// free returns an address that nobody listens on.
-func free(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	return l.Addr().String()
-}
-
 // Every listener asks for the same: gRPC and the gateway on one, HTTP alone, metrics alone, a socket in the file system.
 func TestEveryListenerChecks(t *testing.T) {
 	a, stranger := certtest.New(t), certtest.New(t)
 	own, alice, revoked, mallory := a.Issue("server"), a.Issue("alice"), a.Issue("revoked"), stranger.Issue("alice")
 	conf := mutual(a, own)
 	conf.CRLFile = a.Revoke("crl", true, revoked)
-	clients, httpOnly, metrics, file := free(t), free(t), free(t), filepath.Join(t.TempDir(), "s")
+	clients, httpOnly, metrics, file := ports.Addr(t), ports.Addr(t), ports.Addr(t), filepath.Join(t.TempDir(), "s")
 	for _, apart := range []bool{false, true} {
 		cfg := server.Config{
 			DataDir: t.TempDir(), ListenClientURLs: []string{"https://" + clients, "unixs://" + file}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
@@ -348,7 +341,7 @@ func TestEveryListenerChecks(t *testing.T) {
 func TestBothOnOneAddress(t *testing.T) {
 	a := certtest.New(t)
 	p := a.Issue("server")
-	host := free(t)
+	host := ports.Addr(t)
 	s, err := server.Start(t.Context(), server.Config{
 		DataDir: t.TempDir(), ListenClientURLs: []string{"http://" + host, "https://" + host}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 		ClientTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key},

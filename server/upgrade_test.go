@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -38,16 +39,16 @@ func TestClusterVersionRisesWhenEveryMemberSupportsIt(t *testing.T) {
 	c.Config(2).Membership.MaxClusterVersion = 0
 	c.Restart(2)
 	for i := range 3 {
-		awaitClusterVersion(t, c, i, 3)
+		awaitClusterVersion(t, c, i, release.Current.ClusterVersion)
 	}
 
 	c.Stop(0)
 	c.Config(0).Membership.MaxClusterVersion = 1
 	c.Restart(0)
-	require.Equal(t, 3, c.Member(0).ClusterVersion(), "the version is in the checkpoint, and never falls")
+	require.Equal(t, release.Current.ClusterVersion, c.Member(0).ClusterVersion(), "the version is in the checkpoint, and never falls")
 }
 
 func TestSingleMemberIsAtTheLatestVersionWhenReady(t *testing.T) {
 	t.Parallel()
-	require.Equal(t, 3, servertest.One(t).Member(0).ClusterVersion())
+	require.Equal(t, release.Current.ClusterVersion, servertest.One(t).Member(0).ClusterVersion())
 }

@@ -1,28 +1,30 @@
+//go:build unix
+
 package release_test
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // collect runs .ci/licenses in dir, and returns the files that it has written and its output.
 func collect(t *testing.T, dir, pkg string, env ...string) (files map[string]string, output string, err error) {
 	t.Helper()
-	if _, err := exec.LookPath("bash"); err != nil || runtime.GOOS == "windows" {
-		t.Skip("the release scripts need bash")
-	}
+	testrun.Program(t, "bash")
 	goroot, err := exec.CommandContext(t.Context(), "go", "env", "GOROOT").Output()
 	require.NoError(t, err)
 	if _, err := os.Stat(filepath.Join(strings.TrimSpace(string(goroot)), "LICENSE")); err != nil {
-		t.Skip("this Go installation has no LICENSE, as in some distributions, so it cannot build a release")
+		testrun.Missing(t, fmt.Errorf("a release needs a Go installation with its licence, which some distributions remove: %w", err))
 	}
 	script, err := filepath.Abs("../../.ci/licenses")
 	require.NoError(t, err)

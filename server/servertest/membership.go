@@ -47,6 +47,7 @@ func (c *Cluster) Announce(learner bool) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.members = append(c.members, nil)
+	c.learner[i] = learner
 	return i
 }
 

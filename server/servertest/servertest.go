@@ -7,7 +7,7 @@
 //	}
 //
 // A cluster can lose a member ([Cluster.Kill], [Cluster.Stop]) and get it back
-// ([Cluster.Restart]), so a user's test can show what his program does then.
+// ([Cluster.Restart]), so a test can show what a program does then. All members may be down at once.
 package servertest
 
 import (
@@ -54,6 +54,8 @@ type Cluster struct {
 
 	mu      sync.Mutex // protects the fields below
 	members []*server.Server
+	learner map[int]bool     // the members that were added as learners
+	joining []*server.Server // restarted without a quorum, and not waited for yet
 	client  *client.Client
 	tls     *tls.Config
 }
@@ -74,7 +76,7 @@ func Three(t testing.TB, opts ...Option) *Cluster {
 // not come up.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	c := &Cluster{t: t, dir: t.TempDir(), opts: opts, members: make([]*server.Server, n)}
+	c := &Cluster{t: t, dir: t.TempDir(), opts: opts, members: make([]*server.Server, n), learner: make(map[int]bool)}
 	c.configure(n)
 	t.Cleanup(c.stopAll)
 	for i := range n {
@@ -177,13 +179,14 @@ func (c *Cluster) start(i int) error {
 	return nil
 }
 
-// Client returns a client of all members, closed with the test.
+// Client returns a client of all members, closed with the test. All callers share it; if one closes it, the next call
+// returns a new one.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.client == nil {
-		cl, err := client.New(client.Config{Endpoints: c.Endpoints(), TLS: c.tls})
+	if c.client == nil || c.client.Closed() {
+		cl, err := client.New(client.Config{Endpoints: c.Endpoints(), TLS: c.tls, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			c.t.Fatalf("connect: %v", err)
 		}
@@ -267,14 +270,53 @@ func (c *Cluster) Stop(i int) {
 	}
 }
 
-// Restart starts member i again on its old address and data, and returns once
-// it has joined.
+// Restart starts member i again on its old address and data, and returns once it has joined. While too few members run
+// for a quorum it returns at once, and the Restart that completes the quorum waits for them all. A loop can thus
+// restart a whole cluster.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
 	if err := c.start(i); err != nil {
 		c.t.Fatalf("restart member %d: %v", i, err)
 	}
+	earlier, quorum := c.restarted(i)
+	if !quorum {
+		return
+	}
 	c.WaitReady(i)
+	for _, m := range earlier {
+		select {
+		case <-m.Ready():
+		case <-m.Done(): // the test may have ended it since
+		case <-time.After(startTimeout):
+			c.t.Fatalf("a restarted member has not joined within %s", startTimeout)
+		}
+	}
+}
+
+// restarted records the start of member i, and reports whether a quorum runs. If so, it returns the members that have
+// been waiting for one.
+func (c *Cluster) restarted(i int) (earlier []*server.Server, quorum bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// A learner may have been promoted or not, so one counts only while it is down.
+	running, down := 0, 0
+	listed := c.members[i].Cluster() + ","
+	for j, m := range c.members {
+		switch {
+		case j != i && listed != "," && !strings.Contains(listed, c.configs[j].ListenPeerURLs[0]+","): // removed, or of another cluster
+		case m == nil || j != i && m.Err() != nil:
+			down++
+		case !c.learner[j]:
+			running++
+		}
+	}
+	if running <= down {
+		c.joining = append(c.joining, c.members[i])
+		return nil, false
+	}
+	earlier = c.joining
+	c.joining = nil
+	return earlier, true
 }
 
 func (c *Cluster) take(i int) *server.Server {

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,12 +23,26 @@ type signer struct {
 	ttl    time.Duration
 	now    func() time.Time
 	parser *jwt.Parser
+
+	cluster     string        // its id, in hex
+	incarnation func() uint64 // see Config
 }
 
-// claims is what a token says. All of it is required.
+// identity returns the cluster's identity in hex, or "" if that is unknown.
+func (s *signer) identity() string {
+	if s.incarnation == nil || s.incarnation() == 0 {
+		return ""
+	}
+	return strconv.FormatUint(s.incarnation(), 16)
+}
+
+// claims is what a token says. All of it is required but Cluster and Identity, which etcd and releases before 0.4.0 do not know.
 type claims struct {
 	Username string  `json:"username"`
 	Revision float64 `json:"revision"`
+	// These keep a token out of a restored or forced cluster, where its revision will come to mean other users and passwords.
+	Cluster  string `json:"latchkey_cluster"`
+	Identity string `json:"latchkey_identity"`
 	jwt.RegisteredClaims
 }
 
@@ -137,6 +152,7 @@ func (s *signer) sign(id Identity) (string, error) {
 	}
 	return jwt.NewWithClaims(s.method, jwt.MapClaims{
 		"username": id.User, "revision": id.Revision, "exp": s.now().Add(s.ttl).Unix(),
+		"latchkey_cluster": s.cluster, "latchkey_identity": s.identity(),
 	}).SignedString(s.sealed)
 }
 
@@ -144,6 +160,12 @@ func (s *signer) verify(token string) (Identity, bool) {
 	var c claims
 	_, err := s.parser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return s.open, nil })
 	if r := c.Revision; err != nil || c.Username == "" || r < 1 || r != math.Trunc(r) || r > 1<<53 { // 0 would be any revision
+		return Identity{}, false
+	}
+	if c.Cluster != "" && c.Cluster != s.cluster {
+		return Identity{}, false
+	}
+	if own := s.identity(); own != "" && c.Identity != "" && c.Identity != own {
 		return Identity{}, false
 	}
 	return Identity{User: c.Username, Revision: uint64(c.Revision)}, true

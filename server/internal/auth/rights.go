@@ -17,6 +17,10 @@ import (
 type Row struct {
 	// Open has the method served to everybody, whatever token he shows.
 	Open bool
+	// WithoutQuorum marks administration that a member serves also when it cannot reach the others.
+	WithoutQuorum bool
+	// administers says that some requests need root.
+	administers bool
 	// needs calls visit for what a request needs, as the client sent it, until visit returns an error.
 	needs func(r proto.Message, visit func(state.Need) error) error
 }
@@ -28,6 +32,18 @@ func (r Row) Visit(m proto.Message, visit func(state.Need) error) error {
 		return nil
 	}
 	return r.needs(m, visit)
+}
+
+// Administers reports whether the request needs root.
+func (r Row) Administers(m proto.Message) (needsRoot bool) {
+	if !r.administers {
+		return false
+	}
+	_ = r.Visit(m, func(n state.Need) error { // which returns only this function's errors
+		needsRoot = needsRoot || n.Right == state.RightRoot
+		return nil
+	})
+	return needsRoot
 }
 
 // RowOf returns the row of a method, by its full name. A method without a row is not to be served.
@@ -48,12 +64,13 @@ func CheckMethods(methods []string) error {
 
 // The rows that many methods share.
 var (
-	open   = Row{Open: true}
-	known  = Row{} // anybody, but not with a token that is not valid
-	user   = fixed(state.Need{Right: state.RightUser})
-	root   = fixed(state.Need{Right: state.RightRoot})
-	keys   = Row{needs: func(r proto.Message, visit func(state.Need) error) error { return state.VisitNeeds(r, visit) }}
-	leases = fixed(state.Need{Right: state.RightUser}, state.Need{Right: state.RightReadAllLeased})
+	open      = Row{Open: true}
+	known     = Row{} // anybody, but not with a token that is not valid
+	user      = fixed(state.Need{Right: state.RightUser})
+	root      = Row{administers: true, needs: fixed(state.Need{Right: state.RightRoot}).needs}
+	localRoot = Row{administers: true, needs: root.needs, WithoutQuorum: true}
+	keys      = Row{needs: func(r proto.Message, visit func(state.Need) error) error { return state.VisitNeeds(r, visit) }}
+	leases    = fixed(state.Need{Right: state.RightUser}, state.Need{Right: state.RightReadAllLeased})
 )
 
 // rights is the table: who may do what is decided by it and by nothing else.
@@ -79,13 +96,13 @@ var rights = map[string]Row{
 	pb.Cluster_MemberPromote_FullMethodName: root,
 	pb.Cluster_MemberList_FullMethodName:    user,
 
-	pb.Maintenance_Alarm_FullMethodName:      of(alarm),
+	pb.Maintenance_Alarm_FullMethodName:      {administers: true, needs: of(alarm).needs},
 	pb.Maintenance_Status_FullMethodName:     user,
-	pb.Maintenance_Defragment_FullMethodName: root,
-	pb.Maintenance_Hash_FullMethodName:       root,
-	pb.Maintenance_HashKV_FullMethodName:     root,
-	pb.Maintenance_Snapshot_FullMethodName:   root,
-	pb.Maintenance_MoveLeader_FullMethodName: root,
+	pb.Maintenance_Defragment_FullMethodName: localRoot,
+	pb.Maintenance_Hash_FullMethodName:       localRoot,
+	pb.Maintenance_HashKV_FullMethodName:     localRoot,
+	pb.Maintenance_Snapshot_FullMethodName:   localRoot,
+	pb.Maintenance_MoveLeader_FullMethodName: localRoot,
 	pb.Maintenance_Downgrade_FullMethodName:  root,
 
 	pb.Auth_AuthEnable_FullMethodName:           root,

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/big"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -36,14 +37,23 @@ var ErrVerifyOnly = errors.New("auth: token signing attempted with verify-only k
 // Identity is who a token belongs to.
 type Identity struct {
 	User string
-	// Revision is that of users and roles when the token was signed; 0 for a token that is valid at any.
+	// Revision is that of users and roles at the login. It is 0 without a login, which nothing revokes: for a client
+	// certificate, and for the member itself.
 	Revision uint64
 }
+
+// Member is the identity of the member itself.
+var Member = Identity{User: "root"}
 
 // Config configures Tokens. All of it is checked by NewTokens.
 type Config struct {
 	// Spec is "simple", or "jwt" with its options.
 	Spec string
+	// ClusterID is named by signed tokens, which no other cluster then accepts.
+	ClusterID uint64
+	// Incarnation, unless nil, returns the cluster's random identity, or zero while that is unknown. Signed tokens name it
+	// too: a forced cluster keeps its id, and two restores of a snapshot share one.
+	Incarnation func() uint64
 	// TTL is that of simple tokens; TokenTTLDefault if zero.
 	TTL    time.Duration
 	Logger *slog.Logger
@@ -66,8 +76,9 @@ type Tokens struct {
 
 // held is a simple token that was assigned.
 type held struct {
-	key, user string
-	ends      time.Time
+	key   string
+	owner Identity
+	ends  time.Time
 }
 
 // NewTokens returns tokens as configured; the error says what to change.
@@ -83,7 +94,12 @@ func NewTokens(c Config) (*Tokens, error) {
 	case "jwt":
 		var err error
 		t.jwt, err = newSigner(options, t.now, c.Logger)
-		return t, err
+		if err != nil {
+			return nil, err
+		}
+		t.jwt.cluster = strconv.FormatUint(c.ClusterID, 16)
+		t.jwt.incarnation = c.Incarnation
+		return t, nil
 	default:
 		return nil, fmt.Errorf("auth-token %q is neither \"simple\" nor \"jwt,...\"", c.Spec)
 	}
@@ -120,13 +136,14 @@ func Join(secret, assigned string) string {
 // Sign returns a token for a user whose password was found right. It is for those that are not simple.
 func (t *Tokens) Sign(id Identity) (string, error) { return t.jwt.sign(id) }
 
-// Identify returns whose token it is; ok is false for one that is not valid, or no longer.
+// Identify returns whose token it is; ok is false for one that is unknown or has expired. Whether it is revoked is
+// for state.Auth to say.
 func (t *Tokens) Identify(token string) (id Identity, ok bool) {
 	if len(token) > tokenBytesMax {
 		return id, false
 	}
 	if subtle.ConstantTimeCompare([]byte(token), []byte(t.local)) == 1 {
-		return Identity{User: "root"}, true
+		return Member, true
 	}
 	if t.jwt != nil {
 		return t.jwt.verify(token)
@@ -149,10 +166,10 @@ func (t *Tokens) Identify(token string) (id Identity, ok bool) {
 	}
 	h.ends = now.Add(t.ttl)
 	t.used.MoveToBack(e)
-	return Identity{User: h.user}, true
+	return h.owner, true
 }
 
-// Follow notes what the log says of tokens.
+// Follow notes the tokens that the log has assigned.
 func (t *Tokens) Follow(events []state.AuthEvent) {
 	if len(events) == 0 || t.jwt != nil {
 		return
@@ -161,29 +178,13 @@ func (t *Tokens) Follow(events []state.AuthEvent) {
 	defer t.mu.Unlock()
 	now := t.now()
 	for _, e := range events {
-		if e.Token == "" {
-			t.end(e.User)
-			continue
-		}
 		for front := t.used.Front(); front != nil && (t.used.Len() >= tokensMax || now.After(front.Value.(*held).ends)); front = t.used.Front() {
 			t.forget(front)
 		}
 		if old := t.byKey[e.Token]; old != nil {
 			t.forget(old)
 		}
-		t.byKey[e.Token] = t.used.PushBack(&held{key: e.Token, user: e.User, ends: now.Add(t.ttl)})
-	}
-}
-
-// Clear forgets all simple tokens: what the log says of them was missed.
-func (t *Tokens) Clear() { t.Follow([]state.AuthEvent{{}}) }
-
-// end forgets the tokens of a user, of all users for "". The caller holds mu.
-func (t *Tokens) end(user string) {
-	for _, e := range t.byKey {
-		if user == "" || e.Value.(*held).user == user {
-			t.forget(e)
-		}
+		t.byKey[e.Token] = t.used.PushBack(&held{key: e.Token, owner: Identity{User: e.User, Revision: e.Revision}, ends: now.Add(t.ttl)})
 	}
 }
 

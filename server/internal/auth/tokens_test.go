@@ -27,7 +27,7 @@ type clock struct{ at time.Time }
 
 func (c *clock) now() time.Time { return c.at }
 
-// A simple token lives as long as it is used, and until the log says otherwise. The log never has what proves it.
+// A simple token lives as long as it is used. The log never has what proves it.
 func TestSimpleTokens(t *testing.T) {
 	c := &clock{at: time.Now()}
 	tokens, err := NewTokens(Config{Spec: "simple", TTL: time.Minute, now: c.now})
@@ -63,13 +63,6 @@ func TestSimpleTokens(t *testing.T) {
 	require.Empty(t, tokens.byKey)
 	require.Zero(t, tokens.used.Len())
 
-	a, b = give("u"), give("v")
-	tokens.Follow([]state.AuthEvent{{User: "u"}})
-	requireUser(a, "")
-	requireUser(b, "v")
-	tokens.Clear()
-	requireUser(b, "")
-	c.at = c.at.Add(time.Hour)
 	give("w")
 	c.at = c.at.Add(time.Hour)
 	give("w")
@@ -215,4 +208,41 @@ func writeKeys(t *testing.T, dir, name string, key crypto.Signer) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name+ext), pem.EncodeToMemory(block), 0o600))
 	}
 	return filepath.Join(dir, name+".key")
+}
+
+// A restored cluster has the same key and a new id, and repeats the revisions that the snapshot lacks.
+func TestSignedTokenIsForOneCluster(t *testing.T) {
+	secret := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, os.WriteFile(secret, []byte("a key that is shared"), 0o600))
+	memberOf := func(cluster uint64) *Tokens {
+		tokens, err := NewTokens(Config{Spec: "jwt,sign-method=HS256,priv-key=" + secret, ClusterID: cluster})
+		require.NoError(t, err)
+		return tokens
+	}
+	token, err := memberOf(1).Sign(Identity{User: "u", Revision: 42})
+	require.NoError(t, err)
+	_, ok := memberOf(1).Identify(token)
+	require.True(t, ok)
+	_, ok = memberOf(2).Identify(token)
+	require.False(t, ok)
+}
+
+// A forced cluster has the same key and id, and a new identity. A member may not know its cluster's identity yet.
+func TestSignedTokenIsForOneIdentity(t *testing.T) {
+	secret := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, os.WriteFile(secret, []byte("a key that is shared"), 0o600))
+	var identity uint64
+	tokens, err := NewTokens(Config{Spec: "jwt,sign-method=HS256,priv-key=" + secret, Incarnation: func() uint64 { return identity }})
+	require.NoError(t, err)
+	for _, c := range []struct {
+		signer, verifier uint64
+		valid            bool
+	}{{1, 1, true}, {0, 1, true}, {1, 0, true}, {1, 2, false}} {
+		identity = c.signer
+		token, err := tokens.Sign(Identity{User: "u", Revision: 42})
+		require.NoError(t, err)
+		identity = c.verifier
+		_, ok := tokens.Identify(token)
+		require.Equal(t, c.valid, ok, c)
+	}
 }

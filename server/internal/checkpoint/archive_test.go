@@ -57,6 +57,7 @@ func TestArchive(t *testing.T) {
 
 // Reads and snapshots go on beside Saves, and each sees what was saved: complete transactions, unchanged rows.
 func TestReadersBesideSave(t *testing.T) {
+	t.Parallel()
 	const rounds, rowsEach = 60, 50
 	s := create(t, 1)
 	var saved atomic.Int64 // revision

@@ -8,8 +8,10 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -25,6 +27,9 @@ var (
 
 const authEnabled, authDisabled = 1, 0
 
+// fieldUserSince follows etcd's fields in a user's row, from format 4 on. It is state.AuthChanges.Since.
+const fieldUserSince = 100
+
 // auth writes what changed of users and roles.
 func (w *writer) auth(c state.AuthChanges) {
 	if !c.Touched {
@@ -37,7 +42,7 @@ func (w *writer) auth(c state.AuthChanges) {
 	w.set(authBucket, authEnabledKey, []byte{enabled})
 	w.set(authBucket, authRevisionKey, binary.BigEndian.AppendUint64(nil, c.Revision))
 	for _, u := range c.Users {
-		w.setMessage(usersBucket, u.GetName(), u)
+		w.user(u, c.Since[string(u.GetName())])
 	}
 	for _, r := range c.Roles {
 		w.setMessage(rolesBucket, r.GetName(), r)
@@ -48,6 +53,16 @@ func (w *writer) auth(c state.AuthChanges) {
 	for _, name := range c.DeletedRoles {
 		w.delete(rolesBucket, []byte(name))
 	}
+}
+
+// user writes a user's row; since is 0 below format 4.
+func (w *writer) user(u *authpb.User, since uint64) {
+	row, err := proto.MarshalOptions{Deterministic: true}.Marshal(u)
+	w.fail(err)
+	if since != 0 {
+		row = pbwire.Varint(row, fieldUserSince, since)
+	}
+	w.set(usersBucket, u.GetName(), row)
 }
 
 func (w *writer) setMessage(bucket, k []byte, m proto.Message) {
@@ -70,7 +85,21 @@ func loadAuth(tx *bolt.Tx, l *state.Loader) error {
 	l.Auth(len(enabled) == 1 && enabled[0] == authEnabled, n)
 	return errors.Join(
 		loadRows(tx, rolesBucket, decodeNamed[*authpb.Role], l.Role),
-		loadRows(tx, usersBucket, decodeNamed[*authpb.User], l.User))
+		loadRows(tx, usersBucket, decodeNamed[*authpb.User], func(u *authpb.User) error { return loadUser(l, u) }))
+}
+
+// loadUser takes our own field off a decoded user, and passes both to the loader.
+func loadUser(l *state.Loader, u *authpb.User) error {
+	err := pbwire.Fields(u.ProtoReflect().GetUnknown(), func(num protowire.Number, n uint64, _ []byte) {
+		if num == fieldUserSince {
+			l.UserSince(string(u.GetName()), n)
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("user %q: %w: %w", u.GetName(), errRow, err)
+	}
+	u.ProtoReflect().SetUnknown(nil)
+	return l.User(u)
 }
 
 // decodeNamed decodes a user or a role, whose key is its name.

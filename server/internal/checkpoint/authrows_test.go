@@ -53,4 +53,20 @@ func TestUsersAndRolesAreEtcds(t *testing.T) {
 	require.NoError(t, again.Check())
 	require.Equal(t, m.Digest(), again.Digest())
 	require.True(t, again.Auth().Enabled())
+	require.True(t, again.Auth().Revoked("root", 9), "below format 4 it is not known when a password was set")
+
+	apply(state.KindClusterVersion, state.ClusterVersion4, "")
+	require.NoError(t, s.Save(m.TakeChanges(), nil))
+	apply(state.KindUserChangePassword, &pb.AuthUserChangePasswordRequest{Name: "root", HashedPassword: "aGFzaA=="}, "root")
+	apply(state.KindRoleAdd, &pb.AuthRoleAddRequest{Name: "later"}, "root")
+	require.NoError(t, s.Save(m.TakeChanges(), nil))
+	require.Equal(t, map[string]string{
+		"root": "\x0a\x04root" + "\x12\x04hash" + "\x1a\x04root" + "\x22\x00" + "\xa0\x06\x0b",
+		"tls":  "\x0a\x03tls" + "\x22\x02\x08\x01" + "\xa0\x06\x0a",
+	}, rows(t, s)["authUsers"])
+	again = reload(t, s, 0)
+	require.Equal(t, m.Digest(), again.Digest())
+	require.True(t, again.Auth().Revoked("root", 10))
+	require.False(t, again.Auth().Revoked("root", 11))
+	require.Empty(t, again.Auth().User("root").ProtoReflect().GetUnknown(), "the field would be written twice")
 }

@@ -17,11 +17,12 @@
 //	                 storageVersion                "3.7.0"
 //	                 scheduledCompactRev           a revision: the compact revision
 //	                 finishedCompactRev            a revision: the one that has been swept
-//	lease            id (8 bytes) -> leasepb.Lease
+//	lease            id (8 bytes) -> leasepb.Lease; from format 4 on with field 1002, the user who granted it
 //	cluster          clusterVersion                "3.7.0"
 //	members          id in hex -> etcd's membership.Member as JSON
 //	members_removed  id in hex -> "removed"
-//	alarm, auth, authUsers, authRoles
+//	authUsers        name -> authpb.User; from format 4 on with field 100, the auth revision from which its logins are valid
+//	alarm, auth, authRoles
 //
 // All integers are big-endian. One bucket is ours and etcd ignores it:
 //
@@ -34,7 +35,7 @@
 // kind of row needs a new cluster version, and is written only to files of that format.
 //
 // A busy member writes many successive rows of `key` as one, a run (run.go). etcd does not read those, so [Store.Unpack]
-// takes them apart for each snapshot and when a member is stopped.
+// takes them apart for each snapshot and when a member is stopped. Saves go on between its transactions, and make no runs meanwhile.
 //
 // # Integrity
 //

@@ -111,6 +111,7 @@ func (m *importer) row(bucket, k, row []byte) error {
 			return damaged(err)
 		}
 		l.Index, l.TTL = 0, min(max(l.TTL, 1), state.MaxLeaseTTL)
+		l.Owner = "" // the new cluster may have members of a version without owners
 		w.set(bucket, leaseKey(l.ID), encodeLease(l))
 	case string(alarmBucket), string(authBucket), string(usersBucket), string(rolesBucket):
 		if !bytes.Equal(bucket, alarmBucket) || !isRaisedAlarm(k, row) {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -15,7 +14,7 @@ import (
 // A run is a row of the key bucket that stands for many successive ones: the key and the value of each, with a varint of
 // its length in front. Its own key is the revision of the last and runMark, so whoever seeks one of them finds the run.
 // bbolt charges by the row, to write and again to remove, and most of what a busy member writes is history that is compacted
-// before anybody reads it (docs/decisions.md).
+// before anybody reads it (docs/internals/decisions.md).
 const (
 	// runMark makes a key of a length that etcd refuses, so that it can not run on a file and overlook what is in runs.
 	runMark = "run"
@@ -23,8 +22,6 @@ const (
 	runBytes = pageBytes/2 - 64
 	// runLeast is how many versions a save has at least that makes runs.
 	runLeast = 256
-	// unpackRuns is how many runs one transaction of Unpack takes apart.
-	unpackRuns = 256
 )
 
 func isRun(k []byte) bool { return len(k) > revisionBytes && string(k[revisionBytes:]) == runMark }
@@ -134,44 +131,4 @@ func passOver(revisions []state.Revision, rev state.Revision) (after []state.Rev
 		revisions, found = revisions[1:], revisions[0] == rev
 	}
 	return revisions, found
-}
-
-// Unpack takes all runs apart, so that the file is one that etcd reads. It holds the same before, after and at each
-// crash in between. An error of writing is final, as that of Save.
-func (s *Store) Unpack() error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	return s.unpack()
-}
-
-func (s *Store) unpack() error {
-	var runs [][]byte
-	err := s.view(func(tx *bolt.Tx) error {
-		defer unmap(tx.DB(), tx.Size())
-		return tx.Bucket(keyBucket).ForEach(func(k, row []byte) error {
-			if !isRun(k) {
-				return nil
-			}
-			runs = append(runs, bytes.Clone(k))
-			return expand(k, row, func(k, _ []byte) error { // found here, corruption fails no write, which would be final
-				_, _, err := parseRevision(k)
-				return damaged(err)
-			})
-		})
-	})
-	if err != nil {
-		return fmt.Errorf("unpack checkpoint %s: %w", s.path, err)
-	}
-	for some := range slices.Chunk(runs, unpackRuns) {
-		err := s.update(nil, func(w *writer) {
-			keys := w.keys()
-			for _, k := range some {
-				w.dissolve(keys, k, keys.bucket.Get(k), nil)
-			}
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

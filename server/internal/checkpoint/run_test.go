@@ -82,6 +82,7 @@ func shown(t *testing.T, s *Store) (all []any) {
 }
 
 func TestRunsAreNotSeenByReaders(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(4) {
 		twins(t, seed, func(packed, plain *Store) { require.Equal(t, shown(t, plain), shown(t, packed)) })
 	}

@@ -71,7 +71,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 	err := guard(func() error {
 		defer s.arena.reset()
 		return db.Update(func(tx *bolt.Tx) error {
-			w := writer{tx: tx, pos: &p, arena: &s.arena}
+			w := writer{tx: tx, pos: &p, arena: &s.arena, noRuns: s.unpacking > 0}
 			write(&w)
 			if conf != nil {
 				w.conf(conf)
@@ -104,6 +104,8 @@ type writer struct {
 	key   []byte
 	run   run
 	err   error
+
+	noRuns bool // the file is being unpacked
 }
 
 func (w *writer) table(name []byte) table {
@@ -224,7 +226,7 @@ func (w *writer) swept(rev int64) {
 
 // versions inserts versions, in revision order and all above what the file holds, except the removed ones.
 func (w *writer) versions(versions []*state.Version, removed []state.Revision) {
-	keys, inRuns := w.keys(), worthRuns(versions)
+	keys, inRuns := w.keys(), !w.noRuns && worthRuns(versions)
 	last := state.Revision{Main: w.pos.revision, Sub: 1<<63 - 1}
 	for _, v := range versions {
 		rev := v.Revision()

@@ -113,18 +113,26 @@ const (
 	fieldTTL protowire.Number = 2
 	// fieldGranted is ours: the index of the entry that granted the lease. etcd skips it.
 	fieldGranted protowire.Number = 1001
+	// fieldOwner is ours too, from format 4 on: the user who granted the lease.
+	fieldOwner protowire.Number = 1002
 )
 
 func leaseKey(id int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(id)) }
 
 func encodeLease(l state.LeaseInfo) []byte {
 	b := pbwire.Int(pbwire.Int(nil, fieldID, l.ID), fieldTTL, l.TTL)
-	return pbwire.Int(b, fieldGranted, l.Index)
+	b = pbwire.Int(b, fieldGranted, l.Index)
+	if l.Owner == "" {
+		return b
+	}
+	return pbwire.Bytes(b, fieldOwner, l.Owner)
 }
 
 func decodeLease(k, row []byte) (l state.LeaseInfo, err error) {
-	err = pbwire.Fields(row, func(field protowire.Number, n uint64, _ []byte) {
+	err = pbwire.Fields(row, func(field protowire.Number, n uint64, b []byte) {
 		switch field {
+		case fieldOwner:
+			l.Owner = string(b)
 		case fieldID:
 			l.ID = int64(n)
 		case fieldTTL:

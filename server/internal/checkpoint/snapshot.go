@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// Open snapshots may keep pinnedBytesMin, or one part in pinnedShare of a larger file, from being reused.
+	// Open snapshots may keep pinnedBytesMin, or one part in pinnedShare of a larger file, from being reused. Beyond
+	// that they are spilled, and a Save waits for the spill only if they keep twice that part.
 	pinnedBytesMin = 4 << 20
 	pinnedShare    = 8
 
@@ -40,6 +41,9 @@ type Snapshot struct {
 	meta  Meta
 	size  int64
 	head  []byte // the two meta pages of the transaction; later ones overwrite those in the file
+
+	spillStarted bool           // protected by Store.mu
+	spilling     sync.WaitGroup // added to with Store.mu held, while the snapshot has its transaction
 
 	mu    sync.Mutex // protects the fields below; held over reads of the disk, never over a write to the reader
 	tx    *bolt.Tx   // nil once spilled or closed
@@ -64,14 +68,15 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 }
 
 func (s *Store) beginSnapshot() (*Snapshot, error) {
-	s.writing.Lock()
-	defer s.writing.Unlock()
 	if err := s.Damage(); err != nil {
 		return nil, err
 	}
+	defer s.suspendRuns()()
 	if err := s.unpack(); err != nil {
 		return nil, err
 	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
 	f, err := s.acquire()
 	if err != nil {
 		return nil, err
@@ -150,6 +155,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 
 // Close ends the copy. Closing twice is fine.
 func (s *Snapshot) Close() error {
+	defer s.spilling.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = cmp.Or(s.err, errSnapshotClosed)
@@ -185,11 +191,25 @@ func (s *Store) spillSnapshots() {
 	}
 	size, _ := s.Size()
 	pinned := int64(s.file.db.Stats().PendingPageN) * int64(s.file.db.Info().PageSize)
-	if pinned <= max(pinnedBytesMin, size/pinnedShare) && size <= s.mapped/2 {
-		return
+	switch {
+	case pinned > max(pinnedBytesMin, 2*size/pinnedShare) || size > s.mapped/2:
+		for _, snapshot := range snapshots {
+			snapshot.spill()
+		}
+	case pinned > max(pinnedBytesMin, size/pinnedShare):
+		s.startSpills()
 	}
-	for _, snapshot := range snapshots {
-		snapshot.spill()
+}
+
+// startSpills spills the open snapshots in the background, since copying a large file takes seconds.
+func (s *Store) startSpills() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, snapshot := range s.file.snapshots {
+		if !snapshot.spillStarted {
+			snapshot.spillStarted = true
+			snapshot.spilling.Go(snapshot.spill)
+		}
 	}
 }
 

@@ -181,6 +181,7 @@ func (v *survey) row(bucket, k, row []byte) error {
 		}
 		v.leases[lease.ID] = true
 		lease.Index = 0
+		lease.Owner = ""
 		v.digest.add(bucket, k, encodeLease(lease))
 	case string(alarmBucket), string(authBucket), string(usersBucket), string(rolesBucket):
 		v.digest.add(bucket, k, row)

@@ -64,7 +64,9 @@ type Store struct {
 	writing sync.Mutex   // held by Save, Install and Close
 	failed  error        // of the Save that failed, or ErrClosed; protected by writing
 	arena   arena        // of the Save under way, protected by writing
-	step    func(string) // tests look at the directory between the steps of an Install or Save; nil otherwise
+	step    func(string) // tests look at the directory between the steps of an Install, Save or Unpack; nil otherwise
+
+	unpacking int // calls that need a file without runs, so that Save makes none; protected by writing
 
 	mu   sync.Mutex // protects what follows, and is never held over I/O; a change needs writing too, so either allows a read
 	file *file      // nil when closed

@@ -77,6 +77,7 @@ func compareReads(t *testing.T, h *history, reference, m *state.Machine) {
 
 // A crash during a Save finds the file with some of its new pages and one of the meta pages: it is the last Save's.
 func TestCrashDuringSave(t *testing.T) {
+	t.Parallel()
 	const page = pageBytes
 	h := newHistory(3)
 	s := create(t, 1)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"runtime/debug"
 
@@ -186,10 +187,27 @@ func guard(fn func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", ErrDamaged, r)
+			err = &panicError{error: fmt.Errorf("%w: %v", ErrDamaged, r), stack: debug.Stack()}
 		}
 	}()
 	return fn()
+}
+
+// panicError is the error of a panic. Its text stays one line.
+type panicError struct {
+	error
+	stack []byte
+}
+
+func (e *panicError) Unwrap() error { return e.error }
+
+// PanicStack returns the stack of the panic that has caused err, for the log. The attribute is empty, and so not logged,
+// for any other error.
+func PanicStack(err error) slog.Attr {
+	if p, ok := errors.AsType[*panicError](err); ok {
+		return slog.String("stack", string(p.stack))
+	}
+	return slog.Attr{}
 }
 
 func damaged(err error) error {

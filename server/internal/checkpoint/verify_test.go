@@ -113,6 +113,7 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 func TestOpenInUse(t *testing.T) {
+	t.Parallel()
 	s := create(t, 1)
 	_, err := Open(s.path)
 	require.ErrorIs(t, err, ErrInUse)
@@ -199,4 +200,12 @@ func FuzzWalk(f *testing.F) {
 		})
 		require.LessOrEqual(t, rows, len(data))
 	})
+}
+
+func TestGuardKeepsThePanicsStack(t *testing.T) {
+	err := guard(func() error { panic("page 7 is freed twice") })
+	require.ErrorIs(t, err, ErrDamaged)
+	require.NotContains(t, err.Error(), "\n")
+	require.Contains(t, PanicStack(err).Value.String(), "TestGuardKeepsThePanicsStack")
+	require.Zero(t, PanicStack(ErrDamaged))
 }

@@ -13,11 +13,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
+	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -28,11 +29,12 @@ const removalGrace = time.Second
 
 // Node is what a Cluster needs of raft.
 type Node interface {
+	Start()
 	Leader() uint64
 	Leading() bool
 	Confirm(ctx context.Context) error
 	Status(ctx context.Context) (replica.Status, error)
-	ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error)
+	ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error)
 }
 
 // Leadership moves the leader.
@@ -40,6 +42,7 @@ type Leadership interface {
 	HandOver(ctx context.Context, reason string) bool
 	TakeOver(ctx context.Context, leader uint64)
 	MoveLeader(ctx context.Context, to uint64) error
+	SkipToTerm(term uint64)
 }
 
 // Transport is the connections to the peers.
@@ -62,20 +65,20 @@ type Config struct {
 	// Identity has etcd's ids of cluster and member, and Guard the cluster's random identity.
 	Identity wal.Identity
 	Guard    *identity.Guard
-	Name     string
 	// InitialCluster names further peers to ask when none of the known ones responds.
 	InitialCluster string
-	// FirstStart says that the WAL is empty, so the member may have lost its data.
-	FirstStart bool
-	// WaitForAllFounders says that a majority of empty founders does not suffice for a new cluster.
-	WaitForAllFounders bool
+	// Stored is what the directory held at the start, and Settings describe the member to identity.Decide.
+	Stored   identity.Stored
+	Settings identity.Settings
+	// ListsPeers says that the member would have peers to ask if it were Empty.
+	ListsPeers bool
 	// PeersBound is as in BootstrapConfig. NewPeerAddress says that no other member can know this one's address.
 	PeersBound, NewPeerAddress bool
 	// StartIndex and StartCommit are the last index of the WAL and its commit index at the start.
-	StartIndex, StartCommit uint64
-	LooseReconfigCheck      bool
-	MaxLearners, MaxVersion int
-	RequestTimeout          time.Duration
+	StartIndex, StartCommit         uint64
+	LooseReconfigCheck              bool
+	MaxLearners, MaxVersion         int
+	RequestTimeout, ElectionTimeout time.Duration
 
 	Node        Node
 	Leadership  Leadership
@@ -92,6 +95,8 @@ type Config struct {
 	Removed  func(reason error, applied bool)
 	DataLost func(reason error)
 	Fail     func(error)
+	// FallBack must end an undecided founder, and replace its seed by next, or by none if that is nil.
+	FallBack func(next *datadir.Seed, reason error)
 	// RoundTrip gets the result of each probe.
 	RoundTrip func(member string, seconds float64)
 	Logger    *slog.Logger
@@ -105,11 +110,12 @@ type Cluster struct {
 
 	learner atomic.Bool // this member is one
 	version atomic.Uint32
-	// unverified is set until a founder knows that it is new, and barred for good when the member must not take part.
-	unverified, barred atomic.Bool
-	lost               sync.Once
-	candidate          identity.ID // what this member proposes if its cluster has no identity
-	foreignLogged      atomic.Pointer[time.Time]
+	// admitted is set once the member may take part in raft, and barred for good when it must not any more.
+	admitted, barred atomic.Bool
+	undecided        undecided
+	lost             sync.Once
+	candidate        identity.ID // what this member proposes if its cluster has no identity
+	foreignLogged    atomic.Pointer[time.Time]
 
 	unknown    chan uint64 // capacity 1: an unknown peer has connected
 	mismatched chan uint64 // capacity 1: a peer's message had another identity
@@ -128,7 +134,7 @@ func New(stopped context.Context, cfg Config) *Cluster {
 	c := &Cluster{cfg: cfg, log: cfg.Logger, stopped: stopped, candidate: identity.NewID()}
 	c.unknown, c.mismatched = make(chan uint64, 1), make(chan uint64, 1)
 	c.rejected, c.reject = context.WithCancel(context.Background())
-	c.unverified.Store(cfg.FirstStart)
+	c.admitted.Store(!cfg.Stored.Undecided())
 	c.pings = pings{wake: make(chan struct{}, 1), passed: make(map[uint64]bool), reported: cfg.PeerIndexes.PeerIndexes()}
 	return c
 }
@@ -136,9 +142,10 @@ func New(stopped context.Context, cfg Config) *Cluster {
 // Run does the background work, and returns when the member has ended.
 func (c *Cluster) Run() {
 	var wg sync.WaitGroup
-	wg.Go(c.checkFirstStart)
+	wg.Go(c.awaitDecision)
 	wg.Go(c.resolveUnknown)
 	wg.Go(c.verifyMismatched)
+	wg.Go(c.checkRevisions)
 	c.probe()
 	wg.Wait()
 }
@@ -156,7 +163,7 @@ func (c *Cluster) Identity() string {
 
 // Verified reports whether the member may take raft messages. It must not while it may have lost data, or once a
 // peer has said that it was removed.
-func (c *Cluster) Verified() bool { return !c.unverified.Load() && !c.barred.Load() }
+func (c *Cluster) Verified() bool { return c.admitted.Load() && !c.barred.Load() }
 
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }
 
@@ -190,7 +197,7 @@ func (c *Cluster) Self() state.Member {
 	if i := slices.IndexFunc(members, c.isSelf); i >= 0 {
 		return members[i]
 	}
-	return state.Member{ID: c.cfg.Identity.MemberID, Name: c.cfg.Name}
+	return state.Member{ID: c.cfg.Identity.MemberID, Name: c.cfg.Settings.Name}
 }
 
 func (c *Cluster) isSelf(m state.Member) bool { return m.ID == c.cfg.Identity.MemberID }
@@ -255,7 +262,7 @@ func (c *Cluster) Follow(applied *node.Membership) {
 // leave records the member's removal, and ends it after a delay.
 func (c *Cluster) leave(reason error, delay time.Duration) {
 	c.leaving.Do(func() {
-		reason = fmt.Errorf("%w; to bring it back, run `latchkey member add` and start it with an empty data-dir", reason)
+		reason = fmt.Errorf("%w; to bring it back, start it with an empty data-dir, and run `latchkey member add` unless `latchkey member replace` has done that", reason)
 		c.cfg.RecordRemoval(reason)
 		time.AfterFunc(delay, func() {
 			if c.stopped.Err() == nil {
@@ -273,6 +280,14 @@ func (c *Cluster) connectMembers(r *memberSet) {
 	}
 	c.cfg.Transport.SetRemoved(r.removed)
 	c.cfg.Transport.SetPeers(urls)
+}
+
+// LogLost ends a member whose WAL is shorter than a peer knows it to have been.
+func (c *Cluster) LogLost(evidence error) { c.dataLost(identity.RolledBack(c.Self(), evidence)) }
+
+func (c *Cluster) dataLost(reason error) {
+	c.barred.Store(true)
+	c.lost.Do(func() { c.cfg.DataLost(reason) })
 }
 
 // expelled ends a member that a peer has told of its removal. A cluster that was replaced by force may still have a quorum,

@@ -34,10 +34,10 @@ func (c ForceConfig) CheckForce(ctx context.Context, self identity.Self) error {
 	urls = slices.DeleteFunc(slices.Compact(urls), func(u string) bool { return slices.Contains(own, u) })
 	for began := time.Now(); ; {
 		p := poll(ctx, urls, c.Secure, func(identity.View) bool { return false })
-		if err := identity.MayForce(self, p); err != nil || p.Loading == 0 || time.Since(began) >= forceLoadingWait {
+		if err := identity.MayForce(self, p); err != nil || len(p.Loading) == 0 || time.Since(began) >= forceLoadingWait {
 			return cmp.Or(err, context.Cause(ctx))
 		}
-		c.Logger.Warn("force-new-cluster waits for members that accept connections and do not respond", "members", p.Loading)
+		c.Logger.Warn("force-new-cluster waits for members that accept connections and do not respond", "members", len(p.Loading))
 		if !backoff.Sleep(ctx, inquireRetry) {
 			return context.Cause(ctx)
 		}

@@ -70,7 +70,7 @@ func first(responses iter.Seq2[identity.View, error]) (_ identity.View, failure 
 func poll(ctx context.Context, urls []string, secure peer.Secure, decisive func(identity.View) bool) (p identity.Poll) {
 	for v, err := range askPeers(ctx, urls, secure, peer.Description{}) {
 		if errors.Is(err, peer.ErrNotReady) {
-			p.Loading++
+			p.Loading = append(p.Loading, err)
 		}
 		if errors.Is(err, peer.ErrUntrusted) {
 			p.Untrusted = append(p.Untrusted, err)

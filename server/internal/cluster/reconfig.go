@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -28,6 +28,8 @@ const (
 	// healthInterval is how long a member must have been connected to count as
 	// healthy when members change, as in etcd.
 	healthInterval = 5 * time.Second
+	// settledSession is longer than the session of a member that starts, finds that it has lost data, and exits.
+	settledSession = time.Second
 	// learnerLagMax is how long a learner may take to acknowledge a new entry if it is to be promoted.
 	learnerLagMax = time.Second
 )
@@ -68,6 +70,16 @@ func (c *Cluster) healthy(members []state.Member) int {
 	return n
 }
 
+// ConnectedMembers returns the members with which this one has had a session for settledSession.
+func (c *Cluster) ConnectedMembers() (ids []uint64) {
+	for _, m := range c.others() {
+		if since, ok := c.cfg.Transport.Active(m.ID); ok && time.Since(since) >= settledSession {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // mayAdd refuses, as etcd does, an addition that could cost the quorum: the new
 // member counts as one that is down.
 func (c *Cluster) mayAdd(learner bool) error {
@@ -77,10 +89,10 @@ func (c *Cluster) mayAdd(learner bool) error {
 	voting, started := voters(c.cfg.Store.Members())
 	// One member may get a second: that is how a lost cluster is rebuilt.
 	if !learner && started < quorum(len(voting)+1) && (started != 1 || len(voting) != 1) {
-		return rpc.ErrNotEnoughStarted
+		return api.ErrNotEnoughStarted
 	}
 	if len(voting) > 1 && c.healthy(voting) < quorum(len(voting)+1) {
-		return rpc.ErrUnhealthy
+		return api.ErrUnhealthy
 	}
 	return nil
 }
@@ -97,14 +109,14 @@ func (c *Cluster) mayRemove(id uint64) error {
 	}
 	left, started := voters(slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == id }))
 	if started < quorum(len(left)) {
-		return rpc.ErrNotEnoughStarted
+		return api.ErrNotEnoughStarted
 	}
 	if _, connected := c.cfg.Transport.Active(id); id != c.cfg.Identity.MemberID && !connected {
 		return nil // the current quorum does not depend on it
 	}
 	voting, _ := voters(members)
 	if c.healthy(voting)-1 < quorum(len(voting)-1) {
-		return rpc.ErrUnhealthy
+		return api.ErrUnhealthy
 	}
 	return nil
 }
@@ -115,12 +127,12 @@ const leaderRetry = 20 * time.Millisecond
 // promoteErrors are the errors of peer.CallPromote, by code; 0 is success.
 var promoteErrors = []error{
 	nil, node.ErrNotLeading, state.ErrMemberNotFound, state.ErrMemberRemoved, state.ErrMemberNotLearner,
-	rpc.ErrLearnerNotReady, rpc.ErrNotEnoughStarted, rpc.ErrTimeout, rpc.ErrTimeoutLeaderFailed, rpc.ErrTooManyRequests,
+	api.ErrLearnerNotReady, api.ErrNotEnoughStarted, api.ErrTimeout, api.ErrTimeoutLeaderFailed, api.ErrTooManyRequests,
 }
 
 // PromoteMember implements rpc.Membership.
 func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, rpc.ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.RequestTimeout, api.ErrTimeout)
 	defer cancel()
 	body := protowire.AppendVarint(nil, id)
 	return c.promoteBy(ctx, func() ([]byte, error) { return c.promoteOnce(ctx, body) }, c.membersNow)
@@ -131,7 +143,7 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) ([]*pb.Member, e
 func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error), members func(context.Context) ([]*pb.Member, error)) ([]*pb.Member, error) {
 	for lost := false; ; {
 		response, err := ask()
-		lost = lost || err != nil && !errors.Is(err, rpc.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
+		lost = lost || err != nil && !errors.Is(err, api.ErrNoLeader) && !errors.Is(err, peer.ErrNotConnected)
 		if err == nil && len(response) > 0 && int(response[0]) < len(promoteErrors) {
 			list := &pb.MemberListResponse{}
 			if err = promoteErrors[response[0]]; err == nil {
@@ -148,7 +160,7 @@ func (c *Cluster) promoteBy(ctx context.Context, ask func() ([]byte, error), mem
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case <-c.stopped.Done():
-			return nil, rpc.ErrStopped
+			return nil, api.ErrStopped
 		case <-time.After(leaderRetry):
 		}
 	}
@@ -165,7 +177,7 @@ func (c *Cluster) membersNow(ctx context.Context) ([]*pb.Member, error) {
 func (c *Cluster) promoteOnce(ctx context.Context, body []byte) ([]byte, error) {
 	switch leader := c.cfg.Node.Leader(); leader {
 	case 0:
-		return nil, rpc.ErrNoLeader
+		return nil, api.ErrNoLeader
 	case c.cfg.Identity.MemberID:
 		return c.ServePromote(ctx, body)
 	default:
@@ -217,16 +229,17 @@ func (c *Cluster) promote(ctx context.Context, id uint64) (proto.Message, error)
 		return nil, err
 	}
 	if !c.cfg.LooseReconfigCheck && started+1 < quorum(len(voting)+1) {
-		return nil, rpc.ErrNotEnoughStarted
+		return nil, api.ErrNotEnoughStarted
 	}
 	return c.commitInTerm(ctx, state.Command{Kind: state.KindMemberPromote, Request: &state.MemberChange{ID: id}}, st.Term)
 }
 
 // checkLearner returns nil if a learner can do a voter's work: it acknowledges, within learnerLagMax, an entry that is
-// committed after the call. Its share of the log, which etcd goes by, says little once the log is long.
+// committed after the call, and has published its name and URLs. Its share of the log, which etcd goes by, says little
+// once the log is long.
 func (c *Cluster) checkLearner(ctx context.Context, id, term uint64) error {
 	if _, connected := c.cfg.Transport.Active(id); !connected {
-		return rpc.ErrLearnerNotReady
+		return api.ErrLearnerNotReady
 	}
 	noop := state.Command{Kind: state.KindRaise, Request: &pb.AlarmRequest{Action: pb.AlarmRequest_GET}}
 	if _, err := c.commitInTerm(ctx, noop, term); err != nil {
@@ -239,14 +252,19 @@ func (c *Cluster) checkLearner(ctx context.Context, id, term uint64) error {
 			return err
 		case st.Role != replica.Leader || st.Term != term:
 			return node.ErrNotLeading
-		case slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.ID == id && p.Match >= index }):
+		case slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.ID == id && p.Match >= index }) && c.hasStarted(id):
 			return nil
 		case time.Now().After(deadline):
-			return rpc.ErrLearnerNotReady
+			return api.ErrLearnerNotReady
 		case !backoff.Sleep(ctx, leaderRetry):
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// hasStarted reports whether a member's publication is applied.
+func (c *Cluster) hasStarted(id uint64) bool {
+	return slices.ContainsFunc(c.cfg.Store.Members(), func(m state.Member) bool { return m.ID == id && m.Name != "" })
 }
 
 // commitInTerm returns once a command is applied, or node.ErrNotLeading if the term has ended before.
@@ -268,11 +286,11 @@ func (c *Cluster) Learner() bool { return c.learner.Load() }
 // MoveLeader implements rpc.Mover.
 func (c *Cluster) MoveLeader(ctx context.Context, to uint64) error {
 	if !c.cfg.Node.Leading() {
-		return rpc.ErrNotLeader
+		return api.ErrNotLeader
 	}
 	voting, _ := voters(c.cfg.Store.Members())
 	if !slices.ContainsFunc(voting, func(m state.Member) bool { return m.ID == to }) {
-		return rpc.ErrBadLeaderTransferee
+		return api.ErrBadLeaderTransferee
 	}
 	return c.cfg.Leadership.MoveLeader(ctx, to)
 }
@@ -356,13 +374,13 @@ func newMemberID(urls []string, now time.Time) uint64 {
 // peerURLs checks and sorts URLs as etcd does.
 func peerURLs(raw []string) ([]string, error) {
 	if len(raw) == 0 {
-		return nil, rpc.ErrMemberBadURLs
+		return nil, api.ErrMemberBadURLs
 	}
 	urls := make([]string, len(raw))
 	for i, r := range raw {
 		u, err := url.Parse(strings.TrimSpace(r))
 		if err != nil || !endpoint.IsPeer(u) {
-			return nil, rpc.ErrMemberBadURLs
+			return nil, api.ErrMemberBadURLs
 		}
 		urls[i] = u.String()
 	}

@@ -23,7 +23,7 @@ func (c *Cluster) resolveUnknown() {
 		case <-c.stopped.Done():
 			return
 		case id := <-c.unknown:
-			c.checkSingleFounder(id)
+			c.considerUnlisted(id)
 			if !c.current().knows(id) && !c.learnMembers() && warned != id {
 				warned = id
 				c.log.Warn("an unknown member connects, and no known member responds: if they were all replaced, "+
@@ -39,7 +39,7 @@ func (c *Cluster) learnMembers() bool {
 	v, ok := c.askOwnCluster(peerURLsOf(c.others()))
 	if !ok { // the known peers may all have been replaced
 		initial, _ := Parse(c.cfg.InitialCluster) // nil if there is none
-		if v, ok = c.askOwnCluster(otherURLs(initial, c.cfg.Name)); !ok {
+		if v, ok = c.askOwnCluster(otherURLs(initial, c.cfg.Settings.Name)); !ok {
 			return false
 		}
 	}

@@ -30,9 +30,9 @@ func (c *Cluster) self(peer uint64) identity.Self {
 		View: identity.View{
 			ClusterID: c.cfg.Identity.ClusterID, MemberID: c.cfg.Identity.MemberID, Members: set.members, Removed: set.removed,
 			Complete: true, ID: r.ID, Former: r.Former, HasLeader: c.cfg.Node.Leader() != 0, Timeline: set.timeline, Applied: applied,
+			HasKeys: c.cfg.Stored.HasKeys || c.cfg.Store.Revision() > 1,
 		},
-		PeerURLs: c.Self().PeerURLs, FirstStart: c.cfg.FirstStart, HasKeys: c.cfg.Store.Revision() > 1, Pending: r.Pending,
-		StartIndex: c.cfg.StartIndex,
+		Pending: r.Pending, StartIndex: c.cfg.StartIndex,
 	}
 	c.pings.mu.Lock()
 	defer c.pings.mu.Unlock()
@@ -93,6 +93,11 @@ func (c *Cluster) Verify(ctx context.Context, id uint64, refusal error) error {
 
 // meet acts on a peer's view, and returns an error unless both members have one history.
 func (c *Cluster) meet(other identity.View) error {
+	if !c.admitted.Load() && !other.Blank() {
+		if err := c.considerPeer(other); err != nil {
+			return err
+		}
+	}
 	self := c.self(other.MemberID)
 	verdict, reason := identity.Judge(self, other)
 	switch verdict {
@@ -106,7 +111,9 @@ func (c *Cluster) meet(other identity.View) error {
 			return fmt.Errorf("member %x has cluster identity %s, and this member %s", other.MemberID, other.ID, id)
 		}
 	case identity.Foreign:
-		c.logForeign(reason)
+		if self.Blank() || !other.Blank() { // a founder that waits for this cluster logs that itself
+			c.logForeign(reason)
+		}
 	case identity.Lost:
 		c.dataLost(reason)
 	case identity.Removed, identity.Replaced:

@@ -29,7 +29,8 @@
 //
 // Every read and write is a call of the KV service with the caller's context, so the caller needs the rights that the
 // same requests of its own would need. A watch is only placed on keys that the caller was just allowed to read, and
-// what it finds is only handed out after another such read.
+// what it finds is only handed out after another such read. A wait outlasts its token's expiry. It ends at once when the
+// token is revoked or the permission to read is lost, and the member removes the call's key with its own permissions.
 //
 // # Failure handling
 //

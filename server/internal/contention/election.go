@@ -104,7 +104,7 @@ func (s *Service) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Ele
 			err = stream.Send(&v3electionpb.LeaderResponse{Header: resp.Header, Kv: resp.Kvs[0]})
 		}
 		if err == nil {
-			err = s.observe(stream, leader, keys, resp.Header.Revision+1)
+			err = s.observe(stream, leader, keys, follower{member: s.Member, access: s.Access, prefix: prefix, start: resp.Header.Revision + 1})
 		}
 		if err != nil {
 			return err
@@ -114,8 +114,8 @@ func (s *Service) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Ele
 
 // observe sends the values of the leader's key until it is deleted. Without a leader it waits for the first key, whose
 // owner leads.
-func (s *Service) observe(stream v3electionpb.Election_ObserveServer, leader []byte, r watch.Range, start int64) error {
-	ctx, f := stream.Context(), follower{member: s.Member, start: start}
+func (s *Service) observe(stream v3electionpb.Election_ObserveServer, leader []byte, r watch.Range, f follower) error {
+	ctx := stream.Context()
 	return f.follow(ctx, []watch.Range{r}, func(events []*mvccpb.Event, revision int64) (bool, error) {
 		for _, ev := range events {
 			switch {

@@ -19,6 +19,8 @@ import (
 // follower watches keys on behalf of one call, on its goroutine.
 type follower struct {
 	member   Member
+	access   Access
+	prefix   []byte           // of the contenders; the call ends when it may no longer read that
 	start    int64            // the first revision of interest
 	noPut    bool             // only deletions are
 	renewals <-chan time.Time // nil for none
@@ -28,6 +30,11 @@ type follower struct {
 // follow hands the events of the ranges to handle, in order and with the revision that they reach, until it is done or
 // fails. It returns nil as well when events were compacted away: whoever called it has to look again.
 func (f follower) follow(ctx context.Context, ranges []watch.Range, handle sink) error {
+	release, err := f.access.AdmitWatches(ctx, len(ranges))
+	if err != nil {
+		return err
+	}
+	defer release()
 	stream := f.member.Hub().NewStream()
 	defer stream.Close()
 	for _, r := range ranges {
@@ -39,9 +46,11 @@ func (f follower) follow(ctx context.Context, ranges []watch.Range, handle sink)
 	if requiresLeader(ctx) {
 		leaderless = f.member.Leaderless()
 	}
-	for {
-		var err error
+	changed, err := f.watchAccess(ctx)
+	for err == nil {
 		select {
+		case <-changed:
+			changed, err = f.watchAccess(ctx)
 		case <-stream.Ready():
 			err = handle.drain(ctx, stream)
 		case <-f.renewals:
@@ -53,13 +62,16 @@ func (f follower) follow(ctx context.Context, ranges []watch.Range, handle sink)
 		case <-ctx.Done():
 			err = contextError(ctx)
 		}
-		if errors.Is(err, errDone) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
 	}
+	if errors.Is(err, errDone) {
+		return nil
+	}
+	return err
+}
+
+func (f follower) watchAccess(ctx context.Context) (changed <-chan struct{}, err error) {
+	changed, err = f.access.WatchAccess(ctx, f.prefix)
+	return changed, plain(err)
 }
 
 // errDone ends a step of a stream: its reader has seen enough.

@@ -19,12 +19,19 @@ import (
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// everything is the access of a cluster without users.
+type everything struct{}
+
+func (everything) WatchAccess(context.Context, []byte) (<-chan struct{}, error) { return nil, nil }
+func (everything) AdmitWatches(context.Context, int) (func(), error)            { return func() {}, nil }
+func (everything) AsMember(ctx context.Context) context.Context                 { return ctx }
 
 // fakeMember only applies and is watched.
 type fakeMember struct {
@@ -73,7 +80,7 @@ func TestFollowReturnsWhenItsEventsAreCompacted(t *testing.T) {
 		m.put("k")
 	}
 	m.apply(state.KindCompact, &pb.CompactionRequest{Revision: 5})
-	f := follower{member: m, start: 2}
+	f := follower{access: everything{}, member: m, start: 2}
 	err := f.follow(t.Context(), []watch.Range{{Start: "k"}}, func([]*mvccpb.Event, int64) (bool, error) {
 		t.Error("an event that is not there any more")
 		return false, nil
@@ -87,7 +94,7 @@ func TestFollowHandsOnEventsInOrder(t *testing.T) {
 		m.put(fmt.Sprintf("k%d", i%2))
 	}
 	var seen []int64
-	f := follower{member: m, start: 2}
+	f := follower{access: everything{}, member: m, start: 2}
 	err := f.follow(t.Context(), []watch.Range{{Start: "k1"}}, func(events []*mvccpb.Event, revision int64) (bool, error) {
 		for _, ev := range events {
 			require.Equal(t, "k1", string(ev.Kv.Key))
@@ -122,7 +129,7 @@ func TestWhatEndsAWait(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			m := newFakeMember(t)
 			tt.end(m)
-			f := follower{member: m}
+			f := follower{access: everything{}, member: m}
 			err := f.follow(tt.ctx, []watch.Range{{Start: "k"}}, nil)
 			require.ErrorIs(t, err, tt.want)
 		})
@@ -130,7 +137,7 @@ func TestWhatEndsAWait(t *testing.T) {
 	m := newFakeMember(t)
 	close(m.leaderless) // which this caller does not mind
 	go close(m.stopping)
-	require.ErrorIs(t, follower{member: m}.follow(t.Context(), []watch.Range{{Start: "k"}}, nil), rpctypes.ErrGRPCStopped)
+	require.ErrorIs(t, follower{access: everything{}, member: m}.follow(t.Context(), []watch.Range{{Start: "k"}}, nil), rpctypes.ErrGRPCStopped)
 }
 
 // fakeStore answers with an error, and notes what it is asked to undo.
@@ -185,7 +192,7 @@ func TestLeave(t *testing.T) {
 		ctx, cancel := context.WithCancel(metadata.NewIncomingContext(t.Context(),
 			metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, "token", "t")))
 		cancel()
-		(&Service{KV: s, Logger: slog.New(slog.DiscardHandler)}).leave(ctx, &tt.p)
+		(&Service{Access: everything{}, KV: s, Logger: slog.New(slog.DiscardHandler)}).leave(ctx, &tt.p)
 		require.Equal(t, tt.want, s.undone)
 		require.Empty(t, s.leader)
 		for _, err := range s.alive {
@@ -200,9 +207,9 @@ func TestErrorsHaveNoCode(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCCanceled, plain(rpctypes.ErrGRPCCanceled))
 	require.NoError(t, plain(nil))
 	s := &fakeStore{}
-	_, err := (&Service{KV: s}).contend(t.Context(), []byte("n"), 0)
+	_, err := (&Service{Access: everything{}, KV: s}).contend(t.Context(), []byte("n"), 0)
 	require.EqualError(t, err, "rpc error: code = Unknown desc = etcdserver: mvcc: database space exceeded")
-	_, err = (&Service{KV: s}).Leader(t.Context(), &v3electionpb.LeaderRequest{})
+	_, err = (&Service{Access: everything{}, KV: s}).Leader(t.Context(), &v3electionpb.LeaderRequest{})
 	require.EqualError(t, err, "rpc error: code = Unknown desc = etcdserver: permission denied")
 }
 
@@ -236,7 +243,7 @@ func TestRenewalsGoOnWhileOthersGiveUp(t *testing.T) {
 		p := &contender{prefix: []byte("n/"), key: []byte("n/own"), rev: m.machine.Revision(), own: true}
 		first := make(chan error, 1)
 		go func() {
-			_, err := (&Service{KV: applied{member: m}, Renewer: r, Member: m}).wait(t.Context(), p, errLockExpired)
+			_, err := (&Service{Access: everything{}, KV: applied{member: m}, Renewer: r, Member: m}).wait(t.Context(), p, errLockExpired)
 			first <- err
 		}()
 		for i := range others {
@@ -273,7 +280,7 @@ func TestLeavingWhileEntering(t *testing.T) {
 	m.apply(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: sessionTTL})
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
-	l := &Service{KV: hasty{member: m, leave: leave}, Logger: slog.New(slog.DiscardHandler)}
+	l := &Service{Access: everything{}, KV: hasty{member: m, leave: leave}, Logger: slog.New(slog.DiscardHandler)}
 	_, err := l.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("n"), Lease: 1})
 	require.ErrorIs(t, err, rpctypes.ErrGRPCCanceled)
 	require.EqualValues(t, 3, m.machine.Revision(), "made, and deleted")

@@ -49,6 +49,17 @@ type KV interface {
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 }
 
+// Access tells what the caller of a context may do.
+type Access interface {
+	// WatchAccess returns an error if the caller's token is revoked, or it may not read key. Otherwise it returns a
+	// channel that is closed when that may have changed.
+	WatchAccess(ctx context.Context, key []byte) (changed <-chan struct{}, err error)
+	// AsMember returns a context whose calls have the member's own permissions instead of the caller's.
+	AsMember(ctx context.Context) context.Context
+	// AdmitWatches counts n watches as the caller's until release is called, or returns the status that refuses them.
+	AdmitWatches(ctx context.Context, n int) (release func(), err error)
+}
+
 // Renewer gives a lease its full time to live again. state.ErrLeaseNotFound: it has ended.
 type Renewer interface {
 	Renew(ctx context.Context, id int64) (ttl int64, err error)
@@ -68,6 +79,7 @@ type Member interface {
 // Service is both the lock and the election service. All named fields are required.
 type Service struct {
 	KV      KV
+	Access  Access
 	Renewer Renewer
 	Member  Member
 	Logger  *slog.Logger
@@ -145,7 +157,7 @@ func outlast(ctx context.Context) (lasting context.Context, done func()) {
 // wait returns once the contender is the first, with the header of the answer that said so, or with expired once its
 // key is gone.
 func (s *Service) wait(ctx context.Context, p *contender, expired error) (*pb.ResponseHeader, error) {
-	f := follower{member: s.Member, noPut: true}
+	f := follower{member: s.Member, access: s.Access, prefix: p.prefix, noPut: true}
 	if p.own {
 		// One ticker for the whole wait: it goes on when the one in front gives up.
 		f.renewals, f.renew = time.Tick(renewInterval), func() error { return s.renew(ctx, p, expired) }
@@ -189,12 +201,12 @@ func (s *Service) renew(ctx context.Context, p *contender, expired error) error 
 	return nil
 }
 
-// leave removes what the call put into the store, after it failed. The caller may be gone already, and its rights are
-// still those that count; that it wants to be refused without a leader is not meant for this.
+// leave removes what the call put into the store, after it failed. The caller may be gone, or have lost its token or
+// its permissions, so the member does it; that the caller wants to be refused without a leader is not meant for this.
 func (s *Service) leave(ctx context.Context, p *contender) {
 	md, _ := metadata.FromIncomingContext(ctx) // a copy
 	md.Delete(rpctypes.MetadataRequireLeaderKey)
-	ctx = metadata.NewIncomingContext(context.WithoutCancel(ctx), md)
+	ctx = metadata.NewIncomingContext(context.WithoutCancel(s.Access.AsMember(ctx)), md)
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()
 	var err error

@@ -8,10 +8,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -19,10 +18,9 @@ import (
 type BackedUp struct {
 	Snapshot checkpoint.About
 	Replayed int // entries of the WAL that were added to the checkpoint
-	Left     int // entries that were not known to be committed
 }
 
-// Backup writes the checkpoint and the committed entries of a stopped member as a snapshot file.
+// Backup writes the checkpoint and the whole WAL of a stopped member as a snapshot file.
 func Backup(dir, file string) (BackedUp, error) {
 	l := layout{root: dir}
 	out, err := backup(l, file)
@@ -51,7 +49,7 @@ func backup(l layout, file string) (out BackedUp, err error) {
 		return out, directoryError(err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	if out.Replayed, out.Left, err = replayWAL(l, store); err != nil {
+	if out.Replayed, err = replayWAL(l, store); err != nil {
 		return out, directoryError(err)
 	}
 	out.Snapshot, err = WriteSnapshot(file, func(w io.Writer) error {
@@ -98,58 +96,30 @@ func copyCheckpoint(from, to string) (*checkpoint.Store, error) {
 	return checkpoint.Open(to)
 }
 
-// replayWAL applies and saves the entries above the checkpoint that are known to be committed.
-func replayWAL(l layout, store *checkpoint.Store) (replayed, left int, err error) {
+// replayWAL applies and saves all entries above the checkpoint. The stored commit index is written without a sync and
+// reaches a follower late, so an entry above it may have been acknowledged.
+func replayWAL(l layout, store *checkpoint.Store) (replayed int, err error) {
 	meta := store.Meta()
 	log, err := wal.Inspect(wal.Config{
 		FS: disk.ReadOnly(), Dir: l.wal(), Identity: wal.Identity{ClusterID: meta.ClusterID, MemberID: meta.MemberID},
 	})
 	if err != nil {
-		return 0, 0, err
+		return 0, err
 	}
 	rec := recoveredLog(meta, log.Recovery)
 	if !rec.Continues() {
 		if log.Base.Index > meta.Index {
-			return 0, 0, gapError(log.Base.Index, meta.Index)
+			return 0, gapError(log.Base.Index, meta.Index)
 		}
-		return 0, 0, nil // a snapshot from the leader has just been installed
+		return 0, nil // a snapshot from the leader has just been installed
 	}
 	m, err := store.Load(StateConfig())
 	if err != nil {
-		return 0, 0, err
+		return 0, err
 	}
-	committed := committedIndex(meta, log)
-	for _, e := range log.Entries {
-		switch {
-		case e.GetIndex() <= meta.Index:
-		case e.GetIndex() > committed:
-			left++
-		default:
-			commands, err := decodeEntry(e)
-			if err != nil {
-				return 0, 0, fmt.Errorf("%w: %w", ErrDamagedDataDir, err)
-			}
-			if e.GetType() != raftpb.EntryNormal {
-				commands = nil // a membership change: a restore creates a new membership
-			}
-			m.Apply(e.GetIndex(), e.GetTerm(), commands)
-			replayed++
-		}
+	if err := applyAll(m, rec); err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrDamagedDataDir, err)
 	}
-	return replayed, left, store.Save(m.TakeChanges(), nil)
-}
-
-// committedIndex returns the commit index that the member recorded, or the last index if it is the only voter.
-func committedIndex(meta checkpoint.Meta, log wal.Inspection) uint64 {
-	recorded := log.HardState.GetCommit()
-	voters := meta.ConfState.GetVoters()
-	if len(voters) != 1 || voters[0] != meta.MemberID || len(meta.ConfState.GetVotersOutgoing()) > 0 || len(log.Entries) == 0 {
-		return recorded
-	}
-	for _, e := range log.Entries {
-		if e.GetIndex() > meta.Index && e.GetType() != raftpb.EntryNormal {
-			return recorded // a membership change may have added voters
-		}
-	}
-	return max(recorded, log.Entries[len(log.Entries)-1].GetIndex())
+	index, _ := m.Applied()
+	return int(index - meta.Index), store.Save(m.TakeChanges(), replica.ConfState(m.Voters()))
 }

@@ -71,7 +71,7 @@ func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta)
 	id := seed.Identity
 	meta := checkpoint.Meta{ConfState: &raftpb.ConfState{}, ClusterID: id.ClusterID, MemberID: id.MemberID}
 	if !seed.Joining {
-		meta.Index, meta.Term = bootIndex, bootTerm
+		meta.Index, meta.Term = identity.BootIndex, identity.BootTerm
 		for _, m := range seed.Members {
 			meta.ConfState.Voters = append(meta.ConfState.Voters, m.ID)
 		}
@@ -100,9 +100,3 @@ func makeMember(l layout, seed Seed, create func(path string, m checkpoint.Meta)
 	}
 	return disk.OS().SyncDir(l.root)
 }
-
-// bootIndex and bootTerm are where every new cluster's log begins.
-const (
-	bootIndex = 1
-	bootTerm  = 1
-)

@@ -156,7 +156,7 @@ func (x *examiner) advise() {
 	}
 }
 
-const adviceReplace = "Keep the directory for diagnosis, remove this member from the cluster with \"latchkey member remove\", and add it again with an empty one."
+const adviceReplace = "Keep the directory for diagnosis, run \"latchkey member replace\" for this member, and start it with an empty one."
 
 func (x *examiner) adviseDamaged() string {
 	switch {
@@ -166,6 +166,6 @@ func (x *examiner) adviseDamaged() string {
 		return fmt.Sprintf("Keep the directory for diagnosis, and restore your newest snapshot, or %s with \"latchkey snapshot restore --skip-hash-check\", "+
 			"which has everything up to revision %d.", x.l.db(), x.Revision)
 	default:
-		return "Keep the directory for diagnosis; if the cluster has other members, remove this one and add it again with an empty directory, else restore your newest snapshot."
+		return "Keep the directory for diagnosis; if the cluster has other members, run \"latchkey member replace\" for this one and start it with an empty directory, else restore your newest snapshot."
 	}
 }

@@ -27,9 +27,9 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ 
 	index, _ := m.Applied()
 	replaced := old
 	replaced.ID = cmp.Or(old.ID, identity.InLog(rec.Log.Entries)) // the member may never have applied that entry
-	self := identity.Self{HasKeys: m.Revision() > 1, View: identity.View{
+	self := identity.Self{View: identity.View{
 		ClusterID: d.Identity.ClusterID, MemberID: d.Identity.MemberID, Members: m.Members(), Removed: m.RemovedMembers(),
-		Complete: true, ID: replaced.ID, Former: old.Former, Timeline: m.Timeline(), Applied: index,
+		Complete: true, ID: replaced.ID, Former: old.Former, Timeline: m.Timeline(), Applied: index, HasKeys: identity.HasKeys(m),
 	}}
 	if identity.NothingToForce(self) {
 		c.Logger.Warn("force-new-cluster has no effect: this member has no data")
@@ -53,6 +53,7 @@ func (d *Dir) forceNewCluster(c Config, rec *Recovered, old identity.Record) (_ 
 	return record, errors.Join(os.RemoveAll(d.layout.lostMarker()), os.RemoveAll(d.layout.removedMarker()))
 }
 
+// applyAll applies the entries above the machine's index, committed or not.
 func applyAll(m *state.Machine, log replica.Recovered) error {
 	for _, e := range log.Entries {
 		if applied, _ := m.Applied(); e.GetIndex() <= applied {
@@ -67,12 +68,12 @@ func applyAll(m *state.Machine, log replica.Recovered) error {
 	return nil
 }
 
-// dropOtherMembers saves the machine with this member alone, at a revision above all that the others may have issued.
+// dropOtherMembers saves the machine with this member alone, at a revision and a term above all that the others may have issued.
 // The checkpoint goes first; after a crash before the WAL is reset, openWAL resets it.
 func (d *Dir) dropOtherMembers(rec *Recovered) (err error) {
 	m := rec.Machine
 	index, term := m.Applied()
-	term = max(term, rec.Log.HardState.GetTerm())
+	term = NextTerm(max(term, rec.Log.HardState.GetTerm()), time.Now())
 	commands := []state.Command{
 		{Kind: state.KindMemberReset, Request: &state.MemberChange{ID: d.Identity.MemberID}},
 		{Kind: state.KindAdvance, Request: state.Advance(NextRevision(m.Revision(), time.Now()))},

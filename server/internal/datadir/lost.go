@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/server/internal/identity"
 )
 
 // ErrDataLost means that the member has less data than it had acknowledged: its directory was emptied or replaced by an
@@ -25,6 +27,18 @@ func (d *Dir) MarkDataLost(reason error) error {
 // MarkRemoved records that the member was removed from its cluster, so that later starts are refused too.
 func (d *Dir) MarkRemoved(reason error) error {
 	return writeDurably(d.layout.removedMarker(), fmt.Appendln(nil, reason))
+}
+
+// checkMarkers refuses a member that was removed or has lost data. A founder's disposable seed is exempt from the latter:
+// the marker only keeps it from founding a cluster, so that it can still join as the member's replacement.
+func (l layout) checkMarkers(s identity.Stored) error {
+	if err := checkMarker(l.removedMarker(), ErrRemoved); err != nil {
+		return err
+	}
+	if s.Undecided() && s.Disposable() {
+		return nil
+	}
+	return checkMarker(l.lostMarker(), ErrDataLost)
 }
 
 // checkMarker returns an error that wraps kind if the marker file exists.

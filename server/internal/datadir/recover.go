@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,8 +22,11 @@ type Config struct {
 	Path string
 	// FS holds the WAL.
 	FS disk.FS
-	// Bootstrap is called, with the directory locked, if it holds no member.
-	Bootstrap func() (Seed, error)
+	// Bootstrap is called, with the directory locked, if it is Empty. known are the other members of the cluster
+	// that a discarded seed was to join.
+	Bootstrap func(known []state.Member) (Seed, error)
+	// ListsPeers says that the settings tell Bootstrap of other members to ask.
+	ListsPeers bool
 	// Founders is used for a directory of `etcdutl snapshot restore`.
 	Founders Founders
 	// Force, if set, makes the member a new cluster without the others, unless it returns an error.
@@ -40,8 +42,9 @@ type Dir struct {
 	Checkpoint *checkpoint.Store
 	Received   *Received
 
-	layout layout
-	lock   *os.File
+	layout     layout
+	lock       *os.File
+	disposable bool // at the start
 }
 
 // Recovered is the content of a directory when it is opened.
@@ -49,6 +52,7 @@ type Recovered struct {
 	// Machine is the state of the checkpoint. The entries of Log above it are applied once they are known to be committed.
 	Machine *state.Machine
 	Log     replica.Recovered
+	Stored  identity.Stored
 }
 
 // windowBytes limits the newest events kept in memory; older ones are read from the checkpoint.
@@ -76,18 +80,8 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 	if err := convertEtcdutlRestore(l, c.Founders, c.Logger); err != nil {
 		return err
 	}
-	if !exists(l.member()) {
-		seed, err := c.Bootstrap()
-		if err != nil {
-			return err
-		}
-		create := func(path string, m checkpoint.Meta) error { return checkpoint.Create(path, m, seed.Members) }
-		if err := makeMember(l, seed, create); err != nil {
-			return err
-		}
-	}
-	if err := d.recover(c, rec); err != nil {
-		return withDoctorHint(l, explainEtcdDir(l, directoryError(err)))
+	if err := d.recoverOrSeed(c, rec); err != nil {
+		return err
 	}
 	record, err := readIdentity(l)
 	if err != nil {
@@ -98,7 +92,9 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 			return err
 		}
 	}
-	if err := cmp.Or(checkMarker(l.removedMarker(), ErrRemoved), checkMarker(l.lostMarker(), ErrDataLost)); err != nil {
+	rec.Stored = l.inspect(rec)
+	d.disposable = rec.Stored.Disposable()
+	if err := l.checkMarkers(rec.Stored); err != nil {
 		return err
 	}
 	if slices.Contains(rec.Machine.RemovedMembers(), d.Identity.MemberID) {
@@ -112,14 +108,16 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 }
 
 // Close closes the files and releases the lock.
-func (d *Dir) Close() (err error) {
+func (d *Dir) Close() error { return errors.Join(d.closeFiles(), d.lock.Close()) }
+
+func (d *Dir) closeFiles() (err error) {
 	if d.WAL != nil {
 		err = d.WAL.Close()
 	}
 	if d.Checkpoint != nil {
 		err = errors.Join(err, d.Checkpoint.Close())
 	}
-	return errors.Join(err, d.lock.Close())
+	return err
 }
 
 // recover loads the checkpoint and opens the WAL.
@@ -191,7 +189,7 @@ func recoveredLog(meta checkpoint.Meta, found wal.Recovery) replica.Recovered {
 }
 
 func gapError(base, checkpoint uint64) error {
-	return fmt.Errorf("%w: the WAL begins after index %d, but the checkpoint ends at %d; remove the member and add it again",
+	return fmt.Errorf("%w: the WAL begins after index %d, but the checkpoint ends at %d; run `latchkey member replace`, and start it with an empty data-dir",
 		ErrDamagedDataDir, base, checkpoint)
 }
 
@@ -226,10 +224,4 @@ func (rec *Recovered) LastIndex() uint64 {
 // CommitIndex is the index up to which the member can apply its WAL without a leader.
 func (rec *Recovered) CommitIndex() uint64 {
 	return min(rec.Log.HardState.GetCommit(), rec.LastIndex())
-}
-
-// IsFirstStart reports whether this is a founding member of a cluster of several that has not heard from a leader yet.
-func (rec *Recovered) IsFirstStart() bool {
-	return rec.Log.Snapshot.Index == bootIndex && len(rec.Log.Entries) == 0 && rec.Log.HardState.GetTerm() <= bootTerm &&
-		len(rec.Machine.Members()) > 1
 }

@@ -4,9 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
@@ -56,8 +58,8 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 	}
 	out.Snapshot = src.About()
 	advance := c.Bump >= DefaultBumpRevision
-	if c.Bump == DefaultBumpRevision && FollowsClock(out.Snapshot.Revision) {
-		c.Bump = clockBump
+	if c.Bump, err = restoreBump(out.Snapshot.Revision, c.Bump, time.Now()); err != nil {
+		return out, err
 	}
 	c.Member.Token += restoredToken(out.Snapshot, c.Bump)
 	if out.Seed, err = c.Founders(c.Member); err != nil {
@@ -87,6 +89,33 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 	return out, nil
 }
 
+// spool is where a snapshot that arrives as a stream is kept during its restore. A container may have no other place to write.
+func (l layout) spool() string { return filepath.Join(l.root, "snapshot.received") }
+
+// RestoreFrom is Restore for a snapshot that is read from r, not from c.Snapshot.
+func RestoreFrom(r io.Reader, c RestoreConfig) (out Restored, err error) {
+	dir := layout{root: c.Path}
+	lock, err := claimEmptyDir(dir)
+	if err != nil {
+		return out, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir.spool()), lock.Close()) }()
+	f, err := os.OpenFile(dir.spool(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return out, fmt.Errorf("receive snapshot: %w", err)
+	}
+	size, err := io.Copy(f, r)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return out, fmt.Errorf("receive snapshot: %w", err)
+	}
+	if size == 0 {
+		return out, fmt.Errorf("%w: the input is empty", ErrNotSnapshot)
+	}
+	c.Snapshot = dir.spool()
+	c.claimed = true
+	return Restore(c)
+}
+
 // restoredToken makes the cluster id depend on the snapshot and the bump.
 func restoredToken(a checkpoint.About, bump int64) string {
 	b := binary.BigEndian.AppendUint64(nil, a.Digest)
@@ -95,7 +124,8 @@ func restoredToken(a checkpoint.About, bump int64) string {
 	return fmt.Sprintf("/restored/%x", b)
 }
 
-// claimEmptyDir locks a data directory that is empty, apart from the leftovers of an interrupted restore and lost+found.
+// claimEmptyDir locks a data directory that is empty, apart from a disposable seed, the leftovers of an interrupted
+// restore, generated certificates and lost+found.
 func claimEmptyDir(l layout) (*os.File, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
@@ -103,6 +133,9 @@ func claimEmptyDir(l layout) (*os.File, error) {
 	lock, err := lockDataDir(l)
 	if err != nil {
 		return nil, err
+	}
+	if err := discardIfDisposable(l); err != nil {
+		return nil, errors.Join(err, lock.Close())
 	}
 	entries, err := os.ReadDir(l.root)
 	if err != nil {
@@ -117,7 +150,7 @@ func claimEmptyDir(l layout) (*os.File, error) {
 // unrelated returns the names among the directory's entries that an empty data directory does not have.
 func (l layout) unrelated(entries []os.DirEntry) (names []string) {
 	for _, e := range entries {
-		if !slices.Contains([]string{filepath.Base(l.lock()), filepath.Base(l.staging()), "lost+found"}, e.Name()) {
+		if !slices.Contains([]string{filepath.Base(l.lock()), filepath.Base(l.staging()), filepath.Base(l.spool()), "fixtures", "lost+found"}, e.Name()) {
 			names = append(names, e.Name())
 		}
 	}

@@ -79,6 +79,7 @@ func TestJudge(t *testing.T) {
 func TestViewSurvivesEncoding(t *testing.T) {
 	v := with(view(2, 6, 2), forcedFrom(5, 1, 2))
 	v.HasLeader, v.Reported, v.Applied, v.Timeline = true, 11, 12, state.Timeline{{Index: 3, Sum: 0}, {Index: 4, Sum: 9}}
+	v.HasKeys = true
 	b, err := v.Encode()
 	require.NoError(t, err)
 	got, err := DecodeView(v.ClusterID, v.MemberID, b)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -35,20 +34,22 @@ const (
 	Replaced
 )
 
-// Judge compares a member with a peer. From Foreign on, the error says what happened and what to do.
+// Judge compares a member that takes part in raft with a peer. From Foreign on, the error says what happened and what to do.
 func Judge(self Self, other View) (Verdict, error) {
 	removed := slices.Contains(other.Removed, self.MemberID)
 	switch {
 	case self.ClusterID != other.ClusterID:
-		return judgeOtherClusterID(self, other)
+		return Foreign, fmt.Errorf("member %x belongs to cluster id %x, and this member to %x: they were started with different "+
+			"initial-cluster or initial-cluster-token settings, or from different snapshots; stop the one that is not wanted",
+			other.MemberID, other.ClusterID, self.ClusterID)
 	case self.ID != other.ID && slices.Contains(other.Former.IDs, self.ID) && (self.ID != 0 || removed):
 		return Replaced, fmt.Errorf("member %x was made a new cluster with force-new-cluster", other.MemberID)
 	case self.ID != 0 && other.ID != 0 && self.ID != other.ID:
 		return judgeOtherIdentity(self, other)
 	case removed:
-		return judgeRemoved(self, other)
-	case (self.Blank() || self.Pending) && other.hasSeen(self.MemberID) && (self.FirstStart || other.ID != 0):
-		return Lost, CheckNeverRan(other.Member(self.MemberID))
+		return Removed, fmt.Errorf("member %x says that it was removed", other.MemberID)
+	case (self.Blank() || self.Pending) && other.hasSeen(self.MemberID) && (self.StartIndex <= BootIndex || other.ID != 0):
+		return Lost, startedBefore(other.Member(self.MemberID))
 	case predates(self.View, other) || predates(other, self.View):
 		return Foreign, foreign(self, other)
 	case !self.Checked && other.Reported > self.StartIndex:
@@ -67,25 +68,6 @@ func Judge(self Self, other View) (Verdict, error) {
 func predates(old, founded View) bool {
 	return old.Complete && old.ID == 0 && old.hasSeen(old.MemberID) &&
 		founded.ID != 0 && !founded.hasSeen(old.MemberID) && !slices.Contains(founded.Removed, old.MemberID)
-}
-
-// judgeRemoved recognizes an emptied replacement of a founder: its flags yield the id of that founder, which was removed.
-func judgeRemoved(self Self, other View) (Verdict, error) {
-	if m := other.At(self.PeerURLs); self.Blank() && HasRun(m) {
-		return Lost, CheckNeverRan(m)
-	}
-	return Removed, fmt.Errorf("member %x says that it was removed", other.MemberID)
-}
-
-// judgeOtherClusterID recognizes an emptied member of a restored cluster, whose ids the flags do not yield, by its peer
-// URLs. Restored members may start while the cluster that they replace still runs.
-func judgeOtherClusterID(self Self, other View) (Verdict, error) {
-	if m := other.At(self.PeerURLs); self.Blank() && !self.HasKeys && HasRun(m) {
-		return Lost, fmt.Errorf("%w; to replace cluster %x by a new one, stop all of its members first", CheckNeverRan(m), other.ClusterID)
-	}
-	return Foreign, fmt.Errorf("member %x belongs to cluster id %x, and this member to %x: they were started with different "+
-		"initial-cluster or initial-cluster-token settings, or from different snapshots; stop the one that is not wanted",
-		other.MemberID, other.ClusterID, self.ClusterID)
 }
 
 // judgeOtherIdentity finds out which of two clusters with one cluster id was founded by emptied members: the one that has
@@ -116,15 +98,12 @@ func foreign(self Self, other View) error {
 
 // replacement says how to replace a member that has lost data.
 func replacement(m state.Member) string {
-	return fmt.Sprintf("remove it with `latchkey member remove %x`, add it again with `latchkey member add %s --peer-urls=%s`, "+
-		"and start it with an empty data-dir and the settings that `member add` prints", m.ID, m.Name, strings.Join(m.PeerURLs, ","))
+	return fmt.Sprintf("run `latchkey member replace %s`, and start it with an empty data-dir and an initial-cluster that lists the other members",
+		nameOf(m))
 }
 
-// CheckNeverRan refuses an empty directory for a member that has run.
-func CheckNeverRan(m state.Member) error {
-	if !HasRun(m) {
-		return nil
-	}
+// startedBefore refuses an empty directory for a member that has run.
+func startedBefore(m state.Member) error {
 	return fmt.Errorf("%w: member %x (%s) has run before, but its data directory is empty or new; %s",
 		ErrStartedBefore, m.ID, m.Name, replacement(m))
 }

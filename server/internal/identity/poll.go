@@ -11,10 +11,14 @@ import (
 type Poll struct {
 	// Views has at most one view of each member.
 	Views []View
-	// Loading counts the peers that accepted the connection and gave no view, as a member does while it loads its data.
-	Loading int
+	// Loading has an error for each peer that accepted the connection and gave no view, as a member does while it loads
+	// its data.
+	Loading []error
 	// Untrusted has an error for each peer that runs, and with which the TLS handshake has failed over a certificate.
 	Untrusted []error
+	// Unlisted is a member with the asker's cluster id that has connected, and that the asker does not know, or zero.
+	// Releases before 0.3.0 send no view when they connect.
+	Unlisted uint64
 }
 
 // Add adds a view, unless its member has responded before.
@@ -25,24 +29,6 @@ func (p *Poll) Add(v View) {
 }
 
 func quorum(voters int) int { return voters/2 + 1 }
-
-// MayStart reports whether a founder with an empty WAL may take part in raft: a running cluster expects it as a new
-// member, or enough founders are as empty as it is and none is still loading. Enough is a majority, or all of them.
-// The caller has judged each view first.
-func MayStart(self Self, p Poll, needAll bool) bool {
-	empty := 1
-	for _, v := range p.Views {
-		if verdict, _ := Judge(self, v); verdict != Same && verdict != Adopt {
-			continue
-		}
-		if !v.Blank() {
-			return true
-		}
-		empty++
-	}
-	founders := len(self.Members)
-	return empty >= founders || !needAll && empty >= quorum(founders) && p.Loading == 0
-}
 
 // NothingToForce reports whether a member has no data from which a cluster could be forced. As in etcd, it then starts as
 // if it had not been asked to, and so cannot replace a cluster that has data.

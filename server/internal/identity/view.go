@@ -1,7 +1,10 @@
 package identity
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -30,15 +33,14 @@ type View struct {
 	Applied  uint64
 	// Reported is the highest applied index that the receiver of this view has reported to its sender.
 	Reported uint64
+	// HasKeys says that the store has been written to, so a blank member that has keys was restored. Releases before
+	// 0.4.0 do not send it.
+	HasKeys bool
 }
 
 // Self is a member's own view, and what it does not tell its peers.
 type Self struct {
 	View
-	PeerURLs []string
-	// FirstStart says that the WAL was empty at the start. HasKeys says that the store has been written to; a blank
-	// member that has keys was restored.
-	FirstStart, HasKeys bool
 	// Pending is as in Record.
 	Pending bool
 	// StartIndex is the last index of the WAL at the start.
@@ -69,6 +71,20 @@ func (v View) At(peerURLs []string) state.Member {
 	return state.Member{}
 }
 
+// Sender names the member that has this view.
+func (v View) Sender() string { return describe(v.Member(v.MemberID)) }
+
+// describe names a member and its address.
+func describe(m state.Member) string {
+	return fmt.Sprintf("member %s at %s", nameOf(m), strings.Join(m.PeerURLs, ","))
+}
+
+func nameOf(m state.Member) string { return cmp.Or(m.Name, fmt.Sprintf("%x", m.ID)) }
+
+func (v View) lists(id uint64) bool {
+	return slices.ContainsFunc(v.Members, func(m state.Member) bool { return m.ID == id })
+}
+
 // hasSeen reports whether the member with this id has run in v's history.
 func (v View) hasSeen(id uint64) bool { return HasRun(v.Member(id)) }
 
@@ -84,6 +100,7 @@ const (
 	fieldMarkSum // of the mark whose index precedes it
 	fieldApplied
 	fieldReported
+	fieldHasKeys
 )
 
 // Encode returns the view without ClusterID and MemberID.
@@ -107,6 +124,7 @@ func (v View) Encode() ([]byte, error) {
 		b = pbwire.Varint(pbwire.Varint(b, fieldMarkIndex, m.Index), fieldMarkSum, m.Sum)
 	}
 	b = pbwire.Int(b, fieldHasLeader, protowire.EncodeBool(v.HasLeader))
+	b = pbwire.Int(b, fieldHasKeys, protowire.EncodeBool(v.HasKeys))
 	return pbwire.Int(pbwire.Int(b, fieldApplied, v.Applied), fieldReported, v.Reported), err
 }
 
@@ -143,6 +161,8 @@ func DecodeView(cluster, member uint64, b []byte) (View, error) {
 			v.Applied = n
 		case fieldReported:
 			v.Reported = n
+		case fieldHasKeys:
+			v.HasKeys = protowire.DecodeBool(n)
 		}
 	})
 	return v, err

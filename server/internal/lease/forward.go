@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/peer"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -74,7 +74,7 @@ const leaderRetry = 20 * time.Millisecond
 // ask answers a question about leases: here if this member leads, else by the
 // leader, until the request timeout.
 func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, l.cfg.RequestTimeout, rpc.ErrTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, l.cfg.RequestTimeout, api.ErrTimeout)
 	defer cancel()
 	var body []byte
 	for _, id := range ids {
@@ -88,14 +88,14 @@ func (l *Lessor) ask(ctx context.Context, method byte, ids ...int64) ([]uint64, 
 			}
 			return nil, fmt.Errorf("malformed answer of the leader to call %d", method)
 		}
-		if errors.Is(err, rpc.ErrTooManyRequests) || errors.Is(err, rpc.ErrStopped) {
+		if errors.Is(err, api.ErrTooManyRequests) || errors.Is(err, api.ErrStopped) {
 			return nil, err
 		}
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case <-l.cfg.Stopped:
-			return nil, rpc.ErrStopped
+			return nil, api.ErrStopped
 		case <-time.After(leaderRetry):
 		}
 	}
@@ -109,7 +109,7 @@ func (l *Lessor) askOnce(ctx context.Context, method byte, body []byte) ([]byte,
 	defer context.AfterFunc(l.cfg.Node.Tenure(), cancel)()
 	switch leader := l.cfg.Node.Leader(); leader {
 	case 0:
-		return nil, rpc.ErrNoLeader
+		return nil, api.ErrNoLeader
 	case l.cfg.MemberID:
 		return l.ServeCall(ctx, method, body)
 	default:
@@ -143,17 +143,17 @@ func (l *Lessor) Renew(ctx context.Context, id int64) (int64, error) {
 }
 
 // TimeToLive implements rpc.Lessor.
-func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (rpc.LeaseStatus, error) {
+func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (api.LeaseStatus, error) {
 	left, err := l.ask(ctx, peer.CallRemaining, id)
 	if err != nil {
-		return rpc.LeaseStatus{}, err
+		return api.LeaseStatus{}, err
 	}
 	// The leader answered after it had applied all that was committed; this
 	// member must have as well, before it tells of the lease's keys.
 	if err := l.cfg.Node.Confirm(ctx); err != nil {
-		return rpc.LeaseStatus{}, err
+		return api.LeaseStatus{}, err
 	}
-	var st rpc.LeaseStatus
+	var st api.LeaseStatus
 	known := false
 	l.cfg.Store.With(func(m *state.Machine) {
 		var info state.LeaseInfo
@@ -163,7 +163,7 @@ func (l *Lessor) TimeToLive(ctx context.Context, id int64, keys bool) (rpc.Lease
 		st.Granted = info.TTL
 	})
 	if left[0] == 0 || !known {
-		return rpc.LeaseStatus{}, state.ErrLeaseNotFound
+		return api.LeaseStatus{}, state.ErrLeaseNotFound
 	}
 	st.Remaining = int64(time.Duration(left[0]-1) / time.Second)
 	return st, nil
@@ -176,10 +176,6 @@ func (l *Lessor) Leases() []int64 {
 	l.cfg.Store.With(func(m *state.Machine) { leases = m.LeaseSet() })
 	return leases.IDs()
 }
-
-// Full implements rpc.Lessor. What is on its way through the log is not counted,
-// so there may be a few leases more.
-func (l *Lessor) Full() bool { return l.cfg.Store.LeaseCount() >= int64(l.cfg.MaxLeases) }
 
 // MinTTL implements rpc.Lessor: one and a half election timeouts, as in etcd,
 // so that a lease outlives the election that follows a leader's crash.

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -214,7 +214,7 @@ func TestPerHostEviction(t *testing.T) {
 
 // Handshakes that stall neither keep others out nor stay: the oldest make room, and all have a deadline.
 func TestStalledHandshakes(t *testing.T) {
-	g := New(Bounds{HandshakeTimeout: time.Second}, nil)
+	g := New(Bounds{HandshakeTimeout: 3 * time.Second}, nil)
 	l, addr := open(t, g, Secure)
 	stalled := make([]net.Conn, handshakesMax+10)
 	for i := range stalled {

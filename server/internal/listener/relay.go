@@ -20,6 +20,11 @@ const (
 	frameBytes = 16 << 10
 	// relayWindowBytes is how much of a response a relay takes from gRPC before its client does.
 	relayWindowBytes = 64 << 10
+	// upstreamWindowBytes is the same for all responses of a connection.
+	upstreamWindowBytes = 1 << 30
+	// abandonedMax is how many calls may be abandoned on an upstream before it is replaced. When a call is canceled just as its
+	// response arrives, net/http's client never returns the window that the response has taken. This keeps that loss to a quarter.
+	abandonedMax = upstreamWindowBytes / 4 / relayWindowBytes
 
 	statusHeader  = "Grpc-Status"
 	messageHeader = "Grpc-Message"
@@ -33,8 +38,15 @@ var relayBuffers = sync.Pool{New: func() any { return new([frameBytes]byte) }}
 type relay struct {
 	client *servedConn
 
-	mu       sync.Mutex       // protects upstream
-	upstream *http.ClientConn // nil before the first call
+	mu      sync.Mutex // protects current, and the counts of every upstream
+	current *upstream  // takes new calls; nil if there is none
+}
+
+// upstream is a relay's connection to the gRPC server.
+type upstream struct {
+	conn      *http.ClientConn
+	calls     int // in progress
+	abandoned int // calls that have ended without a response
 }
 
 // relayedConn is the gRPC server's end of a relay. It has the addresses and the TLS state of the client's connection.
@@ -46,8 +58,8 @@ type relayedConn struct {
 func (c relayedConn) LocalAddr() net.Addr  { return c.client.LocalAddr() }
 func (c relayedConn) RemoteAddr() net.Addr { return c.client.RemoteAddr() }
 
-// connect returns the connection to the gRPC server. It makes a new one if the server has closed the last as idle.
-func (r *relay) connect(ctx context.Context) (_ *http.ClientConn, err error) {
+// acquire returns the upstream for one call, which must release it. It makes a new one if the last was replaced, or closed as idle.
+func (r *relay) acquire(ctx context.Context) (*upstream, error) {
 	s := r.client.server
 	if s.held.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, s.cfg.HandshakeTimeout)
@@ -60,17 +72,41 @@ func (r *relay) connect(ctx context.Context) (_ *http.ClientConn, err error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.upstream != nil && r.upstream.Err() == nil {
-		return r.upstream, nil
+	if r.current == nil || r.current.conn.Err() != nil {
+		conn, err := r.connect()
+		if err != nil {
+			return nil, err
+		}
+		r.current = &upstream{conn: conn}
 	}
+	r.current.calls++
+	return r.current, nil
+}
+
+// release ends a call. An upstream that has been replaced is closed with its last call, so the client notices nothing.
+func (r *relay) release(u *upstream, responded bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	u.calls--
+	if !responded {
+		u.abandoned++
+	}
+	if u == r.current && u.abandoned >= abandonedMax {
+		r.current = nil
+	}
+	if u != r.current && u.calls == 0 {
+		_ = u.conn.Close()
+	}
+}
+
+func (r *relay) connect() (*http.ClientConn, error) {
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true)
 	transport := http.Transport{
 		Protocols: &protocols, DisableCompression: true, DialContext: r.dial,
-		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: relayWindowBytes},
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: relayWindowBytes, MaxReceiveBufferPerConnection: upstreamWindowBytes},
 	}
-	r.upstream, err = transport.NewClientConn(r.client.ctx, "http", "relay:80")
-	return r.upstream, err
+	return transport.NewClientConn(r.client.ctx, "http", "relay:80")
 }
 
 // dial gives the gRPC server a connection that ends with the client's at the latest.
@@ -84,19 +120,21 @@ func (r *relay) dial(context.Context, string, string) (net.Conn, error) {
 
 // ServeHTTP forwards one call.
 func (r *relay) ServeHTTP(w http.ResponseWriter, in *http.Request) {
-	upstream, err := r.connect(in.Context())
+	u, err := r.acquire(in.Context())
 	if err != nil {
 		failCall(w, codes.Unavailable, "latchkey: the member is starting or stopping")
 		return
 	}
 	out := in.WithContext(in.Context())
 	out.URL = &url.URL{Scheme: "http", Host: "relay", Path: in.URL.Path}
-	response, err := upstream.RoundTrip(out)
+	response, err := u.conn.RoundTrip(out)
+	defer r.release(u, err == nil)
 	if err != nil {
-		if upstream.Available() == 0 { // gRPC has sent GOAWAY
+		code, text := interrupted(err)
+		// An upstream is also unavailable while all its streams are in use, which must not turn a cancellation into a GOAWAY.
+		if code == codes.Unavailable && in.Context().Err() == nil && u.conn.Available() == 0 { // gRPC has sent GOAWAY
 			w.Header().Set("Connection", "close")
 		}
-		code, text := interrupted(err)
 		failCall(w, code, text)
 		return
 	}

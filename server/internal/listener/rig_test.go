@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 )
 
 const (
@@ -38,7 +38,8 @@ type rig struct {
 	t       *testing.T
 	gate    *Gate
 	socket  *bufconn.Listener
-	tls     *tls.Config // of clients; nil without TLS
+	tls     *tls.Config  // of clients; nil without TLS
+	log     bytes.Buffer // read it after synctest.Wait
 	dials   atomic.Int64
 	handler atomic.Pointer[func(grpc.ServerStream) error]
 }
@@ -62,7 +63,7 @@ func newRig(t *testing.T, mode Mode, bounds Bounds) *rig {
 		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error { return (*r.handler.Load())(stream) }))
 	r.Server = NewServer(Config{
 		GRPC: g, HTTP: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
-		HandshakeTimeout: DefaultHandshakeTimeout, MaxStreams: testStreams, KeepAlive: alive, Logger: slog.New(slog.DiscardHandler),
+		HandshakeTimeout: DefaultHandshakeTimeout, MaxStreams: testStreams, KeepAlive: alive, Logger: slog.New(slog.NewTextHandler(&r.log, nil)),
 	})
 	var conf *tls.Config
 	if mode == Secure {
@@ -148,13 +149,15 @@ type rawClient struct {
 	t    *testing.T
 	next uint32
 	acks int // of its SETTINGS
+	// window is the connection's send window. until adds the server's updates; a test that reads it subtracts what it sends.
+	window int
 }
 
 func (r *rig) rawClient(settings ...http2.Setting) *rawClient {
 	nc, err := r.dial(r.t.Context())
 	require.NoError(r.t, err)
 	r.t.Cleanup(func() { _ = nc.Close() })
-	c := &rawClient{Framer: http2.NewFramer(nc, nc), t: r.t, next: 1}
+	c := &rawClient{Framer: http2.NewFramer(nc, nc), t: r.t, next: 1, window: initialWindowBytes}
 	c.ReadMetaHeaders = hpack.NewDecoder(headerTableBytes, nil)
 	_, err = io.WriteString(nc, http2.ClientPreface)
 	require.NoError(r.t, err)
@@ -174,6 +177,9 @@ func (c *rawClient) until(done func(http2.Frame) bool) error {
 		} else if ok {
 			_ = c.WriteSettingsAck() // the next read reports a closed connection
 		}
+		if update, ok := f.(*http2.WindowUpdateFrame); ok && update.StreamID == 0 {
+			c.window += int(update.Increment)
+		}
 		if done(f) {
 			return nil
 		}
@@ -191,13 +197,18 @@ func (c *rawClient) begin(isCall bool, more ...string) (stream uint32) {
 	if isCall {
 		fields = []string{":method", "POST", ":scheme", "http", ":path", testMethod, ":authority", "member", "content-type", "application/grpc"}
 	}
+	return c.open(!isCall, append(fields, more...)...)
+}
+
+// open sends the headers of a request, which are pairs of a name and a value.
+func (c *rawClient) open(endStream bool, fields ...string) (stream uint32) {
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	for fields = append(fields, more...); len(fields) > 0; fields = fields[2:] {
+	for ; len(fields) > 0; fields = fields[2:] {
 		require.NoError(c.t, encoder.WriteField(hpack.HeaderField{Name: fields[0], Value: fields[1]}))
 	}
 	stream, c.next = c.next, c.next+2
-	require.NoError(c.t, c.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndHeaders: true, EndStream: !isCall}))
+	require.NoError(c.t, c.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndHeaders: true, EndStream: endStream}))
 	return stream
 }
 

@@ -30,6 +30,8 @@ type servedConn struct {
 	sent, received atomic.Uint64
 	// refusal is the response to every request of a connection that is beyond a limit; otherwise it is empty.
 	refusal string
+	// notice is the top of stream if the connection may carry relayed calls; otherwise it is nil.
+	notice atomic.Pointer[noticeStream]
 }
 
 // newConn wraps raw. closed is called once, when it is closed.

@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,9 +14,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/httplog"
 )
 
 const (
@@ -24,11 +27,11 @@ const (
 	// IdleTimeout is how long a connection is kept while it has no request in progress. The gRPC server needs it as its
 	// MaxConnectionIdle.
 	IdleTimeout = 2 * time.Minute
-	// The flow-control windows of net/http. It returns a connection's window only as requests are read, so any limit on that
-	// lets calls that wait for admission stop those that they wait for. net/http documents 4 MiB as the largest, and accepts
+	// The flow-control windows of net/http. It returns a connection's window only as requests are read, so a small one lets
+	// calls that wait for admission stop those that they wait for. net/http documents 4 MiB as the largest, and accepts
 	// HTTP/2's; TestUnreadStreamsLeaveRoomForOthers checks that.
 	httpStreamWindowBytes     = 128 << 10
-	httpConnectionWindowBytes = math.MaxInt32
+	httpConnectionWindowBytes = 1 << 30
 )
 
 // acceptDelays is the pause after a temporary failure to accept, such as for lack of file descriptors.
@@ -121,7 +124,7 @@ func (s *Server) newHTTPServer() *http.Server {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // TLS is below the connections that net/http sees
-	return &http.Server{
+	server := &http.Server{
 		Handler:   http.HandlerFunc(s.serveHTTP),
 		Protocols: &protocols,
 		HTTP2: &http.HTTP2Config{
@@ -132,10 +135,15 @@ func (s *Server) newHTTPServer() *http.Server {
 		ReadHeaderTimeout: s.cfg.HandshakeTimeout,
 		IdleTimeout:       IdleTimeout,
 		MaxHeaderBytes:    HeaderBytesMax,
-		ErrorLog:          slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
+		ErrorLog:          httplog.New(s.cfg.Logger, slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
 		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
+	// Go 1.26.8's own HTTP/2 server returns the window of a canceled request twice, until the sum overflows and it panics. That
+	// of x/net is the same server with the fix, which Go 1.26.12 and 1.27.5 have too.
+	//lint:ignore SA1019 it can go when go.mod requires one of those
+	_ = http2.ConfigureServer(server, nil) //nolint:staticcheck // it fails only for a TLS configuration, and there is none
+	return server
 }
 
 func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
@@ -251,6 +259,11 @@ func (s *Server) route(c *servedConn, taken *slot) {
 	case c.refusal == "" && s.cfg.GRPC != nil && (onlyGRPC || s.cfg.HTTP == nil):
 		s.passGRPC(c)
 	default:
+		if s.cfg.GRPC != nil && bytes.HasPrefix(c.unread, []byte(http2.ClientPreface)) {
+			notice := &noticeStream{ReadWriter: c.stream}
+			c.stream = notice
+			c.notice.Store(notice)
+		}
 		s.toHTTP.pass(httpConn{c, &relay{client: c}})
 	}
 }
@@ -266,6 +279,7 @@ func (s *Server) Traffic() Traffic {
 // or ctx ends. Close must follow.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.stopAccepting()
+	s.giveNotice(ctx)
 	stopped := make(chan struct{})
 	stop := func() {
 		defer close(stopped)
@@ -278,6 +292,28 @@ func (s *Server) Shutdown(ctx context.Context) {
 	select {
 	case <-stopped:
 	case <-ctx.Done():
+	}
+}
+
+// giveNotice asks the clients whose calls are relayed to send no more, and waits for those that are on their way.
+func (s *Server) giveNotice(ctx context.Context) {
+	s.mu.Lock()
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	conns = slices.DeleteFunc(conns, func(c *servedConn) bool { return c.notice.Load() == nil })
+	for _, c := range conns {
+		s.spawn(func() { // the client may not be reading
+			_ = c.SetWriteDeadline(time.Now().Add(stallTimeout))
+			_ = c.notice.Load().notify() // net/http finds a broken connection itself
+		})
+	}
+	ctx, cancel := context.WithTimeout(ctx, noticeTime)
+	defer cancel()
+	for _, c := range conns {
+		select {
+		case <-c.ctx.Done():
+		case <-ctx.Done():
+		}
 	}
 }
 

@@ -93,7 +93,9 @@ func (s *sniffer) await(ctx, held context.Context) (onlyGRPC bool, err error) {
 	s.greet = sync.OnceValue(func() error {
 		s.conn.stream = newGreetedConn(&s.conn.conn)
 		limit := http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: s.cfg.MaxStreams}
-		return errors.Join(s.framer.WriteSettings(limit), s.framer.WriteSettingsAck())
+		// The HTTP server says so later, and this setting must not change after the first frame (RFC 9218, section 2.1).
+		noPriorities := http2.Setting{ID: http2.SettingNoRFC7540Priorities, Val: 1}
+		return errors.Join(s.framer.WriteSettings(limit, noPriorities), s.framer.WriteSettingsAck())
 	})
 	stopGreeting := context.AfterFunc(held, func() { _ = s.greet() })
 	stopInterrupt := context.AfterFunc(ctx, func() { _ = s.conn.SetReadDeadline(time.Now()) })

@@ -12,10 +12,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -114,13 +114,13 @@ func (k *Checkpointer) Save(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-k.cfg.Stopped:
-		return rpc.ErrStopped
+		return api.ErrStopped
 	}
 	select {
 	case err := <-answer:
 		return err
 	case <-k.cfg.Stopped:
-		return rpc.ErrStopped
+		return api.ErrStopped
 	}
 }
 

@@ -35,7 +35,7 @@ const (
 
 // ErrDiverged means that the member's data differs from the majority's.
 var ErrDiverged = errors.New("this member's data differs from the other members': " +
-	"remove the member, delete its data-dir, and add it again")
+	"run `latchkey member replace`, and start it with an empty data-dir")
 
 // CheckerConfig is everything that a Checker uses.
 type CheckerConfig struct {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -30,7 +30,7 @@ func (k *Checkpointer) hashKV(ctx context.Context, rev int64) (checkpoint.KVHash
 			return h, err
 		}
 	}
-	return checkpoint.KVHash{}, fmt.Errorf("%w: history is compacted faster than it can be hashed", rpc.ErrTooManyRequests)
+	return checkpoint.KVHash{}, fmt.Errorf("%w: history is compacted faster than it can be hashed", api.ErrTooManyRequests)
 }
 
 // keptIn selects the versions at or below the compact revision that etcd hashes: those that can be read at rev, and if
@@ -53,13 +53,13 @@ func keptIn(view *state.View) func(compact, rev int64) (checkpoint.Kept, error) 
 }
 
 // HashKV implements rpc.Custodian.
-func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (rpc.KVHash, error) {
+func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (api.KVHash, error) {
 	if h, ok := k.given.at(rev); ok && rev == k.cfg.Store.CompactRevision() {
 		h.Current = k.cfg.Store.Revision()
 		return h, nil
 	}
 	found, err := k.hashKV(ctx, rev)
-	h := rpc.KVHash(found)
+	h := api.KVHash(found)
 	if err == nil {
 		k.given.add(h)
 	}
@@ -70,28 +70,28 @@ func (k *Checkpointer) HashKV(ctx context.Context, rev int64) (rpc.KVHash, error
 // at its revision, because it can no longer be computed.
 type givenHashes struct {
 	mu   sync.Mutex // protects list
-	list []rpc.KVHash
+	list []api.KVHash
 }
 
 // givenHashesMax is how many are remembered, as in etcd.
 const givenHashesMax = 10
 
-func (g *givenHashes) add(h rpc.KVHash) {
+func (g *givenHashes) add(h api.KVHash) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.list = slices.DeleteFunc(g.list, func(old rpc.KVHash) bool { return old.Revision == h.Revision })
+	g.list = slices.DeleteFunc(g.list, func(old api.KVHash) bool { return old.Revision == h.Revision })
 	if len(g.list) == givenHashesMax {
 		g.list = slices.Delete(g.list, 0, 1)
 	}
 	g.list = append(g.list, h)
 }
 
-func (g *givenHashes) at(rev int64) (rpc.KVHash, bool) {
+func (g *givenHashes) at(rev int64) (api.KVHash, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	i := slices.IndexFunc(g.list, func(h rpc.KVHash) bool { return h.Revision == rev })
+	i := slices.IndexFunc(g.list, func(h api.KVHash) bool { return h.Revision == rev })
 	if i < 0 {
-		return rpc.KVHash{}, false
+		return api.KVHash{}, false
 	}
 	return g.list[i], true
 }
@@ -108,7 +108,7 @@ func (k *Checkpointer) Hash(ctx context.Context) (sum uint32, rev int64, err err
 
 // Snapshot implements rpc.Custodian: what was acknowledged before the call is
 // in the copy.
-func (k *Checkpointer) Snapshot(ctx context.Context) (rpc.Snapshot, error) {
+func (k *Checkpointer) Snapshot(ctx context.Context) (api.Snapshot, error) {
 	if err := k.Save(ctx); err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/checkpoint"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -58,7 +59,7 @@ func (q *Quarantine) enforce(ctx context.Context) {
 	for err := q.cfg.File.Damage(); err != nil && ctx.Err() == nil; err = q.cfg.File.Damage() {
 		leaderChanged := q.cfg.Node.Tenure().Done()
 		q.cfg.Logger.Error("this member's checkpoint is corrupt, and it will not start again: replace the member; "+
-			"if it is the only one, copy its keys or restore a backup", "err", err)
+			"if it is the only one, copy its keys or restore a backup", "err", err, checkpoint.PanicStack(err))
 		if !q.cfg.Alarms.names(q.cfg.MemberID) {
 			_ = q.cfg.Node.ProposeOnce(state.Alarm{Type: pb.AlarmType_CORRUPT, Member: q.cfg.MemberID}.Raise()) // the next round tries again
 		}

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -48,7 +48,7 @@ type Batch struct {
 	Revision, Compact int64
 	Live, History     int64 // bytes
 	Bytes             int64 // of the commands
-	LeaseCount        int
+	LeaseCounts       *state.LeaseCounts
 	Events            state.History
 	Alarms            []state.Alarm
 	Accusations       uint64
@@ -304,7 +304,8 @@ func (a *applier) applyAndUnlock(w *replica.Apply, commands [][]state.Command, l
 	info.Revision, info.Compact = m.Revision(), m.CompactRevision()
 	a.sweeping = m.SweptTo() < info.Compact
 	size := m.Size()
-	info.Live, info.History, info.LeaseCount = size.Live, size.History, m.LeaseCount()
+	info.Live, info.History = size.Live, size.History
+	info.LeaseCounts = m.LeaseCounts()
 	info.Events = m.History()
 	info.Leases = m.TakeLeaseEvents()
 	if changesMembership(commands) || m.Timeline().Last() != mark {
@@ -359,7 +360,7 @@ func (a *applier) sweep() {
 // sweepWaitsMax bounds those who wait for a physical compaction.
 const sweepWaitsMax = 1000
 
-var errTooManySweepWaits = fmt.Errorf("%w: %d wait for a physical compaction", rpc.ErrTooManyRequests, sweepWaitsMax)
+var errTooManySweepWaits = fmt.Errorf("%w: %d wait for a physical compaction", api.ErrTooManyRequests, sweepWaitsMax)
 
 // swept returns a channel that is closed once the versions that a compaction
 // at revision removes are gone from memory.

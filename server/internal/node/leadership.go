@@ -129,6 +129,11 @@ func (n *Node) Leading() bool { return n.Leader() == n.cfg.ID }
 // Term returns raft's term.
 func (n *Node) Term() uint64 { return n.leadership.term.Load() }
 
+// SkipToTerm makes this member, if it leads, campaign again in a term above term.
+func (n *Node) SkipToTerm(term uint64) {
+	n.Do(func(r *replica.Replica) { r.SkipToTerm(term) })
+}
+
 // Tenure returns a context that ends at the next change of leader.
 func (n *Node) Tenure() context.Context {
 	n.leadership.mu.Lock()

@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 )
 
 // loop owns the replica. Inputs arrive in the mailbox; an iteration takes all of them and hands the resulting work
@@ -115,7 +115,7 @@ func (t *timer) cancel() {
 func (l *loop) enter(in input, queueOnly bool) error {
 	if l.waiting.Add(1) > waitingMax {
 		l.waiting.Add(-1)
-		return rpc.ErrTooManyRequests
+		return api.ErrTooManyRequests
 	}
 	l.inbox.add(in)
 	if !queueOnly {
@@ -222,10 +222,10 @@ func (l *loop) deadline() uint64 { return l.ticks + uint64(l.cfg.RequestTimeout/
 func (l *loop) timeOut(o *outcome) {
 	l.failed++
 	if l.r.Status().Leader == 0 {
-		o.finish(nil, rpc.ErrTimeoutLeaderFailed, l.later)
+		o.finish(nil, api.ErrTimeoutLeaderFailed, l.later)
 		return
 	}
-	o.finish(nil, rpc.ErrTimeout, l.later)
+	o.finish(nil, api.ErrTimeout, l.later)
 }
 
 func (l *loop) feed(in *input) {
@@ -238,7 +238,7 @@ func (l *loop) feed(in *input) {
 		}
 		l.waits.add(&in.propose.outcome, l.deadline())
 		if l.r.Behind() > l.gapMax || l.r.Propose(&in.propose.proposal) != nil {
-			in.propose.finish(nil, rpc.ErrTooManyRequests, l.later)
+			in.propose.finish(nil, api.ErrTooManyRequests, l.later)
 		}
 	case in.read != nil:
 		l.startRead(in.read, l.r.Read(in.read))
@@ -266,7 +266,7 @@ func (l *loop) startRead(o *outcome, refused error) {
 	l.waiting.Add(-1)
 	l.waits.add(o, l.deadline())
 	if refused != nil {
-		o.finish(nil, rpc.ErrTooManyRequests, l.later)
+		o.finish(nil, api.ErrTooManyRequests, l.later)
 	}
 }
 
@@ -323,7 +323,7 @@ func (l *loop) work() {
 		}
 		for _, p := range w.Unknown {
 			l.failed++
-			p.Value.(*waiter).finish(nil, rpc.ErrTimeoutLeaderFailed, l.later)
+			p.Value.(*waiter).finish(nil, api.ErrTimeoutLeaderFailed, l.later)
 		}
 	}
 }
@@ -363,6 +363,6 @@ func (l *loop) retry(p *replica.Proposal) {
 	if w.Abandoned() || w.once {
 		w.finish(nil, ErrStale, l.later) // also frees what is kept for a caller that has gone
 	} else if l.r.Propose(p) != nil {
-		w.finish(nil, rpc.ErrTooManyRequests, l.later)
+		w.finish(nil, api.ErrTooManyRequests, l.later)
 	}
 }

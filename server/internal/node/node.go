@@ -252,7 +252,7 @@ func (n *Node) Adopt(m *state.Machine) {
 	index, term := m.Applied()
 	n.publish(Batch{
 		Index: index, Term: term, Revision: m.Revision(), Compact: m.CompactRevision(),
-		Live: size.Live, History: size.History, LeaseCount: m.LeaseCount(),
+		Live: size.Live, History: size.History, LeaseCounts: m.LeaseCounts(),
 		Events: m.History(), Membership: membershipOf(m), Alarms: m.Alarms(), Accusations: m.Accusations(),
 	})
 	later := new(completions)

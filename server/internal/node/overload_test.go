@@ -11,10 +11,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -38,7 +38,7 @@ func TestTooMuchToApply(t *testing.T) {
 			synctest.Wait()
 			if len(p.Done()) > 0 {
 				_, err := p.Wait(t.Context())
-				require.ErrorIs(t, err, rpc.ErrTooManyRequests)
+				require.ErrorIs(t, err, api.ErrTooManyRequests)
 				break
 			}
 			taken = append(taken, p)

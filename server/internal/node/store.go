@@ -18,8 +18,9 @@ type Store struct {
 	auth    authState // set under mu
 
 	// As of the last batch, for readers that must not wait for mu.
-	revision, compacted                 atomic.Int64
-	liveBytes, historyBytes, leaseCount atomic.Int64
+	revision, compacted     atomic.Int64
+	liveBytes, historyBytes atomic.Int64
+	leaseCounts             atomic.Pointer[state.LeaseCounts]
 
 	mu      sync.Mutex // protects machine; held for one batch, one view, one slice of a sweep
 	machine *state.Machine
@@ -46,6 +47,7 @@ type readWait struct {
 // NewStore returns a Store that holds m.
 func NewStore(m *state.Machine) *Store {
 	s := &Store{machine: m}
+	s.leaseCounts.Store(m.LeaseCounts())
 	index, _ := m.Applied()
 	s.applied.Store(index)
 	s.auth.set(m)
@@ -174,7 +176,7 @@ func (s *Store) publish(b Batch) {
 	s.compacted.Store(b.Compact)
 	s.liveBytes.Store(b.Live)
 	s.historyBytes.Store(b.History)
-	s.leaseCount.Store(int64(b.LeaseCount))
+	s.leaseCounts.Store(b.LeaseCounts)
 	s.auth.tell() // before any event that follows the change
 }
 
@@ -209,8 +211,8 @@ func (s *Store) LiveBytes() int64 { return s.liveBytes.Load() }
 // HistoryBytes returns the size of the versions that are not current.
 func (s *Store) HistoryBytes() int64 { return s.historyBytes.Load() }
 
-// LeaseCount returns the number of leases.
-func (s *Store) LeaseCount() int64 { return s.leaseCount.Load() }
+// LeaseCounts returns the numbers of leases.
+func (s *Store) LeaseCounts() *state.LeaseCounts { return s.leaseCounts.Load() }
 
 // Auth returns the users and roles.
 func (s *Store) Auth() *state.Auth { return s.auth.current.Load() }

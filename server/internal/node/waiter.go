@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -17,26 +17,26 @@ import (
 // or by the loop because it took too long.
 type outcome struct {
 	done     chan struct{}  // capacity 1; nil if to is set
-	to       rpc.Completion // nil if a goroutine waits for done
+	to       api.Completion // nil if a goroutine waits for done
 	finished atomic.Bool
 	response proto.Message // set before done
 	err      error         // set before done
 }
 
-func newOutcome(to rpc.Completion) outcome {
+func newOutcome(to api.Completion) outcome {
 	if to != nil {
 		return outcome{to: to}
 	}
 	return outcome{done: make(chan struct{}, 1)}
 }
 
-// Callback is an rpc.Completion whose caller never gives up.
+// Callback is an api.Completion whose caller never gives up.
 type Callback func(proto.Message, error)
 
-// Done implements rpc.Completion.
+// Done implements api.Completion.
 func (f Callback) Done(response proto.Message, err error) { f(response, err) }
 
-// Gone implements rpc.Completion.
+// Gone implements api.Completion.
 func (Callback) Gone() bool { return false }
 
 // finish wakes the one who waits, or lists the outcome in later.
@@ -96,7 +96,7 @@ func (n *Node) await(ctx context.Context, o *outcome) error {
 	case <-ctx.Done():
 		o.finish(nil, context.Cause(ctx), nil)
 	case <-n.stopped.Done():
-		o.finish(nil, rpc.ErrStopped, nil)
+		o.finish(nil, api.ErrStopped, nil)
 	}
 	<-o.done
 	return o.err
@@ -122,7 +122,7 @@ type waiter struct {
 	once bool
 }
 
-func newWaiter(c state.Command, data []byte, to rpc.Completion) *waiter {
+func newWaiter(c state.Command, data []byte, to api.Completion) *waiter {
 	w := &waiter{command: c, outcome: newOutcome(to)}
 	w.proposal = replica.Proposal{Data: data, Value: w, Caller: w}
 	return w

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func newLogger(l *logs) *slog.Logger { return slog.New(l) }
@@ -58,7 +60,7 @@ func TestFrameChecksum(t *testing.T) {
 		_, _, err = r.next()
 		require.Equal(t, io.EOF, err)
 	}
-	for bit := range 8 * len(wire) {
+	for bit := 0; bit < 8*len(wire); bit += testrun.Size(7, 1) {
 		flipped := bytes.Clone(wire)
 		flipped[bit/8] ^= 1 << (bit % 8)
 		_, _, err := fed(flipped, len(wire)).next()

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -15,6 +14,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -103,7 +104,10 @@ type nodeOption func(*setup)
 // start runs member id on addr ("" for any port) until the test ends or stop.
 func start(t testing.TB, id uint64, addr string, options ...nodeOption) *node {
 	t.Helper()
-	l, err := net.Listen("tcp", cmp.Or(addr, "127.0.0.1:0"))
+	if addr == "" {
+		addr = ports.Addr(t)
+	}
+	l, err := net.Listen("tcp", addr)
 	require.NoError(t, err)
 	recorder := newRecorder()
 	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}, Verify: func(context.Context, uint64, error) error { return nil }, UnknownPeer: func(uint64) {}}, l, func(*timing) {}}

@@ -16,7 +16,8 @@ const describeTimeout = time.Second
 var (
 	// ErrExpelled means that the other side refuses a connection because this member was removed from its cluster.
 	ErrExpelled = errors.New("this member was removed from the cluster")
-	// ErrNotReady means that a member accepted an inquiry's connection and gave no description, as it does while it loads.
+	// ErrNotReady means that a member accepted an inquiry's connection and gave no description, as it does while it loads,
+	// or that another program, such as etcd, has its address.
 	ErrNotReady = errors.New("the member does not respond yet")
 	// ErrUntrusted means that one side of an inquiry has rejected the other's certificate.
 	ErrUntrusted = errors.New("a certificate was rejected")
@@ -93,7 +94,7 @@ func Inquire(ctx context.Context, peerURL string, secure Secure, own Description
 		}
 		return err
 	})
-	if errors.Is(err, errRefused) {
+	if errors.Is(err, errRefused) || errors.Is(err, errStranger) {
 		return d, fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
 	if rejectsCertificate(err) {

@@ -142,7 +142,8 @@ func TestBadFrames(t *testing.T) {
 
 // Connections that say nothing are bounded in number and time, and cost those that are there nothing.
 func TestHalfOpenHandshakes(t *testing.T) {
-	b := start(t, 2, "", withTiming(func(d *timing) { d.open = 500 * time.Millisecond }))
+	t.Parallel() // it mostly waits
+	b := start(t, 2, "", withTiming(func(d *timing) { d.open = 3 * time.Second }))
 	b.SetPeers(map[uint64][]string{1: nil})
 	first := stranger(t, b.addr)
 	require.NoError(t, first.greet(good))

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // Messages of a stream arrive complete, in order and unchanged, in both directions at once.
@@ -192,7 +192,8 @@ func TestRestartOfPeer(t *testing.T) {
 
 // A member that falls silent without closing anything is given up; one that shows life is not.
 func TestSilentPeer(t *testing.T) {
-	a := start(t, 1, "", withTiming(func(d *timing) { d.silence = 300 * time.Millisecond }))
+	t.Parallel() // it mostly waits
+	a := start(t, 1, "", withTiming(func(d *timing) { d.silence = 1500 * time.Millisecond }))
 	b := start(t, 2, "", withTiming(func(d *timing) { d.pulse = 20 * time.Millisecond }))
 	defer a.Close() // lets the proxy go
 	frozen, pieces := make(chan struct{}), make(chan struct{}, 1<<10)
@@ -314,12 +315,16 @@ func TestRejectedMessages(t *testing.T) {
 
 func TestCall(t *testing.T) {
 	block := make(chan struct{})
+	errGaveUp := errors.New("the caller gave up")
+	ctx, giveUp := context.WithCancelCause(t.Context())
+	defer giveUp(nil)
 	a, b := pair(t, withHandler(func(r *recorder) {
 		r.onCall = func(ctx context.Context, from uint64, method byte, body []byte) ([]byte, error) {
 			switch method {
 			case 1:
 				return append(body, byte(from)), nil
 			case 2:
+				giveUp(errGaveUp)
 				<-ctx.Done()
 				close(block)
 				return nil, ctx.Err()
@@ -336,10 +341,8 @@ func TestCall(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "\x01", string(answer))
 
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
 	_, err = a.Call(ctx, 2, 2, nil)
-	require.ErrorContains(t, err, "deadline")
+	require.ErrorIs(t, err, errGaveUp)
 	wait(t, block) // the other side was told
 
 	_, err = a.Call(t.Context(), 2, 3, nil)

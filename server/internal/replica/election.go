@@ -57,3 +57,13 @@ func (r *Replica) yields(m *raftpb.Message) bool {
 func grantsPreVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject()
 }
+
+// SkipToTerm makes a leader step down into a later term and campaign at once, as the target of a transfer does. Raft lets
+// any member's term rise at any time.
+func (r *Replica) SkipToTerm(term uint64) {
+	if now := r.look(); now.role != Leader || term <= now.term {
+		return
+	}
+	timeout := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(r.cfg.ID), To: new(r.cfg.ID), Term: &term}
+	_ = r.node.Step(timeout) // raft refuses only local messages and responses
+}

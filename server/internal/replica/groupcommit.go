@@ -12,7 +12,7 @@ const (
 // groupCommit delays a busy leader's append so that clients that were just answered can join the batch. Clients that write
 // again at once fall into two groups, each of which waits for the other's commit and then for its own. The delay merges
 // them, which halves the commits and serves all sooner if they are back in less time than a commit takes. (Linux's jbd2
-// batches syncs for the same reason; see docs/decisions.md.)
+// batches syncs for the same reason; see docs/internals/decisions.md.)
 type groupCommit struct {
 	expected int // commands that the next append waits for; 0 for any
 	skip     int // commits until the delay applies again

@@ -21,7 +21,7 @@ const watchedMark = "w"
 // with the leader; for the others the entries of many commits are joined in one message, which is one wake-up and one sync.
 // The news of a commit goes with later entries. A follower whose own clients wait, for a read or events, gets everything
 // at once, and one that has proposed until that is committed.
-// (The idea is the thrift of Moraru et al., SOSP 2013; see docs/decisions.md.)
+// (The idea is the thrift of Moraru et al., SOSP 2013; see docs/internals/decisions.md.)
 //
 // Nothing here but withholdCommit bears on safety: raft counts acknowledgements as ever, a network may delay any message, and two appends that
 // continue each other say together what one would that raft made later. Nor on liveness: [Replica.Flush] and every tick send

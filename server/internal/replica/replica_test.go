@@ -267,10 +267,10 @@ func TestLogIsKeptForFollowersWithinItsBudget(t *testing.T) {
 		c.propose(m, 400)
 		c.settle()
 	}
-	require.Greater(t, m.Status().LogBytes, 200*400, "nothing is dropped without a checkpoint")
+	require.Greater(t, m.Replica.log.bytes, 200*400, "nothing is dropped without a checkpoint")
 	m.checkpoint()
-	require.LessOrEqual(t, m.Status().LogBytes, budget)
-	require.Greater(t, m.Status().LogBytes, budget-1000)
+	require.LessOrEqual(t, m.Replica.log.bytes, budget)
+	require.Greater(t, m.Replica.log.bytes, budget-1000)
 	// A follower a little behind catches up from memory.
 	c.lose = isolate(3)
 	for range 10 {

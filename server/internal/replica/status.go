@@ -41,7 +41,6 @@ type Status struct {
 	Durable    uint64 // the last index of the log that is written here
 	Restored   uint64 // index of the last received checkpoint that raft took; its installation may be under way
 	Transferee uint64 // on a leader that is handing over: to whom
-	LogBytes   int    // entries kept in memory
 	Queued     int    // proposals that wait to be packed
 	Pending    int    // batches proposed and not resolved
 	Peers      []Peer // on a leader: all members but itself, by id
@@ -62,7 +61,7 @@ func (r *Replica) Status() Status {
 	s := Status{
 		Term: now.term, Leader: now.leader, Role: now.role, Commit: now.commit, Applied: r.applied,
 		LastIndex: r.last, Durable: r.log.last(), Restored: r.changes.restored, Transferee: now.transferee,
-		LogBytes: r.log.bytes, Queued: r.queue.len(), Pending: len(r.pending),
+		Queued: r.queue.len(), Pending: len(r.pending),
 	}
 	if now.role == Leader {
 		r.node.WithProgress(func(id uint64, typ raft.ProgressType, p tracker.Progress) {

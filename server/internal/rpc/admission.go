@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+
+	"github.com/latchkey-go/latchkey/server/internal/api"
 )
 
 // The refusals of a member that has not joined. Clients decide by the text whether they may send a write to another member.
@@ -53,9 +55,9 @@ func (a Admission) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, 
 		}
 		return nil, errNotJoined
 	case a.Member.Learner() && !servedByLearner(req):
-		return nil, wireError(ErrNotForLearner)
+		return nil, wireError(api.ErrNotForLearner)
 	case requiresLeader(ctx) && !a.awaitLeader(ctx, false):
-		return nil, wireError(ErrNoLeader)
+		return nil, wireError(api.ErrNoLeader)
 	}
 	return handler(ctx, req)
 }
@@ -69,9 +71,9 @@ func (a Admission) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	case !snapshot && !a.Member.Joined():
 		return errNotJoined
 	case !snapshot && a.Member.Learner():
-		return wireError(ErrNotForLearner)
+		return wireError(api.ErrNotForLearner)
 	case requiresLeader(ctx) && !a.awaitLeader(ctx, patient):
-		return wireError(ErrNoLeader)
+		return wireError(api.ErrNoLeader)
 	}
 	return handler(srv, stream)
 }

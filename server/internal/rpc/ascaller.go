@@ -4,8 +4,12 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
 
 // AsCaller lets one service call the KV and lease services with the context, and so the permissions, of its own caller.
@@ -40,13 +44,36 @@ func (c AsCaller) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*p
 	return intercepted(ctx, c, c.Lease, pb.Lease_LeaseRevoke_FullMethodName, r, c.Lease.LeaseRevoke)
 }
 
+// WatchAccess implements contention.Access.
+func (c AsCaller) WatchAccess(ctx context.Context, key []byte) (changed <-chan struct{}, err error) {
+	changed = c.KV.guard.backend.AuthChanged() // before the check, so that no change is missed
+	return changed, wireError(c.KV.guard.Keys(ctx, [][]byte{key}))
+}
+
+// AsMember implements contention.Access.
+func (AsCaller) AsMember(ctx context.Context) context.Context { return withCaller(ctx, auth.Member) }
+
+// AdmitWatches implements contention.Access. From now on the call is charged as a stream.
+func (c AsCaller) AdmitWatches(ctx context.Context, n int) (release func(), err error) {
+	call := c.KV.budget.paying(ctx)
+	if err := call.makeLasting(); err != nil {
+		return nil, err
+	}
+	a := call.current()
+	count := a.Hold(admit.Watches)
+	if !count.Grow(int64(n)) {
+		return nil, a.Refuse(admit.Watches, int64(n), rpctypes.ErrGRPCRequestTooManyRequests)
+	}
+	return count.Release, nil
+}
+
 // intercepted calls method as the gRPC server would.
 func intercepted[Q, R any](ctx context.Context, c AsCaller, service any, name string,
 	request *Q, method func(context.Context, *Q) (*R, error),
 ) (*R, error) {
 	info := &grpc.UnaryServerInfo{Server: service, FullMethod: name}
 	call := c.KV.budget.subcall(ctx)
-	defer call.held.release()
+	defer call.held.Release()
 	if m, ok := any(request).(proto.Message); ok {
 		call.requestBytes = int64(proto.Size(m))
 	}

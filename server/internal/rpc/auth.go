@@ -3,12 +3,10 @@ package rpc
 import (
 	"context"
 	"errors"
-	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/server/internal/auth"
@@ -48,94 +46,53 @@ func NewGuard(b AuthBackend, tokens *auth.Tokens, limits Limits, commonName func
 // enabled reports whether users are needed.
 func (g *Guard) enabled() bool { return g.backend.Auth().Enabled() }
 
-// errInvalidToken: the caller shows a token that is not valid, or no longer.
-var errInvalidToken = errors.New("invalid auth token")
-
-// callerKey is the key of a caller in a context.
-type callerKey struct{}
-
-// caller is who was found to call. Once users or roles have changed his token may have ended, and he is found anew.
-type caller struct {
-	id auth.Identity
-	at uint64 // revision of users and roles
-}
-
-// identify returns who the caller is, the zero identity if he does not say.
-func (g *Guard) identify(ctx context.Context, a *state.Auth) (auth.Identity, error) {
-	if c, ok := ctx.Value(callerKey{}).(caller); ok && c.at == a.Revision() {
-		return c.id, nil
-	}
-	return g.identifyMetadata(ctx)
-}
-
-func (g *Guard) identifyMetadata(ctx context.Context) (auth.Identity, error) {
-	md, _ := metadata.FromIncomingContext(ctx)
-	for _, key := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
-		if values := md[key]; len(values) > 0 {
-			return g.identifyToken(values[0])
-		}
-	}
-	return auth.Identity{User: g.commonName(ctx)}, nil
-}
-
-// Who returns the name of the user who makes a call, as far as he says and is believed.
-func (g *Guard) Who(ctx context.Context) string {
-	id, err := g.identifyMetadata(ctx)
-	if err != nil {
-		return ""
-	}
-	return id.User
-}
-
-func (g *Guard) identifyToken(token string) (auth.Identity, error) {
-	id, ok := g.tokens.Identify(strings.TrimPrefix(token, "Bearer "))
-	if !ok {
-		return id, errInvalidToken
-	}
-	return id, nil
-}
-
-// callerOf returns the identity as one who calls at a revision of users and roles, or at that of his token. His token
-// must have been looked at when that revision was known already: when a token ends, the revision moves on.
-func callerOf(id auth.Identity, revision uint64) state.Caller {
-	switch {
-	case id.User == "":
+// callerOf returns the identity as a caller that was found valid with the users and roles of a.
+func callerOf(id auth.Identity, a *state.Auth) state.Caller {
+	if id.User == "" {
 		return state.Caller{}
-	case id.Revision != 0:
-		return state.Caller{User: id.User, AuthRevision: id.Revision}
-	default:
-		return state.Caller{User: id.User, AuthRevision: revision}
 	}
+	return state.Caller{User: id.User, AuthRevision: a.Revision()}
 }
 
 // check tells whether the identity may make the request, as far as this member knows.
 func (g *Guard) check(a *state.Auth, id auth.Identity, row auth.Row, m proto.Message) error {
-	c := callerOf(id, a.Revision())
+	c := callerOf(id, a)
 	return row.Visit(m, func(n state.Need) error { return a.Check(c, n, g.backend) })
 }
 
-// admit returns who makes the request if he may, or why he may not.
-func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (caller, error) {
-	c, err := g.try(ctx, row, m)
-	if err == nil {
-		return c, nil
-	}
-	if err := g.backend.Confirm(ctx); err != nil {
-		return c, err
+// quorumPatience is how long administration that works without a quorum waits for one.
+const quorumPatience = time.Second
+
+// admit returns who makes the request, or why it is refused. The member catches up with the cluster before it refuses a
+// request, and before it admits administration: most of that is not checked again in the log.
+func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (auth.Identity, error) {
+	id, err := g.try(ctx, row, m)
+	switch {
+	case err == nil && !row.Administers(m):
+		return id, nil
+	case err == nil && row.WithoutQuorum:
+		limited, cancel := context.WithTimeout(ctx, quorumPatience)
+		defer cancel()
+		_ = g.backend.Confirm(limited) // without a quorum, what this member knows decides
+	default:
+		if err := g.backend.Confirm(ctx); err != nil {
+			return id, err
+		}
 	}
 	return g.try(ctx, row, m)
 }
 
-func (g *Guard) try(ctx context.Context, row auth.Row, m proto.Message) (c caller, err error) {
+// try is admit with what this member knows now. It returns the zero identity while users are not needed.
+func (g *Guard) try(ctx context.Context, row auth.Row, m proto.Message) (auth.Identity, error) {
 	a := g.backend.Auth()
 	if !a.Enabled() {
-		return c, nil // at no revision: he is found when he has to be
+		return auth.Identity{}, nil
 	}
-	if c.id, err = g.identify(ctx, a); err != nil {
-		return c, err
+	id, err := g.identify(ctx, a)
+	if err != nil {
+		return id, err
 	}
-	c.at = a.Revision()
-	return c, g.check(a, c.id, row, m)
+	return id, g.check(a, id, row, m)
 }
 
 // Confirmed returns nil if the caller may make the request now, as the cluster and not only this member knows it.
@@ -152,7 +109,7 @@ func (g *Guard) Confirmed(ctx context.Context, method string, m proto.Message) e
 }
 
 // Propose has propose carry out c as the caller of ctx. A command that is refused because users or roles have changed
-// since it was proposed is proposed anew, if the token does not name a revision: the refusal is how this member learnt of
+// since it was proposed is proposed again, unless the change has revoked the token: the refusal is how this member learnt of
 // the change. So is one without a caller, once users are needed.
 func (g *Guard) Propose(ctx context.Context, c state.Command, propose func(state.Command) (proto.Message, error)) (proto.Message, error) {
 	if c.Caller != (state.Caller{}) {
@@ -171,9 +128,9 @@ func (g *Guard) Propose(ctx context.Context, c state.Command, propose func(state
 		if err != nil {
 			return nil, err
 		}
-		c.Caller = callerOf(id, a.Revision())
+		c.Caller = callerOf(id, a)
 		response, err := propose(c)
-		if !errors.Is(err, state.ErrAuthOldRevision) || id.Revision != 0 {
+		if !errors.Is(err, state.ErrAuthOldRevision) {
 			return response, err
 		}
 	}
@@ -206,7 +163,7 @@ func (g *Guard) Keys(ctx context.Context, keys [][]byte) error {
 		return err
 	}
 	for _, key := range keys {
-		if err := a.Check(callerOf(id, a.Revision()), state.Need{Right: state.RightRead, Key: key}, g.backend); err != nil {
+		if err := a.Check(callerOf(id, a), state.Need{Right: state.RightRead, Key: key}, g.backend); err != nil {
 			return err
 		}
 	}
@@ -214,12 +171,8 @@ func (g *Guard) Keys(ctx context.Context, keys [][]byte) error {
 }
 
 func (g *Guard) readAs(id auth.Identity, a *state.Auth, m proto.Message) error {
-	c := callerOf(id, a.Revision())
-	err := state.VisitNeeds(m, func(n state.Need) error { return a.Check(c, n, g.backend) })
-	if err == nil && c.AuthRevision != 0 && c.AuthRevision != a.Revision() {
-		return state.ErrAuthOldRevision
-	}
-	return err
+	c := callerOf(id, a)
+	return state.VisitNeeds(m, func(n state.Need) error { return a.Check(c, n, g.backend) })
 }
 
 // Unary is the interceptor of unary methods.
@@ -238,11 +191,11 @@ func (g *Guard) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err := g.malformed(m); err != nil {
 		return nil, err
 	}
-	c, err := g.admit(ctx, row, m)
+	id, err := g.admit(ctx, row, m)
 	if err != nil {
 		return nil, wireError(err)
 	}
-	return handler(context.WithValue(ctx, callerKey{}, c), req)
+	return handler(withCaller(ctx, id), req)
 }
 
 // malformed returns the errors of unary methods that come before those of rights, as in etcd.
@@ -261,7 +214,7 @@ func (g *Guard) malformed(m proto.Message) error {
 	}
 }
 
-// Stream is the interceptor of streams: it looks at each message that comes in.
+// Stream is the interceptor of streams: it looks at each message.
 func (g *Guard) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	row, ok := auth.RowOf(info.FullMethod)
 	switch {
@@ -270,30 +223,6 @@ func (g *Guard) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo
 	case row.Open, info.FullMethod == pb.Watch_Watch_FullMethodName:
 		return handler(srv, s) // a watch is refused by an answer on the stream, see Watch
 	default:
-		return handler(srv, &guardedStream{s, g, row})
+		return handler(srv, newGuardedStream(s, g, row))
 	}
-}
-
-// guardedStream refuses messages that its caller may not send.
-type guardedStream struct {
-	grpc.ServerStream
-	guard *Guard
-	row   auth.Row
-}
-
-func (s *guardedStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil || !s.guard.enabled() {
-		return err
-	}
-	request, ok := m.(proto.Message)
-	if !ok {
-		return wireError(state.ErrPermissionDenied)
-	}
-	if r, ok := m.(*pb.RangeRequest); ok {
-		if err := checkRangeStream(r); err != nil {
-			return err
-		}
-	}
-	_, err := s.guard.admit(s.Context(), s.row, request)
-	return wireError(err)
 }

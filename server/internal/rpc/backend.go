@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -34,23 +35,14 @@ type Store interface {
 type Async interface {
 	// ProposeTo is Store.Propose for a caller that does not wait: to is told the
 	// outcome, unless ProposeTo itself fails. Flush must follow.
-	ProposeTo(c state.Command, to Completion) error
+	ProposeTo(c state.Command, to api.Completion) error
 	// ReadTo tells to when Store.View has every write that completed anywhere
 	// in the cluster before the call, under the same conditions.
-	ReadTo(to Completion) error
+	ReadTo(to api.Completion) error
 	// Flush starts the work on all that was proposed or is to be read, as one batch.
 	Flush()
 	// TryView is Store.View unless that would wait for the applier.
 	TryView() (*state.View, bool)
-}
-
-// Completion is told an outcome, once.
-type Completion interface {
-	// Done is called on the goroutine that has the outcome, which may serve
-	// others next: it must not block.
-	Done(response proto.Message, err error)
-	// Gone reports whether nobody wants the outcome any more.
-	Gone() bool
 }
 
 // Lessor answers for leases; what only the leader knows is asked of the leader.
@@ -61,19 +53,11 @@ type Lessor interface {
 	RenewAll(ctx context.Context, ids []int64) (ttls []int64, err error)
 	// TimeToLive returns the lease's remaining and granted TTL in seconds, and
 	// its keys in order when they are asked for.
-	TimeToLive(ctx context.Context, id int64, keys bool) (LeaseStatus, error)
+	TimeToLive(ctx context.Context, id int64, keys bool) (api.LeaseStatus, error)
 	// Leases lists the ids of all leases known to this member.
 	Leases() []int64
 	// MinTTL is the least TTL in seconds that a grant through this API gets.
 	MinTTL() int64
-	// Full reports whether there are as many leases as this member lets there be.
-	Full() bool
-}
-
-// LeaseStatus is one lease as the leader sees it.
-type LeaseStatus struct {
-	Remaining, Granted int64 // seconds
-	Keys               []string
 }
 
 // Node tells about the member and its cluster.
@@ -100,6 +84,8 @@ type Status struct {
 	BackupInterval, BackupAge time.Duration
 	HasBackup                 bool
 	Certificates              []CertificateExpiry
+	// Connected are the other members with which this one exchanges messages.
+	Connected []uint64
 }
 
 // CertificateExpiry is when one of a member's certificates expires.

@@ -1,47 +1,53 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
+// The defaults of BudgetConfig.
 const (
-	// DefaultResponseBytes is the default of BudgetConfig.Bytes.
 	DefaultResponseBytes = 1 << 30
+	DefaultWatches       = 1_000_000
+	DefaultLeases        = 1_000_000
+)
+
+const (
 	// StreamWindowBytes is the flow-control window that the gRPC server must have: what a client can send on a stream that
 	// is not being read. gRPC widens it for a message that is being read.
 	StreamWindowBytes = 128 << 10
 
-	// streamsBytesMin is the least size of the pool for streams.
-	streamsBytesMin = 64 << 20
-	// Callers without a login have pools of this part of the size, or of these sizes.
-	guestDivisor         = 32
-	guestCallsBytesMin   = 4 << 20
-	guestStreamsMessages = 8
-	// receivingMessagesMin is for how many messages of the largest size the pool for receiving has room at least.
-	receivingMessagesMin = 8
+	// However small BudgetConfig.Bytes is, a user has room for this many messages of the largest size as calls, and for
+	// streamsBytesMin of streams and half as much of events.
+	callsMessagesMin = 4
+	streamsBytesMin  = 64 << 20
+	// bytesMax keeps sums of the caps from overflowing.
+	bytesMax = 1 << 60
+	// Callers without a login get this part of BudgetConfig.Bytes for each kind, or room for this many messages.
+	guestDivisor  = 32
+	guestMessages = 8
 	// workCapacity is the work that may be under way, in state's key visits: a fraction of a second, and less than the
 	// queue of proposals takes.
-	workCapacity = 6_000_000
+	workCapacity = 4_000_000
+)
 
-	// waitMax is how long a call waits for a pool. One that has received its request and is not charged for it yet waits
-	// for requestWaitMax, because it keeps other calls from being received.
-	waitMax        = 10 * time.Second
-	requestWaitMax = time.Second
-	// sweepInterval is the time between two looks at the connections.
-	sweepInterval = time.Second
+// The names of the accounts that are not users.
+const (
+	everyoneName = "(all clients)"
+	guestsName   = "(no login)"
+	unknownName  = "(unidentified)"
 )
 
 const (
@@ -52,60 +58,47 @@ const (
 // The refusals for lack of room. They begin with etcd's text, by which clients know that nothing was done and that they
 // may try again. A stream's is Unavailable, because etcd's client gives up a watch for any other code.
 var (
-	errCallsFull     = overloaded(codes.ResourceExhausted, "calls in flight hold the member's memory: send fewer at once, or "+raiseAdvice)
-	errResponsesFull = overloaded(codes.ResourceExhausted, "no memory for the response: try again, "+pagesAdvice)
-	errWorkFull      = overloaded(codes.ResourceExhausted, "earlier writes and range reads are not done: send fewer at once")
-	errStreamsFull   = overloaded(codes.Unavailable, "open streams hold the member's memory: close some, or "+raiseAdvice)
-	errGuestsFull    = overloaded(codes.Unavailable, "too many streams without a login are open")
+	errCallsFull         = overloaded(codes.ResourceExhausted, "calls in flight hold the member's memory: send fewer at once, or "+raiseAdvice)
+	errResponsesFull     = overloaded(codes.ResourceExhausted, "no memory for the response: try again, "+pagesAdvice)
+	errWorkFull          = overloaded(codes.ResourceExhausted, "earlier writes and range reads are not done: send fewer at once")
+	errStreamsFull       = overloaded(codes.Unavailable, "open streams hold the member's memory: close some, or "+raiseAdvice)
+	errGuestsFull        = overloaded(codes.Unavailable, "too many streams without a login are open")
+	errWatchesFull       = overloaded(codes.ResourceExhausted, "too many watches: cancel some, or raise --max-watches")
+	errStreamWatchesFull = overloaded(codes.ResourceExhausted, "too many watches on one stream: cancel some, or raise --max-watches-per-stream")
 )
 
 func overloaded(code codes.Code, reason string) error {
 	return status.Error(code, rpctypes.ErrTooManyRequests.Error()+": "+reason)
 }
 
-// kind names one of the pools.
-type kind int
-
-const (
-	receivingPool kind = iota // unary requests whose size is not known yet, each counted as the largest
-	callsPool                 // requests, and messages until they are sent
-	streamsPool               // open streams, watchers, and the windows of calls that wait to be received
-	workPool                  // writes until they are applied, and long reads
-	kinds
-)
-
-// pools are those of one class of callers.
-type pools [kinds]pool
-
-// size sets the pools' sizes. Those for calls and streams have an eighth more for small parts, and another for accounts
-// that have little. No account gets more than half of the other two.
-func (p *pools) size(calls, streams, receiving int64) {
-	p[callsPool].shared, p[callsPool].capacity = calls+calls/8, calls+calls/4
-	p[streamsPool].shared, p[streamsPool].capacity = streams+streams/8, streams+streams/4
-	p[receivingPool].capacity, p[workPool].capacity = receiving, workCapacity
-}
-
-// account is what one user holds. Where there is no user, each connection has one.
+// account is what one user holds.
 type account struct {
-	shares [kinds]share
-	guest  bool // of a caller that needs a login and has none
+	*admit.Account
+	user  string // empty if it is not a user's
+	guest bool   // of the callers that need a login and have none
+	// The events of its open streams, and those that its ended streams have left queued.
+	events, endedEvents sharedEvents
+	// The most that one call, and one message of a stream, can hold.
+	callMax, messageMax int64
 }
 
-func (p *pools) newAccount(guest bool) *account {
-	a := &account{guest: guest}
-	for k := range p {
-		a.shares[k].pool = &p[k]
+// holdMax returns the most that one call can hold of a kind of memory.
+func (a *account) holdMax(k admit.Kind) int64 {
+	if k == admit.Events {
+		return a.messageMax
 	}
-	return a
+	return a.callMax
 }
 
-// hold returns an empty hold on one of the account's shares.
-func (a *account) hold(k kind) hold { return hold{share: &a.shares[k]} }
+// clamp lowers an estimate to what fits beside other holds, so that a small budget still serves the largest message.
+func (a *account) clamp(k admit.Kind, cost int64) int64 { return min(cost, a.holdMax(k)/2) }
 
 // BudgetConfig configures a Budget.
 type BudgetConfig struct {
-	// Bytes is the memory for calls, and again for streams.
+	// Bytes is the memory for one user's calls. There is as much again for streams, and half as much for events.
 	Bytes int64
+	// Watches and Leases are the caps of their numbers; zero means the default.
+	Watches, Leases int
 	// MessageBytes is the size of the largest message that the gRPC server receives.
 	MessageBytes int
 	// Intercepted says that an extension may add a caller's credentials after its call is admitted. No caller is then
@@ -113,65 +106,77 @@ type BudgetConfig struct {
 	Intercepted bool
 	// Applied returns the index of the last applied entry.
 	Applied func() uint64
+	// LeaseCounts returns the leases as of that entry.
+	LeaseCounts func() *state.LeaseCounts
 	// Stopped ends with the member.
 	Stopped context.Context
 	// Logger may be nil.
 	Logger *slog.Logger
 }
 
-// Budget counts the memory and the work that clients cause, by account, before they are spent. The package comment has the
-// rules.
+// Budget charges what clients cause to their accounts in the member's pool. The package comment has the rules.
 type Budget struct {
-	cfg            BudgetConfig
-	users, guests  pools
-	opened         atomic.Pointer[Registry] // nil until the member serves
-	accounts       sync.Map                 // user name to *account
-	links          sync.Map                 // a connection's context to *link
-	inProcess      *link                    // of the JSON gateway
-	recent         atomic.Pointer[recentView]
-	unsaved        unsaved
-	refusals       atomic.Uint64
-	guestPipeBytes int64 // how much of the guests' pool for streams may be in use when a pipe is opened
+	cfg    BudgetConfig
+	pool   *admit.Pool
+	caps   admit.Amounts
+	opened atomic.Pointer[Registry] // nil until the member serves
+
+	users sync.Map // user name to *account
+	// everyone pays while users are not needed. While they are, a caller without a login is one of guests, or unknown if an
+	// extension may still identify it.
+	everyone, guests, unknown *account
+
+	links     sync.Map      // a connection's context to *link
+	inProcess *link         // of the JSON gateway
+	queues    sync.Map      // the set of the *entrance at which calls wait
+	queuing   chan struct{} // capacity 1: queues has grown
+
+	recent  atomic.Pointer[recentView]
+	unsaved unsaved
 }
 
 // NewBudget returns a budget. Run must be called.
 func NewBudget(cfg BudgetConfig) *Budget {
-	b, message := &Budget{cfg: cfg}, int64(cfg.MessageBytes)
-	b.users.size(cfg.Bytes, max(cfg.Bytes, streamsBytesMin), max(cfg.Bytes/4, receivingMessagesMin*message))
-	guestStreams := max(cfg.Bytes/guestDivisor, guestStreamsMessages*message)
-	b.guests.size(max(cfg.Bytes/guestDivisor, guestCallsBytesMin), guestStreams, receivingMessagesMin*message)
-	b.inProcess, b.guestPipeBytes = b.newLink(nil), guestStreams/2
+	message := int64(cfg.MessageBytes)
+	cfg.Bytes = min(cfg.Bytes, bytesMax)
+	calls := max(cfg.Bytes, callsMessagesMin*message)
+	streams := max(calls, streamsBytesMin)
+	b := &Budget{cfg: cfg, queuing: make(chan struct{}, 1)}
+	b.caps = admit.Amounts{
+		admit.Calls:   calls + calls/4, // of which one user gets four fifths
+		admit.Streams: streams,
+		admit.Events:  streams / 2,
+		admit.Work:    workCapacity,
+		admit.Watches: int64(cmp.Or(cfg.Watches, DefaultWatches)),
+		admit.Leases:  int64(cmp.Or(cfg.Leases, DefaultLeases)),
+	}
+	b.pool = admit.New(admit.Config{Caps: b.caps, CallsMin: callsMessagesMin * message, Logger: cfg.Logger})
+	b.everyone = b.newAccount(admit.AccountConfig{Name: everyoneName, Sole: true})
+	b.unknown = b.newAccount(admit.AccountConfig{Name: unknownName})
+	b.guests = b.newAccount(admit.AccountConfig{Name: guestsName, Ceiling: max(cfg.Bytes/guestDivisor, guestMessages*message)})
+	b.guests.guest = true
+	b.inProcess = newLink(nil)
 	return b
 }
 
-// BudgetStats is the state of a Budget.
-type BudgetStats struct {
-	CallBytes, StreamBytes int64 // in use
-	Work                   int64
-	Refusals               uint64
+func (b *Budget) newAccount(cfg admit.AccountConfig) *account {
+	a := &account{Account: b.pool.NewAccount(cfg)}
+	a.callMax = min(a.Max(admit.Calls), b.cfg.Bytes)
+	a.messageMax = min(a.Max(admit.Events), b.cfg.Bytes)
+	a.events.held = a.Hold(admit.Events)
+	a.endedEvents.held = a.Hold(admit.Streams)
+	return a
 }
 
-// Stats returns the present state.
-func (b *Budget) Stats() BudgetStats {
-	used := func(k kind) int64 { return b.users[k].used.Load() + b.guests[k].used.Load() }
-	return BudgetStats{
-		CallBytes: used(receivingPool) + used(callsPool), StreamBytes: used(streamsPool), Work: used(workPool),
-		Refusals: b.refusals.Load(),
+// userAccount returns the account of a user.
+func (b *Budget) userAccount(name string) *account {
+	if a, ok := b.users.Load(name); ok {
+		return a.(*account)
 	}
-}
-
-// refuse counts a refusal and returns it.
-func (b *Budget) refuse(refusal error) error {
-	b.refusals.Add(1)
-	return refusal
-}
-
-// waited translates the outcome of a wait for a pool.
-func (b *Budget) waited(err, refusal error) error {
-	if errors.Is(err, errNoRoom) {
-		return b.refuse(refusal)
-	}
-	return wireError(err)
+	created := b.newAccount(admit.AccountConfig{Name: name})
+	created.user = name
+	a, _ := b.users.LoadOrStore(name, created)
+	return a.(*account)
 }
 
 // linkOf returns the connection of a call.
@@ -187,7 +192,7 @@ func (b *Budget) linkOf(ctx context.Context) *link {
 	key := conn.Context()
 	l, ok := b.links.Load(key)
 	if !ok {
-		if l, ok = b.links.LoadOrStore(key, b.newLink(conn)); !ok {
+		if l, ok = b.links.LoadOrStore(key, newLink(conn)); !ok {
 			context.AfterFunc(key, func() {
 				b.links.Delete(key)
 				l.(*link).close()
@@ -198,29 +203,26 @@ func (b *Budget) linkOf(ctx context.Context) *link {
 }
 
 // accountOf returns the account of a caller on l. identify is called if users are needed; who is its result, if any.
-func (b *Budget) accountOf(l *link, identify func(*Guard) (auth.Identity, error)) (_ *account, who caller) {
+func (b *Budget) accountOf(l *link, identify func(*Guard, *state.Auth) (auth.Identity, error)) (_ *account, who auth.Identity) {
 	r := b.opened.Load()
 	if r == nil {
-		return l.guest, who
+		return b.guests, who
 	}
 	users := r.cfg.Guard.backend.Auth()
 	if !users.Enabled() {
-		return l.own, who
+		return b.everyone, who
 	}
-	id, err := identify(r.cfg.Guard)
+	id, err := identify(r.cfg.Guard, users)
 	switch {
 	case err == nil && users.User(id.User) != nil:
 	case b.cfg.Intercepted:
-		return l.own, who
+		return b.unknown, who
 	default:
-		return l.guest, who
+		return b.guests, who
 	}
-	a, ok := b.accounts.Load(id.User)
-	if !ok {
-		a, _ = b.accounts.LoadOrStore(id.User, b.users.newAccount(false))
-	}
-	l.sawUser(a.(*account))
-	return a.(*account), caller{id: id, at: users.Revision()}
+	a := b.userAccount(id.User)
+	l.sawUser(a)
+	return a, id
 }
 
 // loginError tells a caller without a login why it has none; err is that of its identification.
@@ -232,47 +234,4 @@ func loginError(id auth.Identity, err error) error {
 		return wireError(state.ErrUserEmpty)
 	}
 	return wireError(state.ErrPermissionDenied)
-}
-
-// Run closes connections that hold memory and make no progress, until the member stops.
-func (b *Budget) Run() {
-	ticker := time.NewTicker(sweepInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			b.sweep()
-		case <-b.cfg.Stopped.Done():
-			return
-		}
-	}
-}
-
-func (b *Budget) sweep() {
-	var short [2]shortage
-	for i, p := range [...]*pools{&b.users, &b.guests} {
-		short[i] = shortage{receiving: p[receivingPool].starved(true), calls: p[callsPool].starved(false)}
-	}
-	b.inProcess.stalled(short)
-	closed := 0
-	b.links.Range(func(_, value any) bool {
-		if l := value.(*link); l.stalled(short) {
-			l.conn.Abort()
-			closed++
-		}
-		return true
-	})
-	if closed > 0 && b.cfg.Logger != nil {
-		b.cfg.Logger.Warn("closed stalled client connections that held memory", "connections", closed)
-	}
-	b.recent.Store(nil) // it would keep deleted keys in memory
-	if r := b.opened.Load(); r != nil {
-		users := r.cfg.Guard.backend.Auth()
-		b.accounts.Range(func(name, _ any) bool {
-			if users.User(name.(string)) == nil {
-				b.accounts.Delete(name)
-			}
-			return true
-		})
-	}
 }

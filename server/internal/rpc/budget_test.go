@@ -2,65 +2,164 @@ package rpc
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-func TestBudgetKeepsRoomForSmallResponses(t *testing.T) {
+// callOn returns a call of all clients that holds nothing.
+func callOn(ctx context.Context, b *Budget, l *link) *call {
+	c := &call{Context: ctx, budget: b, link: l, weight: grpcWeight, held: b.everyone.Hold(admit.Calls)}
+	c.account.Store(b.everyone)
+	return c
+}
+
+// respondWith has the call hold a response of that size.
+func respondWith(c *call, bytes int64) error {
+	r := c.reserve()
+	defer c.finish(r)
+	return r.charge(c, bytes)
+}
+
+func TestResponseWaitsUntilItsDeadline(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const limit = 256 << 20
 		b, ctx := NewBudget(BudgetConfig{Bytes: limit}), t.Context()
-		reserve := func() *reservation { return b.reserve(b.inProcess.own, grpcWeight, 0) }
-		release := func(r *reservation) {
-			_, held := r.close()
-			held.release()
-		}
-		hog := reserve()
-		require.NoError(t, hog.charge(ctx, limit/grpcWeight))
+		hog := callOn(ctx, b, b.inProcess)
+		require.NoError(t, respondWith(hog, limit/grpcWeight))
 
-		page := reserve()
-		require.Equal(t, state.Granted, page.Charge(16<<20/grpcWeight))
-		release(page)
+		page := callOn(ctx, b, b.inProcess)
+		require.NoError(t, respondWith(page, 16<<20/grpcWeight))
+		page.held.Release()
 
 		began := time.Now()
-		require.ErrorIs(t, reserve().charge(ctx, limit/4), errResponsesFull)
-		require.Equal(t, waitMax, time.Since(began))
-
-		short, cancel := context.WithTimeout(ctx, time.Second)
+		minute, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		require.Equal(t, wireError(context.DeadlineExceeded), reserve().charge(short, limit/4))
+		require.ErrorIs(t, respondWith(callOn(minute, b, b.inProcess), limit/4), errResponsesFull)
+		require.Equal(t, time.Minute-deadlineMarginMax, time.Since(began), "the refusal reaches the client in time")
 
-		time.AfterFunc(time.Second, func() { release(hog) })
-		next := reserve()
-		require.NoError(t, next.charge(ctx, limit/4))
-		release(next)
-		require.Equal(t, state.Refused, next.Charge(limit/4), "the applier may come after the caller has left")
+		left, leave := context.WithCancel(ctx)
+		time.AfterFunc(time.Second, leave)
+		require.Equal(t, wireError(context.Canceled), respondWith(callOn(left, b, b.inProcess), limit/4))
+
+		time.AfterFunc(time.Hour, hog.held.Release)
+		next := callOn(ctx, b, b.inProcess)
+		r := next.reserve()
+		require.NoError(t, r.charge(next, limit/4))
+		next.finish(r)
+		next.held.Release()
+		require.Equal(t, state.Refused, r.Charge(limit/4), "the applier may come after the caller has left")
 		require.Equal(t, BudgetStats{Refusals: 1}, b.Stats())
 	})
 }
 
-func TestWaitingBodiesAreChargedForTheirWindows(t *testing.T) {
+func TestRequestsThatFillThePoolAllGetTheirResponses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := NewBudget(BudgetConfig{Bytes: 8 << 20})
+		var calls []*call
+		for c := callOn(t.Context(), b, b.inProcess); c.held.Grow(callBytes); c = callOn(t.Context(), b, b.inProcess) {
+			calls = append(calls, c)
+		}
+		var wg sync.WaitGroup
+		for _, c := range calls {
+			wg.Go(func() {
+				assert.NoError(t, respondWith(c, 1<<20))
+				time.Sleep(time.Millisecond)
+				c.held.Release()
+			})
+		}
+		wg.Wait()
+		require.Equal(t, BudgetStats{}, b.Stats())
+	})
+}
+
+func TestWaitingBodiesAreChargedForWhatTheyMayHaveReceived(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := NewBudget(BudgetConfig{Bytes: 1 << 20, MessageBytes: 2 << 20})
 		ctx, cancel := context.WithCancel(t.Context())
-		hog := b.inProcess.guest.hold(callsPool)
-		hog.resize(1 << 30)
-		const waiting = 5
-		for range waiting {
+		hog := b.guests.Hold(admit.Calls)
+		hog.Resize(b.guests.Max(admit.Calls))
+		for _, bytes := range []int64{1 << 10, 512 << 10} {
 			_, body := b.NewBody(ctx, "")
-			go func() { _ = body.Resize(1<<10, 0) }()
+			go func() { _ = body.Resize(bytes, 0) }()
 		}
 		synctest.Wait()
-		require.EqualValues(t, (waiting-1)*StreamWindowBytes, b.Stats().StreamBytes, "the first is part of a connection")
+		require.EqualValues(t, 1<<10+StreamWindowBytes, b.Stats().StreamBytes)
 		cancel()
 		synctest.Wait()
-		hog.release()
+		hog.Release()
 		require.Equal(t, BudgetStats{}, b.Stats())
 	})
+}
+
+// countedConn is a connection that has received as many bytes as the test says.
+type countedConn struct {
+	connection
+	received atomic.Uint64
+}
+
+func (c *countedConn) BytesReceived() uint64 { return c.received.Load() }
+
+func TestWaitingCallsAreChargedForTheBytesReceived(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const calls, requestBytes = 1000, 4000
+		b, conn := NewBudget(BudgetConfig{Bytes: 64 << 20, MessageBytes: 2 << 20, Stopped: t.Context()}), new(countedConn)
+		go b.Run()
+		l := newLink(conn)
+		e := b.entrance(l, b.everyone)
+		for range cap(e.slots) {
+			require.NoError(t, e.enter(callOn(t.Context(), b, l)))
+		}
+		outcomes := make(chan error, calls)
+		for range calls {
+			go func() {
+				err := e.enter(callOn(t.Context(), b, l))
+				if err == nil {
+					e.leave()
+				}
+				outcomes <- err
+			}()
+		}
+		synctest.Wait()
+		conn.received.Add(calls * requestBytes)
+		time.Sleep(time.Minute)
+		require.Empty(t, outcomes)
+		require.EqualValues(t, calls*(waitingCallBytes+requestBytes), b.Stats().StreamBytes)
+
+		conn.received.Add(calls * StreamWindowBytes) // twice as much as there is room for
+		time.Sleep(10 * measureInterval)
+		refused := len(outcomes)
+		require.InDelta(t, calls-b.everyone.Max(admit.Streams)/l.unreadCallBytes(), refused, 2)
+		for range refused {
+			require.ErrorIs(t, <-outcomes, errCallsFull)
+		}
+		e.leave()
+		for range calls - refused {
+			require.NoError(t, <-outcomes)
+		}
+		require.Equal(t, BudgetStats{Refusals: uint64(refused)}, b.Stats())
+	})
+}
+
+func TestNewcomerCallsBesideUsersFullOfStreams(t *testing.T) {
+	const messageBytes = 2 << 20
+	b := NewBudget(BudgetConfig{Bytes: 8 << 20, MessageBytes: messageBytes})
+	for _, user := range []string{"a", "b", "c"} {
+		streams := b.userAccount(user).Hold(admit.Streams)
+		for room := true; room; {
+			room = streams.Grow(streamBytes)
+		}
+	}
+	newcomer := b.userAccount("d")
+	call := newcomer.Hold(admit.Calls)
+	require.True(t, call.TryTake(newcomer.clamp(admit.Calls, requestWeight*messageBytes)))
 }

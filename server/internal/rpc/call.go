@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -10,7 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 const (
@@ -36,12 +39,17 @@ type call struct {
 	budget  *Budget
 	link    *link
 	account atomic.Pointer[account] // a guest's is replaced once its login is known
-	who     caller                  // the zero value unless the guard may rely on it
+	who     auth.Identity           // the zero value unless the guard may rely on it
 	weight  int64                   // of its responses
+	kind    admit.Kind              // of memory that they take
+	// patience, unless zero, limits each of its waits for the pool.
+	patience time.Duration
 	// detached says that no response takes over the hold, because an interceptor has hidden the call from its handler.
 	detached bool
 
-	held         hold // of the pool for calls
+	room         admit.Hold // for a request that is being received
+	held         admit.Hold // for its request and its response
+	unfinished   bool       // it counts in link.receiving
 	requestBytes int64
 	in           incoming
 	out          outgoing
@@ -55,7 +63,7 @@ func (c *call) Value(key any) any {
 	case callKey:
 		return c
 	case callerKey:
-		if c.who.at != 0 {
+		if c.who.User != "" {
 			return c.who
 		}
 	}
@@ -76,11 +84,13 @@ func (c *call) begin(ctx context.Context, b *Budget, weight int64) *call {
 		c.who = who
 	}
 	c.account.Store(a)
-	c.held = a.hold(callsPool)
+	c.held = a.Hold(admit.Calls)
 	return c
 }
 
-func (c *call) identify(g *Guard) (auth.Identity, error) { return g.identifyMetadata(c.Context) }
+func (c *call) identify(g *Guard, a *state.Auth) (auth.Identity, error) {
+	return g.identifyMetadata(c.Context, a)
+}
 
 // subcall returns a call that the handler of ctx makes on its caller's behalf. The handler releases its hold.
 func (b *Budget) subcall(ctx context.Context) *call {
@@ -89,7 +99,7 @@ func (b *Budget) subcall(ctx context.Context) *call {
 		return new(call).begin(ctx, b, grpcWeight)
 	}
 	a := parent.current()
-	c := &call{Context: ctx, budget: b, link: parent.link, weight: parent.weight, held: a.hold(callsPool)}
+	c := &call{Context: ctx, budget: b, link: parent.link, weight: parent.weight, patience: streamPatience, held: a.Hold(admit.Calls)}
 	c.account.Store(a)
 	return c
 }
@@ -118,54 +128,62 @@ func (c *call) current() *account {
 
 // receiveOne receives the only request of a call into m with recv. Until the request is complete its size is unknown, so
 // the call takes room for the largest.
-func (c *call) receiveOne(m any, admit admitter, recv func(any) error) error {
+func (c *call) receiveOne(m any, by admitter, recv func(any) error) error {
 	a, l := c.account.Load(), c.link
-	room := a.hold(receivingPool)
-	if err := c.awaitUnread(a, &room, int64(c.budget.cfg.MessageBytes)); err != nil {
+	e := c.budget.entrance(l, a)
+	if err := e.enter(c); err != nil {
 		return err
 	}
-	l.receiving[a.class()].Add(1)
-	err := c.receive(m, admit, recv)
-	l.receiving[a.class()].Add(-1)
-	l.received.Add(1)
-	room.release()
+	defer e.leave()
+	c.room = a.Hold(admit.Calls)
+	if err := c.acquire(&c.room, int64(c.budget.cfg.MessageBytes), l.unreadCallBytes(), errCallsFull); err != nil {
+		return err
+	}
+	l.lastReceiver.Store(a)
+	l.receiving.Add(1)
+	c.unfinished = true
+	err := c.receive(m, by, recv)
+	c.finishReceiving()
+	c.room.Release()
 	return err
 }
 
-// awaitUnread adds n to room for a request that is not read yet. While it waits, the client may fill the stream's window, and
-// that of a relay. One such call is part of what a connection costs, so that a pool full of streams does not refuse it.
-func (c *call) awaitUnread(a *account, room *hold, n int64) error {
-	if room.grow(n) {
-		return nil
+// finishReceiving notes that the client has sent all of the request of receiveOne, or never will. It may be called again.
+func (c *call) finishReceiving() {
+	if c.unfinished {
+		c.unfinished = false
+		c.link.receiving.Add(-1)
+		c.link.received.Add(1)
 	}
-	window, windowBytes := a.hold(streamsPool), int64(StreamWindowBytes)
-	if c.link.extraBytes > 0 {
-		windowBytes += StreamWindowBytes + c.link.extraBytes
-	}
-	defer window.release()
-	defer c.link.queued.Add(-1)
-	if c.link.queued.Add(1) > 1 && !window.grow(windowBytes) {
-		return c.budget.refuse(errCallsFull)
-	}
-	return c.budget.waited(room.await(c, n, waitMax), errCallsFull)
 }
 
-// receive receives a message into m with recv, if admit lets it be decoded.
-func (c *call) receive(m any, admit admitter, recv func(any) error) error {
+// noteArrival notes that a message is complete. A compressed one took fewer bytes of the connection, so it does not count.
+func (c *call) noteArrival(encodedBytes int64) {
+	c.finishReceiving()
+	s, ok := grpc.ServerTransportStreamFromContext(c.Context).(interface{ RecvCompress() string })
+	if ok && (s.RecvCompress() == "" || s.RecvCompress() == encoding.Identity) {
+		c.link.decoded.Add(encodedBytes)
+	}
+}
+
+// receive receives a message into m with recv, if by lets it be decoded.
+func (c *call) receive(m any, by admitter, recv func(any) error) error {
 	message, ok := m.(proto.Message)
 	if !ok {
 		return recv(m)
 	}
-	c.in = incoming{Message: message, admit: admit}
+	c.in = incoming{Message: message, admit: by}
 	err := recv(&c.in)
-	if c.in.Message = nil; err == nil {
-		return c.in.err
+	c.in.Message = nil
+	if err != nil {
+		return err
 	}
-	return err
+	return c.in.err
 }
 
 // admitRequest implements admitter for a unary call.
-func (c *call) admitRequest(encodedBytes, structBytes int64) error {
+func (c *call) admitRequest(encodedBytes, structBytes int64) (err error) {
+	c.noteArrival(encodedBytes)
 	cost := callBytes + c.link.extraBytes + requestWeight*encodedBytes + structBytes
 	if _, named := c.in.Message.(interface{ GetName() []byte }); named {
 		cost += nameRepeats * requestWeight * encodedBytes
@@ -174,8 +192,18 @@ func (c *call) admitRequest(encodedBytes, structBytes int64) error {
 	if err != nil {
 		return err
 	}
-	c.held, c.requestBytes = a.hold(callsPool), encodedBytes
-	return c.budget.waited(c.held.await(c, a.clamp(cost), requestWaitMax), errCallsFull)
+	c.requestBytes = encodedBytes
+	c.held, err = c.payRequest(a, cost, encodedBytes, errCallsFull)
+	return err
+}
+
+// payRequest exchanges the room that a request was received in, if any, for its cost.
+func (c *call) payRequest(a *account, cost, encodedBytes int64, refusal error) (admit.Hold, error) {
+	h := a.Hold(admit.Calls)
+	h.Absorb(&c.room)
+	resident := waitingCallBytes + c.link.extraBytes + 2*encodedBytes // as it was received, and in one piece
+	err := c.acquire(&h, a.clamp(admit.Calls, cost), resident, refusal)
+	return h, err
 }
 
 // accountFor returns the account that pays for a request, or why none ever will.
@@ -189,41 +217,33 @@ func (c *call) accountFor(cost, structBytes int64) (*account, error) {
 			return nil, wireError(err)
 		}
 		if a = c.current(); a.guest {
-			return nil, c.budget.refuse(loginError(c.identify(r.cfg.Guard)))
+			return nil, a.Refuse(admit.Calls, cost, loginError(c.identify(r.cfg.Guard, r.cfg.Guard.backend.Auth())))
 		}
 	}
-	return a, c.budget.checkStructs(structBytes)
+	return a, c.budget.checkStructs(a, structBytes)
 }
 
 // checkStructs refuses a request that has too many parts for any state of the budget.
-func (b *Budget) checkStructs(structBytes int64) error {
+func (b *Budget) checkStructs(a *account, structBytes int64) error {
 	if limit := max(b.cfg.Bytes/8, structBytesMin); structBytes > limit {
-		return b.refuse(status.Errorf(codes.InvalidArgument,
+		return a.Refuse(admit.Calls, structBytes, status.Errorf(codes.InvalidArgument,
 			"etcdserver: request is too large: its parts take %d bytes when decoded, and the limit is %d", structBytes, limit))
 	}
 	return nil
 }
 
-// callsLimit is the most that one call can hold.
-func (a *account) callsLimit() int64 {
-	shared := a.shares[callsPool].pool.shared
-	return shared - shared/9
-}
-
-// clamp lowers the cost of a request to what fits when the pool is empty, so that a small budget still serves the largest.
-func (a *account) clamp(cost int64) int64 { return min(cost, a.callsLimit()/2) }
-
 // respond returns what a unary handler returns to gRPC. The call's memory goes with the response.
 func (c *call) respond(response any, err error) (any, error) {
 	m, ok := response.(proto.Message)
 	if !ok || err != nil {
-		c.held.release()
+		c.held.Release()
 		return response, err
 	}
 	sendUncompressed(c.Context)
 	size := proto.Size(m)
-	c.held.resize(callBytes + c.link.extraBytes + c.weight*int64(size))
-	c.out = outgoing{Message: m, size: size, receipt: c.link.track(&c.held, true)}
+	c.held.Resize(callBytes + c.link.extraBytes + c.weight*int64(size))
+	cost := messageCost{held: c.held.Split(c.held.Amount()), response: true}
+	c.out = outgoing{Message: m, size: size, receipt: c.link.track(cost)}
 	return &c.out, nil
 }
 

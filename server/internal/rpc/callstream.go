@@ -2,14 +2,16 @@ package rpc
 
 import (
 	"context"
-	"errors"
 	"sync"
+	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
 
 const (
@@ -18,11 +20,8 @@ const (
 	streamBytes     = 10 << 10
 	jsonStreamBytes = 16 << 10
 	smallBytes      = 4 << 10
-	// queuedMessageBytes is what gRPC takes for a message that waits to be written, beside its bytes.
-	queuedMessageBytes = 256
-	// runBytes is how much of a run of messages is tracked as one. It is less than gRPC queues for a stream, so a sender that
-	// is blocked has a tracked message, by which its connection is found to be stalled.
-	runBytes = 32 << 10
+	// renewingStreams is how many keep-alive streams a connection can open whatever its user holds.
+	renewingStreams = 16
 )
 
 // stream is a call with many messages. It charges the account for being open, for the last message that it received, and for
@@ -35,13 +34,14 @@ type stream struct {
 
 	openedByGuest bool
 
-	// Owned by the goroutine that sends, like call.held, which is what is paid in advance for the next message.
-	uncounted int64 // of the messages since the last one that was tracked
+	sending
+	unwritten atomic.Int64  // bytes of its tracked messages
+	written   chan struct{} // capacity 1: unwritten has fallen
 
 	mu       sync.Mutex // protects the fields below: a receiver may outlive the handler
-	open     hold       // of the pool for streams
+	open     admit.Hold // for being open
 	unread   int64      // the part of open for a guest's next message
-	received hold
+	received admit.Hold
 	ended    bool
 }
 
@@ -76,18 +76,33 @@ func (b *Budget) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 }
 
 func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, weight int64, handler func(grpc.ServerStream) error) error {
-	s := &stream{ServerStream: ss, info: info}
+	s := &stream{ServerStream: ss, info: info, written: make(chan struct{}, 1)}
 	s.ctx = streamContext{s.begin(ss.Context(), b, weight), s}
-	s.who = caller{} // the guard looks at the token for each message, which keeps it from expiring
-	if err := s.admit(); err != nil {
-		return b.refuse(err)
+	s.who = auth.Identity{}                                      // each new watch, and each request on a pipe, needs a token that has not expired
+	if info.FullMethod != latchkeyv1.Pipe_Carry_FullMethodName { // a pipe's messages are the responses of calls
+		s.kind = admit.Events
+		s.held = s.account.Load().Hold(s.kind)
+	}
+	if info.IsClientStream {
+		s.patience = streamPatience
+	}
+	renews := info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
+	if body, ok := ss.Context().Value(bodyKey{}).(*Body); ok {
+		renews = body.renews // the gateway knows its connections
+	} else if renews {
+		renews = s.link.renewing.Add(1) <= renewingStreams
+		defer s.link.renewing.Add(-1)
+	}
+	if err := s.admit(renews); err != nil {
+		return err
 	}
 	defer s.end()
 	return handler(s)
 }
 
 // admit charges for the open stream. gRPC does not show a message before it is complete, so a guest pays for the largest.
-func (s *stream) admit() error {
+// A user's stream that renews leases is not refused.
+func (s *stream) admit(renews bool) error {
 	pipe := s.info.FullMethod == latchkeyv1.Pipe_Carry_FullMethodName
 	if user := s.link.firstUser.Load(); pipe && user != nil && s.account.Load().guest {
 		s.account.Store(user)
@@ -104,15 +119,17 @@ func (s *stream) admit() error {
 	} else if a.guest && s.info.IsClientStream {
 		s.unread = int64(s.budget.cfg.MessageBytes)
 	}
-	s.open, s.openedByGuest = a.hold(streamsPool), a.guest
+	s.open = a.Hold(admit.Streams)
+	s.openedByGuest = a.guest
 	switch {
-	case !a.guest && !s.open.grow(cost):
-		return errStreamsFull
+	case !a.guest && renews:
+		s.open.Resize(cost)
+	case !a.guest && !s.open.Grow(cost):
+		return a.Refuse(admit.Streams, cost, errStreamsFull)
 	case !a.guest:
-		return nil
 	// A client does without a pipe, but not without the stream on which it learns that it has to log in.
-	case pipe && s.open.share.pool.used.Load() >= s.budget.guestPipeBytes, !s.open.grow(cost + s.unread):
-		return errGuestsFull
+	case pipe && a.Held(admit.Streams) >= a.Max(admit.Streams)/2, !s.open.Grow(cost + s.unread):
+		return a.Refuse(admit.Streams, cost+s.unread, errGuestsFull)
 	case pipe:
 		s.link.guestPipe.Store(s)
 		if user := s.link.firstUser.Load(); user != nil {
@@ -126,9 +143,14 @@ func (s *stream) admit() error {
 func (s *stream) moveTo(a *account) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if open := a.hold(streamsPool); !a.guest && !s.ended && s.open.share != open.share && open.grow(s.open.amount-s.unread) {
-		s.open.release()
-		s.open, s.unread = open, 0
+	if a.guest || s.ended || s.open.Account() == a.Account {
+		return
+	}
+	open := a.Hold(admit.Streams)
+	if open.Grow(s.open.Amount() - s.unread) {
+		s.open.Release()
+		s.open = open
+		s.unread = 0
 		s.account.Store(a)
 	}
 }
@@ -138,9 +160,9 @@ func (s *stream) end() {
 	defer s.mu.Unlock()
 	s.ended = true
 	s.link.guestPipe.CompareAndSwap(s, nil)
-	s.open.release()
-	s.received.release()
-	s.held.release()
+	s.open.Release()
+	s.received.Release()
+	s.held.Release()
 }
 
 // Context implements grpc.ServerStream.
@@ -151,7 +173,7 @@ func (s *stream) RecvMsg(m any) error {
 	if !s.info.IsClientStream {
 		return s.receiveOne(m, s, s.ServerStream.RecvMsg)
 	}
-	s.keep(hold{})
+	s.keep(admit.Hold{})
 	if s.openedByGuest {
 		s.moveTo(s.current())
 	}
@@ -159,17 +181,18 @@ func (s *stream) RecvMsg(m any) error {
 }
 
 // keep replaces the hold for the received message.
-func (s *stream) keep(h hold) {
+func (s *stream) keep(h admit.Hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.received.release()
+	s.received.Release()
 	if s.received = h; s.ended {
-		s.received.release()
+		s.received.Release()
 	}
 }
 
-// admitRequest implements admitter. A message that is larger than the stream's window does not wait: nothing counts it yet.
+// admitRequest implements admitter.
 func (s *stream) admitRequest(encodedBytes, structBytes int64) error {
+	s.noteArrival(encodedBytes)
 	cost := grpcWeight*encodedBytes + structBytes
 	if cost < smallBytes {
 		return nil
@@ -178,64 +201,12 @@ func (s *stream) admitRequest(encodedBytes, structBytes int64) error {
 	if err != nil {
 		return err
 	}
-	h, patience := a.hold(callsPool), waitMax
-	if encodedBytes > StreamWindowBytes {
-		patience = 0
+	// While a message waits, so does all that follows it. So it is part of the stream if there is room for that.
+	if h := a.Hold(admit.Streams); s.info.IsClientStream && h.Grow(cost) {
+		s.keep(h)
+		return nil
 	}
-	err = h.await(&s.call, a.clamp(cost), patience)
+	h, err := s.payRequest(a, cost, encodedBytes, errStreamsFull)
 	s.keep(h)
-	return s.budget.waited(err, errStreamsFull)
-}
-
-// prepay waits up to requestWaitMax for the memory of the messages that the handler is about to build, and reports whether it
-// has it. The next SendMsg or refund returns it. s may be nil.
-func (s *stream) prepay(bytes int64) bool {
-	if s == nil {
-		return true
-	}
-	a := s.account.Load()
-	s.held = a.hold(callsPool)
-	return s.held.await(&s.call, a.clamp(bytes), requestWaitMax) == nil
-}
-
-// refund returns what is paid in advance. s may be nil.
-func (s *stream) refund() {
-	if s != nil {
-		s.held.release()
-	}
-}
-
-// SendMsg implements grpc.ServerStream. gRPC writes a stream's messages in order, so one tracked message stands for the small
-// ones before it. A message that was paid for in advance, or is encoded already, does not wait for memory.
-func (s *stream) SendMsg(m any) error {
-	var out outgoing
-	var followed bool
-	switch m := m.(type) {
-	case encodedMessage:
-		out.encoded, followed = m.encoded(), m.followed()
-		out.size = out.encoded.Len()
-	case proto.Message:
-		out.Message, out.size = m, proto.Size(m)
-	}
-	if s.uncounted += s.weight*int64(out.size) + queuedMessageBytes; s.uncounted < smallBytes {
-		s.held.release()
-		return s.ServerStream.SendMsg(m)
-	}
-	if s.held.amount == 0 {
-		a := s.account.Load()
-		if s.held = a.hold(callsPool); out.Message != nil && s.uncounted > StreamWindowBytes {
-			if err := s.held.await(&s.call, a.clamp(s.uncounted), waitMax); errors.Is(err, errNoRoom) {
-				return s.budget.refuse(errStreamsFull)
-			}
-		}
-	}
-	if s.held.resize(s.uncounted); followed && s.uncounted < runBytes {
-		return s.ServerStream.SendMsg(m) // a later message takes over the hold
-	}
-	s.uncounted, out.receipt = 0, s.link.track(&s.held, out.Message != nil)
-	err := s.ServerStream.SendMsg(new(out))
-	if err != nil || s.Err() != nil {
-		out.receipt.release()
-	}
 	return err
 }

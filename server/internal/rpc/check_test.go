@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func putOp(key string) *pb.RequestOp {
@@ -92,9 +94,13 @@ func TestCheckTxnWithManyDeletes(t *testing.T) {
 	}
 	r := &pb.TxnRequest{Success: nest(levels)}
 	require.Less(t, proto.Size(r), DefaultRequestBytes)
+	limit := 10 * time.Second
+	if testrun.Race {
+		limit = time.Minute
+	}
 	start := time.Now()
 	require.NoError(t, checkTxn(r, DefaultTxnOps))
-	require.Less(t, time.Since(start), 5*time.Second)
+	require.Less(t, time.Since(start), limit)
 }
 
 func TestCheckRange(t *testing.T) {

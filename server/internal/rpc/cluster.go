@@ -2,27 +2,12 @@ package rpc
 
 import (
 	"context"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
-)
-
-// Errors of changes of members.
-var (
-	// ErrMemberBadURLs: a peer URL is none.
-	ErrMemberBadURLs = errors.New("given member URLs are invalid")
-	// ErrNotEnoughStarted: with the change, the started members would be no quorum.
-	ErrNotEnoughStarted = errors.New("re-configuration failed due to not enough started members")
-	// ErrUnhealthy: with the change, the connected members might be no quorum.
-	ErrUnhealthy = errors.New("unhealthy cluster")
-	// ErrLearnerNotReady: the learner is down, or too far behind to be promoted.
-	ErrLearnerNotReady = errors.New("can only promote a learner member which is in sync with leader")
-	// ErrNotForLearner: learners do not serve this.
-	ErrNotForLearner = errors.New("rpc not supported for learner")
 )
 
 // Membership changes who the members are. Each method returns the members as

@@ -15,8 +15,15 @@ import (
 // encodedMessage is a message that has its wire format already. The buffers are shared and are not written to.
 type encodedMessage interface {
 	encoded() mem.BufferSlice
-	// followed reports whether the sender sends another encodedMessage next, without waiting for anything.
-	followed() bool
+	parts() messageParts
+}
+
+// messageParts says what memory a message takes.
+type messageParts struct {
+	private int64    // bytes that no earlier message has
+	shared  [][]byte // encoded events, which other streams may refer to as well
+	// followed says that the sender sends another message with the same events next, without waiting for anything.
+	followed bool
 }
 
 // incoming is a message that is decoded only once its memory is granted. To a stats handler it is the message.

@@ -17,19 +17,19 @@
 //
 // # Admission control
 //
-// Whatever a client makes the member hold or do is taken from a pool of the [Budget] first, for the account of its user, or
-// of its connection while there are no users. Callers that need a login and have none share small pools of their own.
-// pool.go has the rule by which accounts share a pool.
+// Whatever a client makes the member hold or do is charged by the [Budget] to an account of package admit: its user's, that
+// of all clients while there are no users, or that of the callers that need a login and have none.
 //
-//	unary call   receiving ──► calls: request ──► work ──► calls: response ──► written (sent.go)
-//	                                 └─ of a write, until the checkpoint has it (unsaved.go)
-//	stream       streams: itself and its watchers; calls: its last message, and those that are not written
+//	unary call   entrance ──► Calls: room, then request ──► Work ──► Calls: response ──► written (sent.go)
+//	                                     └─ of a write, until the checkpoint has it (unsaved.go)
+//	stream       Streams: itself, its watchers and its last request; Events: its unwritten messages
+//	lock waiter  Streams, once it waits
 //
 // The codec measures a request before it decodes it (decodedsize.go). call.go, callstream.go, pipecall.go and gateway.go
-// charge the four ways in. Invariants:
+// charge the four ways in, and sweep.go takes memory back from clients that stall. Invariants:
 //
-//  1. A call waits for the pools in the order above, and never for memory while it has a turn of work, so waits end.
+//  1. A call that waits for memory holds only Streams (wait.go), and no turn of work, so waits end.
 //  2. A refusal comes before any effect. Only the response to an applied write can be dropped, and its error says so.
 //  3. Every hold has one owner, which releases it or hands it on. The last owner of a message's is its connection.
-//  4. The raft loop, the applier and a pipe's requests do not wait for a pool.
+//  4. The raft loop, the applier and the start of a pipe's request do not wait for the pool.
 package rpc

@@ -8,32 +8,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
-// Errors of the member itself. All but ErrTimeout are definite: the request
-// had no effect.
-var (
-	// ErrTimeout: no answer within the request timeout. The fate of a write is
-	// unknown.
-	ErrTimeout = errors.New("request timed out")
-	// ErrTimeoutLeaderFailed is ErrTimeout while the cluster had no leader.
-	ErrTimeoutLeaderFailed = errors.New("request timed out, possibly due to previous leader failure")
-	// ErrStopped: the member is stopping.
-	ErrStopped = errors.New("server stopped")
-	// ErrTooManyRequests: the member's queue is full.
-	ErrTooManyRequests = errors.New("too many requests")
-	// ErrTooManyLeases: there are as many leases as the member lets there be. etcd
-	// has no such bound, and so no text for it.
-	ErrTooManyLeases = status.Error(codes.ResourceExhausted, "latchkey: too many leases: revoke some, or raise --max-leases")
-	// ErrNoSpace: the live data is over the quota.
-	ErrNoSpace = errors.New("database space exceeded")
-	// ErrRequestTooLarge: the encoded request is over the limit.
-	ErrRequestTooLarge = errors.New("request is too large")
-	// ErrNoLeader: the member knows no leader and the caller requires one.
-	ErrNoLeader = errors.New("no leader")
-)
+// ErrTooManyLeases is the refusal of a grant beyond the member's limit. etcd has no such limit, and so no text for it.
+var ErrTooManyLeases = status.Error(codes.ResourceExhausted, "latchkey: too many leases: revoke some, or raise --max-leases")
 
 // errTxnWork begins like etcd's refusal of too many operations, so that clients which know that one split the transaction.
 var errTxnWork = status.Errorf(codes.InvalidArgument, "%s: its compares and ranges visit more than %d keys plus twice the store's; split it",
@@ -51,15 +32,15 @@ var wire = []struct{ from, to error }{
 	{state.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
 	{state.ErrCorrupt, rpctypes.ErrGRPCCorrupt},
 	{state.ErrDowngrading, rpctypes.ErrGRPCDowngradeInProcess},
-	{ErrTimeout, rpctypes.ErrGRPCTimeout},
-	{ErrTimeoutLeaderFailed, rpctypes.ErrGRPCTimeoutDueToLeaderFail},
-	{ErrStopped, rpctypes.ErrGRPCStopped},
-	{ErrTooManyRequests, rpctypes.ErrGRPCRequestTooManyRequests},
-	{ErrNoSpace, rpctypes.ErrGRPCNoSpace},
-	{ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
+	{api.ErrTimeout, rpctypes.ErrGRPCTimeout},
+	{api.ErrTimeoutLeaderFailed, rpctypes.ErrGRPCTimeoutDueToLeaderFail},
+	{api.ErrStopped, rpctypes.ErrGRPCStopped},
+	{api.ErrTooManyRequests, rpctypes.ErrGRPCRequestTooManyRequests},
+	{api.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
+	{api.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
 	{state.ErrTxnWork, errTxnWork},
 	{state.ErrAllowance, errResponseDropped},
-	{ErrNoLeader, rpctypes.ErrGRPCNoLeader},
+	{api.ErrNoLeader, rpctypes.ErrGRPCNoLeader},
 	{state.ErrMemberNotFound, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberRemoved, rpctypes.ErrGRPCMemberNotFound},
 	{state.ErrMemberExists, rpctypes.ErrGRPCMemberExist},
@@ -67,13 +48,13 @@ var wire = []struct{ from, to error }{
 	{state.ErrMemberNotLearner, rpctypes.ErrGRPCMemberNotLearner},
 	{state.ErrTooManyLearners, rpctypes.ErrGRPCTooManyLearners},
 	{state.ErrLastVoter, rpctypes.ErrMemberNotEnoughStarted},
-	{ErrNotEnoughStarted, rpctypes.ErrMemberNotEnoughStarted}, // etcd's client error, so that its code is Unknown
-	{ErrMemberBadURLs, rpctypes.ErrGRPCMemberBadURLs},
-	{ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},
-	{ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
-	{ErrNotForLearner, rpctypes.ErrGRPCNotSupportedForLearner},
-	{ErrNotLeader, rpctypes.ErrGRPCNotLeader},
-	{ErrBadLeaderTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
+	{api.ErrNotEnoughStarted, rpctypes.ErrMemberNotEnoughStarted}, // etcd's client error, so that its code is Unknown
+	{api.ErrMemberBadURLs, rpctypes.ErrGRPCMemberBadURLs},
+	{api.ErrUnhealthy, rpctypes.ErrGRPCUnhealthy},
+	{api.ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
+	{api.ErrNotForLearner, rpctypes.ErrGRPCNotSupportedForLearner},
+	{api.ErrNotLeader, rpctypes.ErrGRPCNotLeader},
+	{api.ErrBadLeaderTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 	{state.ErrRootUserNotExist, rpctypes.ErrGRPCRootUserNotExist},
 	{state.ErrRootRoleNotExist, rpctypes.ErrGRPCRootRoleNotExist},
 	{state.ErrUserAlreadyExist, rpctypes.ErrGRPCUserAlreadyExist},

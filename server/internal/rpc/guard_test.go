@@ -22,10 +22,18 @@ type behind struct {
 	state.Leases // nil: no request here names a lease
 	index        uint64
 	changed      chan struct{}
+	committed    []state.Command // and applied by Confirm
 }
 
-func (b *behind) Confirm(context.Context) error { return nil }
-func (b *behind) AuthChanged() <-chan struct{}  { return b.changed }
+func (b *behind) Confirm(context.Context) error {
+	for _, c := range b.committed {
+		b.apply(c)
+	}
+	b.committed = nil
+	return nil
+}
+
+func (b *behind) AuthChanged() <-chan struct{} { return b.changed }
 
 func (b *behind) apply(c state.Command) state.Result {
 	b.index++
@@ -61,6 +69,35 @@ func TestProposeWhileUsersBecomeNeeded(t *testing.T) {
 			})
 		require.ErrorIs(t, err, want, "user %q", user)
 		require.Equal(t, 2, tries)
+	}
+}
+
+// Most administration is not checked again in the log, and below cluster version 4 none is. So a member that has not applied a
+// password change yet must not admit it.
+func TestMemberCatchesUpBeforeAdministration(t *testing.T) {
+	for method, request := range map[string]proto.Message{
+		pb.Auth_AuthDisable_FullMethodName:     &pb.AuthDisableRequest{},
+		pb.Cluster_MemberRemove_FullMethodName: &pb.MemberRemoveRequest{},
+		pb.Maintenance_Alarm_FullMethodName:    &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE},
+		pb.Maintenance_Snapshot_FullMethodName: &pb.SnapshotRequest{},
+	} {
+		b := &behind{Machine: state.New(state.Config{})}
+		for _, c := range []state.Command{
+			{Kind: state.KindUserAdd, Request: &pb.AuthUserAddRequest{Name: "root", HashedPassword: "eA=="}},
+			{Kind: state.KindUserGrantRole, Request: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
+			{Kind: state.KindAuthEnable, Request: &pb.AuthEnableRequest{}},
+		} {
+			require.NoError(t, b.apply(c).Err)
+		}
+		login := auth.Identity{User: "root", Revision: b.Auth().Revision()}
+		b.committed = []state.Command{{
+			Kind: state.KindUserChangePassword, Request: &pb.AuthUserChangePasswordRequest{Name: "root"}, Caller: callerOf(login, b.Auth()),
+		}}
+		tokens, err := auth.NewTokens(auth.Config{Spec: "simple"})
+		require.NoError(t, err)
+		row, _ := auth.RowOf(method)
+		_, err = NewGuard(b, tokens, Limits{}, nil).admit(withCaller(t.Context(), login), row, request)
+		require.ErrorIs(t, err, errInvalidToken, method)
 	}
 }
 
@@ -121,7 +158,7 @@ func TestWatchForbiddenMeanwhile(t *testing.T) {
 	defer s.close()
 	s.rights = watchRights{guard: guard, stream: s.stream}
 	s.sink = watchSink{rpc: to, backend: m, rights: &s.rights}
-	s.rights.begin()
+	s.rights.judge(t.Context())
 	id, _, err := s.stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
 	require.NoError(t, err)
 

@@ -1,6 +1,10 @@
 package rpc
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/server/internal/api"
+)
 
 // renewalsMax is how many renewals of a stream are read ahead, and so how many are made together.
 const renewalsMax = 512
@@ -15,8 +19,11 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 		leaderless = s.node.Leaderless()
 	}
 	in := receive(&s.receivers, stream, renewalsMax, (*pb.LeaseKeepAliveRequest).GetID)
-	for {
+	changed, err := s.guard.watchRevocation(ctx)
+	for err == nil {
 		select {
+		case <-changed:
+			changed, err = s.guard.watchRevocation(ctx)
 		case id, open := <-in.requests:
 			if !open {
 				return in.err
@@ -29,11 +36,12 @@ func (s *Lease) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 				return err
 			}
 		case <-leaderless:
-			return wireError(ErrNoLeader)
+			return wireError(api.ErrNoLeader)
 		case <-ctx.Done():
 			return wireError(ctx.Err())
 		}
 	}
+	return wireError(err)
 }
 
 // renew renews leases and answers for them.

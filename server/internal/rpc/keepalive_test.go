@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // renewing is a client with so many renewals, and a member whose quorum answers when all else waits.
@@ -42,7 +43,8 @@ func TestRenewalsShareARoundOfTheQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const n = 2*renewalsMax + 1
 		r := &renewing{left: n}
-		require.NoError(t, NewLease(r, r, nil, nil, nil).LeaseKeepAlive(r))
+		guard := NewGuard(&behind{Machine: state.New(state.Config{})}, nil, Limits{}, nil)
+		require.NoError(t, NewLease(r, r, nil, guard, nil).LeaseKeepAlive(r))
 		require.Equal(t, n, r.answered)
 		require.Len(t, r.rounds, 3)
 	})

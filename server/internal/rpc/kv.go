@@ -82,9 +82,9 @@ func readWithin[Q proto.Message, R response](ctx context.Context, s *KV, view *s
 ) (resp R, err error) {
 	c := s.budget.paying(ctx)
 	r := c.reserve()
-	err = r.build(ctx, func() error {
-		turn, err := c.awaitTurn(ctx, request, false, func() *state.View { return view })
-		defer turn.release()
+	err = r.build(c, func() error {
+		turn, err := c.awaitTurn(request, false, func() *state.View { return view })
+		defer turn.Release()
 		if err == nil {
 			resp, err = read(request, r)
 		}

@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -41,7 +42,7 @@ func (s *Lease) charge(ctx context.Context, bytes int) error {
 	c := s.budget.paying(ctx)
 	r := c.reserve()
 	defer c.finish(r)
-	return r.charge(ctx, int64(bytes))
+	return r.charge(c, int64(bytes))
 }
 
 // Wait returns when no goroutine of the service runs any more. They end when gRPC ends their streams, so Wait is for
@@ -54,12 +55,24 @@ var _ pb.LeaseServer = (*Lease)(nil)
 // an election, and an id is chosen when none is given: both before the request
 // enters the log, so that every member applies the same.
 func (s *Lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	grant := &pb.LeaseGrantRequest{ID: r.ID, TTL: r.TTL}
-	if err := s.complete(grant); err != nil {
-		return nil, wireError(err)
+	call := s.budget.paying(ctx)
+	a := call.current()
+	granting, ok := s.budget.beginGrant(a)
+	if !ok {
+		return nil, a.Refuse(admit.Leases, 1, ErrTooManyLeases)
 	}
-	c := state.Command{Kind: state.KindLeaseGrant, Request: grant}
-	return proposeInTurn[*pb.LeaseGrantResponse](ctx, s.budget.paying(ctx), s.store, c)
+	defer granting.Release()
+	grant := &pb.LeaseGrantRequest{ID: r.ID, TTL: r.TTL}
+	s.complete(grant)
+	return proposeInTurn[*pb.LeaseGrantResponse](ctx, call, s.store, state.Command{Kind: state.KindLeaseGrant, Request: grant})
+}
+
+// beginGrant reports whether the account may have another lease, and counts it until the caller releases the hold. Grants that
+// are on their way through other members are not counted, so there may be a few leases more.
+func (b *Budget) beginGrant(a *account) (admit.Hold, bool) {
+	leases, granting := b.cfg.LeaseCounts(), a.Hold(admit.Leases)
+	ok := granting.GrowBeside(1, leases.Of(a.user), leases.All())
+	return granting, ok
 }
 
 // leaseIDStep is how far apart the ids are that a member chooses, at most. They ascend
@@ -68,17 +81,12 @@ func (s *Lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.Le
 // each other should their stretches ever meet.
 const leaseIDStep = 1 << 24
 
-// complete fills in what is left to the member. It fails when there are too many
-// leases.
-func (s *Lease) complete(grant *pb.LeaseGrantRequest) error {
-	if s.lessor.Full() {
-		return ErrTooManyLeases
-	}
+// complete fills in what is left to the member.
+func (s *Lease) complete(grant *pb.LeaseGrantRequest) {
 	grant.TTL = max(grant.TTL, s.lessor.MinTTL())
 	for grant.ID == 0 {
 		grant.ID = s.lastID.Add(1+rand.Int64N(leaseIDStep)) & math.MaxInt64
 	}
-	return nil
 }
 
 // LeaseRevoke ends a lease and deletes its keys in one revision.

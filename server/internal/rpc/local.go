@@ -70,7 +70,7 @@ func (l *Local) Invoke(ctx context.Context, path string, args, reply any, _ ...g
 	}
 	var response proto.Message
 	start, c := m.begin(), new(call).begin(ctx, m.cfg.Budget, jsonWeight)
-	defer func() { context.AfterFunc(ctx, c.held.release) }() // when the response has been written
+	defer func() { context.AfterFunc(ctx, c.held.Release) }() // when the response has been written
 	if err = c.admitFromBody(int64(len(request))); err == nil {
 		response, err = m.callUnary(c, request)
 	}
@@ -93,8 +93,9 @@ func (l *Local) NewStream(ctx context.Context, _ *grpc.StreamDesc, path string, 
 	inner, cancel := context.WithCancel(inner)
 	s := &localStream{
 		method: m, ctx: ctx,
-		up: make(chan []byte), down: make(chan []byte), done: make(chan struct{}), halfClosed: make(chan struct{}),
+		up: make(chan []byte), down: make(chan mem.BufferSlice), done: make(chan struct{}), halfClosed: make(chan struct{}),
 	}
+	context.AfterFunc(ctx, func() { s.keep(nil) })
 	l.streams.Go(func() {
 		defer cancel()
 		s.err = m.callStream(&localServerStream{s, inner})
@@ -107,11 +108,27 @@ func (l *Local) NewStream(ctx context.Context, _ *grpc.StreamDesc, path string, 
 type localStream struct {
 	method     *method
 	ctx        context.Context
-	up, down   chan []byte
+	up         chan []byte
+	down       chan mem.BufferSlice
 	halfClose  sync.Once
 	halfClosed chan struct{} // closed when the caller has sent all
 	done       chan struct{} // closed when the handler has returned
 	err        error         // of the handler; set before done
+
+	mu   sync.Mutex // protects last
+	last mem.BufferSlice
+}
+
+// keep replaces the message that the caller is writing to its client. Its memory is charged until it is freed.
+func (s *localStream) keep(message mem.BufferSlice) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last.Free()
+	s.last = message
+	if s.ctx.Err() != nil {
+		s.last.Free()
+		s.last = nil
+	}
 }
 
 func (s *localStream) Header() (metadata.MD, error) { return nil, nil }
@@ -139,9 +156,11 @@ func (s *localStream) SendMsg(m any) error {
 }
 
 func (s *localStream) RecvMsg(m any) error {
+	s.keep(nil)
 	select {
-	case b := <-s.down:
-		return decode(b, m)
+	case message := <-s.down:
+		defer s.keep(message)
+		return decodeError(Codec().Unmarshal(message, m))
 	case <-s.done:
 		if s.err == nil {
 			return io.EOF
@@ -164,14 +183,15 @@ func (s *localServerStream) SendHeader(metadata.MD) error { return nil }
 func (s *localServerStream) SetTrailer(metadata.MD)       {}
 
 func (s *localServerStream) SendMsg(m any) error {
-	b, err := encode(m)
+	message, err := marshal(m)
 	if err != nil {
 		return err
 	}
 	select {
-	case s.caller.down <- b:
+	case s.caller.down <- message:
 		return nil
 	case <-s.ctx.Done():
+		message.Free()
 		return statusOf(s.ctx.Err()).Err()
 	}
 }
@@ -209,10 +229,18 @@ func (m *method) encodeRequest(request any) ([]byte, error) {
 	return b, err
 }
 
-func encode(m any) ([]byte, error) {
+func marshal(m any) (mem.BufferSlice, error) {
 	buffers, err := Codec().Marshal(m)
 	if err != nil {
 		return nil, status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
+	}
+	return buffers, nil
+}
+
+func encode(m any) ([]byte, error) {
+	buffers, err := marshal(m)
+	if err != nil {
+		return nil, err
 	}
 	defer buffers.Free()
 	return buffers.Materialize(), nil

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"strconv"
 
@@ -11,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -18,7 +18,7 @@ import (
 type Custodian interface {
 	// HashKV hashes the versions up to a revision, 0 for the current one, as
 	// etcd does. state.ErrCompacted, state.ErrFutureRevision.
-	HashKV(ctx context.Context, rev int64) (KVHash, error)
+	HashKV(ctx context.Context, rev int64) (api.KVHash, error)
 	// Hash hashes everything that members have in common, and tells the
 	// revision.
 	Hash(ctx context.Context) (sum uint32, rev int64, err error)
@@ -27,25 +27,15 @@ type Custodian interface {
 	Save(ctx context.Context) error
 	// Snapshot begins a copy of the checkpoint, with all that was applied
 	// before the call. The caller closes it.
-	Snapshot(ctx context.Context) (Snapshot, error)
-}
-
-// Snapshot is a copy of the checkpoint file that is being read. Close may be called during WriteTo, which then fails.
-type Snapshot interface {
-	io.WriterTo
-	io.Closer
-	Size() int64 // bytes that WriteTo writes
-}
-
-// KVHash is the hash of the versions between two revisions.
-type KVHash struct {
-	Hash                       uint32
-	Compact, Revision, Current int64
+	Snapshot(ctx context.Context) (api.Snapshot, error)
 }
 
 // Maintenance serves status, alarms, hashes, snapshots and the announcement of
 // a downgrade.
 type Maintenance struct {
+	// Accounts, unless nil, returns the largest accounts if the caller may see them.
+	Accounts func(context.Context) []AccountUsage
+
 	store     Store
 	node      Node
 	custodian Custodian
@@ -68,7 +58,13 @@ const emptyStoreBytes = 512
 // nobody and always answers.
 func (s *Maintenance) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.node.Status()
-	_ = grpc.SetHeader(ctx, statusMetadata(st)) // it fails only if an interceptor has sent the header already
+	md := statusMetadata(st)
+	if s.Accounts != nil {
+		for _, a := range s.Accounts(ctx) {
+			md.Append(latchkeyv1.LargestAccount, a.headerValue())
+		}
+	}
+	_ = grpc.SetHeader(ctx, md) // it fails only if an interceptor has sent the header already
 	inUse := st.LiveBytes + emptyStoreBytes
 	resp := &pb.StatusResponse{
 		Header:           newHeader(s.store),
@@ -85,7 +81,7 @@ func (s *Maintenance) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.Stat
 		DowngradeInfo:    &pb.DowngradeInfo{Enabled: st.Downgrade != "", TargetVersion: st.Downgrade},
 	}
 	if st.Leader == 0 {
-		resp.Errors = append(resp.Errors, "etcdserver: "+ErrNoLeader.Error())
+		resp.Errors = append(resp.Errors, "etcdserver: "+api.ErrNoLeader.Error())
 	}
 	for _, a := range st.Alarms {
 		if a.Affects(resp.Header.MemberId) {
@@ -106,6 +102,9 @@ func statusMetadata(st Status) metadata.MD {
 	}
 	for _, c := range st.Certificates {
 		md.Append(latchkeyv1.CertificateExpiry, c.Use+"="+strconv.FormatInt(c.At.Unix(), 10))
+	}
+	for _, id := range st.Connected {
+		md.Append(latchkeyv1.ConnectedMember, strconv.FormatUint(id, 10))
 	}
 	return md
 }

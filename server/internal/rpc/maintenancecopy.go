@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-go/latchkey/server/internal/api"
 )
 
 const (
@@ -54,7 +56,7 @@ func (s snapshotSlots) acquire(ctx context.Context) error {
 	case s.taken <- struct{}{}:
 	case s.wanted <- struct{}{}:
 	case <-time.After(snapshotSlotWait):
-		return ErrTooManyRequests
+		return api.ErrTooManyRequests
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -114,7 +116,7 @@ func (s *Maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamin
 	return nil
 }
 
-func sendSnapshot(snap Snapshot, w *blobs) error {
+func sendSnapshot(snap api.Snapshot, w *blobs) error {
 	sum, buffered := sha256.New(), bufio.NewWriterSize(w, snapshotBlobBytes)
 	if _, err := snap.WriteTo(io.MultiWriter(sum, buffered)); err != nil {
 		return err

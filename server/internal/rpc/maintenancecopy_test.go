@@ -15,7 +15,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+
+	"github.com/latchkey-go/latchkey/server/internal/api"
 )
 
 // zeroSnapshots gives out snapshots of zeros, and counts those that are open.
@@ -24,7 +26,7 @@ type zeroSnapshots struct {
 	open atomic.Int64
 }
 
-func (c *zeroSnapshots) Snapshot(context.Context) (Snapshot, error) {
+func (c *zeroSnapshots) Snapshot(context.Context) (api.Snapshot, error) {
 	c.open.Add(1)
 	return &zeroSnapshot{of: c}, nil
 }

@@ -2,19 +2,8 @@ package rpc
 
 import (
 	"context"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-)
-
-// Errors of Mover.
-var (
-	// ErrNotLeader: another member leads.
-	ErrNotLeader = errors.New("not leader")
-	// ErrBadLeaderTransferee: the target is no voting member.
-	ErrBadLeaderTransferee = errors.New("bad leader transferee")
-	// ErrTimeoutLeaderTransfer: the target does not lead in time. It may later.
-	ErrTimeoutLeaderTransfer = errors.New("etcdserver: request timed out, leader transfer took too long")
 )
 
 // Mover hands leadership over.

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 )
 
 const (
@@ -57,7 +59,7 @@ type PipeConfig struct {
 	Timings Timings
 }
 
-// Pipe is the service latchkey.v1.Pipe: a stream that carries many requests of other methods, see docs/pipe.md.
+// Pipe is the service latchkey.v1.Pipe: a stream that carries many requests of other methods, see docs/internals/pipe.md.
 type Pipe struct {
 	latchkeyv1.UnimplementedPipeServer
 	cfg     PipeConfig
@@ -156,7 +158,7 @@ func (p *pipe) end() {
 		c.abandonLocked()
 	}
 	for _, c := range p.finished {
-		c.held.release()
+		c.held.Release()
 	}
 }
 
@@ -227,7 +229,7 @@ func (p *pipe) start(r *latchkeyv1.Request) error {
 	c.start = c.method.begin()
 	if err := c.admit(); err != nil {
 		c.finish(nil, err)
-	} else if p.cfg.Async == nil || !c.startAsync() {
+	} else if c.owed > 0 || p.cfg.Async == nil || !c.startAsync() {
 		c.startHandler()
 	}
 	return nil
@@ -264,12 +266,12 @@ func (p *pipe) send(calls []*pipeCall) (err error) {
 func (p *pipe) sendMessage(calls []*pipeCall, size int) error {
 	responses, bodies := make([]latchkeyv1.Response, len(calls)), make([]byte, 0, size)
 	m := &latchkeyv1.Responses{Responses: make([]*latchkeyv1.Response, len(calls))}
-	if p.call.held.amount == 0 {
-		p.call.held = p.call.account.Load().hold(callsPool)
+	if p.call.held.Amount() == 0 {
+		p.call.held = p.call.account.Load().Hold(admit.Calls)
 	}
 	for i, c := range calls {
 		m.Responses[i], bodies = &responses[i], c.encode(&responses[i], bodies)
-		p.call.held.absorb(&c.held)
+		p.call.held.Absorb(&c.held)
 	}
 	return p.stream.Send(m)
 }

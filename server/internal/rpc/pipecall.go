@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -41,8 +42,10 @@ type pipeCall struct {
 	memory *reservation  // of an asynchronous write whose response has keys
 
 	account    *account
-	who        caller // the zero value unless it is known
-	held, turn hold   // its memory, and the work of an asynchronous write
+	who        auth.Identity // the zero value unless it is known
+	held, turn admit.Hold    // its memory, and the work of an asynchronous write
+	granting   admit.Hold    // the lease of an asynchronous grant
+	owed       int64         // the memory of its request, if it has to wait for that
 
 	// The outcome.
 	response proto.Message
@@ -78,28 +81,30 @@ func (c *pipeCall) finish(response proto.Message, err error) {
 	}
 	p.mu.Unlock()
 	if gone {
-		c.held.release()
+		c.held.Release()
 	} else {
 		signal(p.wake)
 	}
 }
 
-// admit charges for the request. It does not wait, because that would hold up the pipe's other requests.
+// admit charges for the request, or leaves that to spawn: to wait here would hold up the pipe's other requests.
 func (c *pipeCall) admit() error {
 	p, b := c.pipe, c.pipe.budget
-	c.account, c.who = b.accountOf(p.call.link, func(*Guard) (auth.Identity, error) { return c.identifyAnew() })
+	c.account, c.who = b.accountOf(p.call.link, c.identifyAnew)
 	var structs int64
 	if c.request.Method == latchkeyv1.Method_METHOD_TXN {
 		structs = txnShape().structBytes(c.request.Body)
 	}
 	cost := pipeCallBytes + requestWeight*int64(len(c.request.Body)) + int64(len(c.request.Token)) + structs
 	if c.account.guest && cost > guestRequestBytes {
-		return b.refuse(loginError(c.identifyAnew()))
-	} else if err := b.checkStructs(structs); err != nil {
+		return c.account.Refuse(admit.Calls, cost, loginError(c.identifyAnew(p.cfg.Guard, p.cfg.Guard.backend.Auth())))
+	} else if err := b.checkStructs(c.account, structs); err != nil {
 		return err
 	}
-	if c.held = c.account.hold(callsPool); !c.held.grow(c.account.clamp(cost)) {
-		return b.refuse(errCallsFull)
+	cost = c.account.clamp(admit.Calls, cost)
+	c.held = c.account.Hold(admit.Calls)
+	if !c.held.TryTake(cost) {
+		c.owed = cost
 	}
 	return nil
 }
@@ -108,14 +113,23 @@ func (c *pipeCall) admit() error {
 // effect so far.
 func (c *pipeCall) spawn(f func(ctx context.Context) (proto.Message, error)) {
 	p := c.pipe
+	var parked admit.Hold
+	if c.owed > 0 || !c.held.Grow(callBytes) {
+		c.owed += c.held.Amount() + callBytes
+		var err error
+		parked, err = p.call.link.park(&c.held, waitingCallBytes+int64(len(c.request.Body)), errCallsFull)
+		if err != nil {
+			c.finish(nil, err)
+			return
+		}
+	}
 	p.mu.Lock()
 	if c.Gone() {
 		p.mu.Unlock()
+		if c.owed > 0 {
+			p.call.link.unpark(&parked)
+		}
 		c.finish(nil, context.Canceled)
-		return
-	} else if !c.held.grow(callBytes) {
-		p.mu.Unlock()
-		c.finish(nil, p.budget.refuse(errCallsFull))
 		return
 	}
 	defer p.mu.Unlock()
@@ -123,15 +137,29 @@ func (c *pipeCall) spawn(f func(ctx context.Context) (proto.Message, error)) {
 	c.cancel = cancel
 	p.running.Go(func() {
 		defer cancel()
-		call := &call{
-			Context: c.method.callContext(ctx, c.metadata()), budget: p.budget, link: p.call.link, weight: grpcWeight,
-			held: c.held, requestBytes: int64(len(c.request.Body)),
-		}
-		call.account.Store(c.account)
-		response, err := f(call)
-		c.held = call.held
-		c.finish(response, err)
+		c.finish(c.run(ctx, &parked, f))
 	})
+}
+
+// run waits for the memory that the call owes, for which it is parked, and calls f.
+func (c *pipeCall) run(ctx context.Context, parked *admit.Hold, f func(context.Context) (proto.Message, error)) (proto.Message, error) {
+	p := c.pipe
+	call := &call{
+		Context: c.method.callContext(ctx, c.metadata()), budget: p.budget, link: p.call.link, weight: grpcWeight,
+		held: c.held, requestBytes: int64(len(c.request.Body)),
+	}
+	call.account.Store(c.account)
+	defer func() { c.held = call.held }()
+	if c.owed > 0 {
+		call.patience = pipePatience
+		err := call.take(&call.held, c.owed, errCallsFull)
+		call.patience = 0
+		call.link.unpark(parked)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return f(call)
 }
 
 // startHandler serves the call like one that came by itself.
@@ -183,15 +211,28 @@ func (c *pipeCall) startAsync() bool {
 		}
 		return c.startWrite(command, r)
 	case latchkeyv1.Method_METHOD_LEASE_GRANT:
-		r := new(pb.LeaseGrantRequest) // it is completed, so it is encoded again
-		return proto.Unmarshal(body, r) == nil && cfg.Lease.complete(r) == nil &&
-			c.startWrite(state.Command{Kind: state.KindLeaseGrant, Request: r}, r)
+		r := new(pb.LeaseGrantRequest)
+		return proto.Unmarshal(body, r) == nil && c.startGrant(r)
 	case latchkeyv1.Method_METHOD_LEASE_REVOKE:
 		r := new(pb.LeaseRevokeRequest)
 		command, err := state.NewCommand(state.KindLeaseRevoke, r, body)
 		return err == nil && c.startWrite(command, r)
 	}
 	return false
+}
+
+func (c *pipeCall) startGrant(r *pb.LeaseGrantRequest) bool {
+	var ok bool
+	c.granting, ok = c.pipe.budget.beginGrant(c.account)
+	if !ok {
+		return false
+	}
+	c.pipe.cfg.Lease.complete(r) // so it is encoded again
+	if !c.startWrite(state.Command{Kind: state.KindLeaseGrant, Request: r}, r) {
+		c.granting.Release()
+		return false
+	}
+	return true
 }
 
 func (c *pipeCall) startWrite(command state.Command, r proto.Message) bool {
@@ -207,15 +248,17 @@ func (c *pipeCall) startWrite(command state.Command, r proto.Message) bool {
 	}
 	b := c.pipe.budget
 	work, known := estimate(r, int64(len(c.request.Body)), func() *state.View { return b.recentView(cfg.Async.TryView) })
-	if c.turn = c.account.hold(workPool); !known || !c.turn.grow(work) {
+	c.turn = c.account.Hold(admit.Work)
+	if !known || !c.turn.TryTake(work) {
 		return false
 	}
 	if keys > 0 {
-		c.memory = b.reserve(c.account, grpcWeight, c.held.amount)
+		c.memory = c.account.reserve(admit.Calls, grpcWeight, c.held.Amount())
 		c.memory.noRetry, command.Allowance = true, c.memory
 	}
 	if err := cfg.Async.ProposeTo(command, c); err != nil {
-		c.turn.release()
+		c.turn.Release()
+		c.granting.Release()
 		c.finish(nil, wireError(err))
 	}
 	return true
@@ -237,9 +280,11 @@ func (c *pipeCall) startRead(r proto.Message, serializable bool) bool {
 
 // Done implements Completion.
 func (c *pipeCall) Done(result proto.Message, err error) {
-	if c.turn.release(); c.memory != nil {
+	c.turn.Release()
+	c.granting.Release()
+	if c.memory != nil {
 		_, held := c.memory.close()
-		c.held.absorb(&held)
+		c.held.Absorb(&held)
 	}
 	switch {
 	case errors.Is(err, state.ErrAuthOldRevision), errors.Is(err, state.ErrUserEmpty):
@@ -265,7 +310,7 @@ func (c *pipeCall) answer() {
 	if ok && isShort(view, c.read) && c.mayRead(view.Auth()) {
 		left := fixedAllowance(shortResponseBytes)
 		resp, err := execute(view, c.read, &left)
-		if bytes := grpcWeight * (shortResponseBytes - int64(left)); err == nil && (bytes <= smallBytes || c.held.grow(bytes)) {
+		if bytes := grpcWeight * (shortResponseBytes - int64(left)); err == nil && (bytes <= smallBytes || c.held.Grow(bytes)) {
 			kv.store.FillHeader(resp.GetHeader())
 			c.finish(resp, nil)
 			return
@@ -289,22 +334,23 @@ func execute(view *state.View, read proto.Message, a state.Allowance) (response,
 
 // identify returns who makes the call, with the users and roles of a.
 func (c *pipeCall) identify(a *state.Auth) (auth.Identity, error) {
-	if c.who.at == a.Revision() {
-		return c.who.id, nil
+	g := c.pipe.cfg.Guard
+	if c.who.User != "" {
+		return c.who, g.checkRevoked(c.who, a)
 	}
-	return c.identifyAnew()
+	return c.identifyAnew(g, a)
 }
 
-func (c *pipeCall) identifyAnew() (auth.Identity, error) {
+func (c *pipeCall) identifyAnew(g *Guard, a *state.Auth) (auth.Identity, error) {
 	if c.request.Token != "" {
-		return c.pipe.cfg.Guard.identifyToken(c.request.Token)
+		return g.identifyToken(c.request.Token, a)
 	}
-	return c.pipe.cfg.Guard.identifyMetadata(c.pipe.ctx)
+	return g.identifyMetadata(c.pipe.ctx, a)
 }
 
 // permit returns who makes the call, if that user is known, without waiting, to be allowed to.
 func (c *pipeCall) permit(r proto.Message) (state.Caller, bool) {
-	a := c.pipe.cfg.Guard.backend.Auth() // before the token is looked at: when one ends, the revision moves on
+	a := c.pipe.cfg.Guard.backend.Auth()
 	if !a.Enabled() {
 		return state.Caller{}, true
 	}
@@ -313,7 +359,7 @@ func (c *pipeCall) permit(r proto.Message) (state.Caller, bool) {
 	if !ok || err != nil {
 		return state.Caller{}, false
 	}
-	who := callerOf(id, a.Revision())
+	who := callerOf(id, a)
 	return who, row.Visit(r, func(n state.Need) error { return a.Check(who, n, c.pipe.cfg.Guard.backend) }) == nil
 }
 

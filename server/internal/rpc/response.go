@@ -1,13 +1,13 @@
 package rpc
 
 import (
-	"context"
 	"errors"
 	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -21,24 +21,25 @@ var errResponseDropped = status.Error(codes.Unknown, "latchkey: the write was ap
 // cannot, it counts the rest of the response, and await then gets all at once: no response holds memory while it waits for
 // more.
 type reservation struct {
-	budget        *Budget
+	account       *account
+	kind          admit.Kind
 	weight, limit int64
 
 	mu      sync.Mutex // protects the fields below: the applier may charge a write whose caller has left
 	used    int64      // what was charged, weighted
-	held    hold
+	held    admit.Hold
 	state   state.Charged
 	noRetry bool // the response cannot be built again, so its size is of no use
 }
 
 // reserve begins the reservation of the call's response.
 func (c *call) reserve() *reservation {
-	return c.budget.reserve(c.current(), c.weight, c.held.amount)
+	return c.current().reserve(c.kind, c.weight, c.held.Amount())
 }
 
 // reserve begins a reservation for a call that holds some memory already.
-func (b *Budget) reserve(a *account, weight, held int64) *reservation {
-	return &reservation{budget: b, weight: weight, limit: a.callsLimit() - held, held: a.hold(callsPool)}
+func (a *account) reserve(k admit.Kind, weight, held int64) *reservation {
+	return &reservation{account: a, kind: k, weight: weight, limit: a.holdMax(k) - held, held: a.Hold(k)}
 }
 
 // Charge implements state.Allowance.
@@ -47,10 +48,10 @@ func (r *reservation) Charge(bytes int64) state.Charged {
 	defer r.mu.Unlock()
 	r.used += bytes * r.weight
 	switch {
-	case r.state != state.Granted, r.used <= max(r.held.amount, smallBytes): // the call is charged for a small one
+	case r.state != state.Granted, r.used <= max(r.held.Amount(), smallBytes): // the call is charged for a small one
 	case r.noRetry && r.used <= writeResponseBytes:
-		r.held.resize(r.used)
-	case !r.held.grow(r.used - r.held.amount):
+		r.held.Resize(r.used)
+	case !r.held.Grow(r.used - r.held.Amount()):
 		r.state = state.Counting
 	}
 	if r.state == state.Counting && r.noRetry || r.used > r.limit {
@@ -59,36 +60,52 @@ func (r *reservation) Charge(bytes int64) state.Charged {
 	return r.state
 }
 
-// close grants nothing more. It returns what was charged, and the memory.
-func (r *reservation) close() (used int64, held hold) {
+// charged returns the memory that the response would take, as far as it was built.
+func (r *reservation) charged() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	held, r.held.amount, r.state = r.held, 0, state.Refused
-	return r.used, held
+	return r.used
 }
 
-// await waits until there is room for all that was charged, and lets the response be built from the start.
-func (r *reservation) await(ctx context.Context) error {
+// close grants nothing more. It returns what was charged, and the memory.
+func (r *reservation) close() (used int64, held admit.Hold) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.state = state.Refused
+	return r.used, r.held.Split(r.held.Amount())
+}
+
+// await waits until the call has room for all that was charged, and lets the response be built from the start.
+func (r *reservation) await(c *call) error {
 	want, held := r.close()
-	if held.release(); want > r.limit {
-		return r.budget.refuse(status.Errorf(codes.ResourceExhausted, "latchkey: response larger than max %d bytes: %s", r.limit/r.weight, pagesAdvice))
+	if want > r.limit {
+		held.Release()
+		tooLarge := status.Errorf(codes.ResourceExhausted, "latchkey: response larger than max %d bytes: %s", r.limit/r.weight, pagesAdvice)
+		return r.account.Refuse(r.kind, want, tooLarge)
 	}
 	if want > smallBytes {
-		if err := held.await(ctx, want, waitMax); err != nil {
-			return r.budget.waited(err, errResponsesFull)
+		// The request's memory is part of the whole. Of its copies, only the decoded one exists yet.
+		request := c.held.Amount()
+		resident := request - min(request, (requestWeight-1)*c.requestBytes)
+		held.Absorb(&c.held)
+		if err := c.acquire(&held, request+want, resident, errResponsesFull); err != nil {
+			return err
 		}
+		c.held = held.Split(request)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.used, r.held, r.state = 0, held, state.Granted
+	r.used = 0
+	r.held = held
+	r.state = state.Granted
 	return nil
 }
 
-// build runs f, which charges r, again if it has to wait for memory.
-func (r *reservation) build(ctx context.Context, f func() error) error {
+// build runs f, which charges r, again if the call has to wait for memory.
+func (r *reservation) build(c *call, f func() error) error {
 	err := f()
 	for errors.Is(err, state.ErrAllowance) {
-		if err = r.await(ctx); err == nil {
+		if err = r.await(c); err == nil {
 			err = f()
 		}
 	}
@@ -96,8 +113,8 @@ func (r *reservation) build(ctx context.Context, f func() error) error {
 }
 
 // charge is build for a response whose size is known.
-func (r *reservation) charge(ctx context.Context, bytes int64) error {
-	return r.build(ctx, func() error {
+func (r *reservation) charge(c *call, bytes int64) error {
+	return r.build(c, func() error {
 		if r.Charge(bytes) != state.Granted {
 			return state.ErrAllowance
 		}
@@ -109,7 +126,7 @@ func (r *reservation) charge(ctx context.Context, bytes int64) error {
 func (c *call) finish(r *reservation) {
 	_, held := r.close()
 	if c.detached {
-		held.release()
+		held.Release()
 	}
-	c.held.absorb(&held)
+	c.held.Absorb(&held)
 }

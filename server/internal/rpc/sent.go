@@ -1,87 +1,68 @@
 package rpc
 
 import (
-	"context"
-	"sync"
-	"sync/atomic"
 	"weak"
 
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 )
 
-// A connection makes no progress while it takes less than progressBytes, or sends less and completes no request.
-const (
-	progressBytes = 64 << 10
-	// stalledSweeps is how long a connection may hold memory without progress while other calls wait for it.
-	stalledSweeps = 2
-	// unreadSweeps is how long it may leave a response of unreadBytes or more unread in any case.
-	unreadSweeps = 30
-	unreadBytes  = 128 << 10
-)
+// messageCost is what a message costs until it is written.
+type messageCost struct {
+	held     admit.Hold
+	response bool // to a request, unlike the events of a watch
 
-// connection is a client's connection; package listener makes it the local address of a call's peer.
-type connection interface {
-	Context() context.Context // done when the connection is closed
-	BytesSent() uint64
-	BytesReceived() uint64
-	Abort()
+	// Only for a message of a stream.
+	stream *stream
+	bytes  int64         // its part of stream.unwritten
+	shared *sharedEvents // has a reference to each of events
+	events [][]byte
 }
 
-// link is what a Budget knows of one connection.
-type link struct {
-	conn       connection // nil for calls within the process
-	own, guest *account   // while users are not needed, and while they are
-	extraBytes int64      // what a stream takes on this connection beyond gRPC's own memory
-
-	// A pipe's requests have tokens of their own. The pipe itself is paid for by the first user on its connection.
-	firstUser atomic.Pointer[account]
-	guestPipe atomic.Pointer[stream] // opened before that
-
-	receiving [2]atomic.Int64 // requests that are being received, of users and of guests
-	received  atomic.Uint64   // requests so far
-	queued    atomic.Int64    // calls that wait to be received
-
-	mu     sync.Mutex // protects the fields below
-	unsent *unsent    // the newest
-	closed bool
-
-	// Owned by stalled.
-	lastSent, lastRead, lastReceived uint64
-	sendStall, recvStall             int // sweeps without progress
-}
-
-func (b *Budget) newLink(conn connection) *link {
-	l := &link{conn: conn, own: b.users.newAccount(false), guest: b.guests.newAccount(true)}
-	if relayed, ok := conn.(interface{ StreamBytes() int64 }); ok {
-		l.extraBytes = relayed.StreamBytes()
-	}
-	return l
-}
-
-// sawUser notes that a user has made a call on the connection.
-func (l *link) sawUser(a *account) {
-	if l.firstUser.Load() == nil && l.firstUser.CompareAndSwap(nil, a) {
-		if s := l.guestPipe.Swap(nil); s != nil {
-			s.moveTo(a)
-		}
+func (c *messageCost) release() {
+	c.held.Release()
+	if c.stream != nil {
+		c.shared.refer(c.events, -1)
+		c.stream.unwritten.Add(-c.bytes)
+		signal(c.stream.written)
 	}
 }
 
-// class is the index of an account's pools in what is kept for users and for guests.
-func (a *account) class() int {
-	if a.guest {
-		return 1
-	}
-	return 0
+// ended reports whether the message is of a stream, other than a pipe, that has ended. gRPC keeps it until the client reads
+// or cancels the stream.
+func (c *messageCost) ended() bool {
+	return c.stream != nil && c.stream.kind == admit.Events && c.stream.Err() != nil
 }
 
-// unsent is the memory of a message that gRPC has not written yet. Its link protects it.
+// makeLasting charges the message as part of its stream, so that other streams get its memory for events. It reports whether
+// there was room. A quarter of the memory for streams stays free for new ones.
+func (c *messageCost) makeLasting() bool {
+	if c.held.Kind() == admit.Streams {
+		return true
+	}
+	a := c.stream.account.Load()
+	bytes := c.held.Amount() + a.endedEvents.missing(c.events)
+	kept := a.Hold(admit.Streams)
+	if a.Held(admit.Streams)+bytes > a.Max(admit.Streams)/4*3 || !kept.Grow(bytes) {
+		return false
+	}
+	kept.Resize(c.held.Amount())
+	a.endedEvents.refer(c.events, 1)
+	c.shared.refer(c.events, -1)
+	c.held.Release()
+	c.shared = &a.endedEvents
+	c.held = kept
+	return true
+}
+
+// unsent is a message that gRPC has not written yet. Its link protects it.
 type unsent struct {
-	hold
+	messageCost
 	older, newer *unsent
 	listed       bool
-	response     bool // to a request, unlike the events of a watch
+	sweeps       int // that have found it
 	// gRPC loses a message that it gets just as the stream is reset. So after one sweep only gRPC refers to the receipt, and
 	// the memory is returned if the garbage collector has taken that.
 	receipt *receipt
@@ -102,18 +83,20 @@ type receipt struct {
 	unsent *unsent
 }
 
-// track moves h to a message that is about to be sent.
-func (l *link) track(h *hold, response bool) *receipt {
-	u := &unsent{hold: *h, response: response}
+// track takes over the cost of a message that is about to be sent.
+func (l *link) track(cost messageCost) *receipt {
+	u := &unsent{messageCost: cost}
 	m := &receipt{link: l, unsent: u}
-	u.receipt, h.amount = m, 0
+	u.receipt = m
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		u.release()
 		return m
 	}
-	if u.older, u.listed = l.unsent, true; u.older != nil {
+	u.listed = true
+	u.older = l.unsent
+	if u.older != nil {
 		u.older.newer = u
 	}
 	l.unsent = u
@@ -129,14 +112,14 @@ func (m *receipt) Put(*[]byte)            { m.release() }
 // release returns the memory. It may be called again.
 func (m *receipt) release() {
 	m.link.mu.Lock()
-	h := m.link.removeLocked(m.unsent)
+	cost := m.link.removeLocked(m.unsent)
 	m.link.mu.Unlock()
-	h.release()
+	cost.release()
 }
 
-func (l *link) removeLocked(u *unsent) hold {
+func (l *link) removeLocked(u *unsent) messageCost {
 	if !u.listed {
-		return hold{}
+		return messageCost{}
 	}
 	if u.older != nil {
 		u.older.newer = u.newer
@@ -146,65 +129,49 @@ func (l *link) removeLocked(u *unsent) hold {
 	} else {
 		l.unsent = u.older
 	}
-	h := u.hold
+	cost := u.messageCost
 	*u = unsent{}
-	return h
+	return cost
 }
 
 // close returns the memory of all messages: gRPC does not free those of a connection that breaks.
 func (l *link) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.closed = true; l.unsent != nil; {
-		h := l.removeLocked(l.unsent)
-		h.release()
+	l.closed = true
+	for l.unsent != nil {
+		cost := l.removeLocked(l.unsent)
+		cost.release()
 	}
 }
 
-// shortage tells for which pools of a class calls have waited for a whole sweep.
-type shortage struct{ receiving, calls bool }
-
-// stalled is called once in each sweep, and reports whether the connection is to be closed.
-func (l *link) stalled(short [2]shortage) bool {
-	old, response := l.age()
-	if l.conn == nil {
-		return false
-	}
-	if sent := l.conn.BytesSent(); old == 0 || sent-l.lastSent >= progressBytes {
-		l.lastSent, l.sendStall = sent, 0
-	} else {
-		l.sendStall++
-	}
-	users, guests := l.receiving[0].Load() > 0, l.receiving[1].Load() > 0
-	received, read := l.received.Load(), l.conn.BytesReceived()
-	if !users && !guests || received != l.lastReceived || read-l.lastRead >= progressBytes {
-		l.lastReceived, l.lastRead, l.recvStall = received, read, 0
-	} else {
-		l.recvStall++
-	}
-	return l.sendStall >= unreadSweeps && response >= unreadBytes ||
-		l.sendStall >= stalledSweeps && (short[0].calls || short[1].calls && l.guest.shares[callsPool].used.Load() > 0) ||
-		l.recvStall >= stalledSweeps && (users && short[0].receiving || guests && short[1].receiving)
+// oldMessage is a copy of the cost of a message that has been unsent for stalledSweeps.
+type oldMessage struct {
+	messageCost
+	stranded bool // its stream has ended, and there is no room to make it last
 }
 
-// age returns the memory of the messages that were unsent at the last sweep too, and of the responses among them.
-func (l *link) age() (old, responses int64) {
+// age is called once in each sweep. It returns the old messages that hold memory for calls or events.
+func (l *link) age() (old []oldMessage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for next := l.unsent; next != nil; {
 		u := next
-		switch next = u.older; {
+		next = u.older
+		u.sweeps++
+		switch {
 		case u.receipt != nil:
-			u.weak, u.receipt = weak.Make(u.receipt), nil
+			u.weak = weak.Make(u.receipt)
+			u.receipt = nil
 		case u.weak.Value() == nil:
-			h := l.removeLocked(u)
-			h.release()
-		case u.response:
-			responses += u.amount
-			fallthrough
-		default:
-			old += u.amount
+			cost := l.removeLocked(u)
+			cost.release()
+		case u.sweeps <= stalledSweeps:
+		case !u.ended():
+			old = append(old, oldMessage{messageCost: u.messageCost})
+		case !u.makeLasting():
+			old = append(old, oldMessage{messageCost: u.messageCost, stranded: true})
 		}
 	}
-	return old, responses
+	return old
 }

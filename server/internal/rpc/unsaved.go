@@ -1,6 +1,10 @@
 package rpc
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/latchkey-go/latchkey/server/internal/admit"
+)
 
 // unsavedBytesMin is the size of the smallest write that is counted until it is in the checkpoint. Smaller ones do not
 // outrun the checkpointer.
@@ -16,11 +20,11 @@ type unsaved struct {
 
 type unsavedWrite struct {
 	index uint64 // not below that of its entry
-	hold
+	held  admit.Hold
 }
 
 // keepUntilSaved takes the memory of an applied write of that many bytes out of its call's hold.
-func (b *Budget) keepUntilSaved(from *hold, bytes int64) {
+func (b *Budget) keepUntilSaved(from *admit.Hold, bytes int64) {
 	if bytes < unsavedBytesMin {
 		return
 	}
@@ -28,9 +32,7 @@ func (b *Budget) keepUntilSaved(from *hold, bytes int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if index := b.cfg.Applied(); index > u.saved {
-		amount := min(from.amount, requestWeight*bytes)
-		from.amount -= amount
-		u.writes = append(u.writes, unsavedWrite{index, hold{from.share, amount}})
+		u.writes = append(u.writes, unsavedWrite{index, from.Split(requestWeight * bytes)})
 	}
 }
 
@@ -46,6 +48,6 @@ func (b *Budget) Checkpointed(index uint64) {
 	u.saved, u.writes = index, u.writes[n:]
 	u.mu.Unlock()
 	for i := range saved {
-		saved[i].release()
+		saved[i].held.Release()
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/watch"
 )
 
@@ -22,8 +24,6 @@ const (
 	DefaultWatchProgressInterval = 10 * time.Minute
 	// minWatchProgressInterval is the least such interval, as in etcd.
 	minWatchProgressInterval = 100 * time.Millisecond
-	// watchStepBytes is the memory that a stream needs to go on: one batch of events.
-	watchStepBytes = grpcWeight << 20
 )
 
 // WatchBackend is the member as the watch service sees it.
@@ -99,6 +99,7 @@ func (w *Watch) Watch(rpc pb.Watch_WatchServer) error {
 		},
 	}
 	s.sink.rights = &s.rights
+	s.sink.call = s.call
 	defer s.close()
 	return s.run(ctx, receive(&w.receivers, rpc, 0, func(r *pb.WatchRequest) *pb.WatchRequest { return r }), leaderless)
 }
@@ -111,15 +112,16 @@ type watchStream struct {
 	sink     watchSink
 	ticker   *time.Ticker // nil until a watcher asks for progress
 	rights   watchRights
-	call     *stream // nil if nothing is counted
-	watchers hold    // the memory of the watchers
+	call     *stream    // nil if nothing is counted
+	watchers admit.Hold // the memory of the watchers
+	count    admit.Hold // their number
 }
 
 // run serves the stream until it ends, and returns why.
 func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], leaderless <-chan struct{}) error {
 	always, stopping, requests := make(chan struct{}), s.backend.Stopping(), in.requests
 	close(always)
-	s.rights.begin()
+	s.rights.judge(ctx)
 	for more := false; ; {
 		var again <-chan struct{}
 		if more {
@@ -144,15 +146,16 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		case <-ctx.Done():
 			err = endOf(ctx, nil)
 		case <-leaderless:
-			err = wireError(ErrNoLeader)
+			err = wireError(api.ErrNoLeader)
 		case <-stopping:
-			err = wireError(ErrStopped)
+			err = wireError(api.ErrStopped)
 		}
 		if err != nil {
 			return err
 		}
-		if s.watchers.amount > s.stream.Bytes() {
-			s.watchers.resize(s.stream.Bytes())
+		if s.watchers.Amount() > s.stream.Bytes() {
+			s.watchers.Resize(s.stream.Bytes())
+			s.count.Resize(int64(s.stream.Len()))
 		}
 	}
 }
@@ -177,7 +180,8 @@ func (s *watchStream) ticks() <-chan time.Time {
 
 func (s *watchStream) close() {
 	s.stream.Close()
-	s.watchers.release()
+	s.watchers.Release()
+	s.count.Release()
 	if s.ticker != nil {
 		s.ticker.Stop()
 	}
@@ -186,6 +190,10 @@ func (s *watchStream) close() {
 // step sends events. An error that is not the transport's is the archive's: the member is about to stop for it, and
 // clients should go on elsewhere.
 func (s *watchStream) step(ctx context.Context) (more bool, err error) {
+	if err := s.call.beginStep(s.stream.ReadsArchive()); err != nil {
+		return false, err
+	}
+	defer s.call.endStep()
 	select {
 	case <-s.rights.changed: // before any event that came after
 		if err := s.revise(ctx); err != nil {
@@ -193,12 +201,8 @@ func (s *watchStream) step(ctx context.Context) (more bool, err error) {
 		}
 	default:
 	}
-	if !s.call.prepay(watchStepBytes) {
-		return true, nil // the watchers only fall behind
-	}
 	more, err = s.stream.Step(&s.sink)
-	s.call.refund()
-	if err == nil && s.rights.forbidden != nil { // meanwhile
+	if err == nil && (s.rights.forbidden != nil || s.rights.revoked != nil) { // meanwhile
 		err = s.revise(ctx)
 	}
 	if err == nil || s.sink.err != nil {
@@ -262,6 +266,9 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		return s.refuse(createRefusal(watch.ErrTooManyWatchers))
 	}
 	id, revision, err := s.stream.Create(request)
+	if errors.Is(err, watch.ErrTooManyWatchers) && s.call != nil {
+		_ = s.count.Account().Refuse(admit.Watches, 1, errStreamWatchesFull) // clients compare etcd's text
+	}
 	if err != nil {
 		return s.refuse(createRefusal(err))
 	}
@@ -272,17 +279,25 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	return s.sink.control(revision, &pb.WatchResponse{WatchId: id, Created: true})
 }
 
-// reserve takes the memory of another watcher, if there is room.
+// reserve takes the memory and the count of another watcher, if there is room. The stream's loop returns what is not used.
 func (s *watchStream) reserve(bytes int64) bool {
 	if s.call == nil {
 		return true
 	}
-	held := s.call.current().hold(streamsPool)
-	held.absorb(&s.watchers)
-	if s.watchers = held; s.watchers.grow(bytes) {
+	a := s.call.current() // a guest's watchers move to its user
+	watchers, count := a.Hold(admit.Streams), a.Hold(admit.Watches)
+	watchers.Absorb(&s.watchers)
+	count.Absorb(&s.count)
+	s.watchers = watchers
+	s.count = count
+	switch {
+	case !s.watchers.Grow(bytes):
+		_ = a.Refuse(admit.Streams, bytes, errStreamsFull) // clients compare etcd's text
+	case !s.count.Grow(1):
+		_ = a.Refuse(admit.Watches, 1, errWatchesFull)
+	default:
 		return true
 	}
-	s.call.budget.refusals.Add(1)
 	return false
 }
 

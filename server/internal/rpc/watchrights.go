@@ -20,16 +20,11 @@ type watchRights struct {
 	id      auth.Identity   // the zero value while it is unknown
 	// forbidden holds the watchers that are to be ended, and why: they are sent nothing more, whatever changes next.
 	forbidden map[int64]error
+	revoked   error // not nil once the owner's token is: nothing more is sent, and the stream is to be ended
 }
 
-func (r *watchRights) begin() {
-	if r.guard != nil {
-		r.changed = r.guard.backend.AuthChanged()
-	}
-}
-
-// permit tells whether the watcher may be created. The caller's token must be valid now; later changes ask only who it
-// belonged to.
+// permit tells whether the watcher may be created. The caller's token must be valid now; later it may
+// expire.
 func (r *watchRights) permit(ctx context.Context, c *pb.WatchCreateRequest) error {
 	if r.guard == nil || !r.guard.enabled() {
 		return nil
@@ -40,29 +35,35 @@ func (r *watchRights) permit(ctx context.Context, c *pb.WatchCreateRequest) erro
 	}
 	who, err := r.guard.admit(ctx, row, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})
 	if err == nil {
-		r.id = who.id
+		r.id = who
 	}
 	return err
 }
 
 // still tells whether the owner of the stream may watch the range with the users and roles of a.
 func (r *watchRights) still(a *state.Auth, rng watch.Range) error {
-	id := auth.Identity{User: r.id.User} // whatever the revision of his token
 	need := state.Need{Right: state.RightRead, Key: []byte(rng.Start), End: []byte(rng.End)}
-	return a.Check(callerOf(id, a.Revision()), need, r.guard.backend)
+	return a.Check(callerOf(r.id, a), need, r.guard.backend)
 }
 
 // judge looks which watchers users and roles forbid as they are now.
 func (r *watchRights) judge(ctx context.Context) {
-	r.begin() // before looking, so that no change goes unseen
+	if r.guard == nil {
+		return
+	}
+	r.changed = r.guard.backend.AuthChanged() // before looking, so that no change goes unseen
 	a := r.guard.backend.Auth()
 	if !a.Enabled() {
 		return
 	}
-	if r.id.User == "" { // the stream is older than the need of users
-		if id, err := r.guard.identifyMetadata(ctx); err == nil {
+	if r.id.User == "" { // the stream is new, or older than the need of users
+		if id, err := r.guard.identifyMetadata(ctx, a); err == nil {
 			r.id = id
 		}
+	}
+	if err := r.guard.checkRevoked(r.id, a); err != nil {
+		r.revoked = err
+		return
 	}
 	r.stream.Watchers(func(id int64, rng watch.Range) {
 		if err := r.still(a, rng); err != nil {
@@ -82,15 +83,21 @@ func (r *watchRights) allowed(rpc grpc.ServerStream, ids []int64) []int64 {
 		r.judge(rpc.Context())
 	default:
 	}
+	if r.revoked != nil {
+		return nil
+	}
 	if r.forbidden == nil {
 		return ids
 	}
 	return slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { return r.forbidden[id] != nil })
 }
 
-// revise ends the watchers that users and roles forbid.
+// revise ends the watchers that users and roles forbid, or the stream if its token is revoked.
 func (s *watchStream) revise(ctx context.Context) error {
 	s.rights.judge(ctx)
+	if s.rights.revoked != nil {
+		return wireError(s.rights.revoked)
+	}
 	ended := s.rights.forbidden
 	s.rights.forbidden = nil
 	for id, err := range ended {

@@ -39,6 +39,7 @@ const (
 // watchSink sends the responses of one stream. It implements watch.Sink.
 type watchSink struct {
 	rpc           grpc.ServerStream
+	call          *stream // nil if nothing is counted
 	backend       WatchBackend
 	fragmentBytes int
 	shared        bool // the client takes one response for several watches
@@ -51,11 +52,11 @@ type watchSink struct {
 type watchMessage struct {
 	own     mem.SliceBuffer // the first buffer, which no other response has
 	buffers mem.BufferSlice
-	last    bool // of those with the same events
+	memory  messageParts
 }
 
 func (m *watchMessage) encoded() mem.BufferSlice { return m.buffers }
-func (m *watchMessage) followed() bool           { return !m.last }
+func (m *watchMessage) parts() messageParts      { return m.memory }
 
 // control sends a response without events.
 func (s *watchSink) control(revision int64, r *pb.WatchResponse) error {
@@ -161,20 +162,31 @@ func sharesEvents(ctx context.Context) bool {
 // sendAll sends a response with the events to each of the watchers, or one to all of them. Only the bytes with the
 // watcher's id are made for each; what is large is shared, and what is small is copied.
 func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragment bool) error {
-	var small []byte
-	var body mem.BufferSlice
-	if len(events) == 1 && len(events[0]) <= copyBytesMax {
-		small = events[0]
-	} else {
-		body = joinEvents(events)
-	}
 	n := len(ids)
 	if s.shared {
 		n = min(n, 1)
 	}
+	if n == 0 {
+		return nil
+	}
+	copied, large := measureEvents(events)
+	var small []byte // the only event, which each message gets a copy of
+	if len(events) == 1 && len(large) == 0 {
+		small = events[0]
+		copied = 0
+	}
+	ownBytes := n * (len(header) + len(small) + idsBytesHint)
+	s.err = s.call.payEvents(int64(copied+ownBytes+n*queuedMessageBytes), large)
+	if s.err != nil {
+		return s.err
+	}
+	var body mem.BufferSlice
+	if small == nil {
+		body = joinEvents(events)
+	}
 	// gRPC keeps each message until it is written, so nothing is reused; all of them share three allocations.
 	messages, buffers := make([]watchMessage, n), make(mem.BufferSlice, 0, n*(1+len(body)))
-	own := make([]byte, 0, n*(len(header)+len(small)+idsBytesHint))
+	own := make([]byte, 0, ownBytes)
 	for i := range messages {
 		m, start := &messages[i], len(own)
 		own = pbwire.Int(append(own, header...), fieldWatchID, ids[i])
@@ -185,7 +197,9 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 			own = latchkeyv1.AppendOtherWatches(own, ids[1:])
 		}
 		own = append(own, small...)
-		m.own, m.last = own[start:], i == n-1
+		m.own = own[start:]
+		m.memory = messageParts{private: int64(len(m.own) + copied), shared: large, followed: i < n-1}
+		copied = 0 // the others refer to the same copy
 		buffers = append(append(buffers, &m.own), body...)
 		m.buffers = slices.Clip(buffers[len(buffers)-1-len(body):])
 		if s.err = s.rpc.SendMsg(m); s.err != nil {
@@ -193,6 +207,18 @@ func (s *watchSink) sendAll(header []byte, ids []int64, events [][]byte, fragmen
 		}
 	}
 	return nil
+}
+
+// measureEvents returns the size of the events that are copied, and those that are referred to.
+func measureEvents(events [][]byte) (copied int, large [][]byte) {
+	for _, e := range events {
+		if len(e) > copyBytesMax {
+			large = append(large, e)
+		} else {
+			copied += len(e)
+		}
+	}
+	return copied, large
 }
 
 // joinEvents returns the events as few buffers: runs of small ones are copied together, large ones are referred to.

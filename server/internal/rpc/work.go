@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -16,7 +17,7 @@ const (
 	// shortWork is the work up to which a read takes no turn, and a transaction is estimated without one.
 	shortWork = 16 << 10
 	// turnWorkMax is the most that one request takes of the pool. An account can have two such turns at once.
-	turnWorkMax = workCapacity / 4
+	turnWorkMax = workCapacity * 3 / 8
 	// recentAge is how long a view is good for estimates. Each new view makes the applier copy the nodes that it writes to.
 	recentAge = 10 * time.Millisecond
 )
@@ -84,30 +85,30 @@ func estimate(request any, bytes int64, view func() *state.View) (work int64, kn
 
 // awaitTurn waits until the caller may do the work of a request, and refuses a transaction that does too much. The caller
 // releases the result, also after an error.
-func (c *call) awaitTurn(ctx context.Context, request any, write bool, view func() *state.View) (turn hold, _ error) {
+func (c *call) awaitTurn(request any, write bool, view func() *state.View) (turn admit.Hold, _ error) {
 	work, known := estimate(request, c.requestBytes, view)
 	if !write && work <= shortWork {
 		return turn, nil
 	}
-	turn = c.account.Load().hold(workPool)
-	if err := turn.await(ctx, work, waitMax); err != nil || known {
-		return turn, c.budget.waited(err, errWorkFull)
+	turn = c.account.Load().Hold(admit.Work)
+	if err := c.take(&turn, work, errWorkFull); err != nil || known {
+		return turn, err
 	}
 	ops, _ := countOps(request)
 	v := view()
 	visits := v.Work(request, turnWorkMax)
-	turn.resize(min(ops*state.WriteWork+c.requestBytes/bytesPerVisit+visits, turnWorkMax))
+	turn.Resize(min(ops*state.WriteWork+c.requestBytes/bytesPerVisit+visits, turnWorkMax))
 	if txn, ok := request.(*pb.TxnRequest); ok && write && visits > turnWorkMax {
 		if err := v.CheckWork(txn); err != nil {
-			return turn, c.budget.refuse(wireError(err))
+			return turn, turn.Account().Refuse(admit.Work, visits, wireError(err))
 		}
 	}
 	return turn, nil
 }
 
 // awaitWriteTurn is awaitTurn for a write to store.
-func (c *call) awaitWriteTurn(ctx context.Context, store Store, request any) (hold, error) {
-	return c.awaitTurn(ctx, request, true, func() *state.View {
+func (c *call) awaitWriteTurn(store Store, request any) (admit.Hold, error) {
+	return c.awaitTurn(request, true, func() *state.View {
 		return c.budget.recentView(func() (*state.View, bool) { return store.View(), true })
 	})
 }
@@ -115,17 +116,17 @@ func (c *call) awaitWriteTurn(ctx context.Context, store Store, request any) (ho
 // proposeInTurn is propose for a client's write of keys or leases. A long write keeps its turn after its caller has left,
 // until the member has caught up: otherwise callers with short deadlines could fill the log.
 func proposeInTurn[R response](ctx context.Context, c *call, store Store, command state.Command) (resp R, err error) {
-	turn, err := c.awaitWriteTurn(ctx, store, command.Request)
-	defer turn.release()
+	turn, err := c.awaitWriteTurn(store, command.Request)
+	defer turn.Release()
 	if err != nil {
 		return resp, err
 	}
 	if !c.detached {
-		c.held.resize(max(c.held.amount, requestWeight*c.requestBytes)) // a subcall has not paid for its request
+		c.held.Resize(max(c.held.Amount(), requestWeight*c.requestBytes)) // a subcall has not paid for its request
 	}
 	resp, err = propose[R](ctx, store, command)
 	abandoned := err != nil && ctx.Err() != nil
-	if abandoned && turn.amount > shortWork {
+	if abandoned && turn.Amount() > shortWork {
 		_, _ = store.Read(c.budget.cfg.Stopped) // only the wait matters
 	}
 	if err == nil || abandoned {

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -67,12 +68,12 @@ func proposeWithin[R response](ctx context.Context, s *KV, c state.Command, asTx
 	r := call.reserve()
 	defer call.finish(r)
 	if returnedKeys(asTxn) > unmeasuredKeysMax {
-		turn, err := call.awaitWriteTurn(ctx, s.store, c.Request)
+		turn, err := call.awaitWriteTurn(s.store, c.Request)
 		if r.state = state.Counting; err == nil {
 			s.store.View().Measure(asTxn, r)
 		}
-		if turn.release(); err == nil { // nothing waits for memory in its turn
-			err = r.await(ctx)
+		if turn.Release(); err == nil { // nothing waits for memory in its turn
+			err = r.await(call)
 		}
 		if err != nil {
 			return resp, err
@@ -81,7 +82,7 @@ func proposeWithin[R response](ctx context.Context, s *KV, c state.Command, asTx
 	r.noRetry, c.Allowance = true, r
 	resp, err = proposeInTurn[R](ctx, call, s.store, c)
 	if errors.Is(err, errResponseDropped) {
-		err = s.budget.refuse(err)
+		err = r.account.Refuse(admit.Calls, r.charged(), err)
 	}
 	return resp, err
 }

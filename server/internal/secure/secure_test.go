@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 )
 
 // meet has two configurations do a handshake and say a byte each, and returns both errors.

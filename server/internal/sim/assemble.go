@@ -59,7 +59,9 @@ func (n *member) assemble(rec replica.Recovered) {
 	})
 	n.driver.Do(func(r *replica.Replica) { n.rep = r })
 	n.driver.Adopt(n.mach)
-	n.driver.Start()
+	if !n.isSingleFounder() {
+		n.driver.Start()
+	}
 	n.driver.Flush()
 }
 
@@ -99,7 +101,11 @@ func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Comm
 		n.reconfigured = true
 		n.s.Mutant.changedMembers(results)
 	}
-	if _, removed := slices.BinarySearch(m.RemovedMembers(), n.id); removed {
+	switch _, removed := slices.BinarySearch(m.RemovedMembers(), n.id); {
+	case !removed:
+	case n.s.operator != nil:
+		n.appliedRemoval()
+	default:
 		n.leave()
 	}
 	return results

@@ -52,7 +52,7 @@ func (s *sim) corrupt() {
 }
 
 // removalUnheard reports whether some member still counts on a voter that was removed. To that member one more that is lost
-// is the second, which may be its quorum (docs/decisions.md).
+// is the second, which may be its quorum (docs/internals/decisions.md).
 func (s *sim) removalUnheard() bool {
 	members := s.current()
 	return slices.ContainsFunc(members, func(n *member) bool {

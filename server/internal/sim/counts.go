@@ -38,6 +38,8 @@ type FaultCounts struct {
 type MistakeCounts struct {
 	Emptied, Rollbacks, Restores, Forces int
 	ForcesRefused, Refusals, Stops       int
+	Replacements, DNSFailures            int
+	FellBack, Exits                      int // of Provisional directories; of members that have not run
 }
 
 // Add adds c to the sum.
@@ -109,6 +111,10 @@ func (c *Counts) fields() []countField {
 		{"forced starts refused", &c.ForcesRefused},
 		{"peers refused", &c.Refusals},
 		{"members stopped", &c.Stops},
+		{"replacements", &c.Replacements},
+		{"DNS failures", &c.DNSFailures},
+		{"seeds discarded", &c.FellBack},
+		{"starts refused", &c.Exits},
 		{"checkpoints", &c.Checkpoints},
 		{"snapshots installed", &c.Snapshots},
 		{"loads from the WAL", &c.Loads},

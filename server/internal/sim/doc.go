@@ -50,8 +50,9 @@
 //
 // # Operators' mistakes
 //
-// In a run with [Mistakes] an operator empties founders' directories, puts old copies back, restores snapshots and forces
-// members, between crashes and partitions. Package identity is real there. The operator keeps to the manual's limits of
+// In a run with [Mistakes] an operator empties founders' directories, puts old copies back, restores snapshots, and forces,
+// adds, removes and replaces members, in any order, between crashes, partitions and failures of the DNS. Package identity is
+// real there, with the decision to found or join. The operator keeps to the manual's limits of
 // detection: it rolls back only to copies that are older than the peers' records.
 //
 //	go test ./server/internal/sim -run TestMistakes -seeds=2000 -v
@@ -60,10 +61,13 @@
 //
 //   - lineage: no member applies an entry, or installs a checkpoint, of another history than its own.
 //   - survivor: a member whose directory was not tampered with is never told that it has lost data.
-//   - founding: empty founders do not begin beside a member that has their old cluster's data.
+//   - founding: no cluster is founded beside a listed peer that has other data, and no member joins under an id that has run.
+//   - single: with WaitForAll, and without a rollback or a forced start, all acknowledged writes are in one history, unless
+//     every founder has lost it.
 //   - force: no member is forced beside a leader of its history.
 //   - removed: a member that was told of its removal acknowledges nothing.
-//   - liveness: without a mistake all members serve; after any, a member that is forced alone does.
+//   - liveness: without a mistake all members serve; after any, they do once the operator has forced a survivor, if there
+//     is no quorum, and has emptied and replaced the others.
 //
 // # Mutants
 //

@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"fmt"
+	"errors"
 	"slices"
 	"time"
 
@@ -26,40 +26,29 @@ const (
 type smallFiles struct {
 	clusterID uint64
 	record    identity.Record
-	reported  [maxNodes + 1]uint64 // by member id
-	marker    identity.Verdict     // Same for none
+	reported  [operatorIDs + 1]uint64 // by member id
+	marker    identity.Verdict        // Same for none
 }
 
 // clusterState is what a process knows of its peers.
 type clusterState struct {
-	guard                   *identity.Guard
-	started                 time.Duration
-	firstStart, verified    bool
-	startIndex, startCommit uint64
-	sessions                [maxNodes + 1]int // the peer's epoch, while this member may send to it
-	checked                 [maxNodes + 1]bool
-	candidate               identity.ID
-	proposing, ready        bool
-}
-
-// load starts a member after a while, in which it accepts connections and does not respond.
-func (n *member) load() {
-	if n.loading || n.files.marker != identity.Same {
-		return
-	}
-	n.loading = true
-	n.s.after(n.s.around(n.s.Loading), func() {
-		if n.loading = false; !n.up && n.files.marker == identity.Same {
-			n.start()
-		}
-	})
+	guard                     *identity.Guard
+	started                   time.Duration
+	stored                    identity.Stored
+	verified                  bool
+	introduced                *identity.View // of the last member with a history that has connected since the last poll
+	startIndex, startCommit   uint64
+	sessions                  [operatorIDs + 1]int // the peer's epoch, while this member may send to it
+	checked                   [operatorIDs + 1]bool
+	candidate                 identity.ID
+	proposing, ready, removed bool
 }
 
 func (n *member) openCluster(rec replica.Recovered) {
 	last := max(rec.Snapshot.Index, rec.BaseIndex+uint64(len(rec.Entries)))
-	first := rec.Snapshot.Index == bootIndex && len(rec.Entries) == 0 && rec.HardState.GetTerm() <= bootTerm && len(n.store.members) > 1
+	stored := identity.Inspect(rec, n.mach, n.files.marker == identity.Lost)
 	n.cluster = clusterState{
-		started: n.s.now, firstStart: first, verified: !first, candidate: identity.ID(n.s.rng.Uint64() | 1),
+		started: n.s.now, stored: stored, verified: !stored.Undecided(), candidate: identity.ID(n.s.rng.Uint64() | 1),
 		startIndex: last, startCommit: min(last, rec.HardState.GetCommit()),
 	}
 	n.cluster.guard, _ = identity.NewGuard(n.files.record, rec.Entries, func(r identity.Record) error { // which cannot fail
@@ -75,19 +64,27 @@ func (n *member) self(peer uint64) identity.Self {
 		View: identity.View{
 			ClusterID: n.files.clusterID, MemberID: n.id, Members: n.mach.Members(), Removed: n.mach.RemovedMembers(), Complete: true,
 			ID: r.ID, Former: r.Former, HasLeader: n.lead != 0, Timeline: n.mach.Timeline(), Applied: n.index(), Reported: n.files.reported[peer],
+			HasKeys: identity.HasKeys(n.mach),
 		},
-		PeerURLs: peerURLs(n.id), FirstStart: c.firstStart, HasKeys: n.mach.Revision() > 1, Pending: r.Pending,
-		StartIndex: c.startIndex, Checked: c.checked[peer],
+		Pending: r.Pending, StartIndex: c.startIndex, Checked: c.checked[peer],
 	}
 	n.s.Mutant.describe(&self)
 	return self
 }
 
-func peerURLs(id uint64) []string { return []string{fmt.Sprintf("http://m%d:2380", id)} }
+// isSingleFounder is as in package cluster.
+func (n *member) isSingleFounder() bool {
+	return n.cluster.stored.Undecided() && !n.cluster.stored.HasPeers
+}
 
 func (n *member) responds() bool { return n.up && n.index() >= n.cluster.startCommit }
 
-func (n *member) reaches(o *member) bool { return n.s.net.open(n.id, o.id) && n.s.net.open(o.id, n.id) }
+// dials reports whether a connection to o gets as far as the TLS handshake.
+func (n *member) dials(o *member) bool {
+	return n.s.net.open(n.id, o.id) && n.s.net.open(o.id, n.id) && !o.host.unresolved
+}
+
+func (n *member) reaches(o *member) bool { return n.dials(o) && n.host.otherCA == o.host.otherCA }
 
 func (n *member) tick() {
 	n.s.afterOn(n, clusterTick, n.tick)
@@ -95,14 +92,18 @@ func (n *member) tick() {
 		return
 	}
 	for _, m := range n.mach.Members() {
-		if o := n.s.nodes[m.ID-1]; o != n && n.up {
+		switch o := n.s.nodes[m.ID-1]; {
+		case o.host == n.host || !n.up:
+		case o.gone: // another member has its address, and refuses the session
+			n.verify(o.host.member)
+		default:
 			n.connect(o)
 		}
 	}
 	switch {
 	case !n.up:
 	case !n.cluster.verified:
-		n.checkFirstStart()
+		n.pollFounders()
 	case n.cluster.ready:
 		n.propose(command(state.KindPut, n.s.anyPut()), func(o outcome, _ *state.Result) { n.s.operator.wrote(n, o) })
 	case !n.cluster.proposing:
@@ -137,10 +138,17 @@ func (n *member) verify(o *member) bool {
 	}
 	own, theirs := n.self(o.id).View, o.self(n.id).View
 	o.meet(own)
-	return n.meet(theirs)
+	return n.meet(theirs) && o.up
 }
 
 func (n *member) meet(other identity.View) bool {
+	if !n.cluster.verified && n.cluster.stored.Undecided() && !other.Blank() {
+		n.cluster.introduced = &other
+		n.decide(identity.Poll{Views: []identity.View{other}})
+		if !n.up || !n.cluster.verified {
+			return false
+		}
+	}
 	self := n.self(other.MemberID)
 	switch verdict, reason := identity.Judge(self, other); verdict {
 	case identity.Same:
@@ -179,42 +187,102 @@ func (n *member) accepts(from *member, epoch int, m *raftpb.Message) bool {
 	return n.cluster.verified
 }
 
-// poll asks the members of a view.
-func (n *member) poll(members []state.Member) (p identity.Poll) {
-	for _, m := range members {
-		switch o := n.s.nodes[m.ID-1]; {
-		case o == n || !n.reaches(o):
+// errNoView stands for the error of an inquiry.
+var errNoView = errors.New("no view")
+
+// poll asks the hosts.
+func (n *member) poll(hosts []*host) (p identity.Poll) {
+	for _, h := range hosts {
+		switch o := h.member; {
+		case o == n || !n.dials(o):
+		case o.up && !n.reaches(o):
+			p.Untrusted = append(p.Untrusted, errNoView)
 		case o.responds():
 			p.Add(o.self(0).View)
-		case (o.up || o.loading) && !n.s.Mutant.is(LoadingIgnored):
-			p.Loading++
+		case o.up || o.loading:
+			p.Loading = append(p.Loading, errNoView)
 		}
 	}
 	return p
 }
 
-func (n *member) checkFirstStart() {
-	p := n.poll(n.mach.Members())
-	for _, v := range p.Views {
-		if n.meet(v); !n.up {
-			return
+// pollFounders is one round of an undecided founder.
+func (n *member) pollFounders() {
+	c := &n.cluster
+	if !c.stored.Undecided() || n.isSingleFounder() && n.s.now < c.started+singleFounderWait {
+		return
+	}
+	p := n.poll(n.s.hostsOf(n.mach.Members()))
+	if c.introduced != nil {
+		p.Add(*c.introduced)
+		c.introduced = nil
+	}
+	n.decide(p)
+}
+
+// decide carries out the decision on a poll.
+func (n *member) decide(p identity.Poll) {
+	s, h, self := n.s, n.host, n.self(0).View
+	settings := identity.Settings{PeerURLs: h.peerURLs(), JoinOnly: n.cluster.stored.Lost, WaitForAll: s.WaitForAll}
+	d := s.Mutant.decide(settings, self, p)
+	switch d.Action {
+	case identity.Wait:
+		return
+	case identity.Found:
+		s.operator.founding(n)
+	case identity.Join:
+		s.operator.joining(h, d)
+	case identity.Exit:
+		s.counts.Exits++
+	}
+	switch {
+	case d.KeepsSeed(self):
+		n.cluster.verified = true
+		if n.isSingleFounder() {
+			n.driver.Start()
+			n.driver.Flush()
 		}
+	case s.Mutant.is(SeedKept):
+	case d.Action == identity.Join:
+		n.kill()
+		h.seedJoiner(d)
+		h.member.restart()
+	case h.listsPeers():
+		n.kill()
+		if n.cluster.stored.Disposable() {
+			h.wipe()
+		}
+		h.startLater()
+	default:
+		n.stopFor(identity.Lost, d.Reason)
 	}
-	if n.cluster.verified = identity.MayStart(n.self(0), p, n.s.WaitForAll); n.cluster.verified {
-		n.s.operator.opened(n, p)
+}
+
+// appliedRemoval marks the directory of a member that has applied its own removal, and ends it a little later.
+func (n *member) appliedRemoval() {
+	if n.cluster.removed {
+		return
 	}
+	n.cluster.removed = true
+	n.files.marker = identity.Removed
+	n.s.afterOn(n, farewell, n.stopped)
+}
+
+// hasAppliedRemoval reports whether the member's checkpoint or WAL has its own removal. The member is down.
+func (n *member) hasAppliedRemoval() bool {
+	n.replayAll()
+	return slices.Contains(n.mach.RemovedMembers(), n.id)
 }
 
 func (n *member) foundAndPublish() {
 	c, r := &n.cluster, n.files.record
 	_, term := n.mach.Applied()
 	switch {
-	case r.Confirmed():
+	case r.Confirmed() && n.index() > bootIndex:
 		c.proposing = true
 		me := &state.Member{ID: n.id, ClientURLs: []string{"client"}, Nonce: n.s.rng.Uint64()}
 		n.propose(command(state.KindMember, me), func(o outcome, _ *state.Result) { c.ready = c.ready || o == applied })
 		n.s.afterOn(n, electionTimeout, func() { c.proposing = false })
-	case len(n.mach.Members()) == 1 && n.s.now < c.started+singleFounderWait:
 	case r.ID == 0 && n.leads() && term == n.term:
 		ignore := &request{n.s, never, func(outcome, *state.Result) {}}
 		if _, err := n.driver.ProposeInTerm(command(state.KindMember, state.Identify(c.candidate)), term, ignore); err != nil {

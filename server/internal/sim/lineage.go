@@ -80,7 +80,8 @@ func (op *operator) stopping(n *member, verdict identity.Verdict, reason error) 
 	n.told = n.told || verdict != identity.Lost
 }
 
-// wrote checks that a member acknowledges nothing once it was told of its removal.
+// wrote checks that a member acknowledges nothing once it was told of its removal, and that all writes are in one
+// history unless the manual allows two.
 func (op *operator) wrote(n *member, o outcome) {
 	if o != applied {
 		return
@@ -89,18 +90,33 @@ func (op *operator) wrote(n *member, o outcome) {
 	if n.told {
 		op.s.violate("removed", "member %d acknowledges a write after it was told of its removal", n.id)
 	}
+	if n.history.continues(op.acked) {
+		op.acked = n.history
+	} else if !op.mayFork && !op.acked.continues(n.history) {
+		op.s.violate("single", "member %d acknowledges a write in a second history", n.id)
+	}
 }
 
-// opened checks that empty founders do not begin beside a member that has their old cluster's data.
-func (op *operator) opened(n *member, p identity.Poll) {
-	if slices.ContainsFunc(p.Views, func(v identity.View) bool { return !v.Blank() }) {
-		return
-	}
-	for _, o := range op.founders() {
-		survivor := o.files.clusterID == n.files.clusterID && identity.HasRun(identity.View{Members: o.store.members}.Member(n.id))
-		if survivor && (op.s.WaitForAll || n.reaches(o) && (o.up || o.loading)) {
-			op.s.violate("founding", "the empty member %d may found a cluster, although member %d has the old one's data", n.id, o.id)
+// founding checks that a member does not found a cluster beside a listed peer that has other data.
+func (op *operator) founding(n *member) {
+	for _, h := range op.s.hostsOf(n.mach.Members()) {
+		o := h.member
+		otherData := h.hasHistory() || o.store.revision > 1 && o.files.clusterID != n.files.clusterID
+		if o != n && otherData && (op.s.WaitForAll || n.dials(o) && (o.up || o.loading)) {
+			op.s.violate("founding", "member %d may found a cluster, although member %d has other data", n.id, o.id)
 		}
+	}
+	op.acked = nil // no founder has the old history any more
+	if slices.ContainsFunc(op.hosts[op.s.Members:], (*host).hasHistory) {
+		op.mayFork = true // a host that no founder lists has it
+	}
+}
+
+// joining checks that a host without a history does not join under an id that has run, as far as its informant knows.
+func (op *operator) joining(h *host, d identity.Decision) {
+	informant := op.s.nodes[d.Cluster.MemberID-1]
+	if identity.HasRun(identity.View{Members: informant.mach.Members()}.Member(d.As.ID)) {
+		op.s.violate("founding", "host %d joins as member %d, which has run before", h.address, d.As.ID)
 	}
 }
 

@@ -40,6 +40,7 @@ type member struct {
 	failure    error       // on which it last ended by itself
 	standing
 	files smallFiles
+	host  *host // nil in a run without Mistakes
 	// The operator has replaced its directory; it was told of its removal; it is about to start.
 	tampered, told, loading bool
 

@@ -2,16 +2,17 @@ package sim
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/identity"
 	"github.com/latchkey-go/latchkey/server/internal/node"
 	"github.com/latchkey-go/latchkey/server/internal/replica"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -54,6 +55,15 @@ const (
 	LoadingIgnored            // a founder takes a peer that is loading for one that is down
 	ForceUnchecked            // force-new-cluster asks no peer
 	RemovalForgotten          // a member does not record that it was told of its removal
+	JoinIgnored               // row 1 of identity.Decide: a member that is expected waits
+	HasRunIgnored             // row 2: a member that has run looks like one that is expected
+	NotAddedIgnored           // row 3: a removed founder founds a cluster
+	DataIgnored               // row 4: a founder takes a peer with another cluster id for one that is down
+	UntrustedIgnored          // row 4: so it does one that it does not trust
+	MissingIgnored            // row 5: a majority suffices although all founders are required
+	NeverFounds               // row 6: founders wait
+	SeedKept                  // a founder's seed is final
+	MemberDiscarded           // a directory with votes or entries falls back to Empty
 	mutants
 )
 
@@ -74,6 +84,8 @@ func (m Mutant) String() string {
 		"RepeatedBatch", "LockUnchecked", "WatchSkips", "LearnerVouches", "MinorityVouches", "Amnesia", "ForgetRemoved",
 		"CarriedOut", "RenewWaitsForApply", "TransferSkipped", "TransferNotRetried", "StallNotHandedOver", "LoopWaitsForDisk",
 		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
+		"JoinIgnored", "HasRunIgnored", "NotAddedIgnored", "DataIgnored", "UntrustedIgnored", "MissingIgnored", "NeverFounds", "SeedKept",
+		"MemberDiscarded",
 	}[m]
 }
 
@@ -124,15 +136,49 @@ func (m Mutant) describe(self *identity.Self) {
 	}
 }
 
+// decide spoils the arguments or the result of identity.Decide.
+func (m Mutant) decide(s identity.Settings, self identity.View, p identity.Poll) identity.Decision {
+	switch m {
+	case LoadingIgnored:
+		p.Loading = nil
+	case UntrustedIgnored:
+		p.Untrusted = nil
+	case DataIgnored:
+		p.Views = slices.DeleteFunc(p.Views, func(v identity.View) bool { return v.ClusterID != self.ClusterID })
+	case MissingIgnored:
+		s.WaitForAll = false
+	case HasRunIgnored:
+		for i := range p.Views {
+			p.Views[i].Members = slices.Clone(p.Views[i].Members)
+			for j := range p.Views[i].Members {
+				p.Views[i].Members[j].ClientURLs = nil
+			}
+		}
+	}
+	d := identity.Decide(s, self, p)
+	switch {
+	case m == JoinIgnored && d.Action == identity.Join, m == NeverFounds && d.Action == identity.Found:
+		return identity.Decision{Action: identity.Wait}
+	case m == NotAddedIgnored && errors.Is(d.Reason, identity.ErrNotAdded):
+		return identity.Decision{Action: identity.Found}
+	}
+	return d
+}
+
+// fallsBack spoils Stored.FallsBack.
+func (m Mutant) fallsBack(s identity.Stored, listsPeers bool) bool {
+	return m == MemberDiscarded || m != SeedKept && s.FallsBack(listsPeers)
+}
+
 // hidesPeers reports whether the transport calls all peers inactive, as raft's RecentActive does after each quorum check.
 func (m Mutant) hidesPeers(n *member) bool {
 	return m == TransferSkipped && n.leads() && n.s.now%electionTimeout < electionTimeout/5
 }
 
 // handOver returns the watchdog's way to hand over.
-func (m Mutant) handOver(n *member) func(string, rpc.Completion) {
+func (m Mutant) handOver(n *member) func(string, api.Completion) {
 	if m == StallNotHandedOver {
-		return func(string, rpc.Completion) {}
+		return func(string, api.Completion) {}
 	}
 	return n.driver.StartHandOver
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // hunt tells how a mutant is caught: by which oracles, within how many seeds from which on, and with what options, which
@@ -80,6 +80,16 @@ var hunts = map[Mutant]hunt{
 	LoadingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(20, 0, Mistakes{Emptying: ms(1000), Loading: ms(300)})},
 	ForceUnchecked:   {first: 1, seeds: 20, oracles: []string{"force"}, tune: mistakes(400, 3000, Mistakes{Forcing: ms(1500)})},
 	RemovalForgotten: {first: 1, seeds: 20, oracles: []string{"removed"}, tune: mistakes(300, 1000, Mistakes{Forcing: ms(1000)})},
+
+	JoinIgnored:      {first: 1, seeds: 10, oracles: []string{"liveness"}, tune: mistakes(200, 3000, Mistakes{Replacing: ms(3000)})},
+	HasRunIgnored:    {first: 1, seeds: 10, oracles: []string{"founding"}, tune: mistakes(200, 3000, Mistakes{Emptying: ms(1500)})},
+	NotAddedIgnored:  {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(200, 0, Mistakes{Replacing: ms(1000)})},
+	DataIgnored:      {first: 1, seeds: 20, oracles: []string{"founding", "liveness"}, tune: mistakes(100, 0, Mistakes{Restores: ms(700), Emptying: ms(700)})},
+	UntrustedIgnored: {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(100, 0, Mistakes{Emptying: ms(1000), OtherCA: 1})},
+	MissingIgnored:   {first: 1, seeds: 20, oracles: []string{"founding"}, tune: mistakes(400, 0, Mistakes{Emptying: ms(1000), WaitForAll: true})},
+	NeverFounds:      {first: 1, seeds: 5, oracles: []string{"liveness"}, tune: mistakes(200, 0, Mistakes{})},
+	SeedKept:         {first: 1, seeds: 20, oracles: []string{"liveness"}, tune: mistakes(200, 0, Mistakes{Restores: ms(4000), Growth: ms(1000)})},
+	MemberDiscarded:  {first: 1, seeds: 10, oracles: []string{"liveness"}, tune: mistakes(200, 3000, Mistakes{})},
 }
 
 // mixed are the oracles that see two histories in one directory; raft itself panics when it sees that first.
@@ -88,7 +98,7 @@ var mixed = []string{"lineage", "survivor", "log", "panic"}
 // mistakes makes a run one of three founders with these mistakes, and these milliseconds of outage and between faults.
 func mistakes(outage, faults int, m Mistakes) func(*Options) {
 	return func(o *Options) {
-		m.Recreation = ms(200)
+		m.Recreation = ms(1000)
 		o.Mistakes, o.Members, o.Active, o.Loss = m, 3, ms(15000), 0
 		o.Outage, o.Crashes, o.Partitions = ms(outage), ms(faults), ms(faults)
 	}

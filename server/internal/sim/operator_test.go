@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMistakes runs clusters whose operator empties, rolls back, restores and forces members. It takes TestSeeds' flags.
+// TestMistakes runs clusters whose operator empties, rolls back, restores, forces, adds, removes and replaces members. It takes TestSeeds' flags.
 func TestMistakes(t *testing.T) {
 	first, count := seedRange()
 	var sum Counts
@@ -26,6 +26,8 @@ func TestMistakes(t *testing.T) {
 	for name, got := range map[string]int{
 		"emptied": sum.Emptied, "rollbacks": sum.Rollbacks, "restores": sum.Restores, "forces": sum.Forces, "joined": sum.Joined,
 		"forces refused": sum.ForcesRefused, "members stopped": sum.Stops, "peers refused": sum.Refusals,
+		"removals": sum.Removed, "replacements": sum.Replacements, "DNS failures": sum.DNSFailures, "seeds discarded": sum.FellBack,
+		"starts refused": sum.Exits,
 	} {
 		require.GreaterOrEqual(t, got, sum.Runs/10, name)
 	}

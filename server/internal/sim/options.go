@@ -78,15 +78,19 @@ type Faults struct {
 // Mistakes are mean times between an operator's actions; 0 turns one off. Unless it is the zero value, the run has many
 // histories, and its own load and oracles.
 type Mistakes struct {
-	Emptying   time.Duration // of one founder's directory, a majority's, or all
-	Copies     time.Duration // of all directories
-	Rollbacks  time.Duration // to those copies
-	Restores   time.Duration
-	Forcing    time.Duration // of a member, whatever the others do
-	Recreation time.Duration // of a cluster in which a member has stopped for good
-	Growth     time.Duration // of a cluster of fewer than three members
+	Emptying    time.Duration // of one founder's directory, a majority's, or all
+	Copies      time.Duration // of all directories
+	Rollbacks   time.Duration // to those copies
+	Restores    time.Duration
+	Forcing     time.Duration // of a member, whatever the others do
+	Recreation  time.Duration // of a cluster in which a member has stopped for good
+	Growth      time.Duration // of a cluster of fewer than four members
+	Shrinking   time.Duration
+	Replacing   time.Duration // of a member, by `member replace`
+	DNSFailures time.Duration // of one host's name
 
 	Loading    time.Duration // mean time that a member takes to start
+	OtherCA    float64       // share of emptyings in which the hosts get certificates of another CA
 	WaitForAll bool          // founders wait for all founders
 }
 
@@ -168,15 +172,21 @@ func DrawMistakes(seed uint64) Options {
 	o, rng := Draw(seed), rand.New(rand.NewPCG(seed, 0x0b711))
 	o.Members, o.Active, o.Loss = []int{1, 3, 3, 3}[rng.IntN(4)], 10*time.Second, o.Loss/3
 	o.Crashes, o.Partitions = ms(1500), ms(1500)
-	o.Mistakes = Mistakes{Growth: ms(300), Copies: ms(1000), Recreation: ms(1500), Loading: ms(5 + rng.IntN(300)), WaitForAll: rng.IntN(4) == 0}
+	o.Mistakes = Mistakes{Growth: ms(700), Copies: ms(1000), Recreation: ms(1500), Loading: ms(5 + rng.IntN(300)), WaitForAll: rng.IntN(2) == 0}
+	o.OtherCA = 0.2
 	if seed%5 == 0 {
 		o.Active, o.Crashes, o.Partitions, o.Outage, o.Loading = 2*time.Second, ms(150), ms(150), ms(100), ms(5)
 		return o
 	}
-	for _, mean := range []*time.Duration{&o.Emptying, &o.Rollbacks, &o.Restores, &o.Forcing} {
+	for _, mean := range []*time.Duration{&o.Emptying, &o.Rollbacks, &o.Restores, &o.Forcing, &o.Shrinking, &o.Replacing, &o.DNSFailures} {
 		if rng.IntN(3) > 0 {
 			*mean = ms(1000 + rng.IntN(5000))
 		}
+	}
+	if seed%5 == 1 { // the shipped settings, and nothing after which the manual allows two clusters
+		o.WaitForAll = true
+		o.Rollbacks = 0
+		o.Forcing = 0
 	}
 	return o
 }

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/node"
-	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -22,27 +22,27 @@ const (
 
 func outcomeOf(err error) outcome {
 	switch {
-	case errors.Is(err, node.ErrStale), errors.Is(err, rpc.ErrTooManyRequests):
+	case errors.Is(err, node.ErrStale), errors.Is(err, api.ErrTooManyRequests):
 		return notApplied
-	case errors.Is(err, rpc.ErrTimeout), errors.Is(err, rpc.ErrTimeoutLeaderFailed):
+	case errors.Is(err, api.ErrTimeout), errors.Is(err, api.ErrTimeoutLeaderFailed):
 		return unknown
 	}
 	return applied // any other error is the machine's
 }
 
-// request is a write's rpc.Completion.
+// request is a write's api.Completion.
 type request struct {
 	s        *sim
 	deadline time.Duration // at which its client cancels it
 	done     func(outcome, *state.Result)
 }
 
-// Done implements rpc.Completion.
+// Done implements api.Completion.
 func (r *request) Done(response proto.Message, err error) {
 	r.done(outcomeOf(err), &state.Result{Response: response, Err: err})
 }
 
-// Gone implements rpc.Completion.
+// Gone implements api.Completion.
 func (r *request) Gone() bool { return r.s.now > r.deadline }
 
 func command(kind state.Kind, request any) state.Command {
@@ -121,7 +121,7 @@ type lessorNode struct {
 }
 
 // ProposeInTerm implements lease.Node.
-func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to rpc.Completion) (node.Pending, error) {
+func (l lessorNode) ProposeInTerm(c state.Command, term uint64, to api.Completion) (node.Pending, error) {
 	l.n.s.oracle.expiring(term, c.Request.(*state.ExpireLeases).IDs)
 	if l.n.s.Mutant.is(ExpireUnfenced) {
 		l.n.s.afterOn(l.n, 0, l.Flush)

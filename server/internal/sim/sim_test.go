@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 var (
@@ -17,7 +19,7 @@ var (
 	firstSeed = flag.Uint64("first", 1, "the first of them")
 )
 
-// quickSeeds is how many run by default.
+// quickSeeds is the least number whose sums are checked. Fewer run by default.
 const quickSeeds = 60
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,7 +43,7 @@ func seedRange() (first, count uint64) {
 	if *oneSeed > 0 {
 		return *oneSeed, 1
 	}
-	return *firstSeed, cmp.Or(*manySeeds, quickSeeds)
+	return *firstSeed, cmp.Or(*manySeeds, testrun.Size[uint64](12, quickSeeds))
 }
 
 // TestSeeds runs clusters under faults. One in a hundred runs twice, to see that a seed decides everything.

@@ -23,6 +23,9 @@ type Auth struct {
 	revision uint64
 	users    *btree.Map[string, *authpb.User] // the messages are replaced and never written to
 	roles    *btree.Map[string, *role]
+
+	since      *btree.Map[string, uint64] // of each user, see revocation.go
+	sinceFloor uint64                     // the revision at which the cluster reached ClusterVersion4; 0 before
 }
 
 // role is a role and what its permissions come to. It is replaced and never written to.
@@ -40,12 +43,16 @@ func newAuth() *Auth {
 		revision: firstAuthRevision,
 		users:    btree.NewMap[string, *authpb.User](treeDegree),
 		roles:    btree.NewMap[string, *role](treeDegree),
+		since:    btree.NewMap[string, uint64](treeDegree),
 	}
 }
 
 // copy returns what stays as it is when a is written to. It takes constant time.
 func (a *Auth) copy() *Auth {
-	return &Auth{enabled: a.enabled, revision: a.revision, users: a.users.Copy(), roles: a.roles.Copy()}
+	return &Auth{
+		enabled: a.enabled, revision: a.revision, users: a.users.Copy(), roles: a.roles.Copy(),
+		since: a.since.Copy(), sinceFloor: a.sinceFloor,
+	}
 }
 
 // Enabled reports whether users are needed at all.

@@ -168,7 +168,7 @@ func TestPermissionsCover(t *testing.T) {
 	require.ErrorIs(t, a.Check(u, Need{}, f.m.LeasedKeys()), ErrPermissionDenied, "what nobody knows")
 }
 
-// Tokens are given to whom the password was compared at this very revision, and end with it, with the user, with all.
+// Tokens are given to whom the password was compared at this very revision.
 func TestTokensFollowTheLog(t *testing.T) {
 	f := newFixture(t)
 	give := func(name string, revision uint64) error {
@@ -188,7 +188,7 @@ func TestTokensFollowTheLog(t *testing.T) {
 	require.NoError(t, f.auth("password u"))
 	require.NoError(t, f.auth("leave u"))
 	require.NoError(t, f.auth("disable"))
-	require.Equal(t, []AuthEvent{{"u", fmt.Sprintf("hash.%d", at)}, {User: "u"}, {User: "u"}, {}}, f.m.TakeAuthEvents())
+	require.Equal(t, []AuthEvent{{"u", fmt.Sprintf("hash.%d", at), 5}}, f.m.TakeAuthEvents())
 	require.Empty(t, f.m.TakeAuthEvents())
 }
 

@@ -26,9 +26,11 @@ type authPending struct {
 	events       []AuthEvent
 }
 
-// AuthEvent tells what happened to tokens, which no member keeps on disk: Token was given to User, or, without a Token,
-// all tokens of User have ended, or, without both, all tokens.
-type AuthEvent struct{ User, Token string }
+// AuthEvent tells that a simple token, which no member keeps on disk, was given to a user at a revision of users and roles.
+type AuthEvent struct {
+	User, Token string
+	Revision    uint64
+}
 
 // Auth returns users and roles as they are now.
 func (m *Machine) Auth() *Auth {
@@ -41,7 +43,7 @@ func (m *Machine) Auth() *Auth {
 // Auth returns users and roles as they were at the view.
 func (v *View) Auth() *Auth { return v.auth }
 
-// TakeAuthEvents returns what happened to tokens since the last call, in order. It waits in memory until it is taken.
+// TakeAuthEvents returns the tokens that were given since the last call, in order. It waits in memory until it is taken.
 func (m *Machine) TakeAuthEvents() []AuthEvent {
 	events := m.auth.pending.events
 	m.auth.pending.events = nil
@@ -58,10 +60,6 @@ func (m *Machine) writing() *Auth {
 func (m *Machine) revising() *Auth {
 	m.auth.state.revision++
 	return m.writing()
-}
-
-func (m *Machine) noteTokens(e AuthEvent) {
-	m.auth.pending.events = append(m.auth.pending.events, e)
 }
 
 func (m *Machine) setUser(u *authpb.User) {
@@ -128,7 +126,7 @@ func (m *Machine) authDisable() {
 		return
 	}
 	m.revising().enabled = false
-	m.noteTokens(AuthEvent{})
+	m.revokeLogins(m.auth.state.Users()...)
 }
 
 // authenticate gives a token to a user whose password was found right at the revision given. The password is not in the
@@ -146,7 +144,7 @@ func (m *Machine) authenticate(r *pb.InternalAuthenticateRequest, revision uint6
 		return "", ErrAuthOldRevision
 	}
 	token := r.GetSimpleToken() + "." + strconv.FormatUint(m.index, 10)
-	m.noteTokens(AuthEvent{User: r.GetName(), Token: token})
+	m.auth.pending.events = append(m.auth.pending.events, AuthEvent{User: r.GetName(), Token: token, Revision: revision})
 	return token, nil
 }
 
@@ -161,7 +159,8 @@ func (m *Machine) userAdd(r *pb.AuthUserAddRequest) error {
 	return m.setUserWithPassword(&authpb.User{Name: []byte(r.GetName()), Options: options}, r.GetHashedPassword())
 }
 
-// setUserWithPassword is setUser for a new message, which gets the hash unless the user is one without a password.
+// setUserWithPassword is setUser for a new message, which gets the hash unless the user is one without a password. It
+// revokes the earlier logins of that name.
 func (m *Machine) setUserWithPassword(u *authpb.User, hash string) (err error) {
 	if !u.GetOptions().GetNoPassword() {
 		if u.Password, err = base64.StdEncoding.DecodeString(hash); err != nil {
@@ -169,6 +168,7 @@ func (m *Machine) setUserWithPassword(u *authpb.User, hash string) (err error) {
 		}
 	}
 	m.setUser(u)
+	m.revokeLogins(string(u.GetName()))
 	return nil
 }
 
@@ -179,9 +179,10 @@ func (m *Machine) userDelete(name string) error {
 	case m.auth.state.User(name) == nil:
 		return ErrUserNotFound
 	}
-	m.revising().users.Delete(name)
+	a := m.revising()
+	a.users.Delete(name)
+	a.since.Delete(name)
 	m.auth.pending.users = append(m.auth.pending.users, name)
-	m.noteTokens(AuthEvent{User: name})
 	return nil
 }
 
@@ -191,11 +192,7 @@ func (m *Machine) userChangePassword(r *pb.AuthUserChangePasswordRequest) error 
 		return ErrUserNotFound
 	}
 	u := &authpb.User{Name: []byte(r.GetName()), Roles: old.GetRoles(), Options: old.Options}
-	if err := m.setUserWithPassword(u, r.GetHashedPassword()); err != nil {
-		return err
-	}
-	m.noteTokens(AuthEvent{User: r.GetName()})
-	return nil
+	return m.setUserWithPassword(u, r.GetHashedPassword())
 }
 
 // withRoles returns the user with other roles.

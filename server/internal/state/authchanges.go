@@ -17,6 +17,8 @@ type AuthChanges struct {
 	DeletedUsers []string
 	Roles        []*authpb.Role
 	DeletedRoles []string
+	// Since has, for each of Users, the revision from which its logins are valid. It is nil below ClusterVersion4.
+	Since map[string]uint64
 }
 
 // take returns the changes since the last call.
@@ -29,8 +31,22 @@ func (y *authority) take() AuthChanges {
 	c := AuthChanges{Touched: true, Enabled: a.enabled, Revision: a.revision}
 	c.Users, c.DeletedUsers = lookUp(p.users, a.users.Get)
 	c.Roles, c.DeletedRoles = lookUp(p.roles, func(name string) (*authpb.Role, bool) { return a.Role(name), a.Role(name) != nil })
+	c.Since = a.sinceOf(c.Users)
 	*p = authPending{events: p.events}
 	return c
+}
+
+// sinceOf returns AuthChanges.Since for users.
+func (a *Auth) sinceOf(users []*authpb.User) map[string]uint64 {
+	if !a.replicatesSince() {
+		return nil
+	}
+	since := make(map[string]uint64, len(users))
+	for _, u := range users {
+		name := string(u.GetName())
+		since[name] = a.replicatedSince(name)
+	}
+	return since
 }
 
 // Auth sets whether users are needed, and the revision of users and roles.
@@ -88,6 +104,8 @@ func (m *Machine) checkAuth() error {
 func (a *Auth) checkUserRow(name string, u *authpb.User) error {
 	roles := u.GetRoles()
 	switch {
+	case a.Revoked(name, a.revision):
+		return broken("a user's login at the present revision is valid", "%q", name)
 	case string(u.GetName()) != name || name == "":
 		return broken("a user stands under his own name", "%q", name)
 	case !slices.IsSorted(roles) || len(slices.Compact(slices.Clone(roles))) != len(roles):
@@ -112,6 +130,9 @@ func (a *Auth) digest(d *digester) {
 		d.text(string(u.GetPassword()))
 		d.flag(u.GetOptions().GetNoPassword())
 		d.texts(u.GetRoles())
+		if a.replicatesSince() {
+			d.numbers(int64(a.replicatedSince(name)))
+		}
 	}
 	for name, r := range a.roles.Scan {
 		d.text(name)

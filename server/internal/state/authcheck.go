@@ -74,7 +74,7 @@ func (a *Auth) checkRange(c Caller, s span, write bool) error {
 	switch {
 	case c.AuthRevision == 0:
 		return ErrUserEmpty
-	case c.AuthRevision < a.revision:
+	case c.AuthRevision < a.revision && !a.replicatesSince(): // as earlier releases apply it; afterwards see checkLogin
 		return ErrAuthOldRevision
 	}
 	u := a.User(c.User)
@@ -195,6 +195,9 @@ func (m *Machine) permit(c *Command) error {
 	a := m.auth.state
 	if !a.enabled {
 		return nil
+	}
+	if err := a.checkLogin(c); err != nil {
+		return err
 	}
 	if c.Kind.forRoot() {
 		return a.checkRoot(c.Caller)

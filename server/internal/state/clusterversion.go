@@ -24,9 +24,12 @@ const (
 	ClusterVersion2 ClusterVersion = 2
 	// ClusterVersion3 adds KindAdvance, the Timeline and ErrTxnWork. From it on, every member has the cluster's identity.
 	ClusterVersion3 ClusterVersion = 3
+	// ClusterVersion4 adds state about each user: the revision from which its logins are valid. Apply compares a Caller with
+	// that, for every command, instead of with the revision of all users and roles. A lease has the user who granted it.
+	ClusterVersion4 ClusterVersion = 4
 
 	// LatestClusterVersion is the highest version that this build supports.
-	LatestClusterVersion = ClusterVersion3
+	LatestClusterVersion = ClusterVersion4
 )
 
 // KindClusterVersion raises the cluster's version. Its Request is a ClusterVersion. The leader proposes it when every
@@ -40,6 +43,9 @@ const fieldClusterVersion = 1
 func (m *Machine) ClusterVersion() ClusterVersion { return max(m.version, ClusterVersion1) }
 
 func (m *Machine) raiseClusterVersion(v ClusterVersion) *pb.MemberUpdateResponse {
+	if v >= ClusterVersion4 && m.ClusterVersion() < ClusterVersion4 {
+		m.replicateSince()
+	}
 	if v > m.ClusterVersion() {
 		m.version, m.pending.version = v, v
 		m.mark(0)

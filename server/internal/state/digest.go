@@ -31,7 +31,7 @@ func (m *Machine) Digest() [32]byte {
 		d.flag(v.Deleted)
 		d.b = append(d.b, v.Value...)
 		for _, p := range v.older[n:] {
-			d.numbers(p.main, int64(p.sub), int64(p.sum))
+			d.numbers(p.main(), int64(p.sub), int64(p.sum))
 		}
 		d.flush()
 	}

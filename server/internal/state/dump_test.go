@@ -85,6 +85,7 @@ func (y *authority) dump() AuthChanges {
 		return AuthChanges{}
 	}
 	c := AuthChanges{Touched: true, Enabled: a.enabled, Revision: a.revision, Users: a.users.Values()}
+	c.Since = a.sinceOf(c.Users)
 	for _, r := range a.roles.Values() {
 		c.Roles = append(c.Roles, r.message)
 	}
@@ -98,6 +99,14 @@ func (c *AuthChanges) merge(later AuthChanges) {
 	}
 	c.Touched, c.Enabled, c.Revision = true, later.Enabled, later.Revision
 	c.Users, c.DeletedUsers = mergeNamed(c.Users, later.Users, c.DeletedUsers, later.DeletedUsers)
+	if later.Since != nil {
+		since := make(map[string]uint64)
+		for _, u := range c.Users {
+			name := string(u.GetName())
+			since[name] = max(c.Since[name], later.Since[name])
+		}
+		c.Since = since
+	}
 	c.Roles, c.DeletedRoles = mergeNamed(c.Roles, later.Roles, c.DeletedRoles, later.DeletedRoles)
 }
 

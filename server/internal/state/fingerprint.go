@@ -11,7 +11,8 @@ import (
 )
 
 // FingerprintVersion names how fingerprints are computed. Members of two programs with different ones do not compare. It
-// rises with every change of what a fingerprint covers, or members that are upgraded one by one accuse each other.
+// rises with every change of what a fingerprint covers, or members that are upgraded one by one accuse each other. What is
+// covered only from a cluster version on needs no new one.
 const FingerprintVersion = 1
 
 // fingerprintsKept is how many fingerprints a machine remembers: as many as may be asked for at one time.
@@ -39,7 +40,13 @@ func (v *Version) row() uint64 {
 	return mix(mix(uint64(v.Mod)<<20^uint64(v.Sub)) ^ uint64(v.sum))
 }
 
-func (g grant) row(id int64) uint64 { return mix(mix(uint64(id)) ^ uint64(g.ttl)) }
+func (g grant) row(id int64) uint64 {
+	row := mix(mix(uint64(id)) ^ uint64(g.ttl))
+	for _, b := range []byte(g.owner) {
+		row = mix(row ^ uint64(b))
+	}
+	return row
+}
 
 // replace follows a write: v takes the place of prev, which may be nil.
 func (p *prints) replace(v, prev *Version) {

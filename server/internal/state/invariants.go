@@ -103,7 +103,7 @@ func (m *Machine) checkOlder(v *Version) error {
 			if old == nil || old.Key != v.Key || old.past() != p {
 				return broken("the window holds every version above its start", "%q at %v", v.Key, p.revision())
 			}
-		} else if m.archive == nil || p.main > m.window.archived {
+		} else if m.archive == nil || p.main() > m.window.archived {
 			return broken("a version leaves memory only when it is archived", "%q at %v", v.Key, p.revision())
 		}
 	}

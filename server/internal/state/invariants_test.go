@@ -39,7 +39,7 @@ func TestCheckFinds(t *testing.T) {
 		"created":         {func(m *Machine) { newest(m, "a").Create = 99 }, "a key was created before"},
 		"future":          {func(m *Machine) { newest(m, "a").Mod = 99 }, "no version is of the future"},
 		"value":           {func(m *Machine) { newest(m, "a").Value[0] = 'x' }, "a version is never written to"},
-		"older order":     {func(m *Machine) { newest(m, "a").older[0].main = 50 }, "the versions of a key ascend"},
+		"older order":     {func(m *Machine) { newest(m, "a").older[0].mainLow = 50 }, "the versions of a key ascend"},
 		"window":          {func(m *Machine) { newest(m, "a").older[0].sub = 2 }, "the window holds every version"},
 		"older sum":       {func(m *Machine) { newest(m, "a").older[0].sum++ }, "the window holds every version"},
 		"left memory":     {func(m *Machine) { m.window.tail = m.window.tail[1:] }, "a version leaves memory only when"},

@@ -14,6 +14,7 @@ const MaxLeaseTTL = 9_000_000_000
 type grant struct {
 	ttl   int64
 	index uint64 // of the entry that granted it
+	owner string // the user who granted it, from ClusterVersion4 on; empty for none
 }
 
 // leaseTable is all leases. A million may have no keys, so those are kept apart.
@@ -21,6 +22,7 @@ type leaseTable struct {
 	grants *btree.Map[int64, grant]
 	keys   LeasedKeys
 	counts map[int64]int // of keys, for the leases that have had any; never ranged over
+	owners *leaseOwners
 }
 
 // LeasedKeys are the live keys whose newest version names a lease, sorted by lease and key. They implement Leases.
@@ -34,7 +36,7 @@ type leasedKey struct {
 func newLeaseTable() leaseTable {
 	less := func(a, b leasedKey) bool { return a.lease < b.lease || a.lease == b.lease && a.key < b.key }
 	keys := LeasedKeys{btree.NewBTreeGOptions(less, btree.Options{Degree: treeDegree, NoLocks: true})}
-	return leaseTable{btree.NewMap[int64, grant](treeDegree), keys, make(map[int64]int)}
+	return leaseTable{btree.NewMap[int64, grant](treeDegree), keys, make(map[int64]int), newLeaseOwners()}
 }
 
 // LeasedKeys returns an immutable copy of the leases' keys. It is O(1), as a View is.
@@ -60,7 +62,7 @@ func (t leaseTable) has(id int64) bool {
 }
 
 func (t leaseTable) info(id int64, g grant) LeaseInfo {
-	return LeaseInfo{ID: id, TTL: g.ttl, Keys: t.counts[id], Index: g.index}
+	return LeaseInfo{ID: id, TTL: g.ttl, Keys: t.counts[id], Index: g.index, Owner: g.owner}
 }
 
 // attach attaches a key to a lease, and reports whether that exists.
@@ -88,6 +90,7 @@ type LeaseInfo struct {
 	ID, TTL int64
 	Keys    int
 	Index   uint64 // of the entry that granted it
+	Owner   string // the user who granted it; empty for none
 }
 
 // LeaseEvent tells that a lease was granted, with its TTL in seconds, or that it ended.
@@ -164,7 +167,7 @@ func (m *Machine) TakeLeaseEvents() []LeaseEvent {
 
 // grantLease grants a lease. Whoever proposed it has chosen an id and raised the TTL to the least one allowed; an id of
 // zero means no lease everywhere else, so it can not be granted.
-func (m *Machine) grantLease(id, ttl int64) (*pb.LeaseGrantResponse, error) {
+func (m *Machine) grantLease(id, ttl int64, user string) (*pb.LeaseGrantResponse, error) {
 	switch {
 	case id == 0:
 		return nil, ErrLeaseNotFound
@@ -174,7 +177,11 @@ func (m *Machine) grantLease(id, ttl int64) (*pb.LeaseGrantResponse, error) {
 		return nil, ErrLeaseExists
 	}
 	ttl = max(ttl, 1)
-	m.addLease(id, grant{ttl: ttl, index: m.index})
+	g := grant{ttl: ttl, index: m.index}
+	if m.ClusterVersion() >= ClusterVersion4 {
+		g.owner = user
+	}
+	m.addLease(id, g)
 	m.noteLease(LeaseEvent{ID: id, TTL: ttl})
 	a := new(grantResponse)
 	a.header.Revision = m.now()
@@ -190,6 +197,7 @@ type grantResponse struct {
 
 func (m *Machine) addLease(id int64, g grant) {
 	m.leases.grants.Set(id, g)
+	m.leases.owners.count(g.owner, 1)
 	m.prints.leases += g.row(id)
 }
 
@@ -217,6 +225,7 @@ func (m *Machine) expireLeases(r *ExpireLeases) *pb.LeaseRevokeResponse {
 // members apart).
 func (m *Machine) endLease(id int64) {
 	g, _ := m.leases.grants.Delete(id)
+	m.leases.owners.count(g.owner, -1)
 	m.prints.leases -= g.row(id)
 	for _, key := range m.LeaseKeys(id) {
 		if v, ok := m.live.Get(key); ok {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -114,4 +115,26 @@ func unindexed(infos []LeaseInfo) []LeaseInfo {
 		out[i].Index = 0
 	}
 	return out
+}
+
+func TestLeasesHaveOwnersFromClusterVersion4(t *testing.T) {
+	f := withUsers(t, ClusterVersion3)
+	as := func(user string, kind Kind, request any) {
+		caller := Caller{User: user, AuthRevision: f.m.Auth().Revision()}
+		require.NoError(t, f.apply(Command{Kind: kind, Request: request, Caller: caller})[0].Err)
+	}
+	as("admin", KindLeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: 60})
+	f.apply(Command{Kind: KindClusterVersion, Request: ClusterVersion4})
+	as("admin", KindLeaseGrant, &pb.LeaseGrantRequest{ID: 2, TTL: 60})
+	as("admin", KindLeaseGrant, &pb.LeaseGrantRequest{ID: 3, TTL: 60})
+	as("other", KindLeaseGrant, &pb.LeaseGrantRequest{ID: 4, TTL: 60})
+	before := f.m.LeaseCounts()
+
+	as("root", KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 2})
+	f.apply(Command{Kind: KindExpireLeases, Request: &ExpireLeases{IDs: []int64{1, 4}}})
+	require.Equal(t, map[string]int64{"admin": 2, "other": 1}, maps.Collect(before.Owners()))
+	require.EqualValues(t, 4, before.All())
+	require.Equal(t, map[string]int64{"admin": 1}, maps.Collect(f.m.LeaseCounts().Owners()))
+	require.EqualValues(t, 1, f.m.LeaseCounts().All())
+	require.NotEqual(t, grant{ttl: 60, owner: "admin"}.row(3), grant{ttl: 60, owner: "other"}.row(3))
 }

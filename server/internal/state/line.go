@@ -8,7 +8,7 @@ import (
 )
 
 // The line of a lock or an election, as etcd's clients and ours make it, is the keys "<name>/<lease in hex>", each with
-// that lease. Nothing in this file bears on what a command does: it lets a line move faster (docs/decisions.md).
+// that lease. Nothing in this file bears on what a command does: it lets a line move faster (docs/internals/decisions.md).
 
 // How many keys InLine and FirstInLine visit.
 const (

@@ -61,7 +61,7 @@ func (l *Loader) Lease(info LeaseInfo) error {
 	if info.ID == 0 || info.TTL <= 0 || info.TTL > MaxLeaseTTL || l.m.leases.has(info.ID) {
 		return fmt.Errorf("load lease %x with TTL %d: %w", info.ID, info.TTL, errLoad)
 	}
-	l.m.addLease(info.ID, grant{ttl: info.TTL, index: info.Index})
+	l.m.addLease(info.ID, grant{ttl: info.TTL, index: info.Index, owner: info.Owner})
 	return nil
 }
 
@@ -98,6 +98,7 @@ func (l *Loader) Finish(index, term uint64, revision, compact int64) (*Machine, 
 	if a := m.auth.state; a.enabled && !hasRole(a.User(rootName), rootName) {
 		return nil, fmt.Errorf("load users: they are needed, but there is no root: %w", errLoad)
 	}
+	l.finishSince()
 	m.index, m.term, m.revision, m.compact, m.subs = index, term, revision, compact, 0
 	m.pending = pending{}
 	m.window.first = max(m.window.first, compact)

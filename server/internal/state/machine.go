@@ -24,7 +24,7 @@ const (
 	// that stays of it once it is superseded. liveKeyBytes is the nominal cost that the quota charges for a live key.
 	versionBytes   = 112
 	eventSlotBytes = 16
-	pastBytes      = 24
+	pastBytes      = 24 // 4 more than it takes: earlier releases count this much
 	liveKeyBytes   = 256
 )
 
@@ -186,7 +186,7 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	case *pb.CompactionRequest:
 		return result(m.compactTo(r.GetRevision()))
 	case *pb.LeaseGrantRequest:
-		return result(m.grantLease(r.GetID(), r.GetTTL()))
+		return result(m.grantLease(r.GetID(), r.GetTTL(), c.User))
 	case *pb.LeaseRevokeRequest:
 		return result(m.revokeLease(r.GetID()))
 	case *ExpireLeases:

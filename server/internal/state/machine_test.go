@@ -94,7 +94,14 @@ func TestDeterminism(t *testing.T) {
 func TestStructureSizes(t *testing.T) {
 	require.EqualValues(t, versionBytes, unsafe.Sizeof(Version{}))
 	require.EqualValues(t, eventSlotBytes, unsafe.Sizeof(Event{}))
-	require.EqualValues(t, pastBytes, unsafe.Sizeof(past{}))
+	require.EqualValues(t, pastBytes-4, unsafe.Sizeof(past{}), "all members must count alike, so the constant stays")
+}
+
+func TestPastKeepsLargeRevisions(t *testing.T) {
+	for _, main := range []int64{1, 1<<31 + 1, 1<<32 + 1, 1<<63 - 1} {
+		v := Version{Mod: main, Sub: 7}
+		require.Equal(t, v.Revision(), v.past().revision())
+	}
 }
 
 func TestMembers(t *testing.T) {

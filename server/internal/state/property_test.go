@@ -298,7 +298,7 @@ func (w *world) read() {
 		}
 	}
 	for _, o := range w.olds {
-		w.compareHistory(o.view.History(), o.model, o.loaded)
+		w.compareHistory(o.view.reader.history, o.model, o.loaded)
 	}
 }
 

@@ -188,7 +188,7 @@ func TestAllocations(t *testing.T) {
 			t.Error("b is gone")
 		}
 	}))
-	h, n := v.History(), 0
+	h, n := v.reader.history, 0
 	require.Zero(t, testing.AllocsPerRun(100, func() {
 		for e := range h.From(3) {
 			if e.Version.Mod == 5 {

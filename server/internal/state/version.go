@@ -49,7 +49,9 @@ type Version struct {
 // past is what stays in memory of a superseded version, for as long as some revision can be read at which it was
 // current. Its value is in the event window or in the archive.
 type past struct {
-	main int64
+	// Revision.Main is in two halves, because an int64 would add four bytes of padding.
+	mainHigh, mainLow uint32
+
 	sub  uint32 // Sub<<1, and 1 for a tombstone
 	sum  uint32
 	size uint32 // bytes of Value
@@ -124,15 +126,16 @@ func (v *Version) fill(kv *mvccpb.KeyValue) {
 
 // past returns the record that remains of v once it is superseded.
 func (v *Version) past() past {
-	p := past{main: v.Mod, sub: uint32(v.Sub) << 1, sum: v.sum, size: uint32(len(v.Value))}
+	p := past{mainHigh: uint32(v.Mod >> 32), mainLow: uint32(v.Mod), sub: uint32(v.Sub) << 1, sum: v.sum, size: uint32(len(v.Value))}
 	if v.Deleted {
 		p.sub |= 1
 	}
 	return p
 }
 
+func (p past) main() int64        { return int64(p.mainHigh)<<32 | int64(p.mainLow) }
 func (p past) deleted() bool      { return p.sub&1 != 0 }
-func (p past) revision() Revision { return Revision{Main: p.main, Sub: int64(p.sub >> 1)} }
+func (p past) revision() Revision { return Revision{Main: p.main(), Sub: int64(p.sub >> 1)} }
 
 // record returns older[i], or the record of v itself for i == len(older).
 func (v *Version) record(i int) past {
@@ -148,7 +151,7 @@ func (v *Version) at(rev int64) int {
 	if v.Mod <= rev {
 		return len(v.older)
 	}
-	return sort.Search(len(v.older), func(i int) bool { return v.older[i].main > rev }) - 1
+	return sort.Search(len(v.older), func(i int) bool { return v.older[i].main() > rev }) - 1
 }
 
 // discarded returns how many of the oldest entries of older a compaction at revision rev discards, and whether it
@@ -159,7 +162,7 @@ func (v *Version) discarded(rev int64) (older int, all bool) {
 		return len(v.older), v.Deleted && v.Mod < rev
 	}
 	i := v.at(rev)
-	if i >= 0 && v.older[i].deleted() && v.older[i].main < rev {
+	if i >= 0 && v.older[i].deleted() && v.older[i].main() < rev {
 		return i + 1, false
 	}
 	return max(i, 0), false

@@ -30,9 +30,6 @@ func (v *View) Revision() int64 { return v.reader.revision }
 // CompactRevision returns the lowest revision that the view can read, -1 when nothing was ever compacted.
 func (v *View) CompactRevision() int64 { return v.reader.compact }
 
-// History returns the events that were in memory when the view was taken.
-func (v *View) History() History { return v.reader.history }
-
 // Get returns the live version of a key, nil when it does not exist.
 func (v *View) Get(key string) *Version {
 	version, _ := v.reader.live.Get(key)

@@ -17,7 +17,7 @@ func TestView(t *testing.T) {
 	v := f.m.View()
 	require.Equal(t, [2]int64{5, 3}, [2]int64{v.Revision(), v.CompactRevision()})
 	require.EqualValues(t, 5, v.index)
-	require.EqualValues(t, 5, v.History().Last())
+	require.EqualValues(t, 5, v.reader.history.Last())
 	require.Nil(t, v.Get("b"))
 	require.Equal(t, "a=2(2.4.2)", show([]*mvccKeyValue{v.Get("a").KeyValue()}))
 	require.Equal(t, Revision{Main: 4}, v.Get("a").Revision())
@@ -62,7 +62,7 @@ func TestViewsBesideApply(t *testing.T) {
 			return err.Error()
 		}
 		n := 0
-		for e := range v.History().From(rev) {
+		for e := range v.reader.history.From(rev) {
 			n += len(e.Version.Value) + len(e.Version.Key)
 		}
 		return show(r.Kvs) + fmt.Sprint(n)

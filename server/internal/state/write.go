@@ -192,7 +192,7 @@ func (m *Machine) before(v *Version) *Version {
 		return nil
 	}
 	first := len(v.older) - 1
-	for first > 0 && v.older[first-1].main == v.Mod {
+	for first > 0 && v.older[first-1].main() == v.Mod {
 		first--
 	}
 	return m.window.snapshot(v.Mod).event(v.older[first].revision()).Prev

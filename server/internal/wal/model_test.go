@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
@@ -22,13 +22,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// fewer is how many of n seeds are run: all, or some of them with the race detector, for which there is little to find in
-// one goroutine.
+// fewer is how many of n seeds are run: some, or all if LATCHKEY_TEST_FULL is set.
 func fewer(n uint64) uint64 {
-	if testrun.Race {
-		return max(2, n/6)
-	}
-	return n
+	return testrun.Size(max(2, n/6), n)
 }
 
 var me = wal.Identity{ClusterID: 0xc1, MemberID: 0xe1}

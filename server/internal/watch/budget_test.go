@@ -1,3 +1,7 @@
+// The race detector makes sync.Pool drop items, and the budgets count on the pools.
+
+//go:build !race
+
 package watch
 
 import (
@@ -13,9 +17,6 @@ import (
 // TestBudgets holds to what telling of one event may cost the heap: for each of many streams that want it, and where
 // nobody does. The machine's own part is in both.
 func TestBudgets(t *testing.T) {
-	if raced {
-		t.Skip("a budget counts on the pools")
-	}
 	const streams = 200
 	for _, b := range []struct {
 		name          string

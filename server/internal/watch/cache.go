@@ -25,7 +25,7 @@ type payload struct {
 func (p *payload) rev() int64 { return p.version.Mod }
 
 // encoded returns the event as bytes of a response, with the previous version if there is one and prev asks for it.
-// Two goroutines that ask at the same time may both do the work; the bytes are equal.
+// Two goroutines that ask at the same time may both do the work, and get the same bytes.
 func (p *payload) encoded(prev bool) []byte {
 	cached, before := &p.plain, (*state.Version)(nil)
 	if prev && p.prev != nil {
@@ -35,8 +35,8 @@ func (p *payload) encoded(prev bool) []byte {
 		return *b
 	}
 	b := encodeEvent(p.version, before)
-	cached.Store(&b)
-	return b
+	cached.CompareAndSwap(nil, &b)
+	return *cached.Load()
 }
 
 // bytes is the size of the event without its previous version, near enough for batching.

@@ -3,6 +3,7 @@ package watch
 import (
 	"cmp"
 	"errors"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -12,10 +13,6 @@ import (
 )
 
 const (
-	// DefaultWatchersMax bounds the watchers of a member when Config.WatchersMax is zero.
-	DefaultWatchersMax = 1_000_000
-	// DefaultStreamWatchersMax bounds the watchers of one stream when Config.StreamWatchersMax is zero.
-	DefaultStreamWatchersMax = 100_000
 	// dispatchWorkMax bounds the events and matches that are dealt with under one hold of the hub's mutex, which those
 	// who create and cancel watchers wait for: about 0.2 ms. A revision is never split.
 	dispatchWorkMax = 4096
@@ -60,9 +57,7 @@ type Archive interface {
 type Config struct {
 	// Archive is asked for events below the first of the published history. Nil when the history never drops any.
 	Archive Archive
-	// WatchersMax bounds the watchers of all streams together.
-	WatchersMax int
-	// StreamWatchersMax bounds the watchers of each stream.
+	// StreamWatchersMax bounds the watchers of each stream; zero means no bound.
 	StreamWatchersMax int
 }
 
@@ -89,7 +84,6 @@ type Stats struct {
 // Hub wakes streams when events match one of their watchers. All methods may be called from any goroutine.
 type Hub struct {
 	archive           Archive
-	watchersMax       int64
 	streamWatchersMax int
 	limits            limits
 
@@ -143,8 +137,7 @@ func NewHub(c Config, history state.History, compact int64) *Hub {
 func newHub(c Config, history state.History, compact int64, l limits) *Hub {
 	h := &Hub{
 		archive:           c.Archive,
-		watchersMax:       int64(cmp.Or(c.WatchersMax, DefaultWatchersMax)),
-		streamWatchersMax: cmp.Or(c.StreamWatchersMax, DefaultStreamWatchersMax),
+		streamWatchersMax: cmp.Or(c.StreamWatchersMax, math.MaxInt),
 		waiting:           make(map[*Stream]int64),
 		limits:            l,
 		cache:             newCache(l),

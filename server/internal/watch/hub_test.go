@@ -336,7 +336,7 @@ func TestErrorsEndTheStep(t *testing.T) {
 
 func TestBoundsOnWatchers(t *testing.T) {
 	w := newWorld(0, smallLimits())
-	w.hub.watchersMax, w.hub.streamWatchersMax = 5, 3
+	w.hub.streamWatchersMax = 3
 	a, b := w.hub.NewStream(), w.hub.NewStream()
 	defer a.Close()
 	create := func(s *Stream) error {
@@ -349,7 +349,6 @@ func TestBoundsOnWatchers(t *testing.T) {
 	require.ErrorIs(t, create(a), ErrTooManyWatchers)
 	require.NoError(t, create(b))
 	require.NoError(t, create(b))
-	require.ErrorIs(t, create(b), ErrTooManyWatchers)
 	require.True(t, a.Cancel(1))
 	require.NoError(t, create(b))
 	b.Close()

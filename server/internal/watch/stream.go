@@ -146,6 +146,18 @@ func (s *Stream) Watchers(fn func(id int64, r Range)) {
 // Bytes returns the memory that the watchers take.
 func (s *Stream) Bytes() int64 { return s.bytes }
 
+// Len returns the number of watchers.
+func (s *Stream) Len() int { return len(s.watchers) }
+
+// ReadsArchive reports whether the next Step may read events from the archive, which no other stream shares.
+func (s *Stream) ReadsArchive() bool {
+	if len(s.lagging) == 0 {
+		return false
+	}
+	first := s.hub.latest.Load().history.First()
+	return slices.ContainsFunc(s.lagging, func(g *group) bool { return g.cursor < first })
+}
+
 // Ticking reports whether some watcher wants Tick to be called.
 func (s *Stream) Ticking() bool { return s.ticking > 0 }
 
@@ -163,10 +175,7 @@ func (s *Stream) Create(r Request) (id, revision int64, err error) {
 	if len(s.watchers) >= s.hub.streamWatchersMax {
 		return 0, 0, ErrTooManyWatchers
 	}
-	if s.hub.counts.watchers.Add(1) > s.hub.watchersMax {
-		s.hub.counts.watchers.Add(-1)
-		return 0, 0, ErrTooManyWatchers
-	}
+	s.hub.counts.watchers.Add(1)
 	w := &watcher{id: id, floor: r.Start, progress: r.Progress, variant: variantOf(r), bytes: int32(r.Bytes())}
 	s.watchers[id] = w
 	s.bytes += r.Bytes()

@@ -37,8 +37,6 @@ const (
 	requestBytes = 32 << 10
 	// drainMax is how much is read of a body that is too large before it is refused.
 	drainMax = 16 << 20
-	// streamsMax bounds the gateway's streams of a member.
-	streamsMax = 10_000
 )
 
 // Gateway configures the JSON gateway. Conn, MaxRequestBytes and Memory are required.
@@ -47,7 +45,8 @@ type Gateway struct {
 	Conn grpc.ClientConnInterface
 	// MaxRequestBytes is the bound of one request. Its JSON may take twice as much.
 	MaxRequestBytes int
-	// Memory returns the memory of a request, which the user of token pays for, and the context for its calls.
+	// Memory returns the memory of a request, which the user of token pays for, and the context for its calls. If that ends
+	// with the status Unavailable as its cause, the response is cut off.
 	Memory func(ctx context.Context, token string) (context.Context, Memory)
 	// NeedsUsers reports whether requests need a user now; nil: never.
 	NeedsUsers func() bool
@@ -57,6 +56,10 @@ type Gateway struct {
 type Memory interface {
 	// Resize sets how many bytes the request takes, and of how many parts it is, or returns the refusal for the client.
 	Resize(textBytes, parts int64) error
+	// MakeLasting says that the request opens a stream, or returns the refusal for the client.
+	MakeLasting() error
+	// MakeRenewing says, before anything else, that the request renews leases and must not be refused.
+	MakeRenewing()
 }
 
 // countParts returns how many objects a piece of JSON begins. Four elements of a list take as much memory as one.
@@ -66,16 +69,17 @@ func countParts(text []byte) int64 {
 
 // gateway serves the paths below gatewayPrefix.
 type gateway struct {
-	mux     *runtime.ServeMux
-	limit   int64 // of a body, or of a document of a stream
-	memory  func(ctx context.Context, token string) (context.Context, Memory)
-	streams atomic.Int64
+	mux    *runtime.ServeMux
+	limit  int64 // of a body, or of a document of a stream
+	memory func(ctx context.Context, token string) (context.Context, Memory)
+
+	renewals renewals
 }
 
-// streaming are the paths on which the body is a stream too; observing are those with one request and many answers.
+// streaming are the paths on which the body is a stream too. On those that are lasting, the answer outlasts a complete body.
 var (
-	streaming = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
-	observing = map[string]bool{"/v3/maintenance/snapshot": true, "/v3/election/observe": true}
+	streaming = map[string]bool{"/v3/watch": true, keepAlivePath: true}
+	lasting   = map[string]bool{"/v3/watch": true, "/v3/maintenance/snapshot": true, "/v3/election/observe": true}
 )
 
 func newGateway(cfg Gateway) (*gateway, error) {
@@ -117,6 +121,9 @@ func incoming(name string) (string, bool) {
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+	if r.ProtoMajor == 2 && !streaming[r.URL.Path] && !lasting[r.URL.Path] {
+		w = stallWriter{w}
+	}
 	w = &quietWriter{w, cancel}
 	r = r.WithContext(peer.NewContext(ctx, &peer.Peer{Addr: address(r.RemoteAddr)})) // no certificate: it is no user here
 	// The content type means nothing here, and the runtime writes to the process's log if it is malformed.
@@ -125,21 +132,23 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.mux.ServeHTTP(w, r)
 		return
 	}
-	if streaming[r.URL.Path] || observing[r.URL.Path] {
-		defer g.streams.Add(-1)
-		if g.streams.Add(1) > streamsMax {
-			writeError(w, rpctypes.ErrGRPCRequestTooManyRequests)
-			return
-		}
-	}
 	ctx, paid := g.memory(r.Context(), cmp.Or(r.Header.Get(runtime.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization")))
 	r, memory := r.WithContext(ctx), &lockedMemory{Memory: paid}
 	defer memory.close()
+	stop := cutOffWith(ctx, w)
+	defer stop()
+	if r.URL.Path == keepAlivePath && g.renewals.enter(r) {
+		defer g.renewals.leave(r)
+		paid.MakeRenewing()
+	}
 	if streaming[r.URL.Path] && !g.short(r) {
 		g.stream(w, r, memory)
 		return
 	}
 	body, err := g.body(w, r, memory)
+	if err == nil && lasting[r.URL.Path] {
+		err = paid.MakeLasting()
+	}
 	if err != nil {
 		writeError(w, err)
 		return
@@ -149,6 +158,22 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Body = newDocuments(r.Body, g.limit, nil)
 	}
 	g.mux.ServeHTTP(w, r)
+}
+
+// cutOffWith ends a blocked write to w when a refusal ends ctx. The handler calls stop before it returns.
+func cutOffWith(ctx context.Context, w http.ResponseWriter) (stop func()) {
+	done := make(chan struct{})
+	prevent := context.AfterFunc(ctx, func() {
+		defer close(done)
+		if status.Code(context.Cause(ctx)) == codes.Unavailable {
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
+		}
+	})
+	return func() {
+		if !prevent() {
+			<-done
+		}
+	}
 }
 
 // short says that a request of HTTP/1 has announced a body that can be read whole, which saves its connection: see stream.
@@ -194,6 +219,12 @@ func (g *gateway) stream(w http.ResponseWriter, r *http.Request, memory Memory) 
 	if r.ProtoMajor == 1 {
 		// The answer may end before the body does, and in full duplex net/http would take the rest for the next request.
 		w.Header().Set("Connection", "close")
+	}
+	if lasting[r.URL.Path] {
+		if err := memory.MakeLasting(); err != nil {
+			writeError(w, err)
+			return
+		}
 	}
 	rc := http.NewResponseController(w)
 	_ = rc.EnableFullDuplex()

@@ -233,6 +233,7 @@ func TestChunks(t *testing.T) {
 // TestStreamErrors has an error before the first document, and one after it, with the fields that clients of all versions
 // look for.
 func TestStreamErrors(t *testing.T) {
+	t.Parallel()
 	const late = `{"error":{"grpc_code":4,"http_code":504,"message":"context deadline exceeded","http_status":"Gateway Timeout","code":4}}` + "\n"
 	for name, http2 := range map[string]bool{"HTTP1": false, "HTTP2": true} {
 		t.Run(name, func(t *testing.T) {
@@ -248,6 +249,7 @@ func TestStreamErrors(t *testing.T) {
 }
 
 func TestBounds(t *testing.T) {
+	t.Parallel()
 	a := newAsker(t, false, func(c *server.Config) { c.MaxRequestBytes = 10_000 })
 	value := func(n int) string { return fmt.Sprintf(`{"key":"YQ==","value":%q}`, strings.Repeat("A", n)) }
 	status, answer, _ := a.do("POST", "/v3/kv/put", value(12_000))

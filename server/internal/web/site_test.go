@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -107,6 +108,7 @@ func TestChecks(t *testing.T) {
 
 // TestNoLeader asks a member that has lost the others.
 func TestNoLeader(t *testing.T) {
+	t.Parallel()
 	c := servertest.Three(t)
 	lead := c.Leader()
 	a := &asker{t: t, http: speaker(t, false), addr: strings.TrimPrefix(c.Endpoints()[lead], "http://")}
@@ -192,10 +194,8 @@ func TestTwoMembers(t *testing.T) {
 }
 
 func freeURL(t testing.TB) (url, addr string) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer func() { _ = l.Close() }()
-	return "http://" + l.Addr().String(), l.Addr().String()
+	addr = ports.Addr(t)
+	return "http://" + addr, addr
 }
 
 // TestAddressesOfTheirOwn has plain HTTP, and metrics, on other addresses than gRPC.

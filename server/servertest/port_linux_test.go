@@ -2,7 +2,6 @@ package servertest_test
 
 import (
 	"net"
-	"runtime"
 	"syscall"
 	"testing"
 
@@ -12,10 +11,8 @@ import (
 )
 
 // The port of a member that is down refuses connections, and an outgoing connection cannot take it.
+// Other systems than Linux differ in which explicit binds they refuse.
 func TestPortIsReservedWhileDown(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("other systems differ in which explicit binds they refuse")
-	}
 	c := servertest.One(t)
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
