@@ -3,7 +3,6 @@ package barrier
 import (
 	"context"
 	"fmt"
-	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -20,47 +19,44 @@ func NewCyclic(c *client.Client, name string, parties int, opts ...Option) *Cycl
 }
 
 // Join makes the caller a member. If the barrier already has all its parties, Join waits until one leaves or is lost.
-// It also waits for an action that is running. From then on every generation waits for this member.
+// It also waits for an action that is running. From then on every generation waits for this member. It is a wait.
 //
-// ctx applies only to the wait. Errors are those of [Double.Enter].
+// ctx applies only to the wait. If it ends, the member withdraws in the background. Errors are those of [Double.Enter].
 func (b *Cyclic) Join(ctx context.Context) (*Party, error) {
 	span := reporter.Wait(ctx, b.client, b.name)
-	m, _, err := b.join(ctx, false)
+	m, err := b.join(ctx)
 	span.End(err)
 	if err != nil {
 		return nil, err
 	}
-	return &Party{member: m, ctx: m.ctx, turn: make(chan struct{}, 1), gone: make(chan struct{})}, nil
+	return &Party{member: m, ctx: m.ctx, turn: make(chan struct{}, 1)}, nil
 }
 
 // Party is one member of a cyclic barrier. It is safe for concurrent use, but only one goroutine at a time can call
 // Await.
 type Party struct {
-	member *member
-	ctx    context.Context
-	turn   chan struct{} // capacity 1: full while a goroutine waits; protects wait and sent
-	wait   *wait         // of the generation that was not yet reported; nil when there is none
-	sent   bool          // an arrival was sent for it
-
-	leave sync.Once
-	gone  chan struct{} // closed when the key is known to be gone
+	member  *member
+	ctx     context.Context
+	turn    chan struct{}   // capacity 1: full while a goroutine is in Await; protects pending
+	pending *pendingArrival // in the generation that Await has not returned yet; nil if there is none
 }
 
 // Key returns the key of this member, without the client's namespace.
 func (p *Party) Key() string { return p.member.key }
 
 // Context returns a context that lasts as long as the membership. Its cause is a [*LostError] if this member is lost, a
-// [*BrokenError] if another is lost under the policy Break, or [ErrLeft] after Leave.
+// [*BrokenError] if a member fails or is lost under the policy Break, or [ErrLeft] after Leave.
 func (p *Party) Context() context.Context { return p.ctx }
 
-// Await marks this member's round as finished, and waits for all other members.
+// Await marks this member's round as finished, and waits for all other members. It is a wait.
 //
 // ctx applies only to the wait, and the arrival stands if it ends. Call Await again to keep waiting for the same
 // generation, or call Leave.
 //
-// Errors include ctx's error, [ErrBroken] if a member was lost or the action failed, [ErrLost] if this member was lost,
-// [ErrLeft] if another goroutine calls Leave, and [ErrBusy] if another goroutine is in Await. [client.ErrUncertain]
-// without ctx's error means that the generation ended, but this process fell so far behind that its member list is no longer available.
+// Errors include ctx's error, [ErrBroken] if a member was lost or has failed or the action failed, [ErrLost] if this
+// member was lost, [ErrLeft] if another goroutine calls Leave, and [ErrBusy] if another goroutine is in Await.
+// [client.ErrUncertain] without ctx's error means that the generation ended, but this process fell so far behind that its
+// member list is no longer available.
 func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	select {
 	case p.turn <- struct{}{}:
@@ -68,11 +64,11 @@ func (p *Party) Await(ctx context.Context) (Arrival, error) {
 	default:
 		return Arrival{}, ErrBusy
 	}
-	span := reporter.Wait(ctx, p.member.room.client, p.member.room.name)
+	span := reporter.Wait(ctx, p.member.watch.client, p.member.watch.name)
 	a, err := p.await(ctx)
 	span.End(err)
 	if err != nil {
-		return Arrival{}, fmt.Errorf("await barrier %q: %w", p.member.room.name, err)
+		return Arrival{}, fmt.Errorf("await barrier %q: %w", p.member.watch.name, err)
 	}
 	return a, nil
 }
@@ -80,50 +76,55 @@ func (p *Party) Await(ctx context.Context) (Arrival, error) {
 func (p *Party) await(ctx context.Context) (Arrival, error) {
 	m := p.member
 	for {
-		if p.wait == nil {
+		if p.pending == nil {
 			phase, err := m.phase(ctx)
 			if err != nil {
 				return Arrival{}, err
 			}
-			p.wait, p.sent = m.expect(phase), false
+			m.apply(waitBegan{phase})
+			p.pending = &pendingArrival{phase: phase}
 		}
-		w := p.wait
-		select {
-		case <-w.over:
-		default:
-			p.sent = true
-			if _, err := m.arrive(ctx, w); err != nil {
+		if !m.snapshot().wait.over {
+			p.pending.sent = true
+			if _, err := m.arrive(ctx, p.pending); err != nil {
 				return Arrival{}, err
 			}
 		}
-		if err := m.await(ctx, w); err != nil {
+		w, err := m.await(ctx)
+		if err != nil {
 			return Arrival{}, err
 		}
-		p.wait = nil
+		sent := p.pending.sent
+		p.pending = nil
 		t := w.trip()
 		switch {
 		case t != nil && m.index(t) >= 0:
-			rec := record{terms: m.room.id.terms, Phase: w.phase}
-			return newArrival(m, &rec, w.then.rev, t), nil
-		case t != nil, !p.sent:
-			continue // it was complete without us: the next one, then
-		case w.then.rec.outcome(w.phase) == abandoned:
-			return Arrival{}, m.room.wasReset(w.phase)
+			rec := record{terms: m.watch.id.terms, Phase: w.phase}
+			return newArrival(m, &rec, w.next.rev, t), nil
+		case t != nil, !sent:
+			continue // the phase was completed without this member, which arrives in the next one
+		case w.next.rec.outcome(w.phase) == abandoned:
+			return Arrival{}, m.watch.wasReset(w.phase)
 		}
 		return Arrival{}, fmt.Errorf("generation %d has ended and its member list is no longer available: %w", w.phase, client.ErrUncertain)
 	}
 }
 
-// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in the
-// namespace of the barrier's client.
-func (p *Party) Guard() client.Compare { return p.member.isOurs() }
+// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in any
+// namespace.
+func (p *Party) Guard() client.Compare { return p.member.keyExists().In(p.member.watch.client) }
 
 // Valid reports whether the membership is intact, as far as this process knows. It is a cheap, local call.
-func (p *Party) Valid() bool { return p.ctx.Err() == nil && p.member.room.session.Remaining() > 0 }
+func (p *Party) Valid() bool { return p.ctx.Err() == nil && p.member.watch.session.Remaining() > 0 }
 
-// Leave ends the membership, so that another process can join. If the barrier was broken or the member lost, it returns
-// that error. If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed in the
-// background.
-func (p *Party) Leave(ctx context.Context) error {
-	return p.member.depart(ctx, &p.leave, p.gone)
-}
+// Leave ends the membership, so that another process can join. The others keep waiting for one, except under the policy
+// Shrink; if the work has failed, call [Party.Fail] instead. If the barrier was broken or the member lost, Leave returns
+// that error. It is a request.
+//
+// If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed in the background.
+// While this member's action runs, Leave returns at once, and the key stays until the action has returned, for at most one TTL.
+func (p *Party) Leave(ctx context.Context) error { return p.member.leave(ctx) }
+
+// Fail reports that this member's work has failed: it breaks the generation and ends the membership, as [Inside.Fail] does.
+// It is a request.
+func (p *Party) Fail(ctx context.Context, cause error) error { return p.member.fail(ctx, cause) }

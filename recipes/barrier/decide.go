@@ -10,32 +10,43 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// comparesMax is how many members' keys a trip names one by one; the rest of a
-// transaction's room, which is 128 by default, is for the other conditions.
+// comparesMax is how many member keys a trip compares one by one. A transaction has at most 128 conditions by default.
 const comparesMax = 100
 
-// The reasons of a broken phase, but for those that an action has.
+// The reasons of a broken phase, except those of a failed action or member.
 const (
 	reasonLost    = "a member was lost"
 	reasonReset   = "the barrier was reset"
 	reasonDeleted = "its state was deleted"
 )
 
-// txn starts a transaction for the room's cluster: a restored or re-created one uses the same revisions again.
-func (r *room) txn() *client.Txn { return r.client.Txn().InEpoch(r.epoch) }
+// txn starts a transaction for the session's cluster: a restored or re-created one uses the same revisions again.
+func (sw *sharedWatch) txn() *client.Txn { return sw.client.Txn().InEpoch(sw.epoch) }
 
-// look reads the barrier: in one transaction, so at one revision, and always the
-// same few operations, however many members there are. With roster it reads the
-// first to arrive as well.
-func (r *room) look(ctx context.Context, roster bool) (view, error) {
-	ops := append([]client.Op{client.OpGet(r.keys.record)}, r.counts()...)
-	if roster {
-		ops = append(ops, client.OpGet(r.gathering(), client.Prefix(),
-			client.Ascending(client.ByCreateRevision), client.Limit(r.id.terms.Parties)))
+// detail is what a read returns besides the record and the counts.
+type detail uint8
+
+const (
+	countsOnly   detail = iota // costs the same for any number of members
+	withRoster                 // view.roster
+	withFinished               // view.finishedGone
+)
+
+// read reads the barrier in one transaction, and so at one revision.
+func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
+	ops := append([]client.Op{client.OpGet(sw.keys.record)}, sw.counts()...)
+	details := len(ops)
+	switch d {
+	case withRoster:
+		ops = append(ops, client.OpGet(sw.gathering(), client.Prefix(),
+			client.Ascending(client.ByCreateRevision), client.Limit(sw.id.terms.Parties)))
+	case withFinished:
+		ops = append(ops, listKeys(sw.keys.finished), listKeys(sw.keys.members))
+	case countsOnly:
 	}
 	var res *client.TxnResult
 	err := retry.Do(ctx, func() (err error) {
-		res, err = r.txn().Then(ops...).Commit(ctx)
+		res, err = sw.txn().Then(ops...).Commit(ctx)
 		return err
 	})
 	if err != nil {
@@ -43,117 +54,125 @@ func (r *room) look(ctx context.Context, roster bool) (view, error) {
 	}
 	v := view{at: res.Revision}
 	if kvs := res.Results[0].Get.KVs; len(kvs) > 0 {
-		if v.rec, err = recordOf(r.name, kvs[0]); err != nil {
+		if v.rec, err = recordOf(sw.name, kvs[0]); err != nil {
 			return view{}, err
 		}
 		v.rev = kvs[0].ModRevision
 	}
-	r.count(&v, res.Results[1:])
+	sw.count(&v, res.Results[1:])
 	if v.rec != nil && v.rec.Acting != nil {
-		if err := r.lookForActor(ctx, &v); err != nil {
+		if err := sw.checkActor(ctx, &v); err != nil {
 			return view{}, err
 		}
 	}
-	if roster && v.rec != nil {
-		kvs := res.Results[4].Get.KVs
+	switch {
+	case v.rec == nil:
+	case d == withRoster:
+		kvs := res.Results[details].Get.KVs
 		v.roster = kvs[:min(len(kvs), int(v.need()))]
+	case d == withFinished:
+		v.finishedGone = int64(len(sw.withoutMember(sw.keys.finished, res.Results[details].Get, res.Results[details+1].Get)))
 	}
-	r.learn(v)
+	sw.learn(v)
 	return v, nil
 }
 
-// counts read what count understands.
-func (r *room) counts() []client.Op {
+func listKeys(prefix string) client.Op {
+	return client.OpGet(prefix, client.Prefix(), client.KeysOnly())
+}
+
+// withoutMember returns the ids of the listed keys, which have the prefix, that have no key among members.
+func (sw *sharedWatch) withoutMember(prefix string, listed, members *client.GetResult) (ids []string) {
+	present := make(map[string]bool, len(members.KVs))
+	for _, kv := range members.KVs {
+		present[strings.TrimPrefix(kv.Key, sw.keys.members)] = true
+	}
+	for _, kv := range listed.KVs {
+		if id := strings.TrimPrefix(kv.Key, prefix); !present[id] {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// counts returns the reads whose results count takes.
+func (sw *sharedWatch) counts() []client.Op {
 	return []client.Op{
-		client.OpGet(r.keys.counters, client.Prefix()),
-		client.OpGet(r.keys.members, client.Prefix(), client.CountOnly()),
-		client.OpGet(r.keys.arrivals, client.Prefix(), client.CountOnly()),
+		client.OpGet(sw.keys.counters, client.Prefix()),
+		client.OpGet(sw.keys.members, client.Prefix(), client.CountOnly()),
+		client.OpGet(sw.keys.arrivals, client.Prefix(), client.CountOnly()),
 	}
 }
 
 // count fills in the numbers of a view whose record is known.
-func (r *room) count(v *view, results []client.OpResult) {
-	for _, kv := range results[0].Get.KVs {
-		switch kv.Key {
-		case r.keys.came:
-			v.came = kv.Version
-		case r.keys.left:
-			v.left = kv.Version
-		}
-	}
+func (sw *sharedWatch) count(v *view, results []client.OpResult) {
+	v.setCounters(sw.keys, results[0].Get.KVs)
 	v.present, v.arrived = results[1].Get.Count, results[2].Get.Count
-	if r.id.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
+	if sw.id.terms.Recipe == double && v.rec != nil && !v.rec.inside() {
 		v.arrived = v.present
 	}
 }
 
-// gathering is the prefix of the keys of those who have arrived while a barrier
-// gathers. To enter a double barrier is to arrive, so a key more would say nothing
-// more.
-func (r *room) gathering() string {
-	if r.id.terms.Recipe == double {
-		return r.keys.members
+// gathering returns the prefix of the keys from which a roster is made. Joining a double barrier is the arrival, so it has
+// no separate key.
+func (sw *sharedWatch) gathering() string {
+	if sw.id.terms.Recipe == double {
+		return sw.keys.members
 	}
-	return r.keys.arrivals
+	return sw.keys.arrivals
 }
 
-// lookForActor finds out whether the member that runs the action is still there.
-// It can not come back, so what it finds is still true when it is used.
-func (r *room) lookForActor(ctx context.Context, v *view) error {
+// checkActor reads whether the member that runs the action is gone. A member never returns, so that stays true.
+func (sw *sharedWatch) checkActor(ctx context.Context, v *view) error {
 	return retry.Do(ctx, func() error {
-		res, err := r.client.Get(ctx, r.keys.members+v.rec.Acting.By, client.CountOnly())
+		res, err := sw.client.Get(ctx, sw.keys.members+v.rec.Acting.By, client.CountOnly())
 		v.actorGone = err == nil && res.Count == 0
 		return err
 	})
 }
 
-// settle does what a view asks for, until it asks for nothing; nil means that it
-// has to look first. Whoever sees that something is due does it: all decisions
-// are changes of the record that have its last revision as a condition, so one
-// of them counts, and which one makes no difference.
-func (r *room) settle(v *view) {
-	if err := r.takeSteps(r.ctx, v); err != nil {
-		r.refuse(err)
+// settle takes the steps that a view calls for, until none is due. With a nil view it reads one first. Any process may
+// take a step: each is a compare-and-swap of the record, so only one of them takes effect.
+func (sw *sharedWatch) settle(v *view) {
+	if err := sw.takeSteps(sw.ctx, v); err != nil {
+		sw.refuse(err)
 	}
 }
 
-func (r *room) takeSteps(ctx context.Context, v *view) error {
+func (sw *sharedWatch) takeSteps(ctx context.Context, v *view) error {
 	return retry.Loop(ctx, nil, func() error {
 		for {
-			done, err := r.tryStep(ctx, v)
-			if v = nil; done || err != nil {
+			done, err := sw.tryStep(ctx, v)
+			v = nil
+			if done || err != nil {
 				return err
 			}
 		}
 	})
 }
 
-// settleWithin is settle for a caller with a context. When that ends first, the
-// step is still taken: other members wait for it.
-func (r *room) settleWithin(ctx context.Context, v *view) {
-	ctx, cancel := context.WithCancel(ctx)
+// settleWithin is settle for a caller with a context. After an error a step may still be due.
+func (sw *sharedWatch) settleWithin(ctx context.Context, v *view) error {
+	ctx, cancel := sw.bind(ctx)
 	defer cancel()
-	defer context.AfterFunc(r.ctx, cancel)()
-	if r.takeSteps(ctx, v) != nil {
-		r.settleLater()
-	}
+	return sw.takeSteps(ctx, v)
 }
 
-// settleLater has the room settle in the background.
-func (r *room) settleLater() {
+// settleLater settles in the background.
+func (sw *sharedWatch) settleLater() {
 	select {
-	case r.unsettled <- struct{}{}:
+	case sw.unsettled <- struct{}{}:
 	default:
 	}
 }
 
-// settleOnRequest serves settleLater until the room ends.
-func (r *room) settleOnRequest() {
+// settleOnRequest serves settleLater until the watch ends.
+func (sw *sharedWatch) settleOnRequest() {
 	for {
 		select {
-		case <-r.unsettled:
-			r.settle(nil)
-		case <-r.ctx.Done():
+		case <-sw.unsettled:
+			sw.settle(nil)
+		case <-sw.ctx.Done():
 			return
 		}
 	}
@@ -161,77 +180,85 @@ func (r *room) settleOnRequest() {
 
 // tryStep takes the step that a view asks for. done is false when the barrier has
 // changed meanwhile, it is not known whether the step was taken, or another one follows.
-func (r *room) tryStep(ctx context.Context, v *view) (done bool, err error) {
+func (sw *sharedWatch) tryStep(ctx context.Context, v *view) (done bool, err error) {
 	if v == nil {
-		fresh, err := r.look(ctx, false)
+		fresh, err := sw.read(ctx, countsOnly)
 		if err != nil {
 			return false, err
 		}
 		v = &fresh
 	}
-	if v.rev == 0 || v.rec.terms != r.id.terms {
-		return true, nil // there is none, or it is not ours
+	if v.rev == 0 || v.rec.terms != sw.id.terms {
+		return true, nil // there is no record, or it has other terms
 	}
 	if v.rec.Acting != nil {
-		r.perform(v)
+		sw.perform(v)
 	}
-	if v.isComplete() && v.hasRoster() {
-		fresh, err := r.look(ctx, true)
+	if d := v.detailNeeded(); d != countsOnly {
+		fresh, err := sw.read(ctx, d)
 		if err != nil || fresh.rev != v.rev {
 			return false, err
 		}
 		v = &fresh
 	}
-	if v.isComplete() && v.lost() > 0 {
-		if found, err := r.deleteOrphan(ctx); found || err != nil {
+	if v.isComplete() && v.vanished() > 0 {
+		if found, err := sw.deleteOrphan(ctx); found || err != nil {
 			return false, err
 		}
 	}
 	switch v.step() {
 	case advance:
-		return r.advance(ctx, v)
+		return sw.advance(ctx, v)
 	case claim:
-		return r.claim(ctx, v)
-	case fall:
+		return sw.claim(ctx, v)
+	case breakPhase:
 		next := *v.rec
 		next.Broken = &broken{Reason: reasonLost}
-		done, err = r.decide(ctx, v, &next, nil)
-		return done && v.present > 0, err // without members, no departure follows that would renew it
-	case renew:
-		return r.renew(ctx, v)
+		done, err = sw.decide(ctx, v, &next, nil)
+		return done && v.present > 0, err // without members, no departure follows that would restart it
+	case restart:
+		return sw.restart(ctx, v)
+	case resetCounters:
+		next := *v.rec // written again, so that steps that rest on the old counters fail
+		return sw.decide(ctx, v, &next, sw.complete(v), client.OpDelete(sw.keys.all, client.Prefix()))
 	case stay:
 	}
 	return true, nil
 }
 
+// detailNeeded returns what must be read before the step of v is taken.
+func (v *view) detailNeeded() detail {
+	switch {
+	case v.isComplete() && v.hasRoster():
+		return withRoster
+	case v.step() == breakPhase && v.rec.inside():
+		return withFinished
+	}
+	return countsOnly
+}
+
 // deleteOrphan deletes an arrival whose member's key was deleted by hand, and reports whether there was one. It would be
 // counted in place of a member that has not arrived.
-func (r *room) deleteOrphan(ctx context.Context) (found bool, err error) {
-	res, err := r.txn().Then(
-		client.OpGet(r.keys.members, client.Prefix(), client.KeysOnly()), client.OpGet(r.keys.arrivals, client.Prefix(), client.KeysOnly()),
-	).Commit(ctx)
+func (sw *sharedWatch) deleteOrphan(ctx context.Context) (found bool, err error) {
+	res, err := sw.txn().Then(listKeys(sw.keys.members), listKeys(sw.keys.arrivals)).Commit(ctx)
 	if err != nil {
 		return false, err
 	}
-	present := make(map[string]bool)
-	for _, kv := range res.Results[0].Get.KVs {
-		present[strings.TrimPrefix(kv.Key, r.keys.members)] = true
+	orphans := sw.withoutMember(sw.keys.arrivals, res.Results[1].Get, res.Results[0].Get)
+	if len(orphans) == 0 {
+		return false, nil
 	}
-	for _, kv := range res.Results[1].Get.KVs {
-		if id := strings.TrimPrefix(kv.Key, r.keys.arrivals); !present[id] {
-			// Writing a counter invalidates every view that has counted the arrival: see complete.
-			_, err := r.txn().If(client.Exists(kv.Key)).Then(client.OpDelete(kv.Key), client.OpPut(r.keys.gaveUp, []byte(id))).Commit(ctx)
-			return true, err
-		}
-	}
-	return false, nil
+	// Writing a counter invalidates every view that has counted the arrival: see complete.
+	key := sw.keys.arrivals + orphans[0]
+	_, err = sw.txn().If(client.Exists(key)).Then(client.OpDelete(key), client.OpPut(sw.keys.gaveUp, []byte(orphans[0]))).Commit(ctx)
+	return true, err
 }
 
-// decide changes the record, if it is still that of the view and more holds.
-func (r *room) decide(ctx context.Context, v *view, next *record, more []client.Compare, ops ...client.Op) (done bool, err error) {
-	res, err := r.txn().
-		If(append(more, client.ModRevision(r.keys.record).Equal(v.rev))...).
-		Then(append(ops, client.OpPut(r.keys.record, next.encode()))...).
+// decide changes the record, if it is still that of the view and the further conditions hold.
+func (sw *sharedWatch) decide(ctx context.Context, v *view, next *record, more []client.Compare, ops ...client.Op) (done bool, err error) {
+	res, err := sw.txn().
+		If(append(more, client.ModRevision(sw.keys.record).Equal(v.rev))...).
+		Then(append(ops, client.OpPut(sw.keys.record, next.encode()))...).
 		Commit(ctx)
 	if err != nil || !res.Succeeded {
 		return false, err
@@ -239,57 +266,48 @@ func (r *room) decide(ctx context.Context, v *view, next *record, more []client.
 	if v.rev == 0 {
 		next.created = res.Revision
 	}
-	r.learn(view{rec: next, rev: res.Revision, at: res.Revision})
+	sw.learn(view{rec: next, rev: res.Revision, at: res.Revision})
 	return true, nil
 }
 
-// renew begins anew where everybody has gone: nobody may come in between.
-func (r *room) renew(ctx context.Context, v *view) (done bool, err error) {
-	return r.decide(ctx, v, v.fresh(r.id.terms),
-		[]client.Compare{client.Missing(r.keys.members, client.Prefix())},
-		client.OpDelete(r.keys.all, client.Prefix()))
+// restart starts a new phase, provided that there are still no members.
+func (sw *sharedWatch) restart(ctx context.Context, v *view) (done bool, err error) {
+	return sw.decide(ctx, v, v.fresh(sw.id.terms),
+		[]client.Compare{client.Missing(sw.keys.members, client.Prefix())},
+		client.OpDelete(sw.keys.all, client.Prefix()))
 }
 
 // advance ends a phase in which all have arrived.
-func (r *room) advance(ctx context.Context, v *view) (done bool, err error) {
-	t := &trip{At: v.at, Members: v.places(r.gathering())}
-	return r.decide(ctx, v, v.next(t), r.complete(v), r.cleanup(v))
+func (sw *sharedWatch) advance(ctx context.Context, v *view) (done bool, err error) {
+	t := &trip{At: v.at, Members: v.tripMembers(sw.gathering())}
+	return sw.decide(ctx, v, v.next(t), sw.complete(v), sw.cleanup(v))
 }
 
 // cleanup deletes what a phase leaves behind.
-func (r *room) cleanup(v *view) client.Op {
+func (sw *sharedWatch) cleanup(v *view) client.Op {
 	if v.rec.inside() || v.present == 0 {
-		return client.OpDelete(r.keys.all, client.Prefix())
+		return client.OpDelete(sw.keys.all, client.Prefix())
 	}
-	return client.OpDelete(r.keys.arrivals, client.Prefix())
+	return client.OpDelete(sw.keys.arrivals, client.Prefix())
 }
 
-// complete returns the conditions under which the members that a view has counted
-// are together, beside that the record is the same.
+// complete returns the conditions under which the members that a view has counted are still together. The caller also
+// compares the record.
 //
-// A transaction has room for 128 conditions, so it can not name each of a thousand
-// members; and no condition can count. But a count can be made sure of. The view is
-// of one revision R, at which all members were present: the read that counted them
-// is linearizable. What may have changed between R and the trip is:
+// A transaction has at most 128 conditions, and none can count keys. The view was read linearizably at one revision R, at
+// which all members were present. Three things can happen between R and the trip:
 //
-//   - somebody came. Then he has written the counter of those who came.
-//   - somebody left, or gave up. Whoever takes back his arrival writes the counter
-//     of those who left in the same transaction, also when he does not count as one
-//     who left by himself (then it is another counter).
-//   - somebody died, and his lease took his keys along. Nothing is written.
+//   - A member joins. That writes the counter of joins.
+//   - A member leaves, withdraws or gives up. The transaction that deletes its keys writes a counter too.
+//   - A member dies, and its lease deletes its keys. That writes nothing.
 //
-// So one condition, that no counter was written after R, rules out the first two:
-// nobody is taken along who was told that he is not, and no generation has a member
-// too many. As to the third, he was there at R, together with all others, which is
-// what a barrier promises; that he died a moment before his companions went on is
-// not different, for them, from a moment after: they hear of it by the same event,
-// and what it means for the generation is decided by the same record. And a death is
-// noticed a TTL late in any case.
+// One condition, that no counter was written after R, rules out the first two. So a trip lists no member that has been
+// removed, and no generation has too many. A member that dies was present at R with all others, which is what a barrier
+// promises. The others learn of its loss as if it had died just after the trip.
 //
-// Where there is room the keys are named all the same: then not even that moment is
-// left, and a barrier of up to a hundred trips only with all of them alive.
-func (r *room) complete(v *view) []client.Compare {
-	out := []client.Compare{client.ModRevision(r.keys.counters, client.Prefix()).Less(v.at + 1)}
+// Up to comparesMax members, their keys are compared as well, so the trip fails if one has died.
+func (sw *sharedWatch) complete(v *view) []client.Compare {
+	out := []client.Compare{client.ModRevision(sw.keys.counters, client.Prefix()).Less(v.at + 1)}
 	if len(v.roster) <= comparesMax {
 		for _, kv := range v.roster {
 			out = append(out, client.CreateRevision(kv.Key).Equal(kv.CreateRevision))
@@ -298,25 +316,25 @@ func (r *room) complete(v *view) []client.Compare {
 	return out
 }
 
-// reset breaks the present phase, whatever it is, and begins the next with nobody.
-// It is done in two steps, so that the members hear that the barrier is broken before
-// they see that their keys are gone.
-func (r *room) reset(ctx context.Context) error {
+// reset breaks the current phase and starts the next without members. These are two writes, so that the members learn
+// that the barrier is broken before their keys are deleted.
+func (sw *sharedWatch) reset(ctx context.Context) error {
 	var target *record // the record that the last attempt was to change
 	written := false
 	err := retry.Do(ctx, func() error {
 		for {
-			v, err := r.look(ctx, false)
+			v, err := sw.read(ctx, countsOnly)
 			if err != nil || v.rec == nil || target != nil && v.rec.abandons(target) {
 				return err
 			}
-			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(r.keys.all, client.Prefix())}
-			if target = v.rec; target.Broken == nil || target.Broken.Reason != reasonReset {
+			next, ops := v.fresh(v.rec.terms), []client.Op{client.OpDelete(sw.keys.all, client.Prefix())}
+			target = v.rec
+			if target.Broken == nil || target.Broken.Reason != reasonReset {
 				breaking := *target
 				breaking.Broken, breaking.Acting = &broken{Reason: reasonReset}, nil
 				next, ops = &breaking, nil
 			}
-			done, err := r.decide(ctx, &v, next, nil, ops...)
+			done, err := sw.decide(ctx, &v, next, nil, ops...)
 			if err != nil || done && next.Broken == nil {
 				return err
 			}

@@ -4,8 +4,11 @@
 //	if err != nil {
 //		return err
 //	}
-//	work(in.Context(), in.Arrival().Index) // ends, with a cause, if this member is lost or the barrier breaks
-//	return in.Leave(ctx)                   // returns when all 50 have finished
+//	// The context ends, with a cause, if this member is lost or the barrier breaks.
+//	if err := work(in.Context(), in.Arrival().Index); err != nil {
+//		return errors.Join(err, in.Fail(ctx, err)) // the others get ErrBroken with the reason
+//	}
+//	return in.Leave(ctx) // returns when all 50 have finished
 //
 // There are five kinds:
 //   - [Gate] blocks all waiters until it is opened.
@@ -14,7 +17,34 @@
 //   - [Phaser] does the same for members that come and go.
 //   - [Latch] opens when a number of distinct ids have been counted.
 //
-// One round of a barrier is a generation.
+// A member is one caller that has joined a double barrier, a cyclic barrier or a phaser. The number of parties is how many
+// members a double or cyclic barrier needs, and each member takes one of that many slots. One round of a barrier is a
+// generation. A member withdraws if its caller gives up while it joins, and is lost if it disappears without leaving.
+//
+// # How a phase works
+//
+// A phase is one meeting of the members. A generation of a cyclic barrier or a phaser is one phase. That of a double
+// barrier is two: the members gather to start, then work "inside" and meet again to finish.
+//
+// One key, the record, holds the settings, the number of the current phase, and how the previous phase ended. There is no
+// coordinator. Any process changes the record, by compare-and-swap, so each decision is made once.
+//
+//		join ──► arrive ──► the last arrival writes the next record ──► all see it, and continue
+//		           a loss or a failure marks the record as broken ──► all get ErrBroken, and leave ──► a new phase
+//
+//	 1. A member joins by creating a member key with its session's lease, and incrementing a counter of joins. If that makes
+//	    more members than parties, it removes the key again and waits for a free slot.
+//	 2. A member arrives by creating an arrival key, in a transaction that also counts the members and arrivals. While a
+//	    double barrier gathers, the join of step 1 is the arrival.
+//	 3. The member that finds enough arrivals writes the record of the next phase, with the list of the members, and deletes
+//	    the arrival keys. This is called a trip. It fails, and is considered again, if a member has joined or left since the
+//	    count. With an action, the record first names the member that runs it, and that member writes the trip afterwards.
+//	 4. Every process watches the record. A member continues when the record has a later phase than the one it waits for.
+//	 5. A member that leaves or withdraws deletes its keys and increments a counter of exits. One that dies only loses its
+//	    keys, with its lease. So the number of lost members is joins - exits - member keys. Every process watches the
+//	    deletion of member keys, then counts, and applies the [LossPolicy].
+//	 6. A phase is broken by writing the reason into the record: by a member that fails, or after a loss by any process. It
+//	    then admits no members. When the last member key is gone, any process deletes the counters and starts a new phase.
 //
 // # Guarantees
 //
@@ -29,7 +59,8 @@
 //   - Every lost member is detected, even by members that never saw it, because the store counts how many joined.
 //   - The action runs after all members have arrived and before any continues. It runs once, unless its member is lost
 //     or leaves.
-//   - An arrival counts once, also when Await or Arrive is called again after a deadline.
+//   - An arrival counts once, also when a call is repeated after its deadline. Enter, Join and Register first wait until
+//     this client's earlier attempts on the name have been undone.
 //   - A generation or phase that was broken or reset is never reported as completed. While release 0.2.0 or older also
 //     uses a phaser, [Phaser.AwaitAdvance] knows that only of the phase just before the current one.
 //   - [Arrival.Token] is a fencing token. It is the same for all members, and larger than that of every earlier
@@ -39,7 +70,7 @@
 //
 // # Failure handling
 //
-// A member is lost when its session ends, its key is deleted, or it gives up. Its context then ends with a
+// A member is lost when its session ends or its key is deleted. Its context then ends with a
 // [*LostError], and its calls return that error. For the other members the [LossPolicy] applies, whether they are
 // gathering, working or leaving: [Break] ends the generation with [ErrBroken], [Wait] lets another process take the
 // slot, and Shrink continues without it. Inside a double barrier, Wait counts the member as having left.
@@ -49,18 +80,27 @@
 //
 //   - A member dies or is cut off: it is lost when its lease expires, one TTL after the last renewal. Each change of
 //     the cluster's leader can add a full TTL.
-//   - The caller's context ends: the call returns at once. Enter and Join are undone in the background, which counts as
-//     a loss. Leave still takes effect. Leave, Await and Arrive can be called again.
+//   - A member's work fails: it calls Fail. Under every policy the others get ErrBroken with the reason.
+//   - A member dies inside a double barrier after Leave has recorded that it finished: it is not lost.
+//   - The caller's context ends: the call returns at once, and can be repeated. A member that was joining withdraws in the
+//     background, which is no loss. Leave and Fail still take effect. [client.Client.Close] gives these writes a second.
+//   - A double barrier starts with a member before its withdrawal arrives: a repeated Enter continues as that member.
+//     Without one, the member is lost after 2 s.
 //   - The action's process dies: another member runs the action again with a larger token, and the first run's
 //     transactions fail.
 //   - The action fails or panics: all members get ErrBroken and [ErrAction].
-//   - The action hangs: all members wait. Another runs it once that member has left.
+//   - The action hangs: all members wait. Another runs it once that member has left. Leave returns at once, but the
+//     member's key stays until the action has returned, for at most one TTL.
 //   - A response is lost, or history is compacted: no effect. A member joins once or not at all, even if its request
 //     arrives late.
-//   - The cluster is unreachable: members wait until their context or session ends.
+//   - The cluster is unreachable: a wait lasts until its context or the member's session ends. A request also ends after
+//     the client's RequestTimeout, if its context has no deadline. Each method says which it is.
 //   - The session is lost, or the cluster is re-created or restored: members get [ErrLost]. Waits on gates, latches and
 //     [Phaser.AwaitAdvance] continue. A missing gate is open.
 //   - The store is full: members wait. [Gate.Hold] and a latch's writes get [client.ErrNoSpace].
+//
+// Members of release 0.3.0 and older take part beside current ones, and are told of failures. They count a withdrawal as a
+// loss under Shrink, and their own under Break too. They also count a member that dies after it has finished.
 //
 // # Names and keys
 //
@@ -70,7 +110,7 @@
 //
 // A gate is closed while the key "<name>" exists, as with etcd's recipe.Barrier. A barrier's record, "<name>.gen", is
 // permanent. The keys under "<name>/g/" are deleted when all members have gone, or by the next process to join if the
-// last member was lost. docs/keys.md describes the keys and values.
+// last member was lost. docs/internals/keys.md describes the keys and values.
 //
 // # Costs
 //

@@ -1,16 +1,12 @@
 package barrier
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // Double is a barrier around a piece of work: no member starts until all have entered, and none continues until all
@@ -25,37 +21,34 @@ func NewDouble(c *client.Client, name string, parties int, opts ...Option) *Doub
 }
 
 // Enter waits until all parties have entered, and returns this member's handle. If a generation is already inside, it
-// waits for the next one.
+// waits for the next one. It is a wait.
 //
-// ctx applies only to the wait. An Enter that gives up leaves no key; a request still in flight is undone in the
-// background. For the other members that counts as a loss, and the loss policy applies.
+// ctx applies only to the wait. If it ends, the member withdraws in the background: the others keep waiting, and Enter can
+// be called again at once. If the generation starts with the member before it has withdrawn, the next Enter with the same
+// session and member name continues as that member. Without such a call within 2 s, the member counts as lost.
 //
-// Errors include ctx's error (with [ErrFull] if there was no room), [ErrBroken] if a member was lost, [ErrLost] if this
+// Errors include ctx's error (with [ErrFull] if no slot was free), [ErrBroken] if a member was lost, [ErrLost] if this
 // one was, [ErrConflict], [ErrName], [ErrParties], and the client's errors that waiting cannot resolve.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	span := reporter.Wait(ctx, d.client, d.name)
-	m, w, err := d.join(ctx, true)
+	m, err := d.join(ctx)
 	span.End(err)
 	if err != nil {
 		return nil, err
 	}
+	gathered := m.snapshot().wait
 	return &Inside{
-		member: m, phase: w.then.rec.Phase, left: make(chan struct{}),
-		arrival: newArrival(m, &record{terms: d.terms, Phase: w.phase}, w.then.rev, w.trip()),
-		ctx:     fence.NewContext(m.ctx, d.name, fence.Token(w.then.rev)),
+		member:  m,
+		arrival: newArrival(m, &record{terms: d.terms, Phase: gathered.phase}, gathered.next.rev, gathered.trip()),
+		ctx:     fence.NewContext(m.ctx, d.name, fence.Token(gathered.next.rev)),
 	}, nil
 }
 
 // Inside is a member that has entered a double barrier. It is safe for concurrent use.
 type Inside struct {
 	member  *member
-	phase   uint64
 	arrival Arrival
 	ctx     context.Context
-
-	leave sync.Once
-	left  chan struct{} // closed when all have left, or that will never be
-	err   error         // readable once left is closed
 }
 
 // Arrival returns the members that are inside, and this member's index among them.
@@ -69,7 +62,7 @@ func (in *Inside) Token() fence.Token { return in.arrival.Token }
 func (in *Inside) Key() string { return in.member.key }
 
 // Context returns a context that lasts while the member is inside. Its cause is [ErrLeft] after Leave, a [*BrokenError]
-// if another member is lost under the policy Break, or a [*LostError] if this member is lost. In that case it ends
+// if a member fails or is lost under the policy Break, or a [*LostError] if this member is lost. In that case it ends
 // before the others see the loss, unless the key was deleted by hand. It carries the token (see [fence.FromContext])
 // and the values of Enter's context.
 func (in *Inside) Context() context.Context { return in.ctx }
@@ -84,76 +77,41 @@ func (in *Inside) Remaining() time.Duration {
 	if in.member.ctx.Err() != nil {
 		return 0
 	}
-	return in.member.room.session.Remaining()
+	return in.member.watch.session.Remaining()
 }
 
-// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in the
-// namespace of the barrier's client.
-func (in *Inside) Guard() client.Compare { return in.member.isOurs() }
+// Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in any
+// namespace.
+func (in *Inside) Guard() client.Compare { return in.member.keyExists().In(in.member.watch.client) }
 
 // Txn starts a transaction that commits only if the member has not been lost, however late it arrives. Otherwise Commit
 // returns [ErrLost].
 func (in *Inside) Txn() *client.GuardedTxn {
-	lost := &LostError{Name: in.member.room.name, Reason: ErrDeleted}
-	return in.member.room.client.Guarded(lost, in.Guard())
+	lost := &LostError{Name: in.member.watch.name, Reason: ErrDeleted}
+	return in.member.watch.client.Guarded(lost, in.Guard())
 }
 
-// Leave marks this member as finished, ends its context, and waits for all other members. A member that dies inside
-// counts as having left, except under the policy Break, where Leave returns [ErrBroken].
+// Leave marks this member as finished, ends its context, and waits for all other members. A member that dies before it
+// has finished counts as having left, except under the policy Break, where Leave returns [ErrBroken]. A member that dies
+// after it has finished is not lost. If the work has failed, call [Inside.Fail] instead. It is a wait.
 //
 // ctx applies only to the wait; if it ends, Leave returns ctx's error with [client.ErrUncertain], and the member still
 // leaves, in the background. Call Leave again to keep waiting.
-func (in *Inside) Leave(ctx context.Context) (err error) {
-	span := reporter.Wait(ctx, in.member.room.client, in.member.room.name)
-	defer func() { span.End(err) }()
-	in.leave.Do(func() {
-		m, r := in.member, in.member.room
-		r.mu.Lock()
-		lost := context.Cause(m.ctx)
-		m.leaving = lost == nil
-		m.end(ErrLeft)
-		r.mu.Unlock()
-		if err := r.spawn(func() { in.depart(lost) }); err != nil {
-			m.forget() // the key goes with the session
-			in.err = fmt.Errorf("leave barrier %q: %w", r.name, cmp.Or(lost, err))
-			close(in.left)
-		}
-	})
-	select {
-	case <-in.left:
-		return in.err
-	case <-ctx.Done():
-		return fmt.Errorf("leave barrier %q: %w", in.member.room.name, markUncertain(retry.GaveUp(ctx, in.member.room.client)))
+func (in *Inside) Leave(ctx context.Context) error {
+	sw := in.member.watch
+	span := reporter.Wait(ctx, sw.client, sw.name)
+	err := in.member.finish(ctx)
+	if err != nil {
+		err = fmt.Errorf("leave barrier %q: %w", sw.name, err)
 	}
+	span.End(err)
+	return err
 }
 
-// depart is the work of Leave, for a member that was lost before or is not.
-func (in *Inside) depart(lost error) {
-	defer close(in.left)
-	m, r := in.member, in.member.room
-	if lost != nil {
-		in.err = fmt.Errorf("leave barrier %q: %w", r.name, lost)
-		m.remove(goodbye)
-		return
-	}
-	w := m.expect(in.phase)
-	_, err := m.arrive(r.session.Context(), w)
-	if err == nil {
-		err = m.await(r.session.Context(), w)
-	}
-	if err == nil {
-		err = r.verdict(w.then.rec, w.phase) // this process may have missed the record that broke it
-	}
-	if err == nil {
-		m.forget() // the key went with those of all
-		return
-	}
-	if lost := r.session.Err(); lost != nil {
-		err = &LostError{Name: r.name, Reason: lost, At: time.Now()}
-	}
-	if w.sent && errors.Is(err, ErrLost) {
-		err = markUncertain(err)
-	}
-	in.err = fmt.Errorf("leave barrier %q: %w", r.name, err)
-	m.remove(goodbye)
-}
+// Fail reports that this member's work has failed. It breaks the generation under every loss policy: the other members get
+// a [*BrokenError] with this member's name and the text of cause, which may be nil. Then it removes the member, without
+// waiting for the others. A later Leave returns that BrokenError. It is a request.
+//
+// If the member has left or was lost, or the barrier was broken before, Fail returns that error. If ctx ends first, it
+// returns ctx's error with [client.ErrUncertain], and continues in the background.
+func (in *Inside) Fail(ctx context.Context, cause error) error { return in.member.fail(ctx, cause) }

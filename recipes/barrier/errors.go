@@ -11,8 +11,8 @@ import (
 
 // Sentinel errors, for use with errors.Is.
 var (
-	// ErrBroken means that the generation cannot complete: a member was lost, the action failed, or the barrier was
-	// reset. A [*BrokenError] has the reason.
+	// ErrBroken means that the generation cannot complete: a member was lost, a member or the action failed, or the
+	// barrier was reset. A [*BrokenError] has the reason.
 	ErrBroken = errors.New("barrier is broken")
 	// ErrLost means that this member's session ended or its key was deleted. A [*LostError] has the reason.
 	ErrLost = errors.New("barrier membership is lost")
@@ -20,7 +20,7 @@ var (
 	ErrDeleted = errors.New("key was deleted")
 	// ErrLeft is the cause of a member's context once it has left.
 	ErrLeft = errors.New("left the barrier")
-	// ErrFull accompanies the context's error if the context ended while the barrier had no room.
+	// ErrFull accompanies the context's error if the context ended while the barrier had no free slot.
 	ErrFull = errors.New("barrier is full")
 	// ErrBusy means that another goroutine is waiting with the same handle.
 	ErrBusy = errors.New("handle is in use by another goroutine")
@@ -44,8 +44,9 @@ var (
 type BrokenError struct {
 	Name       string
 	Generation uint64
-	// Reason is "a member was lost", "the barrier was reset", "its state was deleted", or the text of the action's
-	// error. A broken barrier resets itself, so a process that looks only afterwards gets "the barrier was reset".
+	// Reason is "a member was lost", "the barrier was reset", "its state was deleted", the text of the action's error,
+	// or `member "NAME" failed: CAUSE`. A broken barrier resets itself, so a process that looks only afterwards gets
+	// "the barrier was reset".
 	Reason string
 	// Action reports that the action failed. The error then also matches ErrAction.
 	Action bool

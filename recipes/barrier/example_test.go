@@ -47,6 +47,24 @@ func Example() {
 	// all have finished: 90
 }
 
+// One of two workers fails, and the other learns why.
+func ExampleInside_Fail() {
+	ctx := context.Background()
+	c, stop := cluster(ctx)
+	defer stop()
+
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		in := must(barrier.NewDouble(c, "jobs/import", 2, barrier.WithMember("ann")).Enter(ctx))
+		check(in.Fail(ctx, errors.New("disk is full")))
+	})
+	in := must(barrier.NewDouble(c, "jobs/import", 2).Enter(ctx))
+	fmt.Println(errors.Unwrap(in.Leave(ctx)))
+	wg.Wait()
+	// Output:
+	// barrier "jobs/import", generation 0, is broken: member "ann" failed: disk is full
+}
+
 // A latch counts what is done by its name, however often that is reported.
 func ExampleLatch() {
 	ctx := context.Background()

@@ -35,7 +35,7 @@ func (g *Gate) Name() string { return g.name }
 
 // Hold closes the gate. If another session holds it, such as this process's before a restart, Hold takes it over
 // without opening it. From then on it opens with this Gate's session or, without one, only by Open. A gate that was
-// closed without a session is left unchanged.
+// closed without a session is left unchanged. It is a request.
 //
 // Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
 // has ended.
@@ -53,7 +53,7 @@ func (g *Gate) Hold(ctx context.Context) error {
 		opts = append(opts, client.WithLease(lease))
 	}
 	// Not a plain transaction, which could be repeated as well: one that arrives late
-	// would close a gate that was opened since, and nobody would know of it.
+	// would close a gate that was opened since, and no caller would know.
 	err := g.client.Update(ctx, func(tx *client.Tx) error {
 		kv, err := tx.Get(g.name)
 		switch {
@@ -74,7 +74,7 @@ func (g *Gate) Hold(ctx context.Context) error {
 }
 
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
-// with [client.ErrUncertain] if the gate may have been opened.
+// with [client.ErrUncertain] if the gate may have been opened. It is a request.
 func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
@@ -88,6 +88,8 @@ func (g *Gate) Open(ctx context.Context) error {
 // deleteOnce deletes a key as it is now, and runs more in the same transaction. A request that is repeated or arrives
 // late spares a key that was made again since: the one that was meant is gone either way.
 func deleteOnce(ctx context.Context, c *client.Client, key string, more ...client.Op) error {
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
 	var epoch uint64
 	var kv client.KV
 	err := retry.Do(ctx, func() (err error) {
@@ -107,7 +109,7 @@ func deleteOnce(ctx context.Context, c *client.Client, key string, more ...clien
 	})
 }
 
-// Closed reports whether the gate is closed.
+// Closed reports whether the gate is closed. It is a request.
 func (g *Gate) Closed(ctx context.Context) (bool, error) {
 	if g.err != nil {
 		return false, g.err
@@ -120,7 +122,7 @@ func (g *Gate) Closed(ctx context.Context) (bool, error) {
 }
 
 // Wait returns once the gate is open, or has been open at any time since the call. It outlasts outages, and fails only
-// with ctx's error or a permanent one.
+// with ctx's error or a permanent one. It is a wait.
 func (g *Gate) Wait(ctx context.Context) error {
 	if g.err != nil {
 		return g.err

@@ -43,24 +43,25 @@ type Participant struct {
 }
 
 // Inspect returns the state of the double barrier, cyclic barrier, phaser or latch with
-// the name, [ErrNotFound] or [ErrName]. It does not take part and writes nothing.
+// the name, [ErrNotFound] or [ErrName]. It does not take part and writes nothing. It is a request.
 func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	if err := naming.CheckContended(ErrName, name); err != nil {
 		return Info{}, err
 	}
-	members, arrivals, counted := name+"/g/m/", name+"/g/a/", name+"/d/"
+	k := keysOf(name)
+	counted := name + "/d/"
 	list := func(prefix string) client.Op {
 		return client.OpGet(prefix, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax))
 	}
-	res, err := c.Txn().If(client.Exists(name+".gen")).
-		Then(client.OpGet(name+".gen"), list(members), list(arrivals), client.OpGet(name+"/g/c/came")).
+	res, err := c.Txn().If(client.Exists(k.record)).
+		Then(client.OpGet(k.record), list(k.members), list(k.arrivals), client.OpGet(k.counters, client.Prefix())).
 		Else(client.OpGet(name+".count"), client.OpGet(counted, client.Prefix(), client.Limit(inspectMax))).
 		Commit(ctx)
 	var info Info
 	switch {
 	case err != nil:
 	case res.Succeeded:
-		info, err = barrierInfo(res.Results, members, arrivals)
+		info, err = barrierInfo(res.Results, k)
 	default:
 		info, err = latchInfo(res.Results[0].Get, res.Results[1].Get, counted)
 	}
@@ -71,27 +72,25 @@ func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
 	return info, nil
 }
 
-func barrierInfo(results []client.OpResult, members, arrivals string) (Info, error) {
+func barrierInfo(results []client.OpResult, k keys) (Info, error) {
 	rec, err := decodeRecord("", results[0].Get.KVs[0].Value)
 	if err != nil {
 		return Info{}, ErrNotFound
 	}
 	v := view{rec: rec, present: results[1].Get.Count}
-	for _, kv := range results[3].Get.KVs {
-		v.came = kv.Version
-	}
+	v.setCounters(k, results[3].Get.KVs)
 	info := Info{Kind: rec.Recipe, Needed: int(v.need()), Generation: rec.generation(), OnLoss: rec.OnLoss, Inside: rec.inside()}
 	if rec.Broken != nil {
 		info.Broken = rec.Broken.Reason
 	}
 	arrived := make(map[string]bool)
 	for _, kv := range results[2].Get.KVs {
-		arrived[strings.TrimPrefix(kv.Key, arrivals)] = true
+		arrived[strings.TrimPrefix(kv.Key, k.arrivals)] = true
 	}
 	// At a double barrier that gathers, to be a member is to have arrived.
 	gathering := rec.Recipe == double && !rec.inside()
 	for _, kv := range results[1].Get.KVs {
-		at := placeOf(kv, members)
+		at := tripMemberOf(kv, k.members)
 		p := Participant{ID: at.ID, Name: at.Name, Arrived: gathering || arrived[at.ID]}
 		if p.Arrived {
 			info.Arrived++

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -31,192 +30,209 @@ type Arrival struct {
 func newArrival(m *member, rec *record, rev client.Revision, t *trip) Arrival {
 	return Arrival{
 		Generation: rec.generation(), Index: m.index(t), Parties: len(t.Members), Token: fence.Token(rev),
-		Members: slices.Clone(m.room.rosterOf(t).names),
+		Members: slices.Clone(m.watch.rosterOf(t).names),
 	}
 }
 
-// joined is what became of an attempt to join.
-type joined struct {
-	member *member
-	wait   *wait // that has ended with a trip; nil for those who only join
-	err    error
-}
-
-// join makes a member. With gather, it is one of a double barrier, and inside when join
-// returns.
+// join returns a new member. That of a double barrier is inside by then.
 //
-// The work is done on a goroutine of its own. So a caller who gives up need not wait
-// for an answer that is under way, and yet nothing that was asked for is forgotten.
-func (b *base) join(ctx context.Context, gather bool) (*member, *wait, error) {
-	r, err := b.enter(ctx)
+// It first waits for the cleanups of earlier calls. The work runs in the background, so that a caller can give up while a
+// response is outstanding, and the key is removed when that response has arrived.
+func (b *base) join(ctx context.Context) (*member, error) {
+	scope := b.scope()
+	if err := scope.Settle(ctx); err != nil {
+		return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+	}
+	sw, err := b.watch(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	result := make(chan joined) // unbuffered: either the caller takes it, or the goroutine sees that he left
-	a := &joiner{room: r, opts: &b.opts, gather: gather}
-	err = r.spawn(func() {
-		defer r.leave()
-		j := a.join(ctx)
-		select {
-		case result <- j:
-		case <-ctx.Done():
-			if j.err == nil {
-				j.member.end(ErrLeft)
-				j.member.remove(giveUp)
-			}
-		}
-	})
-	if err != nil {
-		r.leave()
-		return nil, nil, err
+	j := &joiner{base: b, watch: sw}
+	err = scope.Run(ctx, func() error {
+		defer sw.release()
+		return j.run(ctx)
+	}, func(context.Context) { j.undo() })
+	if err == nil {
+		return j.member, nil
 	}
-	select {
-	case j := <-result:
-		if err = j.err; err == nil {
-			return j.member, j.wait, nil
-		}
-	case <-ctx.Done():
-		err = retry.GaveUp(ctx, b.client)
-	}
-	if obstacle := a.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
+	if obstacle := j.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
 		err = fmt.Errorf("%w: %w", *obstacle, err)
 	}
-	return nil, nil, fmt.Errorf("join barrier %q: %w", b.name, err)
+	return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
 }
 
-// joiner is the work of one base.join.
+// joiner is the background work of one base.join.
 type joiner struct {
-	room   *room
-	opts   *options
-	gather bool
-	// obstacle is what keeps it out at the moment, for a caller that gives up: ErrFull, or
-	// a transient error.
+	base   *base
+	watch  *sharedWatch
+	member *member // of the latest attempt; nil if that has been undone
+	// obstacle is why it has not joined yet, for a caller that gives up: ErrFull, or a transient error.
 	obstacle atomic.Pointer[error]
 }
 
-// join tries until there is room. No more goroutines of a process try at once than the
-// barrier has parties: the others could only fail.
-func (a *joiner) join(ctx context.Context) (j joined) {
-	r := a.room
-	if r.joining != nil {
-		if len(r.joining) == cap(r.joining) {
-			a.obstacle.Store(&ErrFull)
+// errNoSlot means that an attempt found all slots taken.
+var errNoSlot = errors.New("no free slot")
+
+// run tries until it has joined. At most as many goroutines of a process try at once as the barrier has parties, because
+// the others could only fail.
+func (j *joiner) run(ctx context.Context) error {
+	sw := j.watch
+	if sw.joining != nil {
+		if err := j.awaitTurn(ctx); err != nil {
+			return err
 		}
-		if err := r.take(ctx, r.joining); err != nil {
-			return joined{err: err}
-		}
-		defer func() { <-r.joining }()
+		defer func() { <-sw.joining }()
 	}
-	err := retry.Loop(ctx, func(err error) { a.obstacle.Store(&err) }, func() error {
+	var lost error
+	err := retry.Loop(ctx, func(err error) { j.obstacle.Store(&err) }, func() error {
 		err := retry.While(ctx, func(err error) bool { return errors.Is(err, errMoved) }, func() error {
-			for j = a.try(ctx, false); j.err == nil && j.member == nil; {
-				j = a.try(ctx, true)
+			err := j.try(ctx, false)
+			for errors.Is(err, errNoSlot) {
+				err = j.try(ctx, true)
 			}
-			return j.err
+			return err
 		})
-		if errors.Is(j.err, ErrLost) {
+		if errors.Is(err, ErrLost) {
+			lost = err
 			return nil // however transient its reason
 		}
 		return err
 	})
-	j.err = cmp.Or(err, j.err)
-	return j
+	return cmp.Or(err, lost)
 }
 
-// try makes one attempt. full says that the last one found no room; so does a result with neither a member nor an error.
-func (a *joiner) try(ctx context.Context, full bool) joined {
-	r := a.room
-	if v, _ := r.now(); full || r.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
-		a.obstacle.Store(&ErrFull)
+// awaitTurn takes one of the process's turns to join. If it has to wait for one, the barrier is full.
+func (j *joiner) awaitTurn(ctx context.Context) error {
+	select {
+	case j.watch.joining <- struct{}{}:
+		return nil
+	default:
 	}
-	v, err := r.admit(ctx, full)
-	if err != nil {
-		return joined{err: err}
-	}
-	a.obstacle.Store(nil)
-	m := r.newMember(ctx, a.opts)
-	j, how := m.enter(ctx, v, a.gather)
+	j.obstacle.Store(&ErrFull)
+	return j.watch.take(ctx, j.watch.joining)
+}
+
+// undo removes the member of the latest attempt.
+func (j *joiner) undo() {
 	if j.member != nil {
-		return j
+		j.member.undoJoin()
+		j.member = nil
 	}
-	if j.err == nil {
-		a.obstacle.Store(&ErrFull)
+}
+
+// try undoes the previous attempt and makes another. full says that the previous one returned errNoSlot.
+func (j *joiner) try(ctx context.Context, full bool) error {
+	sw := j.watch
+	if v, _ := sw.current(); full || sw.crowded.Load() || v.rec != nil && (v.rec.inside() || v.rec.Acting != nil) {
+		j.obstacle.Store(&ErrFull)
 	}
-	m.end(ErrLeft)
-	m.remove(how)
-	return j
+	j.undo()
+	j.member = sw.resume(ctx, j.base.opts.name)
+	if j.member != nil {
+		j.obstacle.Store(nil)
+		return j.awaitStart(ctx)
+	}
+	v, err := sw.admit(ctx, full)
+	if err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		return retry.GaveUp(ctx, sw.client)
+	}
+	j.obstacle.Store(nil)
+	j.member = sw.newMember(ctx, j.base, v.rec.Phase)
+	after, err := j.member.create(v)
+	if err != nil {
+		return j.explain(ctx, err)
+	}
+	if parties := sw.id.terms.Parties; parties > 0 && after.present > parties {
+		j.obstacle.Store(&ErrFull)
+		if j.member.withdraw() {
+			j.member.apply(exitRequested{kind: left, reason: ErrLeft})
+			j.member = nil
+			return errNoSlot
+		}
+		j.obstacle.Store(nil) // another member withdrew first, and the generation has started with this one
+	}
+	return j.takePart(ctx, &after)
+}
+
+// explain returns the error to report for a key that was not created.
+func (j *joiner) explain(ctx context.Context, err error) error {
+	sw := j.watch
+	switch {
+	case errors.Is(err, errMoved):
+		_, err := sw.read(ctx, countsOnly)
+		return cmp.Or(err, errMoved)
+	case j.member.ctx.Err() != nil:
+		return context.Cause(j.member.ctx)
+	case sw.session.Err() != nil: // this has ended the request, and the member may not have been told yet
+		return sw.lost(sw.session.Err())
+	case errors.Is(err, client.ErrLeaseNotFound):
+		sw.session.Doubt() // so that the next call gets a new session
+		return sw.lost(client.ErrSessionRevoked)
+	}
+	return err
+}
+
+// takePart takes the step that the new member makes due, and at a double barrier waits for the other parties. It takes no
+// step for a caller that has given up, which would start the generation with a member that is about to be removed.
+func (j *joiner) takePart(ctx context.Context, v *view) error {
+	sw, m := j.watch, j.member
+	if ctx.Err() == nil {
+		if err := sw.settleWithin(ctx, v); err != nil && ctx.Err() == nil {
+			sw.refuse(err)
+		}
+	}
+	if ctx.Err() != nil {
+		return retry.GaveUp(ctx, sw.client)
+	}
+	if sw.id.terms.Recipe != double {
+		return m.apply(waitDropped{}).ended
+	}
+	return j.awaitStart(ctx)
+}
+
+// awaitStart waits until a double barrier's generation has started. It returns errNoSlot if it has without the member.
+func (j *joiner) awaitStart(ctx context.Context) error {
+	sw, m := j.watch, j.member
+	w, err := m.await(ctx)
+	switch {
+	case err != nil:
+		return err
+	case w.trip() == nil:
+		return sw.wasReset(w.phase)
+	case m.index(w.trip()) < 0:
+		return errNoSlot
+	}
+	return nil
 }
 
 // take waits for a slot in a channel that counts them.
-func (r *room) take(ctx context.Context, slots chan<- struct{}) error {
+func (sw *sharedWatch) take(ctx context.Context, slots chan<- struct{}) error {
 	select {
 	case slots <- struct{}{}:
 		return nil
-	case <-r.ctx.Done():
-		return context.Cause(r.ctx)
+	case <-sw.ctx.Done():
+		return context.Cause(sw.ctx)
 	case <-ctx.Done():
 		return retry.Why(ctx)
 	}
 }
 
-// enter makes the member's key, and with gather waits for the trip. Neither a member
-// nor an error in what it returns means that there was no room; how is how the
-// member has to go when it is not in.
-func (m *member) enter(ctx context.Context, v view, gather bool) (j joined, how going) {
-	r := m.room
-	m.first = v.rec.Phase
-	w := m.expect(v.rec.Phase)
-	after, err := m.come(v)
-	switch {
-	case errors.Is(err, errMoved):
-		if _, err := r.look(ctx, false); err != nil {
-			return joined{err: err}, goodbye
-		}
-		return joined{err: errMoved}, goodbye
-	case err != nil && m.ctx.Err() != nil:
-		return joined{err: context.Cause(m.ctx)}, goodbye
-	case err != nil && r.session.Err() != nil: // which has ended the request as well, and nobody may have told us yet
-		return joined{err: &LostError{Name: r.name, Reason: r.session.Err(), At: time.Now()}}, goodbye
-	case errors.Is(err, client.ErrLeaseNotFound):
-		r.session.Doubt() // so that who comes again has another one
-		return joined{err: &LostError{Name: r.name, Reason: client.ErrSessionRevoked, At: time.Now()}}, goodbye
-	case err != nil:
-		return joined{err: err}, goodbye
-	case r.id.terms.Parties > 0 && after.present > r.id.terms.Parties:
-		return joined{}, goodbye
-	}
-	r.settle(&after)
-	if !gather {
-		if err := m.stopWaiting(); err != nil {
-			return joined{err: err}, goodbye
-		}
-		return joined{member: m}, goodbye
-	}
-	if err := m.await(ctx, w); err != nil {
-		return joined{err: err}, giveUp
-	}
-	switch t := w.trip(); {
-	case t == nil:
-		return joined{err: r.wasReset(w.phase)}, goodbye
-	case m.index(t) < 0:
-		return joined{}, goodbye
-	}
-	return joined{member: m, wait: w}, goodbye
-}
-
 // wasReset is the error for a phase that has ended without a trip.
-func (r *room) wasReset(phase uint64) error {
-	return &BrokenError{Name: r.name, Generation: generationOf(r.id.terms.Recipe, phase), Reason: reasonReset}
+func (sw *sharedWatch) wasReset(phase uint64) error {
+	return &BrokenError{Name: sw.name, Generation: generationOf(sw.id.terms.Recipe, phase), Reason: reasonReset}
 }
 
 // errForgotten means that the record no longer says how a phase has ended.
 var errForgotten = fmt.Errorf("%w: the phase ended too long ago to tell whether it was completed", client.ErrUncertain)
 
 // verdict returns nil if a phase before that of rec was completed, and otherwise the error to report for it.
-func (r *room) verdict(rec *record, phase uint64) error {
+func (sw *sharedWatch) verdict(rec *record, phase uint64) error {
 	switch rec.outcome(phase) {
 	case abandoned:
-		return r.wasReset(phase)
+		return sw.wasReset(phase)
 	case forgotten:
 		return errForgotten
 	case completed:
@@ -224,70 +240,46 @@ func (r *room) verdict(rec *record, phase uint64) error {
 	return nil
 }
 
-// stopWaiting ends a wait that nobody needs, and returns why the member is lost, if it
-// is.
-func (m *member) stopWaiting() error {
-	m.room.mu.Lock()
-	defer m.room.mu.Unlock()
-	m.wait = nil
-	return context.Cause(m.ctx)
-}
-
 // admit waits until the barrier takes members, and returns the record that says so.
-// full says that there was no room at the last attempt.
-func (r *room) admit(ctx context.Context, full bool) (view, error) {
-	if err := r.take(ctx, r.admitting); err != nil {
+// full says that the previous attempt found no free slot.
+func (sw *sharedWatch) admit(ctx context.Context, full bool) (view, error) {
+	if err := sw.take(ctx, sw.admitting); err != nil {
 		return view{}, err
 	}
-	r.crowded.Store(full)
+	sw.crowded.Store(full)
 	defer func() {
-		r.crowded.Store(false)
-		<-r.admitting
+		sw.crowded.Store(false)
+		<-sw.admitting
 	}()
 	for {
-		v, changed := r.now()
-		if full || v.rev == 0 || v.rec.terms != r.id.terms || v.rec.Broken != nil {
+		v, changed := sw.current()
+		if full || v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil {
 			var err error
-			if v, err = r.look(ctx, false); err != nil {
+			if v, err = sw.read(ctx, countsOnly); err != nil {
 				return view{}, err
 			}
 		}
 		switch {
-		case (v.rev == 0 || v.rec.terms != r.id.terms || v.rec.Broken != nil) && v.present == 0:
-			if _, err := r.renew(ctx, &v); err != nil {
+		case (v.rev == 0 || v.rec.terms != sw.id.terms || v.rec.Broken != nil) && v.present == 0:
+			if _, err := sw.restart(ctx, &v); err != nil {
 				return view{}, err
 			}
 			continue
 		case v.rev == 0:
-		case v.rec.terms != r.id.terms:
-			return view{}, &ConflictError{Name: r.name, Theirs: v.rec.terms.String(), Ours: r.id.terms.String()}
+		case v.rec.terms != sw.id.terms:
+			return view{}, &ConflictError{Name: sw.name, Theirs: v.rec.String(), Ours: sw.id.terms.String()}
 		case v.rec.Broken != nil, v.rec.inside():
-		case v.rec.Acting != nil: // a newcomer could neither take over the action nor let the barrier be renewed
-		case full && v.present >= r.id.terms.Parties:
+		case v.rec.Acting != nil: // a newcomer could neither take over the action nor let the barrier restart
+		case full && v.present >= sw.id.terms.Parties:
 		default:
 			return v, nil
 		}
 		select {
 		case <-changed:
-		case <-r.ctx.Done():
-			return view{}, context.Cause(r.ctx)
+		case <-sw.ctx.Done():
+			return view{}, context.Cause(sw.ctx)
 		case <-ctx.Done():
 			return view{}, retry.Why(ctx)
 		}
-	}
-}
-
-// await waits for the end of a phase.
-func (m *member) await(ctx context.Context, w *wait) error {
-	select {
-	case <-w.over:
-		return w.err
-	default:
-	}
-	select {
-	case <-w.over:
-		return w.err
-	case <-ctx.Done():
-		return retry.GaveUp(ctx, m.room.client)
 	}
 }

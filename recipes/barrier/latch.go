@@ -41,7 +41,7 @@ func NewLatch(c *client.Client, name string) *Latch {
 func (l *Latch) Name() string { return l.name }
 
 // Init creates the latch for n counts, and reports whether it did. An existing latch is left unchanged, whatever its
-// count. It returns [ErrParties] if n is below 1.
+// count. It returns [ErrParties] if n is below 1. It is a request.
 func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	if l.err != nil {
 		return false, l.err
@@ -73,7 +73,7 @@ func (l *Latch) clearCounts() []client.Op {
 }
 
 // Delete deletes the latch with its counts, so that Init can make it again, with any target. Waiters then wait for that
-// latch. It does nothing if the latch does not exist.
+// latch. It does nothing if the latch does not exist. It is a request.
 func (l *Latch) Delete(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
@@ -89,7 +89,7 @@ var errLatchReplaced = errors.New("the latch was reset or made again meanwhile")
 
 // CountDown counts id unless it was already counted, and returns how many counts remain; zero means that the latch is
 // open. It is idempotent, so call it again after ErrUncertain or a crash. One call never counts both before and after a
-// reset.
+// reset. It is a request.
 //
 // It returns [ErrName] if id is empty, contains "/" or is longer than 512 bytes, and [client.ErrNotFound] if the latch
 // does not exist.
@@ -100,6 +100,8 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
+	ctx, cancel := retry.Bounded(ctx, l.client)
+	defer cancel()
 	var uncertain *latchState // the latch in which an earlier attempt may have counted
 	err = retry.Do(ctx, func() error {
 		for {
@@ -153,7 +155,7 @@ func (l *Latch) tryCountDown(ctx context.Context, id string, state latchState) (
 }
 
 // Wait returns when the latch is open, and also waits for a latch that does not exist yet. It outlasts outages, and
-// fails only with ctx's error or a permanent one.
+// fails only with ctx's error or a permanent one. It is a wait.
 func (l *Latch) Wait(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
@@ -181,7 +183,7 @@ func (l *Latch) readOpen(ctx context.Context) (*client.GetResult, error) {
 }
 
 // Left returns how many counts remain; zero means that the latch is open. It returns [client.ErrNotFound] if the latch
-// does not exist.
+// does not exist. It is a request.
 func (l *Latch) Left(ctx context.Context) (int, error) {
 	if l.err != nil {
 		return 0, l.err
@@ -194,19 +196,21 @@ func (l *Latch) Left(ctx context.Context) (int, error) {
 }
 
 // Reset closes the latch and clears its counts, including those in flight. The target stays the same. It returns
-// [client.ErrNotFound] if the latch does not exist.
+// [client.ErrNotFound] if the latch does not exist. It is a request.
 func (l *Latch) Reset(ctx context.Context) error {
 	if l.err != nil {
 		return l.err
 	}
+	ctx, cancel := retry.Bounded(ctx, l.client)
+	defer cancel()
 	var state latchState
 	err := retry.Do(ctx, func() (err error) {
 		state, err = l.read(ctx)
 		return err
 	})
 	if err == nil {
-		// That the era is another one means that it was this request, executed after all,
-		// or somebody else's: the latch was reset. So it may be repeated, and come late.
+		// If the era has changed, this request or another caller's has reset the latch.
+		// So the request may be repeated, and may arrive late.
 		err = retry.Do(ctx, func() error {
 			_, err := l.client.Txn().InEpoch(state.epoch).
 				If(client.ModRevision(l.count).Equal(state.era)).

@@ -4,7 +4,14 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // Nothing may run on after handles were left and their client closed.
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.Overlap()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}

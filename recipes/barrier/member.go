@@ -6,350 +6,265 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// member is one key of ours in a barrier, from before its creation until it is
-// known to be gone.
+// member is one member of a barrier in this process, from before its key is created until the key is known to be gone. It
+// sends the requests, and turns their results into events for its memberState.
 type member struct {
-	room  *room
-	id    string // "<lease>.<n>"; never used for another member
-	key   string // proves that the member is there
-	mark  string // the key of its arrival in the present phase
-	name  string
-	act   Action // nil when the barrier has none
-	first uint64 // the phase in which it joined
+	watch      *sharedWatch
+	scope      lifecycle.Scope
+	id         string // "<lease>.<n>"; never used for another member
+	key        string
+	arrivalKey string
+	name       string
+	act        Action // nil if the barrier has none
 
-	ctx context.Context // ends when the member is lost, leaves, or its barrier breaks
-	end context.CancelCauseFunc
+	ctx    context.Context // its cause is state.ended
+	cancel context.CancelCauseFunc
+	exit   exit
 
-	// Protected by the room's mu.
-	token   client.Revision // the key's create revision; zero until it is known, then immutable
-	wait    *wait           // for the end of a phase; nil when it waits for none
-	leaving bool            // it has left, and its key is deleted with those of all others
-	absent  client.Revision // of the last roll that did not find the key, while token was zero
+	// Protected by watch.mu.
+	state          memberState
+	waitOver       chan struct{}   // closed when the open wait ends; nil while no goroutine needs it
+	actionReturned <-chan struct{} // closed when its latest action has returned; nil before the first
+	reservation    *time.Timer     // runs while the member is reserved; nil if it never was
 }
 
-// wait is the wait for the end of one phase. It begins before the arrival is sent,
-// so that the end is not missed, and may be taken up by another call when the first
-// one's context has ended.
-type wait struct {
-	phase uint64
-	sent  bool          // an arrival was or may have been written; belongs to the goroutine that arrives
-	over  chan struct{} // closed when the next two are final
-	then  view          // the first record that was seen of a later phase
-	err   error         // the phase is broken, or the member lost
-}
-
-// trip is the end of the phase, if it was a trip and its members are known.
-func (w *wait) trip() *trip {
-	if w.then.rec.Phase != w.phase+1 {
-		return nil
+// newMember returns a member that has no key yet, and waits for the end of a phase.
+func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *member {
+	id := fmt.Sprintf("%s.%d", sw.session.ID(), lastID.Add(1))
+	m := &member{
+		watch: sw.retain(), scope: b.scope(), id: id, key: sw.keys.members + id, arrivalKey: sw.keys.arrivals + id,
+		name: b.opts.name, act: b.opts.action, exit: exit{done: make(chan struct{})},
 	}
-	return w.then.rec.Trip
-}
-
-// finishLocked ends the wait; only the first time counts.
-func (w *wait) finishLocked(then view, err error) {
-	select {
-	case <-w.over:
-	default:
-		w.then, w.err = then, err
-		close(w.over)
+	m.ctx, m.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	sw.members[id] = m
+	m.state = memberState{barrier: sw.name, seen: sw.seen, due: phase}
+	if err := context.Cause(sw.ctx); err != nil {
+		m.applyLocked(watchFailed{err})
 	}
-}
-
-// newMember returns a member that has no key yet.
-func (r *room) newMember(ctx context.Context, o *options) *member {
-	m := &member{room: r.again(), id: fmt.Sprintf("%s.%d", r.session.ID(), lastID.Add(1)), name: o.name, act: o.action}
-	m.key, m.mark = r.keys.members+m.id, r.keys.arrivals+m.id
-	m.ctx, m.end = context.WithCancelCause(context.WithoutCancel(ctx))
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.members[m.id] = m
-	if err := context.Cause(r.ctx); err != nil {
-		m.loseLocked(err)
-	}
+	m.applyLocked(waitBegan{phase})
 	return m
 }
 
-// forget takes the member out of the room, once there is nothing to say to it.
-func (m *member) forget() {
-	r := m.room
-	r.mu.Lock()
-	_, there := r.members[m.id]
-	delete(r.members, m.id)
-	r.mu.Unlock()
-	if there {
-		r.leave()
+// detach removes the member from the shared watch, so that it gets no more events. It may be called again.
+func (m *member) detach() {
+	sw := m.watch
+	sw.mu.Lock()
+	_, attached := sw.members[m.id]
+	delete(sw.members, m.id)
+	sw.mu.Unlock()
+	if attached {
+		sw.release()
 	}
 }
 
-// loseLocked ends the member and its wait for a reason that is not its own.
-func (m *member) loseLocked(reason error) {
-	m.end(reason)
-	if m.wait != nil {
-		m.wait.finishLocked(view{}, reason)
+// apply applies an event, and returns the new state.
+func (m *member) apply(e event) memberState {
+	m.watch.mu.Lock()
+	defer m.watch.mu.Unlock()
+	m.applyLocked(e)
+	return m.state
+}
+
+// applyLocked applies an event, and passes the result on to the member's context and to the goroutines in await.
+func (m *member) applyLocked(e event) {
+	m.state = apply(m.state, e)
+	if m.state.ended != nil {
+		m.cancel(m.state.ended)
+	}
+	if m.waitOver != nil && !m.state.wait.open() {
+		close(m.waitOver)
+		m.waitOver = nil
 	}
 }
 
-// observeLocked tells the member of the record that was seen last.
-func (m *member) observeLocked() {
-	r := m.room
-	rec := r.seen.rec
-	if rec == nil || m.token != 0 && m.token < rec.created {
-		if m.token != 0 && m.token < r.seen.at {
-			m.loseLocked(&BrokenError{Name: r.name, Reason: reasonDeleted})
+func (m *member) snapshot() memberState {
+	m.watch.mu.Lock()
+	defer m.watch.mu.Unlock()
+	return m.state
+}
+
+// await returns the member's wait when it is over. One goroutine at a time may begin a wait and call await.
+func (m *member) await(ctx context.Context) (phaseWait, error) {
+	m.watch.mu.Lock()
+	if m.waitOver == nil && m.state.wait.open() {
+		m.waitOver = make(chan struct{})
+	}
+	over := m.waitOver
+	m.watch.mu.Unlock()
+	if over != nil {
+		select {
+		case <-over:
+		case <-ctx.Done():
+			return phaseWait{}, retry.GaveUp(ctx, m.watch.client)
 		}
-		return
 	}
-	if m.wait != nil && rec.Phase > m.wait.phase {
-		m.wait.finishLocked(r.seen, nil)
-	}
-	// What was seen last may be from before this member came.
-	concerned := m.token != 0 && m.token < r.seen.at
-	if m.wait != nil {
-		concerned = rec.Phase >= m.wait.phase
-	}
-	if rec.Broken != nil && concerned {
-		m.loseLocked(&BrokenError{
-			Name: r.name, Generation: rec.generation(), Reason: rec.Broken.Reason, Action: rec.Broken.Action,
-		})
-	}
+	w := m.snapshot().wait
+	return w, w.err
 }
 
-// expect begins to wait for the end of a phase, which is that of the newest record
-// that is known.
-func (m *member) expect(phase uint64) *wait {
-	r := m.room
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m.wait = &wait{phase: phase, over: make(chan struct{})}
-	if err := context.Cause(m.ctx); err != nil && !m.leaving {
-		m.wait.finishLocked(view{}, err)
-	}
-	m.observeLocked()
-	return m.wait
-}
-
-// errMoved: the record is not the one that was expected.
+// errMoved means that the record has changed since it was read.
 var errMoved = errors.New("barrier has moved on")
 
-// come makes the member's key, if the record is still that of v, and returns what
-// there is then. It returns errMoved when it is not.
+// create creates the member's key and returns the view at that revision, or errMoved if the record is no longer that of v.
 //
-// The request does not end with the caller's context: should he give up, the answer
-// is still needed to know what to undo. Nor can it be executed late, which would
-// make a member of whom nobody knows: [client.ExactlyOnce] sees to both.
-func (m *member) come(v view) (view, error) {
-	r := m.room
-	ctx, cancel := context.WithTimeout(r.session.Context(), resolveTimeout)
+// The request lasts as long as the session, because a caller that gives up still needs its outcome to undo it.
+// [client.ExactlyOnce] resolves a lost response, and keeps a late request from creating a member that no process has.
+func (m *member) create(v view) (view, error) {
+	sw := m.watch
+	ctx, cancel := context.WithTimeout(sw.session.Context(), forever.Duration) // without a deadline, RequestTimeout applies
 	defer cancel()
 	runs := 0
 	var staged []*client.Staged
-	var token client.Revision
-	err := r.client.Update(ctx, func(tx *client.Tx) error {
-		if runs++; runs > 1 {
+	var created client.Revision
+	err := sw.client.Update(ctx, func(tx *client.Tx) error {
+		runs++
+		if runs > 1 {
 			return errMoved
 		}
-		if r.client.Epoch() != r.epoch {
+		if sw.client.Epoch() != sw.epoch {
 			return client.ErrClusterChanged
 		}
-		tx.If(client.ModRevision(r.keys.record).Equal(v.rev))
-		tx.Put(m.key, m.badge(), client.WithLease(r.session.ID()))
-		tx.Put(r.keys.came, []byte(m.id))
-		for _, op := range r.counts() {
+		tx.If(client.ModRevision(sw.keys.record).Equal(v.rev))
+		tx.Put(m.key, m.value(), client.WithLease(sw.session.ID()))
+		tx.Put(sw.keys.joined, []byte(m.id))
+		for _, op := range sw.counts() {
 			staged = append(staged, tx.Stage(op))
 		}
-		tx.AfterCommit(func(rev client.Revision) { token = rev })
+		tx.AfterCommit(func(rev client.Revision) { created = rev })
 		return nil
 	}, client.ExactlyOnce())
 	if errors.Is(err, client.ErrUncertain) {
-		token, err = m.find(ctx, err)
+		created, err = m.findKey(ctx, err)
 	}
 	if err != nil {
 		return view{}, err
 	}
-	r.mu.Lock()
-	m.token = token
-	m.observeLocked()
-	if token <= m.absent {
-		m.loseLocked(r.deleted())
-	}
-	r.mu.Unlock()
+	m.apply(keyCreated{at: created, reason: sw.deleted()})
 	results := make([]client.OpResult, len(staged))
 	for i, s := range staged {
-		if results[i] = s.Result(); results[i].Get == nil {
-			return r.look(r.ctx, false) // the answer was lost, though not what it says
+		results[i] = s.Result()
+		if results[i].Get == nil {
+			return sw.read(sw.ctx, countsOnly) // the write succeeded but its response was lost; read the counts again
 		}
 	}
-	after := view{rec: v.rec, rev: v.rev, at: token}
-	r.count(&after, results)
+	after := view{rec: v.rec, rev: v.rev, at: created}
+	sw.count(&after, results)
 	return after, nil
 }
 
-// find returns the create revision of the member's key, or the error for which that is
-// not known if there is no key. What tells whether it was made belongs to the client's own
-// session. If that is lost, nothing makes the key from now on; but one that was made lives
-// with the room's session, which may be another.
-func (m *member) find(ctx context.Context, unknown error) (client.Revision, error) {
+// findKey returns the create revision of the member's key, or uncertain if there is none. The marker of ExactlyOnce belongs
+// to the client's default session. If that is lost, the request can no longer be applied, but a key that it has created
+// lives on with the member's session, which may be another.
+func (m *member) findKey(ctx context.Context, uncertain error) (client.Revision, error) {
 	var res *client.GetResult
 	err := retry.Do(ctx, func() (err error) {
-		res, err = m.room.client.Get(ctx, m.key)
+		res, err = m.watch.client.Get(ctx, m.key)
 		return err
 	})
 	if err != nil || len(res.KVs) == 0 {
-		return 0, unknown
+		return 0, uncertain
 	}
 	return res.KVs[0].CreateRevision, nil
 }
 
-// arrive marks the member as arrived in the phase of its wait, and does what is due
-// when it is the last one. It returns false when that phase is over. It can be
-// repeated, and can not be late: the mark belongs to a record, by its revision, and is
-// not taken back but with the member.
-func (m *member) arrive(ctx context.Context, w *wait) (arrived bool, err error) {
+// pendingArrival is an arrival that has not been reported to the caller. It belongs to the goroutine that arrives.
+type pendingArrival struct {
+	phase uint64
+	sent  bool // it was or may have been written
+}
+
+// arrive writes the member's arrival, and completes the phase if it is the last. It returns false if the phase is over or
+// broken. A repeated or late request does no harm: it compares the record's revision and the member's key.
+func (m *member) arrive(ctx context.Context, a *pendingArrival) (arrived bool, err error) {
+	ctx, cancel := m.watch.bind(ctx)
+	defer cancel()
 	var lost error
 	err = retry.Loop(ctx, nil, func() (err error) {
-		for arrived, err = m.tryArrive(ctx, w); errors.Is(err, errMoved); {
-			arrived, err = m.tryArrive(ctx, w)
+		for arrived, err = m.tryArrive(ctx, a); errors.Is(err, errMoved); {
+			arrived, err = m.tryArrive(ctx, a)
 		}
-		if err != nil && m.room.ctx.Err() != nil {
-			lost = context.Cause(m.room.ctx)
-		} else if errors.Is(err, ErrLost) {
+		if errors.Is(err, ErrLost) {
 			lost = err
-		}
-		if lost != nil {
-			return nil
+			return nil // however transient its reason
 		}
 		return err
 	})
 	if err != nil && ctx.Err() != nil {
-		m.room.settleLater() // the arrival may have been applied, and completed the phase
+		m.watch.settleLater() // the arrival may have been applied, and completed the phase
+	}
+	if err != nil && m.watch.ctx.Err() != nil {
+		lost = context.Cause(m.watch.ctx)
 	}
 	return arrived, cmp.Or(lost, err)
 }
 
-// tryArrive is one attempt of arrive. It returns errMoved when the record has changed.
-func (m *member) tryArrive(ctx context.Context, w *wait) (bool, error) {
-	r := m.room
-	v, _ := r.now()
-	if v.rec == nil || v.rec.Phase != w.phase || v.rec.Broken != nil {
-		return false, nil // the watch has told us, or is about to
+// tryArrive is one attempt of arrive. It returns errMoved if the record has changed.
+func (m *member) tryArrive(ctx context.Context, a *pendingArrival) (bool, error) {
+	sw := m.watch
+	v, _ := sw.current()
+	if v.rec == nil || v.rec.Phase != a.phase || v.rec.Broken != nil {
+		return false, nil // the watch has ended the wait, or is about to
 	}
-	res, err := r.txn().
-		If(client.ModRevision(r.keys.record).Equal(v.rev), m.isOurs()).
-		Then(append([]client.Op{client.OpPut(m.mark, m.badge(), client.WithLease(r.session.ID()))}, r.counts()...)...).
+	writes := []client.Op{client.OpPut(m.arrivalKey, m.value(), client.WithLease(sw.session.ID()))}
+	if v.rec.inside() && v.rec.OnLoss == Break {
+		writes = append(writes, client.OpPut(sw.keys.finished+m.id, nil))
+	}
+	res, err := sw.txn().
+		If(client.ModRevision(sw.keys.record).Equal(v.rev), m.keyExists()).
+		Then(writes...).Then(sw.counts()...).
 		Else(client.OpGet(m.key, client.CountOnly())).
 		Commit(ctx)
-	w.sent = w.sent || errors.Is(err, client.ErrUncertain) || err == nil && res.Succeeded
+	a.sent = a.sent || errors.Is(err, client.ErrUncertain) || err == nil && res.Succeeded
 	switch {
 	case errors.Is(err, client.ErrLeaseNotFound):
-		return false, &LostError{Name: r.name, Reason: client.ErrSessionRevoked, At: time.Now()}
+		sw.session.Doubt() // so that the next call gets a new session
+		return false, sw.lost(client.ErrSessionRevoked)
 	case err != nil:
 		return false, err
 	case res.Succeeded:
 		after := view{rec: v.rec, rev: v.rev, at: res.Revision}
-		r.count(&after, res.Results[1:])
-		r.settleWithin(ctx, &after)
+		sw.count(&after, res.Results[len(writes):])
+		if sw.settleWithin(ctx, &after) != nil {
+			sw.settleLater() // the other members wait for the step
+		}
 		return true, nil
 	}
-	// The key is gone with the phase, if that is over: an attempt before this one was
-	// executed, and completed it.
-	now, err := r.look(ctx, false)
+	// If the phase is over, a missing key is no loss: an earlier attempt was applied, and the phase's end deleted the key.
+	now, err := sw.read(ctx, countsOnly)
 	switch {
 	case err != nil:
 		return false, err
-	case r.session.Err() != nil: // as after a restore, when the revisions of views mean nothing
-		return false, &LostError{Name: r.name, Reason: r.session.Err(), At: time.Now()}
-	case res.Results[0].Get.Count == 0 && now.rec != nil && now.rec.Phase == w.phase:
-		return false, r.deleted()
+	case sw.session.Err() != nil: // as after a restore, when the revisions of views mean nothing
+		return false, sw.lost(sw.session.Err())
+	case res.Results[0].Get.Count == 0 && now.rec != nil && now.rec.Phase == a.phase:
+		return false, sw.deleted()
 	}
 	return false, errMoved
 }
 
-func (m *member) badge() []byte {
-	b, err := json.Marshal(badge{Name: m.name})
+// value returns the value of the member's keys.
+func (m *member) value() []byte {
+	b, err := json.Marshal(memberValue{Name: m.name})
 	if err != nil {
 		panic(fmt.Sprintf("barrier: encode name %q: %v", m.name, err)) // a string
 	}
 	return b
 }
 
-// going is how a member goes.
-type going uint8
-
-const (
-	goodbye going = iota // it has done its part, or never had one: it is not lost
-	giveUp               // others count on it in vain
-)
-
-// remove deletes the member's key, again and again until that has succeeded or the
-// session ends and the lease takes the key along: whatever the reason for which the
-// cluster refuses it now, the others would wait for a member that is gone. Nobody has to
-// be told: all watch the deletion. The member's context has ended before.
-func (m *member) remove(how going) {
-	defer m.forget()
-	r, token := m.room, m.created()
-	if token == 0 {
-		return
-	}
-	counter := r.keys.left
-	if how == giveUp && r.id.terms.OnLoss != Wait {
-		counter = r.keys.gaveUp
-	}
-	ctx := r.session.Context()
-	_ = retry.Always(ctx, nil, func() error { // fails only with the session
-		_, err := r.txn().
-			If(client.CreateRevision(m.key).Equal(token)).
-			Then(client.OpDelete(m.key), client.OpDelete(m.mark), client.OpPut(counter, []byte(m.id))).
-			Commit(ctx)
-		return err
-	})
-}
-
-// depart removes the member in the background, once, and waits for that. A goroutine
-// that waits as this member is told: the room forgets it, so nobody else would.
-func (m *member) depart(ctx context.Context, once *sync.Once, gone chan struct{}) error {
-	m.room.mu.Lock()
-	m.loseLocked(ErrLeft) // no effect on one that was lost
-	m.room.mu.Unlock()
-	once.Do(func() {
-		err := m.room.spawn(func() {
-			defer close(gone)
-			m.remove(goodbye)
-		})
-		if err != nil { // the key goes with the session
-			m.forget()
-			close(gone)
-		}
-	})
-	select {
-	case <-gone:
-		if cause := context.Cause(m.ctx); cause != ErrLeft { //nolint:errorlint // it is that very value
-			return fmt.Errorf("leave barrier %q: %w", m.room.name, cause)
-		}
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("leave barrier %q: %w: %w", m.room.name, client.ErrUncertain, retry.GaveUp(ctx, m.room.client))
-	}
-}
-
-func (m *member) created() client.Revision {
-	m.room.mu.Lock()
-	defer m.room.mu.Unlock()
-	return m.token
-}
-
-// phase returns the phase of the newest record that is known. If there is none, as
-// somebody has deleted it, or it is broken, it waits: the member is about to hear of that.
+// phase returns the phase of the newest known record. If that is deleted or broken, it waits for the watch to end the member.
 func (m *member) phase(ctx context.Context) (uint64, error) {
 	for {
-		v, changed := m.room.now()
+		v, changed := m.watch.current()
 		switch {
 		case m.ctx.Err() != nil:
 			return 0, context.Cause(m.ctx)
@@ -365,32 +280,35 @@ func (m *member) phase(ctx context.Context) (uint64, error) {
 	}
 }
 
-// roster is a trip as the members of one process read it, computed once for all.
+// roster is the member list of a trip, indexed once for all members of a process.
 type roster struct {
 	trip  *trip
 	names []string
 	index map[string]int // by id
 }
 
-func (r *room) rosterOf(t *trip) roster {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.roster.trip != t {
-		r.roster = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
+func (sw *sharedWatch) rosterOf(t *trip) roster {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if sw.roster.trip != t {
+		sw.roster = roster{trip: t, names: make([]string, len(t.Members)), index: make(map[string]int, len(t.Members))}
 		for i, p := range t.Members {
-			r.roster.names[i], r.roster.index[p.ID] = p.Name, i
+			sw.roster.names[i] = p.Name
+			sw.roster.index[p.ID] = i
 		}
 	}
-	return r.roster
+	return sw.roster
 }
 
-// index returns the member's number in a trip, or -1.
+// index returns the member's position in a trip, or -1.
 func (m *member) index(t *trip) int {
-	if i, ok := m.room.rosterOf(t).index[m.id]; ok {
+	if i, ok := m.watch.rosterOf(t).index[m.id]; ok {
 		return i
 	}
 	return -1
 }
 
-// isOurs holds while the member's key is there.
-func (m *member) isOurs() client.Compare { return client.CreateRevision(m.key).Equal(m.created()) }
+// keyExists returns the condition that the member's key has not been deleted.
+func (m *member) keyExists() client.Compare {
+	return client.CreateRevision(m.key).Equal(m.snapshot().created)
+}

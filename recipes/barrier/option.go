@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 const (
@@ -16,11 +18,8 @@ const (
 	partiesMax = 4096
 	// memberBytesMax bounds what WithMember puts into each key; the rest is cut off.
 	memberBytesMax = 128
-	// reasonBytesMax bounds what the record tells of the error of an action.
+	// reasonBytesMax bounds the reason of a failed action or member.
 	reasonBytesMax = 4096
-	// resolveTimeout bounds how long the background finds out what became of a request
-	// without an answer. The session ends it earlier in all cases that are known.
-	resolveTimeout = time.Hour
 )
 
 // Option is an option of the constructors.
@@ -101,32 +100,40 @@ func newBase(c *client.Client, name string, t terms, o options) base {
 // Name returns the barrier's name.
 func (b *base) Name() string { return b.name }
 
-// enter returns the room of the barrier; the caller has to leave it.
-func (b *base) enter(ctx context.Context) (*room, error) {
+// scope returns the cleanups that earlier calls on the barrier's name have left.
+func (b *base) scope() lifecycle.Scope { return lifecycle.For(b.client, b.name) }
+
+// watch returns the barrier's shared watch, which the caller must release.
+func (b *base) watch(ctx context.Context) (*sharedWatch, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
 	s := b.opts.session
 	if s == nil {
 		var err error
-		if s, err = b.client.Session(ctx); err != nil {
+		if s, err = lifecycle.Session(ctx, b.client, nil); err != nil {
 			return nil, fmt.Errorf("barrier %q: %w", b.name, err)
 		}
 	}
 	if err := s.Err(); err != nil {
 		return nil, &LostError{Name: b.name, Reason: err, At: time.Now()}
 	}
-	return openRoom(ctx, b.client, s, b.name, b.terms)
+	return openWatch(ctx, b.client, s, b.name, b.terms)
 }
 
 // Reset ends the generation with [ErrBroken] for all its members, and starts an empty one. It is for operators; a
 // broken barrier resets itself when all its members have left. After [client.ErrUncertain] a generation may have
-// been ended, and another call ends the next one too.
+// been ended, and another call ends the next one too. It is a request.
 func (b *base) Reset(ctx context.Context) error {
-	r, err := b.enter(ctx)
+	ctx, cancel := retry.Bounded(ctx, b.client)
+	defer cancel()
+	if err := b.scope().Settle(ctx); err != nil {
+		return fmt.Errorf("reset barrier %q: %w", b.name, err)
+	}
+	sw, err := b.watch(ctx)
 	if err != nil {
 		return err
 	}
-	defer r.leave()
-	return r.reset(ctx)
+	defer sw.release()
+	return sw.reset(ctx)
 }

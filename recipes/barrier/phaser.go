@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -27,24 +26,27 @@ func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
 }
 
-// Register makes the caller a member, starting with the current phase. ctx applies only to the wait. Errors are those
-// of [Double.Enter].
+// Register makes the caller a member, starting with the current phase. It is a wait.
+//
+// ctx applies only to the wait. If it ends, the member withdraws in the background. Errors are those of [Double.Enter].
 func (p *Phaser) Register(ctx context.Context) (*Registered, error) {
-	m, _, err := p.join(ctx, false)
+	m, err := p.join(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &Registered{member: m, due: m.first, gone: make(chan struct{})}, nil
+	return &Registered{member: m}, nil
 }
 
-// Phase returns the current phase, counted from 0.
+// Phase returns the current phase, counted from 0. It is a request.
 func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
-	r, err := p.enter(ctx)
+	ctx, cancel := retry.Bounded(ctx, p.client)
+	defer cancel()
+	sw, err := p.watch(ctx)
 	if err != nil {
 		return 0, err
 	}
-	defer r.leave()
-	v, err := r.look(ctx, false)
+	defer sw.release()
+	v, err := sw.read(ctx, countsOnly)
 	if err != nil || v.rec == nil {
 		return 0, err
 	}
@@ -52,7 +54,7 @@ func (p *Phaser) Phase(ctx context.Context) (uint64, error) {
 }
 
 // AwaitAdvance waits until the given phase has ended, and returns the current one. The caller need not be registered.
-// It outlasts outages, with a new session if the client's is lost.
+// It outlasts outages, with a new session if the client's is lost. It is a wait.
 //
 // It returns [ErrBroken] if the phase was broken or reset, also long afterwards. If 32 later phases have been broken too,
 // it cannot tell, and returns [client.ErrUncertain]. Other errors are ctx's, [ErrLost] if a session given by
@@ -72,13 +74,13 @@ func (p *Phaser) AwaitAdvance(ctx context.Context, phase uint64) (present uint64
 
 // awaitAdvance is AwaitAdvance for as long as one session lives.
 func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error) {
-	r, err := p.enter(ctx)
+	sw, err := p.watch(ctx)
 	if err != nil {
 		return 0, err
 	}
-	defer r.leave()
+	defer sw.release()
 	for created := client.Revision(0); ; {
-		v, changed := r.now()
+		v, changed := sw.current()
 		if created == 0 && v.rec != nil {
 			created = v.rec.created
 		}
@@ -89,7 +91,7 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 		case v.rec.terms != p.terms:
 			return 0, &ConflictError{Name: p.name, Theirs: v.rec.terms.String(), Ours: p.terms.String()}
 		case v.rec.Phase > phase:
-			if err := r.verdict(v.rec, phase); err != nil {
+			if err := sw.verdict(v.rec, phase); err != nil {
 				return 0, err
 			}
 			return v.rec.Phase, nil
@@ -98,8 +100,8 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 		}
 		select {
 		case <-changed:
-		case <-r.ctx.Done():
-			return 0, context.Cause(r.ctx)
+		case <-sw.ctx.Done():
+			return 0, context.Cause(sw.ctx)
 		case <-ctx.Done():
 			return 0, fmt.Errorf("await phase %d of phaser %q: %w", phase, p.name, retry.GaveUp(ctx, p.client))
 		}
@@ -109,54 +111,48 @@ func (p *Phaser) awaitAdvance(ctx context.Context, phase uint64) (uint64, error)
 // Registered is one member of a phaser. It is safe for concurrent use.
 type Registered struct {
 	member *member
-	due    uint64 // the first phase that Arrive has not returned yet; protected by the room's mu
-	leave  sync.Once
-	gone   chan struct{} // closed when the key is known to be gone
 }
 
 // Key returns the key of this member, without the client's namespace.
 func (g *Registered) Key() string { return g.member.key }
 
-// Context returns a context that lasts as long as the membership. Its cause is a [*LostError], a [*BrokenError] under
-// the policy Break, or [ErrLeft].
+// Context returns a context that lasts as long as the membership. Its cause is a [*LostError], a [*BrokenError] if a
+// member fails or is lost under the policy Break, or [ErrLeft].
 func (g *Registered) Context() context.Context { return g.member.ctx }
 
 // Arrive marks this member as finished with the current phase, and returns that phase for [Phaser.AwaitAdvance].
-// Arriving twice in a phase counts once.
+// Arriving twice in a phase counts once. It is a wait: in an outage it lasts until ctx or the member's session ends.
 //
 // Errors include [ErrLost], [ErrBroken], and the client's errors that waiting cannot resolve. After
 // [client.ErrUncertain] the member may have arrived. Call Arrive again: if that arrival has completed the phase, it
 // returns that phase and does not arrive in the next one.
 func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
-	r := g.member.room
-	r.mu.Lock()
-	due := g.due
-	r.mu.Unlock()
-	w := new(wait)
-	if err := g.arrive(ctx, due, w); err != nil {
-		if w.sent {
+	var a pendingArrival
+	if err := g.arrive(ctx, &a); err != nil {
+		if a.sent {
 			err = markUncertain(err)
 		}
-		return 0, fmt.Errorf("arrive at phaser %q: %w", r.name, err)
+		return 0, fmt.Errorf("arrive at phaser %q: %w", g.member.watch.name, err)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	g.due = max(g.due, w.phase+1)
-	return w.phase, nil
+	g.member.apply(arrivalReported{a.phase})
+	return a.phase, nil
 }
 
-// arrive arrives in a phase no later than due, and sets w.phase to it.
-func (g *Registered) arrive(ctx context.Context, due uint64, w *wait) error {
+// arrive arrives in the first phase that Arrive has not returned yet, or in the current one if that is earlier, and sets
+// a.phase to it.
+func (g *Registered) arrive(ctx context.Context, a *pendingArrival) error {
 	m := g.member
+	due := m.snapshot().due
 	for {
 		current, err := m.phase(ctx)
 		if err != nil {
 			return err
 		}
-		if w.phase = min(current, due); current > due {
+		a.phase = min(current, due)
+		if current > due {
 			return m.confirmArrival(ctx, due)
 		}
-		if arrived, err := m.arrive(ctx, w); arrived || err != nil {
+		if arrived, err := m.arrive(ctx, a); arrived || err != nil {
 			return err
 		}
 	}
@@ -165,24 +161,32 @@ func (g *Registered) arrive(ctx context.Context, due uint64, w *wait) error {
 // confirmArrival returns nil if the member has arrived in a phase that is over. A phase is not completed without one of
 // its members, and a reset deletes their keys, so it has if its key is still there.
 func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
-	r := m.room
-	return retry.Do(ctx, func() error {
-		res, err := r.txn().If(m.isOurs()).Else(client.OpGet(r.keys.record)).Commit(ctx)
+	sw := m.watch
+	ctx, cancel := sw.bind(ctx)
+	defer cancel()
+	err := retry.Do(ctx, func() error {
+		res, err := sw.txn().If(m.keyExists()).Else(client.OpGet(sw.keys.record)).Commit(ctx)
 		if err != nil || res.Succeeded {
 			return err
 		}
 		for _, kv := range res.Results[0].Get.KVs {
-			if rec, err := recordOf(r.name, kv); err == nil && rec.outcome(phase) == abandoned {
-				return r.wasReset(phase)
+			if rec, err := recordOf(sw.name, kv); err == nil && rec.outcome(phase) == abandoned {
+				return sw.wasReset(phase)
 			}
 		}
-		return r.deleted()
+		return sw.deleted()
 	})
+	if err != nil && sw.ctx.Err() != nil {
+		return context.Cause(sw.ctx)
+	}
+	return err
 }
 
 // ArriveAndDeregister ends the membership, so that other members no longer wait for it. If the member was already lost,
 // it returns that error. If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed
-// in the background.
-func (g *Registered) ArriveAndDeregister(ctx context.Context) error {
-	return g.member.depart(ctx, &g.leave, g.gone)
-}
+// in the background. It is a request.
+func (g *Registered) ArriveAndDeregister(ctx context.Context) error { return g.member.leave(ctx) }
+
+// Fail reports that this member's work has failed: it breaks the phase and ends the membership, as [Inside.Fail] does. It
+// is a request.
+func (g *Registered) Fail(ctx context.Context, cause error) error { return g.member.fail(ctx, cause) }

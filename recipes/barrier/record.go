@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 )
 
-// LossPolicy determines what happens to a generation when a member is lost: its process died, its session ended, or it
-// gave up before the generation completed. All members must use the same policy.
+// LossPolicy determines what happens to a generation when a member is lost: its process died, its session ended, or its
+// key was deleted. It does not apply to a member that withdraws or fails. All members must use the same policy.
 type LossPolicy uint8
 
 // The policies.
@@ -34,15 +34,14 @@ func (p LossPolicy) String() string {
 	return "break"
 }
 
-// The recipes that share the machinery.
+// The kinds of barrier that have members.
 const (
 	double = "double"
 	cyclic = "cyclic"
 	phaser = "phaser"
 )
 
-// terms are what all members of a barrier must agree on. They stand in the store
-// as long as somebody is there.
+// terms are the settings that all members of a barrier must agree on. They can change only while it has no members.
 type terms struct {
 	Recipe  string     `json:"recipe"`
 	Parties int64      `json:"parties,omitempty"` // 0 for a phaser
@@ -50,7 +49,13 @@ type terms struct {
 	Action  bool       `json:"action,omitempty"` // a trip has an action
 }
 
-// String tells the terms.
+// countsWithdrawals reports whether a member that has left affects the phase, so that one that has withdrawn must be told
+// from it.
+func (t terms) countsWithdrawals() bool {
+	return t.Recipe == phaser || t.Recipe == cyclic && t.OnLoss == Shrink
+}
+
+// String describes the terms.
 func (t terms) String() string {
 	s := fmt.Sprintf("%s barrier, %s on loss", t.Recipe, t.OnLoss)
 	if t.Parties > 0 {
@@ -62,12 +67,11 @@ func (t terms) String() string {
 	return s
 }
 
-// record is the state of a barrier: the value of "<name>.gen". Whatever changes
-// it has its ModRevision as a condition, so that a decision is made once, by
-// whoever is first, and one that comes late has no effect.
+// record is the state of a barrier: the value of "<name>.gen". Every change is a compare-and-swap on its
+// ModRevision, so each decision is made once, and a late request has no effect.
 type record struct {
 	terms
-	// Phase counts the trips. It is the generation, but of a double barrier: there,
+	// Phase counts the phases that have ended. It is the generation, except in a double barrier, whose
 	// generation g gathers in phase 2g and is inside in phase 2g+1.
 	Phase  uint64  `json:"phase"`
 	Trip   *trip   `json:"trip,omitempty"`   // the end of the phase before; nil if it was broken or reset
@@ -118,11 +122,11 @@ func (r *record) abandonedWith(phase uint64) []uint64 {
 type trip struct {
 	// At is the revision at which all members were seen to have arrived.
 	At      client.Revision `json:"at"`
-	Members []place         `json:"members,omitempty"` // in the order in which they arrived
+	Members []tripMember    `json:"members,omitempty"` // in the order in which they arrived
 }
 
-// place is one member in a trip.
-type place struct {
+// tripMember is one member in a trip.
+type tripMember struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 }
@@ -133,7 +137,7 @@ type acting struct {
 	trip
 }
 
-// broken tells why.
+// broken is why a phase cannot complete.
 type broken struct {
 	Reason string `json:"reason"`
 	Action bool   `json:"action,omitempty"`
@@ -186,43 +190,68 @@ type view struct {
 	rev client.Revision // of the record's last change; 0 when there is none
 	at  client.Revision // at which it was read
 
-	came, left int64 // versions of the counters: how many members came, and how many left by themselves
-	present    int64 // members that are there
-	arrived    int64 // those of them that have arrived in this phase
-	actorGone  bool  // the member that runs the action was looked for, and is not there
+	joined    int64 // members that have joined since the counters were last deleted
+	left      int64 // those of them that have left in order, or withdrawn
+	withdrawn int64 // those that have withdrawn; counted only if terms.countsWithdrawals
+	present   int64 // member keys that exist
+	arrived   int64 // those of them that have arrived in this phase
+	actorGone bool  // the key of the member that runs the action does not exist
 
-	roster []client.KV // the first to arrive, in order; only where it was asked for
+	roster       []client.KV // the first to arrive, in order; read only withRoster
+	finishedGone int64       // members that finished inside a double barrier and are gone; read only withFinished
 }
 
-// gone counts the members that are not there any more, and lost those of them that
-// did not say goodbye. A lost member's keys have vanished with its lease, but the
-// counters remember it: no event has to be seen for that.
-func (v *view) gone() int64 { return v.came - v.present }
-func (v *view) lost() int64 { return v.gone() - v.left }
+// gone counts the members whose keys no longer exist.
+func (v *view) gone() int64 { return v.joined - v.present }
+
+// vanished counts the members that are gone without an orderly exit. The counters show them, so no event has to be seen.
+func (v *view) vanished() int64 { return v.gone() - v.left }
+
+// lost counts the members that vanished before they had finished.
+func (v *view) lost() int64 { return v.vanished() - v.finishedGone }
+
+// setCounters takes the counts from the versions of the counter keys.
+func (v *view) setCounters(k keys, counters []client.KV) {
+	for _, kv := range counters {
+		switch kv.Key {
+		case k.joined:
+			v.joined = kv.Version
+		case k.left:
+			v.left = kv.Version
+		case k.withdrawn:
+			v.withdrawn = kv.Version
+		}
+	}
+}
 
 // need is how many must have arrived for the phase to be complete.
 func (v *view) need() int64 {
 	r := v.rec
 	switch {
 	case r.inside():
-		return v.present // nobody can take the place of one who is inside
+		return v.present // a member that is inside cannot be replaced
 	case r.Recipe == phaser:
 		return v.present
-	case r.OnLoss == Shrink:
-		return max(1, min(r.Parties, max(r.Parties-v.gone(), v.present)))
+	case r.OnLoss != Shrink:
+		return r.Parties
 	}
-	return r.Parties
+	departed := v.gone() - v.withdrawn
+	if r.Recipe == double {
+		departed = v.lost() // while it gathers, every member that has left has withdrawn
+	}
+	return max(1, min(r.Parties, max(r.Parties-departed, v.present)))
 }
 
-// step is what a view asks for.
+// step is the change of the record that a view calls for.
 type step uint8
 
 const (
-	stay    step = iota // nothing: the phase goes on
-	advance             // all have arrived
-	claim               // all have arrived, and somebody has to run the action
-	fall                // a member was lost: the phase is broken
-	renew               // what is left is of people who are all gone
+	stay          step = iota // none: the phase continues
+	advance                   // all have arrived: write the trip and start the next phase
+	claim                     // all have arrived, and a member must run the action
+	breakPhase                // a member was lost under the policy Break
+	restart                   // no members remain: delete their keys and start a new phase
+	resetCounters             // all of a phaser's members have withdrawn: delete the counters and keep the phase
 )
 
 func (v *view) step() step {
@@ -231,7 +260,7 @@ func (v *view) step() step {
 	case v.rev == 0:
 		return stay
 	case v.present == 0 && v.stale():
-		return renew
+		return restart
 	case r.Broken != nil:
 		return stay
 	case r.Acting != nil && v.actorGone:
@@ -239,49 +268,51 @@ func (v *view) step() step {
 	case r.Acting != nil:
 		return stay
 	case r.OnLoss == Break && v.lost() > 0:
-		return fall
+		return breakPhase
 	case v.arrived < v.need():
 		return stay
-	case r.Recipe == phaser && v.came == 0:
-		return stay // nobody has registered
+	case r.Recipe == phaser && v.joined == 0:
+		return stay // no member has registered
+	case r.Recipe == phaser && v.joined == v.withdrawn:
+		return resetCounters
 	case r.Action:
 		return claim
 	}
 	return advance
 }
 
-// isComplete says that all have arrived, and the record does not say so yet.
+// isComplete reports whether all have arrived, and the record does not say so yet.
 func (v *view) isComplete() bool {
 	what := v.step()
 	return what == advance || what == claim && v.rec.Acting == nil
 }
 
-// stale says that the phase can not go on from here without its members.
+// stale reports whether new members cannot continue the phase after all its members are gone.
 func (v *view) stale() bool {
 	r := v.rec
 	return r.Broken != nil || r.Acting != nil || r.inside() || r.Recipe != phaser && v.gone() > 0
 }
 
-// places are the members in the roster.
-func (v *view) places(prefix string) []place {
-	out := make([]place, len(v.roster))
+// tripMembers returns the members in the roster.
+func (v *view) tripMembers(prefix string) []tripMember {
+	out := make([]tripMember, len(v.roster))
 	for i, kv := range v.roster {
-		out[i] = placeOf(kv, prefix)
+		out[i] = tripMemberOf(kv, prefix)
 	}
 	return out
 }
 
-func placeOf(kv client.KV, prefix string) place {
-	p := place{ID: kv.Key[len(prefix):]}
-	// A value that is no badge says nothing about its member, and that is all it is for.
-	var b badge
+func tripMemberOf(kv client.KV, prefix string) tripMember {
+	p := tripMember{ID: kv.Key[len(prefix):]}
+	// The value has only the name, so a member with an invalid one still takes part.
+	var b memberValue
 	_ = json.Unmarshal(kv.Value, &b)
 	p.Name = b.Name
 	return p
 }
 
-// badge is the value of a member's keys, for people to read.
-type badge struct {
+// memberValue is the value of a member's keys, for people to read.
+type memberValue struct {
 	Name string `json:"name"`
 }
 
@@ -290,7 +321,7 @@ func (v *view) next(t *trip) *record {
 	return &record{terms: v.rec.terms, Phase: v.rec.Phase + 1, Trip: t, Abandoned: v.rec.Abandoned, created: v.rec.created}
 }
 
-// fresh returns the record of a phase that begins with nobody.
+// fresh returns the record of a phase that begins without members.
 func (v *view) fresh(t terms) *record {
 	next := &record{terms: t}
 	if v.rec != nil {

@@ -46,8 +46,7 @@ func TestWaitsOutlastAnOutage(t *testing.T) {
 	require.NoError(t, err)
 
 	cluster.Kill(0)
-	ended := waits(ctx, gate.Wait, gate.Open, latch.Wait,
-		func(ctx context.Context) error { _, err := latch.CountDown(ctx, "a"); return err },
+	ended := waits(ctx, gate.Wait, latch.Wait,
 		func(ctx context.Context) error { _, err := party.Await(ctx); return err },
 		func(ctx context.Context) error { _, err := member.Arrive(ctx); return err },
 		func(ctx context.Context) error { _, err := phaser.AwaitAdvance(ctx, 0); return err },
@@ -65,6 +64,11 @@ func TestWaitsOutlastAnOutage(t *testing.T) {
 	require.Empty(t, ended)
 
 	_, err = cluster.Start(0)
+	require.NoError(t, err)
+	patient, stop := context.WithTimeout(ctx, time.Minute)
+	defer stop()
+	require.NoError(t, gate.Open(patient))
+	_, err = latch.CountDown(patient, "a")
 	require.NoError(t, err)
 	for range cap(ended) {
 		require.NoError(t, <-ended)

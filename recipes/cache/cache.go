@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/recipekey"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -38,6 +40,8 @@ type Cache[T any] struct {
 	schema *schema[T]
 	window window[T]
 	head   atomic.Pointer[state[T]] // written by run only; never nil
+	// recipes recognizes the keys of locks and elections. Only run and its calls of decode use it.
+	recipes recipekey.Filter[T]
 	// decoding is when the call of the codec, filters and indexes that is running began;
 	// nil between calls.
 	decoding atomic.Pointer[time.Time]
@@ -70,6 +74,7 @@ func New[T any](c *client.Client, prefix string, opts ...Option[T]) (*Cache[T], 
 	if err != nil {
 		return nil, err
 	}
+	s.log = report.Logger(c, s.log).With("prefix", prefix)
 	ca := &Cache[T]{client: c, store: c.Namespace(prefix), prefix: prefix, schema: s, done: make(chan struct{})}
 	ca.head.Store(&state[T]{view: viewOf(s, 0, nil), heard: time.Now(), changed: make(chan struct{})})
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -138,7 +143,7 @@ func (c *Cache[T]) Err() error {
 // current reports whether s was read from the cluster that the client talks to.
 func (c *Cache[T]) current(s *state[T]) bool { return s.synced && s.epoch == c.client.Epoch() }
 
-// WaitSynced waits until the cache has read its prefix for the first time.
+// WaitSynced waits until the cache has read its prefix for the first time. It is a wait.
 //
 // If ctx ends first, it returns ctx's error with any error that delayed the read. It returns [ErrClosed], or a
 // permanent error such as [client.ErrPermissionDenied], at once; after the latter the cache keeps retrying. See
@@ -154,7 +159,7 @@ func (c *Cache[T]) WaitSynced(ctx context.Context) error {
 
 // WaitRev waits until the cache reflects everything up to rev, such as the revision of a write. It also waits for a
 // revision that the store has not reached. Once the client has noticed a changed cluster, content from the old one does
-// not count.
+// not count. It is a wait.
 //
 // It returns [ErrClosed], or ctx's error with any error that is blocking the cache.
 func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
@@ -165,17 +170,17 @@ func (c *Cache[T]) WaitRev(ctx context.Context, rev client.Revision) error {
 
 // Sync waits until the cache reflects every write acknowledged before the call, so that later reads are linearizable
 // with respect to those writes. It costs one small read, and may read the whole prefix again where
-// [client.Client.ProgressErr] reports an error.
+// [client.Client.ProgressErr] reports an error. It is a wait.
 //
-// Errors are those of the read and of [Cache.WaitRev].
+// It returns a permanent error of the read, and the errors of [Cache.WaitRev].
 func (c *Cache[T]) Sync(ctx context.Context) error {
 	for {
 		epoch := c.client.Epoch()
 		replaced := func() bool { return c.client.Epoch() != epoch } // the revision may be the old cluster's
-		res, err := c.store.Get(ctx, "", client.Prefix(), client.Limit(1), client.KeysOnly())
+		rev, err := c.storeRevision(ctx)
 		if err == nil {
-			err = c.wait(ctx, "sync cache", res.Revision, func(s *state[T]) (bool, error) {
-				return replaced() || c.current(s) && s.view.rev >= res.Revision, nil
+			err = c.wait(ctx, "sync cache", rev, func(s *state[T]) (bool, error) {
+				return replaced() || c.current(s) && s.view.rev >= rev, nil
 			})
 		} else {
 			err = fmt.Errorf("sync cache %q: %w", c.prefix, err)
@@ -184,6 +189,20 @@ func (c *Cache[T]) Sync(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// storeRevision reads the store's revision. It waits through an outage, unless the cache is closed.
+func (c *Cache[T]) storeRevision(ctx context.Context) (rev client.Revision, err error) {
+	err = retry.While(ctx, client.IsTransient, func() error {
+		res, err := c.store.Get(ctx, "", client.Prefix(), client.Limit(1), client.KeysOnly())
+		if err == nil {
+			rev = res.Revision
+		} else if s := c.head.Load(); s.ended {
+			return s.err
+		}
+		return err
+	})
+	return rev, err
 }
 
 // wait waits until enough returns true, or an error. rev is the revision that the cache must reach for that.

@@ -59,7 +59,7 @@
 //
 // # Keys
 //
-// The cache writes nothing. It reads every key under the prefix, including those of other recipes, and names them
-// without the prefix. Values are JSON unless [WithCodec] is given. A Persistent is one key attached to a session's
-// lease; see docs/keys.md.
+// The cache writes nothing. It reads the keys under the prefix, and names them without it. It skips those of locks,
+// semaphores and elections, as [client.Typed] does, but not those of other recipes. Values are JSON unless [WithCodec] is
+// given. A Persistent is one key attached to a session's lease; see docs/internals/keys.md.
 package cache

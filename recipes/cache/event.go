@@ -180,7 +180,7 @@ func (w *window[T]) leave() {
 }
 
 // Events yields the cache's changes in revision order. The first event is a Resynced with the whole content, once that
-// is loaded. Applying every event reproduces the cache's items, although the cache may be ahead of the loop.
+// is loaded. Applying every event reproduces the cache's items, although the cache may be ahead of the loop. It is a wait.
 //
 // A loop never blocks the cache or other loops. If it falls more than 1,024 events behind, it gets a Resynced with the
 // difference.

@@ -8,13 +8,14 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/recipekey"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-var reporter = &report.Recipe{Name: hooks.Cache}
+var reporter = &report.Recipe{Name: hooks.Cache, Attribute: "prefix", Lost: "registration was lost", Restored: "registration is restored"}
 
 const (
 	// A prefix is read in pages: the first of pageKeysFirst keys, the others of
@@ -103,11 +104,15 @@ func (c *Cache[T]) read(ctx context.Context) (*client.GetResult, error) {
 // reset replaces the content with a complete read.
 func (c *Cache[T]) reset(ctx context.Context, u follow.Update) error {
 	was := c.View()
+	c.recipes = recipekey.Filter[T]{Prefix: c.store.Prefix(), Codec: c.schema.codec}
+	for _, kv := range u.KVs {
+		c.recipes.Note(recipeKV(kv))
+	}
 	entries, err := c.decode(ctx, u.KVs, func(kv client.KV) *entry[T] {
 		if e, ok := was.entries.get(kv.Key); ok && e.matches(kv) {
 			return e
 		}
-		return c.schema.entry(kv)
+		return c.entry(kv)
 	})
 	if err != nil {
 		return err
@@ -124,9 +129,10 @@ func (c *Cache[T]) apply(ctx context.Context, u follow.Update) error {
 	for _, ev := range u.Events {
 		if ev.Type == client.EventPut {
 			puts = append(puts, ev.KV)
+			c.recipes.Note(recipeKV(ev.KV))
 		}
 	}
-	entries, err := c.decode(ctx, puts, c.schema.entry)
+	entries, err := c.decode(ctx, puts, c.entry)
 	if err != nil {
 		return err
 	}
@@ -137,6 +143,9 @@ func (c *Cache[T]) apply(ctx context.Context, u follow.Update) error {
 		ch := change[T]{key: ev.KV.Key, rev: ev.KV.ModRevision}
 		if ev.Type == client.EventPut {
 			ch.new, entries = entries[0], entries[1:]
+			c.recipes.Note(recipeKV(ev.KV)) // again, after an earlier deletion in this batch
+		} else {
+			c.recipes.Forget(ev.KV.Key)
 		}
 		if ch.old = view.replace(ch.key, ch.new); ch.old != nil || ch.new != nil {
 			changes = append(changes, ch)
@@ -149,6 +158,18 @@ func (c *Cache[T]) apply(ctx context.Context, u follow.Update) error {
 	}
 	c.publish(s)
 	return nil
+}
+
+// entry returns what the cache keeps of a key: nil for that of a lock or an election. It calls the user's functions.
+func (c *Cache[T]) entry(kv client.KV) *entry[T] {
+	if c.recipes.Hides(recipeKV(kv)) {
+		return nil
+	}
+	return c.schema.entry(kv)
+}
+
+func recipeKV(kv client.KV) recipekey.KV {
+	return recipekey.KV{Key: kv.Key, Value: kv.Value, Lease: int64(kv.Lease)}
 }
 
 // decode returns what entryOf makes of each key. It runs the user's functions on another
@@ -177,11 +198,9 @@ func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(cli
 
 // fail records what keeps the cache from following. The content stays.
 func (c *Cache[T]) fail(err error) {
-	reporter.Trouble(c.client, c.prefix, err)
+	subject := report.Subject{Recipe: reporter, Client: c.client, Name: c.prefix, Log: c.schema.log}
+	subject.Trouble("cache cannot follow its prefix; retrying", err)
 	s := *c.head.Load()
-	if s.err == nil {
-		c.schema.log.Warn("cache cannot follow its prefix; retrying", "prefix", c.prefix, "error", err)
-	}
 	s.err = withClosed(err)
 	c.publish(s)
 }

@@ -1,12 +1,14 @@
 package cache
 
 import (
+	"bytes"
 	"fmt"
 	"hash/maphash"
 	"log/slog"
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 // Option is an option of New.
@@ -98,7 +100,7 @@ func (e *entry[T]) matches(kv client.KV) bool {
 
 // rejected makes the entry of a key whose value cannot be used.
 func (s *schema[T]) rejected(kv client.KV, err error) *entry[T] {
-	s.log.Warn("invalid value; omitting its key from the cache", "key", kv.Key, "revision", kv.ModRevision, "error", err)
+	s.log.Warn("invalid value; omitting its key from the cache", "key", kv.Key, "revision", kv.ModRevision, "error", report.Text(report.Undecodable(err)))
 	e := newEntry[T](kv)
 	e.err = &client.DecodeError{Key: kv.Key, Err: err}
 	return e
@@ -107,7 +109,7 @@ func (s *schema[T]) rejected(kv client.KV, err error) *entry[T] {
 // entry makes what the cache keeps of a key, or nil when a filter leaves it out. It
 // calls the user's functions.
 func (s *schema[T]) entry(kv client.KV) *entry[T] {
-	v, err := s.codec.Decode(kv.Value)
+	v, err := s.codec.Decode(bytes.Clone(kv.Value)) // other watches share the event
 	if err != nil {
 		return s.rejected(kv, err)
 	}

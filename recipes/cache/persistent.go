@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // ErrTaken means that another writer holds the key of a Persistent.
@@ -20,6 +22,7 @@ var ErrTaken = errors.New("key belongs to another writer")
 // session is another writer too. Any other key with its session's lease, such as that of a lock or a registration of the
 // same client, counts as its own and is overwritten.
 type Persistent[T any] struct {
+	client  *client.Client
 	name    string
 	codec   client.Codec[T]
 	session *client.Session // nil for the client's own
@@ -40,7 +43,7 @@ func WithSession[T any](s *client.Session) PersistentOption[T] {
 //
 // It returns an error if the key is empty or the value cannot be encoded.
 func NewPersistent[T any](c *client.Client, key string, val T, opts ...PersistentOption[T]) (*Persistent[T], error) {
-	p := &Persistent[T]{name: key, codec: client.JSON[T]()}
+	p := &Persistent[T]{client: c, name: key, codec: client.JSON[T]()}
 	for _, o := range opts {
 		o.applyPersistent(p)
 	}
@@ -63,7 +66,7 @@ func (p *Persistent[T]) encode(val T) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("persistent key %q: encode: %w", p.name, err)
 	}
-	return b, nil
+	return bytes.Clone(b), nil // it may be the caller's buffer, and is written again in later sessions
 }
 
 // PersistentState is the known state of a Persistent's key.
@@ -77,7 +80,7 @@ type PersistentState struct {
 }
 
 // States yields the state now and after each change. It ends after Close, with a session given by WithSession, or when
-// ctx is done. A slow loop sees only the latest state.
+// ctx is done. A slow loop sees only the latest state. It is a wait.
 func (p *Persistent[T]) States(ctx context.Context) iter.Seq[PersistentState] {
 	return func(yield func(PersistentState) bool) {
 		var last *PersistentState
@@ -104,7 +107,7 @@ func (p *Persistent[T]) Rev() client.Revision { return p.key.Status().Rev }
 
 // Set changes the key's value, for this and later sessions, and waits until it is stored. If ctx ends first, or the
 // cluster rejects the write, the Persistent keeps trying in the background, and the error is also
-// [client.ErrUncertain]. Calling Set again is safe.
+// [client.ErrUncertain]. Calling Set again is safe. It is a wait.
 //
 // Errors are those of the codec and of [Persistent.Wait].
 func (p *Persistent[T]) Set(ctx context.Context, val T) error {
@@ -119,7 +122,7 @@ func (p *Persistent[T]) Set(ctx context.Context, val T) error {
 	return err
 }
 
-// Wait waits until the key is in the store with its latest value.
+// Wait waits until the key is in the store with its latest value. It is a wait.
 //
 // If ctx ends first, it returns ctx's error with the obstacle, such as [ErrTaken]. It returns [ErrClosed] if the
 // Persistent or its client was closed, and the session's error if a session given by WithSession ends. A permanent
@@ -132,12 +135,14 @@ func (p *Persistent[T]) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Close stops the Persistent and deletes the key if it owns it. If ctx ends first, it returns ctx's error and
-// [client.ErrUncertain], and the deletion continues in the background while the session lives. Later calls wait for the
-// same deletion.
+// Close stops the Persistent and deletes the key if it owns it. It is a request. If it gives up first, it returns the
+// context's error and [client.ErrUncertain], and the deletion continues in the background. Later calls wait for the same
+// deletion.
 //
 // If a recent write got no response, a key that appears within 30 s is also deleted.
 func (p *Persistent[T]) Close(ctx context.Context) error {
+	ctx, cancel := retry.Bounded(ctx, p.client)
+	defer cancel()
 	if err := p.key.Remove(ctx); ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return err
 	}

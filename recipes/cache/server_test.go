@@ -21,6 +21,7 @@ import (
 )
 
 func TestCache(t *testing.T) {
+	t.Parallel()
 	cachetest.Run(t, servertest.One(t).Endpoints())
 }
 
@@ -28,6 +29,7 @@ func TestCache(t *testing.T) {
 // with another, without a gap, and never goes back, also where the member that it
 // moves to is still catching up.
 func TestCacheOutlivesMembers(t *testing.T) {
+	t.Parallel()
 	cluster := servertest.Three(t)
 	c := cluster.Client()
 	ca, err := cache.New[int](c, "n/")
@@ -143,6 +145,7 @@ func TestCacheReadsAReplacedCluster(t *testing.T) {
 
 // Where progress cannot be requested, Sync and WaitRev get past the revisions of other keys by reading the prefix again.
 func TestSyncWithoutProgress(t *testing.T) {
+	t.Parallel()
 	oldEtcd := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		err := invoke(ctx, method, req, reply, cc, opts...)
 		if status, ok := reply.(*pb.StatusResponse); ok {

@@ -14,6 +14,8 @@
 //   - Operations on an [Int64] are linearizable, and each update is applied exactly once. A missing counter is 0.
 //   - [Value.Set] is also applied exactly once, so a delayed request cannot overwrite a newer value. [Value.TrySet]
 //     compares the store's 64-bit revision, which never repeats, even if the key was deleted in between.
+//   - An update keeps the key's lease. A counter whose key was created with a lease is 0 again when that ends. A [Sequence]
+//     takes its key off a lease.
 //   - Watch yields the current value, and then each change once and in order.
 //   - A [Sequence] never issues a number twice. Numbers increase within one Sequence object, and blocks increase across
 //     objects. There are gaps, because a process that exits loses the rest of its block.
@@ -40,5 +42,5 @@
 //
 // The name, which must not be empty, is the key. It holds a counter in decimal, a value in its codec's form, or the
 // last number of a sequence's last block. Each concurrent update also uses a leased key "latchkey.tx/<lease>/<n>" in
-// the client's namespace; see docs/keys.md.
+// the client's namespace; see docs/internals/keys.md.
 package counter

@@ -1,6 +1,7 @@
 package counter
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,8 @@ func (e *ValueError) Is(target error) bool { return target == ErrNotNumber }
 type Int64 struct {
 	client *client.Client
 	name   string
+	// dropsLease makes an update take the key off its lease. A Sequence sets it: if its key expired, numbers would repeat.
+	dropsLease bool
 	// turn is full while an update runs, so that the updates of one object do not conflict with each other. It protects last.
 	turn chan struct{}
 	last *number // the result of the last update, to be tried first; nil before
@@ -65,7 +68,7 @@ func NewInt64(c *client.Client, name string) *Int64 {
 func (n *Int64) Name() string { return n.name }
 
 // Get returns the value and the revision of its last change, or 0 and 0 if the counter does not exist. It returns
-// [ErrNotNumber] if the key holds other data.
+// [ErrNotNumber] if the key holds other data. It is a request.
 func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 	res, err := n.client.Get(ctx, n.name)
 	if err != nil {
@@ -76,7 +79,7 @@ func (n *Int64) Get(ctx context.Context) (int64, client.Revision, error) {
 }
 
 // Add adds d exactly once and returns the sum. If a response is lost, it determines the outcome within ctx, or within
-// the client's RequestTimeout if ctx has no deadline.
+// the client's RequestTimeout if ctx has no deadline. It is a request.
 //
 // After [ErrOverflow], [ErrNotNumber] or [client.ErrConflict] (every attempt conflicted), nothing was added. After
 // [client.ErrUncertain], d may have been added.
@@ -95,7 +98,7 @@ func sum(v, d int64) (int64, error) {
 var errUnchanged = errors.New("value is another")
 
 // CompareAndSwap sets the counter to new if it is old, and returns whether it was. A
-// counter that does not exist is 0. Errors are those of [Int64.Add].
+// counter that does not exist is 0. Errors are those of [Int64.Add]. It is a request.
 func (n *Int64) CompareAndSwap(ctx context.Context, old, new int64) (bool, error) {
 	_, err := n.Update(ctx, func(v int64) (int64, error) {
 		if v != old {
@@ -111,6 +114,7 @@ func (n *Int64) CompareAndSwap(ctx context.Context, old, new int64) (bool, error
 
 // Update sets the counter to the result of f, exactly once, and returns the new value. f may run several times and must
 // have no side effects. An error from f ends the update and is returned wrapped. Other errors are those of [Int64.Add].
+// It is a request.
 func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64, error) {
 	if n.name == "" {
 		return 0, ErrName
@@ -147,7 +151,11 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 			return err
 		}
 		guess = nil // should this run again, it was wrong
-		tx.Put(n.name, strconv.AppendInt(nil, v, 10))
+		var opts []client.PutOption
+		if old.rev != 0 && !n.dropsLease {
+			opts = append(opts, client.KeepLease())
+		}
+		tx.Put(n.name, strconv.AppendInt(nil, v, 10), opts...)
 		tx.AfterCommit(func(rev client.Revision) { out = number{v, rev} })
 		return nil
 	})
@@ -183,13 +191,13 @@ func (n *Int64) parse(kvs []client.KV) (number, error) {
 	}
 	v, err := strconv.ParseInt(string(kvs[0].Value), 10, 64)
 	if err != nil {
-		return number{}, &ValueError{Name: n.name, Value: kvs[0].Value}
+		return number{}, &ValueError{Name: n.name, Value: bytes.Clone(kvs[0].Value)}
 	}
 	return number{v, kvs[0].ModRevision}, nil
 }
 
 // Watch yields the value now and after each change. A value that is not a number is yielded as a [*ValueError], and
-// does not end the loop. The loop ends with ctx's error or a permanent one.
+// does not end the loop. The loop ends with ctx's error or a permanent one. It is a wait.
 func (n *Int64) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
 		for kv, err := range changes(ctx, n.client, n.name) {

@@ -4,7 +4,13 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // Nothing may run on after a client was closed.
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}

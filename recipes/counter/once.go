@@ -14,8 +14,10 @@ import (
 // against others, of which client.Update has a bound of its own.
 const roundsMax = 16
 
-// once executes a transaction exactly once.
+// once executes a transaction exactly once. It is a request.
 func once(ctx context.Context, c *client.Client, fn func(tx *client.Tx) error) error {
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
 	rounds := 0
 	again := func(err error) bool {
 		return errors.Is(err, client.ErrConflict) && !errors.Is(err, context.DeadlineExceeded) && rounds < roundsMax

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // A watch that waits for the cluster ends with the error of its context.

@@ -30,14 +30,16 @@ type Sequence struct {
 // NewSequence returns the named sequence without contacting the cluster. It reserves block numbers at a time, from 1 to
 // 1,000,000; otherwise Next returns [ErrBlock]. Users of one name may have different block sizes.
 func NewSequence(c *client.Client, name string, block int64) *Sequence {
-	return &Sequence{blocks: NewInt64(c, name), size: block, turn: make(chan struct{}, 1), end: math.MinInt64}
+	blocks := NewInt64(c, name)
+	blocks.dropsLease = true
+	return &Sequence{blocks: blocks, size: block, turn: make(chan struct{}, 1), end: math.MinInt64}
 }
 
 // Name returns the sequence's name, which is its key.
 func (s *Sequence) Name() string { return s.blocks.name }
 
 // Next returns the next number. It contacts the cluster only once for each block. When the client finds the cluster
-// re-created or restored, the rest of the block is dropped, and the next one begins above it.
+// re-created or restored, the rest of the block is dropped, and the next one begins above it. It is a wait.
 //
 // Errors include ctx's error, [ErrOverflow], [ErrNotNumber] and [ErrBlock]. An error never causes a number to be issued
 // twice.
@@ -69,7 +71,7 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 // reservation has an uncertain outcome is never used.
 func (s *Sequence) reserve(ctx context.Context) error {
 	again := func(err error) bool {
-		return retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
+		return errors.Is(err, client.ErrConflict) || retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
 	}
 	return retry.While(ctx, again, func() error {
 		var epoch uint64

@@ -1,6 +1,7 @@
 package counter
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,7 @@ func NewValue[T any](c *client.Client, name string, codec ...client.Codec[T]) *V
 func (v *Value[T]) Name() string { return v.name }
 
 // Get returns the value and the revision of its last change. It returns [client.ErrNotFound] if there is none, and a
-// [*client.DecodeError] if it is not a T.
+// [*client.DecodeError] if it is not a T. It is a request.
 func (v *Value[T]) Get(ctx context.Context) (T, client.Revision, error) {
 	var zero T
 	kv, err := v.client.GetOne(ctx, v.name)
@@ -49,13 +50,13 @@ func (v *Value[T]) Get(ctx context.Context) (T, client.Revision, error) {
 }
 
 // Set writes the value unconditionally, exactly once, and returns the revision. It returns [client.ErrUncertain] if ctx
-// or the session ends before the outcome is known.
+// or the session ends before the outcome is known. It is a request.
 func (v *Value[T]) Set(ctx context.Context, value T) (client.Revision, error) {
 	return v.set(ctx, value, func(*client.Tx) error { return nil })
 }
 
 // TrySet writes the value if it was last changed at rev, and returns the new revision. Zero means that there must be no
-// value. Otherwise it changes nothing and returns [client.ErrConflict]. Other errors are those of Set.
+// value. Otherwise it changes nothing and returns [client.ErrConflict]. Other errors are those of Set. It is a request.
 func (v *Value[T]) TrySet(ctx context.Context, value T, rev client.Revision) (client.Revision, error) {
 	first := true
 	set, err := v.set(ctx, value, func(tx *client.Tx) error {
@@ -92,7 +93,8 @@ func (v *Value[T]) set(ctx context.Context, value T, check func(*client.Tx) erro
 		if err := check(tx); err != nil {
 			return err
 		}
-		tx.Put(v.name, b)
+		keep, create := client.OpPut(v.name, b, client.KeepLease()), client.OpPut(v.name, b)
+		tx.Stage(client.OpTxn([]client.Compare{client.Exists(v.name)}, []client.Op{keep}, []client.Op{create}))
 		tx.AfterCommit(func(rev client.Revision) { out = rev })
 		return nil
 	})
@@ -103,7 +105,7 @@ func (v *Value[T]) set(ctx context.Context, value T, check func(*client.Tx) erro
 }
 
 // Watch yields the value, or its absence, now and after each change. A value that is not a T is yielded as a
-// [*client.DecodeError], and does not end the loop. The loop ends with ctx's error or a permanent one.
+// [*client.DecodeError], and does not end the loop. The loop ends with ctx's error or a permanent one. It is a wait.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 	return func(yield func(Version[T], error) bool) {
 		for kv, err := range changes(ctx, v.client, v.name) {
@@ -119,7 +121,7 @@ func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 }
 
 func (v *Value[T]) decode(kv client.KV) (Version[T], error) {
-	value, err := v.codec.Decode(kv.Value)
+	value, err := v.codec.Decode(bytes.Clone(kv.Value)) // other watches share the event
 	if err != nil {
 		return Version[T]{Revision: kv.ModRevision}, &client.DecodeError{Key: v.name, Err: err}
 	}

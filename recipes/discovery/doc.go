@@ -19,6 +19,13 @@
 // [Services] and [Drain] are for operators. Package [github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc]
 // is a gRPC resolver.
 //
+// # Waits and requests
+//
+// A wait, such as Register, lasts until it succeeds, fails permanently, or its context ends. A request, such as Close,
+// gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as that context ends, and clean up
+// in the background. The client's next Register for the same service waits for that cleanup, so it is safe to give up and
+// call again at once.
+//
 // # Guarantees
 //
 //   - An id belongs to one instance. A second registration, even in the same process, gets [ErrDuplicateID].
@@ -41,7 +48,7 @@
 //   - Requests to it fail: the provider ejects it for a while. If too many fail for that, such as a whole zone, nine
 //     requests in ten go to the instances that do not; see [Ejection].
 //   - All instances are lost: providers use them for [KeepLost] (5 minutes), then return [ErrNoInstance]. The gRPC
-//     resolver keeps them only if configured to.
+//     resolver keeps them as long.
 //   - A client cannot reach the cluster: it uses the instances that it knows, and calls [OnTrouble] after about 2 s.
 //   - The cluster is re-created or restored, or history is compacted: instances register again as needed, and watchers
 //     read again.
@@ -59,7 +66,7 @@
 // A service name must not be empty, end in "/" or contain "//". An id must not be empty or contain "/".
 //
 // An instance is the leased key "<service>/<id>". Its value is that of etcd's naming/endpoints package with optional
-// extra fields, so either side finds the other's instances; docs/keys.md describes it. An instance adopts outside edits
+// extra fields, so either side finds the other's instances; docs/internals/keys.md describes it. An instance adopts outside edits
 // to its value as long as the field "by" is unchanged. Keys with a further "/" belong to another service, although
 // etcd's package includes them.
 package discovery

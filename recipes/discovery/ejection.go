@@ -1,6 +1,10 @@
 package discovery
 
-import "time"
+import (
+	"time"
+
+	"github.com/latchkey-go/latchkey/internal/forever"
+)
 
 const (
 	defaultEjectErrors = 2
@@ -88,7 +92,11 @@ func (c *conduct) failure(now time.Time, e Ejection) bool {
 // eject begins an ejection, and returns its end.
 func (c *conduct) eject(now time.Time, e Ejection) time.Time {
 	c.failures, c.failingUntil = nil, time.Time{}
-	c.until = now.Add(min(e.Max, e.Time<<min(c.ejections, ejectDoublings)))
+	lasts := forever.Cap(e.Time)
+	for range min(c.ejections, ejectDoublings) {
+		lasts = forever.Cap(2 * lasts)
+	}
+	c.until = now.Add(min(e.Max, lasts))
 	c.ejections++
 	return c.until
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"math"
 	"runtime"
 	"slices"
 	"sync/atomic"
@@ -16,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -138,6 +139,17 @@ func TestEjectionTimes(t *testing.T) {
 		pass(1)
 		require.Equal(t, 4, use(t, p, 12)["a"])
 	})
+}
+
+func TestLongEjectionsDoNotOverflow(t *testing.T) {
+	for _, d := range []time.Duration{72 * time.Hour, math.MaxInt64} {
+		var c conduct
+		now := time.Now()
+		for range 2 * ejectDoublings {
+			lasts := c.eject(now, Ejection{Time: d, Max: math.MaxInt64}).Sub(now)
+			require.GreaterOrEqual(t, lasts, 72*time.Hour)
+		}
+	}
 }
 
 // Failures count together only within the window, and only without a success in

@@ -6,6 +6,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 )
 
 const (
@@ -51,8 +52,9 @@ func (h Health) withDefaults() Health {
 	return h
 }
 
-// pass runs checks until one succeeds. If ctx ends first, it returns the last failure.
-func (h Health) pass(ctx context.Context) error {
+// pass runs checks until one succeeds. If ctx ends first, it returns the last failure. It keeps the marker meanwhile.
+func (h Health) pass(ctx context.Context, marker *unhealthy.Marker) error {
+	defer marker.Clear()
 	var failure error
 	for {
 		err := h.Check(ctx)
@@ -62,6 +64,7 @@ func (h Health) pass(ctx context.Context) error {
 		if failure == nil || ctx.Err() == nil {
 			failure = err
 		}
+		marker.Fail(failure)
 		if !backoff.Sleep(ctx, h.Every) {
 			return failure
 		}
@@ -69,13 +72,17 @@ func (h Health) pass(ctx context.Context) error {
 }
 
 // run checks an instance that is up until ctx ends. It calls tell with the last failure
-// when the instance goes down, and with nil when it is up again.
-func (h Health) run(ctx context.Context, tell func(failure error)) {
+// when the instance goes down, and with nil when it is up again. It keeps the marker in between.
+func (h Health) run(ctx context.Context, marker *unhealthy.Marker, tell func(failure error)) {
+	defer marker.Clear()
 	up, streak := true, 0 // streak counts consecutive results that contradict up
 	for backoff.Sleep(ctx, h.Every) {
 		err := h.Check(ctx)
 		if ctx.Err() != nil {
 			return
+		}
+		if !up && err != nil {
+			marker.Fail(err)
 		}
 		if (err == nil) == up {
 			streak = 0
@@ -85,6 +92,7 @@ func (h Health) run(ctx context.Context, tell func(failure error)) {
 		if up && streak >= h.Fall || !up && streak >= h.Rise {
 			up, streak = !up, 0
 			tell(err)
+			marker.Clear()
 		}
 	}
 }

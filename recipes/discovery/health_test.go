@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // told is a change of an instance's health.
@@ -32,7 +32,7 @@ func TestHealthRun(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var got []told
-		h.run(ctx, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
+		h.run(ctx, nil, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
 		require.Equal(t, []told{{false, 20 * time.Second}, {true, 40 * time.Second}}, got)
 	})
 }
@@ -49,7 +49,7 @@ func TestHealthTimeout(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var got []told
-		h.run(ctx, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
+		h.run(ctx, nil, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
 		require.Equal(t, []told{{false, 6 * time.Second}}, got)
 	})
 }
@@ -66,7 +66,7 @@ func TestHealthBlip(t *testing.T) {
 		}}.withDefaults()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		h.run(ctx, func(error) { t.Error("nothing to tell") })
+		h.run(ctx, nil, func(error) { t.Error("nothing to tell") })
 		require.InDelta(t, 720, n.Load(), 1)
 	})
 }
@@ -82,9 +82,9 @@ func TestHealthPass(t *testing.T) {
 		}}.withDefaults()
 		ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
 		defer cancel()
-		require.Equal(t, sick, h.pass(ctx))
+		require.Equal(t, sick, h.pass(ctx, nil))
 		require.Equal(t, 11*time.Second, time.Since(start))
-		require.NoError(t, h.pass(t.Context()))
+		require.NoError(t, h.pass(t.Context(), nil))
 		require.Equal(t, 16*time.Second, time.Since(start))
 	})
 }
@@ -110,7 +110,7 @@ func TestHealthMisbehaves(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				var ups []bool
-				h.run(ctx, func(err error) { ups = append(ups, err == nil) })
+				h.run(ctx, nil, func(err error) { ups = append(ups, err == nil) })
 				require.Equal(t, []bool{false, true}, ups)
 			})
 		})

@@ -6,11 +6,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
-var reporter = &report.Recipe{Name: hooks.Discovery}
+var reporter = &report.Recipe{Name: hooks.Discovery, Attribute: "service", Lost: "registration was lost", Restored: "registration is restored"}
 
-// observe passes the trouble of a watch of the service to the hooks of c too.
+// observe passes the trouble of a watch of the service to the hooks and the log of c too.
 func (o *watchOptions) observe(c *client.Client, service string) {
-	if c.Hooks().Trouble != nil {
-		o.trouble = append(o.trouble, func(err error) { reporter.Trouble(c, service, err) })
-	}
+	o.trouble = append(o.trouble, func(err error) { reporter.For(c, service).Trouble("service discovery error", err) })
 }

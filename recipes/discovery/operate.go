@@ -12,7 +12,7 @@ import (
 
 // Drain marks an instance as draining, from outside its process. Watchers stop using it, and its
 // [Registration.Draining] channel is closed. It also works on instances registered by etcd's clients, but only users of
-// this package honor the state.
+// this package honor the state. It is a request.
 //
 // Errors include [ErrNoInstance], [ErrName] and [client.ErrUncertain], after which it is safe to call Drain again.
 func Drain(ctx context.Context, c *client.Client, service, id string) error {
@@ -49,6 +49,7 @@ func Drain(ctx context.Context, c *client.Client, service, id string) error {
 }
 
 // List returns the current instances of a service, sorted by id. Keys that do not decode are in the snapshot's Invalid.
+// It is a request.
 func List[M any](ctx context.Context, c *client.Client, service string) (Snapshot[M], error) {
 	if err := checkService(service); err != nil {
 		return Snapshot[M]{}, err

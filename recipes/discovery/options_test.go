@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
@@ -39,7 +39,7 @@ type combination struct {
 	drain, keepLost        *time.Duration
 	ejection               *discovery.Ejection
 	scheme                 string
-	resolverKeepsLost      bool
+	resolverKeepsLess      bool
 }
 
 func between(r *rand.Rand, least, most time.Duration) time.Duration {
@@ -50,22 +50,31 @@ var generator = optiontest.Generator[combination]{
 	"WithSession": func(_ *rand.Rand, c *combination) { c.session = true },
 	"WithWait":    func(_ *rand.Rand, c *combination) { c.wait = true },
 	"WithHealth": func(r *rand.Rand, c *combination) {
-		c.health = &discovery.Health{Every: between(r, 200*time.Millisecond, time.Second), Fall: r.IntN(4), Rise: r.IntN(4)}
+		c.health = &discovery.Health{
+			Every: optiontest.OrExtreme(r, between(r, 200*time.Millisecond, time.Second)), Timeout: optiontest.OrExtreme(r, 0),
+			Fall: r.IntN(4), Rise: r.IntN(4),
+		}
 	},
-	"WithDrainTimeout": func(r *rand.Rand, c *combination) { c.drain = new(time.Duration(r.IntN(3)) * time.Second) },
-	"KeepLost":         func(r *rand.Rand, c *combination) { c.keepLost = new(time.Duration(r.IntN(2)) * 2 * settle) },
-	"OnTrouble":        func(_ *rand.Rand, c *combination) { c.trouble = true },
+	"WithDrainTimeout": func(r *rand.Rand, c *combination) {
+		c.drain = new(optiontest.OrExtreme(r, time.Duration(r.IntN(3))*time.Second))
+	},
+	"KeepLost": func(r *rand.Rand, c *combination) {
+		c.keepLost = new(optiontest.OrExtreme(r, time.Duration(r.IntN(2))*2*settle))
+	},
+	"OnTrouble": func(_ *rand.Rand, c *combination) { c.trouble = true },
 	"WithEjection": func(r *rand.Rand, c *combination) {
+		duration := func() time.Duration { return optiontest.OrExtreme(r, between(r, 0, time.Minute)) }
 		c.ejection = &discovery.Ejection{
-			Errors: r.IntN(5), Window: between(r, 0, time.Minute), Time: between(r, 0, time.Minute), Max: between(r, 0, time.Minute),
+			Errors: r.IntN(5), Window: duration(), Time: duration(), Max: duration(),
 			Share: r.IntN(101), Off: r.IntN(5) == 0,
 		}
 	},
 	"Scheme":   func(_ *rand.Rand, c *combination) { c.scheme = "etcd" },
-	"Watching": func(_ *rand.Rand, c *combination) { c.resolverKeepsLost = true },
+	"Watching": func(_ *rand.Rand, c *combination) { c.resolverKeepsLess = true },
 }
 
 func TestOptionsInCombination(t *testing.T) {
+	t.Parallel()
 	generator.Complete(t, ".", "discoverygrpc")
 	optiontest.Run(t, 8, 100, func(t *testing.T, c optiontest.Case) {
 		var o combination
@@ -76,6 +85,7 @@ func TestOptionsInCombination(t *testing.T) {
 
 // A defect makes the callers behave as a wrong implementation would.
 func TestOptionsCatchPlantedDefects(t *testing.T) {
+	t.Parallel()
 	for defect, want := range map[string]string{
 		"ids are not exclusive": "two instances have the id", "batches are merged": "losses", "failures are ignored": "healthy instance",
 	} {
@@ -217,7 +227,7 @@ func (w *world) live(ctx context.Context, c *client.Client, id string, s *slot, 
 	w.hold(s)
 	w.member.Elapse(time.Second)
 	assert.NoError(w, r.Update(ctx, func(in *instance) error { in.Meta++; return nil }))
-	if w.health != nil {
+	if w.health != nil && w.health.Every < settle { // else no second check is due
 		s.holders.Add(-1)
 		w.lost.Add(1)
 		sick.Store(true)
@@ -238,10 +248,21 @@ func (w *world) live(ctx context.Context, c *client.Client, id string, s *slot, 
 		w.lost.Add(1)
 		return
 	}
-	assert.NoError(w, r.Drain(ctx))
+	w.checkDrain(ctx, r)
 	s.holders.Add(-1)
 	w.left.Add(1)
 	assert.NoError(w, r.Close(ctx))
+}
+
+// checkDrain drains an instance. With an extreme timeout, only the context ends that.
+func (w *world) checkDrain(ctx context.Context, r *discovery.Registration[int]) {
+	if w.drain == nil || *w.drain < settle {
+		assert.NoError(w, r.Drain(ctx))
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
+	assert.ErrorIs(w, r.Drain(ctx), context.DeadlineExceeded)
 }
 
 // balance sends requests to a service in which all instances but "0" fail, and which then loses them all.
@@ -273,7 +294,7 @@ func (w *world) balance() {
 		_, _, err = p.Pick(ctx)
 		assert.Equal(w, w.keepLost == nil || *w.keepLost > after, err == nil, "a pick %v after all were lost: %v", after, err)
 		_, err = call()
-		assert.Equal(w, w.resolverKeepsLost && after == settle, err == nil, "a call %v after all were lost: %v", after, err)
+		assert.Equal(w, !w.resolverKeepsLess || after == settle, err == nil, "a call %v after all were lost: %v", after, err)
 		w.member.Elapse(settle)
 	}
 	assert.Equal(w, w.trouble, told.Load() == 1, "OnTrouble was called %d times for the broken value", told.Load())
@@ -349,7 +370,7 @@ func (w *world) dial(addresses map[string]uint32) (call func() (string, error)) 
 	if w.scheme != "" {
 		scheme, opts = w.scheme, append(opts, discoverygrpc.Scheme(w.scheme))
 	}
-	if w.resolverKeepsLost {
+	if w.resolverKeepsLess {
 		opts = append(opts, discoverygrpc.Watching(discovery.KeepLost(2*settle)))
 	}
 	conn, err := grpc.NewClient(scheme+":///api", grpc.WithResolvers(discoverygrpc.NewBuilder(w.clients[1], opts...)),

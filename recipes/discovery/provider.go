@@ -163,7 +163,7 @@ func (p *Provider[M]) update(t *tracker[M], deltas deltas[M]) {
 }
 
 // Pick chooses an instance for a request. The caller must call done with the request's error when it finishes. Errors
-// other than context.Canceled count toward the instance's ejection. Later calls to done do nothing.
+// other than context.Canceled count toward the instance's ejection. Later calls to done do nothing. It is a wait.
 //
 // Pick waits only for the first read of the service. After that it needs no cluster: during an outage, or if all
 // instances are lost at once, it picks from the last known ones.
@@ -174,7 +174,7 @@ func (p *Provider[M]) Pick(ctx context.Context) (in Instance[M], done func(error
 	return p.PickKey(ctx, "")
 }
 
-// PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash].
+// PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash]. It is a wait.
 func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], done func(error), err error) {
 	if err := checkStrategy(p.strategy); err != nil {
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
@@ -288,9 +288,8 @@ func (p *Provider[M]) Instances() (instances []Instance[M], stale bool) {
 	return instances, len(p.known.byState[Lost].items) > 0
 }
 
-// Wait waits until the instances that requests go to satisfy ok, for example until
-// there are enough of them. It returns the error of ctx when that ends first, and
-// [ErrClosed] after Close.
+// Wait waits until the instances that requests go to satisfy ok, for example until there are enough of them. It returns
+// the error of ctx when that ends first, and [ErrClosed] after Close. It is a wait.
 func (p *Provider[M]) Wait(ctx context.Context, ok func(instances []Instance[M], stale bool) bool) error {
 	for {
 		p.mu.Lock()

@@ -15,14 +15,11 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 )
 
-const (
-	// defaultDrainTimeout is how long Drain waits for those who watch.
-	defaultDrainTimeout = 5 * time.Second
-	// goodbyeTimeout bounds how long Close tries to say goodbye.
-	goodbyeTimeout = time.Second
-)
+// defaultDrainTimeout is how long Drain waits for watchers.
+const defaultDrainTimeout = 5 * time.Second
 
 // RegisterOption is an option of Register.
 type RegisterOption func(*registerOptions)
@@ -57,6 +54,7 @@ func WithWait() RegisterOption {
 // Registration is an instance that is registered, until Close. It is safe for
 // concurrent use.
 type Registration[M any] struct {
+	client      *client.Client
 	service, id string
 	by          string // the incarnation
 	drain       time.Duration
@@ -71,7 +69,7 @@ type Registration[M any] struct {
 
 // Register adds the instance to its service and keeps it there until Close. An instance without an ID gets a random
 // UUID. ctx applies only to the call, which includes waiting for the first successful check with [WithHealth], and for
-// the id with [WithWait].
+// the id with [WithWait]. It is a wait.
 //
 // The registration restores itself after an outage, the loss of its session, or the deletion of its key.
 //
@@ -85,7 +83,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if in.ID == "" {
 		in.ID = uuid.NewString()
 	}
-	r := &Registration[M]{service: in.Service, id: in.ID, by: uuid.NewString(), drain: o.drain, draining: make(chan struct{})}
+	r := &Registration[M]{client: c, service: in.Service, id: in.ID, by: uuid.NewString(), drain: o.drain, draining: make(chan struct{})}
 	r.setDraining = sync.OnceFunc(func() { close(r.draining) })
 	if err := errors.Join(checkService(in.Service), checkID(in.ID)); err != nil {
 		return nil, err
@@ -105,14 +103,16 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
+	marker := &unhealthy.Marker{Client: c, Session: o.session, Kind: unhealthy.Service, Name: in.Service}
 	if o.health.Check != nil {
-		if err := o.health.pass(ctx); err != nil {
+		if err := o.health.pass(ctx, marker); err != nil {
 			return nil, fmt.Errorf("register %s: %w: %w", r.Key(), retry.Why(ctx), err)
 		}
 	}
 	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict,
-		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Recipe: reporter, Name: in.Service,
+		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Last: drained,
+		Recipe: reporter, Name: in.Service,
 	}, value)
 	if err != nil {
 		return nil, fmt.Errorf("register: %w", err)
@@ -120,19 +120,20 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	checking, cancel := context.WithCancel(r.Context())
 	r.endChecks = cancel
 	if o.health.Check != nil {
-		r.checks.Go(func() { o.health.run(checking, func(failure error) { r.setHealth(c, failure) }) })
+		r.checks.Go(func() { o.health.run(checking, marker, func(failure error) { r.setHealth(failure) }) })
 	}
 	return r, nil
 }
 
 // setHealth takes the instance out of the service after a failure, and puts it back
 // after nil.
-func (r *Registration[M]) setHealth(c *client.Client, failure error) {
+func (r *Registration[M]) setHealth(failure error) {
 	r.key.Hide(failure != nil)
+	subject := reporter.For(r.client, r.service).With("key", r.Key())
 	if failure != nil {
-		c.Logger().Warn("health check failed; instance is deregistered", "key", r.Key(), "error", failure)
+		subject.Event("health check failed; instance is deregistered", failure)
 	} else {
-		c.Logger().Info("health check passed; instance is registered again", "key", r.Key())
+		subject.Log.Warn("health check passed; instance is registered again")
 	}
 }
 
@@ -201,7 +202,7 @@ func (r *Registration[M]) Draining() <-chan struct{} { return r.draining }
 
 // Update changes the instance. f modifies the current value, and the result is written, except for Service, ID and
 // State. f runs on the calling goroutine and may use the registration. It runs again if the instance changes meanwhile,
-// and its error is returned unchanged.
+// and its error is returned unchanged. It is a wait.
 //
 // Update returns once the change is stored, and waits through outages. If ctx ends first, the error can be
 // [client.ErrUncertain]: the change may still be applied. That is also the error if a response was lost and an operator
@@ -225,10 +226,13 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 	})
 }
 
-// Drain marks the instance as draining, and waits for [WithDrainTimeout] so that clients can notice and finish their
-// requests. It returns ctx's error if ctx ends first. The caller must still Close the registration.
+// Drain marks the instance as draining, and then waits for [WithDrainTimeout] so that clients can notice and finish their
+// requests. The write is a request: if it fails or is not confirmed in time, Drain returns the error without that wait. It
+// returns ctx's error if ctx ends first. The caller must still Close the registration.
 func (r *Registration[M]) Drain(ctx context.Context) error {
-	if err := r.sayGoodbye(ctx); err != nil {
+	writing, cancel := retry.Bounded(ctx, r.client)
+	defer cancel()
+	if err := r.key.Update(writing, func(value []byte) ([]byte, error) { return drained(value), nil }); err != nil {
 		return err
 	}
 	if !backoff.Sleep(ctx, r.drain) {
@@ -237,22 +241,22 @@ func (r *Registration[M]) Drain(ctx context.Context) error {
 	return nil
 }
 
-func (r *Registration[M]) sayGoodbye(ctx context.Context) error {
-	return r.change(ctx, func(rec *record) error { rec.setState(Draining); return nil })
+// drained returns the value of an instance with the state Draining.
+func drained(value []byte) []byte {
+	rec, _ := decodeRecord(value) // the key keeps only values that decode
+	if rec.state() == Draining {
+		return value // no write, even if an operator's edit is formatted differently
+	}
+	rec.setState(Draining)
+	value, _ = json.Marshal(rec) // cannot fail: it was decoded from JSON
+	return value
 }
 
-// Close marks the instance as draining, so that watchers do not report it as lost, and deletes its key. It returns once
-// the key is known to be gone. If ctx ends first, it returns [client.ErrUncertain], and the deletion continues in the
-// background until the session ends. Later calls wait for the same deletion.
+// Close marks the instance as draining, so that watchers do not report it as lost, and deletes its key. It is a request,
+// and returns nil once the key is known to be gone. If it gives up first, it returns [client.ErrUncertain], and both steps
+// continue in the background. Later calls wait for the same deletion. Closing the client takes both steps too.
 func (r *Registration[M]) Close(ctx context.Context) error {
 	r.endChecks()
-	if r.Registered() {
-		// Who is not told sees it lost, which it will be in a moment. The cluster may be
-		// gone for good, and the key ends with its session, not with a change.
-		bounded, cancel := context.WithTimeout(ctx, goodbyeTimeout)
-		_ = r.sayGoodbye(bounded)
-		cancel()
-	}
 	defer r.checks.Wait() // which does not wait for a check that hangs
 	return r.key.Remove(ctx)
 }

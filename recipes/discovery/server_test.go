@@ -8,5 +8,6 @@ import (
 )
 
 func TestDiscovery(t *testing.T) {
+	t.Parallel()
 	discoverytest.Run(t, servertest.One(t).Endpoints())
 }

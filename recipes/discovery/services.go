@@ -14,10 +14,11 @@ import (
 
 const pageKeys = 512
 
-// bulk matches the start of a queue's or a topic's keys, in any namespace; see docs/keys.md.
+// bulk matches the start of a queue's or a topic's keys, in any namespace; see docs/internals/keys.md.
 var bulk = regexp.MustCompile(`^(.*?/)??(q/.+?/[ijkmpruwx]/|topic/[^:]+:log/)`)
 
-// Services returns the sorted names of the services that start with prefix and have an instance.
+// Services returns the sorted names of the services that start with prefix and have an instance. It is a request for
+// each page.
 //
 // Services have no common prefix, so it reads all keys with the given one, a page at a time and not at one revision. It
 // skips most of the jobs of queues and the messages of topics.

@@ -68,7 +68,7 @@ type Snapshot[M any] struct {
 
 // Watch yields a snapshot of the service now and after each revision that changes it. It continues through outages,
 // compaction and a re-created or restored cluster; only the last can make the revision go back. During an outage it
-// yields nothing new. A slow or reconnecting loop falls behind but misses nothing.
+// yields nothing new. A slow or reconnecting loop falls behind but misses nothing. It is a wait.
 //
 // A loop that catches up is not shown an empty service that has instances again: those losses are in the next snapshot.
 //
@@ -80,7 +80,7 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 	}
 	o.observe(c, service)
 	return func(yield func(Snapshot[M], error) bool) {
-		t := newTracker[M](service, o.keepLost, o.reporter(c.Logger()))
+		t := newTracker[M](service, o.keepLost, o.reporter(reporter.For(c, service).Log))
 		for deltas, err := range t.follow(ctx, c) {
 			if err != nil {
 				yield(Snapshot[M]{}, err)
@@ -95,16 +95,13 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 	}
 }
 
-// reporter returns the function that reports trouble. It logs what the client does not.
+// reporter returns the function that reports trouble. It logs the failures of OnTrouble functions.
 func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
 	var notifiers []func(context.Context, error)
 	for _, f := range o.trouble {
 		notifiers = append(notifiers, callback.Notifier(log, f))
 	}
 	return func(ctx context.Context, err error) {
-		if !client.IsTransient(err) {
-			log.Warn("service discovery error", "error", err)
-		}
 		for _, notify := range notifiers {
 			notify(ctx, err)
 		}
@@ -113,12 +110,12 @@ func (o watchOptions) reporter(log *slog.Logger) func(context.Context, error) {
 
 // Losses yields each instance that is lost while the loop runs, as soon as the cluster detects it, even if it has come
 // back since. Only compaction or a change of cluster can hide a loss; [Watch] reports those as Resynced. The loop ends
-// like Watch.
+// like Watch. It is a wait.
 func Losses[M any](ctx context.Context, c *client.Client, service string) iter.Seq2[Instance[M], error] {
 	var o watchOptions
 	o.observe(c, service)
 	return func(yield func(Instance[M], error) bool) {
-		for deltas, err := range newTracker[M](service, 0, o.reporter(c.Logger())).follow(ctx, c) {
+		for deltas, err := range newTracker[M](service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx, c) {
 			if err != nil {
 				yield(Instance[M]{}, err)
 				return

@@ -19,6 +19,13 @@
 // lets a restarted process lead again at once, at the risk of overlapping with a predecessor that still runs.
 // [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this process leads.
 //
+// # Waits and requests
+//
+// A wait, such as Campaign, lasts until it succeeds, fails permanently, or its context ends. A request, such as Resign,
+// gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as that context ends, and clean up
+// in the background. The client's next Campaign in the same election waits for that cleanup, so it is safe to give up and
+// call again at once.
+//
 // # Guarantees
 //
 //   - There is at most one leader at any revision: the candidate whose key has the smallest create revision. It leads
@@ -55,8 +62,8 @@
 //   - The cluster is unreachable: the leadership stays valid for [Leadership.Remaining]. Campaign waits until its
 //     context or session ends. Run and Observe outlast the outage.
 //   - A response is lost: the campaign or resignation is repeated until its outcome is known or the session ends.
-//   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background, and until
-//     then no other goroutine campaigns with that session. Run waits for its function.
+//   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background.
+//     Run waits for its function.
 //   - History is compacted: candidates, leaders and observers read again and continue.
 //   - The store is full: the leader continues and can resign. A new Campaign gets [client.ErrNoSpace], and Run retries.
 //   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the new
@@ -70,7 +77,7 @@
 //
 // A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
 // recipes/names builds a valid name from any text. Do not use one name for both a lock and an election: they have the
-// same keys. docs/keys.md describes the keys and values.
+// same keys. docs/internals/keys.md describes the keys and values.
 //
 // Only keys directly under "<name>/" take part. One that belongs to another recipe, or is not attached to the lease in
 // its name, gives [ErrConflict], which also ends Run.

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,12 +12,15 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
-var reporter = &report.Recipe{Name: hooks.Election, Outcomes: []report.Outcome{
+var reporter = &report.Recipe{Name: hooks.Election, Lost: "leadership was lost", Outcomes: []report.Outcome{
 	{Err: ErrResigned, Is: hooks.OK}, {Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrDetached, Is: hooks.Detached},
 }}
 
@@ -26,6 +30,7 @@ type Election[T any] struct {
 	client  *client.Client
 	name    string
 	keys    keys
+	scope   lifecycle.Scope
 	codec   client.Codec[T]
 	session *client.Session // nil for the client's own
 	record  record
@@ -43,7 +48,7 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 		opt(&o)
 	}
 	e := &Election[T]{
-		client: c, name: name, keys: keys(name), session: o.session, health: o.health,
+		client: c, name: name, keys: keys(name), scope: lifecycle.For(c, name), session: o.session, health: o.health,
 		record: record{
 			ID: naming.Truncate(o.identity, identityBytesMax), Digest: naming.Digest(o.identity, identityBytesMax),
 			Priority: o.priority, Preempts: o.preempt,
@@ -62,16 +67,19 @@ func (e *Election[T]) Name() string { return e.name }
 
 // Campaign joins the election with the value val and waits until it leads. Candidates lead in the order in which they
 // joined, except for priorities and handovers. Goroutines that share a session lead one after another, in the order of
-// their calls.
+// their calls. It is a wait.
 //
 // ctx applies only to the wait: the leadership then lasts until Resign or a loss. A Campaign that gives up leaves no
 // candidate; a request still in flight is undone in the background.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
-// codec's error, and the client's errors that waiting cannot resolve.
+// codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
 	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)
+	if err == nil && e.waitsForItself(ctx) {
+		err = ErrWouldDeadlock
+	}
 	for err == nil {
 		var l *Leadership[T]
 		l, err = e.stand(ctx, proposal)
@@ -92,13 +100,25 @@ func (e *Election[T]) encode(val T) ([]byte, error) {
 	if e.err != nil {
 		return nil, e.err
 	}
-	return e.codec.Encode(val)
+	b, err := e.codec.Encode(val)
+	return bytes.Clone(b), err // it may be the caller's buffer, and is kept for later campaigns
+}
+
+// reportHealth reports that a failure keeps the candidate out of the election, or after nil that it is back.
+func (e *Election[T]) reportHealth(failure error) {
+	subject := reporter.For(e.client, e.name)
+	if failure != nil {
+		subject.Event("health check failed; candidate does not campaign", failure)
+	} else {
+		subject.Log.Warn("health check passed; candidate campaigns again")
+	}
 }
 
 // stand is one candidacy. It ends with errPassed when the turn came and was
 // passed to another, and with ErrUnhealthy when the candidate fell ill.
 func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T], error) {
-	if err := e.health.await(ctx); err != nil {
+	marker := &unhealthy.Marker{Client: e.client, Session: e.session, Kind: unhealthy.Election, Name: e.name}
+	if err := e.health.await(ctx, marker, e.reportHealth); err != nil {
 		return nil, err
 	}
 	s, err := e.open(ctx)
@@ -106,7 +126,7 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 		return nil, err
 	}
 	l := newLeadership(e)
-	if l.claim, err = contender.Take(ctx, l.spec(s, proposal)); err != nil {
+	if l.claim, err = leasedkey.Take(ctx, l.spec(s, proposal)); err != nil {
 		return nil, err
 	}
 	standing, cancel := context.WithCancelCause(ctx)
@@ -122,7 +142,7 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 		if err != nil {
 			return err
 		}
-		view, created, err := l.claim.Create(ctx, contender.Entry{Then: line.Reads(0)})
+		view, created, err := l.claim.Create(ctx, leasedkey.Entry{Then: line.Reads(0)})
 		if err != nil {
 			return err
 		}
@@ -130,11 +150,11 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 			return err
 		}
 		if !created || len(former) > 0 {
-			return l.claim.Await(ctx, line, nil)
+			return waitqueue.Await(ctx, l.claim, line, nil)
 		}
-		return l.claim.Await(ctx, line, &view)
+		return waitqueue.Await(ctx, l.claim, line, &view)
 	})
-	var foreign *contender.ForeignError
+	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {
 		err = &ConflictError{Name: e.name, Key: foreign.Key, Recipe: foreign.Recipe}
 	}
@@ -150,16 +170,17 @@ func (e *Election[T]) open(ctx context.Context) (*client.Session, error) {
 	s := e.session
 	if s == nil {
 		var err error
-		if s, err = e.client.Session(ctx); err != nil {
+		s, err = lifecycle.Session(ctx, e.client, func(err error) { reporter.Trouble(e.client, e.name, err) })
+		if err != nil {
 			return nil, err
 		}
 	}
 	if err := s.Err(); err != nil {
-		return nil, e.lost(contender.Loss{Reason: err, At: time.Now()})
+		return nil, e.lost(leasedkey.Loss{Reason: err, At: time.Now()})
 	}
 	return s, nil
 }
 
-func (e *Election[T]) lost(loss contender.Loss) error {
+func (e *Election[T]) lost(loss leasedkey.Loss) error {
 	return &LostError{Name: e.name, Term: fence.Token(loss.Token), Reason: loss.Reason, At: loss.At}
 }

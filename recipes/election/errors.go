@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Sentinel errors, for use with errors.Is.
@@ -23,13 +24,15 @@ var (
 	ErrLost = errors.New("leadership is lost")
 	// ErrDeleted is a reason for a loss: the key was deleted by hand, by a candidate with the same identity, or with
 	// its lease.
-	ErrDeleted = contender.ErrDeleted
+	ErrDeleted = leasedkey.ErrDeleted
 	// ErrDetached is a reason for a loss: another write detached the key from its lease.
-	ErrDetached = contender.ErrDetached
+	ErrDetached = leasedkey.ErrDetached
 	// ErrResigned is the cause of a handle's context after Resign and HandOver.
 	ErrResigned = errors.New("leader resigned")
 	// ErrStop ends Run when Run's function returns it.
 	ErrStop = errors.New("stop campaigning")
+	// ErrWouldDeadlock means that Campaign or Run was given the context of a current leadership of the same election.
+	ErrWouldDeadlock = errors.New("deadlock: the caller already leads")
 	// ErrConflict means that another recipe's key, or data, is stored under the name. A [*ConflictError] identifies it.
 	ErrConflict = errors.New("name is used by another recipe")
 	// ErrName means that the name is invalid. See "Names and keys" in the package documentation.
@@ -77,7 +80,7 @@ type ConflictError struct {
 
 // Error returns the key and the recipe.
 func (e *ConflictError) Error() string {
-	if e.Recipe == contender.Unknown {
+	if e.Recipe == naming.Unknown {
 		return fmt.Sprintf("election %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
 	}
 	return fmt.Sprintf("election %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)

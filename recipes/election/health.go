@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 )
 
 const (
@@ -51,17 +52,26 @@ func (h health) once(ctx context.Context, running *atomic.Int32) error {
 	return nil
 }
 
-// await returns when the candidate is healthy, or ctx ends.
-func (h health) await(ctx context.Context) error {
+// await returns when the candidate is healthy, or ctx ends. It keeps the marker meanwhile.
+// It calls tell with the first failure, and then with nil when a check passes.
+func (h health) await(ctx context.Context, marker *unhealthy.Marker, tell func(failure error)) error {
 	if h.check == nil {
 		return nil
 	}
+	defer marker.Clear()
 	var running atomic.Int32
-	for {
+	for first := true; ; first = false {
 		sick := h.once(ctx, &running)
 		if sick == nil {
+			if !first {
+				tell(nil)
+			}
 			return nil
 		}
+		if first && ctx.Err() == nil {
+			tell(sick)
+		}
+		marker.Fail(sick)
 		if !backoff.Sleep(ctx, h.every()) {
 			return fmt.Errorf("%w: %w", retry.Why(ctx), sick)
 		}

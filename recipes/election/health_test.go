@@ -3,6 +3,7 @@ package election
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -10,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 var errSick = errors.New("sick")
@@ -26,10 +27,10 @@ func TestHealthIsAwaited(t *testing.T) {
 			return nil
 		}}
 		begin := time.Now()
-		require.NoError(t, h.await(t.Context()))
+		require.NoError(t, h.await(t.Context(), nil, func(error) {}))
 		require.Equal(t, 5, checks)
 		require.Equal(t, 4*3*time.Second, time.Since(begin))
-		require.NoError(t, health{}.await(t.Context()), "without a check, everybody is healthy")
+		require.NoError(t, health{}.await(t.Context(), nil, func(error) {}), "without a check, everybody is healthy")
 	})
 }
 
@@ -39,7 +40,7 @@ func TestHealthIsAwaitedWithinTheContext(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 10*time.Second, why)
 		defer cancel()
 		begin := time.Now()
-		err := health{interval: time.Hour, check: func(context.Context) error { return errSick }}.await(ctx)
+		err := health{interval: time.Hour, check: func(context.Context) error { return errSick }}.await(ctx, nil, func(error) {})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorIs(t, err, why)
 		require.ErrorIs(t, err, ErrUnhealthy)
@@ -102,6 +103,21 @@ func TestFirstRequestCounts(t *testing.T) {
 	})
 }
 
+func TestStepDownSaysHowTheCheckFailed(t *testing.T) {
+	for reason, check := range map[string]func(context.Context) error{
+		"^sick$":              func(context.Context) error { return errSick },
+		"panic: out of paper": func(context.Context) error { panic("out of paper") },
+		"Goexit":              func(context.Context) error { runtime.Goexit(); return nil },
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			var request *StepDown
+			health{check: check}.watch(t.Context(), func(err error) { require.ErrorAs(t, err, &request) })
+			require.Equal(t, ErrUnhealthy, request.Kind)
+			require.Regexp(t, reason, request.Reason)
+		})
+	}
+}
+
 // Checks that never return do not pile up.
 func TestHungChecksAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -110,7 +126,7 @@ func TestHungChecksAreBounded(t *testing.T) {
 		var checks atomic.Int32
 		unblock := make(chan struct{})
 		defer close(unblock)
-		err := health{check: func(context.Context) error { checks.Add(1); <-unblock; return nil }}.await(ctx)
+		err := health{check: func(context.Context) error { checks.Add(1); <-unblock; return nil }}.await(ctx, nil, func(error) {})
 		require.ErrorIs(t, err, ErrUnhealthy)
 		require.EqualValues(t, hungChecksMax, checks.Load())
 	})

@@ -6,8 +6,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // recordsSearched is how many of the oldest records are always searched for an identity.
@@ -42,7 +43,7 @@ func (e *Election[T]) predecessors(ctx context.Context, s *client.Session) (foun
 }
 
 // replace removes the candidates that have these records.
-func (e *Election[T]) replace(ctx context.Context, c *contender.Claim, records []client.KV) error {
+func (e *Election[T]) replace(ctx context.Context, c *leasedkey.Claim, records []client.KV) error {
 	for _, record := range records {
 		if err := retry.Loop(ctx, nil, func() error { return e.replaceOne(ctx, c, record) }); err != nil {
 			return err
@@ -54,14 +55,14 @@ func (e *Election[T]) replace(ctx context.Context, c *contender.Claim, records [
 
 // replaceOne removes a candidate, and names us as its successor if it is first. It can be repeated, because its
 // conditions name create revisions. A candidate's key has the create revision of its record.
-func (e *Election[T]) replaceOne(ctx context.Context, c *contender.Claim, record client.KV) error {
+func (e *Election[T]) replaceOne(ctx context.Context, c *leasedkey.Claim, record client.KV) error {
 	id, _ := e.keys.recordID(record.Key)
 	key, term := e.keys.candidate(id), record.CreateRevision
-	res, err := e.client.Txn().Then(contender.OpOlder(e.keys.candidates(), term)).Commit(ctx)
+	res, err := e.client.Txn().Then(waitqueue.OpOlder(e.keys.candidates(), term)).Commit(ctx)
 	if err != nil {
 		return err
 	}
-	older, err := c.Older(ctx, e.keys.candidates(), contender.View{Token: term, Revision: res.Revision}, res.Results[0].Get)
+	older, err := waitqueue.Older(ctx, c, e.keys.candidates(), leasedkey.View{Token: term, Revision: res.Revision}, res.Results[0].Get)
 	if err != nil {
 		return err
 	}
@@ -72,6 +73,6 @@ func (e *Election[T]) replaceOne(ctx context.Context, c *contender.Claim, record
 		next := succession{To: c.Session().ID().String(), Term: fence.Token(c.Token()), Preemptible: true}
 		ops = append(ops, client.OpPut(e.keys.next(), encode(next), client.WithLease(c.Session().ID())))
 	}
-	_, err = e.client.Txn().If(c.Guard()...).If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(ctx)
+	_, err = c.Txn().If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(ctx)
 	return err
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // Leadership is one term as leader. It is safe for concurrent use.
 type Leadership[T any] struct {
 	election *Election[T]
-	claim    *contender.Claim
+	claim    *leasedkey.Claim
 	ctx      context.Context
 
 	heir atomic.Pointer[heir] // whom to name when we resign
@@ -41,25 +42,26 @@ func newLeadership[T any](e *Election[T]) *Leadership[T] {
 
 // spec says what a candidate is: its key, which is etcd's, and its record. Both
 // live and end together.
-func (l *Leadership[T]) spec(s *client.Session, proposal []byte) contender.Spec {
+func (l *Leadership[T]) spec(s *client.Session, proposal []byte) leasedkey.Spec {
 	e := l.election
 	id := s.ID().String()
-	return contender.Spec{
+	return leasedkey.Spec{
 		Client:  e.client,
 		Session: s,
-		Keys: []contender.Key{
+		Scope:   e.scope,
+		Keys: []leasedkey.Key{
 			{Name: e.keys.candidate(id), Value: proposal},
 			{Name: e.keys.record(id), Value: encode(e.record)},
 		},
-		Lost:     e.lost,
-		Released: ErrResigned,
-		Farewell: l.farewell,
+		Lost:      e.lost,
+		Released:  ErrResigned,
+		OnRelease: l.onRelease,
 	}
 }
 
-// farewell is done with the deletion of our keys: the requests to us are
-// answered by it, and an heir is named, or what named us is forgotten.
-func (l *Leadership[T]) farewell(c *contender.Claim) []client.Op {
+// onRelease returns the operations that accompany the deletion of our keys. They delete the step-down requests to us, and
+// name the successor or delete the record that named us.
+func (l *Leadership[T]) onRelease(c *leasedkey.Claim) []client.Op {
 	keys, term := l.election.keys, fence.Token(c.Token())
 	ops := []client.Op{client.OpDelete(keys.requests(term), client.Prefix())}
 	ours := []client.Compare{client.Lease(keys.next()).Equal(c.Session().ID())}
@@ -74,7 +76,7 @@ func (l *Leadership[T]) farewell(c *contender.Claim) []client.Op {
 
 // begin starts what goes on during a leadership.
 func (l *Leadership[T]) begin(line *line) {
-	l.ctx = fence.NewContext(l.claim.Context(), l.election.name, l.Term())
+	l.ctx = l.values(l.claim.Context())
 	l.election.last.set(l.ctx, l.Valid)
 	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line) })
 	if health := l.election.health; health.check != nil {
@@ -109,13 +111,13 @@ func (l *Leadership[T]) Remaining() time.Duration { return l.claim.Remaining() }
 
 // States yields the leadership's state now and after each change, and ends after [client.Lost] or when ctx is done.
 // [client.Suspect] means that no renewal was acknowledged for half a TTL, so the leader should prepare to stop. A slow
-// loop sees only the latest state.
+// loop sees only the latest state. It is a wait.
 func (l *Leadership[T]) States(ctx context.Context) iter.Seq[client.State] {
 	return l.claim.States(ctx, l.ctx)
 }
 
 // Guard returns a transaction condition that is true exactly during this leadership. Use it on the election's cluster,
-// in the namespace of the election's client.
+// in any namespace.
 func (l *Leadership[T]) Guard() client.Compare { return l.claim.Guard()[0] }
 
 // Txn starts a transaction that commits only during this leadership, however late it arrives. Otherwise Commit returns
@@ -124,11 +126,14 @@ func (l *Leadership[T]) Txn() *client.GuardedTxn {
 	return l.election.client.Guarded(l.claim.Ended(), l.Guard())
 }
 
-// Proclaim changes the leader's value without changing the term. Values are written in the order of the calls.
+// Proclaim changes the leader's value without changing the term. Values are written in the order of the calls. It is a
+// request.
 //
 // Errors include [ErrLost] if the leadership has ended, [client.ErrUncertain] if the value may have been or may still
 // be written, ctx's error, and the codec's error.
 func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
+	ctx, cancel := retry.Bounded(ctx, l.election.client)
+	defer cancel()
 	proposal, err := l.election.encode(val)
 	if err == nil {
 		err = l.claim.Rewrite(ctx, 0, proposal)
@@ -139,10 +144,10 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 	return err
 }
 
-// Resign gives up the leadership. The handle's context ends first, before another candidate can lead. Resign returns
-// nil once the key is known to be deleted, or a [*LostError] if the leadership was already lost. If ctx ends first, it
-// returns ctx's error with [client.ErrUncertain] and continues in the background until the resignation is confirmed or
-// the session ends. Until then no other goroutine campaigns with this session.
+// Resign gives up the leadership. It is a request. The handle's context ends first, before another candidate can lead.
+// Resign returns nil once the key is known to be deleted, or a [*LostError] if the leadership was already lost. If it
+// gives up first, it returns the context's error with [client.ErrUncertain], and the resignation continues in the
+// background. The client's next Campaign waits for it.
 //
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
@@ -156,11 +161,13 @@ func (l *Leadership[T]) Resign(ctx context.Context) error {
 
 // HandOver resigns and names the candidate with the ID to as the successor. Candidates ahead of it yield, except etcd's
 // clients. A leader that was named is never preempted. If the successor leaves, or the store is too full to record its
-// name, the next candidate in the queue leads.
+// name, the next candidate in the queue leads. It is a request.
 //
 // If no other candidate has the ID ([ErrNoCandidate]), or the candidates cannot be read, the leadership continues.
 // Other errors are those of Resign.
 func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
+	ctx, cancel := retry.Bounded(ctx, l.election.client)
+	defer cancel()
 	r, err := l.election.roll(ctx)
 	if err != nil {
 		return fmt.Errorf("hand over election %q: %w", l.election.name, err)

@@ -7,7 +7,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // recordsFirst records are read with each look at the queue. Only the first candidate needs them all.
@@ -19,7 +20,7 @@ var errPassed = errors.New("the turn was passed on")
 // line is how a candidate waits for its turn, and judges then whether to take
 // it: the rule of the roll, from the inside.
 type line struct {
-	claim  *contender.Claim
+	claim  *leasedkey.Claim
 	keys   keys
 	own    string // the last part of our key
 	record record
@@ -34,7 +35,7 @@ type line struct {
 // not depend on the number of candidates.
 func (l *line) Reads(token client.Revision) []client.Op {
 	ops := []client.Op{
-		contender.OpOlder(l.keys.candidates(), token),
+		waitqueue.OpOlder(l.keys.candidates(), token),
 		client.OpGet(l.keys.next()),
 		client.OpGet(l.keys.records(), client.Prefix(), client.Limit(recordsFirst)),
 	}
@@ -45,19 +46,19 @@ func (l *line) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns the end of the candidate before us.
-func (l *line) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
-	older, err := l.claim.Older(ctx, l.keys.candidates(), v, v.Results[0].Get)
+func (l *line) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+	older, err := waitqueue.Older(ctx, l.claim, l.keys.candidates(), v, v.Results[0].Get)
 	if err != nil {
 		return nil, err
 	}
 	if older != nil {
-		return contender.End(older.Key), nil
+		return waitqueue.Deletion(older.Key), nil
 	}
 	return nil, l.take(ctx, v)
 }
 
 // take takes the turn, or returns errPassed if it is another's.
-func (l *line) take(ctx context.Context, v contender.View) error {
+func (l *line) take(ctx context.Context, v leasedkey.View) error {
 	all, next := v.Results[2].Get, succession{}
 	for _, kv := range v.Results[1].Get.KVs {
 		next = decodeSuccession(kv.Value)

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -27,11 +28,13 @@ type Leader[T any] struct {
 	Revision client.Revision
 }
 
-// Leader returns the current leader, or [ErrNoLeader]. The read is linearizable.
+// Leader returns the current leader, or [ErrNoLeader]. The read is linearizable. It is a request.
 //
 // If the value does not decode, it returns the Leader with a zero Value, and a [*client.DecodeError]. Other errors
 // include [ErrName].
 func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
+	ctx, cancel := retry.Bounded(ctx, e.client)
+	defer cancel()
 	r, err := e.roll(ctx)
 	if err != nil {
 		return Leader[T]{}, fmt.Errorf("leader of election %q: %w", e.name, err)
@@ -44,8 +47,10 @@ func (e *Election[T]) Leader(ctx context.Context) (Leader[T], error) {
 }
 
 // Candidates returns all candidates at one revision in queue order, including the leader and etcd's clients. Of the
-// goroutines that campaign with one session, only the first appears.
+// goroutines that campaign with one session, only the first appears. It is a request.
 func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
+	ctx, cancel := retry.Bounded(ctx, e.client)
+	defer cancel()
 	r, err := e.roll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("candidates of election %q: %w", e.name, err)
@@ -54,7 +59,7 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 }
 
 // Observe yields the current leader or vacancy, and then each new leader, new value and vacancy. A slow loop falls
-// behind but misses nothing.
+// behind but misses nothing. It is a wait.
 //
 // The loop outlasts outages, and ends with ctx's error or a permanent one. After compaction, or if the cluster was
 // re-created or restored, it skips to the current state; in the latter case terms and revisions can go back. A value
@@ -134,7 +139,7 @@ func (e *Election[T]) leader(r *roll) (Leader[T], error) {
 		return leader, nil
 	}
 	leader.Candidate = r.candidate(r.leader)
-	v, err := e.codec.Decode(leader.Proposal)
+	v, err := e.codec.Decode(bytes.Clone(leader.Proposal))
 	if err != nil {
 		return leader, &client.DecodeError{Key: leader.Key, Err: err}
 	}

@@ -53,11 +53,12 @@ var options = optiontest.Generator[candidate]{
 		if c.sick = c.value != "0" && r.IntN(3) == 0; c.sick {
 			result = errors.New("sick")
 		}
-		c.opts = append(c.opts, election.WithHealth(func(context.Context) error { return result }, time.Hour))
+		c.opts = append(c.opts, election.WithHealth(func(context.Context) error { return result }, optiontest.OrExtreme(r, time.Hour)))
 	},
 }
 
 func TestOptionsInCombination(t *testing.T) {
+	t.Parallel()
 	options.Complete(t, ".")
 	cluster := servertest.One(t)
 	optiontest.Run(t, 16, 400, func(t *testing.T, c optiontest.Case) { require.NoError(t, newWorld(t, cluster, c).check()) })

@@ -6,7 +6,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // roll is an election as it was at one revision: who stands, and who leads. It
@@ -67,7 +67,7 @@ func (r *roll) apply(rev client.Revision, events []client.Event) {
 func (r *roll) set(kv client.KV) {
 	if id, ok := r.keys.candidateID(kv.Key); ok {
 		// A candidate that was taken off its lease keeps its place until it has removed its key.
-		if k, _ := contender.Judge(r.keys.candidates(), kv); k == contender.Place {
+		if k, _ := waitqueue.Judge(r.keys.candidates(), kv); k == waitqueue.Contender {
 			r.candidates[id] = kv
 		}
 	} else if id, ok := r.keys.recordID(kv.Key); ok {

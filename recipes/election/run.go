@@ -3,19 +3,15 @@ package election
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// resignTimeout bounds how long Run waits for a resignation to be confirmed. The
-// resignation itself goes on.
-const resignTimeout = 5 * time.Second
-
-// Run campaigns, calls fn while it leads, and then campaigns again.
+// Run campaigns, calls fn while it leads, and then campaigns again. It is a wait.
 //
 // fn's context derives from ctx and carries the term (see [fence.FromContext]). It ends with a [*LostError] if the
 // leadership is lost, and with a [*StepDown] if the leader is asked to step down. Run resigns only after fn has
@@ -23,40 +19,51 @@ const resignTimeout = 5 * time.Second
 // the session, fn's context ends first. [WithIdentity] gives up that order.
 //
 // What Run does next depends on fn's result:
-//   - nil: it resigns and rejoins at the end of the queue.
 //   - [ErrStop], possibly wrapped: it resigns and returns nil.
 //   - any result after ctx has ended: it resigns and returns the error, or ctx's error for nil.
-//   - any result after a loss or a step-down request: it ignores the result and campaigns again. After a request it
-//     hands over to the named candidate, or else to the one that would lead without it.
+//   - any result after a loss of this leadership or a step-down request: it campaigns again. After a request it hands over
+//     to the named candidate, or else to the one that would lead without it.
+//   - nil, or a transient error of the client (see [client.IsTransient]): it resigns and rejoins at the end of the queue.
 //   - any other error: it resigns and returns the error.
 //
-// After a loss or a transient error (see [client.IsTransient]), Run continues, with a new session if necessary. If a
+// Run logs an error that it does not return, and a function that is still running one TTL after its context ended. It pauses
+// before it campaigns again after an error or a term of less than a second; the pause grows from 10 ms to 5 s.
+//
+// After a loss or a transient error, Run continues, with a new session if necessary. If a
 // session given by WithSession ends, it returns [ErrLost]. It also returns Campaign's permanent errors. If fn panics or
 // calls runtime.Goexit, Run resigns and lets the panic or exit continue.
 func (e *Election[T]) Run(ctx context.Context, val T, fn func(ctx context.Context, l *Leadership[T]) error) error {
+	subject := reporter.For(e.client, e.name)
+	pace := holder.Pace{Log: subject.Log}
 	for {
 		l, err := e.elect(ctx, val)
 		if err != nil {
 			return err
 		}
-		if again, err := l.serve(ctx, fn); !again {
-			return err
+		began := time.Now()
+		result, left := l.serve(ctx, fn)
+		switch {
+		case errors.Is(result.Err, ErrStop):
+			if result.Err != ErrStop { //nolint:errorlint // what is wrapped around it is not returned
+				pace.Log.Warn("election: the function has ended Run", "error", result.Err)
+			}
+			return left
+		case ctx.Err() != nil && result.Err == nil:
+			return retry.Why(ctx)
+		case ctx.Err() != nil, result.Verdict == holder.Failed:
+			return errors.Join(result.Err, left)
+		case result.Noteworthy:
+			subject.Warn("election: the function has failed; campaigning again", result.Err, "term", l.Term())
+		}
+		if l.asked.Err() == nil { // a term that was cut short on request says nothing about fn
+			l.pause(ctx, &pace, result.Verdict, time.Since(began))
 		}
 	}
 }
 
 // elect campaigns until it leads, through transient errors and lost candidacies.
 func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err error) {
-	// The client logs outages. A full store or a limit would go unnoticed.
-	var logged sync.Once
-	trouble := func(err error) {
-		reporter.Trouble(e.client, e.name, err)
-		if errors.Is(err, client.ErrNoSpace) || errors.Is(err, client.ErrLimit) {
-			logged.Do(func() {
-				e.client.Logger().Warn("election: cannot campaign, retrying", "election", e.name, "error", err)
-			})
-		}
-	}
+	trouble := func(err error) { reporter.For(e.client, e.name).Trouble("election: cannot campaign, retrying", err) }
 	again := func(err error) bool {
 		if e.sessionEnded() || !client.IsTransient(err) && !errors.Is(err, ErrLost) && !errors.Is(err, client.ErrLimit) {
 			return false
@@ -79,48 +86,46 @@ func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err e
 // sessionEnded reports whether the session of WithSession has ended.
 func (e *Election[T]) sessionEnded() bool { return e.session != nil && e.session.Err() != nil }
 
-// serve calls fn and gives the leadership up when it has returned. again says
-// that Run goes on; otherwise err is its result.
-func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Leadership[T]) error) (again bool, err error) {
-	work, cancel := context.WithCancelCause(fence.NewContext(ctx, l.Name(), l.Term()))
+// serve calls fn and gives the leadership up when it has returned. left is the error of leave.
+func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Leadership[T]) error) (result holder.Result, left error) {
+	work, cancel := context.WithCancelCause(l.values(ctx))
 	defer cancel(nil)
 	for _, end := range []context.Context{l.ctx, l.asked} {
 		defer context.AfterFunc(end, func() { cancel(context.Cause(end)) })()
 	}
 	l.election.last.set(work, l.Valid)
-	returned := false
-	defer func() {
-		if !returned { // fn has panicked or called runtime.Goexit
-			_ = l.leave(ctx)
+	held := holder.Hold{Session: l.claim.Session(), Kind: "election", Name: l.Name(), Release: func() { left = l.leave(ctx) }}
+	ended := holder.Call(work, held, func() {
+		err := fn(work, l)
+		if l.asked.Err() != nil { // fn may have seen the request before its context did
+			cancel(context.Cause(l.asked))
 		}
-	}()
-	failed := fn(work, l)
-	// fn may learn of a loss, from Valid or a guarded transaction, before the context ends.
-	var lost *LostError
-	interrupted := !l.Valid() || l.asked.Err() != nil || errors.As(failed, &lost) && lost.Term == l.Term()
-	returned = true
-	left := l.leave(ctx)
-	switch {
-	case errors.Is(failed, ErrStop):
-		return false, left
-	case ctx.Err() != nil && failed == nil:
-		return false, retry.Why(ctx)
-	case ctx.Err() != nil, failed != nil && !interrupted:
-		return false, errors.Join(failed, left)
+		result = holder.Judge(work, l, ErrLost, err)
+	})
+	if ended != nil {
+		result.Verdict = holder.Interrupted
 	}
-	return true, nil
+	return result, left
+}
+
+// pause waits before the next campaign, but not beyond the session, so that Run notices Close at once.
+func (l *Leadership[T]) pause(ctx context.Context, pace *holder.Pace, verdict holder.Verdict, lasted time.Duration) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.claim.Session().Context(), cancel)()
+	pace.Wait(ctx, verdict, lasted)
 }
 
 // leave gives the leadership up, for the heir if a request has asked for it. It
-// returns an error only if the resignation is still pending after resignTimeout.
+// returns an error only if the resignation was not confirmed, although there was time for that.
 func (l *Leadership[T]) leave(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resignTimeout)
+	resigning, cancel := lifecycle.Final(ctx, l.election.client)
 	defer cancel()
 	var request *StepDown
 	if errors.As(context.Cause(l.asked), &request) && request.Kind == ErrAsked && l.ctx.Err() == nil { //nolint:errorlint // the kind is that very value
-		l.appoint(ctx, request.To)
+		l.appoint(resigning, request.To)
 	}
-	if err := l.Resign(ctx); errors.Is(err, client.ErrUncertain) && ctx.Err() != nil {
+	if err := l.Resign(resigning); errors.Is(err, client.ErrUncertain) && resigning.Err() != nil && !lifecycle.Expired(ctx) {
 		return err
 	}
 	return nil
@@ -128,7 +133,7 @@ func (l *Leadership[T]) leave(ctx context.Context) error {
 
 // appoint names the candidate of a request, or the one that leads if we leave
 // for good: without it, we could stand again before that one has its turn, and
-// be the one with the highest priority. Nobody, if that can not be found out.
+// be the one with the highest priority. It names none if the candidates cannot be read.
 func (l *Leadership[T]) appoint(ctx context.Context, to string) {
 	r, err := l.election.roll(ctx)
 	if err != nil {

@@ -15,12 +15,14 @@ import (
 )
 
 func TestElection(t *testing.T) {
+	t.Parallel()
 	electiontest.Run(t, servertest.One(t).Endpoints())
 }
 
 // The member that leads the cluster is killed: whoever was elected goes on
 // leading, who waits goes on waiting, and who observes sees nothing of it.
 func TestLostMember(t *testing.T) {
+	t.Parallel()
 	cluster := servertest.Three(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -71,6 +73,7 @@ func TestLostMember(t *testing.T) {
 
 // The new cluster gives the next leader the very term that the last one had.
 func TestRecreatedCluster(t *testing.T) {
+	t.Parallel()
 	cluster := servertest.One(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -15,9 +14,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
-// withdrawTimeout bounds how long a request that is over is tried to be removed.
-const withdrawTimeout = time.Second
-
 // request is the value of a key "<name>.req/<term>/<id>".
 type request struct {
 	Reason string `json:"reason,omitempty"`
@@ -25,7 +21,7 @@ type request struct {
 }
 
 // RequestStepDown asks the leader to step down, and waits until it has. A leader in [Election.Run] finishes and hands
-// over to the next candidate. One from Campaign receives the request from StepDownRequested.
+// over to the next candidate. One from Campaign receives the request from StepDownRequested. It is a wait.
 //
 // The request is attached to the caller's session, and is withdrawn if ctx ends first. The leader may already have
 // received it, so ctx's error then also matches [client.ErrUncertain].
@@ -39,7 +35,7 @@ func (e *Election[T]) RequestStepDown(ctx context.Context, reason string) error 
 }
 
 // RequestHandOver is like RequestStepDown, but asks the leader to hand over to the candidate with the ID to. It returns
-// [ErrNoCandidate] if no other candidate has that ID.
+// [ErrNoCandidate] if no other candidate has that ID. It is a wait.
 func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) error {
 	if err := e.request(ctx, request{Reason: reason, To: to}); err != nil {
 		return fmt.Errorf("ask the leader of %q to hand over to %q: %w", e.name, to, err)
@@ -48,6 +44,9 @@ func (e *Election[T]) RequestHandOver(ctx context.Context, to, reason string) er
 }
 
 func (e *Election[T]) request(ctx context.Context, req request) error {
+	if err := e.scope.Settle(ctx); err != nil {
+		return err
+	}
 	r, err := e.roll(ctx)
 	if err != nil {
 		return err
@@ -72,7 +71,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	key := e.keys.requests(leader.Term) + uuid.NewString()
 	leads := client.CreateRevision(leader.Key).Equal(client.Revision(leader.Term))
 	put := client.OpPut(key, encode(req), client.WithLease(s.ID()))
-	defer e.withdraw(ctx, key)
+	defer e.withdraw(ctx, s, key)
 	var res *client.TxnResult
 	err = retry.Do(ctx, func() error { // nobody else has a key of that name
 		res, err = e.client.Txn().If(leads).Then(put).Commit(ctx)
@@ -87,12 +86,16 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	return nil
 }
 
-// withdraw removes a request. If that fails, it ends with the term, or with the
-// session.
-func (e *Election[T]) withdraw(ctx context.Context, key string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawTimeout)
-	defer cancel()
-	_, _ = e.client.Delete(ctx, key)
+// withdraw deletes a step-down request, in the background if ctx has ended. If the cluster refuses that, the request ends
+// with the term or the session.
+func (e *Election[T]) withdraw(ctx context.Context, s *client.Session, key string) {
+	task := e.scope.Start(func(context.Context) {
+		_ = retry.Do(s.LeaseContext(), func() error {
+			_, err := e.client.Delete(s.LeaseContext(), key)
+			return err
+		})
+	})
+	_ = task.Wait(ctx)
 }
 
 // awaitEnd returns when the leader's key is gone.
@@ -124,7 +127,7 @@ func (l *Leadership[T]) listen(ctx context.Context, line *line) {
 	}
 	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.known}) {
 		if err != nil && ctx.Err() == nil {
-			c.Logger().Warn("cannot watch for step-down requests", "election", l.Name(), "error", err)
+			reporter.For(c, l.Name()).Trouble("cannot watch for step-down requests", err)
 		}
 		for kv := range u.Written() {
 			l.hear(line, kv)

@@ -1,20 +1,23 @@
 package fence
 
-import "sync"
+import (
+	"context"
+	"sync"
+)
 
 // Gate remembers the newest token of each resource and rejects older ones. The zero Gate is ready to use and safe for
 // concurrent use. It keeps one small entry for each resource until [Gate.Forget].
 type Gate struct {
-	mu        sync.Mutex // protects the map and each entry's users
+	mu        sync.Mutex // protects the map and the entries' fields, except turn
 	resources map[string]*resource
 }
 
 // resource is one resource's high-water mark.
 type resource struct {
-	mu     sync.Mutex // held while a write is under way
-	newest Token      // changed with both this mu and the gate's, so either allows a read
-	users  int        // protected by the gate's mu; callers that have a pointer to this
-	forget bool       // protected by the gate's mu; Forget was called, and no token was recorded since
+	turn   chan struct{} // capacity 1: full while a write is under way
+	newest Token         // protected by the gate's mu; raised only with the turn
+	users  int           // protected by the gate's mu; callers that have a pointer to this
+	forget bool          // protected by the gate's mu; Forget was called, and no token was recorded since
 }
 
 // Admit records the token for the resource, or returns a [*StaleError] if a newer one has been seen. The write that
@@ -29,15 +32,41 @@ func (g *Gate) Admit(name string, t Token) error {
 //
 // write must not call Admit, Do or Raise for the same resource: they would wait for it.
 func (g *Gate) Do(name string, t Token, write func() error) error {
+	return g.DoContext(context.Background(), name, t, write)
+}
+
+// DoContext is [Gate.Do] for a caller that can give up. It is a wait: if ctx ends before the earlier writes to the
+// resource have returned, it returns ctx's error, does not record the token and does not call write.
+func (g *Gate) DoContext(ctx context.Context, name string, t Token, write func() error) error {
 	r := g.enter(name)
 	defer g.leave(name, r)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if t == 0 || t < r.newest {
-		return &StaleError{Resource: name, Token: t, Newest: r.newest}
+	if err := g.check(name, r, t); err != nil {
+		return err // a stale token stays stale, so it need not wait
+	}
+	select {
+	case r.turn <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-r.turn }()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := g.check(name, r, t); err != nil {
+		return err
 	}
 	g.record(r, t)
 	return write()
+}
+
+// check returns a *StaleError if the resource rejects the token now.
+func (g *Gate) check(name string, r *resource, t Token) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if t == 0 || t < r.newest {
+		return &StaleError{Resource: name, Token: t, Newest: r.newest}
+	}
+	return nil
 }
 
 // Raise makes the gate reject tokens below t for the resource, as if t had been admitted. It never lowers the newest
@@ -45,12 +74,12 @@ func (g *Gate) Do(name string, t Token, write func() error) error {
 func (g *Gate) Raise(name string, t Token) {
 	r := g.enter(name)
 	defer g.leave(name, r)
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.turn <- struct{}{}
+	defer func() { <-r.turn }()
 	g.record(r, t)
 }
 
-// record raises the resource's newest token, and cancels a Forget that has not taken effect. The caller holds r.mu.
+// record raises the resource's newest token, and cancels a Forget that has not taken effect. The caller has the turn.
 func (g *Gate) record(r *resource, t Token) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -84,7 +113,7 @@ func (g *Gate) enter(name string) *resource {
 	defer g.mu.Unlock()
 	r := g.resources[name]
 	if r == nil {
-		r = &resource{}
+		r = &resource{turn: make(chan struct{}, 1)}
 		if g.resources == nil {
 			g.resources = make(map[string]*resource)
 		}

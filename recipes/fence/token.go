@@ -24,6 +24,9 @@ type StaleError struct {
 
 // Error returns both tokens.
 func (e *StaleError) Error() string {
+	if e.Token == 0 {
+		return fmt.Sprintf("%v: no token for %q; the newest is %d", ErrStale, e.Resource, e.Newest)
+	}
 	return fmt.Sprintf("%v: %d for %q; the newest is %d", ErrStale, e.Token, e.Resource, e.Newest)
 }
 

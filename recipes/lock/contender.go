@@ -60,7 +60,7 @@ func (r record) encode() []byte {
 func (r record) marshal() []byte {
 	b, err := json.Marshal(r)
 	if err != nil {
-		panic(err) // there is nothing in it that can not be encoded
+		panic(err) // there is nothing in it that cannot be encoded
 	}
 	return b
 }
@@ -76,8 +76,8 @@ func contenderOf(kv client.KV) Contender {
 	}
 }
 
-// edited returns the record with one field set, and everything else that
-// whoever wrote it put there.
+// edited returns the record with one field set, and all others unchanged,
+// including unknown ones.
 func edited(value []byte, field string, v any) ([]byte, error) {
 	fields := make(map[string]json.RawMessage)
 	if err := json.Unmarshal(value, &fields); err != nil || len(fields) == 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -20,14 +21,14 @@ const (
 	markSuffix = ".delay"
 	// A mark is renewed as often as this in a TTL of the session.
 	markRenewals = 3
-	// markTimeout bounds one renewal of a mark, and the end of its lease.
+	// markTimeout bounds one renewal of a mark, whatever the client's RequestTimeout is.
 	markTimeout = 5 * time.Second
 )
 
-// mark says that somebody holds a lock with WithDelay. It is a key with a lease
+// mark records that a lock with WithDelay is held. It is a key with a lease
 // that outlives the session's by the delay: after a clean end it is deleted
 // together with the holder's key, and otherwise it stays until its lease has
-// ended, by the server's clock, whoever is there to see it.
+// ended, by the server's clock, even if no contender is waiting.
 type mark struct {
 	lease client.LeaseID // set before left is
 	left  atomic.Bool    // the mark has been, or is being, put
@@ -44,24 +45,24 @@ type markRecord struct {
 }
 
 // readMarks reads the marks of the names, if they count.
-func (b *bid) readMarks() []client.Op {
-	if b.opts.delay == 0 {
+func (t *target) readMarks() []client.Op {
+	if t.opts.delay == 0 {
 		return nil
 	}
-	ops := make([]client.Op, len(b.names))
-	for i, name := range b.names {
+	ops := make([]client.Op, len(t.names))
+	for i, name := range t.names {
 		ops[i] = client.OpGet(name + markSuffix)
 	}
 	return ops
 }
 
 // noMarks are the conditions that there are none.
-func (b *bid) noMarks() []client.Compare {
-	if b.opts.delay == 0 {
+func (t *target) noMarks() []client.Compare {
+	if t.opts.delay == 0 {
 		return nil
 	}
-	conditions := make([]client.Compare, len(b.names))
-	for i, name := range b.names {
+	conditions := make([]client.Compare, len(t.names))
+	for i, name := range t.names {
 		conditions[i] = client.Missing(name + markSuffix)
 	}
 	return conditions
@@ -69,8 +70,8 @@ func (b *bid) noMarks() []client.Compare {
 
 // sameMarks are the conditions that the marks are those that were found, or a
 // HeldError if one of them is not ours.
-func (b *bid) sameMarks(ctx context.Context, found []client.OpResult) ([]client.Compare, error) {
-	left, err := b.foreignMark(ctx, found)
+func (t *target) sameMarks(ctx context.Context, found []client.OpResult) ([]client.Compare, error) {
+	left, err := t.foreignMark(ctx, found)
 	if err != nil {
 		return nil, err
 	}
@@ -83,27 +84,27 @@ func (b *bid) sameMarks(ctx context.Context, found []client.OpResult) ([]client.
 		if len(r.Get.KVs) > 0 {
 			rev = r.Get.KVs[0].ModRevision
 		}
-		conditions[i] = client.ModRevision(b.names[i] + markSuffix).Equal(rev)
+		conditions[i] = client.ModRevision(t.names[i] + markSuffix).Equal(rev)
 	}
 	return conditions, nil
 }
 
 // foreignMark returns the first mark that is to be waited for, of those that
-// were found when nobody was before us: those of holders that ended without a
+// were found when no older key was left: those of holders that ended without a
 // release. One that another process with our owner has left is not, if that
 // process's lease is gone: we are its restart.
-func (b *bid) foreignMark(ctx context.Context, found []client.OpResult) (*client.KV, error) {
+func (t *target) foreignMark(ctx context.Context, found []client.OpResult) (*client.KV, error) {
 	for _, r := range found {
 		if len(r.Get.KVs) == 0 {
 			continue
 		}
 		kv := &r.Get.KVs[0]
 		var m markRecord
-		if json.Unmarshal(kv.Value, &m) != nil || !b.opts.named || m.Owner != b.opts.owner || m.Digest != b.opts.digest ||
+		if json.Unmarshal(kv.Value, &m) != nil || !t.opts.named || m.Owner != t.opts.owner || m.Digest != t.opts.digest ||
 			m.Process == ProcessID() {
 			return kv, nil
 		}
-		err := retry.Do(ctx, func() error { _, err := b.client.TimeToLive(ctx, m.Lease); return err })
+		err := retry.Do(ctx, func() error { _, err := t.client.TimeToLive(ctx, m.Lease); return err })
 		switch {
 		case err == nil:
 			return kv, nil
@@ -124,7 +125,7 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	ttl := session.TTL()
 	var granted client.LeaseInfo
 	err := retry.Do(ctx, func() (err error) {
-		granted, err = h.bid.client.Grant(ctx, ttl+h.bid.opts.delay+2*ttl/markRenewals)
+		granted, err = h.target.client.Grant(ctx, ttl+h.target.opts.delay+2*ttl/markRenewals)
 		return err
 	})
 	if err != nil {
@@ -132,22 +133,19 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	}
 	h.mark.lease = granted.ID
 	h.mark.left.Store(true)
-	h.claim.Go(func(ctx context.Context) {
-		renew(ctx, ttl/markRenewals, func(ctx context.Context) error {
-			_, err := h.bid.client.KeepAliveOnce(ctx, granted.ID)
-			return err
-		})
-	})
+	h.claim.Go(h.renewMark)
 	m := markRecord{Token: fence.Token(h.claim.Token()), Lease: session.ID()}
-	if h.bid.opts.named {
-		m.Owner, m.Digest, m.Process = h.bid.opts.owner, h.bid.opts.digest, ProcessID()
+	if h.target.opts.named {
+		m.Owner = h.target.opts.owner
+		m.Digest = h.target.opts.digest
+		m.Process = ProcessID()
 	}
 	value, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	puts := make([]client.Op, len(h.bid.names))
-	for i, name := range h.bid.names {
+	puts := make([]client.Op, len(h.target.names))
+	for i, name := range h.target.names {
 		puts[i] = client.OpPut(name+markSuffix, value, client.WithLease(granted.ID))
 	}
 	// It can be repeated: it has no effect once our key is gone.
@@ -157,13 +155,13 @@ func (h *hold) leaveMark(ctx context.Context) error {
 	})
 }
 
-// farewell deletes the marks together with the keys.
-func (h *hold) farewell(*contender.Claim) []client.Op {
+// onRelease deletes the marks together with the keys.
+func (h *hold) onRelease(*leasedkey.Claim) []client.Op {
 	if !h.mark.left.Load() {
 		return nil
 	}
-	ops := make([]client.Op, len(h.bid.names))
-	for i, name := range h.bid.names {
+	ops := make([]client.Op, len(h.target.names))
+	for i, name := range h.target.names {
 		ops[i] = client.OpDelete(name + markSuffix)
 	}
 	return ops
@@ -174,10 +172,37 @@ func (h *hold) revokeMark(ctx context.Context) {
 	if !h.mark.left.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, markTimeout)
-	defer cancel()
 	// If this fails, an empty lease runs out a little later.
-	_ = h.bid.client.Revoke(ctx, h.mark.lease)
+	_ = h.target.client.Revoke(ctx, h.mark.lease)
+}
+
+// renewMark renews the marks' lease until the hold ends with ctx. Client.Close keeps the keys longer, and so the marks.
+func (h *hold) renewMark(ctx context.Context) {
+	c, session := h.target.client, h.claim.Session()
+	every := session.TTL() / markRenewals
+	once := func(ctx context.Context) error {
+		_, err := c.KeepAliveOnce(ctx, h.mark.lease)
+		return err
+	}
+	renew(ctx, every, once)
+	if h.endedByClose() {
+		_ = session.Client().Go(func(context.Context) { renew(session.LeaseContext(), every, once) }) // fails if Close is through
+	}
+}
+
+// endedByClose reports whether Client.Close has ended the hold.
+func (h *hold) endedByClose() bool {
+	return errors.Is(context.Cause(h.claim.Context()), client.ErrClosed)
+}
+
+// revokeMarkAtClose makes a release count as clean although Client.Close has ended the hold first. Close deletes the keys.
+func (h *hold) revokeMarkAtClose(ctx context.Context) {
+	lease := h.claim.Session().LeaseContext()
+	if !h.mark.left.Load() || !h.endedByClose() || lease.Err() != nil {
+		return
+	}
+	task := lifecycle.For(h.target.client, h.target.names...).Start(func(context.Context) { h.revokeMark(lease) })
+	_ = task.Wait(ctx) // Release reports the loss
 }
 
 // renew calls once at the end of each period, and soon again when that has failed,

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // A mark is renewed once in a period, and soon again after a failure, so that a

@@ -11,13 +11,30 @@
 // holder to release, and [Break] takes a lock away. All but List also work on read-write locks and semaphores.
 //
 // A lock belongs to a session, by default the client's. It is not reentrant: without [WithReentrant], a holder that
-// acquires it again waits for itself.
+// acquires it again with the lock's context gets [ErrWouldDeadlock]. With any other context it waits like any contender.
 //
 // Each contender creates a key attached to its session's lease. The keys form a queue, ordered by create revision:
 //
 //	accounts/7/694d   created at revision 7    holds the lock, with token 7
 //	accounts/7/1a2b   created at revision 9    watches the key of revision 7
 //	accounts/7/77c0   created at revision 12   watches the key of revision 9
+//
+// # Waits and requests
+//
+// A wait, such as Acquire, lasts until it succeeds, fails permanently, its session is lost, or its context ends. A request,
+// such as TryAcquire or Release, gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as
+// that context ends, and clean up in the background. The client's next call on the same name waits for that cleanup, so it
+// is safe to give up and call again at once.
+//
+// # Release
+//
+//  1. Release ends the handle's context, so the holder is told before the lock can pass on.
+//  2. One transaction deletes the holder's key, if it still has the holder's token. The next waiter watches that key, and
+//     now holds the lock.
+//  3. Without a response, the transaction is repeated in the background. If the session ends first, the key is deleted
+//     when the cluster responds again, or with its lease.
+//  4. Release returns nil when the deletion is confirmed, and [client.ErrUncertain] if it gives up first. The caller has
+//     nothing more to do in either case.
 //
 // # Guarantees
 //
@@ -46,24 +63,24 @@
 //
 //   - The holder dies: the next waiter gets the lock when the lease expires, one TTL after the last renewal, plus any
 //     [WithDelay]. Each change of the cluster's leader can add a full TTL.
-//   - The key is deleted, broken or detached from its lease: the context ends at once with [ErrDeleted], [ErrBroken] or
-//     [ErrDetached], and the next waiter gets the lock.
-//   - A member fails, or history is compacted: no effect.
+//   - The key is deleted, taken away by [Break], or overwritten without its lease: the context ends at once with
+//     [ErrDeleted], [ErrBroken] or [ErrDetached], and the next waiter gets the lock.
+//   - A member of the cluster fails, or history is compacted: no effect.
 //   - The cluster is unreachable: the lock stays valid for [Held.Remaining], and [Held.States] warns after half a TTL.
 //     Waiters keep waiting. Once the session is lost, holders and waiters get [client.ErrSessionLost]. If the context
-//     ends first, the error says why the cluster is unreachable. A call that cannot create a session in time returns a
-//     transient error; see [client.IsTransient].
+//     ends first, the error says why the cluster is unreachable. A wait that has no session yet keeps trying to
+//     create one.
 //   - A response is lost: the create or release is repeated until its outcome is known or the session ends. For 30 s
 //     after a create without a response, a key that appears late is removed.
 //   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
-//     background, and until then no other goroutine gets the lock with that session.
+//     background.
 //   - The store is full: holders, Release and Break are unaffected, and waiters keep their positions. New calls get
 //     [client.ErrNoSpace], and hold nothing, even if etcd has applied the write that it refused.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again. The new cluster
 //     can grant the lock before a holder has noticed, unless it starts at least a TTL after the old one has stopped.
 //   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
 //     passes on when the lease expires.
-//   - The client (250,000) or its member has no watches left: a holder polls its key every second instead, and further
+//   - The client (at 250,000) or the server has no watches left: a holder polls its key every second instead, and further
 //     acquisitions of the session get [client.ErrLimit].
 //
 // # Once in each period
@@ -77,9 +94,10 @@
 //
 // The failures above apply, and also:
 //   - The run fails, or its holder dies: it counts. Delete the key "<name>.once" to allow another.
-//   - The run outlasts its period: the next period's callers wait for the lock, and one of them runs.
+//   - The run outlasts its period: the next period's callers wait for the lock, and one of them runs. The wait does not
+//     move later periods.
 //   - A response is lost: the record is written again until its outcome is known. If the context or the session ends
-//     first, the call tries for 5 s to remove the record, and says so if the period may be left without a run.
+//     first, the record is removed in the background, and the error says that the period may be left without a run.
 //   - A host's clock is wrong: no effect, except for a warning in the log and [SkippedError.Skew].
 //   - A clock is wrong and the cluster's leader has changed since the run: a host that is ahead of the last runner can
 //     run early, once. One that is behind waits at most until a period after that change.
@@ -102,7 +120,7 @@
 // The failures above apply, and also:
 //   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting.
 //   - If Downgrade returns [client.ErrUncertain], the write lock has ended. Call it again, or Release.
-//   - If Upgrade is canceled during an outage, it tries for 5 s to readmit readers, and then gives up the lock.
+//   - If Upgrade gives up, the lock is kept, and readers are readmitted in the background.
 //   - If history is compacted during an upgrade, a reader may queue again behind the upgrade.
 //   - On a full store, Upgrade and Downgrade return [client.ErrNoSpace], and the lock is kept.
 //
@@ -116,7 +134,7 @@
 //
 // The limit is stored, so a program with a different one gets [ErrLimitConflict]. [Semaphore.SetLimit] changes it at
 // run time, and lowering it revokes nothing. Unless SetLimit set it, the stored limit is deleted with the last release;
-// if all holders died, the next program replaces it.
+// if all holders died, the next program replaces it. A barging waiter with a limit of zero stores it again.
 //
 // The failures above apply, and also:
 //   - If the limit drops below a waiter's request, the waiter gets [ErrPermits], unless the limit is zero.
@@ -128,7 +146,7 @@
 // # Names and keys
 //
 // A name must not be empty, end in "/", contain "//", or have "read", "write", "g" or "d" as its last segment. Package
-// recipes/names builds a valid name from any text. docs/keys.md describes the keys and values.
+// recipes/names builds a valid name from any text. docs/internals/keys.md describes the keys and values.
 //
 // Only keys directly under "<name>/" take part, so locks on "a" and "a/b" are independent. Deeper keys only make an
 // acquisition read more. A key of another recipe directly under the name gives [ErrConflict]. So does a key that is not

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
 // Sentinel errors, for use with errors.Is.
@@ -16,9 +17,9 @@ var (
 	// ErrLost means that the lock, or the position in its queue, was lost. A [*LostError] has the reason.
 	ErrLost = errors.New("lock is lost")
 	// ErrDeleted is a reason for a loss: the key was deleted, by hand or with its lease.
-	ErrDeleted = contender.ErrDeleted
+	ErrDeleted = leasedkey.ErrDeleted
 	// ErrDetached is a reason for a loss: another write detached the key from its lease.
-	ErrDetached = contender.ErrDetached
+	ErrDetached = leasedkey.ErrDetached
 	// ErrBroken is a reason for a loss: Break was called.
 	ErrBroken = errors.New("lock was broken")
 	// ErrNotHeld means that the lock has no holder, or no contender with that token.
@@ -136,7 +137,7 @@ type ConflictError struct {
 
 // Error returns the key and the recipe.
 func (e *ConflictError) Error() string {
-	if e.Recipe == contender.Unknown {
+	if e.Recipe == naming.Unknown {
 		return fmt.Sprintf("lock %q: key %q below its name holds data or belongs to an unknown recipe; use another name", e.Name, e.Key)
 	}
 	return fmt.Sprintf("lock %q: key %s belongs to another recipe: %s", e.Name, e.Key, e.Recipe)

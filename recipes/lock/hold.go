@@ -13,59 +13,65 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 )
 
 // hold is one acquisition of one lock, or of several together: what all its
 // handles share.
 type hold struct {
-	bid   *bid
-	claim *contender.Claim // set before the hold is known to others
-	mark  mark
+	target *target
+	claim  *leasedkey.Claim // set before the hold is known to others
+	mark   mark
 	// shared says that the token is no fencing token: it is a reader's or a permit's.
 	shared bool
 	// permits are those held of a semaphore.
 	permits atomic.Int64
 
-	hearing  sync.Once   // starts hear, for who wants to know
-	reported atomic.Bool // the hooks know of it
+	// runLease is the lease of the run that OncePer has last recorded under this hold.
+	runLease atomic.Int64
+
+	hearing  sync.Once   // starts hear, at the first ReleaseRequested
+	reported atomic.Bool // the hooks and the log know of it
 
 	mu       sync.Mutex   // protects what follows
 	requests chan Request // holds the latest one
 	handles  int          // that are not released; only counted if the lock is reentrant
 }
 
-func newHold(b *bid) *hold { return &hold{bid: b, requests: make(chan Request, 1), handles: 1} }
+func newHold(t *target) *hold { return &hold{target: t, requests: make(chan Request, 1), handles: 1} }
 
 // spec says what the claim of this hold is.
-func (h *hold) spec(s *client.Session, keys ...contender.Key) contender.Spec {
-	spec := contender.Spec{Client: h.bid.client, Session: s, Keys: keys, Lost: h.bid.lost, Released: ErrReleased, Changed: h.changed}
-	if h.bid.opts.delay > 0 {
-		spec.Farewell, spec.Removed = h.farewell, h.revokeMark
+func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
+	spec := leasedkey.Spec{
+		Client: h.target.client, Session: s, Scope: h.target.scope, Keys: keys,
+		Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
+	}
+	if h.target.opts.delay > 0 {
+		spec.OnRelease, spec.Removed = h.onRelease, h.revokeMark
 	}
 	return spec
 }
 
 // run gets the locks by enter.
-func (h *hold) run(ctx context.Context, c *contender.Claim, enter func(*queue, context.Context) error) (*hold, error) {
+func (h *hold) run(ctx context.Context, c *leasedkey.Claim, enter func(*queue, context.Context) error) (*hold, error) {
 	h.claim = c
-	q := &queue{claim: c, bid: h.bid}
+	q := &queue{claim: c, target: h.target}
 	err := c.Run(ctx, func(ctx context.Context) error {
-		if err := enter(q, ctx); err != nil || h.bid.opts.delay == 0 {
+		if err := enter(q, ctx); err != nil || h.target.opts.delay == 0 {
 			return err
 		}
 		return h.leaveMark(ctx)
 	})
 	if err != nil {
-		return nil, h.bid.wrap(err)
+		return nil, h.target.wrap(err)
 	}
 	return h, nil
 }
 
 func (h *hold) token() fence.Token { return fence.Token(h.claim.Token()) }
 
-// changed is told that somebody has written one of the keys.
-func (h *hold) changed(c *contender.Claim, _ int, kv client.KV) {
+// changed handles a write to one of the keys: a break or a release request.
+func (h *hold) changed(c *leasedkey.Claim, _ int, kv client.KV) {
 	var r record
 	if json.Unmarshal(kv.Value, &r) != nil {
 		return // nothing that a client of ours has written
@@ -78,7 +84,7 @@ func (h *hold) changed(c *contender.Claim, _ int, kv client.KV) {
 	}
 }
 
-// request is for whoever receives from ReleaseRequested.
+// request passes r to the channel of ReleaseRequested.
 func (h *hold) request(r Request) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -98,10 +104,10 @@ type handle struct {
 	once  sync.Once               // counts the handle out
 }
 
-// handle returns a handle of the hold for a call of b with ctx.
-func (h *hold) handle(ctx context.Context, b *bid) *handle {
-	out := &handle{hold: h, names: b.names, ctx: h.claim.Context()}
-	if h.bid.opts.reentrant {
+// handle returns a handle of the hold for a call of t with ctx.
+func (h *hold) handle(ctx context.Context, t *target) *handle {
+	out := &handle{hold: h, names: t.names, ctx: h.claim.Context()}
+	if h.target.opts.reentrant {
 		out.ctx, out.end = context.WithCancelCause(out.ctx)
 		out.ctx = withValues{Context: out.ctx, values: context.WithoutCancel(ctx)}
 	}
@@ -112,7 +118,7 @@ func (h *hold) handle(ctx context.Context, b *bid) *handle {
 // values returns ctx with the hold and its fencing tokens.
 func (h *hold) values(ctx context.Context) context.Context {
 	if !h.shared {
-		for _, name := range h.bid.names {
+		for _, name := range h.target.names {
 			ctx = fence.NewContext(ctx, name, h.token())
 		}
 	}
@@ -121,7 +127,7 @@ func (h *hold) values(ctx context.Context) context.Context {
 
 // index returns the position of one of the handle's locks among the keys of the claim.
 func (h *handle) index(name string) int {
-	i, _ := slices.BinarySearch(h.hold.bid.names, name)
+	i, _ := slices.BinarySearch(h.hold.target.names, name)
 	return i
 }
 
@@ -147,7 +153,7 @@ func (h *handle) Remaining() time.Duration {
 
 // States yields the lock's state now and after each change, and ends after [client.Lost] or when ctx is done.
 // [client.Suspect] means that no renewal was acknowledged for half a TTL, so the holder should prepare to lose the
-// lock. A slow loop sees only the latest state.
+// lock. A slow loop sees only the latest state. It is a wait.
 func (h *handle) States(ctx context.Context) iter.Seq[client.State] {
 	return h.hold.claim.States(ctx, h.ctx)
 }
@@ -155,7 +161,7 @@ func (h *handle) States(ctx context.Context) iter.Seq[client.State] {
 // ReleaseRequested returns a channel that holds the latest unread request from [RequestRelease]. The holder decides
 // whether to comply. The channel is never closed.
 func (h *handle) ReleaseRequested() <-chan Request {
-	if ofRW(h.hold.bid.title(), h.hold.claim.Key(0)) {
+	if ofRW(h.hold.target.title(), h.hold.claim.Key(0)) {
 		h.hold.listen()
 	}
 	return h.hold.requests
@@ -166,7 +172,7 @@ func (h *handle) ReleaseRequested() <-chan Request {
 func (h *handle) Txn() *client.GuardedTxn { return h.hold.claim.Txn() }
 
 // Check asks the cluster whether the lock is still held. It returns nil if it was held at some point during the call,
-// and [ErrLost] if it is gone.
+// and [ErrLost] if it is gone. It is a request.
 func (h *handle) Check(ctx context.Context) error {
 	return check(ctx, h.Txn(), h.hold.claim.Key(0))
 }
@@ -178,10 +184,10 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 	return err
 }
 
-// Release releases the lock. The handle's context ends first, before another process can get the lock. Release returns
-// nil once the key is known to be deleted, or a [*LostError] if the lock was already lost. If ctx ends first, it
-// returns ctx's error with [client.ErrUncertain] and continues in the background until the release is confirmed or the
-// session ends. Until then no other goroutine gets the lock with this session.
+// Release releases the lock. It is a request. The handle's context ends first, before another process can get the lock.
+// Release returns nil once the key is known to be deleted, or a [*LostError] if the lock was already lost. If it gives up
+// first, it returns the context's error with [client.ErrUncertain], and the release continues in the background. The
+// client's next call on the lock waits for it.
 //
 // Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
 // acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.
@@ -193,8 +199,9 @@ func (h *handle) Release(ctx context.Context) error {
 		return nil
 	}
 	err := h.hold.claim.Release(ctx)
+	h.hold.revokeMarkAtClose(ctx)
 	if err != nil && !errors.Is(err, ErrLost) {
-		return fmt.Errorf("release lock %q: %w", h.hold.bid.title(), err)
+		return fmt.Errorf("release lock %q: %w", h.hold.target.title(), err)
 	}
 	return err
 }

@@ -7,10 +7,10 @@ import (
 	"iter"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // inspectMax bounds the keys that Inspect reads.
@@ -27,10 +27,12 @@ type Info struct {
 
 // Inspect returns the holders and waiters of a [Lock], [RWLock] or [Semaphore] at one revision, including etcd's
 // clients. Of the goroutines that share a session on a Lock, only the first appears. Keys that are not attached to the
-// lease in their name are omitted.
+// lease in their name are omitted. It is a request.
 //
 // Errors include [ErrName] and [ErrConflict].
 func Inspect(ctx context.Context, c *client.Client, name string) (Info, error) {
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
 	info, err := inspect(ctx, c, name, false)
 	var other *ConflictError
 	if errors.As(err, &other) {
@@ -61,10 +63,10 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 	}
 	info := Info{Name: name, Revision: res.Revision, More: res.More}
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Judge(name+"/", kv); {
-		case k == contender.Place:
+		switch k, recipe := waitqueue.Judge(name+"/", kv); {
+		case k == waitqueue.Contender:
 			info.Waiters = append(info.Waiters, contenderOf(kv))
-		case k == contender.Foreign, k == contender.Data && strict && len(info.Waiters) == 0:
+		case k == waitqueue.Foreign, k == waitqueue.Data && strict && len(info.Waiters) == 0:
 			return Info{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}
@@ -75,7 +77,7 @@ func inspect(ctx context.Context, c *client.Client, name string, strict bool) (I
 }
 
 // Watch yields the result of [Inspect] now and after each change. Changes in quick succession may be merged. The loop
-// outlasts outages, and ends with ctx's error or a permanent one.
+// outlasts outages, and ends with ctx's error or a permanent one. It is a wait.
 func Watch(ctx context.Context, c *client.Client, name string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		var info Info

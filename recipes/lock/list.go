@@ -21,8 +21,8 @@ const (
 )
 
 // List yields all held locks under a prefix, sorted by name, at one revision. Elections have the same keys and are
-// listed too, without their helper keys. It scans the names of all keys under the prefix, and keeps only the contenders.
-// One that leaves during the scan may be omitted.
+// listed too, without their helper keys. It scans the names of all keys under the prefix, and keeps only the
+// contenders. One that leaves during the scan may be omitted. It is a request for each page.
 //
 // Errors include [client.ErrCompacted] if the revision is compacted during the scan.
 func List(ctx context.Context, c *client.Client, prefix string) iter.Seq2[Info, error] {

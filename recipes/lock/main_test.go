@@ -5,11 +5,13 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // Nothing may run on after a handle was released and its client closed.
 func TestMain(m *testing.M) {
+	testrun.Quiet()
 	testrun.Overlap()
+	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }

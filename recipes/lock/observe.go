@@ -7,27 +7,26 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
+const lostMessage = "lock was lost"
+
 var (
 	outcomes = []report.Outcome{
 		{Err: ErrReleased, Is: hooks.OK}, {Err: ErrHeld, Is: hooks.Busy}, {Err: ErrBroken, Is: hooks.Broken},
 		{Err: ErrDeleted, Is: hooks.Deleted}, {Err: ErrDetached, Is: hooks.Detached}, {Err: ErrSkipped, Is: hooks.Busy},
 	}
-	lockRecipe      = &report.Recipe{Name: hooks.Lock, Outcomes: outcomes}
-	rwRecipe        = &report.Recipe{Name: hooks.RWLock, Outcomes: outcomes}
-	semaphoreRecipe = &report.Recipe{Name: hooks.Semaphore, Outcomes: outcomes}
+	lockRecipe      = &report.Recipe{Name: hooks.Lock, Lost: lostMessage, Outcomes: outcomes}
+	rwRecipe        = &report.Recipe{Name: hooks.RWLock, Lost: lostMessage, Outcomes: outcomes}
+	semaphoreRecipe = &report.Recipe{Name: hooks.Semaphore, Lost: lostMessage, Outcomes: outcomes}
 )
 
-// observed calls acquire, and reports the wait and the hold to the client's hooks. A
+// observed calls acquire, and reports the wait and the hold to the client's hooks and log. A
 // reentrant lock that is acquired again is still one hold.
-func (b *bid) observed(ctx context.Context, recipe *report.Recipe, acquire func(context.Context) (*hold, error)) (*hold, error) {
-	if !report.On(b.client) {
-		return acquire(ctx)
-	}
-	wait := recipe.Wait(ctx, b.client, b.title())
+func (t *target) observed(ctx context.Context, recipe *report.Recipe, acquire func(context.Context) (*hold, error)) (*hold, error) {
+	wait := recipe.Wait(ctx, t.client, t.title())
 	h, err := acquire(ctx)
 	wait.End(err)
 	if err == nil && !h.reported.Swap(true) {
-		recipe.Hold(h.claim.Context(), b.client, b.title())
+		recipe.Hold(h.claim.Context(), t.client, t.title())
 	}
 	return h, err
 }

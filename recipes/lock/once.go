@@ -16,6 +16,8 @@ const (
 	onceSuffix = ".once"
 	// A run may start early by one part in earlyPart of the period. For a day, that covers daylight saving time.
 	earlyPart = 10
+	// A start that is barely due forgives one part in fadePart of the period; see runRecord.periodEnd.
+	fadePart  = 1000
 	periodMax = 10 * 365 * 24 * time.Hour
 	// skewMax is the largest difference between the hosts' clocks that is not reported.
 	skewMax = 10 * time.Second
@@ -27,80 +29,133 @@ const (
 // Acquire and TryAcquire return [ErrSkipped], without waiting for the holder. A waiter is skipped as soon as another
 // run starts.
 //
-// A period begins with a run, not at a time of day. The next run may start a tenth of the period early, and its own
-// period then begins when the current one ends. A run counts from its start, even if it fails or its process dies.
+// A period begins with the call that runs, not at a time of day, and not when that call gets the lock. The next run may
+// start a tenth of the period early, and its own period then begins when the current one ends; punctual starts make up for
+// that. A run counts from its start, even if it fails or its process dies.
 // Callers without OncePer neither count nor are skipped. See "Once in each period" in the package documentation.
 //
 // If the period is not positive, or is longer than ten years, every call returns [ErrPeriod].
 func (l *Lock) OncePer(period time.Duration) *Lock {
-	return &Lock{bid: l.bid, once: &once{bid: l.bid, key: l.Name() + onceSuffix, period: period}}
+	return &Lock{target: l.target, once: &once{target: l.target, key: l.Name() + onceSuffix, period: period}}
 }
 
 // once limits a lock to one acquisition in each period. Immutable.
 type once struct {
-	bid    *bid
+	target *target
 	key    string
 	period time.Duration
 }
 
-// runRecord is the value of "<name>.once": the last run. The key's own lease lasts for Early plus Period.
+// runRecord is the value of "<name>.once": the last run. The key's own lease lasts for Period, plus Early if that is
+// positive.
 type runRecord struct {
 	Owner  string        `json:"owner"`
 	At     time.Time     `json:"at"` // by the owner's clock
 	Period time.Duration `json:"period"`
-	Early  time.Duration `json:"early,omitempty"` // from At to the beginning of its period
+	Early  time.Duration `json:"early,omitempty"` // from At to the beginning of its period; negative after a wait
 	Term   uint64        `json:"term"`            // of the cluster's leader that counts the lease down
+}
+
+// errStillDue ends an attempt when another caller has recorded the run of an earlier period.
+var errStillDue = errors.New("a run is still due")
+
+// onceCall is one acquisition of a lock with a period.
+type onceCall struct {
+	*once
+	called    time.Time
+	seen      client.Revision // at which a run was found to be due
+	periodEnd time.Time       // of the last run; zero without one
 }
 
 // acquire gets the lock with take and records the run, unless the period has had one.
 func (o *once) acquire(ctx context.Context, take func(context.Context) (*hold, error)) (*hold, error) {
-	seen, periodEnd, err := o.check(ctx)
-	if err != nil {
-		return nil, o.bid.wrap(err)
+	call := &onceCall{once: o, called: time.Now()}
+	for {
+		if h, err := call.attempt(ctx, take); !errors.Is(err, errStillDue) {
+			return h, err
+		}
 	}
-	h, err := o.await(ctx, seen, take)
+}
+
+func (o *onceCall) attempt(ctx context.Context, take func(context.Context) (*hold, error)) (*hold, error) {
+	if err := o.target.scope.Settle(ctx); err != nil { // an earlier call may be removing its record
+		return nil, o.target.wrap(err)
+	}
+	if err := retry.Do(ctx, func() error { return o.check(ctx) }); err != nil {
+		return nil, o.target.wrap(err)
+	}
+	h, err := o.await(ctx, take)
 	if err != nil {
 		return nil, err
 	}
-	lease, err := o.record(ctx, h, seen, periodEnd)
+	lease, err := o.record(ctx, h)
 	if err == nil {
+		h.runLease.Store(int64(lease))
 		return h, nil
 	}
-	undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	if lease != 0 { // revoking it deletes a record that was written, and stops a write that is still in transit
-		if failed := o.bid.client.Revoke(undo, lease); failed != nil && !errors.Is(failed, client.ErrLeaseNotFound) && errors.Is(err, client.ErrUncertain) {
-			err = fmt.Errorf("%w; the run may count although it has not started: delete key %q to allow another", err, o.key)
-		}
+	if !o.undo(ctx, h, lease) && errors.Is(err, client.ErrUncertain) {
+		err = fmt.Errorf("%w; if the run's record cannot be removed in the background, the run may count although it has not started: "+
+			"delete key %q to allow another", err, o.key)
 	}
-	_ = h.handle(ctx, o.bid).Release(undo) // it continues in the background
-	return nil, o.bid.wrap(retry.NotApplied(err))
+	return nil, o.target.wrap(retry.NotApplied(err))
 }
 
-// check returns a [*SkippedError] if no run is due. Otherwise it returns the revision that it has read at, and the end of
-// the last run's period.
-func (o *once) check(ctx context.Context) (seen client.Revision, periodEnd time.Time, err error) {
-	if o.bid.err != nil {
-		return 0, periodEnd, o.bid.err
+// undo removes the record of a run that does not start, and releases the lock. It reports whether the record is known to
+// be gone. It waits as a request does, and continues in the background, also beyond the session.
+func (o *once) undo(ctx context.Context, h *hold, lease client.LeaseID) (removed bool) {
+	handle := h.handle(ctx, o.target)
+	last := handle.end == nil || handle.last() // a reentrant call may share the lock with its caller
+	var revoked error
+	task := o.target.scope.Start(func(life context.Context) {
+		if lease != 0 {
+			revoked = o.revoke(life, lease)
+		}
+		if last {
+			h.claim.Discard()
+		}
+	})
+	if task.Wait(ctx) != nil {
+		return lease == 0
+	}
+	return revoked == nil || errors.Is(revoked, client.ErrLeaseNotFound)
+}
+
+// forget removes the record of the run under h, for a Do that could not call its function.
+func (o *once) forget(ctx context.Context, h *hold) {
+	lease := client.LeaseID(h.runLease.Load())
+	_ = o.target.scope.Start(func(life context.Context) { _ = o.revoke(life, lease) }).Wait(ctx) // Do reports the loss
+}
+
+// revoke deletes a record by revoking its lease, which also stops a write that is still in transit.
+func (o *once) revoke(ctx context.Context, lease client.LeaseID) error {
+	return retry.Do(ctx, func() error { return o.target.client.Revoke(ctx, lease) })
+}
+
+// check returns a [*SkippedError] if no run is due. Otherwise it sets seen and periodEnd.
+func (o *onceCall) check(ctx context.Context) error {
+	if o.target.err != nil {
+		return o.target.err
 	}
 	if o.period <= 0 || o.period > periodMax {
-		return 0, periodEnd, fmt.Errorf("%w: %v; it must be positive and at most ten years", ErrPeriod, o.period)
+		return fmt.Errorf("%w: %v; it must be positive and at most ten years", ErrPeriod, o.period)
 	}
-	res, err := o.bid.client.Get(ctx, o.key)
+	res, err := o.target.client.Get(ctx, o.key)
 	if err != nil {
-		return 0, periodEnd, err
+		return err
 	}
+	o.seen = res.Revision
+	o.periodEnd = time.Time{}
 	if len(res.KVs) == 0 {
-		return res.Revision, periodEnd, nil
+		return nil
 	}
 	last, err := o.decode(res.KVs[0])
 	if err != nil {
-		return 0, periodEnd, err
+		return err
 	}
 	// A lease that is not found has just expired, or is new to a lagging etcd. The wall clock tells which.
-	lease, err := o.bid.client.TimeToLive(ctx, res.KVs[0].Lease)
+	lease, err := o.target.client.TimeToLive(ctx, res.KVs[0].Lease)
 	if err != nil && !errors.Is(err, client.ErrLeaseNotFound) {
-		return 0, periodEnd, err
+		return err
 	}
 	if res.Revision-res.KVs[0].ModRevision >= restoreJump {
 		lease.Term = 0 // a restored cluster starts its leases and its terms again, so an equal term is another leader's
@@ -110,13 +165,14 @@ func (o *once) check(ctx context.Context) (seen client.Revision, periodEnd time.
 	skipped := o.skipped(last, elapsed)
 	if skew := last.At.Sub(now.Add(-elapsed)); skew.Abs() > skewMax {
 		skipped.Skew = skew.Round(time.Second)
-		o.bid.client.Logger().Warn("the time of a lock's last run is wrong; check the hosts' clocks",
-			"lock", o.bid.title(), "owner", last.Owner, "at", last.At, "skew", skipped.Skew)
+		log := lockRecipe.For(o.target.client, o.target.title()).Log
+		log.Warn("the time of a lock's last run is wrong; check the hosts' clocks", "owner", last.Owner, "at", last.At, "skew", skipped.Skew)
 	}
 	if skipped.Remaining > 0 {
-		return 0, periodEnd, skipped
+		return skipped
 	}
-	return res.Revision, now.Add(last.Early + last.Period - elapsed), nil
+	o.periodEnd = now.Add(last.periodEnd(elapsed) - elapsed)
+	return nil
 }
 
 // decode returns the record in kv. If the period has changed, the shorter one applies.
@@ -140,26 +196,45 @@ func (r runRecord) elapsed(now time.Time, lease client.LeaseInfo) time.Duration 
 	return max(elapsed, counted-time.Second, 0)
 }
 
-func (o *once) skipped(last runRecord, elapsed time.Duration) *SkippedError {
-	return &SkippedError{Name: o.bid.title(), Owner: last.Owner, Started: last.At, Remaining: last.Early + last.Period - last.Period/earlyPart - elapsed}
+// due returns the time from At until the next run may start.
+func (r runRecord) due() time.Duration { return r.Early + r.Period - r.Period/earlyPart }
+
+// periodEnd returns the time from At to the end of the run's period, for a next run that starts after elapsed.
+//
+// Early keeps a caller that polls from running every nine tenths of a period. Carried forward in full, it would also use up
+// the tolerance of punctual starts forever after one late start. So the time by which the next run could have started
+// sooner is deducted from it: little for a caller that polls, and twice as much in each period for a punctual one.
+func (r runRecord) periodEnd(elapsed time.Duration) time.Duration {
+	forgiven := min(max(r.Early, 0), elapsed-r.due()+r.Period/fadePart)
+	return r.Early - forgiven + r.Period
 }
 
-// overtaken returns the error for a run that another caller has just recorded in kv.
-func (o *once) overtaken(kv client.KV) error {
+func (o *once) skipped(last runRecord, elapsed time.Duration) *SkippedError {
+	return &SkippedError{Name: o.target.title(), Owner: last.Owner, Started: last.At, Remaining: last.due() - elapsed}
+}
+
+// overtaken returns the error for a run that another caller has just recorded in kv: errStillDue if that caller has waited
+// so long that this call belongs to the next period.
+func (o *onceCall) overtaken(kv client.KV) error {
 	last, err := o.decode(kv)
 	if err != nil {
 		return err
 	}
-	return o.skipped(last, 0)
+	if last.due()+time.Since(o.called) <= 0 {
+		return errStillDue
+	}
+	skipped := o.skipped(last, 0)
+	skipped.Remaining = max(skipped.Remaining, 0)
+	return skipped
 }
 
 // await calls take, and ends its wait if a run is recorded after the revision seen.
-func (o *once) await(ctx context.Context, seen client.Revision, take func(context.Context) (*hold, error)) (*hold, error) {
+func (o *onceCall) await(ctx context.Context, take func(context.Context) (*hold, error)) (*hold, error) {
 	waiting, cancel := context.WithCancel(ctx)
 	var overtaken error
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for ev, err := range o.bid.client.Watch(waiting, o.key, client.FromRevision(seen+1), client.WithoutDeletes()) {
+		for ev, err := range o.target.client.Watch(waiting, o.key, client.FromRevision(o.seen+1), client.WithoutDeletes()) {
 			if err == nil { // without the watch, record finds the run
 				overtaken = o.overtaken(ev.KV)
 				cancel()
@@ -171,24 +246,41 @@ func (o *once) await(ctx context.Context, seen client.Revision, take func(contex
 	cancel()
 	watcher.Wait()
 	if err != nil && overtaken != nil {
-		return nil, o.bid.wrap(overtaken)
+		return nil, o.target.wrap(overtaken)
 	}
 	return h, err
 }
 
+// early returns the time from now to the beginning of the run's period. That is the call, or the end of the last period if
+// that is later. Periods that have passed entirely during the wait for the lock are not made up.
+func (o *onceCall) early(now time.Time) time.Duration {
+	begin := o.called
+	if o.periodEnd.After(begin) {
+		begin = o.periodEnd
+	}
+	return begin.Sub(now) % o.period
+}
+
 // record writes the run of the holder h, unless another was recorded after the revision seen. It returns the lease that
 // it has granted, also with an error.
-func (o *once) record(ctx context.Context, h *hold, seen client.Revision, periodEnd time.Time) (client.LeaseID, error) {
+func (o *onceCall) record(ctx context.Context, h *hold) (client.LeaseID, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(h.claim.Context(), func() { cancel(context.Cause(h.claim.Context())) })()
-	c, now := o.bid.client, time.Now()
-	run := runRecord{Owner: o.bid.opts.owner, At: now.UTC(), Period: o.period, Early: max(periodEnd.Sub(now), 0)}
-	lease, err := c.Grant(ctx, run.Early+run.Period)
+	c, now := o.target.client, time.Now()
+	run := runRecord{Owner: o.target.opts.owner, At: now.UTC(), Period: o.period, Early: o.early(now)}
+	var lease, counter client.LeaseInfo
+	err := retry.Do(ctx, func() (err error) {
+		lease, err = c.Grant(ctx, max(run.Early, 0)+run.Period)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}
-	counter, err := c.TimeToLive(ctx, lease.ID)
+	err = retry.Do(ctx, func() (err error) {
+		counter, err = c.TimeToLive(ctx, lease.ID)
+		return err
+	})
 	if err != nil {
 		return lease.ID, err
 	}
@@ -199,7 +291,7 @@ func (o *once) record(ctx context.Context, h *hold, seen client.Revision, period
 	}
 	var res *client.TxnResult
 	err = retry.Do(ctx, func() (err error) { // a repeat finds the first attempt's record, and knows it by its lease
-		res, err = h.claim.Txn().If(client.ModRevision(o.key).Less(seen+1)).
+		res, err = h.claim.Txn().If(client.ModRevision(o.key).Less(o.seen+1)).
 			Then(client.OpGet(o.key), client.OpPut(o.key, value, client.WithLease(lease.ID))).
 			Else(client.OpGet(o.key)).Commit(ctx)
 		return err

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -67,7 +67,11 @@ func TestOnceFollowsASchedule(t *testing.T) {
 			{runs: true}, {at: day - hour, runs: true}, {at: 2*day - hour, runs: true},
 			{at: 3*day - hour, runs: true}, {at: 3 * day}, {at: 4 * day, runs: true}, {at: 5*day - hour, runs: true},
 		},
-		"early runs do not add up":      {{runs: true}, {at: 21 * hour}, {at: 22 * hour, runs: true}, {at: 44 * hour}, {at: 46 * hour, runs: true}},
+		"early runs do not add up": {{runs: true}, {at: 21 * hour}, {at: 22 * hour, runs: true}, {at: 44 * hour}, {at: 46 * hour, runs: true}},
+		"what a late start owes fades": {
+			{at: 2 * hour, runs: true}, {at: day, runs: true}, {at: 2 * day, runs: true}, {at: 3 * day, runs: true},
+			{at: 4 * day, runs: true}, {at: 5*day - 2*hour, runs: true},
+		},
 		"missed nights are not made up": {{runs: true}, {at: 3 * day, runs: true}, {at: 3*day + hour}},
 		"a shorter period":              {{runs: true}, {at: hour, period: 2 * hour}, {at: 2 * hour, period: 2 * hour, runs: true}},
 		"a longer period":               {{period: 2 * hour, runs: true}, {at: hour}, {at: 2 * hour, runs: true}, {at: 5 * hour}},
@@ -129,6 +133,55 @@ func TestOnceWithARunLongerThanItsPeriod(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, []int{30, 31}, ran)
 		require.Equal(t, []int{0, 0, 30, 30}, skipped)
+	})
+}
+
+// A start that has waited for a long run does not move the schedule, and a waiter of a later period is not skipped for it.
+func TestOnceRunsEachPunctualStartAfterALongRun(t *testing.T) {
+	t.Parallel()
+	const period = 20 * time.Second
+	for name, tc := range map[string]struct {
+		first  time.Duration // the length of the first run
+		starts []time.Duration
+	}{
+		"into the next period":       {first: 26 * time.Second, starts: []time.Duration{period, 2 * period}},
+		"until the one after is due": {first: 39 * time.Second, starts: []time.Duration{period, 38500 * time.Millisecond}},
+		"beyond a whole period":      {first: 50 * time.Second, starts: []time.Duration{period, 2 * period, 52 * time.Second, 3 * period}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bubble.Test(t, func(t *testing.T) {
+				m := inmemory.Start(t)
+				ran := make([]bool, len(tc.starts))
+				var wg sync.WaitGroup
+				for i, at := range tc.starts {
+					c := m.Client()
+					wg.Go(func() {
+						<-time.After(at)
+						ran[i] = runs(t, c, period, 0)
+					})
+				}
+				require.True(t, runs(t, m.Client(), period, tc.first))
+				wg.Wait()
+				require.True(t, ran[0] && ran[len(ran)-1], "%v", ran)
+				require.NotContains(t, ran[1:len(ran)-1], true)
+			})
+		})
+	}
+}
+
+func TestOnceLimitsACallerThatPolls(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const period, periods = 4 * time.Second, 12
+		m := inmemory.Start(t)
+		c, n := m.Client(), 0
+		for end := time.Now().Add(periods*period - period/2); time.Now().Before(end); m.Elapse(period / 50) {
+			if runs(t, c, period, 0) {
+				n++
+			}
+		}
+		require.Equal(t, periods, n)
 	})
 }
 

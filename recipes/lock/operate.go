@@ -8,20 +8,22 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // editTries bounds the attempts to write a key that others write all the time.
 const editTries = 32
 
 // RequestRelease asks the holders of a lock, read-write lock or semaphore to release it; see [Held.ReleaseRequested].
-// It does not wait, and a holder may ignore it. The latest request is visible in [Contender.Request].
+// It does not wait, and a holder may ignore it. The latest request is visible in [Contender.Request]. It is a request.
 //
 // Errors include [ErrNotHeld], [ErrUnreachable] if all holders are etcd's clients, [ErrName], [ErrConflict], and
 // [client.ErrUncertain] if a holder may have received the request.
 func RequestRelease(ctx context.Context, c *client.Client, name string, r Request) error {
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
 	if r.By == "" {
 		r.By = defaultOwner()
 	}
@@ -71,10 +73,12 @@ func ask(ctx context.Context, c *client.Client, name string, of Contender, r Req
 
 // Break removes the holder or waiter with token t from a lock, read-write lock or semaphore. The holder's context ends
 // with [ErrBroken] once it learns of this. Until then it may continue, so a resource that does not check tokens can see
-// two holders. Try [RequestRelease] first. On a full store, the holder's cause is [ErrDeleted].
+// two holders. Try [RequestRelease] first. On a full store, the holder's cause is [ErrDeleted]. It is a request.
 //
 // Errors include [ErrNotHeld] if no contender has the token, [ErrName] and [ErrConflict].
 func Break(ctx context.Context, c *client.Client, name string, t fence.Token) error {
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
 	victim, err := find(ctx, c, name, t)
 	found := err == nil
 	// The owner is told by a last change of the value. That a client of etcd does
@@ -101,7 +105,7 @@ func Break(ctx context.Context, c *client.Client, name string, t fence.Token) er
 		}
 	}
 	if found && errors.Is(err, ErrNotHeld) {
-		return nil // it is gone, be it because an attempt whose answer was lost has told its owner
+		return nil // the key is gone, possibly after an attempt whose response was lost
 	}
 	if err != nil {
 		return fmt.Errorf("break lock %q: %w", name, err)
@@ -123,14 +127,14 @@ func find(ctx context.Context, c *client.Client, name string, t fence.Token) (Co
 		return Contender{}, err
 	}
 	for _, kv := range res.KVs {
-		switch k, recipe := contender.Judge(name+"/", kv); {
-		case k == contender.Place, recipe == naming.Semaphore:
+		switch k, recipe := waitqueue.Judge(name+"/", kv); {
+		case k == waitqueue.Contender, recipe == naming.Semaphore:
 			return contenderOf(kv), nil
 		case recipe == naming.RWLock:
-			if _, ok, err := NewRW(c, name).placeOf(kv); ok || err != nil {
+			if _, ok, err := NewRW(c, name).rwKeyOf(kv); ok || err != nil {
 				return contenderOf(kv), err
 			}
-		case k != contender.Nested:
+		case k != waitqueue.Nested:
 			return Contender{}, &ConflictError{Name: name, Key: kv.Key, Recipe: recipe}
 		}
 	}

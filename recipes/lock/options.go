@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
@@ -67,7 +68,7 @@ func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 // holder's [WithOwner] counts as its restart, and skips the delay once the old lease has expired. The holder's own
 // process never does. The option costs three more requests for each acquisition, and one every third of a TTL. A d of
 // zero or less means no delay.
-func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = max(d, 0) } }
+func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = forever.Cap(max(d, 0)) } }
 
 func newOptions(opts []Option) options {
 	var o options

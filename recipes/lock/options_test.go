@@ -54,8 +54,8 @@ var options = optiontest.Generator[caller]{
 	"WithReentrant": func(_ *rand.Rand, c *caller) {
 		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), c.kind != rwLock
 	},
-	"WithDelay": func(_ *rand.Rand, c *caller) {
-		c.opts, c.delayed = append(c.opts, lock.WithDelay(time.Hour)), c.kind == mutex
+	"WithDelay": func(r *rand.Rand, c *caller) {
+		c.opts, c.delayed = append(c.opts, lock.WithDelay(optiontest.OrExtreme(r, time.Hour))), c.kind == mutex
 	},
 	"WithBarging": func(_ *rand.Rand, c *caller) {
 		c.opts, c.barging = append(c.opts, lock.WithBarging()), c.kind == semaphore
@@ -230,7 +230,7 @@ func (w *world) check() error {
 		if phase(); w.ctx.Err() != nil {
 			break
 		}
-		w.await(errors.New("keys are left"), func() bool {
+		w.await(errors.New("keys are left"), time.Minute, func() bool {
 			res, err := w.admin.Get(w.ctx, "", client.Prefix(), client.CountOnly())
 			return w.ok(err) && res.Count == 0
 		})
@@ -245,8 +245,8 @@ func (w *world) ok(err error) bool {
 	return err == nil
 }
 
-func (w *world) await(failure error, done func() bool) {
-	for limit := time.After(w.patience); w.ctx.Err() == nil && !done(); {
+func (w *world) await(failure error, patience time.Duration, done func() bool) {
+	for limit := time.After(patience); w.ctx.Err() == nil && !done(); {
 		select {
 		case <-w.changed:
 		case <-w.ctx.Done():
@@ -327,7 +327,7 @@ func (w *world) tryTogether() {
 func (w *world) waitTogether() {
 	defer w.together(func(c *caller) { w.enter(c, true) })()
 	for left := slices.Clone(w.callers); len(left) > 0 && w.ctx.Err() == nil; {
-		w.await(errStuck, func() bool { return w.settled(left) })
+		w.await(errStuck, w.patience, func() bool { return w.settled(left) })
 		if held := w.held(); len(held) > 0 {
 			c := held[w.rand.IntN(len(held))]
 			w.leave(c)

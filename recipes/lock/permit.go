@@ -30,10 +30,12 @@ func (p *Permit) Guard() client.Compare { return p.hold.claim.Guard()[0] }
 // Permits returns the number of permits held.
 func (p *Permit) Permits() int64 { return p.hold.permits.Load() }
 
-// Shrink releases all but n permits. n must be from 1 to the number held.
+// Shrink releases all but n permits. n must be from 1 to the number held. It is a request.
 //
 // Errors include [ErrPermits], [ErrLost] and ctx's error. After [client.ErrUncertain], call it again.
 func (p *Permit) Shrink(ctx context.Context, n int64) error {
+	ctx, cancel := retry.Bounded(ctx, p.sem.target.client)
+	defer cancel()
 	select {
 	case p.shrinking <- struct{}{}:
 		defer func() { <-p.shrinking }()

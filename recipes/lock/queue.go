@@ -7,7 +7,8 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 const (
@@ -31,79 +32,79 @@ const (
 // of one holder wakes one waiter. No key can ever become older than ours, so a
 // queue in which there is none before us stays so.
 type queue struct {
-	claim *contender.Claim
-	bid   *bid
-	met   bool // other keys were below a name
+	claim  *leasedkey.Claim
+	target *target
+	met    bool // other keys were below a name
 }
 
-// wait creates the keys and waits for all locks. One that is usually free is first
-// asked for without a look at its line.
+// wait creates the keys and waits for all locks. For a lock that is usually free, it first
+// tries a create that does not read the queue.
 func (q *queue) wait(ctx context.Context) error {
-	if !q.bid.plain() {
-		return q.claim.Queue(ctx, q)
+	if !q.target.isSimple() {
+		return waitqueue.Join(ctx, q.claim, q)
 	}
-	streak := streakOf(q.claim.Key(0))
-	if streak.long() {
-		if ours, err := q.claim.CreateAlone(ctx, q.bid.names[0]+"/"); ours || err != nil {
+	grants := grantsOf(q.claim.Key(0))
+	if grants.expectFree() {
+		if ours, err := q.claim.CreateAlone(ctx, q.target.names[0]+"/"); ours || err != nil {
 			return err
 		}
 		q.met = true
 	}
-	err := q.claim.Queue(ctx, q)
-	streak.note(err == nil && !q.met)
+	err := waitqueue.Join(ctx, q.claim, q)
+	grants.record(err == nil && !q.met)
 	return err
 }
 
 // Reads reads the newest keys below each name, before our own if that is known,
 // and then the marks of holders if they count.
 func (q *queue) Reads(token client.Revision) []client.Op {
-	ops := make([]client.Op, len(q.bid.names))
-	for i, name := range q.bid.names {
-		ops[i] = contender.OpOlder(name+"/", token)
+	ops := make([]client.Op, len(q.target.names))
+	for i, name := range q.target.names {
+		ops[i] = waitqueue.OpOlder(name+"/", token)
 	}
-	return append(ops, q.bid.readMarks()...)
+	return append(ops, q.target.readMarks()...)
 }
 
 // Blocker returns the end of the first predecessor that is found; if there is
 // none, that of a mark.
-func (q *queue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
-	for i, name := range q.bid.names {
+func (q *queue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
+	for i, name := range q.target.names {
 		q.met = q.met || v.Results[i].Get.Count > 1
-		older, err := q.claim.Older(ctx, name+"/", v, v.Results[i].Get)
+		older, err := waitqueue.Older(ctx, q.claim, name+"/", v, v.Results[i].Get)
 		if err != nil {
 			return nil, conflict(name, err)
 		}
 		if older != nil {
-			w := contender.End(older.Key)
-			w.First = q.bid.plain()
+			w := waitqueue.Deletion(older.Key)
+			w.First = q.target.isSimple()
 			return w, nil
 		}
 	}
-	left, err := q.bid.foreignMark(ctx, v.Results[len(q.bid.names):])
+	left, err := q.target.foreignMark(ctx, v.Results[len(q.target.names):])
 	if left == nil || err != nil {
 		return nil, err
 	}
-	return contender.End(left.Key), nil
+	return waitqueue.Deletion(left.Key), nil
 }
 
 // seize creates the keys only if all locks are free. It returns nil when they
-// are ours, and a HeldError when one is somebody else's.
+// are ours, and a HeldError when another contender holds one.
 //
 // A lock is free if there is no key below its name. Keys of nested names are
 // in the way of that condition: if there are no others, the condition becomes
 // that no key is newer than what was seen.
 func (q *queue) seize(ctx context.Context) error {
-	names := q.bid.names
+	names := q.target.names
 	free := make([]client.Compare, len(names))
 	oldest := make([]client.Op, len(names))
 	for i, name := range names {
 		free[i] = client.CreateRevision(name+"/", client.Prefix()).Equal(0)
 		oldest[i] = client.OpGet(name+"/", client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(pageFirst))
 	}
-	unmarked := q.bid.noMarks()
+	unmarked := q.target.noMarks()
 	for range freeTries {
-		v, created, err := q.claim.Create(ctx, contender.Entry{
-			If: slices.Concat(free, unmarked), Else: append(oldest[:len(names):len(names)], q.bid.readMarks()...),
+		v, created, err := q.claim.Create(ctx, leasedkey.Entry{
+			If: slices.Concat(free, unmarked), Else: append(oldest[:len(names):len(names)], q.target.readMarks()...),
 		})
 		if err != nil || created {
 			return err
@@ -111,11 +112,11 @@ func (q *queue) seize(ctx context.Context) error {
 		if ours, err := q.judge(ctx, v, free); ours || err != nil {
 			return err
 		}
-		if unmarked, err = q.bid.sameMarks(ctx, v.Results[len(names):]); err != nil {
+		if unmarked, err = q.target.sameMarks(ctx, v.Results[len(names):]); err != nil {
 			return err
 		}
 	}
-	key, err := q.claim.Attempt(ctx, q)
+	key, err := waitqueue.TryJoin(ctx, q.claim, q)
 	if err != nil || key == "" {
 		return err
 	}
@@ -126,15 +127,15 @@ func (q *queue) seize(ctx context.Context) error {
 }
 
 // judge returns true if all locks are ours, because an earlier attempt has taken
-// them, and a HeldError if one is somebody else's. If there is another try to
+// them, and a HeldError if another contender holds one. If there is another try to
 // be made, it says in free under which conditions.
-func (q *queue) judge(ctx context.Context, v contender.View, free []client.Compare) (bool, error) {
+func (q *queue) judge(ctx context.Context, v leasedkey.View, free []client.Compare) (bool, error) {
 	ours := 0
-	for i, name := range q.bid.names {
+	for i, name := range q.target.names {
 		holder, err := q.oldest(ctx, name, v, v.Results[i].Get)
 		switch {
 		case errors.Is(err, client.ErrCompacted):
-			// Nothing is known of the rest: begin anew.
+			// Nothing is known of the rest: begin again.
 		case err != nil:
 			return false, err
 		case holder == nil:
@@ -145,15 +146,15 @@ func (q *queue) judge(ctx context.Context, v contender.View, free []client.Compa
 			return false, &HeldError{Name: name, Holder: contenderOf(*holder)}
 		}
 	}
-	return ours == len(q.bid.names), nil
+	return ours == len(q.target.names), nil
 }
 
 // oldest returns the first contender, given the keys below the lock's name,
 // oldest first; nil when all keys are nested; client.ErrCompacted when not all
 // of them could be read at that revision.
-func (q *queue) oldest(ctx context.Context, name string, v contender.View, page *client.GetResult) (*client.KV, error) {
+func (q *queue) oldest(ctx context.Context, name string, v leasedkey.View, page *client.GetResult) (*client.KV, error) {
 	for limit := int64(pageFirst); ; {
-		kv, err := q.claim.FirstPlace(ctx, name+"/", page.KVs, contender.View{Token: anyRevision, Revision: v.Revision})
+		kv, err := waitqueue.FirstContender(ctx, q.claim, name+"/", page.KVs, leasedkey.View{Token: anyRevision, Revision: v.Revision})
 		if err != nil || kv != nil || !page.More {
 			return kv, conflict(name, err)
 		}
@@ -168,7 +169,7 @@ func (q *queue) oldest(ctx context.Context, name string, v contender.View, page 
 
 // conflict makes an error for a lock of one for its key.
 func conflict(name string, err error) error {
-	var foreign *contender.ForeignError
+	var foreign *leasedkey.ForeignError
 	if errors.As(err, &foreign) {
 		return &ConflictError{Name: name, Key: foreign.Key, Recipe: foreign.Recipe}
 	}

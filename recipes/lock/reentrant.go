@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 )
 
 // holdsKey is the context key of the innermost carried hold.
@@ -47,28 +48,30 @@ func (c withValues) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// reenter returns the hold that ctx carries and that has all of b's locks, with one more handle counted. It returns
-// ErrWouldDeadlock if ctx carries any of them in a hold that b cannot share, and otherwise nil.
-func (b *bid) reenter(ctx context.Context, s *client.Session) (*hold, error) {
-	if !b.opts.reentrant {
-		return nil, nil
-	}
+// reenter returns the hold that ctx carries and that has all of t's locks, with one more handle counted. It returns
+// ErrWouldDeadlock if ctx carries any of them in a hold that t cannot share, and otherwise nil. Without WithReentrant
+// nothing is shared, and a context that was detached from the hold may wait for it.
+func (t *target) reenter(ctx context.Context, s *client.Session) (*hold, error) {
 	for c := innermost(ctx); c != nil; c = c.outer {
-		h, outer := c.hold, c.hold.bid
+		h, outer := c.hold, c.hold.target
 		if h.claim.Context().Err() != nil || *h.claim.Session().Client() != *s.Client() {
 			continue
 		}
 		var reason string
-		switch n := b.overlap(outer); {
+		switch n := t.overlap(outer); {
 		case n == 0:
 			continue
+		case !t.opts.reentrant && (!h.isExclusiveLock() || !holder.EndsWith(ctx, c)):
+			continue
+		case !t.opts.reentrant:
+			reason = "by the caller; to share it, pass WithReentrant to both calls"
 		case !outer.opts.reentrant:
 			reason = "without WithReentrant"
 		case h.claim.Session() != s:
 			reason = "with another session"
-		case outer.client.Prefix() != b.client.Prefix():
+		case outer.client.Prefix() != t.client.Prefix():
 			reason = "in another namespace"
-		case n < len(b.names):
+		case n < len(t.names):
 			reason = "without the other locks; acquire the whole set first"
 		case h.join():
 			return h, nil
@@ -80,10 +83,13 @@ func (b *bid) reenter(ctx context.Context, s *client.Session) (*hold, error) {
 	return nil, nil
 }
 
-// overlap returns how many of b's locks are also other's.
-func (b *bid) overlap(other *bid) (n int) {
-	for _, name := range b.names {
-		full := b.client.Prefix() + name
+// isExclusiveLock reports whether h is of a Lock or a set. Other kinds give ErrConflict to a Lock with their name.
+func (h *hold) isExclusiveLock() bool { return !h.shared && !ofRW(h.target.title(), h.claim.Key(0)) }
+
+// overlap returns how many of t's locks are also other's.
+func (t *target) overlap(other *target) (n int) {
+	for _, name := range t.names {
+		full := t.client.Prefix() + name
 		if slices.ContainsFunc(other.names, func(o string) bool { return other.client.Prefix()+o == full }) {
 			n++
 		}

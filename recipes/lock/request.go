@@ -8,9 +8,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // Who has a read-write lock is asked by a key beside the queue, "<name>.req/<token>":
@@ -26,11 +26,11 @@ func requestKey(name string, t fence.Token) string {
 
 // ofRW says that a contender's key is one of a read-write lock.
 func ofRW(name, key string) bool {
-	_, recipe := contender.Classify(strings.TrimPrefix(key, name+"/"))
+	_, recipe := waitqueue.Classify(strings.TrimPrefix(key, name+"/"))
 	return recipe == naming.RWLock
 }
 
-// askRW puts a request to somebody who has a read-write lock.
+// askRW sends a release request to a holder of a read-write lock.
 func askRW(ctx context.Context, c *client.Client, name string, of Contender, r Request) error {
 	// The key of a client of etcd ends with the lease.
 	if !strings.Contains(of.Key[strings.LastIndexByte(of.Key, '/'):], ".") {
@@ -43,13 +43,13 @@ func askRW(ctx context.Context, c *client.Client, name string, of Contender, r R
 func (h *hold) listen() { h.hearing.Do(func() { h.claim.Go(h.hear) }) }
 
 // hear passes on the requests to a holder of a read-write lock, until that has
-// ended or they can not be read.
+// ended or they cannot be read.
 func (h *hold) hear(ctx context.Context) {
-	conf := follow.Config{Key: requestKey(h.bid.title(), h.token()), Watch: []client.WatchOption{client.WithoutDeletes()}}
+	conf := follow.Config{Key: requestKey(h.target.title(), h.token()), Watch: []client.WatchOption{client.WithoutDeletes()}}
 	seen := client.Revision(0)
-	for u, err := range follow.Held(ctx, h.bid.client, conf, nil) {
+	for u, err := range follow.Held(ctx, h.target.client, conf, nil) {
 		if err != nil && ctx.Err() == nil {
-			h.bid.client.Logger().Warn("cannot watch for release requests", "lock", h.bid.title(), "error", err)
+			rwRecipe.For(h.target.client, h.target.title()).Trouble("cannot watch for release requests", err)
 		}
 		for kv := range u.Written() {
 			var r Request

@@ -7,7 +7,9 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // holdMode is the mode that a lock is held in, which all handles of one acquisition
@@ -56,23 +58,25 @@ func newWriteHeld(l *RWLock, h *Held, mode *holdMode, changed client.Revision) *
 }
 
 // Guard returns a condition that is true exactly while the lock is held for writing. See [Held.Guard].
-func (w *WriteHeld) Guard() client.Compare { return client.ModRevision(w.Key()).Equal(w.changed) }
+func (w *WriteHeld) Guard() client.Compare {
+	return client.ModRevision(w.Key()).Equal(w.changed).In(w.lock.target.client)
+}
 
 // Txn starts a transaction that commits only while the lock is held for writing. See [Held.Txn].
 func (w *WriteHeld) Txn() *client.GuardedTxn {
 	lost := w.hold.claim.Ended()
 	if errors.Is(context.Cause(w.ctx), ErrDowngraded) {
-		lost = w.lock.bid.lost(contender.Loss{Token: w.hold.claim.Token(), Reason: ErrDowngraded})
+		lost = w.lock.target.lost(leasedkey.Loss{Token: w.hold.claim.Token(), Reason: ErrDowngraded})
 	}
-	return w.lock.bid.client.Guarded(lost, w.Guard())
+	return w.lock.target.client.Guarded(lost, w.Guard())
 }
 
-// Check asks the cluster whether the lock is still held for writing. See [Held.Check].
+// Check asks the cluster whether the lock is still held for writing. See [Held.Check]. It is a request.
 func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn(), w.Key()) }
 
 // Downgrade turns the write lock into a read lock and returns the reader's handle. The key, queue position and token
-// stay the same, so no other writer gets in between. Unlike another reader's, the handle's context keeps the token, which
-// is smaller than that of every later writer.
+// stay the same, so no other writer gets in between. Unlike another reader's, the handle's context keeps the token,
+// which is smaller than that of every later writer. It is a request.
 //
 // The writer's context ends first, with [ErrDowngraded], and its transactions fail from then on. Releasing either
 // handle releases the lock.
@@ -80,6 +84,8 @@ func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn()
 // Errors include [ErrMode] if it is already downgraded, [ErrLost] and ctx's error. After [client.ErrUncertain], call it
 // again.
 func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
+	ctx, cancel := retry.Bounded(ctx, w.lock.target.client)
+	defer cancel()
 	if w.mode.now() != w.alone {
 		return nil, fmt.Errorf("downgrade lock %q: %w", w.Name(), ErrMode)
 	}
@@ -101,26 +107,34 @@ type UpgradeableHeld struct {
 
 // Upgrade blocks new readers, waits for the current ones to release, and returns the writer's handle. No other writer
 // gets in between, so what was read is still valid. The token stays the same, and is larger than every earlier
-// writer's.
+// writer's. It is a wait.
 //
-// ctx applies to the wait. If Upgrade fails, the lock is upgradeable again when it returns. If that cannot be confirmed
-// within five seconds, the lock is given up and its context ends.
+// If Upgrade fails or gives up, the lock becomes upgradeable again and readers are readmitted. That continues in the
+// background after ctx has ended, and the client's next call on the lock waits for it. If the cluster refuses it, the lock
+// is given up and its context ends.
 //
 // The upgradeable handle and its context remain valid. After [WriteHeld.Downgrade] the lock cannot be upgraded again.
 //
 // Errors include [ErrMode] if the lock is upgraded, being upgraded or downgraded, [ErrLost], ctx's error, and the
 // client's permanent errors.
 func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
+	scope := u.lock.target.scope
+	if err := scope.Settle(ctx); err != nil {
+		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
+	}
+	if lost := context.Cause(u.ctx); errors.Is(lost, ErrLost) { // possibly by an upgrade that could not be undone
+		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), lost)
+	}
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)
 	}
-	wait := rwRecipe.Wait(ctx, u.lock.bid.client, u.Name())
+	wait := rwRecipe.Wait(ctx, u.lock.target.client, u.Name())
 	changed, written, err := u.upgrade(ctx)
 	wait.End(err)
 	if errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain) && !written {
 		u.mode.become(ModeUpgraded, ModeUpgradeable) // a revert would be refused too, and lose the lock
 	} else if err != nil {
-		u.revert(ctx)
+		_ = scope.Start(u.revert).Wait(ctx) // the caller needs the upgrade's error
 	}
 	if err != nil {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
@@ -136,27 +150,25 @@ func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision,
 	if err := w.write(ctx); err != nil {
 		return 0, false, err
 	}
-	err = u.hold.claim.Await(ctx, w, nil)
+	err = waitqueue.Await(ctx, u.hold.claim, w, nil)
 	return w.since, true, err
 }
 
-// revert undoes an upgrade. ctx may have ended.
-func (u *UpgradeableHeld) revert(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	if err := u.hold.claim.Rewrite(ctx, 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
+// revert undoes an upgrade. It tries for as long as the lock is held.
+func (u *UpgradeableHeld) revert(context.Context) {
+	if err := u.hold.claim.Rewrite(u.ctx, 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
 		u.hold.claim.Lose(err)
 		return
 	}
 	u.mode.become(ModeUpgraded, ModeUpgradeable)
 }
 
-// upgrade is the rule of somebody upgradeable who waits to be alone.
+// upgrade is the rule of an upgradeable holder that waits for the readers to release.
 type upgrade struct {
 	lock    *RWLock
-	claim   *contender.Claim
+	claim   *leasedkey.Claim
 	since   client.Revision // the upgrade; zero until it is known
-	sharers []place         // who had the lock at that revision
+	sharers []rwKey         // who had the lock at that revision
 }
 
 func (w *upgrade) write(ctx context.Context) error {
@@ -175,7 +187,7 @@ func (w *upgrade) Reads(client.Revision) []client.Op {
 }
 
 // Blocker returns the end of a sharer that is still there.
-func (w *upgrade) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
+func (w *upgrade) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
 	me := v.Results[0].Get.KVs[0]
 	now := append(v.Results[1].Get.KVs, v.Results[2].Get.KVs...)
 	if w.since != me.ModRevision {
@@ -189,7 +201,7 @@ func (w *upgrade) Blocker(ctx context.Context, v contender.View) (*contender.Wai
 	}
 	for _, s := range w.sharers {
 		if there[s.key] {
-			return contender.End(s.key), nil
+			return waitqueue.Deletion(s.key), nil
 		}
 	}
 	return nil, nil
@@ -206,7 +218,7 @@ func (w *upgrade) begin(ctx context.Context, me client.KV, rev client.Revision, 
 				if err := w.write(ctx); err != nil { // and so have a later revision
 					return err
 				}
-				return contender.ErrAgain
+				return leasedkey.ErrStale
 			}
 			if err != nil {
 				return err
@@ -215,7 +227,7 @@ func (w *upgrade) begin(ctx context.Context, me client.KV, rev client.Revision, 
 		}
 	}
 	w.since = me.ModRevision
-	all, _ := w.lock.places(kvs, anyRevision) // data blocks nobody
-	w.sharers = sharers(place{key: me.Key, created: me.CreateRevision}, all)
+	all, _ := w.lock.rwKeys(kvs, anyRevision) // data blocks no contender
+	w.sharers = sharers(rwKey{key: me.Key, created: me.CreateRevision}, all)
 	return nil
 }

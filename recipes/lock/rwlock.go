@@ -9,7 +9,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // RWLock is a named lock for many readers or one writer. A contender waits only for earlier ones, so neither readers
@@ -17,23 +20,24 @@ import (
 //
 // Like Lock, it has no state of its own and is safe for concurrent use. Each acquisition is a separate contender, even
 // within one session.
-type RWLock struct{ bid *bid }
+type RWLock struct{ target *target }
 
 // NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
 // [ErrName]. WithReentrant and WithDelay have no effect.
 func NewRW(c *client.Client, name string, opts ...Option) *RWLock {
-	l := &RWLock{bid: newBid(c, []string{name}, opts)}
-	l.bid.opts.reentrant, l.bid.opts.delay = false, 0
+	l := &RWLock{target: newTarget(c, []string{name}, opts)}
+	l.target.opts.reentrant, l.target.opts.delay = false, 0
 	return l
 }
 
 // Name returns the lock's name.
-func (l *RWLock) Name() string { return l.bid.names[0] }
+func (l *RWLock) Name() string { return l.target.names[0] }
 
-func (l *RWLock) prefix() string { return l.bid.names[0] + "/" }
+func (l *RWLock) prefix() string { return l.target.names[0] + "/" }
 
 // RLock waits until no earlier writer is left, and takes the lock for reading. The handle's context carries no fencing
-// token: a reader's can be larger than that of an upgradeable holder, whose writes it would then fence out.
+// token: a reader's can be larger than that of an upgradeable holder, whose writes it would then fence out. It is a
+// wait.
 //
 // ctx applies only to the wait, as in [Lock.Acquire]. If it derives from the context of a live handle of the same lock,
 // the caller could wait for itself, so RLock returns [ErrWouldDeadlock] instead of waiting. Other errors are those of
@@ -42,34 +46,41 @@ func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, true))
 }
 
-// TryRLock is like RLock, but returns [ErrHeld] if a writer holds or is waiting for the lock. It never queues.
+// TryRLock is like RLock, but returns [ErrHeld] if a writer holds or is waiting for the lock. It never queues. It is a
+// request.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
+	ctx, cancel := retry.Bounded(ctx, l.target.client)
+	defer cancel()
 	return l.read(l.enter(ctx, ModeRead, false))
 }
 
 // Lock waits until no earlier contender is left, and takes the lock for writing. In other respects it is like
-// [RWLock.RLock].
+// [RWLock.RLock]. It is a wait.
 func (l *RWLock) Lock(ctx context.Context) (*WriteHeld, error) {
 	return l.write(l.enter(ctx, ModeWrite, true))
 }
 
-// TryLock is like Lock, but returns [ErrHeld] instead of waiting. It never queues.
+// TryLock is like Lock, but returns [ErrHeld] instead of waiting. It never queues. It is a request.
 func (l *RWLock) TryLock(ctx context.Context) (*WriteHeld, error) {
+	ctx, cancel := retry.Bounded(ctx, l.target.client)
+	defer cancel()
 	return l.write(l.enter(ctx, ModeWrite, false))
 }
 
 // ULock waits until no earlier writer or upgradeable contender is left, and takes the lock for reading with the right
-// to upgrade. In other respects it is like [RWLock.RLock].
+// to upgrade. In other respects it is like [RWLock.RLock]. It is a wait.
 func (l *RWLock) ULock(ctx context.Context) (*UpgradeableHeld, error) {
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, true))
 }
 
-// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never queues.
+// TryULock is like ULock, but returns [ErrHeld] instead of waiting. It never queues. It is a request.
 func (l *RWLock) TryULock(ctx context.Context) (*UpgradeableHeld, error) {
+	ctx, cancel := retry.Bounded(ctx, l.target.client)
+	defer cancel()
 	return l.upgradeable(l.enter(ctx, ModeUpgradeable, false))
 }
 
-// Do is [Lock.Do] with the write lock. fn's context does not end at [WriteHeld.Downgrade].
+// Do is [Lock.Do] with the write lock. fn's context does not end at [WriteHeld.Downgrade]. It is a wait.
 func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHeld) error) error {
 	w, err := l.Lock(ctx)
 	if err != nil {
@@ -78,7 +89,7 @@ func (l *RWLock) Do(ctx context.Context, fn func(ctx context.Context, w *WriteHe
 	return w.whole.do(ctx, func(ctx context.Context) error { return fn(ctx, w) })
 }
 
-// RDo is [Lock.Do] with the read lock.
+// RDo is [Lock.Do] with the read lock. It is a wait.
 func (l *RWLock) RDo(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	h, err := l.RLock(ctx)
 	if err != nil {
@@ -87,10 +98,12 @@ func (l *RWLock) RDo(ctx context.Context, fn func(ctx context.Context, h *Held) 
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, h) })
 }
 
-// Inspect returns the holders and waiters at one revision, including etcd's clients.
+// Inspect returns the holders and waiters at one revision, including etcd's clients. It is a request.
 //
 // Errors include [ErrName] and [ErrConflict].
 func (l *RWLock) Inspect(ctx context.Context) (Info, error) {
+	ctx, cancel := retry.Bounded(ctx, l.target.client)
+	defer cancel()
 	info, err := l.inspect(ctx)
 	if err != nil {
 		return Info{}, fmt.Errorf("inspect lock %q: %w", l.Name(), err)
@@ -99,21 +112,21 @@ func (l *RWLock) Inspect(ctx context.Context) (Info, error) {
 }
 
 func (l *RWLock) inspect(ctx context.Context) (Info, error) {
-	if l.bid.err != nil {
-		return Info{}, l.bid.err
+	if l.target.err != nil {
+		return Info{}, l.target.err
 	}
 	reads := make([]client.Op, 0, 4)
 	for _, part := range l.parts(ModeWrite) {
 		reads = append(reads, client.OpGet(part, client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax)))
 	}
 	requests := client.OpGet(requestPrefix(l.Name()), client.Prefix(), client.Limit(inspectMax))
-	res, err := l.bid.client.Txn().Then(append(reads, l.readStrangers(), requests)...).Commit(ctx)
+	res, err := l.target.client.Txn().Then(append(reads, l.readStrangers(), requests)...).Commit(ctx)
 	if err != nil {
 		return Info{}, err
 	}
 	var other *ConflictError
 	err = l.strangers(ctx, res.Results[len(reads)].Get, res.Revision)
-	if data := errors.As(err, &other) && other.Recipe == contender.Unknown; err != nil && !data {
+	if data := errors.As(err, &other) && other.Recipe == naming.Unknown; err != nil && !data {
 		return Info{}, err
 	}
 	info := Info{Name: l.Name(), Revision: res.Revision}
@@ -126,7 +139,7 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 	for _, kv := range res.Results[len(reads)+1].Get.KVs {
 		asked[kv.Key] = kv.Value
 	}
-	newest, _ := l.places(kvs, anyRevision) // data is left out
+	newest, _ := l.rwKeys(kvs, anyRevision) // data is left out
 	owners := make(map[string]client.KV, len(kvs))
 	for _, kv := range kvs {
 		owners[kv.Key] = kv
@@ -148,50 +161,50 @@ func (l *RWLock) inspect(ctx context.Context) (Info, error) {
 
 // enter acquires the lock in the mode m; if wait is false, only if that need not wait.
 func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
-	h, err := l.bid.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) { return l.claim(ctx, m, wait) })
+	h, err := l.target.observed(ctx, rwRecipe, func(ctx context.Context) (*hold, error) { return l.claim(ctx, m, wait) })
 	if err != nil {
 		return nil, err
 	}
-	return &Held{h.handle(ctx, l.bid)}, nil
+	return &Held{h.handle(ctx, l.target)}, nil
 }
 
 func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
-	s, err := l.bid.open(ctx)
+	s, err := l.target.open(ctx)
 	for err == nil {
-		h := newHold(l.bid)
+		h := newHold(l.target)
 		h.shared = m == ModeRead
-		var c *contender.Claim
+		var c *leasedkey.Claim
 		spec := h.spec(s, l.newKey(s, m))
-		spec.Farewell = l.farewell
-		if c, err = contender.Take(ctx, spec); err != nil {
+		spec.OnRelease = l.onRelease
+		if c, err = leasedkey.Take(ctx, spec); err != nil {
 			break
 		}
 		h.claim = c
 		q := &rwQueue{lock: l, claim: c, mode: m, again: l.heldBy(ctx)}
 		if wait {
-			err = c.Run(ctx, func(ctx context.Context) error { return c.Queue(ctx, q) })
+			err = c.Run(ctx, func(ctx context.Context) error { return waitqueue.Join(ctx, c, q) })
 		} else {
 			err = c.Run(ctx, q.seize)
 		}
 		if err == nil {
 			return h, nil
 		}
-		if errors.Is(err, errPlaceUnclear) {
-			err = nil // that claim is undone in the background, and has another key
+		if errors.Is(err, errPositionUnknown) {
+			err = nil // join the queue again, with another key
 		}
 	}
-	return nil, l.bid.wrap(err)
+	return nil, l.target.wrap(err)
 }
 
-// farewell deletes a request that was made to the holder.
-func (l *RWLock) farewell(c *contender.Claim) []client.Op {
+// onRelease deletes a request that was made to the holder.
+func (l *RWLock) onRelease(c *leasedkey.Claim) []client.Op {
 	return []client.Op{client.OpDelete(requestKey(l.Name(), fence.Token(c.Token())))}
 }
 
 // heldBy says whether ctx comes from a handle of this lock that is still held.
 func (l *RWLock) heldBy(ctx context.Context) bool {
 	for c := innermost(ctx); c != nil; c = c.outer {
-		if h := c.hold; l.bid.overlap(h.bid) > 0 && ofRW(h.bid.title(), h.claim.Key(0)) && h.claim.Context().Err() == nil {
+		if h := c.hold; l.target.overlap(h.target) > 0 && ofRW(h.target.title(), h.claim.Key(0)) && h.claim.Context().Err() == nil {
 			return true
 		}
 	}
@@ -215,21 +228,21 @@ func (l *RWLock) upgradeable(h *Held, err error) (*UpgradeableHeld, error) {
 }
 
 func (l *RWLock) record(m Mode) record {
-	r := l.bid.record
+	r := l.target.record
 	r.Mode = m.String()
 	return r
 }
 
-// newKey returns a key that nobody else uses: a session may have several.
-func (l *RWLock) newKey(s *client.Session, m Mode) contender.Key {
+// newKey returns a key that no other call uses: a session may have several.
+func (l *RWLock) newKey(s *client.Session, m Mode) leasedkey.Key {
 	part := "write/"
 	if m == ModeRead {
 		part = "read/"
 	}
-	return contender.Key{Name: l.prefix() + part + ownKey(s), Value: l.record(m).encode()}
+	return leasedkey.Key{Name: l.prefix() + part + ownKey(s), Value: l.record(m).encode()}
 }
 
 // ownKey names a contender of a session that may have several.
 func ownKey(s *client.Session) string {
-	return s.ID().String() + "." + strconv.FormatUint(contender.Serial(), 10)
+	return s.ID().String() + "." + strconv.FormatUint(leasedkey.Serial(), 10)
 }

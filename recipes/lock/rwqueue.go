@@ -8,26 +8,26 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
-// errPlaceUnclear: it can not be found out any more whether a reader had the lock
-// at the revision of somebody's upgrade, as it was compacted. The reader gives
-// its place up, which the other one waits for if it does, and takes a new one.
-var errPlaceUnclear = errors.New("place in the queue is not clear")
+// errPositionUnknown means that compaction hides whether a reader held the lock at the revision of an upgrade. The reader
+// deletes its key, which the upgrade may be waiting for, and queues again.
+var errPositionUnknown = errors.New("position in the queue is unknown")
 
 // rwQueue is how a claim gets a read-write lock: it waits for the newest contender
 // older than itself that it excludes, until there is none. So the end of one writer
 // wakes all readers behind him, which is meant, and one writer.
 type rwQueue struct {
 	lock  *RWLock
-	claim *contender.Claim
+	claim *leasedkey.Claim
 	mode  Mode
 	again bool // the caller has the lock already, and must not wait
 }
 
-// parts returns the prefixes under which there may be somebody to wait for.
+// parts returns the prefixes under which there may be a key to wait for.
 func (l *RWLock) parts(m Mode) []string {
 	write := l.prefix() + "write/"
 	if m.alone() {
@@ -55,7 +55,7 @@ func newest(token client.Revision, limit int64) []client.GetOption {
 }
 
 // Blocker returns the wait for the one that blocks us, to leave or to let us in.
-func (q *rwQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
+func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
 	if n := len(q.lock.parts(q.mode)); len(v.Results) > n {
 		if err := q.lock.strangers(ctx, v.Results[n].Get, v.Revision); err != nil {
 			return nil, err
@@ -73,13 +73,13 @@ func (q *rwQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wai
 	if q.again {
 		return nil, ErrWouldDeadlock
 	}
-	return &contender.Wait{Key: b.key}, nil
+	return &waitqueue.Wait{Key: b.key}, nil
 }
 
 // blocker returns the newest contender that we have to wait for, nil if there is
 // none.
-func (q *rwQueue) blocker(ctx context.Context, v contender.View) (*place, error) {
-	var found *place
+func (q *rwQueue) blocker(ctx context.Context, v leasedkey.View) (*rwKey, error) {
+	var found *rwKey
 	for i, part := range q.lock.parts(q.mode) {
 		p, err := q.blockerIn(ctx, part, v, v.Results[i].Get)
 		if err != nil {
@@ -94,9 +94,9 @@ func (q *rwQueue) blocker(ctx context.Context, v contender.View) (*place, error)
 
 // blockerIn looks for one in the page, which has the newest keys of a part, and
 // if those do not block us, in larger pages of the same revision.
-func (q *rwQueue) blockerIn(ctx context.Context, part string, v contender.View, page *client.GetResult) (*place, error) {
+func (q *rwQueue) blockerIn(ctx context.Context, part string, v leasedkey.View, page *client.GetResult) (*rwKey, error) {
 	for limit := int64(pageFirst); ; {
-		older, err := q.lock.places(page.KVs, v.Token)
+		older, err := q.lock.rwKeys(page.KVs, v.Token)
 		if err != nil {
 			return nil, err
 		}
@@ -115,17 +115,17 @@ func (q *rwQueue) blockerIn(ctx context.Context, part string, v contender.View, 
 
 // hadIt says whether we had the lock when u became exclusive. Then u waits for us,
 // though we have not noticed before that the writer between it and us had left.
-func (q *rwQueue) hadIt(ctx context.Context, u place) (bool, error) {
+func (q *rwQueue) hadIt(ctx context.Context, u rwKey) (bool, error) {
 	res, err := q.claim.Get(ctx, q.lock.parts(ModeRead)[0], client.Prefix(), client.AtRevision(u.changed))
 	if errors.Is(err, client.ErrCompacted) {
-		return false, errPlaceUnclear
+		return false, errPositionUnknown
 	}
 	if err != nil {
 		return false, err
 	}
-	me := place{key: q.claim.Key(0), mode: ModeRead, created: q.claim.Token()}
-	all, _ := q.lock.places(res.KVs, anyRevision) // data blocks nobody
-	return slices.ContainsFunc(sharers(u, append(all, me)), func(p place) bool { return p.key == me.key }), nil
+	me := rwKey{key: q.claim.Key(0), mode: ModeRead, created: q.claim.Token()}
+	all, _ := q.lock.rwKeys(res.KVs, anyRevision) // data blocks no contender
+	return slices.ContainsFunc(sharers(u, append(all, me)), func(p rwKey) bool { return p.key == me.key }), nil
 }
 
 // seize creates the key only if that is all there is to it. The conditions are
@@ -138,7 +138,7 @@ func (q *rwQueue) seize(ctx context.Context) error {
 		free[i] = client.Missing(part, client.Prefix())
 	}
 	for range freeTries {
-		v, created, err := q.claim.Create(ctx, contender.Entry{
+		v, created, err := q.claim.Create(ctx, leasedkey.Entry{
 			If: free, Then: []client.Op{q.lock.readStrangers()}, Else: q.Reads(0),
 		})
 		if err != nil {
@@ -153,7 +153,7 @@ func (q *rwQueue) seize(ctx context.Context) error {
 		v.Token = anyRevision
 		switch b, err := q.blocker(ctx, v); {
 		case errors.Is(err, client.ErrCompacted):
-			// Nothing is known of the rest: begin anew.
+			// Nothing is known of the rest: begin again.
 		case err != nil:
 			return err
 		case b != nil && q.again:
@@ -168,43 +168,43 @@ func (q *rwQueue) seize(ctx context.Context) error {
 			}
 		}
 	}
-	key, err := q.claim.Attempt(ctx, q)
+	key, err := waitqueue.TryJoin(ctx, q.claim, q)
 	if err != nil || key == "" {
 		return err
 	}
 	return &HeldError{Name: q.lock.Name(), Holder: Contender{Key: key}}
 }
 
-// places returns what the keys are as contenders, the newest first, of those that
+// rwKeys returns what the keys are as contenders, the newest first, of those that
 // were created before the limit. If one of these is data, it returns the others
 // and a [*ConflictError].
-func (l *RWLock) places(kvs []client.KV, limit client.Revision) (out []place, conflict error) {
+func (l *RWLock) rwKeys(kvs []client.KV, limit client.Revision) (out []rwKey, conflict error) {
 	for _, kv := range kvs {
 		if kv.CreateRevision >= limit {
 			continue
 		}
-		if p, ok, err := l.placeOf(kv); ok {
+		if p, ok, err := l.rwKeyOf(kv); ok {
 			out = append(out, p)
 		} else if err != nil {
 			conflict = err
 		}
 	}
-	slices.SortFunc(out, func(a, b place) int { return int(b.created - a.created) })
+	slices.SortFunc(out, func(a, b rwKey) int { return int(b.created - a.created) })
 	return out, conflict
 }
 
-// placeOf judges a key below "<name>/read/" or "<name>/write/". Clients of etcd's
+// rwKeyOf judges a key below "<name>/read/" or "<name>/write/". Clients of etcd's
 // recipe leave the value empty. Nested names have a further "/", or are helper
 // keys. Any other key without a lease is a conflict.
-func (l *RWLock) placeOf(kv client.KV) (place, bool, error) {
+func (l *RWLock) rwKeyOf(kv client.KV) (rwKey, bool, error) {
 	part, id, _ := strings.Cut(strings.TrimPrefix(kv.Key, l.prefix()), "/")
 	switch {
 	case strings.Contains(id, "/"), naming.IsHelperKey(id):
-		return place{}, false, nil
+		return rwKey{}, false, nil
 	case kv.Lease == 0:
-		return place{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: contender.Unknown}
+		return rwKey{}, false, &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: naming.Unknown}
 	}
-	p := place{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision, stored: &kv}
+	p := rwKey{key: kv.Key, mode: ModeWrite, created: kv.CreateRevision, changed: kv.ModRevision, stored: &kv}
 	if part == "read" {
 		p.mode = ModeRead
 	}
@@ -225,15 +225,15 @@ func (l *RWLock) readStrangers() client.Op {
 // strangers returns an error if there is one among the keys, which were read at rev.
 func (l *RWLock) strangers(ctx context.Context, res *client.GetResult, rev client.Revision) error {
 	for _, kv := range res.KVs {
-		k, recipe := contender.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
-		if k != contender.Place && recipe != naming.Semaphore {
+		k, recipe := waitqueue.Classify(strings.TrimPrefix(kv.Key, l.prefix()))
+		if k != waitqueue.Contender && recipe != naming.Semaphore {
 			continue
 		}
-		k, recipe, err := contender.JudgeKeysOnly(ctx, l.bid.client, l.prefix(), kv, rev)
+		k, recipe, err := waitqueue.JudgeKeysOnly(ctx, l.target.client, l.prefix(), kv, rev)
 		if err != nil {
 			return err
 		}
-		if k == contender.Place {
+		if k == waitqueue.Contender {
 			recipe = "lock"
 		}
 		return &ConflictError{Name: l.Name(), Key: kv.Key, Recipe: recipe}

@@ -40,12 +40,12 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// places makes contenders from a word: each letter is one, the oldest first.
-func places(word string) []place {
+// rwKeys makes contenders from a word: each letter is one, the oldest first.
+func rwKeys(word string) []rwKey {
 	modes := map[rune]Mode{'r': ModeRead, 'w': ModeWrite, 'u': ModeUpgradeable, 'x': ModeUpgraded}
-	var out []place
+	var out []rwKey
 	for i, letter := range word {
-		out = append(out, place{key: fmt.Sprint(i), mode: modes[letter], created: client.Revision(i + 1)})
+		out = append(out, rwKey{key: fmt.Sprint(i), mode: modes[letter], created: client.Revision(i + 1)})
 	}
 	return out
 }
@@ -75,7 +75,7 @@ func TestBlocker(t *testing.T) {
 		{"xr", ModeRead, 0},
 		{"xu", ModeRead, 0},
 	} {
-		older := places(c.older)
+		older := rwKeys(c.older)
 		slices.Reverse(older)
 		got := -1
 		if p, ok := blocker(c.mode, older); ok {
@@ -98,8 +98,8 @@ func TestSharers(t *testing.T) {
 		{"uwrr", nil},
 		{"ururwr", []int{1, 3}}, // another upgradeable one waits, and lets readers pass
 	} {
-		all := places(c.all)
-		u := all[slices.IndexFunc(all, func(p place) bool { return p.mode == ModeUpgradeable })]
+		all := rwKeys(c.all)
+		u := all[slices.IndexFunc(all, func(p rwKey) bool { return p.mode == ModeUpgradeable })]
 		var got []int
 		for _, p := range sharers(u, all) {
 			got = append(got, int(p.created)-1)
@@ -115,8 +115,8 @@ type rwWorld struct {
 	t     *testing.T
 	rnd   *rand.Rand
 	rev   client.Revision
-	keys  []place                     // the store, the oldest first
-	past  map[client.Revision][]place // the store at every revision
+	keys  []rwKey                     // the store, the oldest first
+	past  map[client.Revision][]rwKey // the store at every revision
 	who   map[string]*rwClient
 	names int
 }
@@ -127,11 +127,11 @@ type rwClient struct {
 	waitFor string // the key that it watches
 	look    bool   // something happened to that key, or it has not looked yet
 	upgrade bool   // it has written that it is exclusive, and waits for sharers
-	sharers []place
+	sharers []rwKey
 }
 
 func (w *rwWorld) index(key string) int {
-	return slices.IndexFunc(w.keys, func(p place) bool { return p.key == key })
+	return slices.IndexFunc(w.keys, func(p rwKey) bool { return p.key == key })
 }
 
 // changed notes that the store has changed, and wakes those who watch the key.
@@ -148,7 +148,7 @@ func (w *rwWorld) arrive(m Mode) {
 	w.rev++
 	w.names++
 	key := fmt.Sprintf("k%d", w.names)
-	w.keys = append(w.keys, place{key: key, mode: m, created: w.rev, changed: w.rev})
+	w.keys = append(w.keys, rwKey{key: key, mode: m, created: w.rev, changed: w.rev})
 	w.who[key] = &rwClient{key: key, look: true}
 	w.changed("")
 	w.act(w.who[key]) // the view is of the transaction that creates the key
@@ -190,7 +190,7 @@ func (w *rwWorld) act(c *rwClient) {
 	slices.Reverse(older)
 	b, blocked := blocker(me.mode, older)
 	if blocked && b.mode == ModeUpgraded && me.mode == ModeRead && me.created < b.changed {
-		blocked = !slices.ContainsFunc(sharers(b, w.past[b.changed]), func(p place) bool { return p.key == me.key })
+		blocked = !slices.ContainsFunc(sharers(b, w.past[b.changed]), func(p rwKey) bool { return p.key == me.key })
 	}
 	if blocked {
 		c.waitFor = b.key
@@ -202,7 +202,7 @@ func (w *rwWorld) act(c *rwClient) {
 // check compares with the model: who has the lock excludes nobody else who has
 // it, and when all have looked, everybody has it who could.
 func (w *rwWorld) check(settled bool) {
-	var holders []place
+	var holders []rwKey
 	for _, p := range w.keys {
 		if w.who[p.key].holds {
 			for _, other := range holders {
@@ -214,14 +214,14 @@ func (w *rwWorld) check(settled bool) {
 	if !settled {
 		return
 	}
-	var ahead []place // all before, whether they have it or wait
+	var ahead []rwKey // all before, whether they have it or wait
 	for _, p := range w.keys {
 		c := w.who[p.key]
-		free := !slices.ContainsFunc(ahead, func(a place) bool { return p.mode.excludes(a.mode) })
+		free := !slices.ContainsFunc(ahead, func(a rwKey) bool { return p.mode.excludes(a.mode) })
 		if c.upgrade {
 			free = len(holders) == 0
 		}
-		upgrading := slices.ContainsFunc(ahead, func(a place) bool { return w.who[a.key].upgrade })
+		upgrading := slices.ContainsFunc(ahead, func(a rwKey) bool { return w.who[a.key].upgrade })
 		require.True(w.t, c.holds == free || upgrading && c.holds, "%v of %v: has it %v, could have it %v", p, w.keys, c.holds, free)
 		ahead = append(ahead, p)
 	}
@@ -281,7 +281,7 @@ func TestRulesOfTheReadWriteLock(t *testing.T) {
 	rnd := newRand(t)
 	did := make(map[string]int)
 	for range 300 {
-		w := &rwWorld{t: t, rnd: rnd, past: make(map[client.Revision][]place), who: make(map[string]*rwClient)}
+		w := &rwWorld{t: t, rnd: rnd, past: make(map[client.Revision][]rwKey), who: make(map[string]*rwClient)}
 		for range 150 {
 			if rnd.Intn(2) == 0 {
 				w.step(did)

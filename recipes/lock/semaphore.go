@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // limitMax bounds a semaphore's limit.
@@ -18,8 +20,8 @@ const limitMax = 1 << 40
 // Like Lock, it has no state of its own and is safe for concurrent use. Each acquisition is a separate contender, even
 // within one session.
 type Semaphore struct {
-	bid   *bid
-	limit int64
+	target *target
+	limit  int64
 	// nests says that WithReentrant was given, so the program expects nested calls not to wait for their caller.
 	nests bool
 }
@@ -31,28 +33,28 @@ type Semaphore struct {
 func WithBarging() Option { return func(o *options) { o.barging = true } }
 
 // NewSemaphore returns the named semaphore without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. WithDelay has no effect. WithReentrant shares no permits: it makes Acquire return [ErrWouldDeadlock] if the
-// permits that its context holds leave no room for it.
+// [ErrName]. WithDelay has no effect. Nested calls share no permits: Acquire returns [ErrWouldDeadlock] if the permits that
+// its context holds leave no room for it. WithReentrant extends that to contexts from context.WithoutCancel.
 //
 // limit is from 1 to 2^40, or zero to use the stored limit. The first contender stores it, and until the last one
 // leaves, callers with a different limit get [ErrLimitConflict]. A limit left by a crashed program is replaced. A limit
 // set by [Semaphore.SetLimit] overrides the argument.
 func NewSemaphore(c *client.Client, name string, limit int64, opts ...Option) *Semaphore {
-	s := &Semaphore{bid: newBid(c, []string{name}, opts), limit: limit}
-	s.nests = s.bid.opts.reentrant
-	s.bid.opts.reentrant, s.bid.opts.delay = false, 0
-	if s.bid.err == nil && (limit < 0 || limit > limitMax) {
-		s.bid.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
+	s := &Semaphore{target: newTarget(c, []string{name}, opts), limit: limit}
+	s.nests = s.target.opts.reentrant
+	s.target.opts.reentrant, s.target.opts.delay = false, 0
+	if s.target.err == nil && (limit < 0 || limit > limitMax) {
+		s.target.err = fmt.Errorf("%w: the limit is %d; must be 0 to %d", ErrPermits, limit, int64(limitMax))
 	}
 	return s
 }
 
 // Name returns the semaphore's name.
-func (s *Semaphore) Name() string { return s.bid.names[0] }
+func (s *Semaphore) Name() string { return s.target.names[0] }
 
-func (s *Semaphore) prefix() string { return s.bid.names[0] + "/" }
+func (s *Semaphore) prefix() string { return s.target.names[0] + "/" }
 
-// Acquire waits until it can take n permits at once. ctx applies only to the wait, as in [Lock.Acquire].
+// Acquire waits until it can take n permits at once. ctx applies only to the wait, as in [Lock.Acquire]. It is a wait.
 //
 // Errors include [ErrPermits] if n is below 1 or above a non-zero limit, [ErrLimitConflict], and those of
 // [Lock.Acquire].
@@ -61,13 +63,16 @@ func (s *Semaphore) Acquire(ctx context.Context, n int64) (*Permit, error) {
 }
 
 // TryAcquire takes n permits if that many are neither held nor waited for, and otherwise returns [ErrHeld]. It never
-// waits for a holder. If it races with other callers, it waits for their outcome and is briefly listed as a waiter.
+// waits for a holder. If it races with other callers, it waits for their outcome and is briefly listed as a waiter. It
+// is a request.
 func (s *Semaphore) TryAcquire(ctx context.Context, n int64) (*Permit, error) {
+	ctx, cancel := retry.Bounded(ctx, s.target.client)
+	defer cancel()
 	return s.enter(ctx, n, false)
 }
 
 // Do acquires n permits, calls fn, and releases them when fn returns. fn's context derives from ctx, and ends with a
-// [*LostError] if the permits are lost.
+// [*LostError] if the permits are lost. It is a wait.
 //
 // Its result is that of [Lock.Do].
 func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context, p *Permit) error) error {
@@ -79,38 +84,47 @@ func (s *Semaphore) Do(ctx context.Context, n int64, fn func(ctx context.Context
 }
 
 func (s *Semaphore) enter(ctx context.Context, n int64, wait bool) (*Permit, error) {
-	h, err := s.bid.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) { return s.claim(ctx, n, wait) })
+	h, err := s.target.observed(ctx, semaphoreRecipe, func(ctx context.Context) (*hold, error) { return s.claim(ctx, n, wait) })
 	if err != nil {
 		return nil, fmt.Errorf("acquire %d permits of semaphore %q: %w", n, s.Name(), err)
 	}
-	return &Permit{handle: h.handle(ctx, s.bid), sem: s, shrinking: make(chan struct{}, 1)}, nil
+	return &Permit{handle: h.handle(ctx, s.target), sem: s, shrinking: make(chan struct{}, 1)}, nil
+}
+
+// semCall is what the attempts of one Acquire or TryAcquire share. They run one at a time.
+type semCall struct {
+	session *client.Session
+	want    int64
+	// storedLimit is the stored limit as last read, if the last release deletes it, and otherwise zero.
+	storedLimit int64
 }
 
 func (s *Semaphore) claim(ctx context.Context, n int64, wait bool) (*hold, error) {
-	session, err := s.bid.open(ctx)
+	session, err := s.target.open(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if n < 1 || n > limitMax {
 		return nil, fmt.Errorf("%w: must be at least 1 and at most the limit", ErrPermits)
 	}
-	if wait && !s.bid.opts.barging {
-		return s.attempt(ctx, session, n, (*semQueue).wait)
+	call := &semCall{session: session, want: n}
+	if wait && !s.target.opts.barging {
+		return s.attempt(ctx, call, (*semQueue).wait)
 	}
-	h, err := s.attempt(ctx, session, n, (*semQueue).seize)
+	h, err := s.attempt(ctx, call, (*semQueue).seize)
 	if wait && errors.Is(err, ErrHeld) {
-		return s.barge(ctx, session, n)
+		return s.barge(ctx, call)
 	}
 	return h, err
 }
 
 // barge waits for free permits. Of a session's callers that want the same number, one at a time does, since none fits
 // unless all do.
-func (s *Semaphore) barge(ctx context.Context, session *client.Session, n int64) (*hold, error) {
-	if !s.nests || innermost(ctx) == nil { // a nested call must get to check whether it waits for its caller
-		done, err := contender.Turn(ctx, contender.Spec{
-			Client: s.bid.client, Session: session, Lost: s.bid.lost,
-			Keys: []contender.Key{{Name: fmt.Sprintf("%s/%d", s.prefix(), n)}}, // no valid name has this key
+func (s *Semaphore) barge(ctx context.Context, call *semCall) (*hold, error) {
+	if s.carriedPermits(ctx, call.session) == 0 { // a nested call must get to check whether it waits for its caller
+		done, err := leasedkey.Turn(ctx, leasedkey.Spec{
+			Client: s.target.client, Session: call.session, Lost: s.target.lost,
+			Keys: []leasedkey.Key{{Name: fmt.Sprintf("%s/%d", s.prefix(), call.want)}}, // no valid name has this key
 		})
 		if err != nil {
 			return nil, err
@@ -118,27 +132,25 @@ func (s *Semaphore) barge(ctx context.Context, session *client.Session, n int64)
 		defer done()
 	}
 	for {
-		if h, err := s.attempt(ctx, session, n, (*semQueue).barge); !errors.Is(err, errRaceLost) {
+		if h, err := s.attempt(ctx, call, (*semQueue).barge); !errors.Is(err, errRaceLost) {
 			return h, err
 		}
 	}
 }
 
-// attempt gets n permits by enter, with a new key.
-func (s *Semaphore) attempt(
-	ctx context.Context, session *client.Session, n int64, enter func(*semQueue, context.Context) error,
-) (*hold, error) {
-	h := newHold(s.bid)
+// attempt gets the permits by enter, with a new key.
+func (s *Semaphore) attempt(ctx context.Context, call *semCall, enter func(*semQueue, context.Context) error) (*hold, error) {
+	h := newHold(s.target)
 	h.shared = true
-	h.permits.Store(n)
-	spec := h.spec(session, contender.Key{Name: s.prefix() + ownKey(session), Value: s.record(n, false).encode()})
-	spec.Farewell = s.farewell
-	c, err := contender.Take(ctx, spec)
+	h.permits.Store(call.want)
+	spec := h.spec(call.session, leasedkey.Key{Name: s.prefix() + ownKey(call.session), Value: s.record(call.want, false).encode()})
+	spec.OnRelease = s.onRelease
+	c, err := leasedkey.Take(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
 	h.claim = c
-	q := &semQueue{sem: s, claim: c, want: n}
+	q := &semQueue{sem: s, claim: c, call: call, want: call.want}
 	if err := c.Run(ctx, func(ctx context.Context) error { return enter(q, ctx) }); err != nil {
 		return nil, err
 	}
@@ -146,16 +158,16 @@ func (s *Semaphore) attempt(
 }
 
 // SetLimit sets the limit to n, from 0 to 2^40. It revokes no permits: if more are held, new requests wait until enough
-// have been released. Zero pauses all acquisitions.
+// have been released. Zero pauses all acquisitions. It is a request.
 //
 // Errors include [ErrPermits], [ErrName], and [client.ErrUncertain] if ctx ended before the outcome was known.
 func (s *Semaphore) SetLimit(ctx context.Context, n int64) error {
-	err := s.bid.err
+	err := s.target.err
 	if err == nil && (n < 0 || n > limitMax) {
 		err = fmt.Errorf("%w: must be 0 to %d", ErrPermits, int64(limitMax))
 	}
 	if err == nil {
-		err = s.bid.client.Update(ctx, func(tx *client.Tx) error {
+		err = s.target.client.Update(ctx, func(tx *client.Tx) error {
 			tx.Put(s.limitKey(), limitRecord{Limit: n, Set: true}.encode())
 			return nil
 		}, client.ExactlyOnce())
@@ -178,7 +190,7 @@ type SemaphoreInfo struct {
 }
 
 // Inspect returns the holders and waiters at one revision. A new waiter briefly appears as a holder, until it has
-// marked itself as waiting.
+// marked itself as waiting. It is a request.
 //
 // Errors include [ErrName] and [ErrConflict].
 func (s *Semaphore) Inspect(ctx context.Context) (SemaphoreInfo, error) {
@@ -190,10 +202,10 @@ func (s *Semaphore) Inspect(ctx context.Context) (SemaphoreInfo, error) {
 }
 
 func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
-	if s.bid.err != nil {
-		return SemaphoreInfo{}, s.bid.err
+	if s.target.err != nil {
+		return SemaphoreInfo{}, s.target.err
 	}
-	res, err := s.bid.client.Txn().Then(
+	res, err := s.target.client.Txn().Then(
 		client.OpGet(s.prefix(), client.Prefix(), client.Ascending(client.ByCreateRevision), client.Limit(inspectMax)),
 		client.OpGet(s.limitKey()),
 	).Commit(ctx)
@@ -206,7 +218,7 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 		info.Limit = stored.Limit
 	}
 	for _, kv := range res.Results[0].Get.KVs {
-		if k, _ := contender.Judge(s.prefix(), kv); k == contender.Data {
+		if k, _ := waitqueue.Judge(s.prefix(), kv); k == waitqueue.Data {
 			continue
 		}
 		t, ok, err := s.ticketOf(kv)
@@ -230,7 +242,7 @@ func (s *Semaphore) inspect(ctx context.Context) (SemaphoreInfo, error) {
 
 // record is the value of a contender's key.
 func (s *Semaphore) record(permits int64, waits bool) record {
-	r := s.bid.record
+	r := s.target.record
 	r.Permits, r.Waits, r.Limit = permits, waits, s.limit
 	return r
 }

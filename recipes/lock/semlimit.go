@@ -8,16 +8,15 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // limitKey is outside of "<name>/", where it would be a contender.
 func (s *Semaphore) limitKey() string { return s.Name() + ".limit" }
 
-// farewell deletes the limit when the last one leaves, unless SetLimit has set it,
-// so that a semaphore that nobody uses leaves nothing behind.
-func (s *Semaphore) farewell(c *contender.Claim) []client.Op {
+// onRelease deletes the limit with the last release, unless SetLimit has set it, so an unused semaphore has no keys.
+func (s *Semaphore) onRelease(c *leasedkey.Claim) []client.Op {
 	if s.limit == 0 {
 		return nil
 	}
@@ -68,8 +67,8 @@ func (s *Semaphore) limitOp() client.Op {
 }
 
 // readLimit returns the limit in the second result of a view, and refuses what
-// cannot become right by waiting. contender.ErrAgain says that the view is outdated.
-func (q *semQueue) readLimit(ctx context.Context, v contender.View) (semLimit, error) {
+// cannot become right by waiting. leasedkey.ErrStale says that the view is outdated.
+func (q *semQueue) readLimit(ctx context.Context, v leasedkey.View) (semLimit, error) {
 	limit, get := semLimit{permits: q.sem.limit}, v.Results[1].Get
 	if txn := v.Results[1].Txn; txn != nil && !txn.Succeeded {
 		get = txn.Results[0].Get
@@ -83,9 +82,16 @@ func (q *semQueue) readLimit(ctx context.Context, v contender.View) (semLimit, e
 			return semLimit{}, err
 		}
 		limit = semLimit{permits: stored.Limit, changed: get.KVs[0].ModRevision}
+		q.call.storedLimit = stored.Limit
+		if stored.Set {
+			q.call.storedLimit = 0
+		}
 		if q.sem.limit != 0 && q.sem.limit != stored.Limit && !stored.Set {
 			return semLimit{}, q.replaceLimit(ctx, v, limit)
 		}
+	case q.sem.limit == 0 && q.sem.target.opts.barging && q.call.storedLimit != 0:
+		// A barging waiter has no key, so the last holder has deleted the limit.
+		return semLimit{}, q.storeLimit(ctx, q.call.storedLimit, 0)
 	case q.sem.limit == 0:
 		return semLimit{}, &LimitError{Name: q.sem.Name(), Stored: -1}
 	}
@@ -100,9 +106,9 @@ func (q *semQueue) readLimit(ctx context.Context, v contender.View) (semLimit, e
 }
 
 // replaceLimit writes our limit over one that was not set explicitly, unless a
-// contender uses that one: [*LimitError]. Otherwise it returns contender.ErrAgain,
+// contender uses that one: [*LimitError]. Otherwise it returns leasedkey.ErrStale,
 // whether or not the write was applied.
-func (q *semQueue) replaceLimit(ctx context.Context, v contender.View, stored semLimit) error {
+func (q *semQueue) replaceLimit(ctx context.Context, v leasedkey.View, stored semLimit) error {
 	all, err := q.tickets(ctx, v, nil, oldestFirst(), nil)
 	if err != nil {
 		return err
@@ -110,15 +116,21 @@ func (q *semQueue) replaceLimit(ctx context.Context, v contender.View, stored se
 	if uses(all, stored.permits) {
 		return &LimitError{Name: q.sem.Name(), Wanted: q.sem.limit, Stored: stored.permits}
 	}
-	key := q.sem.limitKey()
 	// A contender that arrives after the view may still come with the stored limit.
 	// It keeps its permits, as after any change of the limit.
-	err = retry.Do(ctx, func() error {
-		_, err := q.sem.bid.client.Txn().
-			If(client.ModRevision(key).Equal(stored.changed)).
-			Then(client.OpPut(key, limitRecord{Limit: q.sem.limit}.encode())).
+	return q.storeLimit(ctx, q.sem.limit, stored.changed)
+}
+
+// storeLimit writes the limit if its key still has the mod revision seen. Whether or not it does, the view is outdated, so
+// storeLimit returns leasedkey.ErrStale or the error of the request.
+func (q *semQueue) storeLimit(ctx context.Context, limit int64, seen client.Revision) error {
+	key := q.sem.limitKey()
+	err := retry.Do(ctx, func() error {
+		_, err := q.sem.target.client.Txn().
+			If(client.ModRevision(key).Equal(seen)).
+			Then(client.OpPut(key, limitRecord{Limit: limit}.encode())).
 			Commit(ctx)
 		return err
 	})
-	return cmp.Or(err, contender.ErrAgain)
+	return cmp.Or(err, leasedkey.ErrStale)
 }

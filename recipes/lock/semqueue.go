@@ -11,13 +11,15 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 const (
 	// contendersMax bounds the keys that are read below a semaphore's name: with more
-	// of them, nobody can tell how many permits are out.
+	// of them, the number of permits held is unknown.
 	contendersMax = 100_000
 	// limitGuess stands for a limit that is not known yet in the size of a read.
 	limitGuess = 64
@@ -33,9 +35,10 @@ const (
 // its cost does not grow with the length of the queue.
 type semQueue struct {
 	sem   *Semaphore
-	claim *contender.Claim
+	claim *leasedkey.Claim
+	call  *semCall
 	want  int64
-	// carried are the permits that the caller's context holds, if it has asked for WithReentrant.
+	// carried are the permits that the caller's context holds.
 	carried int64
 	waits   bool            // our key says so
 	dirty   bool            // a write of our key has failed, so waits may be wrong
@@ -46,16 +49,26 @@ type semQueue struct {
 // wait queues for the permits.
 func (q *semQueue) wait(ctx context.Context) error {
 	q.countCarried(ctx)
-	return q.claim.Queue(ctx, q)
+	return waitqueue.Join(ctx, q.claim, q)
 }
 
 // countCarried sets carried. It is for calls that wait: a try is refused as held.
 func (q *semQueue) countCarried(ctx context.Context) {
-	for c := innermost(ctx); q.sem.nests && c != nil; c = c.outer {
-		if q.sem.bid.overlap(c.hold.bid) > 0 && c.hold.claim.Context().Err() == nil {
-			q.carried += c.hold.permits.Load()
+	q.carried = q.sem.carriedPermits(ctx, q.claim.Session())
+}
+
+// carriedPermits returns the permits that a wait with ctx cannot outlast. With WithReentrant, all that ctx carries count.
+func (s *Semaphore) carriedPermits(ctx context.Context, session *client.Session) (n int64) {
+	for c := innermost(ctx); c != nil; c = c.outer {
+		h := c.hold
+		if s.target.overlap(h.target) == 0 || h.claim.Context().Err() != nil {
+			continue
+		}
+		if s.nests || *h.claim.Session().Client() == *session.Client() && holder.EndsWith(ctx, c) {
+			n += h.permits.Load()
 		}
 	}
+	return n
 }
 
 // page returns how many keys are read at first: enough to fill the limit if all
@@ -90,7 +103,7 @@ func (q *semQueue) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns whom to watch while the permits that we want are not free.
-func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
+func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
 	limit, err := q.readLimit(ctx, v)
 	if err != nil {
 		return nil, err
@@ -115,13 +128,13 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 		if err := q.say(ctx, true); err != nil {
 			return nil, err
 		}
-		return nil, contender.ErrAgain // somebody may have left in between
+		return nil, leasedkey.ErrStale // a contender may have left in between
 	}
 	if p, head := ahead(older); !head {
-		return &contender.Wait{Key: p.key}, nil
+		return &waitqueue.Wait{Key: p.key}, nil
 	}
 	if inLine(older) {
-		return &contender.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
+		return &waitqueue.Wait{Key: older[0].key, Timeout: undecidedTimeout}, nil
 	}
 	return q.change(func(ev client.Event) bool {
 		return slices.ContainsFunc(counted, func(t ticket) bool { return t.key == ev.KV.Key })
@@ -129,7 +142,7 @@ func (q *semQueue) Blocker(ctx context.Context, v contender.View) (*contender.Wa
 }
 
 // overtakers returns the newer contenders that may have got in under another limit.
-func (q *semQueue) overtakers(ctx context.Context, v contender.View, limit semLimit) ([]ticket, error) {
+func (q *semQueue) overtakers(ctx context.Context, v leasedkey.View, limit semLimit) ([]ticket, error) {
 	if limit.changed <= v.Token+1 {
 		return nil, nil
 	}
@@ -154,9 +167,9 @@ func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) 
 
 // change is the wait for a change of the limit, or of a key below the name for
 // which ends returns true. "<name>.limit" is right before "<name>/".
-func (q *semQueue) change(ends func(client.Event) bool) *contender.Wait {
+func (q *semQueue) change(ends func(client.Event) bool) *waitqueue.Wait {
 	limit, prefix := q.sem.limitKey(), q.sem.prefix()
-	return &contender.Wait{
+	return &waitqueue.Wait{
 		Key:     limit,
 		Options: []client.WatchOption{client.Range(q.sem.Name() + "0")},
 		Ends: func(ev client.Event) bool {
@@ -169,7 +182,7 @@ func (q *semQueue) change(ends func(client.Event) bool) *contender.Wait {
 // It starts with page, if that was read already, and reads larger pages until there
 // are no more keys or enough, which may be nil, returns true.
 func (q *semQueue) tickets(
-	ctx context.Context, v contender.View, page *client.GetResult, opts []client.GetOption, enough func([]ticket) bool,
+	ctx context.Context, v leasedkey.View, page *client.GetResult, opts []client.GetOption, enough func([]ticket) bool,
 ) ([]ticket, error) {
 	size := int64(contendersMax)
 	if enough != nil {
@@ -206,11 +219,11 @@ func (q *semQueue) tickets(
 // ticketOf judges a key below the name. It is a contender's, one of a nested
 // name, or a conflict.
 func (s *Semaphore) ticketOf(kv client.KV) (t ticket, ok bool, err error) {
-	k, recipe := contender.Judge(s.prefix(), kv)
+	k, recipe := waitqueue.Judge(s.prefix(), kv)
 	switch {
-	case k == contender.Nested:
+	case k == waitqueue.Nested:
 		return ticket{}, false, nil
-	case k == contender.Place:
+	case k == waitqueue.Contender:
 		recipe = "lock"
 	case recipe == naming.Semaphore:
 		var r record

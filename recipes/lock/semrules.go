@@ -13,7 +13,7 @@ type ticket struct {
 	waits   bool            // it has said so; one that has not has permits, or is new and about to say so
 	tries   bool            // it is a provisional key of a try, which is about to get its permits or leave
 	limit   int64           // that it came with; zero if it takes the stored one, or does not tell
-	created client.Revision // the place in the queue
+	created client.Revision // the position in the queue
 	stored  *client.KV      // for a HeldError
 }
 
@@ -33,7 +33,7 @@ func uses(all []ticket, stored int64) bool {
 //
 // Those older count, whether they have permits or wait: they come first. Of the
 // newer ones, those count that may have been let in beside a larger limit. With
-// the limit as it is, nobody newer is let in unless me fits as well.
+// the limit as it is, no newer one is admitted unless me fits as well.
 func counts(other ticket, me, limited client.Revision) bool {
 	return other.created < me || !other.waits && other.created > me && other.created < limited
 }

@@ -6,8 +6,9 @@ import (
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/recipes/internal/contender"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
 // errRaceLost ends the claim of a barging caller whose provisional key did not get the permits. The key must be deleted
@@ -25,11 +26,12 @@ func (q *semQueue) seize(ctx context.Context) error {
 		client.Missing(keys, client.Prefix()), client.Value(limitKey).Equal(limitRecord{Limit: q.sem.limit}.encode()),
 	}
 	if q.want > q.sem.limit {
-		free = append(free, client.Missing(limitKey)) // which is a contradiction: look first
+		// The request exceeds our limit. Make the condition fail, so that the transaction only reads the stored limit.
+		free = append(free, client.Missing(limitKey))
 	}
 	for range 2 {
 		looks := []client.Op{client.OpGet(keys, append(oldestFirst(), client.Limit(q.page()))...), client.OpGet(limitKey)}
-		v, created, err := q.claim.Create(ctx, contender.Entry{If: free, Then: []client.Op{q.sem.limitOp()}, Else: looks})
+		v, created, err := q.claim.Create(ctx, leasedkey.Entry{If: free, Then: []client.Op{q.sem.limitOp()}, Else: looks})
 		if err != nil || created || v.Token != 0 { // now, or by an earlier attempt
 			return err
 		}
@@ -40,7 +42,7 @@ func (q *semQueue) seize(ctx context.Context) error {
 			all, err = q.tickets(ctx, v, v.Results[0].Get, oldestFirst(), q.noRoom(limit))
 		}
 		switch {
-		case errors.Is(err, contender.ErrAgain), errors.Is(err, client.ErrCompacted):
+		case errors.Is(err, leasedkey.ErrStale), errors.Is(err, client.ErrCompacted):
 			continue
 		case err != nil:
 			return err
@@ -76,7 +78,7 @@ func (q *semQueue) held(all []ticket, limit semLimit) error {
 func (q *semQueue) race(ctx context.Context) error {
 	r, provisional := &semRace{q: q}, q.sem.record(q.want, true)
 	provisional.Tries, q.waits = true, true
-	v, created, err := q.claim.Create(ctx, contender.Entry{Value: provisional.encode(), Then: r.Reads(0)})
+	v, created, err := q.claim.Create(ctx, leasedkey.Entry{Value: provisional.encode(), Then: r.Reads(0)})
 	if err != nil {
 		return err
 	}
@@ -84,7 +86,7 @@ func (q *semQueue) race(ctx context.Context) error {
 	if !created {
 		view = nil
 	}
-	if err := q.claim.Await(ctx, r, view); err != nil {
+	if err := waitqueue.Await(ctx, q.claim, r, view); err != nil {
 		return err
 	}
 	return r.refusal
@@ -107,7 +109,7 @@ func (r *semRace) Reads(token client.Revision) []client.Op {
 }
 
 // Blocker returns the wait for an older provisional key, or nil when ours is decided.
-func (r *semRace) Blocker(ctx context.Context, v contender.View) (*contender.Wait, error) {
+func (r *semRace) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wait, error) {
 	q := r.q
 	limit, err := q.readLimit(ctx, v)
 	if err != nil {
@@ -136,7 +138,7 @@ func (r *semRace) Blocker(ctx context.Context, v contender.View) (*contender.Wai
 		return nil, nil
 	}
 	r.awaited, r.decided = next, 0
-	return &contender.Wait{Key: next, Timeout: undecidedTimeout, Ends: func(ev client.Event) bool {
+	return &waitqueue.Wait{Key: next, Timeout: undecidedTimeout, Ends: func(ev client.Event) bool {
 		r.decided = ev.KV.ModRevision
 		return true
 	}}, nil
@@ -144,7 +146,7 @@ func (r *semRace) Blocker(ctx context.Context, v contender.View) (*contender.Wai
 
 // wereTaken reports whether the permits were taken when the awaited key was decided. Without that, a try would wait for
 // each older one in turn if all release their permits at once.
-func (r *semRace) wereTaken(ctx context.Context, v contender.View, limit semLimit) bool {
+func (r *semRace) wereTaken(ctx context.Context, v leasedkey.View, limit semLimit) bool {
 	if r.decided <= limit.changed || r.decided == v.Revision {
 		return false
 	}
@@ -172,7 +174,7 @@ func (q *semQueue) barge(ctx context.Context) error {
 			case !held:
 				return err
 			}
-			if err := q.claim.Watch(ctx, freed, q.seen); err != nil {
+			if err := waitqueue.Watch(ctx, q.claim, freed, q.seen); err != nil {
 				return err
 			}
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
 // namesMax bounds the names of one AcquireAll: a server takes 128 operations in a
@@ -15,37 +16,40 @@ const namesMax = 40
 
 // AcquireAll waits for all the named locks and returns one handle. It joins all their queues in one transaction, so
 // calls to AcquireAll cannot deadlock with each other, whatever the order of the names. It can still deadlock with a
-// caller that holds one lock while it waits for another. It shares the queues with callers that want a single lock.
+// caller that holds one lock while it waits for another. It shares the queues with callers that want a single lock. It
+// is a wait.
 //
 // Duplicate names count once. If one lock is lost, all are. In other respects it is like [Lock.Acquire]. It returns
 // [ErrName] for no names, more than 40, or an invalid one.
 func AcquireAll(ctx context.Context, c *client.Client, names []string, opts ...Option) (*HeldSet, error) {
-	b, err := newSetBid(c, names, opts)
+	t, err := newSetTarget(c, names, opts)
 	if err != nil {
 		return nil, err
 	}
-	h, err := b.observed(ctx, lockRecipe, b.acquire)
+	h, err := t.observed(ctx, lockRecipe, t.acquire)
 	if err != nil {
 		return nil, err
 	}
-	return &HeldSet{h.handle(ctx, b)}, nil
+	return &HeldSet{h.handle(ctx, t)}, nil
 }
 
 // TryAcquireAll takes all the locks if all are free. Otherwise it takes none and returns [ErrHeld]. It never waits in a
-// queue.
+// queue. It is a request.
 func TryAcquireAll(ctx context.Context, c *client.Client, names []string, opts ...Option) (*HeldSet, error) {
-	b, err := newSetBid(c, names, opts)
+	ctx, cancel := retry.Bounded(ctx, c)
+	defer cancel()
+	t, err := newSetTarget(c, names, opts)
 	if err != nil {
 		return nil, err
 	}
-	h, err := b.observed(ctx, lockRecipe, b.try)
+	h, err := t.observed(ctx, lockRecipe, t.try)
 	if err != nil {
 		return nil, err
 	}
-	return &HeldSet{h.handle(ctx, b)}, nil
+	return &HeldSet{h.handle(ctx, t)}, nil
 }
 
-// DoAll is [Lock.Do] with all locks of these names.
+// DoAll is [Lock.Do] with all locks of these names. It is a wait.
 func DoAll(ctx context.Context, c *client.Client, names []string, fn func(ctx context.Context, h *HeldSet) error, opts ...Option) error {
 	h, err := AcquireAll(ctx, c, names, opts...)
 	if err != nil {
@@ -54,13 +58,13 @@ func DoAll(ctx context.Context, c *client.Client, names []string, fn func(ctx co
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, h) })
 }
 
-func newSetBid(c *client.Client, names []string, opts []Option) (*bid, error) {
+func newSetTarget(c *client.Client, names []string, opts []Option) (*target, error) {
 	names = slices.Sorted(slices.Values(names)) // a copy, in the order in which errors tell them
 	names = slices.Compact(names)
 	if len(names) == 0 || len(names) > namesMax {
 		return nil, fmt.Errorf("acquire locks: %w: got %d names; must be 1 to %d", ErrName, len(names), namesMax)
 	}
-	return newBid(c, names, opts), nil
+	return newTarget(c, names, opts), nil
 }
 
 // HeldSet is a set of locks acquired together. Its methods are those of [Held], applied to all of them. It is safe for

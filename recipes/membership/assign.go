@@ -41,7 +41,7 @@ func (s sharer) equal(o sharer) bool {
 
 // assign returns the owner of each of the items that some member takes. members are those
 // that share, sorted by id. Every member computes the same owners from the same records,
-// so the rules are part of the stored format; docs/keys.md states them.
+// so the rules are part of the stored format; docs/internals/keys.md states them.
 //
 // A single member without the even mode decides for the default: it may be of a release
 // that knows no other, and an item that two members leave to each other is not served.

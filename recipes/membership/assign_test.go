@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func names(prefix string, n int) (out []string) {
@@ -49,7 +51,8 @@ func TestEvenAssignmentIsWithinOneItem(t *testing.T) {
 
 // A member that leaves moves the same items back.
 func TestEvenAssignmentMovesFewItems(t *testing.T) {
-	const groups = 20
+	t.Parallel()
+	groups := testrun.Size(4, 20)
 	for _, size := range []struct{ items, members int }{{16, 8}, {64, 4}, {100, 10}, {256, 32}, {1024, 8}, {1024, 32}} {
 		moved, items := 0, names("shard-", size.items)
 		for g := range groups {
@@ -61,7 +64,7 @@ func TestEvenAssignmentMovesFewItems(t *testing.T) {
 				}
 			}
 		}
-		mean, share := float64(moved)/groups, float64(size.items)/float64(size.members+1)
+		mean, share := float64(moved)/float64(groups), float64(size.items)/float64(size.members+1)
 		t.Logf("%d items, %d members and one joins: %.1f items move, and its share is %.1f", size.items, size.members, mean, share)
 		require.Less(t, mean, 3*share)
 	}

@@ -1,7 +1,7 @@
 // Package membership tells a group of processes who belongs to it, and assigns each of a set of items to one member at
 // a time.
 //
-//	m, err := membership.Join(ctx, c, "workers", hostname, Tags{Rack: 7})
+//	m, err := membership.Join(ctx, c, "workers", hostname, Tags{Rack: 7}, membership.WithRetry())
 //	...
 //	defer m.Leave(ctx)
 //	err = membership.NewPartitioner(m, []string{"shard-0", "shard-1", "shard-2"}).
@@ -10,6 +10,13 @@
 //		})
 //
 // [Members] yields a [View] of the group after each change.
+//
+// # Waits and requests
+//
+// A wait, such as Join, lasts until it succeeds, fails permanently, or its context ends. A request, such as Leave,
+// gets [client.Config].RequestTimeout if its context has no deadline. Both return as soon as that context ends, and clean up
+// in the background. The client's next Join of the same group waits for that cleanup, so it is safe to give up and
+// call again at once.
 //
 // # Guarantees
 //
@@ -35,9 +42,12 @@
 //   - There is a long outage, the store is full, or the cluster is re-created or restored: [Partitioner.Run] continues,
 //     and acquires its items when it can.
 //   - Run is stopped: the member withdraws at once, and each item moves when its function has returned.
-//   - A function ignores its context: it keeps its item while it runs and the session lives.
+//   - A function ignores its context: it keeps its item while it runs and the session lives, and is logged after one TTL.
+//   - The client is closed: the functions' contexts end, and the items move when the functions have returned.
 //   - A function returns nil: the item stays with the member, idle.
-//   - A function fails or panics: Run releases all items and returns an error.
+//   - A function returns a transient error of the client: its item is released and acquired again after a pause.
+//   - A function fails otherwise, or panics: with [WithRetry] the same, and OnTrouble gets the error. Without it, Run
+//     releases all items and returns the error.
 //   - Members have different items, as during a deploy: all items are served, and [OnTrouble] gets [ErrItemsDiffer]. A
 //     member of 0.1.0 counts as having every item.
 //   - Only some members have WithEvenAssignment: all use the default assignment, and OnTrouble gets [ErrModesDiffer].
@@ -49,8 +59,8 @@
 // # Names and keys
 //
 // A group name must not be empty, end in "/" or contain "//". An id or an item must not be empty or contain "/". A
-// partitioner has at most 1,024 items.
+// partitioner has at most 1,024 items. They must be UTF-8, and differ from those of the member's other partitioners.
 //
-// A member is the leased key "<group>/<id>", and an item is the lock "<group>.shares/<item>". docs/keys.md describes
+// A member is the leased key "<group>/<id>", and an item is the lock "<group>.shares/<item>". docs/internals/keys.md describes
 // the values.
 package membership

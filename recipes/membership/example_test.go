@@ -18,7 +18,7 @@ func Example() {
 	defer shutdown()
 	defer stop()
 
-	m, err := membership.Join(ctx, c, "indexers", "host-1", struct{ Rack int }{7})
+	m, err := membership.Join(ctx, c, "indexers", "host-1", struct{ Rack int }{7}, membership.WithRetry())
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"sync"
 
 	"github.com/google/uuid"
@@ -20,7 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
-var reporter = &report.Recipe{Name: hooks.Membership}
+var reporter = &report.Recipe{Name: hooks.Membership, Attribute: "group", Lost: "registration was lost", Restored: "registration is restored"}
 
 // Sentinel errors, for use with errors.Is.
 var (
@@ -39,6 +38,7 @@ type options struct {
 	session  *client.Session
 	conflict ephemeral.Conflict
 	even     bool
+	retry    bool
 	trouble  *func(error) // a pointer keeps options comparable, which is part of the API
 }
 
@@ -57,8 +57,14 @@ func WithWait() Option { return func(o *options) { o.conflict = ephemeral.WaitAt
 // and [OnTrouble] gets [ErrModesDiffer], so a group can change its mode in a rolling deploy.
 func WithEvenAssignment() Option { return func(o *options) { o.even = true } }
 
+// WithRetry keeps [Partitioner.Run] going when its function fails or panics for an item. The error is logged and passed to
+// [OnTrouble], the other items continue, and the item is released and tried again after a pause that grows from 10 ms to 5 s.
+// Without it the error ends Run, so the item moves to the next member, and can end that one too.
+func WithRetry() Option { return func(o *options) { o.retry = true } }
+
 // OnTrouble calls f with the problems that the member's Partitioner works around: each transient error, the loss of the
-// cluster, [ErrItemsDiffer], [ErrModesDiffer], and a [*client.DecodeError] for a key in the group that is not a valid
+// cluster, a function's error that does not end Run,
+// [ErrItemsDiffer], [ErrModesDiffer], and a [*client.DecodeError] for a key in the group that is not a valid
 // member. f may be called concurrently and should return quickly: after a second the Partitioner continues without
 // waiting, and a panic is logged.
 func OnTrouble(f func(err error)) Option { return func(o *options) { o.trouble = &f } }
@@ -95,6 +101,7 @@ type Member[M any] struct {
 	group, id string
 	by        string // the incarnation
 	session   *client.Session
+	retry     bool // see WithRetry
 	key       *ephemeral.Key
 	notify    func(context.Context, error)
 
@@ -103,7 +110,7 @@ type Member[M any] struct {
 }
 
 // Join makes this process a member of the group until Leave. ctx applies only to the call. A Join that gives up leaves
-// no key.
+// no key. It is a wait.
 //
 // Errors include [ErrDuplicateID], [ErrName], ctx's error, and a rejected write.
 func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M, opts ...Option) (*Member[M], error) {
@@ -115,8 +122,8 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 		return nil, err
 	}
 	m := &Member[M]{
-		client: c, group: group, id: id, by: uuid.NewString(), session: o.session,
-		notify: callback.Notifier(c.Logger(), *o.trouble), runs: make(map[*running[M]]bool),
+		client: c, group: group, id: id, by: uuid.NewString(), session: o.session, retry: o.retry,
+		notify: callback.Notifier(reporter.For(c, group).Log, *o.trouble), runs: make(map[*running[M]]bool),
 	}
 	encoded, err := m.encode(meta)
 	if err != nil {
@@ -168,7 +175,7 @@ func (m *Member[M]) Present() bool { return m.key.Status().Rev != 0 }
 func (m *Member[M]) Context() context.Context { return m.key.Context() }
 
 // Update replaces the member's metadata, and returns once it is stored. If ctx ends first, the error can be
-// [client.ErrUncertain]: the change may still be applied. A failed Update never ends the membership.
+// [client.ErrUncertain]: the change may still be applied. A failed Update never ends the membership. It is a wait.
 func (m *Member[M]) Update(ctx context.Context, meta M) error {
 	encoded, err := m.encode(meta)
 	if err != nil {
@@ -179,9 +186,8 @@ func (m *Member[M]) Update(ctx context.Context, meta M) error {
 	})
 }
 
-// Leave ends the membership, and returns once the key is known to be gone. If ctx ends first, it returns
-// [client.ErrUncertain], and the deletion continues in the background until the session ends. Later calls wait for the
-// same deletion.
+// Leave ends the membership. It is a request, and returns nil once the key is known to be gone. If it gives up first, it
+// returns [client.ErrUncertain], and the deletion continues in the background. Later calls wait for the same deletion.
 func (m *Member[M]) Leave(ctx context.Context) error { return m.key.Remove(ctx) }
 
 // Peer is a member as others see it.
@@ -207,18 +213,17 @@ type View[M any] struct {
 	Resynced bool
 }
 
-// Members yields the group as it is, and then a view after each revision that changes it. It continues
-// through outages, compaction and a re-created or restored cluster; only the last can
-// make the revision go back. The reason why a key is Invalid goes to the client's
-// logger. The loop ends with a break, or with an error when ctx is done or the error
-// is permanent; see [client.IsTransient].
+// Members yields the group as it is, and then a view after each revision that changes it. It continues through outages,
+// compaction and a re-created or restored cluster; only the last can make the revision go back. The reason why a key is
+// Invalid goes to the client's logger. The loop ends with a break, or with an error when ctx is done or the error is
+// permanent; see [client.IsTransient]. It is a wait.
 func Members[M any](ctx context.Context, c *client.Client, group string) iter.Seq2[View[M], error] {
 	return func(yield func(View[M], error) bool) {
 		if err := checkGroup(group); err != nil {
 			yield(View[M]{}, err)
 			return
 		}
-		trouble := func(err error) { warn(c.Logger(), group, err) }
+		trouble := func(err error) { warn(c, group, err) }
 		dir := follow.NewDirectory(prefix(group), decodePeer[M])
 		for u, err := range changes(ctx, c, group, trouble) {
 			if err != nil {
@@ -246,11 +251,9 @@ func changes(ctx context.Context, c *client.Client, group string, trouble func(e
 	return follow.Changes(ctx, c, follow.Config{Key: prefix(group), Range: client.Prefix(), Trouble: trouble})
 }
 
-// warn logs a problem, unless it is an outage, which the client logs.
-func warn(log *slog.Logger, group string, err error) {
-	if !client.IsTransient(err) {
-		log.Warn("group membership error", "group", group, "error", err)
-	}
+// warn reports a problem of a group.
+func warn(c *client.Client, group string, err error) {
+	reporter.For(c, group).Trouble("group membership error", err)
 }
 
 func decodePeer[M any](id string, value []byte) (Peer[M], error) {

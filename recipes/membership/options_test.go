@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/membership"
 )
@@ -27,6 +27,7 @@ const settle = 3 * time.Second
 
 // combination is a drawn set of options. The zero value has none.
 type combination struct {
+	retry                        bool
 	session, wait, trouble, even bool
 	mixed                        bool // the first member lacks WithEvenAssignment
 }
@@ -34,11 +35,13 @@ type combination struct {
 var generator = optiontest.Generator[combination]{
 	"WithSession":        func(_ *rand.Rand, c *combination) { c.session = true },
 	"WithWait":           func(_ *rand.Rand, c *combination) { c.wait = true },
+	"WithRetry":          func(_ *rand.Rand, c *combination) { c.retry = true },
 	"OnTrouble":          func(_ *rand.Rand, c *combination) { c.trouble = true },
 	"WithEvenAssignment": func(r *rand.Rand, c *combination) { c.even, c.mixed = true, r.IntN(2) == 0 },
 }
 
 func TestOptionsInCombination(t *testing.T) {
+	t.Parallel()
 	generator.Complete(t, ".")
 	optiontest.Run(t, 8, 100, func(t *testing.T, c optiontest.Case) {
 		var o combination
@@ -49,6 +52,7 @@ func TestOptionsInCombination(t *testing.T) {
 
 // A defect makes the members behave as a wrong implementation would.
 func TestOptionsCatchPlantedDefects(t *testing.T) {
+	t.Parallel()
 	for defect, want := range map[string]string{
 		"a member ignores the others": "two owners", "a member never serves": "not served", "the mode is ignored": "uneven",
 	} {
@@ -149,6 +153,9 @@ func (g *group) options(p *caller) (opts []membership.Option) {
 	if p.even && g.defect != "the mode is ignored" {
 		opts = append(opts, membership.WithEvenAssignment())
 	}
+	if g.retry {
+		opts = append(opts, membership.WithRetry())
+	}
 	if g.trouble {
 		opts = append(opts, membership.OnTrouble(func(err error) { p.told.CompareAndSwap(false, errors.Is(err, membership.ErrModesDiffer)) }))
 	}
@@ -183,10 +190,17 @@ func (g *group) start(p *caller) {
 	})
 }
 
-// serve checks that the previous owner has returned or lost its share, and that the token has grown.
+// serve checks that the previous owner has returned or lost its share, and that the token has grown. The function of a share
+// whose session is revoked may be scheduled after that of the next one; then it must have lost its share.
 func (g *group) serve(ctx context.Context, p *caller, s *membership.Share) {
 	g.mu.Lock()
 	before, running := g.last[s.Item()], g.owners[s.Item()] != nil
+	if before != nil && s.Token() < before.Token() {
+		g.mu.Unlock()
+		_, err := s.Txn().Commit(g.t.Context())
+		assert.Error(g, err, "%s has two owners", s.Item())
+		return
+	}
 	g.last[s.Item()], g.owners[s.Item()] = s, p
 	g.mu.Unlock()
 	if running {

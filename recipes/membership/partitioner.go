@@ -7,22 +7,21 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
-const (
-	// itemsMax bounds the items of a Partitioner: each that is held is a lock.
-	itemsMax = 1024
-	// releaseTimeout bounds how long a release is waited for. It goes on.
-	releaseTimeout = 5 * time.Second
-)
+// itemsMax bounds the items of a Partitioner: each that is held is a lock.
+const itemsMax = 1024
 
 var (
 	// ErrMoved is the cause with which a share's context ends when its item is reassigned.
@@ -45,6 +44,9 @@ type Share struct {
 
 // Item returns the item's name.
 func (s *Share) Item() string { return s.item }
+
+// Name returns the name of the item's lock, under which the function's context carries the token; see [fence.FromContext].
+func (s *Share) Name() string { return s.held.Name() }
 
 // Token returns the fencing token, which is larger than that of every earlier owner of the item.
 func (s *Share) Token() fence.Token { return s.held.Token() }
@@ -72,12 +74,15 @@ type Partitioner[M any] struct {
 }
 
 // NewPartitioner returns a partitioner for a member without contacting the cluster. Run returns [ErrTooManyItems] for
-// more than 1,024 items, and [ErrName] for an item that is empty, contains "/" or is listed twice.
+// more than 1,024 items, and [ErrName] for an item that is empty, contains "/", is not UTF-8, is listed twice, or is also an item
+// of a running Partitioner of this member.
 func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
 	p := &Partitioner[M]{member: m, items: slices.Sorted(slices.Values(items))}
 	for i, item := range p.items {
 		if err := checkSegment("item", item); err != nil {
 			p.err = err
+		} else if !utf8.ValidString(item) {
+			p.err = fmt.Errorf("item: %w: %q must be UTF-8; encode it, for example in hex", ErrName, item)
 		} else if i > 0 && item == p.items[i-1] {
 			p.err = fmt.Errorf("item: %w: %q must not be given twice", ErrName, item)
 		}
@@ -89,12 +94,17 @@ func NewPartitioner[M any](m *Member[M], items []string) *Partitioner[M] {
 }
 
 // Run takes part in the assignment until ctx or the membership ends. It calls fn on a separate goroutine for each item
-// that this member owns. fn's context carries the token (see [fence.FromContext]), and ends with [ErrMoved] when the
-// item is reassigned, with a [*lock.LostError] when it is lost, or with Run. The item is released only after fn has
-// returned.
+// that this member owns. fn's context carries the token under [Share.Name], and ends with [ErrMoved] when the item is
+// reassigned, with a [*lock.LostError] when it is lost, or with Run. The item is released only after fn has returned.
+// It is a wait.
 //
-// fn should work until its context ends. If it returns nil earlier, the member keeps the item, idle. If it returns an
-// error earlier, panics or calls runtime.Goexit, Run ends with an error.
+// fn should work until its context ends. What Run does depends on fn's result:
+//   - any result after the context has ended or the share was lost: it releases the item and continues.
+//   - nil: the member keeps the item, idle.
+//   - a transient error of the client (see [client.IsTransient]): it releases the item, pauses and acquires it again.
+//   - any other error, a panic or runtime.Goexit: with [WithRetry] the same; otherwise Run ends with an error.
+//
+// Run logs fn's errors, and a function that is still running one TTL after its context ended.
 //
 // Run continues through outages, lost sessions, a full store and a changed cluster. When it ends, it first withdraws
 // from the assignment, so each item moves as soon as its own fn has returned. After all have, it returns ctx's or fn's
@@ -107,7 +117,10 @@ func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s
 	r := &running[M]{p: p, fn: fn, workers: make(map[string]*worker), leaving: make(map[string]*worker)}
 	r.ctx, r.end = context.WithCancelCause(ctx)
 	defer context.AfterFunc(m.Context(), func() { r.end(context.Cause(m.Context())) })()
-	m.declare(r, true)
+	if err := m.addRun(r); err != nil {
+		r.end(err)
+		return err
+	}
 	err := m.key.Wait(r.ctx)
 	if err == nil {
 		err = r.follow()
@@ -118,24 +131,42 @@ func (p *Partitioner[M]) Run(ctx context.Context, fn func(ctx context.Context, s
 	} else {
 		err = context.Cause(r.ctx)
 	}
-	m.declare(r, false)
+	m.removeRun(r)
 	r.all.Wait()
 	// If this gives up, the member's key keeps trying to store the withdrawal.
-	withdrawing, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	withdrawing, cancel := lifecycle.Final(ctx, m.client)
 	defer cancel()
 	_ = m.key.Wait(withdrawing)
 	return err
 }
 
-// declare adds or removes a run, and publishes the items of all runs. It does not wait.
-func (m *Member[M]) declare(r *running[M], takesPart bool) {
+// addRun publishes the items of a run, unless one belongs to another that has not been stopped. It does not wait.
+func (m *Member[M]) addRun(r *running[M]) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for other := range m.runs {
+		for _, item := range r.p.items {
+			if _, shared := slices.BinarySearch(other.p.items, item); shared && other.ctx.Err() == nil {
+				return fmt.Errorf("item: %w: member %q already runs a partitioner for %q; give each job its own items or group", ErrName, m.Key(), item)
+			}
+		}
+	}
+	m.runs[r] = true
+	m.publishItemsLocked()
+	return nil
+}
+
+// removeRun withdraws the items of a run. It does not wait.
+func (m *Member[M]) removeRun(r *running[M]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.runs, r)
+	m.publishItemsLocked()
+}
+
+// publishItemsLocked publishes the items of all runs.
+func (m *Member[M]) publishItemsLocked() {
 	var items []string
-	if takesPart {
-		m.runs[r] = true
-	}
 	if len(m.runs) > 0 {
 		items = []string{} // an empty list is published too
 	}
@@ -208,8 +239,7 @@ func (r *running[M]) reassign(owners map[string]string) {
 
 func (r *running[M]) trouble(err error) {
 	m := r.p.member
-	warn(m.client.Logger(), m.group, err)
-	reporter.Trouble(m.client, m.group, err)
+	warn(m.client, m.group, err)
 	m.notify(r.ctx, err)
 }
 
@@ -241,23 +271,51 @@ func (r *running[M]) work(ctx context.Context, item string) error {
 		opts = append(opts, lock.WithSession(m.session))
 	}
 	l := lock.New(m.client, lockName(m.group, item), opts...)
+	subject := reporter.For(m.client, m.group).With("item", item)
+	pace := holder.Pace{Log: subject.Log}
 	for ctx.Err() == nil {
-		var held *lock.Held
-		err := retry.While(ctx, func(err error) bool { return errors.Is(err, lock.ErrLost) }, func() error {
-			return retry.Loop(ctx, r.trouble, func() (err error) {
-				held, err = l.Acquire(ctx)
-				return err
-			})
-		})
-		if err == nil {
-			if err := r.serve(ctx, &Share{item, held}); err != nil {
-				return err
-			}
-		} else if ctx.Err() == nil {
+		t, err := r.take(ctx, l, item)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return nil
+		case err != nil:
 			return fmt.Errorf("share %q of group %q: %w", item, m.group, err)
+		case t.Verdict == holder.Failed && !m.retry:
+			subject.Event("function of an item has failed, which ends Run", t.Err) // Run may be ending for another reason
+			return t.Err
+		case t.Noteworthy:
+			failed := fmt.Errorf("item %q: %w", item, t.Err)
+			subject.Warn("function of an item has failed", failed)
+			m.notify(r.ctx, failed)
 		}
+		pace.Wait(ctx, t.Verdict, t.lasted)
 	}
 	return nil
+}
+
+// tenure is how one period of ownership has ended.
+type tenure struct {
+	holder.Result
+	lasted time.Duration
+}
+
+// take acquires an item, through losses and transient errors, serves it once and releases it.
+func (r *running[M]) take(ctx context.Context, l *lock.Lock, item string) (t tenure, err error) {
+	once := func() error {
+		served := false
+		err := l.Do(ctx, func(ctx context.Context, held *lock.Held) error {
+			served = true
+			t = r.serve(ctx, &Share{item, held})
+			return nil
+		})
+		if served { // a release that is not confirmed in time goes on, and a share that was lost needs none
+			return nil
+		}
+		return err
+	}
+	lost := func(err error) bool { return errors.Is(err, lock.ErrLost) }
+	err = retry.While(ctx, lost, func() error { return retry.Loop(ctx, r.trouble, once) })
+	return t, err
 }
 
 // lockName returns the name of an item's lock. Items whose names are reserved for other
@@ -269,35 +327,24 @@ func lockName(group, item string) string {
 	return group + ".shares/" + item
 }
 
-// serve calls fn while the share is ours, and gives it away.
-func (r *running[M]) serve(ctx context.Context, s *Share) error {
-	work, cancel := context.WithCancelCause(fence.NewContext(ctx, s.held.Name(), s.Token()))
-	defer cancel(nil)
-	defer context.AfterFunc(s.held.Context(), func() { cancel(context.Cause(s.held.Context())) })()
-	defer func() {
-		// The release goes on if it is not confirmed in time, and a share that was
-		// lost needs none.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-		defer cancel()
-		_ = s.held.Release(ctx)
-	}()
+// serve calls fn, and returns when the share is to be released.
+func (r *running[M]) serve(ctx context.Context, s *Share) tenure {
+	began := time.Now()
 	returned := false
 	err := callback.Run(func() error {
-		err := r.fn(work, s)
+		err := r.fn(ctx, s)
 		returned = true
 		return err
 	})
-	switch {
-	case !returned:
-		err = fmt.Errorf("handler for item %q: %w", s.item, err)
-		warn(r.p.member.client.Logger(), r.p.member.group, err) // Run may be ending for another reason
-		return err
-	case err == nil:
-	case work.Err() == nil && s.Valid() && !errors.Is(err, lock.ErrLost):
-		return err
-	default: // fn has noticed the end of the share, possibly before its context did
-		return nil
+	result := holder.Result{Verdict: holder.Failed, Noteworthy: true}
+	if returned {
+		result = holder.Judge(ctx, s.held, lock.ErrLost, err)
+	} else {
+		result.Err = fmt.Errorf("handler for item %q: %w", s.item, err)
 	}
-	<-work.Done()
-	return nil
+	if result.Verdict == holder.Done {
+		<-ctx.Done()
+		result.Verdict = holder.Interrupted
+	}
+	return tenure{result, time.Since(began)}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
 
@@ -25,11 +26,11 @@ type Batch[T any] struct {
 
 // Batches is like Run, but yields batches. A batch has up to max messages of one partition, never more than 256, and is
 // yielded at the latest when its first message has waited for wait. It counts as handled when the loop asks for the
-// next one, or when its Tx commits. If the loop breaks, its last batch is delivered again unless Done was called.
+// next one, or when its Tx commits. If the loop breaks, its last batch is delivered again unless Done was called. It is a wait.
 //
-// After [Batch.Fail] the batch's messages are retried one at a time, with Run's backoff and attempts, so only those
-// that fail alone become dead letters. A message that does not decode, or may have crashed or hung a member, is also
-// handled alone.
+// After [Batch.Fail], or a Tx that the store has refused, the batch is retried in halves. A single message has Run's
+// backoff and attempts, so only those that fail alone become dead letters. Batches are also halved after a member has
+// died, and double again with each success.
 //
 // The loop ends with ctx's error or one of Run's. It then stores its progress and releases its partitions.
 func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opts ...RunOption) iter.Seq2[*Batch[T], error] {
@@ -50,7 +51,7 @@ func (g *Group[T]) Batches(ctx context.Context, max int, wait time.Duration, opt
 		var err error
 		go func() {
 			defer close(ended)
-			err = g.run(ctx, conf.Config)
+			err = g.run(ctx, conf)
 		}()
 		defer func() {
 			cancel()
@@ -109,16 +110,17 @@ func (b *Batch[T]) Context() context.Context {
 // Done marks the batch as handled. Call it before breaking out of the loop.
 func (b *Batch[T]) Done() { b.done = true }
 
-// Fail marks the batch as failed. Its messages are retried one at a time.
+// Fail marks the batch as failed. err has the meaning of a handler's error. See [Group.Batches].
 func (b *Batch[T]) Fail(err error) {
 	if err == nil {
 		err = errors.New("batch failed")
 	}
-	b.err = err
+	b.err = callback.Checked(err)
 }
 
 // Tx runs fn in an optimistic transaction that also moves the group's cursor past the whole batch, as [Msg.Tx] does for
-// one message. A batch built from [NewMsg] in a test uses the transaction of its first message.
+// one message. It returns [ErrHandled] if any of them has had its commit. A batch built from [NewMsg] in a test uses
+// the transaction of its first message. It is a request.
 func (b *Batch[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	switch {
 	case b.call != nil:

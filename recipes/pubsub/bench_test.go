@@ -24,7 +24,7 @@ func benchTopic(b *testing.B, endpoints []string) *pubsub.Topic[[]byte] {
 	c, err := client.New(client.Config{Endpoints: endpoints})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, c.Close()) })
-	t, err := pubsub.Open[[]byte](b.Context(), c, "bench", pubsub.MaxBytes(1<<30), pubsub.WithCodec(pubsub.Raw()))
+	t, err := pubsub.Open[[]byte](b.Context(), c, "bench", pubsub.MaxBytes(1<<30), pubsub.WithCodec(client.Raw()))
 	require.NoError(b, err)
 	return t
 }

@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"math"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
-// deadPage is how many dead letters Dead reads at once.
+// deadPage limits the dead letters that are read at once.
 const deadPage = 64
 
 // DeadLetter is a message that a group no longer retries.
@@ -30,26 +32,57 @@ type DeadLetter[T any] struct {
 }
 
 // Dead yields the dead letters of the group, the oldest message first. Redrive them in that order to keep the order of
-// each key.
+// each key. It is a request.
 func (g *Group[T]) Dead(ctx context.Context) iter.Seq2[*DeadLetter[T], error] {
 	return func(yield func(*DeadLetter[T], error) bool) {
-		for from, more := g.keys().DeadLetters, true; more; {
-			res, err := g.readDead(ctx, from, "", client.Limit(deadPage))
+		for kv, err := range g.scanDead(ctx, g.keys().DeadLetters, "", false, math.MaxInt) {
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			for _, kv := range res.KVs {
-				if from = kv.Key + "\x00"; !yield(g.letter(kv), nil) {
-					return
-				}
+			if !yield(g.letter(kv), nil) {
+				return
 			}
-			more = res.More
 		}
 	}
 }
 
-// DeadCount returns the number of the group's dead letters without reading them.
+// scanDead yields up to n of the dead letters that readDead would return, in pages that are limited in bytes.
+func (g *Group[T]) scanDead(ctx context.Context, from, end string, descending bool, n int) iter.Seq2[client.KV, error] {
+	order := client.Ascending(client.ByKey)
+	if descending {
+		order = client.Descending(client.ByKey)
+	}
+	return func(yield func(client.KV, error) bool) {
+		for pager, more := paging.New(deadPage), true; more && n > 0; {
+			kvs, err := pager.Read(ctx, func(limit int) ([]client.KV, error) {
+				res, err := g.readDead(ctx, from, end, order, client.Limit(int64(min(limit, n))))
+				if err != nil {
+					return nil, err
+				}
+				more = res.More
+				return res.KVs, nil
+			})
+			if err != nil {
+				yield(client.KV{}, err)
+				return
+			}
+			n -= len(kvs)
+			for _, kv := range kvs {
+				if descending {
+					end = kv.Key
+				} else {
+					from = kv.Key + "\x00"
+				}
+				if !yield(kv, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// DeadCount returns the number of the group's dead letters without reading them. It is a request.
 func (g *Group[T]) DeadCount(ctx context.Context) (int64, error) {
 	res, err := g.readDead(ctx, g.keys().DeadLetters, "", client.CountOnly())
 	if err != nil {
@@ -59,32 +92,27 @@ func (g *Group[T]) DeadCount(ctx context.Context) (int64, error) {
 }
 
 // DeadPage returns up to n dead letters of the group, starting with the message at
-// offset from or the next one after it.
+// offset from or the next one after it. It is a request.
 func (g *Group[T]) DeadPage(ctx context.Context, from Offset, n int) ([]*DeadLetter[T], error) {
-	return g.letters(ctx, g.keys().DeadLetter(store.Offset(from)), "", n)
+	return g.letters(ctx, g.keys().DeadLetter(store.Offset(from)), "", false, n)
 }
 
 // DeadBefore returns up to n dead letters of messages before an offset, the newest message first. The zero Offset
-// stands for the end.
+// stands for the end. It is a request.
 func (g *Group[T]) DeadBefore(ctx context.Context, before Offset, n int) ([]*DeadLetter[T], error) {
 	var end string
 	if before != (Offset{}) {
 		end = g.keys().DeadLetter(store.Offset(before))
 	}
-	return g.letters(ctx, g.keys().DeadLetters, end, n, client.Descending(client.ByKey))
+	return g.letters(ctx, g.keys().DeadLetters, end, true, n)
 }
 
-func (g *Group[T]) letters(ctx context.Context, from, end string, n int, opts ...client.GetOption) ([]*DeadLetter[T], error) {
-	if n <= 0 {
-		return nil, nil
-	}
-	res, err := g.readDead(ctx, from, end, append(opts, client.Limit(int64(n)))...)
-	if err != nil {
-		return nil, err
-	}
-	letters := make([]*DeadLetter[T], len(res.KVs))
-	for i, kv := range res.KVs {
-		letters[i] = g.letter(kv)
+func (g *Group[T]) letters(ctx context.Context, from, end string, descending bool, n int) (letters []*DeadLetter[T], _ error) {
+	for kv, err := range g.scanDead(ctx, from, end, descending, n) {
+		if err != nil {
+			return nil, err
+		}
+		letters = append(letters, g.letter(kv))
 	}
 	return letters, nil
 }
@@ -113,14 +141,14 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 }
 
 // Redrive atomically publishes a dead letter again, for this group only, and deletes it. The message comes after those
-// that were published meanwhile. It is not an error if the dead letter is already gone.
+// that were published meanwhile. It is not an error if the dead letter is already gone. It is a request.
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("redrive message "+l.Msg.Offset.String()+" of ", func() error {
 		return group.Redrive(ctx, g.topic.handle.Client, g.name, client.KV{Key: l.key, CreateRevision: l.created}, g.topic.republish)
 	})
 }
 
-// Purge deletes a dead letter. It is not an error if it is already gone.
+// Purge deletes a dead letter. It is not an error if it is already gone. It is a request.
 func (g *Group[T]) Purge(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("purge message "+l.Msg.Offset.String()+" of ", func() error {
 		_, err := g.topic.handle.Client.Txn().If(client.CreateRevision(l.key).Equal(l.created)).Then(client.OpDelete(l.key)).Commit(ctx)

@@ -1,7 +1,7 @@
 // Package pubsub provides durable topics. Consumers read messages live or later, alone or in groups, and both
 // publishing and consuming can commit in the same transaction as the application's own writes.
 //
-//	orders, err := pubsub.Open[Order](ctx, c, "shop/orders", pubsub.MaxAge(24*time.Hour))
+//	orders, err := pubsub.Open[Order](ctx, c, "shop/orders", pubsub.MaxAge(24*time.Hour), pubsub.MaxBytes(256<<20))
 //	_, err = orders.Publish(ctx, Order{ID: 7}, pubsub.Key("customer-3"))
 //	err = orders.Group("shipping").Run(ctx, func(ctx context.Context, m *pubsub.Msg[Order]) error {
 //		return ship(ctx, m.Value) // in order for each key
@@ -17,20 +17,20 @@
 //	Publish ─key─┼─► partition 1 ─┘
 //	             └─► partition 2 ───► member B
 //
-// [Merge] and [Match] read several topics in one order. [Service] provides request and reply.
+// [Merge] and [Match] read several topics in one order.
 //
 // # Guarantees
 //
 //   - When Publish returns, the message is stored on a majority of members, exactly once.
 //   - All subscribers see a topic in one order, the commit order. One publisher's messages are in call order, as long
-//     as it has one commit in flight. Offsets' revisions also order messages across topics.
+//     as it has one commit in flight. Offsets are unique in the cluster, and also order messages across topics.
 //   - A subscriber gets every retained message once and without gaps, across failovers and compactions, and uses
 //     bounded memory.
 //   - A group, or a [Durable] subscription, handles each message at least once. Writes in [Msg.Tx] commit with the
-//     cursor, exactly once.
+//     cursor, exactly once. A message whose commit was refused is delivered again, whatever its handler returns.
 //   - Messages with the same key are handled one at a time and in order, across failures and membership changes.
 //   - Members own equal shares of the partitions. A member that is draining, or has no slot left, keeps only the
-//     partitions in which a handler is running or about to be retried.
+//     partitions in which a handler is running. A member that joins interrupts no handler.
 //   - Messages are kept as long as the [Retention] requires. A topic exceeds its limits by at most a tenth plus one
 //     trimming pass. A new topic needs a limit, or [Unlimited].
 //   - Messages that are trimmed before a group or a durable subscription has handled them are counted in [Lag], logged,
@@ -45,16 +45,18 @@
 //
 //   - The response to Publish is lost: the request is resent and applied once. If the context ends first, the error is
 //     [client.ErrUncertain].
+//   - A message of a [Publisher] fails: its [Pending] has the error, and the next Flush or Close reports it.
 //   - A consumer's context ends: a subscription yields the context's error and stores its durable cursor. A group
 //     member drains, and each partition moves when its handlers have returned, or after [WithDrainTimeout].
 //   - A subscriber is slow: it reads from the store. [WithSlow] makes it drop messages or end with [ErrSlow] instead.
 //   - A handler fails, panics or times out: the message is retried after [WithBackoff], and becomes a dead letter after
 //     [WithMaxAttempts], which is logged. Its key waits, and the partition's other keys continue for 256 messages of any
 //     size. With Batches the whole partition waits.
+//   - A handler times out in one member: the partition moves to a member in which the message has not, for the next attempt.
 //   - A handler is still running 1 s after its context ended: it is abandoned, logged and counted in [Lag]. It keeps
-//     its slot, and its Tx is refused. The message is retried in that slot; while two of its calls hang, its attempts
-//     fail without a call. It takes a second slot only if its partition had to move between those two calls, or it
-//     hung a batch of several messages.
+//     its slot, and its Tx is refused. The member gives up its partitions for a second, so that another one tries the
+//     message. If there is none, the message is retried in the same slot. While two of its calls hang, only a third
+//     member in which nothing hangs calls it; other attempts fail without a call.
 //   - A member has no slot left: its other partitions move. That is at once if all its handlers are abandoned, and
 //     otherwise when none has returned for 5 s, the timeout, or four times its slowest recent call, whichever is longest.
 //   - A member dies: its partitions move when its lease expires, after one TTL. Each change of the cluster's leader can
@@ -65,14 +67,15 @@
 //     a dead letter. Messages that have a crash run one at a time, so the others are spared. A member that only lost its
 //     session does not count, provided that it has joined again 2 s after the message's last takeover.
 //   - A value does not decode: a subscription yields a [*DecodeError] and continues. A group counts a failed attempt.
-//   - A second subscription uses the same durable name: the first ends with [ErrTaken].
+//   - A second subscription uses the same durable name: the first ends with [ErrTaken], also while it is idle.
 //   - The cluster is unreachable, or history is compacted: Run, Batches, Serve and subscriptions wait and continue.
 //     They end only with their context or a permanent error.
 //   - The cluster is re-created or restored: missing topics and groups are created again. Groups and durable
 //     subscriptions resume at their restored cursors, and other subscriptions at the time of their last message.
 //   - A host's clock is wrong: a lease measures ages too, so messages expire at most a fifth of [MaxAge] plus 2 s early.
-//     Dead letters, and releases before 0.3.0, go by the hosts' clocks alone.
-//   - The store is 90 % full: publishing gets [client.ErrNoSpace].
+//     After a change of the cluster's leader, it ends a dedup window early or late. Dead letters, and releases before 0.3.0, go by the hosts' clocks alone.
+//   - The store is 90 % full: publishing gets [client.ErrNoSpace], unless the topic holds less than a quarter of what
+//     is free below 95 %.
 //   - The store is full: trimming continues, and on Latchkey so do consumers. On etcd they wait, and SetRetention trims
 //     but cannot store the new limits.
 //   - The topic is deleted: publishers and consumers get [ErrNoTopic]. If it is created again, later calls on the
@@ -85,5 +88,5 @@
 // topic at most 60 partitions.
 //
 // The keys are "topics/<name>" and those under "topic/<name>:" and "service/<name>:", in the client's namespace;
-// docs/keys.md describes them.
+// docs/internals/keys.md describes them.
 package pubsub

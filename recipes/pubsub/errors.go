@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/service"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -22,7 +23,7 @@ var (
 	ErrTimeout = store.ErrTimeout
 	// ErrUnbounded means that Open would create a topic without a retention limit, and Unlimited was not given.
 	ErrUnbounded = errors.New("new topic needs a retention: set MaxAge, MaxBytes, MaxMessages, Interest or Unlimited")
-	// ErrConfig means that the topic exists with other settings. A [*ConfigError] has them.
+	// ErrConfig means that the topic exists with another number of partitions. A [*ConfigError] has its settings.
 	ErrConfig = errors.New("topic exists with other settings")
 	// ErrKubernetes means that the cluster stores Kubernetes objects, and AllowKubernetes was not given.
 	ErrKubernetes = errors.New("cluster stores Kubernetes objects; see AllowKubernetes")
@@ -38,7 +39,10 @@ var (
 	// ErrTaken means that another subscription has taken over the durable name.
 	ErrTaken = store.ErrTaken
 	// ErrLost means that the member no longer owns the partition. It is the cause with which a handler's context ends.
+	// It and queue.ErrClaimLost match each other.
 	ErrLost = store.ErrLost
+	// ErrHandled means that Tx was called for a message that has already had its commit. Its function was not run.
+	ErrHandled = attempt.ErrHandled
 	// ErrNoCursor means that Tx was called on a message that is from neither a group nor a durable subscription.
 	ErrNoCursor = errors.New("message has no cursor to commit; Tx needs a group or a durable subscription")
 	// ErrCrashed is the error of a dead letter whose handler never returned, because its process died repeatedly.
@@ -58,8 +62,7 @@ type ConfigError struct {
 
 // Error returns the settings of the topic.
 func (e *ConfigError) Error() string {
-	return fmt.Sprintf("topic %q exists with %d partitions and %s; to change the retention, open it without limits and call SetRetention "+
-		"(the number of partitions cannot be changed)", e.Topic, e.Partitions, e.Retention)
+	return fmt.Sprintf("topic %q exists with %d partitions and %s; the number of partitions cannot be changed", e.Topic, e.Partitions, e.Retention)
 }
 
 // Is reports whether target is ErrConfig.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -157,26 +156,4 @@ func ExampleNewMsg() {
 	parcel, err := tx.Get("parcels/7")
 	fmt.Println(string(parcel.Value), err)
 	// Output: book <nil>
-}
-
-func ExampleService() {
-	c, stop := member()
-	defer stop()
-	upper := pubsub.NewService[string, string](c, "text/upper")
-
-	ctx, shutDown := context.WithCancel(context.Background())
-	served := make(chan error)
-	go func() {
-		served <- upper.Serve(ctx, func(_ context.Context, text string) (string, error) { return strings.ToUpper(text), nil })
-	}()
-	res, err := pubsub.Request(ctx, upper, "hello")
-	for errors.Is(err, pubsub.ErrNoServer) { // the server has not registered yet
-		res, err = pubsub.Request(ctx, upper, "hello")
-	}
-	fmt.Println(res, err)
-	shutDown()
-	fmt.Println(errors.Is(<-served, context.Canceled))
-	// Output:
-	// HELLO <nil>
-	// true
 }

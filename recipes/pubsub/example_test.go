@@ -21,7 +21,7 @@ func Example() {
 	defer stop()
 
 	type order struct{ Item string }
-	orders, err := pubsub.Open[order](ctx, c, "shop/orders", pubsub.MaxAge(24*time.Hour))
+	orders, err := pubsub.Open[order](ctx, c, "shop/orders", pubsub.MaxAge(24*time.Hour), pubsub.MaxBytes(256<<20))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -17,7 +17,7 @@ type Extent struct {
 	Revision client.Revision
 }
 
-// Extent reads the topic's extent. Errors include [ErrNoTopic].
+// Extent reads the topic's extent. Errors include [ErrNoTopic]. It is a request.
 func (t *topic) Extent(ctx context.Context) (Extent, error) {
 	in, err := t.handle.Refresh(ctx)
 	if err != nil {

@@ -32,8 +32,8 @@ func count(tx *client.Tx, key string, value int) error {
 
 // fleetMember is a member on a client of its own.
 type fleetMember struct {
-	client *client.Client
-	stop   context.CancelFunc
+	session *client.Session
+	stop    context.CancelFunc
 }
 
 // Members join, stop and die while handlers fail, panic and hang. Every message has
@@ -72,13 +72,15 @@ func TestFleet(t *testing.T) {
 			mine, err := pubsub.Open[int](ctx, own, "t")
 			require.NoError(t, err)
 			running, stop := context.WithCancel(ctx)
-			fleet = append(fleet, fleetMember{own, stop})
+			session, err := own.NewSession(ctx)
+			require.NoError(t, err)
+			fleet = append(fleet, fleetMember{session, stop})
 			wg.Go(func() {
-				_ = mine.Group("g").Run(running, handle, pubsub.WithTimeout(time.Second), pubsub.WithMaxCrashes(rounds)) // ends with stop
+				_ = mine.Group("g").Run(running, handle, pubsub.WithSession(session), pubsub.WithTimeout(time.Second), pubsub.WithMaxCrashes(rounds)) // ends with stop
 			})
 		} else {
 			if rng.IntN(2) == 0 {
-				require.NoError(t, fleet[0].client.Close())
+				require.NoError(t, fleet[0].session.Close(ctx)) // it dies
 			}
 			fleet[0].stop()
 			fleet = fleet[1:]

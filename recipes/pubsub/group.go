@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/google/uuid"
-
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -42,8 +41,9 @@ func (g *Group[T]) do(operation string, f func() error) error {
 
 // Run joins the group until ctx ends, takes a share of the topic's partitions, and calls h for each message. A message
 // is handled when its Tx commits or h returns nil. The latter is stored within 50 ms or 64 messages, so a crash can
-// repeat some messages. After an error or a panic the message is retried with a backoff, while later messages with the
-// same key wait. After [WithMaxAttempts] attempts, or an error of [Discard], it becomes a dead letter.
+// repeat some messages. After an error, a panic or a Tx that the store has refused, the message is retried with a
+// backoff, while later messages with the same key wait. After [WithMaxAttempts] attempts, or an error of [Discard], it
+// becomes a dead letter. See also [Retry] and [Snooze]. It is a wait.
 //
 // To shut down, cancel ctx and wait for Run. It starts no more handlers, gives the running ones [WithDrainTimeout],
 // stores its progress, releases its partitions and returns ctx's error. h's context ends after that timeout, and with
@@ -56,21 +56,22 @@ func (g *Group[T]) do(operation string, f func() error) error {
 func (g *Group[T]) Run(ctx context.Context, h func(ctx context.Context, m *Msg[T]) error, opts ...RunOption) error {
 	conf := newRunConfig(opts)
 	if conf.Handle = g.topic.handler(h); len(conf.middleware) > 0 {
-		raw := &Topic[[]byte]{topic: g.topic.topic, codec: Raw()}
+		raw := &Topic[[]byte]{topic: g.topic.topic, codec: client.Raw()}
 		conf.Handle = raw.handler(attempt.Chain(g.topic.decoding(h), conf.middleware))
 	}
-	return g.run(ctx, conf.Config)
+	return g.run(ctx, conf)
 }
 
 // run is Run and Batches. It always returns an error.
-func (g *Group[T]) run(ctx context.Context, conf group.Config) error {
-	t := g.topic
-	conf.Name, conf.RunID = g.name, uuid.NewString()
+func (g *Group[T]) run(ctx context.Context, options runConfig) error {
+	t, conf := g.topic, options.Config
+	conf.Log = report.Logger(t.handle.Client, conf.Log).With("topic", t.Name(), "group", g.name)
+	for _, correction := range options.corrections {
+		conf.Log.Warn("option is out of range", "correction", correction)
+	}
+	conf.Name, conf.RunID = g.name, t.runID(g.name)
 	conf.KeepTrimmed = func(ctx context.Context, in *store.Topic) func() {
 		return t.trimmer.Keep(ctx, in, store.Consumer{Name: g.name})
-	}
-	if id, ok := t.interrupted.LoadAndDelete(g.name); ok {
-		conf.RunID = id.(string)
 	}
 	return g.do("", func() error {
 		if err := group.Run(ctx, t.handle, conf); err != nil {
@@ -78,7 +79,7 @@ func (g *Group[T]) run(ctx context.Context, conf group.Config) error {
 		}
 		err := conf.Session.Err()
 		if errors.Is(err, client.ErrSessionLost) {
-			t.interrupted.Store(g.name, conf.RunID)
+			t.interrupt(g.name, conf.RunID)
 		}
 		return err
 	})
@@ -100,11 +101,11 @@ func (t *Topic[T]) decoding(h func(context.Context, *Msg[T]) error) RawHandler {
 	return func(ctx context.Context, raw *Msg[[]byte]) error {
 		v, err := t.codec.Decode(raw.Value)
 		if err != nil {
-			return &DecodeError{Topic: t.Name(), Offset: raw.Offset, Err: err}
+			return report.Undecodable(&DecodeError{Topic: t.Name(), Offset: raw.Offset, Err: err})
 		}
 		return h(ctx, &Msg[T]{
 			Topic: raw.Topic, Partition: raw.Partition, Offset: raw.Offset, Key: raw.Key, Header: raw.Header,
-			Time: raw.Time, Value: v, Attempt: raw.Attempt, cursor: raw.cursor,
+			Time: raw.Time, Value: v, Attempt: raw.Attempt, Crashes: raw.Crashes, LastError: raw.LastError, cursor: raw.cursor,
 		})
 	}
 }
@@ -113,24 +114,21 @@ func (t *Topic[T]) decoding(h func(context.Context, *Msg[T]) error) RawHandler {
 // may take over and read it. A corrupt record is not.
 func (t *Topic[T]) deliver(in *group.Message) (*Msg[T], error) {
 	m, err := t.msg(in.Message)
+	if err != nil {
+		err = report.Undecodable(err)
+	}
 	if in.Damaged != nil {
 		err = Discard(err)
 	}
-	m.Attempt, m.cursor = in.Attempt, groupCursor{in}
+	m.Attempt = in.Attempt
+	m.Crashes = in.Crashes
+	m.LastError = in.LastError
+	m.cursor = in
 	return m, err
 }
 
-// groupCursor is the committer of a group's message.
-type groupCursor struct{ *group.Message }
-
-func (c groupCursor) commit(ctx context.Context, _ store.Offset, fn func(*client.Tx) error) error {
-	return c.Commit(ctx, fn)
-}
-
-func (c groupCursor) done(store.Offset) { c.Done() }
-
 // Seek moves the group to a start position, and creates the group if necessary. Members follow shortly. Messages that
-// they are handling at the time may be handled again. Errors include [ErrName] and [ErrNoTopic].
+// they are handling at the time may be handled again. Errors include [ErrName] and [ErrNoTopic]. It is a request.
 func (g Group[T]) Seek(ctx context.Context, to Start) error {
 	return g.do("seek ", func() error {
 		t, err := g.topic.handle.Refresh(ctx)
@@ -142,7 +140,7 @@ func (g Group[T]) Seek(ctx context.Context, to Start) error {
 }
 
 // Delete deletes the group with its cursors and dead letters. Running members lose their partitions, and create it
-// again.
+// again. It is a request.
 func (g Group[T]) Delete(ctx context.Context) error {
 	return g.do("delete ", func() error {
 		return store.Remove(ctx, g.topic.handle.Client, g.keys().Name, client.OpDelete(g.keys().Prefix, client.Prefix()))

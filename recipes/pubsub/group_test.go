@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -27,15 +28,15 @@ func (r *groupRig) hanging(calls *counts, member int) handlerFunc {
 	}
 }
 
-func TestHungMessageCostsOneSlotInTheGroup(t *testing.T) {
+func TestHungMessageCostsThreeSlotsInTheGroup(t *testing.T) {
 	for name, c := range map[string]struct {
 		concurrency, batches, calls int
 		loseSessions                bool
 	}{
-		"one slot each":  {concurrency: 1, calls: 2},
-		"two slots each": {concurrency: 2, calls: 2},
-		"lost sessions":  {concurrency: 2, calls: 2, loseSessions: true},
-		"Batches":        {concurrency: 1, batches: 8, calls: 1},
+		"one slot each":  {concurrency: 1, calls: 3},
+		"two slots each": {concurrency: 2, calls: 3},
+		"lost sessions":  {concurrency: 2, calls: 4, loseSessions: true},
+		"Batches":        {concurrency: 1, batches: 8, calls: 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 6, func(r *groupRig) {
@@ -59,14 +60,13 @@ func TestHungMessageCostsOneSlotInTheGroup(t *testing.T) {
 				r.publishKeys(30, "healthy")
 				time.Sleep(20 * time.Second)
 
-				require.Equal(r, c.calls, calls.of("hangs in 0"))
-				require.Equal(r, c.calls, calls.of("hangs"), "no other member has called it")
+				require.Equal(r, c.calls-2, calls.of("hangs in 0"))
+				require.Equal(r, c.calls, calls.of("hangs"), "two other members have called it once")
 				require.Equal(r, 30, calls.of("healthy"))
 				require.Equal(r, 1, calls.of("after"))
 				require.Equal(r, []string{"hangs"}, r.deadValues())
 				require.Equal(r, 10, r.letters()[0].Msg.Attempt)
 				require.Equal(r, c.calls, r.events.of("begin abandoned"))
-				require.Equal(r, c.calls, r.events.of("it is abandoned"))
 				require.Equal(r, 1, r.events.of("process dead"))
 				require.Equal(r, 1, r.events.of("became a dead letter"))
 				abandoned := 0
@@ -77,6 +77,8 @@ func TestHungMessageCostsOneSlotInTheGroup(t *testing.T) {
 				}
 				require.Equal(r, c.calls, abandoned)
 				require.Equal(r, c.concurrency == 1, r.events.of("member has no free slot") > 0)
+				time.Sleep(time.Minute) // until repeated warnings are counted
+				require.Equal(r, c.calls, r.events.of("it is abandoned"))
 			})
 		})
 	}
@@ -92,35 +94,39 @@ func TestHungBatchBuriesOnlyItsCause(t *testing.T) {
 			r.join(r.hanging(&calls, i), pubsub.WithTimeout(time.Second), pubsub.WithMaxAttempts(3))
 		}
 		time.Sleep(20 * time.Second)
-		require.Equal(r, 2, calls.of("hangs"))
+		require.Equal(r, 3, calls.of("hangs"))
 		require.Equal(r, 1, calls.of("after"))
 		require.Equal(r, []string{"hangs"}, r.deadValues())
 	})
 }
 
-func TestRetryRescuesAStuckCallInItsSlot(t *testing.T) {
-	inGroupBubble(t, 2, func(r *groupRig) {
-		var calls counts
-		unstuck := make(chan struct{})
-		for i := range 2 {
-			r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
-				if calls.add(fmt.Sprint("member ", i), 1); m.Attempt == 1 {
-					<-unstuck
-				}
-				return nil
-			}, pubsub.WithConcurrency(1), pubsub.WithTimeout(time.Second), backoffOf(3*time.Second))
-		}
-		time.Sleep(time.Second)
-		r.publish("k", "v")
-		time.Sleep(7 * time.Second)
-		require.Zero(r, r.lag().Messages)
-		require.ElementsMatch(r, []int{0, 2}, []int{calls.of("member 0"), calls.of("member 1")})
-		require.ElementsMatch(r, []int{0, 2}, r.shares())
-		close(unstuck)
-		time.Sleep(time.Second)
-		require.Equal(r, []int{1, 1}, r.shares())
-		require.Equal(r, 1, r.events.of("abandoned ok"))
-	})
+func TestRetryRescuesAStuckCall(t *testing.T) {
+	for members, want := range map[int][]int{1: {0, 2}, 2: {1, 1}} {
+		inGroupBubble(t, 2, func(r *groupRig) {
+			var calls counts
+			stuck, unstick := context.WithCancel(r.Context())
+			defer unstick()
+			for i := range members {
+				r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
+					calls.add(fmt.Sprint("member ", i), 1)
+					if m.Attempt == 1 {
+						<-stuck.Done()
+					}
+					return nil
+				}, pubsub.WithConcurrency(1), pubsub.WithTimeout(time.Second), backoffOf(3*time.Second))
+			}
+			time.Sleep(time.Second)
+			r.publish("k", "v")
+			time.Sleep(7 * time.Second)
+			require.Zero(r, r.lag().Messages)
+			require.ElementsMatch(r, want, []int{calls.of("member 0"), calls.of("member 1")})
+			require.Contains(r, r.shares(), 2)
+			unstick()
+			time.Sleep(time.Second)
+			require.Equal(r, slices.Repeat([]int{2 / members}, members), r.shares())
+			require.Equal(r, 1, r.events.of("abandoned ok"))
+		})
+	}
 }
 
 func TestSlowHandlersKeepEqualShares(t *testing.T) {
@@ -297,7 +303,7 @@ func TestCrashesBuryOnlyTheirCause(t *testing.T) {
 					select {
 					case <-killed:
 						crashes++
-						require.NoError(r, p.Close())
+						r.kill(p)
 					case <-time.After(time.Minute):
 						p.stop()
 					}
@@ -407,6 +413,7 @@ func TestTrimmedDeadLettersAreReported(t *testing.T) {
 		require.Equal(r, 3, r.events.of("drop dead_trimmed"))
 		time.Sleep(10 * time.Second)
 		require.Equal(r, 5, r.events.of("drop dead_trimmed"))
+		time.Sleep(time.Minute) // until repeated warnings are counted
 		require.Equal(r, 5, r.events.of("became a dead letter"))
 		require.Positive(r, r.events.of("deleted dead letters"))
 	})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
@@ -24,13 +25,19 @@ type Lag struct {
 	// TrimmedUnknown means that Trimmed is only a lower bound: a release before 0.3.0, which does not count, has trimmed
 	// beyond the cursors.
 	TrimmedUnknown bool
-	// Failing counts the messages of a group that have failed, and are neither handled nor dead letters yet.
+	// Failing counts the messages that have failed or are repeated, and are neither handled nor dead letters yet.
 	Failing int64
 	// Errors counts those messages by the first 256 bytes of their last error. It has the four most common errors of
 	// each partition, and none from members before 0.3.0.
 	Errors map[string]int
+	// StalledSince is zero unless, for at least five minutes, a group has had unhandled messages and none has succeeded. It is
+	// when that began. There is no stall while the oldest message has a timeout above five minutes and runs within it. It goes
+	// by the clocks of the members and publishers, and is zero while a member before 0.4.0 was the last to own a partition.
+	StalledSince time.Time
 	// Members are the running members of a group.
 	Members []Member
+	// Created is the revision at which the consumer was created. It changes if it or its topic is deleted and created again.
+	Created client.Revision
 }
 
 // PartitionLag is the part of one partition.
@@ -41,46 +48,35 @@ type PartitionLag struct {
 	Messages  int64
 }
 
-// Lag counts the messages that the group has not handled. It reads their keys, and at
-// most one commit of each partition. [ErrNoGroup] until the group has run or Seek has made it.
+// Lag counts the messages that the group has not handled. It reads their keys, at most one commit of each partition and,
+// if none has succeeded for five minutes, the oldest. [ErrNoGroup] until the group has run or Seek has made it. It is a request.
 func (g Group[T]) Lag(ctx context.Context) (Lag, error) {
 	lag, _, err := g.lag(ctx, false)
 	return lag, err
 }
 
 // EstimateLag is Lag for monitoring: what it reads does not grow with the backlog. Beyond
-// about 256 records it extrapolates from a sample of their keys, which estimated reports.
+// about 256 records it extrapolates from a sample of their keys, which estimated reports. It is a request.
 func (g Group[T]) EstimateLag(ctx context.Context) (lag Lag, estimated bool, err error) {
 	return g.lag(ctx, true)
 }
 
 func (g *Group[T]) lag(ctx context.Context, estimate bool) (lag Lag, estimated bool, err error) {
 	err = g.do("lag of ", func() error {
-		if lag, estimated, err = g.topic.lag(ctx, store.Consumer{Name: g.name}, estimate); err != nil {
-			return err
-		}
-		res, err := g.topic.handle.Client.Get(ctx, g.keys().Members, client.Range(g.keys().MembershipEnd))
-		if err != nil {
-			return err
-		}
-		members := group.ParseMemberSet(g.keys(), res.KVs)
-		lag.Members = membersOf(members)
-		for p := range lag.Partitions {
-			lag.Partitions[p].Owner = members.Owners[p].Member
-		}
-		return nil
+		lag, estimated, err = g.topic.lag(ctx, store.Consumer{Name: g.name}, estimate)
+		return err
 	})
 	return lag, estimated, err
 }
 
 // DurableLag is [Group.Lag] for a durable subscription, whose partitions have no owners. It returns [ErrNoGroup] if the
-// name does not exist.
+// name does not exist. It is a request.
 func (t *topic) DurableLag(ctx context.Context, name string) (Lag, error) {
 	lag, _, err := t.durableLag(ctx, name, false)
 	return lag, err
 }
 
-// EstimateDurableLag is [Group.EstimateLag] for a durable subscription.
+// EstimateDurableLag is [Group.EstimateLag] for a durable subscription. It is a request.
 func (t *topic) EstimateDurableLag(ctx context.Context, name string) (lag Lag, estimated bool, err error) {
 	return t.durableLag(ctx, name, true)
 }
@@ -109,17 +105,42 @@ func (t *topic) lag(ctx context.Context, c store.Consumer, estimate bool) (lag L
 	} else {
 		counts, err = in.Count(ctx, progress)
 	}
+	lag.Created = progress.Created
 	lag.Trimmed, lag.TrimmedUnknown = progress.Loss.Messages, progress.Loss.Unknown || progress.MayHaveLost(state.Uncounted)
+	unhandled := make(map[*store.Cursor]int64) // a durable subscription has one cursor for all partitions
 	for p, n := range counts {
-		lag.add(p, progress.Cursor(p), n)
+		cur := progress.Cursor(p)
+		unhandled[cur] += n
+		lag.Messages += n
+		lag.Partitions = append(lag.Partitions, PartitionLag{Partition: p, After: Offset(cur.After), Messages: n})
+	}
+	for cur, n := range unhandled {
+		lag.addFailing(cur, n)
+	}
+	if err == nil && !c.Durable {
+		err = lag.addGroup(ctx, in, progress, counts)
 	}
 	return lag, estimated, err
 }
 
-// add adds a partition with n unhandled messages.
-func (l *Lag) add(p int, cur *store.Cursor, n int64) {
-	l.Messages += n
-	l.Partitions = append(l.Partitions, PartitionLag{Partition: p, After: Offset(cur.After), Messages: n})
+// addGroup adds what only a group has: the members, the owners and a stall.
+func (l *Lag) addGroup(ctx context.Context, t *store.Topic, progress *store.Progress, counts []int64) error {
+	keys := t.Keys.Group(progress.Name)
+	res, err := t.Client.Get(ctx, keys.Members, client.Range(keys.MembershipEnd))
+	if err != nil {
+		return err
+	}
+	members := group.ParseMemberSet(keys, res.KVs)
+	l.Members = membersOf(members)
+	for p := range l.Partitions {
+		l.Partitions[p].Owner = members.Owners[p].Member
+	}
+	l.StalledSince, err = group.StalledSince(ctx, t, progress, counts, members)
+	return err
+}
+
+// addFailing adds the failures of a cursor with n unhandled messages.
+func (l *Lag) addFailing(cur *store.Cursor, n int64) {
 	failing := min(cur.Failing(), n) // a cursor keeps the failures of trimmed messages
 	if failing == 0 {
 		return
@@ -133,7 +154,7 @@ func (l *Lag) add(p int, cur *store.Cursor, n int64) {
 }
 
 // PreviewSeek counts the unhandled messages that [Group.Seek] would skip, and the earlier ones that it would add to the
-// lag. It reads their keys, and changes nothing.
+// lag. It reads their keys, and changes nothing. It is a request.
 func (g Group[T]) PreviewSeek(ctx context.Context, to Start) (skipped, added int64, err error) {
 	err = g.do("preview seek of ", func() error {
 		t, err := g.topic.handle.Refresh(ctx)

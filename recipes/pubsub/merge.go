@@ -5,21 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/subscribe"
 )
 
-// Merge yields the messages of several topics of one client in commit order. Messages of one transaction come topic by
-// topic. from must not be Durable, and the policy for slow loops is always CatchUp.
+// Merge yields the messages of several topics of one cluster and namespace in commit order. That is the order of their
+// offsets, so [After] resumes it. Messages of one transaction come topic by topic. A topic that is given twice counts once.
+// from must not be Durable, and the policy for slow loops is always CatchUp. It is a wait.
 //
 // Merge reads every key under the common prefix of the topics' names, so choose names that share one. Errors are those
 // of Subscribe, except that the loop does not end when a topic is deleted, and continues with one that is created again.
 func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq2[*Msg[T], error] {
 	if len(topics) == 0 {
 		return func(yield func(*Msg[T], error) bool) { yield(nil, errors.New("merge topics: no topics to merge")) }
+	}
+	topics, err := distinct(topics)
+	if err != nil {
+		return func(yield func(*Msg[T], error) bool) { yield(nil, fmt.Errorf("merge topics: %w", err)) }
 	}
 	c, prefix, codecs := topics[0].handle.Client, topics[0].Name()+":", make(map[string]client.Codec[T])
 	for _, t := range topics {
@@ -41,8 +48,22 @@ func Merge[T any](ctx context.Context, from Start, topics ...*Topic[T]) iter.Seq
 	return merge(ctx, "merge topics", from, conf, func(name string) client.Codec[T] { return codecs[name] })
 }
 
+// distinct returns the first of the topics with each name. They must be of one namespace.
+func distinct[T any](topics []*Topic[T]) (out []*Topic[T], _ error) {
+	first := topics[0].handle.Client
+	for _, t := range topics {
+		switch c := t.handle.Client; {
+		case c.Prefix() != first.Prefix():
+			return nil, fmt.Errorf("%q is in namespace %q and %q in %q; they must be in one", topics[0].Name(), first.Prefix(), t.Name(), c.Prefix())
+		case !slices.ContainsFunc(out, func(o *Topic[T]) bool { return o.Name() == t.Name() }):
+			out = append(out, t)
+		}
+	}
+	return out, nil
+}
+
 // Match merges all topics whose names match a pattern (see [List]), including topics created later. Of the options it
-// uses [WithCodec].
+// uses [WithCodec]. It is a wait.
 func Match[T any](ctx context.Context, c *client.Client, pattern string, from Start, opts ...Option) iter.Seq2[*Msg[T], error] {
 	typed, _, invalid := configure[T](opts)
 	conf := subscribe.Merge{Client: c, Prefix: literal(pattern + ":"), Includes: func(name string) bool { return matches(pattern, name) }}
@@ -67,9 +88,10 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 	start := from.pinOnce(ctx, conf.Client, store.Registry)
 	return func(yield func(*Msg[T], error) bool) {
 		run := conf
+		log := report.Logger(conf.Client, nil).With("subscription", what)
 		run.Yield = func(topic string, m *store.Message) bool {
 			msg, err := decode(topic, codec(topic), m)
-			defer beginLoop(ctx, conf.Client, topic, m).End(err)
+			defer endLoop(log, beginLoop(ctx, conf.Client, topic, m), m, err)
 			return yield(msg, err)
 		}
 		if err := run.Run(ctx, start()); err != nil {

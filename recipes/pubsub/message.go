@@ -1,11 +1,15 @@
 package pubsub
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
+	"maps"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -44,7 +48,7 @@ func ParseOffset(text string) (Offset, error) {
 // Header holds a message's headers.
 type Header map[string]string
 
-// Msg is a received message. Only the loop or handler that received it may use it.
+// Msg is a received message. It belongs to the loop or handler that received it: changing it changes no other copy.
 type Msg[T any] struct {
 	Topic     string
 	Partition int
@@ -57,42 +61,62 @@ type Msg[T any] struct {
 	Value T
 	// Attempt counts the deliveries to a group's handler, from 1. It is zero in other subscriptions.
 	Attempt int
+	// Crashes is the number of a group's members that died while they handled the message.
+	Crashes int
+	// LastError is the start of the error of the last failed attempt, if this member has made it.
+	LastError string
 	// Missed is the number of messages that DropOldest skipped before this one.
 	Missed uint64
 
+	uid    store.UID
 	cursor committer
 }
+
+// UID returns a name that no other message has, in any topic or cluster. Use it as the idempotency key of effects outside
+// [Msg.Tx]. Unlike the offset, it is the same after a redrive, and is not used again after a restore.
+//
+// It is empty in a dead letter that a release before 0.4.0 has written. Such a release also gives a message a new UID
+// when it buries or redrives it.
+func (m *Msg[T]) UID() string { return m.uid.String() }
 
 // NewMsg returns a message for a unit test of a handler, which needs no server. Its
 // Tx runs the function once on tx, usually a [client.NewMemoryTx], in which the test
 // can put keys before the call and get them afterwards.
 func NewMsg[T any](v T, tx *client.Tx) *Msg[T] {
-	return &Msg[T]{Time: time.Now(), Value: v, Attempt: 1, cursor: testCursor{tx}}
+	return &Msg[T]{Time: time.Now(), Value: v, Attempt: 1, uid: store.UIDOf(rand.Text()), cursor: testCursor{tx}}
 }
 
 // testCursor is the committer of NewMsg.
 type testCursor struct{ tx *client.Tx }
 
-func (c testCursor) commit(_ context.Context, _ store.Offset, fn func(tx *client.Tx) error) error {
+func (c testCursor) Commit(_ context.Context, fn func(tx *client.Tx) error) error {
 	return fn(cmp.Or(c.tx, client.NewMemoryTx()))
 }
 
-func (testCursor) done(store.Offset) {}
+func (testCursor) Done() {}
 
-// committer is the cursor that a message belongs to.
+// committer is a message's delivery in its group or durable subscription.
 type committer interface {
-	// commit runs fn in a transaction that also makes the message handled.
-	commit(ctx context.Context, o store.Offset, fn func(tx *client.Tx) error) error
-	// done makes the message handled.
-	done(o store.Offset)
+	// Commit runs fn in a transaction that also makes the message handled.
+	Commit(ctx context.Context, fn attempt.TxFunc) error
+	// Done makes the message handled.
+	Done()
 }
 
 // Tx runs fn in an optimistic transaction that also moves the group's or durable subscription's cursor past the
 // message. Both commit or neither does, so the message's effects in the store, including publishing, happen exactly
-// once.
+// once. It is a request.
 //
-// fn runs again on a conflict, as in [client.Client.Update]. Once Tx has returned nil, the handler's result is ignored.
-// A group runs the transactions of one partition in turn, so keep fn short. A timeout while Tx waits counts no attempt.
+// fn runs again on a conflict, as in [client.Client.Update], and while the store is full. Once Tx has returned nil, the
+// handler's result is ignored, and another Tx returns [ErrHandled]. A group runs the transactions of one partition in
+// turn, so keep fn short; only ctx limits it. A timeout while Tx waits counts no attempt.
+//
+// If the store refuses the transaction, the message is delivered again, even if the error is ignored. In a group that
+// is a failed attempt, except after conflicts or an outage. An error that fn has made itself is left to the handler,
+// unless PublishTx or EnqueueTx has failed before it, for another reason than a duplicate.
+//
+// A failed guard of [client.Tx.Require] is a refusal too: call [Msg.Done] to skip the message, or in a group return
+// [Discard]. After any other refusal, a Tx whose fn does nothing skips it.
 //
 // Errors include fn's error, [ErrLost] or [ErrTaken] if another consumer has the cursor, and [ErrNoCursor]. Nothing was
 // committed unless the error is [client.ErrUncertain].
@@ -100,14 +124,15 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	if m.cursor == nil {
 		return ErrNoCursor
 	}
-	return m.cursor.commit(ctx, store.Offset(m.Offset), fn)
+	return m.cursor.Commit(ctx, fn)
 }
 
 // Done marks the message as handled. Call it before breaking out of a durable subscription; otherwise a message counts
-// as handled when the loop asks for the next one.
+// as handled when the loop asks for the next one. It does nothing after a Tx that was refused, except by a guard that
+// its function has added.
 func (m *Msg[T]) Done() {
 	if m.cursor != nil {
-		m.cursor.done(store.Offset(m.Offset))
+		m.cursor.Done()
 	}
 }
 
@@ -116,11 +141,12 @@ func (t *Topic[T]) msg(m *store.Message) (*Msg[T], error) { return decode(t.Name
 
 func decode[T any](topic string, codec client.Codec[T], m *store.Message) (*Msg[T], error) {
 	out := &Msg[T]{
-		Topic: topic, Partition: m.Partition, Offset: Offset(m.Offset), Key: m.Key, Header: m.PublicHeader(), Time: time.UnixMilli(m.Time),
+		Topic: topic, Partition: m.Partition, Offset: Offset(m.Offset), Key: m.Key, Time: time.UnixMilli(m.Time),
+		Header: maps.Clone(m.PublicHeader()), uid: m.UID,
 	}
 	err := m.Damaged
 	if err == nil {
-		out.Value, err = codec.Decode(m.Payload)
+		out.Value, err = codec.Decode(bytes.Clone(m.Payload)) // a codec may keep or change its input
 	}
 	if err != nil {
 		return out, &DecodeError{Topic: topic, Offset: out.Offset, Err: err}

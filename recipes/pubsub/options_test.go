@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"testing"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
@@ -87,6 +89,15 @@ func runOption[N int | time.Duration](option func(N) pubsub.RunOption, low, high
 	}
 }
 
+// orExtreme is runOption for a duration that may also be endless.
+func orExtreme(option func(time.Duration) pubsub.RunOption, low, high time.Duration, field func(*plan) *time.Duration) func(*rand.Rand, *plan) {
+	return func(r *rand.Rand, p *plan) {
+		d := optiontest.OrExtreme(r, between(r, low, high))
+		p.run = append(p.run, option(d))
+		*field(p) = forever.Cap(d)
+	}
+}
+
 func publisherOption[N int | time.Duration](option func(N) pubsub.PublisherOption, low, high N) func(*rand.Rand, *plan) {
 	return func(r *rand.Rand, p *plan) {
 		p.publisher = append(p.publisher, option(low+N(r.Int64N(int64(high-low)+1))))
@@ -108,7 +119,9 @@ func pauseOf(p *plan) *time.Duration   { return &p.backoff }
 func drainOf(p *plan) *time.Duration   { return &p.drain }
 
 var options = optiontest.Generator[plan]{
-	"MaxAge":           limit(pubsub.MaxAge, 2*time.Second, time.Hour),
+	"MaxAge": func(r *rand.Rand, p *plan) {
+		limit(pubsub.MaxAge, 2*time.Second, optiontest.OrExtreme(r, time.Hour))(r, p)
+	},
 	"MaxBytes":         limit(pubsub.MaxBytes, 500, 1<<30),
 	"MaxMessages":      limit(pubsub.MaxMessages, 5, 1<<20),
 	"Interest":         func(_ *rand.Rand, p *plan) { p.open, p.bounded = append(p.open, pubsub.Interest()), true },
@@ -120,7 +133,7 @@ var options = optiontest.Generator[plan]{
 	"WithKey":          func(_ *rand.Rand, p *plan) { p.open, p.keyed = append(p.open, pubsub.WithKey(task.key)), true },
 	"WithWindow":       func(r *rand.Rand, p *plan) { p.open = append(p.open, pubsub.WithWindow(r.IntN(20), r.IntN(4000))) },
 	"WithDedupWindow": func(r *rand.Rand, p *plan) {
-		p.open = append(p.open, pubsub.WithDedupWindow(between(r, 5*time.Second, time.Hour)))
+		p.open = append(p.open, pubsub.WithDedupWindow(optiontest.OrExtreme(r, between(r, 5*time.Second, time.Hour))))
 	},
 	"WithPublishMiddleware": func(_ *rand.Rand, p *plan) {
 		p.stamped = true
@@ -132,14 +145,18 @@ var options = optiontest.Generator[plan]{
 	"Key":        func(_ *rand.Rand, p *plan) { p.keyed, p.keyOption = true, true },
 	"DedupID":    func(_ *rand.Rand, p *plan) { p.dedup = true },
 	"WithHeader": func(_ *rand.Rand, p *plan) { p.header = true },
-	"Timeout":    func(r *rand.Rand, p *plan) { p.ownTimeout = between(r, 200*time.Millisecond, time.Second) },
+	"Timeout": func(r *rand.Rand, p *plan) {
+		p.ownTimeout = optiontest.OrExtreme(r, between(r, 200*time.Millisecond, time.Second))
+	},
 
-	"WithLinger":     publisherOption(pubsub.WithLinger, 0, 50*time.Millisecond),
-	"WithPending":    publisherOption(pubsub.WithPending, 0, 4),
-	"Linger":         publisherOption(pubsub.Linger, 0, 50*time.Millisecond),
-	"InFlight":       publisherOption(pubsub.InFlight, 0, 4),
-	"Queued":         publisherOption(pubsub.Queued, 0, 4),
-	"DeliverTimeout": publisherOption(pubsub.DeliverTimeout, time.Second, time.Minute),
+	"WithLinger":  publisherOption(pubsub.WithLinger, 0, 50*time.Millisecond),
+	"WithPending": publisherOption(pubsub.WithPending, 0, 4),
+	"Linger":      publisherOption(pubsub.Linger, 0, 50*time.Millisecond),
+	"InFlight":    publisherOption(pubsub.InFlight, 0, 4),
+	"Queued":      publisherOption(pubsub.Queued, 0, 4),
+	"DeliverTimeout": func(r *rand.Rand, p *plan) {
+		p.publisher = append(p.publisher, pubsub.DeliverTimeout(optiontest.OrExtreme(r, between(r, time.Second, time.Minute))))
+	},
 
 	"WithSlow": func(r *rand.Rand, p *plan) {
 		p.slow = pubsub.Slow(r.IntN(3))
@@ -159,14 +176,15 @@ var options = optiontest.Generator[plan]{
 	"MaxAttempts":      runOption(pubsub.MaxAttempts, 1, 3, attemptsOf),
 	"WithMaxCrashes":   runOption(pubsub.WithMaxCrashes, 1, 2, nil),
 	"MaxCrashes":       runOption(pubsub.MaxCrashes, 1, 2, nil),
-	"WithTimeout":      runOption(pubsub.WithTimeout, 200*time.Millisecond, time.Second, timeoutOf),
+	"WithTimeout":      orExtreme(pubsub.WithTimeout, 200*time.Millisecond, time.Second, timeoutOf),
 	"HandlerTimeout":   runOption(pubsub.HandlerTimeout, 200*time.Millisecond, time.Second, timeoutOf),
 	"WithBackoff":      runOption(constantBackoff(pubsub.WithBackoff), 0, 300*time.Millisecond, pauseOf),
 	"Backoff":          runOption(constantBackoff(pubsub.Backoff), 0, 300*time.Millisecond, pauseOf),
-	"WithDrainTimeout": runOption(pubsub.WithDrainTimeout, 0, 300*time.Millisecond, drainOf),
+	"WithDrainTimeout": orExtreme(pubsub.WithDrainTimeout, 0, 300*time.Millisecond, drainOf),
 	"DrainTimeout":     runOption(pubsub.DrainTimeout, 0, 300*time.Millisecond, drainOf),
 	"WithDeadMaxCount": runOption(pubsub.WithDeadMaxCount, 0, 3, func(p *plan) *int { return &p.deadMax }),
-	"WithDeadMaxAge":   runOption(pubsub.WithDeadMaxAge, 0, 3*time.Second, func(p *plan) *time.Duration { return &p.deadAge }),
+	"WithDeadMaxAge":   orExtreme(pubsub.WithDeadMaxAge, 0, 3*time.Second, func(p *plan) *time.Duration { return &p.deadAge }),
+	"WithLogger":       func(_ *rand.Rand, p *plan) { p.run = append(p.run, pubsub.WithLogger(slog.New(slog.DiscardHandler))) },
 	"KeepDead": func(r *rand.Rand, p *plan) {
 		p.deadAge, p.deadMax = between(r, 0, 3*time.Second), r.IntN(4)
 		p.run = append(p.run, pubsub.KeepDead(p.deadAge, p.deadMax))
@@ -198,6 +216,10 @@ func TestOptionsInCombination(t *testing.T) {
 			if !w.wrapped && c.IntN(2) == 0 {
 				w.batches, w.concurrency = 1+c.IntN(5), 1
 			}
+			if w.deadAge == forever.Duration {
+				w.deadAge = 0
+			}
+			w.reopens = c.IntN(2) == 0
 			w.check(c)
 		})
 	})

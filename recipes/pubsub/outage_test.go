@@ -203,6 +203,10 @@ func TestFullStore(t *testing.T) {
 	require.ErrorIs(t, err, client.ErrNoSpace)
 	_, err = c.Put(ctx, "lock", nil)
 	require.NoError(t, err, "publishers stop while there is room")
+	small, err := pubsub.Open[string](ctx, c, "t/small", pubsub.MaxAge(time.Hour))
+	require.NoError(t, err)
+	_, err = small.Publish(ctx, strings.Repeat("x", 20<<10))
+	require.NoError(t, err, "a topic that holds little takes more")
 	for i := 0; err == nil; i++ {
 		_, err = c.Put(ctx, fmt.Sprint("other/", i), make([]byte, 20<<10))
 	}
@@ -278,7 +282,7 @@ func TestReadAheadIsLimitedInBytes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	topic, err := pubsub.Open[[]byte](ctx, servertest.One(t).Client(), "t",
-		pubsub.Unlimited(), pubsub.WithPartitions(32), pubsub.WithCodec(pubsub.Raw()))
+		pubsub.Unlimited(), pubsub.WithPartitions(32), pubsub.WithCodec(client.Raw()))
 	require.NoError(t, err)
 	for range 8 {
 		_, err := topic.Publish(ctx, make([]byte, 200<<10), pubsub.Key("k"))
@@ -301,14 +305,24 @@ func TestFullStoreCostsNoAttempt(t *testing.T) {
 	_, err = topic.Publish(ctx, 1)
 	require.NoError(t, err)
 	var attempts []int
+	runs := 0
 	err = topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
-		if attempts = append(attempts, m.Attempt); len(attempts) == 2 {
-			cancel()
+		attempts = append(attempts, m.Attempt)
+		if len(attempts) == 1 {
+			return client.ErrNoSpace
 		}
-		return m.Tx(ctx, func(*client.Tx) error { return client.ErrNoSpace })
+		defer cancel()
+		return m.Tx(ctx, func(*client.Tx) error {
+			runs++
+			if runs == 1 {
+				return client.ErrNoSpace
+			}
+			return nil
+		})
 	}, pubsub.WithMaxAttempts(1))
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, []int{1, 1}, attempts)
+	require.Equal(t, 2, runs, "the transaction is repeated within the call")
 }
 
 // Serve answers for a handler that exits, and returns although another ignores its context.

@@ -1,6 +1,7 @@
 package pubsub
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/publish"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -74,14 +76,15 @@ func (t *Topic[T]) send(ctx context.Context, v T, opts []PublishOption, put send
 	return at, t.wrap("publish to", err)
 }
 
-// send sets the reserved headers, checks the size and calls put.
+// send sets the reserved headers, checks the size and calls put with a message that shares no memory with the caller.
 func (p publication) send(ctx context.Context, payload []byte, put sendFunc) (store.Offset, error) {
 	delete(p.header, store.HeaderGroup)
 	delete(p.header, store.HeaderOrigin)
+	delete(p.header, store.HeaderUID)
 	if p.timeout > 0 {
 		WithHeader(store.HeaderTimeout, strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10))(&p)
 	}
-	d := &publish.Draft{Message: store.Message{Key: p.key, Header: p.header, Payload: payload}, Dedup: p.dedup}
+	d := &publish.Draft{Message: store.Message{Key: p.key, Header: p.header, Payload: bytes.Clone(payload)}, Dedup: p.dedup}
 	if err := d.Check(); err != nil {
 		return store.Offset{}, err
 	}
@@ -89,26 +92,28 @@ func (p publication) send(ctx context.Context, payload []byte, put sendFunc) (st
 }
 
 // Publish publishes a message and returns its offset once a majority of members has stored it. If a response is lost,
-// Publish retries until ctx ends, and the message is stored once. A ctx without a deadline gets 10 s.
+// Publish retries until ctx ends, and the message is stored once. It is a request.
 //
 // Errors include [ErrDuplicate], [ErrTooLarge], [ErrNoTopic], and [client.ErrNoSpace] once 90 % of the store's quota is
-// in use. The message was not published unless the error is [client.ErrUncertain].
+// in use, unless the topic holds little. The message was not published unless the error is [client.ErrUncertain].
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Offset, error) {
 	at, err := t.send(ctx, v, opts, t.writer.Publish)
 	return Offset(at), err
 }
 
 // PublishTx stages a message in a transaction of [client.Client.Update]. It is published at the transaction's revision,
-// if that commits. Each message costs one condition and one operation, and the topic usually two more conditions, of the
-// 128 that a server allows by default.
+// if that commits, and the caller may work for any time before. A topic keeps the order of the calls.
+// Each message costs one condition and one operation, or two of each with a [DedupID], and the topic usually
+// two more conditions, of the 128 that a server allows by default.
 //
-// Errors include [ErrDuplicate], which is found by a read in the transaction, [ErrTooLarge], and those of the codec and
-// of reads. A duplicate leaves the transaction usable. The other errors fail it even if the caller ignores them.
+// Errors include [ErrDuplicate], [ErrTooLarge], and those of the codec and of reads.
+// A duplicate leaves the transaction usable. The other errors fail it even if the caller ignores them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	_, err := t.send(tx.Context(), v, opts, func(ctx context.Context, d *publish.Draft) (store.Offset, error) {
 		return store.Offset{}, t.writer.Stage(ctx, tx, d)
 	})
 	if err != nil && !errors.Is(err, ErrDuplicate) {
+		attempt.StagingFailed(tx)
 		tx.BeforeCommit(func() error { return err })
 	}
 	return err

@@ -2,8 +2,10 @@ package pubsub
 
 import (
 	"context"
+	"fmt"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/publish"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -69,7 +71,7 @@ func (t *Topic[T]) Publisher(opts ...PublisherOption) *Publisher[T] {
 }
 
 // Publish submits a message and returns a Pending for its outcome. It blocks only while too much is queued, and ctx
-// applies to that wait.
+// applies to that wait. It is a wait.
 //
 // Errors include [ErrTooLarge], [ErrClosed], and those of the codec and of ctx. After an error the message is not
 // published.
@@ -85,14 +87,16 @@ func (p *Publisher[T]) Publish(ctx context.Context, v T, opts ...PublishOption) 
 	return accepted, nil
 }
 
-// Flush waits until all messages submitted before it have committed or failed. It returns ctx's error if ctx ends
-// first.
+// Flush waits until all messages submitted before it have committed or failed. It returns an error if a message has
+// failed since the last Flush, other than with [ErrDuplicate]; each Pending has its own outcome. If ctx ends first, the
+// messages may still be published, and the error is ctx's and [client.ErrUncertain]. It is a wait.
 func (p *Publisher[T]) Flush(ctx context.Context) error {
 	return p.topic.wrap("flush", p.inner.Flush(ctx))
 }
 
 // Close commits the submitted messages and stops the publisher's goroutines. If ctx ends first, the remaining messages
-// fail with [ErrClosed], or with [client.ErrUncertain] if they were in flight. Later calls do nothing.
+// fail with [ErrClosed], or with [client.ErrUncertain] if they were in flight. It reports failed messages like Flush.
+// Later calls do nothing. It is a wait.
 func (p *Publisher[T]) Close(ctx context.Context) error {
 	return p.topic.wrap("flush", p.inner.Close(ctx))
 }
@@ -103,13 +107,17 @@ type Pending struct{ outcome publish.Pending }
 // Done is closed when the message is committed or has failed.
 func (p *Pending) Done() <-chan struct{} { return p.outcome.Done }
 
-// Wait returns the message's offset or error, like [Topic.Publish]. If ctx ends first, it returns ctx's error, and the
-// message may still be published.
+// Wait returns the message's offset or error, like [Topic.Publish]. If ctx ends first, the message may still be
+// published, and the error is ctx's and [client.ErrUncertain]. It is a wait.
 func (p *Pending) Wait(ctx context.Context) (Offset, error) {
 	select {
 	case <-p.outcome.Done:
-		return Offset(p.outcome.Offset), p.outcome.Err
 	case <-ctx.Done():
-		return Offset{}, retry.Why(ctx)
+	}
+	select {
+	case <-p.outcome.Done:
+		return Offset(p.outcome.Offset), p.outcome.Err
+	default:
+		return Offset{}, fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
 	}
 }

@@ -22,7 +22,7 @@ type Info struct {
 
 // List yields the topics whose names match a pattern, in order of names. In a
 // pattern, "*" stands for one segment of a name and "**", as the last segment, for
-// one or more; "**" alone matches all.
+// one or more; "**" alone matches all. It is a request.
 //
 // Errors: [ErrName] for a pattern that can match nothing, and those of the client.
 func List(ctx context.Context, c *client.Client, pattern string) iter.Seq2[Info, error] {

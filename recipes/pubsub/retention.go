@@ -84,7 +84,7 @@ type Trimmed struct {
 // keeps what may be fresh by the cluster's own clock, which counts from the first pass
 // after a message was published.
 // [Interest] applies to what was published before the previous pass. Trim returns no
-// error if another process is trimming.
+// error if another process is trimming. It is a request.
 func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 	in, err := t.handle.Refresh(ctx)
 	if err != nil {
@@ -95,7 +95,7 @@ func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 }
 
 // SetRetention changes the limits of the topic; none at all means unlimited. They
-// take effect with the next pass, or with [Topic.Trim].
+// take effect with the next pass, or with [Topic.Trim]. It is a request.
 //
 // It succeeds on a full Latchkey store. A full etcd cannot store the limits: then
 // the topic is trimmed to them once, and the error is client.ErrNoSpace.

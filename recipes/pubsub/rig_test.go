@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -13,8 +15,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -61,7 +63,7 @@ func (r *groupRig) publishKeys(n int, value string) {
 	}
 }
 
-// process is a client that the test can cut off, or kill by closing it.
+// process is a client that the test can cut off or kill.
 type process struct {
 	*client.Client
 	cut  func(time.Duration)
@@ -127,6 +129,15 @@ func (r *groupRig) loseSession(p *process) {
 	require.NoError(r, r.client.Revoke(r.Context(), s.ID()))
 }
 
+// kill ends a process without a word to the cluster, and its lease at once.
+func (r *groupRig) kill(p *process) {
+	s, err := p.Session(r.Context())
+	require.NoError(r, err)
+	p.cut(time.Hour)
+	require.NoError(r, r.client.Revoke(r.Context(), s.ID()))
+	require.NoError(r, p.Close())
+}
+
 func (r *groupRig) lag() pubsub.Lag {
 	lag, err := r.group.Lag(r.Context())
 	require.NoError(r, err)
@@ -187,7 +198,11 @@ func (c *counts) add(name string, n int) int {
 }
 
 func (c *counts) Write(line []byte) (int, error) {
-	c.add(string(line), 1)
+	times := 1
+	if match := summary.FindSubmatch(line); match != nil {
+		times, _ = strconv.Atoi(string(match[1])) // it has only digits
+	}
+	c.add(string(line), times)
 	return len(line), nil
 }
 
@@ -202,3 +217,6 @@ func (c *counts) of(text string) (total int) {
 	}
 	return total
 }
+
+// summary matches a line of the log that stands for several records.
+var summary = regexp.MustCompile(` times=(\d+)`)

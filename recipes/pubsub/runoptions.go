@@ -3,10 +3,13 @@ package pubsub
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
 
@@ -15,7 +18,16 @@ type RunOption func(*runConfig)
 
 type runConfig struct {
 	group.Config
-	middleware []Middleware
+	middleware  []Middleware
+	corrections []string // of values that were out of range
+}
+
+// atLeast returns an option's value, or the least valid one.
+func atLeast[V int | time.Duration](c *runConfig, option string, value, least V) V {
+	if value < least {
+		c.corrections = append(c.corrections, fmt.Sprintf("%s(%v) acts as %v", option, value, least))
+	}
+	return max(value, least)
 }
 
 func newRunConfig(opts []RunOption) runConfig {
@@ -37,15 +49,21 @@ func From(s Start) RunOption { return func(c *runConfig) { c.From = s.start } }
 
 // WithConcurrency sets how many messages this Run handles at once. Default 16; less than 1 means 1. Batches always has
 // one batch at a time.
-func WithConcurrency(n int) RunOption { return func(c *runConfig) { c.Concurrency = max(n, 1) } }
+func WithConcurrency(n int) RunOption {
+	return func(c *runConfig) { c.Concurrency = atLeast(c, "WithConcurrency", n, 1) }
+}
 
 // WithMaxAttempts sets the number of failed attempts after which a message becomes a dead letter. Default 20.
-func WithMaxAttempts(n int) RunOption { return func(c *runConfig) { c.MaxAttempts = max(n, 1) } }
+func WithMaxAttempts(n int) RunOption {
+	return func(c *runConfig) { c.MaxAttempts = atLeast(c, "WithMaxAttempts", n, 1) }
+}
 
 // WithMaxCrashes sets how many members may die while they handle a message, after a first death in its partition,
 // before it becomes a dead letter with [ErrCrashed]. Default 3. A member that loses its session and joins again has not
 // died. A group cannot tell why a process died, so allow more if other work can crash several processes in a row.
-func WithMaxCrashes(n int) RunOption { return func(c *runConfig) { c.MaxCrashes = max(n, 1) } }
+func WithMaxCrashes(n int) RunOption {
+	return func(c *runConfig) { c.MaxCrashes = atLeast(c, "WithMaxCrashes", n, 1) }
+}
 
 // WithBackoff sets the pause after each failed attempt, counted from 1. The default, also for nil, starts at 100 ms,
 // doubles up to 30 s, and is shortened by a random amount of up to half.
@@ -60,17 +78,22 @@ func WithBackoff(f func(attempt int) time.Duration) RunOption {
 // handlers run counts as a crash of the member.
 func WithSession(s *client.Session) RunOption { return func(c *runConfig) { c.Session = s } }
 
-// WithDrainTimeout sets how long handlers may continue after ctx has ended, or after a new member was assigned their
-// partition. Then their contexts end. Default 10 s.
+// WithLogger sets the logger for the member's reports, such as panics and dead letters. Default: the client's logger.
+func WithLogger(l *slog.Logger) RunOption { return func(c *runConfig) { c.Log = l } }
+
+// WithDrainTimeout sets how long handlers may continue after ctx has ended. Then their contexts end. Default 10 s.
+// A member that joins interrupts no handler: a partition moves when its calls have ended.
 func WithDrainTimeout(d time.Duration) RunOption {
-	return func(c *runConfig) { c.DrainTimeout = max(d, 0) }
+	return func(c *runConfig) { c.DrainTimeout = atLeast(c, "WithDrainTimeout", d, 0) }
 }
 
 // WithTimeout limits each call of the handler, or each batch of Batches. Its context then ends with [ErrTimeout] as the
 // cause, and an error counts as a failed attempt. A message's own [Timeout] takes precedence. Default: no limit.
+// The next attempt is made by a member in which the message has not timed out, if there is one.
 //
 // A handler that has not returned a second later is abandoned: the attempt has failed, its Tx is refused, and it keeps
-// its slot. The message is retried in that same slot. While two of its calls hang, its attempts fail without a call.
+// its slot. The message goes to another member, or if there is none, is retried in the same slot. While two of its calls
+// hang, only a third member in which nothing hangs calls it; other attempts fail without a call.
 func WithTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.Timeout = d } }
 
 // WithDeadMaxAge makes the member delete dead letters that have been dead for longer than d. Default: no limit.
@@ -82,8 +105,7 @@ func WithDeadMaxCount(n int) RunOption { return func(c *runConfig) { c.DeadMaxCo
 // RawHandler is a group's handler as middleware sees it: with the value as bytes.
 type RawHandler func(ctx context.Context, m *Msg[[]byte]) error
 
-// Middleware wraps a group's handler. The Value and Header of a message are shared with
-// other subscribers: a middleware may replace them, but must not change them in place.
+// Middleware wraps a group's handler.
 type Middleware func(next RawHandler) RawHandler
 
 // WithMiddleware wraps the handler of Group.Run; the first middleware is the outermost.
@@ -97,12 +119,16 @@ func Discard(err error) error {
 	if err == nil {
 		err = errors.New("handler rejected the message")
 	}
-	return &group.Discarded{Err: err}
+	return attempt.Discard(err)
 }
 
-// Snooze returns an error that makes Group.Run retry the message after d, without counting a failed attempt. Later
-// messages with its key wait. The delay is not stored: a member that takes over the partition retries at once.
-func Snooze(d time.Duration) error { return &group.Snoozed{Delay: d} }
+// Retry returns an error that retries the message after the given delay. It counts as a failed attempt. Retry, [Discard]
+// and [Snooze] are the same as those of package queue.
+func Retry(err error, after time.Duration) error { return attempt.Retry(err, after) }
+
+// Snooze returns an error that retries the message after d, without counting a failed attempt. Later messages with its
+// key wait.
+func Snooze(d time.Duration) error { return attempt.Snooze(d) }
 
 // Dead is the earlier name of Discard.
 //

@@ -79,7 +79,11 @@ func TestRequestMovesWhenItsServerDiesOrDrainsTooLong(t *testing.T) {
 			}
 			wg.Wait()
 			require.Equal(r, 2, calls.of("request"))
-			require.Less(r, time.Since(began), 6*time.Second)
+			if dies {
+				require.Less(r, time.Since(began), 6*time.Second)
+			} else {
+				require.InDelta(r, 20.5, time.Since(began).Seconds(), 0.5, "the drain")
+			}
 		})
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"log/slog"
+	"maps"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
@@ -43,14 +45,14 @@ func WithLag(messages int) SubOption { return func(c *subConfig) { c.Lag = max(m
 func WithFilter(keep func(key string, h Header) bool) SubOption {
 	return func(c *subConfig) {
 		if c.Filter = nil; keep != nil {
-			c.Filter = func(m *store.Message) bool { return keep(m.Key, m.Header) }
+			c.Filter = func(m *store.Message) bool { return keep(m.Key, maps.Clone(m.PublicHeader())) }
 		}
 	}
 }
 
 // Subscribe yields the topic's messages in commit order: first the retained ones from the start position, then new
 // ones. There are no gaps or repeats, even across failovers. A slow loop falls behind and uses bounded memory; see
-// [WithSlow].
+// [WithSlow]. It is a wait.
 //
 // A message that does not decode is yielded with a [*DecodeError], and the loop continues. Any other error ends it:
 // ctx's error, [ErrNoTopic], [ErrSlow], [ErrTaken], or a permanent client error. In a restored or re-created cluster
@@ -65,12 +67,15 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 	}
 	start := from.pinOnce(ctx, t.handle.Client, t.handle.Keys.Settings)
 	return func(yield func(*Msg[T], error) bool) {
-		err := t.source.Run(ctx, start(), conf.Options, func(m *store.Message, missed uint64, cursor *subscribe.Cursor) bool {
+		t.handle.Client.Hooks().Announce(hooks.Activity{Kind: hooks.Process, Recipe: hooks.Topic, Name: t.Name()})
+		log := store.Recipe.For(t.handle.Client, t.Name()).Log
+		err := t.source.Run(ctx, start(), conf.Options, func(m *store.Message, missed uint64, durable *subscribe.Delivery) bool {
 			msg, err := t.msg(m)
-			if msg.Missed = missed; cursor != nil {
-				msg.cursor = durableCursor{cursor}
+			msg.Missed = missed
+			if durable != nil {
+				msg.cursor = durable
 			}
-			defer beginLoop(ctx, t.handle.Client, t.Name(), m).End(err)
+			defer endLoop(log, beginLoop(ctx, t.handle.Client, t.Name(), m), m, err)
 			return yield(msg, err)
 		})
 		if err != nil {
@@ -81,7 +86,7 @@ func (t *Topic[T]) Subscribe(ctx context.Context, from Start, opts ...SubOption)
 
 // Retained yields the messages that are stored now, in commit order from a start position other than [Durable], and
 // then ends. It is for tools: unlike Subscribe it writes nothing, and does not outlast an outage. A message that does
-// not decode is yielded with a [*DecodeError], and the loop continues.
+// not decode is yielded with a [*DecodeError], and the loop continues. It is a request.
 func (t *Topic[T]) Retained(ctx context.Context, from Start) iter.Seq2[*Msg[T], error] {
 	return func(yield func(*Msg[T], error) bool) {
 		in, err := t.handle.Refresh(ctx)
@@ -102,23 +107,23 @@ func beginLoop(ctx context.Context, c *client.Client, topic string, m *store.Mes
 	return span
 }
 
-// durableCursor is the committer of a durable subscription.
-type durableCursor struct{ *subscribe.Cursor }
-
-func (c durableCursor) commit(ctx context.Context, o store.Offset, fn func(*client.Tx) error) error {
-	return c.Commit(ctx, o, fn)
+// endLoop reports that the body of a subscriber's loop has run for m. err says why m does not decode.
+func endLoop(log *slog.Logger, span report.Span, m *store.Message, err error) {
+	if err == nil {
+		report.Messages.Succeeded(log, span)
+		return
+	}
+	report.Messages.Ended(log, report.Attempt{Span: span, ID: m.Offset.String(), Number: 1, Outcome: hooks.Failed, Err: report.Undecodable(err)})
 }
 
-func (c durableCursor) done(o store.Offset) { c.Done(o) }
-
-// Durables returns the topic's durable names, in order.
+// Durables returns the topic's durable names, in order. It is a request.
 func (t *topic) Durables(ctx context.Context) ([]string, error) {
 	names, err := t.handle.Last().Consumers(ctx, true)
 	return names, t.wrap("durable names of", err)
 }
 
 // DeleteDurable deletes a durable name, so that its next subscription starts fresh. A running subscription ends with
-// [ErrTaken].
+// [ErrTaken]. It is a request.
 func (t *topic) DeleteDurable(ctx context.Context, name string) error {
 	k := &t.handle.Keys
 	err := store.Remove(ctx, t.handle.Client, k.Durables+name, client.OpDelete(k.DurableLosses+name))

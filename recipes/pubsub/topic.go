@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/publish"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -26,7 +27,7 @@ const (
 
 // Topic is a durable topic of messages with values of type T. All Topic values with the same name, in any process, are
 // the same topic. Subscribers of one Topic value share a watch and a buffer. It is safe for concurrent use and needs no
-// closing.
+// closing, and can be opened in every request: its leases, trimming and crash records belong to the client and the name.
 //
 // A Topic follows its name: if the topic is deleted and created again, later calls use the new one, with its settings.
 type Topic[T any] struct {
@@ -42,8 +43,6 @@ type topic struct {
 	writer   *publish.Writer
 	source   *subscribe.Source
 	outgoing []PublishMiddleware
-	// interrupted has, by group, the id of a Run that has ended with its session. The next Run continues it.
-	interrupted sync.Map
 }
 
 // Option is an option of Open.
@@ -79,7 +78,7 @@ func WithCodec[T any](c client.Codec[T]) Option { return func(o *options) { o.co
 func WithKey[T any](f func(T) string) Option { return func(o *options) { o.keyOf = f } }
 
 // WithDedupWindow sets the minimum time for which the dedup ids published through this Topic are remembered. Default 2
-// minutes.
+// minutes. A change of the cluster's leader does not start it again.
 func WithDedupWindow(d time.Duration) Option {
 	return func(o *options) { o.dedupWindow = max(d, time.Second) }
 }
@@ -99,24 +98,30 @@ func AllowKubernetes() Option { return func(o *options) { o.kubernetes = true } 
 // Deprecated: Use AllowKubernetes, as for a queue.
 func BesideKubernetes() Option { return AllowKubernetes() }
 
-// Raw returns the codec of messages that are bytes. They are not copied: neither a
-// publisher nor a subscriber may change them.
-func Raw() client.Codec[[]byte] { return rawCodec{} }
-
-type rawCodec struct{}
-
-func (rawCodec) Encode(v []byte) ([]byte, error) { return v, nil }
-func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
+// Raw is [client.Raw].
+//
+// Deprecated: Use client.Raw, which also serves queues.
+func Raw() client.Codec[[]byte] { return client.Raw() }
 
 // Open returns the named topic, and creates it if necessary. A new topic needs a retention: [MaxAge], [MaxBytes],
-// [MaxMessages], [Interest] or [Unlimited]. For an existing topic the settings can be omitted.
+// [MaxMessages], [Interest] or [Unlimited]. An existing topic keeps the retention that it has, and a difference is logged
+// once; [Topic.SetRetention] changes it. It is a request.
 //
 // The topic is in the client's namespace. Open is safe to repeat; if ctx ends, the topic may or may not have been
 // created.
 //
-// Errors include [ErrName], [ErrUnbounded], [ErrKubernetes], and [ErrConfig] if the topic exists with other settings
-// (see [Topic.SetRetention]).
+// Errors include [ErrName], [ErrUnbounded], [ErrKubernetes], and [ErrConfig] if the topic exists with another number
+// of partitions.
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Topic[T], error) {
+	t, err := openTyped[T](ctx, c, name, opts...)
+	if err == nil {
+		c.Hooks().Announce(hooks.Activity{Kind: hooks.Send, Recipe: hooks.Topic, Name: name})
+	}
+	return t, err
+}
+
+// openTyped is Open without telling the hooks to expect messages.
+func openTyped[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Topic[T], error) {
 	t, o, err := configure[T](opts)
 	if err = cmp.Or(store.CheckName(name), err); err == nil {
 		t.topic, err = open(ctx, c, name, o)
@@ -159,8 +164,13 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 	if err != nil {
 		return nil, err
 	}
-	if n := h.Last().Partitions; want.Partitions != 0 && want.Partitions != n || o.bounded && want.Retention != h.Retention() {
-		return nil, &ConfigError{Topic: name, Partitions: n, Retention: Retention(h.Retention())}
+	stored := Retention(h.Retention())
+	if n := h.Last().Partitions; want.Partitions != 0 && want.Partitions != n {
+		return nil, &ConfigError{Topic: name, Partitions: n, Retention: stored}
+	}
+	if given := Retention(want.Retention); o.bounded && given != stored && shared.First(c, fmt.Sprint("retention ", name, given, stored)) {
+		c.Logger().Warn("topic has another retention than the options of Open; keeping it, use SetRetention to change it",
+			"topic", name, "stored", stored.String(), "options", given.String())
 	}
 	t := &topic{handle: h, trimmer: retention.NewTrimmer(h, missing)}
 	t.source = subscribe.NewSource(subscribe.Config{Topic: h, Window: o.window, KeepTrimmed: t.trimmer.Keep})
@@ -211,9 +221,9 @@ func refuseKubernetes(ctx context.Context, c *client.Client) error {
 }
 
 // Inspect opens an existing topic with raw values and returns its settings, for tools that do not know the message
-// type. It returns [ErrNoTopic] instead of creating one.
+// type. It returns [ErrNoTopic] instead of creating one. It is a request.
 func Inspect(ctx context.Context, c *client.Client, name string) (*Topic[[]byte], Info, error) {
-	t, err := Open[[]byte](ctx, c, name, WithCodec(Raw()))
+	t, err := openTyped[[]byte](ctx, c, name, WithCodec(client.Raw()))
 	if errors.Is(err, ErrUnbounded) {
 		err = fmt.Errorf("inspect topic %q: %w", name, ErrNoTopic)
 	}
@@ -229,7 +239,7 @@ func (t *topic) Name() string { return t.handle.Name }
 // Partitions returns how many partitions the topic had when it was last used. That changes only if it is created again.
 func (t *topic) Partitions() int { return t.handle.Last().Partitions }
 
-// Groups returns the names of the topic's groups, in order.
+// Groups returns the names of the topic's groups, in order. It is a request.
 func (t *topic) Groups(ctx context.Context) ([]string, error) {
 	names, err := t.handle.Last().Consumers(ctx, false)
 	return names, t.wrap("groups of", err)
@@ -244,7 +254,7 @@ func (t *topic) wrap(operation string, err error) error {
 }
 
 // Delete deletes a topic with all its messages, cursors and groups. Publishers and subscribers then get [ErrNoTopic].
-// It is not an error if the topic does not exist.
+// It is not an error if the topic does not exist. It is a request.
 func Delete(ctx context.Context, c *client.Client, name string) error {
 	err := store.CheckName(name)
 	if k := store.KeysOf(name); err == nil {

@@ -19,8 +19,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -129,8 +129,9 @@ func TestTopicValueFollowsARecreatedTopic(t *testing.T) {
 			p := r.topic.Publisher()
 			pending, err := p.Publish(r.ctx, i, key(i))
 			require.NoError(r, err)
-			require.NoError(r, p.Close(r.ctx))
+			closed := p.Close(r.ctx)
 			_, err = pending.Wait(r.ctx)
+			require.ErrorIs(r, closed, err)
 			return err
 		},
 		"SetRetention first": func(r *topicRig, i int) error {
@@ -221,6 +222,8 @@ func TestTrimmedMessagesAreCounted(t *testing.T) {
 			require.Zero(r, r.consume()+r.read(durable))
 			require.EqualValues(r, 2, r.warnings.Swap(0), "each consumer logs it, once")
 			check(0)
+			time.Sleep(2 * time.Minute) // so that the next loss is logged at once
+			r.warnings.Store(0)
 		}
 		require.NoError(r, r.topic.Group("g").Delete(r.ctx))
 		require.NoError(r, r.topic.DeleteDurable(r.ctx, "d"))

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
@@ -23,7 +24,8 @@ import (
 type world struct {
 	*groupRig
 	plan
-	tasks *pubsub.Topic[task]
+	tasks   *pubsub.Topic[task]
+	reopens bool // each call has a Topic of its own
 
 	mu      sync.Mutex // protects what follows
 	states  map[task]*taskState
@@ -53,6 +55,23 @@ func (w *world) openTasks(c *client.Client) *pubsub.Topic[task] {
 	topic, err := pubsub.Open[task](w.Context(), c, "t", w.plan.open...)
 	require.NoError(w, err)
 	return topic
+}
+
+// forCall returns the topic to make a call with.
+func (w *world) forCall(c *client.Client, topic *pubsub.Topic[task]) *pubsub.Topic[task] {
+	if w.reopens {
+		return w.openTasks(c)
+	}
+	return topic
+}
+
+// timesOut reports whether calls have a timeout that the test can wait for.
+func (w *world) timesOut() bool {
+	limit := cmp.Or(w.ownTimeout, w.timeout)
+	if w.batches > 0 && (w.timeout == 0 || w.timeout >= forever.Duration) {
+		return false
+	}
+	return limit > 0 && limit < forever.Duration
 }
 
 func (w *world) check(c optiontest.Case) {
@@ -110,7 +129,7 @@ func (w *world) drawTasks(c optiontest.Case) (all [][]task) {
 		var tasks []task
 		for seq := range 1 + 24/c.Callers {
 			v := task{Publisher: p, Seq: seq, Does: behaviors[c.IntN(len(behaviors))]}
-			if limited := w.timeout > 0 || w.ownTimeout > 0 && w.batches == 0; p > 8 ||
+			if limited := w.timesOut(); p > 8 ||
 				(v.Does == timesOut || v.Does == sticks) && !limited || (v.Does == timesOut || v.Does == panics) && w.attempts > 3 {
 				v.Does = succeeds
 			}
@@ -130,9 +149,9 @@ func (w *world) send(way int, tasks []task) {
 		var err error
 		switch way {
 		case 0:
-			_, err = w.tasks.Publish(ctx, v, opts...)
+			_, err = w.forCall(w.client, w.tasks).Publish(ctx, v, opts...)
 		case 1:
-			err = w.client.Update(ctx, func(tx *client.Tx) error { return w.tasks.PublishTx(tx, v, opts...) })
+			err = w.client.Update(ctx, func(tx *client.Tx) error { return w.forCall(w.client, w.tasks).PublishTx(tx, v, opts...) })
 		default:
 			pending, err = publisher.Publish(ctx, v, opts...)
 		}
@@ -184,7 +203,9 @@ func (w *world) member() *worldMember {
 }
 
 // rejoin runs a member again after the loss of its own session.
-func (w *world) rejoin(m *worldMember) *worldMember { return w.startMember(m.process, m.topic) }
+func (w *world) rejoin(m *worldMember) *worldMember {
+	return w.startMember(m.process, w.forCall(m.Client, m.topic))
+}
 
 func (w *world) startMember(p *process, topic *pubsub.Topic[task]) *worldMember {
 	newSession, opts := p.Session, slices.Clip(w.run)
@@ -257,8 +278,8 @@ func (w *world) begin(ctx context.Context, c *call, m *pubsub.Msg[task]) (end fu
 	w.checkMessage(m)
 	assert.Equal(w, w.wrapped, ctx.Value(wrappedKey{}) != nil, "middleware")
 	assert.LessOrEqual(w, m.Attempt, w.attempts+1, "attempt; one may be of a member that has not joined again yet")
-	if deadline, limited := ctx.Deadline(); w.batches == 0 && assert.Equal(w, w.timeout+w.ownTimeout > 0, limited) && limited {
-		assert.Equal(w, cmp.Or(w.ownTimeout, w.timeout), time.Until(deadline), "timeout")
+	if deadline, limited := ctx.Deadline(); w.batches == 0 && assert.Equal(w, cmp.Or(w.ownTimeout, w.timeout) > 0, limited) && limited {
+		assert.Equal(w, forever.Cap(cmp.Or(w.ownTimeout, w.timeout)), forever.Cap(time.Until(deadline)), "timeout")
 	}
 	if state.failedAttempt == m.Attempt-1 && w.batches == 0 {
 		assert.GreaterOrEqual(w, time.Since(state.failed), w.backoff-time.Millisecond, "backoff of %v", c.task)
@@ -318,27 +339,36 @@ func (w *world) settle() {
 		}
 		require.Less(w, time.Since(began), 3*time.Minute, "the group is stuck: %+v", lag)
 	}
-	w.cluster.Elapse(w.deadAge + 4*time.Second)
+	// A message that is trimmed while it is retried leaves the lag at once, and may be buried later.
+	for before := -1; before != w.buried(); w.cluster.Elapse(w.deadAge + 4*time.Second) {
+		before = w.buried()
+	}
+}
+
+// buried returns how many messages have become dead letters, including those that were trimmed.
+func (w *world) buried() int {
+	n := w.events.of("drop dead_trimmed")
+	for _, err := range w.tasks.Group("g").Dead(w.Context()) {
+		require.NoError(w, err)
+		n++
+	}
+	return n
 }
 
 // checkGroup checks that each task has succeeded, is a dead letter, or was reported as trimmed.
 func (w *world) checkGroup() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	letters, settled := 0, 0
+	letters := 0
 	for l, err := range w.tasks.Group("g").Dead(w.Context()) {
 		require.NoError(w, errors.Join(err, l.Err))
 		require.True(w, w.mayDie(l.Msg.Value), "%v was buried: %s", l.Msg.Value, l.Error)
 		require.True(w, l.Msg.Value.Does == discards || l.Msg.Attempt == w.attempts, "%v was buried after %d attempts", l.Msg.Value, l.Msg.Attempt)
 		w.checkMessage(l.Msg)
 		letters++
-		// A message that is trimmed while it is retried leaves the lag at once, and may be buried after settle.
-		if !w.lossy || time.Since(l.At) > w.deadAge+2*time.Second {
-			settled++
-		}
 	}
-	require.True(w, w.deadAge == 0 || settled == 0, "dead letters outlive their age")
-	require.True(w, w.deadMax == 0 || settled <= w.deadMax, "%d dead letters", settled)
+	require.True(w, w.deadAge == 0 || letters == 0, "dead letters outlive their age")
+	require.True(w, w.deadMax == 0 || letters <= w.deadMax, "%d dead letters", letters)
 	unfinished := 0
 	for v, state := range w.states {
 		if state.successes == 0 {

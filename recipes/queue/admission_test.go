@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -232,6 +233,7 @@ func TestOneShotCallsKeepTheRequestTimeout(t *testing.T) {
 		q := f.open(c)
 		changes, others := oneShotCalls(f.ctx, c, q, ok(q.Enqueue(f.ctx, "x"))(f))
 		cut(time.Hour)
+		f.member.Elapse(time.Millisecond) // so that no call is in flight when the client notices
 		for _, calls := range []map[string]func() error{changes, others} {
 			for name, call := range calls {
 				began := time.Now()
@@ -239,5 +241,16 @@ func TestOneShotCallsKeepTheRequestTimeout(t *testing.T) {
 				require.LessOrEqual(f.T, time.Since(began), time.Second, name)
 			}
 		}
+	})
+}
+
+func TestReshardStartsAgainWhenTheConfigurationChanges(t *testing.T) {
+	t.Parallel()
+	withRig(t, func(t *testing.T, r *rig) {
+		var calls sync.WaitGroup
+		for _, p := range []*process{r.open(), r.open(), r.open()} {
+			calls.Go(func() { assert.NoError(t, p.Reshard(t.Context(), 3)) })
+		}
+		calls.Wait()
 	})
 }

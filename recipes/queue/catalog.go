@@ -12,7 +12,7 @@ import (
 )
 
 // List returns the names of the queues in the client's namespace, sorted. Its cost depends on
-// the number of queues, not on that of their jobs.
+// the number of queues, not on that of their jobs. It is a request.
 func List(ctx context.Context, c *client.Client) ([]string, error) {
 	var names []string
 	for from, more := store.Prefix, true; more; {
@@ -49,7 +49,7 @@ func splitKey(key string) (name, rest string, ok bool) {
 
 // Delete removes a queue in one transaction, with its jobs, dead letters, results, unique keys, cron entries and
 // settings. Other queues whose names start with name are not affected. It works on a full store. Stop producers and
-// Cron first: unless they opened the queue with MustExist, their next job creates it again.
+// Cron first: unless they opened the queue with MustExist, their next job creates it again. It is a request.
 //
 // Errors include [ErrName], [ErrNoQueue], and [ErrInUse] while the queue has workers.
 func Delete(ctx context.Context, c *client.Client, name string) error {

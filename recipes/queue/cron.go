@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
@@ -52,7 +54,7 @@ type Cron[T any] struct {
 // Cron fires entries until ctx ends, and then returns nil. Any number of processes may run the same entries; each tick
 // fires once if one of them is alive. While the cluster is unreachable or full, or the queue is at WithMaxLength, Cron
 // waits, and then fires the latest missed tick. The job's header "cron"
-// is the entry's name, and "tick" is the tick's time.
+// is the entry's name, and "tick" is the tick's time. It is a wait.
 //
 // The process whose clock is furthest ahead fires, and its jobs are ready at once. If it stops, the others take over
 // one period later, however far ahead it was.
@@ -87,6 +89,7 @@ type cron struct {
 
 	next time.Time     // the tick to fire
 	job  *producer.Job // of that tick, once it was made
+	hold holdTimer
 }
 
 func (q *Queue[T]) newCron(ctx context.Context, e Cron[T]) (*cron, error) {
@@ -131,7 +134,7 @@ func (q *core) runCrons(ctx context.Context, crons []*cron) error {
 	for len(crons) > 0 {
 		c := slices.MinFunc(crons, func(a, b *cron) int { return a.next.Compare(b.next) })
 		if wait := time.Until(c.next); wait > 0 {
-			if !backoff.Sleep(ctx, min(wait+rand.N(cronSpread), cronRecheck)) {
+			if !backoff.Sleep(ctx, min(forever.Cap(wait)+rand.N(cronSpread), cronRecheck)) {
 				return nil
 			}
 			for _, c := range crons {
@@ -154,14 +157,13 @@ func (q *core) runCrons(ctx context.Context, crons []*cron) error {
 	return nil
 }
 
-// persistCron repeats a step of an entry while its error is transient or the queue is full, and logs the first such error.
+// persistCron repeats a step of an entry while its error is transient or the queue is full. It reports the errors.
 func (q *core) persistCron(ctx context.Context, c *cron, step func(*store.Queue) error) error {
-	logged := false
+	subject := q.store.Subject().With("entry", c.name)
 	err := retry.While(ctx, func(err error) bool {
 		again := client.IsTransient(err) || errors.Is(err, ErrFull) || errors.Is(err, client.ErrConflict)
-		if again && !logged && ctx.Err() == nil && !errors.Is(err, client.ErrConflict) && !errors.Is(err, client.ErrLeaseNotFound) {
-			logged = true
-			q.store.Log.Warn("cron entry is waiting", "entry", c.name, "reason", err)
+		if again && ctx.Err() == nil && !errors.Is(err, client.ErrConflict) {
+			subject.Trouble("cron entry is waiting", err)
 		}
 		return again
 	}, func() error {
@@ -174,10 +176,13 @@ func (q *core) persistCron(ctx context.Context, c *cron, step func(*store.Queue)
 		}
 		return err
 	})
-	if err != nil {
-		return fmt.Errorf("cron entry %q: %w", c.name, err)
+	if err == nil {
+		return nil
 	}
-	return nil
+	if ctx.Err() == nil && !q.root.Closed() { // Cron runs in the background, where its result is easily lost
+		subject.Event("cron entry has failed, which ends Cron", err)
+	}
+	return fmt.Errorf("cron entry %q: %w", c.name, err)
 }
 
 // begin sets the entry's first tick, and records the entry and its schedule. No tick from before either is caught up.
@@ -220,13 +225,14 @@ func parseCronSchedule(value []byte) (since time.Time, id, spec string) {
 
 // cronState is what the store has of an entry.
 type cronState struct {
-	last     time.Time // tick
-	mod      int64     // of the entry's key; 0 if there is none
-	fired    bool      // last is not just when the entry was first started
-	held     bool      // the hold key of the last tick still exists
-	taken    bool      // a unique key of its job
-	schedule string    // see Schedule.id; empty if none is recorded
-	since    time.Time // when the entry got that schedule
+	last     time.Time      // tick
+	mod      int64          // of the entry's key; 0 if there is none
+	fired    bool           // last is not just when the entry was first started
+	held     bool           // the hold key of the last tick still exists
+	hold     client.LeaseID // of that key
+	taken    bool           // a unique key of its job
+	schedule string         // see Schedule.id; empty if none is recorded
+	since    time.Time      // when the entry got that schedule
 }
 
 // covers reports whether a tick was fired, or is another process's to fire. A last tick in the
@@ -249,11 +255,22 @@ func (c *cron) read(ctx context.Context, q *store.Queue) (s cronState, err error
 		s.last, s.mod = time.UnixMilli(schema.TickOf(entry[0].Value)), int64(entry[0].ModRevision)
 		s.fired = entry[0].Version > 1
 		s.held = len(hold) > 0 && hold[0].ModRevision == entry[0].ModRevision
+		if s.held {
+			s.hold = hold[0].Lease
+		}
 	}
 	for _, kv := range res.Results[2].Get.KVs {
 		s.since, s.schedule, _ = parseCronSchedule(kv.Value)
 	}
-	s.taken = slices.ContainsFunc(res.Results[3:], func(r client.OpResult) bool { return len(r.Get.KVs) > 0 })
+	for _, r := range res.Results[3:] {
+		for _, kv := range r.Get.KVs {
+			gone, err := q.Windows().Expire(ctx, kv.Lease)
+			if err != nil {
+				return s, err
+			}
+			s.taken = s.taken || !gone
+		}
+	}
 	return s, nil
 }
 
@@ -261,10 +278,18 @@ func (c *cron) read(ctx context.Context, q *store.Queue) (s cronState, err error
 // idempotent. The error is client.ErrConflict if it raced, usually with another process that fired the tick.
 func (q *core) fire(ctx context.Context, queue *store.Queue, c *cron) error {
 	s, err := c.read(ctx, queue)
-	if err != nil || s.covers(c.next, time.Now()) {
+	if err != nil {
 		return err
 	}
-	lease, err := q.store.Leases.Get(ctx, c.schedule.Next(c.next).Sub(c.next)+cronGrace)
+	if s.held && time.Until(s.last) > cronSkew {
+		if s.held, err = c.hold.lasts(ctx, q.store.Client, s); err != nil {
+			return err
+		}
+	}
+	if s.covers(c.next, time.Now()) {
+		return nil
+	}
+	lease, err := q.store.Leases.Get(ctx, forever.Cap(c.schedule.Next(c.next).Sub(c.next))+cronGrace)
 	if err != nil {
 		return err
 	}
@@ -292,7 +317,7 @@ func (q *core) makeCronJob(ctx context.Context, c *cron) error {
 	if err != nil {
 		return fmt.Errorf("encode job for %q: %w", q.name, err)
 	}
-	job := &producer.Job{Options: c.opts, Payload: payload}
+	job := &producer.Job{Options: c.opts, Payload: bytes.Clone(payload)}
 	job.Header = map[string]string{"cron": c.name, "tick": c.next.UTC().Format(time.RFC3339)}
 	maps.Copy(job.Header, c.opts.Header)
 	_, err = q.intercept(ctx, []*producer.Job{job}, func(_ context.Context, jobs []*producer.Job) ([]string, error) {
@@ -305,14 +330,18 @@ func (q *core) makeCronJob(ctx context.Context, c *cron) error {
 	return err
 }
 
-// Crons returns every cron entry that has been started, with its last tick.
+// Crons returns every cron entry that has been started, with its last tick, or before the first with its start.
+// It is a request.
+//
+// Deprecated: Use [Queue.CronEntries].
 func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
+	entries, err := q.CronEntries(ctx)
+	if err != nil {
+		return nil, err
+	}
 	out := make(map[string]time.Time)
-	for kv, err := range q.store.Snapshot().Values(ctx, store.Below(schema.CronKey(""))) {
-		if err != nil {
-			return nil, q.wrap("crons of", err)
-		}
-		out[schema.Record(kv.Key)] = time.UnixMilli(schema.TickOf(kv.Value))
+	for _, e := range entries {
+		out[e.Name] = cmp.Or(e.Last, e.Since)
 	}
 	return out, nil
 }
@@ -321,11 +350,24 @@ func (q *core) Crons(ctx context.Context) (map[string]time.Time, error) {
 type CronEntry struct {
 	Name     string
 	Schedule string    // empty if only releases before 0.3.0 have run the entry
-	Since    time.Time // when it got that schedule
+	Since    time.Time // when it got that schedule, or was started
 	Last     time.Time // tick; zero before the first
 }
 
-// CronEntries is Crons with the schedules, sorted by name.
+// Due returns the first tick that has not fired. If that is in the past, the entry has missed it. It is zero if the
+// schedule is not known.
+func (e CronEntry) Due() time.Time {
+	schedule, err := ParseSchedule(e.Schedule)
+	switch {
+	case err != nil:
+		return time.Time{}
+	case e.Last.After(e.Since):
+		return schedule.Next(e.Last)
+	}
+	return schedule.Next(e.Since)
+}
+
+// CronEntries returns every cron entry that has been started, sorted by name. It is a request.
 func (q *core) CronEntries(ctx context.Context) (entries []CronEntry, _ error) {
 	r, schedules := q.store.Snapshot(), make(map[string]CronEntry)
 	for _, prefix := range []string{schema.CronScheduleKey(""), schema.CronKey("")} {
@@ -339,8 +381,10 @@ func (q *core) CronEntries(ctx context.Context) (entries []CronEntry, _ error) {
 				schedules[e.Name] = e
 				continue
 			}
-			if kv.Version > 1 {
-				e.Last = time.UnixMilli(schema.TickOf(kv.Value))
+			if at := time.UnixMilli(schema.TickOf(kv.Value)); kv.Version > 1 {
+				e.Last = at
+			} else if e.Since.IsZero() { // a release before 0.3.0 has started it
+				e.Since = at
 			}
 			entries = append(entries, e)
 		}
@@ -348,7 +392,7 @@ func (q *core) CronEntries(ctx context.Context) (entries []CronEntry, _ error) {
 	return entries, nil
 }
 
-// ForgetCron deletes the stored state of a cron entry that is no longer used.
+// ForgetCron deletes the stored state of a cron entry that is no longer used. It is a request.
 func (q *core) ForgetCron(ctx context.Context, name string) error {
 	err := q.store.Write(ctx, client.OpDelete(schema.CronKey(name)), client.OpDelete(schema.CronHoldKey(name)), client.OpDelete(schema.CronScheduleKey(name)))
 	return q.wrap("forget a cron entry of", err)

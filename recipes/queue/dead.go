@@ -19,13 +19,15 @@ type DeadLetters struct{ core *core }
 // Dead returns the queue's dead letters.
 func (q *core) Dead() *DeadLetters { return &DeadLetters{core: q} }
 
-// Items yields the dead letters at one revision, ordered by shard and ID.
+// Items yields the dead letters at one revision, ordered by shard and ID. It is a request.
+//
+// Deprecated: Use [Queue.Items] with the state [Dead], or [DeadLetters.Newest].
 func (d *DeadLetters) Items(ctx context.Context) iter.Seq2[Info, error] {
 	return d.core.Items(ctx, Filter{State: Dead})
 }
 
 // Newest yields the dead letters, the last one buried first. after is empty, or the [Info.Cursor] of a letter that Newest
-// has yielded. The server sorts the keys of all letters for it.
+// has yielded. The server sorts the keys of all letters for it. It is a request.
 func (d *DeadLetters) Newest(ctx context.Context, after string) iter.Seq2[Info, error] {
 	return d.core.infos(d.core.admin.Newest(ctx, after))
 }
@@ -33,7 +35,7 @@ func (d *DeadLetters) Newest(ctx context.Context, after string) iter.Seq2[Info, 
 // Redrive moves the given dead letters, or all if none are given, back into the queue and returns how many, also with
 // an error. They keep their IDs and unique keys, and their attempts are reset. The letters of a group keep their order,
 // behind the group's queued jobs. IDs that are not dead letters are skipped. A kept result is deleted, so Wait waits
-// again.
+// again. It is a request.
 //
 // A letter whose unique key another job holds stays dead, and after the others the error is [ErrDuplicate]. Redrive
 // stops with [ErrFull] at the limit of WithMaxLength.
@@ -51,7 +53,10 @@ func (d *DeadLetters) Redrive(ctx context.Context, ids ...ID) (n int, err error)
 	return n, d.core.wrap("redrive in", cmp.Or(err, duplicate))
 }
 
-// Purge deletes the given dead letters, or all if none are given, and returns how many.
+// Purge deletes the given dead letters, or all if none are given, and returns how many. It is a request.
+//
+// Deprecated: Use [Queue.CancelAll] for some, and [Queue.Purge] with the state [Dead] for all. An empty list of IDs
+// deletes every letter here.
 func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
 	n, err = d.core.admin.PurgeDead(ctx, convertIDs[string](ids))
 	return n, d.core.wrap("purge dead letters of", err)
@@ -59,7 +64,7 @@ func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
 
 // Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first, and returns how many. Run
 // and Jobs do this automatically. A dead letter written by an earlier release has no time of death, so its age counts
-// from when it was enqueued.
+// from when it was enqueued. It is a request.
 func (d *DeadLetters) Trim(ctx context.Context) (int, error) {
 	n, err := d.core.store.Dead.Trim(ctx)
 	return n, d.core.wrap("trim dead letters of", err)

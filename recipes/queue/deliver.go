@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
 )
@@ -19,11 +22,11 @@ import (
 // receiveLinger is how long Receive waits for more jobs after the first.
 const receiveLinger = 20 * time.Millisecond
 
-// Delivery is a job pulled by Jobs or Receive. The caller must finish it with Ack, Nack, Dead or Return. Until then it
+// Delivery is a job pulled by Jobs or Receive. The caller must finish it with Ack or Finish. Until then it
 // stays claimed, as long as the worker lives.
 //
 // A caller that is still busy with a delivery a second after its timeout counts as an abandoned [Handler]. The job
-// then stays with that caller, and its further attempts fail, so that it cannot stop other callers too.
+// then goes to one other caller. If it stops that one too, its further attempts fail without a delivery.
 type Delivery[T any] struct {
 	Job[T]
 	// Err is set if the value could not be decoded. The job must still be finished.
@@ -40,27 +43,47 @@ type Delivery[T any] struct {
 // Context returns a context that ends, with a cause, when work on the job must stop.
 func (d *Delivery[T]) Context() context.Context { return d.ctx }
 
-// Ack completes the job, commits its transaction, and returns nil once that is stored.
+// Ack completes the job, commits its transaction, and returns nil once that is stored. It is a wait.
 //
-// It returns [ErrClaimLost] if another worker has the job. If the transaction fails, with [client.ErrConflict] or
-// another error, the job returns to the queue. If ctx or the worker's session ends while the completion is being
-// written, the error also matches [client.ErrUncertain].
-func (d *Delivery[T]) Ack(ctx context.Context) error { return d.end(ctx, nil) }
+// It returns [ErrClaimLost] if another worker has the job, and [ErrClosed] if the delivery was finished before. If the
+// store refuses the transaction, Ack returns that error and the job is retried as in Run: [client.ErrConflict] counts no
+// attempt. On a full store Ack waits. If ctx or the worker's session ends while the completion is being written, the
+// error also matches [client.ErrUncertain]. A transaction that reaches no member within RequestTimeout fails.
+func (d *Delivery[T]) Ack(ctx context.Context) error { return d.Finish(ctx, nil) }
+
+// Finish ends the delivery with what a [Handler] would return, and returns nil once that is stored. nil is Ack, and an
+// error fails the attempt, unless [Retry], [Discard] or [Snooze] says otherwise. Snooze(0) puts the job back in its
+// place. The errors are those of Ack. It is a wait.
+func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
+	result = callback.Checked(result)
+	if v := (attempt.Policy{}).Judge(attempt.Result{Err: result}); v.Kind == attempt.Snoozed && v.Delay == 0 {
+		result = worker.ErrReturned
+	}
+	return d.end(ctx, result)
+}
 
 // Nack counts a failed attempt and runs the job again after the delay. After its last attempt the job becomes a dead
-// letter.
+// letter. It is a wait.
+//
+// Deprecated: Use [Delivery.Finish] with an error, or with [Retry].
 func (d *Delivery[T]) Nack(ctx context.Context, cause error, after time.Duration) error {
 	if cause == nil {
 		cause = errors.New("not acknowledged")
 	}
-	return d.end(ctx, Retry(cause, after))
+	return d.Finish(ctx, Retry(cause, after))
 }
 
-// Dead sends the job to the dead letters.
-func (d *Delivery[T]) Dead(ctx context.Context, cause error) error { return d.end(ctx, Discard(cause)) }
+// Dead sends the job to the dead letters. It is a wait.
+//
+// Deprecated: Use [Delivery.Finish] with [Discard].
+func (d *Delivery[T]) Dead(ctx context.Context, cause error) error {
+	return d.Finish(ctx, Discard(cause))
+}
 
-// Return puts the job back without counting an attempt.
-func (d *Delivery[T]) Return(ctx context.Context) error { return d.end(ctx, worker.ErrReturned) }
+// Return puts the job back without counting an attempt. It is a wait.
+//
+// Deprecated: Use [Delivery.Finish] with Snooze(0).
+func (d *Delivery[T]) Return(ctx context.Context) error { return d.Finish(ctx, Snooze(0)) }
 
 func (d *Delivery[T]) end(ctx context.Context, result error) error {
 	err := ErrClosed
@@ -93,12 +116,18 @@ func (d *Delivery[T]) inProgress() bool {
 
 // Jobs yields jobs until ctx ends or the loop breaks. A job starts only when the loop asks for the next one, so none
 // waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, unfinished and
-// prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run.
+// prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run. It is a wait.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)
 		if err != nil {
 			yield(nil, fmt.Errorf("pull from queue %q: %w", q.name, err))
+			return
+		}
+		rate, release := q.holdPace(o.rate)
+		defer release()
+		if err := rate.await(ctx); err != nil {
+			yield(nil, err)
 			return
 		}
 		p := q.pull(ctx, o, nil)
@@ -107,6 +136,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 			p.worker.Want(1)
 			select {
 			case d := <-p.out:
+				rate.settle(0, 1)
 				if !yield(d, nil) {
 					return
 				}
@@ -154,7 +184,7 @@ func (p *puller[T]) close() {
 func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	d := &Delivery[T]{Job: Job[T]{RawJob: j}, ctx: ctx, result: make(chan error, 1), released: make(chan struct{})}
 	if d.Value, d.Err = p.codec.Decode(j.Payload); d.Err != nil {
-		d.Err = fmt.Errorf("decode: %w", d.Err)
+		d.Err = fmt.Errorf("decode: %w", report.Undecodable(d.Err))
 	}
 	select {
 	case p.out <- d:
@@ -172,7 +202,9 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	if d.closed.Swap(true) {
 		return <-d.result
 	}
-	if errors.Is(context.Cause(ctx), ErrTimeout) && d.inProgress() {
+	cause := context.Cause(ctx)
+	closingInLoop := errors.Is(cause, client.ErrClosed) && p.enough == nil // Close waits for the body, as for a handler
+	if closingInLoop || errors.Is(cause, ErrTimeout) && d.inProgress() {
 		select { // as long as the caller hangs, so does this call
 		case <-d.released:
 		case <-p.ctx.Done():
@@ -183,6 +215,7 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for
 // more. The caller must call the returned function. That call, or the end of ctx, returns unfinished jobs to the queue.
+// It is a wait.
 //
 // Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
 // a loop.
@@ -191,6 +224,17 @@ func (q *Queue[T]) Receive(ctx context.Context, n int, opts ...RunOption) ([]*De
 	if err != nil {
 		return nil, nil, fmt.Errorf("receive from queue %q: %w", q.name, err)
 	}
+	rate, release := q.holdPace(o.rate)
+	defer release()
+	if n, err = rate.take(ctx, n); err != nil {
+		return nil, nil, err
+	}
+	got, done, err := q.receive(ctx, n, o)
+	rate.settle(n, len(got))
+	return got, done, err
+}
+
+func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Delivery[T], func(), error) {
 	enough := make(chan struct{})
 	defer close(enough)
 	p := q.pull(ctx, o, enough)

@@ -26,6 +26,7 @@
 //
 //   - When Enqueue returns, the job is stored on a majority of members. It stays until it is done, canceled, purged,
 //     expired by its [TTL], or dead. Dead letters ([Queue.Dead]) stay until they are redriven, purged or trimmed.
+//   - What a caller passes may be reused when the call returns.
 //   - A job is done only after its handler has returned nil. It runs again if its worker dies or loses its session
 //     before the completion is stored.
 //   - Writes staged in [RawJob.Tx] commit in the same transaction as the job's completion, exactly once.
@@ -47,21 +48,25 @@
 //
 //   - A response is lost: the request is resent and applied once. Enqueue returns [client.ErrUncertain] only if its
 //     context or session ends first, or the queue or cluster is re-created meanwhile.
+//   - A job of a [Producer] fails: its [Pending] has the error, and the next Flush or Close reports it.
 //   - A worker stops: it returns its waiting jobs at once, and running jobs get [WithDrainTimeout] to finish.
 //   - A worker dies: others adopt its jobs when its lease expires, after one TTL (10 s by default). Each change of the
 //     cluster's leader can add a full TTL. A job's first crash counts even if it had not started, and never makes it a
-//     dead letter. Later crashes count only while it runs, and such suspects run apart from each other.
+//     dead letter. Later crashes count only while it runs, and such suspects start up to 10 s apart. One whose
+//     next crash would bury it keeps the others waiting until it ends.
 //   - A worker loses its session: its jobs' contexts end with [ErrClaimLost]. It waits a second for the handlers and
 //     joins again, and then the jobs count no crash; they do if Run ends with the session, as under [WithSession].
 //     Their commits succeed only until another worker adopts the claims.
-//   - A handler panics or exceeds [WithTimeout]: the attempt fails.
+//   - A handler panics or exceeds [WithTimeout], or the store refuses its Tx: the attempt fails. After a conflict or on a
+//     full store it does not: the repeat backs off, is logged, and is shown in [Stats].
 //   - A handler is still running 1 s after its context ended: it is abandoned, logged, and counted in [Stats]. It keeps
-//     its slot, and its Tx is discarded. The job's next attempts use the same slot, and may run alongside it; see
-//     [Handler]. A worker that has no other slot leaves its shards to others until a handler returns.
+//     its slot, and its Tx is discarded. The job's next attempts, in another worker first, may run alongside it;
+//     see [Handler]. A worker that has no other slot leaves its shards to others until a handler returns.
 //   - A job expires or becomes a dead letter: the worker logs it and reports it to the client's hooks.
 //   - The cluster is unreachable, or history is compacted: Run, Jobs, Receive, Cron, Wait and producers wait and
 //     continue. Enqueue and the other calls fail at their deadline, by default the client's RequestTimeout.
-//   - The store is 90 % full: enqueueing gets [client.ErrNoSpace], but a job's Tx may fill it to 94 %. On etcd before
+//   - The store is 90 % full: enqueueing gets [client.ErrNoSpace], unless the queue holds less than a quarter of what
+//     is free below 95 %. A job's Tx may fill the store to 94 % in any case. On etcd before
 //     3.6, or without permission to call Status, only [WithMaxLength] protects the store.
 //   - The store is full: Stats, Cancel, Purge and Delete work. On Latchkey with cluster version 2 or later, workers
 //     drain the queue. Otherwise, and on etcd, they wait, and a running job that is canceled finishes without its Tx.
@@ -69,13 +74,14 @@
 //     [ErrNotFound] for lost jobs.
 //   - The queue is deleted: workers and calls such as Pause end with [ErrNoQueue], and the next enqueue creates it
 //     again. A call uses the settings of the queue that exists when it starts, and never changes a later one.
-//   - A clock is wrong: delays, cron ticks and expiry, also that of dead letters, are early or late.
+//   - A clock is wrong: delays, cron ticks and expiry, also that of dead letters, are early or late. So is the end of a
+//     [Window] during which the cluster's leader has changed.
 //
 // # Limits and keys
 //
 // A job or a batch has at most about 1 MiB, a batch 90 jobs and unique keys, and a result 1 MiB. A queue has at most
 // 1,024 shards and 8 priorities. [Open] gives the rules for names, and refuses a cluster that stores Kubernetes objects
-// unless [AllowKubernetes] is given.
+// unless [AllowKubernetes] is given. A duration above 100 years, such as math.MaxInt64, means forever.
 //
-// All keys are under "q/<name>/"; docs/keys.md describes them.
+// All keys are under "q/<name>/"; docs/internals/keys.md describes them.
 package queue

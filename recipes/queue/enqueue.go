@@ -1,11 +1,15 @@
 package queue
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 )
 
@@ -27,14 +31,14 @@ func Done() Until { return Until{} }
 func Start() Until { return Until{start: true} }
 
 // Window frees a unique key after d, regardless of the job's outcome. d is rounded up by at most a tenth plus one
-// second.
+// second. A change of the cluster's leader does not start it again.
 func Window(d time.Duration) Until { return Until{window: d} }
 
 // Delay makes the job wait for d before it can run, by the clock of the worker that owns its shard.
 func Delay(d time.Duration) EnqueueOption { return func(o *enqueueOptions) { o.Delay = d } }
 
 // At makes the job wait until t, with millisecond precision.
-func At(t time.Time) EnqueueOption { return func(o *enqueueOptions) { o.Due = t } }
+func At(t time.Time) EnqueueOption { return func(o *enqueueOptions) { o.Due = forever.CapTime(t) } }
 
 // Priority sets the job's priority, 0 first. See WithPriorities.
 func Priority(n int) EnqueueOption { return func(o *enqueueOptions) { o.Priority = n } }
@@ -80,13 +84,13 @@ func Header(key, value string) EnqueueOption {
 // wait, and it outlasts outages.
 func WaitForRoom() EnqueueOption { return func(o *enqueueOptions) { o.WaitForRoom = true } }
 
-// Enqueue adds a job and returns once it is durable. Concurrent calls share a transaction.
+// Enqueue adds a job and returns once it is durable. Concurrent calls share a transaction. It is a request.
 //
 // The job is added once even if a response is lost. If ctx ends while the request is in flight, the error is
 // [client.ErrUncertain]. A ctx without a deadline gets the client's RequestTimeout.
 //
 // Other errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], and [client.ErrNoSpace] once 90 % of the
-// store's quota is in use.
+// store's quota is in use, unless the queue holds little. ErrDuplicate takes precedence over a lack of room.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...EnqueueOption) (ID, error) {
 	job, err := q.newJob(v, opts)
 	if err != nil {
@@ -106,7 +110,7 @@ type Item[T any] struct {
 }
 
 // EnqueueBatch adds all the jobs or none. Jobs and unique keys together are limited to 90. In other respects it is like
-// Enqueue.
+// Enqueue. It is a request.
 func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, error) {
 	if len(items) == 0 {
 		return nil, nil
@@ -126,11 +130,21 @@ func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, er
 }
 
 // EnqueueTx stages a job in the caller's transaction. The job exists, and the ID is valid, only if the transaction
-// commits.
+// commits. The caller may work for any time before that: [Delay] and [TTL] count from the commit.
 //
-// Errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], [client.ErrNoSpace] and those of the
-// transaction's reads. After an error nothing is staged.
+// Errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], [client.ErrNoSpace] and those of
+// reads. After an error nothing is staged. If what the transaction has read is outdated, ErrDuplicate and ErrFull give
+// way to [client.ErrConflict], and the transaction runs again. In a handler's transaction, the commit waits for space, and
+// it enqueues a job that was a duplicate if the job that had its key has ended by then.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
+	id, err := q.stage(tx, v, opts)
+	if err != nil && !errors.Is(err, ErrDuplicate) {
+		attempt.StagingFailed(tx)
+	}
+	return id, err
+}
+
+func (q *Queue[T]) stage(tx *client.Tx, v T, opts []EnqueueOption) (ID, error) {
 	job, err := q.newJob(v, opts)
 	if err != nil {
 		return "", err
@@ -145,13 +159,13 @@ func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, err
 	return ID(ids[0]), nil
 }
 
-// newJob encodes a value and applies its options.
+// newJob encodes a value and applies its options. The job shares no memory with the caller, whatever the codec does.
 func (q *Queue[T]) newJob(v T, opts []EnqueueOption) (*producer.Job, error) {
 	payload, err := q.codec.Encode(v)
 	if err != nil {
 		return nil, fmt.Errorf("encode job for %q: %w", q.name, err)
 	}
-	job := &producer.Job{Payload: payload}
+	job := &producer.Job{Payload: bytes.Clone(payload)}
 	applyOptions(&job.Options, opts)
 	return job, nil
 }

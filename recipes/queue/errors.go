@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/admin"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -17,6 +18,7 @@ var (
 	// ErrClaimLost means that this worker's session ended and the job is no longer its own. It is the cause of the
 	// job's context, and the error of a call that tried to finish the job; that call had no effect, unless the
 	// error also matches client.ErrUncertain.
+	// It and pubsub.ErrLost match each other.
 	ErrClaimLost = worker.ErrClaimLost
 	// ErrCancelled is the cause of a job's context after Cancel.
 	ErrCancelled = worker.ErrCancelled
@@ -77,13 +79,14 @@ func (e *DuplicateError) Error() string {
 func (e *DuplicateError) Is(target error) bool { return target == ErrDuplicate }
 
 // Retry returns an error that makes the job run again after the given delay. It counts as a failed attempt.
-func Retry(err error, after time.Duration) error { return &worker.Directive{Err: err, Delay: &after} }
+// Retry, [Discard] and [Snooze] are the same as those of package pubsub.
+func Retry(err error, after time.Duration) error { return attempt.Retry(err, after) }
 
 // Discard returns an error that makes the job a dead letter at once, for failures that a retry cannot fix.
-func Discard(err error) error { return &worker.Directive{Err: err, Discard: true} }
+func Discard(err error) error { return attempt.Discard(err) }
 
 // Snooze returns an error that makes the job run again after d, without counting a failed attempt.
-func Snooze(d time.Duration) error { return &worker.Directive{Delay: &d, Free: true} }
+func Snooze(d time.Duration) error { return attempt.Snooze(d) }
 
 // wrap adds what was being done.
 func (q *core) wrap(what string, err error) error {

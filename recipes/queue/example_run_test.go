@@ -76,7 +76,7 @@ func ExampleDiscard() {
 
 	_, err := q.Wait(ctx, must(q.Enqueue(ctx, "ada", queue.KeepResult(time.Minute))))
 	fmt.Println("dead:", errors.Is(err, queue.ErrDead))
-	for letter, err := range q.Dead().Items(ctx) {
+	for letter, err := range q.Items(ctx, queue.Filter{State: queue.Dead}) {
 		fmt.Println(string(letter.Payload), letter.LastError, err)
 	}
 	// Output:
@@ -139,7 +139,7 @@ func ExampleQueue_Jobs() {
 			return
 		}
 		if d.Attempt == 1 {
-			fmt.Println("retrying", d.Value, d.Nack(ctx, errors.New("server is busy"), time.Millisecond))
+			fmt.Println("retrying", d.Value, d.Finish(ctx, queue.Retry(errors.New("server is busy"), time.Millisecond)))
 			continue
 		}
 		fmt.Println("sent to", d.Value, d.Ack(ctx))

@@ -2,9 +2,10 @@ package queue_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -75,18 +76,32 @@ func ExampleProducer() {
 	q := must(queue.Open[int](ctx, c, "thumbnails"))
 
 	p := must(q.Producer())
-	var pending []*queue.Pending
 	for image := range 1000 {
-		pending = append(pending, must(p.Send(ctx, image)))
+		must(p.Send(ctx, image))
 	}
-	fmt.Println(p.Close(ctx))
-	for _, job := range pending {
-		must(job.Wait(ctx)) // each job has its own outcome
-	}
+	fmt.Println(p.Close(ctx)) // an error if any job has failed
 	fmt.Println(must(q.Stats(ctx)).Ready)
 	// Output:
 	// <nil>
 	// 1000
+}
+
+// Request and reply: the caller enqueues a job that keeps its result, and waits for that.
+func ExampleQueue_Wait() {
+	ctx, c, stop := cluster()
+	defer stop()
+	q := must(queue.Open[string](ctx, c, "upper"))
+	defer work(ctx, q, func(_ context.Context, j *queue.Job[string]) error {
+		return j.SetResult(strings.ToUpper(j.Value))
+	})()
+
+	// With a TTL, a request that no worker has started in time is dropped.
+	id := must(q.Enqueue(ctx, "hello", queue.KeepResult(time.Minute), queue.TTL(time.Minute)))
+	res := must(q.Wait(ctx, id))
+	var reply string
+	must(0, json.Unmarshal(res.Value, &reply))
+	fmt.Println(reply)
+	// Output: HELLO
 }
 
 func ExampleQueue_Cron() {
@@ -115,8 +130,8 @@ func ExampleQueue_Items() {
 	ctx, c, stop := cluster()
 	defer stop()
 	q := must(queue.Open[string](ctx, c, "mail"))
-	for _, err := range q.EnqueueSeq(ctx, slices.Values([]queue.Item[string]{{Value: "spam"}, {Value: "digest"}, {Value: "receipt"}})) {
-		must(0, err)
+	for _, mail := range []string{"spam", "digest", "receipt"} {
+		must(q.Enqueue(ctx, mail))
 	}
 
 	must(0, q.Pause(ctx))
@@ -143,7 +158,7 @@ func ExampleDeadLetters_Redrive() {
 	_, _ = q.Wait(ctx, id) // until it is dead
 	stopWorker()
 
-	for letter, err := range q.Dead().Items(ctx) {
+	for letter, err := range q.Items(ctx, queue.Filter{State: queue.Dead}) {
 		fmt.Println(must(letter, err).LastError)
 	}
 	fmt.Println(must(q.Dead().Redrive(ctx)), must(q.Get(ctx, id)).State)

@@ -47,7 +47,7 @@ func forEachForm(t *testing.T, test func(t *testing.T, r *rig, enqueue func(*pro
 	}
 }
 
-func TestHungJobTakesOneSlotOfTheFleet(t *testing.T) {
+func TestHungJobTakesTwoSlotsOfTheFleet(t *testing.T) {
 	forEachForm(t, func(t *testing.T, r *rig, enqueue func(*process) queue.ID) {
 		h, release := r.hangs()
 		var p *process
@@ -61,19 +61,19 @@ func TestHungJobTakesOneSlotOfTheFleet(t *testing.T) {
 		require.Equal(t, queue.Dead, dead.State)
 		require.Equal(t, 6, dead.Attempts)
 		require.Contains(t, dead.LastError, "handler did not return")
-		require.Equal(t, 2, r.count("hangs"))
-		require.Equal(t, []int{2, 5, 1}, []int{r.count("abandoned"), r.count("process retry"), r.count("process dead")})
+		require.Equal(t, 3, r.count("hangs"))
+		require.Equal(t, []int{3, 5, 1}, []int{r.count("abandoned"), r.count("process retry"), r.count("process dead")})
 		require.Contains(t, r.logged(), "it is abandoned")
 		var abandoned []int
 		for _, w := range p.stats().Workers {
 			abandoned = append(abandoned, w.Abandoned)
 		}
-		require.ElementsMatch(t, []int{0, 0, 2}, abandoned)
+		require.ElementsMatch(t, []int{0, 1, 2}, abandoned)
 
 		release()
 		r.Elapse(time.Second)
 		require.Zero(t, p.stats().Abandoned)
-		require.Equal(t, 2, r.count("abandoned ok"))
+		require.Equal(t, 3, r.count("abandoned ok"))
 	})
 }
 
@@ -246,7 +246,7 @@ var pullers = map[string]func(ctx context.Context, q *queue.Queue[string], handl
 	},
 }
 
-func TestHungJobStopsOnePuller(t *testing.T) {
+func TestHungJobStopsTwoPullers(t *testing.T) {
 	for name, pull := range pullers {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
@@ -270,7 +270,7 @@ func TestHungJobStopsOnePuller(t *testing.T) {
 					})
 				}
 				r.Elapse(12 * time.Second)
-				require.Equal(t, []int{1, 1, 1}, []int{r.count("hangs"), r.count("other"), r.count("abandoned")})
+				require.Equal(t, []int{2, 1, 2}, []int{r.count("hangs"), r.count("other"), r.count("abandoned")})
 				require.Equal(t, 6, p.get(id).Attempts)
 				require.Equal(t, 1, p.stats().Dead)
 			})
@@ -304,5 +304,74 @@ func TestDroppedDeliveryIsRetriedAfterItsTimeout(t *testing.T) {
 			}
 		}
 		require.Zero(t, r.count("abandoned"))
+	})
+}
+
+// timesOut is a handler that returns when its context ends.
+func (r *rig) timesOut(ctx context.Context, _ *queue.Job[string]) error {
+	r.add("timed out", 1)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestTimedOutJobWaitsForABusyWorker(t *testing.T) {
+	forEachForm(t, func(t *testing.T, r *rig, enqueue func(*process) queue.ID) {
+		opts := []queue.Option{queue.WithShards(2), queue.WithTimeout(time.Second), every(time.Second), queue.WithMaxAttempts(4)}
+		p := r.open(opts...)
+		p.work(func(_ context.Context, j *queue.Job[string]) error {
+			if j.Value == "long" {
+				r.Elapse(20 * time.Second)
+			}
+			r.add(j.Value, 1)
+			return nil
+		}, queue.WithConcurrency(1), queue.WithPrefetch(1))
+		p.enqueue("long", queue.Timeout(time.Minute))
+		r.Elapse(time.Second)
+		for range 3 {
+			r.open(opts...).work(r.timesOut)
+		}
+		enqueue(p)
+		r.Elapse(25 * time.Second)
+		require.Positive(t, r.count("timed out"))
+		require.Equal(t, 1, r.count("hangs"))
+		require.Zero(t, p.stats().Dead)
+	})
+}
+
+func TestTimedOutJobIsRetriedIfNoOtherWorkerTakesIt(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		withRig(t, func(t *testing.T, r *rig) {
+			p := r.open(hanging...)
+			stop := p.work(func(ctx context.Context, _ *queue.Job[string]) error {
+				<-ctx.Done()
+				return ctx.Err()
+			}, queue.WithConcurrency(1), queue.WithPrefetch(1), queue.WithDrainTimeout(0))
+			long := p.enqueue("long", queue.Timeout(time.Hour))
+			r.Elapse(time.Second)
+			r.open(hanging...).work(r.timesOut)
+			p.enqueue("x")
+			r.Elapse(10 * time.Second)
+			require.Equal(t, 1, r.count("timed out"))
+			if leaves {
+				stop()
+				require.NoError(t, p.Cancel(t.Context(), long))
+				r.Elapse(15 * time.Second)
+				require.Equal(t, 1, p.stats().Dead)
+				return
+			}
+			r.Elapse(30 * time.Second)
+			require.Equal(t, 2, r.count("timed out"))
+		})
+	}
+}
+
+func TestCloseIsNoTroubleForAWorker(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p, ended := r.open(), make(chan error, 1)
+		go func() { ended <- p.Run(t.Context(), func(context.Context, *queue.Job[string]) error { return nil }) }()
+		r.Elapse(time.Second)
+		require.NoError(t, p.client.Close())
+		require.ErrorIs(t, <-ended, client.ErrClosed)
+		require.NotContains(t, r.logged(), "level=WARN")
 	})
 }

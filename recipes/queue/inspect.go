@@ -99,7 +99,7 @@ func (f Filter) admin() admin.Filter {
 
 // Items yields the jobs or dead letters that match f, read in pages at one revision. They come shard by shard, with
 // each shard's delayed jobs last. Jobs that a Producer has packed come one by one. An error ends the loop, such as
-// [client.ErrCompacted] if the revision is compacted meanwhile.
+// [client.ErrCompacted] if the revision is compacted meanwhile. It is a request.
 func (q *core) Items(ctx context.Context, f Filter) iter.Seq2[Info, error] {
 	return q.infos(q.admin.Jobs(ctx, f.admin()))
 }
@@ -115,7 +115,7 @@ func (q *core) infos(jobs iter.Seq2[admin.Job, error]) iter.Seq2[Info, error] {
 }
 
 // Get returns a queued job or dead letter, or [ErrNotFound]. For a delayed, packed or missing job it reads the keys of
-// all delayed jobs in the shard.
+// all delayed jobs in the shard. It is a request.
 func (q *core) Get(ctx context.Context, id ID) (Info, error) {
 	j, err := q.admin.Get(ctx, string(id))
 	return infoOf(j), wrapJob("get", id, err)
@@ -129,6 +129,7 @@ var typedID = regexp.MustCompile(`^([0-9a-f]{4}-[0-9a-f]{2}-[0-9a-f]{16}-)?[0-9a
 
 // Resolve returns the ID that a user has typed, in full or as [ID.Short], ignoring letter case and surrounding space. For
 // a short one it reads the keys of all jobs and dead letters. It does not promise that the job is still in the queue.
+// It is a request.
 //
 // Errors include [ErrNotFound], also for a text that is no ID, and [ErrOption] if several jobs have the short ID.
 func (q *core) Resolve(ctx context.Context, text string) (ID, error) {

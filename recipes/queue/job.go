@@ -1,9 +1,11 @@
 package queue
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -14,8 +16,8 @@ import (
 // resultBytesMax limits a result, so that a server accepts its transaction.
 const resultBytesMax = 1 << 20
 
-// RawJob is one run of a job with its value as bytes, as middleware sees it. Only the handler that received it may use
-// it.
+// RawJob is one run of a job with its value as bytes, as middleware sees it. It belongs to the handler that received it:
+// changing it does not change the stored job.
 type RawJob struct {
 	ID      ID
 	Payload []byte
@@ -42,6 +44,14 @@ func newRawJob(a *worker.Attempt) RawJob {
 	}
 }
 
+// clone returns a copy that shares no memory with j.
+func (j *RawJob) clone() RawJob {
+	c := *j
+	c.Payload = bytes.Clone(j.Payload)
+	c.Header = maps.Clone(j.Header)
+	return c
+}
+
 // state returns the job's attempt. A job that a test has made, even a nil one, gets an attempt without a worker.
 func (j *RawJob) state() *worker.Attempt {
 	if j == nil {
@@ -64,8 +74,9 @@ type Job[T any] struct {
 //
 // ctx ends when the job must stop, with the cause [ErrClaimLost], [ErrCancelled] or [ErrTimeout], or at the drain
 // timeout. A handler that is still running a second later is abandoned: it keeps its slot until it returns, and its
-// result is ignored. Meanwhile the worker keeps a job that has timed out, and retries it in the same slot. While two
-// calls hang, further attempts fail without a call. So a job that always hangs takes one slot of the fleet.
+// result is ignored. A job that has timed out then goes to another worker. If there is none, or the job hangs there too,
+// it is retried in the same slot, and while two calls hang there, further attempts fail without a call. So a job that
+// always hangs takes one slot in each of two workers.
 type Handler[T any] func(ctx context.Context, j *Job[T]) error
 
 // RawHandler is a handler of jobs of any type.
@@ -76,9 +87,10 @@ type Middleware func(next RawHandler) RawHandler
 
 // Tx returns the job's transaction. Its reads become conditions, and its writes commit with the job's completion,
 // exactly once and only if the handler returns nil. On a conflict the handler runs again with a new transaction,
-// without counting an attempt. Use [Queue.EnqueueTx] to stage jobs for this or other queues.
+// and on a full store the commit is repeated. Both count no attempt, and are logged and shown in [Stats]. If the store
+// refuses the transaction for another reason, the attempt has failed. Use [Queue.EnqueueTx] to stage jobs for this or other queues.
 //
-// Keys are in the namespace of the client that opened the queue. A job from [NewJob] has an in-memory transaction.
+// Its Commit is refused. Keys are in the namespace of the client that opened the queue. A job from [NewJob] has an in-memory transaction.
 func (j *RawJob) Tx() *client.Tx { return j.state().Tx() }
 
 // SetResult sets the value, encoded as JSON, that Wait returns for a job enqueued with KeepResult. It is stored when

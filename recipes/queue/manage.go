@@ -6,25 +6,26 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
 // Pause stops workers from claiming jobs until Resume. Jobs that are already claimed do not start once their worker has
-// seen the pause, a moment later. Running jobs and enqueueing are not affected.
+// seen the pause, a moment later. Running jobs and enqueueing are not affected. It is a request.
 func (q *core) Pause(ctx context.Context) error {
 	now := time.Now().UTC().Format(time.RFC3339)
 	return q.wrap("pause", q.store.Write(client.WithReserve(ctx), client.OpPut(schema.PauseKey, []byte(now))))
 }
 
-// Resume ends a pause.
+// Resume ends a pause. It is a request.
 func (q *core) Resume(ctx context.Context) error {
 	return q.wrap("resume", q.store.Write(ctx, client.OpDelete(schema.PauseKey)))
 }
 
 // Cancel removes a job or dead letter. If the job is running, its handler's context ends with [ErrCancelled], and its
 // result and Tx are discarded. Jobs that a Producer has packed with it are not affected, except that those running on a
-// worker of a release before 0.3.0 start again.
+// worker of a release before 0.3.0 start again. It is a request.
 //
 // Cancel works on a full store. A full etcd cannot notify a worker that has already claimed the job, so the handler
 // runs to its end, but its Tx does not commit. It also refuses to cancel a packed job; Purge deletes those.
@@ -34,7 +35,7 @@ func (q *core) Cancel(ctx context.Context, id ID) error {
 
 // CancelAll is Cancel for many jobs, in several transactions. It skips those that are gone, and returns how many it has
 // removed, also with an error. For more than 60 IDs it reads the whole queue and, like Purge, lets a job run that is
-// claimed meanwhile; its Tx does not commit.
+// claimed meanwhile; its Tx does not commit. It is a request.
 func (q *core) CancelAll(ctx context.Context, ids ...ID) (int, error) {
 	n, err := q.admin.CancelAll(ctx, convertIDs[string](ids))
 	return n, q.wrap("cancel jobs of", err)
@@ -44,36 +45,35 @@ func (q *core) CancelAll(ctx context.Context, ids ...ID) (int, error) {
 // a full store. It affects running jobs, which it cancels (see [Queue.Cancel]), and dead letters only if the filter
 // selects that state. A job that is claimed just as it is deleted may run, but its Tx does not commit. A chunk is
 // deleted whole, so the count can exceed the filter's limit; the chunk that [Filter.After] points into is kept.
+// It is a request.
 func (q *core) Purge(ctx context.Context, f Filter) (int, error) {
 	n, err := q.admin.Purge(ctx, f.admin())
 	return n, q.wrap("purge", err)
 }
 
-// RunNow ends a job's delay or backoff. It is Reschedule with the current time.
+// RunNow ends a job's delay or backoff. It is Reschedule with the current time. It is a request.
+//
+// Deprecated: Use Reschedule with time.Now().
 func (q *core) RunNow(ctx context.Context, id ID) error { return q.Reschedule(ctx, id, time.Now()) }
 
-// Reschedule sets when a waiting job may run. The job keeps its ID, attempts, unique key and expiry time.
+// Reschedule sets when a waiting job may run. The job keeps its ID, attempts, unique key and expiry time. It is a request.
 //
 // Errors include [ErrNotFound], [ErrClaimed], [ErrDead] (see [DeadLetters.Redrive]), and [client.ErrConflict] if every
 // attempt raced with a worker. The error is [ErrOption] if the job's [TTL] ends before at. So it is for a job in a
 // group, except during its backoff, because moving it would change the group's order.
 func (q *core) Reschedule(ctx context.Context, id ID, at time.Time) error {
-	return wrapJob("reschedule", id, q.admin.Reschedule(ctx, string(id), max(1, at.UnixMilli())))
+	return wrapJob("reschedule", id, q.admin.Reschedule(ctx, string(id), max(1, forever.CapTime(at).UnixMilli())))
 }
 
 // Reshard changes the number of shards. New jobs go to the new shards while workers empty the old ones, which are then
 // removed. To keep their order, a group's new jobs wait until its jobs in the old shards have ended. Workers of
-// releases before 0.3.0 make every group wait until the old shards are empty.
+// releases before 0.3.0 make every group wait until the old shards are empty. It is a request.
 //
-// Errors include [ErrOption], [ErrMismatch] if too many old shards still have jobs, and [client.ErrConflict] if another
-// process changed the configuration.
+// Errors include [ErrOption], [ErrMismatch] if too many old shards still have jobs, and [client.ErrConflict] if other
+// processes keep changing the configuration.
 func (q *core) Reshard(ctx context.Context, shards int) error {
 	if shards < 1 || shards > store.ShardsMax {
 		return fmt.Errorf("reshard queue %q: %w: %d shards; must be 1 to %d", q.name, ErrOption, shards, store.ShardsMax)
 	}
-	queue, err := q.store.Load(ctx)
-	if err == nil {
-		err = queue.Reshard(ctx, shards)
-	}
-	return q.wrap("reshard", err)
+	return q.wrap("reshard", q.store.Reshard(ctx, shards))
 }

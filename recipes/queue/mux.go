@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 // Task is the value of a queue that carries jobs of many kinds.
@@ -29,7 +30,7 @@ func Handle[T any](m *Mux, kind string, h Handler[T], codec ...client.Codec[T]) 
 	m.handlers[kind] = func(ctx context.Context, j *Job[Task]) error {
 		v, err := c.Decode(j.Value.Body)
 		if err != nil {
-			return fmt.Errorf("decode %s: %w", kind, err)
+			return fmt.Errorf("decode %s: %w", kind, report.Undecodable(err))
 		}
 		return h(ctx, &Job[T]{Value: v, RawJob: j.RawJob})
 	}

@@ -62,13 +62,18 @@ func WithMaxAttempts(n int) Option { return func(o *options) { o.maxAttempts = n
 func WithMaxCrashes(n int) Option { return func(o *options) { o.maxCrashes = n } }
 
 // WithBackoff sets how long a job waits after its n-th failed attempt, from 1.
-// Default: [Backoff].
-func WithBackoff(f func(attempt int) time.Duration) Option { return func(o *options) { o.backoff = f } }
+// Default, also for nil: [Backoff].
+func WithBackoff(f func(attempt int) time.Duration) Option {
+	if f == nil {
+		f = Backoff
+	}
+	return func(o *options) { o.backoff = f }
+}
 
 // WithMaxLength limits the number of jobs in the queue. At the limit Enqueue returns [ErrFull], or waits with
-// [WaitForRoom]; a Producer and Cron always wait, and EnqueueTx and Redrive never. Each Queue value counts separately, so
-// together they can exceed the limit by what they add in a second. Jobs that a Producer has packed into one key all
-// count until the last of them has ended. Default: no limit.
+// [WaitForRoom]; a Producer and Cron always wait, and EnqueueTx and Redrive never. Each client counts separately, so
+// together they can exceed the limit by what they add in a second, and by what running handlers have staged. Jobs that
+// a Producer has packed into one key all count until the last of them has ended. Default: no limit.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
 
 // WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -60,7 +61,7 @@ func (w *world) recordCall(ctx context.Context, worker int, j *queue.Job[string]
 		timeout = time.Until(deadline)
 	}
 	want := cmp.Or(job.timeout, w.timeout)
-	w.expect(timeout == want, "%s has a timeout of %v, not %v", job.value, timeout, want)
+	w.expect(forever.Cap(timeout) == forever.Cap(want), "%s has a timeout of %v, not %v", job.value, timeout, want)
 	return job, call, job.snoozes && len(job.calls) == 1
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -114,6 +115,9 @@ var options = optiontest.Generator[setup]{
 		return queue.WithMaxLength(s.maxLength)
 	}),
 	"WithDeadMaxAge": ofOpen(func(r *rand.Rand, s *setup) queue.Option {
+		if d, ok := optiontest.Extreme(r); ok {
+			return queue.WithDeadMaxAge(d)
+		}
 		s.deadAge = millis(r, 500, 2000)
 		return queue.WithDeadMaxAge(s.deadAge)
 	}),
@@ -122,7 +126,7 @@ var options = optiontest.Generator[setup]{
 		return queue.WithDeadMaxCount(s.deadCount)
 	}),
 	"WithTimeout": ofOpen(func(r *rand.Rand, s *setup) queue.Option {
-		s.timeout = millis(r, 400, 1500)
+		s.timeout = optiontest.OrExtreme(r, millis(r, 400, 1500))
 		return queue.WithTimeout(s.timeout)
 	}),
 	"WithEnqueueMiddleware": ofOpen(func(_ *rand.Rand, s *setup) queue.Option {
@@ -147,7 +151,7 @@ var options = optiontest.Generator[setup]{
 	}),
 	"WithPrefetch": ofRun(func(r *rand.Rand, _ *setup) queue.RunOption { return queue.WithPrefetch(between(r, 1, 16)) }),
 	"WithDrainTimeout": ofRun(func(r *rand.Rand, _ *setup) queue.RunOption {
-		return queue.WithDrainTimeout(millis(r, 0, 2) * 100)
+		return queue.WithDrainTimeout(optiontest.OrExtreme(r, millis(r, 0, 2)*100))
 	}),
 	"WithWeights": ofRun(func(r *rand.Rand, _ *setup) queue.RunOption {
 		return queue.WithWeights(between(r, 1, 6), between(r, 1, 3))
@@ -202,26 +206,30 @@ var options = optiontest.Generator[setup]{
 	"Unique": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
 		kind := r.IntN(3)
 		j.unique, j.untilStart = fmt.Sprint(kind, "/", r.IntN(4)), kind == 1
+		window := optiontest.OrExtreme(r, time.Second)
 		if kind == 2 {
-			j.window = time.Second
+			j.window = forever.Cap(window)
 		}
-		return queue.Unique(j.unique, []queue.Until{queue.Done(), queue.Start(), queue.Window(time.Second)}[kind])
+		return queue.Unique(j.unique, []queue.Until{queue.Done(), queue.Start(), queue.Window(window)}[kind])
 	}),
 	"Attempts": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
 		j.attempts = between(r, 1, 4)
 		return queue.Attempts(j.attempts)
 	}),
 	"TTL": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
+		if d, ok := optiontest.Extreme(r); ok {
+			return queue.TTL(d)
+		}
 		j.ttl = millis(r, 100, 3000)
 		return queue.TTL(j.ttl)
 	}),
 	"Timeout": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
-		j.timeout = millis(r, 400, 1500)
+		j.timeout = optiontest.OrExtreme(r, millis(r, 400, 1500))
 		return queue.Timeout(j.timeout)
 	}),
-	"KeepResult": ofJob(func(_ *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
+	"KeepResult": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
 		j.keepResult = true
-		return queue.KeepResult(time.Hour)
+		return queue.KeepResult(optiontest.OrExtreme(r, time.Hour))
 	}),
 	"Header": ofJob(func(r *rand.Rand, _ *setup, j *jobSpec) queue.EnqueueOption {
 		j.header = fmt.Sprint(r.Int())
@@ -254,9 +262,10 @@ func TestOptionsInCombination(t *testing.T) {
 	options.Complete(t, ".")
 	optiontest.Run(t, 6, 400, func(t *testing.T, c optiontest.Case) {
 		withRig(t, func(t *testing.T, r *rig) {
-			w := &world{rig: r, rand: c.Rand, jobs: make(map[string]*jobRecord)}
+			w := &world{rig: r, rand: c.Rand, jobs: make(map[string]*jobRecord), options: make(map[*process][]queue.Option)}
 			w.setup = setup{world: w, priorities: 1, maxAttempts: 20, groupLimit: 1, concurrency: 4 * runtime.GOMAXPROCS(0), backoff: 750 * time.Millisecond}
 			t.Log(options.Draw(c.Rand, &w.setup))
+			w.reopens = c.IntN(2) == 0
 			w.play(15 + c.Callers/2)
 			require.Empty(t, w.violations)
 		})

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -56,8 +58,10 @@ type world struct {
 	rand *rand.Rand // for the test's goroutine
 
 	jobs       map[string]*jobRecord
-	order      []*jobRecord // as they were enqueued
+	options    map[*process][]queue.Option // of Open
+	order      []*jobRecord                // as they were enqueued
 	cron       bool
+	reopens    bool // each call has a Queue of its own
 	violations []string
 	lostOnce   bool // a session was closed, so the end of an attempt may be lost
 }
@@ -81,6 +85,15 @@ func (w *world) openQueue(first bool) *process {
 	var err error
 	p.Queue, err = queue.Open[string](w.t.Context(), p.client, "q", opts...)
 	require.NoError(w.t, err)
+	w.options[p] = opts
+	return p
+}
+
+// forCall returns the process to make a call with.
+func (w *world) forCall(p *process) *process {
+	if w.reopens {
+		return p.reopen(w.options[p]...)
+	}
 	return p
 }
 
@@ -95,7 +108,7 @@ func (w *world) play(jobs int) {
 	}
 	stopCron := w.startCron(workers)
 	for len(w.order) < jobs {
-		w.enqueueSome(source)
+		w.enqueueSome(w.forCall(source))
 		w.Elapse(millis(w.rand, 0, 200))
 		switch i := w.rand.IntN(len(workers)); w.rand.IntN(12) {
 		case 0:
@@ -176,7 +189,7 @@ func (w *world) startCron(processes []*process) (stop func()) {
 	}
 	entry := queue.Cron[string]{
 		Name: "entry", Schedule: "@every 1s", Job: func(time.Time) string { return "tick" }, Opts: spec.opts,
-		CatchUp: millis(w.rand, 0, 1) * 5000, SkipIfUnfinished: w.rand.IntN(2) == 0,
+		CatchUp: optiontest.OrExtreme(w.rand, millis(w.rand, 0, 1)*5000), SkipIfUnfinished: w.rand.IntN(2) == 0,
 	}
 	w.cron = true
 	var stops []func()
@@ -198,7 +211,7 @@ func (w *world) newJob() *jobRecord {
 		usesTx: r.IntN(3) == 0, snoozes: r.IntN(8) == 0, takes: millis(r, 0, 3) * 100,
 	}
 	worst := panics
-	if cmp.Or(j.timeout, w.timeout) > 0 {
+	if timeout := cmp.Or(j.timeout, w.timeout); timeout > 0 && timeout < forever.Duration {
 		worst = hangsAWhile
 	}
 	for len(j.script) < 3 && r.IntN(3) == 0 {

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -54,7 +55,7 @@ func (q *core) intercept(ctx context.Context, jobs []*producer.Job, put func(con
 		}
 		changed := make([]*producer.Job, len(jobs)) // copies, since a middleware may call next again
 		for i, g := range given {
-			changed[i] = &producer.Job{Options: jobs[i].Options, Payload: g.Payload}
+			changed[i] = &producer.Job{Options: jobs[i].Options, Payload: bytes.Clone(g.Payload)}
 			if changed[i].Header = nil; len(g.Header) > 0 {
 				changed[i].Header = maps.Clone(g.Header)
 			}

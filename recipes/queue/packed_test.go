@@ -57,6 +57,23 @@ func TestWaitingPackedJobIsManagedByItself(t *testing.T) {
 	})
 }
 
+func TestPurgeOfARunningJobEndsItsChunk(t *testing.T) {
+	withQueue(t, func(f *fixture) {
+		f.pack("ab")
+		started := make(chan string, 2)
+		stop := f.work(func(ctx context.Context, j *queue.Job[string]) error {
+			started <- j.Value
+			<-ctx.Done()
+			return ctx.Err()
+		}, queue.WithConcurrency(1))
+		defer stop()
+		require.Equal(f.T, "a", <-started)
+		require.Equal(f.T, 2, ok(f.Purge(f.ctx, queue.Filter{State: queue.Running}))(f))
+		f.member.Elapse(10 * time.Second)
+		require.Empty(f.T, started)
+	})
+}
+
 func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 	for holder, wantStarts := range map[string]string{"current": "abc", "earlier release": "aabcc", "dead": "aabcc"} {
 		t.Run(holder, func(t *testing.T) {
@@ -76,7 +93,8 @@ func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 					return nil
 				}
 				c := f.member.Client()
-				q := f.open(c)
+				session := ok(c.NewSession(f.ctx))(f)
+				q := f.open(c, queue.WithSession(session))
 				ctx, stop := context.WithCancel(f.ctx)
 				var wg sync.WaitGroup
 				wg.Go(func() { _ = q.Run(ctx, handler) })
@@ -86,7 +104,7 @@ func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 				case "earlier release":
 					ok(f.client.Put(f.ctx, key, []byte("{}"), client.KeepLease()))(f)
 				case "dead":
-					require.NoError(f.T, c.Close())
+					require.NoError(f.T, session.Close(f.ctx))
 					wg.Wait()
 				}
 				require.NoError(f.T, f.Cancel(f.ctx, ids["b"]))

@@ -64,7 +64,7 @@ func (q *Queue[T]) Producer(opts ...ProducerOption) (*Producer[T], error) {
 	return &Producer[T]{q: q, packer: q.enqueuer.NewPacker(producer.PackerConfig(o)), pending: o.Pending}, nil
 }
 
-// Send submits a job, and blocks only while too many are pending. The returned Pending reports the outcome.
+// Send submits a job, and blocks only while too many are pending. The returned Pending reports the outcome. It is a wait.
 //
 // Errors include ctx's error, [ErrClosed], [ErrOption] and [ErrTooLarge]. After an error the job is not enqueued.
 func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pending, error) {
@@ -83,7 +83,7 @@ func (p *Producer[T]) Send(ctx context.Context, v T, opts ...EnqueueOption) (*Pe
 	return d, nil
 }
 
-// Wait waits until the job is durable and returns its ID. If ctx ends first, the job may still be enqueued.
+// Wait waits until the job is durable and returns its ID. If ctx ends first, the job may still be enqueued. It is a wait.
 func (d *Pending) Wait(ctx context.Context) (ID, error) {
 	if !d.ready() {
 		select {
@@ -104,16 +104,17 @@ func (d *Pending) ready() bool {
 	}
 }
 
-// Flush sends the waiting jobs, and waits until every job submitted before it is durable or has failed. Each Pending
-// has its own outcome. If ctx ends first, the jobs may still be enqueued, and the error is [client.ErrUncertain].
+// Flush sends the waiting jobs, and waits until every job submitted before it is durable or has failed. It returns
+// an error if a job has failed since the last Flush, other than with [ErrDuplicate]; each Pending has its own outcome. If
+// ctx ends first, the jobs may still be enqueued, and the error is [client.ErrUncertain]. It is a wait.
 func (p *Producer[T]) Flush(ctx context.Context) error {
-	if p.packer.Flush(ctx) != nil {
-		return fmt.Errorf("flush producer for %q: %w: %w", p.q.name, client.ErrUncertain, retry.GaveUp(ctx, p.q.root))
+	if err := p.packer.Flush(ctx); err != nil {
+		return fmt.Errorf("flush producer for %q: %w", p.q.name, err)
 	}
 	return nil
 }
 
-// Close flushes the producer and rejects further jobs.
+// Close rejects further jobs, and then is Flush. It is a wait.
 func (p *Producer[T]) Close(ctx context.Context) error {
 	p.packer.Close()
 	return p.Flush(ctx)
@@ -121,10 +122,12 @@ func (p *Producer[T]) Close(ctx context.Context) error {
 
 // EnqueueSeq enqueues a sequence of items, packed as by a [Producer]. For each item, in order, it yields the ID once
 // the job is durable, or an error, which does not end the loop. Up to WithPending jobs are in flight. Finished outcomes
-// are yielded between items, and the rest after the last item.
+// are yielded between items, and the rest after the last item. It is a wait.
 //
 // When the loop breaks or ctx ends, no more items are read, but jobs in flight are still enqueued. If ctx ended, their
 // outcome is [client.ErrUncertain].
+//
+// Deprecated: Use [Queue.Producer], whose Close reports a job that has failed.
 func (q *Queue[T]) EnqueueSeq(ctx context.Context, items iter.Seq[Item[T]], opts ...ProducerOption) iter.Seq2[ID, error] {
 	return func(yield func(ID, error) bool) {
 		p, err := q.Producer(opts...)

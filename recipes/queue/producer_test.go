@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -138,7 +138,7 @@ func TestProducerIsBounded(t *testing.T) {
 		for _, d := range pending {
 			require.ErrorIs(f.T, errorOf(d.Wait(f.ctx)), client.ErrClosed, "all jobs of a chunk get its error")
 		}
-		require.NoError(f.T, p.Close(f.ctx))
+		require.ErrorIs(f.T, p.Close(f.ctx), client.ErrClosed)
 		require.ErrorIs(f.T, errorOf(p.Send(f.ctx, "d")), queue.ErrClosed)
 	})
 }

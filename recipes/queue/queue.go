@@ -8,8 +8,11 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/admin"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -48,7 +51,8 @@ const (
 	kubernetesRange = "/registry/"
 )
 
-// Open returns the named queue, and creates it if necessary. ctx applies only to the call. The Queue needs no closing.
+// Open returns the named queue, and creates it if necessary. ctx applies only to the call. The Queue needs no closing,
+// and can be opened in every request: its writers, leases and limits belong to the client and the name. It is a request.
 //
 // A name has at most 256 bytes and may contain slashes. A segment after a slash must not be empty or one of the letters
 // i, j, k, m, p, r, u, w and x, which the queue uses for its own keys. Package recipes/names builds a valid name from
@@ -71,6 +75,9 @@ func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Opt
 	if q.core, err = open(ctx, c, name, o); err != nil {
 		return nil, fmt.Errorf("open queue %q: %w", name, err)
 	}
+	if !o.mustExist { // a monitor opens every queue that way, and sends to none
+		c.Hooks().Announce(hooks.Activity{Kind: hooks.Send, Recipe: hooks.Queue, Name: name})
+	}
 	return q, nil
 }
 
@@ -80,7 +87,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 	}
 	st := store.New(c, store.Config{
 		Name: name, Shards: o.shards, Lanes: o.lanes, MustExist: o.mustExist, Session: o.session,
-		DeadMaxAge: o.deadAge, DeadMaxCount: o.deadCount, Log: o.log,
+		DeadMaxAge: o.deadAge, DeadMaxCount: o.deadCount, Log: report.Logger(c, o.log),
 	})
 	q := &core{root: c, name: name, opts: o, store: st, admin: admin.New(st), enqueuer: producer.New(producer.Config{
 		Store: st, MaxLength: o.maxLength,
@@ -95,6 +102,9 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*core,
 	}
 	if o.lanes != 0 && o.lanes != conf.Lanes {
 		return nil, fmt.Errorf("%w: it has %d priorities, not %d", ErrMismatch, conf.Lanes, o.lanes)
+	}
+	if o.shards != 0 && o.shards != conf.Shards && shared.First(st.Client, fmt.Sprint("shards ", o.shards, conf.Shards)) {
+		st.Log.Warn("queue has another number of shards than WithShards gives; keeping it", "stored", conf.Shards, "option", o.shards)
 	}
 	return q, nil
 }
@@ -141,3 +151,7 @@ func (q *core) refuseKubernetes(ctx context.Context) error {
 
 // Name returns the queue's name.
 func (q *core) Name() string { return q.name }
+
+// Created returns the revision at which the queue was created, as of Open or a later call that has read its settings.
+// It differs for a queue that was deleted and created again. It is a cheap, local call.
+func (q *core) Created() client.Revision { return client.Revision(q.store.Last().Created) }

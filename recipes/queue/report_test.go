@@ -78,7 +78,9 @@ func TestSuccessesAndSnoozesAreNoFailures(t *testing.T) {
 		r.Elapse(10 * time.Second)
 		res, err := p.client.Get(t.Context(), "q/q/w/r", client.Range("q/q/x"))
 		require.NoError(t, err)
-		require.Empty(t, res.KVs, "a success writes no report")
+		require.Len(t, res.KVs, 1, "a success writes no report")
+		require.Equal(t, "q/q/w/succeeded", res.KVs[0].Key)
+		require.EqualValues(t, 1, res.KVs[0].Version, "it is as the join has created it")
 
 		id := p.enqueue("snoozes")
 		r.Elapse(10 * time.Second)

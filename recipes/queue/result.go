@@ -23,7 +23,7 @@ type Result struct {
 }
 
 // Wait waits for a job that was enqueued with KeepResult and returns its outcome, with [ErrDead] if it became a dead
-// letter. It outlasts outages, and waits again for a job that was redriven.
+// letter. It outlasts outages, and waits again for a job that was redriven. It is a wait.
 //
 // It returns [ErrNotFound] if the job was canceled or purged before it ended, was enqueued without KeepResult, or its
 // result is no longer kept. For a job that its [TTL] has dropped it returns ErrNotFound too, with Result.Expired set.

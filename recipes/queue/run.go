@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
 )
 
 const (
-	defaultDrain   = 30 * time.Second
+	defaultDrain   = 20 * time.Second // Kubernetes kills a pod 30 s after its SIGTERM
 	concurrencyMax = 4096
 	prefetchMax    = 1024
 	weightMax      = 1000
@@ -54,7 +55,7 @@ func WithConcurrency(n int) RunOption { return func(o *runOptions) { o.concurren
 func WithPrefetch(n int) RunOption { return func(o *runOptions) { o.prefetch = n } }
 
 // WithDrainTimeout sets how long running jobs may continue after Run's context has ended, before their contexts end
-// too. Default 30 s.
+// too. Default 20 s.
 func WithDrainTimeout(d time.Duration) RunOption { return func(o *runOptions) { o.drain = d } }
 
 // WithMiddleware wraps the handler; the first one is the outermost.
@@ -68,10 +69,13 @@ func WithGroupLimit(n int) RunOption { return func(o *runOptions) { o.groupLimit
 
 // WithWeights divides this worker's starts among the priorities that have jobs. With 6, 3, 1, six starts in ten go to
 // priority 0. A missing weight is 1. Default: strict priority.
-func WithWeights(weights ...int) RunOption { return func(o *runOptions) { o.weights = weights } }
+func WithWeights(weights ...int) RunOption {
+	return func(o *runOptions) { o.weights = slices.Clone(weights) }
+}
 
 // WithRate limits this worker to perSecond calls of the handler a second, with bursts of up to burst. Calls after a
-// conflict of the job's transaction count too.
+// conflict of the job's transaction count too. A client's calls of Receive with the same rate share it, and a loop over
+// Jobs begins when they and earlier loops allow.
 func WithRate(perSecond float64, burst int) RunOption {
 	return func(o *runOptions) { o.rate = scheduler.Rate{PerSecond: perSecond, Burst: burst} }
 }
@@ -83,8 +87,9 @@ func WithFleetRate(perSecond float64, burst int) RunOption {
 	return func(o *runOptions) { o.fleetRate = scheduler.Rate{PerSecond: perSecond, Burst: burst} }
 }
 
-// Hooks report a worker's activity, for metrics. They are called from its loop and must not block. client.Config.Hooks
-// observes all queues and recipes at once.
+// Hooks report a worker's activity, for metrics. They are called from its loop and must not block.
+//
+// Deprecated: Use client.Config.Hooks, which observes all queues and recipes, or [WithMiddleware].
 type Hooks struct {
 	// Started is called when an attempt starts, with the time since the job was enqueued or, after a delay or a
 	// backoff, became due.
@@ -96,6 +101,8 @@ type Hooks struct {
 }
 
 // WithHooks sets hooks.
+//
+// Deprecated: Use client.Config.Hooks or [WithMiddleware].
 func WithHooks(h Hooks) RunOption { return func(o *runOptions) { o.hooks = h } }
 
 func newRunOptions(opts []RunOption) (runOptions, error) {
@@ -129,7 +136,10 @@ func newRunOptions(opts []RunOption) (runOptions, error) {
 // Run processes jobs until ctx ends, and then drains and returns nil. While draining it starts no more jobs, releases
 // its shards and unstarted claims, and gives running jobs WithDrainTimeout to finish. Then their contexts end, and jobs
 // that return an error go back to the queue. So do jobs whose handlers are still running a second later; Run does not
-// wait for those.
+// wait for those. It is a wait.
+//
+// [client.Client.Close] ends the contexts at once, and keeps the jobs claimed until their handlers have returned, for at
+// most one TTL. Neither way to stop counts as a crash.
 //
 // Run outlasts every transient error (see [client.IsTransient]). If it loses its session, it ends its jobs' contexts
 // with [ErrClaimLost] and joins again with a new session. A value that does not decode counts as a failed attempt,
@@ -150,7 +160,7 @@ func (q *Queue[T]) raw(h Handler[T]) RawHandler {
 	return func(ctx context.Context, j *RawJob) error {
 		v, err := q.codec.Decode(j.Payload)
 		if err != nil {
-			return fmt.Errorf("decode: %w", err)
+			return fmt.Errorf("decode: %w", report.Undecodable(err))
 		}
 		return h(ctx, &Job[T]{Value: v, RawJob: j})
 	}
@@ -167,14 +177,17 @@ func (q *core) workerConfig(o *runOptions, h RawHandler) worker.Config {
 			Limits: scheduler.Limits{Crashes: q.opts.maxCrashes, Group: o.groupLimit, Weights: o.weights},
 		},
 		NewHandler: func(a *worker.Attempt) worker.Handler {
-			return &attemptHandler{job: newRawJob(a), handler: h, hooks: &o.hooks}
+			stored := newRawJob(a)
+			return &attemptHandler{stored: stored, job: stored.clone(), handler: h, hooks: &o.hooks}
 		},
 	}
 }
 
 // attemptHandler passes one attempt to the user's handler and hooks.
 type attemptHandler struct {
-	job     RawJob
+	stored  RawJob // shares the worker's memory, so user code gets only clones
+	job     RawJob // of the hooks and the first call
+	called  bool
 	handler RawHandler
 	hooks   *Hooks
 }
@@ -185,7 +198,13 @@ func (a *attemptHandler) Started(waited time.Duration) {
 	}
 }
 
-func (a *attemptHandler) Handle(ctx context.Context) error { return a.handler(ctx, &a.job) }
+func (a *attemptHandler) Handle(ctx context.Context) error {
+	if a.called {
+		return a.handler(ctx, new(a.stored.clone()))
+	}
+	a.called = true
+	return a.handler(ctx, &a.job)
+}
 
 func (a *attemptHandler) Ended(took time.Duration, err error) {
 	if a.hooks.Ended != nil {

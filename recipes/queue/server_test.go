@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/queuetest"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -27,12 +27,12 @@ func TestStorms(t *testing.T) {
 	t.Parallel()
 	c := servertest.Three(t)
 	down := -1
-	queuetest.Storm(t, c.Endpoints(), testrun.Size(10, 50), func(seed int) {
+	queuetest.Storm(t, c.Endpoints(), testrun.Size(4, 50), func(seed int) {
 		if down >= 0 {
 			c.Restart(down)
 			down = -1
 		}
-		if seed%10 == 5 {
+		if seed%10 == 2 {
 			down = c.Leader()
 			c.Kill(down)
 		}

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -49,7 +50,8 @@ var shorthands = map[string]string{
 // ParseSchedule parses a cron specification with the five fields "minute hour day month weekday". A field is "*", a
 // number, a range "1-5" or a list "1,15", optionally with a step such as "*/10". Months and weekdays can be given by
 // their first three letters. Sunday is 0 or 7, and can be at either end of a range ("fri-sun"). If both day and weekday
-// are restricted, either may match. "@hourly", "@daily", "@weekly", "@monthly" and "@yearly" are shorthands. "@every
+// are restricted, also by a step, either may match.
+// "@hourly", "@daily", "@weekly", "@monthly" and "@yearly" are shorthands. "@every
 // 90s" fires at multiples of a duration, at least one second, since 1970.
 //
 // Times are in UTC unless the specification starts with a zone, as in "CRON_TZ=Europe/Berlin " or "TZ=Europe/Berlin ".
@@ -94,12 +96,17 @@ func ParseSchedule(spec string) (*Schedule, error) {
 	if s.weekday&(1<<7) != 0 {
 		s.weekday |= 1
 	}
-	s.anyDay, s.anyWeekday = strings.HasPrefix(parts[2], "*"), strings.HasPrefix(parts[4], "*")
+	s.anyDay, s.anyWeekday = isStar(parts[2]), isStar(parts[4])
 	s.repeats = s.hour == everyHour || strings.HasPrefix(parts[0], "*") || strings.HasPrefix(parts[1], "*")
 	if s.nextOnWall(time.Unix(0, 0).UTC()).IsZero() {
 		return nil, fmt.Errorf("schedule %q: no date matches", spec)
 	}
 	return s, nil
+}
+
+// isStar reports whether a field is no restriction. A star with a step above one is.
+func isStar(text string) bool {
+	return slices.ContainsFunc(strings.Split(text, ","), func(part string) bool { return part == "*" || part == "*/1" })
 }
 
 func (f field) parse(text string) (set uint64, err error) {

@@ -37,6 +37,12 @@ type Stats struct {
 	// enqueued or, if it was delayed, became due. It is zero if there is none. Jobs behind
 	// a claimed job of their group cannot run.
 	Oldest time.Time
+	// StalledSince is zero unless, for at least five minutes, jobs have been due, running, snoozed or waiting for a retry, and
+	// none has succeeded. It is when that began, within 30 s. There is no stall while a job with a timeout above five minutes
+	// runs within it, unless one without such a timeout has run for five minutes, or jobs have only failed or snoozed for as
+	// long as that timeout. It goes by a sample of the jobs, and by the clocks of the workers and producers. It is also zero
+	// while a worker before 0.4.0 runs, and until a later one has joined.
+	StalledSince time.Time
 	// Expired counts the jobs that their TTL has dropped since the queue was created, except on workers before 0.3.0.
 	Expired int64
 	// Abandoned is the sum of the workers' abandoned handlers.
@@ -65,7 +71,7 @@ type Failures struct {
 
 // Stats counts the jobs at one revision; while history is compacted faster than that takes, it
 // counts without one. It reads counts, claims and the first jobs of each shard and, in a queue
-// that a Producer has written to, the keys of all jobs that are ready.
+// that a Producer has written to, the keys of all jobs that are ready. It is a request.
 func (q *core) Stats(ctx context.Context) (Stats, error) {
 	st, err := q.admin.Stats(ctx)
 	return statsOf(st), q.wrap("stats of", err)
@@ -73,14 +79,14 @@ func (q *core) Stats(ctx context.Context) (Stats, error) {
 
 // EstimateStats is Stats for monitoring: what it reads does not grow with the backlog. Above
 // 1,024 keys of jobs it does not count at one revision, and in a queue that a Producer has
-// written to it extrapolates Ready from a sample of the keys. estimated reports the latter.
+// written to it extrapolates Ready from a sample of the keys. estimated reports the latter. It is a request.
 func (q *core) EstimateStats(ctx context.Context) (st Stats, estimated bool, err error) {
 	counted, estimated, err := q.admin.EstimateStats(ctx, false)
 	return statsOf(counted), estimated, q.wrap("stats of", err)
 }
 
-// EstimateCounts is EstimateStats without Oldest, CrashedJob and Crashes, so it reads no payload. It takes a chunk of
-// release 0.1.0 for one job.
+// EstimateCounts is EstimateStats without Oldest, StalledSince, CrashedJob and Crashes, so it reads no payload. It takes a
+// chunk of release 0.1.0 for one job. It is a request.
 func (q *core) EstimateCounts(ctx context.Context) (st Stats, estimated bool, err error) {
 	counted, estimated, err := q.admin.EstimateStats(ctx, true)
 	return statsOf(counted), estimated, q.wrap("stats of", err)
@@ -90,6 +96,7 @@ func statsOf(s admin.Stats) Stats {
 	st := Stats{
 		Ready: s.Ready, Delayed: s.Delayed, Running: s.Running, Dead: s.Dead, Expired: s.Expired, Paused: s.Paused,
 		Shards: s.Config.Shards, Priorities: s.Config.Lanes, Oldest: s.Oldest, CrashedJob: ID(s.CrashedJob), Crashes: s.Crashes,
+		StalledSince: s.StalledSince,
 		Failures: Failures{
 			Count: s.Recent.Failed, Succeeded: s.Recent.Succeeded, Error: s.Recent.Error, Job: ID(s.Recent.Job), Last: s.Recent.Last,
 			Total: s.Failed, Moved: s.Moved,
@@ -109,7 +116,7 @@ func statsOf(s admin.Stats) Stats {
 
 // Departures yields how many jobs have left their position in the queue, as it happens: they were completed, became
 // dead letters, were canceled, or were moved for a retry. It measures the throughput of all workers with one watch that
-// carries no payloads. Departures during an outage may be missed. The loop ends with ctx or a permanent error.
+// carries no payloads. Departures during an outage may be missed. The loop ends with ctx or a permanent error. It is a wait.
 func (q *core) Departures(ctx context.Context) iter.Seq2[int, error] {
 	conf := follow.Config{
 		Key: schema.ItemPrefix, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutPuts()},

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -91,6 +91,13 @@ var suite = conformance.Suite[harness]{
 		{Name: "Loss/LastOfBreakingPhaser", Run: testLastOfBreakingPhaser},
 		{Name: "Action/AllReplaced", Run: testActionAllReplaced},
 		{Name: "Latch/MadeAgain", Run: testLatchMadeAgain},
+		{Name: "Fail/Double", Run: testFailDouble},
+		{Name: "Fail/Rounds", Run: testFailRounds},
+		{Name: "Fail/AfterTheEnd", Run: testFailAfterTheEnd},
+		{Name: "Withdraw/LateResponse", Run: testWithdrawLateResponse},
+		{Name: "Withdraw/TooLate", Run: testWithdrawTooLate},
+		{Name: "Withdraw/Rounds", Run: testWithdrawRounds},
+		{Name: "Loss/AfterFinishing", Run: testLossAfterFinishing},
 	},
 	Concurrent: []conformance.Case[harness]{
 		{Name: "Loss/EveryStep", Run: testLossEveryStep},

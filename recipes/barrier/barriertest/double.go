@@ -7,12 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
@@ -236,7 +237,7 @@ func testDoubleThousand(t *testing.T, h *harness) {
 	const members, perProcess = 1000, 250
 	var calls []*conformance.Task[*barrier.Inside]
 	for range members / perProcess {
-		p := h.process()
+		p := h.processOn(client.Config{SessionTTL: time.Minute}) // renewals may queue behind the other requests
 		for range perProcess {
 			if len(calls) < members-1 {
 				calls = append(calls, h.enter(p, "job", members))

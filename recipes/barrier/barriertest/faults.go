@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -91,8 +91,7 @@ func (h *harness) leaveAll(entered ...*conformance.Task[*barrier.Inside]) {
 	}
 }
 
-// The caller gives up while he waits. No key is left, and for the others it is as if he
-// had died.
+// A caller gives up while it waits, and enters again at once. Under every policy the others notice nothing.
 func testCancelEnter(t *testing.T, h *harness) {
 	for _, policy := range policies {
 		name, opt := "job-"+policy.String(), barrier.WithOnLoss(policy)
@@ -106,19 +105,13 @@ func testCancelEnter(t *testing.T, h *harness) {
 		err := gone.MustFail()
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, why)
-		switch policy {
-		case barrier.Break:
-			require.ErrorIs(t, one.MustFail(), barrier.ErrBroken)
-			h.AwaitKeys(name+"/", 0)
-			continue
-		case barrier.Wait:
-			h.AwaitKeys(name+"/g/m/", 1)
-			h.enter(p, name, 3, opt)
-		case barrier.Shrink:
-			h.AwaitKeys(name+"/g/m/", 1)
-		}
-		two := h.enter(p, name, 3, opt)
-		require.Equal(t, one.MustSucceed().Arrival().Members, two.MustSucceed().Arrival().Members)
+		again := h.enter(p, name, 3, opt)
+		h.Await(name+"/g/c/came", func(kvs []client.KV) bool { return len(kvs) == 1 && kvs[0].Version == 3 })
+		h.AwaitKeys(name+"/g/m/", 2)
+		one.MustBePending()
+		last := h.enter(h.process(), name, 3, opt)
+		require.Equal(t, 3, one.MustSucceed().Arrival().Parties)
+		h.leaveAll(one, again, last)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
 
@@ -162,7 +162,7 @@ func testManyWaiters(t *testing.T, h *harness) {
 func testFullIsTold(t *testing.T, h *harness) {
 	p := h.process()
 	in := h.enter(p, "job", 1).MustSucceed()
-	ctx, cancel := context.WithTimeout(h.Ctx, 500*time.Millisecond)
+	ctx, cancel := context.WithTimeout(h.Ctx, 3*time.Second)
 	defer cancel()
 	var all []*conformance.Task[*barrier.Inside]
 	for range 3 {

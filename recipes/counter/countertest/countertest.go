@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 // caseTimeout bounds one case, so that what would wait for ever fails.
@@ -26,6 +26,8 @@ var suite = conformance.Suite[harness]{
 	Timeout: caseTimeout,
 	Serial: []conformance.Case[harness]{
 		{Name: "Int64/Operations", Run: testOperations},
+		{Name: "KeepsItsLease", Run: testKeepsItsLease},
+		{Name: "Sequence/OutlastsALease", Run: testSequenceOutlastsALease},
 		{Name: "Int64/Overflow", Run: testOverflow},
 		{Name: "Int64/NotNumber", Run: testNotNumber},
 		{Name: "Int64/Concurrent", Run: testConcurrent},

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 )
 
@@ -226,4 +226,32 @@ func testSequenceErrors(t *testing.T, h *harness) {
 	cancel()
 	_, err = counter.NewSequence(h.Client, "other", 5).Next(ctx)
 	require.ErrorIs(t, err, context.Canceled)
+}
+
+func testKeepsItsLease(t *testing.T, h *harness) {
+	window := h.NewSession(h.Client).ID()
+	h.Put("n", "0", client.WithLease(window))
+	n, v := counter.NewInt64(h.Client, "n"), counter.NewValue[int](h.Client, "n")
+	for range 2 { // the second starts from the result of the first
+		_, err := n.Add(h.Ctx, 1)
+		require.NoError(t, err)
+	}
+	_, err := v.Set(h.Ctx, 7)
+	require.NoError(t, err)
+	require.Equal(t, "7", h.Value("n"))
+	require.NoError(t, h.Client.Revoke(h.Ctx, window))
+	sum, err := n.Add(h.Ctx, 1)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, sum)
+}
+
+func testSequenceOutlastsALease(t *testing.T, h *harness) {
+	lease := h.NewSession(h.Client).ID()
+	h.Put("ids", "0", client.WithLease(lease))
+	first, err := counter.NewSequence(h.Client, "ids", 1).Next(h.Ctx)
+	require.NoError(t, err)
+	require.NoError(t, h.Client.Revoke(h.Ctx, lease))
+	second, err := counter.NewSequence(h.Client, "ids", 1).Next(h.Ctx)
+	require.NoError(t, err)
+	require.Greater(t, second, first)
 }

@@ -12,11 +12,14 @@
 //
 //   - The resolver never blocks a dial. It continues through outages, compaction and a re-created or restored cluster.
 //   - It reports the instances that are up, sorted by id, or the draining ones if there are no others.
-//   - If there are no instances, a call fails at once unless it waits for readiness. With [discovery.KeepLost], a
-//     service that has lost all its instances keeps them for that time.
+//   - If there are no instances, a call fails at once unless it waits for readiness.
+//   - A service that has lost all its instances keeps them for 5 minutes, or until one registers, as in a
+//     [discovery.Provider]. After an outage of the cluster they may only need time to register again. Pass
+//     [discovery.KeepLost] to [Watching] for another time, or zero for none. Instances that have drained are not kept.
 //   - During an outage a connection uses the instances that it knows. gRPC stops the resolver of an idle connection, by
 //     default after 30 minutes. If the service cannot be read within half a second of the next call, the connection gets
 //     the instances that its builder saw last. With grpc.WithIdleTimeout(0) those are always current.
+//     If the service then turns out to be empty, the connection keeps them for 5 minutes, whatever KeepLost says.
 //   - The policy round_robin divides calls among the connected instances in proportion to their weights.
 //
 // # Balancers
@@ -43,8 +46,10 @@ import (
 	"google.golang.org/grpc/resolver"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -54,6 +59,9 @@ const DefaultScheme = "latchkey"
 // firstReadPatience is how long a resolver waits for its first read before it uses remembered
 // instances, which may be long gone.
 const firstReadPatience = 500 * time.Millisecond
+
+// defaultKeepLost is how long lost instances are used while there are no others. It is a Provider's default too.
+const defaultKeepLost = 5 * time.Minute
 
 // Option is an option of NewBuilder.
 type Option func(*builder)
@@ -90,6 +98,7 @@ type builder struct {
 type known struct {
 	instances []discovery.Instance[json.RawMessage]
 	epoch     uint64
+	first     bool // the first snapshot of a watch, which knows nothing of instances that were lost before it began
 }
 
 func (b *builder) remember(service string, k known) {
@@ -146,20 +155,26 @@ func (w *watcher) Close() {
 	w.running.Wait()
 }
 
+var reporter = &report.Recipe{Name: hooks.Discovery, Attribute: "service"}
+
 // watch follows the service until Close.
 func (w *watcher) watch(ctx context.Context) {
 	c := w.builder.client
-	opts := append([]discovery.WatchOption{discovery.OnTrouble(w.trouble)}, w.builder.watch...)
+	opts := append([]discovery.WatchOption{discovery.OnTrouble(w.trouble), discovery.KeepLost(defaultKeepLost)}, w.builder.watch...)
 	refused := func(err error) {
-		c.Logger().Warn("gRPC resolver cannot watch its service", "service", w.service, "error", err)
+		if !c.Closed() {
+			reporter.For(c, w.service).Warn("gRPC resolver cannot watch its service", err)
+		}
 		w.trouble(err)
 	}
 	err := retry.Always(ctx, refused, func() error {
+		first := true
 		for s, err := range discovery.Watch[json.RawMessage](ctx, c, w.service, opts...) {
 			if err != nil {
 				return err
 			}
-			k := known{s.Instances, c.Epoch()}
+			k := known{instances: s.Instances, epoch: c.Epoch(), first: first}
+			first = false
 			w.builder.remember(w.service, k)
 			select {
 			case <-w.latest:
@@ -194,12 +209,20 @@ func (w *watcher) report(ctx context.Context) {
 		patience = 0
 	}
 	late := time.After(patience)
+	var current known
+	var expired <-chan time.Time // set while current is kept although the service is empty
 	for resolved := false; ; {
 		var k known
 		var ok bool
 		var err error
 		select {
 		case k, ok = <-w.latest:
+			if k.first && len(k.instances) == 0 && len(current.instances) > 0 {
+				expired = time.After(defaultKeepLost)
+				continue
+			}
+		case <-expired:
+			ok = true
 		case err = <-w.troubles:
 		case <-late:
 		case <-ctx.Done():
@@ -210,6 +233,8 @@ func (w *watcher) report(ctx context.Context) {
 		}
 		if ok {
 			resolved = true
+			current = k
+			expired = nil
 			// An error means that the balancer rejects the state, such as an empty one. The
 			// next change is reported anyway.
 			_ = w.conn.UpdateState(stateOf(k.instances))

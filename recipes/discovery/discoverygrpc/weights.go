@@ -13,7 +13,7 @@ import (
 )
 
 // gRPC uses the builder that was registered last under a name, and allows registration only
-// during initialization. docs/decisions.md says why the policy has no name of its own.
+// during initialization. docs/internals/decisions.md says why the policy has no name of its own.
 //
 //nolint:gochecknoinits // see above
 func init() { balancer.Register(weightedBuilder{balancer.Get(roundrobin.Name)}) }

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -49,7 +49,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Heal/DeletionUnseen", Run: testDeletionUnseen},
 		{Name: "Loss/IDTaken", Run: testIDTaken},
 		{Name: "Loss/SessionClosed", Run: testSessionClosed},
-		{Name: "Loss/WithinTTL", Run: testLossWithinTTL},
 		{Name: "Answers/UpdateRefused", Run: testUpdateRefused},
 		{Name: "Watch/Snapshots", Run: testSnapshots},
 		{Name: "Watch/GoodbyeUnseen", Run: testGoodbyeUnseen},
@@ -64,13 +63,13 @@ var suite = conformance.Suite[harness]{
 		{Name: "Provider/Closed", Run: testProviderClosed},
 		{Name: "Trouble/StoreFull", Run: testStoreFull},
 		{Name: "Trouble/Undecodable", Run: testUndecodable},
-		{Name: "Trouble/KeepLostExpires", Run: testKeepLostExpires},
 		{Name: "Callbacks/Update", Run: testUpdateMisbehaves},
 		{Name: "Callbacks/HealthHangs", Run: testHealthHangs},
 		{Name: "GRPC/Calls", Run: testGRPC},
 		{Name: "GRPC/Unreachable", Run: testResolverUnreachable},
 		{Name: "GRPC/Weights", Run: testGRPCWeights},
 		{Name: "GRPC/IdleInOutage", Run: testResolverIdle},
+		{Name: "GRPC/IdleKeepsLost", Run: testResolverIdleKeepsLost},
 		{Name: "GRPC/KeepsLost", Run: testResolverKeepsLost},
 		{Name: "Peers/EtcdResolverEmptyUnsortedBare", Run: testResolverStates},
 		{Name: "Peers/EtcdResolverFrozenByCompaction", Run: testResolverCompaction},
@@ -81,8 +80,10 @@ var suite = conformance.Suite[harness]{
 		{Name: "Peers/ConsulNestedNames", Run: testNestedNames},
 	},
 	Concurrent: []conformance.Case[harness]{
+		{Name: "Loss/WithinTTL", Run: testLossWithinTTL},
 		{Name: "Heal/Unwatched", Run: testUnwatched},
 		{Name: "Trouble/Outage", Run: testOutage},
+		{Name: "Trouble/KeepLostExpires", Run: testKeepLostExpires},
 		{Name: "Peers/EtcdNamingDiesWithLease", Run: testBackAfterOutage},
 		{Name: "Loss/ClosedWhileUnreachable", Run: testClosedWhileUnreachable},
 		{Name: "Peers/EtcdOrphanOnCancel", Run: testCancelInFlight},

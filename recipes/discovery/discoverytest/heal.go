@@ -10,7 +10,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -138,22 +139,31 @@ func testSessionClosed(t *testing.T, h *harness) {
 // An instance whose machine is gone is known to be lost within its TTL, and a
 // moment for the server, which looks at its leases now and then.
 func testLossWithinTTL(t *testing.T, h *harness) {
-	const moment = 1500 * time.Millisecond
+	moment := testrun.Size(6*time.Second, 1500*time.Millisecond) // in sum less than the default TTL
 	link := clienttest.NewLink()
 	c := h.NewClient(client.Config{Dialer: link.Dial, SessionTTL: conformance.ShortTTL})
 	h.register(c, at("a", "h:1"))
 	stays := h.register(h.Client, at("b", "h:2"))
 	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
+	listed := make(chan struct{}, 1)
+	observer := h.NewClient(conformance.Intercept(func(_ context.Context, req, _ any, send func() error) error {
+		err := send()
+		if _, lists := req.(*pb.RangeRequest); lists && err == nil {
+			offer(listed, struct{}{})
+		}
+		return err
+	}))
 	acted := make(chan instance)
 	go func() {
 		defer close(acted)
-		for in, err := range discovery.Losses[tags](ctx, h.NewClient(client.Config{}), "api") {
+		for in, err := range discovery.Losses[tags](ctx, observer, "api") {
 			if err == nil {
 				acted <- in // the health action
 			}
 		}
 	}()
+	conformance.Receive(h.Env, listed)
 	restore := link.Down()
 	start := time.Now()
 	lost := <-acted

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -198,11 +198,19 @@ func testHealth(t *testing.T, h *harness) {
 		}
 		return nil
 	}}
-	ctx, cancel := context.WithTimeout(h.Ctx, 20*time.Millisecond)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
-	_, err := discovery.Register(ctx, h.Client, at("a", "h:1"), discovery.WithHealth(health))
+	var checks atomic.Int32
+	givesUp := health
+	givesUp.Check = func(ctx context.Context) error {
+		if checks.Add(1) == 3 {
+			cancel()
+		}
+		return health.Check(ctx)
+	}
+	_, err := discovery.Register(ctx, h.Client, at("a", "h:1"), discovery.WithHealth(givesUp))
 	require.ErrorIs(t, err, failure)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorIs(t, err, context.Canceled)
 	require.Empty(t, h.ids())
 
 	sick.Store(false)

@@ -22,7 +22,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 )
@@ -190,13 +190,38 @@ func testResolverIdle(_ *testing.T, h *harness) {
 	to.until(h, "h:1 h:2")
 }
 
-// All instances are lost at once: who wants to keep them does.
+// A resolver that starts in an outage has only remembered instances, and keeps them if the cluster returns without any.
+func testResolverIdleKeepsLost(t *testing.T, h *harness) {
+	link := clienttest.NewLink()
+	listed := make(chan struct{}, 1)
+	b := discoverygrpc.NewBuilder(h.NewClient(client.Config{Dialer: link.Dial}), discoverygrpc.Watching(discovery.OnTrouble(func(err error) {
+		if undecodable := new(client.DecodeError); errors.As(err, &undecodable) {
+			listed <- struct{}{}
+		}
+	})))
+	h.Put("api/a", `{"Addr":"h:1"}`)
+	to, r := h.build(b)
+	to.until(h, "h:1")
+	r.Close()
+	restore := link.Down()
+	to, _ = h.build(b)
+	to.until(h, "h:1")
+	_, err := h.Client.Delete(h.Ctx, "api/a")
+	require.NoError(t, err)
+	h.Put("api/b", "{") // no instance; its report shows that the service has been read
+	restore()
+	conformance.Receive(h.Env, listed)
+	h.Put("api/b", `{"Addr":"h:2"}`)
+	require.Equal(t, "h:2", addressesOf(to.state(h)))
+}
+
+// All instances are lost at once. The resolver keeps them unless it is told not to.
 func testResolverKeepsLost(t *testing.T, h *harness) {
 	s, err := h.Client.NewSession(h.Ctx)
 	require.NoError(t, err)
 	h.register(h.Client, at("a", "h:1"), discovery.WithSession(s))
-	keeps := h.resolve(h.Client, discoverygrpc.Watching(discovery.KeepLost(time.Minute)))
-	reports := h.resolve(h.Client)
+	keeps := h.resolve(h.Client)
+	reports := h.resolve(h.Client, discoverygrpc.Watching(discovery.KeepLost(0)))
 	keeps.until(h, "h:1")
 	reports.until(h, "h:1")
 	require.NoError(t, h.Client.Revoke(h.Ctx, s.ID()))

@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -38,9 +38,14 @@ func testOutage(t *testing.T, h *harness) {
 	h.awaitPickable(p, "a b", false)
 
 	restore := link.Down()
-	ctx, cancel := context.WithTimeout(h.Ctx, 500*time.Millisecond)
+	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
-	require.ErrorIs(t, r.Update(ctx, func(in *instance) error { in.Weight = 2; return nil }), client.ErrUncertain)
+	err = r.Update(ctx, func(in *instance) error {
+		in.Weight = 2
+		time.AfterFunc(500*time.Millisecond, cancel)
+		return nil
+	})
+	require.ErrorIs(t, err, client.ErrUncertain)
 	require.True(t, client.IsTransient(conformance.Receive(h.Env, troubles)))
 	conformance.Receive(h.Env, s.Context().Done())
 	require.False(t, r.Registered())
@@ -98,7 +103,7 @@ func testUndecodable(t *testing.T, h *harness) {
 
 // A lost instance leaves the snapshots when its time is over, without any other event.
 func testKeepLostExpires(t *testing.T, h *harness) {
-	w := h.watch(h.Client, discovery.KeepLost(50*time.Millisecond))
+	w := h.watch(h.Client, discovery.KeepLost(conformance.ShortTTL))
 	_, err := h.Client.Put(h.Ctx, "api/a", []byte(`{"Addr":"h:1"}`))
 	require.NoError(t, err)
 	w.untilIDs("a")

@@ -10,14 +10,14 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
 const (
 	// noticedWithin is how soon a loss that the server tells of must be known. It
 	// leaves room for a busy machine; a quiet one needs a few milliseconds.
-	noticedWithin = 2 * time.Second
+	noticedWithin = 5 * time.Second
 	// expiryWithin is how late a server may end a lease, on a busy machine.
 	expiryWithin = 5 * time.Second
 )

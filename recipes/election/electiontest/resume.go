@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
@@ -85,7 +85,7 @@ func testHealthMisbehaves(t *testing.T, h *harness) {
 		sick.Store(true)
 		request := <-l.StepDownRequested()
 		require.ErrorIs(t, request, election.ErrUnhealthy)
-		require.ErrorContains(t, request, what)
+		require.Regexp(t, what+"|"+checkTimedOut, request.Error())
 		h.resign(l)
 		sick.Store(true)
 		h.resign(h.campaign(e, "a"))

@@ -21,6 +21,8 @@
 //     [*fence.StaleError].
 //   - While a handler runs, no other call is admitted under those names, so an older holder's call cannot finish after
 //     a newer holder's has begun.
+//   - A call that is canceled or times out while it waits for the gate never reaches its handler.
+//   - gRPC's health service needs no token, and does not wait for the gate.
 //
 // The gate is in memory; see [fence.Gate.Raise]. Any client can send any token, so tokens protect against mistakes, not
 // attacks.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/fence/fencegrpc"
 )
@@ -24,8 +26,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // service is any service: it tells the test what it finds in its context.
 type service struct {
 	healthpb.UnimplementedHealthServer
-	seen chan map[string]fence.Token
-	fail error
+	seen   chan map[string]fence.Token
+	fail   error
+	health healthpb.HealthClient // of the same methods under the health service's name
 }
 
 func (s *service) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
@@ -41,6 +44,15 @@ func (s *service) Watch(_ *healthpb.HealthCheckRequest, stream healthpb.Health_W
 func serve(t *testing.T, g *fence.Gate, names ...string) (*service, healthpb.HealthClient) {
 	s := &service{seen: make(chan map[string]fence.Token, 1)}
 	server := grpc.NewServer(grpc.UnaryInterceptor(fencegrpc.UnaryServer(g, names...)), grpc.StreamInterceptor(fencegrpc.StreamServer()))
+	desc := healthpb.Health_ServiceDesc
+	desc.ServiceName = "shop.Invoices"
+	desc.Methods = []grpc.MethodDesc{{
+		MethodName: "Check",
+		Handler: func(_ any, ctx context.Context, _ func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+			return intercept(ctx, request, gated, func(ctx context.Context, _ any) (any, error) { return s.Check(ctx, request) })
+		},
+	}}
+	server.RegisterService(&desc, s)
 	healthpb.RegisterHealthServer(server, s)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -54,7 +66,17 @@ func serve(t *testing.T, g *fence.Gate, names ...string) (*service, healthpb.Hea
 		server.Stop()
 		require.NoError(t, <-done)
 	})
-	return s, healthpb.NewHealthClient(conn)
+	s.health = healthpb.NewHealthClient(conn)
+	return s, healthpb.NewHealthClient(renamed{conn})
+}
+
+var gated = &grpc.UnaryServerInfo{FullMethod: "/shop.Invoices/Check"}
+
+// renamed sends every unary call to the gated method.
+type renamed struct{ *grpc.ClientConn }
+
+func (c renamed) Invoke(ctx context.Context, _ string, req, reply any, opts ...grpc.CallOption) error {
+	return c.ClientConn.Invoke(ctx, gated.FullMethod, req, reply, opts...)
 }
 
 var request = &healthpb.HealthCheckRequest{}
@@ -80,6 +102,7 @@ func TestTokensTravelAndStaleOnesAreRefused(t *testing.T) {
 
 	_, err = c.Check(t.Context(), request)
 	require.ErrorIs(t, err, fence.ErrStale, "no token at all")
+	require.ErrorContains(t, err, "no token")
 }
 
 func TestHandlersOwnErrorsComeBack(t *testing.T) {
@@ -114,4 +137,38 @@ func TestStreamsCarryTokens(t *testing.T) {
 	_, err = stream.Recv()
 	require.Error(t, err)
 	require.Equal(t, map[string]fence.Token{"a": 3}, <-s.seen)
+}
+
+func TestHealthChecksNeedNoTokenAndDoNotWait(t *testing.T) {
+	var g fence.Gate
+	s, _ := serve(t, &g, "a")
+	require.NoError(t, g.Do("a", 3, func() error {
+		_, err := s.health.Check(t.Context(), request)
+		return err
+	}))
+}
+
+func TestCallWhoseCallerHasLeftIsNotStarted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var g fence.Gate
+		intercept := fencegrpc.UnaryServer(&g, "a")
+		started := 0
+		handle := func(context.Context, any) (any, error) {
+			started++
+			return nil, nil
+		}
+		ctx, cancel := context.WithTimeout(fence.NewContext(t.Context(), "a", 4), time.Second)
+		defer cancel()
+		err := g.Do("a", 3, func() error {
+			_, err := intercept(fence.NewContext(ctx, "a", 2), nil, gated, handle)
+			require.Equal(t, codes.FailedPrecondition, status.Code(err), "a stale call does not wait")
+			_, err = intercept(ctx, nil, gated, handle)
+			return err
+		})
+		require.Equal(t, codes.DeadlineExceeded, status.Code(err))
+		_, err = intercept(ctx, nil, gated, handle)
+		require.Equal(t, codes.DeadlineExceeded, status.Code(err), "also at a free gate")
+		require.Zero(t, started)
+		require.Equal(t, fence.Token(3), g.Newest("a"))
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -13,13 +14,24 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/fence"
 )
 
+// healthService begins the names of the methods of gRPC's health service.
+const healthService = "/grpc.health.v1.Health/"
+
 // UnaryServer admits each call to the gate under all the given lock names, and puts the call's tokens in the handler's
 // context. Without names it does only the latter, and g may be nil. Handlers then use a gate themselves, which allows
 // concurrent calls from one holder, and resources smaller than the lock's scope.
+//
+// gRPC's health service is not gated. A call whose context has ended does not reach its handler.
 func UnaryServer(g *fence.Gate, names ...string) grpc.UnaryServerInterceptor {
 	names = slices.Compact(slices.Sorted(slices.Values(names))) // one order, so that calls can not wait for each other
-	return func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		ctx = incoming(ctx)
+		if err := gone(ctx); err != nil {
+			return nil, err
+		}
+		if info != nil && strings.HasPrefix(info.FullMethod, healthService) {
+			return handle(ctx, req)
+		}
 		var resp any
 		call := func() (err error) {
 			resp, err = handle(ctx, req)
@@ -29,31 +41,41 @@ func UnaryServer(g *fence.Gate, names ...string) grpc.UnaryServerInterceptor {
 			inner := call
 			call = func() error { return admit(ctx, g, name, inner) }
 		}
-		return resp, call()
+		err := call()
+		return resp, err
 	}
 }
+
+// gone returns the status for a call whose caller has left, or nil.
+func gone(ctx context.Context) error { return status.FromContextError(ctx.Err()).Err() }
 
 // admit calls write if the call's token for the name is admitted.
 func admit(ctx context.Context, g *fence.Gate, name string, write func() error) error {
 	token, _ := fence.FromContext(ctx, name)
 	called := false
-	err := g.Do(name, token, func() error {
+	err := g.DoContext(ctx, name, token, func() error {
 		called = true
 		return write()
 	})
-	var stale *fence.StaleError
-	if !called && errors.As(err, &stale) {
-		// If it can not be set, the client sees the status alone.
-		_ = grpc.SetTrailer(ctx, metadata.Pairs(staleKey, encode(name, stale.Token, stale.Newest)))
-		return status.Error(codes.FailedPrecondition, err.Error())
+	if called {
+		return err
 	}
-	return err
+	var stale *fence.StaleError
+	if !errors.As(err, &stale) {
+		return gone(ctx)
+	}
+	// If it cannot be set, the client sees the status alone.
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(staleKey, encode(name, stale.Token, stale.Newest)))
+	return status.Error(codes.FailedPrecondition, err.Error())
 }
 
 // StreamServer puts a stream's tokens in its context. It does not check them, because a stream can outlast a lock. The
-// handler must check before each write.
+// handler must check before each write, with [fence.Gate.DoContext]. A stream whose context has ended does not reach it.
 func StreamServer() grpc.StreamServerInterceptor {
 	return func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+		if err := gone(stream.Context()); err != nil {
+			return err
+		}
 		return handle(srv, &carrying{stream, incoming(stream.Context())})
 	}
 }

@@ -1,19 +1,24 @@
-// Package attempt runs the handlers of queues and topics: it limits how many run, applies their timeout, and abandons
-// those that ignore their context.
+// Package attempt runs the handlers of queues and topics: it limits how many run, applies their timeout, abandons
+// those that ignore their context, and decides what their results mean.
 //
 //	Pool.Acquire ──► Slot.Call ──► handler returns ─────────────► Slot.Release
 //	                     ▲    └──► context ends ──► Grace ──► abandoned
 //	                     └──────────── the next attempt ◄─────────┘
 //
-// A slot belongs to a job or message, not to one call. While [Slot.Hung] holds, the caller keeps the job and makes its
-// next attempts in the same slot. A job that always hangs thus costs one slot, and one that hung once is still retried.
+// A slot belongs to a job or message, not to one call. While [Slot.Hung] holds, the caller leaves the job to another
+// process. If there is none, or the job hangs there too, the caller makes the next attempts in the same slot. A job that
+// always hangs thus costs one slot in each of two processes, and one that hung once is still retried.
+//
+// [Policy.Judge] turns the handler's error and the [Refusal] of its transaction into a [Verdict].
 //
 // Invariants:
 //
 //  1. A slot is free only when it was released and all its calls have returned.
 //  2. At most two calls of a slot run at once, and at least one of those was abandoned.
-//  3. Call returns within [Grace] after its context has ended.
+//  3. Call returns within [Grace] after its context has ended. While Client.Close keeps the lease, it waits for the handler.
 //  4. Only a call whose context has ended is abandoned. A slow handler is not a hung one.
+//  5. An attempt whose transaction was refused is never Done, unless the handler skips it; see [Refusal.Skip].
+//  6. A repeat that counts no attempt, and that the handler has not asked for, backs off and goes to [Repeats].
 package attempt
 
 import (
@@ -25,8 +30,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 )
 
 // Grace is how long a handler has to return after its context has ended.
@@ -46,7 +53,8 @@ type Config struct {
 	ErrTimeout error
 	// Log has the attributes that name the queue, or the topic and group.
 	Log *slog.Logger
-	// Hooks get Activity, with the kind hooks.Abandoned, for each abandoned call.
+	// Hooks get Activity, with the kind hooks.Abandoned, for each abandoned call. They are told to expect it with the
+	// kind hooks.Process.
 	Hooks    hooks.Set
 	Activity hooks.Activity
 	// Changed, if set, is called after a call was abandoned, and after such a call has returned. It must not block.
@@ -65,6 +73,8 @@ type Pool struct {
 
 // NewPool returns a pool whose slots are free.
 func NewPool(conf Config) *Pool {
+	conf.Activity.Kind = hooks.Process
+	conf.Hooks.Announce(conf.Activity)
 	conf.Activity.Kind = hooks.Abandoned
 	return &Pool{conf: conf, taken: make(chan struct{}, conf.Size)}
 }
@@ -123,6 +133,15 @@ func (s *Slot) Release() {
 	}
 }
 
+// KeepContext makes the context of the last call outlast Release, until cancel is called.
+func (s *Slot) KeepContext() (cancel func()) {
+	cancel, s.cancel = s.cancel, nil
+	if cancel == nil {
+		return func() {}
+	}
+	return cancel
+}
+
 // startTimeout replaces the slot's timeout.
 func (s *Slot) startTimeout(ctx context.Context, timeout time.Duration) context.Context {
 	if s.stopTimeout(); timeout > 0 {
@@ -144,6 +163,9 @@ type Call struct {
 	ID string
 	// Timeout ends the handler's context. Zero means none.
 	Timeout time.Duration
+	// Session has the claim on the job or message; see [client.Session.Enter]. The context of the call must end with it.
+	// It may be nil.
+	Session *client.Session
 	Handler func(context.Context) error
 }
 
@@ -158,21 +180,51 @@ func (s *Slot) Call(ctx context.Context, c Call) error {
 	if err := s.awaitEarlierCall(ctx, c.Timeout); err != nil {
 		return fmt.Errorf("%w: %w, in two earlier attempts", err, ErrAbandoned)
 	}
+	if c.Session != nil {
+		leave, err := c.Session.Enter()
+		if err != nil {
+			<-ctx.Done() // so that the caller sees an interruption
+			return context.Cause(ctx)
+		}
+		defer leave()
+	}
 	ctx = s.startTimeout(ctx, c.Timeout)
 	result := callback.Start(func() error { return c.Handler(ctx) })
-	var err error
-	select {
-	case err = <-result:
-	case <-ctx.Done():
-		select {
-		case err = <-result:
-		case <-time.After(Grace):
-			s.abandon(ctx, c.ID, result)
-			return fmt.Errorf("%w: %w", context.Cause(ctx), ErrAbandoned)
-		}
+	returned, err := c.await(ctx, result)
+	if !returned {
+		s.abandon(ctx, c.ID, result)
+		return fmt.Errorf("%w: %w", context.Cause(ctx), ErrAbandoned)
+	}
+	if err != nil && c.closing() {
+		<-ctx.Done() // the handler may have met Close before its context did, and that is no failure
 	}
 	return s.pool.explain(ctx, c.ID, err)
 }
+
+// await waits for the handler's result, until the handler is to be abandoned.
+func (c *Call) await(ctx context.Context, result <-chan error) (returned bool, err error) {
+	select {
+	case err := <-result:
+		return true, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return true, err
+	case <-time.After(Grace):
+	}
+	if !c.closing() {
+		return false, nil
+	}
+	select {
+	case err := <-result:
+		return true, err
+	case <-c.Session.LeaseContext().Done():
+		return false, nil
+	}
+}
+
+func (c *Call) closing() bool { return c.Session != nil && lifecycle.Closing(c.Session) }
 
 // awaitEarlierCall waits until the slot may have another call. It returns the cause if ctx or the timeout ends first.
 func (s *Slot) awaitEarlierCall(ctx context.Context, timeout time.Duration) error {
@@ -197,7 +249,7 @@ func (p *Pool) explain(ctx context.Context, id string, err error) error {
 		return nil
 	}
 	if panicked, ok := errors.AsType[*callback.PanicError](err); ok {
-		p.conf.Log.Error("handler panicked", "id", id, "panic", panicked.Value)
+		p.conf.Log.Error("handler panicked", "id", id, "panic", fmt.Sprint(panicked.Value), "stack", string(panicked.Stack))
 	}
 	if cause := context.Cause(ctx); errors.Is(cause, p.conf.ErrTimeout) && !errors.Is(err, p.conf.ErrTimeout) {
 		return fmt.Errorf("%w: %w", cause, err)

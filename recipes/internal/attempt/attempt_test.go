@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 )
 

@@ -22,7 +22,7 @@ type PanicError struct {
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
 
 // Start runs f on a new goroutine and returns a buffered channel that receives
-// its result: its error, a [*PanicError] or [ErrGoexit].
+// its result: its [Checked] error, a [*PanicError] or [ErrGoexit].
 func Start(f func() error) <-chan error {
 	result := make(chan error, 1)
 	go Guard(f, func(err error) { result <- err })
@@ -39,7 +39,27 @@ func Guard(f func() error, done func(error)) {
 		}
 		done(err)
 	}()
-	err = f()
+	err = Checked(f())
+}
+
+// errUnrelated matches no error, so looking for it visits all that an error wraps.
+var errUnrelated = errors.New("unrelated")
+
+// Checked returns a user's error if it is safe to print and inspect. If one of its
+// methods panics, as those of a nil pointer do, it returns an error that says so.
+func Checked(err error) (checked error) {
+	if err == nil {
+		return nil
+	}
+	defer func() {
+		if v := recover(); v != nil {
+			checked = fmt.Errorf("error of type %T is unusable, perhaps a nil pointer: its method panicked: %v", err, v)
+		}
+	}()
+	_ = err.Error()
+	_ = errors.Is(err, errUnrelated)
+	_, _ = errors.AsType[*PanicError](err)
+	return err
 }
 
 // Run waits for the result of f, as in [Start], however long it takes.

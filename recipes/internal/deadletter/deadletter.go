@@ -5,6 +5,7 @@ package deadletter
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 )
 
 const (
@@ -65,8 +67,8 @@ func (t *Trimmer) Start(ctx context.Context) (stop func()) {
 			if began.Sub(ageChecked) >= min(t.MaxAge/10, ageInterval) {
 				ageChecked, maxAge = began, t.MaxAge
 			}
-			if _, err := t.trim(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) {
-				t.Log.Warn("cannot trim dead letters", "error", err)
+			if _, err := t.trim(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) && !errors.Is(err, client.ErrClosed) {
+				t.trouble(err)
 			}
 			rest = min(max(countInterval, restFactor*time.Since(began)), ageInterval)
 		}
@@ -74,6 +76,13 @@ func (t *Trimmer) Start(ctx context.Context) (stop func()) {
 	return func() {
 		cancel()
 		wg.Wait()
+	}
+}
+
+func (t *Trimmer) trouble(err error) {
+	t.Log.Warn("cannot trim dead letters", "error", err)
+	if trouble := t.Client.Hooks().Trouble; trouble != nil {
+		trouble(t.Drop.Recipe, t.Drop.Name, hooks.Result{Outcome: client.OutcomeOf(err), Err: err})
 	}
 }
 
@@ -104,10 +113,9 @@ func (t *Trimmer) trim(ctx context.Context, maxAge time.Duration) (int, error) {
 	}
 	n, err := t.remove(ctx, letters[:excess])
 	if n > 0 {
-		t.Log.Warn("deleted dead letters that exceeded their limits", "count", n)
 		drop := t.Drop
 		drop.Reason, drop.Count = hooks.DeadTrimmed, int64(n)
-		t.Client.Hooks().Report(drop)
+		report.Drop(t.Client.Hooks(), t.Log, drop, "deleted dead letters that exceeded their limits")
 	}
 	return n, err
 }

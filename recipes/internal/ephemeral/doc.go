@@ -13,6 +13,9 @@
 // That goroutine runs no user code, so a callback that hangs cannot stop it. The
 // client owns it: Client.Close ends it and waits for it.
 //
+// Remove, and a Create that gives up, wait for the deletion through package lifecycle. If they return before it, the
+// client's next Key of that name waits for it, and so is never refused as its own duplicate.
+//
 // Ownership survives sessions, so a key that still has the old lease is moved to
 // the new one. See [Config].Owns for how it is recognized.
 //

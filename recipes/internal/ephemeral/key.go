@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -53,9 +54,14 @@ type Config struct {
 	// Changed, if set, is called with each value that an Update has stored or that was
 	// adopted. It must not block or call the Key.
 	Changed func(value []byte)
+	// Last, if set, returns the value to store before Remove or Client.Close deletes the key, so that watchers see an
+	// orderly exit. It is not used after a failed Create, and must not be user code.
+	Last func(value []byte) []byte
 	// Recipe, if set, reports the key and its trouble to the client's hooks, under Name.
 	Recipe *report.Recipe
-	Name   string
+	// Name is the service or group. A Key is not written before the client's abandoned removals of that name have ended.
+	// Default: Key.
+	Name string
 }
 
 // Key is a key that is kept in the store. It is safe for concurrent use.
@@ -64,8 +70,10 @@ type Key struct {
 	ctx context.Context // done when the key is no longer kept
 	end context.CancelCauseFunc
 
-	gone      chan struct{} // closed when the removal has an outcome
-	removeErr error         // readable once gone is closed
+	scope     lifecycle.Scope
+	removal   func() *lifecycle.Task // returns the one task that lasts until gone is closed
+	gone      chan struct{}          // closed when the removal has an outcome
+	removeErr error                  // readable once gone is closed
 
 	mu        sync.Mutex // protects the fields below
 	state     state
@@ -77,6 +85,7 @@ type Key struct {
 type state struct {
 	value   []byte
 	version int     // counts Start and Set; value is unsaved while saved < version
+	failed  bool    // Create has returned an error
 	hidden  bool    // the key must not exist for now
 	update  *update // replaces value once it is stored
 
@@ -84,6 +93,7 @@ type state struct {
 	tried   int             // version of the last attempt
 	saved   int             // version of the last attempt that succeeded
 	rev     client.Revision // mod revision of our key; zero if there is none
+	losses  int             // how often another client has deleted or replaced our key
 	err     error           // of the last attempt
 	refused bool            // err is a response of the cluster, not an outage or a conflict
 }
@@ -101,15 +111,16 @@ func Start(cfg Config, value []byte) *Key {
 		cfg.Changed = func([]byte) {}
 	}
 	k := &Key{
-		cfg: cfg, gone: make(chan struct{}), changed: make(chan struct{}),
+		cfg: cfg, scope: lifecycle.For(cfg.Client, cmp.Or(cfg.Name, cfg.Key)), gone: make(chan struct{}), changed: make(chan struct{}),
 		state: state{value: value, version: 1}, interrupt: func() {},
 	}
 	k.ctx, k.end = context.WithCancelCause(context.Background())
+	k.removal = sync.OnceValue(func() *lifecycle.Task { return k.scope.Start(func(context.Context) { <-k.gone }) })
 	w := &writer{Key: k, patient: cfg.Conflict != Fail}
 	err := cfg.Client.Go(func(life context.Context) {
 		var observer sync.WaitGroup
 		defer observer.Wait()
-		if cfg.Recipe != nil && report.On(cfg.Client) {
+		if cfg.Recipe != nil {
 			observer.Go(k.observe)
 		}
 		w.run(life)
@@ -121,8 +132,8 @@ func Start(cfg Config, value []byte) *Key {
 	return k
 }
 
-// Create is Start, but waits until the key exists. It gives up, and leaves nothing
-// behind, when ctx ends or the cluster refuses the write.
+// Create is Start, but waits until the key exists. When ctx ends or the cluster refuses the write, it removes the key as
+// Remove does.
 func Create(ctx context.Context, cfg Config, value []byte) (*Key, error) {
 	if ctx.Err() != nil {
 		return nil, retry.Why(ctx)
@@ -133,7 +144,8 @@ func Create(ctx context.Context, cfg Config, value []byte) (*Key, error) {
 		err = s.err
 	}
 	if err != nil {
-		k.end(cfg.Removed)
+		k.edit(func(s *state) { s.failed = true })
+		_ = k.Remove(ctx) // the caller needs the first error
 		return nil, err
 	}
 	return k, nil
@@ -244,17 +256,20 @@ func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error
 	return fmt.Errorf("update key %q: %w: the value changed during each of %d calls of the function", k.cfg.Key, client.ErrConflict, overtakenMax)
 }
 
-// Remove deletes the key and returns when it is known to be gone, or its session has
-// ended. If ctx ends first, the error is also client.ErrUncertain, and the removal
-// continues until the session ends. Further calls wait for the same removal.
+// Remove deletes the key and returns when it is known to be gone, or its session has ended. It is a request. If it gives up
+// first, the error is also client.ErrUncertain, and the removal continues in the background. Further calls wait for the
+// same removal.
 func (k *Key) Remove(ctx context.Context) error {
+	removal := k.removal() // first, so that Client.Close waits for what the end of the Key starts
 	k.end(k.cfg.Removed)
-	select {
-	case <-k.gone:
+	err := removal.Wait(ctx)
+	if err == nil {
 		return k.removeErr
-	case <-ctx.Done():
-		return fmt.Errorf("remove key %q: %w: %w", k.cfg.Key, client.ErrUncertain, k.why(ctx))
 	}
+	if s, _ := k.snapshot(); s.err != nil && k.cfg.Client.Trouble() == nil {
+		err = fmt.Errorf("%w: %w", err, s.err)
+	}
+	return fmt.Errorf("remove key %q: %w", k.cfg.Key, err)
 }
 
 // finish ends the pending update, if there is one.

@@ -15,11 +15,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	testrun.Quiet()
+	goleak.VerifyTestMain(m)
+}
 
 var errTaken, errRemoved = errors.New("taken"), errors.New("removed")
 

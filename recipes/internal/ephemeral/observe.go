@@ -10,21 +10,21 @@ import (
 
 // observe reports each period in which the key exists as a hold, until the Key ends.
 func (k *Key) observe() {
-	var hold report.Span
+	var hold *report.Held
 	var held state // when hold began
 	for {
 		s, changed := k.snapshot()
 		ended := k.ctx.Err() != nil
-		if hold.On() && (ended || s.liveRev() == 0 || s.session != held.session) {
+		if hold != nil && (ended || s.liveRev() == 0 || s.session != held.session || s.losses != held.losses) {
 			k.endHold(hold, held, s)
-			hold = report.Span{}
+			hold = nil
 		}
 		if ended {
 			return
 		}
-		if !hold.On() && s.liveRev() != 0 {
+		if hold == nil && s.liveRev() != 0 {
 			held = s
-			_, hold = k.cfg.Recipe.Begin(k.ctx, k.cfg.Client, hooks.Activity{Kind: hooks.Hold, Name: k.cfg.Name})
+			hold = new(k.cfg.Recipe.BeginHold(k.ctx, k.cfg.Client, k.cfg.Name))
 		}
 		select {
 		case <-changed:
@@ -34,7 +34,7 @@ func (k *Key) observe() {
 }
 
 // endHold ends the hold that began in the state held.
-func (k *Key) endHold(hold report.Span, held, now state) {
+func (k *Key) endHold(hold *report.Held, held, now state) {
 	switch cause := context.Cause(k.ctx); {
 	case held.session.Err() != nil:
 		hold.End(held.session.Err())
@@ -42,6 +42,8 @@ func (k *Key) endHold(hold report.Span, held, now state) {
 		hold.End(nil)
 	case cause != nil:
 		hold.End(cause)
+	case now.losses == held.losses: // it was hidden for a moment
+		hold.End(nil)
 	default:
 		hold.EndAs(hooks.Deleted, errDeleted)
 	}

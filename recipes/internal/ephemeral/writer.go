@@ -38,12 +38,12 @@ type writer struct {
 
 	lateUntil time.Time // until then, a creation without a response may be applied
 	repaired  time.Time
-	logged    string // the last warning since a successful write
 }
 
 // run keeps the key, and removes it when the Key has ended. life ends when the client is closed.
 func (w *writer) run(life context.Context) {
 	defer context.AfterFunc(life, func() { w.end(context.Cause(life)) })()
+	_ = w.scope.Settle(w.ctx) // fails only when the Key has ended
 	for w.ctx.Err() == nil {
 		ctx, cancel := context.WithCancel(w.ctx)
 		w.mu.Lock()
@@ -58,7 +58,7 @@ func (w *writer) run(life context.Context) {
 		close(w.gone)
 		return
 	}
-	ctx, cancel := context.WithCancel(w.session.Context())
+	ctx, cancel := context.WithCancel(w.session.LeaseContext())
 	defer cancel()
 	defer context.AfterFunc(life, cancel)()
 	w.remove(ctx)
@@ -129,18 +129,45 @@ func (w *writer) open() error {
 	w.stored, w.unsure, w.session = client.KV{}, w.session != nil, s
 	w.epoch = w.cfg.Client.Epoch()
 	w.unclaim()
+	if w.cfg.Last != nil {
+		w.removeOnClose(s)
+	}
 	return nil
 }
 
+// removeOnClose makes Client.Close wait briefly for the removal before it revokes the session's lease, which would delete
+// the key without its last value.
+func (k *Key) removeOnClose(s *client.Session) {
+	leave, err := s.Enter()
+	if err != nil {
+		return
+	}
+	err = k.cfg.Client.Go(func(context.Context) {
+		defer leave()
+		select {
+		case <-s.Context().Done():
+		case <-k.ctx.Done():
+		}
+		if k.cfg.Client.Closed() {
+			k.removal()
+		}
+	})
+	if err != nil {
+		leave()
+	}
+}
+
 // ours reports whether the key exists and belongs to this owner.
-func (w *writer) ours() bool {
+func (w *writer) ours() bool { return w.owns(w.stored) }
+
+func (w *writer) owns(kv client.KV) bool {
 	switch {
-	case w.stored.ModRevision == 0:
+	case kv.ModRevision == 0:
 		return false
 	case w.cfg.Owns != nil:
-		return w.cfg.Owns(w.stored.Value)
+		return w.cfg.Owns(kv.Value)
 	}
-	return slices.Contains(w.leases, w.stored.Lease)
+	return slices.Contains(w.leases, kv.Lease)
 }
 
 // conflict reports another owner's key, and whether to wait for it. If not, it ends the Key.
@@ -204,7 +231,7 @@ func (w *writer) write(op client.Op) (client.Revision, error) {
 		If(client.ModRevision(w.cfg.Key).Equal(w.stored.ModRevision)).
 		Then(op).
 		Else(client.OpGet(w.cfg.Key)).
-		Commit(w.session.Context())
+		Commit(w.session.LeaseContext())
 	switch {
 	case err != nil:
 		w.unsure = w.unsure || errors.Is(err, client.ErrUncertain)
@@ -213,7 +240,7 @@ func (w *writer) write(op client.Op) (client.Revision, error) {
 		}
 		return 0, err
 	case res.Succeeded:
-		w.seen, w.unsure, w.logged = res.Revision, false, ""
+		w.seen, w.unsure = res.Revision, false
 		return res.Revision, nil
 	case len(res.Results[0].Get.KVs) == 0:
 		w.observe(client.KV{})
@@ -227,6 +254,7 @@ func (w *writer) write(op client.Op) (client.Revision, error) {
 func (w *writer) observe(kv client.KV) {
 	// A key that is not newer than what we knew has come back with a restored cluster.
 	restored := kv.ModRevision != 0 && kv.ModRevision <= w.seen
+	wasOurs := w.ours()
 	w.stored, w.unsure = kv, false
 	if kv.ModRevision != 0 {
 		w.seen = kv.ModRevision
@@ -237,6 +265,9 @@ func (w *writer) observe(kv client.KV) {
 	}
 	edited := ours && !restored && kv.Version > 1 && w.cfg.Owns != nil
 	w.publish(func(s *state) {
+		if wasOurs && !ours && !s.hidden {
+			s.losses++
+		}
 		pending := s.saved < s.version || s.update != nil && bytes.Equal(kv.Value, s.update.value)
 		if edited && !pending && !bytes.Equal(kv.Value, s.value) {
 			s.value = kv.Value
@@ -298,14 +329,10 @@ func (w *writer) publish(f func(*state)) {
 	})
 }
 
-// warn logs an error once. The client logs outages itself.
+// warn reports an error that the writer works around.
 func (w *writer) warn(err error) {
 	if w.cfg.Recipe != nil {
-		w.cfg.Recipe.Trouble(w.cfg.Client, w.cfg.Name, err)
-	}
-	if text := err.Error(); text != w.logged && !retry.Temporary(err) {
-		w.logged = text
-		w.cfg.Client.Logger().Warn("cannot maintain key; retrying", "key", w.cfg.Key, "error", err)
+		w.cfg.Recipe.For(w.cfg.Client, w.cfg.Name).Trouble("cannot maintain key; retrying", err, "key", w.cfg.Key)
 	}
 }
 
@@ -339,10 +366,52 @@ func (w *writer) awaitChange(ctx context.Context) error {
 
 // remove deletes the key if it is ours, unless the session ends first.
 func (w *writer) remove(ctx context.Context) {
-	err := retry.Always(ctx, w.warn, w.deleteOurs)
-	if err != nil {
-		w.removeErr = fmt.Errorf("remove key %q: the session ended before a response arrived: %w", w.cfg.Key, errors.Join(w.session.Err(), err))
+	s, _ := w.snapshot()
+	orderly := errors.Is(context.Cause(w.ctx), w.cfg.Removed) || w.cfg.Client.Closed()
+	if w.cfg.Last != nil && !s.failed && orderly {
+		_ = retry.Do(ctx, w.putLast) // if the cluster refuses it, watchers see a loss
 	}
+	err := retry.Always(ctx, w.warn, w.deleteOurs)
+	if err != nil { // that of the last attempt; an earlier one may have been applied
+		cause := errors.Join(w.session.Err(), err)
+		w.removeErr = fmt.Errorf("remove key %q: %w: the session ended before a response arrived: %w", w.cfg.Key, client.ErrUncertain, cause)
+	}
+	if err != nil && errors.Is(w.session.Err(), client.ErrSessionExpired) {
+		w.scope.Abandon(w.deleteExpired)
+	}
+}
+
+// putLast stores what Config.Last makes of the value, if the key is ours.
+func (w *writer) putLast() error {
+	for w.ours() {
+		value := w.cfg.Last(w.stored.Value)
+		done, err := w.put(value)
+		if err != nil {
+			return err
+		}
+		if done {
+			w.publish(func(s *state) {
+				s.value = value
+				w.cfg.Changed(value)
+			})
+			break
+		}
+	}
+	return nil
+}
+
+// deleteExpired deletes our key after the session has expired, as soon as the cluster responds. A restarted cluster extends
+// the lease, and until the client has revoked that, the key would refuse this process's next attempt.
+func (w *writer) deleteExpired(ctx context.Context) {
+	_ = retry.Do(ctx, func() error { // after a refusal, the key goes with its lease
+		kv, err := w.cfg.Client.GetOne(ctx, w.cfg.Key)
+		if err != nil || !w.owns(kv) {
+			return err
+		}
+		unchanged := client.ModRevision(kv.Key).Equal(kv.ModRevision)
+		_, err = w.cfg.Client.Txn().If(unchanged, client.Lease(kv.Key).Equal(kv.Lease)).Then(client.OpDelete(kv.Key)).Commit(ctx)
+		return err
+	})
 }
 
 func (w *writer) deleteOurs() error {

@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
-// cluster is a Client that keeps the deadlines of its leases.
+// cluster is a granter that keeps the deadlines of its leases.
 type cluster struct {
 	epoch  uint64
 	fail   error
@@ -47,9 +47,9 @@ func TestKeysLiveForTheirTTLAndLittleLonger(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Second, 15 * time.Second, 2 * time.Minute, time.Hour} {
 		bubble.Test(t, func(t *testing.T) {
 			c, r, began := newCluster(), rand.New(rand.NewPCG(uint64(ttl), 0)), time.Now()
-			p, first := New(c), make(map[client.LeaseID]time.Time)
+			s, first := newSlot(ttl), make(map[client.LeaseID]time.Time)
 			for range 2000 {
-				id, err := p.Get(t.Context(), ttl)
+				id, err := s.get(t.Context(), c, 0)
 				require.NoError(t, err)
 				if first[id].IsZero() {
 					first[id] = time.Now()
@@ -59,7 +59,6 @@ func TestKeysLiveForTheirTTLAndLittleLonger(t *testing.T) {
 				time.Sleep(time.Duration(r.IntN(900)) * time.Millisecond)
 			}
 			require.LessOrEqual(t, len(c.ttls), int(time.Since(began)/max(time.Second, ttl/10))+1)
-			require.Len(t, p.leases, 1)
 		})
 	}
 }
@@ -73,13 +72,13 @@ func TestALeaseThatIsGoneIsReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				c := newCluster()
-				p := New(c)
-				_, err := p.Get(t.Context(), time.Hour)
+				s := newSlot(time.Hour)
+				_, err := s.get(t.Context(), c, 0)
 				require.NoError(t, err)
 				clear(c.expiry)
 				c.epoch = notice.epoch
 				time.Sleep(notice.after)
-				id, err := p.Replace(t.Context(), time.Hour, notice.gone)
+				id, err := s.get(t.Context(), c, notice.gone)
 				require.NoError(t, err)
 				require.Contains(t, c.expiry, id)
 			})
@@ -90,7 +89,7 @@ func TestALeaseThatIsGoneIsReplaced(t *testing.T) {
 func TestAnUncertainGrantIsNoUncertainWrite(t *testing.T) {
 	c := newCluster()
 	c.fail = fmt.Errorf("%w: %w", client.ErrUncertain, context.DeadlineExceeded)
-	_, err := New(c).Get(t.Context(), time.Hour)
+	_, err := newSlot(time.Hour).get(t.Context(), c, 0)
 	require.NotErrorIs(t, err, client.ErrUncertain)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.True(t, client.IsTransient(err))

@@ -11,6 +11,7 @@ import (
 	"go/token"
 	"go/types"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -18,15 +19,17 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 const (
-	minCallers = 2
-	maxCallers = 100
+	minCallers   = 2
+	maxCallers   = 100
+	quickCallers = 24
 )
 
 // Case is one run of a property test. It is for one goroutine: draw before the callers start.
@@ -50,7 +53,8 @@ func NewCase(seed uint64) Case {
 	return c
 }
 
-// Run runs property as a subtest for the seeds 1 to quick, or 1 to full if LATCHKEY_TEST_FULL is set.
+// Run runs property as a subtest for the seeds 1 to quick, with at most 24 callers. If LATCHKEY_TEST_FULL is set, it
+// runs the seeds 1 to full, with all their callers.
 func Run(t *testing.T, quick, full uint64, property func(t *testing.T, c Case)) {
 	t.Helper()
 	first, last := uint64(1), testrun.Size(quick, full)
@@ -60,8 +64,25 @@ func Run(t *testing.T, quick, full uint64, property func(t *testing.T, c Case)) 
 		first, last = seed, seed
 	}
 	for seed := first; seed <= last; seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { property(t, NewCase(seed)) })
+		c := NewCase(seed)
+		c.Callers = min(c.Callers, testrun.Size(quickCallers, maxCallers))
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { property(t, c) })
 	}
+}
+
+// Extreme returns, one time in four, a duration with which a program says "forever".
+func Extreme(r *rand.Rand) (d time.Duration, ok bool) {
+	const year = 365 * 24 * time.Hour
+	extremes := []time.Duration{math.MaxInt64, math.MaxInt64 - 1, 290 * year, math.MaxInt64/2 + 1}
+	return extremes[r.IntN(len(extremes))], r.IntN(4) == 0
+}
+
+// OrExtreme returns d, or the duration of [Extreme].
+func OrExtreme(r *rand.Rand, d time.Duration) time.Duration {
+	if extreme, ok := Extreme(r); ok {
+		return extreme
+	}
+	return d
 }
 
 // Generator maps the name of each option, such as "WithDelay", to a function that adds it, with random arguments, to a

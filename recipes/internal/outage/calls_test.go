@@ -536,13 +536,15 @@ func readTopic(ctx context.Context, c *client.Client, token string, report func(
 }
 
 func serve(ctx context.Context, c *client.Client, _ func(string)) error {
-	return pubsub.NewService[string, string](c, name).Serve(ctx, func(_ context.Context, token string) (string, error) { return token, nil })
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	return pubsub.NewService[string, string](c, name).Serve(ctx, func(_ context.Context, token string) (string, error) { return token, nil }) //nolint:staticcheck // as above
 }
 
 func request(ctx context.Context, c *client.Client, token string, report func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTime)
 	defer cancel()
-	response, err := pubsub.Request(ctx, pubsub.NewService[string, string](c, name), token)
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	response, err := pubsub.Request(ctx, pubsub.NewService[string, string](c, name), token) //nolint:staticcheck // as above
 	report(response)
 	return err
 }

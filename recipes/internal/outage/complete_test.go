@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/exported"
+	"github.com/latchkey-go/latchkey/internal/testing/exported"
 )
 
 // finite are the calls that look long-running and are not: they end with one

@@ -15,13 +15,15 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/server"
 )
 
 func TestMain(m *testing.M) {
+	testrun.Quiet()
 	testrun.Overlap()
+	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }
 

@@ -33,6 +33,7 @@ type observed struct {
 	*client.Client
 	t       *testing.T
 	cluster *servertest.Cluster
+	config  client.Config
 	events  chan string
 	seen    map[string]int // received and not expected yet
 }
@@ -40,8 +41,7 @@ type observed struct {
 func observe(t *testing.T) *observed {
 	t.Parallel()
 	o := &observed{t: t, cluster: servertest.One(t), events: make(chan string, 10_000), seen: make(map[string]int)}
-	var err error
-	o.Client, err = client.New(client.Config{Endpoints: o.cluster.Endpoints(), Hooks: hooks.Set{
+	o.config = client.Config{Endpoints: o.cluster.Endpoints(), Hooks: hooks.Set{
 		Begin: func(ctx context.Context, a hooks.Activity) (context.Context, func(hooks.Result)) {
 			what := strings.TrimSpace(fmt.Sprintf("%s %s %s %s", a.Kind, a.Recipe, a.Name, a.Group))
 			o.events <- what
@@ -50,7 +50,9 @@ func observe(t *testing.T) *observed {
 		Trouble: func(recipe hooks.Recipe, name string, cause hooks.Result) {
 			o.events <- fmt.Sprintf("trouble %s %s: %s", recipe, name, cause.Outcome)
 		},
-	}})
+	}}
+	var err error
+	o.Client, err = client.New(o.config)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, o.Close()) })
 	return o
@@ -284,7 +286,9 @@ func TestGroupReportsLossesAndCrashes(t *testing.T) {
 	must(topic.Publish(ctx, 1))
 	o.crashLoop(t, func(ctx context.Context, s *client.Session, crash func(context.Context) error) {
 		handle := func(ctx context.Context, _ *pubsub.Msg[int]) error { return crash(ctx) }
-		if topic, err := pubsub.Open[int](ctx, o.Client, "t"); err == nil {
+		restarted := must(client.New(o.config)) // the same client would know that it has only lost its session
+		defer restarted.Close()
+		if topic, err := pubsub.Open[int](ctx, restarted, "t"); err == nil {
 			_ = topic.Group("g").Run(ctx, handle, pubsub.WithSession(s), pubsub.WithMaxCrashes(1))
 		}
 	})
@@ -293,7 +297,8 @@ func TestGroupReportsLossesAndCrashes(t *testing.T) {
 
 func TestRequestReportsItsWait(t *testing.T) {
 	ctx, o := t.Context(), observe(t)
-	require.ErrorIs(t, second(pubsub.Request(ctx, pubsub.NewService[int, int](o.Client, "s"), 1)), pubsub.ErrNoServer)
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	require.ErrorIs(t, second(pubsub.Request(ctx, pubsub.NewService[int, int](o.Client, "s"), 1)), pubsub.ErrNoServer) //nolint:staticcheck // as above
 	o.expect("wait service s: unavailable")
 }
 

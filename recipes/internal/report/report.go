@@ -1,5 +1,5 @@
-// Package report is how recipes call the hooks of their client. Without hooks, none of
-// its functions allocates or reads the clock.
+// Package report is the one place that feeds the hooks and the log of a client. Without hooks, a wait, a send or an
+// attempt that succeeds neither allocates nor reads the clock. An error that is returned to a caller is not logged.
 package report
 
 import (
@@ -14,6 +14,10 @@ import (
 // Recipe is a recipe that reports.
 type Recipe struct {
 	Name hooks.Recipe
+	// Attribute is the key of a subject's name in the log. Default: Name.
+	Attribute string
+	// Lost is the message for the loss of a hold. Restored, if set, is that for a hold that comes back by itself.
+	Lost, Restored string
 	// Outcomes classifies the recipe's own errors. An error that maps to hooks.OK,
 	// such as the cause of a released hold, is not reported as one.
 	Outcomes []Outcome
@@ -51,14 +55,6 @@ func (r *Recipe) Wait(ctx context.Context, c *client.Client, name string) Span {
 	return span
 }
 
-// Hold reports a hold that lasts until life ends, with its cause as the result.
-func (r *Recipe) Hold(life context.Context, c *client.Client, name string) {
-	if On(c) {
-		_, span := r.Begin(life, c, hooks.Activity{Kind: hooks.Hold, Name: name})
-		context.AfterFunc(life, func() { span.End(context.Cause(life)) })
-	}
-}
-
 // Send begins to send count jobs or messages. It returns the headers that the hooks add.
 func (r *Recipe) Send(ctx context.Context, c *client.Client, name string, count int) (Span, map[string]string) {
 	if !On(c) {
@@ -78,13 +74,6 @@ func Merge(added, own map[string]string) map[string]string {
 	all := maps.Clone(added)
 	maps.Copy(all, own)
 	return all
-}
-
-// Trouble reports an error that the recipe works around.
-func (r *Recipe) Trouble(c *client.Client, name string, err error) {
-	if trouble := c.Hooks().Trouble; trouble != nil {
-		trouble(r.Name, name, r.result(err))
-	}
 }
 
 func (r *Recipe) result(err error) hooks.Result {

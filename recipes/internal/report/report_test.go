@@ -13,15 +13,13 @@ import (
 
 var testRecipe = &Recipe{Name: hooks.Lock}
 
-// reportAll makes every call that a lock, a producer and a worker make.
+// reportAll makes the calls of a wait, and of a job that is sent and succeeds.
 func reportAll(ctx context.Context, c *client.Client) {
 	testRecipe.Wait(ctx, c, "name").End(context.Canceled)
-	testRecipe.Hold(ctx, c, "name")
 	span, _ := testRecipe.Send(ctx, c, "name", 1)
 	span.Sent("id", nil)
 	_, span = testRecipe.Begin(ctx, c, hooks.Activity{Kind: hooks.Process, Name: "name"})
-	span.EndAs(hooks.OK, nil)
-	testRecipe.Trouble(c, "name", context.Canceled)
+	Jobs.Ended(c.Logger(), Attempt{Span: span, ID: "id", Number: 1, Outcome: hooks.OK})
 }
 
 func TestUnsetHooksDoNotAllocate(t *testing.T) {

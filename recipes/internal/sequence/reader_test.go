@@ -14,11 +14,15 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 var seeds = flag.Int("sequence.seeds", testrun.Size(300, 1000), "how many runs of the model each test makes")
 
@@ -203,6 +207,7 @@ func (w *run) judge() string {
 // TestReaderOrder: whatever writers, the floor, trims, compactions and crashes do,
 // the reader yields everything once, in the order of commits.
 func TestReaderOrder(t *testing.T) {
+	t.Parallel()
 	var entries, late, crashes, trimmed, compacted int
 	for seed := range *seeds {
 		w := newRun(int64(seed), mutation{})

@@ -18,6 +18,7 @@ import (
 // TestReaderOnServer writes from several clients while readers page, are told that
 // their revision is compacted, and watch: all of them see the order of commits.
 func TestReaderOnServer(t *testing.T) {
+	t.Parallel()
 	const writers, each, readers = 4, 600, 3
 	endpoints := servertest.One(t).Endpoints()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

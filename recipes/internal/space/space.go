@@ -1,6 +1,9 @@
 // Package space stops producers before the store is full, so that a backlog of jobs or messages never keeps locks,
 // sessions and consumers from writing.
 //
+// All producers may fill 90 % of the quota. Beyond that only a queue or topic that holds little takes more, so that one
+// application's backlog does not stop the others; see holding.go.
+//
 // A producer calls [Guard.Admit] before each write of new data. Consumers do not; they use [client.WithReserve], which
 // lets them drain a Latchkey store that has become full all the same.
 package space
@@ -10,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -54,8 +58,17 @@ func Replacing(ctx context.Context, size int) context.Context {
 	return context.WithValue(ctx, drainingKey{}, credit)
 }
 
-// Guard admits writes while the store has room. It starts no goroutine and is safe for concurrent use.
+// IsDraining reports whether ctx is that of a transaction that ends a job or a message.
+func IsDraining(ctx context.Context) bool { return ctx.Value(drainingKey{}) != nil }
+
+// Guard admits the writes of one queue or topic while the store has room. It starts no goroutine and is safe for concurrent use.
 type Guard struct {
+	*meter
+	contents contents // the zero value gets no room beyond the common limit
+}
+
+// meter follows the store's usage for all guards of a client.
+type meter struct {
 	store Store
 	log   *slog.Logger
 
@@ -63,47 +76,95 @@ type Guard struct {
 	usage   client.Usage  // the last measurement
 	written int64         // bytes admitted since then
 	expires time.Time
-	warned  bool // that the quota is unknown
+	advised bool // that the quota is unknown
 	// recent has the bytes admitted in the current period of length lag, which ends at rotates, and in the one before.
 	recent  [2]int64
 	rotates time.Time
+	// holdings has, by contents.name, the queues and topics that were measured lately.
+	holdings map[string]*holding
 }
 
-// NewGuard returns a guard for the producers of one queue or topic. It warns once if it cannot learn the quota.
+// clientMeter is the meter of a client.
+type clientMeter struct {
+	once  sync.Once
+	meter *meter
+}
+
+// Of returns the guard of the queue or topic whose data is below the prefixes, in c's namespace. The guards of a client
+// share their measurements.
+func Of(c *client.Client, prefixes ...string) *Guard {
+	own := client.Local[clientMeter](c)
+	own.once.Do(func() { own.meter = NewGuard(c, c.Logger()).meter })
+	return &Guard{meter: own.meter, contents: contents{name: c.Prefix() + prefixes[0], page: pagesOf(c), prefixes: prefixes}}
+}
+
+// NewGuard returns a guard that knows only the common limit. It warns once if it cannot learn the quota.
 func NewGuard(s Store, log *slog.Logger) *Guard {
-	return &Guard{store: s, log: log, lock: make(chan struct{}, 1)}
+	return &Guard{meter: &meter{store: s, log: log, lock: make(chan struct{}, 1), holdings: make(map[string]*holding)}}
 }
 
-// Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota.
+// Admit returns an error that wraps [client.ErrNoSpace] if a write of size bytes would fill more than 90 % of the quota, and
+// the queue or topic does not hold little.
 // A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
 func (g *Guard) Admit(ctx context.Context, size int) error {
-	n, percent := int64(size), int64(limitPercent)
-	if credit, ok := ctx.Value(drainingKey{}).(*atomic.Int64); ok {
-		if credit.Add(-n) >= 0 {
-			return nil
-		}
-		percent = drainingPercent
+	credit, draining := ctx.Value(drainingKey{}).(*atomic.Int64)
+	if !draining {
+		return g.admit(ctx, int64(size), limitPercent)
 	}
+	if credit.Add(-int64(size)) >= 0 {
+		return nil
+	}
+	return g.admit(ctx, int64(size), drainingPercent)
+}
+
+// Admission is called before each commit of a staged write, and returns an error while that has no room.
+type Admission func(context.Context) error
+
+// Admitted is the Admission of a write that has room.
+func Admitted(context.Context) error { return nil }
+
+// AdmitStaged is Admit for a write that is staged in the transaction of ctx. If that ends a job or a message, a refusal
+// is left to the commit, which is repeated without the handler.
+func (g *Guard) AdmitStaged(ctx context.Context, size int) (Admission, error) {
+	refusal := g.Admit(ctx, size)
+	if refusal == nil || !IsDraining(ctx) {
+		return Admitted, refusal
+	}
+	return func(ctx context.Context) error {
+		if refusal != nil {
+			refusal = g.admit(ctx, int64(size), drainingPercent)
+		}
+		return refusal
+	}, nil
+}
+
+// admit admits n bytes if they fit into a share of the quota.
+func (g *Guard) admit(ctx context.Context, n, percent int64) error {
 	select {
 	case g.lock <- struct{}{}:
 	case <-ctx.Done():
 		return nil
 	}
 	defer func() { <-g.lock }()
-	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n, percent)) {
+	if !time.Now().Before(g.expires) || g.usage.Quota > 0 && (g.written > g.usage.Quota/budgetShare || !g.fits(n, 0, percent)) {
 		g.measure(ctx)
 	}
-	if unseen := g.unseen(); g.fits(n, percent) && !g.fits(n+unseen, percent) && backoff.Sleep(ctx, lag) {
+	g.reviseHolding(ctx, n, percent)
+	if unseen := g.unseen(); g.fits(n, 0, percent) && !g.fits(n, unseen, percent) && backoff.Sleep(ctx, lag) {
 		g.recent = [2]int64{}
 		g.measure(ctx)
+		g.reviseHolding(ctx, n, percent)
 	}
-	if !g.fits(n, percent) {
-		return fmt.Errorf("%w: %d of %d bytes are in use, and producers stop at %d %% of the quota",
-			client.ErrNoSpace, g.usage.Used, g.usage.Quota, percent)
+	if !g.fits(n, 0, percent) {
+		return fmt.Errorf("%w: %d of %d bytes are in use, and producers stop at %d %% of the quota unless their queue or topic holds less than %d bytes",
+			client.ErrNoSpace, g.usage.Used, g.usage.Quota, percent, max(0, g.allowance(0)-n))
 	}
 	g.written += n
 	g.recent[0] += n
+	if h := g.holdings[g.contents.name]; h != nil {
+		h.written += n
+	}
 	return nil
 }
 
@@ -118,8 +179,13 @@ func (g *Guard) unseen() int64 {
 	return (g.recent[0] + g.recent[1]) * inflation
 }
 
-func (g *Guard) fits(n, percent int64) bool {
-	return g.usage.Quota == 0 || g.usage.Used+g.written+n <= g.usage.Quota/100*percent
+// fits reports whether the last measurements leave room for n bytes, if the store has grown by unseen bytes more.
+func (g *Guard) fits(n, unseen, percent int64) bool {
+	if g.usage.Quota == 0 || g.usage.Used+g.written+unseen+n <= g.usage.Quota/100*percent {
+		return true
+	}
+	h := g.holdings[g.contents.name]
+	return h.current() && h.bytes+h.written+n <= g.allowance(unseen)
 }
 
 func (g *Guard) measure(ctx context.Context) {
@@ -132,16 +198,17 @@ func (g *Guard) measure(ctx context.Context) {
 		age = 0 // the caller gave up, which says nothing about the server
 	case errors.Is(err, client.ErrPermissionDenied), errors.Is(err, client.ErrNotSupported):
 		age = unknownAge
-		g.warn(err.Error())
+		g.advise(err.Error())
 	case err == nil && usage.Quota == 0:
-		g.warn("the server has no quota, or does not report it (etcd before 3.6)")
+		g.advise("the server has no quota, or does not report it (etcd before 3.6)")
 	}
 	g.usage, g.written, g.expires = usage, 0, time.Now().Add(age)
 }
 
-func (g *Guard) warn(reason string) {
-	if !g.warned {
-		g.warned = true
-		g.log.Warn("producers cannot stop before the store is full; limit the queue's length or the topic's retention", "reason", reason)
+// advise logs once that the guard has no effect. It is no warning, since nothing has failed.
+func (g *Guard) advise(reason string) {
+	if !g.advised {
+		g.advised = true
+		g.log.Info("producers cannot stop before the store is full; limit the queue's length or the topic's retention", "reason", reason)
 	}
 }

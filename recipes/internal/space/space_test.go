@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 const quota = 100 << 20
@@ -148,6 +148,7 @@ func TestUnknownQuotaIsLoggedOnce(t *testing.T) {
 				<-time.After(unknownAge)
 			}
 			require.Equal(t, c.warnings, strings.Count(log.String(), "producers cannot stop"))
+			require.NotContains(t, log.String(), "level=WARN", "a healthy program logs nothing by default")
 		})
 	}
 }

@@ -1,7 +1,7 @@
 package locktest
 
 import (
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
 var suite = conformance.Suite[harness]{

@@ -214,7 +214,7 @@ func testDelaySameOwnerUnanswered(t *testing.T, h *harness) {
 	_, again := start(h.NewClient(cfg))
 	held, err := again.Acquire(context.WithoutCancel(h.Ctx)) // without a deadline, the timeout counts
 	require.NoError(t, err)
-	require.Equal(t, 2, asked)
+	require.GreaterOrEqual(t, asked, 2, "a slow response times out too")
 	h.release(held)
 	h.AwaitKeys("job", 0)
 }

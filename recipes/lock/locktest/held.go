@@ -125,6 +125,7 @@ func testGuarded(t *testing.T, h *harness) {
 		return nil
 	}
 	require.NoError(t, h.Client.Update(h.Ctx, write))
+	require.NoError(t, h.Client.Namespace("tenant/").Update(h.Ctx, write), "from another namespace")
 
 	late := held.Txn().Then(client.OpPut("x", []byte("late")))
 	h.release(held)

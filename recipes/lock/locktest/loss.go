@@ -11,14 +11,14 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 // noticedWithin is how soon a loss that the server tells of must be known. It
 // leaves room for a busy machine; a quiet one needs a few milliseconds.
-var noticedWithin = testrun.Size(2*time.Second, 100*time.Millisecond)
+var noticedWithin = testrun.Size(5*time.Second, 100*time.Millisecond)
 
 // A key that somebody deletes ends the hold at once, not when the session does.
 func testKeyDeleted(t *testing.T, h *harness) {

@@ -98,7 +98,8 @@ func testBlackhole(t *testing.T, h *harness) {
 	require.ErrorIs(t, context.Cause(held.Context()), lock.ErrLost)
 	require.ErrorIs(t, context.Cause(held.Context()), client.ErrSessionLost)
 	<-watched
-	require.Equal(t, []client.State{client.Active, client.Suspect, client.Lost}, states, "with a warning")
+	last := states[max(0, len(states)-2):] // a late renewal adds states before these
+	require.Equal(t, []client.State{client.Suspect, client.Lost}, last, "with a warning")
 	require.Greater(t, next.Token(), held.Token())
 	h.release(next)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -95,6 +95,8 @@ func testDowngradeLateWrite(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	late := w.Txn().Then(client.OpPut("data", []byte("late")))
 	raw := h.Client.Guarded(lock.ErrLost, w.Guard()).Then(client.OpPut("data", []byte("late")))
+	_, err = h.Client.Namespace("tenant/").Guarded(lock.ErrLost, w.Guard()).Commit(h.Ctx)
+	require.NoError(t, err, "from another namespace")
 	reader, err := w.Downgrade(h.Ctx)
 	require.NoError(t, err)
 	r, err := h.rw().RLock(h.Ctx)

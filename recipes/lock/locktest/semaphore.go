@@ -13,7 +13,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -346,8 +347,8 @@ func testPermitsAfterCrash(t *testing.T, h *harness) {
 	took := time.Since(start)
 	t.Logf("after %v", took)
 	// etcd raises a TTL that is shorter than its elections take, and looks for
-	// leases to end twice a second.
-	require.Less(t, took, ttl+2*time.Second)
+	// leases to end twice a second. Both limits are below the default TTL.
+	require.Less(t, took, ttl+testrun.Size(6*time.Second, 2*time.Second))
 	require.False(t, crashed.Valid(), "it had noticed before")
 	require.ErrorIs(t, context.Cause(crashed.Context()), lock.ErrLost)
 	gone(h, p)

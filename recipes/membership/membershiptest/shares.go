@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/rendezvous"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -308,8 +308,9 @@ func testEnds(t *testing.T, h *harness) {
 	failed := errors.New("broken")
 	p := membership.NewPartitioner(m, items(3))
 	err := p.Run(h.Ctx, func(ctx context.Context, s *membership.Share) error {
-		token, ok := fence.FromContext(ctx, "team.shares/"+s.Item())
+		token, ok := fence.FromContext(ctx, s.Name())
 		require.True(t, ok)
+		require.Equal(t, "team.shares/"+s.Item(), s.Name())
 		require.Equal(t, s.Token(), token)
 		if s.Item() == "shard-1" {
 			return failed
@@ -351,7 +352,7 @@ func testEnds(t *testing.T, h *harness) {
 
 func testItems(t *testing.T, h *harness) {
 	m := h.join(h.Client, "a")
-	for _, bad := range [][]string{{""}, {"a/b"}, {"a", "a"}} {
+	for _, bad := range [][]string{{""}, {"a/b"}, {"a", "a"}, {"\x80"}} {
 		require.ErrorIs(t, membership.NewPartitioner(m, bad).Run(h.Ctx, nil), membership.ErrName)
 	}
 	require.ErrorIs(t, membership.NewPartitioner(m, items(1025)).Run(h.Ctx, nil), membership.ErrTooManyItems)

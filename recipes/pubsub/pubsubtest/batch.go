@@ -74,10 +74,11 @@ func testGroupBatchTx(t *testing.T, h *harness) {
 	h.keyed(topic, n, 5)
 	for round := 0; ; round++ {
 		c := h.NewClient(client.Config{})
+		s := h.NewSession(c)
 		batches := 0
-		for b, err := range h.topic(c, "a").Group("g").Batches(h.Ctx, 16, time.Millisecond) {
+		for b, err := range h.topic(c, "a").Group("g").Batches(h.Ctx, 16, time.Millisecond, pubsub.WithSession(s)) {
 			if err != nil {
-				require.ErrorIs(t, err, client.ErrClosed)
+				require.ErrorIs(t, err, client.ErrSessionClosed)
 				break
 			}
 			require.NoError(t, b.Tx(b.Context(), func(tx *client.Tx) error {
@@ -95,7 +96,7 @@ func testGroupBatchTx(t *testing.T, h *harness) {
 				return
 			}
 			if batches++; batches == 3 && round < 3 {
-				require.NoError(t, c.Close()) // its process dies
+				require.NoError(t, s.Close(h.Ctx)) // its process dies
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -139,11 +139,10 @@ func testGroupTimeout(t *testing.T, h *harness) {
 func testGroupFailureAfterACrash(t *testing.T, h *harness) {
 	topic := h.topic(h.Client, "a", pubsub.WithPartitions(1))
 	handle, got := collect()
-	dead := h.member("a", client.Config{}, handle)
+	dead := h.mortal(handle)
 	h.publish(topic, "first")
 	conformance.Receive(h.Env, got)
-	require.NoError(t, dead.c.Close())
-	require.Error(t, conformance.Receive(h.Env, dead.done))
+	h.crash(dead)
 	for _, v := range []string{"bad", "hopeless", "bad/behind", "good"} {
 		key, _, _ := strings.Cut(v, "/")
 		h.publish(topic, v, pubsub.Key(key))

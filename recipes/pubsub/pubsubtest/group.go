@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -53,14 +53,37 @@ func (h *harness) keyed(topic *pubsub.Topic[string], n, keys int) {
 
 // member is a Run of a group on a client of its own.
 type member struct {
-	c      *client.Client
-	cancel context.CancelFunc
-	done   <-chan error
+	c       *client.Client
+	session *client.Session // of a mortal one
+	cancel  context.CancelFunc
+	done    <-chan error
 }
 
 func (h *harness) member(name string, cfg client.Config, f func(ctx context.Context, m *pubsub.Msg[string]) error, opts ...pubsub.RunOption) *member {
 	h.T.Helper()
-	c := h.NewClient(cfg)
+	return h.memberOn(h.NewClient(cfg), name, f, opts...)
+}
+
+// mortal is a member of topic a that can crash.
+func (h *harness) mortal(f func(ctx context.Context, m *pubsub.Msg[string]) error, opts ...pubsub.RunOption) *member {
+	h.T.Helper()
+	c := h.NewClient(client.Config{})
+	s := h.NewSession(c)
+	m := h.memberOn(c, "a", f, append(opts, pubsub.WithSession(s))...)
+	m.session = s
+	return m
+}
+
+// crash ends a mortal member as the death of its process does. Closing its client would be a clean stop.
+func (h *harness) crash(m *member) {
+	h.T.Helper()
+	require.NoError(h.T, m.session.Close(h.Ctx))
+	require.Error(h.T, conformance.Receive(h.Env, m.done))
+	require.NoError(h.T, m.c.Close())
+}
+
+func (h *harness) memberOn(c *client.Client, name string, f func(ctx context.Context, m *pubsub.Msg[string]) error, opts ...pubsub.RunOption) *member {
+	h.T.Helper()
 	group := h.topic(c, name).Group("g")
 	ctx, cancel := context.WithCancel(h.Ctx)
 	m := &member{c: c, cancel: cancel}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -42,7 +42,7 @@ func testGroupCrashes(t *testing.T, h *harness) {
 	for i := range crashes {
 		stuck := make(chan struct{}, 1)
 		count := 0
-		m := h.member("a", client.Config{}, func(ctx context.Context, m *pubsub.Msg[string]) error {
+		m := h.mortal(func(ctx context.Context, m *pubsub.Msg[string]) error {
 			mu.Lock()
 			count++
 			last := count >= 40+i
@@ -59,8 +59,7 @@ func testGroupCrashes(t *testing.T, h *harness) {
 			return nil
 		}, pubsub.WithConcurrency(4))
 		conformance.Receive(h.Env, stuck)
-		require.NoError(t, m.c.Close())
-		require.Error(t, conformance.Receive(h.Env, m.done))
+		h.crash(m)
 	}
 	m := h.member("a", client.Config{}, func(_ context.Context, m *pubsub.Msg[string]) error { enough(m); return nil })
 	conformance.Receive(h.Env, all)
@@ -99,7 +98,7 @@ func testGroupPoison(t *testing.T, h *harness) {
 	crashes := 0
 	for over := false; !over; {
 		died := make(chan struct{}, 1)
-		m := h.member("a", client.Config{}, func(ctx context.Context, m *pubsub.Msg[string]) error {
+		m := h.mortal(func(ctx context.Context, m *pubsub.Msg[string]) error {
 			if m.Value == "poison" {
 				died <- struct{}{}
 				<-ctx.Done()
@@ -115,8 +114,7 @@ func testGroupPoison(t *testing.T, h *harness) {
 		}, pubsub.WithMaxCrashes(allowed))
 		select {
 		case <-died:
-			require.NoError(t, m.c.Close())
-			require.Error(t, conformance.Receive(h.Env, m.done))
+			h.crash(m)
 			crashes++
 		case <-behind:
 			h.leave(m)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -30,19 +30,20 @@ func testSettings(t *testing.T, h *harness) {
 	require.Equal(t, 3, again.Partitions())
 	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", opts...)
 	require.NoError(t, err)
-	for _, other := range []pubsub.Option{pubsub.WithPartitions(4), pubsub.MaxAge(time.Minute), pubsub.Unlimited()} {
+	for _, other := range []pubsub.Option{pubsub.MaxAge(time.Minute), pubsub.Unlimited()} {
 		_, err = pubsub.Open[string](h.Ctx, h.Client, "a", other)
-		require.ErrorIs(t, err, pubsub.ErrConfig)
-		var config *pubsub.ConfigError
-		require.ErrorAs(t, err, &config)
-		require.ErrorContains(t, err, "SetRetention")
-		require.Equal(t, 3, config.Partitions)
-		require.Equal(t, pubsub.Retention{Age: time.Hour, Messages: 5}, config.Retention)
+		require.NoError(t, err, "the stored retention wins")
 	}
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.WithPartitions(4))
+	require.ErrorIs(t, err, pubsub.ErrConfig)
+	var config *pubsub.ConfigError
+	require.ErrorAs(t, err, &config)
+	require.Equal(t, 3, config.Partitions)
+	require.Equal(t, pubsub.Retention{Age: time.Hour, Messages: 5}, config.Retention)
 	require.NoError(t, again.SetRetention(h.Ctx, pubsub.Retention{Bytes: 7}))
 	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.MaxBytes(7))
 	require.NoError(t, err)
-	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.WithCodec(pubsub.Raw()))
+	_, err = pubsub.Open[string](h.Ctx, h.Client, "a", pubsub.WithCodec(client.Raw()))
 	require.Error(t, err, "a codec of another type")
 	_, err = pubsub.Open[string](h.Ctx, h.Client, "b", pubsub.Unlimited(), pubsub.WithPartitions(61))
 	require.Error(t, err)
@@ -311,11 +312,23 @@ func testStaleClient(t *testing.T, h *harness) {
 			require.NoError(t, err)
 		}
 	}
+	const key = "from the stale client"
+	var seen []client.Revision // by the client, at each try
+	w.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+		if strings.Contains(fmt.Sprint(call.Req), key) {
+			seen = append(seen, c.Seen())
+		}
+		return clienttest.Arrives
+	})
+	stale := c.Seen()
 	age()
-	calls := w.Calls()
-	h.publish(topic, fmt.Sprint(n))
+	h.publish(topic, fmt.Sprint(n), pubsub.Key(key))
 	n++
-	require.Equal(t, 2, w.Calls()-calls, "the answer to the first try tells what is new")
+	w.Before(nil)
+	require.LessOrEqual(t, len(seen), 2, "the answer to the first try tells what is new")
+	if seen[0] == stale { // otherwise a health probe has told the client a newer revision
+		require.Len(t, seen, 2)
+	}
 	age()
 	runs := 0
 	err := c.Update(h.Ctx, func(tx *client.Tx) error {
@@ -323,7 +336,7 @@ func testStaleClient(t *testing.T, h *harness) {
 		return topic.PublishTx(tx, fmt.Sprint(n))
 	})
 	require.NoError(t, err)
-	require.Equal(t, 2, runs)
+	require.Equal(t, 1, runs, "only the commit is repeated")
 	n++
 	require.Equal(t, numbers(0, n), h.read(other, pubsub.Earliest(), n))
 }

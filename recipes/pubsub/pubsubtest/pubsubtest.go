@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -60,7 +60,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Group/Snooze", Run: testGroupSnooze},
 		{Name: "Group/Dead", Run: testGroupDead},
 		{Name: "Group/Crashes", Run: testGroupCrashes},
-		{Name: "Group/Poison", Run: testGroupPoison},
 		{Name: "Group/ExactlyOnce", Run: testGroupExactlyOnce},
 		{Name: "Group/Zombie", Run: testGroupZombie},
 		{Name: "Group/Seek", Run: testGroupSeek},
@@ -88,10 +87,11 @@ var suite = conformance.Suite[harness]{
 		{Name: "Match/NewTopics", Run: testMatch},
 		{Name: "Match/Compacted", Run: testMatchCompacted},
 		{Name: "Service/Requests", Run: testService},
-		{Name: "Service/ServerLeaves", Run: testServerLeaves},
 	},
 	Retired: []string{"Publish/AnswersLost", "Publisher/AnswersLost"},
 	Concurrent: []conformance.Case[harness]{
+		{Name: "Group/Poison", Run: testGroupPoison},
+		{Name: "Service/ServerLeaves", Run: testServerLeaves},
 		{Name: "Group/Timeout", Run: testGroupTimeout},
 		{Name: "Group/HungMember", Run: testGroupHungMember},
 		{Name: "Retention/Consumers", Run: testConsumersTrim},

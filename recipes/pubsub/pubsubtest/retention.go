@@ -12,7 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -225,7 +225,7 @@ func testTrimInAHurry(t *testing.T, h *harness) {
 	close(returned)
 }
 
-// testShortLivedPublishersTrim: an object that publishes once and is dropped makes a pass.
+// testShortLivedPublishersTrim: a process that publishes once and exits makes a pass.
 func testShortLivedPublishersTrim(t *testing.T, h *harness) {
 	h.publishAll(h.bounded(h.Client, "a", pubsub.MaxAge(time.Millisecond)), 1, 0)
 	for _, publish := range []func(*pubsub.Topic[string]){
@@ -236,7 +236,7 @@ func testShortLivedPublishersTrim(t *testing.T, h *harness) {
 		ahead := fmt.Sprintf(`{"at":%d}`, time.Now().AddDate(10, 0, 0).UnixMilli())
 		_, err := h.Client.Put(h.Ctx, "topic/a:segments", []byte(ahead))
 		require.NoError(t, err)
-		publish(h.bounded(h.Client, "a"))
+		publish(h.bounded(h.NewClient(client.Config{}), "a"))
 		kv, err := h.Client.GetOne(h.Ctx, "topic/a:segments")
 		require.NoError(t, err)
 		require.Contains(t, string(kv.Value), `"segments":[{`)

@@ -1,3 +1,6 @@
+//lint:file-ignore SA1019 request and reply is deprecated, and must keep working
+
+//nolint:staticcheck // as above
 package pubsubtest
 
 import (
@@ -11,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 

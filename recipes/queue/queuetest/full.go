@@ -31,6 +31,11 @@ func RunFull(t *testing.T, endpoints []string) {
 	_, err = other.Put(h.Ctx, "lock", nil, client.WithLease(session.ID()))
 	require.NoError(t, err)
 
+	small, err := queue.Open[string](h.Ctx, h.Client, q.Name()+"-small", queue.WithShards(1))
+	require.NoError(t, err)
+	_, err = small.Enqueue(h.Ctx, strings.Repeat("x", 1<<10))
+	require.NoError(t, err, "so does a queue that holds little")
+
 	for i := 0; err == nil; i++ {
 		_, err = other.Put(h.Ctx, fmt.Sprint("filler/", i), make([]byte, 64<<10))
 	}
@@ -39,7 +44,7 @@ func RunFull(t *testing.T, endpoints []string) {
 	require.Equal(t, len(jobs), h.stats(q).Ready)
 	require.NoError(t, q.Cancel(h.Ctx, jobs[0]))
 	require.NoError(t, q.Cancel(h.Ctx, dead[0]))
-	n, err := q.Dead().Purge(h.Ctx)
+	n, err := q.Purge(h.Ctx, queue.Filter{State: queue.Dead})
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	n, err = q.Purge(h.Ctx, queue.Filter{})
@@ -67,8 +72,10 @@ func (h *harness) enqueueUntilRefused(q *queue.Queue[string]) (jobs []queue.ID) 
 	}), client.ErrNoSpace)
 	ctx, cancel := context.WithTimeout(h.Ctx, time.Minute)
 	defer cancel()
-	for _, err := range q.EnqueueSeq(ctx, func(yield func(queue.Item[string]) bool) { yield(queue.Item[string]{Value: value}) }) {
-		require.ErrorIs(h.T, err, client.ErrNoSpace)
-	}
+	p, err := q.Producer()
+	require.NoError(h.T, err)
+	_, err = p.Send(ctx, value)
+	require.NoError(h.T, err)
+	require.ErrorIs(h.T, p.Close(ctx), client.ErrNoSpace)
 	return jobs
 }

@@ -19,7 +19,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -149,7 +149,8 @@ func testAnswerThenLeaderLost(t *testing.T, h *harness) {
 				return invoke(ctx, method, req, reply, cc, opts...)
 			}
 			if lost.CompareAndSwap(0, time.Now().UnixNano()) {
-				if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
+				unlimited := context.WithoutCancel(ctx) // it must be executed, even if that takes longer than timeout
+				if err := invoke(unlimited, method, req, reply, cc, opts...); err != nil {
 					t.Error(err)
 				}
 				return conformance.BrokenConnection(opts)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -32,12 +32,12 @@ func testJobs(t *testing.T, h *harness) {
 			require.NoError(t, d.Ack(h.Ctx))
 			require.ErrorIs(t, d.Ack(h.Ctx), queue.ErrClosed)
 		case 2:
-			require.NoError(t, d.Nack(h.Ctx, errBoom, time.Millisecond))
+			require.NoError(t, d.Finish(h.Ctx, queue.Retry(errBoom, time.Millisecond)))
 		case 3:
 			d.Tx().Put("done", []byte(d.Value))
 			require.NoError(t, d.Ack(h.Ctx))
 		case 4:
-			require.NoError(t, d.Dead(h.Ctx, errBoom))
+			require.NoError(t, d.Finish(h.Ctx, queue.Discard(errBoom)))
 		}
 		if n == 5 {
 			open = d
@@ -214,6 +214,9 @@ func testList(t *testing.T, h *harness) {
 	require.Equal(t, []string{"last"}, y.wait(h))
 }
 
+// givenBackAfter is a little less than the time after which a worker gives back a claimed job that has not started.
+const givenBackAfter = 490 * time.Millisecond
+
 // Running jobs that are purged are cancelled, and what was packed with them is not started.
 func testPurgeRunning(t *testing.T, h *harness) {
 	q := h.open(queue.WithShards(1))
@@ -225,9 +228,10 @@ func testPurgeRunning(t *testing.T, h *harness) {
 	}
 	require.NoError(t, p.Close(h.Ctx))
 	started, causes := make(chan string, 3), make(chan error, 3)
+	begin := time.Now()
 	h.work(q, 1, func(ctx context.Context, j *queue.Job[string]) error {
 		started <- j.Value
-		if j.Value == "last" {
+		if j.Value != "0" {
 			return nil
 		}
 		<-ctx.Done()
@@ -238,8 +242,12 @@ func testPurgeRunning(t *testing.T, h *harness) {
 	_, err = q.Purge(h.Ctx, queue.Filter{State: queue.Running})
 	require.NoError(t, err)
 	require.ErrorIs(t, conformance.Receive(h.Env, causes), queue.ErrCancelled)
+	want := []string{"last"}
+	if time.Since(begin) >= givenBackAfter {
+		want = append(want, "1") // it may have been ready again, and so not purged
+	}
 	h.enqueue(q, "last")
-	require.Equal(t, "last", conformance.Receive(h.Env, started))
+	require.Contains(t, want, conformance.Receive(h.Env, started))
 }
 
 // A queue that is full refuses, or lets wait.

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -32,7 +32,7 @@ func testReturn(t *testing.T, h *harness) {
 			require.NoError(t, d.Ack(h.Ctx))
 			break
 		}
-		require.NoError(t, d.Return(h.Ctx))
+		require.NoError(t, d.Finish(h.Ctx, queue.Snooze(0)))
 		require.ErrorIs(t, d.Ack(h.Ctx), queue.ErrClosed)
 		returned = true
 	}
@@ -68,13 +68,16 @@ func testHooks(t *testing.T, h *harness) {
 	q := h.openWith(c, queue.WithSession(s))
 	h.enqueue(q, "a")
 	told := newTally(4)
-	hooks := queue.Hooks{
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	hooks := queue.Hooks{ //nolint:staticcheck // as above
 		Started: func(j *queue.RawJob, _ time.Duration) { told.add(fmt.Sprint("started ", j.Attempt)) },
 		Ended: func(j *queue.RawJob, _ time.Duration, err error) {
 			told.add(fmt.Sprintf("ended %d: %v", j.Attempt, err))
 		},
 		Lost: func(jobs int) { told.add(fmt.Sprint("lost ", jobs)) },
 	}
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	withHooks := queue.WithHooks(hooks) //nolint:staticcheck // as above
 	err = q.Run(h.Ctx, func(_ context.Context, j *queue.Job[string]) error {
 		if j.Attempt == 1 {
 			return errors.New("not yet")
@@ -85,7 +88,7 @@ func testHooks(t *testing.T, h *harness) {
 		case <-h.Ctx.Done():
 		}
 		return nil
-	}, queue.WithHooks(hooks))
+	}, withHooks)
 	require.Error(t, err)
 	require.Equal(t, []string{"started 1", "ended 1: not yet", "started 2", "lost 1"}, told.wait(h)[:4])
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -104,7 +104,9 @@ func testReceiveOne(t *testing.T, h *harness) {
 		if ev.KV.Key == "end" {
 			break
 		}
-		changed = append(changed, ev.KV.Key)
+		if ev.KV.Key != "q/jobs/w/succeeded" { // which the queue's first worker creates when it joins
+			changed = append(changed, ev.KV.Key)
+		}
 	}
 	require.Len(t, changed, 7, "a worker, a token and a journal come and go, and the job goes: %v", changed)
 }
@@ -144,7 +146,8 @@ func testUndecodable(t *testing.T, h *harness) {
 	ctx, stop := context.WithCancel(h.Ctx)
 	done := make(chan error, 1)
 	go func() {
-		done <- old.Run(ctx, nil, queue.WithHooks(queue.Hooks{Ended: func(*queue.RawJob, time.Duration, error) { failed.add("") }}))
+		//lint:ignore SA1019 it is deprecated, and must keep working
+		done <- old.Run(ctx, nil, queue.WithHooks(queue.Hooks{Ended: func(*queue.RawJob, time.Duration, error) { failed.add("") }})) //nolint:staticcheck // as above
 	}()
 	q := h.openWith(c)
 	h.enqueue(q, "text")

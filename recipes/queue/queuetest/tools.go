@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -247,7 +247,7 @@ func testDeadLettersAreSeen(t *testing.T, h *harness) {
 	require.NoError(t, err)
 	require.Equal(t, queue.Dead, in.State)
 	require.WithinDuration(t, time.Now(), in.Died, time.Minute)
-	require.ErrorIs(t, q.RunNow(h.Ctx, ids[0]), queue.ErrDead)
+	require.ErrorIs(t, q.Reschedule(h.Ctx, ids[0], time.Now()), queue.ErrDead)
 	require.NoError(t, q.Cancel(h.Ctx, ids[0]))
 	require.Equal(t, 2, h.stats(q).Dead)
 
@@ -305,17 +305,17 @@ func testReschedule(t *testing.T, h *harness) {
 	at := time.Now().Add(time.Hour)
 	require.NoError(t, q.Reschedule(h.Ctx, late, at))
 	require.NoError(t, q.Resume(h.Ctx))
-	require.ErrorIs(t, q.RunNow(h.Ctx, grouped), queue.ErrOption)
+	require.ErrorIs(t, q.Reschedule(h.Ctx, grouped, time.Now()), queue.ErrOption)
 
-	require.NoError(t, q.RunNow(h.Ctx, early))
+	require.NoError(t, q.Reschedule(h.Ctx, early, time.Now()))
 	require.Equal(t, "early", conformance.Receive(h.Env, ran))
 	require.ErrorIs(t, q.Reschedule(h.Ctx, early, at), queue.ErrClaimed)
 	close(goOn)
 	h.whenever(func() bool { return h.stats(q).Delayed == 3 })
-	require.NoError(t, q.RunNow(h.Ctx, early))
+	require.NoError(t, q.Reschedule(h.Ctx, early, time.Now()))
 	require.Equal(t, "early", conformance.Receive(h.Env, ran))
 	require.NoError(t, h.left(2))
-	require.ErrorIs(t, q.RunNow(h.Ctx, early), queue.ErrNotFound)
+	require.ErrorIs(t, q.Reschedule(h.Ctx, early, time.Now()), queue.ErrNotFound)
 	in, err := q.Get(h.Ctx, late)
 	require.NoError(t, err)
 	require.Equal(t, at.UnixMilli(), in.Due.UnixMilli())
@@ -349,7 +349,7 @@ func testGroupInBackoff(t *testing.T, h *harness) {
 	require.Equal(t, []int{2, 1}, []int{st.Ready + st.Running, st.Delayed})
 	require.Zero(t, st.Oldest)
 
-	require.NoError(t, q.RunNow(h.Ctx, ids[0]))
+	require.NoError(t, q.Reschedule(h.Ctx, ids[0], time.Now()))
 	failed(ids[0], "0/2", 2)
 	require.NoError(t, q.Cancel(h.Ctx, ids[0]))
 	failed(ids[1], "1/1", 1)

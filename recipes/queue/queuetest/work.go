@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -288,7 +288,7 @@ func testAttempts(t *testing.T, h *harness) {
 	}
 	h.drained(q)
 	dead := make(map[queue.ID]queue.Info)
-	for in, err := range q.Dead().Items(h.Ctx) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{State: queue.Dead}) {
 		require.NoError(t, err)
 		dead[in.ID] = in
 	}
@@ -337,7 +337,8 @@ func testRedrive(t *testing.T, h *harness) {
 	y.wait(h)
 	h.drained(q)
 	crew.end()
-	n, err := q.Dead().Purge(h.Ctx, ids[0])
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	n, err := q.Dead().Purge(h.Ctx, ids[0]) //nolint:staticcheck // as above
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	n, err = q.Dead().Redrive(h.Ctx, ids[1], ids[0])
@@ -470,7 +471,8 @@ func testCron(t *testing.T, h *harness) {
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, b.Sub(a), time.Second, "%v", got)
 	}
-	crons, err := q.Crons(h.Ctx)
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	crons, err := q.Crons(h.Ctx) //nolint:staticcheck // as above
 	require.NoError(t, err)
 	require.Contains(t, crons, "tick")
 	require.ErrorIs(t, q.Cron(h.Ctx, queue.Cron[string]{Name: "a/b", Schedule: "@daily"}), queue.ErrOption)

@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -163,7 +163,8 @@ func testSequence(t *testing.T, h *harness) {
 		}
 	}
 	var ids []queue.ID
-	for id, err := range q.EnqueueSeq(h.Ctx, items, queue.WithPending(128)) {
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	for id, err := range q.EnqueueSeq(h.Ctx, items, queue.WithPending(128)) { //nolint:staticcheck // as above
 		require.NoError(t, err)
 		ids = append(ids, id)
 	}
@@ -210,7 +211,7 @@ func testProducerFails(t *testing.T, h *harness) {
 	ends.wait(h)
 	h.drained(q)
 	dead := 0
-	for in, err := range q.Dead().Items(h.Ctx) {
+	for in, err := range q.Items(h.Ctx, queue.Filter{State: queue.Dead}) {
 		require.NoError(t, err)
 		require.Equal(t, 1, in.Messages)
 		dead++

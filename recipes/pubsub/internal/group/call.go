@@ -6,16 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
-
-// probeTimeout is how long a marked call without a handler timeout keeps the others waiting.
-const probeTimeout = time.Minute
 
 // The states of a Call.
 const (
@@ -39,44 +34,52 @@ type Call struct {
 	consumer   *consumer
 	deliveries []*delivery
 	span       report.Span
+	number     int // of the first message's attempt, once the call has begun
 	state      atomic.Int32
 	phase      atomic.Int32
-	excused    atomic.Bool // its last transaction failed because of the store, or timed out waiting for those of others
+	refusal    attempt.Refusal // of a transaction for all its messages
+	starved    atomic.Bool     // its last transaction timed out waiting for those of others
 }
 
 // Message is a message of a Call.
 type Message struct {
 	*store.Message
-	Attempt int // from 1
+	Attempt   int // from 1
+	Crashes   int
+	LastError string
 
-	call  *Call
-	index int
+	call    *Call
+	index   int
+	refusal attempt.Refusal
 }
 
-// probe is call for a suspect: the cursor counts the call as a crash until it has ended. A message that already has a
-// crash, or would be buried for its first, runs while no other suspect of the member does.
-func (c *consumer) probe(d *delivery) (*Call, error) {
+// probe is call for suspects: the cursor counts the call as a crash until it has ended. A message that already has a
+// crash, or would be buried for its first, is alone in its call.
+func (c *consumer) probe(ds []*delivery) (*Call, error) {
 	m := c.member
-	alone := d.crashes > 0 || m.MaxCrashes == 1
-	leave := m.probes.enter(c.reading, alone)
-	if leave == nil {
+	crashed := ds[0].crashes > 0
+	fatal := ds[0].crashes+1 >= m.MaxCrashes
+	trial := m.probes.admit(c.reading, crashed, fatal)
+	if trial == nil {
 		return &Call{}, ErrLeft
 	}
-	defer leave()
+	defer trial.end()
 	mark := func(marked bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		d.marked, d.suspect = marked, false
+		for _, d := range ds {
+			d.marked = marked
+			d.suspect = false
+		}
 	}
-	var limit *time.Timer
-	call, err := c.call([]*delivery{d}, func() error {
-		limit = time.AfterFunc(max(probeTimeout, d.timeout), leave)
+	call, err := c.call(ds, func() error {
+		trial.start(ds[0].timeout)
 		mark(true)
 		return c.commit(nil)
 	})
-	if limit != nil {
-		limit.Stop()
-		if mark(false); alone && c.failure() == nil {
+	if trial.started() {
+		mark(false)
+		if (crashed || fatal) && c.failure() == nil {
 			_ = c.commit(nil) // before the next suspect starts; an error has failed the consumer
 		}
 		notify(c.dirty)
@@ -84,61 +87,60 @@ func (c *consumer) probe(d *delivery) (*Call, error) {
 	return call, err
 }
 
-// call runs the handler in a slot, and marks the messages as handled if it succeeds. It returns ErrLeft if the consumer
-// stops before the handler starts. step, if set, runs between taking the slot and starting the handler.
+// call runs the handler in a slot. It returns ErrLeft if the consumer stops before the handler starts. step, if set,
+// runs between taking the slot and starting the handler.
 func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
-	m, id := c.member, c.id(ds[0])
+	m := c.member
 	call := &Call{consumer: c, deliveries: ds}
-	slot := m.acquire(c.reading, id)
+	slot := c.admit(call)
 	if slot == nil {
 		return call, ErrLeft
 	}
-	defer func() {
-		if m.BatchMax > 0 || !slot.Hung() || !m.hangs.keepSlot(id, slot) { // a loop cannot run a second call
-			slot.Release()
-		}
-	}()
-	if !call.load() || step != nil && step() != nil || !c.enter(call) {
+	defer m.releaseSlot(c.id(ds[0]), slot)
+	defer c.exit(call)
+	if c.reading.Err() != nil || !call.load() || step != nil && step() != nil || c.reading.Err() != nil {
 		return call, ErrLeft
 	}
-	defer c.exit(call)
 	timeout := m.Timeout
 	if len(ds) == 1 {
 		timeout = ds[0].timeout
 	}
 	began := time.Now()
-	err := slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Handler: call.run})
+	err := slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: m.session, Handler: call.run})
 	if errors.Is(err, attempt.ErrAbandoned) {
 		call.abandon()
 		return call, err
 	}
-	if m.load.returned(time.Since(began)); err == nil {
-		c.done(ds...)
-	}
+	m.load.returned(time.Since(began))
 	return call, err
 }
 
-// enter records that a call starts. It returns false if none may start any more.
-func (c *consumer) enter(call *Call) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.reading.Err() != nil || c.handling.Err() != nil {
-		return false
+// admit waits until a call has a slot and no handover is in progress. exit must follow, unless it returns nil: the
+// consumer has stopped.
+func (c *consumer) admit(call *Call) *attempt.Slot {
+	id := c.id(call.deliveries[0])
+	for {
+		slot := c.member.acquire(c.reading, id)
+		if slot == nil {
+			return nil
+		}
+		resumed := c.enter(call)
+		if resumed == nil {
+			return slot
+		}
+		c.member.releaseSlot(id, slot)
+		select {
+		case <-resumed:
+		case <-c.reading.Done():
+			return nil
+		}
 	}
-	c.running[call] = time.Now()
-	return true
 }
 
-func (c *consumer) exit(call *Call) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.running, call)
-}
-
-// refuse returns the Call of an attempt that fails without the handler, for the hooks.
+// refuse returns the Call of an attempt that fails without the handler, to be reported.
 func (c *consumer) refuse(d *delivery) *Call {
 	call := &Call{consumer: c, deliveries: []*delivery{d}}
-	if report.On(c.member.topic.Client) && call.load() {
+	if call.load() {
 		call.begin()
 	}
 	return call
@@ -150,9 +152,12 @@ func (call *Call) load() bool {
 	for i, d := range call.deliveries {
 		m := call.consumer.message(call.consumer.reading, d)
 		if m == nil {
+			call.Messages = nil
 			return false
 		}
-		call.Messages[i] = Message{Message: m, Attempt: d.failures + d.crashes + 1, call: call, index: i}
+		call.consumer.mu.Lock()
+		call.Messages[i] = Message{Message: m, Attempt: d.failures + d.crashes + 1, Crashes: d.crashes, LastError: d.lastError, call: call, index: i}
+		call.consumer.mu.Unlock()
 	}
 	return true
 }
@@ -200,71 +205,23 @@ func (call *Call) abandon() {
 	}
 }
 
-// countHang adds the call to the hanging ones of its messages, or removes it. A loop has no slot for a second call, so
-// a message that hangs it alone has used up both.
+// countHang adds the call to the hanging ones of its messages, or removes it.
 func (call *Call) countHang(n int) {
-	c := call.consumer
-	if c.member.BatchMax > 0 && len(call.deliveries) == 1 {
-		n *= hangsMax
-	}
 	for _, d := range call.deliveries {
-		c.member.hangs.add(c.id(d), n)
+		call.consumer.member.hangs.add(call.consumer.id(d), n)
 	}
-}
-
-// Commit runs fn in a transaction that also stores all messages of the call as handled.
-func (call *Call) Commit(ctx context.Context, fn func(*client.Tx) error) error {
-	return call.commit(ctx, call.deliveries, fn)
-}
-
-// Commit runs fn in a transaction that also stores the message as handled.
-func (m *Message) Commit(ctx context.Context, fn func(*client.Tx) error) error {
-	return m.call.commit(ctx, m.call.deliveries[m.index:m.index+1], fn)
-}
-
-// Done marks the message as handled, unless its call was abandoned.
-func (m *Message) Done() {
-	if m.call.state.Load() != callAbandoned {
-		m.call.consumer.done(m.call.deliveries[m.index])
-	}
-}
-
-func (call *Call) commit(ctx context.Context, ds []*delivery, fn func(*client.Tx) error) error {
-	c, began, inTime := call.consumer, time.Now(), ctx.Err() == nil
-	if err := c.lock(ctx); err != nil {
-		call.excused.Store(inTime)
-		return err
-	}
-	defer c.unlock()
-	waited := time.Since(began)
-	if c.failure() != nil || !call.state.CompareAndSwap(callRunning, callInTx) {
-		return store.ErrLost
-	}
-	defer call.state.CompareAndSwap(callInTx, callRunning)
-	fence, next := c.snapshot(), c.snapshot(ds...)
-	err := c.slot.Update(ctx, next.Encode(), fence.Encode(), fn)
-	starved := err != nil && inTime && ctx.Err() != nil && waited > time.Since(began)/2
-	call.excused.Store(starved || errors.Is(err, client.ErrNoSpace) || retry.Unreached(err))
-	switch {
-	case err == nil:
-		c.done(ds...)
-	case errors.Is(err, store.ErrMoved), errors.Is(err, store.ErrLost):
-		c.fail(err)
-		return errors.Join(store.ErrLost, err)
-	case errors.Is(err, client.ErrUncertain): // the cursor must be read again
-		c.fail(err)
-	}
-	return err
 }
 
 // begin reports the start of the call to the hooks, and returns the handler's context.
 func (call *Call) begin() (ctx context.Context) {
 	c, t := call.consumer, call.consumer.member.topic
+	call.number = call.Messages[0].Attempt
 	if !report.On(t.Client) {
 		return c.handling
 	}
 	activity := hooks.Activity{Kind: hooks.Process, Name: t.Name, Group: c.member.Name}
-	for _, m := range call.Messages {
+	for i := range call.Messages {
+		m := &call.Messages[i]
 		activity.Messages = append(activity.Messages, m.Observed(m.Attempt))
 	}
 	ctx, call.span = store.Recipe.Begin(c.handling, t.Client, activity)
@@ -272,21 +229,27 @@ func (call *Call) begin() (ctx context.Context) {
 }
 
 // report reports the end of a call that has begun.
-func (call *Call) report(err error, dead bool) {
-	if !call.span.On() {
+func (call *Call) report(v attempt.Verdict) {
+	if call.number == 0 {
 		return
 	}
-	outcome := hooks.Retry
-	_, snoozed := errors.AsType[*Snoozed](err)
-	switch ended := context.Cause(call.consumer.handling); {
-	case call.consumer.handled(call.deliveries...):
-		outcome, err = hooks.OK, nil
-	case dead:
-		outcome = hooks.Dead
-	case errors.Is(ended, store.ErrLost):
-		outcome = hooks.Lost
-	case ended != nil, errors.Is(err, ErrLeft), snoozed, call.excused.Load():
-		outcome = hooks.Returned
+	c := call.consumer
+	if v.Kind == attempt.Done || c.handled(call.deliveries...) {
+		report.Messages.Succeeded(c.member.log, call.span)
+		return
 	}
-	call.span.EndAs(outcome, err)
+	a := report.Attempt{Span: call.span, ID: call.deliveries[0].offset.String(), Number: call.number, Outcome: hooks.Retry, Err: v.Err}
+	switch ended := context.Cause(c.handling); {
+	case errors.Is(ended, store.ErrLost) && !errors.Is(ended, errClosing):
+		a.Outcome = hooks.Lost
+		a.Interruption = ended
+	case errors.Is(v.Err, ErrLeft), v.Kind == attempt.Snoozed, v.Kind == attempt.Repeated:
+		a.Outcome = hooks.Returned
+	case ended != nil:
+		a.Outcome = hooks.Returned
+		a.Interruption = ended
+	case v.Kind == attempt.Dead && len(call.deliveries) == 1:
+		a.Outcome = hooks.Dead
+	}
+	report.Messages.Ended(c.member.log, a)
 }

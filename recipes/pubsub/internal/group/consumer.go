@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -26,10 +26,15 @@ const (
 // errDrained is the cause of the handlers' context after the drain timeout. It is no failure of the consumer.
 var errDrained = errors.New("drain timeout expired")
 
+// errClosing is that cause after Client.Close. It is no failure either: the consumer stores its cursor and leaves.
+var errClosing = fmt.Errorf("%w: %w", store.ErrLost, client.ErrClosed)
+
 // consumer handles one partition, from its claim to its release.
 type consumer struct {
 	member    *member
 	partition int
+	started   time.Time
+	adopted   bool // the claim existed at the start
 
 	// The member uses these: moved at any time, and the others after run has returned.
 	moved    client.Revision // of the latest Seek that the consumer was told about
@@ -37,7 +42,6 @@ type consumer struct {
 	released bool            // the claim is given up, or lost
 	err      error
 
-	joined context.Context // ends when the member leaves
 	// The contexts end in this order.
 	reading     context.Context // ends when no more calls may start
 	stopReading context.CancelFunc
@@ -55,16 +59,19 @@ type consumer struct {
 
 	serving sync.WaitGroup // the goroutines of the queues
 
-	mu           sync.Mutex // protects what follows, and the deliveries and queues
-	window       window
-	queues       map[uint64]*queue   // by the hash of their key
-	running      map[*Call]time.Time // since when
-	drainTimeout time.Duration
+	mu        sync.Mutex // protects what follows, and the deliveries and queues
+	window    window
+	queues    map[uint64]*queue   // by the hash of their key
+	running   map[*Call]time.Time // since when
+	handover  handover
+	leaving   []*delivery // wait for another member; see awaitSuccessor
+	succeeded bool        // a message has, since the last snapshot
+	batchMax  int         // the size of the next batch; see resize
 }
 
 func newConsumer(ctx context.Context, m *member, partition int, token client.Revision) *consumer {
 	c := &consumer{
-		member: m, partition: partition, token: token, joined: ctx, drainTimeout: m.DrainTimeout,
+		member: m, partition: partition, token: token, adopted: token != 0, started: time.Now(), batchMax: max(m.BatchMax, 1),
 		check: make(chan struct{}, 1), dirty: make(chan struct{}, 1), room: make(chan struct{}, 1), turn: make(chan struct{}, 1),
 		queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
 	}
@@ -72,42 +79,20 @@ func newConsumer(ctx context.Context, m *member, partition int, token client.Rev
 	var cancel context.CancelCauseFunc
 	c.handling, cancel = context.WithCancelCause(client.WithoutReserve(context.WithoutCancel(ctx)))
 	c.fail = func(err error) { cancel(err); c.stopReading() }
-	c.writing, c.stopWriting = context.WithCancel(client.WithReserve(m.session.Context()))
+	c.writing, c.stopWriting = context.WithCancel(client.WithReserve(m.session.LeaseContext()))
 	return c
-}
-
-// release makes the consumer drain and give up the partition, if it may now. It keeps a partition in which a message
-// waits for its retry in the slot of a hanging call. Unless the release is urgent, it also keeps one whose calls might
-// be interrupted: they have run for longer than calls usually do, or that is not known yet.
-func (c *consumer) release(urgent bool) {
-	m := c.member
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.reading.Err() != nil || m.BatchMax == 0 && slices.ContainsFunc(c.window.deliveries, func(d *delivery) bool {
-		return !d.handled && m.hangs.count(c.id(d)) > 0 && c.hanging(d) < hangsMax
-	}) {
-		return
-	}
-	if !urgent {
-		slowest := time.Duration(m.load.slowest.Load())
-		for _, began := range c.running {
-			if slowest == 0 || time.Since(began) > max(2*slowest, time.Second) {
-				return
-			}
-		}
-		c.drainTimeout = max(c.drainTimeout, m.stallTimeout())
-	}
-	c.stopReading()
 }
 
 // run claims the partition, consumes it and releases it.
 func (c *consumer) run() error {
-	defer context.AfterFunc(c.member.session.Context(), func() { c.fail(store.ErrLost) })()
+	defer context.AfterFunc(c.member.session.Context(), c.sessionEnded)()
 	var closing sync.WaitGroup
 	closing.Go(func() {
 		<-c.handling.Done()
-		backoff.Sleep(c.writing, presence.CloseTimeout)
-		c.stopWriting()
+		if !errors.Is(context.Cause(c.handling), errClosing) { // Close has its own limits
+			backoff.Sleep(c.writing, c.member.session.Client().RequestTimeout())
+			c.stopWriting()
+		}
 	})
 	defer closing.Wait()
 	defer c.stopWriting()
@@ -124,6 +109,15 @@ func (c *consumer) run() error {
 		err = c.leave(err)
 	}
 	return err
+}
+
+// sessionEnded ends the handlers' context.
+func (c *consumer) sessionEnded() {
+	if lifecycle.Closing(c.member.session) {
+		c.fail(errClosing)
+	} else {
+		c.fail(store.ErrLost)
+	}
 }
 
 // claim creates the owner key, unless the consumer continues with an existing one.
@@ -161,6 +155,7 @@ func (c *consumer) consume() error {
 	}
 	cursor := *found
 	cursor.Owner, cursor.Open, cursor.Seq = m.id, true, cursor.Seq+1
+	cursor.Succeeded = cmp.Or(cursor.Succeeded, time.Now().UnixMilli())
 	if err := slot.Put(c.reading, cursor.Encode()); err != nil {
 		return err
 	}
@@ -177,14 +172,14 @@ func (c *consumer) consume() error {
 	failure := c.failure()
 	// A commit in flight must be resolved before the last one.
 	close(drained)
-	defer time.AfterFunc(presence.CloseTimeout, c.stopWriting).Stop()
+	defer time.AfterFunc(c.member.session.Client().RequestTimeout(), c.stopWriting).Stop()
 	storing.Wait()
 	return cmp.Or(failure, err, c.failure())
 }
 
 // failure returns why the consumer has failed, or nil.
 func (c *consumer) failure() error {
-	if cause := context.Cause(c.handling); !errors.Is(cause, errDrained) {
+	if cause := context.Cause(c.handling); !errors.Is(cause, errDrained) && !errors.Is(cause, errClosing) {
 		return cause
 	}
 	return nil
@@ -196,6 +191,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 	suspects := 0
 	if from.Open {
 		suspects = WindowMessages
+		c.resize(c.member.BatchMax / 2)
 	}
 	for b, err := range c.member.topic.Read(c.reading, c.partition, from.Position()) {
 		if c.reading.Err() != nil {
@@ -230,16 +226,9 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 	return nil
 }
 
-// drain waits for the running calls, and ends their context after the drain timeout.
+// drain waits for the running calls, and ends their context after the drain timeout. After a handover none runs.
 func (c *consumer) drain() {
-	c.mu.Lock()
-	timeout := c.drainTimeout
-	c.mu.Unlock()
-	timer := time.AfterFunc(timeout, func() { c.fail(errDrained) })
-	defer timer.Stop()
-	if limit := c.member.DrainTimeout; timeout > limit { // the longer wait of a release must not delay a shutdown
-		defer context.AfterFunc(c.joined, func() { timer.Reset(limit) })()
-	}
+	defer time.AfterFunc(c.member.DrainTimeout, func() { c.fail(errDrained) }).Stop()
 	c.serving.Wait()
 }
 
@@ -257,10 +246,13 @@ func (c *consumer) leave(failure error) error {
 		c.released = failure == nil
 	}
 	if !c.released { // if this fails too, the member starts another consumer for the claim, or deletes it
-		ctx, cancel := context.WithTimeout(client.WithReserve(m.session.Context()), attempt.Grace)
+		ctx, cancel := context.WithTimeout(client.WithReserve(m.session.LeaseContext()), attempt.Grace)
 		defer cancel()
 		_, err := m.topic.Txn().If(client.CreateRevision(key).Equal(c.token)).Then(client.OpDelete(key)).Commit(ctx)
 		c.released = err == nil
+	}
+	if c.released {
+		c.claimForSuccessor()
 	}
 	return failure
 }
@@ -281,6 +273,10 @@ func (c *consumer) unlock() { <-c.turn }
 func (c *consumer) snapshot(handled ...*delivery) store.Cursor {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.succeeded {
+		c.succeeded = false
+		c.window.cursor.Succeeded = time.Now().UnixMilli()
+	}
 	return c.window.snapshot(c.member.RunID, handled...)
 }
 

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -33,6 +35,8 @@ type Letter struct {
 	Attempts  int               `json:"attempts"`
 	Error     string            `json:"error"`
 	At        int64             `json:"at"`
+	// UID is missing if a release before 0.4.0 has buried the message.
+	UID string `json:"uid,omitempty"`
 	// Raw is a record with the exact key and headers, if JSON text cannot hold them.
 	Raw []byte `json:"raw,omitempty"`
 }
@@ -41,7 +45,7 @@ func newLetter(m *store.Message, attempts int, cause error) Letter {
 	text := cause.Error()
 	l := Letter{
 		Offset: m.Offset, Partition: m.Partition, Key: m.Key, Header: m.Header, Payload: m.Payload, Time: m.Time,
-		Attempts: attempts, Error: text[:min(len(text), deadErrorBytesMax)], At: time.Now().UnixMilli(),
+		Attempts: attempts, Error: text[:min(len(text), deadErrorBytesMax)], At: time.Now().UnixMilli(), UID: m.UID.String(),
 	}
 	if origin, err := store.ParseOffset(m.Header[store.HeaderOrigin]); err == nil && m.Header[store.HeaderGroup] != "" {
 		l.Offset = origin
@@ -71,6 +75,7 @@ func ParseLetter(value []byte) (l Letter, _ *store.Message) {
 	}
 	return l, &store.Message{
 		Offset: l.Offset, Partition: l.Partition, Key: l.Key, Header: l.Header, Time: l.Time, Payload: l.Payload, Damaged: err,
+		UID: cmp.Or(store.UIDOf(l.UID), store.RedrivenUID(l.Header)),
 	}
 }
 
@@ -94,13 +99,12 @@ func (c *consumer) bury(d *delivery, cause error) {
 		return
 	}
 	l := newLetter(m, d.failures+d.crashes, cause)
-	value, _ := json.Marshal(l) // no field can fail to encode
-	if err := c.slot.Put(c.writing, c.snapshot(d).Encode(), client.OpPut(c.member.keys.DeadLetter(l.Offset), value)); err != nil {
+	if err := c.storeLetter(l, m, c.snapshot(d).Encode()); err != nil {
 		c.fail(err)
 		return
 	}
-	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", l.Error)
-	c.done(d)
+	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
+	c.doneByCommit(d)
 }
 
 // errGone means that a dead letter was redriven or deleted meanwhile.
@@ -123,7 +127,9 @@ func Redrive(ctx context.Context, c *client.Client, group string, letter client.
 		}
 		header := make(map[string]string)
 		maps.Copy(header, m.Header)
-		header[store.HeaderGroup], header[store.HeaderOrigin] = group, m.Offset.String()
+		header[store.HeaderGroup] = group
+		header[store.HeaderOrigin] = m.Offset.String()
+		header[store.HeaderUID] = m.UID.String()
 		tx.In(c).Delete(letter.Key)
 		return publish(tx, &store.Message{Key: m.Key, Header: header, Payload: m.Payload})
 	}, client.ExactlyOnce())

@@ -10,8 +10,8 @@
 //     partition that it should own.
 //  2. The consumer creates the partition's owner key, opens its cursor, and reads the messages after it into the window.
 //  3. The message waits in the queue of its key. With batches the partition has one queue.
-//  4. A [Call] takes a slot of the Run's attempt.Pool and runs the handler. After a failure the queue waits for the
-//     backoff, and after the last attempt the message is buried.
+//  4. A [Call] takes a slot of the Run's attempt.Pool and runs the handler. attempt.Policy judges the result. After a
+//     failure the queue waits for the backoff, and after the last attempt the message is buried. A failed batch is halved.
 //  5. The window moves the cursor past the handled messages, and the consumer stores it: shortly afterwards, with the
 //     dead letter, or in the handler's transaction.
 //
@@ -24,13 +24,20 @@
 //  3. The assignment is a function of the keys that all members watch. Claims and releases that follow it do not change it.
 //  4. The window has at most 256 messages, and holds a limited number of bytes. Values that are handled, or wait for a
 //     failing key, are dropped to make room; the latter are read again in their turn.
-//  5. At most two calls of a message hang in the whole group. Each member lists its hanging calls in its key, and does
-//     so before it releases their partition. A further attempt makes no call: it fails if the message has a
-//     timeout, and otherwise waits.
+//  5. A message hangs in at most three members, with at most two calls in one. Each member lists its hanging calls in
+//     its key, and does so before it releases their partition. The first passes the partition to another, if there is
+//     one, which keeps it until it has tried the message. The second passes it only to a member in which nothing hangs.
+//     A further attempt makes no call: it fails if the message has a timeout, and otherwise waits.
 //  6. A crash counts against a message only if the cursor marked it as running, and the Run that marked it has not
-//     joined again. The mark is stored when the message has a slot. A message that has a crash runs while no other
-//     marked one does, so two messages share at most one crash.
+//     joined again. The mark is stored when the message has a slot. A message that the next crash would bury runs while
+//     no other marked one does; see [probation].
+//  7. A member that stays in the group gives up a partition only when none of its calls runs, except abandoned ones.
+//  8. A message has at most one commit, and a call whose commit was refused does not handle it, unless a guard of
+//     the handler has failed and it calls Done.
+//  9. A message that has timed out in a member, whose call has returned, is next tried by one in which it has not. The
+//     cursor lists the former. The owner releases the partition and claims it for the other member, which keeps it until
+//     it has made an attempt. The assignment may then move it again.
 //
-// Members of earlier releases ignore the fields of member keys and cursors that 5 and 6 need. Those two invariants
+// Members of earlier releases ignore the fields of member keys and cursors that 5, 6 and 9 need. Those invariants
 // then hold only among the others.
 package group

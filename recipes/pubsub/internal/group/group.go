@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/deadletter"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -22,8 +23,10 @@ type Config struct {
 	RunID   string
 	From    store.Start
 	Session *client.Session // nil for the client's default session
-	// Handle is the handler. [Discarded], a panic and ErrLeft are among its results.
+	// Handle is the handler. attempt.Policy judges its result, unless that is ErrLeft.
 	Handle func(context.Context, *Call) error
+	// Log has the attributes that name the topic and the group.
+	Log *slog.Logger
 	// KeepTrimmed applies the topic's retention until stop is called.
 	KeepTrimmed func(context.Context, *store.Topic) (stop func())
 
@@ -41,18 +44,22 @@ type Config struct {
 // runner is the state of a Run that outlives its sessions. Its parts are safe for concurrent use.
 type runner struct {
 	Config
-	log    *slog.Logger
-	pool   *attempt.Pool
-	load   load
-	hangs  hangs
-	probes probeGate
+	log     *slog.Logger
+	pool    *attempt.Pool
+	policy  attempt.Policy
+	repeats *attempt.Repeats
+	load    load
+	hangs   hangs
+	probes  *probation
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	r := &runner{Config: conf, log: h.Client.Logger().With("topic", h.Name, "group", conf.Name), probes: newProbeGate()}
+	r := &runner{Config: conf, log: conf.Log, probes: newProbation()}
+	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
+	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
 	r.pool = attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: store.ErrTimeout, Log: r.log,
 		Hooks: h.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Topic, Name: h.Name, Group: conf.Name},
@@ -116,6 +123,7 @@ func place(ctx context.Context, t *store.Topic, keys store.GroupKeys, start stor
 	}
 	cur := p.Cursor()
 	cur.Owner = uuid.NewString()
+	cur.Succeeded = time.Now().UnixMilli()
 	ops := []client.Op{client.OpPut(keys.Name, []byte("{}"))}
 	for i := range t.Partitions {
 		ops = append(ops, client.OpPut(keys.Cursor(i), cur.Encode()))

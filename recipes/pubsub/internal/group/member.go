@@ -97,9 +97,16 @@ func (m *member) follow(ctx context.Context, join *presence.Join, out chan<- *Me
 
 // info returns the value that the member's key should have.
 func (m *member) info() []byte {
-	return MemberInfo{
+	info := MemberInfo{
 		Process: presence.Process(), Run: m.RunID, Busy: m.load.busy.Load(), Abandoned: m.pool.Abandoned(), Hanging: m.hangs.list(m.topic),
-	}.encode()
+		Adopts: true, Timeout: m.Timeout.Milliseconds(),
+	}
+	seen := m.seen.Load()
+	if !info.Busy && m.load.passing() && (seen.anyHealthy(m.RunID) || !seen.passesBefore(m.id)) {
+		info.Busy = true
+		info.Passing = true
+	}
+	return info.encode()
 }
 
 // announce updates the member's key if it is out of date. The next tick makes up for a failure.
@@ -121,8 +128,8 @@ func fatal(err error) bool {
 		!errors.Is(err, store.ErrLost) && !errors.Is(err, store.ErrMoved) && !errors.Is(err, attempt.ErrAbandoned)
 }
 
-// reconcile starts and releases consumers so that the member owns what it should. Only a member that has joined may
-// interrupt handlers.
+// reconcile starts and releases consumers so that the member owns what it should. A release is urgent if a member has
+// joined.
 func (m *member) reconcile(ctx context.Context, joined bool) {
 	s := m.seen.Load()
 	for p, id := range s.assign(m.topic.Partitions) {
@@ -143,7 +150,9 @@ func (m *member) reconcile(ctx context.Context, joined bool) {
 			c.moved = s.moved
 			notify(c.check)
 		}
-		if !mine {
+		if mine && c.successor() == "" {
+			c.resume()
+		} else {
 			c.release(s.hashed || joined && !s.Members[m.id].Busy)
 		}
 	}
@@ -164,7 +173,7 @@ func (m *member) leave(join *presence.Join) {
 	for len(m.consumers) > 0 {
 		m.forget(<-m.ended)
 	}
-	var ops []client.Op
+	ops := []client.Op{client.OpDelete(join.Key)} // so that no member claims a partition for this one afterwards
 	for p := range m.topic.Partitions {
 		mine := client.Value(m.keys.Owner(p)).Equal([]byte(m.id))
 		ops = append(ops, client.OpTxn([]client.Compare{mine}, []client.Op{client.OpDelete(m.keys.Owner(p))}, nil))

@@ -27,7 +27,7 @@ func TestNoMessageOvertakesOneThatIsLeft(t *testing.T) {
 	}}
 	m.seen.Store(&MemberSet{})
 	consumer := &consumer{
-		member: m, reading: t.Context(), handling: t.Context(),
+		member: m, batchMax: 1, reading: t.Context(), handling: t.Context(),
 		window: window{bytesMax: 1 << 20}, queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
 	}
 	for n := 1; n <= 2; n++ {

@@ -15,10 +15,12 @@ const (
 	// stallFactor times its slowest recent call, whichever is longest.
 	stallMin    = 5 * time.Second
 	stallFactor = 4
-	// hangsMax is how many calls of a message may hang in the group.
+	// hangsMax is how many calls of a message may hang in a member, and in how many members.
 	hangsMax = 2
-	// probesMax limits the marked calls that run at once.
-	probesMax = 256
+	// hangMembersMax is in how many members it may hang if the further ones had no abandoned call before.
+	hangMembersMax = 3
+	// passTime is how long a member wants no partitions after pass, so that another one has time to claim them.
+	passTime = 4 * memberTick
 )
 
 // load is what a member knows about the use of its slots.
@@ -27,6 +29,7 @@ type load struct {
 	started atomic.Uint64 // calls that have got one
 	slowest atomic.Int64  // duration of the slowest recent call that has returned; zero before the first
 	busy    atomic.Bool
+	passed  atomic.Pointer[time.Time] // when a message that hangs here last waited for its partition to move
 
 	// Owned by the member's goroutine: started at the last tick, and when a slot was last free or changed hands.
 	sampled    uint64
@@ -37,6 +40,14 @@ type load struct {
 func (l *load) returned(took time.Duration) {
 	slowest := l.slowest.Load()
 	l.slowest.Store(max(int64(took), slowest-slowest/64, 1))
+}
+
+// pass makes the member give up its partitions for passTime.
+func (l *load) pass() { l.passed.Store(new(time.Now())) }
+
+func (l *load) passing() bool {
+	passed := l.passed.Load()
+	return passed != nil && time.Since(*passed) < passTime
 }
 
 // stallTimeout returns how long a call may run before it may be hanging.
@@ -56,7 +67,7 @@ func (r *runner) checkLoad() {
 	if was := l.busy.Swap(busy); busy && !was {
 		r.log.Warn("member has no free slot, and leaves its partitions to the others", "slots", r.Concurrency, "abandoned", r.pool.Abandoned())
 	} else if was && !busy {
-		r.log.Info("member has a free slot again")
+		r.log.Warn("member has a free slot again")
 	}
 }
 
@@ -73,6 +84,13 @@ func (r *runner) acquire(ctx context.Context, id messageID) *attempt.Slot {
 		r.load.started.Add(1)
 	}
 	return slot
+}
+
+// releaseSlot frees a slot, or keeps it for the message while one of its calls hangs there.
+func (r *runner) releaseSlot(id messageID, slot *attempt.Slot) {
+	if r.BatchMax > 0 || !slot.Hung() || !r.hangs.keepSlot(id, slot) { // a loop cannot run a second call
+		slot.Release()
+	}
 }
 
 // messageID identifies a message. Offsets alone repeat in another cluster.
@@ -142,39 +160,4 @@ func (h *hangs) takeSlot(id messageID) *attempt.Slot {
 	slot := h.slots[id]
 	delete(h.slots, id)
 	return slot
-}
-
-// probeGate is a read-write lock for marked calls, whose wait can be canceled.
-type probeGate struct {
-	turn   chan struct{} // capacity 1: held while tokens are taken
-	tokens chan struct{} // a call that runs alone takes them all, and any other takes one
-}
-
-func newProbeGate() probeGate {
-	return probeGate{turn: make(chan struct{}, 1), tokens: make(chan struct{}, probesMax)}
-}
-
-// enter waits for the gate. It returns nil if ctx ends first. leave may be called more than once.
-func (g probeGate) enter(ctx context.Context, alone bool) (leave func()) {
-	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
-	case <-ctx.Done():
-		return nil
-	}
-	taken := 0
-	leave = sync.OnceFunc(func() {
-		for range taken {
-			<-g.tokens
-		}
-	})
-	for ; taken == 0 || alone && taken < probesMax; taken++ {
-		select {
-		case g.tokens <- struct{}{}:
-		case <-ctx.Done():
-			leave()
-			return nil
-		}
-	}
-	return leave
 }

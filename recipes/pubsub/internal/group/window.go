@@ -15,9 +15,8 @@ const (
 	WindowMessages = 256
 	// windowsBytes limits the size of their values. The partitions of a topic share it evenly.
 	windowsBytes = 16 << 20
-	// A cursor has the start of the most common errors of its messages.
-	cursorErrorsMax     = 4
-	cursorErrorBytesMax = 256
+	// cursorErrorsMax is how many of the most common errors of its messages a cursor has.
+	cursorErrorsMax = 4
 )
 
 // delivery is a message in a window. The first block of fields is immutable.
@@ -27,9 +26,12 @@ type delivery struct {
 	timeout time.Duration     // of a call for this message alone
 	next    sequence.Position // after the message's commit; zero unless it is that commit's last message in the partition
 
-	message *store.Message // nil once it was dropped to make room
-	queue   *queue
-	handled bool
+	message   *store.Message // nil once it was dropped to make room
+	queue     *queue
+	handled   bool
+	committed bool // it is handled by a transaction, or buried
+	requeued  bool // it was in a batch that failed
+	attempted bool // this consumer has made an attempt
 	history
 	lastError string // of an attempt by this consumer
 	suspect   bool   // it may have been running when an earlier owner died
@@ -38,10 +40,38 @@ type delivery struct {
 
 // history is what a cursor stores about the attempts of an unhandled message.
 type history struct {
-	failures  int
-	crashes   int
-	crashedIn []string // the Runs of those crashes, as far as they are known
-	retryAt   int64    // when the next attempt is due, in Unix milliseconds
+	failures   int
+	crashes    int
+	crashedIn  []string // the Runs of those crashes, as far as they are known
+	timedOutIn []string // the runHash of each Run in which a call has timed out, and has returned
+	repeats    int      // see attempt.Repeated
+	retryAt    int64    // when the next attempt is due, in Unix milliseconds
+	delay      int64    // in milliseconds, if the handler has chosen retryAt
+}
+
+// addTo stores the history in a cursor, whose maps are not nil.
+func (h history) addTo(c *store.Cursor, o store.Offset) {
+	if h.failures > 0 {
+		c.Failures[o.String()] = h.failures
+	}
+	if h.failures > 0 || h.delay > 0 {
+		c.Retries[o.String()] = h.retryAt
+	}
+	if h.delay > 0 {
+		c.Delays[o.String()] = h.delay
+	}
+	if h.repeats > 0 {
+		c.Repeats[o.String()] = h.repeats
+	}
+	if h.crashes > 0 {
+		c.Crashes[o.String()] = h.crashes
+	}
+	if len(h.crashedIn) > 0 {
+		c.CrashedIn[o.String()] = h.crashedIn
+	}
+	if len(h.timedOutIn) > 0 {
+		c.TimedOutIn[o.String()] = h.timedOutIn
+	}
 }
 
 // window is the progress of a consumer. It does no I/O, and is not safe for concurrent use.
@@ -66,9 +96,12 @@ func (w *window) add(d *delivery) bool {
 			return false
 		}
 	}
-	if c := &w.found; len(c.Failures)+len(c.Crashes) > 0 {
+	if c := &w.found; len(c.Retries)+len(c.Failures)+len(c.Crashes)+len(c.Repeats) > 0 {
 		o := d.offset.String()
-		d.history = history{failures: c.Failures[o], crashes: c.Crashes[o], crashedIn: c.CrashedIn[o], retryAt: c.Retries[o]}
+		d.history = history{
+			failures: c.Failures[o], crashes: c.Crashes[o], crashedIn: c.CrashedIn[o], repeats: c.Repeats[o], retryAt: c.Retries[o], delay: c.Delays[o],
+			timedOutIn: c.TimedOutIn[o],
+		}
 	}
 	w.deliveries, w.bytes, w.reached = append(w.deliveries, d), w.bytes+size, d.offset
 	return true
@@ -119,6 +152,8 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 	// What the found cursor says about messages that have not been read yet is kept.
 	c.Failures, c.Retries = after(w.found.Failures, w.reached), after(w.found.Retries, w.reached)
 	c.Crashes, c.CrashedIn = after(w.found.Crashes, w.reached), after(w.found.CrashedIn, w.reached)
+	c.Repeats, c.Delays = after(w.found.Repeats, w.reached), after(w.found.Delays, w.reached)
+	c.TimedOutIn = after(w.found.TimedOutIn, w.reached)
 	c.Acked, c.Errors = nil, nil
 	for _, d := range w.deliveries {
 		if d.handled || slices.Contains(also, d) {
@@ -129,20 +164,12 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 		if d.marked {
 			h.crashes, h.crashedIn = h.crashes+1, append(slices.Clip(h.crashedIn), run)
 		}
-		if h.failures > 0 {
-			c.Failures[d.offset.String()], c.Retries[d.offset.String()] = h.failures, h.retryAt
-		}
+		h.addTo(&c, d.offset)
 		if d.lastError != "" {
 			if c.Errors == nil {
 				c.Errors = make(map[string]int)
 			}
 			c.Errors[d.lastError]++
-		}
-		if h.crashes > 0 {
-			c.Crashes[d.offset.String()] = h.crashes
-		}
-		if len(h.crashedIn) > 0 {
-			c.CrashedIn[d.offset.String()] = h.crashedIn
 		}
 	}
 	for _, o := range w.found.Acked {

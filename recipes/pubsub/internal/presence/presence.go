@@ -9,15 +9,12 @@ import (
 	"hash/fnv"
 	"os"
 	"strconv"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
-
-// CloseTimeout limits how long a call that is ending waits for the cluster.
-const CloseTimeout = 5 * time.Second
 
 // ErrRejoin means that the caller's key was deleted, alone or with its group or topic.
 var ErrRejoin = errors.New("membership was deleted")
@@ -32,6 +29,7 @@ func InSession(ctx context.Context, c *client.Client, given *client.Session, f f
 			return err
 		}
 	}
+	defer lifecycle.Outlast(s)()
 	inner, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(s.Context(), func() { cancel(s.Err()) })()
@@ -101,7 +99,7 @@ func Follow(ctx context.Context, src follow.Source, s *client.Session, own, firs
 }
 
 // CleanUp commits idempotent operations on the keys of a session, which may outlive the call that created them. It
-// retries in the background until the session ends. The channel is closed after the commit, or after CloseTimeout.
+// retries in the background until the session ends. The channel is closed after the commit, or after RequestTimeout.
 func CleanUp(c *client.Client, s *client.Session, ops ...client.Op) <-chan struct{} {
 	return cleanUp(c, s, false, ops)
 }
@@ -113,15 +111,15 @@ func (j *Join) CleanUp(c *client.Client, ops ...client.Op) <-chan struct{} {
 }
 
 func cleanUp(c *client.Client, s *client.Session, afterRefusal bool, ops []client.Op) <-chan struct{} {
-	waiting, done := context.WithTimeout(s.Context(), CloseTimeout)
+	waiting, done := retry.Bounded(s.LeaseContext(), c)
 	commit := func() error {
-		_, err := c.Txn().Then(ops...).Commit(client.WithReserve(s.Context()))
+		_, err := c.Txn().Then(ops...).Commit(client.WithReserve(s.LeaseContext()))
 		return err
 	}
 	go func() {
-		err := retry.Loop(s.Context(), nil, commit)
+		err := retry.Loop(s.LeaseContext(), nil, commit)
 		if done(); err != nil && afterRefusal {
-			_ = retry.Always(s.Context(), nil, commit) // what is left ends with the session
+			_ = retry.Always(s.LeaseContext(), nil, commit) // what is left ends with the session
 		}
 	}()
 	return waiting.Done()

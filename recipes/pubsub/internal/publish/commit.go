@@ -3,8 +3,6 @@ package publish
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"time"
@@ -59,8 +57,7 @@ type witness struct {
 func (w *Writer) newCommit(t *store.Topic, drafts []*Draft) *commit {
 	c := &commit{topic: t, dedup: drafts[0].Dedup}
 	if c.dedup != "" {
-		sum := sha256.Sum256([]byte(c.dedup))
-		c.dedupKey = t.Keys.Dedup + hex.EncodeToString(sum[:16])
+		c.dedupKey = dedupKey(t, c.dedup)
 	}
 	parts := make(map[int][]*store.Message, 1)
 	shared, sharedBytes := 0, recordBytesMax // the partition of the messages without a key
@@ -108,7 +105,7 @@ func (w *Writer) write(ctx context.Context, drafts []*Draft) (at store.Offset, b
 		}
 		c.id = w.mint.Next(seed, len(drafts))
 		if at, err = w.apply(ctx, c); !errors.Is(err, errRefused) || n+1 == idsMax {
-			return at, c.bytes, err
+			return at, c.bytes, w.preferDuplicate(ctx, err, drafts[0])
 		}
 		t, err = w.conf.Topic.Current(ctx)
 	}
@@ -143,7 +140,7 @@ func (w *Writer) apply(ctx context.Context, c *commit) (at store.Offset, err err
 		return c.offset(res.Revision), nil
 	case err == nil && uncertain == nil && len(res.Results[0].Get.KVs) > 0 && res.Results[0].Get.KVs[0].CreateRevision == c.topic.Created:
 		if c.dedup != "" && len(res.Results[1].Get.KVs) > 0 {
-			return at, w.duplicate(c.dedup, res.Results[1].Get.KVs[0])
+			return at, w.refuseDuplicate(ctx, c, res.Results[1].Get.KVs[0])
 		}
 		return at, errRefused
 	case err == nil, errors.Is(err, client.ErrClusterChanged), errors.Is(err, client.ErrFutureRevision), errors.Is(err, client.ErrCompacted):
@@ -170,7 +167,7 @@ func (w *Writer) send(ctx context.Context, c *commit) (res *client.TxnResult, er
 	if c.dedup == "" {
 		return txn.Commit(ctx)
 	}
-	lease, err := w.leases.Replace(ctx, w.conf.DedupWindow, c.goneLease)
+	lease, err := t.Windows().Lease(ctx, w.conf.DedupWindow, c.goneLease)
 	if err != nil {
 		return nil, err
 	}

@@ -12,4 +12,6 @@
 //     keys are new, let it be applied once. It gets another id only when the first can no longer be applied.
 //  3. An id's seed is a revision that the cluster has reached. A commit proves that by a recent record of that revision,
 //     or else by a read at it.
+//  4. The messages of a transaction are numbered at its commit, by topic and then in the order of the calls. So no two
+//     messages of a cluster have the same offset, whatever their topics and Writers.
 package publish

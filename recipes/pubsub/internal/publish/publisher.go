@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/batcher"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -35,6 +36,7 @@ type Publisher struct {
 	batchers []*batcher.Batcher[*Pending]
 	rotation atomic.Uint32 // of batchers, for messages without a key
 	abort    context.CancelCauseFunc
+	losses   batcher.Losses
 }
 
 // Pending is a message in a Publisher.
@@ -57,7 +59,7 @@ func (w *Writer) Publisher(conf PublisherConfig) *Publisher {
 			Pending: batcher.Limit{Items: conf.Pending, Bytes: pendingBytesMax},
 			Size:    func(m *Pending) int { return m.draft.StoredBytes() },
 			Cut:     cut,
-			Commit:  func(batch []*Pending) { w.commitBatch(ctx, conf.Timeout, batch) },
+			Commit:  func(batch []*Pending) { p.commit(ctx, conf.Timeout, batch) },
 		}))
 	}
 	return p
@@ -84,8 +86,19 @@ func (p *Publisher) Add(ctx context.Context, d *Draft, m *Pending) error {
 	return err
 }
 
-// Flush waits until the messages that were accepted before it have an outcome, or ctx ends.
+// Flush waits until the messages that were accepted before it have an outcome, or ctx ends. It reports those that were
+// lost since the last Flush.
 func (p *Publisher) Flush(ctx context.Context) error {
+	return p.losses.Report("messages", func() error {
+		if err := p.wait(ctx); err != nil {
+			return fmt.Errorf("%w: %w", client.ErrUncertain, err)
+		}
+		return nil
+	})
+}
+
+// wait waits until the messages that were accepted before it have an outcome, or ctx ends.
+func (p *Publisher) wait(ctx context.Context) error {
 	for _, b := range p.batchers {
 		if err := b.Flush(ctx); err != nil {
 			return err
@@ -99,10 +112,13 @@ func (p *Publisher) Close(ctx context.Context) error {
 	for _, b := range p.batchers {
 		b.Close()
 	}
-	err := p.Flush(ctx)
+	gaveUp := p.wait(ctx)
 	p.abort(store.ErrClosed)
-	_ = p.Flush(context.WithoutCancel(ctx)) // only a context can make it fail
-	p.writer.conf.Trimmer.Wait(ctx)         // the process may be about to exit
+	err := p.Flush(context.WithoutCancel(ctx))
+	p.writer.conf.Trimmer.Wait(ctx) // the process may be about to exit
+	if err != nil && gaveUp != nil {
+		return fmt.Errorf("%w: %w", gaveUp, err)
+	}
 	return err
 }
 
@@ -118,8 +134,9 @@ func cut(waiting []*Pending) int {
 	return len(waiting)
 }
 
-// commitBatch commits a batch and gives each message its outcome.
-func (w *Writer) commitBatch(ctx context.Context, timeout time.Duration, batch []*Pending) {
+// commit commits a batch and gives each message its outcome.
+func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*Pending) {
+	w := p.writer
 	var at store.Offset
 	err := context.Cause(ctx)
 	if err == nil {
@@ -134,6 +151,9 @@ func (w *Writer) commitBatch(ctx context.Context, timeout time.Duration, batch [
 		if w.published(ctx, len(batch), bytes, err); err != nil && ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", store.ErrClosed, err)
 		}
+	}
+	if err != nil && !errors.Is(err, store.ErrDuplicate) {
+		p.losses.Add(len(batch), err)
 	}
 	for i, m := range batch {
 		if m.Err = err; err == nil {

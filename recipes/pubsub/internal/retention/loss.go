@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -95,14 +96,12 @@ func (t topicStore) addLoss(ctx context.Context, p *store.Progress, n int64, unt
 		return err
 	}
 	p.Loss = loss
-	t.logLoss(p, n)
-	if n > 0 {
-		t.Client.Hooks().Report(hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: p.Name, Reason: hooks.Trimmed, Count: n})
-	}
+	t.reportLoss(t.Client.Hooks(), "trimmer", p, n)
 	return nil
 }
 
-func (t topicStore) logLoss(p *store.Progress, n int64) {
+// reportLoss reports n lost messages. Both the trimmer and the consumer see a loss; seenBy keeps their counts apart.
+func (t topicStore) reportLoss(set hooks.Set, seenBy string, p *store.Progress, n int64) {
 	kind, text := "group", "messages were trimmed before they were handled; raise the retention or consume faster"
 	if p.Durable {
 		kind = "durable"
@@ -110,7 +109,9 @@ func (t topicStore) logLoss(p *store.Progress, n int64) {
 	if p.Loss.Unknown {
 		text = "an unknown number of messages, at least the total, may have been trimmed before they were handled"
 	}
-	t.Client.Logger().Warn(text, "topic", t.Name, kind, p.Name, "count", n, "total", p.Loss.Messages)
+	log := store.Recipe.For(t.Client, t.Name).Log.With(kind, p.Name, "seen_by", seenBy)
+	drop := hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: p.Name, Reason: hooks.Trimmed, Count: n}
+	report.Drop(set, log, drop, text, "total", p.Loss.Messages)
 }
 
 // checkLoss logs, in a consumer's own process, what it has lost beyond known, and returns its loss. It also stores that an
@@ -128,7 +129,7 @@ func (t topicStore) checkLoss(ctx context.Context, c store.Consumer, known store
 		known = store.Loss{} // the consumer was created again
 	}
 	if p.Loss.Messages > known.Messages || p.Loss.Unknown && !known.Unknown {
-		t.logLoss(p, p.Loss.Messages-known.Messages)
+		t.reportLoss(hooks.Set{}, "consumer", p, p.Loss.Messages-known.Messages) // the process that has trimmed counts the drop
 	}
 	err = t.addLoss(ctx, p, 0, 0, s.Uncounted)
 	return p.Loss, err

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -28,23 +29,45 @@ const (
 	trimAttempts = 8
 )
 
-// Trimmer schedules the passes of one process for one topic. It is safe for concurrent use.
+// Trimmer makes passes for one topic. It is safe for concurrent use.
 type Trimmer struct {
 	handle   *store.Handle
-	opened   time.Time
-	last     atomic.Int64 // start of the latest pass, as a time.Duration since opened
+	schedule shared.Ref[schedule]
+	started  atomic.Bool // a publisher has started a pass
+}
+
+// schedule is what the Trimmers of one client and topic share.
+type schedule struct {
+	began    time.Time
+	last     atomic.Int64 // start of the latest pass, as a time.Duration since began
 	messages atomic.Int64 // published here since the latest pass
 	bytes    atomic.Int64
-	started  atomic.Bool   // a publisher has started a pass
 	running  chan struct{} // capacity 1; held during a pass
 	logged   sync.Map      // by store.Consumer, the store.Loss that Keep has logged
 }
 
-// NewTrimmer returns a trimmer whose first pass is due at once, unless the topic was just created and needs no age guard.
+// newSchedule returns a schedule whose first pass is due at once.
+func newSchedule() *schedule {
+	sc := &schedule{began: time.Now(), running: make(chan struct{}, 1)}
+	sc.startedAgo(trimPause)
+	return sc
+}
+
+// startedAgo sets when the latest pass has started.
+func (sc *schedule) startedAgo(d time.Duration) { sc.last.Store(int64(time.Since(sc.began) - d)) }
+
+// NewTrimmer returns a trimmer. A topic that was just created needs a pass at once only for its age guard.
 func NewTrimmer(h *store.Handle, created bool) *Trimmer {
-	tr := &Trimmer{handle: h, opened: time.Now(), running: make(chan struct{}, 1)}
-	if !created || h.Retention().Age > 0 {
-		tr.last.Store(int64(-trimPause))
+	tr := &Trimmer{handle: h, schedule: shared.NewRef(h.Client, h.Name, shared.Config[schedule]{New: newSchedule})}
+	if !created {
+		return tr
+	}
+	sc, release := tr.schedule.Hold()
+	defer release()
+	if h.Retention().Age > 0 {
+		sc.startedAgo(trimPause)
+	} else {
+		sc.startedAgo(0)
 	}
 	return tr
 }
@@ -71,14 +94,14 @@ func topicDue(s *store.State, now int64, apart time.Duration) bool {
 }
 
 // begin takes running if a pass is due. The caller must then call background.
-func (tr *Trimmer) begin() (apart time.Duration, ok bool) {
-	since := time.Since(tr.opened) - time.Duration(tr.last.Load())
-	apart, due := passDue(limits(tr.handle.Retention()), since, tr.messages.Load(), tr.bytes.Load())
+func (tr *Trimmer) begin(sc *schedule) (apart time.Duration, ok bool) {
+	since := time.Since(sc.began) - time.Duration(sc.last.Load())
+	apart, due := passDue(limits(tr.handle.Retention()), since, sc.messages.Load(), sc.bytes.Load())
 	if !due {
 		return 0, false
 	}
 	select {
-	case tr.running <- struct{}{}:
+	case sc.running <- struct{}{}:
 		return apart, true
 	default:
 		return 0, false
@@ -86,16 +109,16 @@ func (tr *Trimmer) begin() (apart time.Duration, ok bool) {
 }
 
 // background makes a pass and releases running. The next pass makes up for a failure.
-func (tr *Trimmer) background(ctx context.Context, apart time.Duration) {
-	defer func() { <-tr.running }()
-	tr.last.Store(int64(time.Since(tr.opened)))
+func (tr *Trimmer) background(ctx context.Context, sc *schedule, apart time.Duration) {
+	defer func() { <-sc.running }()
+	sc.startedAgo(0)
 	limited, cancel := context.WithTimeout(ctx, trimTimeout)
 	defer cancel()
 	t := tr.handle.Last()
 	s, err := t.State(limited)
 	if err == nil && topicDue(&s, time.Now().UnixMilli(), apart) {
-		tr.messages.Store(0)
-		tr.bytes.Store(0)
+		sc.messages.Store(0)
+		sc.bytes.Store(0)
 		_, err = topicStore{t}.trim(limited, s, false)
 	}
 	tr.trouble(ctx, err)
@@ -113,22 +136,26 @@ func (tr *Trimmer) trouble(ctx context.Context, err error) {
 // Published counts what was published and starts a pass if one is due. The pass outlives ctx. Published reports whether
 // it is the trimmer's first, for which a process that may be about to exit should Wait.
 func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (first bool) {
-	tr.messages.Add(int64(messages))
-	tr.bytes.Add(int64(bytes))
-	apart, ok := tr.begin()
+	sc, release := tr.schedule.Hold()
+	defer release()
+	sc.messages.Add(int64(messages))
+	sc.bytes.Add(int64(bytes))
+	apart, ok := tr.begin(sc)
 	if !ok {
 		return false
 	}
-	go tr.background(context.WithoutCancel(ctx), apart)
+	go tr.background(context.WithoutCancel(ctx), sc, apart)
 	return !tr.started.Swap(true)
 }
 
-// Wait returns when no pass is running or ctx ends, and after store.CloseTimeout at the latest.
+// Wait returns when no pass is running or ctx ends, and after RequestTimeout at the latest.
 func (tr *Trimmer) Wait(ctx context.Context) {
+	sc, release := tr.schedule.Hold()
+	defer release()
 	select {
-	case <-time.After(store.CloseTimeout):
-	case tr.running <- struct{}{}:
-		<-tr.running
+	case <-time.After(tr.handle.Client.RequestTimeout()):
+	case sc.running <- struct{}{}:
+		<-sc.running
 	case <-ctx.Done():
 	}
 }
@@ -136,13 +163,14 @@ func (tr *Trimmer) Wait(ctx context.Context) {
 // Keep makes passes for a consumer of t until stop is called, which waits for them. Unless c is zero, it also logs what c
 // has lost to trimming. Call it before c reads.
 func (tr *Trimmer) Keep(ctx context.Context, t *store.Topic, c store.Consumer) (stop func()) {
+	sc, release := tr.schedule.Hold()
 	ctx, cancel := context.WithCancel(ctx)
 	var checked time.Time
 	check := func() {
 		if c.Name != "" && time.Since(checked) >= limits(tr.handle.Retention()).pause() {
-			known, _ := tr.logged.LoadOrStore(c, store.Loss{})
+			known, _ := sc.logged.LoadOrStore(c, store.Loss{})
 			loss, err := topicStore{t}.checkLoss(ctx, c, known.(store.Loss))
-			tr.logged.Store(c, loss)
+			sc.logged.Store(c, loss)
 			checked = time.Now()
 			tr.trouble(ctx, err)
 		}
@@ -151,18 +179,19 @@ func (tr *Trimmer) Keep(ctx context.Context, t *store.Topic, c store.Consumer) (
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for delay := trimPauseMin; backoff.Sleep(ctx, delay); {
-			if apart, ok := tr.begin(); ok {
-				tr.background(ctx, apart)
+			if apart, ok := tr.begin(sc); ok {
+				tr.background(ctx, sc, apart)
 			}
 			check()
 			pause := limits(tr.handle.Retention()).pause()
 			delay = pause/4 + rand.N(pause/4)
 		}
 	})
-	return func() {
+	return sync.OnceFunc(func() {
 		cancel()
 		wg.Wait()
-	}
+		release()
+	})
 }
 
 // Result is the outcome of a pass.
@@ -173,9 +202,11 @@ type Result struct {
 
 // Trim makes an exact pass now, to r or to the stored retention if r is nil.
 func (tr *Trimmer) Trim(ctx context.Context, t *store.Topic, r *store.Retention) (Result, error) {
+	sc, release := tr.schedule.Hold()
+	defer release()
 	select {
-	case tr.running <- struct{}{}:
-		defer func() { <-tr.running }()
+	case sc.running <- struct{}{}:
+		defer func() { <-sc.running }()
 	case <-ctx.Done():
 		return Result{}, retry.Why(ctx)
 	}

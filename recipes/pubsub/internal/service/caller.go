@@ -13,11 +13,12 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 )
 
 const (
-	// answeredMax limits the answers that a caller deletes with its next request.
+	// answeredMax limits the answers that one transaction deletes.
 	answeredMax = 32
 	// withdrawTimeout is how long Call waits for the deletion of its request.
 	withdrawTimeout = time.Second
@@ -52,9 +53,45 @@ type Answer struct {
 type Caller struct {
 	Client *client.Client
 	Keys   Keys
+}
 
-	mu       sync.Mutex // protects answered
-	answered []string   // keys of answers that were read, and are deleted with a later request
+// answered has the keys of the answers that a client has read from a service. They are deleted with a later request, or
+// when none has come for a while.
+type answered struct {
+	mu   sync.Mutex // protects keys
+	keys []string
+}
+
+func (a *answered) add(keys ...string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.keys = append(a.keys, keys...)
+}
+
+// take removes as many keys as one transaction deletes.
+func (a *answered) take() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n := min(len(a.keys), answeredMax)
+	taken := a.keys[:n]
+	a.keys = a.keys[n:]
+	return taken
+}
+
+// deleteAnswered deletes the answers that no request has. After an error they end with the session.
+func (c *Caller) deleteAnswered(ctx context.Context, a *answered) {
+	for keys := a.take(); len(keys) > 0; keys = a.take() {
+		if _, err := c.Client.Txn().Then(deletes(keys)...).Commit(ctx); err != nil {
+			return
+		}
+	}
+}
+
+func deletes(keys []string) (ops []client.Op) {
+	for _, key := range keys {
+		ops = append(ops, client.OpDelete(key))
+	}
+	return ops
 }
 
 // Call stores a request and waits for its answer. After an error the request is withdrawn.
@@ -63,8 +100,10 @@ func (c *Caller) Call(ctx context.Context, request []byte) (a Answer, _ error) {
 	if err != nil {
 		return a, err
 	}
+	read, release := shared.NewRef(c.Client, c.Keys, shared.Config[answered]{Free: c.deleteAnswered}).Hold()
+	defer release()
 	id := uuid.NewString()
-	if err := c.send(ctx, session, id, request); err != nil {
+	if err := c.send(ctx, session, read, id, request); err != nil {
 		return a, err
 	}
 	// The request's key ends with the session, and then no answer comes.
@@ -77,7 +116,7 @@ func (c *Caller) Call(ctx context.Context, request []byte) (a Answer, _ error) {
 			return a, cmp.Or(session.Err(), err)
 		}
 		if kv != nil {
-			c.addAnswered(kv.Key)
+			read.add(kv.Key)
 			if err := json.Unmarshal(kv.Value, &a); err != nil {
 				return a, fmt.Errorf("read response: %w", err)
 			}
@@ -88,23 +127,16 @@ func (c *Caller) Call(ctx context.Context, request []byte) (a Answer, _ error) {
 }
 
 // send stores a request if the service has a server.
-func (c *Caller) send(ctx context.Context, session *client.Session, id string, request []byte) error {
-	c.mu.Lock()
-	n := min(len(c.answered), answeredMax)
-	answered := c.answered[:n]
-	c.answered = c.answered[n:]
-	c.mu.Unlock()
-	txn := c.Client.Txn().
+func (c *Caller) send(ctx context.Context, session *client.Session, read *answered, id string, request []byte) error {
+	old := read.take()
+	res, err := c.Client.Txn().
 		If(client.CreateRevision(c.Keys.server(""), client.Prefix()).Greater(0), client.Missing(c.Keys.answer(id))).
-		Then(client.OpPut(c.Keys.call(id), request, client.WithLease(session.ID())))
-	for _, key := range answered {
-		txn.Then(client.OpDelete(key))
-	}
-	res, err := txn.Commit(ctx)
+		Then(client.OpPut(c.Keys.call(id), request, client.WithLease(session.ID()))).
+		Then(deletes(old)...).Commit(ctx)
 	if err == nil && res.Succeeded {
 		return nil
 	}
-	c.addAnswered(answered...)
+	read.add(old...)
 	switch {
 	case errors.Is(err, client.ErrUncertain):
 		c.withdraw(ctx, session, id, true)
@@ -112,12 +144,6 @@ func (c *Caller) send(ctx context.Context, session *client.Session, id string, r
 		return fmt.Errorf("%d bytes; the limit is the server's --max-request-bytes, 1.5 MiB by default: %w", len(request), err)
 	}
 	return cmp.Or(err, ErrNoServer)
-}
-
-func (c *Caller) addAnswered(keys ...string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.answered = append(c.answered, keys...)
 }
 
 // withdraw deletes a request. If it may still be in transit, an empty answer makes its condition fail. During an outage

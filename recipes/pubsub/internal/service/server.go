@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -28,13 +28,15 @@ import (
 const (
 	// concurrency limits the handlers of one Serve that run at once, over all its sessions.
 	concurrency = 64
-	// drainTimeout is how long the handlers of a server that leaves may continue.
-	drainTimeout = 5 * time.Second
+	// drainTimeout is how long the handlers of a server that leaves may continue. It is that of a queue's worker.
+	drainTimeout = 20 * time.Second
 	// longWait is the wait for a slot that is logged.
 	longWait = 5 * time.Second
 	// answerBytesMax limits an answer as it is stored: members accept requests of 1.5 MiB.
 	answerBytesMax = 1400 << 10
 )
+
+var reporter = &report.Recipe{Name: hooks.Service}
 
 // Config configures Serve.
 type Config struct {
@@ -46,13 +48,14 @@ type Config struct {
 
 // Serve answers requests, in one session after the other, until ctx ends or an error is permanent.
 func Serve(ctx context.Context, conf Config) error {
-	log := conf.Client.Logger().With("service", conf.Name)
+	subject := reporter.For(conf.Client, conf.Name)
 	pool := attempt.NewPool(attempt.Config{
-		Size: concurrency, ErrTimeout: store.ErrTimeout, Log: log, Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Service, Name: conf.Name},
+		Size: concurrency, ErrTimeout: store.ErrTimeout, Log: subject.Log, Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Service, Name: conf.Name},
 	})
-	return retry.Loop(ctx, nil, func() error {
+	trouble := func(err error) { subject.Trouble("server was interrupted; retrying", err) }
+	return retry.Loop(ctx, trouble, func() error {
 		return presence.InSession(ctx, conf.Client, nil, func(ctx context.Context, session *client.Session) error {
-			s := &server{Config: conf, keys: KeysOf(conf.Name), log: log, pool: pool, id: uuid.NewString(), session: session, running: make(map[string]bool)}
+			s := &server{Config: conf, keys: KeysOf(conf.Name), subject: subject, pool: pool, id: uuid.NewString(), session: session, running: make(map[string]bool)}
 			return s.run(ctx)
 		})
 	})
@@ -62,7 +65,7 @@ func Serve(ctx context.Context, conf Config) error {
 type server struct {
 	Config
 	keys    Keys
-	log     *slog.Logger
+	subject report.Subject
 	pool    *attempt.Pool
 	id      string
 	session *client.Session
@@ -135,13 +138,13 @@ func (s *server) serve(ctx, handling context.Context, call client.KV) {
 	id, pending := strings.TrimPrefix(call.Key, s.keys.call("")), client.CreateRevision(call.Key).Equal(call.CreateRevision)
 	// Repeating the answer is safe, since its first commit deletes the call.
 	ifPending := func(ctx context.Context, ops ...client.Op) (ok bool) {
-		err := retry.Loop(ctx, nil, func() error {
+		err := retry.Loop(ctx, s.unanswered, func() error {
 			res, err := s.Client.Txn().If(pending).Then(ops...).Commit(ctx)
 			ok = err == nil && res.Succeeded
 			return err
 		})
 		if err != nil && ctx.Err() == nil {
-			s.log.Warn("cannot answer a request", "key", call.Key, "error", err)
+			s.unanswered(err)
 		}
 		return ok
 	}
@@ -156,11 +159,13 @@ func (s *server) serve(ctx, handling context.Context, call client.KV) {
 	}
 }
 
+func (s *server) unanswered(err error) { s.subject.Trouble("cannot answer a request", err) }
+
 // acquire waits for a slot. It warns when a call waits for long, and not again until one has not.
 func (s *server) acquire(ctx context.Context) *attempt.Slot {
 	warning := time.AfterFunc(longWait, func() {
 		if !s.warned.Swap(true) {
-			s.log.Warn("server has no free slot, and its requests wait; limit the time of its handlers", "slots", concurrency)
+			s.subject.Log.Warn("server has no free slot, and its requests wait; limit the time of its handlers", "slots", concurrency)
 		}
 	})
 	slot := s.pool.Acquire(ctx)
@@ -185,10 +190,13 @@ func (s *server) start(ctx context.Context, id string) bool {
 func (s *server) answer(ctx context.Context, slot *attempt.Slot, call client.KV) []byte {
 	var a Answer
 	var response []byte // an abandoned handler may still write it
-	err := slot.Call(ctx, attempt.Call{ID: call.Key, Handler: func(ctx context.Context) (err error) {
+	message := hooks.Message{ID: call.Key, Sent: time.Now(), Attempt: 1}
+	ctx, span := reporter.Begin(ctx, s.Client, hooks.Activity{Kind: hooks.Process, Name: s.Name, Messages: []hooks.Message{message}})
+	err := slot.Call(ctx, attempt.Call{ID: call.Key, Session: s.session, Handler: func(ctx context.Context) (err error) {
 		response, err = s.Handle(ctx, call.Value)
 		return err
 	}})
+	s.report(ctx, report.Attempt{Span: span, ID: call.Key, Number: 1, Err: err})
 	if panicked, ok := errors.AsType[*callback.PanicError](err); ok {
 		a.Error = fmt.Sprintf("handler panicked: %v", panicked.Value)
 	} else if err != nil {
@@ -201,6 +209,22 @@ func (s *server) answer(ctx context.Context, slot *attempt.Slot, call client.KV)
 		value, _ = json.Marshal(Answer{Error: fmt.Sprintf("response is %d bytes as stored; the limit is %d", len(value), answerBytesMax)})
 	}
 	return value
+}
+
+// report reports the end of a handler whose context was ctx.
+func (s *server) report(ctx context.Context, a report.Attempt) {
+	a.Interruption = context.Cause(ctx)
+	switch {
+	case errors.Is(a.Interruption, client.ErrSessionLost):
+		a.Outcome = hooks.Lost
+	case a.Err == nil:
+		a.Outcome = hooks.OK
+	case a.Interruption != nil:
+		a.Outcome = hooks.Returned
+	default:
+		a.Outcome = hooks.Failed
+	}
+	report.Requests.Ended(s.subject.Log, a)
 }
 
 // leave hands the calls that are not started to the other servers, and drains the rest.

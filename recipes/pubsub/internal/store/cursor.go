@@ -4,10 +4,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
+
+// errorBytesMax limits the text of an error in a cursor.
+const errorBytesMax = 256
 
 // Cursor is the progress of a group in one partition, or of a durable subscription in all of them.
 type Cursor struct {
@@ -23,15 +27,30 @@ type Cursor struct {
 	Failures map[string]int   `json:"failures,omitempty"`
 	Crashes  map[string]int   `json:"crashes,omitempty"`
 	Retries  map[string]int64 `json:"retries,omitempty"`
+	// Delays has the length of those waits that a handler has chosen, in milliseconds. Repeats counts the calls and
+	// commits that were repeated without counting an attempt.
+	Delays  map[string]int64 `json:"delays,omitempty"`
+	Repeats map[string]int   `json:"repeats,omitempty"`
 	// CrashedIn lists the Runs of those crashes, as far as they are known. One that joins again has not crashed.
 	CrashedIn map[string][]string `json:"crashed_in,omitempty"`
+	// TimedOutIn lists hashes of the Runs in which an attempt has timed out.
+	TimedOutIn map[string][]string `json:"timed_out_in,omitempty"`
 	// Errors counts those messages by their last error. It has only the most common ones.
 	Errors map[string]int `json:"errors,omitempty"`
+	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when a release that has this field
+	// first wrote the cursor. Earlier releases drop it.
+	Succeeded int64 `json:"succeeded,omitempty"`
 	// Open means that a consumer has started and has not stopped cleanly.
 	Open bool `json:"open,omitempty"`
 	// Owner and Seq make each value unique, so that a writer recognizes its own.
 	Owner string `json:"owner,omitempty"`
 	Seq   uint64 `json:"seq"`
+}
+
+// ShortError returns the start of an error's text, for Cursor.Errors. It does not keep the whole text in memory.
+func ShortError(err error) string {
+	text := err.Error()
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], ""))
 }
 
 // ParseCursor is the reverse of Encode.
@@ -75,11 +94,16 @@ func (c Cursor) Handled(o Offset) bool {
 	return acked || o.Compare(c.After) <= 0
 }
 
-// Failing counts the unhandled messages that have failed or crashed. A single crash may only mark a running call.
+// Failing counts the unhandled messages that have failed, crashed or been repeated. A single crash may only mark a running call.
 func (c Cursor) Failing() int64 {
 	n := len(c.Failures)
 	for o, crashes := range c.Crashes {
 		if crashes > 1 && c.Failures[o] == 0 {
+			n++
+		}
+	}
+	for o := range c.Repeats {
+		if c.Crashes[o] <= 1 && c.Failures[o] == 0 {
 			n++
 		}
 	}

@@ -1,5 +1,5 @@
 // Package store is a topic as it is stored: its keys, settings, records, history and cursors, and the reads and
-// conditional writes that publishers, subscriptions, groups and trimming share. docs/keys.md describes the formats.
+// conditional writes that publishers, subscriptions, groups and trimming share. docs/internals/keys.md describes the formats.
 //
 //	Handle (a name) --Current, Refresh--> Topic (one incarnation) --> Txn, Read, Resolve, Slot
 //

@@ -2,6 +2,8 @@ package store
 
 import (
 	"errors"
+
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
 // Package pubsub exports and documents these errors.
@@ -15,7 +17,7 @@ var (
 	ErrClosed    = errors.New("publisher is closed")
 	ErrSlow      = errors.New("subscriber is too slow")
 	ErrTaken     = errors.New("durable name is used by another process")
-	ErrLost      = errors.New("partition is lost")
+	ErrLost      = attempt.NewLost("partition is lost")
 	ErrCrashed   = errors.New("consumer crashed while handling the message")
 )
 

@@ -39,6 +39,7 @@ type Keys struct {
 	AgeGuard      string
 	DurableLosses string // + name
 	Dedup         string // + hash
+	Windows       string // + lease
 	Durables      string // + name
 	GroupNames    string // + name
 	Groups        string // prefix of all GroupKeys
@@ -50,7 +51,7 @@ func KeysOf(name string) Keys {
 	return Keys{
 		Settings: Registry + name, Prefix: p, Log: p + "log/", Floor: p + "log/floor", History: p + "segments",
 		Counted: p + "counted", AgeGuard: p + "fresh", DurableLosses: p + "lost/",
-		Dedup: p + "dedup/", Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + "group/",
+		Dedup: p + "dedup/", Windows: p + "window/", Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + "group/",
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
@@ -62,6 +63,8 @@ const (
 	HeaderGroup = "latchkey-group"
 	// HeaderOrigin is the offset at which a redriven message was first published.
 	HeaderOrigin = "latchkey-origin"
+	// HeaderUID is the UID with which a redriven message was first published.
+	HeaderUID = "latchkey-uid"
 	// HeaderTimeout is the message's handler timeout in milliseconds.
 	HeaderTimeout = "latchkey-timeout"
 )
@@ -72,6 +75,7 @@ type Message struct {
 	Partition int
 	Offset    Offset
 	Record    sequence.ID
+	UID       UID
 	Key       string
 	Header    map[string]string
 	Time      int64 // Unix milliseconds, by the publisher's clock
@@ -101,6 +105,7 @@ func (m *Message) PublicHeader() map[string]string {
 	h := maps.Clone(m.Header)
 	delete(h, HeaderGroup)
 	delete(h, HeaderOrigin)
+	delete(h, HeaderUID)
 	delete(h, HeaderTimeout)
 	if len(h) == 0 {
 		return nil
@@ -118,7 +123,7 @@ func (m *Message) For(group string) bool {
 func (m *Message) Timeout(otherwise time.Duration) time.Duration {
 	if text := m.Header[HeaderTimeout]; text != "" {
 		if ms, err := strconv.ParseInt(text, 10, 64); err == nil && ms > 0 {
-			return time.Duration(ms) * time.Millisecond
+			return time.Duration(min(ms, forever.Duration.Milliseconds())) * time.Millisecond
 		}
 	}
 	return otherwise

@@ -26,7 +26,8 @@ type Loss struct {
 type Progress struct {
 	Consumer
 	Revision client.Revision
-	Cursors  []Cursor // one for each partition, or one for all
+	Created  client.Revision // create revision of the first cursor
+	Cursors  []Cursor        // one for each partition, or one for all
 	Loss     Loss
 
 	lossKey string
@@ -52,6 +53,7 @@ func (t *Topic) Progress(ctx context.Context, c Consumer) (*Progress, error) {
 		return nil, ErrNoGroup
 	}
 	p.Revision, p.Cursors = res.Revision, make([]Cursor, want)
+	p.Created = kvs[0].CreateRevision
 	for i, kv := range kvs {
 		if p.Cursors[i], err = ParseCursor(kv.Value); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -90,6 +91,7 @@ func ParseRecord(e sequence.Entry) ([]*Message, error) {
 			m.Header[name] = string(r.text())
 		}
 		m.Payload = r.text()
+		m.UID = cmp.Or(RedrivenUID(m.Header), UID{revision: e.Revision, index: m.Offset.Index, tag: e.ID.Tag, time: ms})
 		out[i] = m
 	}
 	if r.failed || len(r.rest) > 0 {
@@ -135,13 +137,23 @@ func (r *recordReader) text() []byte {
 }
 
 // DecodeBatch reads the messages of entries of whole commits, in the order of
-// their offsets.
+// their offsets. The entries must be of one topic, and in a reader's order.
+//
+// Before 0.4.0, each Topic value counted its messages by itself, so two records of
+// one transaction may have the same offset. The later one then gets the next
+// index, and those behind it move on as far as necessary. Such a record has one
+// message.
 func DecodeBatch(entries []sequence.Entry) []*Message {
 	var out []*Message
 	for _, e := range entries {
 		out = append(out, DecodeRecord(e)...)
 	}
 	slices.SortStableFunc(out, func(a, b *Message) int { return a.Offset.Compare(b.Offset) })
+	for i := 1; i < len(out); i++ {
+		if before := out[i-1].Offset; out[i].Offset.Compare(before) <= 0 {
+			out[i].Offset.Index = before.Index + 1
+		}
+	}
 	return out
 }
 

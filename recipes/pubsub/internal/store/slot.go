@@ -52,11 +52,12 @@ func (s *Slot) compares() []client.Compare {
 	return compares
 }
 
-// try commits operations if the slot is unchanged, or else reads it. It repeats that
+// try commits operations if the slot is unchanged and also holds, or else reads it. It repeats that
 // until there is a response; uncertain says that an earlier attempt may have been applied.
-func (s *Slot) try(ctx context.Context, ops ...client.Op) (res *client.TxnResult, uncertain bool, err error) {
+func (s *Slot) try(ctx context.Context, also []client.Compare, ops ...client.Op) (res *client.TxnResult, uncertain bool, err error) {
 	err = s.topic.Persist(ctx, func() (err error) {
-		res, err = s.topic.Client.Txn().InEpoch(s.topic.Epoch).If(s.compares()...).Then(ops...).Else(client.OpGet(s.key)).Commit(client.WithReserve(ctx))
+		res, err = s.topic.Client.Txn().InEpoch(s.topic.Epoch).If(s.compares()...).If(also...).
+			Then(ops...).Else(client.OpGet(s.key)).Commit(client.WithReserve(ctx))
 		uncertain = uncertain || errors.Is(err, client.ErrUncertain)
 		return err
 	})
@@ -76,8 +77,13 @@ func (s *Slot) adopt(res *client.TxnResult, value []byte) bool {
 // Put writes a value, with other operations, and retries until the outcome is known. It returns client.ErrUncertain only
 // when ctx has ended or the cluster has changed.
 func (s *Slot) Put(ctx context.Context, value []byte, also ...client.Op) error {
+	return s.PutIf(ctx, nil, value, also...)
+}
+
+// PutIf is Put with more conditions. One that is false is reported like a change of the slot.
+func (s *Slot) PutIf(ctx context.Context, conditions []client.Compare, value []byte, also ...client.Op) error {
 	for {
-		res, uncertain, err := s.try(ctx, append([]client.Op{client.OpPut(s.key, value)}, also...)...)
+		res, uncertain, err := s.try(ctx, conditions, append([]client.Op{client.OpPut(s.key, value)}, also...)...)
 		switch {
 		case err != nil && uncertain:
 			if s.tried == nil {
@@ -111,7 +117,7 @@ func (s *Slot) Update(ctx context.Context, value, fence []byte, fn func(tx *clie
 			in.Put(s.key, value)
 			tx.AfterCommit(func(rev client.Revision) { at = rev })
 			return fn(tx)
-		})
+		}, client.TimeoutPerRequest())
 		switch {
 		case err == nil:
 			s.mod = at
@@ -133,7 +139,7 @@ func (s *Slot) Update(ctx context.Context, value, fence []byte, fn func(tx *clie
 
 // Resolve reports whether the transaction that writes value has committed. If not, it writes fence, so that it never will.
 func (s *Slot) Resolve(ctx context.Context, value, fence []byte) (done bool, err error) {
-	res, _, err := s.try(ctx, client.OpPut(s.key, fence))
+	res, _, err := s.try(ctx, nil, client.OpPut(s.key, fence))
 	switch {
 	case err != nil:
 		return false, errors.Join(client.ErrUncertain, err)

@@ -6,15 +6,12 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
 
-const (
-	// CloseTimeout limits how long a call that is ending waits for the cluster.
-	CloseTimeout = 5 * time.Second
-	// ClockSkew is how far the clocks of hosts may differ without being taken for wrong.
-	ClockSkew = time.Minute
-)
+// ClockSkew is how far the clocks of hosts may differ without being taken for wrong.
+const ClockSkew = time.Minute
 
 // StartKind is the kind of a Start. Package pubsub documents the kinds.
 type StartKind uint8
@@ -60,7 +57,7 @@ func (s Start) Pin(ctx context.Context, c *client.Client, key string) Start {
 		s.First = &first
 	case Latest:
 		s.Time = time.Now()
-		ctx, cancel := context.WithTimeout(ctx, CloseTimeout)
+		ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout())
 		defer cancel()
 		res, err := c.Get(ctx, key, client.CountOnly())
 		if err != nil {
@@ -107,7 +104,7 @@ func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 		seg := h.before(func(seg Segment) bool { return seg.Until <= rev })
 		return Place{Position: sequence.Position{Revision: rev, From: seg.Floor}, After: s.Offset, Live: latest}, nil
 	case Since:
-		ms := s.Time.UnixMilli()
+		ms := forever.CapTime(s.Time).UnixMilli()
 		seg := h.before(func(seg Segment) bool { return seg.At <= ms-ClockSkew.Milliseconds() })
 		at, err := t.Since(ctx, seg.End(), state.Revision, ms)
 		if s.past {

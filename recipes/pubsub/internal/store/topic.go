@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
@@ -29,6 +30,11 @@ type Topic struct {
 // Exists returns the condition that the incarnation still exists, within its epoch.
 func (t *Topic) Exists() client.Compare {
 	return client.CreateRevision(t.Keys.Settings).Equal(t.Created)
+}
+
+// Windows returns the leases of the dedup ids.
+func (t *Topic) Windows() leasepool.Windows {
+	return leasepool.Windows{Client: t.Client, Prefix: t.Keys.Windows, Created: t.Created}
 }
 
 // Txn starts a transaction that succeeds only in this incarnation. More conditions can be added.
@@ -115,6 +121,9 @@ func (t *Topic) Reread(ctx context.Context, p int, record sequence.ID, o Offset)
 		messages, err = t.record(ctx, p, record)
 		return err
 	})
+	if len(messages) == 1 {
+		messages[0].Offset = o // which DecodeBatch may have raised
+	}
 	for _, m := range messages {
 		if m.Offset == o {
 			return m, nil

@@ -9,6 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -18,20 +20,26 @@ const (
 	// A durable cursor is stored after durableMessages, every durablePause, and at the end of the loop.
 	durableMessages = 64
 	durablePause    = time.Second
+	// takeOversMax limits the tries to take a name whose owner writes its cursor meanwhile.
+	takeOversMax = 16
 )
 
 // Cursor is the cursor of a durable subscription, in the process that has it. It is safe for concurrent use.
 type Cursor struct {
+	topic       *store.Topic
+	name, owner string
+	repeats     *attempt.Repeats
+
 	mu        chan struct{} // a mutex that a context can interrupt; protects what follows, and is held during writes
 	slot      *store.Slot
 	cur       store.Cursor
-	dirty     int          // messages that were handled since the cursor was stored
+	dirty     int          // messages that were handled or repeated since the cursor was stored
 	uncertain *uncertainTx // nil when the outcome of all transactions is known
 }
 
 // uncertainTx is a transaction of the loop's that was given up and may yet commit.
 type uncertainTx struct {
-	of          store.Offset
+	of          *Delivery
 	next, fence store.Cursor // what it writes, and what is written instead
 }
 
@@ -40,6 +48,15 @@ func takeOver(ctx context.Context, t *store.Topic, name string, first store.Star
 	if err := store.CheckSegment(name); err != nil {
 		return nil, fmt.Errorf("durable name: %w", err)
 	}
+	for tries := 1; ; tries++ {
+		d, err := tryTakeOver(ctx, t, name, first)
+		if !errors.Is(err, store.ErrTaken) || tries == takeOversMax {
+			return d, err
+		}
+	}
+}
+
+func tryTakeOver(ctx context.Context, t *store.Topic, name string, first store.Start) (*Cursor, error) {
 	slot, cur, _, err := t.OpenSlot(ctx, t.Keys.Durables+name)
 	if err != nil {
 		return nil, err
@@ -53,8 +70,29 @@ func takeOver(ctx context.Context, t *store.Topic, name string, first store.Star
 		cur = &start
 	}
 	cur.Owner = uuid.NewString()
-	d := &Cursor{mu: make(chan struct{}, 1), slot: slot, cur: *cur}
+	d := &Cursor{topic: t, name: name, owner: cur.Owner, mu: make(chan struct{}, 1), slot: slot, cur: *cur}
+	d.repeats = &attempt.Repeats{Consumer: store.Recipe.For(t.Client, t.Name).With("durable", name)}
 	return d, d.save(ctx)
+}
+
+// awaitTakeOver reports whether another subscription has taken the name, or it was deleted. It returns false when ctx
+// ends, and if the key cannot be watched; then the next write finds out.
+func (d *Cursor) awaitTakeOver(ctx context.Context) bool {
+	for kv, err := range follow.Key(ctx, d.topic.Client, d.topic.Keys.Durables+d.name, nil) {
+		if err != nil {
+			return false
+		}
+		if kv != nil {
+			if cur, err := store.ParseCursor(kv.Value); err == nil && cur.Owner == d.owner {
+				continue
+			}
+		}
+		// A write tells a takeover from a deleted topic or a restored cluster, which the reader notices itself.
+		if errors.Is(d.flush(ctx, 0), store.ErrTaken) {
+			return true
+		}
+	}
+	return false
 }
 
 func (d *Cursor) lock(ctx context.Context) error {
@@ -68,26 +106,27 @@ func (d *Cursor) lock(ctx context.Context) error {
 
 func (d *Cursor) unlock() { <-d.mu }
 
-// settle resolves an uncertain transaction, and returns the message that it has handled.
-func (d *Cursor) settle(ctx context.Context) (handled store.Offset, err error) {
+// settle resolves an uncertain transaction.
+func (d *Cursor) settle(ctx context.Context) error {
 	if d.uncertain == nil {
-		return handled, nil
+		return nil
 	}
 	done, err := d.slot.Resolve(ctx, d.uncertain.next.Encode(), d.uncertain.fence.Encode())
 	if err != nil {
-		return handled, err
+		return err
 	}
-	if done {
-		handled = d.uncertain.of
-		d.cur.Advance(handled)
+	if m := d.uncertain.of; done {
+		advance(&d.cur, m.offset)
+		m.committed = true
+		m.inDoubt = true
 	}
 	d.uncertain = nil
-	return handled, nil
+	return nil
 }
 
 // save writes the cursor.
 func (d *Cursor) save(ctx context.Context) error {
-	if _, err := d.settle(ctx); errors.Is(err, store.ErrTaken) {
+	if err := d.settle(ctx); errors.Is(err, store.ErrTaken) {
 		return store.ErrTaken // without ErrUncertain, after which the subscription would take the name back
 	} else if err != nil {
 		return err
@@ -119,35 +158,82 @@ func (d *Cursor) reached(at sequence.Position) {
 	d.cur.Revision, d.cur.From = at.Revision, at.From
 }
 
-// Done marks a message as handled.
-func (d *Cursor) Done(o store.Offset) {
+// done marks a message as handled.
+func (d *Cursor) done(o store.Offset) {
 	d.mu <- struct{}{}
 	defer d.unlock()
-	if d.cur.Advance(o) {
+	if advance(&d.cur, o) {
 		d.dirty++
 	}
 }
 
-// Commit runs fn in a transaction that also marks a message as handled.
-func (d *Cursor) Commit(ctx context.Context, o store.Offset, fn func(tx *client.Tx) error) error {
+// advance is Cursor.Advance, and forgets the repeats of the message.
+func advance(cur *store.Cursor, o store.Offset) bool {
+	if !cur.Advance(o) {
+		return false
+	}
+	cur.Repeats = nil
+	cur.Errors = nil
+	return true
+}
+
+// repeated reports that a message is repeated for the nth time, and notes it for the next write of the cursor.
+func (d *Cursor) repeated(ctx context.Context, o store.Offset, n int, cause error) {
+	d.repeats.Report(o.String(), n, cause)
+	if d.lock(ctx) != nil {
+		return
+	}
+	defer d.unlock()
+	if !d.cur.Handled(o) {
+		d.cur.Repeats = map[string]int{o.String(): n}
+		d.cur.Errors = map[string]int{store.ShortError(cause): 1}
+		d.dirty++
+	}
+}
+
+// resolve settles an uncertain transaction, and reports whether a message is handled.
+func (d *Cursor) resolve(ctx context.Context, o store.Offset) (handled bool, _ error) {
+	if err := d.lock(ctx); err != nil {
+		return false, err
+	}
+	defer d.unlock()
+	err := d.settle(ctx)
+	if errors.Is(err, store.ErrTaken) {
+		return false, store.ErrTaken // see save
+	}
+	return d.cur.Handled(o), err
+}
+
+// commit runs fn in a transaction that also marks a message as handled.
+func (d *Cursor) commit(ctx context.Context, m *Delivery, fn attempt.TxFunc) error {
 	if err := d.lock(ctx); err != nil {
 		return err
 	}
 	defer d.unlock()
-	if handled, err := d.settle(ctx); err != nil || handled == o {
+	if err := d.settle(ctx); err != nil {
 		return err
 	}
+	if m.committed {
+		if m.inDoubt { // the caller repeats a transaction whose outcome it has not learned
+			m.inDoubt = false
+			return nil
+		}
+		return attempt.ErrHandled
+	}
+	o := m.offset
 	fence, next := d.cur, d.cur
 	fence.Seq++
 	next.Seq += 2
-	next.Advance(o)
+	advance(&next, o)
 	if err := d.slot.Update(ctx, next.Encode(), fence.Encode(), fn); err != nil {
 		d.cur.Seq += 2
 		if errors.Is(err, client.ErrUncertain) {
-			d.uncertain = &uncertainTx{of: o, next: next, fence: fence}
+			d.uncertain = &uncertainTx{of: m, next: next, fence: fence}
 		}
 		return err
 	}
-	d.cur, d.dirty = next, 0
+	d.cur = next
+	d.dirty = 0
+	m.committed = true
 	return nil
 }

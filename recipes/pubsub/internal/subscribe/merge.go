@@ -1,10 +1,10 @@
 package subscribe
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -127,21 +127,38 @@ func (m *Merge) found(key string) string {
 	return key[:strings.LastIndex(key, "/")+1]
 }
 
+// decode returns the messages of a batch in the order of their offsets, and then of their topics. Their Partition is the lane.
+func (m *Merge) decode(b sequence.Batch) (messages []*store.Message) {
+	byTopic := make(map[string][]sequence.Entry)
+	for _, e := range b.Entries {
+		topic := m.lanes[e.Lane].topic
+		byTopic[topic] = append(byTopic[topic], e)
+	}
+	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
+		messages = append(messages, store.DecodeBatch(byTopic[topic])...)
+	}
+	slices.SortStableFunc(messages, func(a, b *store.Message) int { return a.Offset.Compare(b.Offset) })
+	return messages
+}
+
 // deliver yields the messages of a batch in order, and reports whether the loop wants more.
 func (m *Merge) deliver(b sequence.Batch) bool {
-	messages := store.DecodeBatch(b.Entries) // Partition is the lane
-	slices.SortStableFunc(messages, func(a, b *store.Message) int {
-		return cmp.Or(cmp.Compare(a.Offset.Revision, b.Offset.Revision), cmp.Compare(m.lanes[a.Partition].topic, m.lanes[b.Partition].topic))
-	})
-	for _, msg := range messages {
-		// Commits are delivered whole, so the revision tells the bookmark what was passed.
-		if msg.Offset.Compare(m.at.After) <= 0 || msg.Time < m.at.Since || !msg.For("") || !m.mark.Pass(msg.Time, store.Offset{Revision: msg.Offset.Revision}) {
+	var previous store.Offset
+	for _, msg := range m.decode(b) {
+		// Before 0.4.0, messages of two topics could get the same offset. A start at it is known to be after the first only.
+		tied := msg.Offset == previous
+		previous = msg.Offset
+		if order := msg.Offset.Compare(m.at.After); order < 0 || order == 0 && !tied {
 			continue
 		}
-		// The same revision may have other topics' messages with smaller indexes.
-		m.at.Since, m.at.After = 0, store.Offset{}
+		// Commits are delivered whole, so the revision tells the bookmark what was passed.
+		if msg.Time < m.at.Since || !msg.For("") || !m.mark.Pass(msg.Time, store.Offset{Revision: msg.Offset.Revision}) {
+			continue
+		}
+		m.at.Since = 0
 		lane := m.lanes[msg.Partition]
-		if msg.Partition = lane.partition; !m.Yield(lane.topic, msg) {
+		msg.Partition = lane.partition
+		if !m.Yield(lane.topic, msg) {
 			return false
 		}
 	}

@@ -57,9 +57,9 @@ type Options struct {
 	Filter     func(*store.Message) bool
 }
 
-// Yield is the body of a loop. missed counts the messages that were dropped before m. cursor is nil unless the
+// Yield is the body of a loop. missed counts the messages that were dropped before m. durable is nil unless the
 // subscription is durable.
-type Yield func(m *store.Message, missed uint64, cursor *Cursor) bool
+type Yield func(m *store.Message, missed uint64, durable *Delivery) bool
 
 var (
 	errStopped = errors.New("loop has ended")
@@ -132,6 +132,11 @@ func (s *subscription) runDurable(t *store.Topic) (err error) {
 			}
 		}
 	})
+	wg.Go(func() {
+		if s.durable.awaitTakeOver(ctx) {
+			cancel(store.ErrTaken)
+		}
+	})
 	defer func() {
 		if errors.Is(context.Cause(ctx), store.ErrTaken) && !errors.Is(err, errStopped) {
 			err = store.ErrTaken
@@ -139,12 +144,12 @@ func (s *subscription) runDurable(t *store.Topic) (err error) {
 		cancel(nil)
 		wg.Wait()
 		s.ctx = outer
-		closing, done := context.WithTimeout(context.WithoutCancel(ctx), store.CloseTimeout)
+		closing, done := retry.Bounded(context.WithoutCancel(ctx), t.Client)
 		defer done()
 		switch failed := s.durable.flush(closing, 1); {
 		case failed == nil || errors.Is(err, store.ErrTaken) || errors.Is(err, store.ErrNoTopic):
 		case errors.Is(err, errStopped): // the loop takes no error; its last messages are delivered again
-			t.Client.Logger().Warn("cannot store the durable cursor", "topic", t.Name, "durable", s.from.Name, "error", failed)
+			store.Recipe.For(t.Client, t.Name).With("durable", s.from.Name).Event("cannot store the durable cursor", failed)
 		default:
 			err = errors.Join(err, failed)
 		}
@@ -248,14 +253,12 @@ func (s *subscription) deliver(messages []*store.Message, at sequence.Position) 
 		}
 		s.at.After = m.Offset
 		if s.mark.Pass(m.Time, m.Offset) && s.wanted(m) {
-			missed := s.missed
-			s.missed = 0
-			if !s.yield(m, missed, s.durable) {
-				return errStopped
+			if err := s.hand(m); err != nil {
+				return err
 			}
 		}
 		if s.durable != nil {
-			s.durable.Done(m.Offset)
+			s.durable.done(m.Offset)
 			if err := s.durable.flush(s.ctx, durableMessages); err != nil {
 				return err
 			}
@@ -266,6 +269,19 @@ func (s *subscription) deliver(messages []*store.Message, at sequence.Position) 
 		if s.durable != nil {
 			s.durable.reached(at)
 		}
+	}
+	return nil
+}
+
+// hand passes a message to the loop.
+func (s *subscription) hand(m *store.Message) error {
+	missed := s.missed
+	s.missed = 0
+	if s.durable != nil {
+		return s.yieldDurable(m, missed)
+	}
+	if !s.yield(m, missed, nil) {
+		return errStopped
 	}
 	return nil
 }

@@ -157,7 +157,7 @@ func (a *Admin) Jobs(ctx context.Context, f Filter) iter.Seq2[Job, error] {
 				return true
 			}
 			n++
-			err := a.setStarted(ctx, &j, starts)
+			err := setStarted(ctx, a.store.Latest(), &j, starts)
 			return yield(j, err) && err == nil && n != f.Limit
 		}
 		err := a.eachItem(ctx, f, true, func(item Job) bool {
@@ -195,7 +195,7 @@ func (a *Admin) eachItem(ctx context.Context, f Filter, snapshot bool, visit fun
 		if keys.From = max(keys.From, from); keys.From >= keys.End {
 			continue
 		}
-		for kv, err := range r.Values(ctx, keys) {
+		for kv, err := range r.Items(ctx, keys) {
 			if err != nil {
 				return err
 			}
@@ -249,16 +249,16 @@ func (a *Admin) rangesOf(ctx context.Context, state string, claims map[string]*c
 func (a *Admin) Get(ctx context.Context, id string) (Job, error) {
 	j, _, err := a.get(ctx, id)
 	if err == nil {
-		err = a.setStarted(ctx, &j, make(map[string]map[string]int64))
+		err = setStarted(ctx, a.store.Latest(), &j, make(map[string]map[string]int64))
 	}
 	return j, err
 }
 
 // setStarted looks up when a running job has started. cache has the start times that were read, by worker and job.
-func (a *Admin) setStarted(ctx context.Context, j *Job, cache map[string]map[string]int64) error {
+func setStarted(ctx context.Context, r *store.Reader, j *Job, cache map[string]map[string]int64) error {
 	starts, ok := cache[j.Worker]
 	if !ok && j.Worker != "" {
-		kv, err := a.store.Latest().Get(ctx, schema.StartsKey(j.Worker))
+		kv, err := r.Get(ctx, schema.StartsKey(j.Worker))
 		if err != nil && !errors.Is(err, store.ErrNotFound) {
 			return err
 		}

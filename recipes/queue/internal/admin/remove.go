@@ -225,7 +225,9 @@ func (a *Admin) PurgeDead(ctx context.Context, ids []string) (n int, err error) 
 		var batch []Job
 		var queue *store.Queue
 		err := a.EachDead(ctx, some, func(q *store.Queue, kv client.KV) error {
-			queue, batch = q, append(batch, jobOf(kv, nil, 0))
+			j := jobOf(kv, nil, 0)
+			j.Payload, j.value = nil, nil
+			queue, batch = q, append(batch, j)
 			return nil
 		})
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -102,19 +103,35 @@ func burialOf(kv client.KV) string { return schema.Bound(int64(kv.CreateRevision
 // letters yields the keys again with their values, except those that are gone or were created again.
 func (a *Admin) letters(ctx context.Context, keys []client.KV) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
-		for batch := range slices.Chunk(keys, itemsPerTxn) {
-			found, err := getAll(ctx, a.store.Client, len(batch), func(i int) client.Op { return client.OpGet(batch[i].Key) })
+		for pager, left := paging.New(itemsPerTxn), keys; len(left) > 0; {
+			found, err := pager.Read(ctx, func(limit int) ([]client.KV, error) { return a.reread(ctx, left[:min(limit, len(left))]) })
 			if err != nil {
 				yield(client.KV{}, err)
 				return
 			}
-			for i, res := range found {
-				if len(res.KVs) > 0 && res.KVs[0].CreateRevision == batch[i].CreateRevision && !yield(res.KVs[0], nil) {
+			for i, kv := range found {
+				if kv.CreateRevision == left[i].CreateRevision && !yield(kv, nil) {
 					return
 				}
 			}
+			left = left[len(found):]
 		}
 	}
+}
+
+// reread returns each key with its value, or the zero KV if it is gone.
+func (a *Admin) reread(ctx context.Context, keys []client.KV) ([]client.KV, error) {
+	found, err := getAll(ctx, a.store.Client, len(keys), func(i int) client.Op { return client.OpGet(keys[i].Key) })
+	if err != nil {
+		return nil, err
+	}
+	kvs := make([]client.KV, len(keys))
+	for i, res := range found {
+		if len(res.KVs) > 0 {
+			kvs[i] = res.KVs[0]
+		}
+	}
+	return kvs, nil
 }
 
 // CancelAll removes the jobs and dead letters that have the IDs, and returns how many. It looks up a few one by one. For

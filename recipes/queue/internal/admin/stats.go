@@ -36,7 +36,7 @@ type Stats struct {
 	Paused                        bool
 	Config                        schema.Config
 	Workers                       []Worker
-	Oldest                        time.Time
+	Oldest, StalledSince          time.Time
 	Failed, Moved                 int64
 	Recent                        store.Report
 	Crashes                       int
@@ -62,7 +62,7 @@ func (a *Admin) stats(ctx context.Context, keysOnly bool) (Stats, error) {
 }
 
 // EstimateStats is Stats with a bounded cost. estimated reports that Ready was extrapolated. With keysOnly it reads
-// no item, and so finds neither Oldest nor Crashes.
+// no item, and so finds none of Oldest, StalledSince and Crashes.
 func (a *Admin) EstimateStats(ctx context.Context, keysOnly bool) (st Stats, estimated bool, err error) {
 	c := &census{client: a.store.Client, reader: a.store.Latest(), head: estimateHeadKeys, sample: true, keysOnly: keysOnly}
 	switch keys, err := c.reader.Count(ctx, store.Below(schema.ItemPrefix)); {
@@ -84,6 +84,8 @@ type census struct {
 	now    int64
 	claims map[string]*claim // only those whose items exist
 	groups map[string]*claim // each group's oldest claim
+	// runnable has the jobs that findOldest has considered.
+	runnable []Job
 	// oldChunk is the size of a chunk of an earlier release, whose key does not tell it; 0 if none was seen.
 	oldChunk int
 
@@ -110,6 +112,9 @@ func (c *census) take(ctx context.Context) (_ Stats, err error) {
 	}
 	c.Ready, c.Delayed = max(0, c.Ready), max(0, c.Delayed) // without a revision, claimed items may have gone
 	if err := c.readCounters(ctx); err != nil {
+		return Stats{}, err
+	}
+	if err := c.findStall(ctx); err != nil {
 		return Stats{}, err
 	}
 	c.Dead, err = c.reader.Count(ctx, store.Below(schema.DeadPrefix))
@@ -192,7 +197,6 @@ func (c *census) countClaims() {
 		return &c.Ready
 	}
 	c.groups = make(map[string]*claim)
-	byAge := func(a, b *claim) int { return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key)) }
 	for _, claim := range slices.SortedFunc(maps.Values(c.claims), byAge) {
 		if claim.Group != "" && c.groups[claim.Group] == nil {
 			c.groups[claim.Group] = claim
@@ -206,6 +210,10 @@ func (c *census) countClaims() {
 		*bucket(claim.due()) += left - claim.running
 		c.Running += claim.running
 	}
+}
+
+func byAge(a, b *claim) int {
+	return cmp.Or(cmp.Compare(a.Create, b.Create), strings.Compare(a.Key, b.Key))
 }
 
 // findCrashed sets Crashes and CrashedJob. An adoption counts a crash in the claim; a retry or the split of a chunk
@@ -312,7 +320,7 @@ func (c *census) estimateReady(ctx context.Context, heads []*client.GetResult) e
 func (c *census) countReady(ctx context.Context, r store.Range, head *client.GetResult) (jobs int, err error) {
 	switch {
 	case c.oldChunk > 0 && head.Count > 0:
-		for kv, err := range c.reader.Values(ctx, r) {
+		for kv, err := range c.reader.Items(ctx, r) {
 			if err != nil {
 				return 0, err
 			}
@@ -381,6 +389,7 @@ func (c *census) firstRunnable(ctx context.Context, items []client.KV) error {
 		if first := c.groups[j.Group]; first != nil && first != j.claim && i < c.head {
 			continue
 		}
+		c.runnable = append(c.runnable, j)
 		if since := time.UnixMilli(max(j.Enqueued, j.Due)); c.Oldest.IsZero() || since.Before(c.Oldest) {
 			c.Oldest = since
 		}

@@ -17,18 +17,20 @@ const exclusiveMax = 8
 // committer writes the jobs of concurrent calls. Calls that arrive while a shared transaction is in flight form the next
 // one. A call that is alone commits on its own goroutine, and no goroutine outlives its transaction.
 type committer struct {
-	client *client.Client
-	// exclusive has the idle writers for batches, and for jobs with unique keys, whose refusal must not affect others.
-	exclusive chan *writer
+	// exclusive has an element for each transaction of a batch, or of a job with a unique key, whose refusal must not
+	// affect others.
+	exclusive chan struct{}
 	shared    *writer // used by the goroutine that has set busy
 
 	mu      sync.Mutex // protects what follows, and the batches of calls
 	busy    bool
 	waiting []*call
+	idle    []*writer // of exclusive transactions
 }
 
 // call is the jobs of one caller, which are written together.
 type call struct {
+	store    *store.Store
 	jobs     []*Job
 	oneShard bool
 
@@ -50,24 +52,33 @@ type batch struct {
 	cancel  context.CancelFunc
 }
 
-func newCommitter(s *store.Store) *committer {
-	m := &committer{client: s.Client, exclusive: make(chan *writer, exclusiveMax), shared: &writer{store: s}}
-	for range exclusiveMax {
-		m.exclusive <- &writer{store: s}
+func newCommitter() *committer {
+	return &committer{exclusive: make(chan struct{}, exclusiveMax), shared: new(writer)}
+}
+
+// deleteWriterKeys deletes the keys of a committer that is no longer used.
+func deleteWriterKeys(ctx context.Context, m *committer) {
+	m.mu.Lock()
+	writers := slices.Clone(m.idle)
+	if !m.busy {
+		writers = append(writers, m.shared)
 	}
-	return m
+	m.mu.Unlock()
+	for _, w := range writers {
+		w.deleteKey(ctx)
+	}
 }
 
 // submit writes the jobs of a call.
 func (m *committer) submit(ctx context.Context, c *call) result {
 	if c.oneShard || (load{}).with(c.jobs...).unique > 0 {
 		select {
-		case w := <-m.exclusive:
-			w.commit(ctx, c)
-			m.exclusive <- w
+		case m.exclusive <- struct{}{}:
+			m.commitAlone(ctx, c)
+			<-m.exclusive
 			return c.result
 		case <-ctx.Done():
-			return result{err: retry.GaveUp(ctx, m.client)}
+			return result{err: retry.GaveUp(ctx, c.store.Client)}
 		}
 	}
 	m.mu.Lock()
@@ -85,8 +96,23 @@ func (m *committer) submit(ctx context.Context, c *call) result {
 	case <-c.done:
 		return c.result
 	case <-ctx.Done():
-		return result{err: m.withdraw(c, retry.GaveUp(ctx, m.client))}
+		return result{err: m.withdraw(c, retry.GaveUp(ctx, c.store.Client))}
 	}
+}
+
+// commitAlone writes a call with an idle writer, or with a new one. So there are only as many keys as concurrent calls.
+func (m *committer) commitAlone(ctx context.Context, c *call) {
+	w := new(writer)
+	m.mu.Lock()
+	if last := len(m.idle) - 1; last >= 0 {
+		w = m.idle[last]
+		m.idle = m.idle[:last]
+	}
+	m.mu.Unlock()
+	w.commit(ctx, c)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.idle = append(m.idle, w)
 }
 
 // withdraw ends the wait of a call, and returns its error.

@@ -14,5 +14,6 @@
 //  4. A batch compares its writer's key and increments it, so it is applied at most once however often it is sent. An
 //     error other than client.ErrUncertain means that it was not applied and never will be.
 //  5. A job counts against the length limit from its admission on: as a reservation, and then in the store.
-//  6. A Packer writes the jobs that it cannot pack, and those of each chunk, in the order in which it accepted them.
+//  6. A client has one committer and one length count for a queue, however often it is opened; see package shared.
+//  7. A Packer writes the jobs that it cannot pack, and those of each chunk, in the order in which it accepted them.
 package producer

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -40,21 +41,24 @@ type Config struct {
 	Duplicate func(holders []string) error
 }
 
-// Enqueuer adds jobs to one queue. It needs no closing, and is safe for concurrent use.
+// Enqueuer adds jobs to one queue. It is a view of state that the client's Enqueuers of that queue share. It needs no
+// closing, and is safe for concurrent use.
 type Enqueuer struct {
 	store     *store.Store
 	duplicate func(holders []string) error
-	length    *limiter
+	maxLength int
+	length    shared.Ref[limiter]
 	space     *space.Guard
-	committer *committer
+	committer shared.Ref[committer]
 }
 
 // New returns an Enqueuer.
 func New(conf Config) *Enqueuer {
 	s := conf.Store
 	return &Enqueuer{
-		store: s, duplicate: conf.Duplicate, length: newLimiter(s, conf.MaxLength),
-		space: space.NewGuard(s.Client, s.Client.Logger()), committer: newCommitter(s),
+		store: s, duplicate: conf.Duplicate, maxLength: conf.MaxLength, space: space.Of(s.Client, schema.DataPrefixes...),
+		length:    shared.NewRef(s.Client, conf.MaxLength, shared.Config[limiter]{New: func() *limiter { return newLimiter(conf.MaxLength) }}),
+		committer: shared.NewRef(s.Client, s.Access(), shared.Config[committer]{New: newCommitter, Free: deleteWriterKeys}),
 	}
 }
 
@@ -87,14 +91,21 @@ func (e *Enqueuer) Check(ctx context.Context, jobs ...*Job) (err error) {
 	return nil
 }
 
-// admit checks jobs, and reserves room for them in the queue and the store. tx is nil unless they are staged in one.
+// admit checks jobs, and reserves room for them in the queue and the store.
 // After a success the caller must call release, when the jobs are in the store or never will be.
-func (e *Enqueuer) admit(ctx context.Context, tx *client.Tx, jobs ...*Job) (release func(), err error) {
+func (e *Enqueuer) admit(ctx context.Context, jobs ...*Job) (release func(), err error) {
 	if err := e.Check(ctx, jobs...); err != nil {
 		return nil, err
 	}
 	total, wait := load{}.with(jobs...), slices.ContainsFunc(jobs, func(j *Job) bool { return j.WaitForRoom })
-	if release, err = e.length.reserve(ctx, total.jobs, wait, tx); err != nil {
+	release, err = e.reserve(ctx, total.jobs, wait && total.unique == 0, nil)
+	if err != nil && wait && total.unique > 0 { // a duplicate does not wait
+		err = e.preferDuplicate(ctx, err, jobs...)
+		if !errors.Is(err, ErrDuplicate) {
+			release, err = e.reserve(ctx, total.jobs, true, nil)
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err := e.space.Admit(ctx, total.bytes); err != nil {
@@ -102,6 +113,33 @@ func (e *Enqueuer) admit(ctx context.Context, tx *client.Tx, jobs ...*Job) (rele
 		return nil, err
 	}
 	return release, nil
+}
+
+// reserve reserves room for n jobs in the queue. See [limiter.reserve].
+func (e *Enqueuer) reserve(ctx context.Context, n int, wait bool, tx *staged) (release func(), err error) {
+	if e.maxLength == 0 {
+		return func() {}, nil
+	}
+	l, done := e.length.Hold()
+	defer done()
+	return l.reserve(ctx, e.store, n, wait, tx)
+}
+
+// reserveMore is [limiter.reserveMore].
+func (e *Enqueuer) reserveMore(n int) (release func(), ok bool) {
+	if e.maxLength == 0 {
+		return func() {}, true
+	}
+	l, done := e.length.Hold()
+	defer done()
+	return func() { l.add(nil, -n) }, l.reserveMore(n)
+}
+
+// submit writes jobs that were admitted.
+func (e *Enqueuer) submit(ctx context.Context, jobs []*Job, oneShard bool) result {
+	m, release := e.committer.Hold()
+	defer release()
+	return m.submit(ctx, &call{store: e.store, jobs: jobs, oneShard: oneShard})
 }
 
 // observe starts the hooks' activity for the jobs of a call, and returns them with the headers that the hooks add.
@@ -144,70 +182,18 @@ func (e *Enqueuer) Enqueue(ctx context.Context, jobs []*Job) (ids []string, err 
 		ctx, cancel = retry.Bounded(ctx, e.store.Client)
 		defer cancel()
 	}
-	release, err := e.admit(ctx, nil, jobs...)
+	release, err := e.admit(ctx, jobs...)
 	if err != nil {
-		return nil, err
+		return nil, e.preferDuplicate(ctx, err, jobs...)
 	}
 	defer release()
 	ctx, cancel := retry.Bounded(ctx, e.store.Client)
 	defer cancel()
-	res := e.committer.submit(ctx, &call{jobs: jobs, oneShard: len(jobs) > 1})
+	res := e.submit(ctx, jobs, len(jobs) > 1)
 	if res.holders != nil {
 		return nil, e.duplicate(res.holders)
 	}
-	return res.ids, res.err
-}
-
-// Stage adds a job to the caller's transaction. If the configuration or a mark changes before the commit, the
-// transaction conflicts and runs again. ctx is for the hooks.
-func (e *Enqueuer) Stage(ctx context.Context, tx *client.Tx, job *Job) (id string, err error) {
-	span, jobs := e.observe(ctx, job)
-	ctx, own := tx.Context(), tx.In(e.store.Client)
-	defer func() { span.Staged(id, err) }()
-	job = new(*jobs[0])
-	job.WaitForRoom = false // the transaction's reads would go stale
-	conf, err := e.configIn(own)
-	if err != nil {
-		return "", err
-	}
-	for _, key := range job.UniqueKeys() {
-		if kv, err := own.Get(key); err == nil {
-			return "", e.duplicate([]string{string(kv.Value)})
-		} else if !errors.Is(err, client.ErrNotFound) {
-			return "", err
-		}
-	}
-	release, err := e.admit(ctx, tx, job)
-	if err != nil {
-		return "", err
-	}
-	d, err := draft(ctx, e.store, job, &conf, rand.IntN(store.ShardsMax))
-	if err != nil {
-		release()
-		return "", err
-	}
-	tx.AfterCommit(func(client.Revision) { release() })
-	conditions, ops := d.Put()
-	own.If(store.Compares(conditions)...)
-	for _, op := range ops { // as puts, so that the transaction's next job sees the unique key
-		own.Put(op.Key, op.Value, client.WithLease(client.LeaseID(op.Lease)))
-	}
-	return d.Item.Job, nil
-}
-
-// configIn reads the configuration in a transaction, which makes it a condition of the commit.
-func (e *Enqueuer) configIn(tx *client.Tx) (schema.Config, error) {
-	kv, err := tx.Get(schema.ConfigKey)
-	if err == nil {
-		return store.ParseConfig(store.KV(kv))
-	}
-	if errors.Is(err, client.ErrNotFound) {
-		var q *store.Queue
-		if q, err = e.store.Ensure(tx.Context()); err == nil {
-			return q.Config, nil // the transaction has seen no queue, so it conflicts and runs again
-		}
-	}
-	return schema.Config{}, err
+	return res.ids, e.preferDuplicate(ctx, res.err, jobs...)
 }
 
 // EnqueueWith executes t once, together with the writes of a job. t must compare the configuration of q. The error is
@@ -215,13 +201,16 @@ func (e *Enqueuer) configIn(tx *client.Tx) (schema.Config, error) {
 func (e *Enqueuer) EnqueueWith(ctx context.Context, q *store.Queue, job *Job, t schema.Txn) (err error) {
 	span, jobs := e.observe(ctx, job)
 	defer func() { span.End(err) }()
-	release, err := e.admit(ctx, nil, jobs...)
+	release, err := e.admit(ctx, jobs...)
 	if err != nil {
 		return err
 	}
 	defer release()
-	d, err := draft(ctx, e.store, jobs[0], &q.Config, rand.IntN(store.ShardsMax))
+	d, err := draft(e.store, jobs[0], q, rand.IntN(store.ShardsMax))
 	if err != nil {
+		return err
+	}
+	if err := leaseWindow(ctx, q, jobs[0], d); err != nil {
 		return err
 	}
 	conditions, ops := d.Put()
@@ -232,7 +221,7 @@ func (e *Enqueuer) EnqueueWith(ctx context.Context, q *store.Queue, job *Job, t 
 func (e *Enqueuer) Redrive(ctx context.Context, q *store.Queue, letter schema.KV) (moved bool, err error) {
 	ctx, cancel := retry.Bounded(client.WithReserve(ctx), e.store.Client)
 	defer cancel()
-	release, err := e.length.reserve(ctx, 1, false, nil)
+	release, err := e.reserve(ctx, 1, false, nil)
 	if err != nil {
 		return false, err
 	}
@@ -250,7 +239,11 @@ func (e *Enqueuer) Redrive(ctx context.Context, q *store.Queue, letter schema.KV
 			return repeated, nil
 		}
 		if err == nil && len(res.Results) > 2 && len(res.Results[2].KVs) > 0 {
-			err = e.duplicate([]string{string(res.Results[2].First().Value)})
+			var freed bool
+			freed, err = expireWindows(ctx, q, res.Results[2:])
+			if err == nil && !freed {
+				err = e.duplicate([]string{string(res.Results[2].First().Value)})
+			}
 		}
 		if err != nil && repeated {
 			return false, fmt.Errorf("%w: %w", client.ErrUncertain, err)
@@ -260,16 +253,10 @@ func (e *Enqueuer) Redrive(ctx context.Context, q *store.Queue, letter schema.KV
 	}
 }
 
-// draft returns a job's item, with a new record and the lease of its window.
-func draft(ctx context.Context, s *store.Store, j *Job, conf *schema.Config, spread int) (*schema.Draft, error) {
-	d := j.draft(conf, spread, mint.Next(s.Client.Seen(), max(1, j.chunk)).String())
-	if j.Priority >= conf.Lanes { // the queue was created again since the job was checked
-		return nil, j.Check(conf.Lanes)
+// draft returns a job's item with a new record. See leaseWindow for the rest.
+func draft(s *store.Store, j *Job, q *store.Queue, spread int) (*schema.Draft, error) {
+	if j.Priority >= q.Lanes { // the queue was created again since the job was checked
+		return nil, j.Check(q.Lanes)
 	}
-	if j.Windowed == "" {
-		return d, nil
-	}
-	lease, err := s.Leases.Get(ctx, j.Window)
-	d.WindowLease = int64(lease)
-	return d, err
+	return j.draft(&q.Config, spread, mint.Next(s.Client.Seen(), max(1, j.chunk)).String()), nil
 }

@@ -4,9 +4,9 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash/fnv"
-	"math"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
@@ -111,15 +111,26 @@ func headerBytes(header map[string]string) (n int) {
 
 // draft returns the job's item for a configuration. spread chooses the shard of a job without a group.
 func (j *Job) draft(conf *schema.Config, spread int, record string) *schema.Draft {
-	now := time.Now()
 	d := &schema.Draft{Shard: conf.First + spread%conf.Shards, Window: hash(j.Windowed), Item: &schema.Item{
-		Lane: j.Priority, Group: j.Group, Unique: hash(j.Unique), AtStart: j.AtStart, Enqueued: now.UnixMilli(),
+		Lane: j.Priority, Group: j.Group, Unique: hash(j.Unique), AtStart: j.AtStart,
 		Attempts: j.Attempts, Result: roundUp(j.KeepResult, time.Second), Timeout: roundUp(j.Timeout, time.Millisecond),
 		Header: j.Header, Chunk: j.chunk, Payload: j.Payload, Traces: j.traces,
 	}}
 	if j.Group != "" {
 		d.Shard = conf.Home(j.Group)
 	}
+	j.setTimes(d)
+	if j.chunk > 0 {
+		record = schema.ChunkRecord(record, j.chunk)
+	}
+	d.Item.Job = schema.JobID(d.Shard, j.Priority, record)
+	return d
+}
+
+// setTimes sets the times of a draft that is written now.
+func (j *Job) setTimes(d *schema.Draft) {
+	now := time.Now()
+	d.Item.Enqueued = now.UnixMilli()
 	if j.TTL > 0 {
 		d.Item.Expires = now.Add(j.TTL).UnixMilli()
 	}
@@ -128,15 +139,10 @@ func (j *Job) draft(conf *schema.Config, spread int, record string) *schema.Draf
 	} else if !j.Due.IsZero() {
 		d.Due = max(0, j.Due.UnixMilli())
 	}
-	if j.chunk > 0 {
-		record = schema.ChunkRecord(record, j.chunk)
-	}
-	d.Item.Job = schema.JobID(d.Shard, j.Priority, record)
-	return d
 }
 
 func roundUp(d, unit time.Duration) int64 {
-	return int64((min(d, math.MaxInt64-unit) + unit - 1) / unit)
+	return int64((forever.Cap(d) + unit - 1) / unit)
 }
 
 // load is what some jobs add to a transaction.

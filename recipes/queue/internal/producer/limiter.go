@@ -23,10 +23,10 @@ const (
 	stagedMaxAge = time.Minute
 )
 
-// limiter enforces the length limit. It counts the jobs in the store and the reservations of this process.
+// limiter enforces the length limit. It counts the jobs in the store and the reservations of one client.
+// Each call brings the store of its own Enqueuer.
 type limiter struct {
-	store *store.Store
-	limit int // 0 for none
+	limit int
 
 	watching chan struct{} // a mutex that a context can interrupt, held by the one caller that watches for room
 	counting chan struct{} // another one, held during a count; protects the next three fields
@@ -34,9 +34,9 @@ type limiter struct {
 	queue    *store.Queue // that was counted
 	room     int          // jobs that may be admitted without another count
 
-	mu       sync.Mutex                 // protects reserved
-	reserved map[*client.Tx]reservation // nil is the key of all jobs that are not staged
-	released chan struct{}              // capacity 1
+	mu       sync.Mutex              // protects reserved
+	reserved map[*staged]reservation // nil is the key of all jobs that are not staged
+	released chan struct{}           // capacity 1
 }
 
 // reservation is jobs that were admitted and may not be in the store yet.
@@ -45,25 +45,23 @@ type reservation struct {
 	changed time.Time
 }
 
-func newLimiter(s *store.Store, limit int) *limiter {
+func newLimiter(limit int) *limiter {
 	return &limiter{
-		store: s, limit: limit, reserved: make(map[*client.Tx]reservation),
+		limit: limit, reserved: make(map[*staged]reservation),
 		watching: make(chan struct{}, 1), counting: make(chan struct{}, 1), released: make(chan struct{}, 1),
 	}
 }
 
 // reserve reserves room for n jobs, which are staged in tx unless that is nil. It returns ErrFull or, with wait, waits
 // for room through any outage.
-func (l *limiter) reserve(ctx context.Context, n int, wait bool, tx *client.Tx) (release func(), err error) {
+func (l *limiter) reserve(ctx context.Context, s *store.Store, n int, wait bool, tx *staged) (release func(), err error) {
 	switch {
-	case l.limit == 0:
-		return func() {}, nil
 	case n > l.limit:
 		return nil, fmt.Errorf("%w: the batch has %d jobs; the queue's limit is %d", ErrFull, n, l.limit)
 	case wait:
-		err = l.await(ctx, n)
+		err = l.await(ctx, s, n)
 	default:
-		_, err = l.take(ctx, n, tx)
+		_, err = l.take(ctx, s, n, tx)
 	}
 	return func() { l.add(tx, -n) }, err
 }
@@ -71,9 +69,6 @@ func (l *limiter) reserve(ctx context.Context, n int, wait bool, tx *client.Tx) 
 // reserveMore reserves room for n jobs only if the last count allows it. It is for a caller that holds a reservation,
 // and so cannot wait for a new count. The caller releases them with add.
 func (l *limiter) reserveMore(n int) bool {
-	if l.limit == 0 {
-		return true
-	}
 	select {
 	case l.counting <- struct{}{}:
 		defer func() { <-l.counting }()
@@ -88,18 +83,18 @@ func (l *limiter) reserveMore(n int) bool {
 	return true
 }
 
-func (l *limiter) await(ctx context.Context, n int) error {
+func (l *limiter) await(ctx context.Context, s *store.Store, n int) error {
 	if err := acquire(ctx, l.watching); err != nil {
 		return err
 	}
 	defer func() { <-l.watching }()
 	return retry.Loop(ctx, nil, func() error {
 		for {
-			rev, err := l.take(ctx, n, nil)
+			rev, err := l.take(ctx, s, n, nil)
 			if !errors.Is(err, ErrFull) {
 				return err
 			}
-			for _, err := range l.store.Client.Watch(ctx, schema.ItemPrefix, client.Prefix(), client.FromRevision(rev+1), client.WithoutPuts()) {
+			for _, err := range s.Client.Watch(ctx, schema.ItemPrefix, client.Prefix(), client.FromRevision(rev+1), client.WithoutPuts()) {
 				if err != nil {
 					return err
 				}
@@ -110,14 +105,14 @@ func (l *limiter) await(ctx context.Context, n int) error {
 }
 
 // take reserves room for n jobs, or returns ErrFull and a revision from before its count.
-func (l *limiter) take(ctx context.Context, n int, tx *client.Tx) (client.Revision, error) {
+func (l *limiter) take(ctx context.Context, s *store.Store, n int, tx *staged) (client.Revision, error) {
 	if err := acquire(ctx, l.counting); err != nil {
 		return 0, err
 	}
 	defer func() { <-l.counting }()
-	for l.room < n || time.Since(l.counted) >= countAge || l.queue != l.store.Last() {
+	for l.room < n || time.Since(l.counted) >= countAge || !l.queue.Covers(s.Last()) {
 		own, others := l.reservations(tx)
-		stored, rev, err := l.count(ctx)
+		stored, rev, err := l.count(ctx, s)
 		if err != nil {
 			return 0, err
 		}
@@ -126,7 +121,9 @@ func (l *limiter) take(ctx context.Context, n int, tx *client.Tx) (client.Revisi
 			return rev, fmt.Errorf("%w: its limit is %d jobs", ErrFull, l.limit)
 		}
 		if free -= others; free >= n {
-			l.counted, l.queue, l.room = time.Now(), l.store.Last(), max(n, free/countShare)
+			l.counted = time.Now()
+			l.queue = s.Last()
+			l.room = max(n, free/countShare)
 			break
 		}
 		for ; others > 0; _, others = l.reservations(tx) { // they may have been counted twice, or may never be written
@@ -144,10 +141,7 @@ func (l *limiter) take(ctx context.Context, n int, tx *client.Tx) (client.Revisi
 }
 
 // add changes the number of reserved jobs.
-func (l *limiter) add(tx *client.Tx, n int) {
-	if l.limit == 0 {
-		return
-	}
+func (l *limiter) add(tx *staged, n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n += l.reserved[tx].jobs; n > 0 {
@@ -162,7 +156,7 @@ func (l *limiter) add(tx *client.Tx, n int) {
 }
 
 // reservations returns how many jobs are staged in tx, and how many others are reserved.
-func (l *limiter) reservations(tx *client.Tx) (own, others int) {
+func (l *limiter) reservations(tx *staged) (own, others int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for holder, r := range l.reserved {
@@ -179,15 +173,15 @@ func (l *limiter) reservations(tx *client.Tx) (own, others int) {
 }
 
 // count returns the jobs in the queue, or at least its limit, and a revision from before the count.
-func (l *limiter) count(ctx context.Context) (int, client.Revision, error) {
-	items, first := store.Below(schema.ItemPrefix), l.store.Snapshot()
+func (l *limiter) count(ctx context.Context, s *store.Store) (int, client.Revision, error) {
+	items, first := store.Below(schema.ItemPrefix), s.Snapshot()
 	n, err := first.Count(ctx, items)
 	if err != nil || n == 0 || n >= l.limit {
 		return n, first.Revision, err
 	}
-	q, err := l.store.Ensure(ctx)
+	q, err := s.Ensure(ctx)
 	if err == nil && q.Packed {
-		n, err = l.store.Latest().CountJobs(ctx, items)
+		n, err = s.Latest().CountJobs(ctx, items)
 	}
 	return n, first.Revision, err
 }

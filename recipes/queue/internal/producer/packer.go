@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -35,6 +36,7 @@ type Packer struct {
 	pending  chan struct{} // has an element for each job without an outcome
 	// Jobs that cannot be packed have a batcher of their own, so that they neither linger nor end the lingering of others.
 	packed, single *batcher.Batcher[accepted]
+	losses         batcher.Losses
 }
 
 // Outcome is the outcome of a job that a Packer has accepted. ID and Err are set when Done is closed.
@@ -66,7 +68,7 @@ func (j *Job) packable() bool {
 // NewPacker returns a Packer, which has a goroutine only while it has jobs.
 func (e *Enqueuer) NewPacker(conf PackerConfig) *Packer {
 	p := &Packer{enqueuer: e, pack: conf.Pack, pending: make(chan struct{}, conf.Pending)}
-	if limit := e.length.limit; limit > 0 {
+	if limit := e.maxLength; limit > 0 {
 		p.pack = min(p.pack, max(1, limit/countShare)) // a chunk needs room for all of its jobs
 	}
 	batches := batcher.Config[accepted]{
@@ -104,10 +106,15 @@ func (p *Packer) Send(ctx context.Context, job *Job, outcome *Outcome) (err erro
 // Hurry ends the lingering of the accepted jobs.
 func (p *Packer) Hurry() { p.packed.Hurry() }
 
-// Flush waits until the accepted jobs have their outcomes.
+// Flush waits until the accepted jobs have their outcomes, and reports those that were lost since the last Flush.
 func (p *Packer) Flush(ctx context.Context) error {
-	p.Hurry()
-	return cmp.Or(p.single.Flush(ctx), p.packed.Flush(ctx))
+	return p.losses.Report("jobs", func() error {
+		p.Hurry()
+		if cmp.Or(p.single.Flush(ctx), p.packed.Flush(ctx)) != nil {
+			return fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, p.enqueuer.store.Client))
+		}
+		return nil
+	})
 }
 
 // Close refuses further jobs.
@@ -187,22 +194,26 @@ func (p *Packer) commit(batch []accepted) {
 func (p *Packer) write(ctx context.Context, items []*item) (int, result) {
 	e, first := p.enqueuer, items[0].Job
 	first.WaitForRoom = true // an accepted job is not refused
-	release, err := e.admit(ctx, nil, first)
+	release, err := e.admit(ctx, first)
 	if err != nil {
-		return 1, result{err: err}
+		return 1, result{err: e.preferDuplicate(ctx, err, first)}
 	}
 	defer release()
 	jobs, keys, total := []*Job{first}, first.UniqueKeys(), load{}.with(first)
 	for _, it := range items[1:] {
 		own, more := it.UniqueKeys(), load{}.with(it.Job)
 		if total = total.with(it.Job); !total.fits() || len(own) > 0 && slices.Contains(keys, own[0]) ||
-			it.Priority >= e.store.Last().Lanes || e.space.Admit(ctx, more.bytes) != nil || !e.length.reserveMore(more.jobs) {
+			it.Priority >= e.store.Last().Lanes || e.space.Admit(ctx, more.bytes) != nil {
 			break
 		}
-		defer e.length.add(nil, -more.jobs)
+		release, ok := e.reserveMore(more.jobs)
+		if !ok {
+			break
+		}
+		defer release()
 		jobs, keys = append(jobs, it.Job), append(keys, own...)
 	}
-	return len(jobs), e.committer.submit(ctx, &call{jobs: jobs})
+	return len(jobs), e.submit(ctx, jobs, false)
 }
 
 // complete gives the items of a transaction their outcomes. If unique keys were taken, it returns the other items.
@@ -219,6 +230,9 @@ func (p *Packer) complete(items []*item, res result) (again []*item) {
 				continue
 			}
 			err = p.enqueuer.duplicate(holders)
+		}
+		if err != nil && !errors.Is(err, ErrDuplicate) {
+			p.losses.Add(len(it.members), err)
 		}
 		for part, a := range it.members {
 			o := a.outcome

@@ -37,15 +37,17 @@ var writerCount atomic.Int64
 // writer commits one batch after another, each exactly once. It does the I/O for a [schema.Writer], whose key belongs to
 // one session and one incarnation of the queue.
 type writer struct {
-	store *store.Store
+	store *store.Store // of the first call of the current batch
 
 	batches *schema.Writer // nil if the next batch needs a new key
 	session *client.Session
 	queue   *store.Queue
+	resent  bool // a batch of the key was sent more than once, so a copy may still arrive
 }
 
 // commit writes the jobs of calls in one transaction, and sets their results.
 func (w *writer) commit(ctx context.Context, calls ...*call) {
+	w.store = calls[0].store
 	err := errRedraft
 	for n := 0; errors.Is(err, errRedraft); n++ {
 		if n > 1 && !retry.Pause(ctx, n-2) { // a session takes a moment to notice that its lease is gone
@@ -71,7 +73,7 @@ func (w *writer) attempt(ctx context.Context, calls []*call) error {
 	if len(drafts) == 0 {
 		return nil
 	}
-	verdict, holders, repeated, err := w.send(ctx, q, drafts)
+	verdict, keys, repeated, err := w.send(ctx, q, drafts)
 	if verdict == schema.Duplicate && repeated {
 		// An earlier attempt may still arrive when the key is free. An empty batch makes its condition fail.
 		if fence, _, _, err := w.send(ctx, q, nil); err != nil || fence == schema.Lost {
@@ -82,8 +84,7 @@ func (w *writer) attempt(ctx context.Context, calls []*call) error {
 	case err != nil, verdict == schema.Written:
 		return err
 	case verdict == schema.Duplicate:
-		calls[0].holders = holders
-		return nil
+		return refuse(ctx, q, calls[0], keys)
 	case verdict == schema.Lost && repeated:
 		return errKeyLost
 	case verdict != schema.Stale: // whose response has told a newer revision
@@ -92,15 +93,32 @@ func (w *writer) attempt(ctx context.Context, calls []*call) error {
 	return cmp.Or(err, errRedraft)
 }
 
-// send executes a batch. repeated reports that it was sent more than once.
-func (w *writer) send(ctx context.Context, q *store.Queue, drafts []*schema.Draft) (v schema.Verdict, holders []string, repeated bool, err error) {
+// refuse gives a call the holders of its unique keys, unless one of their windows is over.
+func refuse(ctx context.Context, q *store.Queue, c *call, keys []schema.Result) error {
+	freed, err := expireWindows(ctx, q, keys)
+	if err != nil || freed {
+		return cmp.Or(err, errRedraft)
+	}
+	for _, r := range keys {
+		c.holders = append(c.holders, string(r.First().Value))
+	}
+	return nil
+}
+
+// send executes a batch. keys are its unique keys, if one is taken. repeated reports that it was sent more than once.
+func (w *writer) send(ctx context.Context, q *store.Queue, drafts []*schema.Draft) (v schema.Verdict, keys []schema.Result, repeated bool, err error) {
 	inSession, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(w.session.Context(), cancel)()
 	res, repeated, err := q.Commit(inSession, w.batches.Batch(drafts, q.Mod))
+	w.resent = w.resent || repeated
 	if err == nil {
-		if v, _, holders = w.batches.Judge(res, q.Mod); v != schema.Lost {
-			return v, holders, repeated, nil
+		v, _, _ = w.batches.Judge(res, q.Mod)
+		if v == schema.Duplicate {
+			keys = res.Results[2:]
+		}
+		if v != schema.Lost {
+			return v, keys, repeated, nil
 		}
 	}
 	w.batches = nil
@@ -116,6 +134,12 @@ func (w *writer) send(ctx context.Context, q *store.Queue, drafts []*schema.Draf
 // prepare returns the queue to write to, and gives the writer a key in it. Before the queue's first chunk it sets Packed.
 func (w *writer) prepare(ctx context.Context, calls []*call) (*store.Queue, error) {
 	q, err := w.store.Current(ctx)
+	if err == nil && slices.ContainsFunc(calls, func(c *call) bool { return !q.Covers(c.store.Last()) }) {
+		q, err = w.store.Ensure(ctx) // another call was checked against a later configuration
+	}
+	if err == nil && w.queue != nil && !q.Covers(w.queue) {
+		q, err = w.store.Ensure(ctx) // the writer's key may be in a later incarnation
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -136,10 +160,20 @@ func (w *writer) prepare(ctx context.Context, calls []*call) (*store.Queue, erro
 		if err != nil {
 			return nil, retry.NotApplied(err)
 		}
-		w.session, w.queue = s, q
+		w.session = s
+		w.queue = q
+		w.resent = false
 		w.batches = &schema.Writer{ID: fmt.Sprintf("%s-%x", s.ID(), writerCount.Add(1)), Lease: int64(s.ID())}
 	}
 	return q, nil
+}
+
+// deleteKey deletes the key of a writer that is no longer used. It stays until its session ends if that fails, or if it
+// keeps a copy of the first batch from being applied again.
+func (w *writer) deleteKey(ctx context.Context) {
+	if w.batches != nil && !w.resent && w.session.Err() == nil {
+		_, _ = w.queue.Write(ctx, client.OpDelete(schema.ProducerKey(w.batches.ID)))
+	}
 }
 
 // draftAll gives the jobs their records, in order, and their shards. A call with a job that cannot be drafted fails.
@@ -154,7 +188,11 @@ func (w *writer) draftAll(ctx context.Context, calls []*call, q *store.Queue) (d
 			if len(drafts) > 0 && len(drafts)%itemsPerShard == 0 && !c.oneShard {
 				spread = rand.IntN(store.ShardsMax)
 			}
-			if d, err := draft(ctx, w.store, c.jobs[i], &q.Config, spread); err != nil {
+			d, err := draft(w.store, c.jobs[i], q, spread)
+			if err == nil {
+				err = leaseWindow(ctx, q, c.jobs[i], d)
+			}
+			if err != nil {
 				c.err, drafts = err, drafts[:len(drafts)-i]
 			} else {
 				c.ids, drafts = append(c.ids, d.Item.Job), append(drafts, d)

@@ -72,17 +72,20 @@ func (h waiterHeap) top() *waiter {
 }
 
 // backlog orders the waiters of a shard. A waiter is in at most one heap. Only the first waiter of a group can be in
-// ready, suspects or passing, so a blocked group never delays other jobs.
+// ready, suspects, passing or timedOut, so a blocked group never delays other jobs.
 type backlog struct {
 	shard int
 	env   *env
 	lanes *laneSet
+	// unreadBefore is that of the feed.
+	unreadBefore func(*waiter) (keys []string, known bool)
 
 	byJob    map[string]*waiter
 	timers   waiterHeap   // not due yet
 	ready    []waiterHeap // claimable, by priority
 	suspects waiterHeap   // claimable by a worker that has no other suspect
 	passing  waiterHeap   // retries that are left to other workers for passFor
+	timedOut waiterHeap   // the same for longer; see timeouts
 
 	groups    map[string][]*waiter // in commit order
 	hasGroups bool                 // a job of an ordered group was seen
@@ -106,6 +109,7 @@ func newBacklog(shard int, e *env, lanes *laneSet) backlog {
 func (b *backlog) reset() {
 	b.byJob, b.groups, b.unordered = make(map[string]*waiter), make(map[string][]*waiter), make(map[string]bool)
 	b.timers, b.ready, b.suspects, b.passing = nil, make([]waiterHeap, b.env.limits.Lanes), nil, nil
+	b.timedOut = nil
 	b.hasGroups, b.needed = false, 0
 }
 
@@ -195,6 +199,9 @@ func (b *backlog) place(w *waiter) {
 // list makes a waiter claimable; at first only for other workers if it has failed on this one.
 func (b *backlog) list(w *waiter) {
 	switch {
+	case b.awaitsOtherWorker(w):
+		heap.Push(&b.timedOut, w)
+		return
 	case w.Tried != "" && b.env.clock.now < w.due+passFor && b.env.fleet.prefersOthers(w.Tried):
 		heap.Push(&b.passing, w)
 		return
@@ -206,12 +213,17 @@ func (b *backlog) list(w *waiter) {
 	w.lane.claimable++
 }
 
+// awaitsOtherWorker reports whether a waiter has timed out in this worker, and is still left to the others.
+func (b *backlog) awaitsOtherWorker(w *waiter) bool {
+	return w.Tried != "" && b.env.clock.now < w.due+b.env.timeouts[w.Job] && b.env.fleet.prefersOthers(w.Tried)
+}
+
 // unlist takes a waiter out of its heap.
 func (b *backlog) unlist(w *waiter) {
 	if w.heap == nil {
 		return
 	}
-	if w.heap != &b.timers && w.heap != &b.passing {
+	if w.heap != &b.timers && w.heap != &b.passing && w.heap != &b.timedOut {
 		w.lane.claimable--
 	}
 	heap.Remove(w.heap, w.index)
@@ -275,11 +287,17 @@ func (b *backlog) next(group string) *waiter {
 	if len(all) == 0 || b.blocked[group] > 0 || all[0].heap == &b.timers || b.env.oldShards.hold(b.shard, group) {
 		return nil
 	}
-	if w := all[0]; b.env.limits.ordered() && !b.lanes.readThrough(w.Create) {
+	if w := all[0]; b.env.limits.ordered() && !b.knowsPredecessors(w) {
 		b.unordered[group], b.needed = true, max(b.needed, w.Create)
 		return nil
 	}
 	return all[0]
+}
+
+// knowsPredecessors reports whether every earlier item of a waiter's group was read, or is being read again.
+func (b *backlog) knowsPredecessors(w *waiter) bool {
+	unread, known := b.unreadBefore(w)
+	return known && len(unread) == 0 && b.lanes.readThrough(w.Create)
 }
 
 // advance makes the waiters claimable whose time has come.
@@ -292,6 +310,10 @@ func (b *backlog) advance() {
 		b.unlist(w)
 		b.list(w)
 	}
+	for w := b.timedOut.top(); w != nil && !b.awaitsOtherWorker(w); w = b.timedOut.top() {
+		b.unlist(w)
+		b.list(w)
+	}
 }
 
 func (b *backlog) wake(a *alarm) {
@@ -300,6 +322,9 @@ func (b *backlog) wake(a *alarm) {
 	}
 	if w := b.passing.top(); w != nil {
 		a.in(w.due + passFor - b.env.clock.now)
+	}
+	if w := b.timedOut.top(); w != nil {
+		a.in(w.due + b.env.timeouts[w.Job] - b.env.clock.now)
 	}
 }
 
@@ -330,8 +355,8 @@ func (b *backlog) offer() schema.Offer {
 	if w := b.suspects.top(); w != nil {
 		return schema.Offer{Lane: b.priority(w), Since: w.since, Jobs: 1, Suspect: true}
 	}
-	if w := b.passing.top(); w != nil {
-		return schema.Offer{Lane: b.priority(w), Since: w.since, Jobs: len(b.passing), Tried: w.Tried}
+	if w := cmp.Or(b.passing.top(), b.timedOut.top()); w != nil {
+		return schema.Offer{Lane: b.priority(w), Since: w.since, Jobs: len(b.passing) + len(b.timedOut), Tried: w.Tried}
 	}
 	return schema.Offer{}
 }

@@ -28,6 +28,7 @@ type claim struct {
 	overtaking bool   // an earlier job of its group was given back while this one was being claimed
 	parkAs     string // the parked journal that it is moving to, if any
 	retried    bool   // its run has failed, and ends when it is parked
+	cleared    bool   // it is a suspect that has run for long enough; see probation
 	over       bool
 }
 
@@ -58,6 +59,9 @@ func (c *claim) crashes() int {
 	}
 	return c.Crashes
 }
+
+// excludesSuspects reports whether no other suspect may start while the claim runs.
+func (c *claim) excludesSuspects() bool { return !c.cleared && c.shard.env.limits.suspect(c.crashes()) }
 
 func (c *claim) startable() bool { return c.item != nil && !c.over && c.next < c.item.Jobs() }
 
@@ -136,7 +140,7 @@ func (s *Shard) count(u *usage) {
 		if !c.parking() {
 			u.claimed += c.left()
 			u.unstarted += max(0, c.left()-c.running.Len())
-			u.suspect = u.suspect || s.env.limits.suspect(c.crashes())
+			u.suspect = u.suspect || c.excludesSuspects()
 		}
 	}
 	if len(s.claims.byKey) > 0 { // most shards have none, and starting an iteration is not free

@@ -22,7 +22,6 @@ const (
 	blindEnqueue
 	blindClaim
 	blindBatch
-	blindShare
 	blindReshard
 	blindPriority
 	uncountedCrash
@@ -128,7 +127,7 @@ func (d defect) settle(j Job, e End) {
 // Each defect that is planted is found within the seeds that TestModel runs.
 func TestModelFindsDefects(t *testing.T) {
 	t.Parallel()
-	skip := map[defect]int64{blindEnqueue: 333} // seeds that are tried last, because they do not find it
+	skip := map[defect]int64{blindEnqueue: 444, unannouncedCrash: 47} // seeds that are tried last, because they do not find it
 	for name, planted := range map[string]defect{
 		"ends without comparing the item":    blindEnd,
 		"marks without looking":              blindMark,
@@ -143,7 +142,6 @@ func TestModelFindsDefects(t *testing.T) {
 		"expired jobs are not counted":       uncountedExpiry,
 		"unstarted jobs count crashes":       unannouncedCrash,
 		"delayed jobs are overtaken":         unorderedDelay,
-		"moves of shards are shared":         blindShare,
 	} {
 		t.Run(name, func(t *testing.T) {
 			for i := range int64(fullSeeds) {

@@ -25,6 +25,9 @@ type End struct {
 	At       int64          // ms since 1970, of a Retry
 	Free     bool           // this Retry or Dead does not count as a failure
 	Failures int            // earlier attempts in the same slot that have failed
+	Repeats  int            // see Item.Repeats; with those of this run
+	Hung     bool           // an abandoned call of this Retry is still running
+	TimedOut int64          // after how many ms the last attempt has timed out; 0 if it has not
 	Error    string         // of the last failure
 	History  schema.History // with the failed attempts of this run
 	Result   []byte         // to keep for Item.Result seconds; nil for none
@@ -46,6 +49,9 @@ func (e End) lastError() string { return e.Error[:min(len(e.Error), errorMax)] }
 func (j Job) Settle(e End) (finished bool) {
 	c, s := j.claim, j.claim.shard
 	s.env.restarts = slices.DeleteFunc(s.env.restarts, func(r Job) bool { return r == j })
+	if e.Kind == Retry && e.TimedOut > 0 {
+		s.env.timeouts.add(j.Item().Job, e.TimedOut)
+	}
 	switch {
 	case c.over:
 	case c.item.Chunk > 0 || e.Kind == Expired:
@@ -57,6 +63,11 @@ func (j Job) Settle(e End) (finished bool) {
 		c.Started = c.Started || c.retried || c.item.Expires > 0
 		if n := e.failures(); n > 0 {
 			c.Failures, c.Tried, c.History = c.Failures+n, withTried(j.Item().Tried, s.env.fleet.self), e.History
+		}
+		c.Repeats = max(c.Repeats, e.Repeats)
+		if e.Hung {
+			c.Hung = withTried(j.Item().Hung, s.env.fleet.self)
+			c.Tried = c.Hung // also the workers on which it has only failed come first
 		}
 		s.giveBack(c)
 		return e.Kind == Return
@@ -169,6 +180,11 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 	if n := e.failures(); n > 0 {
 		it.Failures, it.Tried, it.History = it.Failures+n, withTried(it.Tried, s.env.fleet.self), e.History
 	}
+	it.Repeats = max(it.Repeats, e.Repeats)
+	if e.Hung {
+		it.Hung = withTried(it.Hung, s.env.fleet.self)
+		it.Tried = it.Hung // also the workers on which it has only failed come first
+	}
 	if e.Kind != Done {
 		s.env.out.moved++
 	}
@@ -179,6 +195,7 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 		if it.Expires = 0; it.AtStart { // the TTL and this kind of unique key end with the first start
 			it.Unique = ""
 		}
+		it.Postponed = cmp.Or(it.Postponed, now)
 		due := max(e.At, schema.DueTime(it.Key)+1) // a later key: a transaction cannot delete and put the same one
 		for _, key := range j.claim.acquitted {
 			if schema.AcquittedJob(key) == it.Job {
@@ -187,7 +204,11 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 		}
 		return append(ops, schema.Put(schema.DueKey(s.number, due, j.record()), it.Encode()))
 	case Dead:
-		it.Tried, it.Died = "", now
+		it.Tried = ""
+		it.Hung = ""
+		it.Repeats = 0
+		it.Postponed = 0
+		it.Died = now
 		ops = append(ops, schema.Put(schema.DeadKey(it.Job), it.Encode()))
 	}
 	if e.Result != nil {

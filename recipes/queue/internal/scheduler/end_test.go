@@ -83,7 +83,7 @@ func TestCancelPackedJobs(t *testing.T) {
 		if resp := st.txn(schema.Txn{If: guard, Then: ops}); resp.Succeeded {
 			return true, j.TxDone(Committed, resp.Revision, schema.KV{}, schema.KV{})
 		}
-		return false, j.TxDone(Unguarded, st.rev, st.m[j.JournalKey()], st.m[j.Key()])
+		return false, j.TxDone(Unguarded, st.rev, st.m[j.JournalKey()], st.m[j.claim.Key])
 	}
 
 	executed, ended := commit(first, func() { require.Equal(t, []Job{first}, x.Note(cancel(0))) })

@@ -17,6 +17,9 @@ type env struct {
 	signals   signals
 	readAhead readAhead
 	oldShards oldShards
+	probation probation
+	timeouts  timeouts
+	delayed   *DelayedGroups
 	out       outbox
 	restarts  []Job // see Job.RequestStart
 
@@ -27,6 +30,8 @@ func newEnv(worker string, limits Limits) *env {
 	limits.Lanes, limits.Group = max(1, limits.Lanes), max(1, limits.Group)
 	e := &env{
 		limits:    limits,
+		delayed:   &DelayedGroups{},
+		timeouts:  make(timeouts),
 		fleet:     fleet{self: worker, alive: make(map[string]bool)},
 		signals:   signals{cancelled: make(map[string]int64), acquittals: make(map[string][]string)},
 		readAhead: readAhead{page: limits.Page},
@@ -63,9 +68,8 @@ func (a *alarm) in(ms int64) {
 
 // Request is a transaction to execute. The caller resends it unchanged until it has a response.
 type Request struct {
-	Txn       schema.Txn
-	ReadOnly  bool
-	Exclusive bool // it must not share a transaction with other workers' requests, which compare or put the same keys
+	Txn      schema.Txn
+	ReadOnly bool
 
 	resent bool
 	done   func(*schema.Response)

@@ -27,7 +27,8 @@ type feed struct {
 
 	watched    int64           // the revision that the watch has reached
 	minRestart int64           // a feed that started before this revision could see items that have ended
-	skip       map[string]bool // items that were claimed before the feed saw them
+	skip       map[string]bool // items that were claimed, or read by themselves, before the feed saw them
+	scan       *delayedScan    // nil until a group needs it
 	timersMax  int             // delayed waiters at which the latest are forgotten
 }
 
@@ -43,6 +44,7 @@ func (f *feed) reset() {
 		f.lanes.ready = append(f.lanes.ready, &lane{})
 	}
 	f.watched, f.skip, f.timersMax = 0, make(map[string]bool), readyMax
+	f.scan = nil
 }
 
 // begin starts at a revision, and in each lane after its mark.
@@ -73,10 +75,14 @@ func (f *feed) note(kvs []schema.KV, rev int64) {
 		}
 	}
 	f.watched = rev
+	f.advanceIndex()
 	f.emit()
 }
 
 func (f *feed) noteItem(l *lane, kv schema.KV) {
+	if l == f.lanes.due && f.scan != nil {
+		f.scan.index.add(kv)
+	}
 	switch {
 	case kv.Key <= l.pager.horizon:
 		f.add(f.newWaiter(kv))
@@ -187,7 +193,7 @@ func (f *feed) readPages() {
 			f.readPage(l)
 		}
 	}
-	if f.lanes.due.waiters < low || f.lanes.dueUnread(f.env.clock.now) || ordering {
+	if f.lanes.due.waiters < low || f.lanes.dueUnread(f.env.clock.now) {
 		f.readPage(f.lanes.due)
 	}
 }

@@ -20,6 +20,8 @@ func (j Job) Item() *schema.Item {
 	it.Failures, it.Crashes = it.Failures+c.Failures, it.Crashes+c.Crashes
 	it.LastError, it.Tried = cmp.Or(c.LastError, it.LastError), cmp.Or(c.Tried, it.Tried)
 	it.History = cmp.Or(c.History, it.History)
+	it.Repeats = max(c.Repeats, it.Repeats)
+	it.Hung = cmp.Or(c.Hung, it.Hung)
 	if c.Started {
 		it.Expires = 0
 	}
@@ -29,8 +31,25 @@ func (j Job) Item() *schema.Item {
 // Over reports whether the claim has ended or is lost.
 func (j Job) Over() bool { return j.claim.over }
 
-// Key returns the key of the job's item.
-func (j Job) Key() string { return j.claim.Key }
+// BelongsElsewhere reports whether a job that hangs in this worker is to be left to the others: there are some, and it has
+// hung in none of them.
+func (j Job) BelongsElsewhere() bool {
+	fleet, hung := &j.claim.shard.env.fleet, cmp.Or(j.claim.Hung, j.claim.item.Hung)
+	if isTransient(fleet.self) && len(withTried(hung, fleet.self)) > triedSize {
+		return false // the other one may be transient too, and then has left although its caller still hangs
+	}
+	others := false
+	for worker := range fleet.alive {
+		if worker == fleet.self {
+			continue
+		}
+		if hasTried(hung, worker) {
+			return false
+		}
+		others = true
+	}
+	return others
+}
 
 // JournalKey returns the key of the journal that lists the claim.
 func (j Job) JournalKey() string { return j.claim.shard.journal.key }

@@ -110,10 +110,9 @@ func (s *Shard) writeJournal() {
 		offered := schema.Token{Worker: s.env.fleet.self, Offered: true}
 		t.Then = append(t.Then, schema.Put(token, offered.Encode()), schema.Put(schema.OfferKey(s.number), s.owner.offer.Encode()))
 	}
-	r.Exclusive = w.adopted != "" || w.offers || slices.ContainsFunc(w.changes, func(c *change) bool { return c.expired })
 	switch {
 	case !s.owned() && len(w.parked) > 0: // invariant 3
-		t.Then, r.Exclusive = append(t.Then, s.vacate()...), true
+		t.Then = append(t.Then, s.vacate()...)
 	case w.offers || len(w.added) > 0 || len(w.parked) > 0 || w.adopted != "": // invariants 1 and 3
 		t.If = append(t.If, s.holdsToken())
 	}

@@ -146,10 +146,9 @@ func (ls *laneSet) find(key string) *lane {
 	return nil
 }
 
-// readThrough reports whether every item that was committed up to a revision is known. Delayed items are not stored in
-// commit order, so all of them must have been read.
+// readThrough reports whether every item of a priority that was committed up to a revision is known.
 func (ls *laneSet) readThrough(rev int64) bool {
-	return ls.due.pager.horizon == end && !slices.ContainsFunc(ls.ready, func(l *lane) bool { return l.through < rev })
+	return !slices.ContainsFunc(ls.ready, func(l *lane) bool { return l.through < rev })
 }
 
 // dueUnread reports whether an unread delayed item may be due and more urgent than the known ones.

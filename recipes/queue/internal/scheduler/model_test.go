@@ -22,7 +22,7 @@ type sim struct {
 	conf    schema.Config
 
 	net     []*packet
-	sharing bool            // workers share transactions
+	sharing bool            // a worker's requests share transactions
 	shared  []sharedRequest // that wait for that
 	writers []*simWriter
 	workers []*simWorker

@@ -312,7 +312,7 @@ func (w *simWorker) commit(run *simRun) bool {
 		return false
 	}
 	w.seen.Txs++
-	t := schema.Txn{If: guard, Then: append(ops, schema.Put(effectPrefix+run.it.Job, nil)), Else: []schema.Op{schema.Get(run.j.JournalKey()), schema.Get(run.j.Key())}}
+	t := schema.Txn{If: guard, Then: append(ops, schema.Put(effectPrefix+run.it.Job, nil)), Else: []schema.Op{schema.Get(run.j.JournalKey()), schema.Get(run.j.claim.Key)}}
 	w.planted.tamperWithTxn(&t)
 	w.send(t, nil, func(a *schema.Response) {
 		if !w.up {

@@ -71,7 +71,7 @@ func (s *Shard) take(old schema.Token, dead bool) bool {
 	if dead {
 		t.If = append(t.If, schema.Missing(schema.WorkerKey(old.Worker)))
 	}
-	s.env.out.send(&Request{Txn: t, Exclusive: true, done: func(resp *schema.Response) {
+	s.env.out.send(&Request{Txn: t, done: func(resp *schema.Response) {
 		s.owner.taking = false
 		token := schema.Token{Worker: self, Mod: resp.Revision}
 		if !resp.Succeeded { // an earlier attempt may have taken it (invariant 8)
@@ -150,7 +150,7 @@ func (s *Shard) release() {
 	t, revivable := schema.Txn{If: []schema.Compare{s.holdsToken()}, Then: s.vacate()}, j.revivable
 	j.revivable = false // the write of invariant 10 must follow the token's deletion
 	s.unfollow()
-	s.env.out.send(&Request{Txn: t, Exclusive: true, done: func(*schema.Response) { j.dirty = j.dirty || revivable }})
+	s.env.out.send(&Request{Txn: t, done: func(*schema.Response) { j.dirty = j.dirty || revivable }})
 }
 
 // sweep advances the marks, at which the next owner starts to read: to before the first item, and not beyond old.
@@ -193,7 +193,7 @@ func (s *Shard) moveMark(l *lane, old int64) {
 		Then: []schema.Op{schema.Put(key, []byte(to))},
 		Else: []schema.Op{schema.Get(key)},
 	}
-	s.env.out.send(&Request{Txn: t, Exclusive: true, done: func(resp *schema.Response) {
+	s.env.out.send(&Request{Txn: t, done: func(resp *schema.Response) {
 		if resp.Succeeded {
 			l.mark = schema.KV{Key: key, Value: []byte(to), Mod: resp.Revision}
 		} else if kv := resp.Results[0].First(); kv.Mod > l.mark.Mod {

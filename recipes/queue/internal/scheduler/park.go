@@ -138,6 +138,9 @@ func (s *Shard) reread(key string) {
 
 func (s *Shard) onReread(key string, kv schema.KV, rev int64) {
 	s.feed.noteRevision(rev)
+	if kv.Create == 0 && s.feed.scan != nil {
+		s.feed.scan.index.remove(key, rev)
+	}
 	switch p := s.backlog.parked[key]; {
 	case s.isClaimed(key) || s.lanes.find(key) == nil:
 	case kv.Create == 0 || p != nil && p.entry.Create != kv.Create:

@@ -154,7 +154,7 @@ func (r *rates) draw(n int) {
 		},
 		Else: []schema.Op{schema.Get(schema.RateKey)},
 	}
-	r.out.send(&Request{Txn: t, Exclusive: true, done: func(resp *schema.Response) {
+	r.out.send(&Request{Txn: t, done: func(resp *schema.Response) {
 		if r.drawing = false; !resp.Succeeded {
 			kv := resp.Results[0].First()
 			if kv.Create == 0 {

@@ -15,6 +15,7 @@ type Config struct {
 	Prefetch int // the most jobs that are claimed at once, running ones included; 0 for no limit
 	// Rate limits the starts of this worker, FleetRate those of all workers.
 	Rate, FleetRate Rate
+	Delayed         *DelayedGroups // of an earlier Scheduler; may be nil
 }
 
 // Limits are the settings that apply in every shard.
@@ -28,7 +29,7 @@ type Limits struct {
 
 func (l *Limits) ordered() bool { return l.Group == 1 }
 
-// suspect reports whether a job with so many crashes must run apart from other suspects. One crash says little, since
+// suspect reports whether a job with so many crashes must start apart from other suspects. One crash says little, since
 // deployments kill workers too, so it is enough only if the limit is near.
 func (l *Limits) suspect(crashes int) bool { return crashes > 1 || crashes == 1 && l.Crashes <= 3 }
 
@@ -71,6 +72,7 @@ type Scheduler struct {
 // New returns a scheduler that has no shards yet.
 func New(c Config) *Scheduler {
 	e := newEnv(c.ID, c.Limits)
+	e.delayed = cmp.Or(c.Delayed, e.delayed)
 	return &Scheduler{
 		env: e, placement: newPlacement(e), prefetcher: prefetcher{limit: c.Prefetch}, picker: newPicker(&e.limits),
 		rates: newRates(c.Rate, c.FleetRate, &e.clock, &e.out), byNumber: make(map[int]*Shard),
@@ -218,6 +220,7 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	e.exhausted = slots.Exhausted
 	x.prefetcher.advance(e.clock.elapsed)
 	x.rates.refill()
+	e.probation.advance(&e.limits, e.clock.elapsed)
 	recheck := drain(&e.oldShards.recheck)
 	for _, s := range x.shards {
 		if s.overdue() {
@@ -250,6 +253,7 @@ func (x *Scheduler) Step(now int64, slots Slots) (p Plan) {
 	}
 	e.oldShards.step(&wake)
 	x.rates.wake(&wake)
+	e.probation.wake(&e.limits, e.clock.elapsed, &wake)
 	p.Ended, p.Lost, p.Requests, p.Wake = drain(&e.out.ended), drain(&e.out.lost), drain(&e.out.requests), int64(wake)
 	p.Moved, e.out.moved = e.out.moved, 0
 	return p

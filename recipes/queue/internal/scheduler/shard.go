@@ -54,6 +54,7 @@ func newShard(n int, e *env) *Shard {
 	s.claims.byKey = make(map[string]*claim)
 	s.backlog = newBacklog(n, e, &s.lanes)
 	s.feed = feed{env: e, lanes: &s.lanes, backlog: &s.backlog, claimed: s.isClaimed}
+	s.backlog.unreadBefore = s.feed.unreadBefore
 	s.foreign = foreignClaims{backlog: &s.backlog, rereads: &s.rereads, journals: make(map[string]*foreignJournal), keys: make(map[string]bool)}
 	s.forget()
 	return s
@@ -156,6 +157,7 @@ func (s *Shard) advance(groups []string) {
 func (s *Shard) flush(urgent bool) {
 	if s.Following() {
 		s.feed.readPages()
+		s.feed.readDelayedGroups(s.reread)
 		s.rereads.flush(&s.env.out, s.onReread)
 	}
 	s.loadItems()

@@ -5,7 +5,7 @@ import "slices"
 // capacity is what a worker can still start.
 type capacity struct {
 	slots   int
-	suspect bool // suspects run one at a time, so that a crash identifies one
+	suspect bool // suspects start one at a time, so that a crash identifies one
 }
 
 // reserve subtracts the shard's announced starts and running suspects.
@@ -14,7 +14,7 @@ func (s *Shard) reserve(free *capacity) {
 		if c.announced && !c.parking() {
 			free.slots--
 		}
-		free.suspect = free.suspect && (c.item == nil || c.Parked || !s.env.limits.suspect(c.crashes()))
+		free.suspect = free.suspect && (c.item == nil || c.Parked || !c.excludesSuspects())
 	}
 }
 
@@ -39,6 +39,9 @@ func (s *Shard) start(free *capacity, allow func() bool) (Job, bool) {
 		switch suspect := limits.suspect(c.crashes()); {
 		case c.unwritten:
 		case c.announced:
+			if suspect {
+				s.env.probation.begin(c, s.env.clock.elapsed)
+			}
 			return s.claims.start(c), true
 		case free.slots <= 0 || c.Parked && suspect && !free.suspect || !allow():
 		case c.Parked:

@@ -180,6 +180,9 @@ func (s *store) run(p *plan, rev int64, changed *bool) *schema.Response {
 		case schema.OpGet:
 			keys := s.span(op.Key, op.End)
 			s.scanned += len(keys)
+			if op.CreatedAfter > 0 {
+				keys = slices.DeleteFunc(slices.Clone(keys), func(k string) bool { return s.m[k].Create <= op.CreatedAfter })
+			}
 			if op.Limit > 0 && int64(len(keys)) > op.Limit {
 				keys = keys[:op.Limit]
 			}

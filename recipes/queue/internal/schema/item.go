@@ -31,6 +31,9 @@ type Item struct {
 	Tried     string // four-byte hashes of the workers that it failed on
 	Timeout   int64  // ms that a run may take; 0 for the worker's
 	History   History
+	Repeats   int    // calls and commits that were repeated without counting as failures
+	Hung      string // like Tried, of the workers in which a call was abandoned
+	Postponed int64  // ms since 1970: when it was first snoozed or had first failed; 0 if neither
 	// Traces has the trace headers of a chunk's jobs, by part. Older workers skip them.
 	Traces map[int]map[string]string
 }
@@ -57,6 +60,9 @@ const (
 	tagDied
 	tagTrace
 	tagHistory
+	tagRepeats
+	tagHung
+	tagPostponed
 )
 
 type encoder []byte
@@ -108,6 +114,9 @@ func (it *Item) Encode() []byte {
 	e.number(tagTimeout, it.Timeout)
 	e.number(tagDied, it.Died)
 	e.bytes(tagHistory, string(it.History))
+	e.number(tagRepeats, int64(it.Repeats))
+	e.bytes(tagHung, it.Hung)
+	e.number(tagPostponed, it.Postponed)
 	if it.Traces != nil {
 		e.traces(it.Traces)
 	}
@@ -175,6 +184,12 @@ func (it *Item) set(tag byte, field []byte) {
 		it.setTrace(field)
 	case tagHistory:
 		it.History = History(field)
+	case tagPostponed:
+		it.Postponed = int64(n)
+	case tagRepeats:
+		it.Repeats = int(n)
+	case tagHung:
+		it.Hung = string(field)
 	}
 }
 

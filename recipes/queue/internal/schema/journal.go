@@ -52,6 +52,8 @@ type Note struct {
 	LastError string
 	Tried     string // see Item.Tried
 	History   History
+	Repeats   int    // see Item.Repeats
+	Hung      string // see Item.Hung
 }
 
 // noteSuffix marks an entry that has the Note of the previous entry in place of Done. It names no item, so a worker of
@@ -60,15 +62,23 @@ const noteSuffix = "#"
 
 func (n Note) encode() string {
 	b := appendNumber(appendNumber(nil, max(0, n.NotBefore)), withFlag(0, n.Started))
-	if b = appendString(appendString(b, n.LastError), n.Tried); n.History != "" {
+	b = appendString(appendString(b, n.LastError), n.Tried)
+	extended := n.Repeats > 0 || n.Hung != ""
+	if n.History != "" || extended {
 		b = appendString(b, string(n.History)) // a worker of 0.2.0 ignores it
+	}
+	if extended {
+		b = appendString(appendNumber(b, int64(n.Repeats)), n.Hung) // a worker of 0.3.0 ignores them
 	}
 	return string(b)
 }
 
 func decodeNote(s string) Note {
 	r := reader{rest: []byte(s)}
-	return Note{NotBefore: r.number(), Started: r.number() == 1, LastError: r.string(), Tried: r.string(), History: History(r.string())}
+	return Note{
+		NotBefore: r.number(), Started: r.number() == 1, LastError: r.string(), Tried: r.string(), History: History(r.string()),
+		Repeats: int(r.number()), Hung: r.string(),
+	}
 }
 
 // EncodeJournal sorts the entries and returns the value of a journal.

@@ -21,7 +21,9 @@ const (
 	ExpiredPrefix = "w/ttl/"
 	FailedPrefix  = "w/sum/failed/"
 	MovedPrefix   = "w/sum/moved/"
+	SuccessKey    = "w/succeeded"
 	TallyPrefix   = "w/worker/"
+	WindowPrefix  = "p/window/"
 	ManagePrefix  = "m/"
 	DeadPrefix    = "x/"
 	ItemPrefix    = "i/"
@@ -29,6 +31,9 @@ const (
 	// Sections are the letters that keys begin with.
 	Sections = "ijkmpruwx"
 )
+
+// DataPrefixes hold what grows with a queue's jobs: items, dead letters, results and unique keys.
+var DataPrefixes = []string{ItemPrefix, DeadPrefix, ResultKey(""), UniqueKey("")}
 
 // ShardName formats a shard's number for a key.
 func ShardName(n int) string { return fmt.Sprintf("%04x", n) }

@@ -38,7 +38,9 @@ type Op struct {
 	Lease    int64
 	TTL      int64 // of a put, in seconds: the sender is to attach a lease that lasts so long
 	Limit    int64 // of Get; 0 for all
-	Txn      *Txn
+	// CreatedAfter, unless it is 0, limits a Get to the keys that were created after that revision.
+	CreatedAfter int64
+	Txn          *Txn
 }
 
 // Txn is a transaction. It must be idempotent, because it is resent if its response is lost.
@@ -69,6 +71,7 @@ type KV struct {
 	Key         string
 	Value       []byte
 	Create, Mod int64
+	Lease       int64
 }
 
 // Result is the response to one operation.

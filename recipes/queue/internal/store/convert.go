@@ -58,6 +58,9 @@ func opOf(op schema.Op) client.Op {
 	if op.Limit > 0 {
 		opts = append(opts, client.Limit(op.Limit))
 	}
+	if op.CreatedAfter > 0 {
+		opts = append(opts, client.MinCreateRevision(client.Revision(op.CreatedAfter+1)))
+	}
 	return client.OpGet(op.Key, opts...)
 }
 
@@ -72,7 +75,7 @@ func Ops(ops []schema.Op) []client.Op {
 
 // KV converts a key that the client has read.
 func KV(kv client.KV) schema.KV {
-	return schema.KV{Key: kv.Key, Value: kv.Value, Create: int64(kv.CreateRevision), Mod: int64(kv.ModRevision)}
+	return schema.KV{Key: kv.Key, Value: kv.Value, Create: int64(kv.CreateRevision), Mod: int64(kv.ModRevision), Lease: int64(kv.Lease)}
 }
 
 // KVs converts keys that the client has read.

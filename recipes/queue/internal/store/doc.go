@@ -1,5 +1,5 @@
 // Package store is a queue in the cluster: its configuration and identity, and the requests that producers, workers and
-// management share. Package schema has the formats, and docs/keys.md describes them.
+// management share. Package schema has the formats, and docs/internals/keys.md describes them.
 //
 //	Store (a name) --Current, Load, Ensure--> Queue (one incarnation, one configuration) --> Txn, Do, Commit
 //

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -21,6 +22,16 @@ type Queue struct {
 
 // Same reports whether other is the same incarnation, whatever its configuration.
 func (q *Queue) Same(other *Queue) bool { return q.Epoch == other.Epoch && q.Created == other.Created }
+
+// Covers reports whether q is as recent as other.
+func (q *Queue) Covers(other *Queue) bool {
+	return q.Epoch > other.Epoch || q.Epoch == other.Epoch && q.Mod >= other.Mod
+}
+
+// Windows returns the leases of the unique keys that have a window.
+func (q *Queue) Windows() leasepool.Windows {
+	return leasepool.Windows{Client: q.store.Client, Prefix: schema.WindowPrefix, Created: client.Revision(q.Created)}
+}
 
 // Updated returns the queue after a watch event of its configuration, or ErrNoQueue if the incarnation is gone.
 func (q *Queue) Updated(kv schema.KV) (*Queue, error) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/paging"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -32,6 +33,7 @@ type Reader struct {
 
 	client   *client.Client
 	snapshot bool
+	pager    *paging.Pager // of Items
 }
 
 // Snapshot returns a reader whose reads are all at the revision of the first. They can fail with client.ErrCompacted.
@@ -56,20 +58,40 @@ func (r *Reader) Get(ctx context.Context, key string) (client.KV, error) {
 	return client.KV{}, ErrNotFound
 }
 
-// Values yields the keys of a range with their values.
+// Values yields the keys of a range with their values, which must be small.
 func (r *Reader) Values(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
-	return r.scan(ctx, keys, client.Limit(PageSize))
+	return scan(keys, func(left Range) (*client.GetResult, error) { return r.read(ctx, left, client.Limit(PageSize)) })
+}
+
+// Items is Values for jobs and dead letters. Their pages are limited in bytes.
+func (r *Reader) Items(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
+	if r.pager == nil {
+		r.pager = paging.New(PageSize)
+	}
+	return scan(keys, func(left Range) (res *client.GetResult, err error) {
+		_, err = r.pager.Read(ctx, func(limit int) ([]client.KV, error) {
+			res, err = r.read(ctx, left, client.Limit(int64(limit)))
+			if err != nil {
+				return nil, err
+			}
+			return res.KVs, nil
+		})
+		return res, err
+	})
 }
 
 // Keys yields the keys of a range without their values.
 func (r *Reader) Keys(ctx context.Context, keys Range) iter.Seq2[client.KV, error] {
-	return r.scan(ctx, keys, client.Limit(keysPageSize), client.KeysOnly())
+	return scan(keys, func(left Range) (*client.GetResult, error) {
+		return r.read(ctx, left, client.Limit(keysPageSize), client.KeysOnly())
+	})
 }
 
-func (r *Reader) scan(ctx context.Context, keys Range, opts ...client.GetOption) iter.Seq2[client.KV, error] {
+// scan yields the keys of a range. page reads the first ones of what is left.
+func scan(keys Range, page func(left Range) (*client.GetResult, error)) iter.Seq2[client.KV, error] {
 	return func(yield func(client.KV, error) bool) {
 		for left, more := keys, true; more; {
-			res, err := r.read(ctx, left, opts...)
+			res, err := page(left)
 			if err != nil {
 				yield(client.KV{}, err)
 				return

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -71,8 +72,24 @@ func (q *Queue) Reconfigure(ctx context.Context, next schema.Config, also schema
 	return nil, client.ErrConflict
 }
 
-// Reshard directs new jobs to the given number of new shards.
-func (q *Queue) Reshard(ctx context.Context, shards int) error {
+// Reshard directs new jobs to the given number of new shards. It starts again if the configuration changes meanwhile,
+// as it does when a worker forgets old shards.
+func (s *Store) Reshard(ctx context.Context, shards int) error {
+	const maxRounds = 8
+	for round := 1; ; round++ {
+		q, err := s.Load(ctx)
+		if err != nil {
+			return err
+		}
+		err = q.reshard(ctx, shards)
+		overtaken := errors.Is(err, client.ErrConflict) && !errors.Is(err, client.ErrUncertain)
+		if !overtaken || round == maxRounds {
+			return err
+		}
+	}
+}
+
+func (q *Queue) reshard(ctx context.Context, shards int) error {
 	q, err := q.ForgetShards(ctx)
 	if err != nil {
 		return retry.NotApplied(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/deadletter"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -91,6 +92,13 @@ func New(c *client.Client, config Config) *Store {
 	return s
 }
 
+var reporter = &report.Recipe{Name: hooks.Queue}
+
+// Subject returns the queue as it is reported to the hooks and the log.
+func (s *Store) Subject() report.Subject {
+	return report.Subject{Recipe: reporter, Client: s.root, Name: s.Name, Log: s.Log}
+}
+
 // buried returns when a job became a dead letter. Release 0.1.0 did not record that, so it is when the job was enqueued.
 func buried(kv client.KV) time.Time {
 	it, _ := schema.DecodeItem(KV(kv)) // a corrupt letter has no time
@@ -107,6 +115,15 @@ func (s *Store) Session(ctx context.Context) (*client.Session, error) {
 	}
 	return s.root.Session(ctx)
 }
+
+// Access is the part of a Config in which stores must agree to share transactions.
+type Access struct {
+	session   *client.Session
+	mustExist bool
+}
+
+// Access returns how the store writes.
+func (s *Store) Access() Access { return Access{s.config.Session, s.config.MustExist} }
 
 // SessionLost returns why the session of Config has ended, or nil. Unlike the default session it is not replaced.
 func (s *Store) SessionLost() error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -23,7 +24,7 @@ const (
 	errorSample = 32
 )
 
-// Report is the value of a tally's key: the attempts of one process in the minute before the write.
+// Report is the value of a tally's key: the attempts of one client in the minute before the write.
 type Report struct {
 	Failed    int       `json:"failed"`
 	Succeeded int       `json:"succeeded"`
@@ -51,9 +52,15 @@ func Merge(reports []Report) (sum Report) {
 	return sum
 }
 
-// Tally counts the attempts of a Store's workers, for monitoring. A success causes no write. It is safe for concurrent use.
+// Tally counts the attempts of a client's workers on a queue, for monitoring. Successes cause one write in successPeriod
+// at most, in the background. It is safe for concurrent use.
 type Tally struct {
-	store   *Store
+	store  *Store
+	counts shared.Ref[counts]
+}
+
+// counts is what the tallies of one client and queue share.
+type counts struct {
 	key     string
 	changed chan struct{}
 
@@ -61,6 +68,7 @@ type Tally struct {
 	seconds       [tallySeconds]second
 	latest        []Report // one for each failure, oldest first
 	failed, moved int      // not yet added to the stored counters
+	success       lastSuccess
 }
 
 // second counts the attempts that have ended in one second.
@@ -69,8 +77,8 @@ type second struct {
 	failed, succeeded int
 }
 
-func (t *Tally) secondOf(at time.Time) *second {
-	s := &t.seconds[uint64(at.Unix())%tallySeconds]
+func (c *counts) secondOf(at time.Time) *second {
+	s := &c.seconds[uint64(at.Unix())%tallySeconds]
 	if s.unix != at.Unix() {
 		*s = second{unix: at.Unix()}
 	}
@@ -78,100 +86,152 @@ func (t *Tally) secondOf(at time.Time) *second {
 }
 
 // Succeed counts an attempt that has succeeded.
-func (t *Tally) Succeed(at time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.secondOf(at).succeeded++
+func (t *Tally) Succeed(at, enqueued time.Time) {
+	c, release := t.counts.Hold()
+	defer release()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.secondOf(at).succeeded++
+	c.success.note(at, enqueued)
+}
+
+// Upkeep starts the write of the last success if that is due. Workers call it periodically.
+func (t *Tally) Upkeep(now time.Time) {
+	c, release := t.counts.Hold()
+	defer release()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.success.due(now) {
+		c.notify()
+	}
 }
 
 // Fail counts an attempt that has failed.
 func (t *Tally) Fail(at time.Time, job, text string) {
-	t.mu.Lock()
-	t.secondOf(at).failed++
-	t.latest = append(t.latest[max(0, len(t.latest)-errorSample+1):], Report{Failed: 1, Error: schema.ShortError(text), Job: job, Last: at.UTC()})
-	t.mu.Unlock()
-	t.add(1, 0)
+	c, release := t.counts.Hold()
+	defer release()
+	c.mu.Lock()
+	c.secondOf(at).failed++
+	c.latest = append(c.latest[max(0, len(c.latest)-errorSample+1):], Report{Failed: 1, Error: schema.ShortError(text), Job: job, Last: at.UTC()})
+	c.mu.Unlock()
+	c.add(1, 0)
 }
 
 // Move counts jobs that have left their keys without succeeding.
-func (t *Tally) Move(jobs int) { t.add(0, jobs) }
+func (t *Tally) Move(jobs int) {
+	if jobs == 0 {
+		return
+	}
+	c, release := t.counts.Hold()
+	defer release()
+	c.add(0, jobs)
+}
 
-func (t *Tally) add(failed, moved int) {
+func (c *counts) add(failed, moved int) {
 	if failed+moved == 0 {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.failed, t.moved = t.failed+failed, t.moved+moved
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failed, c.moved = c.failed+failed, c.moved+moved
+	c.notify()
+}
+
+// notify wakes a goroutine of Start.
+func (c *counts) notify() {
 	select {
-	case t.changed <- struct{}{}:
+	case c.changed <- struct{}{}:
 	default:
 	}
 }
 
 // Start writes the changes in the background. stop writes the last ones, and waits for that.
 func (t *Tally) Start(ctx context.Context) (stop func()) {
+	c, release := t.counts.Hold()
 	ctx = client.WithReserve(context.WithoutCancel(ctx))
 	running, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for running.Err() == nil {
 			select {
-			case <-t.changed:
+			case <-c.changed:
 				if backoff.Sleep(running, tallyDelay) {
-					t.write(running)
+					t.write(running, c)
 				}
 			case <-running.Done():
 			}
 		}
 	})
 	return func() {
+		defer release()
 		cancel()
 		wg.Wait()
 		last, cancel := context.WithTimeout(ctx, tallyDelay)
 		defer cancel()
-		t.write(last)
+		t.write(last, c)
 	}
 }
 
 // write stores the changes, or keeps them for the next write. If a response is lost, they may be counted twice.
-func (t *Tally) write(ctx context.Context) {
-	failed, moved, report := t.take()
+func (t *Tally) write(ctx context.Context, c *counts) {
+	failed, moved, report := c.take()
 	ops := Ops(append(schema.Count(schema.FailedPrefix, failed), schema.Count(schema.MovedPrefix, moved)...))
+	succeeded := c.takeSuccess()
+	if !succeeded.IsZero() {
+		ops = append(ops, putSuccess(succeeded))
+	}
 	var err error
 	if failed > 0 {
 		value, _ := json.Marshal(report) // fails only for a year above 9999
 		var lease client.LeaseID
 		lease, err = t.store.Leases.Get(ctx, tallySeconds*time.Second)
-		ops = append(ops, client.OpPut(t.key, value, client.WithLease(lease)))
+		ops = append(ops, client.OpPut(c.key, value, client.WithLease(lease)))
 	}
 	if err == nil && len(ops) > 0 {
 		_, err = t.store.Last().Write(ctx, ops...)
 	}
 	if err != nil && !errors.Is(err, ErrNoQueue) {
-		t.add(failed, moved)
+		c.add(failed, moved)
+		c.restoreSuccess(succeeded)
 	}
 }
 
+func (c *counts) takeSuccess() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.success.take(time.Now())
+}
+
+func (c *counts) restoreSuccess(at time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.success.restore(at)
+}
+
 // take returns what is to be added to the counters, and the current report.
-func (t *Tally) take() (failed, moved int, r Report) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (c *counts) take() (failed, moved int, r Report) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	oldest := time.Now().Unix() - tallySeconds
-	for len(t.latest) > 0 && t.latest[0].Last.Unix() <= oldest {
-		t.latest = t.latest[1:]
+	for len(c.latest) > 0 && c.latest[0].Last.Unix() <= oldest {
+		c.latest = c.latest[1:]
 	}
-	r = Merge(t.latest)
+	r = Merge(c.latest)
 	r.Failed = 0
-	for _, s := range t.seconds {
+	for _, s := range c.seconds {
 		if s.unix > oldest {
 			r.Failed, r.Succeeded = r.Failed+s.failed, r.Succeeded+s.succeeded
 		}
 	}
-	failed, moved, t.failed, t.moved = t.failed, t.moved, 0, 0
+	failed, moved, c.failed, c.moved = c.failed, c.moved, 0, 0
 	return failed, moved, r
 }
 
 func newTally(s *Store) *Tally {
-	return &Tally{store: s, changed: make(chan struct{}, 1), key: schema.TallyPrefix + rand.Text()}
+	conf := shared.Config[counts]{New: newCounts, Idle: tallySeconds * time.Second}
+	return &Tally{store: s, counts: shared.NewRef(s.Client, s.Name, conf)}
+}
+
+func newCounts() *counts {
+	return &counts{key: schema.TallyPrefix + rand.Text(), changed: make(chan struct{}, 1), success: lastSuccess{next: time.Now().Add(successPeriod)}}
 }

@@ -5,8 +5,13 @@ import (
 	"time"
 )
 
-// WorkerVersion is the Version of current workers. They can cancel one job of a chunk, and report failures and long attempts.
-const WorkerVersion = 1
+// The values of WorkerInfo.Version. From 1 on, workers can cancel one job of a chunk, and report failures and long attempts.
+const (
+	// ReportsSuccess is the version from which they write schema.SuccessKey.
+	ReportsSuccess = 2
+	// WorkerVersion is that of current workers.
+	WorkerVersion = ReportsSuccess
+)
 
 // WorkerInfo is the value of a worker's key.
 type WorkerInfo struct {
@@ -15,6 +20,8 @@ type WorkerInfo struct {
 	PID         int       `json:"pid"`
 	Concurrency int       `json:"concurrency"`
 	Since       time.Time `json:"since"`
+	// Timeout is that of jobs without their own, in milliseconds.
+	Timeout int64 `json:"timeout,omitempty"`
 	// Abandoned counts the handlers that are still running although they were abandoned.
 	Abandoned int `json:"abandoned,omitempty"`
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -30,11 +31,13 @@ type Attempt struct {
 	began   time.Time
 	ctx     context.Context // of the current call
 	tx      *client.Tx
+	lent    *client.Tx // tx, as the handler gets it
 
 	leaseReplaced bool // a commit has not found a lease, and was repeated with another one for the result
 
-	ended chan struct{} // of a pulled job; see Wait
-	err   error
+	ended  chan struct{} // of a pulled job; see Wait
+	err    error
+	cancel func() // of its context, if that is still to be called
 }
 
 // Queue returns the name of the job's queue.
@@ -49,12 +52,20 @@ func (a *Attempt) Queue() string {
 func (a *Attempt) Tx() *client.Tx {
 	switch {
 	case a.tx != nil:
+		return a.lent
 	case a.worker == nil:
 		a.tx = client.NewMemoryTx()
 	default:
 		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, a.Item.Size()))
 	}
-	return a.tx
+	a.lent = a.tx.Lend()
+	return a.lent
+}
+
+// metConflict reports whether the error of a handler that has returned is a conflict of its transaction, found before
+// the commit.
+func (a *Attempt) metConflict(err error) bool {
+	return errors.Is(err, client.ErrConflict) && a.tx != nil && errors.Is(a.tx.CheckReads(), client.ErrConflict)
 }
 
 // Wait waits until the end of a pulled job is stored. It returns why that has failed, or ctx's error.
@@ -63,19 +74,40 @@ func (a *Attempt) Wait(ctx context.Context) error {
 	case <-a.ended:
 		return a.err
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
+	}
+	if a.resolved() { // ctx may be the job's own
+		return a.err
+	}
+	return fmt.Errorf("%w: %w", client.ErrUncertain, retry.Why(ctx))
+}
+
+func (a *Attempt) resolved() bool {
+	select {
+	case <-a.ended:
+		return true
+	default:
+		return false
 	}
 }
 
 // resolve sets the result of Wait. Only the first call counts. It is called on the loop.
 func (a *Attempt) resolve(err error) {
-	if a.ended == nil {
+	if a.ended == nil || a.resolved() {
 		return
 	}
-	select {
-	case <-a.ended:
-	default:
-		a.err = err
-		close(a.ended)
+	a.err = err
+	close(a.ended)
+	if a.cancel != nil {
+		a.cancel()
 	}
+}
+
+// endContext calls cancel, but for a pulled job only when Wait has its result: the caller may wait with the job's own
+// context. It is called on the loop.
+func (a *Attempt) endContext(cancel func()) {
+	if a.ended == nil || a.resolved() {
+		cancel()
+		return
+	}
+	a.cancel = cancel
 }

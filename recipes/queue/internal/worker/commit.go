@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -62,15 +63,27 @@ func (j *job) awaitGuard() (guard []schema.Compare, ops []schema.Op, ok bool) {
 	return guard, ops, ok
 }
 
-// sendTx commits a transaction, again while it gets no response. resent reports that a request without a response may
-// have been executed.
+// sendTx commits a transaction, again while it gets no response or the store is full. resent reports that a request
+// without a response may have been executed.
 func (j *job) sendTx(tx *client.Tx) (rev client.Revision, resent bool, err error) {
-	uncertain := func(err error) bool { return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err) }
-	err = retry.While(j.member.ctx, uncertain, func() (err error) {
-		rev, err = tx.Commit(j.member.ctx)
-		resent = resent || errors.Is(err, client.ErrUncertain)
-		return err
+	prepared := false
+	tx.BeforeCommit(func() error {
+		prepared = true
+		return nil
 	})
+	uncertain := func(err error) bool { return errors.Is(err, client.ErrUncertain) && !retry.Rejected(err) }
+	send := func() error {
+		return retry.While(j.member.ctx, uncertain, func() (err error) {
+			rev, err = tx.Commit(j.member.ctx)
+			resent = resent || errors.Is(err, client.ErrUncertain)
+			return err
+		})
+	}
+	err = send()
+	if prepared && errors.Is(err, client.ErrNoSpace) { // otherwise a hook has failed, which ends the transaction
+		j.repeat(err)
+		err = attempt.AwaitSpace(j.ctx, j.repeat, send)
+	}
 	return rev, resent, err
 }
 

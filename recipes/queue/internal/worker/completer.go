@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -29,7 +28,7 @@ const (
 type completer struct {
 	do           func(context.Context, schema.Txn) (*schema.Response, error)
 	leases       *leasepool.Pool
-	log          *slog.Logger
+	full         func(refusals int, err error) // reports a full store
 	respond      func([]*scheduler.Request, []*schema.Response)
 	waitForSpace func() bool // whether a full store is still waited for
 	wake         signal
@@ -54,12 +53,12 @@ func (c *completer) run(ctx context.Context) error {
 		return retriable(err) && (!errors.Is(err, client.ErrNoSpace) || c.waitForSpace())
 	}
 	for c.wake.wait(ctx) {
+		refusals := 0
 		err := retry.While(ctx, again, func() error {
 			err := c.flush(ctx, func(*schema.Txn) bool { return true })
 			if errors.Is(err, client.ErrNoSpace) {
-				if !errors.Is(c.lastErr, client.ErrNoSpace) {
-					c.log.Warn("store is full; the worker waits for space")
-				}
+				refusals++
+				c.full(refusals, err)
 				_ = c.flush(ctx, deletesOnly) // a full store accepts those; what fails stays queued
 			}
 			c.lastErr = err

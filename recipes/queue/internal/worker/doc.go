@@ -14,8 +14,8 @@
 //     at a time; what arrives meanwhile is the next one.
 //  3. The loop starts the job in a slot, on a goroutine of its own (job.go), which calls the handler.
 //  4. If the handler has used a transaction, the job commits it together with its own completion (commit.go), and calls
-//     the handler again after a conflict.
-//  5. Otherwise the handler's error decides the job's end (outcome.go). The loop passes that to the scheduler, and the
+//     the handler again after a conflict. While the store is full, it repeats the commit alone.
+//  5. Otherwise the verdict on the result decides the job's end (outcome.go). The loop passes that to the scheduler, and the
 //     completer writes it.
 //
 // The invariants:
@@ -24,8 +24,9 @@
 //  2. The loop outlives the goroutines of its jobs. Those wait for an abandoned handler no longer than [attempt.Grace].
 //  3. A request is sent until it has a response or the member ends. If an earlier copy may have been executed, it is
 //     marked as resent.
-//  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member keeps
-//     the claim and makes the next attempts in that slot, unless it is stopping.
+//  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
+//     the job to the other workers. If there are none, or it has hung in one of them too, the member keeps the claim and
+//     makes the next attempts in that slot, unless it is stopping.
 //  5. Every failed attempt is passed to the scheduler, and every call of a handler is admitted by its rates.
 //  6. Nothing that an abandoned call does to its [Attempt] is read.
 //  7. A member works for one incarnation of the queue, and ends with it. Only slots and acquittals outlive it.

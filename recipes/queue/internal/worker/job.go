@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
-// conflictsMax is how often a handler is called again after a conflict before that counts as a failure.
+// conflictsMax is the count of repeats up to which a job keeps its slot after a conflict. Later ones wait in the store.
 const conflictsMax = 64
 
 // job is a claimed job from its start until its end is stored. Its goroutine makes the attempts.
@@ -27,7 +27,7 @@ type job struct {
 	cancel context.CancelCauseFunc
 
 	// The job's goroutine owns these.
-	item     *schema.Item // its Failures, LastError and History follow the attempts
+	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
 	failures int // of the attempts before the current one, which the store does not have yet
 
@@ -48,12 +48,26 @@ func (m *member) newJob(claim scheduler.Job) *job {
 // start runs a job. It is called on the loop.
 func (m *member) start(claim scheduler.Job) {
 	j := m.newJob(claim)
-	j.slot, m.jobs[claim] = m.acquireSlot(j.item.Job), j
+	if slot := m.hung[j.item.Job]; slot != nil && slot.Hung() && claim.BelongsElsewhere() {
+		j.passOn()
+		return
+	}
+	j.slot = m.acquireSlot(j.item.Job)
+	m.jobs[claim] = j
 	m.running++
 	if m.conf.Pull {
 		m.wanted.Add(-1)
 	}
 	go j.run(j.newAttempt(max(j.item.Enqueued, claim.Due())))
+}
+
+// passOn leaves a job that hangs in this worker to the others, without an attempt. It is called on the loop.
+func (j *job) passOn() {
+	defer j.cancel(nil)
+	due := time.Now().Add(attempt.RepeatDelay(j.item.Repeats))
+	j.repeat(errHangsHere)
+	j.claim.Settle(scheduler.End{Kind: scheduler.Retry, At: due.UnixMilli(), Free: true, Hung: true, Repeats: j.item.Repeats})
+	j.member.wake.send() // the next step writes that, and uses the slot
 }
 
 // bury makes a dead letter of a job whose workers have died too often. It is called on the loop.
@@ -123,7 +137,6 @@ func (j *job) beginSpan() (context.Context, report.Span) {
 // run is the job's goroutine. It makes one attempt, and further ones while a call hangs in its slot.
 func (j *job) run(a *Attempt) {
 	m, first := j.member, a
-	defer j.cancel(nil)
 	for {
 		end, err := j.attempt(a)
 		took := time.Since(a.began)
@@ -155,46 +168,58 @@ func (j *job) run(a *Attempt) {
 	}
 }
 
-// attempt calls the handler, again after each conflict of its transaction. It returns the job's end, or nil if that
-// transaction has ended the job.
+// attempt makes one attempt. It returns the job's end, or nil if the handler's transaction has ended the job.
 func (j *job) attempt(a *Attempt) (end *scheduler.End, err error) {
 	ctx, span := j.beginSpan()
-	calls, commits, committed := 0, false, false // the latter two of the last call
-	conflict := func(err error) bool {
-		return commits && errors.Is(err, client.ErrConflict) && calls <= conflictsMax && !j.member.conf.Pull
+	result, committed := j.callAndCommit(ctx, a)
+	if committed {
+		err = result.Refused
+	} else {
+		verdict := j.judge(result)
+		end = new(j.endAfter(a, verdict))
+		err = verdict.Err
 	}
-	err = retry.While(j.ctx, conflict, func() (err error) {
-		if commits = false; calls > 0 && !j.awaitRates(func() bool { return j.ctx.Err() == nil }) {
-			return retry.Why(j.ctx)
-		}
-		calls++
-		if err = j.call(ctx, a); err != nil || a.tx == nil {
-			return err
-		}
-		commits = true
-		committed, err = j.commit(a)
-		return err
-	})
-	switch {
-	case committed:
-	case commits && j.member.conf.Pull:
-		end = &scheduler.End{Kind: scheduler.Return}
-		j.member.call(func() { a.resolve(err) }) // the caller of Ack gets the error, and may pull the job again
-	case commits && (retry.Temporary(err) || errors.Is(err, client.ErrNoSpace)):
-		// That is not the job's failure. Other transient errors may be: a lease that the handler has named stays expired.
-		end = new(j.endAfter(a, &Directive{Err: err, Free: true}))
-	default:
-		end = new(j.endAfter(a, err))
+	if !committed && result.Refused != nil && j.member.conf.Pull {
+		j.member.call(func() { a.resolve(err) }) // the caller of Ack gets the error
 	}
-	if span.On() || end != nil && end.Kind == scheduler.Dead {
-		outcome := j.outcome(end, err)
-		if outcome == hooks.Dead {
-			j.member.conf.Store.Log.Warn("job has failed; moving it to the dead letters",
-				"job", j.item.Job, "failures", j.item.Failures+1, "error", err)
-		}
-		span.EndAs(outcome, err)
-	}
+	j.report(span, end, err)
 	return end, err
+}
+
+// report reports the end of an attempt to the hooks and the log.
+func (j *job) report(span report.Span, end *scheduler.End, err error) {
+	log, it := j.member.conf.Store.Log, j.item
+	a := report.Attempt{Span: span, ID: it.Job, Number: it.Failures + it.Crashes + 1, Outcome: j.outcome(end, err), Err: err}
+	if a.Outcome == hooks.Lost || end != nil && end.Kind == scheduler.Return && !errors.Is(err, ErrReturned) {
+		a.Interruption = context.Cause(j.ctx)
+	}
+	if a.Outcome == hooks.Dead {
+		log.Warn("job has failed; moving it to the dead letters", "job", it.Job, "failures", it.Failures+1, "error", report.Text(err))
+	}
+	report.Jobs.Ended(log, a)
+}
+
+// callAndCommit calls the handler and commits its transaction, both again after a conflict. If committed is true, the
+// job has ended, and the result's Refused is nil or ErrCancelled.
+func (j *job) callAndCommit(ctx context.Context, a *Attempt) (r attempt.Result, committed bool) {
+	for conflicts := 0; ; conflicts++ {
+		r = attempt.Result{Err: j.call(ctx, a)}
+		switch {
+		case r.Err == nil && a.tx != nil:
+			committed, r.Refused = j.commit(a)
+		case !j.member.conf.Pull && a.metConflict(r.Err):
+			r = attempt.Result{Refused: r.Err}
+		default:
+			return r, false
+		}
+		if !errors.Is(r.Refused, client.ErrConflict) || j.member.conf.Pull || j.item.Repeats >= conflictsMax {
+			return r, committed
+		}
+		if !retry.Pause(j.ctx, conflicts) || !j.awaitRates(func() bool { return j.ctx.Err() == nil }) {
+			return r, false
+		}
+		j.repeat(r.Refused)
+	}
 }
 
 // call calls the handler once.
@@ -205,6 +230,7 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 	a.tx, a.Result = nil, nil
 	return j.slot.Call(ctx, attempt.Call{
 		ID: j.item.Job, Timeout: cmp.Or(time.Duration(j.item.Timeout)*time.Millisecond, j.member.conf.Timeout),
+		Session: j.member.session,
 		Handler: func(ctx context.Context) error {
 			a.ctx = ctx
 			return a.handler.Handle(ctx)
@@ -213,10 +239,10 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 }
 
 // awaitRetry waits until the job's next attempt may start in its slot. It returns false if the job is to be retried
-// through the store instead: no call hangs any more, the worker is stopping, or the job is gone.
+// through the store instead: no call hangs any more, another worker should try it, this one is stopping, or the job is gone.
 func (j *job) awaitRetry(end *scheduler.End) bool {
 	m := j.member
-	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil }
+	keep := func() bool { return j.slot.Hung() && !m.stopping && j.ctx.Err() == nil && !j.claim.BelongsElsewhere() }
 	backoff := time.Until(time.UnixMilli(end.At))
 	due, kept := time.Now().Add(backoff), false
 	defer time.AfterFunc(backoff, m.wake.send).Stop()
@@ -255,8 +281,15 @@ func (j *job) awaitRates(wanted func() bool) (admitted bool) {
 func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 	m := j.member
 	m.running--
+	stopTimeout := j.slot.KeepContext()
+	a.endContext(func() {
+		stopTimeout()
+		j.cancel(nil)
+	})
+	hung := j.slot.Hung()
 	m.releaseSlot(j.item.Job, j.slot)
-	switch j.last = a; {
+	j.last = a
+	switch {
 	case end == nil:
 		a.resolve(err)
 	case j.claim.Over() || m.ctx.Err() != nil:
@@ -264,7 +297,14 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 		m.close(j.claim, ErrClaimLost)
 	default:
 		end.History = j.item.History
-		if end.Failures, end.Awaited = j.failures, m.conf.Pull; end.Kind == scheduler.Return && j.failures > 0 {
+		end.Failures = j.failures
+		end.Repeats = j.item.Repeats
+		end.Hung = hung && end.Kind == scheduler.Retry
+		if errors.Is(err, ErrTimeout) && !end.Free {
+			end.TimedOut = max(1, time.Since(a.began).Milliseconds())
+		}
+		end.Awaited = m.conf.Pull
+		if end.Kind == scheduler.Return && j.failures > 0 {
 			end.Error = j.item.LastError
 		}
 		if givenBack := j.claim.Settle(*end); givenBack {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
@@ -91,24 +93,36 @@ func (w *Worker) runMember(ctx context.Context) error {
 	if err := w.acquit(reserve, queue); err != nil {
 		return err
 	}
-	m := w.newMember(ctx, session, queue)
+	delayed, release := holdDelayed(w.conf.Store.Client, queue)
+	defer release()
+	m := w.newMember(ctx, session, queue, delayed)
+	defer lifecycle.Outlast(session)()
 	defer m.leave() // also after an error, so that others adopt its claims although the session lives on
 	defer m.tasks.Wait()
 	defer m.abort(ErrClaimLost)
-	defer context.AfterFunc(session.Context(), func() { m.abort(session.Err()) })()
+	defer context.AfterFunc(session.LeaseContext(), func() { m.abort(session.Err()) })()
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(session.Context(), func() {
+		if lifecycle.Closing(session) { // it drains with no time to finish, so that its jobs count no crash
+			stop()
+			m.cancelJobs(fmt.Errorf("%w: %w", ErrClaimLost, session.Err()))
+		}
+	})()
 	if err = m.join(reserve); err == nil {
-		err = m.loop(ctx)
+		err = m.loop(working)
 		w.acquittals = m.scheduler.Acquittals()
 	}
-	if err != nil && session.Err() != nil {
+	if err != nil && session.Err() != nil || lifecycle.Closing(session) {
 		// Also if it was closed on purpose: the request for the next session tells whether the cause is permanent.
 		return fmt.Errorf("%w: %s", client.ErrSessionLost, session.Err().Error())
 	}
 	return err
 }
 
-func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *store.Queue) *member {
+func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *store.Queue, delayed *scheduler.DelayedGroups) *member {
 	conf := w.conf.Scheduler
+	conf.Delayed = delayed
 	if conf.ID, conf.Limits.Lanes = uuid.NewString(), queue.Lanes; w.conf.Enough != nil {
 		conf.ID = scheduler.TransientID(conf.ID)
 	}
@@ -119,7 +133,7 @@ func (w *Worker) newMember(ctx context.Context, session *client.Session, queue *
 	m.ctx, m.cancel = context.WithCancelCause(client.WithReserve(context.Background()))
 	m.jobsCtx, m.cancelJobs = context.WithCancelCause(context.WithoutCancel(ctx))
 	m.completer = &completer{
-		do: queue.Do, leases: w.conf.Store.Leases, log: w.conf.Store.Log, respond: m.respond, wake: newSignal(),
+		do: queue.Do, leases: w.conf.Store.Leases, full: w.storeFull, respond: m.respond, wake: newSignal(),
 		waitForSpace: func() bool { return m.jobsCtx.Err() == nil }, // no longer than for the jobs
 	}
 	return m
@@ -250,8 +264,12 @@ func (m *member) loseJobs() {
 	for m.pollWaiters(); m.running > 0; m.pollWaiters() {
 		(<-m.events)()
 	}
+	why := context.Cause(m.ctx)
+	if !errors.Is(why, ErrClaimLost) {
+		why = ErrClaimLost
+	}
 	for j := range m.jobs {
-		m.close(j, ErrClaimLost)
+		m.close(j, why)
 	}
 }
 
@@ -298,8 +316,8 @@ func (m *member) step(alarm *time.Timer) {
 // reportExpired logs and reports the expired jobs that were deleted since its last call.
 func (m *member) reportExpired() {
 	if m.expired > 0 {
-		m.conf.Store.Log.Warn("deleted jobs that did not start within their TTL", "count", m.expired, "last", m.lastExpired)
-		m.conf.Client.Hooks().Report(hooks.Drop{Recipe: hooks.Queue, Name: m.conf.Store.Name, Reason: hooks.Expired, Count: m.expired})
+		drop := hooks.Drop{Recipe: hooks.Queue, Name: m.conf.Store.Name, Reason: hooks.Expired, Count: m.expired}
+		report.Drop(m.conf.Client.Hooks(), m.conf.Store.Log, drop, "deleted jobs that did not start within their TTL", "last", m.lastExpired)
 		m.expired = 0
 	}
 }
@@ -362,6 +380,7 @@ func (m *member) upkeep() {
 		m.samples = m.samples[1:]
 	}
 	m.scheduler.Upkeep()
+	m.conf.Store.Tally.Upkeep(now)
 	m.reportStarts(now)
 	m.reportExpired()
 	if now.Sub(m.swept) > sweepInterval && now.Sub(m.samples[0].at) > sweepAge {
@@ -374,7 +393,7 @@ func (m *member) upkeep() {
 		m.tasks.Go(func() {
 			// After an error a later upkeep tries again.
 			if _, err := queue.ForgetShards(m.ctx); err != nil && !errors.Is(err, client.ErrConflict) && m.ctx.Err() == nil {
-				m.conf.Store.Log.Warn("cannot remove old shards", "error", err)
+				m.conf.Store.Subject().Trouble("cannot remove old shards", err)
 			}
 			m.post(func() { m.forgetting = false })
 		})

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -14,7 +15,7 @@ import (
 
 // The causes of the end of a handler's context. Package queue exports and documents them.
 var (
-	ErrClaimLost = errors.New("job claim is lost")
+	ErrClaimLost = attempt.NewLost("job claim is lost")
 	ErrCancelled = errors.New("job was cancelled")
 	ErrTimeout   = errors.New("job timed out")
 )
@@ -25,65 +26,57 @@ var ErrReturned = errors.New("job was returned to the queue")
 // errExpired is the error in the result of an expired job.
 var errExpired = errors.New("job did not start within its TTL")
 
+// errHangsHere is why a worker gives a job back without a call.
+var errHangsHere = errors.New("an earlier call hangs in this worker, so the job waits for another one")
+
 // resultErrorMax limits the bytes of a dead job's error in its result.
 const resultErrorMax = 4 << 10
 
-// Directive is an error with which a handler says what becomes of its job.
-type Directive struct {
-	Err     error          // may be nil
-	Delay   *time.Duration // instead of the backoff
-	Discard bool           // the job becomes a dead letter at once
-	Free    bool           // the attempt does not count as a failure
-}
-
-func (d *Directive) Error() string {
-	switch {
-	case d.Err != nil:
-		return d.Err.Error()
-	case d.Discard:
-		return "discarded by the handler"
-	case d.Free:
-		return "snoozed"
+// judge decides what an attempt's result means for the job.
+func (j *job) judge(r attempt.Result) attempt.Verdict {
+	conf := &j.member.conf
+	r.Failures = j.item.Failures
+	r.Repeats = j.item.Repeats
+	policy := attempt.Policy{MaxAttempts: cmp.Or(j.item.Attempts, conf.MaxAttempts), Backoff: conf.Backoff}
+	if j.interrupted(r.Err) {
+		policy.MaxAttempts = 0
 	}
-	return "the handler asked for a retry"
+	return policy.Judge(r)
 }
 
-func (d *Directive) Unwrap() error { return d.Err }
+// interrupted reports whether an attempt has ended because the worker stops or has lost the claim. That is no failure.
+func (j *job) interrupted(err error) bool {
+	cause := context.Cause(j.ctx)
+	return cause != nil && !errors.Is(cause, ErrCancelled) && !errors.Is(err, ErrTimeout)
+}
 
-// endAfter decides what becomes of the job after an attempt that has ended with err.
-func (j *job) endAfter(a *Attempt, err error) scheduler.End {
-	if err == nil {
+// endAfter returns the job's end after a verdict.
+func (j *job) endAfter(a *Attempt, v attempt.Verdict) scheduler.End {
+	if v.Kind == attempt.Done {
 		return scheduler.End{Kind: scheduler.Done, Result: j.encodeResult(a.Result, nil)}
 	}
-	d := &Directive{}
-	errors.As(err, &d)
-	free, returned := d.Free, errors.Is(err, ErrReturned)
-	switch cause := context.Cause(j.ctx); {
-	case errors.Is(err, ErrTimeout):
-	case returned:
-		return scheduler.End{Kind: scheduler.Return}
-	case cause == nil || errors.Is(cause, ErrCancelled):
-	case d.Delay != nil && !errors.Is(err, j.ctx.Err()) && !errors.Is(err, cause):
-		free = true // the worker is stopping, which costs no attempt, but the delay that was asked for stays
-	default:
+	returned, interrupted := errors.Is(v.Err, ErrReturned), j.interrupted(v.Err)
+	if returned && !errors.Is(v.Err, ErrTimeout) {
 		return scheduler.End{Kind: scheduler.Return}
 	}
-	end := scheduler.End{Kind: scheduler.Retry, Error: err.Error()}
-	failures := j.item.Failures + 1
-	if d.Discard || !free && failures >= cmp.Or(j.item.Attempts, j.member.conf.MaxAttempts) {
+	// A delay that was asked for stays, unless the interruption is its reason.
+	if interrupted && (!v.Requested || errors.Is(v.Err, j.ctx.Err()) || errors.Is(v.Err, context.Cause(j.ctx))) {
+		return scheduler.End{Kind: scheduler.Return}
+	}
+	if v.Kind == attempt.Dead {
 		var value json.RawMessage
-		if !returned && !errors.Is(err, attempt.ErrAbandoned) { // otherwise user code may still be setting it
+		if !returned && !errors.Is(v.Err, attempt.ErrAbandoned) { // otherwise user code may still be setting it
 			value = a.Result
 		}
-		end.Kind, end.Result = scheduler.Dead, j.encodeResult(value, err)
-		return end
+		return scheduler.End{Kind: scheduler.Dead, Error: v.Err.Error(), Result: j.encodeResult(value, v.Err)}
 	}
-	delay := d.Delay
-	if delay == nil {
-		delay = new(j.member.conf.Backoff(failures))
+	if v.Kind == attempt.Repeated {
+		j.repeat(v.Err)
 	}
-	end.At, end.Free = time.Now().Add(*delay).UnixMilli(), free
-	return end
+	return scheduler.End{
+		Kind: scheduler.Retry, Error: v.Err.Error(), At: time.Now().Add(v.Delay).UnixMilli(),
+		Free: interrupted || v.Kind != attempt.Failed,
+	}
 }
 
 // encodeResult returns the value of the job's result key, or nil if it has none. dead is the error of a dead letter,
@@ -115,7 +108,11 @@ func (j *job) outcome(end *scheduler.End, err error) hooks.Outcome {
 		return hooks.OK
 	case end == nil, errors.Is(cause, ErrCancelled):
 		return hooks.Canceled
-	case errors.Is(cause, ErrClaimLost), errors.Is(err, ErrClaimLost):
+	case errors.Is(cause, client.ErrClosed) && end.Kind == scheduler.Done:
+		return hooks.OK
+	case errors.Is(cause, client.ErrClosed):
+		return hooks.Returned
+	case errors.Is(cause, ErrClaimLost), attempt.IsLost(err, ErrClaimLost):
 		return hooks.Lost
 	case end.Kind == scheduler.Done:
 		return hooks.OK

@@ -23,13 +23,20 @@ const (
 func (j *job) record(began time.Time, took time.Duration, end *scheduler.End, err error) {
 	m := j.member
 	if err == nil {
-		m.conf.Store.Tally.Succeed(began.Add(took))
+		m.conf.Store.Tally.Succeed(began.Add(took), time.UnixMilli(j.item.Enqueued))
 	} else if outcome := j.outcome(end, err); outcome == hooks.Retry || outcome == hooks.Dead {
 		m.conf.Store.Tally.Fail(began.Add(took), j.item.Job, end.Error)
 		j.item.History = j.item.History.With(schema.Attempt{
 			Started: began.UnixMilli(), Took: took.Milliseconds(), Worker: fmt.Sprintf("%s:%d", m.host, os.Getpid()), Error: end.Error,
 		})
 	}
+}
+
+// repeat counts and reports a call or commit that is repeated without counting an attempt.
+func (j *job) repeat(cause error) {
+	j.item.Repeats++
+	j.member.repeats.Report(j.item.Job, j.item.Repeats, cause)
+	j.member.conf.Store.Tally.Fail(time.Now(), j.item.Job, cause.Error())
 }
 
 // reportStarts stores the start times of the long attempts if there is a new one. Those that have ended stay until the

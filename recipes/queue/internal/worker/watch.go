@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// leaveTimeout limits the wait for the deletion of a member's key.
-	leaveTimeout = 10 * time.Second
 	// acquittalTTL is how long other workers have to take a crash back.
 	acquittalTTL     = 10 * time.Minute
 	acquittalsPerTxn = 100
@@ -47,6 +45,7 @@ func (w *Worker) acquit(ctx context.Context, queue *store.Queue) error {
 func (m *member) join(ctx context.Context) error {
 	info := store.WorkerInfo{
 		Version: store.WorkerVersion, Host: m.host, PID: os.Getpid(), Concurrency: m.conf.Concurrency, Since: time.Now().UTC(),
+		Timeout: m.conf.Timeout.Milliseconds(),
 	}
 	key := schema.WorkerKey(m.id)
 	put := func() client.Op {
@@ -57,7 +56,7 @@ func (m *member) join(ctx context.Context) error {
 	// that stops it.
 	fence, ops := schema.ProducerKey(m.id), []client.Op{put()}
 	err := retry.Do(ctx, func() error {
-		_, err := m.queue.Write(ctx, client.OpTxn([]client.Compare{client.Missing(fence)}, ops, nil))
+		_, err := m.queue.Write(ctx, client.OpTxn([]client.Compare{client.Missing(fence)}, ops, nil), store.InitSuccess(time.Now()))
 		ops = append(ops[:1], client.OpPut(fence, nil, client.WithLease(m.session.ID())))
 		return err
 	})
@@ -79,10 +78,10 @@ func (m *member) join(ctx context.Context) error {
 	return nil
 }
 
-// leave deletes the member's key. After leaveTimeout or a refusal that continues in the background: while the key exists,
+// leave deletes the member's key. After RequestTimeout or a refusal that continues in the background: while the key exists,
 // no other worker takes the member's shards and claims.
 func (m *member) leave() {
-	c, ctx, done := m.conf.Store.Client, m.session.Context(), make(chan struct{})
+	c, ctx, done := m.conf.Store.Client, m.session.LeaseContext(), make(chan struct{})
 	remove := func() error {
 		if m.joinInTransit { // after a refusal, such as for a deleted queue, the key must still be deleted
 			fence := client.OpPut(schema.ProducerKey(m.id), nil, client.WithLease(m.session.ID()))
@@ -100,7 +99,7 @@ func (m *member) leave() {
 		err := retry.Do(ctx, remove)
 		refused := err != nil && m.joined && m.session.Err() == nil && !errors.Is(err, client.ErrClosed)
 		if refused {
-			m.conf.Store.Log.Warn("cannot remove the worker's key; retrying until the session ends", "error", err)
+			m.conf.Store.Subject().Event("cannot remove the worker's key; retrying until the session ends", err)
 		}
 		if close(done); refused {
 			_ = retry.Always(ctx, nil, remove)
@@ -109,7 +108,7 @@ func (m *member) leave() {
 	if closed == nil {
 		select {
 		case <-done:
-		case <-time.After(leaveTimeout):
+		case <-time.After(m.session.Client().RequestTimeout()):
 		}
 	}
 }

@@ -27,7 +27,7 @@ type Config struct {
 	Client *client.Client
 	// Session is that of the store's configuration, if it has one. Its loss ends the worker.
 	Session *client.Session
-	// Scheduler lacks the ID and the number of lanes, which each member sets.
+	// Scheduler lacks the ID, Delayed and the number of lanes, which each member sets.
 	Scheduler    scheduler.Config
 	Concurrency  int
 	DrainTimeout time.Duration
@@ -57,9 +57,10 @@ type Handler interface {
 
 // Worker is what the successive members of one call of Run, Jobs or Receive share.
 type Worker struct {
-	conf  Config
-	slots *attempt.Pool
-	host  string
+	conf    Config
+	slots   *attempt.Pool
+	repeats *attempt.Repeats
+	host    string
 	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
 	hung map[string]*attempt.Slot
 	// acquittals are the keys that the last member has left for the next one to write.
@@ -97,6 +98,7 @@ func (s signal) wait(ctx context.Context) bool {
 func New(conf Config) *Worker {
 	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
 	w.host, _ = os.Hostname() // only for display
+	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
 	w.slots = attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
 		Hooks: conf.Client.Hooks(), Activity: hooks.Activity{Recipe: hooks.Queue, Name: conf.Store.Name},
@@ -140,10 +142,21 @@ func (w *Worker) Run(ctx context.Context) error {
 	return cmp.Or(lost, err)
 }
 
-// trouble reports a transient error.
+// trouble reports a transient error, unless the client is being closed.
 func (w *Worker) trouble(err error) {
-	reporter.Trouble(w.conf.Client, w.conf.Store.Name, err)
-	w.conf.Store.Log.Warn("worker was interrupted; retrying", "error", err)
+	if w.conf.Client.Closed() {
+		return
+	}
+	w.conf.Store.Subject().Warn("worker was interrupted; retrying", err)
+}
+
+// storeFull reports the nth refusal in a row of a write to a full store.
+func (w *Worker) storeFull(n int, err error) {
+	var details []any
+	if n > 1 {
+		details = []any{"attempt", n}
+	}
+	w.conf.Store.Subject().Blocked("store is full; the worker waits for space", err, details...)
 }
 
 // freeSlots returns how many jobs can start.

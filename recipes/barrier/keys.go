@@ -1,0 +1,25 @@
+package barrier
+
+// keys are the names of a barrier's keys. A counter's value is its version: each write adds one.
+type keys struct {
+	record   string
+	all      string // prefix of all that follow
+	members  string // prefix; a leased key for each member
+	arrivals string // prefix; a leased key for each member that has arrived in this phase
+	finished string // prefix; a key without a lease for each member that has finished inside a double barrier that breaks
+	counters string // prefix of all that follow
+
+	joined    string // counts members
+	left      string // counts those that left in order or withdrew
+	withdrawn string // counts those that withdrew, if terms.countsWithdrawals
+	gaveUp    string // written by every other removal, so that each one changes a counter
+}
+
+func keysOf(name string) keys {
+	all := name + "/g/"
+	counters := all + "c/"
+	return keys{
+		record: name + ".gen", all: all, members: all + "m/", arrivals: all + "a/", finished: all + "f/", counters: counters,
+		joined: counters + "came", left: counters + "left", withdrawn: counters + "withdrawn", gaveUp: counters + "gaveup",
+	}
+}

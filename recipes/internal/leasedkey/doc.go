@@ -1,0 +1,43 @@
+// Package leasedkey owns the keys of one acquisition of a lock, semaphore or election, from before their creation until
+// they are known to be deleted. The keys are attached to a session's lease, and have that lease in their names. A key that
+// is lost is never restored. Package waitqueue decides when the keys are granted: when their owner holds the lock,
+// the permits or the leadership.
+//
+//	Take or Try ─► Run(Create, then wait) ─► granted ─► Release ─┐
+//	                        │                   └─────► lost ────┤
+//	                        └─► failed or given up ──────────────┴─► removal
+//
+// [Take] returns a [Claim] on the keys of a [Spec]. All goroutines of a session use the same key for a lock, so each key has
+// a slot: a queue in this process. The first claim in it has the turn, which is the right to use the key. [Claim.Run]
+// creates the keys and waits. Afterwards the recipe's handle uses [Claim.Token], [Claim.Context], [Claim.Guard] and
+// [Claim.Rewrite].
+//
+// # Release
+//
+//  1. [Claim.Release] ends the claim's context, so the holder is told before another can be granted.
+//  2. It starts the removal, a task of package lifecycle. That deletes the keys on condition that they still have the
+//     claim's token, together with the operations of Spec.OnRelease. The next waiter's watch sees the deletion.
+//  3. The removal repeats that transaction until it gets a response or the session ends. Then it frees the slots.
+//  4. Release waits for the removal as a request. If it gives up, the removal continues, and the client's next Take or Try
+//     on the name waits for it.
+//
+// A claim that fails, is given up or is lost has the same removal. If the session expires first, the lease deletes the keys.
+// A restarted cluster extends that lease, so the keys are also deleted as soon as the cluster responds, unless a holder may
+// still be using them.
+//
+// # Invariants
+//
+//  1. The keys of a claim are created in one transaction. Their create revision is the claim's token.
+//  2. A claim has its turn from Take until its keys are gone, so no other claim of this process touches them.
+//  3. A create outlives its caller, and is repeated until its outcome is known. Keys that already exist count as its own
+//     only if they have the session's lease. For 30 s after a create without a response, a goroutine (the sweep) deletes a
+//     key that appears late.
+//  4. The claim's context ends when the session ends, when a key is deleted or detached from the lease, and on release.
+//  5. The removal of a claim that no caller waits for is recorded in lifecycle before the caller can learn of its end.
+//  6. A claim is never lost for lack of watches. It polls its keys, and further claims of the session get client.ErrLimit.
+//
+// # Goroutines
+//
+// A claim owns the goroutines of [Claim.Go], among them one that watches each key, and its removal waits for them. The
+// client owns those that outlive a caller: Run's, the removal, and the sweep for a late key.
+package leasedkey

@@ -1,0 +1,14 @@
+package leasedkey
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+)
+
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	goleak.VerifyTestMain(m)
+}

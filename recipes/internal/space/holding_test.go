@@ -1,0 +1,140 @@
+package space
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+)
+
+// zeros backs the values of all fake keys.
+var zeros = make([]byte, 1<<20)
+
+// fakeHolder is a queue or topic in a fakeStore.
+type fakeHolder struct {
+	*Guard
+	store    *fakeStore
+	kvs      []client.KV
+	err      error
+	requests int
+	read     int // bytes
+}
+
+func newHolder(s *fakeStore) *fakeHolder {
+	h := &fakeHolder{Guard: NewGuard(s, discard), store: s}
+	h.contents = contents{name: "name", page: h.page, prefixes: []string{"empty/", "k/"}}
+	return h
+}
+
+func (h *fakeHolder) page(_ context.Context, from, end string, keys int) (*client.GetResult, error) {
+	h.requests++
+	find := func(key string) int {
+		i, _ := slices.BinarySearchFunc(h.kvs, key, func(kv client.KV, key string) int { return strings.Compare(kv.Key, key) })
+		return i
+	}
+	found := h.kvs[find(from):find(end)]
+	page := &client.GetResult{KVs: found[:min(keys, len(found))], Count: int64(len(found))}
+	for _, kv := range page.KVs {
+		h.read += len(kv.Value)
+	}
+	return page, h.err
+}
+
+// hold stores n values without asking.
+func (h *fakeHolder) hold(n, size int) *fakeHolder {
+	for range n {
+		h.kvs = append(h.kvs, client.KV{Key: fmt.Sprintf("k/%08d", len(h.kvs)), Value: zeros[:size]})
+		h.store.usage.Used += int64(size + keyBytes)
+	}
+	return h
+}
+
+// write stores a value if it is admitted.
+func (h *fakeHolder) write(ctx context.Context, size int) error {
+	err := h.Admit(ctx, size+keyBytes)
+	if err == nil {
+		h.hold(1, size)
+	}
+	return err
+}
+
+func TestLargeHoldersAreRefusedFirst(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const size = 32 << 10
+		store := &fakeStore{usage: client.Usage{Quota: quota}}
+		large := newHolder(store)
+		for store.usage.Used < quota*89/100 {
+			require.NoError(t, large.write(t.Context(), size))
+		}
+		require.Zero(t, large.requests, "nothing is read while the store has room")
+		for large.write(t.Context(), size) == nil {
+			require.LessOrEqual(t, store.usage.Used, int64(quota*90/100))
+		}
+
+		var held []int
+		for range 10 {
+			h := newHolder(store)
+			for h.write(t.Context(), size) == nil {
+				require.Less(t, store.usage.Used, int64(quota*ceilingPercent/100))
+			}
+			require.NotEmpty(t, h.kvs)
+			held = append(held, len(h.kvs))
+			require.ErrorIs(t, large.write(t.Context(), size), client.ErrNoSpace)
+		}
+		require.InDelta(t, quota/100, held[0]*size, 2*size)
+		require.Less(t, held[9], held[0])
+	})
+}
+
+func TestWhatCountsAsLarge(t *testing.T) {
+	for name, c := range map[string]struct {
+		fill    func(*fakeHolder)
+		refused bool
+		readMax int
+	}{
+		"empty":                      {func(*fakeHolder) {}, false, 0},
+		"one large value, then tiny": {func(h *fakeHolder) { h.hold(1, 512<<10).hold(500, 1) }, false, 1 << 20},
+		"tiny values, then large":    {func(h *fakeHolder) { h.hold(20, 1).hold(40, 64<<10) }, true, 2 << 20},
+		"a long backlog":             {func(h *fakeHolder) { h.hold(10_000, 100) }, true, 1 << 10},
+		"not readable":               {func(h *fakeHolder) { h.err = client.ErrPermissionDenied }, true, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				h := newHolder(new(fakeStore))
+				c.fill(h)
+				h.store.usage = client.Usage{Used: quota * 90 / 100, Quota: quota}
+				for range 100 { // which share one measurement
+					require.Equal(t, c.refused, h.Admit(t.Context(), 1) != nil)
+				}
+				require.LessOrEqual(t, h.read, c.readMax)
+			})
+		})
+	}
+}
+
+func TestSmallHolderThatIsConsumedKeepsTakingWork(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newHolder(&fakeStore{usage: client.Usage{Used: quota * 91 / 100, Quota: quota}})
+		for range 100 {
+			require.NoError(t, h.Admit(t.Context(), quota/1000))
+		}
+	})
+}
+
+func TestHolderThatWasEmptiedTakesWorkAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newHolder(new(fakeStore)).hold(10_000, 100)
+		h.store.usage = client.Usage{Used: quota * 91 / 100, Quota: quota}
+		require.ErrorIs(t, h.Admit(t.Context(), 1), client.ErrNoSpace)
+		h.kvs = nil
+		<-time.After(maxAge)
+		require.NoError(t, h.Admit(t.Context(), 1))
+	})
+}

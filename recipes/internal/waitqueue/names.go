@@ -1,0 +1,78 @@
+package waitqueue
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+)
+
+// Kind is what a key below a name is to the recipe of that name.
+type Kind uint8
+
+// The kinds of keys.
+const (
+	Contender Kind = iota // a holder or waiter of a lock, or a candidate of an election
+	Nested                // a key of another name below this one
+	Foreign               // a key of another recipe, or of none, under this very name
+	Data                  // a key that is named like a contender's, but lacks the lease in its name
+)
+
+// Classify judges a key by what follows "<name>/", and names the recipe of a
+// foreign one. A contender's key ends there with its lease in hexadecimal; only such
+// keys take part, so that locks on "a" and "a/b" have nothing to do with each
+// other. "b.limit" and the like stand beside the queue of "a/b"; those of a
+// semaphore on "a" itself have a number behind the lease.
+func Classify(rest string) (k Kind, recipe string) {
+	if first, _, below := strings.Cut(rest, "/"); below {
+		if recipe := naming.ReservedBy(first); recipe != "" {
+			return Foreign, recipe
+		}
+		return Nested, ""
+	}
+	if _, err := strconv.ParseUint(rest, 16, 64); err == nil {
+		return Contender, ""
+	}
+	lease, number, ok := strings.Cut(rest, ".")
+	if !ok {
+		return Foreign, naming.Unknown
+	}
+	_, err := strconv.ParseUint(lease, 16, 64)
+	if _, nerr := strconv.ParseUint(number, 10, 64); err == nil && nerr == nil {
+		return Foreign, naming.Semaphore
+	}
+	return Nested, ""
+}
+
+// Judge is [Classify] for a key below prefix, which is "<name>/". It looks at the lease
+// too, and so tells [Data] from contenders: a counter "seats/4711" does not hold the lock "seats".
+func Judge(prefix string, kv client.KV) (k Kind, recipe string) {
+	rest := strings.TrimPrefix(kv.Key, prefix)
+	k, recipe = Classify(rest)
+	if k == Contender || recipe == naming.Semaphore {
+		hex, _, _ := strings.Cut(rest, ".")
+		if lease, _ := strconv.ParseUint(hex, 16, 64); kv.Lease == 0 || lease != uint64(kv.Lease) {
+			return Data, naming.Unknown
+		}
+	}
+	return k, recipe
+}
+
+// JudgeKeysOnly is [Judge] for a key that was read at rev with client.KeysOnly.
+// etcd 3.7 leaves the lease out of such a read, so a key without one is read again.
+func JudgeKeysOnly(ctx context.Context, c *client.Client, prefix string, kv client.KV, rev client.Revision) (k Kind, recipe string, err error) {
+	k, recipe = Classify(strings.TrimPrefix(kv.Key, prefix))
+	if kv.Lease == 0 && (k == Contender || recipe == naming.Semaphore) {
+		res, err := c.Get(ctx, kv.Key, client.AtRevision(rev))
+		if err != nil {
+			return 0, "", err
+		}
+		for _, whole := range res.KVs {
+			kv = whole
+		}
+	}
+	k, recipe = Judge(prefix, kv)
+	return k, recipe, nil
+}

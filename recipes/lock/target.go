@@ -1,0 +1,142 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
+	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+)
+
+// target is the names and options of a lock, or of several that are acquired together. It is immutable.
+type target struct {
+	client *client.Client
+	names  []string // the i-th lock's
+	opts   options
+	scope  lifecycle.Scope
+	record record // of each key
+	err    error  // what is wrong with the names; each call returns it
+}
+
+func newTarget(c *client.Client, names []string, opts []Option) *target {
+	t := &target{client: c, names: names, opts: newOptions(opts), scope: lifecycle.For(c, names...)}
+	t.record = record{Owner: t.opts.owner, Info: t.opts.info}
+	if !t.opts.named {
+		t.record.OwnerID = ProcessID()
+	}
+	for _, name := range names {
+		t.err = naming.CheckContended(ErrName, name)
+		if t.err != nil {
+			break
+		}
+	}
+	return t
+}
+
+// title is what errors call the locks.
+func (t *target) title() string { return strings.Join(t.names, ", ") }
+
+// isSimple reports a single lock without WithDelay.
+func (t *target) isSimple() bool { return len(t.names) == 1 && t.opts.delay == 0 }
+
+// open returns the session to use, which is live.
+func (t *target) open(ctx context.Context) (*client.Session, error) {
+	if t.err != nil {
+		return nil, t.err
+	}
+	s := t.opts.session
+	if s == nil {
+		var err error
+		if s, err = lifecycle.Session(ctx, t.client, nil); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.Err(); err != nil {
+		return nil, t.lost(leasedkey.Loss{Reason: err, At: time.Now()})
+	}
+	return s, nil
+}
+
+func (t *target) lost(loss leasedkey.Loss) error {
+	return &LostError{Name: t.title(), Token: fence.Token(loss.Token), Reason: loss.Reason, At: loss.At}
+}
+
+// keys are the ones that a claim of the locks wants.
+func (t *target) keys(s *client.Session) []leasedkey.Key {
+	keys := make([]leasedkey.Key, len(t.names))
+	for i, name := range t.names {
+		keys[i] = leasedkey.Key{Name: name + "/" + s.ID().String(), Value: t.record.encode()}
+	}
+	return keys
+}
+
+// acquire waits for the locks.
+func (t *target) acquire(ctx context.Context) (*hold, error) {
+	s, err := t.open(ctx)
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	if h, err := t.reenter(ctx, s); err != nil {
+		return nil, t.wrap(err)
+	} else if h != nil {
+		return h, nil
+	}
+	h := newHold(t)
+	c, err := leasedkey.Take(ctx, h.spec(s, t.keys(s)...))
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	return h.run(ctx, c, (*queue).wait)
+}
+
+// try takes the locks if they are all free.
+func (t *target) try(ctx context.Context) (*hold, error) {
+	s, err := t.open(ctx)
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	if h, _ := t.reenter(ctx, s); h != nil { // what would deadlock is found held below
+		return h, nil
+	}
+	h := newHold(t)
+	c, err := leasedkey.Try(ctx, h.spec(s, t.keys(s)...))
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	if c == nil {
+		return nil, t.heldHere(ctx)
+	}
+	return h.run(ctx, c, (*queue).seize)
+}
+
+// wrap makes an error of the package of what a claim returned.
+func (t *target) wrap(err error) error {
+	var foreign *leasedkey.ForeignError
+	if errors.As(err, &foreign) {
+		i := strings.LastIndexByte(foreign.Key, '/')
+		err = &ConflictError{Name: foreign.Key[:i], Key: foreign.Key, Recipe: naming.Unknown}
+	}
+	return fmt.Errorf("acquire lock %q: %w", t.title(), err)
+}
+
+// heldHere makes the error for locks one of which is taken inside this process.
+func (t *target) heldHere(ctx context.Context) error {
+	held := &HeldError{Name: t.names[0]}
+	for _, name := range t.names {
+		info, err := inspect(ctx, t.client, name, true)
+		if err != nil {
+			return t.wrap(err)
+		}
+		if len(info.Holders) > 0 {
+			held.Name, held.Holder = name, info.Holders[0]
+			break
+		}
+	}
+	return held
+}

@@ -1,0 +1,61 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+)
+
+// Succeeded returns when a group last handled a message, or was created or moved. It is zero if that is not known,
+// because a member before 0.4.0 has written one of the cursors.
+func (p *Progress) Succeeded() time.Time {
+	var last int64
+	for _, c := range p.Cursors {
+		if c.Succeeded == 0 {
+			return time.Time{}
+		}
+		last = max(last, c.Succeeded)
+	}
+	return time.UnixMilli(last)
+}
+
+// Oldest returns the first message that a consumer has not handled, or nil. counts are the results of Count or Estimate.
+// It reads one record.
+func (t *Topic) Oldest(ctx context.Context, progress *Progress, counts []int64) (*Message, error) {
+	first, err := t.firstUnhandled(ctx, progress, counts)
+	if err != nil || first.Revision == 0 {
+		return nil, err
+	}
+	messages, err := t.record(ctx, first.Lane, first.ID)
+	for _, m := range messages {
+		if m.Damaged == nil && !progress.Cursor(first.Lane).Handled(m.Offset) {
+			return m, nil
+		}
+	}
+	return nil, err
+}
+
+// firstUnhandled returns the oldest record that has an unhandled message, or the zero Entry.
+func (t *Topic) firstUnhandled(ctx context.Context, progress *Progress, counts []int64) (first sequence.Entry, _ error) {
+	for p, n := range counts {
+		if n == 0 {
+			continue
+		}
+		cur := progress.Cursor(p)
+		for e, err := range t.Records(ctx, p, cur.Position(), progress.Revision) {
+			if err != nil {
+				return first, err
+			}
+			if cur.Unhandled(e) == 0 {
+				continue
+			}
+			if first.Revision == 0 || e.Revision < first.Revision {
+				first = e
+				first.Lane = p // the reader had only this lane
+			}
+			break
+		}
+	}
+	return first, nil
+}
