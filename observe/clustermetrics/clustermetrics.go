@@ -1,6 +1,6 @@
 // Package clustermetrics is a Prometheus collector for the state of the recipes in a
-// cluster: latchkey_queue_*, latchkey_topic_* and latchkey_lock_*. The console serves it
-// at /metrics; docs/console.md lists the series.
+// cluster: latchkey_queue_*, latchkey_topic_*, latchkey_lock_*, latchkey_election_* and
+// latchkey_service_*. The console serves it at /metrics; docs/observability.md lists the series.
 //
 // The figures describe the cluster, not the process, so one collector per cluster is
 // enough. The series of a namespace below the sampler's have the label "namespace".
@@ -31,6 +31,8 @@ const (
 	collectTimeout = 8 * time.Second
 	// namedLocksMax limits the locks that have series of their own.
 	namedLocksMax = 1000
+	// vacanciesMax limits the elections and services of a namespace that have series.
+	vacanciesMax = 1000
 )
 
 var (
@@ -40,6 +42,8 @@ var (
 	queuePaused    = desc("queue_paused", "1 if the queue is paused.", "queue")
 	queueEstimated = desc("queue_estimated", "1 if the number of ready jobs was extrapolated from a sample.", "queue")
 	queueAbandoned = desc("queue_abandoned_handlers", "Handlers that still run after their attempts were given up.", "queue")
+	queueStalled   = desc("queue_stalled_seconds", "How long jobs have been pending without a success; 0 below five minutes.", "queue")
+	queueMissed    = desc("queue_missed_cron_entries", "Cron entries that have not fired since a tick that is five minutes to a day old.", "queue")
 	queueFailed    = counter("queue_failed_attempts_total", "Attempts that have failed since the queue was created.", "queue")
 	queueExpired   = counter("queue_expired_jobs_total", "Jobs that were dropped because they did not start within their TTL.", "queue")
 
@@ -50,6 +54,7 @@ var (
 	groupUnowned    = desc("topic_group_unowned_partitions", "Partitions that no member of the consumer group owns.", "topic", "group")
 	groupFailing    = desc("topic_group_failing_messages", "Messages that have failed and wait for another attempt.", "topic", "group")
 	groupAbandoned  = desc("topic_group_abandoned_handlers", "Handlers that still run after their attempts were given up.", "topic", "group")
+	groupStalled    = desc("topic_group_stalled_seconds", "How long messages have been pending without a success; 0 below five minutes.", "topic", "group")
 	groupTrimmed    = counter("topic_group_trimmed_messages_total", "Messages that retention deleted before the group had handled them.", "topic", "group")
 
 	durableLag     = desc("topic_subscription_lag_messages", "Messages that the durable subscription has not read.", "topic", "subscription")
@@ -60,6 +65,9 @@ var (
 	lockBlocking = desc("lock_longest_contended_hold_seconds", "Longest current hold of a lock of a kind that has waiters.", "kind")
 	namedHolders = desc("lock_named_holders", "Holders of one lock.", "name")
 	namedWaiters = desc("lock_named_waiters", "Waiters for one lock.", "name")
+
+	leaderless  = desc("election_leaderless", "1 while the election has no leader, and an unhealthy candidate or a crash within the last hour; otherwise absent.", "name")
+	serviceDown = desc("service_down", "1 while no instance is up, and one is unhealthy or the last was lost within an hour; otherwise absent.", "name")
 
 	sampleOK   = desc("sample_success", "1 if all figures of a source could be read, in all namespaces: queues, topics or locks.", "source")
 	restricted = desc("sample_restricted", "1 if the user may read only a part of the keys, to which the figures are limited.")
@@ -132,6 +140,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		out := gauges{ch, ns.Prefix}
 		out.queues(ns.Queues)
 		out.topics(ns.Topics)
+		out.vacancies(ns.Names.Vacancies)
 		if locksKnown {
 			out.locks(ns.Names.Locks)
 		}
@@ -165,6 +174,8 @@ func (out gauges) queues(queues []sampler.Queue) {
 		out.set(queuePaused, one(q.Paused), q.Name)
 		out.set(queueEstimated, one(q.Estimated), q.Name)
 		out.set(queueAbandoned, float64(q.Abandoned), q.Name)
+		out.set(queueStalled, age(q.StalledSince), q.Name)
+		out.set(queueMissed, float64(len(q.MissedCrons)), q.Name)
 		out.set(queueFailed, float64(q.Failures.Total), q.Name)
 		out.set(queueExpired, float64(q.Expired), q.Name)
 	}
@@ -180,6 +191,7 @@ func (out gauges) topics(topics []sampler.Topic) {
 			out.set(groupUnowned, float64(g.Unowned()), t.Name, g.Name)
 			out.set(groupFailing, float64(g.Lag.Failing), t.Name, g.Name)
 			out.set(groupAbandoned, float64(g.Abandoned()), t.Name, g.Name)
+			out.set(groupStalled, age(g.Lag.StalledSince), t.Name, g.Name)
 			out.set(groupTrimmed, float64(g.Lag.Trimmed), t.Name, g.Name)
 		}
 		for _, d := range t.Durables {
@@ -204,6 +216,16 @@ func (out gauges) locks(locks []sampler.Line) {
 		out.set(lockHolders, holders, string(kind))
 		out.set(lockWaiters, waiters, string(kind))
 		out.set(lockBlocking, longest, string(kind))
+	}
+}
+
+func (out gauges) vacancies(vacancies []sampler.Vacancy) {
+	for _, v := range vacancies[:min(len(vacancies), vacanciesMax)] {
+		if v.Kind == sampler.Election {
+			out.set(leaderless, 1, v.Name)
+		} else {
+			out.set(serviceDown, 1, v.Name)
+		}
 	}
 }
 

@@ -82,7 +82,7 @@ func TestMetricsEqualStatsAndLag(t *testing.T) {
 	require.NoError(t, err)
 	deliveries, done, err := q.Receive(ctx, 1)
 	require.NoError(t, err)
-	require.NoError(t, deliveries[0].Dead(ctx, errors.New("failed")))
+	require.NoError(t, deliveries[0].Finish(ctx, queue.Discard(errors.New("failed"))))
 	done()
 	require.NoError(t, q.Pause(ctx))
 	stats, lag := read()
@@ -154,7 +154,7 @@ func TestRulesAndManualNameTheMetrics(t *testing.T) {
 	descs := make(chan *prometheus.Desc, 100)
 	collector{}.Describe(descs)
 	close(descs)
-	name := regexp.MustCompile(`latchkey_(queue|topic|lock|sample)_[a-z_]+`)
+	name := regexp.MustCompile(`latchkey_(queue|topic|lock|election|service|sample)_[a-z_]+`)
 	var served []string
 	for d := range descs {
 		served = append(served, name.FindString(d.String()))
@@ -164,7 +164,7 @@ func TestRulesAndManualNameTheMetrics(t *testing.T) {
 		require.NoError(t, err)
 		return name.FindAllString(string(text), -1)
 	}
-	require.ElementsMatch(t, served, named("docs/console.md"))
+	require.ElementsMatch(t, served, named("docs/observability.md"))
 	require.Subset(t, served, named("deploy/prometheus/recipes.yaml"))
 	require.Subset(t, served, named("deploy/grafana/latchkey.json"))
 }

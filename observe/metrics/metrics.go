@@ -137,10 +137,14 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 
 // Hooks returns the value for client.Config.Hooks.
 func (c *Collector) Hooks() hooks.Set {
-	return hooks.Set{Begin: c.begin, Drop: c.drop, Trouble: func(recipe hooks.Recipe, name string, cause hooks.Result) {
+	return hooks.Set{Begin: c.begin, Drop: c.drop, Expect: c.expect, Trouble: func(recipe hooks.Recipe, name string, cause hooks.Result) {
 		s := c.subject(recipe, name, "")
 		c.trouble.WithLabelValues(s.recipe, s.name, string(cause.Outcome)).Inc()
 	}}
+}
+
+func (c *Collector) expect(a hooks.Activity) {
+	c.startAtZero(activity{a.Kind, c.subject(a.Recipe, a.Name, a.Group)})
 }
 
 func (c *Collector) drop(d hooks.Drop) {

@@ -18,8 +18,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -160,7 +163,7 @@ func TestNamesAreBounded(t *testing.T) {
 
 // Each outcome that the manual lists has a series before it first happens.
 func TestCountersStartAtZero(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/observability.md")
+	manual, err := os.ReadFile("../../docs/internals/observability.md")
 	require.NoError(t, err)
 	m := New(Config{})
 	for _, kind := range []hooks.Kind{hooks.Send, hooks.Process} {
@@ -180,6 +183,26 @@ func TestCountersStartAtZero(t *testing.T) {
 		}
 	}
 	require.Subset(t, scrape(t, m), want)
+}
+
+func TestCountersExistBeforeTheFirstJobOrMessage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := New(Config{})
+		c, _ := inmemory.Start(t).ClientWith(client.Config{Hooks: hooks.Join(hooks.Set{}, m.Hooks(), hooks.Set{Expect: func(hooks.Activity) {}})})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		q, queueErr := queue.Open[int](ctx, c, "jobs")
+		topic, topicErr := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited())
+		require.NoError(t, errors.Join(queueErr, topicErr))
+		var wg sync.WaitGroup
+		wg.Go(func() { _ = q.Run(ctx, func(context.Context, *queue.Job[int]) error { return nil }) })
+		wg.Go(func() { _ = topic.Group("g").Run(ctx, func(context.Context, *pubsub.Msg[int]) error { return nil }) })
+		wg.Wait()
+		require.Subset(t, scrape(t, m), map[string]int{
+			"processed_total jobs dead queue": 0, "processed_total g events retry topic": 0,
+			"sent_total jobs no_space queue": 0, "sent_total events no_space topic": 0,
+		})
+	})
 }
 
 func TestRulesDashboardAndManualNameExistingMetrics(t *testing.T) {
@@ -202,7 +225,7 @@ func TestRulesDashboardAndManualNameExistingMetrics(t *testing.T) {
 		return found
 	}
 	require.Subset(t, names("docs/observability.md"), known)
-	for _, file := range []string{"docs/observability.md", "deploy/prometheus/clients.yaml", "deploy/grafana/clients.json"} {
+	for _, file := range []string{"docs/observability.md", "docs/internals/observability.md", "deploy/prometheus/clients.yaml", "deploy/grafana/clients.json"} {
 		require.Subset(t, known, names(file), file)
 	}
 }

@@ -28,8 +28,8 @@ type activity struct {
 	subject
 }
 
-// startAtZero creates the counters of an activity when it first begins. Prometheus's rate() and increase() do not see the
-// first event of a series that begins with it.
+// startAtZero creates the counters of an activity when it is expected or first begins. Prometheus's rate() and increase()
+// do not see the first event of a series that begins with it.
 func (c *Collector) startAtZero(a activity) {
 	c.mu.RLock()
 	done := c.zeroed[a]

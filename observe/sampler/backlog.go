@@ -13,10 +13,11 @@ import (
 type Queue struct {
 	Name string
 	queue.Stats
-	Estimated bool    // Ready was extrapolated from a sample
-	Depth     History // of Ready
-	Expiring  Loss    // of Expired
-	Err       error   // why there are no figures
+	Estimated   bool    // Ready was extrapolated from a sample
+	Depth       History // of Ready
+	Expiring    Loss    // of Expired
+	MissedCrons []MissedCron
+	Err         error // why there are no figures
 }
 
 // Topic is the figures of one topic.
@@ -40,19 +41,34 @@ type Group struct {
 
 // Queue returns one queue. Its Err is [queue.ErrNoQueue] if it does not exist.
 func (s *Sampler) Queue(ctx context.Context, name string) Queue {
-	out, err := s.queues.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, (*queue.Queue[[]byte]).EstimateStats) })
+	out, err := s.queues.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, readFigures) })
 	out.Name, out.Err = name, err
 	return out
 }
 
-// countQueue is Queue without Oldest, for which a job has to be read.
+// countQueue is Queue without Oldest and StalledSince, for which jobs have to be read, and without MissedCrons.
 func (s *Sampler) countQueue(ctx context.Context, name string) Queue {
-	out, err := s.counts.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, (*queue.Queue[[]byte]).EstimateCounts) })
+	out, err := s.counts.Get(ctx, name, s.conf.Interval, func() (Queue, error) { return s.readQueue(name, readCounts) })
 	out.Name, out.Err = name, err
 	return out
 }
 
-func (s *Sampler) readQueue(name string, estimate func(*queue.Queue[[]byte], context.Context) (queue.Stats, bool, error)) (Queue, error) {
+func readCounts(ctx context.Context, q *queue.Queue[[]byte]) (Queue, error) {
+	stats, estimated, err := q.EstimateCounts(ctx)
+	return Queue{Stats: stats, Estimated: estimated}, err
+}
+
+func readFigures(ctx context.Context, q *queue.Queue[[]byte]) (Queue, error) {
+	stats, estimated, err := q.EstimateStats(ctx)
+	if err != nil {
+		return Queue{}, err
+	}
+	entries, err := q.CronEntries(ctx)
+	return Queue{Stats: stats, Estimated: estimated, MissedCrons: missedCrons(entries, time.Now())}, err
+}
+
+// readQueue adds the history to the figures that read returns.
+func (s *Sampler) readQueue(name string, read func(context.Context, *queue.Queue[[]byte]) (Queue, error)) (Queue, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
 	defer cancel()
 	q, err := queue.Open[[]byte](ctx, s.client, name, queue.MustExist())
@@ -60,14 +76,13 @@ func (s *Sampler) readQueue(name string, estimate func(*queue.Queue[[]byte], con
 		return Queue{}, err
 	}
 	began := time.Now()
-	stats, estimated, err := estimate(q, ctx)
+	out, err := read(ctx, q)
 	if err != nil {
 		return Queue{}, err
 	}
-	return Queue{
-		Stats: stats, Estimated: estimated, Depth: s.history.add("queue:"+name, int64(stats.Ready)),
-		Expiring: s.history.losses.add("queue:"+name, began, stats.Expired, false),
-	}, nil
+	out.Depth = s.history.add("queue:"+name, int64(out.Ready))
+	out.Expiring = s.history.losses.add("queue:"+name, began, out.Expired, false)
+	return out, nil
 }
 
 // Topic returns one topic. Its Err is [pubsub.ErrNoTopic] if it does not exist.

@@ -25,6 +25,8 @@ const (
 
 	// candidateRecord is the key beside a candidate's own that holds its identity.
 	candidateRecord Kind = "candidate"
+	// unhealthyMarker is the key of a candidate or instance whose health check keeps failing.
+	unhealthyMarker Kind = "unhealthy"
 	// queueSettings and topicSettings are the one key that every queue and topic has.
 	queueSettings Kind = "queue"
 	topicSettings Kind = "topic"
@@ -33,15 +35,16 @@ const (
 // labelMax limits the bytes of an owner or a proposal that the index keeps.
 const labelMax = 256
 
-// entry is one key of a recipe, in the forms of docs/keys.md.
+// entry is one key of a recipe, in the forms of docs/internals/keys.md.
 type entry struct {
 	kind              Kind
 	name              string
 	namespace         string // of a queue or topic; the name of any other kind includes it
 	lease             client.LeaseID
 	created, modified client.Revision
-	label             string // the owner, a candidate's proposal, or its identity
+	label             string // the owner, a candidate's proposal or identity, or a health check's error
 	mode              string // of a read-write lock
+	marks             Kind   // of a health marker: Election or Service
 	waits             bool   // for permits; of an instance: it is draining
 }
 
@@ -104,15 +107,20 @@ func barrierOf(key string) (string, Kind) {
 
 // record has the fields of all recipes' values that the index needs.
 type record struct {
-	Owner   string `json:"owner"`
-	Mode    string `json:"mode"`
-	Permits int64  `json:"permits"`
-	Waits   bool   `json:"waits"`
-	ID      string `json:"id"`
-	Addr    string `json:"Addr"`
-	State   string `json:"state"`
-	By      string `json:"by"`
+	Owner     string `json:"owner"`
+	Mode      string `json:"mode"`
+	Permits   int64  `json:"permits"`
+	Waits     bool   `json:"waits"`
+	ID        string `json:"id"`
+	Addr      string `json:"Addr"`
+	State     string `json:"state"`
+	By        string `json:"by"`
+	Unhealthy Kind   `json:"unhealthy"`
+	Error     string `json:"error"`
 }
+
+// draining is the State of an instance that is being shut down.
+const draining = "draining"
 
 // classify returns the entry of a key, or nil if no recipe has a key of that form.
 func classify(kv client.KV) *entry {
@@ -137,6 +145,9 @@ func classify(kv client.KV) *entry {
 	e := &entry{name: kv.Key[:slash], lease: kv.Lease, created: kv.CreateRevision, label: r.Owner}
 	last, lease := kv.Key[slash+1:], kv.Lease.String()
 	switch {
+	case r.Unhealthy != "" && strings.HasSuffix(e.name, ".unhealthy"):
+		e.kind, e.name, e.marks = unhealthyMarker, strings.TrimSuffix(e.name, ".unhealthy"), r.Unhealthy
+		e.label = r.Error[:min(len(r.Error), labelMax)]
 	case last == lease && strings.HasSuffix(e.name, ".prio"):
 		e.kind, e.name, e.label = candidateRecord, strings.TrimSuffix(e.name, ".prio"), r.ID
 	case last == lease && (len(kv.Value) == 0 || r.Owner != ""):
@@ -146,7 +157,7 @@ func classify(kv client.KV) *entry {
 	case strings.HasPrefix(last, lease+"."):
 		return classifyShared(e, r)
 	case r.Addr != "":
-		e.kind, e.waits = Service, r.State == "draining"
+		e.kind, e.waits = Service, r.State == draining
 	case r.By != "" && !strings.HasSuffix(e.name, ".req"):
 		e.kind, e.label = Members, last
 	default:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/health"
 )
 
 // statusTimeout is how long a member has to respond.
@@ -18,7 +19,7 @@ const statusTimeout = 2 * time.Second
 
 // ErrNotAsked is the error of a member that is not among the client's endpoints, and that
 // cannot be asked at the URLs that it advertises either. It may be up or down.
-var ErrNotAsked = errors.New("member is not among the client's endpoints")
+var ErrNotAsked = health.ErrNotAsked
 
 // Cluster is the state of the members.
 type Cluster struct {
@@ -26,6 +27,8 @@ type Cluster struct {
 	Leader  uint64   // the id of the leader; zero if no member knows one
 	Alarms  []client.Alarm
 	Usage   client.Usage
+	// UsageHistory is that of Usage.Used. Only [Sampler.Cluster] sets it.
+	UsageHistory History
 	// AlarmsErr and UsageErr say why those are unknown although the cluster has a quorum.
 	AlarmsErr, UsageErr error
 	// Endpoints are the client's, in order. They are all that is known while Members is empty.
@@ -52,7 +55,25 @@ type Endpoint struct {
 // endpoints. Without a quorum it returns an error, together with the responses of the
 // members that it knew or that an endpoint lists.
 func (s *Sampler) Cluster(ctx context.Context) (Cluster, error) {
-	return s.root.cluster.Get(ctx, s.conf.Interval, func() (Cluster, error) { return s.root.members.read(s.ctx, s.root.client) })
+	return s.root.cluster.Get(ctx, s.conf.Interval, func() (Cluster, error) {
+		c, err := s.root.members.read(s.ctx, s.root.client)
+		if c.UsageErr == nil {
+			c.UsageHistory = s.root.history.add(usageFigure, c.Usage.Used)
+		}
+		return c, err
+	})
+}
+
+// usageFigure names the history of the store's usage.
+const usageFigure = "usage"
+
+// recordUsage adds a sample to that history. An error leaves a gap.
+func (s *Sampler) recordUsage() {
+	ctx, cancel := context.WithTimeout(s.ctx, statusTimeout)
+	defer cancel()
+	if usage, err := s.client.Usage(ctx); err == nil {
+		s.history.add(usageFigure, usage.Used)
+	}
 }
 
 // ReadCluster is [Sampler.Cluster] for a caller without a sampler. Each call asks the members.

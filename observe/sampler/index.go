@@ -52,9 +52,10 @@ type index struct {
 	wake     chan struct{}
 
 	// Only run uses these.
-	scanner scanner
-	holds   holds
-	took    time.Duration
+	scanner   scanner
+	holds     holds
+	vacancies vacancies
+	took      time.Duration
 
 	mu        sync.Mutex
 	last      *catalog      // nil before the first scan has ended
@@ -63,10 +64,11 @@ type index struct {
 	stopped   bool
 }
 
-func newIndex(c *client.Client, interval time.Duration, allowed func(context.Context) ([]readable.Span, error)) *index {
+func newIndex(c *client.Client, t *tasks, interval time.Duration, allowed func(context.Context) ([]readable.Span, error)) *index {
 	return &index{
 		interval: interval, readable: allowed, scanner: scanner{client: c},
-		wake: make(chan struct{}, 1), published: make(chan struct{}),
+		vacancies: vacancies{client: c, leaders: leaders{client: c, tasks: t}},
+		wake:      make(chan struct{}, 1), published: make(chan struct{}),
 	}
 }
 
@@ -108,6 +110,7 @@ func (x *index) scan(ctx context.Context) *catalog {
 		out.names.Incomplete, out.overfull = x.scanner.full, x.scanner.overfull
 		took := time.Since(out.started)
 		rest, x.took = max(rest, min(scanRest*min(took, x.took), scanRestMax)), took
+		out.names.Vacancies = x.vacancies.next(ctx, x.scanner.segments, out.names)
 	}
 	out.expires = time.Now().Add(rest)
 	return out

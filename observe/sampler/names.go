@@ -18,8 +18,9 @@ type Names struct {
 	Elections []Line
 	// Barriers has the names with a key like that of a barrier or latch. Only
 	// barrier.Inspect can tell whether the value is one too.
-	Barriers []string
-	Services []Roster // with membership groups
+	Barriers  []string
+	Services  []Roster // with membership groups
+	Vacancies []Vacancy
 	// Incomplete means that there are more than 200,000 such keys, and some are left out.
 	Incomplete bool
 }
@@ -89,6 +90,9 @@ func (n Names) split(prefix string, namespaces []string) map[string]Names {
 	for _, r := range n.Services {
 		place(r.Name, func(to *Names, name string) { r.Name = name; to.Services = append(to.Services, r) })
 	}
+	for _, v := range n.Vacancies {
+		place(v.Name, func(to *Names, name string) { v.Name = name; to.Vacancies = append(to.Vacancies, v) })
+	}
 	return out
 }
 
@@ -133,6 +137,7 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 			switch e.kind {
 			case Barrier, Latch:
 				barrier = true
+			case unhealthyMarker: // see vacancies
 			case candidateRecord:
 				identities[e.lease] = e.label
 			case Service, Members:
@@ -171,7 +176,7 @@ func (r *Roster) add(e *entry) {
 }
 
 // lineOf sorts the contenders of one name and tells holders from waiters, by the rules
-// in docs/keys.md.
+// in docs/internals/keys.md.
 func lineOf(contenders []*entry, held *holds) Line {
 	slices.SortFunc(contenders, func(a, b *entry) int { return cmp.Compare(a.created, b.created) })
 	line := Line{Name: contenders[0].name, Kind: contenders[0].kind}

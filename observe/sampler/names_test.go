@@ -96,6 +96,7 @@ func TestNames(t *testing.T) {
 }
 
 func TestNamesAmongJobsAndMessages(t *testing.T) {
+	t.Parallel()
 	ctx, c := t.Context(), servertest.One(t).Client()
 	q, queueErr := queue.Open[int](ctx, c, "mail")
 	topic, topicErr := pubsub.Open[int](ctx, c, "news", pubsub.Unlimited())

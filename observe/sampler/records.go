@@ -14,8 +14,8 @@ import (
 // recordBatch is how many keys one request examines.
 const recordBatch = 32
 
-// registrationStarts are how the values of service instances and group members begin.
-var registrationStarts = []string{`{"Op"`, `{"Addr"`, `{"meta"`, `{"by"`}
+// registrationStarts are how the values of service instances, group members and health markers begin.
+var registrationStarts = []string{`{"Op"`, `{"Addr"`, `{"meta"`, `{"by"`, `{"unhealthy"`}
 
 // readRecords returns those of some sorted keys that may belong to a recipe, with their
 // values. The cluster checks each key's lease or the start of its value before it sends

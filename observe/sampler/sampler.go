@@ -8,9 +8,12 @@
 //
 // A namespace can be any prefix, and a lock can have any name, so there is no prefix to
 // list. The sampler scans the names of the keys once, and then asks which have changed. It
-// reads the values of the recipes' own records only, and watches nothing, so without a
+// reads the values of the recipes' own records only, and keeps no watch, so without a
 // caller it is sent no jobs, messages or other data. A call reads the oldest job of a
-// queue, for its age, and [Sampler.Sizes] a sample of all values.
+// queue, for its age, and [Sampler.Sizes] a sample of all values. To find a stall, a call reads a
+// few jobs of a queue that has had no success for five minutes; of such a group the oldest
+// message is read, also without a caller. To find a crash, the lease of each election's
+// leader is read about once per TTL.
 //
 // A namespace is found by its queues and topics. [Sampler.Survey] covers all namespaces
 // and says what it could not read; [Sampler.In] selects one.
@@ -84,7 +87,8 @@ type Sampler struct {
 func New(c *client.Client, conf Config) *Sampler {
 	conf.Interval = cmp.Or(max(conf.Interval, 0), defaultInterval)
 	s := &Sampler{client: c, conf: conf}
-	s.root, s.tasks, s.index = s, newTasks(), newIndex(c, conf.Interval, s.readable)
+	s.root, s.tasks = s, newTasks()
+	s.index = newIndex(c, s.tasks, conf.Interval, s.readable)
 	s.ctx, s.size.Items = s.tasks.ctx, Size.cost
 	s.tasks.start(func() { s.index.run(s.ctx) })
 	s.tasks.start(s.record)
@@ -131,6 +135,7 @@ func (s *Sampler) record() {
 
 // recordOnce adds to the history of all queues and topics, and reads no job to do so.
 func (s *Sampler) recordOnce() {
+	s.recordUsage()
 	counts := allQueues
 	counts.read = (*Sampler).countQueue
 	s.survey(s.ctx, counts)

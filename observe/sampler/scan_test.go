@@ -68,6 +68,7 @@ func putMany(t *testing.T, c *client.Client, format string, n int, value string,
 }
 
 func TestIdleSamplerIsSentNoValues(t *testing.T) {
+	t.Parallel()
 	ctx, cluster := t.Context(), servertest.One(t)
 	c, bytes := metered(t, cluster)
 	s := start(t, c, Config{Interval: time.Hour})
@@ -128,6 +129,7 @@ func TestScanReadsOnlyWhatHasChanged(t *testing.T) {
 
 // After any writes, deletions and failed requests, the scanner has the entries of all keys.
 func TestScanFollowsRandomChanges(t *testing.T) {
+	t.Parallel()
 	ctx, cluster := t.Context(), servertest.One(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	failIn := 0

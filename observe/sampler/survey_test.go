@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -154,6 +154,7 @@ func TestSurveyOfAUserWithFewPermissions(t *testing.T) {
 }
 
 func TestSurveyNamesWhatItLeavesOut(t *testing.T) {
+	t.Parallel()
 	c := servertest.One(t).Client()
 	putMany(t, c, "many/topics/%04d", ListMax+2, `{"partitions":1,"retention":{}}`)
 	putMany(t, c, "shop/q/broken%d/m/config", 1, `{"version":99}`)
@@ -185,6 +186,7 @@ func TestSurveyEndsWithItsContext(t *testing.T) {
 }
 
 func TestSizes(t *testing.T) {
+	t.Parallel()
 	ctx, cluster := t.Context(), servertest.One(t)
 	type keys struct {
 		format   string

@@ -168,7 +168,7 @@ func TestEveryJobHasItsOwnProducer(t *testing.T) {
 	for d, err := range q.Jobs(ctx) {
 		require.NoError(t, err)
 		if d.Value == "fails once" && d.Attempt == 1 {
-			require.NoError(t, d.Nack(ctx, errors.New("try again"), 0))
+			require.NoError(t, d.Finish(ctx, queue.Retry(errors.New("try again"), 0)))
 			continue
 		}
 		require.NoError(t, d.Ack(ctx))
@@ -223,7 +223,7 @@ func TestTracingMakesNothingTooLarge(t *testing.T) {
 	q := must(queue.Open[int](ctx, r.Client, "q"))
 	_, err := q.Enqueue(ctx, 1, queue.Header("h", strings.Repeat("x", 16<<10-1)))
 	require.NoError(t, err)
-	topic := must(pubsub.Open[[]byte](ctx, r.Client, "t", pubsub.Unlimited(), pubsub.WithCodec(pubsub.Raw())))
+	topic := must(pubsub.Open[[]byte](ctx, r.Client, "t", pubsub.Unlimited(), pubsub.WithCodec(client.Raw())))
 	_, err = topic.Publish(ctx, make([]byte, pubsub.MessageBytesMax-30))
 	require.NoError(t, err)
 	for m, err := range topic.Subscribe(ctx, pubsub.Earliest()) {

@@ -1,0 +1,146 @@
+package sampler
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/election"
+)
+
+// candidate is a process that has joined an election.
+type candidate struct {
+	client     *client.Client
+	leadership *election.Leadership[string]
+	cut        func(time.Duration)
+}
+
+// crash ends the renewals of its lease.
+func (c candidate) crash() { c.cut(24 * time.Hour) }
+
+func (r *rig) elect(name string, ttl time.Duration) candidate {
+	c, cut := r.member.ClientWith(client.Config{SessionTTL: ttl})
+	leadership, err := election.New[string](c, name).Campaign(r.ctx, "")
+	require.NoError(r.t, err)
+	return candidate{c, leadership, cut}
+}
+
+// runFor runs a candidate of c until ctx ends.
+func (r *rig) runFor(ctx context.Context, c *client.Client, name string) {
+	r.tasks.Go(func() {
+		_ = election.New[int](c, name).Run(ctx, 0, func(ctx context.Context, _ *election.Leadership[int]) error {
+			<-ctx.Done()
+			return nil
+		}) // the error of ctx or of the closed client
+	})
+}
+
+func TestElectionWhoseLastCandidateHasCrashedIsReportedForAnHour(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		const long = 5 * time.Minute
+		crashing := []candidate{r.elect("default", 0), r.elect("long", long), r.elect("returns", 0), r.elect("has another", 0)}
+		other, stopOther := context.WithCancel(r.ctx)
+		defer stopOther()
+		r.runFor(other, r.client, "has another")
+		r.member.Elapse(2 * time.Minute)
+		for _, c := range crashing {
+			c.crash()
+		}
+		r.member.Elapse(long + time.Minute)
+		require.Equal(t, []string{"election default lost", "election long lost", "election returns lost"}, r.vacancies())
+		for _, c := range crashing {
+			require.NoError(t, c.client.Close()) // an hour of attempts to reconnect is slow
+		}
+
+		back := r.elect("returns", 0)
+		r.member.Elapse(time.Second)
+		require.Equal(t, []string{"election default lost", "election long lost"}, r.vacancies())
+		require.NoError(t, back.client.Close())
+		stopOther()
+		r.member.Elapse(lostSpan - 10*time.Minute)
+		require.Equal(t, []string{"election default lost", "election long lost"}, r.vacancies())
+		r.member.Elapse(11 * time.Minute)
+		require.Empty(t, r.vacancies())
+	})
+}
+
+// The second candidate leads until its own lease expires, which a scan may see or not.
+func TestCandidatesThatCrashTogetherAreReported(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		var cuts []func(time.Duration)
+		var want []string
+		for i, ttl := range []time.Duration{11 * time.Second, 20 * time.Second, 2 * time.Minute} {
+			name := fmt.Sprint("e", i)
+			second, cut := r.member.ClientWith(client.Config{SessionTTL: ttl})
+			cuts = append(cuts, r.elect(name, 0).cut, cut)
+			r.runFor(r.ctx, second, name)
+			want = append(want, "election "+name+" lost")
+		}
+		r.member.Elapse(time.Minute)
+		for _, cut := range cuts {
+			cut(time.Hour)
+		}
+		r.member.Elapse(4 * time.Minute)
+		require.Equal(t, want, r.vacancies())
+	})
+}
+
+func TestOrderlyEndOfALeaderLeavesNoVacancy(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		resigns, exits := r.elect("resigns", 0), r.elect("resigns and exits", 0)
+		closes, short := r.elect("closes its client", 0), r.elect("short TTL", time.Second)
+		endsSession, recovers := r.elect("closes its session", 0), r.elect("recovers", time.Minute)
+		running, cancel := context.WithCancel(r.ctx)
+		defer cancel()
+		r.runFor(running, r.client, "cancelled")
+		r.member.Elapse(time.Second)
+		require.Empty(t, r.vacancies())
+		recovers.cut(40 * time.Second)
+		r.member.Elapse(2 * time.Minute)
+		require.Empty(t, r.vacancies())
+
+		require.NoError(t, resigns.leadership.Resign(r.ctx))
+		require.NoError(t, exits.leadership.Resign(r.ctx))
+		exits.crash()
+		for _, c := range []candidate{closes, short, recovers} {
+			require.NoError(t, c.client.Close())
+		}
+		session, err := endsSession.client.Session(r.ctx)
+		require.NoError(t, err)
+		require.NoError(t, session.Close(r.ctx))
+		cancel()
+		r.member.Elapse(time.Minute)
+		require.Empty(t, r.vacancies())
+		names, err := r.sampler.Names(r.ctx)
+		require.NoError(t, err)
+		require.Empty(t, names.Elections)
+	})
+}
+
+func TestLeaderCrashed(t *testing.T) {
+	read := func(left, granted int, keys ...string) *client.LeaseInfo {
+		return &client.LeaseInfo{TTL: time.Duration(left) * time.Second, Granted: time.Duration(granted) * time.Second, Keys: keys}
+	}
+	for name, c := range map[string]struct {
+		last             *client.LeaseInfo
+		afterCrash, want bool
+	}{
+		"about to expire":           {last: read(2, 10, "e/1"), want: true},
+		"renewed late":              {last: read(20, 60, "e/1")},
+		"short TTL, renewed":        {last: read(1, 2, "e/1")},
+		"short TTL, not renewed":    {last: read(0, 2, "e/1"), want: true},
+		"resigned before":           {last: read(0, 10, "other")},
+		"error":                     {last: &client.LeaseInfo{}, afterCrash: true},
+		"never read":                {},
+		"never read, after a crash": {afterCrash: true, want: true},
+		"renewed, after a crash":    {last: read(9, 10, "e/1"), afterCrash: true},
+	} {
+		l := leader{key: "e/1", lease: &followedLease{}, afterCrash: c.afterCrash}
+		l.lease.last.Store(c.last)
+		require.Equal(t, c.want, l.crashed(), name)
+	}
+}

@@ -1,0 +1,286 @@
+package sampler
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server"
+)
+
+// rig is a member, a client and a sampler in virtual time.
+type rig struct {
+	t       *testing.T
+	ctx     context.Context
+	member  *inmemory.Member
+	client  *client.Client
+	sampler *Sampler
+	tasks   sync.WaitGroup
+	cured   atomic.Bool // handlers succeed from now on
+}
+
+func inVirtualTime(t *testing.T, test func(*testing.T, *rig)) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := &rig{t: t}
+		r.member = inmemory.Start(t, func(c *server.Config) { c.HeartbeatInterval, c.ElectionTimeout = time.Second, 5*time.Second })
+		r.client, _ = r.member.ClientWith(client.Config{SessionTTL: 30 * time.Second})
+		r.sampler = New(r.client, Config{Interval: 10 * time.Second})
+		defer r.sampler.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		r.ctx = ctx
+		defer r.tasks.Wait()
+		defer cancel()
+		test(t, r)
+	})
+}
+
+// handler is a handler of jobs or messages.
+type handler func(context.Context) error
+
+func succeed(context.Context) error { return nil }
+
+func takes(d time.Duration) handler {
+	return func(ctx context.Context) error {
+		backoff.Sleep(ctx, d)
+		return ctx.Err()
+	}
+}
+
+// hang returns when the rig is cured.
+func (r *rig) hang(ctx context.Context) error {
+	for !r.cured.Load() && ctx.Err() == nil {
+		backoff.Sleep(ctx, 10*time.Second)
+	}
+	return ctx.Err()
+}
+
+// returns is a handler that returns err until the rig is cured.
+func (r *rig) returns(err error) handler {
+	return func(context.Context) error {
+		if r.cured.Load() {
+			return nil
+		}
+		return err
+	}
+}
+
+// queue returns a queue with one more job.
+func (r *rig) queue(name string, opts ...queue.EnqueueOption) *queue.Queue[int] {
+	q, err := queue.Open[int](r.ctx, r.client, name, queue.WithShards(1))
+	require.NoError(r.t, err)
+	_, err = q.Enqueue(r.ctx, 0, opts...)
+	require.NoError(r.t, err)
+	return q
+}
+
+// work runs a worker, which is replaced after each lifetime.
+func (r *rig) work(q *queue.Queue[int], lifetime time.Duration, h handler, opts ...queue.RunOption) {
+	opts = append(opts, queue.WithDrainTimeout(time.Millisecond))
+	r.redeploy(lifetime, func(ctx context.Context) {
+		assert.NoError(r.t, q.Run(ctx, func(ctx context.Context, _ *queue.Job[int]) error { return h(ctx) }, opts...))
+	})
+}
+
+func (r *rig) redeploy(lifetime time.Duration, run func(context.Context)) {
+	r.tasks.Go(func() {
+		for r.ctx.Err() == nil {
+			ctx, cancel := context.WithTimeout(r.ctx, lifetime)
+			run(ctx)
+			<-ctx.Done()
+			cancel()
+		}
+	})
+}
+
+// stalled returns the names of the stalled queues and groups, and checks that no stall is longer than limit.
+func (r *rig) stalled(limit time.Duration) (names []string) {
+	r.sampler.Refresh()
+	survey := r.sampler.Survey(r.ctx)
+	require.Empty(r.t, survey.Gaps)
+	add := func(name string, since time.Time) {
+		if !since.IsZero() {
+			names = append(names, name)
+			assert.WithinRange(r.t, since, time.Now().Add(-limit), time.Now().Add(-5*time.Minute), name)
+		}
+	}
+	for _, q := range survey.Namespaces[0].Queues {
+		add(q.Name, q.StalledSince)
+	}
+	for _, topic := range survey.Namespaces[0].Topics {
+		for _, g := range topic.Groups {
+			add(g.Name, g.Lag.StalledSince)
+		}
+	}
+	return names
+}
+
+func TestQueueIsStalledAfterFiveMinutesWithoutASuccess(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		snooze := r.returns(queue.Snooze(50 * time.Second))
+		r.work(r.queue("hangs"), time.Hour, r.hang)
+		r.work(r.queue("hangs in each deploy"), 100*time.Second, r.hang)
+		r.work(r.queue("snoozes", queue.Timeout(time.Hour)), 100*time.Second, snooze)
+		r.work(r.queue("snoozes in a group", queue.Group("g")), time.Hour, snooze)
+		r.work(r.queue("fails"), time.Hour, r.returns(queue.Retry(errors.New("down"), 50*time.Second)))
+		r.work(r.queue("snoozes when due", queue.Delay(3*time.Minute)), time.Hour, snooze)
+		want := []string{"hangs", "hangs in each deploy", "snoozes", "snoozes in a group", "fails"}
+
+		r.member.Elapse(290 * time.Second)
+		require.Empty(t, r.stalled(0))
+		r.member.Elapse(25 * time.Second)
+		require.ElementsMatch(t, want, r.stalled(316*time.Second))
+		r.member.Elapse(3 * time.Minute)
+		require.ElementsMatch(t, append(want, "snoozes when due"), r.stalled(9*time.Minute))
+		r.cured.Store(true)
+		r.member.Elapse(time.Minute)
+		require.Empty(t, r.stalled(0))
+	})
+}
+
+func TestQueuesThatAreNotStalled(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		one := queue.WithConcurrency(1)
+		r.work(r.queue("idle"), 3*time.Minute, succeed)
+		r.work(r.queue("delayed", queue.Delay(time.Hour)), time.Hour, succeed)
+		r.work(r.queue("due after a long pause", queue.Delay(7*time.Minute)), time.Hour, takes(4*time.Minute))
+		r.queue("behind a delayed job", queue.Group("g"), queue.Delay(time.Hour))
+		r.work(r.queue("behind a delayed job", queue.Group("g")), time.Hour, succeed)
+		r.work(r.queue("long by the job", queue.Timeout(time.Hour)), time.Hour, r.hang)
+		r.queue("long by the worker")
+		r.queue("long by the worker")
+		long, err := queue.Open[int](r.ctx, r.client, "long by the worker", queue.WithTimeout(time.Hour))
+		require.NoError(t, err)
+		r.work(long, time.Hour, r.hang, one)
+		r.queue("slow")
+		r.queue("slow")
+		r.work(r.queue("slow"), time.Hour, takes(290*time.Second), one)
+
+		r.work(r.queue("old worker"), time.Hour, r.hang)
+		_, err = r.client.Put(r.ctx, "q/old worker/m/s/old", []byte(`{"version":1,"concurrency":1}`))
+		require.NoError(t, err)
+		r.queue("perhaps between old workers")
+
+		for range 20 {
+			r.queue("short-lived workers")
+		}
+		receiver := r.queue("short-lived workers")
+		for range 11 {
+			c := r.member.Client()
+			q, err := queue.Open[int](r.ctx, c, receiver.Name())
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(r.ctx)
+			require.NoError(t, q.Run(ctx, func(context.Context, *queue.Job[int]) error { cancel(); return nil }, one))
+			require.NoError(t, c.Close())
+			r.member.Elapse(59 * time.Second)
+			require.Empty(t, r.stalled(time.Hour))
+		}
+	})
+}
+
+func TestLongTimeoutHidesNoOtherStall(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		one := queue.WithConcurrency(1)
+		backlog := func(name string, jobs int, timeout time.Duration) (q *queue.Queue[int]) {
+			for range jobs {
+				q = r.queue(name, queue.Timeout(timeout))
+			}
+			return q
+		}
+		r.queue("hangs beside a long job")
+		r.work(backlog("hangs beside a long job", 1, time.Hour), time.Hour, r.hang)
+		r.work(backlog("each job times out", 5, 6*time.Minute), time.Hour, r.hang, one)
+		r.work(backlog("each job snoozes", 3, time.Hour), time.Hour, func(ctx context.Context) error {
+			backoff.Sleep(ctx, 4*time.Second)
+			return queue.Snooze(time.Second)
+		}, one)
+
+		// One job is snoozed for longer than its timeout while others succeed, and then runs within it.
+		var calls atomic.Int32
+		late := backlog("long after a snooze", 1, 7*time.Minute)
+		r.queue(late.Name(), queue.Delay(7*time.Minute))
+		r.work(late, time.Hour, func(ctx context.Context) error {
+			switch calls.Add(1) {
+			case 1:
+				return queue.Snooze(8 * time.Minute)
+			case 2:
+				return nil
+			}
+			return r.hang(ctx)
+		})
+
+		r.member.Elapse(13*time.Minute + 2*time.Second)
+		require.ElementsMatch(t, []string{"hangs beside a long job", "each job times out", "each job snoozes"}, r.stalled(time.Hour))
+	})
+}
+
+func TestSuccessesAreStoredTwiceAMinuteAtMost(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		writes := func() int64 {
+			kv, err := r.client.GetOne(r.ctx, "q/busy/w/succeeded")
+			require.NoError(t, err)
+			return kv.Version - 1
+		}
+		r.work(r.queue("busy"), time.Hour, succeed)
+		for range 100 {
+			r.queue("busy")
+			r.member.Elapse(time.Second)
+		}
+		require.EqualValues(t, 3, writes())
+		r.member.Elapse(3 * time.Minute)
+		require.EqualValues(t, 4, writes(), "an idle worker writes nothing")
+	})
+}
+
+// consume runs a member of a group, which is replaced after each lifetime.
+func (r *rig) consume(topic *pubsub.Topic[int], group string, lifetime time.Duration, h handler, opts ...pubsub.RunOption) {
+	require.NoError(r.t, topic.Group(group).Seek(r.ctx, pubsub.Earliest()))
+	opts = append(opts, pubsub.WithDrainTimeout(time.Millisecond))
+	r.redeploy(lifetime, func(ctx context.Context) {
+		_ = topic.Group(group).Run(ctx, func(ctx context.Context, _ *pubsub.Msg[int]) error { return h(ctx) }, opts...) // ctx's error
+	})
+}
+
+func TestGroupIsStalledAfterFiveMinutesWithoutASuccess(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		topic, err := pubsub.Open[int](r.ctx, r.client, "events", pubsub.Unlimited(), pubsub.WithPartitions(2))
+		require.NoError(t, err)
+		r.consume(topic, "hangs", time.Hour, r.hang)
+		r.consume(topic, "hangs in each deploy", 100*time.Second, r.hang)
+		r.consume(topic, "snoozes", time.Hour, r.returns(pubsub.Snooze(50*time.Second)), pubsub.WithTimeout(time.Hour))
+		require.NoError(t, topic.Group("has no member").Seek(r.ctx, pubsub.Earliest()))
+
+		r.consume(topic, "keeps up", time.Hour, succeed)
+		r.consume(topic, "slow", time.Hour, takes(4*time.Minute))
+		r.consume(topic, "long", time.Hour, r.hang, pubsub.WithTimeout(time.Hour))
+		require.NoError(t, topic.Group("old member").Seek(r.ctx, pubsub.Earliest()))
+		_, err = r.client.Put(r.ctx, "topic/events:group/old member/cursor/01", []byte(`{"revision":1,"from":"","after":"0.0","seq":1}`))
+		require.NoError(t, err)
+
+		r.member.Elapse(310 * time.Second)
+		require.Empty(t, r.stalled(0), "an idle group")
+		for i := range 5 {
+			_, err := topic.Publish(r.ctx, i, pubsub.Key("one"))
+			require.NoError(t, err)
+		}
+		r.member.Elapse(290 * time.Second)
+		require.Empty(t, r.stalled(0))
+		r.member.Elapse(25 * time.Second)
+		require.ElementsMatch(t, []string{"hangs", "hangs in each deploy", "snoozes", "has no member"}, r.stalled(316*time.Second))
+		r.cured.Store(true)
+		r.member.Elapse(time.Minute)
+		require.Equal(t, []string{"has no member"}, r.stalled(time.Hour))
+	})
+}
