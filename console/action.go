@@ -41,6 +41,8 @@ type action struct {
 	page string
 	// leaves means that the target is gone afterwards, and with it its own page.
 	leaves bool
+	// target is nil if the parameters are an identity already, as a token or a revision is.
+	target *target
 
 	// run changes the one target that the parameters name.
 	run runner
@@ -75,10 +77,10 @@ var generalActions = map[string]action{
 		question: "Take {name} away from token {token}? Its owner may still be working; only fencing stops its writes."},
 	"election-step-down": {label: "Step down", page: "election", run: stepDown,
 		question: "Ask the leader of {name} in term {term} to step down?"},
-	"election-hand-over": {label: "Hand over", page: "election", run: stepDown,
+	"election-hand-over": {label: "Hand over", page: "election", target: candidateTarget, run: stepDown,
 		question: "Ask the leader of {name} in term {term} to hand over to {to}?"},
 	"barrier-reset": {label: "Reset", page: "barrier", plan: planReset},
-	"service-drain": {label: "Drain", page: "service", run: drainInstance,
+	"service-drain": {label: "Drain", page: "service", target: instanceTarget, run: drainInstance,
 		question: "Drain instance {id} of {name}? Clients stop sending it requests."},
 
 	"key-put": {label: "Save", page: "key", leaves: true, run: putKey},
@@ -92,17 +94,30 @@ var placeholder = regexp.MustCompile(`\{[a-z]+\}`)
 // prepare returns what the action would do now.
 func (a action) prepare(ctx context.Context, v *visitor, p url.Values) (out plan, err error) {
 	epoch := v.client.Epoch()
-	if a.plan != nil {
-		out, err = a.plan(ctx, v, p)
-	} else {
-		out.question = placeholder.ReplaceAllStringFunc(a.question, func(s string) string { return shorten(p.Get(s[1 : len(s)-1])) })
-		out.run = func(ctx context.Context) (string, error) { return a.run(ctx, v, p) }
+	if err := checkEpoch(p, epoch); err != nil {
+		return plan{}, err
 	}
+	planOf := a.plan
+	if planOf == nil {
+		planOf = a.planRun
+	}
+	if a.target != nil {
+		planOf = a.target.bind(planOf)
+	}
+	out, err = planOf(ctx, v, p)
 	out.button, out.params, out.epoch = cmp.Or(out.button, a.confirm, a.label), p, epoch
 	if namespace := v.client.Prefix(); namespace != "" && out.question != "" {
 		out.question += " (Namespace " + shorten(namespace) + ")"
 	}
 	return out, err
+}
+
+// planRun is the planner of an action that has run.
+func (a action) planRun(_ context.Context, v *visitor, p url.Values) (plan, error) {
+	return plan{
+		question: placeholder.ReplaceAllStringFunc(a.question, func(s string) string { return shorten(p.Get(s[1 : len(s)-1])) }),
+		run:      func(ctx context.Context) (string, error) { return a.run(ctx, v, p) },
+	}, nil
 }
 
 // nextPage returns the link to the page that shows the action's result.
@@ -122,16 +137,22 @@ type button struct {
 	Name, Label, URL string
 	Asks             bool   // a confirmation follows
 	Search           string // the parameter "q"
+	Target           string // changes when the target is replaced
 }
 
-func newButton(name string, pairs ...string) (button, error) {
+// Button returns the button of an action, given pairs of parameter names and values.
+func (r request) Button(name string, pairs ...string) (button, error) {
 	a, ok := actions[name]
 	if !ok {
 		return button{}, fmt.Errorf("unknown action %q", name)
 	}
-	target := url.Values{"action": {name}}
-	b := button{Name: name, Label: a.label, URL: withQuery("do", target, pairs), Asks: a.question != "" || a.plan != nil}
-	b.Search = target.Get("q")
+	query := url.Values{"action": {name}, paramEpoch: {strconv.FormatUint(r.epoch, 10)}}
+	b := button{Name: name, Label: a.label, URL: withQuery("do", query, pairs), Asks: a.question != "" || a.plan != nil}
+	if a.target != nil && !query.Has(paramIdentity) {
+		return button{}, fmt.Errorf("action %q needs the parameter %q", name, paramIdentity)
+	}
+	b.Search = query.Get("q")
+	b.Target = query.Get(paramEpoch) + "/" + query.Get(paramIdentity)
 	return b, nil
 }
 

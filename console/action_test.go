@@ -67,7 +67,9 @@ func TestQuestionEndsWithItsCluster(t *testing.T) {
 	t.Cleanup(func() { _ = c.Close() })
 	revision := put(t, c, "k", "old")
 	require.Equal(t, revision, put(t, second.Client(), "k", "new"))
-	q := open(t, c, Config{}).ask(fmt.Sprint("do?action=key-delete&key=k&revision=", revision), "")
+	b := open(t, c, Config{})
+	button := buttonsOf(b.page("key?key=k"))["key-delete"]
+	q := b.ask(button, "")
 
 	epoch := c.Epoch()
 	serving.Store(second)
@@ -76,5 +78,6 @@ func TestQuestionEndsWithItsCluster(t *testing.T) {
 		require.True(t, backoff.Sleep(t.Context(), checkEvery/100))
 	}
 	require.Contains(t, q.answer(http.StatusConflict), "the cluster was restored or re-created")
+	b.refuses(button, "", "the cluster was restored or re-created since the page was shown")
 	require.True(t, exists(t, c, "k"))
 }

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/health"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
@@ -40,6 +40,7 @@ type clusterPage struct {
 	sampler.Cluster
 	Members   []memberRow
 	Up        int
+	Health    health.Verdict
 	LeaderRow memberRow
 	// Outage says why the cluster cannot be read, and Err is the error. Then only Members and Endpoints are known.
 	Outage string
@@ -48,6 +49,7 @@ type clusterPage struct {
 
 type memberRow struct {
 	sampler.Member
+	Diagnosis    health.Diagnosis
 	Role         string
 	BackupLate   bool
 	Certificates []certificateRow
@@ -74,7 +76,8 @@ func (vs *visitors) outage(ctx context.Context, r request, err error) view {
 	vs.mu.Unlock()
 	public := sampler.Cluster{Leader: known.Leader, At: known.At}
 	for _, m := range known.Members {
-		public.Members = append(public.Members, sampler.Member{Member: m.Member, Status: client.Status{Leader: m.Status.Leader}, Err: m.Err})
+		status := client.Status{MemberID: m.Status.MemberID, Leader: m.Status.Leader}
+		public.Members = append(public.Members, sampler.Member{Member: m.Member, Status: status, Err: m.Err})
 	}
 	for _, e := range known.Endpoints {
 		public.Endpoints = append(public.Endpoints, sampler.Endpoint{Name: e.Name, Status: client.Status{Leader: e.Status.Leader}, Err: e.Err})
@@ -89,9 +92,13 @@ func (vs *visitors) outage(ctx context.Context, r request, err error) view {
 }
 
 func newClusterPage(c sampler.Cluster, err error) clusterPage {
-	out := clusterPage{Cluster: c, Err: err}
+	var observations []health.Observation
 	for _, m := range c.Members {
-		row := newMemberRow(m, c)
+		observations = append(observations, health.Observation{Member: m.Member, Response: health.Response{Status: m.Status, Err: m.Err}})
+	}
+	out := clusterPage{Cluster: c, Err: err, Health: health.Judge(observations)}
+	for i, m := range c.Members {
+		row := newMemberRow(m, out.Health.Members[i], c)
 		if row.Role == "leader" {
 			out.LeaderRow = row
 		}
@@ -108,17 +115,17 @@ func newClusterPage(c sampler.Cluster, err error) clusterPage {
 
 // responds reports whether the result of a status request came from a running member.
 func responds(err error) bool {
-	return err == nil || errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrNoLeader)
+	return err == nil || health.IsRefusal(err) || errors.Is(err, client.ErrNoLeader)
 }
 
-func newMemberRow(m sampler.Member, c sampler.Cluster) memberRow {
-	row := memberRow{Member: m, Role: "follower"}
+func newMemberRow(m sampler.Member, d health.Diagnosis, c sampler.Cluster) memberRow {
+	row := memberRow{Member: m, Diagnosis: d, Role: "follower"}
 	switch {
-	case m.Err != nil && m.Name == "":
+	case d.Condition == health.NotStarted:
 		row.Role = roleNotStarted
-	case errors.Is(m.Err, client.ErrNoLeader), m.Err == nil && m.Status.Leader == 0:
+	case d.Condition == health.Leaderless:
 		row.Role = roleNoLeader
-	case !responds(m.Err) && !errors.Is(m.Err, sampler.ErrNotAsked):
+	case d.Condition.Absent():
 		row.Role = roleDown
 	case m.ID == c.Leader:
 		row.Role = "leader"
@@ -143,20 +150,11 @@ func newMemberRow(m sampler.Member, c sampler.Cluster) memberRow {
 
 // whyUnreadable completes a sentence that begins with "Cluster".
 func (c clusterPage) whyUnreadable() string {
-	voters, down := 0, 0
-	for _, m := range c.Members {
-		if !m.Learner {
-			voters++
-			if m.Role == roleDown || m.Role == roleNotStarted {
-				down++
-			}
-		}
-	}
 	switch {
 	case c.Up == 0 && !slices.ContainsFunc(c.Endpoints, func(e sampler.Endpoint) bool { return responds(e.Err) }):
 		return "cannot be reached: no member responds"
-	case voters > 0 && voters-down <= voters/2:
-		return fmt.Sprintf("has lost its quorum, with %d of %d voting members down", down, voters)
+	case c.Health.QuorumLost():
+		return fmt.Sprintf("has lost its quorum, with %d of %d voting members down", c.Health.AbsentVoters, c.Health.Voters)
 	case c.Leader == 0 && !slices.ContainsFunc(c.Endpoints, func(e sampler.Endpoint) bool { return e.Status.Leader != 0 }):
 		return "has no leader: it has lost its quorum, or an election is under way"
 	}
@@ -168,88 +166,3 @@ func (m memberRow) Title() string { return cmp.Or(m.Name, fmt.Sprintf("%x", m.ID
 
 // Link returns the link to the member's part of the cluster page.
 func (m memberRow) Link() string { return fmt.Sprintf("%s#member-%x", link("cluster"), m.ID) }
-
-// addCluster reports on the members, the alarms and the storage.
-func (r *report) addCluster(c clusterPage) {
-	if c.Outage != "" {
-		r.add(critical, clusterSubject, "%s", c.Outage)
-	} else if c.Err != nil {
-		r.explain(unseen, clusterSubject, c.Err.Error(), "does not list its members to you")
-	}
-	if age := time.Since(c.At); age > staleCluster && c.Err == nil {
-		r.add(unseen, clusterSubject, "was last asked for its members %s ago", span(age))
-	}
-	for _, m := range c.Members {
-		r.addMember(m, c.Outage == "")
-	}
-	for _, e := range c.Endpoints {
-		if len(c.Members) == 0 && !responds(e.Err) {
-			r.add(critical, subject{"Endpoint " + e.Name, link("cluster") + "#endpoints"}, "does not respond")
-		}
-	}
-	if len(c.Members) > 0 {
-		r.examined(areaMembers)
-	}
-	if c.Outage != "" {
-		return
-	}
-	if slices.ContainsFunc(c.Members, func(m memberRow) bool { return m.Err == nil && m.Status.LatchkeyVersion == "" }) {
-		r.add(note, subject{"Backups and certificates", link("cluster")}, "are not checked on etcd, before Latchkey 0.3.0, or through a gRPC proxy")
-	}
-	r.addStorage(c.Cluster)
-}
-
-func (r *report) addMember(m memberRow, quorum bool) {
-	s := subject{"Member " + m.Title(), m.Link()}
-	switch {
-	case m.Role == roleNotStarted:
-		r.add(warning, s, "was added and has not started")
-	case m.Role == roleDown:
-		r.add(critical, s, "does not respond at %s", strings.Join(m.ClientURLs, ", "))
-	case m.Role == roleNoLeader && quorum:
-		r.add(critical, s, "has no leader, although the cluster has one")
-	case errors.Is(m.Err, sampler.ErrNotAsked):
-		r.add(unseen, s, "cannot be asked at %s and may be down: add its address to the console's endpoints", strings.Join(m.ClientURLs, ", "))
-	case m.Err != nil && quorum:
-		r.explain(unseen, s, m.Err.Error(), "responds, but does not tell you its state")
-	}
-	if m.Lag > memberLag {
-		r.add(warning, s, "is %s log entries behind", count(int64(m.Lag)))
-	}
-	if m.BackupLate && m.Status.LastBackup.IsZero() {
-		r.add(warning, s, "has not written a backup yet")
-	} else if m.BackupLate {
-		r.add(critical, s, "wrote its last backup %s, and should write one every %s", when(m.Status.LastBackup), span(m.Status.BackupInterval))
-	}
-	for _, c := range m.Certificates {
-		if c.Level == note {
-			continue
-		}
-		verb := "expires"
-		if time.Until(c.NotAfter) <= 0 {
-			verb = "expired"
-		}
-		r.add(c.Level, s, "has a certificate (%s) that %s %s", c.Use, verb, when(c.NotAfter))
-	}
-}
-
-func (r *report) addStorage(c sampler.Cluster) {
-	page := link("cluster") + "#storage"
-	if c.AlarmsErr != nil {
-		r.explain(unseen, subject{"Alarms", page}, c.AlarmsErr.Error(), "cannot be read")
-	}
-	for _, a := range c.Alarms {
-		r.add(critical, subject{"Alarm " + a.Type.String(), page}, "is raised on member %x", a.Member)
-	}
-	r.examined(areaAlarms)
-
-	switch u := c.Usage; {
-	case c.UsageErr != nil:
-		r.explain(unseen, subject{"Storage", page}, c.UsageErr.Error(), "cannot be read")
-	case u.Quota == 0:
-		r.add(note, subject{"Storage", page}, "is not checked: the server reports no quota")
-	case float64(u.Used) > quotaWarning*float64(u.Quota):
-		r.add(critical, subject{"Storage", page}, "is %d%% full: delete keys or raise the quota", 100*u.Used/u.Quota)
-	}
-	r.examined(areaStorage)
-}

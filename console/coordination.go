@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -57,6 +59,7 @@ type lockPage struct {
 	Holders, Waiters int
 	Used, Limit      int64 // of a semaphore
 	Contenders       listing[contender]
+	Members          string // the digest of the holders
 }
 
 type contender struct {
@@ -72,6 +75,7 @@ func (v *visitor) lock(ctx context.Context, r request) (lockPage, error) {
 	}
 	names, _ := v.sampler.Names(ctx) // it only adds the kind and the time
 	out := lockPage{Line: lineNamed(names.Locks, name), Holders: len(info.Holders), Waiters: len(info.Waiters)}
+	out.Members = digest(tokensOf(info.Holders))
 	var all []contender
 	for i, c := range slices.Concat(info.Holders, info.Waiters) {
 		all = append(all, contender{c, max(0, i+1-len(info.Holders))})
@@ -177,6 +181,9 @@ type barrierPage struct {
 	List listing[barrier.Participant]
 }
 
+// Members returns the digest of the participants.
+func (p barrierPage) Members() string { return digest(participantsOf(p.Info)) }
+
 func (v *visitor) barrier(ctx context.Context, r request) (barrierPage, error) {
 	info, err := barrier.Inspect(ctx, v.client, r.Get("name"))
 	return barrierPage{info, paginate(r, info.Participants, func(p barrier.Participant) string { return p.Name + " " + p.ID })}, err
@@ -201,7 +208,28 @@ func (v *visitor) services(ctx context.Context, r request) (listing[sampler.Rost
 	return out, err
 }
 
-type instance = discovery.Instance[json.RawMessage]
+type instance struct {
+	discovery.Instance[json.RawMessage]
+	Created client.Revision // of its key; zero for a member of a group
+}
+
+// instancesOf reads the keys first, so an instance that registers again meanwhile has the older identity.
+func (v *visitor) instancesOf(ctx context.Context, service string) ([]instance, error) {
+	keys, keysErr := v.client.Get(ctx, service+"/", client.Prefix(), client.KeysOnly())
+	snapshot, err := discovery.List[json.RawMessage](ctx, v.client, service)
+	if err := cmp.Or(err, keysErr); err != nil {
+		return nil, err
+	}
+	created := make(map[string]client.Revision)
+	for _, kv := range keys.KVs {
+		created[kv.Key] = kv.CreateRevision
+	}
+	var instances []instance
+	for _, in := range snapshot.Instances {
+		instances = append(instances, instance{in, created[service+"/"+in.ID]})
+	}
+	return instances, nil
+}
 
 func (v *visitor) service(ctx context.Context, r request) (listing[instance], error) {
 	var instances []instance
@@ -211,16 +239,16 @@ func (v *visitor) service(ctx context.Context, r request) (listing[instance], er
 				return listing[instance]{}, err
 			}
 			for _, m := range group.Members {
-				instances = append(instances, instance{ID: m.ID, Meta: m.Meta})
+				instances = append(instances, instance{Instance: discovery.Instance[json.RawMessage]{ID: m.ID, Meta: m.Meta}})
 			}
 			break
 		}
 	} else {
-		snapshot, err := discovery.List[json.RawMessage](ctx, v.client, r.Get("name"))
+		var err error
+		instances, err = v.instancesOf(ctx, r.Get("name"))
 		if err != nil {
 			return listing[instance]{}, err
 		}
-		instances = snapshot.Instances
 	}
 	return paginate(r, instances, func(in instance) string { return in.ID + " " + in.Addr }), nil
 }

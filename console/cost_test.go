@@ -85,7 +85,11 @@ func newMeter(t *testing.T, n int) *meter {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	m.browser = open(t, c, Config{})
-	m.page("") // waits for the scan at the start
+	v, err := m.handler.(*Console).visitors.find(t.Context(), "")
+	require.NoError(t, err)
+	_, err = v.sampler.Names(t.Context()) // waits for the scan at the start, which a page does only for a while
+	require.NoError(t, err)
+	m.page("")
 	return m
 }
 

@@ -88,7 +88,7 @@ func fillWithControls(r *topicRig) (links []string) {
 	_, err = q.Enqueue(ctx, text, queue.Header(text, text))
 	require.NoError(t, err)
 	for job, err := range q.Jobs(ctx) {
-		require.NoError(t, errors.Join(err, job.Dead(ctx, errors.New(text))))
+		require.NoError(t, errors.Join(err, job.Finish(ctx, queue.Discard(errors.New(text)))))
 		break
 	}
 	r.bury(text, text)

@@ -8,10 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/runbook"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
-// The thresholds for recipes; docs/console.md lists them.
+// The thresholds for recipes; docs/internals/console.md lists them.
 const (
 	growthPeriod   = time.Minute
 	growingBacklog = 100
@@ -68,7 +69,7 @@ func (r *report) addGap(in scope, gap sampler.Gap) {
 	case gap.Source == sampler.SourceTopics && gap.Name != "":
 		s = in.subject("Topic "+gap.Name, "topic", "name", gap.Name)
 	}
-	r.explain(unseen, s, gap.Err.Error(), "could not be read completely")
+	r.explain(unseen, runbook.NotSeen, s, gap.Err.Error(), "could not be read completely")
 }
 
 // addQueue reports on a queue. retries are the errors of delayed jobs that have failed.
@@ -79,36 +80,42 @@ func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 	s, ready := tab(""), amount{int64(q.Ready), q.Estimated}
 	switch f := q.Failures; {
 	case f.Count >= manyFailures && f.Succeeded == 0:
-		r.explain(critical, s, f.Error, "is failing: %s and no success in the last minute", plural(f.Count, "failed attempt"))
+		r.explain(critical, runbook.HandlersFail, s, f.Error, "is failing: %s and no success in the last minute", plural(f.Count, "failed attempt"))
 	case f.Count > 0:
-		r.explain(warning, s, f.Error, "is failing: %s in the last minute", plural(f.Count, "failed attempt"))
+		r.explain(warning, runbook.HandlersFail, s, f.Error, "is failing: %s in the last minute", plural(f.Count, "failed attempt"))
 	case len(retries.counts) > 0:
-		r.explain(warning, tab("retrying"), commonest(retries.counts), "has failed jobs that wait for a retry")
+		r.explain(warning, runbook.HandlersFail, tab("retrying"), commonest(retries.counts), "has failed jobs that wait for a retry")
 	case retries.err != nil:
-		r.explain(unseen, tab("retrying"), retries.err.Error(), "could not be checked for jobs that wait for a retry")
+		r.explain(unseen, runbook.NotSeen, tab("retrying"), retries.err.Error(), "could not be checked for jobs that wait for a retry")
 	}
 	if q.Crashes >= manyCrashes {
 		job := in.subject("Queue "+q.Name, "job", "name", q.Name, "id", string(q.CrashedJob))
-		r.add(warning, job, "has a job that may crash its workers: %s died while holding %s", plural(q.Crashes, "worker"), q.CrashedJob.Short())
+		r.add(warning, runbook.HandlersFail, job, "has a job that may crash its workers: %s died while holding %s", plural(q.Crashes, "worker"), q.CrashedJob.Short())
 	}
 	if n := q.Failures.Unreported; n > 0 {
-		r.add(unseen, tab("workers"), "has %s of a release before 0.3.0, whose failures are not reported", plural(n, "worker"))
+		r.add(unseen, runbook.NotSeen, tab("workers"), "has %s of a release before 0.3.0, whose failures are not reported", plural(n, "worker"))
 	}
 	switch growth := 60 * q.Depth.Growth(growthPeriod); {
+	case q.Ready > 0 && q.Paused:
+		r.add(warning, runbook.NoWorker, s, "is paused with %s waiting", ready.of("job"))
+	case q.Ready > 0 && len(q.Workers) == 0:
+		r.add(critical, runbook.NoWorker, s, "has %s waiting and no worker", ready.of("job"))
+	case !q.StalledSince.IsZero():
+		r.addStall(s, "job", q.StalledSince)
 	case q.Ready == 0:
-	case q.Paused:
-		r.add(warning, s, "is paused with %s waiting", ready.of("job"))
-	case len(q.Workers) == 0:
-		r.add(critical, s, "has %s waiting and no worker", ready.of("job"))
 	case ready.grows(growth):
-		r.add(warning, s, "has a backlog of %s that grows by %.0f a minute", ready.of("job"), growth)
+		r.add(warning, runbook.Backlog, s, "has a backlog of %s that grows by %.0f a minute", ready.of("job"), growth)
 	case !q.Oldest.IsZero() && time.Since(q.Oldest) > oldJob:
-		r.add(warning, s, "has a job that was enqueued %s", when(q.Oldest))
+		r.add(warning, runbook.Backlog, s, "has a job that was enqueued %s", when(q.Oldest))
+	}
+	for _, cron := range q.MissedCrons {
+		entry := in.subject("Cron entry "+cron.Name+" of "+q.Name, "queue", "name", q.Name, "state", "cron")
+		r.add(warning, runbook.CronMissed, entry, "has missed its ticks for %s", ago(cron.Tick))
 	}
 	r.addAbandoned(tab("workers"), q.Abandoned)
 	r.addLoss(s, q.Expiring, "job", "that expired unstarted")
 	if q.Dead > 0 {
-		r.add(warning, tab("dead"), "has %s", plural(q.Dead, "dead letter"))
+		r.add(warning, runbook.DeadLetters, tab("dead"), "has %s", plural(q.Dead, "dead letter"))
 	}
 }
 
@@ -116,17 +123,20 @@ func (r *report) addQueue(in scope, q sampler.Queue, retries errorSample) {
 func (r *report) addGroup(in scope, topic string, g sampler.Group, dead errorSample) {
 	s := in.subject("Group "+g.Name+" of "+topic, "group", "name", topic, "group", g.Name)
 	if n := g.Lag.Failing; n > 0 {
-		r.explain(warning, s, commonest(g.Lag.Errors), "is failing: %s waiting for a retry", plural(n, "message"))
+		r.explain(warning, runbook.HandlersFail, s, commonest(g.Lag.Errors), "is failing: %s waiting for a retry", plural(n, "message"))
 	}
-	if g.Lag.Messages > 0 && g.Unowned() == len(g.Lag.Partitions) {
-		r.add(critical, s, "is %s behind and has no member", amount{g.Lag.Messages, g.Estimated}.of("message"))
-	} else {
+	switch {
+	case g.Lag.Messages > 0 && g.Unowned() == len(g.Lag.Partitions):
+		r.add(critical, runbook.NoWorker, s, "is %s behind and has no member", amount{g.Lag.Messages, g.Estimated}.of("message"))
+	case !g.Lag.StalledSince.IsZero():
+		r.addStall(s, "message", g.Lag.StalledSince)
+	default:
 		r.addGrowingLag(s, g)
 	}
 	r.addAbandoned(s, g.Abandoned())
 	r.addTrimmed(s, g)
 	if g.Dead > 0 {
-		r.explain(warning, s, commonest(dead.counts), "has %s", plural(g.Dead, "dead letter"))
+		r.explain(warning, runbook.DeadLetters, s, commonest(dead.counts), "has %s", plural(g.Dead, "dead letter"))
 	}
 }
 
@@ -137,9 +147,13 @@ func (r *report) addDurable(in scope, topic string, g sampler.Group) {
 	r.addTrimmed(s, g)
 }
 
+func (r *report) addStall(s subject, noun string, since time.Time) {
+	r.add(critical, runbook.Stalled, s, "is stalled: no %s has succeeded for %s", noun, ago(since))
+}
+
 func (r *report) addGrowingLag(s subject, g sampler.Group) {
 	if lag, growth := (amount{g.Lag.Messages, g.Estimated}), 60*g.History.Growth(growthPeriod); lag.grows(growth) {
-		r.add(warning, s, "is %s behind and falls back by %.0f a minute", lag.of("message"), growth)
+		r.add(warning, runbook.Backlog, s, "is %s behind and falls back by %.0f a minute", lag.of("message"), growth)
 	}
 }
 
@@ -149,7 +163,7 @@ func (r *report) addTrimmed(s subject, g sampler.Group) {
 
 func (r *report) addAbandoned(s subject, n int) {
 	if n > 0 {
-		r.add(warning, s, "has %s still running after the attempt was given up", plural(n, "abandoned handler"))
+		r.add(warning, runbook.HandlersHang, s, "has %s still running after the attempt was given up", plural(n, "abandoned handler"))
 	}
 }
 
@@ -170,12 +184,28 @@ func (r *report) addLoss(s subject, loss sampler.Loss, noun, how string) {
 	if loss.Earlier {
 		last = "before the console first read it"
 	}
-	r.add(l, s, "has lost %s %s, %s", n, how, last)
+	r.add(l, runbook.WorkDropped, s, "has lost %s %s, %s", n, how, last)
 }
 
 func (r *report) addLock(in scope, l sampler.Line) {
 	if l.Holders > 0 && l.Waiters > 0 && time.Since(l.Since) > longHold {
-		r.add(warning, in.subject("Lock "+l.Name, "lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
+		r.add(warning, runbook.LockHeldLong, in.subject("Lock "+l.Name, "lock", "name", l.Name), "has been held for %s and has %s", ago(l.Since), plural(l.Waiters, "waiter"))
+	}
+}
+
+// addVacancy reports an election without a leader, or a service without an instance.
+func (r *report) addVacancy(in scope, v sampler.Vacancy) {
+	service := in.subject("Service "+v.Name, "service", "name", v.Name)
+	election := in.subject("Election "+v.Name, "election", "name", v.Name)
+	switch {
+	case v.Kind == sampler.Election && v.Unhealthy == 0:
+		r.add(critical, runbook.ElectionLeaderless, election, "lost its leader %s and has no candidate", when(v.Lost))
+	case v.Kind == sampler.Election:
+		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "has no leader and %s", plural(v.Unhealthy, "unhealthy candidate"))
+	case v.Unhealthy > 0:
+		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "has no instance up and %s", plural(v.Unhealthy, "unhealthy instance"))
+	default:
+		r.add(critical, runbook.ServiceEmpty, service, "lost its last instance %s", when(v.Lost))
 	}
 }
 

@@ -7,26 +7,27 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 var queueActions = map[string]action{
-	"queue-pause": {label: "Pause", page: "queue", run: onQueue(pauseQueue),
+	"queue-pause": {label: "Pause", page: "queue", target: queueTarget, run: onQueue(pauseQueue),
 		question: "Pause {name}? Running jobs finish, and no others start until it is resumed."},
-	"queue-resume":  {label: "Resume", page: "queue", run: onQueue(resumeQueue)},
-	"queue-purge":   {label: "Purge all", page: "queue", plan: with(selectJobs(deleteJobs), "all", "yes")},
-	"queue-redrive": {label: "Redrive all", page: "queue", plan: with(with(selectJobs(retryJobs), "all", "yes"), "state", "dead")},
+	"queue-resume":  {label: "Resume", page: "queue", target: queueTarget, run: onQueue(resumeQueue)},
+	"queue-purge":   {label: "Purge all", page: "queue", target: queueTarget, plan: with(selectJobs(deleteJobs), "all", "yes")},
+	"queue-redrive": {label: "Redrive all", page: "queue", target: queueTarget, plan: with(with(selectJobs(retryJobs), "all", "yes"), "state", "dead")},
 
-	"jobs-retry":  {label: "Retry", page: "queue", plan: with(selectJobs(retryJobs), "state", "dead")},
-	"jobs-run":    {label: "Run now", page: "queue", plan: selectJobs(runJobs)},
-	"jobs-delete": {label: "Delete", page: "queue", plan: selectJobs(deleteJobs)},
+	"jobs-retry":  {label: "Retry", page: "queue", target: queueTarget, plan: with(selectJobs(retryJobs), "state", "dead")},
+	"jobs-run":    {label: "Run now", page: "queue", target: queueTarget, plan: selectJobs(runJobs)},
+	"jobs-delete": {label: "Delete", page: "queue", target: queueTarget, plan: selectJobs(deleteJobs)},
 
-	"job-run":   {label: "Run now", page: "queue", run: onQueue(runJob)},
-	"job-retry": {label: "Retry", page: "queue", run: onQueue(retryJob)},
-	"job-cancel": {label: "Cancel", confirm: "Stop and delete", page: "queue", leaves: true, run: onQueue(cancelJob),
+	"job-run":   {label: "Run now", page: "queue", target: queueTarget, run: onQueue(runJob)},
+	"job-retry": {label: "Retry", page: "queue", target: queueTarget, run: onQueue(retryJob)},
+	"job-cancel": {label: "Cancel", confirm: "Stop and delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(cancelJob),
 		question: "Cancel job {id}? This one job is deleted, and stopped if it is running. This cannot be undone."},
-	"job-delete": {label: "Delete", page: "queue", leaves: true, run: onQueue(deleteJob),
+	"job-delete": {label: "Delete", page: "queue", target: queueTarget, leaves: true, run: onQueue(deleteJob),
 		question: "Delete dead letter {id}? This cannot be undone."},
 }
 
@@ -90,13 +91,29 @@ func deleteJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	}
 	switch s.list {
 	case "dead":
-		c.noun, c.effect, c.apply = "dead letter", "This cannot be undone.", named(s.queue.Dead().Purge)
+		c.noun, c.effect = "dead letter", "This cannot be undone."
+		c.apply = func(ctx context.Context, ids []queue.ID) (int, error) { return deleteLetters(ctx, s.queue, ids...) }
 	case "running":
 		c.verb, c.effect = "Stop and delete", "This cannot be undone."
 	case "all":
 		c.noun, c.effect = "job", "This includes dead letters, and stops those that are running. It cannot be undone."
 	}
 	return c, everyJob
+}
+
+// deleteLetters deletes those of the jobs that are still dead letters, and returns how many.
+func deleteLetters(ctx context.Context, q *rawQueue, ids ...queue.ID) (int, error) {
+	var dead []queue.ID
+	for _, id := range ids {
+		job, err := q.Get(ctx, id)
+		if err != nil && !errors.Is(err, queue.ErrNotFound) {
+			return 0, err
+		}
+		if job.State == queue.Dead {
+			dead = append(dead, id)
+		}
+	}
+	return q.CancelAll(ctx, dead...)
 }
 
 func retryJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
@@ -109,7 +126,7 @@ func retryJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 func runJobs(s jobQuery) (change[queue.ID], func(queue.Info) bool) {
 	apply := func(ctx context.Context, ids []queue.ID) (n int, _ error) {
 		for _, id := range ids {
-			err := s.queue.RunNow(ctx, id)
+			err := s.queue.Reschedule(ctx, id, time.Now())
 			movedOn := slices.ContainsFunc([]error{queue.ErrNotFound, queue.ErrClaimed, queue.ErrDead, queue.ErrOption},
 				func(target error) bool { return errors.Is(err, target) })
 			if err == nil {
@@ -146,7 +163,7 @@ func resumeQueue(ctx context.Context, q *rawQueue, _ url.Values) (string, error)
 }
 
 func runJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
-	return "The job is ready to run.", q.RunNow(ctx, queue.ID(p.Get("id")))
+	return "The job is ready to run.", q.Reschedule(ctx, queue.ID(p.Get("id")), time.Now())
 }
 
 func cancelJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
@@ -161,7 +178,7 @@ func retryJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
 }
 
 func deleteJob(ctx context.Context, q *rawQueue, p url.Values) (string, error) {
-	return "Dead letter deleted.", found(q.Dead().Purge(ctx, queue.ID(p.Get("id"))))
+	return "Dead letter deleted.", found(deleteLetters(ctx, q, queue.ID(p.Get("id"))))
 }
 
 func found(n int, err error) error {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -176,7 +177,7 @@ func (j jobView) Status() string {
 	return "scheduled"
 }
 
-// Runnable reports whether RunNow can end the job's delay. In a group that is only a backoff.
+// Runnable reports whether Reschedule can end the job's delay. In a group that is only a backoff.
 func (j jobView) Runnable() bool {
 	return j.State == queue.Delayed && (j.Group == "" || j.LastError != "")
 }
@@ -199,7 +200,8 @@ func (j jobView) Failed() []queue.FailedAttempt {
 // jobPage has a job in the queue, or else the kept result of one that has ended.
 type jobPage struct {
 	jobView
-	Result *queue.Result
+	Result  *queue.Result
+	Created client.Revision // of the queue
 }
 
 func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
@@ -207,6 +209,7 @@ func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
 	if err != nil {
 		return jobPage{}, err
 	}
+	created := q.Created()
 	id, err := q.Resolve(ctx, r.Get("id"))
 	if err != nil {
 		return jobPage{}, err
@@ -216,10 +219,10 @@ func (v *visitor) job(ctx context.Context, r request) (jobPage, error) {
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 		defer cancel()
 		if result, _ := q.Wait(ctx, id); !result.Ended.IsZero() {
-			return jobPage{jobView{Info: queue.Info{ID: id}}, &result}, nil
+			return jobPage{jobView: jobView{Info: queue.Info{ID: id}}, Result: &result}, nil
 		}
 	}
-	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name()))}, err
+	return jobPage{jobView: viewJob(job, v.sampler.Queue(ctx, q.Name())), Created: created}, err
 }
 
 // findJob is getJob, which searches the keys of all delayed jobs of a shard. So the link to such a job names its page.

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -51,7 +51,8 @@ func (r *queueRig) pack(n int, body func(i int) string) (ids []string) {
 		for i := 0; i < n && yield(queue.Item[queue.Task]{Value: task("packed", body(i))}); i++ {
 		}
 	}
-	for id, err := range r.q.EnqueueSeq(r.t.Context(), items) {
+	//lint:ignore SA1019 it is the shortest way to a chunk
+	for id, err := range r.q.EnqueueSeq(r.t.Context(), items) { //nolint:staticcheck // as above
 		require.NoError(r.t, err)
 		ids = append(ids, string(id))
 	}
@@ -69,14 +70,16 @@ func (r *queueRig) end(f func(context.Context, *queue.Delivery[queue.Task]) erro
 
 func (r *queueRig) bury(body, cause string) string {
 	id := r.enqueue("mail", body)
-	r.end(func(ctx context.Context, d *queue.Delivery[queue.Task]) error { return d.Dead(ctx, errors.New(cause)) })
+	r.end(func(ctx context.Context, d *queue.Delivery[queue.Task]) error {
+		return d.Finish(ctx, queue.Discard(errors.New(cause)))
+	})
 	return id
 }
 
 func (r *queueRig) fail(body, cause string) string {
 	id := r.enqueue("mail", body)
 	r.end(func(ctx context.Context, d *queue.Delivery[queue.Task]) error {
-		return d.Nack(ctx, errors.New(cause), time.Hour)
+		return d.Finish(ctx, queue.Retry(errors.New(cause), time.Hour))
 	})
 	return id
 }

@@ -78,7 +78,7 @@ func TestPagesStayInTheirNamespace(t *testing.T) {
 		for _, m := range links.FindAllStringSubmatch(page, -1) {
 			target := strings.TrimPrefix(html.UnescapeString(m[3]), "./")
 			name, _, _ := strings.Cut(target, "?")
-			if !strings.Contains(m[2], "brand") {
+			if !strings.Contains(m[2], "brand") && !strings.Contains(m[2], "runbook") {
 				require.NotContains(t, name, "/", "%s on %s", m[0], todo[0])
 			}
 			if _, ok := pages[name]; ok && m[1] == "a" && !seen[name] {

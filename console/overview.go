@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/runbook"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 )
 
@@ -84,7 +85,7 @@ func (v *visitor) addSurvey(ctx context.Context, o *overviewPage, s sampler.Surv
 		o.addGap(scopeOf(gap.Namespace), gap)
 	}
 	if s.Restricted {
-		o.add(unseen, subject{"Keys", link("keys")}, "outside your permissions were not read, nor the queues, topics and locks among them")
+		o.add(unseen, runbook.NotSeen, subject{"Keys", link("keys")}, "outside your permissions were not read, nor the queues, topics and locks among them")
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -109,6 +110,9 @@ func (v *visitor) addNamespace(ctx context.Context, o *overviewPage, in scope, n
 		for _, g := range t.Durables {
 			o.addDurable(in, t.Name, g)
 		}
+	}
+	for _, vacancy := range ns.Names.Vacancies {
+		o.addVacancy(in, vacancy)
 	}
 	for _, l := range ns.Names.Locks {
 		o.addLock(in, l)

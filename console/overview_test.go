@@ -17,7 +17,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/conformance"
+	"github.com/latchkey-go/latchkey/internal/runbook"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -54,6 +55,7 @@ func TestFindingsOfMembers(t *testing.T) {
 	now := time.Now()
 	member := func(id uint64, name string, st client.Status, err error) sampler.Member {
 		st.LatchkeyVersion = "0.3.0"
+		st.MemberID = id
 		return sampler.Member{Member: client.Member{ID: id, Name: name, ClientURLs: []string{"http://" + name}}, Status: st, Err: err}
 	}
 	slow := member(3, "slow", client.Status{Leader: 3, BackupInterval: time.Hour, LastBackup: now.Add(-time.Hour)}, nil)
@@ -73,7 +75,7 @@ func TestFindingsOfMembers(t *testing.T) {
 	}, nil))
 	require.Equal(t, []string{
 		"critical: Member down does not respond at http://down -> ./cluster#member-1",
-		"not seen: Member far cannot be asked at http://far and may be down: add its address to the console's endpoints -> ./cluster#member-2",
+		"not seen: Member far cannot be asked at http://far and may be down: add its address to the console's endpoints [member is not among the client's endpoints] -> ./cluster#member-2",
 		"warning: Member slow is 5,000 log entries behind -> ./cluster#member-3",
 		"warning: Member 4 was added and has not started -> ./cluster#member-4",
 		"critical: Member isolated has no leader, although the cluster has one -> ./cluster#member-5",
@@ -85,6 +87,47 @@ func TestFindingsOfMembers(t *testing.T) {
 		"critical: Alarm NOSPACE is raised on member 3 -> ./cluster#storage",
 		"critical: Storage is 85% full: delete keys or raise the quota -> ./cluster#storage",
 	}, findingLines(r.findings))
+}
+
+func TestForecastOfStorage(t *testing.T) {
+	const mib = 1 << 20
+	for name, c := range map[string]struct {
+		used    []int64 // MiB, a minute apart
+		fullIn  time.Duration
+		finding string
+	}{
+		"one sample":             {used: []int64{100}},
+		"steady":                 {used: []int64{100, 100, 100}},
+		"a burst that has ended": {used: []int64{100, 500, 500}},
+		"rising after a cleanup": {used: []int64{300, 100, 200}},
+		"too early to warn":      {used: []int64{398, 399, 400}, fullIn: 10 * time.Hour},
+		"slow for long":          {used: []int64{390, 391, 392, 393, 394, 395, 396, 397, 398, 399, 400}, fullIn: 10 * time.Hour, finding: "10h 00m at the present rate of 1 MiB"},
+		"fast":                   {used: []int64{380, 390, 400}, fullIn: time.Hour, finding: "1h 00m at the present rate of 10 MiB"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cluster := sampler.Cluster{Usage: client.Usage{Quota: 1000 * mib}}
+			for i, used := range c.used {
+				cluster.Usage.Used = used * mib
+				cluster.UsageHistory = append(cluster.UsageHistory, sampler.Point{At: time.Unix(int64(60*i), 0), Value: used * mib})
+			}
+			require.Equal(t, c.fullIn, forecastOf(cluster).FullIn)
+			var r report
+			r.addStorage(cluster)
+			if c.finding == "" {
+				require.Empty(t, r.findings)
+				return
+			}
+			require.Equal(t, []string{"warning: Storage will be full in " + c.finding + " a minute -> ./cluster#storage"}, findingLines(r.findings))
+		})
+	}
+}
+
+func TestClusterPageShowsTheLargestAccounts(t *testing.T) {
+	status := client.Status{Endpoint: "a", LatchkeyVersion: "0.4.0", Accounts: []client.AccountUsage{{User: "<b>", Watches: 800, Leases: 7, Refusals: 3}}}
+	page := string(mustRender("member-status", memberRow{Member: sampler.Member{Status: status}}))
+	require.Contains(t, page, "&lt;b&gt;: ")
+	require.Contains(t, page, "800 watches, 7 leases")
+	require.Contains(t, page, "3 refused")
 }
 
 func TestFindingsOfRecipes(t *testing.T) {
@@ -158,7 +201,7 @@ func TestHealthyNeedsEveryArea(t *testing.T) {
 		require.False(t, r.rank(false).Healthy)
 		require.Contains(t, r.rank(false).Findings[0].Text, skipped)
 		r.examined(skipped)
-		r.add(note, clusterSubject, "is old")
+		r.add(note, runbook.NotSeen, clusterSubject, "is old")
 		require.True(t, r.rank(false).Healthy)
 	}
 }
@@ -166,7 +209,7 @@ func TestHealthyNeedsEveryArea(t *testing.T) {
 func TestManyWarningsDoNotHideWhatWasNotSeen(t *testing.T) {
 	var r report
 	for range findingsMax + 3 {
-		r.add(warning, clusterSubject, "is slow")
+		r.add(warning, runbook.SlowMember, clusterSubject, "is slow")
 	}
 	v := r.rank(false)
 	require.Equal(t, 3, v.More)

@@ -53,6 +53,7 @@ type request struct {
 	url.Values
 	Page     string
 	ReadOnly bool
+	epoch    uint64 // of the client, before the page was read
 }
 
 // With returns the link to the same page with some parameters changed.
@@ -176,6 +177,7 @@ func (c *Console) view(r *http.Request, name string) view {
 func (v *visitor) render(p page, r request) (view, error) {
 	ctx, cancel := context.WithTimeout(v.ctx, pageTimeout)
 	defer cancel()
+	r.epoch = v.client.Epoch()
 	body, err := p.load(ctx, v, r)
 	if err == nil {
 		body += v.elsewhere(ctx, r.Page)

@@ -84,11 +84,14 @@ func (ps *plans) remove(i int) plan {
 }
 
 // unlessJoined plans a change that affects all members of its target and cannot spare one.
-// It does nothing if members lists one that the question did not count.
-func unlessJoined(ctx context.Context, noun string, members func(context.Context) ([]string, error),
+// It does nothing if members lists others than the page showed, or later one that the question did not count.
+func unlessJoined(ctx context.Context, p url.Values, noun string, members func(context.Context) ([]string, error),
 	question func(counted string) string, run func(context.Context) (string, error),
 ) (plan, error) {
 	counted, err := members(ctx)
+	if err == nil && p.Has(paramMembers) && p.Get(paramMembers) != digest(counted) {
+		return plan{}, fmt.Errorf("%w: the %ss have changed since the page was shown; look at it again", errChanged, noun)
+	}
 	slices.Sort(counted)
 	return plan{question: question(plural(len(counted), noun)), run: func(ctx context.Context) (string, error) {
 		now, err := members(ctx)
@@ -104,16 +107,30 @@ func unlessJoined(ctx context.Context, noun string, members func(context.Context
 	}}, err
 }
 
+func tokensOf(holders []lock.Contender) (tokens []string) {
+	for _, holder := range holders {
+		tokens = append(tokens, fmt.Sprint(holder.Token))
+	}
+	return tokens
+}
+
+func participantsOf(info barrier.Info) (ids []string) {
+	for _, participant := range info.Participants {
+		ids = append(ids, participant.ID)
+	}
+	for i := len(ids); i < info.Arrived; i++ { // a latch's counts that have no id
+		ids = append(ids, fmt.Sprint("count ", i))
+	}
+	return ids
+}
+
 func planRelease(ctx context.Context, v *visitor, p url.Values) (plan, error) {
-	return unlessJoined(ctx, "holder", func(ctx context.Context) (tokens []string, _ error) {
+	return unlessJoined(ctx, p, "holder", func(ctx context.Context) ([]string, error) {
 		info, err := lock.Inspect(ctx, v.client, p.Get("name"))
-		for _, holder := range info.Holders {
-			tokens = append(tokens, fmt.Sprint(holder.Token))
-		}
-		if err == nil && len(tokens) == 0 {
+		if err == nil && len(info.Holders) == 0 {
 			err = lock.ErrNotHeld
 		}
-		return tokens, err
+		return tokensOf(info.Holders), err
 	}, func(holders string) string {
 		return fmt.Sprintf("Ask %s of %s to release it? A holder may ignore the request.", holders, shorten(p.Get("name")))
 	}, func(ctx context.Context) (string, error) { return requestRelease(ctx, v, p) })
@@ -121,15 +138,9 @@ func planRelease(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 
 func planReset(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 	var info barrier.Info
-	return unlessJoined(ctx, "participant", func(ctx context.Context) (ids []string, err error) {
+	return unlessJoined(ctx, p, "participant", func(ctx context.Context) (_ []string, err error) {
 		info, err = barrier.Inspect(ctx, v.client, p.Get("name"))
-		for _, participant := range info.Participants {
-			ids = append(ids, participant.ID)
-		}
-		for i := len(ids); i < info.Arrived; i++ { // a latch's counts that have no id
-			ids = append(ids, fmt.Sprint("count ", i))
-		}
-		return ids, err
+		return participantsOf(info), err
 	}, func(participants string) string {
 		if info.Kind == "latch" {
 			return fmt.Sprintf("Reset the latch %s? It forgets %s.", shorten(info.Name), plural(info.Arrived, "count"))
@@ -142,7 +153,7 @@ func planRevoke(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 	if len(p["id"]) > 1 {
 		return plan{}, fmt.Errorf("%w: more than one lease is named", errInput)
 	}
-	return unlessJoined(ctx, "key", func(ctx context.Context) ([]string, error) {
+	return unlessJoined(ctx, p, "key", func(ctx context.Context) ([]string, error) {
 		v.leaseInfos.Forget()
 		l, err := v.lookUpLease(ctx, p.Get("id"))
 		return slices.Clone(l.Keys), err

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -23,7 +24,8 @@ func (v *visitor) queues(ctx context.Context, r request) (listing[sampler.Queue]
 
 type queuePage struct {
 	sampler.Queue
-	State      string // the tab: a key of jobLists, "workers" or "cron"
+	State      string          // the tab: a key of jobLists, "workers" or "cron"
+	Created    client.Revision // of the queue that Jobs are from, or of an earlier one
 	Charts     []chart
 	Jobs       results[queue.Info]
 	ByID       bool // the search is for one job
@@ -43,6 +45,7 @@ func (v *visitor) queue(ctx context.Context, r request) (queuePage, error) {
 	if err != nil {
 		return out, err
 	}
+	out.Created = q.Created()
 	departures, err := v.feeds.get("rate:"+out.Name, func(ctx context.Context, f *feed) error {
 		for n, err := range q.Departures(ctx) {
 			if err != nil {
@@ -96,11 +99,7 @@ func listCrons(ctx context.Context, q *rawQueue, r request) (listing[cronRow], e
 		rows[i].CronEntry = e
 		if schedule, err := queue.ParseSchedule(e.Schedule); err == nil {
 			rows[i].Next = schedule.Next(time.Now())
-			from := e.Since
-			if e.Last.After(from) {
-				from = e.Last
-			}
-			if due := schedule.Next(from); time.Since(due) > cronSlack {
+			if due := e.Due(); time.Since(due) > cronSlack {
 				rows[i].Missed = due
 			}
 		}

@@ -27,7 +27,7 @@ var templates = sync.OnceValue(func() map[bool]*template.Template {
 	sets := make(map[bool]*template.Template)
 	for _, readOnly := range []bool{false, true} {
 		sets[readOnly] = template.Must(template.New("").Funcs(template.FuncMap{
-			"link": link, "button": newButton, "writable": func() bool { return !readOnly },
+			"link": link, "writable": func() bool { return !readOnly },
 			"count": count[int], "count64": count[int64], "size": size, "span": span, "ago": ago, "when": when,
 			"preview": preview, "shorten": shorten, "format": format, "spark": spark,
 			"less": func(n int) int { return n - 1 }, "stale": func(t time.Time) bool { return time.Since(t) > 3*refreshEvery },

@@ -24,11 +24,11 @@ const (
 )
 
 var topicActions = map[string]action{
-	"group-seek":      {label: "Seek", page: "group", plan: planSeek},
-	"letter-redrive":  {label: "Redrive", page: "group", leaves: true, run: redriveLetter},
-	"letter-purge":    {label: "Delete", page: "group", leaves: true, plan: planPurgeLetter},
-	"letters-redrive": {label: "Redrive selected", page: "group", plan: onLetters(redriving, (*rawGroup).Redrive)},
-	"letters-purge":   {label: "Delete selected", page: "group", plan: onLetters(purging, (*rawGroup).Purge)},
+	"group-seek":      {label: "Seek", page: "group", target: groupTarget, plan: planSeek},
+	"letter-redrive":  {label: "Redrive", page: "group", target: letterTarget, leaves: true, run: redriveLetter},
+	"letter-purge":    {label: "Delete", page: "group", target: letterTarget, leaves: true, plan: planPurgeLetter},
+	"letters-redrive": {label: "Redrive selected", page: "group", target: groupTarget, plan: onLetters(redriving, (*rawGroup).Redrive)},
+	"letters-purge":   {label: "Delete selected", page: "group", target: groupTarget, plan: onLetters(purging, (*rawGroup).Purge)},
 }
 
 var (
@@ -74,10 +74,6 @@ func (v *visitor) topicCreated(ctx context.Context, name string) (client.Revisio
 }
 
 func planSeek(ctx context.Context, v *visitor, p url.Values) (plan, error) {
-	created, err := v.topicCreated(ctx, p.Get("name"))
-	if err != nil {
-		return plan{}, err
-	}
 	g, to, err := v.seekTarget(ctx, p)
 	if err != nil {
 		return plan{}, err
@@ -86,9 +82,8 @@ func planSeek(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 	defer cancel()
 	skipped, added, err := g.PreviewSeek(counting, to.Start)
 	effect := fmt.Sprintf("As it stands now, it skips %s and goes back over %s.", plural(skipped, "unhandled message"), plural(added, "earlier message"))
-	creates := errors.Is(err, pubsub.ErrNoGroup)
 	switch {
-	case creates:
+	case errors.Is(err, pubsub.ErrNoGroup):
 		effect = "The group does not exist, and is created."
 	case err != nil && counting.Err() != nil && ctx.Err() == nil:
 		effect = fmt.Sprintf("The messages that it skips or goes back over could not be counted in %s.", previewTimeout)
@@ -99,15 +94,6 @@ func planSeek(ctx context.Context, v *visitor, p url.Values) (plan, error) {
 		question: fmt.Sprintf("Move %s to %s? %s Later messages are not skipped.", groupName(p), to.words, effect),
 		button:   "Move the group", logged: []slog.Attr{slog.String("position", to.words)},
 		run: func(ctx context.Context) (string, error) {
-			if now, err := v.topicCreated(ctx, p.Get("name")); err != nil {
-				return "", err
-			} else if now != created {
-				return "", fmt.Errorf("%w: the topic was deleted and created again since the question was asked", errChanged)
-			}
-			// Seek reports other errors.
-			if _, _, err := g.EstimateLag(ctx); errors.Is(err, pubsub.ErrNoGroup) && !creates {
-				return "", fmt.Errorf("%w: the group was deleted since the question was asked", errChanged)
-			}
 			return "The group was moved.", g.Seek(ctx, to.Start)
 		},
 	}, nil

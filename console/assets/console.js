@@ -41,11 +41,16 @@ function morph(node, wanted) {
 // The selection is kept here and not in the rows, since updates move rows off the page.
 const ticked = new Set();
 let allTicked = false; // all that match, on every page
+let tickedIn; // the identity of the queue or group
 const tickBoxes = () => [...document.querySelectorAll("input.tick")];
 
 function showSelection() {
   const form = byId("selection");
   if (!form) return;
+  if (form.dataset.target !== tickedIn) {
+    tickedIn = form.dataset.target;
+    return clearSelection();
+  }
   const boxes = tickBoxes();
   for (const box of boxes) Object.assign(box, { checked: allTicked || ticked.has(box.value), disabled: allTicked });
   const shown = boxes.filter((box) => box.checked).length;
@@ -76,22 +81,43 @@ addEventListener("change", ({ target }) => {
 addEventListener("click", ({ target }) => target.id === "untick" && clearSelection());
 
 let stream = null;
-let pending = null; // the latest body that is not shown yet
+let pending = null; // the latest view that is not shown yet
 let pressed = false;
+let pointed = null; // the element under a mouse or pen
+let awaited = false; // the next view has the result of an action
 
-// flush waits while an update would move the target of a click or destroy a selection.
+// holdReason says why an update must wait: it would move the target of a click or key, or destroy a selection.
+function holdReason() {
+  if (!getSelection().isCollapsed) return "while text is selected";
+  const onRowAction = pointed?.closest("main tbody button");
+  if (awaited && !onRowAction) return "";
+  if (pointed?.closest("main :is(table:has(button), tbody a, .findings a, form[data-action])")) return "while you point here";
+  return document.querySelector("main :is(table, .findings) :focus-visible") ? "while a row has the focus" : "";
+}
+
+// flush shows the pending view, or says why it waits. The banner waits too, since it moves the page.
 function flush() {
-  if (pending === null || pressed || !getSelection().isCollapsed) return;
-  const template = document.createElement("template");
-  template.innerHTML = pending; // rendered and escaped by the server
+  if (pending === null || pressed) return;
+  const reason = holdReason();
+  const notice = reason && `Updates are paused ${reason}.${pending.trouble ? ` Not up to date: ${pending.trouble}` : ""}`;
+  if (byId("held").textContent !== notice) byId("held").textContent = notice;
+  if (reason) return;
+  const { body, trouble } = pending;
   pending = null;
+  awaited = false;
+  byId("trouble").hidden = !trouble;
+  byId("trouble").lastElementChild.textContent = trouble ?? "";
+  if (!body) return;
+  const template = document.createElement("template");
+  template.innerHTML = body; // rendered and escaped by the server
   morph(byId("main"), template.content);
   showSelection();
 }
 
-function trouble(text) {
-  byId("trouble").hidden = !text;
-  byId("trouble").lastElementChild.textContent = text ?? "";
+// update takes a view from the server. One without a body changes only the banner.
+function update({ body, trouble }) {
+  pending = { body: body || pending?.body, trouble };
+  flush();
 }
 
 // connect opens the event stream anew, unless updates are paused or the tab is hidden.
@@ -104,13 +130,11 @@ function connect() {
     heard = true;
     const view = JSON.parse(event.data);
     if (view.login) return location.reload();
-    trouble(view.trouble);
-    if (view.body) pending = view.body;
-    flush();
+    update(view);
   };
   source.onerror = () => {
     // The server may end a stream after an event. That is no failure.
-    if (!heard) trouble("The console does not respond.");
+    if (!heard) update({ trouble: "The console does not respond." });
     heard = false;
     if (source.readyState === EventSource.CLOSED) setTimeout(() => source === stream && connect(), 2000);
   };
@@ -146,13 +170,19 @@ async function act(form, button) {
     body.delete("id");
     for (const id of ticked) body.append("id", id);
   }
+  const row = form.closest("tr");
+  const byKeyboard = button.matches(":focus-visible");
   button.disabled = true;
   try {
     let result = await post(button.getAttribute("formaction") ?? form.getAttribute("action"), body);
-    if (result.confirm) {
+    const asked = Boolean(result.confirm);
+    if (asked) {
       button.disabled = false; // so that it gets the focus back
       button.focus();
-      if (!(await ask(result.message, result.button))) return;
+      if (!(await ask(result.message, result.button))) {
+        if (!byKeyboard) button.blur(); // after Escape its focus would pause the updates
+        return;
+      }
       button.disabled = true;
       toast("Working…", false, 600000);
       result = await post(result.confirm, new URLSearchParams({ confirmed: "yes" }));
@@ -163,6 +193,13 @@ async function act(form, button) {
     }
     if (result.ok && selects) clearSelection();
     toast(result.message, !result.ok);
+    // The row stays in its place until the pointer leaves, so that a second click does not hit the next one.
+    if (result.ok && row) {
+      row.classList.add("done");
+      button.blur();
+    }
+    pending = null;
+    awaited = asked || !row;
     connect();
   } catch {
     toast("The console did not answer. Check whether the change was made before you try again.", true);
@@ -186,7 +223,7 @@ function toggleTheme() {
 addEventListener("submit", (event) => {
   const form = event.target;
   if (form.dataset.action) {
-    act(form, event.submitter ?? form.querySelector("button"));
+    if (!form.closest(".done")) act(form, event.submitter ?? form.querySelector("button"));
   } else if (form.dataset.list) {
     // The link has every byte of a name, which a hidden field does not.
     const typed = [...form.querySelectorAll("input:not([type=hidden]), select")].map((field) => [field.name, field.value]);
@@ -208,6 +245,17 @@ addEventListener("pointerdown", (event) => (pressed = event.button === 0));
 for (const type of ["pointerup", "pointercancel"]) {
   addEventListener(type, () => setTimeout(() => { pressed = false; flush(); }));
 }
+addEventListener("pointerover", (event) => {
+  pointed = event.pointerType === "touch" ? null : event.target;
+  flush();
+});
+addEventListener("pointerout", (event) => {
+  if (event.relatedTarget) return;
+  pointed = null; // it has left the window
+  flush();
+});
+// The next element has the focus only after this event.
+addEventListener("focusout", () => setTimeout(flush));
 document.addEventListener("selectionchange", flush);
 document.addEventListener("visibilitychange", connect);
 addEventListener("pagehide", () => stream?.close());

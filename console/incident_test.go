@@ -1,0 +1,377 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/runbook"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// incident is something that goes wrong, and how an operator learns of it.
+type incident struct {
+	name string
+	// prepare starts healthy work, and returns what causes the incident and what ends it.
+	prepare func(*site) (cause, cure func())
+
+	// log is a pattern of the line in the program's log, and recovery of the line after the cure, if there is one.
+	// Without a log line, noLog says why, and the log must stay empty.
+	log, recovery, noLog string
+	// finding is a pattern of the line in the overview. Without one, noFinding says why, and the overview must stay healthy.
+	finding, noFinding string
+	metric             signal
+	// entry is where the finding, and an alert on the metric, must link to.
+	entry runbook.Entry
+}
+
+var incidents = []incident{
+	{
+		name: "jobs fail",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().enqueue()
+			s.program().work(s.whileBroken(fail), queue.WithBackoff(func(int) time.Duration { return 40 * time.Second }))
+			return s.breakDown, s.repair
+		},
+		log: `msg="job failed".* queue=pay .*database is down`, recovery: `msg="jobs succeed again"`,
+		finding: `Queue pay is failing.*database is down`,
+		metric:  rises(`latchkey_queue_failed_attempts_total{queue="pay"}`),
+		entry:   runbook.HandlersFail,
+	},
+	{
+		name: "messages fail",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().publish()
+			s.program().consume(s.whileBroken(fail), pubsub.WithBackoff(func(int) time.Duration { return time.Minute }))
+			return s.breakDown, s.repair
+		},
+		log: `msg="message failed".* group=billing .*database is down`, recovery: `msg="messages succeed again"`,
+		finding: `Group billing of orders is failing.*database is down`,
+		metric:  positive(`latchkey_topic_group_failing_messages{group="billing",topic="orders"}`),
+		entry:   runbook.HandlersFail,
+	},
+	{
+		name: "jobs become dead letters",
+		prepare: func(s *site) (cause, cure func()) {
+			q := s.program().enqueue()
+			s.program().work(s.whileBroken(fail), queue.WithMaxAttempts(2))
+			return s.breakDown, func() {
+				s.repair()
+				_, err := q.Dead().Redrive(s.t.Context())
+				require.NoError(s.t, err)
+			}
+		},
+		log:     `moving it to the dead letters".* queue=pay .*database is down`,
+		finding: `Queue pay has \d+ dead letters`,
+		metric:  positive(`latchkey_queue_jobs{queue="pay",state="dead"}`),
+		entry:   runbook.DeadLetters,
+	},
+	{
+		name: "all jobs snooze",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().enqueue()
+			s.program().work(s.whileBroken(func(context.Context) error { return queue.Snooze(time.Minute) }))
+			return s.breakDown, s.repair
+		},
+		noLog:   "a snooze is no failure",
+		finding: `Queue pay is stalled`,
+		metric:  positive(`latchkey_queue_stalled_seconds{queue="pay"}`),
+		entry:   runbook.Stalled,
+	},
+	{
+		name: "handlers hang without a timeout",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().enqueue()
+			s.program().work(s.hang)
+			return s.breakDown, s.repair
+		},
+		noLog:   "no attempt ends",
+		finding: `Queue pay is stalled`,
+		metric:  positive(`latchkey_queue_stalled_seconds{queue="pay"}`),
+		entry:   runbook.Stalled,
+	},
+	{
+		name: "handlers ignore their timeout",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().enqueue()
+			s.program().work(s.hang, queue.WithTimeout(time.Minute))
+			return s.breakDown, s.repair
+		},
+		log:     `it is abandoned and keeps its slot`,
+		finding: `Queue pay has \d+ abandoned handler`,
+		metric:  positive(`latchkey_queue_abandoned_handlers{queue="pay"}`),
+		entry:   runbook.HandlersHang,
+	},
+	{
+		name: "no worker runs",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().enqueue()
+			worker := s.program()
+			worker.work(succeed)
+			return worker.stop, func() { s.program().work(succeed) }
+		},
+		noLog:   "the worker was stopped in order, and enqueueing works",
+		finding: `Queue pay has \d+ jobs waiting and no worker`,
+		metric:  zero(`latchkey_queue_workers{queue="pay"}`),
+		entry:   runbook.NoWorker,
+	},
+	{
+		name: "a group is stuck on one message",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().publish()
+			s.program().consume(s.hang)
+			return s.breakDown, s.repair
+		},
+		noLog:   "no attempt ends",
+		finding: `Group billing of orders is stalled`,
+		metric:  positive(`latchkey_topic_group_stalled_seconds{group="billing",topic="orders"}`),
+		entry:   runbook.Stalled,
+	},
+	{
+		name: "cron misses its ticks",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().work(succeed)
+			scheduler := s.program()
+			scheduler.cron()
+			return scheduler.stop, func() { s.program().cron() }
+		},
+		noLog:   "no process runs the entry",
+		finding: `Cron entry invoices of pay has missed its ticks`,
+		metric:  positive(`latchkey_queue_missed_cron_entries{queue="pay"}`),
+		entry:   runbook.CronMissed,
+	},
+	{
+		name: "no candidate is healthy",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().campaign()
+			s.program().campaign()
+			return s.breakDown, s.repair
+		},
+		log: `msg="health check failed.* election=scheduler .*database is down`, recovery: `msg="health check passed`,
+		finding: `Election scheduler has no leader and 2 unhealthy candidates.*database is down`,
+		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
+		entry:   runbook.ElectionLeaderless,
+	},
+	{
+		name: "the only candidate crashes",
+		prepare: func(s *site) (cause, cure func()) {
+			c, cut := s.member.Load().CuttableClient()
+			_, err := election.New[string](c, "scheduler").Campaign(s.t.Context(), "leader")
+			require.NoError(s.t, err)
+			return func() { cut(time.Hour) }, func() { s.program().campaign() }
+		},
+		noLog:   "the process is gone",
+		finding: `Election scheduler lost its leader .* and has no candidate`,
+		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
+		entry:   runbook.ElectionLeaderless,
+	},
+	{
+		name: "no instance is healthy",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().register("a:80")
+			s.program().register("b:80")
+			return s.breakDown, s.repair
+		},
+		log: `msg="health check failed.* service=mail .*database is down`, recovery: `msg="health check passed`,
+		finding: `Service mail has no instance up and 2 unhealthy instances.*database is down`,
+		metric:  positive(`latchkey_service_down{name="mail"}`),
+		entry:   runbook.ServiceEmpty,
+	},
+	{
+		name: "a lock is lost",
+		prepare: func(s *site) (cause, cure func()) {
+			holder := s.program()
+			acquire := func() {
+				_, err := lock.New(holder.client, "db").Acquire(holder.ctx)
+				require.NoError(s.t, err)
+			}
+			acquire()
+			return func() { s.deletePrefix("db/") }, acquire
+		},
+		log:       `msg="lock was lost".* lock=db .*reason=deleted`,
+		noFinding: "in the store, a lost lock looks like a released one",
+		metric:    rises(`latchkey_client_losses_total{cause="deleted",name="",recipe="lock"}`),
+		entry:     runbook.HoldLost,
+	},
+	{
+		name: "the member is down",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().work(succeed)
+			return s.member.Load().Server.Kill, s.startMember
+		},
+		log: `msg="cluster lost"`, recovery: `msg="cluster regained"`,
+		finding: `Member default does not respond`,
+		metric:  zero("up"),
+		entry:   runbook.MemberDown,
+	},
+	{
+		name: "the store is full",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().work(succeed)
+			s.program().cron()
+			return s.fill, func() { s.deletePrefix("blob/") }
+		},
+		log: `msg="cron entry is waiting".* queue=pay `, recovery: `msg="errors have stopped"`,
+		finding: `Alarm NOSPACE is raised`,
+		metric:  positive(`latchkey_alarms{alarm="NOSPACE"}`),
+		entry:   runbook.StoreFull,
+	},
+}
+
+func TestIncidents(t *testing.T) {
+	t.Parallel()
+	for _, in := range incidents {
+		t.Run(in.name, func(t *testing.T) {
+			t.Parallel()
+			require.NotEqual(t, in.log == "", in.noLog == "", "it needs a log line, or the reason for none")
+			require.NotEqual(t, in.finding == "", in.noFinding == "", "it needs a finding, or the reason for none")
+			requireAlert(t, in.metric, in.entry)
+			onSite(t, in.play)
+		})
+	}
+}
+
+func (in incident) play(s *site) {
+	cause, cure := in.prepare(s)
+	s.watch(time.Minute)
+	before := in.requireQuiet(s, "", "before the incident")
+
+	cause()
+	s.watch(7 * time.Minute)
+	if in.log == "" {
+		assert.Empty(s.t, s.log.String(), in.noLog)
+	} else {
+		assert.Regexp(s.t, in.log, s.log.String())
+	}
+	if findings := s.findings(); in.finding == "" {
+		assert.Empty(s.t, findings, in.noFinding)
+	} else {
+		assert.Regexp(s.t, "(?m)"+in.finding+".* "+regexp.QuoteMeta(in.entry.URL())+"$", strings.Join(findings, "\n"))
+	}
+	assert.True(s.t, in.metric.alarms(before, s.scrape()), "%s does not show the incident", in.metric.series)
+
+	reported := s.log.String()
+	cure()
+	s.watch(4 * time.Minute)
+	if in.recovery != "" {
+		assert.Regexp(s.t, in.recovery, strings.TrimPrefix(s.log.String(), reported))
+	}
+	in.requireQuiet(s, s.log.String(), "after the cure")
+}
+
+// requireQuiet checks for 90 seconds that nothing is reported, and that the log stays as it was. It returns the last scrape.
+func (in incident) requireQuiet(s *site, logged, when string) sample {
+	before := s.scrape()
+	s.watch(90 * time.Second)
+	now := s.scrape()
+	require.Empty(s.t, strings.TrimPrefix(s.log.String(), logged), when)
+	require.Empty(s.t, s.findings(), when)
+	require.False(s.t, in.metric.alarms(before, now), "%s is %v %s", in.metric.series, now[in.metric.series], when)
+	return now
+}
+
+// signal is a series, and the condition that an alert has on it.
+type signal struct {
+	series string
+	alarms func(before, now sample) bool
+}
+
+func positive(series string) signal {
+	return signal{series, func(_, now sample) bool { return now[series] > 0 }}
+}
+
+func zero(series string) signal {
+	return signal{series, func(_, now sample) bool {
+		value, exists := now[series]
+		return exists && value == 0
+	}}
+}
+
+// rises needs the counter in both scrapes, as Prometheus's increase does.
+func rises(series string) signal {
+	return signal{series, func(before, now sample) bool {
+		value, existed := before[series]
+		return existed && now[series] > value
+	}}
+}
+
+// requireAlert checks that a shipped alert uses the metric and links to the entry. The rules' own tests check when it fires.
+func requireAlert(t *testing.T, metric signal, entry runbook.Entry) {
+	t.Helper()
+	files, err := filepath.Glob("../deploy/prometheus/*.yaml")
+	require.NoError(t, err)
+	var rules []string
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		rules = append(rules, strings.Split(string(text), "- alert: ")[1:]...)
+	}
+	name, _, _ := strings.Cut(metric.series, "{")
+	rule := regexp.MustCompile(`(?s)expr: .*\b` + name + `\b.*annotations:.*` + regexp.QuoteMeta(entry.URL()) + `\s`)
+	require.True(t, slices.ContainsFunc(rules, rule.MatchString), "no alert on %s links to %s", name, entry)
+}
+
+// Two replicas run every recipe. One deploy starts the new replicas first, and the next stops the old ones first.
+func TestHealthyWorkWithDeploysReportsNothing(t *testing.T) {
+	t.Parallel()
+	const deployEvery = 20 * time.Minute
+	onSite(t, func(s *site) {
+		var handled atomic.Int64
+		handle := func(context.Context) error {
+			s.elapse(7 * time.Second)
+			handled.Add(1)
+			return nil
+		}
+		start := func(address string) *program {
+			p := s.program()
+			p.work(handle)
+			p.consume(handle)
+			p.cron()
+			p.campaign()
+			p.register(address)
+			p.lockInTurn()
+			return p
+		}
+		producer := s.program()
+		producer.enqueue()
+		producer.publish()
+		replicas := []*program{start("a:80"), start("b:80")}
+		for deploy := range int(testrun.Size(2*deployEvery, 24*time.Hour) / deployEvery) {
+			before := handled.Load()
+			if deploy%2 == 0 {
+				for i, old := range replicas {
+					replicas[i] = start(fmt.Sprintf("%d.%d:80", i, deploy))
+					old.stop()
+				}
+			} else {
+				for _, old := range replicas {
+					old.stop()
+				}
+				replicas = []*program{start("a:80"), start("b:80")}
+			}
+			for range deployEvery / scrapeEvery {
+				s.elapse(scrapeEvery)
+				require.Empty(t, s.findings(), "after deploy %d", deploy)
+			}
+			require.Greater(t, handled.Load()-before, int64(2*deployEvery/sendEvery), "the jobs, messages and ticks were handled")
+		}
+		for _, p := range append(replicas, producer) {
+			p.stop()
+		}
+		require.Empty(t, s.log.String())
+	})
+}
