@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
+	"github.com/latchkey-go/latchkey/internal/unread"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -37,15 +38,16 @@ var openAPI []byte
 // Config configures an Agent. The zero value serves the processes of this machine.
 type Config struct {
 	// Token, if set, must be sent by every caller as "Authorization: Bearer TOKEN". Without it the agent refuses requests
-	// from other machines, through proxies, and for host names other than localhost.
+	// from other machines, through proxies, and for host names other than localhost. /healthz, /livez and /readyz are
+	// open to all.
 	Token string
 	// MaxRequests limits the open requests. It applies separately to those that hold, wait or subscribe, to those that add
 	// a job or message, and to those that finish one, so that no kind can block another.
 	MaxRequests int
 }
 
-// Agent is an [http.Handler] for the routes under /v1/. Below a prefix it needs [http.StripPrefix]. A middleware in front
-// of it must support [http.ResponseController].
+// Agent is an [http.Handler] for the routes under /v1/ and the health probes. Below a prefix it needs [http.StripPrefix].
+// A middleware in front of it must support [http.ResponseController].
 type Agent struct {
 	client    *client.Client
 	conf      Config
@@ -54,6 +56,7 @@ type Agent struct {
 	topics    cache[topicKey, *pubsub.Topic[[]byte]]
 	pools     pools
 	receipts  receipts
+	backlog   func(*http.Request) (n int, known bool) // of a caller's connection
 
 	// draining ends when Shutdown is called, and stopped when its context ends.
 	draining, stopped context.Context
@@ -72,6 +75,7 @@ const (
 	lasting class = iota
 	adding
 	finishing
+	probing
 	classes
 )
 
@@ -86,12 +90,13 @@ type route struct {
 var routes = map[string]route{
 	"enqueue":   {http.MethodPost, adding, "delay priority group key header max-length", (*Agent).enqueue},
 	"publish":   {http.MethodPost, adding, "key header max-age", (*Agent).publish},
-	"take":      {http.MethodPost, lasting, "wait", (*Agent).take},
-	"consume":   {http.MethodPost, lasting, "group wait max-age", (*Agent).consume},
+	"take":      {http.MethodPost, lasting, "wait release", (*Agent).take},
+	"consume":   {http.MethodPost, lasting, "group wait max-age release", (*Agent).consume},
 	"complete":  {http.MethodPost, finishing, "", (*Agent).complete},
 	"fail":      {http.MethodPost, finishing, "delay dead", (*Agent).fail},
-	"lock":      {http.MethodPost, lasting, "wait", (*Agent).lock},
-	"campaign":  {http.MethodPost, lasting, "wait", (*Agent).campaign},
+	"release":   {http.MethodPost, finishing, "", (*Agent).release},
+	"lock":      {http.MethodPost, lasting, "wait release", (*Agent).lock},
+	"campaign":  {http.MethodPost, lasting, "wait release", (*Agent).campaign},
 	"subscribe": {http.MethodGet, lasting, "from max-age", (*Agent).subscribe},
 	"leader":    {http.MethodGet, lasting, "", (*Agent).leader},
 }
@@ -99,7 +104,7 @@ var routes = map[string]route{
 // New returns an agent without contacting the cluster. Call [Agent.Shutdown] before closing c.
 func New(c *client.Client, conf Config) *Agent {
 	conf.MaxRequests = cmp.Or(max(conf.MaxRequests, 0), DefaultMaxRequests)
-	a := &Agent{client: c, conf: conf}
+	a := &Agent{client: c, conf: conf, backlog: unread.Backlog}
 	a.draining, a.drain = context.WithCancel(context.Background())
 	a.stopped, a.stop = context.WithCancel(context.Background())
 	return a
@@ -131,6 +136,9 @@ func (a *Agent) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 
 // serve does its own routing, because [http.ServeMux] redirects names that are not clean paths.
 func (a *Agent) serve(r *request) error {
+	if check, ok := probes[r.URL.Path]; ok {
+		return a.probe(r, check)
+	}
 	if err := a.authorize(r.Request); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"path"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,6 +39,7 @@ func TestBadRequestsChangeNothing(t *testing.T) {
 			"POST take/q?wait=0":                     "must be positive",
 			"POST consume/t?max-age=1h":              "group is required",
 			"POST fail/R?dead=true&delay=1s":         "cannot be combined",
+			"POST lock/a?release=never":              "close or explicit",
 			"POST lock/a/":                           "invalid lock name",
 			"POST campaign/a/":                       "invalid election name",
 			"POST campaign/a?wait=0s":                "must be positive",
@@ -142,6 +144,27 @@ func TestGuard(t *testing.T) {
 	}
 }
 
+func TestProbesNeedNoToken(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{Token: "secret"})
+		expect := func(ready int) {
+			t.Helper()
+			for path, want := range map[string]int{"/healthz": 200, "/livez": 200, "/readyz": ready, "/v1/openapi.json": 401} {
+				w := httptest.NewRecorder()
+				s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)) // from another machine
+				require.Equal(t, want, w.Code, path)
+			}
+		}
+		expect(200)
+		s.cut(5 * time.Second)
+		expect(503)
+		c.Elapse(15 * time.Second)
+		expect(200)
+		s.Shutdown(t.Context())
+		expect(503)
+	})
+}
+
 func TestUncertainWritesHaveTheirOwnType(t *testing.T) {
 	err := fmt.Errorf("%w: %w", client.ErrUncertain, client.ErrNoSpace)
 	require.Equal(t, errUncertain, typeOf(written(err)))
@@ -161,6 +184,10 @@ func TestDocumentHasEveryRouteAndParameter(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal(openAPI, &doc))
 	delete(doc.Paths, "/v1/openapi.json")
+	for probe := range probes {
+		require.Contains(t, doc.Paths, probe)
+		delete(doc.Paths, probe)
+	}
 	require.Len(t, doc.Paths, len(routes))
 	for template, methods := range doc.Paths {
 		route := routes[path.Base(path.Dir(template))]

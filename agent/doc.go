@@ -11,7 +11,8 @@
 // A lock, a leadership, a job and a group's message are holds. A hold lasts as long as its request:
 //
 //	request ──► wait ──► first line ──► a line every second ──► last line
-//	                                        ├── the caller closes the connection: release
+//	                                        ├── the caller closes the connection: release, with release=explicit when the last promise ends
+//	                                        ├── the caller stops reading: promise no more, then release
 //	                                        ├── a second request names the receipt: store the outcome
 //	                                        └── the hold is lost, or the agent stops: write the cause, then release
 //
@@ -22,10 +23,11 @@
 //  1. A line promises no more time than the lease under the hold is known to have left. So a caller that the agent cannot
 //     tell about a loss misses a line before the next holder starts.
 //  2. The agent releases a hold only after the caller has closed the connection, finished the work or been sent the cause.
-//  3. A completion succeeds only once it is stored. A repeated one gets the same response, or learns that the agent cannot
-//     tell.
-//  4. A job or message whose first line was written and that is not completed counts as a failed attempt, unless the agent
-//     ended the hold. One that reached no caller counts nothing.
+//     With release=explicit, a closed connection counts only once the last promise has ended.
+//  3. A completion, or the release of a lock or leadership, succeeds only once it is stored. A repeated one gets the same
+//     response, or learns that the agent cannot tell.
+//  4. A job or message whose first line was written and that is not completed or released counts as a failed attempt,
+//     unless its hold was lost or the agent stopped. One that reached no caller counts nothing.
 //  5. A subscription that may have skipped messages says so.
 //
 // The agent stores nothing of its own, and works on etcd too. All callers act as the client's user, in its namespace.

@@ -3,7 +3,9 @@ package agent
 import (
 	"context"
 	"errors"
+	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -21,11 +23,17 @@ var holds = map[string]string{
 }
 
 // eachHold calls f with a hold at one agent, whose first line has been read, and the same request waiting at another.
-func eachHold(t *testing.T, f func(t *testing.T, h contest)) {
+func eachHold(t *testing.T, f func(t *testing.T, h contest)) { eachHoldWith(t, "", f) }
+
+// eachHoldWith adds parameters, each of which ends with "&", to the requests.
+func eachHoldWith(t *testing.T, params string, f func(t *testing.T, h contest)) {
 	for kind, request := range holds {
+		request += params
 		t.Run(kind, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				h := contest{cluster: c, kind: kind, request: request, agent: c.sidecar(Config{}), other: c.sidecar(Config{})}
+				h.backlog = make(chan int, 1)
+				h.agent.backlog = h.takeBacklog
 				h.agent.do(201, "POST enqueue/q/r2", "work")
 				h.agent.do(201, "POST publish/t/u?max-age=1h", "work")
 				h.holder = h.agent.do(200, request, "")
@@ -44,6 +52,27 @@ type contest struct {
 	holder        *reply
 	first         fields
 	waiter        <-chan *reply
+	backlog       chan int // of the holder's connection; unknown while empty
+}
+
+// takeBacklog returns the backlog, to which each line adds unless it is 0.
+func (h contest) takeBacklog(*http.Request) (int, bool) {
+	select {
+	case n := <-h.backlog:
+		h.backlog <- n + min(n, 1)
+		return n, true
+	default:
+		return 0, false
+	}
+}
+
+func (h contest) setBacklog(n int) {
+	synctest.Wait()
+	select {
+	case <-h.backlog:
+	default:
+	}
+	h.backlog <- n
 }
 
 // succession returns the waiter's first line, which has the same work or a larger token.
@@ -160,9 +189,8 @@ func TestCutOffAgentTellsItsHolderFirst(t *testing.T) {
 		require.Empty(t, h.waiter)
 		require.LessOrEqual(t, promised, time.Now().UnixMilli(), "a line has promised more than the lease had")
 		h.succession()
-		if h.first.Receipt != "" {
-			h.agent.refused(errLost, "POST complete/"+h.first.Receipt, "")
-		}
+		h.agent.refused(errLost, "POST complete/"+h.first.Receipt, "")
+		h.agent.refused(errLost, "POST release/"+h.first.Receipt, "")
 		h.agent.refused(errUnavailable, h.request+"wait=3s", "")
 		h.Elapse(25 * time.Second)
 		h.agent.do(200, "POST lock/again", "")
@@ -173,6 +201,97 @@ func TestCallerThatStopsReadingLosesItsHold(t *testing.T) {
 	eachHold(t, func(_ *testing.T, h contest) {
 		h.Elapse(100 * time.Second) // the connection buffers 4 KiB
 		h.succession()
+	})
+}
+
+func TestUnreadLinesEndAHoldBeforeTheBuffersAreFull(t *testing.T) {
+	eachHold(t, func(t *testing.T, h contest) {
+		h.setBacklog(1)
+		h.holder.holdFor(unreadMax / 2)
+		h.setBacklog(0) // a caller that catches up keeps its hold
+		h.holder.holdFor(2 * unreadMax)
+		require.Empty(t, h.waiter)
+
+		h.setBacklog(1)
+		stopped := time.Now()
+		line := h.holder.next()
+		for ; line.Event == eventHeld; line = h.holder.next() {
+			require.LessOrEqual(t, line.Until, stopped.Add(unreadMax).UnixMilli())
+		}
+		require.Equal(t, errUnread.Error(), line.Cause)
+		require.InDelta(t, unreadMax, time.Since(stopped), float64(time.Millisecond))
+		if next := h.succession(); next.ID != "" {
+			require.Equal(t, 2, next.Attempt)
+		}
+	})
+}
+
+func TestPaddingFillsBuffersThatTheAgentCannotSee(t *testing.T) {
+	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+		h.holder.holdFor(2 * unreadMax)
+		stopped := time.Now()
+		h.succession()
+		require.Less(t, time.Since(stopped), unreadMax)
+	})
+}
+
+func TestReleaseRespondsOnceItIsStored(t *testing.T) {
+	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+		h.agent.cut(2 * time.Second)
+		began := time.Now()
+		h.agent.do(204, "POST release/"+h.first.Receipt, "")
+		if h.first.ID == "" { // work goes back to its worker without a write
+			require.GreaterOrEqual(t, time.Since(began), 2*time.Second)
+		}
+		require.Equal(t, eventReleased, h.holder.last().Event)
+		h.agent.do(204, "POST release/"+h.first.Receipt, "")
+		h.agent.refused(errConflict, "POST complete/"+h.first.Receipt, "")
+		if next := h.succession(); next.ID != "" {
+			require.Equal(t, 1, next.Attempt)
+		}
+	})
+}
+
+func TestReleasedLockIsFreeAndBrokenOneIsLost(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		agents := []*sidecar{c.sidecar(Config{}), c.sidecar(Config{})}
+		for i := range 8 {
+			s := agents[i/2%2]
+			s.do(204, "POST release/"+s.do(200, "POST lock/a?wait=0", "").next().Receipt, "")
+		}
+		s := agents[0]
+		receipt := s.do(200, "POST lock/a", "").next().Receipt
+		_, err := c.c.Delete(t.Context(), "a/", client.Prefix())
+		require.NoError(t, err)
+		require.Contains(t, s.refused(errLost, "POST release/"+receipt, "").Detail, "deleted")
+
+		receipt = s.do(200, "POST lock/a", "").next().Receipt
+		s.cut(time.Hour)
+		require.Contains(t, []int{410, 504}, (<-s.start(t.Context(), "POST release/"+receipt, "")).StatusCode)
+	})
+}
+
+func TestExplicitHoldOutlastsItsConnection(t *testing.T) {
+	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+		h.holder.holdFor(3 * time.Second)
+		promised := time.UnixMilli(h.holder.next().Until)
+		h.holder.close()
+		h.Elapse(time.Until(promised) - time.Millisecond)
+		require.Empty(t, h.waiter)
+		if next := h.succession(); next.ID != "" {
+			require.Equal(t, 2, next.Attempt)
+		}
+		require.Less(t, time.Since(promised), 2*time.Second)
+		h.agent.refused(errLost, "POST release/"+h.first.Receipt, "")
+	})
+}
+
+func TestExplicitHoldIsReleasedWithoutItsConnection(t *testing.T) {
+	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
+		h.holder.close()
+		h.agent.do(204, "POST release/"+h.first.Receipt, "")
+		h.succession()
+		require.Less(t, time.Now().UnixMilli(), h.first.Until)
 	})
 }
 
@@ -216,7 +335,7 @@ func TestShutdownLetsCallersFinish(t *testing.T) {
 		}()
 		h.holder.holdFor(3 * time.Second)
 		h.agent.do(201, "POST enqueue/follow-up", "")
-		if h.first.Receipt != "" {
+		if h.first.ID != "" {
 			h.agent.do(204, "POST complete/"+h.first.Receipt, "")
 		}
 		done := time.Now()

@@ -17,13 +17,18 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // cluster is a member in virtual time, with a client of its own.
 type cluster struct {
@@ -41,13 +46,13 @@ func inCluster(t *testing.T, f func(*testing.T, *cluster)) {
 }
 
 func (c *cluster) queue(name string, opts ...queue.Option) *queue.Queue[[]byte] {
-	q, err := queue.Open[[]byte](c.t.Context(), c.c, name, append(opts, queue.WithCodec(pubsub.Raw()))...)
+	q, err := queue.Open[[]byte](c.t.Context(), c.c, name, append(opts, queue.WithCodec(client.Raw()))...)
 	require.NoError(c.t, err)
 	return q
 }
 
 func (c *cluster) topic(name string, opts ...pubsub.Option) *pubsub.Topic[[]byte] {
-	t, err := pubsub.Open[[]byte](c.t.Context(), c.c, name, append(opts, pubsub.WithCodec(pubsub.Raw()))...)
+	t, err := pubsub.Open[[]byte](c.t.Context(), c.c, name, append(opts, pubsub.WithCodec(client.Raw()))...)
 	require.NoError(c.t, err)
 	return t
 }

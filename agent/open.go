@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -80,7 +81,7 @@ func (a *Agent) withQueue(ctx context.Context, r *request, f func(*queue.Queue[[
 	return a.queues.use(key, func() (*queue.Queue[[]byte], error) {
 		ctx, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
-		return queue.Open[[]byte](ctx, a.client, key.name, queue.WithCodec(pubsub.Raw()), queue.WithMaxLength(key.maxLength))
+		return queue.Open[[]byte](ctx, a.client, key.name, queue.WithCodec(client.Raw()), queue.WithMaxLength(key.maxLength))
 	}, f)
 }
 
@@ -90,7 +91,7 @@ func (a *Agent) withTopic(ctx context.Context, r *request, f func(*pubsub.Topic[
 	return a.topics.use(key, func() (*pubsub.Topic[[]byte], error) {
 		ctx, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
-		opts := []pubsub.Option{pubsub.WithCodec(pubsub.Raw()), pubsub.WithDedupWindow(idempotencyWindow)}
+		opts := []pubsub.Option{pubsub.WithCodec(client.Raw()), pubsub.WithDedupWindow(idempotencyWindow)}
 		t, err := pubsub.Open[[]byte](ctx, a.client, key.name, opts...)
 		switch {
 		case !errors.Is(err, pubsub.ErrUnbounded):

@@ -3,16 +3,30 @@ package agent
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"sync"
+
+	"github.com/latchkey-go/latchkey/client"
 )
 
 // outcomesMax is how many outcomes are remembered at least, and half as many as at most.
 const outcomesMax = 1 << 15
 
-// outcome is how a delivery has ended.
+// outcome is how a hold has ended.
 type outcome struct {
 	event string
 	err   error // of eventLost and eventUncertain
+}
+
+// settled returns the outcome of a verdict whose write has returned err.
+func settled(v verdict, err error) outcome {
+	switch {
+	case errors.Is(err, client.ErrUncertain):
+		return outcome{eventUncertain, err}
+	case err != nil:
+		return outcome{eventLost, err}
+	}
+	return outcome{event: v.event}
 }
 
 func (o outcome) line() line {
@@ -22,10 +36,9 @@ func (o outcome) line() line {
 	return line{Event: o.event}
 }
 
-// receipt connects the request that holds a delivery with those that finish it.
+// receipt connects the request that has a hold with those that finish it.
 type receipt struct {
-	id  string
-	job bool
+	id string
 
 	once    sync.Once
 	decided chan struct{} // closed when verdict is set
@@ -50,8 +63,8 @@ type receipts struct {
 	recent, older map[string]outcome
 }
 
-func (rs *receipts) open(job bool) *receipt {
-	r := &receipt{id: rand.Text(), job: job, decided: make(chan struct{}), closed: make(chan struct{})}
+func (rs *receipts) open() *receipt {
+	r := &receipt{id: rand.Text(), decided: make(chan struct{}), closed: make(chan struct{})}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.held == nil {
@@ -88,8 +101,6 @@ func (rs *receipts) finish(ctx context.Context, id string, v verdict) (outcome, 
 	case r == nil:
 		return o, errReceipt.errorf("receipt %q is not from this agent, or the agent has restarted or forgotten it; this request "+
 			"changed nothing, and unless an earlier one completed the work, it is delivered again", id)
-	case v.delay != nil && !r.job:
-		return o, errInvalid.errorf("parameter delay is for jobs; a group retries a message after its own backoff")
 	}
 	r.decide(v)
 	select {

@@ -64,7 +64,7 @@ func choiceRule(choices ...string) rule {
 var rules = map[string]rule{
 	"delay": delayRule, "wait": delayRule, "group": textRule, "key": textRule,
 	"priority": numberRule(0), "max-length": numberRule(1),
-	"dead": choiceRule("true", "false"), "from": choiceRule("latest", "earliest"),
+	"dead": choiceRule("true", "false"), "from": choiceRule("latest", "earliest"), "release": choiceRule("close", "explicit"),
 	"max-age": {"a positive duration such as 24h", func(s string) bool {
 		d, err := time.ParseDuration(s)
 		return err == nil && d > 0
@@ -142,6 +142,9 @@ func (r *request) is(param, choice string) bool { return strings.EqualFold(r.que
 
 // immediate reports whether the caller has asked not to wait.
 func (r *request) immediate() bool { return r.query.Has("wait") && r.duration("wait") == 0 }
+
+// explicit reports whether the caller has asked that the end of its connection be no release.
+func (r *request) explicit() bool { return r.is("release", "explicit") }
 
 // errImmediate refuses wait=0 where only waiting can tell what is available.
 var errImmediate = errInvalid.errorf("parameter wait must be positive for this route, such as 1s")

@@ -22,6 +22,7 @@ const (
 // item is a job or message as a caller sees it.
 type item struct {
 	ID        string            `json:"id"`
+	UID       string            `json:"uid"`
 	Time      time.Time         `json:"time"`
 	Attempt   int               `json:"attempt,omitempty"`
 	LastError string            `json:"last_error,omitempty"`
@@ -34,22 +35,36 @@ type item struct {
 
 func jobItem(j *queue.RawJob) *item {
 	return &item{
-		ID: string(j.ID), Time: j.Enqueued.UTC(), Attempt: j.Attempt, LastError: j.LastError, Priority: j.Priority, Group: j.Group,
-		Headers: j.Header, payload: newPayload(j.Payload),
+		ID: string(j.ID), UID: string(j.ID), Time: j.Enqueued.UTC(), Attempt: j.Attempt, LastError: j.LastError, Priority: j.Priority,
+		Group: j.Group, Headers: j.Header, payload: newPayload(j.Payload),
 	}
 }
 
 func messageItem(m *pubsub.Msg[[]byte]) *item {
-	return &item{ID: m.Offset.String(), Time: m.Time.UTC(), Attempt: m.Attempt, Key: m.Key, Headers: m.Header, payload: newPayload(m.Value)}
+	return &item{
+		ID: m.Offset.String(), UID: m.UID(), Time: m.Time.UTC(), Attempt: m.Attempt, Key: m.Key, Headers: m.Header,
+		payload: newPayload(m.Value),
+	}
 }
 
-// verdict is what becomes of a delivery. The zero value gives it back without counting an attempt.
+// verdict is what becomes of a hold. A release gives work back without counting an attempt.
 type verdict struct {
-	event string // eventCompleted, eventFailed or ""
+	event string // eventCompleted, eventFailed or eventReleased
 	// Of a failure:
 	cause error
 	dead  bool
-	delay *time.Duration // instead of the backoff; only for a job
+	delay *time.Duration // instead of the backoff
+}
+
+// failure returns what a handler would return for the verdict of a failure.
+func (v verdict) failure() error {
+	switch {
+	case v.dead:
+		return queue.Discard(v.cause)
+	case v.delay != nil:
+		return queue.Retry(v.cause, *v.delay)
+	}
+	return v.cause
 }
 
 // queueSource is one worker for all callers, so that their claims and completions share transactions. While none waits,
@@ -62,7 +77,7 @@ func queueSource(q *queue.Queue[[]byte]) source {
 			}
 			settle := func(ctx context.Context, v verdict) error { return settleJob(ctx, job, v) }
 			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
-				_ = job.Return(ctx) // after an error the job is no longer this worker's
+				_ = job.Finish(ctx, queue.Snooze(0)) // after an error the job is no longer this worker's
 			}
 			if !p.awaitCaller() {
 				break
@@ -73,17 +88,13 @@ func queueSource(q *queue.Queue[[]byte]) source {
 }
 
 func settleJob(ctx context.Context, job *queue.Delivery[[]byte], v verdict) error {
-	switch {
-	case v.event == eventCompleted:
+	switch v.event {
+	case eventCompleted:
 		return job.Ack(ctx)
-	case v.event != eventFailed:
-		return job.Return(ctx)
-	case v.dead:
-		return job.Dead(ctx, v.cause)
-	case v.delay != nil:
-		return job.Nack(ctx, v.cause, *v.delay)
+	case eventReleased:
+		return job.Finish(ctx, queue.Snooze(0))
 	}
-	return job.Nack(ctx, v.cause, queue.Backoff(job.Attempt))
+	return job.Finish(ctx, v.failure())
 }
 
 // groupSource is one member of the group for each caller, so that partitions are divided as among processes that handle
@@ -96,7 +107,7 @@ func groupSource(t *pubsub.Topic[[]byte], group string) source {
 			}
 			settled := make(chan bool, 1) // false if it was given back
 			settle := func(ctx context.Context, v verdict) error {
-				defer func() { settled <- v.event != "" || batch.Context().Err() != nil }()
+				defer func() { settled <- v.event != eventReleased || batch.Context().Err() != nil }()
 				return settleMessage(ctx, batch, v)
 			}
 			if !p.offer(&delivery{messageItem(batch.Messages[0]), batch.Context(), settle}, messagePatience) || !<-settled {
@@ -113,10 +124,8 @@ func settleMessage(ctx context.Context, batch *pubsub.Batch[[]byte], v verdict) 
 		err = context.Cause(batch.Context())
 	case v.event == eventCompleted: // a transaction, unlike the next iteration, returns when the cursor is stored
 		err = batch.Tx(ctx, func(*client.Tx) error { return nil })
-	case v.dead:
-		batch.Fail(pubsub.Discard(v.cause))
 	case v.event == eventFailed:
-		batch.Fail(v.cause)
+		batch.Fail(v.failure())
 	}
 	if err != nil {
 		batch.Fail(err)

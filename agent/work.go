@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -66,39 +65,39 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 	if err != nil {
 		return err
 	}
-	receipt := a.receipts.open(key.group == "")
+	receipt := a.receipts.open()
 	// This is the session of the delivery, or else that has been lost and d.ctx ends.
 	session, ended := a.client.Session(d.ctx)
 	if ended == nil {
 		first := line{Receipt: receipt.id, item: d.item}
 		ended = a.keep(r, &hold{first: first, ctx: d.ctx, remaining: session.Remaining, finished: receipt.decided})
 	}
-	var unfinished verdict
-	if errors.Is(ended, errGone) && r.streaming { // invariant 4
-		unfinished = verdict{event: eventFailed, cause: errGone, delay: new(time.Duration(0))}
-	}
-	requested := !receipt.decide(unfinished)
+	requested := !receipt.decide(unfinished(r, key, d.item, ended))
 	settling, cancel := context.WithTimeout(a.stopped, settleTimeout)
 	defer cancel()
-	o := outcome{receipt.verdict.event, d.settle(settling, receipt.verdict)}
-	switch {
-	case !requested:
+	o := settled(receipt.verdict, d.settle(settling, receipt.verdict))
+	if !requested {
 		o = outcome{eventLost, ended}
-	case errors.Is(o.err, client.ErrUncertain):
-		o.event = eventUncertain
-	case o.err != nil:
-		o.event = eventLost
 	}
 	leave() // before the caller can ask for more, or the pool would count it twice
-	a.receipts.close(receipt, o)
-	if !r.streaming {
-		return ended
-	}
-	if ended == nil {
-		_ = r.writeLine(o.line())
-	}
-	return nil
+	return a.conclude(r, receipt, o, ended)
 }
+
+// unfinished returns the verdict on work whose hold has ended without one (invariant 4).
+func unfinished(r *request, key poolKey, work *item, ended error) verdict {
+	abandoned := errors.Is(ended, errGone) || errors.Is(ended, errUnread)
+	if !abandoned || !r.streaming {
+		return verdict{event: eventReleased}
+	}
+	v := verdict{event: eventFailed, cause: ended}
+	// A job moves at once, unless its last attempt ended in the same way. A message always waits for the group's backoff.
+	if key.group == "" && work.LastError != ended.Error() {
+		v.delay = new(time.Duration(0))
+	}
+	return v
+}
+
+func (a *Agent) release(r *request) error { return a.finish(r, verdict{event: eventReleased}) }
 
 func (a *Agent) complete(r *request) error { return a.finish(r, verdict{event: eventCompleted}) }
 
@@ -121,11 +120,11 @@ func (a *Agent) finish(r *request, v verdict) error {
 	case err != nil:
 		return err
 	case o.event == eventUncertain:
-		return errUncertain.errorf("%w; if it was not stored, the work is delivered again", o.err)
+		return errUncertain.errorf("%w; if it was not stored, a job or message is delivered again, and a lock is free when its lease ends", o.err)
 	case o.event == eventLost:
 		return errLost.errorf("the hold ended first: %w", o.err)
 	case o.event != v.event:
-		return errConflict.errorf("an earlier request has %s this work", o.event)
+		return errConflict.errorf("an earlier request has %s it", o.event)
 	}
 	return r.write(http.StatusNoContent, "", nil)
 }

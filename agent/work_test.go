@@ -23,7 +23,7 @@ type workKind struct {
 func eachWork(t *testing.T, f func(t *testing.T, c *cluster, s *sidecar, k workKind)) {
 	for name, k := range map[string]workKind{
 		"job": {"POST enqueue/q?", "group=", "POST take/q?", func(c *cluster) (errs []string) {
-			for job, err := range c.queue("q").Dead().Items(c.t.Context()) {
+			for job, err := range c.queue("q").Items(c.t.Context(), queue.Filter{State: queue.Dead}) {
 				require.NoError(c.t, err)
 				errs = append(errs, job.LastError)
 			}
@@ -111,9 +111,14 @@ func TestFailureIsRetriedOrBuried(t *testing.T) {
 func TestWorkThatKillsEveryWorkerIsBuried(t *testing.T) {
 	eachWork(t, func(t *testing.T, c *cluster, s *sidecar, k workKind) {
 		s.do(201, k.add, "")
+		var closed time.Time
 		for attempt := 1; attempt <= 20; attempt++ {
-			holder := s.do(200, k.take, "")
+			holder := <-s.start(t.Context(), k.take, "")
 			require.Equal(t, attempt, holder.next().Attempt)
+			if attempt > 2 {
+				require.Greater(t, time.Since(closed), 100*time.Millisecond, "a repeated disconnect backs off")
+			}
+			closed = time.Now()
 			holder.close()
 		}
 		s.do(204, k.take+"wait=5s", "")
@@ -226,11 +231,24 @@ func TestJobDelayCancellationAndTimeout(t *testing.T) {
 	})
 }
 
+func TestMessageDelay(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s := c.sidecar(Config{})
+		s.do(201, "POST publish/t?max-age=1h", "m")
+		first := s.do(200, "POST consume/t?group=g", "").next()
+		failed := time.Now()
+		s.do(204, "POST fail/"+first.Receipt+"?delay=20s", "later")
+		second := s.do(200, "POST consume/t?group=g", "").next()
+		require.InDelta(t, 20*time.Second, time.Since(failed), float64(time.Second))
+		require.Equal(t, 2, second.Attempt)
+	})
+}
+
 func TestReceiptsAreBounded(t *testing.T) {
 	var rs receipts
 	var ids []string
 	for range 2*outcomesMax + 1 {
-		r := rs.open(true)
+		r := rs.open()
 		rs.close(r, outcome{event: eventCompleted})
 		ids = append(ids, r.id)
 	}
@@ -240,12 +258,9 @@ func TestReceiptsAreBounded(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, eventCompleted, o.event)
 	require.Empty(t, rs.held)
-
-	_, err = rs.finish(t.Context(), rs.open(false).id, verdict{delay: new(time.Second)})
-	require.ErrorContains(t, err, "delay is for jobs")
 }
 
-// partition is that of a key in a topic of 8 partitions; see docs/keys.md.
+// partition is that of a key in a topic of 8 partitions; see docs/internals/keys.md.
 func partition(key string) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(key))
