@@ -1,0 +1,15 @@
+// tsc checks here that index.d.ts describes the source: the same exports, with types that the source satisfies.
+import type * as declared from "./index.js";
+import * as source from "./src/index.js";
+
+export const implemented: typeof declared = source;
+export const exported: keyof typeof declared = "" as keyof typeof source;
+export const methods: keyof declared.Agent = "" as keyof source.Agent;
+
+export async function usage(agent: declared.Agent, signal: AbortSignal): Promise<number> {
+  await agent.work<{ to: string }>("mail", { signal }, (job) => job.value.to.length);
+  await agent.consume("orders", "billing", (message) => message.check());
+  // @ts-expect-error: an unknown option
+  await agent.enqueue("mail", {}, { dealy: 1 });
+  return agent.lock("nightly", { wait: 0 }, async ({ token }) => token);
+}

@@ -1,0 +1,164 @@
+// Locks, elections, queues and topics through "latchkey agent". All durations are in milliseconds.
+
+export interface AgentOptions {
+  /** http://HOST:PORT or unix://PATH. Default: $LATCHKEY_AGENT_URL, or else http://127.0.0.1:2391. */
+  url?: string;
+  /** Default: $LATCHKEY_AGENT_TOKEN. */
+  token?: string;
+  /** Limits an enqueue, a publish and a release, with their repetitions. Default: 30 s. */
+  timeout?: number;
+  /** Gets the errors that no call throws: outages, failed attempts and lost jobs. Default: console.error. */
+  onError?: (error: Error) => void;
+}
+
+/** Something that is held while a callback runs. */
+export interface Holding {
+  /** Aborts with Lost when the hold is lost, the agent is silent or the callback has ended, before another caller can have it. */
+  readonly signal: AbortSignal;
+  /** Aborts when the hold will end soon: the agent is stopping, or the leader was asked to step down. */
+  readonly stopping: AbortSignal;
+  /** Throws Lost unless it is still held. Call it before each side effect. */
+  readonly check: () => void;
+}
+
+/** A lock or leadership. */
+export interface Hold extends Holding {
+  /** The fencing token, which is larger than that of every earlier holder. */
+  readonly token: number;
+}
+
+/** A job or message. */
+export interface Item<T = unknown> {
+  /** The job's id or the message's offset. */
+  readonly id: string;
+  /** Names this job or message and no other, in every delivery. Use it as an idempotency key. */
+  readonly uid: string;
+  /** When it was enqueued or published. */
+  readonly time: Date;
+  /** The message's key or the job's group. */
+  readonly key?: string;
+  readonly headers: Record<string, string>;
+  readonly data: Uint8Array;
+  /** The data, decoded as JSON. Reading it throws Discard if they are not JSON. */
+  readonly value: T;
+}
+
+/** A job or a group's message. */
+export interface Delivery<T = unknown> extends Item<T>, Holding {
+  /** Counts from 1. */
+  readonly attempt: number;
+  readonly lastError?: string;
+}
+
+/** A message of a subscription. */
+export interface Message<T = unknown> extends Item<T> {
+  /** A subscription with this as `after` continues behind the message. */
+  readonly position: string;
+}
+
+export interface HoldOptions {
+  /** The call then rejects with Held, or with Unavailable in an outage. 0 tries a lock once. Default: no limit. */
+  wait?: number;
+  /** Ends the wait, or aborts the signal of the hold. */
+  signal?: AbortSignal;
+}
+
+export interface AddOptions {
+  headers?: Record<string, string>;
+  /** For ten minutes, another call with this key adds nothing. Default: a new one for each call. */
+  idempotencyKey?: string;
+}
+
+export interface EnqueueOptions extends AddOptions {
+  delay?: number;
+  /** The jobs of a group run one at a time, in order. */
+  group?: string;
+  /** 0 is first. */
+  priority?: number;
+  /** A queue with this many jobs rejects with Full. */
+  maxLength?: number;
+}
+
+export interface TopicOptions {
+  /** Creates a missing topic that keeps its messages this long. */
+  maxAge?: number;
+}
+
+export interface PublishOptions extends AddOptions, TopicOptions {
+  /** A group handles the messages of a key in order. */
+  key?: string;
+}
+
+export interface WorkOptions {
+  /** Default: 1. */
+  concurrency?: number;
+  /** Stops the worker. The call resolves when the running handlers have finished. */
+  signal?: AbortSignal;
+}
+
+export interface SubscribeOptions extends TopicOptions {
+  /** The position of a message or a Gap. */
+  after?: string;
+  /** Without `after`, starts with the oldest message instead of the next one. */
+  earliest?: boolean;
+  /** Ends the iteration. */
+  signal?: AbortSignal;
+}
+
+/** A return completes the work. An exception fails the attempt; see also Discard and Retry. */
+export type Handler<T = unknown> = (delivery: Delivery<T>) => unknown;
+export type Holder<R> = (hold: Hold) => R | PromiseLike<R>;
+/** The last arguments of a call: options, which may be left out, and a callback. */
+export type WithOptions<O, F> = [callback: F] | [options: O, callback: F];
+
+export class Agent {
+  constructor(options?: AgentOptions);
+  /** Runs the callback under a lock, and settles once the release is stored. It rejects with Lost if the hold ended early. */
+  lock<R>(name: string, ...args: WithOptions<HoldOptions, Holder<R>>): Promise<R>;
+  /** Is lock for a leadership. As in Go, a value that is a string or bytes is stored unchanged, and others as JSON. */
+  lead<R>(name: string, value: unknown, ...args: WithOptions<HoldOptions, Holder<R>>): Promise<R>;
+  /** Adds a job once, and returns its id. The value is sent as JSON, unless it is a Uint8Array. */
+  enqueue(queue: string, value: unknown, options?: EnqueueOptions): Promise<string>;
+  /** Publishes a message like enqueue, and returns its offset. */
+  publish(topic: string, value: unknown, options?: PublishOptions): Promise<string>;
+  /** Calls the handler for each job, through any outage. */
+  work<T = unknown>(queue: string, ...args: WithOptions<WorkOptions, Handler<T>>): Promise<void>;
+  /** Is work for the messages of a consumer group. A new group starts at the oldest message. */
+  consume<T = unknown>(topic: string, group: string, ...args: WithOptions<WorkOptions & TopicOptions, Handler<T>>): Promise<void>;
+  /** Yields each message once, through any outage, and what this Agent publishes after the call. It throws Gap if some may be missing. */
+  subscribe<T = unknown>(topic: string, options?: SubscribeOptions): AsyncGenerator<Message<T>, void>;
+}
+
+/** The base of the errors that the client throws. */
+export class LatchkeyError extends Error {}
+/** Another caller had the lock or leadership when the wait ended. Skip the work, or wait longer. */
+export class Held extends LatchkeyError {}
+/** The hold has ended, and another caller may have it. Stop working. */
+export class Lost extends LatchkeyError {}
+/** The queue or the store is full, and nothing was added. Try again when workers have caught up. */
+export class Full extends LatchkeyError {}
+/** The agent or the cluster was not reached in time, and nothing was changed. Try again. */
+export class Unavailable extends LatchkeyError {}
+/** The request is wrong, and repeating it does not help. Correct what the message names. */
+export class Refused extends LatchkeyError {}
+
+/** The write may have been applied. A release needs no repetition: the lock is free when its lease ends at the latest. */
+export class Uncertain extends LatchkeyError {
+  /** Repeat an enqueue or publish with this key, within ten minutes. */
+  idempotencyKey: string | undefined;
+}
+
+/** A subscription may have missed messages. Rebuild what depends on them, then subscribe with `after: position`. */
+export class Gap extends LatchkeyError {
+  constructor(message: string, position: string);
+  readonly position: string;
+}
+
+/** Thrown by a handler: the job or message becomes a dead letter at once. */
+export class Discard extends Error {}
+
+/** Thrown by a handler: the attempt has failed, and the next one follows after that many milliseconds. */
+export class Retry extends Error {
+  constructor(after: number, message?: string);
+  readonly after: number;
+}

@@ -1,0 +1,217 @@
+// The calls of the client. index.d.ts documents them.
+import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { Holding } from "./hold.js";
+import { GRACE, SILENCE, Transport, duration } from "./http.js";
+import { findStart, follow } from "./subscribe.js";
+import { work } from "./work.js";
+
+/** Half of the milliseconds for which the agent remembers an idempotency key. */
+const TIMEOUT_MAX = 300_000;
+
+/**
+ * @typedef {import("./http.js").Request} Request
+ * @typedef {import("../index.js").HoldOptions} HoldOptions
+ * @typedef {import("../index.js").WorkOptions} WorkOptions
+ */
+/** @template O, F @typedef {import("../index.js").WithOptions<O, F>} WithOptions */
+/** @template R @typedef {import("../index.js").Holder<R>} Holder */
+/** @template T @typedef {import("../index.js").Handler<T>} Handler */
+
+export class Agent {
+  #transport;
+  /**
+   * Subscriptions that are finding their start, with their topics. A later publish waits for them.
+   * @type {Map<Promise<unknown>, string>}
+   */
+  #starting = new Map();
+
+  /** @param {import("../index.js").AgentOptions} options */
+  constructor(options = {}) {
+    if (typeof options !== "object") throw new TypeError("the argument must be options, such as { url }");
+    const { url, token, timeout = 30_000, onError = report, ...rest } = options;
+    refuseUnknown(rest);
+    if (!(timeout > 0 && timeout <= TIMEOUT_MAX)) throw new RangeError(`timeout: ${timeout} must be above 0 and at most ${TIMEOUT_MAX} ms`);
+    const { LATCHKEY_AGENT_URL, LATCHKEY_AGENT_TOKEN = "" } = process.env;
+    const address = url || LATCHKEY_AGENT_URL || "http://127.0.0.1:2391";
+    this.#transport = new Transport(address.trim(), (token || LATCHKEY_AGENT_TOKEN).trim(), timeout, onError);
+  }
+
+  /** @template R @param {string} name @param {WithOptions<HoldOptions, Holder<R>>} args */
+  async lock(name, ...args) {
+    return this.#hold({ route: "lock", name }, `lock ${JSON.stringify(name)}`, ...split(args));
+  }
+
+  /** @template R @param {string} name @param {unknown} value @param {WithOptions<HoldOptions, Holder<R>>} args */
+  async lead(name, value, ...args) {
+    const body = typeof value === "string" ? value : encode(value);
+    return this.#hold({ route: "campaign", name, body }, `leadership ${JSON.stringify(name)}`, ...split(args));
+  }
+
+  /** @param {string} queue @param {unknown} value @param {import("../index.js").EnqueueOptions} options */
+  async enqueue(queue, value, { delay, group, priority, maxLength, ...rest } = {}) {
+    const params = { "delay": duration("delay", delay), group, priority, "max-length": maxLength };
+    return this.#add({ route: "enqueue", name: queue, params, body: encode(value) }, rest);
+  }
+
+  /** @param {string} topic @param {unknown} value @param {import("../index.js").PublishOptions} options */
+  async publish(topic, value, { key, maxAge, ...rest } = {}) {
+    const request = { route: "publish", name: topic, params: { key, "max-age": duration("maxAge", maxAge) }, body: encode(value) };
+    return this.#add(request, rest);
+  }
+
+  /** @template T @param {string} queue @param {WithOptions<WorkOptions, Handler<T>>} args */
+  async work(queue, ...args) {
+    return work(this.#transport, { route: "take", name: queue }, `queue ${JSON.stringify(queue)}`, ...split(args));
+  }
+
+  /**
+   * @template T
+   * @param {string} topic @param {string} group
+   * @param {WithOptions<WorkOptions & import("../index.js").TopicOptions, Handler<T>>} args
+   */
+  async consume(topic, group, ...args) {
+    const [{ maxAge, ...options }, handler] = split(args);
+    const request = { route: "consume", name: topic, params: { group, "max-age": duration("maxAge", maxAge) } };
+    return work(this.#transport, request, `topic ${JSON.stringify(topic)}`, options, handler);
+  }
+
+  /**
+   * @template T
+   * @param {string} topic @param {import("../index.js").SubscribeOptions} options
+   * @returns {AsyncGenerator<import("../index.js").Message<T>, void>}
+   */
+  subscribe(topic, { after, earliest, maxAge, signal, ...rest } = {}) {
+    refuseUnknown(rest);
+    const params = { "from": earliest ? "earliest" : "latest", "max-age": duration("maxAge", maxAge) };
+    const request = { route: "subscribe", name: topic, params };
+    // A generator would start only at its first use, which is where a failure is thrown.
+    const start = after ? Promise.resolve(after) : findStart(this.#transport, request, signal);
+    const forget = () => this.#starting.delete(start);
+    this.#starting.set(start, topic);
+    void start.then(forget, forget);
+    return follow(this.#transport, request, start, signal);
+  }
+
+  /** @param {string} topic */
+  async #awaitSubscriptions(topic) {
+    const starts = [...this.#starting].filter(([, name]) => name === topic).map(([start]) => start);
+    if (starts.length === 0) return;
+    const started = await Promise.race([Promise.allSettled(starts), sleep(this.#transport.timeout, false, { ref: false })]);
+    if (!started) throw new Unavailable(`publish to ${JSON.stringify(topic)}: an earlier subscription has not reached the cluster`);
+  }
+
+  /** @template R @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder */
+  async #hold(request, what, options, holder) {
+    const holding = await this.#acquire(request, what, options);
+    const hold = { ...holding.view(), token: holding.first.token };
+    const abort = () => holding.abort(options.signal?.reason);
+    options.signal?.addEventListener("abort", abort);
+    let result;
+    try {
+      if (options.signal?.aborted) throw options.signal.reason;
+      hold.check();
+      result = await holder(hold);
+    } catch (error) {
+      const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.lost;
+      await holding.finish("release").catch((failure) => {
+        if (causedByLoss) throw failure;
+        this.#transport.onError(failure); // the callback's own exception wins
+      });
+      throw error;
+    } finally {
+      options.signal?.removeEventListener("abort", abort);
+    }
+    await holding.finish("release");
+    return result;
+  }
+
+  /** @param {Request} request @param {string} what @param {HoldOptions} options */
+  async #acquire(request, what, { wait, signal, ...rest }) {
+    refuseUnknown(rest);
+    const deadline = wait === undefined ? Infinity : performance.now() + milliseconds("wait", wait);
+    const attempt = async () => {
+      const left = wait && Math.max(deadline - performance.now(), 1);
+      const params = { wait: duration("wait", left), release: "explicit" };
+      const response = await this.#transport.open({ ...request, params }, (left ?? Infinity) + SILENCE, signal);
+      return Holding.start(this.#transport, response, what);
+    };
+    try {
+      return await this.#transport.persist(what, attempt, { deadline, signal });
+    } catch (cause) {
+      // What the agent may have granted ends by itself.
+      throw cause instanceof Uncertain ? new Unavailable(`${what}: ${cause.message}`, { cause }) : cause;
+    }
+  }
+
+  /** @param {Request} request @param {import("../index.js").AddOptions} options @returns {Promise<string>} */
+  async #add(request, { headers = {}, idempotencyKey = randomUUID(), ...rest }) {
+    refuseUnknown(rest);
+    const keyed = {
+      ...request,
+      params: { ...request.params, header: Object.entries(headers).map(pair) },
+      headers: { "idempotency-key": Buffer.from(idempotencyKey).toString("latin1") },
+    };
+    const what = `${request.route} to ${JSON.stringify(request.name)}`;
+    const deadline = performance.now() + this.#transport.timeout;
+    if (request.route === "publish") await this.#awaitSubscriptions(request.name);
+    let sent = false; // by an attempt that may have been applied
+    const attempt = async () => {
+      try {
+        const response = await this.#transport.open(keyed, Math.max(deadline - performance.now(), GRACE));
+        return JSON.parse(await response.rest()).id;
+      } catch (error) {
+        if (error instanceof Uncertain) sent = true;
+        throw error;
+      }
+    };
+    try {
+      return await this.#transport.persist(what, attempt, { deadline, despite: isTransient });
+    } catch (cause) {
+      if (!sent) throw cause;
+      const advice = `repeat it with idempotencyKey: ${JSON.stringify(idempotencyKey)}`;
+      throw Object.assign(new Uncertain(`${what} may have been applied: ${describe(cause)}; ${advice}`, { cause }), { idempotencyKey });
+    }
+  }
+}
+
+/** @template O, F @param {WithOptions<O, F>} args @returns {[Partial<O>, F]} */
+function split(args) {
+  const [options, callback] = args.length === 1 ? [{}, args[0]] : args;
+  if (typeof callback !== "function") throw new TypeError("the last argument must be a function");
+  return [options ?? {}, callback];
+}
+
+/**
+ * Returns a copy, so that the caller may reuse its buffer.
+ * @param {unknown} value
+ */
+function encode(value) {
+  if (value instanceof Uint8Array) return Buffer.from(value);
+  const text = JSON.stringify(value, refuseOpaque);
+  if (text === undefined) throw new TypeError(`a value of type ${typeof value} has no JSON`);
+  return text;
+}
+
+/**
+ * Throws for objects that JSON.stringify would turn into {}, such as a promise that was not awaited.
+ * @param {string} key @param {unknown} value
+ */
+function refuseOpaque(key, value) {
+  const type = typeof value === "object" && [Promise, Map, Set, ArrayBuffer].find((opaque) => value instanceof opaque);
+  if (type) throw new TypeError(`${key ? `field ${JSON.stringify(key)}` : "the value"} is of type ${type.name}, which has no JSON`);
+  return value;
+}
+
+/** @param {[string, string]} header */
+function pair([name, value]) {
+  if (name.includes(":")) throw new TypeError(`the name of header ${JSON.stringify(name)} must have no colon`);
+  return `${name}:${value}`;
+}
+
+/** @param {Error} error */
+function report({ message, cause }) {
+  console.error("latchkey: %s", message, ...(cause instanceof Error ? ["\n", cause.stack] : []));
+}

@@ -1,0 +1,90 @@
+// The errors that the client throws, and those that a handler throws. index.d.ts says what to do about each.
+
+export class LatchkeyError extends Error {
+  name = this.constructor.name;
+}
+
+export class Held extends LatchkeyError {}
+export class Lost extends LatchkeyError {}
+export class Full extends LatchkeyError {}
+export class Unavailable extends LatchkeyError {}
+export class Refused extends LatchkeyError {}
+
+export class Uncertain extends LatchkeyError {
+  /** @type {string | undefined} */
+  idempotencyKey;
+}
+
+export class Gap extends LatchkeyError {
+  /** @param {string} message @param {string} position */
+  constructor(message, position) {
+    super(message);
+    this.position = position;
+  }
+}
+
+export class Discard extends Error {
+  name = "Discard";
+}
+
+export class Retry extends Error {
+  name = "Retry";
+
+  /** @param {number} after @param {string} [message] */
+  constructor(after, message) {
+    super(message);
+    this.after = milliseconds("after", after);
+  }
+}
+
+/** 100 years. The agent takes no duration above 292. */
+const MILLISECONDS_MAX = 100 * 365 * 24 * 3_600_000;
+
+/**
+ * Returns a valid duration of at most 100 years, or throws.
+ * @param {string} name @param {number} value
+ */
+export function milliseconds(name, value) {
+  if (!Number.isFinite(value) || value < 0) throw new RangeError(`${name}: ${value} must be a number of milliseconds, from 0`);
+  return Math.min(value, MILLISECONDS_MAX);
+}
+
+/**
+ * Throws if options are left that the call does not know.
+ * @param {object} rest
+ */
+export function refuseUnknown(rest) {
+  const [name] = Object.keys(rest);
+  if (name) throw new TypeError(`unknown option ${JSON.stringify(name)}`);
+}
+
+/** @type {Record<string, typeof LatchkeyError>} */
+const problems = {
+  "held": Held, "lost": Lost, "queue-full": Full, "store-full": Full, "busy": Unavailable, "unavailable": Unavailable,
+  "uncertain": Uncertain, "unknown-receipt": Uncertain,
+};
+
+/**
+ * Returns the error for one of the agent's problem documents.
+ * @param {{type: string, status: number, detail: string}} problem
+ */
+export function fromProblem({ type, status, detail }) {
+  const Kind = problems[type.replace("urn:latchkey:", "")] ?? (status >= 500 ? Uncertain : Refused);
+  return new Kind(detail);
+}
+
+/**
+ * Reports whether a request that is safe to repeat may succeed later.
+ * @param {unknown} error
+ */
+export function isTransient(error) {
+  return error instanceof Unavailable || error instanceof Uncertain;
+}
+
+/**
+ * Returns the text of anything that was thrown.
+ * @param {unknown} error
+ */
+export function describe(error) {
+  return error instanceof Error ? error.message || String(error) : String(error);
+}

@@ -1,0 +1,187 @@
+// What a caller holds or receives.
+import { setImmediate as readInput } from "node:timers/promises";
+
+import { Discard, Lost, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
+import { GRACE, SILENCE } from "./http.js";
+
+/** The milliseconds by which a holder is told before the agent's promise ends. */
+const MARGIN = 200;
+
+/**
+ * @typedef {import("./http.js").Transport} Transport
+ * @typedef {import("./http.js").Response} Response
+ * @typedef {{id: string, uid: string, time: string, key?: string, group?: string, headers?: Record<string, string>,
+ *   data?: string, data_base64?: string}} ItemFields
+ * @typedef {ItemFields & {event: string, valid_ms: number, until: number, stopping?: string, cause?: string,
+ *   receipt: string, token: number, attempt: number, last_error?: string}} Line
+ */
+
+/** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
+export class Holding {
+  #transport;
+  #response;
+  #aborter = new AbortController();
+  #stopper = new AbortController();
+  /** This clock minus the agent's, at most. */
+  #skew;
+  #deadline = 0;
+  /**
+   * Why it is no longer held.
+   * @type {Lost | undefined}
+   */
+  #end;
+  #lost = false;
+
+  /** @param {Transport} transport @param {Response} response @param {string} what */
+  static async start(transport, response, what) {
+    const holding = new Holding(transport, response, JSON.parse(await response.line(SILENCE)), what);
+    await readInput(); // if the first line was read late, the next ones say whether it still holds
+    return holding;
+  }
+
+  /** @param {Transport} transport @param {Response} response @param {Line} first @param {string} what */
+  constructor(transport, response, first, what) {
+    this.#transport = transport;
+    this.#response = response;
+    this.#skew = transport.local ? 0 : Infinity;
+    this.first = first;
+    this.what = first.id ? `${first.id} of ${what}` : what;
+    this.#extend(first);
+    void this.#read();
+  }
+
+  /** Whether it has ended before it was finished. */
+  get lost() {
+    if (performance.now() >= this.#deadline) this.#lose("the agent has not confirmed it in time");
+    return this.#lost;
+  }
+
+  /**
+   * Returns what a callback gets.
+   * @returns {import("../index.js").Holding}
+   */
+  view() {
+    const { signal } = this.#aborter;
+    // No timer runs while the event loop is blocked, so the signal looks at the clock whenever it is asked.
+    const aborted = () => this.lost || Reflect.get(AbortSignal.prototype, "aborted", signal);
+    const throwIfAborted = () => {
+      if (aborted()) throw signal.reason;
+    };
+    const check = () => {
+      if (this.lost || this.#end) throw this.#end;
+    };
+    Object.defineProperties(signal, { aborted: { get: aborted }, throwIfAborted: { value: throwIfAborted } });
+    return { signal, stopping: this.#stopper.signal, check };
+  }
+
+  /**
+   * Aborts the callback's signal, and keeps the hold.
+   * @param {unknown} reason
+   */
+  abort(reason) {
+    this.#aborter.abort(reason);
+  }
+
+  /**
+   * Ends the hold, and returns once that is stored. It throws Lost if the hold had ended, or Uncertain.
+   * @param {string} route @param {Record<string, string | undefined>} [params] @param {string} [body]
+   */
+  async finish(route, params, body) {
+    if (performance.now() >= this.#deadline) {
+      // After a blocked event loop, unread lines may extend the promise. The first turn may end without reading them.
+      await readInput();
+      await readInput();
+    }
+    try {
+      if (this.lost) {
+        await this.#abandon(route);
+        throw this.#end;
+      }
+      this.#end = new Lost(`${this.what} is no longer held: it was released`);
+      this.#aborter.abort(this.#end); // stops what the callback has left running
+      await this.#send({ route, name: this.first.receipt, params, body });
+    } catch (cause) {
+      this.#response.close(); // if the agent has not had the request, the end of the connection replaces it
+      throw cause instanceof Unavailable ? new Uncertain(`${route} ${this.what}: ${cause.message}`, { cause }) : cause;
+    }
+  }
+
+  /**
+   * Repeats a request for GRACE after its first failure, which may be late: a blocked event loop sends nothing.
+   * @param {import("./http.js").Request} request
+   */
+  async #send(request) {
+    const end = performance.now() + this.#transport.timeout;
+    const attempt = async () => (await this.#transport.open(request, Math.max(end - performance.now(), GRACE))).rest();
+    try {
+      await attempt();
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+      const options = { deadline: performance.now() + GRACE, despite: isTransient };
+      await this.#transport.persist(`${request.route} ${this.what}`, attempt, options);
+    }
+  }
+
+  /**
+   * Spares the next holder the rest of the promise. A handler that was told of a loss may have stopped halfway.
+   * @param {string} asked
+   */
+  async #abandon(asked) {
+    const route = asked === "release" || this.#stopper.signal.aborted ? "release" : "fail";
+    const request = { route, name: this.first.receipt, body: describe(this.#end) };
+    await this.#transport.open(request, GRACE).then((response) => response.rest()).catch(() => {});
+  }
+
+  /**
+   * Takes a promise. It counts from when the line was written, which may be long before it is read.
+   * @param {Line} line
+   */
+  #extend(line) {
+    const began = performance.now();
+    const now = Date.now();
+    this.#skew = Math.min(this.#skew, now - (line.until - line.valid_ms));
+    this.#deadline = began + line.until + this.#skew - now - MARGIN;
+    if (line.stopping) this.#stopper.abort(new Lost(`${this.what} will end soon: ${line.stopping}`));
+  }
+
+  /** @param {string} cause */
+  #lose(cause) {
+    if (this.#end) return;
+    this.#end = new Lost(`${this.what} is no longer held: ${cause}`);
+    this.#lost = true;
+    this.#aborter.abort(this.#end);
+  }
+
+  async #read() {
+    try {
+      for (;;) {
+        /** @type {Line} */
+        const line = JSON.parse(await this.#response.line(this.#deadline - performance.now()));
+        if (line.event !== "held") {
+          this.#lose(line.cause ?? line.event);
+          await this.#response.rest();
+          return;
+        }
+        this.#extend(line);
+      }
+    } catch (error) {
+      this.#lose(describe(error));
+      this.#response.close();
+    }
+  }
+}
+
+/** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
+export function item({ id, uid, time, key, group, headers = {}, data: text, data_base64: base64 = "" }) {
+  const data = text === undefined ? Buffer.from(base64, "base64") : Buffer.from(text);
+  return {
+    id, uid, time: new Date(time), key: key ?? group, headers, data,
+    get value() {
+      try {
+        return JSON.parse(data.toString());
+      } catch (cause) {
+        throw new Discard(`the data of ${id} are not JSON: ${describe(cause)}`, { cause });
+      }
+    },
+  };
+}

@@ -1,0 +1,193 @@
+// Connections to the agent, single requests, and their repetition.
+import http from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Full, Unavailable, Uncertain, describe, fromProblem, isTransient, milliseconds } from "./errors.js";
+
+/** The milliseconds for the response to a request that was given up. */
+export const GRACE = 2000;
+/** The milliseconds that the agent may take beyond a wait, or between two lines of a subscription. */
+export const SILENCE = 15_000;
+const TIMER_MAX = 2 ** 31 - 1;
+
+/**
+ * @typedef {object} Request
+ * @property {string} route
+ * @property {string} name
+ * @property {Record<string, string | number | string[] | undefined>} [params]
+ * @property {string | Uint8Array} [body]
+ * @property {Record<string, string>} [headers]
+ */
+
+/**
+ * Returns a duration as a parameter.
+ * @param {string} name @param {number | undefined} ms
+ */
+export function duration(name, ms) {
+  return ms === undefined ? undefined : `${Math.ceil(milliseconds(name, ms))}ms`;
+}
+
+/**
+ * Calls expire after ms, unless the returned function is called first. After a blocked event loop, timers run before
+ * input is read, so it first lets a response through that has arrived.
+ * @param {number} ms @param {() => void} expire
+ */
+function limit(ms, expire) {
+  /** @type {NodeJS.Immediate | undefined} */
+  let immediate;
+  const timer = ms > TIMER_MAX ? undefined : setTimeout(() => (immediate = setImmediate(expire)), Math.max(ms, 1));
+  return () => {
+    clearTimeout(timer);
+    clearImmediate(immediate);
+  };
+}
+
+/** A response that owns its connection. Its methods throw Uncertain if that fails. */
+export class Response {
+  #message;
+  #chunks;
+  #buffer = "";
+
+  /** @param {http.IncomingMessage} message */
+  constructor(message) {
+    this.#message = message;
+    this.#chunks = message.setEncoding("utf8")[Symbol.asyncIterator]();
+    this.status = message.statusCode ?? 0;
+    this.type = message.headers["content-type"];
+  }
+
+  /**
+   * Returns the next whole line.
+   * @param {number} timeout
+   */
+  async line(timeout) {
+    while (!this.#buffer.includes("\n")) {
+      if (!(await this.#read(timeout))) throw new Uncertain("the agent's response has ended");
+    }
+    const [line] = this.#buffer.split("\n", 1);
+    this.#buffer = this.#buffer.slice(line.length + 1);
+    return line;
+  }
+
+  /** Reads to the end, which keeps the connection for another request. */
+  async rest() {
+    while (await this.#read(SILENCE));
+    return this.#buffer;
+  }
+
+  close() {
+    this.#message.destroy();
+  }
+
+  /** @param {number} timeout */
+  async #read(timeout) {
+    const cancel = limit(timeout, () => this.#message.destroy(new Error("timed out")));
+    try {
+      const { value = "", done } = await this.#chunks.next();
+      this.#buffer += value;
+      return !done;
+    } catch (cause) {
+      throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
+    } finally {
+      cancel();
+    }
+  }
+}
+
+/** Makes requests on kept-alive connections, which do not keep the process alive while they are idle. */
+export class Transport {
+  /** @type {http.RequestOptions} */
+  #options = { agent: new http.Agent({ keepAlive: true, keepAliveMsecs: SILENCE }) };
+  #prefix = "";
+  /** Whether the agent has the same clock. */
+  local = true;
+
+  /** @param {string} url @param {string} token @param {number} timeout @param {(error: Error) => void} onError */
+  constructor(url, token, timeout, onError) {
+    if (!/^[!-~]*$/.test(token)) throw new TypeError("the agent's token must have only printable ASCII characters, and no spaces");
+    this.#options.headers = token ? { authorization: `Bearer ${token}` } : {};
+    this.timeout = timeout;
+    this.onError = onError;
+    if (/^unix:\/\/./.test(url)) {
+      this.#options.socketPath = url.slice("unix://".length);
+      return;
+    }
+    const { protocol, hostname, port, pathname } = new URL(url.includes("://") ? url : `http://${url}`);
+    if (protocol !== "http:") throw new TypeError(`the agent's URL ${JSON.stringify(url)} must be http://HOST:PORT or unix://PATH`);
+    this.#options.host = hostname.replace(/^\[|\]$/g, "");
+    this.#options.port = port;
+    this.#prefix = pathname.replace(/\/$/, "");
+    this.local = ["localhost", "127.0.0.1", "[::1]"].includes(hostname);
+  }
+
+  /**
+   * Returns a successful response, which the caller reads to its end or closes. An abort closes only the sending half of
+   * the connection, so that a job or lock on its way can be given back.
+   * @param {Request} request @param {number} timeout @param {AbortSignal} [signal]
+   */
+  async open(request, timeout, signal) {
+    const response = new Response(await this.#send(request, timeout, signal));
+    if (response.status < 300) return response;
+    const body = await response.rest();
+    if (response.type === "application/problem+json") throw fromProblem(JSON.parse(body));
+    const detail = `status ${response.status} is not from the agent: ${JSON.stringify(body.slice(0, 200))}`;
+    throw fromProblem({ type: "", status: response.status, detail });
+  }
+
+  /**
+   * Repeats attempt with a backoff. It throws the last error at the deadline, and the signal's reason after an abort.
+   * @template T
+   * @param {string} what @param {() => Promise<T>} attempt
+   * @param {{deadline?: number, signal?: AbortSignal, despite?: (error: unknown) => boolean}} options
+   */
+  async persist(what, attempt, { deadline = Infinity, signal, despite = (error) => isTransient(error) || error instanceof Full }) {
+    for (let pause = 100; !signal?.aborted; pause = Math.min(2 * pause, 1000)) {
+      try {
+        return await attempt();
+      } catch (cause) {
+        if (signal?.aborted) break;
+        if (!despite(cause) || performance.now() >= deadline) throw cause;
+        if (pause === 100) this.onError(new Unavailable(`${what}: ${describe(cause)}; retrying`));
+      }
+      const ms = Math.min(pause * (1 - Math.random() / 2), deadline - performance.now());
+      await sleep(Math.max(ms, 1), undefined, { signal }).catch(() => {});
+    }
+    throw signal?.reason;
+  }
+
+  /** @param {Request} request @param {number} timeout @param {AbortSignal} [signal] @returns {Promise<http.IncomingMessage>} */
+  async #send({ route, name, params = {}, body, headers }, timeout, signal) {
+    if (typeof name !== "string") throw new TypeError(`${route}: the name ${name} must be a string`);
+    const query = new URLSearchParams();
+    for (const [param, values] of Object.entries(params)) {
+      for (const value of [values ?? []].flat()) query.append(param, String(value));
+    }
+    const request = http.request({
+      ...this.#options,
+      method: route === "subscribe" ? "GET" : "POST",
+      path: `${this.#prefix}/v1/${route}/${encodeURIComponent(name)}?${query}`,
+      headers: { ...this.#options.headers, ...headers },
+    });
+    let connected = false;
+    request.on("socket", (socket) => (socket.connecting ? socket.once("connect", () => (connected = true)) : (connected = true)));
+    request.setSocketKeepAlive(true, SILENCE); // a wait has no other traffic
+    const expire = () => request.destroy(new Error("timed out"));
+    let cancel = limit(timeout, expire);
+    const abort = () => {
+      cancel();
+      cancel = limit(connected ? GRACE : 0, expire);
+      request.socket?.end();
+    };
+    signal?.addEventListener("abort", abort);
+    try {
+      // With a string as the body, Node would write the headers as UTF-8 too.
+      return await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(Buffer.from(body ?? "")));
+    } catch (cause) {
+      if (connected) throw new Uncertain(`no response from the agent: ${describe(cause)}`, { cause });
+      throw new Unavailable(`connect to the agent: ${describe(cause)}`, { cause });
+    } finally {
+      cancel();
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+}

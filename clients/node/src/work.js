@@ -1,0 +1,87 @@
+// Running a handler on jobs or messages.
+import { setMaxListeners } from "node:events";
+import { inspect } from "node:util";
+
+import { Discard, LatchkeyError, Lost, Retry, Uncertain, refuseUnknown } from "./errors.js";
+import { Holding, item } from "./hold.js";
+import { SILENCE, duration } from "./http.js";
+
+/** The milliseconds after which an idle worker asks again, and so learns of an outage. */
+const TAKE_WAIT = 30_000;
+const REASON_MAX = 4096;
+
+/** @typedef {import("./http.js").Transport} Transport */
+
+/**
+ * Runs one loop for each unit of concurrency. An error in any of them stops all.
+ * @template T
+ * @param {Transport} transport @param {import("./http.js").Request} request @param {string} what
+ * @param {import("../index.js").WorkOptions} options @param {import("../index.js").Handler<T>} handler
+ */
+export async function work(transport, request, what, { concurrency = 1, signal, ...rest }, handler) {
+  refuseUnknown(rest);
+  if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError(`concurrency: ${concurrency} must be a whole number from 1`);
+  const stopper = new AbortController();
+  const stop = () => stopper.abort();
+  const waiting = { ...request, params: { ...request.params, wait: duration("wait", TAKE_WAIT), release: "explicit" } };
+  /** @type {unknown[]} */
+  const errors = [];
+
+  async function take() {
+    const response = await transport.open(waiting, TAKE_WAIT + SILENCE, stopper.signal);
+    if (response.status !== 204) return Holding.start(transport, response, what);
+    await response.rest();
+    return undefined;
+  }
+
+  async function loop() {
+    try {
+      for (;;) {
+        const holding = await transport.persist(what, take, { signal: stopper.signal });
+        if (holding) await deliver(holding, handler, stopper.signal, transport.onError);
+      }
+    } catch (error) {
+      if (error !== stopper.signal.reason) errors.push(error);
+      stop();
+    }
+  }
+
+  if (signal?.aborted) return;
+  setMaxListeners(0, stopper.signal);
+  signal?.addEventListener("abort", stop);
+  await Promise.all(Array.from({ length: concurrency }, loop));
+  signal?.removeEventListener("abort", stop);
+  if (errors.length > 0) throw errors[0];
+}
+
+/**
+ * @template T
+ * @param {Holding} holding @param {import("../index.js").Handler<T>} handler @param {AbortSignal} stop
+ * @param {(error: Error) => void} onError
+ */
+async function deliver(holding, handler, stop, onError) {
+  try {
+    await (stop.aborted || holding.lost ? holding.finish("release") : run(holding, handler, onError));
+  } catch (error) {
+    if (!(error instanceof Lost || error instanceof Uncertain)) throw error;
+    onError(error); // it may be delivered again
+  }
+}
+
+/** @template T @param {Holding} holding @param {import("../index.js").Handler<T>} handler @param {(error: Error) => void} onError */
+async function run(holding, handler, onError) {
+  const { attempt, last_error: lastError } = holding.first;
+  try {
+    await handler(Object.assign(item(holding.first), holding.view(), { attempt, lastError }));
+  } catch (cause) {
+    const reason = cause instanceof Error ? `${cause.name}: ${cause.message}` : inspect(cause);
+    const dead = cause instanceof Discard ? "true" : undefined;
+    const delay = cause instanceof Retry ? duration("after", cause.after) : undefined;
+    try {
+      return await holding.finish("fail", { dead, delay }, reason.slice(0, REASON_MAX));
+    } finally {
+      onError(new LatchkeyError(`attempt ${attempt} at ${holding.what} failed: ${reason}`, { cause }));
+    }
+  }
+  return holding.finish("complete");
+}

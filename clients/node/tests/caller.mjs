@@ -1,0 +1,221 @@
+// The Node side of the scenarios in interop/agent: caller.mjs SCENARIO NAME. clients/python/tests/caller.py is its twin.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { appendFileSync, readFileSync, readSync, symlinkSync, writeFileSync, writeSync } from "node:fs";
+import { createServer } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Agent, Discard, Full, Gap, Held, Lost, Refused, Retry, Unavailable, Uncertain } from "../src/index.js";
+
+const [scenario, name] = process.argv.slice(2);
+const agent = new Agent({ timeout: 300_000, onError: (error) => console.error(error.message) });
+const maxAge = 3_600_000;
+const stopper = new AbortController();
+const stop = stopper.signal;
+process.on("SIGTERM", () => stopper.abort());
+
+const say = (text) => writeSync(1, `${text}\n`);
+const append = (file, ...words) => appendFileSync(`${name}.${file}`, `${words.join(" ")}\n`);
+
+async function writeWhileHeld(acquire) {
+  try {
+    await acquire(async ({ token, signal, stopping }) => {
+      append("fenced", token);
+      say("held");
+      while (!stopping.aborted) {
+        await sleep(20, undefined, { signal });
+        signal.throwIfAborted();
+        append("fenced", token);
+      }
+    });
+    say("released");
+  } catch (error) {
+    assert(error instanceof Lost, error);
+    say("lost");
+  }
+}
+
+/** Returns the next deliveries of a queue. */
+async function take(queue, count, handler = () => {}) {
+  const jobs = [];
+  const done = new AbortController();
+  await agent.work(queue, { signal: done.signal }, (job) => {
+    if (jobs.push(job) === count) done.abort();
+    return handler(job);
+  });
+  return jobs;
+}
+
+async function first(messages) {
+  for await (const message of messages) return message;
+}
+
+const scenarios = {
+  lock: () => writeWhileHeld((holder) => agent.lock(name, holder)),
+
+  lead: () => writeWhileHeld((holder) => agent.lead(name, "address", holder)),
+
+  collected() {
+    void agent.lock(name, () => new Promise(() => setTimeout(() => {
+      global.gc();
+      say("held");
+    })));
+  },
+
+  async raising() {
+    for (let i = 0; i < 20; i++) {
+      let held;
+      await assert.rejects(agent.lock(name, { wait: 0 }, async (hold) => {
+        held = hold;
+        await assert.rejects(agent.lock(name, { wait: 0 }, assert.fail), Held);
+        throw new EvalError();
+      }), EvalError);
+      assert.throws(held.check, Lost);
+      assert(held.signal.reason instanceof Lost);
+    }
+  },
+
+  // It blocks the event loop beyond the promise that was read.
+  busy: () => agent.lock(name, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)),
+
+  async early() {
+    const socket = `${name}-early.sock`;
+    const retrying = new AbortController();
+    const early = new Agent({ url: `unix://${socket}`, timeout: 300_000, onError: () => retrying.abort() });
+    const messages = early.subscribe(name, { maxAge });
+    const published = early.publish(name, "early", { maxAge });
+    await once(retrying.signal, "abort");
+    symlinkSync(process.env.LATCHKEY_AGENT_URL.slice("unix://".length), socket);
+    const id = await published;
+    assert.equal((await first(messages)).id, id);
+
+    const missing = agent.subscribe(`${name}-new`);
+    await agent.publish(`${name}-new`, 1, { maxAge });
+    await assert.rejects(first(missing), Refused);
+  },
+
+  async blocked() {
+    await assert.rejects(agent.lock(name, ({ token, signal, check }) => {
+      append("fenced", token);
+      say("held");
+      readSync(0, Buffer.alloc(1));
+      assert(signal.aborted);
+      assert.throws(check, Lost);
+      append("fenced", token); // in spite of that
+    }), Lost);
+  },
+
+  async count() {
+    for (let i = 0; i < 30; i++) {
+      await agent.lock(name, async ({ token }) => {
+        const n = Number(readFileSync(`${name}.count`, "utf8"));
+        await sleep(2);
+        writeFileSync(`${name}.count`, String(n + 1));
+        append("fenced", token);
+      });
+    }
+  },
+
+  async produce() {
+    for (let n = 0; !stop.aborted; n++) {
+      for (const key of ["node-0", "node-1", "node-2", "node-3"]) {
+        await agent.enqueue(name, { key, n }, { group: key });
+        await agent.publish(name, { key, n }, { key, maxAge });
+        append("added", "node", key, n);
+      }
+      await sleep(200);
+    }
+  },
+
+  async work() {
+    const handler = (file) => ({ value, attempt, check }) => {
+      if (value.n % 10 === 3 && attempt === 1) throw new Retry(10);
+      check();
+      append(file, "node", value.key, value.n);
+    };
+    await Promise.all([
+      agent.work(name, { concurrency: 2, signal: stop }, handler("jobs")),
+      agent.consume(name, "g", { concurrency: 2, signal: stop, maxAge }, handler("messages")),
+    ]);
+  },
+
+  async subscribe() {
+    for await (const { value } of agent.subscribe(name, { earliest: true, signal: stop, maxAge })) {
+      append("events", "node", value.key, value.n);
+    }
+  },
+
+  async values() {
+    const queue = `${name}/a`;
+    for (const value of [{ to: "\u00e4\u2028\n\u{1f511}" }, "text", null]) {
+      const id = await agent.enqueue(queue, value, { group: "a b&c", headers: { kind: "x:y" } });
+      const [job] = await take(queue, 1);
+      assert.deepEqual([job.id, job.value, job.key, job.headers], [id, value, "a b&c", { kind: "x:y" }]);
+      assert(Math.abs(Date.now() - job.time) < maxAge);
+    }
+    for (const data of [Buffer.alloc(0), Buffer.from([255, 0]), Buffer.alloc(500_000, "x")]) {
+      await agent.enqueue(queue, data);
+      assert.deepEqual((await take(queue, 1))[0].data, data);
+    }
+
+    const messages = agent.subscribe(name, { maxAge });
+    const added = [];
+    for (const n of [0, 0, 1]) added.push(await agent.publish(name, n, { key: "k", idempotencyKey: `\u20ac ${n}` }));
+    const { id, uid, position } = await first(messages);
+    assert.deepEqual(added.slice(0, 2), [id, id]);
+    assert.equal((await first(agent.subscribe(name, { after: position }))).value, 1);
+    const gap = await first(agent.subscribe(name, { after: "another-1.0" })).catch((error) => error);
+    assert(gap instanceof Gap);
+    assert.equal((await first(agent.subscribe(name, { after: gap.position }))).uid, uid);
+  },
+
+  async failures() {
+    await agent.enqueue(`${name}/never`, 1);
+    await take(`${name}/never`, 1, () => Promise.reject(new Retry(Number.MAX_SAFE_INTEGER)));
+    await agent.lock(name, { wait: Number.MAX_SAFE_INTEGER }, () => {});
+    await agent.enqueue(name, 1);
+    const attempts = await take(name, 3, ({ attempt }) => {
+      throw [new TypeError("to"), new Retry(0), new Discard("for good")][attempt - 1];
+    });
+    assert.equal(attempts[1].lastError, "TypeError: to");
+    await agent.enqueue(name, Buffer.from("not JSON"));
+    await take(name, 1, (job) => job.value);
+    await agent.enqueue(name, "last");
+    await assert.rejects(agent.enqueue(name, 2, { maxLength: 1 }), Full);
+
+    await assert.rejects(agent.work(name, { concurency: 2 }, assert.fail), TypeError);
+    for (const value of [undefined, Promise.resolve(1), { user: Promise.resolve(1) }, new Map(), new Set(), new ArrayBuffer(1)]) {
+      await assert.rejects(agent.enqueue(name, value), TypeError);
+    }
+    await assert.rejects(agent.lock(name, { wait: -1 }, assert.fail), RangeError);
+    await assert.rejects(agent.work("a//b", { concurrency: 3 }, assert.fail), Refused);
+    await assert.rejects(first(agent.subscribe(`${name}-missing`)), Refused);
+    await assert.rejects(new Agent({ token: "wrong" }).lock(name, assert.fail), Refused);
+    await agent.lock(name, () => assert.rejects(agent.lock(name, { signal: AbortSignal.timeout(100) }, assert.fail), DOMException));
+    assert.equal((await take(name, 1))[0].value, "last");
+
+    const silent = new Agent({ url: `unix://${name}.sock`, timeout: 200 });
+    await assert.rejects(silent.enqueue(name, 1), Unavailable);
+    await assert.rejects(silent.lock(name, { wait: 200 }, assert.fail), Unavailable);
+    silent.subscribe(name, { signal: stop });
+    await assert.rejects(silent.publish(name, 1), Unavailable);
+    stopper.abort();
+    const listener = createServer((socket) => socket.resume()).listen(`${name}.sock`);
+    const patient = new Agent({ url: `unix://${name}.sock`, timeout: 3000 }); // it must connect within that time
+    await assert.rejects(patient.enqueue(name, 1), (error) => error instanceof Uncertain && error.idempotencyKey !== undefined);
+    listener.close();
+  },
+
+  async throughput() {
+    const jobs = Number(process.env.JOBS);
+    let added = 0;
+    let handled = 0;
+    const add = async () => {
+      while (added++ < jobs) await agent.enqueue(name, "x".repeat(100));
+    };
+    const worker = agent.work(name, { concurrency: 16, signal: stop }, () => ++handled === jobs && stopper.abort());
+    await Promise.all([worker, ...Array.from({ length: 16 }, add)]);
+  },
+};
+
+await scenarios[scenario]();

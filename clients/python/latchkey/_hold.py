@@ -1,0 +1,190 @@
+"""What a caller holds or receives."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import datetime
+import json
+import math
+import os
+import threading
+import time
+from types import TracebackType
+from typing import Any
+
+from ._errors import Discard, LatchkeyError, Lost, Unavailable, Uncertain
+from ._http import GRACE, Request, Response, Transport, log, persist
+
+MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
+
+
+class Holding:
+    """Something that is held. A thread owns its connection, so it lasts even if the program drops every reference."""
+
+    lost: threading.Event
+    """Set when the hold is lost or released, or the agent is silent, before another caller can have it."""
+    stopping: threading.Event
+    """Set when the hold will end soon: the agent is stopping, or the leader was asked to step down."""
+
+    def __init__(self, transport: Transport, response: Response, first: dict[str, Any], what: str, timeout: float):
+        self.lost = threading.Event()
+        self.stopping = threading.Event()
+        self._transport = transport
+        self._receipt: str = first["receipt"]
+        self._what = what
+        self._timeout = timeout
+        self._mutex = threading.Lock()  # protects _end, and lost with it
+        self._end = ""  # why it is no longer held
+        self._finished = False
+        self._process = os.getpid()  # a forked child has no thread that reads, and must not end its parent's hold
+        self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
+        self._extend(first)
+        threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
+
+    def check(self) -> None:
+        """Raises Lost unless it is still held. Call it before each side effect."""
+        if os.getpid() != self._process:
+            raise Lost(f"{self._what} is held by process {self._process}, not by its forked child")
+        if time.monotonic() >= self._deadline:
+            self._lose("the agent has not confirmed it in time")
+        if self._end:
+            raise Lost(f"{self._what} is no longer held: {self._end}")
+
+    def _extend(self, line: dict[str, Any]) -> None:
+        """Takes a promise. It counts from when the line was written, which may be long before it is read."""
+        began, now = time.monotonic(), time.time()
+        self._skew = min(self._skew, now - (line["until"] - line["valid_ms"]) / 1000)
+        self._deadline: float = began + line["until"] / 1000 + self._skew - now - MARGIN
+        if "stopping" in line:
+            self.stopping.set()
+
+    def _lose(self, cause: str) -> bool:
+        """Returns whether it was held until now."""
+        with self._mutex:
+            held = not self._end
+            self._end = self._end or cause
+            self.lost.set()
+        return held
+
+    def _read(self, response: Response) -> None:
+        try:
+            while (line := json.loads(response.line(self._deadline - time.monotonic())))["event"] == "held":
+                if self._finished:  # if the agent has not had that request, the end of the connection replaces it
+                    response.close()
+                    return
+                self._extend(line)
+            self._lose(line.get("cause", line["event"]))
+            response.rest()
+        except Exception as error:
+            self._lose(str(error))
+            response.close()
+
+    def _finish(self, route: str, params: dict[str, str | None] | None = None, body: bytes = b"") -> None:
+        """Ends the hold, and returns once that is stored. It raises Lost if the hold had ended, or Uncertain."""
+        if os.getpid() != self._process:
+            return
+        request = Request(route, self._receipt, params or {}, body)
+        if time.monotonic() >= self._deadline:  # after a call that kept the GIL, unread lines may extend the promise
+            self.lost.wait(GRACE)
+        with contextlib.suppress(Lost):
+            self.check()
+        held = self._lose("it was released")
+        try:
+            if not held:
+                self._abandon(route)
+                self.check()
+            persist(f"{route} {self._what}", lambda: self._transport.open(request, self._timeout).rest(),
+                    deadline=time.monotonic() + GRACE, despite=(Unavailable, Uncertain))
+        except Unavailable as error:
+            raise Uncertain(f"{route} {self._what}: {error}") from error
+        finally:
+            self._finished = True
+
+    def _abandon(self, route: str) -> None:
+        """Spares the next holder the rest of the promise. A handler that was told of a loss may have stopped halfway."""
+        route = "release" if route == "release" or self.stopping.is_set() else "fail"
+        with contextlib.suppress(LatchkeyError):
+            self._transport.open(Request(route, self._receipt, body=self._end.encode()), GRACE).rest()
+
+
+class Hold(Holding):
+    """A lock or leadership. Leaving its with block releases it."""
+
+    token: int
+    """The fencing token, which is larger than that of every earlier holder."""
+
+    def __init__(self, transport: Transport, response: Response, first: dict[str, Any], what: str, timeout: float):
+        self.token = first["token"]
+        super().__init__(transport, response, first, what, timeout)
+
+    def release(self) -> None:
+        """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing."""
+        if not self._finished:
+            self._finish("release")
+
+    def __enter__(self) -> Hold:
+        try:
+            self.check()
+        except Lost:
+            self.release()
+            raise
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        try:
+            self.release()
+        except LatchkeyError as failure:
+            if error is None:
+                raise
+            if not isinstance(error, Lost):  # the block's own exception wins
+                log.warning("latchkey: %s", failure)
+
+
+class Item:
+    """A job or message."""
+
+    def __init__(self, fields: dict[str, Any]) -> None:
+        self.id: str = fields["id"]
+        """The job's id or the message's offset."""
+        self.uid: str = fields["uid"]
+        """Names this job or message and no other, in every delivery. Use it as an idempotency key."""
+        self.key: str | None = fields.get("key") or fields.get("group")
+        """The message's key or the job's group."""
+        self.headers: dict[str, str] = fields.get("headers", {})
+        self.data: bytes = fields["data"].encode() if "data" in fields else base64.b64decode(fields["data_base64"])
+        self._time: str = fields["time"]
+
+    @property
+    def value(self) -> Any:
+        """The data, decoded as JSON. It raises Discard if they are not JSON."""
+        try:
+            return json.loads(self.data)
+        except ValueError as error:
+            raise Discard(f"the data of {self.id} are not JSON: {error}") from error
+
+    @property
+    def time(self) -> datetime.datetime:
+        """When it was enqueued or published."""
+        whole, _, fraction = self._time.removesuffix("Z").partition(".")
+        return datetime.datetime.fromisoformat(f"{whole}.{fraction:0<6.6}+00:00")
+
+
+class Message(Item):
+    """A message of a subscription."""
+
+    def __init__(self, fields: dict[str, Any], position: str) -> None:
+        super().__init__(fields)
+        self.position = position
+        """A subscription with after=position continues behind this message."""
+
+
+class Delivery(Item, Holding):
+    """A job or a group's message, which is held while its handler runs."""
+
+    def __init__(self, transport: Transport, response: Response, first: dict[str, Any], what: str, timeout: float):
+        Item.__init__(self, first)
+        self.attempt: int = first["attempt"]
+        """Counts from 1."""
+        self.last_error: str | None = first.get("last_error")
+        Holding.__init__(self, transport, response, first, f"{self.id} of {what}", timeout)

@@ -1,0 +1,209 @@
+"""Connections to the agent, single requests, and their repetition."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import http.client
+import json
+import logging
+import math
+import os
+import random
+import re
+import socket
+import time
+import urllib.parse
+import weakref
+from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
+
+from ._errors import Full, LatchkeyError, Unavailable, Uncertain, from_problem
+
+T = TypeVar("T")
+log = logging.getLogger("latchkey")
+
+POLL = 0.1  # seconds between two looks at a stop condition
+GRACE = 2.0  # seconds for the response to a request that was given up
+
+
+class Stopped(Exception):
+    """A stop condition has ended a wait."""
+
+
+def never() -> bool:
+    return False
+
+
+def duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
+
+
+class Request(NamedTuple):
+    route: str
+    name: str
+    params: Mapping[str, str | int | list[str] | None] = {}
+    body: bytes = b""
+    headers: Mapping[str, str] = {}
+
+    def path(self) -> str:
+        query = urllib.parse.urlencode({k: v for k, v in self.params.items() if v is not None}, doseq=True)
+        return f"/v1/{self.route}/{urllib.parse.quote(self.name, safe='')}?{query}"
+
+
+class Response:
+    """A response that owns its connection. One thread at a time may use it."""
+
+    def __init__(self, connection: http.client.HTTPConnection, idle: Idle) -> None:
+        self._connection = connection
+        self._socket: socket.socket = connection.sock
+        self._idle = idle
+        self.raw = connection.getresponse()
+
+    def line(self, timeout: float) -> bytes:
+        """Returns the next whole line, or raises Uncertain."""
+        with _exchanging(self.close):
+            self._socket.settimeout(max(timeout, 0.001))
+            line = self.raw.readline()
+            if not line.endswith(b"\n"):
+                raise ConnectionError("the response has ended")
+            return line
+
+    def rest(self) -> bytes:
+        """Reads to the end, and keeps the connection for another request."""
+        with _exchanging(self.close):
+            body = self.raw.read()
+        if not self.raw.will_close:
+            self._idle.append((os.getpid(), self._connection))
+        return body
+
+    def close(self) -> None:
+        self.raw.close()
+        self._connection.close()
+
+
+Idle = collections.deque[tuple[int, http.client.HTTPConnection]]  # with the process that made each, because of fork
+
+
+class Transport:
+    """Makes requests on kept-alive connections. Threads may share it."""
+
+    def __init__(self, url: str, token: str) -> None:
+        self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
+        self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
+        if not self._path and not (self._url.scheme == "http" and self._url.hostname):
+            raise ValueError(f"the agent's URL {url!r} must be http://HOST:PORT or unix://PATH")
+        if not re.fullmatch("[!-~]*", token):
+            raise ValueError("the agent's token must have only printable ASCII characters, and no spaces")
+        self._address = ("localhost", 80) if self._path else (self._url.hostname or "", self._url.port or 80)
+        self._prefix = "" if self._path else self._url.path.rstrip("/")
+        self._headers = {"Authorization": "Bearer " + token} if token else {}
+        self._idle = Idle()
+        self.local = self._address[0] in ("localhost", "127.0.0.1", "::1")  # so it has the same clock
+        weakref.finalize(self, _close_all, self._idle)
+
+    def open(self, request: Request, timeout: float | None, stopped: Callable[[], bool] = never) -> Response:
+        """Returns a successful response, which the caller reads to its end or closes."""
+        connection = self._reuse() or self._connect(min(timeout or math.inf, 5))
+        with _exchanging(connection.close):
+            method = "GET" if request.route == "subscribe" else "POST"
+            connection.sock.settimeout(timeout)
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # a refusal may come before a large body is sent
+                connection.request(method, self._prefix + request.path(), request.body, {**self._headers, **request.headers})
+            if stopped is not never:
+                _await_response(connection.sock, stopped)
+            response = Response(connection, self._idle)
+        if response.raw.status < 300:
+            return response
+        body = response.rest()
+        if response.raw.getheader("Content-Type") == "application/problem+json":
+            raise from_problem(json.loads(body))
+        detail = f"status {response.raw.status} is not from the agent: {body[:200]!r}"
+        raise from_problem({"type": "", "status": response.raw.status, "detail": detail})
+
+    def _reuse(self) -> http.client.HTTPConnection | None:
+        while True:
+            try:
+                process, connection = self._idle.pop()
+            except IndexError:
+                return None
+            if process == os.getpid() and _is_open(connection.sock):
+                return connection
+            connection.close()
+
+    def _connect(self, timeout: float) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection(*self._address, timeout=timeout)
+        try:
+            if self._path:
+                connection.sock = socket.socket(socket.AF_UNIX)
+                connection.sock.connect(self._path)
+            else:
+                connection.connect()
+                connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # a wait has no other traffic
+                if hasattr(socket, "TCP_KEEPIDLE"):
+                    connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 15)
+        except OSError as error:
+            connection.close()
+            raise Unavailable(f"connect to the agent at {self._path or '%s:%d' % self._address}: {error}") from error
+        return connection
+
+
+@contextlib.contextmanager
+def _exchanging(close: Callable[[], None]) -> Iterator[None]:
+    """Closes a connection after any exception, and raises its failure as Uncertain."""
+    try:
+        yield
+    except (OSError, http.client.HTTPException) as error:
+        close()
+        raise Uncertain(f"no response from the agent: {error!r}") from error
+    except BaseException:
+        close()
+        raise
+
+
+def _is_open(sock: socket.socket) -> bool:
+    sock.setblocking(False)
+    try:
+        sock.recv(1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _await_response(sock: socket.socket, stopped: Callable[[], bool]) -> None:
+    """Waits for the first byte. A stop closes only the sending half, so that a job on its way can be given back."""
+    timeout = sock.gettimeout()
+    deadline = time.monotonic() + (timeout or math.inf)
+    sock.settimeout(POLL)
+    while not stopped() and time.monotonic() < deadline:
+        with contextlib.suppress(socket.timeout):
+            sock.recv(1, socket.MSG_PEEK)
+            sock.settimeout(timeout)
+            return
+    sock.shutdown(socket.SHUT_WR)
+    sock.settimeout(GRACE)
+
+
+def _close_all(idle: Idle) -> None:
+    for _, connection in idle.copy():  # a reading thread may still add one
+        connection.close()
+
+
+def persist(
+    what: str, attempt: Callable[[], T], *, deadline: float = math.inf, stopped: Callable[[], bool] = never,
+    despite: tuple[type[LatchkeyError], ...] = (Unavailable, Uncertain, Full),
+) -> T:
+    """Repeats attempt with a backoff. It raises the last error at the deadline, and Stopped after a stop."""
+    pause = 0.0
+    while not stopped():
+        try:
+            return attempt()
+        except despite as error:
+            if time.monotonic() >= deadline:
+                raise
+            if not pause and not stopped():
+                log.warning("latchkey: %s: %s; retrying", what, error)
+        pause = min(2 * pause or POLL, 1.0)
+        resume = min(time.monotonic() + random.uniform(pause / 2, pause), deadline)
+        while time.monotonic() < resume and not stopped():
+            time.sleep(POLL / 4)
+    raise Stopped

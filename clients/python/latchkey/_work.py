@@ -1,0 +1,91 @@
+"""Running a handler on jobs or messages."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import threading
+from typing import Callable
+
+from ._errors import Discard, Lost, Retry, Uncertain
+from ._hold import Delivery
+from ._http import Stopped, duration, log
+
+Handler = Callable[[Delivery], object]
+Take = Callable[[Callable[[], bool]], "Delivery | None"]
+
+REASON_BYTES_MAX = 4096
+NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or a generator"
+
+
+def work(take: Take, handler: Handler, concurrency: int, stop: threading.Event | None) -> None:
+    """Runs one loop in the calling thread, and the others in threads. An error in any of them stops all."""
+    if not callable(handler) or inspect.iscoroutinefunction(handler) or inspect.isgeneratorfunction(handler):
+        raise TypeError(f"{handler!r}: {NOT_PLAIN}")
+    if concurrency < 1:
+        raise ValueError(f"concurrency={concurrency!r} must be at least 1")
+    errors: list[BaseException] = []
+
+    def stopped() -> bool:
+        return bool(errors) or stop is not None and stop.is_set()
+
+    def loop() -> None:
+        try:
+            with contextlib.suppress(Stopped):
+                while True:
+                    if delivery := take(stopped):
+                        _deliver(delivery, handler, stopped())
+        except BaseException as error:
+            errors.append(error)
+
+    threads = [threading.Thread(target=loop, name="latchkey worker", daemon=True) for _ in range(concurrency - 1)]
+    for thread in threads:
+        thread.start()
+    loop()
+    for thread in threads:
+        thread.join()
+    if errors:
+        raise errors[0]
+
+
+def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
+    try:
+        delivery.check()
+    except Lost:
+        stopped = True
+    try:
+        if stopped:
+            delivery._finish("release")
+        else:
+            _run(delivery, handler)
+    except (Lost, Uncertain) as error:
+        log.warning("latchkey: %s; it may be delivered again", error)
+
+
+def _run(delivery: Delivery, handler: Handler) -> None:
+    try:
+        result = handler(delivery)
+        if inspect.isawaitable(result) or inspect.isgenerator(result):
+            raise TypeError(NOT_PLAIN)
+    except Exception as error:
+        expected = isinstance(error, (Discard, Lost, Retry))
+        log.warning("latchkey: attempt %d at %s failed: %r", delivery.attempt, delivery._what, error, exc_info=not expected)
+        _fail(delivery, error)
+    except BaseException as error:  # the program is ending
+        with contextlib.suppress(Lost, Uncertain):
+            if isinstance(error, KeyboardInterrupt):
+                delivery._finish("release")
+            else:
+                _fail(delivery, error)
+        raise
+    else:
+        delivery._finish("complete")
+
+
+def _fail(delivery: Delivery, error: BaseException) -> None:
+    params: dict[str, str | None] = {}
+    if isinstance(error, Discard):
+        params["dead"] = "true"
+    elif isinstance(error, Retry):
+        params["delay"] = duration(error.after)
+    delivery._finish("fail", params, repr(error).encode(errors="replace")[:REASON_BYTES_MAX])

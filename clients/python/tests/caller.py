@@ -1,0 +1,235 @@
+"""The Python side of the scenarios in interop/agent: caller.py SCENARIO NAME. clients/node/tests/caller.mjs is its twin."""
+
+import concurrent.futures
+import ctypes
+import datetime
+import gc
+import itertools
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+import unittest
+
+import latchkey
+
+scenario, name = sys.argv[1:]
+agent = latchkey.Agent(timeout=300)
+expect = unittest.TestCase()
+stop = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: stop.set())
+
+
+def say(*words):
+    print(*words, flush=True)
+
+
+def append(file, *words):
+    with open(f"{name}.{file}", "a") as f:
+        f.write(" ".join(map(str, words)) + "\n")
+
+
+def together(*calls):
+    with concurrent.futures.ThreadPoolExecutor(len(calls)) as pool:
+        done, _ = concurrent.futures.wait(map(pool.submit, calls), return_when=concurrent.futures.FIRST_EXCEPTION)
+        stop.set()
+        for future in done:
+            future.result()
+
+
+def write_while_held(acquire):
+    try:
+        with acquire() as held:
+            append("fenced", held.token)
+            say("held")
+            while not held.lost.wait(0.02) and not held.stopping.is_set():
+                held.check()
+                append("fenced", held.token)
+        say("released")
+    except latchkey.Lost:
+        say("lost")
+
+
+def lock():
+    write_while_held(lambda: agent.lock(name))
+
+
+def lead():
+    write_while_held(lambda: agent.lead(name, "address"))
+
+
+def collected():
+    agent.lock(name).__enter__()
+    gc.collect()
+    say("held")
+    stop.wait()
+
+
+def raising():
+    for _ in range(20):
+        with expect.assertRaises(KeyError), agent.lock(name, wait=0) as held:
+            expect.assertRaises(latchkey.Held, agent.lock, name, wait=0)
+            raise KeyError
+        expect.assertRaises(latchkey.Lost, held.check)
+        expect.assertTrue(held.lost.is_set())
+
+
+def forking():
+    def fork(held):
+        if os.fork() == 0:
+            expect.assertRaises(latchkey.Lost, held.check)
+            sys.exit()  # leaves the block or handler
+        expect.assertEqual(os.wait()[1], 0)
+
+    with agent.lock(name) as held:
+        fork(held)
+        expect.assertRaises(latchkey.Held, agent.lock, name, wait=0)
+    agent.enqueue(name + "/fork", 1)
+    take(name + "/fork", 1, fork)
+    agent.enqueue(name + "/fork", 2, max_length=1)  # the first is completed
+
+
+def busy():
+    with agent.lock(name):
+        ctypes.PyDLL(None).sleep(10)  # keeps the GIL beyond the promise that was read
+
+
+def blocked():
+    with expect.assertRaises(latchkey.Lost), agent.lock(name) as held:
+        append("fenced", held.token)
+        say("held")
+        ctypes.PyDLL(None).read(0, ctypes.create_string_buffer(1), 1)  # keeps the GIL, so that no thread runs
+        expect.assertRaises(latchkey.Lost, held.check)
+        expect.assertTrue(held.lost.is_set())
+        append("fenced", held.token)  # in spite of that
+
+
+def count():
+    for _ in range(30):
+        with agent.lock(name) as held, open(name + ".count", "r+") as f:
+            n = int(f.read())
+            time.sleep(0.002)
+            f.seek(0)
+            f.write(str(n + 1))
+            append("fenced", held.token)
+
+
+def produce():
+    for n in itertools.count():
+        for key in (f"python-{i}" for i in range(4)):
+            agent.enqueue(name, {"key": key, "n": n}, group=key)
+            agent.publish(name, {"key": key, "n": n}, key=key, max_age=3600)
+            append("added", "python", key, n)
+        if stop.wait(0.2):
+            return
+
+
+def work():
+    def handler(file):
+        def handle(delivery):
+            if delivery.value["n"] % 10 == 3 and delivery.attempt == 1:
+                raise latchkey.Retry(0.01)
+            delivery.check()
+            append(file, "python", delivery.value["key"], delivery.value["n"])
+        return handle
+
+    together(
+        lambda: agent.work(name, handler("jobs"), concurrency=2, stop=stop),
+        lambda: agent.consume(name, "g", handler("messages"), concurrency=2, stop=stop, max_age=3600),
+    )
+
+
+def subscribe():
+    for message in agent.subscribe(name, earliest=True, stop=stop, max_age=3600):
+        append("events", "python", message.value["key"], message.value["n"])
+
+
+def take(queue, count, handler=lambda job: None):
+    """Returns the next deliveries of a queue."""
+    jobs, done = [], threading.Event()
+
+    def handle(job):
+        jobs.append(job)
+        if len(jobs) == count:
+            done.set()
+        return handler(job)
+
+    agent.work(queue, handle, stop=done)
+    return jobs
+
+
+def values():
+    queue = name + "/a"
+    for value in ({"to": "\u00e4\u2028\n\U0001f511"}, "text", None):
+        added = agent.enqueue(queue, value, group="a b&c", headers={"kind": "x:y"})
+        [job] = take(queue, 1)
+        expect.assertEqual((job.id, job.value, job.key, job.headers), (added, value, "a b&c", {"kind": "x:y"}))
+        expect.assertLess(abs(datetime.datetime.now(datetime.timezone.utc) - job.time), datetime.timedelta(hours=1))
+    for data in (b"", b"\xff\x00", b"x" * 500_000):
+        agent.enqueue(queue, data)
+        expect.assertEqual(take(queue, 1)[0].data, data)
+
+    messages = agent.subscribe(name, max_age=3600)
+    added = [agent.publish(name, n, key="k", idempotency_key=f"\u20ac {n}") for n in (0, 0, 1)]
+    first = next(messages)
+    expect.assertEqual(added[:2], [first.id, first.id])
+    expect.assertEqual(next(agent.subscribe(name, after=first.position)).value, 1)
+    with expect.assertRaises(latchkey.Gap) as raised:
+        next(agent.subscribe(name, after="another-1.0"))
+    expect.assertEqual(next(agent.subscribe(name, after=raised.exception.position)).uid, first.uid)
+
+
+def failures():
+    def fail(job):
+        raise [KeyError("to"), latchkey.Retry(0), latchkey.Discard("for good")][job.attempt - 1]
+
+    def postpone(job):
+        raise latchkey.Retry(1e12)
+
+    agent.enqueue(name + "/never", 1)
+    take(name + "/never", 1, postpone)
+    agent.enqueue(name, 1)
+    expect.assertEqual(take(name, 3, fail)[1].last_error, "KeyError('to')")
+    agent.enqueue(name, b"not JSON")
+    take(name, 1, lambda job: job.value)
+    agent.enqueue(name, "last")
+    expect.assertRaises(latchkey.Full, agent.enqueue, name, 2, max_length=1)
+
+    async def asynchronous(job):
+        pass
+
+    expect.assertRaises(TypeError, agent.work, name, asynchronous)
+    expect.assertRaises(ValueError, agent.enqueue, name, float("nan"))
+    expect.assertRaises(TypeError, agent.enqueue, name, 1, idempotency_key=7)
+    expect.assertRaises(ValueError, agent.lock, name, wait=-1)
+    agent.lock(name, wait=sys.maxsize).release()
+    expect.assertRaises(latchkey.Refused, agent.work, "a//b", print, concurrency=3)
+    expect.assertRaises(latchkey.Refused, agent.subscribe, name + "-missing")
+    expect.assertRaises(latchkey.Refused, latchkey.Agent(token="wrong").lock, name)
+    expect.assertRaises(latchkey.Refused, latchkey.Agent(token="wrong").enqueue, name, b"x" * 900_000)
+    expect.assertEqual(take(name, 1)[0].value, "last")
+
+    silent = latchkey.Agent(f"unix://{name}.sock", timeout=0.2)
+    expect.assertRaises(latchkey.Unavailable, silent.enqueue, name, 1)
+    expect.assertRaises(latchkey.Unavailable, silent.lock, name, wait=0.2)
+    with socket.socket(socket.AF_UNIX) as listener, expect.assertRaises(latchkey.Uncertain) as raised:
+        listener.bind(name + ".sock")
+        listener.listen()
+        latchkey.Agent(f"unix://{name}.sock", timeout=3).enqueue(name, 1)  # it must connect within that time
+    expect.assertTrue(raised.exception.idempotency_key)
+
+
+def throughput():
+    jobs, handled = int(os.environ["JOBS"]), itertools.count(1)
+    added = itertools.count()
+
+    def add():
+        while next(added) < jobs:
+            agent.enqueue(name, "x" * 100)
+
+    together(lambda: agent.work(name, lambda job: next(handled) == jobs and stop.set(), concurrency=16, stop=stop), *[add] * 16)
+
+
+globals()[scenario]()
