@@ -16,7 +16,8 @@
 //	1    the command could not do what it was asked; one line on stderr says why
 //	2    the command line is invalid
 //	3    the outcome is unknown: the response was lost
-//	130  interrupted by SIGINT, 143 by SIGTERM, 129 by SIGHUP
+//	130  interrupted by SIGINT, 143 by SIGTERM, 129 by SIGHUP, 131 by SIGQUIT
+//	141  the standard output has lost its reader
 //
 // `latchkey lock` passes on the exit code of its command, and has a few of its
 // own; see `latchkey help lock`.

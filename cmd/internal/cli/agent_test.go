@@ -14,7 +14,7 @@ import (
 
 // startAgent returns the address that the command prints.
 func startAgent(s *shell, flags ...string) (url string, stop func() int) {
-	lines, stop := s.begin(append([]string{"agent"}, flags...)...)
+	lines, stop := s.begin(append([]string{"agent", "--drain=0"}, flags...)...)
 	require.True(s.t, lines.Scan())
 	url, ok := strings.CutPrefix(lines.Text(), "Agent: ")
 	require.True(s.t, ok, lines.Text())

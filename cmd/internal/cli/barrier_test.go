@@ -44,7 +44,7 @@ func TestBarrierEnter(t *testing.T) {
 	pipe := clitest.FIFO(t)
 	script := `echo "$LATCHKEY_BARRIER_INDEX $LATCHKEY_BARRIER_PARTIES $LATCHKEY_BARRIER_GENERATION $LATCHKEY_BARRIER_TOKEN"; `
 	first, stop := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script+"read x <"+pipe+"; echo $x")
-	second, stopSecond := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script+"exit 7")
+	second, stopSecond := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script+"true")
 	require.True(t, first.Scan())
 	require.True(t, second.Scan())
 	require.Regexp(t, `^[01] 2 [0-9]+ [1-9][0-9]*$`, first.Text())
@@ -55,8 +55,52 @@ func TestBarrierEnter(t *testing.T) {
 	require.False(t, first.Scan())
 	require.False(t, second.Scan())
 	require.Equal(t, cmdutil.ExitOK, stop())
-	require.Equal(t, 7, stopSecond())
+	require.Equal(t, cmdutil.ExitOK, stopSecond())
 	require.Empty(t, sh.must("", "get", "job/", "--prefix"))
+}
+
+// A command that fails breaks the barrier, unless the others are to continue without it.
+func TestBarrierEnterFails(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for policy, want := range map[string]int{"break": cmdutil.ExitFailed, "shrink": cmdutil.ExitOK} {
+		enter := []string{"barrier", "enter", policy, "--count=2", "--on-loss=" + policy}
+		failing, stop := sh.begin(append(enter, "--member=ann", "--", "/bin/sh", "-c", "exit 7")...)
+		code, _, errOut := sh.run("", append(enter, "--", "true")...)
+		require.Equal(t, want, code, errOut)
+		require.Equal(t, want != cmdutil.ExitOK, strings.Contains(errOut, `member "ann" failed: its command exited with 7`), errOut)
+		require.False(t, failing.Scan())
+		require.Equal(t, 7, stop())
+	}
+}
+
+// A party that stops waiting leaves the barrier intact.
+func TestBarrierEnterWithdraws(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	ann, stopAnn := sh.begin(strings.Fields("barrier enter b --count=3 --member=ann -- true")...)
+	sh.await("ann", "get b/g/m/ --prefix")
+	_, stopBob := sh.begin(strings.Fields("barrier enter b --count=3 --member=bob -- true")...)
+	sh.await("bob", "get b/g/m/ --prefix")
+	require.NotEqual(t, cmdutil.ExitOK, stopBob())
+	cid, stopCid := sh.begin(strings.Fields("barrier enter b --count=3 -- true")...)
+	sh.must("", strings.Fields("barrier enter b --count=3 -- true")...)
+	require.False(t, ann.Scan() || cid.Scan())
+	require.Equal(t, []int{cmdutil.ExitOK, cmdutil.ExitOK}, []int{stopAnn(), stopCid()})
+}
+
+// A party that is stopped while it waits for the others to finish is not lost.
+func TestBarrierEnterIsStoppedAfterItsCommand(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	pipe := clitest.FIFO(t)
+	slow, stopSlow := sh.begin("barrier", "enter", "b", "--count=2", "--", "/bin/sh", "-c", "read x <"+pipe)
+	_, stopAnn := sh.begin(strings.Fields("barrier enter b --count=2 --member=ann -- true")...)
+	sh.await("ann", "get b/g/a/ --prefix")
+	require.NotEqual(t, cmdutil.ExitOK, stopAnn(), "the other has not finished")
+	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
+	require.False(t, slow.Scan(), slow.Text())
+	require.Equal(t, cmdutil.ExitOK, stopSlow())
 }
 
 // One of two is cut off: the command of the other one is stopped.

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 // The examples of the article that most people know etcd v2 from.
@@ -162,15 +162,11 @@ func TestHealthCommands(t *testing.T) {
 	require.Regexp(t, `^`+sh.endpoints+` is healthy: took = [0-9.]+[mµ]?s\n$`, sh.must("", "health"))
 	require.Contains(t, sh.must("", "endpoint", "health", "--cluster", "-w=json"), `"healthy":true`)
 	require.Contains(t, sh.must("", "cluster-health"), "cluster is healthy\n")
-	// The dead endpoint takes the whole timeout, so that grows only if the live one needs more.
-	var code int
-	var out, errOut string
-	for timeout := 300 * time.Millisecond; timeout < time.Minute && !strings.Contains(out, " is healthy"); timeout *= 3 {
-		code, out, errOut = sh.run("", "health", "--endpoints="+sh.endpoints+",127.0.0.1:1", "--timeout="+timeout.String())
-	}
+	dead := ports.Addr(t)
+	code, out, errOut := sh.run("", "health", "--endpoints="+sh.endpoints+","+dead, "--timeout=3s")
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, out, sh.endpoints+" is healthy")
-	require.Contains(t, out, "127.0.0.1:1 is unhealthy: ")
+	require.Contains(t, out, dead+" is unhealthy: ")
 	require.Equal(t, "latchkey: 1 of 2 endpoints are not healthy\n", errOut)
 	require.Equal(t, "compacted revision 1\n", sh.must("", "compact", "1"))
 }

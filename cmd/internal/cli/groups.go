@@ -20,7 +20,7 @@ var groups = []struct {
 	{"Web console:", []string{"console", "demo"}},
 	{"Users:", []string{"user", "role", "auth"}},
 	{"Cluster:", []string{
-		"status", "health", "cluster-health", "endpoint", "member", "move-leader", "alarm", "compact", "defrag",
+		"status", "health", "endpoint", "member", "move-leader", "alarm", "compact", "defrag",
 	}},
 	{"A member and its data:", []string{"server", "gateway", "snapshot", "backup", "doctor"}},
 }

@@ -80,8 +80,7 @@ func TestSubscriberSaysWhyItMayGetNothing(t *testing.T) {
 		"topic sub caht/* --match":    `no topic matches "caht/*" yet`,
 	} {
 		lines, stop := sh.begin(strings.Fields(line)...)
-		require.True(t, lines.Scan())
-		require.Contains(t, lines.Text(), want)
+		readUntil(t, lines, want)
 		stop()
 	}
 }

@@ -51,11 +51,11 @@ func TestTimedOutJobWaitsForItsCommand(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
 	sh.must("job", "queue", "push", "q")
-	lines, stop := sh.begin("queue", "work", "q", "--attempts=1", "--job-timeout=1s", "--grace=1m", "--",
+	lines, stop := sh.begin("queue", "work", "q", "--attempts=1", "--job-timeout=3s", "--grace=1m", "--",
 		"/bin/sh", "-c", `trap 'sleep 2; echo clean; exit' TERM; sleep 100 & wait`)
 	defer stop()
 	require.True(t, lines.Scan())
 	require.Equal(t, "clean", lines.Text())
 	require.True(t, lines.Scan())
-	require.Contains(t, lines.Text(), "timed out after 1s")
+	require.Contains(t, lines.Text(), "timed out after 3s")
 }

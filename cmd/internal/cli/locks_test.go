@@ -98,8 +98,8 @@ func TestLockPassesSignalsOn(t *testing.T) {
 	sh := newShell(t)
 	// The condition is not in the trap: a signal during one makes dash take the wrong side of an && in it.
 	lines, stop := sh.begin("lock", "jobs/a", "--", "/bin/sh", "-c",
-		`n=0; trap 'n=$((n+1)); echo $n' TERM HUP; echo 0; while [ $n -lt 3 ]; do :; done; exit 1`)
-	for n, s := range []os.Signal{syscall.SIGTERM, syscall.SIGTERM, cmdutil.Endings()[len(cmdutil.Endings())-1]} {
+		`n=0; trap 'n=$((n+1)); echo $n' TERM INT QUIT; echo 0; while [ $n -lt 3 ]; do :; done; exit 1`)
+	for n, s := range []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {
 		require.True(t, lines.Scan())
 		require.Equal(t, strconv.Itoa(n), lines.Text())
 		signalSelf(t, s)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"syscall"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
@@ -20,11 +22,14 @@ func Main() int {
 // run executes one command line and returns the code to exit with. It ends
 // early when parent does, or on a signal.
 func run(parent context.Context, a *cmdutil.App, args []string) int {
-	ctx, stop := cmdutil.Interruptible(parent)
-	defer stop()
 	root := newRoot(a)
-	a.Interrupt = ctx.Done()
 	args, err := commandLine(root, args)
+	signals, release := cmdutil.CatchSignals(parent, stopSignals(args))
+	defer release()
+	ctx := signals.Context()
+	a.Signals = signals
+	a.Interrupt = ctx.Done()
+	defer a.OpenNotes()()
 	if err == nil {
 		root.SetArgs(args)
 		err = root.ExecuteContext(ctx)
@@ -34,8 +39,21 @@ func run(parent context.Context, a *cmdutil.App, args []string) int {
 	if cause, ok := cmdutil.SignalOf(ctx); ok && code == cmdutil.ExitError && !errors.As(err, &own) {
 		return cause.Code() // what failed, failed because of the signal
 	}
+	if code == cmdutil.ExitError && cmdutil.IsBrokenPipe(err) {
+		return cmdutil.Interrupted{Signal: syscall.SIGPIPE}.Code()
+	}
 	if message := cmdutil.MessageOf(err); message != "" {
-		fmt.Fprintf(a.ErrOut, "%s %s\n", cmdutil.Paint(cmdutil.ColorOf(a.ErrOut), cmdutil.Red, "latchkey:"), message)
+		fmt.Fprintf(a.Notes(), "%s %s\n", cmdutil.Paint(cmdutil.ColorOf(a.ErrOut), cmdutil.Red, "latchkey:"), message)
 	}
 	return code
+}
+
+// stopSignals returns the signals that end a command line in order. As in etcd, SIGQUIT makes a member or a gateway
+// print its goroutines instead.
+func stopSignals(args []string) []syscall.Signal {
+	stops := cmdutil.StopSignals()
+	if len(args) > 0 && (args[0] == "server" || args[0] == "gateway") {
+		return slices.DeleteFunc(stops, func(s syscall.Signal) bool { return s == syscall.SIGQUIT })
+	}
+	return stops
 }

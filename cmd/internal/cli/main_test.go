@@ -2,18 +2,25 @@ package cli
 
 import (
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
-	"github.com/latchkey-go/latchkey/internal/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestMain(m *testing.M) {
 	child.Init()
+	if len(os.Args) > 1 && programs[os.Args[1]] != nil {
+		program := programs[os.Args[1]]
+		os.Args = slices.Delete(os.Args, 1, 2)
+		os.Exit(program())
+	}
 	testrun.Overlap()
+	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }
 

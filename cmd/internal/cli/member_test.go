@@ -3,13 +3,16 @@ package cli
 import (
 	"encoding/json"
 	"net"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/daemon"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -75,12 +78,12 @@ func TestMemberCommands(t *testing.T) {
 
 func TestMemberCommandsSayWhyTheClusterRefuses(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.ElectionTimeout = time.Second })) // the leader stays
 	leader := c.Leader()
 	follower, other := (leader+1)%3, (leader+2)%3
 	c.Stop(other)
 	sh := &shell{t, c.Endpoints()[follower]}
-	_, _, errOut := sh.run("", "move-leader", cmdutil.HexID(c.Member(follower).ID()).String(), "--timeout=500ms")
+	_, _, errOut := sh.run("", "move-leader", cmdutil.HexID(c.Member(follower).ID()).String(), "--timeout=3s")
 	require.Contains(t, errOut, "--endpoints must include the leader")
 	require.NotContains(t, errOut, "majority")
 	_, _, errOut = sh.run("", "member", "add", "d", "--peer-urls="+c.Config(other).ListenClientURLs[0])
@@ -96,4 +99,55 @@ func TestMemberCommandsRefuse(t *testing.T) {
 		code, _, errOut := sh.run("", args...)
 		require.Equal(t, cmdutil.ExitUsage, code, "%v: %s", args, errOut)
 	}
+}
+
+func TestMemberReplace(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
+	sh := &shell{t, c.Endpoints()[0]}
+	require.Contains(t, sh.must("", "member", "replace", "m2"), "is running and was not replaced")
+	old := c.Member(2).ID()
+	c.Stop(2)
+	require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+
+	lines, stop := sh.begin("member", "replace", "m2")
+	for _, want := range []string{"removed member", "waiting for member"} {
+		require.True(t, lines.Scan())
+		require.Contains(t, lines.Text(), want)
+	}
+	require.NotEqual(t, cmdutil.ExitOK, stop())
+
+	lines, stop = sh.begin("member", "replace", "m2")
+	for _, want := range []string{"if it exits", "waiting for member"} {
+		require.True(t, lines.Scan())
+		require.Contains(t, lines.Text(), want)
+	}
+	c.Restart(2)
+	last := ""
+	for lines.Scan() {
+		last = lines.Text()
+	}
+	require.Equal(t, cmdutil.ExitOK, stop())
+	require.Contains(t, last, "has joined as a voter")
+	require.NotEqual(t, old, c.Member(2).ID())
+	members, err := c.Client().Members(t.Context())
+	require.NoError(t, err)
+	require.Len(t, members, 3)
+	for _, m := range members {
+		require.False(t, m.Learner)
+	}
+}
+
+func TestMemberReplaceLeavesAMemberThatOnlyItsPeersReach(t *testing.T) {
+	t.Parallel()
+	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+		c.AdvertiseClientURLs = []string{"http://" + ports.Addr(t)}
+	}))
+	for connected := 0; connected < 2; { // a second after they have connected
+		status, err := c.Client().Status(t.Context(), c.Endpoints()[0])
+		require.NoError(t, err)
+		connected = len(status.Connected)
+	}
+	sh := &shell{t, c.Endpoints()[0]}
+	require.Contains(t, sh.must("", "member", "replace", "m2"), "is running and was not replaced")
 }

@@ -21,7 +21,7 @@ func TestLockOncePerPeriod(t *testing.T) {
 	}
 
 	// None of these uses up the period.
-	for _, period := range []string{"0", "-1h", "1d", "90000h"} {
+	for _, period := range []string{"0", "-1h", "1w", "90000h"} {
 		code, out, errOut := nightly("--once-per="+period, "--", "echo", "ran")
 		require.Equal(t, cmdutil.ExitUsage, code, errOut)
 		require.Contains(t, errOut, "--once-per")

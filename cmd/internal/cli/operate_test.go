@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -46,7 +47,7 @@ func serve(t *testing.T, env []string, args ...string) {
 
 func TestGatewayAndProxyOutliveAMember(t *testing.T) {
 	c := servertest.Three(t)
-	gateway, proxy := &shell{t, freeAddress(t)}, freeAddress(t)
+	gateway, proxy := &shell{t, ports.Addr(t)}, ports.Addr(t)
 	dataDir := filepath.Join(t.TempDir(), "unused")
 	serve(t, nil, "gateway", "start", "--listen-addr="+gateway.endpoints, "--endpoints="+strings.Join(c.Endpoints(), ","))
 	serve(t, []string{"ETCD_PROXY=on"}, "server", "--listen-client-urls=http://"+proxy, "--data-dir="+dataDir,
@@ -73,7 +74,7 @@ func TestStatusAndHealthFailOnTwoClusters(t *testing.T) {
 
 func TestStatusAndHealthTellClonesFromAliases(t *testing.T) {
 	clone := func() string {
-		address := freeAddress(t)
+		address := ports.Addr(t)
 		serve(t, nil, "server", "--data-dir="+t.TempDir(), "--listen-client-urls=http://"+address,
 			"--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:1")
 		return address
@@ -108,7 +109,7 @@ func TestRestoreSaysHowTheDataFitsTheLimits(t *testing.T) {
 func TestMoveAsInTheManual(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "etcd.md"))
 	require.NoError(t, err)
-	commands := regexp.MustCompile(`(?m)^latchkey (snapshot (?:save|restore) [^#\n]*)`).
+	commands := regexp.MustCompile(`(?m)^ *latchkey (snapshot (?:save|restore) [^#\n]*)`).
 		FindAllStringSubmatch(strings.ReplaceAll(string(page), "\\\n", ""), -1)
 	require.Len(t, commands, 2)
 	source, target := newShell(t), servertest.Three(t)

@@ -115,7 +115,8 @@ func TestShortIDOfAChunkIsRefused(t *testing.T) {
 	q, err := queue.Open[int](t.Context(), cluster.Client(), "mail")
 	require.NoError(t, err)
 	var chunk string
-	for id, err := range q.EnqueueSeq(t.Context(), slices.Values(make([]queue.Item[int], 200))) {
+	//lint:ignore SA1019 it is the shortest way to a chunk
+	for id, err := range q.EnqueueSeq(t.Context(), slices.Values(make([]queue.Item[int], 200))) { //nolint:staticcheck // as above
 		require.NoError(t, err)
 		if whole, ok := strings.CutSuffix(string(id), ".1"); ok {
 			chunk = whole

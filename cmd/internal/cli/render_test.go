@@ -19,7 +19,8 @@ func TestRenderChecksAndReloads(t *testing.T) {
 	render := func(check string) []string {
 		return []string{"render", "--template=-", "--out=" + out, "--once", "--check=" + check, "--", "cat", out}
 	}
-	for _, check := range []string{"grep -q good", "grep -q good {} && true", `grep -q good "{}"`, "grep -q good <'{}'"} {
+	for _, check := range []string{"grep -q good", "grep -q good {} && true", `grep -q good "{}"`, "grep -q good <'{}'", `test "$(head -c4 {})" = good`,
+		"dd 'if={}' 2>/dev/null | grep -q good", `sh -c 'grep -q good "$1"' sh {}`} {
 		sh.must("", "put", "k", "good "+check)
 		require.Equal(t, "good "+check, sh.must(`{{key "k"}}`, render(check)...))
 		require.Empty(t, sh.must(`{{key "k"}}`, render(check)...), "nothing has changed")
@@ -28,6 +29,23 @@ func TestRenderChecksAndReloads(t *testing.T) {
 		require.Equal(t, cmdutil.ExitError, code)
 		require.Empty(t, reloaded)
 		require.Contains(t, errOut, out+" is unchanged: the check failed: exit code 1")
+	}
+}
+
+func TestRenderChecksThroughAnotherShell(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	dir := t.TempDir()
+	for _, check := range []string{`sh -c 'grep -q good {}'`, `sh -c "grep -q good '{}'"`, `sh -c 'grep -q good "{}"'`} {
+		render := func(name string) []string {
+			return []string{"render", "--template=-", "--out=" + filepath.Join(dir, name), "--once", "--check=" + check}
+		}
+		sh.must("good "+check, render("é.conf")...)
+		code, _, errOut := sh.run("bad", render("é.conf")...)
+		require.Equal(t, cmdutil.ExitError, code, errOut)
+		code, _, errOut = sh.run("good", render("two words")...)
+		require.Equal(t, cmdutil.ExitUsage, code)
+		require.Contains(t, errOut, "pass it as an argument")
 	}
 }
 

@@ -17,8 +17,8 @@ const rootLong = `Latchkey: locks, leases, watches and transactions on a small r
 
 The server speaks the etcd v3 API; the client commands work on etcd too.
 
-Exit codes: 0 done, 1 failed, 2 invalid command line, 3 the outcome is unknown because the response was lost, 129, 130
-and 143 interrupted. Commands write results to stdout and errors to stderr.`
+Exit codes: 0 done, 1 failed, 2 invalid command line, 3 the outcome is unknown because the response was lost, 129, 130,
+131 and 143 interrupted, 141 stdout has no reader. Commands write results to stdout and errors to stderr.`
 
 const rootExample = `  latchkey server
   latchkey put greeting hello
@@ -53,6 +53,7 @@ func newRoot(a *cmdutil.App) *cobra.Command {
 	root.SetFlagErrorFunc(cmdutil.FlagError)
 	root.AddCommand(slices.Concat(daemon.Commands(a), kv.Commands(a), recipes.Commands(a), admin.Commands(a))...)
 	groupCommands(root)
+	cmdutil.AcceptScriptNumbers(root)
 	recipes.AddCompletion(a, root)
 	return root
 }

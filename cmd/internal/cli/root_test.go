@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 // runApp runs a command line that needs no member.
@@ -197,7 +198,7 @@ func TestCompletion(t *testing.T) {
 
 // When nobody answers, every command says so, and where it has looked. None waits in silence.
 func TestNobodyAnswers(t *testing.T) {
-	address := freeAddress(t)
+	address := ports.Addr(t)
 	for _, line := range []string{
 		"get k", "ls", "put k v", "put k v --ttl=5", "mk k v", "del k", "rm k", "rm k --recursive", "txn", "watch k", "exec-watch k -- true",
 		"lease grant 5", "lease list", "lease revoke 1", "lease timetolive 1", "lease keep-alive 1 --once",

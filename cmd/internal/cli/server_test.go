@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 // startServer runs `latchkey server` until it says that it is ready.
@@ -26,9 +27,9 @@ func startServer(t *testing.T, args ...string) (address string, lines *bufio.Sca
 	r, w, err := os.Pipe()
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = r.Close() })
-	address = freeAddress(t)
+	address = ports.Addr(t)
 	args = append([]string{
-		"server", "--listen-client-urls=http://" + address, "--listen-peer-urls=http://" + freeAddress(t),
+		"server", "--listen-client-urls=http://" + address, "--listen-peer-urls=http://" + ports.Addr(t),
 	}, args...)
 	exited := make(chan int, 1)
 	go func() {
@@ -44,14 +45,6 @@ func startServer(t *testing.T, args ...string) (address string, lines *bufio.Sca
 	}
 	t.Fatalf("the server ended with %d before it was ready", <-exited)
 	return "", nil, nil
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
 }
 
 // It says that it is ready at every log level, serves, and ends with 0 on
@@ -117,7 +110,7 @@ func TestServerThatCanNotStart(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var out, errOut bytes.Buffer
 			a := &cmdutil.App{In: strings.NewReader(""), Out: &out, ErrOut: &errOut}
-			free := []string{"server", "--log-level=error", "--listen-client-urls=http://" + freeAddress(t), "--listen-peer-urls=http://" + freeAddress(t)}
+			free := []string{"server", "--log-level=error", "--listen-client-urls=http://" + ports.Addr(t), "--listen-peer-urls=http://" + ports.Addr(t)}
 			require.Equal(t, cmdutil.ExitError, run(t.Context(), a, append(free, tt.args...)))
 			require.Empty(t, out.String())
 			require.Contains(t, errOut.String(), tt.want)
@@ -132,7 +125,7 @@ func TestServerThatCanNotStart(t *testing.T) {
 }
 
 func TestHealthOfNobody(t *testing.T) {
-	address := freeAddress(t)
+	address := ports.Addr(t)
 	code, out, errOut := runApp(t, nil, "health", "--timeout=300ms", "--endpoints="+address)
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, out, address+" is unhealthy: ")
@@ -153,7 +146,7 @@ func TestServerNotifiesSystemd(t *testing.T) {
 	exited := make(chan int, 1)
 	go func() {
 		exited <- run(ctx, a, []string{"server", "--data-dir=" + t.TempDir(),
-			"--listen-client-urls=http://" + freeAddress(t), "--listen-peer-urls=http://" + freeAddress(t)})
+			"--listen-client-urls=http://" + ports.Addr(t), "--listen-peer-urls=http://" + ports.Addr(t)})
 	}()
 	for _, want := range []string{"READY=1", "STOPPING=1"} {
 		var got [64]byte
@@ -177,7 +170,7 @@ func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
 	require.NoError(t, err)
 	member := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	member.Env = append(os.Environ(), arguments+"=server --data-dir="+t.TempDir()+
-		" --listen-client-urls=http://"+freeAddress(t)+" --listen-peer-urls=http://"+freeAddress(t))
+		" --listen-client-urls=http://"+ports.Addr(t)+" --listen-peer-urls=http://"+ports.Addr(t))
 	member.Stderr = w
 	require.NoError(t, member.Start())
 	require.NoError(t, w.Close())

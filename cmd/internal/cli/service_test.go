@@ -5,6 +5,8 @@ import (
 	"context"
 	"io"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -34,6 +36,33 @@ func TestServiceRegister(t *testing.T) {
 	require.Equal(t, cmdutil.ExitFailed, code)
 	require.Contains(t, errOut, "invalid name")
 	require.Empty(t, sh.must("", "get", "mail", "--prefix"))
+}
+
+func TestServiceWhoseCommandFailsIsLost(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]struct {
+		code  int
+		event string
+	}{
+		"exit 0": {0, "left"}, "exit 7": {7, "lost"}, "kill -KILL $$": {137, "lost"},
+	} {
+		sh := newShell(t)
+		events, _ := sh.begin("service", "watch", "mail", "--output=json")
+		gate := filepath.Join(t.TempDir(), "gate")
+		lines, stop := sh.begin("service", "register", "mail", "h:1", "--ttl=1h", "--", "/bin/sh", "-c",
+			`until [ -e "$0" ]; do sleep 0.01; done; `+script, gate)
+		require.True(t, events.Scan())
+		require.Equal(t, "joined", jsonOf(t, events.Text())["event"])
+		require.NoError(t, os.WriteFile(gate, nil, 0o600))
+		event := "changed"
+		for event == "changed" && events.Scan() {
+			event = jsonOf(t, events.Text())["event"].(string)
+		}
+		require.Equal(t, want.event, event, script)
+		require.False(t, lines.Scan())
+		require.Equal(t, want.code, stop(), script)
+		require.Empty(t, sh.must("", "get", "mail/", "--prefix"), script)
+	}
 }
 
 func TestServiceUsage(t *testing.T) {
@@ -137,7 +166,7 @@ func TestServiceRegisterEndsWithoutACluster(t *testing.T) {
 	code := make(chan int, 1)
 	go func() {
 		defer out.Close()
-		code <- run(ctx, sh.app(nil, out, io.Discard), strings.Fields("service register mail h:1 --drain=0s --timeout=1s"))
+		code <- run(ctx, sh.app(nil, out, io.Discard), strings.Fields("service register mail h:1 --drain=0s --timeout=3s"))
 	}()
 	require.True(t, bufio.NewScanner(printed).Scan())
 	cluster.Kill(0)

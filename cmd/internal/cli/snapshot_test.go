@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -57,7 +58,8 @@ func TestBackupStatusRestore(t *testing.T) {
 	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = made }))
 	again := &shell{t, strings.Join(c.Endpoints(), ",")}
 	require.Equal(t, "a\nvalue of a\nc\nvalue of c\n", again.must("", "get", "", "--prefix"))
-	require.InDelta(t, time.Now().UnixMicro(), jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"], 60e6)
+	clock := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)).Microseconds() / 10
+	require.InDelta(t, clock, jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"], 6e6)
 
 	plain := jsonOf(t, sh.must("", "snapshot", "restore", file, "--data-dir="+made+"2", "--bump-revision=0", "--output=json"))
 	require.EqualValues(t, 5, plain["revision"])
@@ -151,4 +153,64 @@ func TestSnapshotSave(t *testing.T) {
 	saved, err = os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, good, saved)
+}
+
+func TestSnapshotAsAStream(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	sh.must("", "put", "k", "v")
+	snapshot := sh.must("", "snapshot", "save", "-")
+	dir := t.TempDir()
+	for input, want := range map[string]string{"": "the input is empty", snapshot[:len(snapshot)-512]: "SHA-256"} {
+		code, _, errOut := sh.run(input, "snapshot", "restore", "-", "--data-dir="+dir)
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, want)
+	}
+	require.Contains(t, sh.must(snapshot, "snapshot", "restore", "-", "--data-dir="+dir), "Restored 1 keys")
+	left, err := filepath.Glob(filepath.Join(dir, "*"))
+	require.NoError(t, err)
+	require.Equal(t, []string{filepath.Join(dir, "LOCK"), filepath.Join(dir, "member")}, left)
+
+	code, _, errOut := serveSnapshot(t, []byte(snapshot[:len(snapshot)-32])).run("", "snapshot", "save", "-")
+	require.Equal(t, cmdutil.ExitError, code, errOut)
+}
+
+func TestRestoreReadsTheServersSettings(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "s.db")
+	newShell(t).must("", "snapshot", "save", file)
+	restore := func(env []string, args ...string) map[string]any {
+		t.Helper()
+		code, out, errOut := runApp(t, env, append([]string{"snapshot", "restore", file, "--output=json"}, args...)...)
+		require.Equal(t, cmdutil.ExitOK, code, errOut)
+		made := jsonOf(t, out)
+		require.NoError(t, os.RemoveAll(fmt.Sprint(made["data_dir"])))
+		return made
+	}
+	const peers = "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
+	dir := filepath.Join(t.TempDir(), "data")
+	want := restore(nil, "--name=a", "--data-dir="+dir, "--initial-cluster="+peers, "--initial-cluster-token=shop")
+	env := []string{
+		"ETCD_NAME=a", "ETCD_DATA_DIR=" + dir, "ETCD_INITIAL_CLUSTER=" + peers, "LATCHKEY_INITIAL_CLUSTER_TOKEN=shop",
+		"ETCD_INITIAL_ADVERTISE_PEER_URLS=http://10.0.0.1:2380", "ETCD_HEARTBEAT_INTERVAL=not for a restore",
+	}
+	require.Equal(t, want, restore(env))
+
+	config := filepath.Join(t.TempDir(), "latchkey.yaml")
+	text := fmt.Sprintf("name: a\ndata-dir: %s\ninitial-cluster: %s\ninitial-cluster-token: shop\n", dir, peers)
+	require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
+	require.Equal(t, want, restore([]string{"ETCD_NAME=hidden"}, "--config-file="+config))
+	require.Equal(t, dir+"2", restore([]string{"ETCD_CONFIG_FILE=" + config}, "--data-dir="+dir+"2")["data_dir"], "a flag wins")
+	_, out, _ := runApp(t, nil, "snapshot", "restore", file, "--config-file="+config)
+	require.Contains(t, out, "Start it with: latchkey server --config-file="+config+"\n")
+	require.NoError(t, os.RemoveAll(dir))
+
+	require.Equal(t, want["cluster_id"], restore(env, "--name=b", "--data-dir="+dir)["cluster_id"], "another member")
+	require.EqualValues(t, 1, restore(env, "--initial-cluster=a=http://10.0.0.9:2380")["members"], "another address")
+	require.Equal(t, restore(nil, "--data-dir="+dir, "--initial-advertise-peer-urls=http://10.0.0.1:2380"),
+		restore([]string{"ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380"}, "--data-dir="+dir), "a single member")
+
+	code, _, errOut := runApp(t, []string{"ETCD_DISCOVERY_SRV=example.com"}, "snapshot", "restore", file, "--data-dir="+dir)
+	require.Equal(t, cmdutil.ExitUsage, code)
+	require.Contains(t, errOut, "list them in --initial-cluster")
 }

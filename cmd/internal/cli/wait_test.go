@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -108,7 +109,7 @@ func TestExpiredWaitNamesTheCurrentObstacle(t *testing.T) {
 	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("lock l --delay=1m -- true", "10ms")...), "lock delay")
 }
 
-// A party that cannot enter at once does not join, so it does not break the barrier for those who wait.
+// A party that cannot enter at once does not join.
 func TestOnlyTheLastPartyEntersWithoutWaiting(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
@@ -178,17 +179,14 @@ func TestWaitInAnOutageNamesTheOutage(t *testing.T) {
 			session, err := c.Session(t.Context())
 			require.NoError(t, err)
 			name := strings.Fields(line)[1]
-			sh.must("", "put", name+"/"+session.ID().String(), "", "--lease="+session.ID().String())
-			const wait = 3 * time.Second
-			began := time.Now()
-			lines, stop := sh.begin(withWait(line+" --timeout=3s -- true", wait.String())...)
-			for time.Since(began) < wait && !strings.Contains(sh.must("", "get", name+"/", "--prefix", "--output=json"), `"count":2`) {
+			holder, err := c.Put(t.Context(), name+"/"+session.ID().String(), nil, client.WithLease(session.ID()))
+			require.NoError(t, err)
+			lines, stop := sh.begin(withWait(line+" --timeout=3s -- true", "4s")...)
+			for _, err := range c.Watch(t.Context(), name+"/", client.Prefix(), client.FromRevision(holder.Revision+1)) {
+				require.NoError(t, err)
+				break // the command is queued
 			}
 			cluster.Kill(0)
-			if time.Since(began) >= wait {
-				stop()
-				t.Skip("the wait expired before the outage began")
-			}
 			require.True(t, lines.Scan())
 			for !strings.Contains(lines.Text(), "timed out") {
 				require.True(t, lines.Scan())

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -15,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 // consumer is a queue or a group, so that each test covers both.
@@ -98,6 +98,18 @@ func TestWorkerActsOnTheResponse(t *testing.T) {
 	})
 }
 
+func TestWorkerExitsAtItsMaximumDuringAPause(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Retry-After", "3600")
+		w.WriteHeader(http.StatusTooManyRequests)
+	}))
+	defer s.Close()
+	sh := newShell(t)
+	sh.must("", "queue", "push", "mail", "a")
+	sh.must("", "queue", "work", "mail", "--max=1", "--url="+s.URL)
+}
+
 func TestWorkerKeepsTheCauseOfAFailure(t *testing.T) {
 	eachConsumer(t, func(t *testing.T, c consumer) {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -135,9 +147,6 @@ type switchedHandler struct {
 
 func (h *switchedHandler) up() (down func()) {
 	l, err := net.Listen("tcp", h.addr)
-	for deadline := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(deadline); {
-		l, err = net.Listen("tcp", h.addr) // a child that another test has just forked can have the old socket
-	}
 	require.NoError(h.t, err)
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -145,25 +154,27 @@ func (h *switchedHandler) up() (down func()) {
 	})}}
 	s.Start()
 	h.t.Cleanup(s.Close)
-	return s.Close
+	return func() {
+		s.Close()
+		h.awaitRefusal()
+	}
 }
 
-// reservedAddr returns an address that refuses connections. An open connection keeps other sockets from getting its port.
-func reservedAddr(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	dialed, err := net.Dial("tcp", l.Addr().String())
-	require.NoError(t, err)
-	accepted, err := l.Accept()
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, errors.Join(dialed.Close(), accepted.Close())) })
-	return l.Addr().String()
+// awaitRefusal waits until nothing listens: a child that another test has just forked can still have the socket.
+func (h *switchedHandler) awaitRefusal() {
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(time.Millisecond) {
+		conn, err := net.Dial("tcp", h.addr)
+		if err != nil {
+			return
+		}
+		_ = conn.Close()
+	}
+	h.t.Fatal("the handler still listens")
 }
 
 func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
 	eachConsumer(t, func(t *testing.T, c consumer) {
-		first := &switchedHandler{t, reservedAddr(t), make(chan string, 10)}
+		first := &switchedHandler{t, ports.Addr(t), make(chan string, 10)}
 		down := first.up()
 		c.send("a", "0")
 		lines := c.start("--url=http://ann:secret@"+first.addr+"/?secret", "--attempts=1")
@@ -173,7 +184,7 @@ func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
 		c.send("a", "2")
 		said := readUntil(t, lines, "handler is unreachable at "+first.addr)
 
-		second := &switchedHandler{t, reservedAddr(t), make(chan string, 10)}
+		second := &switchedHandler{t, ports.Addr(t), make(chan string, 10)}
 		second.up()
 		_, stop := c.begin(append(c.work, "--url=http://"+second.addr)...)
 		require.Equal(t, "1 1", <-second.handled)

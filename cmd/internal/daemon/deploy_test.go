@@ -3,6 +3,7 @@ package daemon
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/latchkey-go/latchkey/console"
+	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -57,7 +59,7 @@ func TestDeploySettingsExist(t *testing.T) {
 	// What docker, kubectl and the rest are called with, client commands, and
 	// variables of compose.yaml and of clients.
 	others := strings.Fields(`--detach --wait --volumes --timeout --endpoints --now --chown --interval --start-period --retries
-		LATCHKEY_ENDPOINTS LATCHKEY_IMAGE LATCHKEY_CLUSTER_STATE LATCHKEY_PORT_A LATCHKEY_PORT_B LATCHKEY_PORT_C`)
+		LATCHKEY_ENDPOINTS LATCHKEY_IMAGE LATCHKEY_PORT_A LATCHKEY_PORT_B LATCHKEY_PORT_C`)
 	seen := 0
 	require.NoError(t, filepath.WalkDir(filepath.Join("..", "..", "..", "deploy"), func(path string, entry os.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || strings.HasSuffix(path, ".go") {
@@ -108,7 +110,7 @@ func TestDeployCompose(t *testing.T) {
 	require.Len(t, file, 1)
 	services, ok := file[0]["services"].(map[string]any)
 	require.True(t, ok)
-	require.Len(t, services, 3)
+	require.Len(t, services, 5)
 	for name, s := range services {
 		service, ok := s.(map[string]any)
 		require.True(t, ok)
@@ -149,7 +151,9 @@ func TestDeployKubernetes(t *testing.T) {
 			Template struct {
 				Spec struct {
 					Containers []struct {
-						Env []struct{ Name, Value string }
+						Image     string
+						Env       []struct{ Name, Value string }
+						Resources struct{ Requests struct{ Memory string } }
 					}
 				}
 			}
@@ -157,14 +161,21 @@ func TestDeployKubernetes(t *testing.T) {
 	}
 	require.NoError(t, yaml.Unmarshal([]byte(text[strings.LastIndex(text, "\n---\n"):]), &set))
 	pod := strings.NewReplacer("$(POD_NAME)", "latchkey-1", "$(POD_NAMESPACE)", "default")
+	container := set.Spec.Template.Spec.Containers[0]
+	require.Equal(t, "latchkey:"+release.Current.Version, container.Image)
 	var environ []string
-	for _, v := range set.Spec.Template.Spec.Containers[0].Env {
+	for _, v := range container.Env {
 		environ = append(environ, v.Name+"="+pod.Replace(v.Value))
 	}
 	o, err := ParseFlags(nil, environ)
 	require.NoError(t, err)
 	require.Equal(t, "latchkey-1", o.Config.Name)
 	require.Contains(t, o.Config.InitialCluster, "latchkey-1="+o.Config.AdvertisePeerURLs[0]+",")
+	quota, _ := o.Config.SpaceLimits()
+	responses, _ := findFlag("response-memory-bytes")
+	responseBytes, err := parseInteger(responses.fallback)
+	require.NoError(t, err)
+	require.Equal(t, fmt.Sprintf("%dMi", (quota*3/2+3*responseBytes)>>20+128), container.Resources.Requests.Memory, "as the manual advises")
 	require.Equal(t, set.Spec.Replicas, strings.Count(o.Config.InitialCluster, "="))
 	for _, w := range o.warnings {
 		require.Contains(t, w, "has no TLS")
@@ -225,6 +236,9 @@ func exportedMetrics(t *testing.T) map[string][]string {
 	defer web.Close()
 
 	labels := map[string][]string{"up": nil} // Prometheus adds it
+	// These exist only during an incident. TestIncidents of package console scrapes them.
+	labels["latchkey_election_leaderless"] = nil
+	labels["latchkey_service_down"] = nil
 	// A member has the counters of RPCs only once it has served one.
 	for _, address := range append([]string{web.Listener.Addr().String()}, cluster.Endpoints()...) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
@@ -280,7 +294,7 @@ func TestDeployAlerts(t *testing.T) {
 		require.NoError(t, decoder.Decode(&file))
 		require.Len(t, file.Groups, 1)
 		for _, r := range file.Groups[0].Rules {
-			require.Contains(t, []string{"warning", "critical"}, r.Labels["severity"], r.Alert)
+			require.Regexp(t, `^(warning|critical|\{\{ if [^}]+\}\}critical\{\{ else \}\}warning\{\{ end \}\})$`, r.Labels["severity"], r.Alert)
 			require.NotEmpty(t, r.Annotations["summary"], r.Alert)
 			require.NotEmpty(t, r.Annotations["description"], r.Alert)
 			checkExpression(t, exported, r.Expr)

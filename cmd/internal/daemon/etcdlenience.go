@@ -79,7 +79,7 @@ func (f serverFlag) meansDefault(s setting) bool {
 	case "log-level", "log-format":
 		return s.value == ""
 	}
-	d, err := time.ParseDuration(s.value) // which reads a bare 0 too
+	d, err := cmdutil.ParseDuration(s.value) // which reads a bare 0 too
 	return f.isNumeric() && err == nil && (d == 0 || d < 0 && f.value == "DURATION")
 }
 

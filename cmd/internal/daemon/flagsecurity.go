@@ -14,7 +14,7 @@ var securityFlags = []flagGroup{
 			into(parseText, func(c *server.Config) *string { return &c.ClientTLS.KeyFile })},
 		{"trusted-ca-file", "FILE", "", "CA certificates that verify clients",
 			into(parseText, func(c *server.Config) *string { return &c.ClientTLS.TrustedCAFile })},
-		{"client-cert-auth", "", "false", "require client certificates",
+		{"client-cert-auth", "", "false", "require client certificates, and log in the user of their common name",
 			into(parseSwitch, func(c *server.Config) *bool { return &c.ClientTLS.ClientCertAuth })},
 		{"client-crl-file", "FILE", "", "revoked certificates",
 			into(parseText, func(c *server.Config) *string { return &c.ClientTLS.CRLFile })},

@@ -46,7 +46,7 @@ func parseUnit(v string, unit time.Duration, wrong error) (time.Duration, error)
 	if n, err := strconv.ParseUint(v, 10, 64); err == nil {
 		return time.Duration(min(n, math.MaxInt32)) * unit, nil
 	}
-	d, err := time.ParseDuration(v)
+	d, err := cmdutil.ParseDuration(v)
 	if err != nil || d < 0 {
 		return 0, wrong
 	}
@@ -55,7 +55,7 @@ func parseUnit(v string, unit time.Duration, wrong error) (time.Duration, error)
 
 // parseDuration wants one above 0; parseAnyDuration one that is not negative.
 func parseDuration(v string) (time.Duration, error) {
-	d, err := time.ParseDuration(v)
+	d, err := cmdutil.ParseDuration(v)
 	if err != nil || d <= 0 {
 		return 0, errNotDuration
 	}
@@ -63,11 +63,19 @@ func parseDuration(v string) (time.Duration, error) {
 }
 
 func parseAnyDuration(v string) (time.Duration, error) {
-	d, err := time.ParseDuration(v)
+	d, err := cmdutil.ParseDuration(v)
 	if err != nil || d < 0 {
 		return 0, errNotDuration
 	}
 	return d, nil
+}
+
+// parseRetention converts a duration with days, which the server does not read. Other values are not changed.
+func parseRetention(v string) (string, error) {
+	if d, err := cmdutil.ParseDuration(v); err == nil && strings.Contains(v, "d") {
+		return d.String(), nil
+	}
+	return v, nil
 }
 
 func parseInteger(v string) (int64, error) {

@@ -93,6 +93,15 @@ func (a *app) runMember(ctx context.Context, log *slog.Logger, o Options) error 
 		return err
 	}
 	defer stopTracing()
+	for {
+		if err := a.startAndServe(ctx, log, o); !errors.Is(err, server.ErrStartAgain) {
+			return err
+		}
+	}
+}
+
+// startAndServe starts the member, and returns when it has ended.
+func (a *app) startAndServe(ctx context.Context, log *slog.Logger, o Options) error {
 	s, err := server.Start(ctx, o.Config)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)

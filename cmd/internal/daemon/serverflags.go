@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/server"
@@ -147,7 +146,7 @@ func (f serverFlag) apply(o *Options, s setting) error {
 		}
 		same = strconv.FormatBool(on) == f.fallback
 	case "DURATION":
-		if _, err = time.ParseDuration(s.value); err != nil {
+		if _, err = cmdutil.ParseDuration(s.value); err != nil {
 			err = errNotDuration
 		}
 	case "N", "MB":

@@ -165,6 +165,14 @@ func TestParseServerRefusesWhatTheServerRefuses(t *testing.T) {
 	}
 }
 
+func TestServerDurationsTakeDays(t *testing.T) {
+	o, err := ParseFlags([]string{"--auto-compaction-retention=2d", "--watch-progress-notify-interval=1d"}, nil)
+	require.NoError(t, err)
+	hours, err := ParseFlags([]string{"--auto-compaction-retention=48h0m0s", "--watch-progress-notify-interval=24h"}, nil)
+	require.NoError(t, err)
+	require.Equal(t, hours, o)
+}
+
 // The few that one needs come first, every line fits, and every flag is there.
 func TestServerHelpNamesEveryFlag(t *testing.T) {
 	var help bytes.Buffer

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -22,6 +23,9 @@ func (a *app) newLogger(o Options) (log *slog.Logger, closeFiles func() error, e
 	var files []*os.File
 	closeFiles = func() error {
 		var errs []error
+		if len(files) > 0 {
+			errs = append(errs, debug.SetCrashOutput(nil, debug.CrashOptions{}))
+		}
 		for _, f := range files {
 			errs = append(errs, f.Close())
 		}
@@ -40,6 +44,11 @@ func (a *app) newLogger(o Options) (log *slog.Logger, closeFiles func() error, e
 			}
 			files = append(files, f)
 			outputs = append(outputs, f)
+		}
+	}
+	if len(files) > 0 {
+		if err := debug.SetCrashOutput(files[0], debug.CrashOptions{}); err != nil { // a panic goes only to stderr otherwise
+			return nil, nil, errors.Join(fmt.Errorf("log-outputs: %w", err), closeFiles())
 		}
 	}
 	out := outputs[0]

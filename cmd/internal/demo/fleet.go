@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"time"
 
@@ -34,7 +35,7 @@ type task func(h host, ctx context.Context) error
 
 func (d *Demo) startFleet(start, life context.Context) error {
 	for range hosts {
-		c, err := client.New(client.Config{Endpoints: d.Endpoints})
+		c, err := client.New(client.Config{Endpoints: d.Endpoints, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			return err
 		}
@@ -172,7 +173,7 @@ func (h host) serve(ctx context.Context) error {
 }
 
 func (h host) shareRegions(ctx context.Context) error {
-	m, err := membership.Join(ctx, h.Client, "pricing", h.name, map[string]int{"cores": 8})
+	m, err := membership.Join(ctx, h.Client, "pricing", h.name, map[string]int{"cores": 8}, membership.WithRetry())
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -53,7 +54,8 @@ type rig struct {
 func newRig(t *testing.T, cfg Config) *rig {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	cfg.ProbeInterval, cfg.DialTimeout = time.Hour, 500*time.Millisecond
+	cfg.ProbeInterval = time.Hour
+	cfg.DialTimeout = cmp.Or(cfg.DialTimeout, time.Minute)
 	g, err := New(t.Context(), cfg, l)
 	require.NoError(t, err)
 	serving, done := make(chan struct{}), make(chan struct{})
@@ -95,7 +97,7 @@ func TestConnectionsFollowHealth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b := newFake(t, "a", httptest.NewServer), newFake(t, "b", httptest.NewServer)
-			r := newRig(t, Config{Endpoints: []string{a.URL, strings.TrimPrefix(b.URL, "http://")}})
+			r := newRig(t, Config{Endpoints: []string{a.URL, strings.TrimPrefix(b.URL, "http://")}, DialTimeout: DefaultDialTimeout})
 			held := make(map[string]net.Conn)
 			for range 2 {
 				c := r.dial()

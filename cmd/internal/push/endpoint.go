@@ -28,8 +28,10 @@ const (
 	dialTimeout = 5 * time.Second
 	// A request that times out without a connection has found the handler unreachable only if it had this long.
 	dialTimeMin = time.Second
-	idleTimeout = 90 * time.Second
-	idleMax     = 4096 // connections; the largest concurrency of a queue
+	// probeSilence is how long the connection of a probe must stay open.
+	probeSilence = 100 * time.Millisecond
+	idleTimeout  = 90 * time.Second
+	idleMax      = 4096 // connections; the largest concurrency of a queue
 
 	// The status decides an attempt, so the body is read only within these limits.
 	bodyBytesMax = 64 << 10
@@ -45,6 +47,12 @@ const (
 
 // ErrUnreachable means that no connection to the handler could be made.
 var ErrUnreachable = errors.New("handler is unreachable")
+
+// errHungUp means that the connection broke after a request was begun.
+var errHungUp = errors.New("no response from the handler")
+
+// errClosesAtOnce means that a connection was closed before anything was sent.
+var errClosesAtOnce = errors.New("it closes connections at once")
 
 // StatusError is a response other than 2xx.
 type StatusError struct {
@@ -91,23 +99,38 @@ func New(rawURL string) (*Endpoint, error) {
 	}
 	e.addr = net.JoinHostPort(u.Hostname(), port)
 	e.pooled = &http.Transport{
-		DialContext: e.dial, DialTLSContext: e.dial, DisableCompression: true, MaxIdleConnsPerHost: idleMax, IdleConnTimeout: idleTimeout,
+		DialContext: e.connect, DialTLSContext: e.connect, DisableCompression: true, MaxIdleConnsPerHost: idleMax, IdleConnTimeout: idleTimeout,
 	}
-	e.fresh = &http.Transport{DialContext: e.dial, DialTLSContext: e.dial, DisableCompression: true, DisableKeepAlives: true}
+	e.fresh = &http.Transport{DialContext: e.connect, DialTLSContext: e.connect, DisableCompression: true, DisableKeepAlives: true}
 	return e, nil
+}
+
+// SetDial replaces how connections are made, with their TLS handshake. It must be called before any other method.
+func (e *Endpoint) SetDial(dial func(ctx context.Context, addr string) (net.Conn, error)) {
+	e.dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) }
+}
+
+func (e *Endpoint) connect(ctx context.Context, network, addr string) (net.Conn, error) {
+	return e.dial(ctx, network, addr)
 }
 
 // Close closes the connections that are kept alive.
 func (e *Endpoint) Close() { e.pooled.CloseIdleConnections() }
 
-// Probe connects to the handler without sending a request. Its error matches [ErrUnreachable].
+// Probe connects to the handler without sending a request. Its error matches [ErrUnreachable]. A port that closes the
+// connection at once is unreachable too: a TCP proxy does so while nothing is behind it.
 func (e *Endpoint) Probe(ctx context.Context) error {
 	conn, err := e.dial(ctx, "tcp", e.addr)
 	if err != nil {
 		return e.unreachable(err)
 	}
-	_ = conn.Close() // the handler has accepted it, which is all that matters
-	return nil
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetReadDeadline(time.Now().Add(probeSilence)) // it fails only for a closed connection, and then the read does too
+	_, err = conn.Read(make([]byte, 1))
+	if timeout, ok := errors.AsType[net.Error](err); err == nil || ok && timeout.Timeout() {
+		return nil
+	}
+	return e.unreachable(fmt.Errorf("%w: %w", errClosesAtOnce, err))
 }
 
 func (e *Endpoint) unreachable(err error) error {
@@ -119,16 +142,24 @@ func (e *Endpoint) unreachable(err error) error {
 //
 // A connection that was kept alive can break because a restarting handler has closed it, or because the event has
 // crashed the handler. Post cannot tell, so it sends the event again on a new connection. If there is none to be had,
-// the event's next Post uses a new one from the start.
+// or the port closes each at once, the handler is unreachable, and the event's next Post uses a new one from the start.
 func (e *Endpoint) Post(ctx context.Context, event Event) error {
 	suspect := e.swapSuspect(event.ID, false)
+	var stale bool
+	var err error
 	if !suspect {
-		if stale, err := e.send(ctx, e.pooled, event); !stale {
-			return err
+		stale, err = e.send(ctx, e.pooled, event)
+	}
+	if suspect || stale {
+		_, err = e.send(ctx, e.fresh, event)
+		e.swapSuspect(event.ID, errors.Is(err, ErrUnreachable))
+	}
+	if !suspect && errors.Is(err, errHungUp) {
+		if down := e.Probe(ctx); errors.Is(down, errClosesAtOnce) {
+			e.swapSuspect(event.ID, true)
+			return down
 		}
 	}
-	_, err := e.send(ctx, e.fresh, event)
-	e.swapSuspect(event.ID, errors.Is(err, ErrUnreachable))
 	return err
 }
 
@@ -169,7 +200,7 @@ func (e *Endpoint) send(ctx context.Context, transport *http.Transport, event Ev
 	case ctx.Err() != nil:
 		return false, context.Cause(ctx)
 	}
-	return conn.Reused, fmt.Errorf("no response from the handler: %w", err)
+	return conn.Reused, fmt.Errorf("%w: %w", errHungUp, err)
 }
 
 // judge closes a response, and returns a [*StatusError] unless it is a success.

@@ -18,6 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -171,6 +173,33 @@ func TestBrokenConnections(t *testing.T) {
 	require.ErrorIs(t, post("poison"), ErrUnreachable, "it may have been a restart")
 	require.NoError(t, post("keeps a connection"))
 	require.ErrorContains(t, post("poison"), "no response from the handler", "the second time it is the event's fault")
+}
+
+func TestPortThatClosesAtOnceIsUnreachable(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, closes := range []bool{false, true} {
+			near, far := net.Pipe()
+			e := endpoint(t, "http://handler.invalid")
+			e.SetDial(func(context.Context, string) (net.Conn, error) { return near, nil })
+			if closes {
+				time.AfterFunc(probeSilence/2, func() { _ = far.Close() })
+			}
+			require.Equal(t, closes, errors.Is(e.Probe(t.Context()), ErrUnreachable))
+		}
+	})
+}
+
+func TestHangUpOfAPortThatClosesAtOnceIsNoFailureTheFirstTime(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		e := endpoint(t, "http://handler.invalid")
+		e.SetDial(func(context.Context, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			return near, far.Close()
+		})
+		require.ErrorIs(t, e.Post(t.Context(), Event{ID: "a"}), ErrUnreachable)
+		require.ErrorIs(t, e.Post(t.Context(), Event{ID: "b"}), ErrUnreachable)
+		require.ErrorIs(t, e.Post(t.Context(), Event{ID: "a"}), errHungUp, "it may crash what is behind the port")
+	})
 }
 
 func TestErrorsHaveNoSecrets(t *testing.T) {

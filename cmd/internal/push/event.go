@@ -23,7 +23,8 @@ var traceHeaders = []string{"traceparent", "tracestate", "baggage"}
 type Event struct {
 	Type    string
 	Source  string // a path, not escaped
-	ID      string // the same in each attempt
+	ID      string // the same in each attempt, and in no other event
+	Offset  string // of a message
 	Time    time.Time
 	Attempt int
 	Key     string // events with the same key are handled in order; may be empty
@@ -36,7 +37,7 @@ func (e Event) header() http.Header {
 	h := http.Header{"Content-Type": {contentType(e.Data)}, "User-Agent": {"latchkey"}}
 	attributes := map[string]string{
 		"specversion": "1.0", "type": e.Type, "source": (&url.URL{Path: e.Source}).EscapedPath(), "id": e.ID,
-		"time": e.Time.UTC().Format(time.RFC3339Nano), "attempt": strconv.Itoa(e.Attempt), "partitionkey": e.Key,
+		"time": e.Time.UTC().Format(time.RFC3339Nano), "attempt": strconv.Itoa(e.Attempt), "partitionkey": e.Key, "offset": e.Offset,
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Header)) {
 		value, lower := e.Header[name], strings.ToLower(name)

@@ -25,35 +25,65 @@ func resolve(out string) (path string, old fs.FileInfo, err error) {
 	if old != nil && !old.Mode().IsRegular() {
 		return "", nil, fmt.Errorf("%s is not a regular file", out)
 	}
-	dir, name := filepath.Split(out)
-	if dir, err = filepath.EvalSymlinks(dir + "."); err != nil {
-		return "", nil, fmt.Errorf("directory of %s: %w", out, err)
+	if path, err = locate(out); err != nil {
+		return "", nil, err
 	}
 	target, err := os.Readlink(out)
 	switch {
 	case err != nil: // it is no link
-		path, err = filepath.Abs(filepath.Join(dir, name))
-		return path, old, err
+		return path, old, nil
 	case filepath.IsAbs(target):
 		return resolve(target)
 	}
-	return resolve(dir + string(filepath.Separator) + target)
+	return resolve(filepath.Dir(path) + string(filepath.Separator) + target)
+}
+
+// locate returns an absolute path in which only the last element may be a link.
+func locate(out string) (string, error) {
+	dir, name := filepath.Split(out)
+	dir, err := filepath.EvalSymlinks(dir + ".")
+	if err != nil {
+		return "", fmt.Errorf("directory of %s: %w", out, err)
+	}
+	return filepath.Abs(filepath.Join(dir, name))
+}
+
+// openFile returns the file at out, as it is now.
+func openFile(out string) (*file, error) {
+	link, err := locate(out)
+	if err != nil {
+		return nil, err
+	}
+	path, old, err := resolve(out)
+	if err != nil {
+		return nil, err
+	}
+	rights, err := rightsOf(path, old)
+	return &file{path: path, link: link, exists: old != nil, rights: rights}, err
 }
 
 // file is the output file during one update.
 type file struct {
 	path   string
-	old    fs.FileInfo // nil if it does not exist
+	link   string // under which programs use it, if that is not path
+	exists bool
+	rights *rights // nil for those of a new file
 	check  func(ctx context.Context, candidate string) error
 	reload func(ctx context.Context) error
-	// private gives it the mode 0600, whatever the old one has.
-	private bool
 }
 
 // beside returns a name in the file's directory that patterns such as conf.d/* and *.conf do not match.
 func (f *file) beside(suffix string) string {
 	return filepath.Join(filepath.Dir(f.path), "."+filepath.Base(f.path)+suffix)
 }
+
+// companion returns a file beside this one, which only its owner can read.
+func (f *file) companion(suffix string) *file {
+	return &file{path: f.beside(suffix), rights: f.rights.ownerOnly()}
+}
+
+// candidate is the name under which this process writes the next content.
+func (f *file) candidate() string { return f.beside(fmt.Sprintf(".%d.new", os.Getpid())) }
 
 // marker is the name of the file that exists while a reload is due.
 func (f *file) marker() string { return f.beside(".reload") }
@@ -64,17 +94,15 @@ func (f *file) replace(ctx context.Context, text []byte) (changed bool, err erro
 	if current, err := os.ReadFile(f.path); err == nil && bytes.Equal(current, text) {
 		return false, nil
 	}
-	candidate := f.beside(fmt.Sprintf(".%d.new", os.Getpid()))
+	candidate := f.candidate()
 	remove := func() { _ = os.Remove(candidate) } // it may not exist
 	remove()                                      // an earlier process with this id may have crashed
 	defer remove()
 	if err := f.write(candidate, text); err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errHung)
-	defer cancel()
 	if f.check != nil {
-		if err := f.check(ctx, candidate); err != nil {
+		if err := f.runCheck(ctx, candidate); err != nil {
 			return false, fmt.Errorf("the check failed: %w", err)
 		}
 	}
@@ -88,6 +116,17 @@ func (f *file) replace(ctx context.Context, text []byte) (changed bool, err erro
 	return err == nil, err
 }
 
+func (f *file) runCheck(ctx context.Context, candidate string) error {
+	path, remove, err := f.alias(candidate)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errHung)
+	defer cancel()
+	return f.check(ctx, path)
+}
+
 // removeAbandoned removes the candidates that killed processes have left. It goes by their age, because a process that
 // still checks one may be in another container.
 func (f *file) removeAbandoned() {
@@ -97,15 +136,15 @@ func (f *file) removeAbandoned() {
 			continue
 		}
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > 2*commandTimeout {
-			_ = os.Remove(filepath.Join(filepath.Dir(f.path), entry.Name()))
+			_ = os.RemoveAll(filepath.Join(filepath.Dir(f.path), entry.Name()))
 		}
 	}
 }
 
-// write creates the candidate with the old file's mode and owner, and syncs it.
+// write creates the candidate with the file's rights, and syncs it.
 func (f *file) write(candidate string, text []byte) (err error) {
 	mode := fs.FileMode(0o644)
-	if f.old != nil || f.private {
+	if f.rights != nil {
 		mode = 0o600 // at least until it has its owner
 	}
 	w, err := os.OpenFile(candidate, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
@@ -113,12 +152,9 @@ func (f *file) write(candidate string, text []byte) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	if f.old != nil {
-		if !f.private {
-			mode = f.old.Mode()
-		}
-		if err := errors.Join(copyOwner(w, f.old), w.Chmod(mode)); err != nil {
-			return fmt.Errorf("cannot keep its owner and mode; run as its owner or as root: %w", err)
+	if f.rights != nil {
+		if err := f.rights.giveTo(w); err != nil {
+			return err
 		}
 	}
 	if _, err := w.Write(text); err != nil {

@@ -5,19 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
-	"time"
 )
-
-// lastSeen is a service as it was when it last had instances.
-type lastSeen struct {
-	Instances []Instance
-	Lost      time.Time `json:",omitzero"` // when it was first seen without instances; zero while it has some
-}
 
 // memory is the file that passes the services' last instances on to the next process. It is private, because it has
 // all of their metadata.
-func (f *file) memory() *file { return &file{path: f.beside(".services"), old: f.old, private: true} }
+func (f *file) memory() *file { return f.companion(".services") }
 
 // recall reads what an earlier process has seen. A file that cannot be read is reported, and later replaced.
 func (r *Renderer) recall() error {
@@ -25,11 +19,14 @@ func (r *Renderer) recall() error {
 	if err != nil {
 		return err
 	}
-	path = (&file{path: path}).memory().path
+	f := &file{path: path}
+	r.origin.recall(f)
+	path = f.memory().path
 	saved, err := os.ReadFile(path)
 	if err == nil {
 		var services map[string]*lastSeen
 		if err = json.Unmarshal(saved, &services); err == nil && services != nil {
+			maps.DeleteFunc(services, func(_ string, s *lastSeen) bool { return s == nil })
 			r.services = services
 		}
 	}
@@ -39,8 +36,13 @@ func (r *Renderer) recall() error {
 	return nil
 }
 
-// remember saves the services' last instances beside a file.
+// remember saves the cluster and the services' last instances beside a file.
 func (r *Renderer) remember(ctx context.Context, f *file) error {
+	if r.origin.checked {
+		if err := r.origin.save(ctx, f); err != nil {
+			return err
+		}
+	}
 	memory := f.memory()
 	if _, err := os.Stat(memory.path); err != nil && len(r.services) == 0 {
 		return nil

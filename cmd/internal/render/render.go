@@ -5,15 +5,17 @@
 //	  └──────────── a change, an outage, a retry, or the end of KeepLost ◄────────────┘
 //
 // Each rendering reads everything again, and watches only say when to. So a template may read other things each time,
-// and compaction or a restored cluster needs no special case.
+// and compaction needs no special case.
 //
 // Invariants:
 //  1. The file always has a complete rendering that has passed the check, or what it had before the start.
 //  2. From before a rename until a reload has succeeded, a marker exists beside the file. It outlasts a crash.
 //  3. What instances and leaders have registered is a [Value] or a valid address, so it prints as one word.
+//  4. For KeepLost after another cluster was found, a file that exists is not replaced.
 package render
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,11 +42,14 @@ var retries = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 type Config struct {
 	Client   *client.Client
 	Template *template.Template // from Parse
-	Out      string
+	// NewTemplates may be nil. Run replaces Template with each one that it receives, and renders again.
+	NewTemplates <-chan *template.Template
+	Out          string
 	// Check and Reload may be nil. They must return when ctx ends.
 	Check  func(ctx context.Context, candidate string) error
 	Reload func(ctx context.Context) error
-	// KeepLost is how long a service without instances is rendered with its last ones, also by the next process.
+	// KeepLost is how long a service without instances is rendered with its last ones, and how long a new or restored
+	// cluster leaves the file as it is. Both hold for the next process too.
 	KeepLost time.Duration
 	// Timeout limits the read of a leader, which otherwise waits through an outage.
 	Timeout time.Duration
@@ -53,9 +58,12 @@ type Config struct {
 
 // Renderer renders one file. It is not safe for concurrent use.
 type Renderer struct {
-	conf     Config
-	services map[string]*lastSeen
-	warned   map[string]bool // by the last complete rendering
+	conf      Config
+	services  map[string]*lastSeen
+	warned    map[string]bool // by the last complete rendering
+	origin    origin
+	heldUntil time.Time // as it was last reported
+	rights    *rights   // that the file last had, in case it is deleted
 }
 
 // Parse parses a template that may use the functions of this package.
@@ -91,11 +99,10 @@ func (r *Renderer) Run(ctx context.Context) error {
 	for {
 		v := r.render(ctx)
 		changed, err := r.apply(ctx, v)
-		refused := errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrUnauthenticated)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case refused && !client.IsTransient(err):
+		case isRefusal(err):
 			return err
 		case err != nil:
 			problem := err.Error()
@@ -107,11 +114,14 @@ func (r *Renderer) Run(ctx context.Context) error {
 			}
 			v.renderAgainAt(time.Now().Add(retries.Delay(failures)))
 			failures, reported = failures+1, problem
+		case !r.heldUntil.IsZero(): // it is not up to date
 		case changed || reported != "":
 			r.conf.Notef("%s is up to date", r.conf.Out)
 			failures, reported = 0, ""
 		}
-		awaitChange(ctx, r.conf.Client, v)
+		if t := awaitChange(ctx, r.conf.Client, v, r.conf.NewTemplates); t != nil {
+			r.conf.Template = t
+		}
 		backoff.Sleep(ctx, settle)
 	}
 }
@@ -128,7 +138,7 @@ func (r *Renderer) render(ctx context.Context) (v *view) {
 	if v.err != nil {
 		return v
 	}
-	maps.DeleteFunc(r.services, func(name string, _ *lastSeen) bool { return v.instances[name] == nil })
+	maps.DeleteFunc(r.services, func(name string, _ *lastSeen) bool { return len(v.instances[name]) == 0 && !v.named[name] })
 	for _, warning := range slices.Sorted(maps.Keys(v.warnings)) {
 		if !r.warned[warning] {
 			r.conf.Notef("%s", warning)
@@ -138,17 +148,28 @@ func (r *Renderer) render(ctx context.Context) (v *view) {
 	return v
 }
 
-// apply writes a rendering. A reload that is still due runs even if that fails.
+// apply writes a rendering, unless the file is held. A reload that is still due runs even if that fails.
 func (r *Renderer) apply(ctx context.Context, v *view) (changed bool, err error) {
-	path, old, err := resolve(r.conf.Out)
+	f, err := openFile(r.conf.Out)
 	if err != nil {
 		return false, err
 	}
-	f := &file{path: path, old: old, check: r.conf.Check, reload: r.conf.Reload}
-	if err = v.err; err == nil {
+	r.rights = cmp.Or(f.rights, r.rights)
+	f.rights = r.rights
+	f.check = r.conf.Check
+	f.reload = r.conf.Reload
+	r.checkOrigin(ctx, v)
+	held := r.hold(v, f)
+	if v.err == nil || held {
 		if err := r.remember(ctx, f); err != nil { // first, so that a crash leaves no instance in the file alone
-			r.conf.Notef("cannot save the last instances for the next process: %v", err)
+			r.conf.Notef("cannot save the cluster and the last instances for the next process: %v", err)
 		}
+	}
+	switch {
+	case held:
+	case v.err != nil:
+		err = v.err
+	default:
 		changed, err = f.replace(ctx, v.text)
 	}
 	if err != nil {
@@ -157,8 +178,44 @@ func (r *Renderer) apply(ctx context.Context, v *view) (changed bool, err error)
 	return changed, errors.Join(err, f.reloadIfDue(ctx))
 }
 
-// awaitChange returns when what a view has read may have changed, or cannot be watched.
-func awaitChange(ctx context.Context, c *client.Client, v *view) {
+// checkOrigin finds out from which cluster a view has read. If that fails, the view has failed.
+func (r *Renderer) checkOrigin(ctx context.Context, v *view) {
+	if len(v.read) == 0 || v.unread || isRefusal(v.err) {
+		return
+	}
+	if err := r.origin.check(ctx, r.conf.Client); err != nil {
+		v.fail(err)
+	}
+}
+
+// hold reports whether the file stays as it is, because what a new or restored cluster lacks may be about to return.
+func (r *Renderer) hold(v *view, f *file) bool {
+	until := r.origin.Replaced.Add(r.conf.KeepLost)
+	if !f.exists || !time.Now().Before(until) {
+		r.origin.Replaced = time.Time{}
+		r.heldUntil = time.Time{}
+		return false
+	}
+	if v.unread || isRefusal(v.err) {
+		return false
+	}
+	if !until.Equal(r.heldUntil) {
+		r.heldUntil = until
+		r.conf.Notef("the cluster is new or was restored; %s stays as it is for %v (--keep-lost)", r.conf.Out, time.Until(until).Round(time.Second))
+	}
+	v.renderAgainAt(until)
+	return true
+}
+
+// isRefusal reports whether the cluster has refused the user for good.
+func isRefusal(err error) bool {
+	refused := errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrUnauthenticated)
+	return refused && !client.IsTransient(err)
+}
+
+// awaitChange returns when what a view has read may have changed, or cannot be watched. It returns a template if that
+// comes first.
+func awaitChange(ctx context.Context, c *client.Client, v *view, templates <-chan *template.Template) *template.Template {
 	ctx, wake := context.WithCancel(ctx)
 	var watches sync.WaitGroup
 	defer watches.Wait()
@@ -182,5 +239,10 @@ func awaitChange(ctx context.Context, c *client.Client, v *view) {
 			}
 		})
 	}
-	<-ctx.Done()
+	select {
+	case t := <-templates:
+		return t
+	case <-ctx.Done():
+		return nil
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,13 +18,17 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/bubble"
-	"github.com/latchkey-go/latchkey/internal/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	goleak.VerifyTestMain(m)
+}
 
 const keepLost = 10 * time.Second
 
@@ -220,6 +225,94 @@ func TestServiceWithoutInstancesIsKeptForAWhile(t *testing.T) {
 	})
 }
 
+func TestInstancesThatAreLostTogetherAreAllKept(t *testing.T) {
+	inRig(t, `{{range service "web"}}{{.ID}}{{end}}`, func(t *testing.T, r *rig) {
+		for _, id := range "abcde" {
+			r.register("web/"+string(id), "a:1")
+		}
+		stop := r.run()
+		r.after(time.Second, "abcde")
+		r.delete("web/a")
+		r.after(lossWindow, "bcde")
+		require.NoError(t, discovery.Drain(t.Context(), r.other, "web", "b"))
+		r.after(time.Second, "cde")
+		r.delete("web/b")
+		r.delete("web/e")
+		r.after(2*time.Second, "cd")
+		r.delete("web/c")
+		r.after(2*time.Second, "d")
+		stop()
+		r.delete("web/d")
+		r.run()
+		r.after(keepLost-time.Second, "cde")
+		r.after(2*time.Second, "")
+	})
+}
+
+func TestServiceThatWasNeverSeenIsWarnedAbout(t *testing.T) {
+	inRig(t, `{{range service "wbe"}}{{.ID}}{{else}}none{{end}}{{key "k" ""}}`, func(t *testing.T, r *rig) {
+		r.run()
+		r.after(time.Second, "none")
+		r.put("k", "!")
+		r.after(time.Second, "none!")
+		require.Equal(t, 1, r.noted(`service "wbe" was never seen`))
+	})
+}
+
+// switchable gives the Renderer a client whose endpoint leads to a new, empty cluster after each call of recreate.
+func (r *rig) switchable() (recreate func()) {
+	var conns []net.Conn // protected by r.mu, like r.Member
+	c, err := client.New(client.Config{Endpoints: []string{"member.invalid:2379"}, Dialer: func(ctx context.Context, _ string) (net.Conn, error) {
+		var member *inmemory.Member
+		r.locked(func() { member = r.Member })
+		conn, err := member.Dial(ctx)
+		if err == nil {
+			r.locked(func() { conns = append(conns, conn) })
+		}
+		return conn, err
+	}})
+	require.NoError(r.t, err)
+	r.t.Cleanup(func() { _ = c.Close() })
+	r.conf.Client = c
+	return func() {
+		member := inmemory.Start(r.t)
+		r.other = member.Client()
+		r.locked(func() {
+			r.Member = member
+			for _, conn := range conns {
+				_ = conn.Close()
+			}
+		})
+	}
+}
+
+func TestNewClusterHoldsTheWholeFile(t *testing.T) {
+	inRig(t, `{{key "a" "default"}} {{key "b" "default"}}{{range service "web"}} {{.ID}}{{end}}`, func(t *testing.T, r *rig) {
+		r.conf.KeepLost = 2 * time.Minute
+		recreate := r.switchable()
+		r.put("a", "old")
+		r.put("b", "old")
+		r.register("web/1", "a:1")
+		stop := r.run()
+		r.after(time.Second, "old old 1")
+		recreate()
+		r.put("b", "new")
+		r.after(119 * time.Second)
+		r.after(time.Minute, "default new")
+		require.Equal(t, 1, r.noted("the cluster is new or was restored"))
+		stop()
+
+		recreate()
+		r.conf.Client = r.Client()
+		for range 2 {
+			require.NoError(t, New(r.conf).Once(t.Context()))
+			r.after(time.Minute)
+		}
+		require.NoError(t, New(r.conf).Once(t.Context()))
+		r.after(0, "default default")
+	})
+}
+
 func TestNextProcessKeepsALostService(t *testing.T) {
 	inRig(t, allServices, func(t *testing.T, r *rig) {
 		once := func() { require.NoError(t, New(r.conf).Once(t.Context())) }
@@ -281,7 +374,7 @@ func TestFailedStepsAreRetried(t *testing.T) {
 					require.Equal(t, 1, r.noted("the "+step+" failed"))
 					left, err := os.ReadDir(filepath.Dir(r.conf.Out))
 					require.NoError(t, err)
-					require.Len(t, left, 1)
+					require.Len(t, left, 2, "the file and its cluster")
 				})
 			})
 		}

@@ -2,6 +2,7 @@ package render
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -81,6 +82,14 @@ func raw(v any) string {
 		return string(value)
 	}
 	return fmt.Sprint(v)
+}
+
+// shellQuote returns text as one word for a POSIX shell.
+func shellQuote(text string) (string, error) {
+	if strings.Contains(text, "\x00") {
+		return "", errors.New("the value has a NUL byte, which a shell cannot hold")
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'", nil
 }
 
 // toJSON returns JSON on one line.

@@ -53,6 +53,7 @@ type view struct {
 	revision  client.Revision // no read is older
 	read      map[dependency]bool
 	instances map[string][]Instance // so that each mention of a service shows the same ones
+	named     map[string]bool       // the services that the template has asked for
 	warnings  map[string]bool
 	due       time.Time // of the next rendering if nothing changes; zero for never
 
@@ -65,11 +66,24 @@ func execute(ctx context.Context, conf *Config, services map[string]*lastSeen) *
 	v := &view{
 		conf: conf, services: services, epoch: conf.Client.Epoch(), revision: conf.Client.Seen(),
 		read: make(map[dependency]bool), instances: make(map[string][]Instance), warnings: make(map[string]bool),
+		named: make(map[string]bool),
 	}
 	var out bytes.Buffer
-	v.err = conf.Template.Funcs(v.funcs(ctx)).Execute(&out, nil)
-	v.text, v.unread = out.Bytes(), client.IsTransient(v.err) || errors.Is(v.err, context.DeadlineExceeded)
+	if err := conf.Template.Funcs(v.funcs(ctx)).Execute(&out, nil); err != nil {
+		v.fail(err)
+	}
+	v.text = out.Bytes()
 	return v
+}
+
+func (v *view) fail(err error) {
+	v.err = err
+	v.unread = isUnread(err)
+}
+
+// isUnread reports whether an error is a failure to read the cluster that will pass.
+func isUnread(err error) bool {
+	return client.IsTransient(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 func (v *view) equal(other *view) bool {
@@ -85,12 +99,13 @@ func (v *view) renderAgainAt(t time.Time) {
 // funcs returns the template's functions. An argument of type any may be a string or a Value.
 func (v *view) funcs(ctx context.Context) template.FuncMap {
 	return template.FuncMap{
-		"service":  func(name any) ([]Instance, error) { return v.service(ctx, raw(name)) },
+		"service":  func(name any) ([]Instance, error) { return v.namedService(ctx, raw(name)) },
 		"services": func(prefix ...string) ([]Value, error) { return v.serviceNames(ctx, strings.Join(prefix, "")) },
 		"key":      func(key any, fallback ...string) (string, error) { return v.key(ctx, raw(key), fallback) },
 		"leader":   func(name any) (Value, error) { return v.leader(ctx, raw(name)) },
 		"fields":   func(object any) map[string]Value { return fields([]byte(raw(object))) },
 		"quote":    func(text any) (string, error) { return toJSON(raw(text)) },
+		"shquote":  func(text any) (string, error) { return shellQuote(raw(text)) },
 		"json":     toJSON,
 		"raw":      raw,
 	}
@@ -110,29 +125,50 @@ func (v *view) service(ctx context.Context, name string) ([]Instance, error) {
 		v.warnings[fmt.Sprintf("skipping key %q: its value is not a service instance", key)] = true
 	}
 	up := []Instance{}
+	ids := make(map[Value]bool)
 	for _, registered := range s.Instances {
+		ids[Value(registered.ID)] = true
 		if in, ok := newInstance(registered); !ok {
 			v.warnings[fmt.Sprintf("skipping instance %q of service %q: address %.300q is not HOST:PORT", registered.ID, name, registered.Addr)] = true
 		} else if registered.State == discovery.Up {
 			up = append(up, in)
 		}
 	}
-	if last := v.services[name]; len(up) > 0 {
-		v.services[name] = &lastSeen{Instances: up}
-	} else if last != nil {
-		if last.Lost.IsZero() {
-			last.Lost = time.Now()
-		}
-		if until := last.Lost.Add(v.conf.KeepLost); time.Now().Before(until) {
-			up = last.Instances
-			v.warnings[fmt.Sprintf("service %q has no instance that is up; keeping its last ones for %v", name, v.conf.KeepLost)] = true
-			v.renderAgainAt(until)
-		} else {
-			delete(v.services, name)
-		}
+	if v.services[name] == nil && len(up) > 0 {
+		v.services[name] = &lastSeen{}
+	}
+	if last := v.services[name]; last != nil {
+		last.update(up, ids, time.Now())
+	}
+	if len(up) == 0 {
+		up = v.kept(name)
 	}
 	v.instances[name] = up
 	return up, nil
+}
+
+// kept returns the last instances of a service that has none, for KeepLost.
+func (v *view) kept(name string) []Instance {
+	last := v.services[name]
+	if last != nil && !time.Now().Before(last.Lost.Add(v.conf.KeepLost)) {
+		last.Instances = nil
+	}
+	if last == nil || len(last.Instances) == 0 {
+		return []Instance{}
+	}
+	v.warnings[fmt.Sprintf("service %q has no instance that is up; keeping its last ones for %v", name, v.conf.KeepLost)] = true
+	v.renderAgainAt(last.Lost.Add(v.conf.KeepLost))
+	return last.Instances
+}
+
+// namedService is service for a name that the template gives, which may be a typo.
+func (v *view) namedService(ctx context.Context, name string) ([]Instance, error) {
+	instances, err := v.service(ctx, name)
+	v.named[name] = true
+	if err == nil && v.services[name] == nil {
+		v.warnings[fmt.Sprintf("service %q was never seen, and is rendered without instances; latchkey service list shows the names", name)] = true
+	}
+	return instances, err
 }
 
 // serviceNames returns the names for which service returns an instance, so that a block for each is never empty.

@@ -19,6 +19,8 @@ import (
 	"github.com/latchkey-go/latchkey/agent"
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/httplog"
+	"github.com/latchkey-go/latchkey/internal/unread"
 )
 
 const (
@@ -43,7 +45,8 @@ held as long as the request that asked for it stays open. GET /v1/openapi.json d
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
 sends as "Authorization: Bearer TOKEN". The agent speaks plain HTTP, and all callers act as its --user.
 
-After a signal the agent hands out nothing new, and gives running jobs and held locks the time of --drain.`,
+After a signal the agent hands out nothing new. It exits when it holds nothing and has had nothing to enqueue or publish
+for two seconds, or after --drain. GET /healthz and /readyz need no token.`,
 		Example: `  latchkey agent
   curl -d '{"to":"ada@example.org"}' 127.0.0.1:2391/v1/enqueue/mail
   latchkey agent --listen=unix:///run/latchkey/agent.sock
@@ -63,7 +66,7 @@ After a signal the agent hands out nothing new, and gives running jobs and held 
 	f.StringVar(&flags.listen, "listen", "127.0.0.1:2391", "where to serve, `HOST:PORT` or unix://PATH")
 	f.StringVar(&flags.tokenFile, "token-file", "", "require the token in this `FILE` of every caller (or "+agentTokenVariable+")")
 	cmdutil.TTLVar(f, &flags.ttl, 10*time.Second, "how long others wait for its locks and jobs after this agent was cut off")
-	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks after a signal")
+	f.DurationVar(&flags.drain, "drain", 20*time.Second, "how long callers may keep their jobs and locks, enqueue and publish after a signal")
 	f.IntVar(&flags.conf.MaxRequests, "max-requests", agent.DefaultMaxRequests, "how many requests may hold, wait or subscribe at once; as many may enqueue or publish")
 	return a.AddGlobals(c)
 }
@@ -105,9 +108,10 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 		return err
 	}
 	handler := agent.New(c, flags.conf)
+	requests := &activity{handler: handler}
 	web := &http.Server{
-		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: slog.NewLogLogger(c.Logger().Handler(), slog.LevelWarn),
+		Handler: requests, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
+		ErrorLog: httplog.New(c.Logger(), slog.LevelWarn), ConnContext: unread.ConnContext,
 	}
 	failed := make(chan error, 1)
 	var serving sync.WaitGroup
@@ -124,6 +128,9 @@ func (a *app) serveAgent(ctx context.Context, c *client.Client, flags agentFlags
 	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), flags.drain)
 	defer cancel()
 	handler.Shutdown(draining)
+	if err == nil {
+		requests.awaitQuiet(draining)
+	}
 	// What remains are enqueues and publishes, which end within the client's timeout.
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.RequestTimeout())
 	defer cancel()

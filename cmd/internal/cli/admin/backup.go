@@ -18,7 +18,8 @@ func newBackupCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "backup --data-dir DIR --backup-dir DIR",
 		Short: "save the data of a member that is stopped",
-		Long: `Save the data of a stopped member as ` + backupName + ` in the backup directory: its checkpoint with the WAL applied.
+		Long: `Save the data of a stopped member as ` + backupName + ` in the backup directory: its checkpoint with the whole WAL
+applied. Of several members, take the one whose WAL is longest; "latchkey doctor" prints its last entry.
 The data directory is only read. "latchkey snapshot restore" takes the file, and so does etcdutl. For a running member,
 use "latchkey snapshot save".`,
 		Example: `  latchkey backup --data-dir=/var/lib/latchkey --backup-dir=/backup/monday`,
@@ -37,9 +38,6 @@ use "latchkey snapshot save".`,
 			stop()
 			if err != nil {
 				return err
-			}
-			if made.Left > 0 {
-				a.Notef("%d entries of the log were not known to be committed and are left out; the other members may have them", made.Left)
 			}
 			return a.Print(savedAnswer(made.File, made.Snapshot))
 		},

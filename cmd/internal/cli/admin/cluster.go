@@ -130,22 +130,23 @@ func statusAnswer(statuses []client.Status) cmdutil.Answer {
 		Errors    []string        `json:"errors"`
 		versionsJSON
 		maintenanceJSON
+		Accounts []accountJSON `json:"largest_accounts,omitempty"`
 	}
 	object := []statusJSON{}
 	t := &cmdutil.Table{Header: []string{ // scripts count the columns, so new ones go last
 		"ENDPOINT", "ID", "VERSION", "SIZE", "ROLE", "REVISION", "RAFT TERM", "RAFT INDEX", "APPLIED", "ERRORS", "LATCHKEY", "CLUSTER VERSION",
-		"LAST BACKUP", "CERTIFICATE EXPIRES",
+		"LAST BACKUP", "CERTIFICATE EXPIRES", "LARGEST ACCOUNTS",
 	}}
 	for _, s := range statuses {
 		object = append(object, statusJSON{
 			s.Endpoint, cmdutil.HexID(s.ClusterID), cmdutil.HexID(s.MemberID), cmdutil.HexID(s.Leader), s.Version, s.Learner, s.Revision,
 			s.Term, s.Index, s.Applied, s.Size, s.SizeInUse, append([]string{}, s.Errors...), versionsJSON{s.LatchkeyVersion, s.ClusterVersion},
-			maintenanceOf(s),
+			maintenanceOf(s), accountsOf(s),
 		})
 		own, cluster := versionsOf(s)
 		t.Add(s.Endpoint, cmdutil.HexID(s.MemberID).String(), s.Version, cmdutil.BytesOf(s.Size), roleOf(s), cmdutil.Decimal(s.Revision),
 			cmdutil.Decimal(s.Term), cmdutil.Decimal(s.Index), cmdutil.Decimal(s.Applied), strings.Join(s.Errors, "; "), own, cluster,
-			backupAgeOf(s), firstExpiryOf(s))
+			backupAgeOf(s), firstExpiryOf(s), largestAccountsOf(s))
 	}
 	return cmdutil.Answer{Simple: t.Commas, Table: t, JSON: map[string]any{"members": object}}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/health"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -25,26 +26,12 @@ func TestMemberOutput(t *testing.T) {
 			{Endpoint: "10.0.0.1:2379", ClusterID: 3, MemberID: 1, Leader: 1, Version: "3.7.0", Revision: 12, Term: 2, Index: 40, Applied: 39, Size: 20480, SizeInUse: 4096,
 				LatchkeyVersion: "0.3.0", ClusterVersion: 3, BackupInterval: time.Hour, Certificates: []client.CertificateExpiry{
 					{Use: "clients", NotAfter: time.Unix(4200000000, 0)}, {Use: "members-ca", NotAfter: time.Unix(4100000000, 0)},
-				}},
+				}, Accounts: []client.AccountUsage{{User: "a,\x1b", MemoryBytes: 3 << 20, Watches: 800, Refusals: 2}, {User: "b", Leases: 5}}},
 			{Endpoint: "10.0.0.2:2379", ClusterID: 3, MemberID: 2, Version: "3.7.0", Revision: 12, Term: 2, Index: 40, Applied: 40, Size: 999, Errors: []string{"no leader"}},
 		}),
 	} {
 		clitest.GoldenAnswer(t, name, func(string) cmdutil.Answer { return r })
 	}
-}
-
-// What verdictOf says, by how many voters of three are well.
-func TestVerdict(t *testing.T) {
-	for well, want := range []string{"unhealthy", "unhealthy", "degraded", "healthy"} {
-		states := make([]memberHealth, 3)
-		for i := well; i < 3; i++ {
-			states[i].check.err = client.ErrUnavailable
-		}
-		require.Equal(t, want, verdictOf(states))
-	}
-	learner := memberHealth{member: client.Member{Learner: true}}
-	learner.check.err = client.ErrUnavailable
-	require.Equal(t, "degraded", verdictOf([]memberHealth{{}, learner}))
 }
 
 func TestDoctorOutput(t *testing.T) {
@@ -92,7 +79,7 @@ func TestOutputOfAdministration(t *testing.T) {
 		"role-get":       permissionsAnswer(roles),
 		"auth-status":    authAnswer(client.AuthStatus{Enabled: true, Revision: 7}),
 		"health":         healthAnswer(checks),
-		"cluster-health": clusterHealthAnswer(members),
+		"cluster-health": clusterHealthAnswer(members, health.Unhealthy),
 		"alarm-list": alarmsAnswer([]client.Alarm{
 			{Member: 7, Type: client.AlarmNoSpace}, {Member: 8, Type: client.AlarmCorrupt},
 		}),
@@ -104,16 +91,6 @@ func TestOutputOfAdministration(t *testing.T) {
 	}
 }
 
-func TestTwoLeadersAreASplit(t *testing.T) {
-	status := func(endpoint string, member, leader uint64) (s client.Status) {
-		s.Endpoint, s.ClusterID, s.MemberID, s.Leader = endpoint, 9, member, leader
-		return s
-	}
-	a, alias, follower, rival := status("a", 1, 1), status("a2", 1, 1), status("b", 2, 3), status("c", 3, 3)
-	require.NoError(t, checkOneCluster([]client.Status{a, alias, follower}))
-	require.ErrorContains(t, checkOneCluster([]client.Status{a, follower, rival}), "2 members claim to be the leader: 0000000000000001 at a, 0000000000000003 at c")
-}
-
 func TestSnapshotOutput(t *testing.T) {
 	info := server.SnapshotInfo{
 		Origin: "etcd", Version: "3.7.0", Hash: 0x1234abcd, Revision: 1_000_000_042, CompactRevision: -1, Keys: 17, Leases: 2, Bytes: 20480, Hashed: true,
@@ -123,7 +100,7 @@ func TestSnapshotOutput(t *testing.T) {
 		"snapshot-save":   savedAnswer("backup.db", info),
 		"snapshot-restore": restoredAnswer(server.Restored{
 			Name: "a", DataDir: "a.latchkey", ClusterID: 3, MemberID: 0xabc, Members: 3, Snapshot: info, Revision: 2_000_000_042, CompactRevision: 2_000_000_042,
-		}),
+		}, "--name=a --data-dir=a.latchkey"),
 	} {
 		for _, output := range []string{"simple", "table", "json"} {
 			var out bytes.Buffer

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -84,7 +83,7 @@ func newCompactCommand(a *app) *cobra.Command {
 		Example: "  latchkey compact 4711\n  latchkey compact 4711 --physical        # and wait until it is off the disk",
 		Args:    cmdutil.Exactly("REVISION"),
 		RunE: func(c *cobra.Command, args []string) error {
-			revision, err := strconv.ParseInt(args[0], 10, 64)
+			revision, err := cmdutil.ParseInt(args[0])
 			if err != nil || revision <= 0 {
 				return cmdutil.UsageErrorf("%q is not a revision, such as 4711", args[0])
 			}

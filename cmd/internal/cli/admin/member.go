@@ -22,10 +22,11 @@ func newMemberCommand(a *app) *cobra.Command {
 		Example: `  latchkey member list
   latchkey member add n4 --peer-urls=http://10.0.0.4:2380 --learner
   latchkey member promote 8e9e05c52164694d
-  latchkey member remove 8e9e05c52164694d`,
+  latchkey member remove 8e9e05c52164694d
+  latchkey member replace n3`,
 		RunE: cmdutil.RunGroup,
 	}
-	c.AddCommand(a.memberList(), a.memberAdd(), a.memberRemove(), a.memberUpdate(), a.memberPromote())
+	c.AddCommand(a.memberList(), a.memberAdd(), a.memberRemove(), a.memberUpdate(), a.memberPromote(), a.memberReplace())
 	return c
 }
 
@@ -84,8 +85,8 @@ func (a *app) memberRemove() *cobra.Command {
 	return a.memberChange(&cobra.Command{
 		Use:   "remove ID",
 		Short: "remove a member permanently",
-		Long: `Remove a member. It stops, and its data directory cannot be used again. Remove a dead member before you add
-its replacement.`,
+		Long: `Remove a member. It stops, and its data directory cannot be used again. For a dead member that is to return, use
+"latchkey member replace".`,
 		Example: "  latchkey member remove 8e9e05c52164694d",
 	}, "removed", func(ctx context.Context, cl *client.Client, id uint64) ([]client.Member, error) {
 		return cl.RemoveMember(ctx, id)

@@ -28,10 +28,10 @@ func newSnapshotCommand(a *app) *cobra.Command {
 	return c
 }
 
-// snapshotFile checks the argument of the commands that read or write a snapshot, which they cannot do as a stream.
+// snapshotFile checks the argument of a command that cannot read a snapshot as a stream.
 func snapshotFile(c *cobra.Command, args []string) error {
 	if len(args) == 1 && args[0] == cmdutil.StdinArg {
-		return cmdutil.UsageErrorf("%s needs a file, not standard input or output: ./- names a file called -", c.CommandPath())
+		return cmdutil.UsageErrorf("%s needs a file, not standard input: ./- names a file called -", c.CommandPath())
 	}
 	return cmdutil.Exactly("FILE")(c, args)
 }
@@ -46,11 +46,18 @@ func newSnapshotSaveCommand(a *app) *cobra.Command {
 		Short: "save a snapshot of one member's data",
 		Long: `Save a snapshot of one member's data in FILE, which is replaced if it exists. The copy is written to FILE.part, read
 back and verified, and renamed to FILE only when it is complete and on disk. The member keeps
-serving meanwhile. It works on etcd too, and etcdutl restores what it saves.`,
+serving meanwhile. It works on etcd too, and etcdutl restores what it saves.
+
+With - for FILE the snapshot goes to standard output, and only its SHA-256 is verified. Discard the output unless the
+exit code is 0.`,
 		Example: `  latchkey snapshot save backup.db
-  latchkey snapshot save backup.db --endpoints=10.0.0.1:2379`,
-		Args: snapshotFile,
+  latchkey snapshot save backup.db --endpoints=10.0.0.1:2379
+  latchkey snapshot save - > backup.db`,
+		Args: cmdutil.Exactly("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
+			if _, terminal := cmdutil.TerminalOf(a.Out); terminal && args[0] == cmdutil.StdinArg {
+				return cmdutil.UsageErrorf("standard output is a terminal: redirect it to a file, and run a container without a TTY")
+			}
 			if len(a.Endpoints) != 1 {
 				return cmdutil.UsageErrorf("a snapshot is of one member: --endpoints has %d", len(a.Endpoints))
 			}
@@ -62,50 +69,56 @@ serving meanwhile. It works on etcd too, and etcdutl restores what it saves.`,
 var errSilent = errors.New("the member has stopped sending")
 
 func (a *app) saveSnapshot(ctx context.Context, cl *client.Client, file string) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	status, err := cl.Status(ctx, a.Endpoints[0])
 	if err != nil {
 		return err
 	}
-	silence := max(a.Timeout, snapshotSilence)
-	silent := time.AfterFunc(silence, func() { cancel(errSilent) })
-	defer silent.Stop()
-	var received atomic.Int64
-	stop := a.ShowProgress(ctx, func(context.Context) string {
-		return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received.Load()), cmdutil.BytesOf(max(status.Size, received.Load())))
-	})
-	info, err := server.WriteSnapshot(file, func(w io.Writer) error {
-		_, err := cl.Snapshot(ctx, written{w, func(n int) {
-			silent.Reset(silence)
-			received.Add(int64(n))
-		}})
-		if err != nil && errors.Is(context.Cause(ctx), errSilent) {
-			err = fmt.Errorf("%w: %w", errSilent, err)
-		}
-		return err
-	})
-	stop()
+	receive := func(w io.Writer) error { return a.receiveSnapshot(ctx, cl, status.Size, w) }
+	var info server.SnapshotInfo
+	if file == cmdutil.StdinArg {
+		_, err = cmdutil.Await(ctx, func() (struct{}, error) { return struct{}{}, receive(a.Out) }) // a pipe can block
+	} else {
+		info, err = server.WriteSnapshot(file, receive)
+	}
 	if err != nil {
 		return err
 	}
 	if status.Leader == 0 {
 		a.Notef("%s has no leader, so the snapshot may lack the cluster's newest writes", status.Endpoint)
 	}
+	if file == cmdutil.StdinArg {
+		return nil
+	}
 	return a.Print(savedAnswer(file, info))
 }
 
-// written tells how much was written.
-type written struct {
-	w    io.Writer
-	tell func(n int)
+// receiveSnapshot copies a snapshot of about size bytes to w, and shows its progress.
+func (a *app) receiveSnapshot(ctx context.Context, cl *client.Client, size int64, w io.Writer) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := max(a.Timeout, snapshotSilence)
+	silent := time.AfterFunc(silence, func() { cancel(errSilent) })
+	defer silent.Stop()
+	var received atomic.Int64
+	stop := a.ShowProgress(ctx, func(context.Context) string {
+		return fmt.Sprintf("saving: %s of %s", cmdutil.BytesOf(received.Load()), cmdutil.BytesOf(max(size, received.Load())))
+	})
+	defer stop()
+	_, err := cl.Snapshot(ctx, writerFunc(func(b []byte) (int, error) {
+		silent.Stop() // a slow reader of the output is not the member's silence
+		defer silent.Reset(silence)
+		received.Add(int64(len(b)))
+		return w.Write(b)
+	}))
+	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
+		return fmt.Errorf("%w: %w", errSilent, err)
+	}
+	return err
 }
 
-func (w written) Write(b []byte) (int, error) {
-	n, err := w.w.Write(b)
-	w.tell(n)
-	return n, err
-}
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 func newSnapshotStatusCommand(a *app) *cobra.Command {
 	return a.AddOutput(&cobra.Command{

@@ -20,6 +20,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // runnerTTL, in the environment, makes the test program a runner: it runs its arguments as latchkey lock would, under a
@@ -32,10 +33,11 @@ const patience = 30 * time.Second
 func TestMain(m *testing.M) {
 	Init()
 	if ttl, err := time.ParseDuration(os.Getenv(runnerTTL)); err == nil {
-		ctx, _ := cmdutil.Interruptible(context.Background())
+		signals, _ := cmdutil.CatchSignals(context.Background(), cmdutil.StopSignals())
 		g := &Command{Argv: os.Args[1:], In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr, Grace: time.Minute, Lease: &lease{ttl: ttl}}
+		g.Signals = signals
 		held, release := context.WithCancel(context.Background())
-		code, _ := g.Run(ctx, held)
+		code, _ := g.Run(signals.Context(), held)
 		release()
 		os.Exit(code)
 	}
@@ -268,10 +270,7 @@ type console struct {
 
 func newConsole(t *testing.T) *console {
 	t.Helper()
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("job control needs bash")
-	}
+	bash := testrun.Program(t, "bash") // for job control
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	require.NoError(t, err)
 	c := &console{t: t, master: os.NewFile(uintptr(fd), "ptmx")}
@@ -347,4 +346,16 @@ func TestTerminal(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUserSignalsSpareTheHelpers(t *testing.T) {
+	t.Parallel()
+	runner, lines := startRunner(t, time.Hour, `sleep 60 & trap 'echo got' USR1 USR2; trap 'kill $!; wait $!; echo $?; exit' ALRM; echo $$; `+idle)
+	first := nextPID(t, lines)
+	for _, s := range cmdutil.UserSignals() {
+		require.NoError(t, runner.Process.Signal(s))
+		require.Equal(t, "got", nextLine(t, lines))
+	}
+	require.NoError(t, unix.Kill(first, unix.SIGALRM))
+	require.Equal(t, "143", nextLine(t, lines), "the helper has died of another signal")
 }

@@ -2,7 +2,7 @@
 //
 // On Linux "the command" is a process group, and three parts look after it:
 //
-//	Command.Run   decides when it gets which signal
+//	Command.Run   decides when it gets which signal, by its lease and its Role
 //	Supervisor    shares the terminal with it, and suspends and resumes it with this process
 //	the watchdog  a second process, which kills it when this one is dead or stopped
 //
@@ -15,13 +15,12 @@
 package child
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"time"
 
@@ -52,8 +51,11 @@ type Command struct {
 	In     io.Reader
 	Out    io.Writer
 	ErrOut io.Writer
-	// Notes gets latchkey's own messages about the command; ErrOut if it is nil.
+	// Notes gets latchkey's own messages about the command. It must not block, and may be nil.
 	Notes io.Writer
+	// Signals are those of this process, and Role says what they mean for the command.
+	Signals *cmdutil.Signals
+	Role    Role
 	// Grace is how long the command may take to end after SIGTERM, if Lease lasts that long.
 	Grace time.Duration
 	// Lease is nil if the command may outlive every lease.
@@ -62,6 +64,15 @@ type Command struct {
 	Lost error
 	// Supervisor is required if this process has more to do after Run. If it is nil, Run uses a new one.
 	Supervisor *Supervisor
+}
+
+// NewCommand returns a command in the role Main that has the streams, signals and environment of this process, and the
+// variables, given as "NAME=value".
+func NewCommand(a *cmdutil.App, argv []string, variables ...string) *Command {
+	return &Command{
+		Argv: argv, Env: slices.Concat(a.Environ, variables), In: a.In, Out: a.Out, ErrOut: a.ErrOut,
+		Notes: a.Notes(), Signals: a.Signals, Grace: DefaultGrace,
+	}
 }
 
 var (
@@ -79,11 +90,11 @@ var (
 // at the end of the lease, whichever is first. The error is then g.Lost with the cause. A command is not started while
 // its lease is about to end.
 //
-// When ctx ends because of a signal the signal is passed on, as are those that follow, and Run goes on waiting: it is up
-// to the command what to do about them.
+// When ctx ends because of a signal the signal is passed on, unless the command is a Task, and Run goes on waiting: it
+// is up to the command what to do about it. A command that dies of a stop signal that was passed on stops this process.
 //
 // Processes that outlive the first one get the grace to end, and are then stopped likewise. If held can never end, as
-// nothing is held, they are left running unless a signal was passed on.
+// nothing is held, they are left running unless a stop signal was passed on.
 func (g *Command) Run(ctx, held context.Context) (int, error) {
 	supervisor := g.Supervisor
 	if supervisor == nil {
@@ -94,18 +105,24 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 		return code, err
 	}
 	cmd := exec.Command(g.Argv[0], g.Argv[1:]...)
+	if err := checkScript(cmd.Path); cmd.Err == nil && err != nil {
+		return StartCode(err), fmt.Errorf("run %w", err)
+	}
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = g.Env, g.In, g.Out, g.ErrOut
 	cmd.WaitDelay = max(g.Grace, outputWaitMin)
 	r := &run{command: g, deadline: g.deadline()}
-	defer r.catchSignals(ctx)()
+	defer r.takeSignals()()
 	var err error
-	if r.process, err = supervisor.start(cmd, r.deadline); err != nil {
-		return StartCode(err), fmt.Errorf("run %s: %w", g.Argv[0], err)
+	if r.process, err = supervisor.start(cmd, r.deadline, g.note); err != nil {
+		return StartCode(err), fmt.Errorf("run %s: %w", g.Argv[0], explainStart(g.Argv[0], err))
 	}
 	r.supervise(ctx, held)
 	code, err := exitOf(r.process.wait())
-	if notes := cmp.Or(g.Notes, g.ErrOut); r.leftovers && notes != nil {
-		fmt.Fprintln(notes, "latchkey: stopped the processes that the command left running; start one with setsid to keep it")
+	if s := SignalOfCode(code); r.got(s) && slices.Contains(cmdutil.StopSignals(), s) {
+		g.Signals.Stop(s)
+	}
+	if r.leftovers {
+		g.note("stopped the processes that the command left running; start one with setsid to keep it")
 	}
 	switch {
 	case r.lost == nil && code == 128+int(syscall.SIGKILL) && passed(r.deadline):
@@ -116,6 +133,12 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 		r.process.shareInterrupt()
 	}
 	return code, err
+}
+
+func (g *Command) note(text string) {
+	if g.Notes != nil {
+		fmt.Fprintln(g.Notes, "latchkey:", text)
+	}
 }
 
 // awaitLease waits until the command may start, and then returns ExitOK.
@@ -165,13 +188,8 @@ func (g *Command) stopped(held context.Context, cause error) (int, error) {
 	return cmdutil.ExitFailed, fmt.Errorf("%w: %w", lost, cause)
 }
 
-// StartCode is the exit code of a command that did not start.
-func StartCode(err error) int {
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		return cmdutil.ExitNotFound
-	}
-	return cmdutil.ExitNotExecutable
-}
+// SignalOfCode returns the signal that an exit code stands for in the way of shells, or 0.
+func SignalOfCode(code int) syscall.Signal { return syscall.Signal(max(0, code-128)) }
 
 // exitOf is the exit code of a command that ended by itself.
 func exitOf(err error) (int, error) {

@@ -67,6 +67,12 @@ func (p *process) forward(s syscall.Signal) {
 	p.signal(unix.SIGCONT)
 }
 
+// forwardToFirst is forward for the leader alone.
+func (p *process) forwardToFirst(s syscall.Signal) {
+	_ = unix.Kill(p.id, s) // fails as signal does
+	_ = unix.Kill(p.id, unix.SIGCONT)
+}
+
 func (p *process) terminate() { p.forward(unix.SIGTERM) }
 
 // killAt tells the watchdog the deadline.

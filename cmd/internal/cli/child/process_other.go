@@ -26,7 +26,7 @@ type process struct {
 	result error         // readable once exited is closed
 }
 
-func (*Supervisor) start(cmd *exec.Cmd, _ time.Time) (*process, error) {
+func (*Supervisor) start(cmd *exec.Cmd, _ time.Time, _ func(string)) (*process, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -54,6 +54,8 @@ func (p *process) forward(s syscall.Signal) {
 		p.signal(s)
 	}
 }
+
+func (p *process) forwardToFirst(s syscall.Signal) { p.signal(s) }
 
 func (*process) othersRun() bool { return false }
 

@@ -2,8 +2,7 @@ package child
 
 import (
 	"context"
-	"os"
-	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -17,56 +16,60 @@ const pollEvery = 50 * time.Millisecond
 type run struct {
 	command *Command
 	process *process
-	signals chan os.Signal // those that this process receives
+	signals chan cmdutil.Received
 
 	deadline time.Time // the end of the lease, as the watchdog knows it
 	termAt   time.Time // when the processes that outlive the first one get SIGTERM
 	killAt   time.Time // the end of the grace; zero until SIGTERM was sent
 	lost     error     // why the command may run no longer
 
-	signalled  bool // a signal was passed on
-	terminated bool // one of them was SIGTERM
-	leftovers  bool // processes that outlived the first one had to be stopped
+	forwarded []syscall.Signal // each signal that was passed on, once
+	repeated  syscall.Signal   // a stop signal but SIGHUP that came with the first, before that was passed on
+	hurried   bool             // an urgent stop signal has stopped a Task
+	leftovers bool             // processes that outlived the first one had to be stopped
 }
 
-// catchSignals keeps a second signal from killing this process, and so the command, without its grace.
-func (r *run) catchSignals(ctx context.Context) (stop func()) {
-	r.signals = make(chan os.Signal, 1)
-	if ctx.Done() != nil { // else the caller handles signals
-		signal.Notify(r.signals, cmdutil.Endings()...)
+// takeSignals has the signals for the command sent to this run until release is called.
+func (r *run) takeSignals() (release func()) {
+	r.signals = make(chan cmdutil.Received, cmdutil.SignalBuffer)
+	releasePassed := r.command.Signals.Take(r.signals, r.command.Role.passed()...)
+	releaseStops := r.command.Signals.TakeLaterStops(r.signals)
+	return func() {
+		releasePassed()
+		releaseStops()
 	}
-	return func() { signal.Stop(r.signals) }
 }
 
 // supervise returns when the command is gone.
 func (r *run) supervise(ctx, held context.Context) {
 	exited, interrupted, lost := r.process.exited, ctx.Done(), held.Done()
-	var more <-chan os.Signal // nil until ctx is done
+	if r.command.Role == Task {
+		interrupted = nil
+	}
 	for {
 		select {
 		case <-exited:
 			exited = nil
-			if held.Done() == nil && !r.signalled {
+			if held.Done() == nil && !slices.ContainsFunc(cmdutil.StopSignals(), r.got) {
 				return
 			}
-			if !r.terminated { // else the others are stopping, and like the first may take their time
+			if !r.got(syscall.SIGTERM) { // else the others are stopping, and like the first may take their time
 				r.termAt = time.Now().Add(r.command.Grace)
 			}
 		case <-lost:
 			lost = nil
 			r.lose(context.Cause(held))
 		case <-interrupted:
-			select {
-			case <-r.signals: // the one that has ended ctx; what follows on passing it on is another
-			default:
-			}
+			interrupted = nil
 			if i, ok := cmdutil.SignalOf(ctx); ok {
-				r.forward(i.Signal)
+				r.forward(r.stopSignal(i.Signal))
 			}
-			interrupted, more = nil, r.signals
-		case s := <-more:
-			number, _ := s.(syscall.Signal)
-			r.forward(number)
+			if own := r.command.Signals.Context(); own.Err() == nil { // the caller has ended ctx, and the first signal is still to come
+				ctx = own
+				interrupted = own.Done()
+			}
+		case s := <-r.signals:
+			r.receive(ctx, s)
 		case <-time.After(r.untilDue()):
 		}
 		if exited == nil && !r.process.othersRun() {
@@ -77,10 +80,47 @@ func (r *run) supervise(ctx, held context.Context) {
 	}
 }
 
+// receive acts on a signal as the command's role says.
+func (r *run) receive(ctx context.Context, s cmdutil.Received) {
+	repeatsStop := !s.Urgent && slices.Contains(cmdutil.StopSignals(), s.Signal)
+	switch {
+	case r.command.Role == Attached && repeatsStop && ctx.Err() == nil:
+		// It is part of the first request, which the command gets when ctx ends.
+		if s.Signal != syscall.SIGHUP {
+			r.repeated = s.Signal
+		}
+	case r.command.Role != Task:
+		r.forward(s.Signal)
+	case s.Urgent && r.hurried:
+		r.killAt = time.Now()
+	case s.Urgent:
+		r.hurried = true
+		r.lose(ErrHurried)
+	}
+}
+
+// stopSignal returns the signal that stands for the first request. A SIGHUP that was sent after another stop signal can
+// arrive before it, and would only make some commands reload.
+func (r *run) stopSignal(first syscall.Signal) syscall.Signal {
+	if first == syscall.SIGHUP && r.repeated != 0 {
+		return r.repeated
+	}
+	return first
+}
+
 func (r *run) forward(s syscall.Signal) {
-	r.signalled, r.terminated = true, r.terminated || s == syscall.SIGTERM
+	if !r.got(s) {
+		r.forwarded = append(r.forwarded, s)
+	}
+	if slices.Contains(cmdutil.UserSignals(), s) { // it would kill the helpers of the program that it is meant for
+		r.process.forwardToFirst(s)
+		return
+	}
 	r.process.forward(s)
 }
+
+// got reports whether s was passed on to the command.
+func (r *run) got(s syscall.Signal) bool { return slices.Contains(r.forwarded, s) }
 
 // enforce follows the lease, and sends the signals that are due.
 func (r *run) enforce() {

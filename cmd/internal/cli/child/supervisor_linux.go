@@ -46,12 +46,12 @@ func (s *Supervisor) Close() {
 }
 
 // start starts a command, which the watchdog kills at the deadline.
-func (s *Supervisor) start(cmd *exec.Cmd, deadline time.Time) (*process, error) {
+func (s *Supervisor) start(cmd *exec.Cmd, deadline time.Time, note func(string)) (*process, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stop == nil {
-		if err := s.watchdog.open(); err != nil && cmd.Stderr != nil {
-			fmt.Fprintf(cmd.Stderr, "latchkey: %v; the command may go on running if latchkey is killed or stopped\n", err)
+		if err := s.watchdog.open(); err != nil {
+			note(fmt.Sprintf("%v; the command may go on running if latchkey is killed or stopped", err))
 		}
 		s.terminal = openTerminal()
 		s.stop = s.handleSignals()

@@ -27,7 +27,7 @@ var canBeWatchdog bool
 func Init() {
 	canBeWatchdog = true
 	if len(os.Args) == 1 && os.Args[0] == watchdogName {
-		signal.Ignore(unix.SIGINT, unix.SIGTERM, unix.SIGHUP) // a service manager sends them to every process
+		signal.Ignore(unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT) // a service manager sends them to every process
 		serveOrders(os.Stdin)
 		os.Exit(0)
 	}

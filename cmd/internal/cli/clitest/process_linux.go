@@ -16,6 +16,21 @@ func WatchExit(t *testing.T, pid int) (await func()) {
 	t.Helper()
 	fd, err := unix.PidfdOpen(pid, 0)
 	require.NoError(t, err)
+	return watchPidfd(t, pid, fd)
+}
+
+// AwaitExit waits until a process has ended, which it may have already.
+func AwaitExit(t *testing.T, pid int) {
+	t.Helper()
+	fd, err := unix.PidfdOpen(pid, 0)
+	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EINVAL) { // some kernels say EINVAL while it is being reaped
+		return
+	}
+	require.NoError(t, err)
+	watchPidfd(t, pid, fd)()
+}
+
+func watchPidfd(t *testing.T, pid, fd int) (await func()) {
 	t.Cleanup(func() { require.NoError(t, unix.Close(fd)) })
 	return func() {
 		t.Helper()

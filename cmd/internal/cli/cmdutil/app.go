@@ -2,7 +2,9 @@ package cmdutil
 
 import (
 	"cmp"
+	"context"
 	"io"
+	"net"
 	"strings"
 	"time"
 
@@ -16,8 +18,13 @@ type App struct {
 	Out     io.Writer
 	ErrOut  io.Writer
 	Environ []string // "NAME=value"
+	// Dial, if set, replaces the network for connections to members and to a worker's URL.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
+	Signals   *Signals
 	Interrupt <-chan struct{} // closed by a signal
+	notes     *Log            // writes to ErrOut; nil before OpenNotes
+	outputLog *Log            // writes to Out; nil before OutputLog
 	inTaken   bool            // Stdin was called
 
 	Endpoints []string
@@ -81,9 +88,10 @@ func (a *App) UsePlain(endpoints []string) {
 
 // Getenv returns the last value that the environment has for name.
 func (a *App) Getenv(name string) string {
+	prefix := name + "="
 	value := ""
 	for _, entry := range a.Environ {
-		if v, ok := strings.CutPrefix(entry, name+"="); ok {
+		if v, ok := strings.CutPrefix(entry, prefix); ok {
 			value = v
 		}
 	}

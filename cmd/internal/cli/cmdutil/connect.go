@@ -1,9 +1,11 @@
 package cmdutil
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strings"
 
@@ -20,6 +22,10 @@ func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
 	}
 	conf.Endpoints, conf.Namespace, conf.RequestTimeout = a.Endpoints, a.namespace, a.Timeout
 	conf.Username, conf.Password = a.Login.User, a.Login.Password
+	if a.Dial != nil {
+		conf.Dialer = a.Dial
+	}
+	conf.Logger = cmp.Or(conf.Logger, slog.New(slog.DiscardHandler)) // commands report errors in their own words
 	c, err := client.New(conf)
 	if err != nil {
 		return nil, UsageErrorf("--endpoints %s: %w", strings.Join(a.Endpoints, ","), err)

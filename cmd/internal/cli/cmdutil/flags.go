@@ -79,7 +79,7 @@ func (t *ttlFlag) Set(value string) error {
 	if _, err := strconv.ParseInt(value, 10, 64); err == nil {
 		value += "s"
 	}
-	d, err := time.ParseDuration(value)
+	d, err := ParseDuration(value)
 	if err != nil {
 		return errors.New("must be seconds, or a duration such as 2m")
 	}

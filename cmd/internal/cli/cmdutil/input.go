@@ -83,6 +83,16 @@ func (a *App) Value(ctx context.Context, arg string) ([]byte, error) {
 	return value, nil
 }
 
+// Payload is Value for a job or a message. An empty or blank standard input gets a warning, because that is what cron
+// gives to a command whose argument was an unset variable, and what echo makes of one.
+func (a *App) Payload(ctx context.Context, arg, noun string) ([]byte, error) {
+	value, err := a.Value(ctx, arg)
+	if err == nil && arg == StdinArg && len(bytes.TrimSpace(value)) == 0 {
+		a.Notef("standard input is empty or blank, and so is the %s; give it as the argument if that is intended", noun)
+	}
+	return value, err
+}
+
 // TextValue is Value for text such as a number or JSON. It decodes the standard input as ReadLines does, and drops the
 // white space around it.
 func (a *App) TextValue(ctx context.Context, arg string) (string, error) {
@@ -176,15 +186,21 @@ func readLine(in *bufio.Reader, bytesMax int) (line []byte, err error) {
 	}
 }
 
-// EachRecord calls f for each line of the standard input that is not blank. Errors name the line.
+// EachRecord calls f for each line of the standard input that is not blank. Errors name the line. It warns if there is
+// no such line.
 func (a *App) EachRecord(ctx context.Context, bytesMax int, f func(InputLine) error) error {
+	empty := true
 	for line, err := range ReadLines(a.Stdin(ctx), bytesMax) {
 		if err == nil && !line.Blank() {
+			empty = false
 			err = line.Wrap(f(line))
 		}
 		if err != nil {
 			return err
 		}
+	}
+	if empty {
+		a.Notef("standard input is empty or blank; nothing was sent")
 	}
 	return nil
 }

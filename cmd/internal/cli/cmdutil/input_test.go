@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 func TestReadLines(t *testing.T) {
@@ -80,6 +80,6 @@ func TestStalledOutputEndsAfterASignal(t *testing.T) {
 		defer func() { _ = r.Close() }()
 		interrupt := make(chan struct{})
 		close(interrupt)
-		require.EqualError(t, (&App{Out: w, Interrupt: interrupt}).writeOut([]byte("a")), "standard output is not being read")
+		require.EqualError(t, (&App{Out: w, Interrupt: interrupt}).WriteOut([]byte("a")), "standard output is not being read")
 	})
 }

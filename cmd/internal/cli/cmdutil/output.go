@@ -39,7 +39,7 @@ func (a *App) Print(r Answer) error {
 	default:
 		r.Simple(&out)
 	}
-	if err := a.writeOut(out.Bytes()); err != nil {
+	if err := a.WriteOut(out.Bytes()); err != nil {
 		return fmt.Errorf("print result: %w", err)
 	}
 	return nil
@@ -77,8 +77,8 @@ func (t *Table) write(w *Printer, color bool) {
 	}
 }
 
-// writeOut writes to the standard output. If its reader has stalled, it gives up stalledWrite after a signal.
-func (a *App) writeOut(b []byte) error {
+// WriteOut writes to the standard output. If its reader has stalled, it gives up stalledWrite after a signal.
+func (a *App) WriteOut(b []byte) error {
 	done := make(chan error, 1)
 	go func() {
 		_, err := a.Out.Write(b)
@@ -97,11 +97,46 @@ func (a *App) writeOut(b []byte) error {
 	}
 }
 
+// stalledWrite is how long a write may take before its reader counts as stalled.
 const stalledWrite = time.Second
+
+// OutputLog returns a Log for the output of commands, which writes to the standard output and reports its losses.
+// Their standard error goes to Notes.
+func (a *App) OutputLog() *Log {
+	if a.outputLog == nil {
+		a.outputLog = NewLog(a.Out, func(cause error) { a.Notef("dropping the standard output of commands: %v", cause) })
+	}
+	return a.outputLog
+}
+
+// OpenNotes makes Notes a Log, so that the state of the standard error holds up nothing. Call flush before the exit.
+func (a *App) OpenNotes() (flush func()) {
+	a.notes = NewLog(a.ErrOut, func(error) {}) // there is nowhere to report it
+	return a.flushLogs
+}
+
+// flushLogs writes what is left in the logs. If they carry the output of commands, it waits for slow readers until a
+// signal comes, as any filter does.
+func (a *App) flushLogs() {
+	if a.outputLog != nil {
+		a.outputLog.Wait(a.Interrupt)
+		a.outputLog.Flush()
+		a.notes.Wait(a.Interrupt)
+	}
+	a.notes.Flush()
+}
+
+// Notes returns the writer for the program's messages, which go to the standard error.
+func (a *App) Notes() io.Writer {
+	if a.notes == nil {
+		return a.ErrOut
+	}
+	return a.notes
+}
 
 // Notef writes one line to the standard error.
 func (a *App) Notef(format string, args ...any) {
-	fmt.Fprintln(a.ErrOut, "latchkey:", oneLine(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(a.Notes(), "latchkey:", oneLine(fmt.Sprintf(format, args...)))
 }
 
 // Text is a key or a value in JSON: a string if it is UTF-8, and else an

@@ -30,7 +30,7 @@ environment, under the names that etcdctl of v2 and of v3 used:
   ETCD_WATCH_MODIFIED_INDEX   the revision of the change; ETCD_WATCH_REVISION as well
 
 When the command fails, exec-watch ends with its exit code; 126 and 127 mean that it cannot be executed or does not
-exist. Otherwise it goes on until it is interrupted, which is passed on to the command.`,
+exist. Otherwise it goes on until it is interrupted, which is passed on to the command, or its output has no reader.`,
 		Example: `  latchkey exec-watch config --recursive -- systemctl reload app
   latchkey exec-watch greeting -- sh -c 'echo "$ETCD_WATCH_KEY is $ETCD_WATCH_VALUE"'`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -56,17 +56,25 @@ exist. Otherwise it goes on until it is interrupted, which is passed on to the c
 func (a *app) execWatch(ctx context.Context, cl *client.Client, key string, options []client.WatchOption, argv []string) error {
 	var supervisor child.Supervisor
 	defer supervisor.Close()
+	// The reader is watched only between commands. One that runs may finish, and gets its own SIGPIPE if it writes.
+	release := a.EndWithReader()
+	defer func() { release() }()
 	for event, err := range cl.Watch(ctx, key, options...) {
+		release()
 		if err != nil {
 			return explainWatch(err)
 		}
-		g := &child.Command{
-			Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Env: eventEnv(a.Environ, event), Grace: child.DefaultGrace,
-			Supervisor: &supervisor,
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
+		g := child.NewCommand(a.App, argv)
+		g.Env = eventEnv(a.Environ, event)
+		g.Role = child.Attached
+		g.Supervisor = &supervisor
 		if code, err := g.Run(ctx, context.Background()); code != cmdutil.ExitOK || err != nil {
 			return cmdutil.ExitCode{Code: code, Err: err}
 		}
+		release = a.EndWithReader()
 	}
 	return nil
 }

@@ -130,6 +130,9 @@ func newLeaseKeepAlive(a *app) *cobra.Command {
 // keepAlive renews until ctx is done or the lease is gone. A renewal that got
 // no answer is tried again: the lease itself decides when it is too late.
 func (a *app) keepAlive(ctx context.Context, cl *client.Client, id client.LeaseID, once bool) error {
+	if !once {
+		defer a.EndWithReader()()
+	}
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
@@ -201,7 +204,7 @@ func parseTTL(s string) (time.Duration, error) {
 	if err == nil && seconds > 0 && seconds <= int64(ttlMax) {
 		return time.Duration(seconds) * time.Second, nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := cmdutil.ParseDuration(s)
 	if err != nil || d <= 0 {
 		return 0, cmdutil.UsageErrorf("%q is not a time to live: give seconds, or a duration such as 2m", s)
 	}

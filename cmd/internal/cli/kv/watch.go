@@ -81,10 +81,11 @@ func newWatchCommand(a *app) *cobra.Command {
 }
 
 func (a *app) watch(ctx context.Context, cl *client.Client, key string, options []client.WatchOption, forever bool) error {
+	defer a.EndWithReader()()
 	color := cmdutil.ColorOf(a.Out)
 	if a.Output == "table" {
 		header := fmt.Sprintf("%-6s  %8s  %-24s  %s", "EVENT", "REVISION", "KEY", "VALUE")
-		if _, err := fmt.Fprintln(a.Out, cmdutil.Paint(color, cmdutil.Bold, header)); err != nil {
+		if err := a.WriteOut([]byte(cmdutil.Paint(color, cmdutil.Bold, header) + "\n")); err != nil {
 			return fmt.Errorf("print event: %w", err)
 		}
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -180,7 +178,7 @@ func (a *app) write(c *cobra.Command, args []string, flags writeFlags, swap swap
 	if err != nil {
 		return err
 	}
-	if d, err := time.ParseDuration(strings.TrimSpace(flags.ttl)); err == nil && d == 0 {
+	if d, err := cmdutil.ParseDuration(flags.ttl); err == nil && d == 0 {
 		flags.ttl = ""
 	}
 	if flags.ttl != "" && flags.lease != "" {

@@ -123,15 +123,16 @@ func (a *app) withGate(ctx context.Context, name, state string, do func(*barrier
 
 const enterLong = `Wait until --count processes have arrived, run a command, and wait until the commands of all have ended.
 
-With --on-loss=break (the default) a process that dies takes the others along: their commands are stopped. With wait,
-another party takes its place if the commands have not begun yet, and with shrink the others continue without it. All
-must use the same setting.
+With --on-loss=break (the default) a process that dies, or whose command fails, breaks the barrier: the other commands
+are stopped, and the other processes exit with 125 and the reason. With wait, another party takes its place if the
+commands have not begun yet, and with shrink the others continue without it. All must use the same setting. A process
+that stops waiting for the others to arrive, or is stopped after its command has succeeded, breaks nothing.
 
 ` + stoppingLong + `
 
 The command finds its number, from 0, in LATCHKEY_BARRIER_INDEX, how many there are in LATCHKEY_BARRIER_PARTIES, which
 round it is in LATCHKEY_BARRIER_GENERATION, and a fencing token, the same for all of them and larger than in the rounds
-before, in LATCHKEY_BARRIER_TOKEN. SIGINT, SIGTERM and SIGHUP are passed on to it.
+before, in LATCHKEY_BARRIER_TOKEN. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to it.
 
 Exit codes: the command's own, or 128 plus the number of the signal that ended it, and
   124  --wait expired before all had arrived; the error names those who had
@@ -177,7 +178,7 @@ func newBarrierEnter(a *app) *cobra.Command {
 	f := c.Flags()
 	f.IntVar(&o.count, "count", 0, "how many processes there are, 1 to 4096")
 	f.DurationVar(&o.wait, "wait", 0, "how long to wait for the others at most; with 0, enter only as the last one (no limit)")
-	f.StringVar(&o.onLoss, "on-loss", "break", "what happens when a process dies: break, wait or shrink")
+	f.StringVar(&o.onLoss, "on-loss", "break", "what happens when a process dies or its command fails: break, wait or shrink")
 	f.StringVar(&o.member, "member", "", "name of this process, for others to see (host and process)")
 	cmdutil.TTLVar(f, &o.ttl, defaultLockTTL, "how long it takes others to notice that this process was cut off")
 	f.DurationVar(&o.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when the barrier breaks")
@@ -190,7 +191,7 @@ func (a *app) runInside(ctx context.Context, name string, argv []string, o enter
 	if err != nil {
 		return err
 	}
-	defer closeClient(a.ErrOut, c)
+	defer closeClient(a.Notes(), c)
 	var in *barrier.Inside
 	if err = a.Reach(ctx, c); err == nil {
 		in, err = a.enter(ctx, c, name, o)
@@ -206,22 +207,27 @@ func (a *app) runInside(ctx context.Context, name string, argv []string, o enter
 	}
 	var supervisor child.Supervisor
 	defer supervisor.Close()
-	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errBarrier, Supervisor: &supervisor}
 	at := in.Arrival()
-	g.Env = append(append(g.Env, a.Environ...),
+	g := child.NewCommand(a.App, argv,
 		"LATCHKEY_BARRIER_INDEX="+strconv.Itoa(at.Index), "LATCHKEY_BARRIER_PARTIES="+strconv.Itoa(at.Parties),
 		"LATCHKEY_BARRIER_GENERATION="+strconv.FormatUint(at.Generation, 10),
 		"LATCHKEY_BARRIER_TOKEN="+strconv.FormatUint(uint64(at.Token), 10))
+	g.Grace = o.grace
+	g.Lost = errBarrier
+	g.Supervisor = &supervisor
 	code, err := runLeased(ctx, in.Context(), c, g)
 	if errors.Is(err, child.ErrExpiring) {
 		// Leaving would tell the others that the command has finished. Closing the client reports a loss.
 		return cmdutil.ExitCode{Code: code, Err: err}
 	}
-	if left := a.leave(ctx, in); left != nil && err == nil {
-		code, err = cmdutil.ExitFailed, left
-	}
 	if code == cmdutil.ExitOK && err == nil {
-		return nil
+		return a.leave(ctx, in)
+	}
+	if lossPolicies[o.onLoss] == barrier.Break {
+		// If the failure cannot be written, the end of the session breaks the barrier.
+		_ = in.Fail(context.WithoutCancel(ctx), cmp.Or(err, fmt.Errorf("its command exited with %d", code)))
+	} else {
+		_ = a.leave(ctx, in) // the command's failure is the result
 	}
 	return cmdutil.ExitCode{Code: code, Err: err}
 }
@@ -276,16 +282,21 @@ func barrierObstacle(ctx context.Context, c *client.Client, name string, count i
 	return nil
 }
 
-// leave waits until all have left. Whom a signal has interrupted does not wait, but sees
-// to it that the others need not either.
+// leave waits until all have finished, and returns an ExitCode unless they have. After a signal it waits only for
+// --timeout; this party has finished all the same.
 func (a *app) leave(ctx context.Context, in *barrier.Inside) error {
 	err := in.Leave(ctx)
-	if _, ok := cmdutil.SignalOf(ctx); !ok {
-		return err
+	if i, ok := cmdutil.SignalOf(ctx); ok {
+		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.Timeout)
+		defer cancel()
+		err = in.Leave(leaving)
+		if err != nil && leaving.Err() != nil {
+			return cmdutil.ExitCode{Code: i.Code()}
+		}
 	}
-	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.Timeout)
-	defer cancel()
-	_ = in.Leave(leaving) // it is this process that is in a hurry
+	if err != nil {
+		return cmdutil.ExitCode{Code: cmdutil.ExitFailed, Err: err}
+	}
 	return nil
 }
 

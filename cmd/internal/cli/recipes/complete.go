@@ -88,7 +88,7 @@ func groupNames(ctx context.Context, c *client.Client, args []string, _ string) 
 	return names
 }
 
-// contenderKeys has, for each top-level command, the form of its holders' keys as in docs/keys.md. The groups are the
+// contenderKeys has, for each top-level command, the form of its holders' keys as in docs/internals/keys.md. The groups are the
 // name and the lease.
 var contenderKeys = map[string]*regexp.Regexp{
 	"lock":      lockKey,

@@ -3,8 +3,6 @@ package recipes
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -40,7 +38,7 @@ func (a *app) readInt64(ctx context.Context, arg string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	n, err := strconv.ParseInt(arg, 10, 64)
+	n, err := cmdutil.ParseInt(arg)
 	if err != nil {
 		return 0, cmdutil.UsageErrorf("%.60q is not a 64-bit integer, such as -3", arg)
 	}
@@ -178,8 +176,7 @@ LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers cannot be lost
 
 // runNumbered runs a command that has the numbers from first to last. It returns an ExitCode for all but success.
 func (a *app) runNumbered(ctx context.Context, argv []string, first, last int64) error {
-	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: child.DefaultGrace}
-	g.Env = append(slices.Clip(a.Environ), fmt.Sprint("LATCHKEY_COUNTER_FIRST=", first), fmt.Sprint("LATCHKEY_COUNTER_LAST=", last))
+	g := child.NewCommand(a.App, argv, fmt.Sprint("LATCHKEY_COUNTER_FIRST=", first), fmt.Sprint("LATCHKEY_COUNTER_LAST=", last))
 	if code, err := g.Run(ctx, context.Background()); code != cmdutil.ExitOK || err != nil {
 		return cmdutil.ExitCode{Code: code, Err: err}
 	}

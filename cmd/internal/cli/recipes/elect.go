@@ -18,7 +18,7 @@ const electLong = `Campaign in an election, run a command while leading, and res
 
 The command is stopped if the leader's key is deleted, if its lease is about to expire because no member can be reached,
 and when it is asked to step down, by step-down or by a candidate that preempts. A leader that is asked to step down
-leads until the command has ended. SIGINT, SIGTERM and SIGHUP are passed on to the command.
+leads until the command has ended. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to the command.
 
 ` + stoppingLong + `
 
@@ -127,9 +127,11 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		if !line() {
 			return election.ErrStop // it was left just before
 		}
-		g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: errLed, Supervisor: &supervisor}
-		g.Env = append(append(g.Env, a.Environ...),
+		g := child.NewCommand(a.App, argv,
 			"LATCHKEY_ELECTION_TERM="+strconv.FormatUint(uint64(l.Term()), 10), "LATCHKEY_ELECTION_KEY="+l.Key())
+		g.Grace = o.grace
+		g.Lost = errLed
+		g.Supervisor = &supervisor
 		code, failed = runLeased(ctx, work, c, g)
 		if lost := work.Err() != nil || errors.Is(failed, errLed); !o.again || !lost || ctx.Err() != nil {
 			return election.ErrStop

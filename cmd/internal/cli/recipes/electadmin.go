@@ -48,6 +48,7 @@ func (a *app) observeElection(ctx context.Context, name string, once bool) error
 			}
 			return a.Print(leaderAnswer(leader, a.Output))
 		}
+		defer a.EndWithReader()()
 		for leader, err := range e.Observe(ctx) {
 			if err != nil {
 				return err

@@ -16,7 +16,7 @@ func withHint(err error) error {
 	case errors.Is(err, queue.ErrKubernetes), errors.Is(err, pubsub.ErrKubernetes):
 		hint = "pass --beside-kubernetes"
 	case errors.Is(err, pubsub.ErrConfig):
-		hint = "latchkey topic trim changes the retention"
+		hint = "leave out --partitions"
 	case errors.Is(err, lock.ErrLimitConflict):
 		hint = "--limit sets the first limit, and latchkey semaphore limit changes it"
 	default:

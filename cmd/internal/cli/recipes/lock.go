@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"strconv"
 	"time"
 
@@ -26,7 +25,7 @@ if latchkey is killed or suspended. On macOS and Windows it covers only the firs
 const lockLong = `Wait for a lock, run a command while holding it, and release it.
 
 The command is stopped if the lock's key is deleted, or its lease is about to expire because no member can be reached.
-SIGINT, SIGTERM and SIGHUP are passed on to the command, and the lock is kept until it ends.
+SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on to the command; the lock is kept until it ends.
 
 ` + stoppingLong + `
 
@@ -80,7 +79,7 @@ func newLockCommand(a *app) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			o.bounded = c.Flags().Changed("wait")
 			once := c.Flags().Changed("once-per")
-			if _, err := exec.LookPath(args[1]); once && err != nil { // a host without the command must not use up the period
+			if err := child.Check(args[1]); once && err != nil { // a host without the command must not use up the period
 				return cmdutil.ExitCode{Code: child.StartCode(err), Err: fmt.Errorf("run %s: %w", args[1], err)}
 			}
 			if once {
@@ -191,8 +190,9 @@ func (a *app) runLocked(
 		}
 		return cmdutil.ExitCode{Code: code, Err: a.Explain(err)}
 	}
-	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace, Lost: o.lost}
-	g.Env = append(append(g.Env, a.Environ...), variables...)
+	g := child.NewCommand(a.App, argv, variables...)
+	g.Grace = o.grace
+	g.Lost = o.lost
 	working, stop := a.heed(held, o.yield)
 	code, err := runLeased(ctx, working, c, g)
 	stop()

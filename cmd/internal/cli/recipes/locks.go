@@ -119,6 +119,7 @@ func (a *app) locksWatch() *cobra.Command {
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.WithMember(c.Context(), func(cl *client.Client) error {
+				defer a.EndWithReader()()
 				for info, err := range lock.Watch(c.Context(), cl, args[0]) {
 					if err != nil {
 						return err

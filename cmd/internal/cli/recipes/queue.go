@@ -88,108 +88,6 @@ func (a *app) openQueue(ctx context.Context, name string, opts []queue.Option, f
 	})
 }
 
-// pushFlags are the flags of push.
-type pushFlags struct {
-	delay, ttl    time.Duration
-	timeout       time.Duration
-	group, unique string
-	priority      int
-	attempts      int
-	lines         bool
-	kubernetes    bool
-}
-
-func (f pushFlags) options() (opts []queue.EnqueueOption) {
-	if f.delay > 0 {
-		opts = append(opts, queue.Delay(f.delay))
-	}
-	if f.group != "" {
-		opts = append(opts, queue.Group(f.group))
-	}
-	if f.unique != "" {
-		opts = append(opts, queue.Unique(f.unique))
-	}
-	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl), queue.Timeout(f.timeout))
-}
-
-func newQueuePushCommand(a *app) *cobra.Command {
-	var flags pushFlags
-	c := &cobra.Command{
-		Use:   "push QUEUE [JOB|-]...",
-		Short: "put jobs into a queue, creating it if necessary",
-		Long: `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
-job, byte for byte; otherwise it is not read. With --lines, each line of it that is not blank is a job, and is enqueued
-as soon as it has been read.`,
-		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
-  latchkey queue push reports --delay=1h --unique=monthly <report.json
-  latchkey queue push urls --lines <urls.txt`,
-		Args: someOf(0),
-		RunE: func(c *cobra.Command, args []string) error {
-			jobs, err := a.jobsOf(c.Context(), args[1:], flags)
-			if err != nil {
-				return err
-			}
-			return a.openQueue(c.Context(), args[0], beside(flags.kubernetes), func(q *queue.Queue[[]byte]) error {
-				return a.push(c.Context(), q, jobs, flags)
-			})
-		},
-	}
-	f := c.Flags()
-	f.DurationVar(&flags.delay, "delay", 0, "how long the jobs wait first")
-	cmdutil.TTLVar(f, &flags.ttl, 0, "drop them if they were not started by then (no limit)")
-	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (the worker's setting)")
-	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
-	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
-	f.IntVar(&flags.priority, "priority", 0, "priority of the jobs; 0 runs first")
-	f.IntVar(&flags.attempts, "attempts", 0, "how often it may fail (the worker's setting)")
-	f.BoolVar(&flags.lines, "lines", false, "each line of the standard input is a job")
-	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
-	return a.AddGlobals(c)
-}
-
-// jobsOf returns the jobs that the arguments stand for; none with --lines.
-func (a *app) jobsOf(ctx context.Context, args []string, flags pushFlags) (jobs [][]byte, err error) {
-	if len(args) == 0 {
-		args = []string{cmdutil.StdinArg}
-	}
-	switch {
-	case flags.lines && (len(args) > 1 || args[0] != cmdutil.StdinArg):
-		return nil, cmdutil.UsageErrorf("--lines reads the jobs from standard input, and contradicts a JOB argument")
-	case flags.lines:
-		return nil, nil
-	case flags.unique != "" && len(args) > 1:
-		return nil, cmdutil.UsageErrorf("--unique is for one job, not %d", len(args))
-	}
-	for _, arg := range args {
-		job, err := a.Value(ctx, arg)
-		if err != nil {
-			return nil, err
-		}
-		jobs = append(jobs, job)
-	}
-	return jobs, nil
-}
-
-// push enqueues the jobs or, with --lines, the lines of the standard input.
-func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], jobs [][]byte, flags pushFlags) error {
-	enqueue := func(job []byte) error {
-		id, err := q.Enqueue(ctx, job, flags.options()...)
-		if err != nil {
-			return err
-		}
-		return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("%s", id), JSON: map[string]any{"id": id}})
-	}
-	if flags.lines {
-		return a.EachRecord(ctx, cmdutil.ValueBytesMax, func(line cmdutil.InputLine) error { return enqueue(line.Text) })
-	}
-	for _, job := range jobs {
-		if err := enqueue(job); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // jobJSON is a job in JSON.
 type jobJSON struct {
 	ID        queue.ID     `json:"id"`
@@ -321,20 +219,24 @@ func newQueueDeadCommand(a *app) *cobra.Command {
 	var limit int
 	var purge bool
 	c := &cobra.Command{
-		Use:   "dead QUEUE [ID]...",
-		Short: "list, or delete, the jobs that have failed too often",
-		Example: `  latchkey queue dead mail --output=table
-  latchkey queue dead mail --purge`,
-		Args: someOf(0),
+		Use:     "dead QUEUE [ID]...",
+		Short:   "list the jobs that have failed too often",
+		Example: "  latchkey queue dead mail --output=table",
+		Args:    someOf(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
 			return a.withQueue(ctx, args[0], func(q *queue.Queue[[]byte]) error {
 				if purge {
-					return a.changeDead(ctx, q, args[1:], "purged", q.Dead().Purge)
+					return a.changeDead(ctx, q, args[1:], "purged", func(ctx context.Context, ids ...queue.ID) (int, error) {
+						if len(ids) == 0 {
+							return q.Purge(ctx, queue.Filter{State: queue.Dead})
+						}
+						return q.CancelAll(ctx, ids...)
+					})
 				}
 				jobs, err := deadJobs(ctx, q, args[1:])
 				if len(args) == 1 {
-					jobs, err = collect(q.Dead().Items(ctx), limit)
+					jobs, err = collect(q.Items(ctx, queue.Filter{State: queue.Dead}), limit)
 				}
 				if err != nil {
 					return err
@@ -346,6 +248,7 @@ func newQueueDeadCommand(a *app) *cobra.Command {
 	f := c.Flags()
 	f.IntVar(&limit, "limit", listDefault, "how many are listed at most; 0 for all")
 	f.BoolVar(&purge, "purge", false, "delete them: those with an ID that is given, or all")
+	f.Lookup("purge").Hidden = true // deprecated: queue purge --state=dead, and queue cancel
 	return a.AddGlobals(c)
 }
 
@@ -397,12 +300,14 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 	var state string
 	c := &cobra.Command{
 		Use:   "purge QUEUE",
-		Short: "delete the jobs that wait",
+		Short: "delete the jobs that wait, or those in a state",
 		Example: `  latchkey queue purge mail
-  latchkey queue purge mail --state=delayed`,
+  latchkey queue purge mail --state=dead`,
 		Args: oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := setState(&filter, state); err != nil {
+			if strings.EqualFold(state, string(queue.Dead)) {
+				filter.State = queue.Dead
+			} else if err := setState(&filter, state); err != nil {
 				return err
 			}
 			return a.withQueue(c.Context(), args[0], func(q *queue.Queue[[]byte]) error {
@@ -414,7 +319,7 @@ func newQueuePurgeCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&state, "state", "", "only ready, delayed or running ones")
+	f.StringVar(&state, "state", "", "only ready, delayed, running or dead ones")
 	f.StringVar(&filter.Group, "group", "", "only those of a group")
 	return a.AddGlobals(c)
 }

@@ -17,6 +17,7 @@ func newQueueNamesCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "names",
 		Short:   "list the queues",
+		Hidden:  true, // deprecated: queue list
 		Example: `  latchkey queue names`,
 		Args:    cmdutil.Exactly(),
 		RunE:    func(c *cobra.Command, _ []string) error { return a.printQueueNames(c.Context()) },

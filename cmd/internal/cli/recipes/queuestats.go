@@ -13,8 +13,10 @@ import (
 
 func newQueueStatsCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
-		Use:     "stats QUEUE",
-		Short:   "count jobs and workers",
+		Use:   "stats QUEUE",
+		Short: "count jobs and workers",
+		Long: `Count jobs and workers. If for five minutes jobs have been due, running, snoozed or waiting for a retry, and none has
+succeeded, "stalled" says for how many seconds.`,
 		Example: `  latchkey queue stats mail --output=json`,
 		Args:    oneQueue,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -39,6 +41,14 @@ type workerJSON struct {
 	Shards      int       `json:"shards"`
 	Since       time.Time `json:"since"`
 	Abandoned   int       `json:"abandoned,omitempty"`
+}
+
+// stalledSeconds returns for how long a queue or group has been stalled, or 0.
+func stalledSeconds(since time.Time) int64 {
+	if since.IsZero() {
+		return 0
+	}
+	return int64(time.Since(since).Seconds())
 }
 
 func statsAnswer(st queue.Stats) cmdutil.Answer {
@@ -66,14 +76,15 @@ func statsAnswer(st queue.Stats) cmdutil.Answer {
 		fmt.Sprint(len(st.Workers)), fmt.Sprint(st.Shards),
 	}
 	// These come last and only if there are any, so that the output of earlier releases stays as it is.
-	addLoss := func(name string, n int64) {
+	addTrouble := func(name string, n int64) {
 		if n > 0 {
 			out[name], lines = n, fmt.Sprintf("%s%s %d\n", lines, name, n)
 			t.Header, row = append(t.Header, strings.ToUpper(name)), append(row, fmt.Sprint(n))
 		}
 	}
-	addLoss("expired", st.Expired)
-	addLoss("abandoned", int64(st.Abandoned))
+	addTrouble("expired", st.Expired)
+	addTrouble("abandoned", int64(st.Abandoned))
+	addTrouble("stalled", stalledSeconds(st.StalledSince))
 	t.Add(row...)
 	return cmdutil.Answer{Simple: func(w *cmdutil.Printer) { fmt.Fprint(w, lines) }, Table: t, JSON: out}
 }

@@ -14,21 +14,17 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 const queueWorkLong = `Run a command for each job of a queue. The command gets the job on its standard input, and finds its id, which
 attempt it is and its group in LATCHKEY_JOB_ID, LATCHKEY_JOB_ATTEMPT and LATCHKEY_JOB_GROUP.
 
-What the command's exit code says about the job:
-  0    it is done
-  65   it cannot be done: it goes to the dead letters at once (EX_DATAERR)
-  75   not now: it is tried again in a while, which does not count as a failure (EX_TEMPFAIL)
-  else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
+` + workerLong + `
 
 The command is stopped if the job is cancelled or times out, or the worker's lease is about to expire because no member
-can be reached. On SIGINT, SIGTERM and SIGHUP the worker starts nothing more and waits for the commands that run, for
---drain at most.
+can be reached.
 
 ` + stoppingLong + `
 
@@ -40,7 +36,7 @@ command cannot be started at all, no job fails: the worker exits with 127 (not f
 // workFlags are the flags of work.
 type workFlags struct {
 	workerFlags
-	snooze, deadAge          time.Duration
+	deadAge                  time.Duration
 	max, prefetch, deadCount int
 	rate                     float64
 	kubernetes               bool
@@ -58,7 +54,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
   latchkey queue work mail --max=1 -- cat                 # one job, and end`,
 		Args: workerArgs(1, "a queue"),
 		RunE: func(c *cobra.Command, args []string) error {
-			r := recipe{noun: "job", errTimeout: queue.ErrTimeout, snooze: queue.Snooze, discard: queue.Discard, tempFail: &flags.snooze}
+			r := recipe{noun: "job", errTimeout: queue.ErrTimeout, snooze: queue.Snooze, discard: queue.Discard}
 			return a.work(c.Context(), r, flags.workerFlags, args[1:], func(w *worker) error {
 				return a.workOnQueue(c.Context(), w, args[0], flags)
 			})
@@ -77,7 +73,7 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 	f.DurationVar(&flags.snooze, "snooze", time.Minute, "how long a job waits after exit code 75")
 	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its jobs after this worker was cut off")
 	f.DurationVar(&flags.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when a job is lost")
-	f.DurationVar(&flags.drain, "drain", time.Minute, "how long running jobs may continue after a signal, or after --url went down")
+	f.DurationVar(&flags.drain, "drain", defaultDrain, "how long running jobs may continue after a signal, or after --url went down")
 	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "work even in a cluster that Kubernetes uses")
 	return a.AddGlobals(c)
 }
@@ -101,7 +97,7 @@ func (f workFlags) runOptions() []queue.RunOption {
 
 // workOnQueue works until a signal comes, or --max is reached.
 func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags workFlags) error {
-	log := slog.New(slog.NewTextHandler(w.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	log := loglimit.Exempt(slog.NewTextHandler(w.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	_, missing := queue.Open[[]byte](ctx, w.client, name, queue.MustExist())
 	if missing != nil && !errors.Is(missing, queue.ErrNoQueue) {
 		return missing
@@ -113,24 +109,39 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	if missing != nil {
 		a.Notef("created queue %q, which did not exist; waiting for jobs", name)
 	}
-	if w.endpoint != nil {
-		if down := w.endpoint.Probe(ctx); down != nil && !w.awaitHandler(ctx, down) {
-			return nil
-		}
+	if w.endpoint != nil && !w.awaitReachable(ctx) {
+		return nil
 	}
 	var started atomic.Int64
-	return w.serve(ctx, func(ctx context.Context, leave context.CancelCauseFunc) error {
-		return w.runJobs(ctx, leave, q, flags, &started)
+	err = w.serve(ctx, func(joined membership) error {
+		for { // the job that reached --max may not have been sent
+			err := w.runJobs(joined, q, flags, &started)
+			switch {
+			case err != nil && !errors.Is(err, context.Canceled):
+				return err
+			case flags.max > 0 && started.Load() >= int64(flags.max):
+				return errMaxReached
+			case joined.ctx.Err() != nil:
+				return err
+			}
+		}
 	})
+	if errors.Is(err, errMaxReached) {
+		return nil
+	}
+	return err
 }
 
-// runJobs works on the queue until ctx ends, or --max jobs have started.
-func (w *worker) runJobs(ctx context.Context, leave context.CancelCauseFunc, q *queue.Queue[[]byte], flags workFlags, started *atomic.Int64) error {
-	claiming, stop := context.WithCancel(ctx)
+// errMaxReached ends a worker that has started --max jobs, even if it would otherwise join again after a pause.
+var errMaxReached = errors.New("--max is reached")
+
+// runJobs works on the queue until the membership ends, or --max jobs have started.
+func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFlags, started *atomic.Int64) error {
+	claiming, stop := context.WithCancel(joined.ctx)
 	defer stop()
 	drained, cut := context.WithCancel(context.Background())
 	defer cut()
-	defer context.AfterFunc(ctx, func() {
+	defer context.AfterFunc(joined.ctx, func() {
 		select {
 		case <-time.After(flags.drain):
 			cut()
@@ -148,8 +159,8 @@ func (w *worker) runJobs(ctx context.Context, leave context.CancelCauseFunc, q *
 		ctx, end := context.WithCancelCause(handler)
 		defer end(nil)
 		defer context.AfterFunc(drained, func() { end(errDrained) })()
-		err := w.attempt(ctx, handler, leave, jobTask(q.Name(), j))
-		if errors.Is(err, push.ErrUnreachable) {
+		err := w.attempt(ctx, handler, joined, jobTask(q.Name(), j))
+		if errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) {
 			started.Add(-1)
 		}
 		return err

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
+	"sync"
+	"syscall"
 	"text/template"
 	"time"
 
@@ -26,13 +27,17 @@ const renderLong = `Write a file from a Go template, at the start and after each
   key KEY [DEFAULT]   a key's value, as it is; without a default, the key must exist
   leader NAME         the value of an election's leader; empty while there is none
   fields VALUE        the fields of a JSON object
-  quote, json, raw    a value as a string in double quotes, as JSON, or unchanged
+  quote, json, raw    a value as a JSON string, as JSON, or unchanged
+  shquote VALUE       a value as one word for a POSIX shell
 
 An instance whose address is not HOST:PORT is skipped. Other text that instances and leaders have registered prints as
 one word: spaces, line breaks, quotes and the like are percent-encoded.
 
-The file is replaced atomically, only if the result differs and passes --check, and keeps its mode and owner. It stays
-as it is while the cluster is unreachable. A check or reload is stopped after a minute, and one that fails is retried.`
+The file is replaced atomically, only if the result differs and passes --check, and keeps its mode, owner and ACL. It
+stays as it is while the cluster is unreachable, and for --keep-lost after the cluster was restored or created again.
+A check or reload is stopped after a minute, and one that fails is retried.
+
+SIGHUP reads the template again. After SIGINT, SIGTERM or SIGQUIT, a reload that has begun has 20 s to finish.`
 
 // renderFlags are the flags of render.
 type renderFlags struct {
@@ -63,10 +68,10 @@ func newRenderCommand(a *app) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error { return a.render(c.Context(), flags, args) },
 	}
 	f := c.Flags()
-	f.StringVar(&flags.template, "template", "", "the template's `FILE`, read once; - for standard input")
+	f.StringVar(&flags.template, "template", "", "the template's `FILE`, read again at SIGHUP; - for standard input")
 	f.StringVar(&flags.out, "out", "", "the `FILE` to write; - for standard output")
 	f.StringVar(&flags.check, "check", "", "shell `COMMAND` that must accept the new file, whose path replaces {} or else is appended")
-	f.DurationVar(&flags.keepLost, "keep-lost", 5*time.Minute, "how long a service without instances keeps its last ones")
+	f.DurationVar(&flags.keepLost, "keep-lost", 5*time.Minute, "how long a service without instances keeps its last ones, and a new or restored cluster changes nothing")
 	f.BoolVar(&flags.once, "once", false, "render once, and exit")
 	return a.AddGlobals(c)
 }
@@ -76,21 +81,21 @@ func (a *app) render(ctx context.Context, flags renderFlags, reload []string) (e
 	if conf.Template, err = a.readTemplate(ctx, flags); err != nil {
 		return cmdutil.UsageErrorf("--template %s: %w", flags.template, err)
 	}
-	var supervisor child.Supervisor
-	defer supervisor.Close()
+	steps := &renderSteps{app: a.App, out: a.OutputLog()}
+	defer steps.supervisor.Close()
 	if script := strings.TrimSpace(flags.check); script != "" {
-		if !strings.Contains(script, "{}") { // a check without the path would accept anything, by looking at the old file
-			script += " {}"
-		}
-		conf.Check = func(ctx context.Context, candidate string) error {
-			return a.runStep(ctx, &supervisor, "sh", "-c", pathPlaceholders.Replace(script), "check", candidate)
-		}
+		conf.Check = func(ctx context.Context, candidate string) error { return steps.check(ctx, script, candidate) }
 	}
 	if len(reload) > 0 {
-		if _, err := exec.LookPath(reload[0]); err != nil {
+		if err := child.Check(reload[0]); err != nil {
 			return cannotRun(err)
 		}
-		conf.Reload = func(ctx context.Context) error { return a.runStep(ctx, &supervisor, reload...) }
+		conf.Reload = func(ctx context.Context) error { return steps.reload(ctx, reload) }
+	}
+	if !flags.once {
+		templates, stop := a.rereadTemplate(ctx, flags)
+		defer stop()
+		conf.NewTemplates = templates
 	}
 	return a.WithClient(func(c *client.Client) error {
 		conf.Client = c
@@ -98,7 +103,7 @@ func (a *app) render(ctx context.Context, flags renderFlags, reload []string) (e
 		case flags.out == "-":
 			text, err := r.Text(ctx)
 			if err == nil {
-				_, err = a.Out.Write(text)
+				err = a.WriteOut(text)
 			}
 			return err
 		case flags.once:
@@ -109,8 +114,44 @@ func (a *app) render(ctx context.Context, flags renderFlags, reload []string) (e
 	})
 }
 
-// pathPlaceholders makes the shell insert the candidate's path, so that no character of it has a meaning.
-var pathPlaceholders = strings.NewReplacer(`"{}"`, `"$1"`, `'{}'`, `"$1"`, `{}`, `"$1"`)
+// rereadTemplate sends the template as it is after each SIGHUP, until stop is called.
+func (a *app) rereadTemplate(ctx context.Context, flags renderFlags) (_ <-chan *template.Template, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	hangups := make(chan cmdutil.Received, 1)
+	release := a.Signals.Take(hangups, syscall.SIGHUP)
+	templates := make(chan *template.Template, 1)
+	read := func() (*template.Template, error) {
+		if flags.template == cmdutil.StdinArg {
+			return nil, errors.New("standard input cannot be read again")
+		}
+		return a.readTemplate(ctx, flags)
+	}
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		for {
+			select {
+			case <-hangups:
+			case <-ctx.Done():
+				return
+			}
+			t, err := cmdutil.Await(ctx, read) // the file may be a pipe
+			if err != nil {
+				a.Notef("--template %s: %v; keeping the previous template", flags.template, err)
+				continue
+			}
+			select {
+			case <-templates: // an older one that was not used yet
+			default:
+			}
+			templates <- t
+		}
+	})
+	return templates, func() {
+		cancel()
+		reader.Wait()
+		release()
+	}
+}
 
 // readTemplate reads the template as UTF-8 with LF line endings, however it was saved.
 func (a *app) readTemplate(ctx context.Context, flags renderFlags) (_ *template.Template, err error) {
@@ -142,16 +183,4 @@ func (a *app) readTemplate(ctx context.Context, flags renderFlags) (_ *template.
 		text += "\n"
 	}
 	return render.Parse(flags.template, text)
-}
-
-// runStep runs a check or a reload, and stops it when ctx ends.
-func (a *app) runStep(ctx context.Context, supervisor *child.Supervisor, argv ...string) error {
-	g := &child.Command{
-		Argv: argv, Env: a.Environ, Out: a.Out, ErrOut: a.ErrOut, Grace: child.DefaultGrace, Lost: errStopped, Supervisor: supervisor,
-	}
-	code, err := g.Run(context.WithoutCancel(ctx), ctx)
-	if err == nil && code != cmdutil.ExitOK {
-		return fmt.Errorf("exit code %d", code)
-	}
-	return err
 }

@@ -46,6 +46,9 @@ func newSemaphoreCommand(a *app) *cobra.Command {
 				opts = append(opts, lock.WithBarging())
 			}
 			return a.runLocked(c.Context(), args[1:], o, func(ctx context.Context, cl *client.Client) (holding, []string, error) {
+				if err := checkWeight(ctx, cl, args[0], limit, weight); err != nil {
+					return nil, nil, err
+				}
 				s := lock.NewSemaphore(cl, args[0], limit, opts...)
 				p, err := acquire(ctx, a, cl, args[0], o,
 					func(ctx context.Context) (*lock.Permit, error) { return s.TryAcquire(ctx, weight) },
@@ -66,6 +69,19 @@ func newSemaphoreCommand(a *app) *cobra.Command {
 	o.bind(c, "permits")
 	c.AddCommand(newSemaphoreListCommand(a), newSemaphoreLimitCommand(a))
 	return a.AddGlobals(c)
+}
+
+// checkWeight refuses a weight above the limit before anything is written. A stored limit may override --limit, so if
+// there is one, the semaphore decides.
+func checkWeight(ctx context.Context, cl *client.Client, name string, limit, weight int64) error {
+	if limit == 0 || weight <= limit {
+		return nil
+	}
+	stored, err := cl.Get(ctx, name+".limit", client.CountOnly())
+	if err != nil || stored.Count > 0 {
+		return err
+	}
+	return fmt.Errorf("%w: --weight %d is more than --limit %d", lock.ErrPermits, weight, limit)
 }
 
 func newSemaphoreListCommand(a *app) *cobra.Command {
@@ -117,7 +133,7 @@ more are out than that, none are granted until enough were released; with 0, unt
 			if err != nil {
 				return err
 			}
-			n, err := strconv.ParseInt(text, 10, 64)
+			n, err := cmdutil.ParseInt(text)
 			if err != nil {
 				return cmdutil.UsageErrorf("%.60q is not a number of permits", text)
 			}

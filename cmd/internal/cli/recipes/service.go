@@ -30,10 +30,10 @@ The registration comes back by itself after a loss of the connection, of the lea
 cut off, watchers see the instance as lost within one time to live. With --check, the instance is registered only
 while ADDR, which must then be HOST:PORT, accepts connections; standard error says why it does not.
 
-At SIGINT, SIGTERM, SIGHUP, and when the instance is drained (latchkey service drain), watchers are told first;
+At SIGINT, SIGTERM, SIGHUP, SIGQUIT, and when the instance is drained (latchkey service drain), watchers are told first;
 after the time of --drain the command gets the signal, or SIGTERM. The instance is taken out of the service when it has
-ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. Without a command, the id
-is printed.
+ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. SIGUSR1 and SIGUSR2 are
+passed on at once. Without a command, the id is printed.
 
 The command finds the id in LATCHKEY_SERVICE_ID. Clients of package recipes/discovery and of etcd's naming package find
 the instance.
@@ -161,7 +161,8 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 	} else if err = <-k.registered; err == nil {
 		code, err = a.runBeside(k, argv, o)
 	}
-	k.finish()
+	failed := len(argv) > 0 && code != cmdutil.ExitOK && k.stop.Err() == nil
+	k.finish(failed && !a.Signals.Stopping(child.SignalOfCode(code)))
 	<-k.ended
 	if k.err != nil {
 		a.Notef("%s", cmdutil.MessageOf(k.err))
@@ -186,16 +187,19 @@ func (a *app) runBeside(k *registrar, argv []string, o registerOptions) (int, er
 		}
 		select {
 		case <-k.stop.Done():
-			if i, ok := cmdutil.SignalOf(k.stop); ok && !k.drained {
-				return i.Code(), nil
-			}
-			return cmdutil.ExitOK, nil
 		case <-k.held.Done():
-			return cmdutil.ExitFailed, context.Cause(k.held)
 		}
+		if lost := context.Cause(k.held); lost != nil {
+			return cmdutil.ExitFailed, lost
+		}
+		if i, ok := cmdutil.SignalOf(k.stop); ok && !k.drained {
+			return i.Code(), nil
+		}
+		return cmdutil.ExitOK, nil
 	}
-	g := &child.Command{Argv: argv, In: a.In, Out: a.Out, ErrOut: a.ErrOut, Grace: o.grace}
-	g.Env = append(append(g.Env, a.Environ...), "LATCHKEY_SERVICE_ID="+o.id)
+	g := child.NewCommand(a.App, argv, "LATCHKEY_SERVICE_ID="+o.id)
+	g.Role = child.Attached
+	g.Grace = o.grace
 	code, err := g.Run(k.stop, k.held)
 	if errors.Is(err, child.ErrLost) {
 		err = context.Cause(k.held)
@@ -213,6 +217,7 @@ type registrar struct {
 	finished   chan struct{} // closed when the command has ended
 	ended      chan struct{} // closed when the instance is out of the service
 	drained    bool          // an operator wanted it; readable once stop is done
+	failed     bool          // the command has failed by itself; readable once finished is closed
 	err        error         // of taking it out; readable once ended is closed
 }
 
@@ -223,8 +228,9 @@ func newRegistrar(ctx context.Context) *registrar {
 	return k
 }
 
-// finish says that the command has ended.
-func (k *registrar) finish() {
+// finish says that the command has ended, and whether it has failed by itself.
+func (k *registrar) finish(failed bool) {
+	k.failed = failed
 	close(k.finished)
 	k.end(nil)
 }
@@ -250,15 +256,18 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 		return
 	}
 	drain := func() {
-		bounded, cancel := context.WithTimeout(k.stop, timeout+drainTime) // Drain itself waits through an outage
+		bounded, cancel := context.WithTimeout(k.stop, timeout+drainTime)
 		defer cancel()
 		_ = r.Drain(bounded) // watchers that cannot be told find out when the key is gone
 	}
-	why := cmdutil.Interrupted{Signal: syscall.SIGTERM}
+	var why error = cmdutil.Interrupted{Signal: syscall.SIGTERM}
+	crashed := false
 	select {
 	case <-k.finished:
+		crashed = k.failed && ctx.Err() == nil
 	case <-r.Context().Done():
 		k.lose(context.Cause(r.Context()))
+		why = nil // the loss sends the command its SIGTERM
 	case <-ctx.Done():
 		why, _ = cmdutil.SignalOf(ctx)
 		drain()
@@ -270,9 +279,23 @@ func (k *registrar) keep(ctx context.Context, c *client.Client, in discovery.Ins
 	<-k.finished
 	closing, cancelClosing := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancelClosing()
+	if crashed && revokeSession(closing, c) == nil {
+		_ = r.Close(closing) // keeps the instance from coming back; it may report the lost session
+		return
+	}
 	if err := r.Close(closing); !errors.Is(context.Cause(r.Context()), discovery.ErrDuplicateID) {
 		k.err = err
 	}
+}
+
+// revokeSession deletes the keys of the client's session, so that watchers see its instance as lost. Unlike Session.Close, it
+// does not tell the registration, which would register again at once.
+func revokeSession(ctx context.Context, c *client.Client) error {
+	s, err := c.Session(ctx)
+	if err != nil {
+		return err
+	}
+	return c.Revoke(ctx, s.ID())
 }
 
 func (a *app) serviceList() *cobra.Command {
@@ -327,6 +350,7 @@ it was drained), or lost. In JSON, one object to a line.`,
 		Args:    cmdutil.Exactly("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.WithMember(c.Context(), func(cl *client.Client) error {
+				defer a.EndWithReader()()
 				for s, err := range discovery.Watch[json.RawMessage](c.Context(), cl, args[0]) {
 					if err != nil {
 						return err

@@ -45,7 +45,7 @@ type startFlags struct {
 func (s *startFlags) bind(f *pflag.FlagSet) {
 	f.BoolVar(&s.earliest, "earliest", false, "begin with the oldest message")
 	f.StringVar(&s.after, "after", "", "begin after this offset, or this revision")
-	f.StringVar(&s.since, "since", "", "begin with messages since this long ago or this time, such as 1h, or 2026-01-02T15:04:05Z")
+	f.StringVar(&s.since, "since", "", "begin with messages since this long ago or this time, such as 1h, 2026-01-02 or 2026-01-02T15:04:05Z")
 }
 
 // start returns where to begin; ok is false when no flag says so.
@@ -55,18 +55,19 @@ func (s *startFlags) start(now time.Time) (start pubsub.Start, ok bool, err erro
 		start, given = pubsub.Earliest(), given+1
 	}
 	if s.after != "" {
-		offset, err := pubsub.ParseOffset(s.after)
+		offset, err := pubsub.ParseOffset(strings.TrimSpace(s.after))
 		if err != nil {
 			return start, false, cmdutil.UsageErrorf("--after %w", err)
 		}
 		start, given = pubsub.After(offset), given+1
 	}
 	if s.since != "" {
-		at, err := time.Parse(time.RFC3339, s.since)
-		if err != nil {
-			ago, err := time.ParseDuration(s.since)
+		at, isTime := cmdutil.ParseTime(s.since)
+		if !isTime {
+			ago, err := cmdutil.ParseDuration(s.since)
 			if err != nil {
-				return start, false, cmdutil.UsageErrorf("--since %q: neither a duration nor a time", s.since)
+				return start, false, cmdutil.UsageErrorf(
+					`--since %q: neither a duration nor a time, such as 1h, 2026-01-02, "2026-01-02 15:04" or 2026-01-02T15:04:05Z`, s.since)
 			}
 			if ago < 0 {
 				return start, false, cmdutil.UsageErrorf("--since %s is negative: 1h means an hour ago", s.since)
@@ -130,7 +131,8 @@ func newTopicGroups(a *app) *cobra.Command {
 		Short: "print the consumer groups of a topic and their lag",
 		Long: `Print the consumer groups of a topic, and how many messages they have not handled. In the table and in JSON, also
 who has which partition. Messages that were trimmed before a group had handled them, and members with abandoned handlers
-or no free slot, are reported on standard error, and in JSON.`,
+or no free slot, are reported on standard error, and in JSON. So is a stall: for five minutes the group has had
+messages, and none has succeeded. "stalled" in JSON is its length in seconds.`,
 		Example: "  latchkey topic groups orders\n  latchkey topic groups orders --output=table",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -160,6 +162,9 @@ or no free slot, are reported on standard error, and in JSON.`,
 
 // noteTrouble reports what the lag of a group does not show.
 func (a *app) noteTrouble(group string, lag pubsub.Lag) {
+	if seconds := stalledSeconds(lag.StalledSince); seconds > 0 {
+		a.Notef("group %q: stalled: no message has succeeded for %v", group, time.Duration(seconds)*time.Second)
+	}
 	if lag.Trimmed > 0 {
 		a.Notef("group %q: messages trimmed before they were handled: %d", group, lag.Trimmed)
 	}
@@ -178,7 +183,7 @@ func (a *app) noteTrouble(group string, lag pubsub.Lag) {
 
 // openTopic opens a topic. It creates one only if opts have a retention.
 func openTopic(ctx context.Context, c *client.Client, name string, opts ...pubsub.Option) (*pubsub.Topic[[]byte], error) {
-	t, err := pubsub.Open[[]byte](ctx, c, name, append(opts, pubsub.WithCodec(pubsub.Raw()))...)
+	t, err := pubsub.Open[[]byte](ctx, c, name, append(opts, pubsub.WithCodec(client.Raw()))...)
 	if errors.Is(err, pubsub.ErrUnbounded) {
 		return nil, fmt.Errorf("topic %q not found: topic pub creates one with --max-age, --max-bytes, --max-messages or --unlimited", name)
 	}
@@ -192,6 +197,7 @@ type groupJSON struct {
 	Partitions     []partitionJSON   `json:"partitions"`
 	Trimmed        int64             `json:"trimmed,omitempty"`
 	TrimmedUnknown bool              `json:"trimmed_unknown,omitempty"`
+	Stalled        int64             `json:"stalled,omitempty"`
 	Members        []groupMemberJSON `json:"members,omitempty"`
 }
 
@@ -212,6 +218,7 @@ type partitionJSON struct {
 
 func groupOf(name string, lag pubsub.Lag) groupJSON {
 	out := groupJSON{Group: name, Lag: lag.Messages, Trimmed: lag.Trimmed, TrimmedUnknown: lag.TrimmedUnknown}
+	out.Stalled = stalledSeconds(lag.StalledSince)
 	for _, m := range lag.Members {
 		out.Members = append(out.Members, groupMemberJSON(m))
 	}

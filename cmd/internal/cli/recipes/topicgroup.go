@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -22,9 +23,9 @@ const topicWorkLong = `Join a consumer group and run a command for each message.
 offset, key and attempt in LATCHKEY_MESSAGE_OFFSET, LATCHKEY_MESSAGE_KEY and LATCHKEY_MESSAGE_ATTEMPT. Messages with one
 key are handled in order, and each at least once. A new group begins with the oldest message by default.
 
-Exit code 0 means handled, and 65 makes the message a dead letter at once. Any other code is a failure: the message is
-retried, up to --attempts times, and then becomes a dead letter with the end of the command's standard error (see
-latchkey topic dead).
+` + workerLong + `
+
+A dead letter keeps the end of the command's standard error (see latchkey topic dead).
 
 ` + stoppingLong + "\n\n" + pushLong
 
@@ -50,7 +51,7 @@ func newTopicWork(a *app) *cobra.Command {
 			if given {
 				opts = append(opts, pubsub.From(start))
 			}
-			r := recipe{noun: "message", errTimeout: pubsub.ErrTimeout, snooze: pubsub.Snooze, discard: pubsub.Discard}
+			r := recipe{noun: "message", errTimeout: pubsub.ErrTimeout, snooze: pubsub.Snooze, discard: pubsub.Discard, cancelGivesBack: true}
 			return a.work(c.Context(), r, flags, args[2:], func(w *worker) error {
 				return a.workInGroup(c.Context(), w, args[0], args[1], opts)
 			})
@@ -61,9 +62,10 @@ func newTopicWork(a *app) *cobra.Command {
 	f.IntVar(&flags.concurrency, "concurrency", 1, "how many commands or requests run at once")
 	f.IntVar(&flags.attempts, "attempts", 0, "how often a message may fail (default as in package pubsub)")
 	f.DurationVar(&flags.timeout, "handler-timeout", 0, "stop a command or request after this time, and count a failure (no limit)")
+	f.DurationVar(&flags.snooze, "snooze", time.Minute, "how long a message, and those behind it with its key, wait after exit code 75")
 	cmdutil.TTLVar(f, &flags.ttl, defaultLockTTL, "how long others wait for its partitions after this member was cut off")
 	f.DurationVar(&flags.grace, "grace", child.DefaultGrace, "time between SIGTERM and SIGKILL when a command is stopped")
-	f.DurationVar(&flags.drain, "drain", 10*time.Second, "how long running messages may continue when this member gives up partitions")
+	f.DurationVar(&flags.drain, "drain", 10*time.Second, "how long running messages may continue when this member stops")
 	from.bind(f)
 	return a.AddGlobals(c)
 }
@@ -76,9 +78,9 @@ func (a *app) workInGroup(ctx context.Context, w *worker, topic, group string, o
 	}
 	g := t.Group(group)
 	a.noteNewGroup(ctx, g)
-	return w.serve(ctx, func(ctx context.Context, leave context.CancelCauseFunc) error {
-		return g.Run(ctx, func(ctx context.Context, m *pubsub.Msg[[]byte]) error {
-			return w.attempt(ctx, ctx, leave, messageTask(m))
+	return w.serve(ctx, func(joined membership) error {
+		return g.Run(joined.ctx, func(ctx context.Context, m *pubsub.Msg[[]byte]) error {
+			return w.attempt(ctx, ctx, joined, messageTask(m))
 		}, opts...)
 	})
 }
@@ -93,8 +95,8 @@ func (a *app) noteNewGroup(ctx context.Context, g *pubsub.Group[[]byte]) {
 func messageTask(m *pubsub.Msg[[]byte]) task {
 	return task{
 		Event: push.Event{
-			Type: "latchkey.message", Source: "/topics/" + m.Topic, ID: m.Offset.String(), Time: m.Time, Attempt: m.Attempt,
-			Key: m.Key, Header: m.Header, Data: m.Value,
+			Type: "latchkey.message", Source: "/topics/" + m.Topic, ID: m.UID(), Offset: m.Offset.String(), Time: m.Time,
+			Attempt: m.Attempt, Key: m.Key, Header: m.Header, Data: m.Value,
 		},
 		variables: []string{
 			"LATCHKEY_MESSAGE_OFFSET=" + m.Offset.String(), "LATCHKEY_MESSAGE_KEY=" + m.Key, "LATCHKEY_MESSAGE_ATTEMPT=" + strconv.Itoa(m.Attempt),
@@ -108,12 +110,12 @@ func (a *app) printAsGroup(parent context.Context, g *pubsub.Group[[]byte], star
 	defer stop(nil)
 	a.noteNewGroup(ctx, g)
 	errEnough := errors.New("enough messages")
-	printed := 0 // one handler runs at a time
+	var printed atomic.Int64
 	err := g.Run(ctx, func(handling context.Context, m *pubsub.Msg[[]byte]) error {
 		if ctx.Err() == nil {
 			err := a.Print(messageAnswer(m, a.Output))
 			if err == nil {
-				if printed++; printed == count {
+				if printed.Add(1) == int64(count) {
 					stop(errEnough)
 				}
 				return nil
@@ -124,7 +126,7 @@ func (a *app) printAsGroup(parent context.Context, g *pubsub.Group[[]byte], star
 		return context.Cause(handling)
 	}, pubsub.From(start), pubsub.WithConcurrency(1), pubsub.WithDrainTimeout(printDrain))
 	switch cause := context.Cause(ctx); {
-	case errors.Is(cause, errEnough):
+	case count > 0 && printed.Load() == int64(count): // even if the reader has gone since
 		return nil
 	case cause != nil:
 		return cause
@@ -227,7 +229,7 @@ func deadLetters(ctx context.Context, g *pubsub.Group[[]byte], offsets []string,
 		return collect(g.Dead(ctx), limit)
 	}
 	for _, arg := range offsets {
-		offset, err := pubsub.ParseOffset(arg)
+		offset, err := pubsub.ParseOffset(strings.TrimSpace(arg))
 		if err != nil {
 			return nil, cmdutil.UsageError{Err: err}
 		}

@@ -33,7 +33,8 @@ func newTopicPub(a *app) *cobra.Command {
 		Long: `Publish messages, and print their offsets. Without a MESSAGE, each line of the standard input that is not blank is
 one. With a MESSAGE of -, all of the standard input is one, byte for byte; with any other it is not read.
 
-A missing topic is created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.`,
+A missing topic is created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.
+One that exists keeps its limits; topic trim changes them.`,
 		Example: `  latchkey topic pub orders '{"id":7}' --message-key=customer-3
   latchkey topic pub orders '{"id":7}' --max-age=24h        # makes the topic
   latchkey topic pub orders --header=source=import < orders.jsonl
@@ -50,7 +51,7 @@ A missing topic is created if a flag says what it keeps: --max-age, --max-bytes,
 			}
 			var value []byte
 			if len(args) == 2 {
-				if value, err = a.Value(c.Context(), args[1]); err != nil {
+				if value, err = a.Payload(c.Context(), args[1], "message"); err != nil {
 					return err
 				}
 			}
@@ -59,6 +60,7 @@ A missing topic is created if a flag says what it keeps: --max-age, --max-bytes,
 				if err != nil {
 					return err
 				}
+				a.noteOtherLimits(c.Context(), cl, args[0], flags.retentionFlags)
 				if len(args) == 1 {
 					return a.publishLines(c.Context(), t, message)
 				}
@@ -201,7 +203,9 @@ form a message is its bytes and a newline; the table has the offset, the time an
 to a line, everything.
 
 With --match TOPIC is a pattern, as of topic list, and the messages of all topics that match come in the order of their
-commits.`,
+commits.
+
+With --durable or --group a message is acknowledged when it is printed. Use topic work to handle messages in a script.`,
 		Example: `  latchkey topic sub orders
   latchkey topic sub orders --earliest --count=10 --output=table
   latchkey topic sub orders --durable=audit --earliest      # goes on where it ended
@@ -240,7 +244,12 @@ commits.`,
 }
 
 func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, start pubsub.Start, flags subFlags) error {
-	codec := pubsub.WithCodec(pubsub.Raw())
+	defer a.EndWithReader()()
+	if (flags.durable != "" || flags.group != "") && a.WritesToPipe() {
+		a.Notef("messages are acknowledged when they enter the pipe, so those that its reader does not handle are lost; " +
+			"latchkey topic work acknowledges each one after its command has succeeded")
+	}
+	codec := pubsub.WithCodec(client.Raw())
 	var messages iter.Seq2[*pubsub.Msg[[]byte], error]
 	var group *pubsub.Group[[]byte]
 	if flags.match {
@@ -267,7 +276,7 @@ func (a *app) subscribe(ctx context.Context, cl *client.Client, topic string, st
 	color := cmdutil.ColorOf(a.Out)
 	if a.Output == "table" {
 		header := fmt.Sprintf("%-16s  %-24s  %-16s  %s", "OFFSET", "TIME", "KEY", "MESSAGE")
-		if _, err := fmt.Fprintln(a.Out, cmdutil.Paint(color, cmdutil.Bold, header)); err != nil {
+		if err := a.WriteOut([]byte(cmdutil.Paint(color, cmdutil.Bold, header) + "\n")); err != nil {
 			return fmt.Errorf("print message: %w", err)
 		}
 	}

@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -28,6 +29,17 @@ func (r *retentionFlags) bind(f *pflag.FlagSet, keep string) {
 	f.BoolVar(&r.unlimited, "unlimited", false, keep+" everything")
 }
 
+// noteOtherLimits says so if a topic exists with other limits than the flags give.
+func (a *app) noteOtherLimits(ctx context.Context, cl *client.Client, topic string, flags retentionFlags) {
+	given := pubsub.Retention{Age: flags.age, Bytes: flags.bytes, Messages: flags.messages}
+	if given == (pubsub.Retention{}) && !flags.unlimited {
+		return
+	}
+	if _, info, err := pubsub.Inspect(ctx, cl, topic); err == nil && info.Retention != given {
+		a.Notef("topic %q keeps its retention (%s); latchkey topic trim changes it", topic, info.Retention)
+	}
+}
+
 // retention returns the limits, and whether any flag was given.
 func (r *retentionFlags) retention(f *pflag.FlagSet) (limits pubsub.Retention, given bool, err error) {
 	for name, value := range map[string]int64{"max-age": int64(r.age), "max-bytes": r.bytes, "max-messages": r.messages} {
@@ -50,7 +62,7 @@ func newTopicTrim(a *app) *cobra.Command {
 		Short: "apply a topic's retention now, or change it",
 		Long: `Delete the messages that exceed the topic's retention, also on a full store, and print the number of deleted keys.
 
-Flags replace the whole retention first. Programs that open the topic with other limits then fail until they match.`,
+Flags replace the whole retention first. It stays when programs open the topic with other limits.`,
 		Example: "  latchkey topic trim orders\n  latchkey topic trim orders --max-age=1h --max-bytes=100000000",
 		Args:    cmdutil.Exactly("TOPIC"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -141,6 +141,10 @@ func acquire[H any](
 	ctx context.Context, a *app, c *client.Client, name string, o lockOptions, try, wait func(context.Context) (H, error),
 ) (H, error) {
 	if !o.try && !o.bounded {
+		if _, err := c.Session(ctx); err != nil { // a cluster that is down at the start is an error, not a reason to wait
+			var none H
+			return none, err
+		}
 		return wait(ctx)
 	}
 	var refusal error

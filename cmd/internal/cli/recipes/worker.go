@@ -1,35 +1,48 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"os/exec"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 )
+
+// workerLong is part of the help of queue work and topic work.
+const workerLong = `Only the command's exit code decides:
+  0    it is done
+  65   it cannot be done: it goes to the dead letters at once (EX_DATAERR)
+  75   not now: it is tried again after --snooze, which does not count as a failure (EX_TEMPFAIL)
+  else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
+Output that cannot be passed on, because the log is full, closed or stalled, is dropped.
+
+On SIGINT, SIGTERM, SIGHUP and SIGQUIT the worker starts nothing more and waits for the commands that run, for --drain
+at most, or until another such signal comes at least a second later. A command that is stopped then, or that dies of
+the same signal, uses no attempt.`
+
+// defaultDrain is how long running work may continue after a stop signal. With the default grace it ends within the
+// 30 s that Kubernetes allows.
+const defaultDrain = 20 * time.Second
 
 const pushLong = `With --url instead of a command, each one is posted to that URL as a CloudEvent in binary mode. The response decides:
   2xx                           it is done
   422                           it goes to the dead letters at once
   429 or 503 with Retry-After   it is tried again then, which does not count as a failure
   else                          it has failed, with the start of the response as its error
-While the URL refuses connections, no attempts are used and other workers get the work. Redirects and proxies are not
-used. A user and password in the URL are sent as basic authentication.`
+While the URL refuses connections, no attempts are used and other workers get the work. Retry-After, or three broken
+connections in a row, pause the whole worker; then one request goes first. Redirects and proxies are not used.
+A user and password in the URL are sent as basic authentication.`
 
 const urlUsage = "post to this `URL` instead of running a command; - reads it from standard input"
-
-// probePauses separate the connections to a handler that is down.
-var probePauses = backoff.Policy{Min: 100 * time.Millisecond, Max: 2 * time.Second}
 
 // errDrained is the cause when a worker that is leaving stops a command or request.
 var errDrained = errors.New("the worker is shutting down")
@@ -39,6 +52,7 @@ type workerFlags struct {
 	url                        string
 	concurrency, attempts      int
 	ttl, timeout, grace, drain time.Duration
+	snooze                     time.Duration
 }
 
 // workerArgs checks that the names are followed by a command, or that there is a URL.
@@ -63,31 +77,37 @@ type task struct {
 	variables []string // a command's environment
 }
 
+// name returns what other commands take to find the task.
+func (t task) name() string { return cmp.Or(t.Offset, t.ID) }
+
 // recipe is how a queue or a group is told what becomes of a task.
 type recipe struct {
 	noun       string
 	errTimeout error
 	snooze     func(time.Duration) error
 	discard    func(error) error
-	tempFail   *time.Duration // the delay after exitTempFail; nil if that is a failure like any other
+	// cancelGivesBack says that the recipe cancels a handler only to give its task back, as after its drain.
+	cancelGivesBack bool
 }
 
-// worker passes the tasks of a queue or group to a command or a URL. It does not change after work has made it.
+// worker passes the tasks of a queue or group to a command or a URL. Only its breaker changes after work has made it.
 type worker struct {
 	recipe
-	client  *client.Client
-	timeout time.Duration // for a task without one of its own; 0 for no limit
-	errOut  io.Writer
+	client   *client.Client
+	timeout  time.Duration // for a task without one of its own; 0 for no limit
+	tempFail time.Duration // the delay after exitTempFail
+	errOut   io.Writer
 	// One of these is nil.
 	command  *workerCommand
 	endpoint *push.Endpoint
+
+	breaker push.Breaker
 }
 
 // work calls run with a worker for the command, or for the URL if argv is empty. It checks those first, so that a typo
 // fails no job.
 func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []string, run func(*worker) error) (err error) {
-	mu := new(sync.Mutex)
-	w := &worker{recipe: r, timeout: flags.timeout, errOut: lockedWriter{mu, a.ErrOut}}
+	w := &worker{recipe: r, timeout: flags.timeout, tempFail: flags.snooze, errOut: a.Notes()}
 	if len(argv) == 0 {
 		if flags.url, err = a.TextValue(ctx, flags.url); err != nil {
 			return err
@@ -95,12 +115,15 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 		if w.endpoint, err = push.New(cmdutil.CleanValue(flags.url)); err != nil {
 			return cmdutil.UsageErrorf("--url %w", err) // without the value, which may have a password
 		}
+		if a.Dial != nil {
+			w.endpoint.SetDial(a.Dial)
+		}
 		defer w.endpoint.Close()
 	} else {
-		if _, err := exec.LookPath(argv[0]); err != nil {
+		if err := child.Check(argv[0]); err != nil {
 			return cannotRun(err)
 		}
-		w.command = &workerCommand{argv: argv, environ: a.Environ, grace: flags.grace, out: lockedWriter{mu, a.Out}, errOut: w.errOut}
+		w.command = &workerCommand{app: a.App, noun: r.noun, argv: argv, grace: flags.grace, out: a.OutputLog()}
 		defer w.command.supervisor.Close()
 	}
 	if w.client, err = a.ConnectAs(client.Config{SessionTTL: flags.ttl}); err != nil {
@@ -116,58 +139,66 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 	return a.Explain(err)
 }
 
-// serve calls join, which works on the queue or in the group until its context ends. A worker whose handler is down
-// leaves, so that it holds no jobs or partitions, and joins again when the handler is back.
-func (w *worker) serve(ctx context.Context, join func(ctx context.Context, leave context.CancelCauseFunc) error) error {
-	for {
-		joined, leave := context.WithCancelCause(ctx)
-		err := join(joined, leave)
-		leave(nil)
-		switch cause := context.Cause(joined); {
-		case errors.Is(cause, errCannotRun):
-			return cause
-		case !errors.Is(cause, push.ErrUnreachable), err != nil && !errors.Is(err, context.Canceled):
-			return err
-		case !w.awaitHandler(ctx, cause):
-			return nil
-		}
-	}
+// membership is one stay of a worker on its queue or in its group.
+type membership struct {
+	ctx   context.Context // ends when the worker leaves
+	leave context.CancelCauseFunc
 }
 
-// awaitHandler reports why the handler is down, and waits until it is up. It returns false if ctx ends first.
-func (w *worker) awaitHandler(ctx context.Context, down error) bool {
-	if ctx.Err() == nil {
-		fmt.Fprintf(w.errOut, "latchkey: %s; this worker takes no %ss until it is back\n", cmdutil.MessageOf(down), w.noun)
-	}
-	for n := 0; probePauses.Wait(ctx, n); n++ {
-		if w.endpoint.Probe(ctx) == nil {
-			fmt.Fprintln(w.errOut, "latchkey: handler is reachable again")
-			return true
+// serve calls join, which works on the queue or in the group until the membership ends. A worker whose handler is down or
+// needs a pause leaves, so that it holds no jobs or partitions, and joins again afterwards.
+func (w *worker) serve(ctx context.Context, join func(membership) error) error {
+	for again := true; again; {
+		joined, leave := context.WithCancelCause(ctx)
+		err := join(membership{joined, leave})
+		leave(nil)
+		cause := context.Cause(joined)
+		pause, paused := errors.AsType[*push.Pause](cause)
+		switch {
+		case errors.Is(cause, errCannotRun):
+			return cause
+		case err != nil && !errors.Is(err, context.Canceled):
+			return err
+		case paused:
+			again = w.awaitPause(ctx, pause)
+		case errors.Is(cause, push.ErrUnreachable):
+			again = w.awaitHandler(ctx, cause)
+		default:
+			return err
 		}
 	}
-	return false
+	return nil
 }
 
 // attempt passes on a task, and returns the result for the recipe. ctx is the handler's context or derived from it.
-func (w *worker) attempt(ctx, handler context.Context, leave context.CancelCauseFunc, t task) error {
-	stderr, err := w.call(ctx, handler, t)
+func (w *worker) attempt(ctx, handler context.Context, joined membership, t task) error {
+	stderr, err := w.call(ctx, handler, joined, t)
 	code, status := cmdutil.CodeOf(err), new(push.StatusError)
 	errors.As(err, &status)
 	snooze := func(d time.Duration) error { return fmt.Errorf("%w: %w", err, w.snooze(d)) }
+	deferral, deferred := errors.AsType[*push.DeferredError](err)
 	switch {
 	case err == nil:
 		return nil
+	case deferred:
+		return snooze(time.Until(deferral.Until))
 	case errors.Is(err, errCannotRun), errors.Is(err, push.ErrUnreachable):
-		leave(err)
+		joined.leave(err)
 		return snooze(0)
-	case errors.Is(err, errDrained):
+	case errors.Is(err, push.ErrNotSent), errors.Is(err, push.ErrOutage):
 		return snooze(0)
+	case errors.Is(err, errDrained), errors.Is(err, child.ErrHurried):
+		noteRepeat(w.errOut, w.noun, t, err)
+		return snooze(0)
+	case w.cancelGivesBack && errors.Is(handler.Err(), context.Canceled) && errors.Is(err, context.Cause(handler)):
+		noteRepeat(w.errOut, w.noun, t, err)
+		return err
 	case status.RetryAfter > 0:
 		return snooze(status.RetryAfter)
-	case code == exitTempFail && w.tempFail != nil:
-		return snooze(*w.tempFail)
+	case code == exitTempFail:
+		return snooze(w.tempFail)
 	}
-	fmt.Fprintf(w.errOut, "latchkey: %s %s failed in attempt %d: %s\n", w.noun, t.ID, t.Attempt, cmdutil.MessageOf(err))
+	fmt.Fprintf(w.errOut, "latchkey: %s %s failed in attempt %d: %s\n", w.noun, t.name(), t.Attempt, cmdutil.MessageOf(err))
 	if stderr != "" { // which is not in that line, because it was passed on
 		err = fmt.Errorf("%w: %s", err, stderr)
 	}
@@ -177,20 +208,30 @@ func (w *worker) attempt(ctx, handler context.Context, leave context.CancelCause
 	return err
 }
 
+// noteRepeat reports a task that was stopped and has not failed.
+func noteRepeat(errOut io.Writer, noun string, t task, cause error) {
+	fmt.Fprintf(errOut, "latchkey: %s %s will be run again, without using an attempt: %s\n", noun, t.name(), cmdutil.MessageOf(cause))
+}
+
 // call runs the command or makes the request.
-func (w *worker) call(ctx, handler context.Context, t task) (stderr string, err error) {
-	// The recipe's own timeout would leave a command no time for its grace.
-	if _, own := handler.Deadline(); !own && w.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, w.timeout, fmt.Errorf("%w after %v", w.errTimeout, w.timeout))
-		defer cancel()
-	}
+func (w *worker) call(ctx, handler context.Context, joined membership, t task) (stderr string, err error) {
 	if w.endpoint != nil {
-		return "", w.endpoint.Post(ctx, t.Event)
+		return "", w.post(ctx, handler, joined, t)
 	}
+	ctx, cancel := w.withTimeout(ctx, handler)
+	defer cancel()
 	session, err := w.client.Session(ctx)
 	if err != nil {
 		return "", err
 	}
 	return w.command.run(ctx, &handlerLease{Session: session, handler: handler}, t)
+}
+
+// withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command no
+// time for its grace.
+func (w *worker) withTimeout(ctx, handler context.Context) (context.Context, context.CancelFunc) {
+	if _, own := handler.Deadline(); own || w.timeout <= 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, w.timeout, fmt.Errorf("%w after %v", w.errTimeout, w.timeout))
 }

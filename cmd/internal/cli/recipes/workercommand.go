@@ -6,11 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -39,10 +35,22 @@ var (
 
 // workerCommand is the command that a worker runs for each job or message.
 type workerCommand struct {
-	argv, environ []string
-	grace         time.Duration
-	supervisor    child.Supervisor
-	out, errOut   io.Writer
+	app        *cmdutil.App
+	noun       string
+	argv       []string
+	grace      time.Duration
+	supervisor child.Supervisor
+	out        *cmdutil.Log
+}
+
+// newTask returns a command that has no input, and may finish while this process stops.
+func newTask(a *cmdutil.App, supervisor *child.Supervisor, argv []string, variables ...string) *child.Command {
+	g := child.NewCommand(a, argv, variables...)
+	g.In = nil
+	g.Role = child.Task
+	g.Lost = errStopped
+	g.Supervisor = supervisor
+	return g
 }
 
 func cannotRun(err error) error {
@@ -68,25 +76,33 @@ func (l *handlerLease) Remaining() time.Duration {
 }
 
 // run runs the command, stops it when ctx ends, and returns the end of its standard error. An exit code other than 0 is
-// returned as an ExitCode. For a program that cannot be started with any input, the error is errCannotRun.
+// returned as an ExitCode. For a program that cannot be started with any input, the error is errCannotRun, and for one
+// that has died of the signal that stops the worker, errDrained.
 func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task) (stderr string, err error) {
 	var end tail
-	g := &child.Command{
-		Argv: c.argv, Env: slices.Concat(c.environ, t.variables), Out: c.out, ErrOut: io.MultiWriter(&end, c.errOut),
-		Notes: c.errOut, Grace: c.grace, Lease: lease, Lost: errStopped, Supervisor: &c.supervisor,
-	}
+	g := newTask(c.app, &c.supervisor, c.argv, t.variables...)
+	g.Out = c.out
+	g.ErrOut = io.MultiWriter(&end, c.app.Notes())
+	g.Grace = c.grace
+	g.Lease = lease
 	var code int
 	// An outage is not a failure of the job: if the lease recovers, the command starts again.
-	for again := true; again; again = errors.Is(err, child.ErrExpiring) {
+	for {
 		g.In, end = bytes.NewReader(t.Data), nil
 		code, err = g.Run(context.WithoutCancel(ctx), ctx)
+		if !errors.Is(err, child.ErrExpiring) {
+			break
+		}
+		noteRepeat(c.app.Notes(), c.noun, t, err)
 	}
 	switch {
 	case err == nil && code == cmdutil.ExitOK:
+	case err == nil && g.Signals.Stopping(child.SignalOfCode(code)):
+		err = errDrained
 	case err == nil:
 		err = cmdutil.ExitCode{Code: code, Err: fmt.Errorf("exit code %d", code)}
-	case code == cmdutil.ExitNotFound, errors.Is(err, os.ErrPermission), errors.Is(err, syscall.ENOEXEC):
-		err = cannotRun(fmt.Errorf("%w (for a script, check its #! line and its line endings)", err))
+	case code != cmdutil.ExitFailed && child.IsUnstartable(err):
+		err = cannotRun(err)
 	}
 	return strings.TrimSpace(strings.ToValidUTF8(string(end), "?")), err
 }
@@ -98,16 +114,4 @@ func (t *tail) Write(p []byte) (int, error) {
 	*t = append(*t, p[max(0, len(p)-tailBytes):]...)
 	*t = (*t)[max(0, len(*t)-tailBytes):]
 	return len(p), nil
-}
-
-// lockedWriter serializes the writes of commands that run at once.
-type lockedWriter struct {
-	mu *sync.Mutex
-	to io.Writer
-}
-
-func (w lockedWriter) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.to.Write(p)
 }

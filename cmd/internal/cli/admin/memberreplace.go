@@ -1,0 +1,351 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
+
+const memberReplaceLong = `Replace a member that has lost its data. The command checks that the other members are a quorum, removes the member,
+adds a learner at the same peer URLs, waits until that has started and caught up, and promotes it. Before or meanwhile,
+start the member with an empty data directory and its settings unchanged, provided that its --initial-cluster lists
+another member that runs. One that founded the cluster alone needs that list first, or it may found a second cluster.
+
+Repeating the command resumes it. A member that runs is left as it is: stop it first to replace it. A name that the
+cluster does not have needs --peer-urls, and is only added and promoted. A member that never got as far as to have a
+name is replaced by its id.`
+
+const (
+	// replacePoll is the pause before a replacement looks at the members again.
+	replacePoll = 200 * time.Millisecond
+	// idDigitsMin is the length from which a hexadecimal name is an id. Ids are random, and have 16 digits.
+	idDigitsMin = 12
+	// changePatience is how long a refused change is repeated. Members count as healthy 5 s after they connect.
+	changePatience = 20 * time.Second
+)
+
+func (a *app) memberReplace() *cobra.Command {
+	var urls []string
+	c := &cobra.Command{
+		Use:     "replace NAME",
+		Short:   "replace a member that has lost its data",
+		Long:    memberReplaceLong,
+		Example: "  latchkey member replace n3\n  latchkey member replace n3 --peer-urls=http://10.0.0.9:2380",
+		Args:    cmdutil.Exactly("NAME"),
+		RunE: func(c *cobra.Command, args []string) error {
+			if args[0] == "" {
+				return cmdutil.UsageErrorf("NAME is empty: latchkey member list shows the names")
+			}
+			if i := slices.IndexFunc(urls, isBadPeerURL); i >= 0 {
+				return cmdutil.UsageErrorf("--peer-urls %q is not of the form http://HOST:PORT or https://HOST:PORT", urls[i])
+			}
+			return a.WithClient(func(cl *client.Client) error {
+				r := &replacement{cluster: cl, responding: a.respondingMembers, notef: a.Notef, name: args[0], urls: urls}
+				done, err := r.run(c.Context())
+				if err != nil {
+					return err
+				}
+				answer := membersAnswer(done.members)
+				answer.Simple = cmdutil.Lines("Member %s (%s) %s", cmdutil.HexID(done.id), r.name, done.outcome)
+				return a.Print(answer)
+			})
+		},
+	}
+	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "the new member's peer URLs, URL,... (default the old member's)")
+	return a.AddGlobals(c)
+}
+
+// isBadPeerURL finds what the cluster would refuse only after the old member is gone.
+func isBadPeerURL(raw string) bool {
+	u, err := url.Parse(raw)
+	if err != nil {
+		return true
+	}
+	if u.Scheme == "unix" || u.Scheme == "unixs" {
+		return u.Opaque+u.Host+u.Path == ""
+	}
+	_, _, err = net.SplitHostPort(u.Host)
+	return err != nil || u.Path != "" || u.Scheme != "http" && u.Scheme != "https"
+}
+
+// respondingMembers returns the ids of the members that respond and have a leader, at their client URLs or the endpoints,
+// and of those to which such a member is connected: this process may not reach or log in to all that run.
+func (a *app) respondingMembers(ctx context.Context, members []client.Member) (ids []uint64) {
+	endpoints := slices.Clone(a.Endpoints)
+	for _, m := range members {
+		endpoints = append(endpoints, m.ClientURLs...)
+	}
+	var reached []string
+	for _, status := range a.statusesWithLeader(ctx, endpoints) {
+		reached = append(reached, status.Endpoint)
+	}
+	// They are asked again, because they have had the time of the first round to notice a member that has just hung.
+	for _, status := range a.statusesWithLeader(ctx, reached) {
+		ids = append(ids, status.MemberID)
+		ids = append(ids, status.Connected...)
+	}
+	return ids
+}
+
+// statusesWithLeader asks all endpoints at once, and leaves out those that fail or have no leader.
+func (a *app) statusesWithLeader(ctx context.Context, endpoints []string) []client.Status {
+	statuses := make([]client.Status, len(endpoints))
+	var asking sync.WaitGroup
+	for i, endpoint := range endpoints {
+		asking.Go(func() {
+			_ = a.WithEndpoint(endpoint, func(cl *client.Client) (err error) {
+				statuses[i], err = cl.Status(ctx, endpoint)
+				statuses[i].Endpoint = endpoint
+				return err
+			})
+		})
+	}
+	asking.Wait()
+	return slices.DeleteFunc(statuses, func(s client.Status) bool { return s.Leader == 0 })
+}
+
+// memberChanger is what a replacement needs of a client.
+type memberChanger interface {
+	Members(ctx context.Context) ([]client.Member, error)
+	AddMember(ctx context.Context, peerURLs []string, learner bool) (client.Member, []client.Member, error)
+	RemoveMember(ctx context.Context, id uint64) ([]client.Member, error)
+	PromoteMember(ctx context.Context, id uint64) ([]client.Member, error)
+}
+
+// replacement is one run of `member replace`. The member list alone says how far an earlier run has come.
+type replacement struct {
+	cluster    memberChanger
+	responding func(context.Context, []client.Member) []uint64
+	notef      func(format string, args ...any)
+	name       string   // or the id of an unstarted member
+	urls       []string // of the new member; empty for those of the old one
+}
+
+// replaced is the result of a replacement.
+type replaced struct {
+	id      uint64 // of the voter that has the name now
+	outcome string
+	members []client.Member
+}
+
+func (r *replacement) run(ctx context.Context) (replaced, error) {
+	members, err := r.cluster.Members(ctx)
+	if err != nil {
+		return replaced{}, err
+	}
+	m, err := r.find(members)
+	if err != nil {
+		return replaced{}, err
+	}
+	if len(r.urls) == 0 {
+		r.urls = m.PeerURLs
+	}
+	if m.ID != 0 && m.Name == "" && m.ID != r.id() { // added, and not started yet
+		r.notef("if it exits because it has lost data, run: latchkey member replace %s", cmdutil.HexID(m.ID))
+		return r.promote(ctx, m.ID, members)
+	}
+	responding := r.responding(ctx, members)
+	switch {
+	case ctx.Err() != nil:
+		return replaced{}, context.Cause(ctx)
+	case !slices.Contains(responding, m.ID):
+	case !r.sharesURL(m):
+		return replaced{}, fmt.Errorf("member %s runs at %s: stop it first", r.name, strings.Join(m.PeerURLs, ","))
+	case m.Learner:
+		return r.promote(ctx, m.ID, members)
+	default:
+		return replaced{m.ID, "is running and was not replaced; to replace it, stop it first", members}, nil
+	}
+	if err := checkOthers(members, m.ID, responding); err != nil {
+		return replaced{}, err
+	}
+	// Between the removal and the addition only this process knows the peer URLs, so a signal does not separate them.
+	id, err := r.exchange(context.WithoutCancel(ctx), m)
+	if err != nil {
+		return replaced{}, fmt.Errorf("%w; to resume, run: latchkey member replace %s --peer-urls=%s", err, r.name, strings.Join(r.urls, ","))
+	}
+	return r.promote(ctx, id, members)
+}
+
+// id returns the member id that was given in place of a name, or 0. Short names such as "a" are hexadecimal too.
+func (r *replacement) id() uint64 {
+	id, err := parseMemberID(r.name)
+	if err != nil || len(r.name) < idDigitsMin {
+		return 0
+	}
+	return id
+}
+
+func (r *replacement) sharesURL(m client.Member) bool {
+	return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.urls, u) })
+}
+
+// find returns the member with the name, or the unstarted one that is to get it. It returns the zero Member if there is
+// neither, and the peer URLs are given.
+func (r *replacement) find(members []client.Member) (client.Member, error) {
+	var named, unstarted []client.Member
+	for _, m := range members {
+		switch {
+		case m.Name == "" && m.ID == r.id():
+			return m, nil
+		case m.Name == r.name:
+			named = append(named, m)
+		case m.Name == "" && (len(r.urls) == 0 || r.sharesURL(m)):
+			unstarted = append(unstarted, m)
+		case r.sharesURL(m):
+			return client.Member{}, fmt.Errorf("member %s has the peer URLs %s: choose others", m.Name, strings.Join(m.PeerURLs, ","))
+		}
+	}
+	switch {
+	case len(named) > 1:
+		return client.Member{}, fmt.Errorf("%d members are named %q: use latchkey member remove with an id", len(named), r.name)
+	case len(named) == 1 && len(unstarted) > 0 && len(r.urls) > 0:
+		return client.Member{}, fmt.Errorf("the unstarted member %s has these peer URLs: remove it first", cmdutil.HexID(unstarted[0].ID))
+	case len(named) == 1:
+		return named[0], nil
+	case len(unstarted) == 1:
+		return unstarted[0], nil
+	case len(r.urls) == 0:
+		return client.Member{}, fmt.Errorf("no member is named %q: latchkey member list shows the names; if it was removed, pass its --peer-urls", r.name)
+	}
+	return client.Member{}, nil
+}
+
+// checkOthers refuses a replacement that could not finish, or would leave the cluster without a quorum.
+func checkOthers(members []client.Member, old uint64, responding []uint64) error {
+	var voters int
+	var silent []string
+	for _, m := range members {
+		switch {
+		case m.ID == old:
+		case m.Learner:
+			return fmt.Errorf("member %s is a learner at %s: run latchkey member promote or latchkey member remove for it first",
+				cmdutil.HexID(m.ID), strings.Join(m.PeerURLs, ","))
+		default:
+			voters++
+			if !slices.Contains(responding, m.ID) {
+				silent = append(silent, fmt.Sprintf("%s (%s)", cmdutil.HexID(m.ID), m.Name))
+			}
+		}
+	}
+	if voters == 0 {
+		return errors.New("the only voting member cannot be replaced: restore a snapshot")
+	}
+	// The cluster accepts an addition only if the members that run are a quorum even with one more voter.
+	if needed := min(voters, (voters+1)/2+1); voters-len(silent) < needed {
+		return fmt.Errorf("%d of the other %d voters must run, but there is no response from %s; if they run, name them in --endpoints",
+			needed, voters, strings.Join(silent, ", "))
+	}
+	return nil
+}
+
+// exchange removes the old member, unless that is zero, adds a learner, and returns its id.
+func (r *replacement) exchange(ctx context.Context, old client.Member) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, changePatience)
+	defer cancel()
+	for {
+		id, err := r.tryExchange(ctx, old)
+		if !isTransient(err) || !backoff.Sleep(ctx, replacePoll) {
+			return id, err
+		}
+	}
+}
+
+// tryExchange makes the changes that the member list does not show yet.
+func (r *replacement) tryExchange(ctx context.Context, old client.Member) (uint64, error) {
+	members, err := r.cluster.Members(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if indexOfMember(members, old.ID) >= 0 {
+		if members, err = r.cluster.RemoveMember(ctx, old.ID); err != nil {
+			return 0, err
+		}
+		r.notef("removed member %s (%s) at %s", cmdutil.HexID(old.ID), r.name, strings.Join(old.PeerURLs, ","))
+	}
+	if i := slices.IndexFunc(members, r.sharesURL); i >= 0 {
+		return members[i].ID, nil
+	}
+	added, _, err := r.cluster.AddMember(ctx, r.urls, true)
+	return added.ID, err
+}
+
+// promote waits until the new member has started and caught up, and makes it a voter.
+func (r *replacement) promote(ctx context.Context, id uint64, members []client.Member) (replaced, error) {
+	r.notef("waiting for member %s at %s: start it with an empty data directory, and with an --initial-cluster that lists itself and %s",
+		cmdutil.HexID(id), strings.Join(r.urls, ","), r.others(members))
+	noted := ""
+	for {
+		members, err := r.tryPromote(ctx, id)
+		switch {
+		case err == nil:
+			return replaced{id, "has joined as a voter", members}, nil
+		case ctx.Err() != nil, errors.Is(err, errNotStarted):
+		case !isTransient(err) && !errors.Is(err, client.ErrNotSupported): // which says that it has not caught up
+			return replaced{}, err
+		case err.Error() != noted:
+			noted = err.Error()
+			r.notef("still waiting: %s", cmdutil.MessageOf(err))
+		}
+		if !backoff.Sleep(ctx, replacePoll) {
+			return replaced{}, context.Cause(ctx)
+		}
+	}
+}
+
+// others returns the members that stay, in the form of --initial-cluster.
+func (r *replacement) others(members []client.Member) string {
+	var parts []string
+	for _, m := range members {
+		if m.Name == "" || m.Name == r.name {
+			continue
+		}
+		for _, u := range m.PeerURLs {
+			parts = append(parts, m.Name+"="+u)
+		}
+	}
+	return strings.Join(parts, ",")
+}
+
+var errNotStarted = errors.New("the member has not started")
+
+func (r *replacement) tryPromote(ctx context.Context, id uint64) ([]client.Member, error) {
+	members, err := r.cluster.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := indexOfMember(members, id)
+	switch {
+	case i < 0:
+		return nil, fmt.Errorf("member %s was removed meanwhile", cmdutil.HexID(id))
+	case members[i].Name == "":
+		return nil, errNotStarted
+	case members[i].Name != r.name && r.id() == 0:
+		return nil, fmt.Errorf("member %s has started as %q, not as %q, and was not promoted", cmdutil.HexID(id), members[i].Name, r.name)
+	case !members[i].Learner:
+		return members, nil
+	}
+	return r.cluster.PromoteMember(ctx, id)
+}
+
+func indexOfMember(members []client.Member, id uint64) int {
+	return slices.IndexFunc(members, func(m client.Member) bool { return m.ID == id })
+}
+
+// isTransient reports whether a request may succeed when it is repeated.
+func isTransient(err error) bool {
+	kinds := []error{client.ErrUnavailable, client.ErrNoLeader, client.ErrOverloaded, client.ErrUncertain}
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+}

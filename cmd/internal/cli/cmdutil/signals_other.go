@@ -1,0 +1,8 @@
+//go:build !unix
+
+package cmdutil
+
+import "syscall"
+
+// UserSignals returns the signals whose meaning each program defines. This system has none.
+func UserSignals() []syscall.Signal { return nil }

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/server/servertest"
+)
+
+// requireUnhealthyCluster checks that the commands that judge the cluster fail for a reason, and that the probe of one member passes.
+func requireUnhealthyCluster(t *testing.T, c *servertest.Cluster, reason string) {
+	t.Helper()
+	sh := &shell{t, c.Endpoints()[0]}
+	for _, command := range []string{"health --cluster", "endpoint health --cluster", "cluster-health"} {
+		code, out, errOut := sh.run("", append(strings.Fields(command), "--timeout=1m")...)
+		require.Equal(t, cmdutil.ExitError, code, command)
+		require.Contains(t, out, reason, "%s: %s", command, errOut)
+	}
+	require.Contains(t, sh.must("", "health", "--timeout=1m"), " is healthy: ")
+}
+
+func TestClusterIsUnhealthyWithAMemberThatNeverStarted(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t)
+	c.Announce(true)
+	requireUnhealthyCluster(t, c, "is unhealthy: it has not started yet")
+}
+
+func TestClusterIsHealthyWithALearner(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t)
+	c.Add(true)
+	sh := &shell{t, c.Endpoints()[0]}
+	require.Equal(t, 2, strings.Count(sh.must("", "health", "--cluster", "--timeout=1m"), " is healthy: "))
+}
+
+func TestClusterIsUnhealthyWithAnAlarm(t *testing.T) {
+	t.Parallel()
+	c := servertest.One(t)
+	conn, err := grpc.NewClient(c.Endpoints()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	defer conn.Close()
+	// Unlike a member's own alarm, this one stays until it is disarmed.
+	_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
+	require.NoError(t, err)
+	requireUnhealthyCluster(t, c, "NOSPACE")
+}

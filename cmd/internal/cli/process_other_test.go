@@ -1,0 +1,6 @@
+//go:build !linux
+
+package cli
+
+// programs are what the test program can be instead, by its first argument. The tests that need them are for Linux.
+var programs map[string]func() int

@@ -1,0 +1,138 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+// pushFlags are the flags of push.
+type pushFlags struct {
+	delay, ttl    time.Duration
+	timeout       time.Duration
+	group, unique string
+	priority      int
+	attempts      int
+	lines         bool
+	kubernetes    bool
+}
+
+// streams reports whether lines are enqueued as they arrive. With --unique, the input must prove to be one job first.
+func (f pushFlags) streams() bool { return f.lines && f.unique == "" }
+
+func (f pushFlags) options() (opts []queue.EnqueueOption) {
+	if f.delay > 0 {
+		opts = append(opts, queue.Delay(f.delay))
+	}
+	if f.group != "" {
+		opts = append(opts, queue.Group(f.group))
+	}
+	if f.unique != "" {
+		opts = append(opts, queue.Unique(f.unique))
+	}
+	return append(opts, queue.Priority(f.priority), queue.Attempts(f.attempts), queue.TTL(f.ttl), queue.Timeout(f.timeout))
+}
+
+func newQueuePushCommand(a *app) *cobra.Command {
+	var flags pushFlags
+	c := &cobra.Command{
+		Use:   "push QUEUE [JOB|-]...",
+		Short: "put jobs into a queue, creating it if necessary",
+		Long: `Put jobs into a queue, each of them durable when its id is printed. With - or without a JOB, the standard input is one
+job, byte for byte; otherwise it is not read. With --lines, each line of it that is not blank is a job, and is enqueued
+as soon as it has been read.`,
+		Example: `  latchkey queue push mail '{"to":"ada"}' '{"to":"bob"}'
+  latchkey queue push reports --delay=1h --unique=monthly <report.json
+  latchkey queue push urls --lines <urls.txt`,
+		Args: someOf(0),
+		RunE: func(c *cobra.Command, args []string) error {
+			if flags.ttl > 0 && flags.delay >= flags.ttl {
+				return cmdutil.UsageErrorf("--delay %v and --ttl %v contradict each other: the TTL drops the job before it is due", flags.delay, flags.ttl)
+			}
+			jobs, err := a.jobsOf(c.Context(), args[1:], flags)
+			if err != nil {
+				return err
+			}
+			opts := beside(flags.kubernetes)
+			if flags.priority > 0 { // a new queue would have one priority, for good
+				opts = append(opts, queue.MustExist())
+			}
+			err = a.openQueue(c.Context(), args[0], opts, func(q *queue.Queue[[]byte]) error {
+				return a.push(c.Context(), q, jobs, flags)
+			})
+			if flags.priority > 0 && errors.Is(err, queue.ErrNoQueue) {
+				return fmt.Errorf("%w: --priority %d needs a queue from latchkey queue create --priorities", err, flags.priority)
+			}
+			return err
+		},
+	}
+	f := c.Flags()
+	f.DurationVar(&flags.delay, "delay", 0, "how long the jobs wait first")
+	cmdutil.TTLVar(f, &flags.ttl, 0, "drop them if they were not started by then (no limit)")
+	f.DurationVar(&flags.timeout, "job-timeout", 0, "how long each run of the job may take (the worker's setting)")
+	f.StringVar(&flags.group, "group", "", "jobs of a group run one after the other, in order")
+	f.StringVar(&flags.unique, "unique", "", "refuse the job while one with this key is in the queue")
+	f.IntVar(&flags.priority, "priority", 0, "priority of the jobs; 0 runs first")
+	f.IntVar(&flags.attempts, "attempts", 0, "how often it may fail (the worker's setting)")
+	f.BoolVar(&flags.lines, "lines", false, "each line of the standard input is a job")
+	f.BoolVar(&flags.kubernetes, "beside-kubernetes", false, "create it even in a cluster that Kubernetes uses")
+	return a.AddGlobals(c)
+}
+
+// jobsOf returns the jobs that the arguments stand for; none if they are lines that are enqueued as they arrive.
+func (a *app) jobsOf(ctx context.Context, args []string, flags pushFlags) (jobs [][]byte, err error) {
+	if len(args) == 0 {
+		args = []string{cmdutil.StdinArg}
+	}
+	switch {
+	case flags.lines && (len(args) > 1 || args[0] != cmdutil.StdinArg):
+		return nil, cmdutil.UsageErrorf("--lines reads the jobs from standard input, and contradicts a JOB argument")
+	case flags.streams():
+		return nil, nil
+	case flags.lines:
+		err = a.EachRecord(ctx, cmdutil.ValueBytesMax, func(line cmdutil.InputLine) error {
+			if len(jobs) > 0 {
+				return cmdutil.UsageErrorf("--unique is for one job, and --lines has found a second")
+			}
+			jobs = append(jobs, line.Text)
+			return nil
+		})
+		return jobs, err
+	case flags.unique != "" && len(args) > 1:
+		return nil, cmdutil.UsageErrorf("--unique is for one job, not %d", len(args))
+	}
+	for _, arg := range args {
+		job, err := a.Payload(ctx, arg, "job")
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, job)
+	}
+	return jobs, nil
+}
+
+// push enqueues the jobs or, with --lines, the lines of the standard input.
+func (a *app) push(ctx context.Context, q *queue.Queue[[]byte], jobs [][]byte, flags pushFlags) error {
+	enqueue := func(job []byte) error {
+		id, err := q.Enqueue(ctx, job, flags.options()...)
+		if err != nil {
+			return err
+		}
+		return a.Print(cmdutil.Answer{Simple: cmdutil.Lines("%s", id), JSON: map[string]any{"id": id}})
+	}
+	if flags.streams() {
+		return a.EachRecord(ctx, cmdutil.ValueBytesMax, func(line cmdutil.InputLine) error { return enqueue(line.Text) })
+	}
+	for _, job := range jobs {
+		if err := enqueue(job); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,12 @@
+package daemon
+
+import (
+	"testing"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+)
+
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	m.Run()
+}
