@@ -236,12 +236,17 @@ func archived(c *chat) error {
 			})
 		}
 	}
+	session, err := cl.NewSession(c.ctx)
+	if err != nil {
+		return err
+	}
 	dead := make(chan error, 1)
-	err = room.Group("archive").Run(c.ctx, count(func() { dead <- cl.Close() }), pubsub.WithConcurrency(1))
+	die := func() { dead <- session.Close(c.ctx) } // to the group, that is the death of the process
+	err = room.Group("archive").Run(c.ctx, count(die), pubsub.WithSession(session), pubsub.WithConcurrency(1))
 	if err := <-dead; err != nil {
 		return err
 	}
-	c.say("The archive's first process dies in the middle (%v).", errors.Is(err, client.ErrClosed))
+	c.say("The archive's first process dies in the middle (%v).", errors.Is(err, client.ErrSessionClosed))
 	room, cl, err = c.room("kitchen")
 	if err != nil {
 		return err

@@ -1,3 +1,5 @@
+//go:build examples
+
 package main
 
 import (
@@ -7,9 +9,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // The whole play, as `go run ./examples/chat` shows it.
 func TestChat(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build examples
+
 package main
 
 import (
@@ -9,9 +11,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // The whole demonstration, as `go run ./examples/config` shows it.
 func TestConfig(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build examples
+
 package main
 
 import (
@@ -7,9 +9,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // The whole show, as `go run ./examples/discovery` gives it.
 func TestShow(t *testing.T) {

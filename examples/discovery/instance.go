@@ -20,7 +20,6 @@ const drainTime = 200 * time.Millisecond
 
 // instance is one program of the service: a gRPC server, and its registration.
 type instance struct {
-	name         string
 	server       *grpc.Server
 	served       chan struct{} // closed when the server has ended
 	wire         *wire
@@ -49,7 +48,7 @@ func startInstance(ctx context.Context, endpoint, name string) (*instance, error
 	if err != nil {
 		return nil, err
 	}
-	in := &instance{name: name, server: grpc.NewServer(), served: make(chan struct{}), wire: &wire{}}
+	in := &instance{server: grpc.NewServer(), served: make(chan struct{}), wire: &wire{}}
 	healthpb.RegisterHealthServer(in.server, checkout{name: name})
 	go func() {
 		defer close(in.served)

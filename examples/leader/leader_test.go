@@ -1,3 +1,5 @@
+//go:build examples
+
 package main
 
 import (
@@ -6,9 +8,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // The whole story, as `go run ./examples/leader` shows it.
 func TestLeader(t *testing.T) {

@@ -1,5 +1,6 @@
-// Package polyglot is three programs without a Latchkey library: curl enqueues a mail, a Python worker sends it and
-// publishes the result, and a Node subscriber prints that. In this directory, each in its own terminal:
+// Package polyglot is three programs that use the agent: curl enqueues a mail, a Python worker sends it and publishes
+// the result, and a Node subscriber prints that. Those two use the clients of this checkout, so nothing is installed.
+// In this directory, each in its own terminal:
 //
 //	latchkey server
 //	latchkey agent

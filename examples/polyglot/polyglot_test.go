@@ -13,10 +13,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/agent"
-	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
+
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	m.Run()
+}
 
 func TestProgramsAreShort(t *testing.T) {
 	for _, name := range []string{"enqueue.sh", "worker.py", "subscriber.mjs"} {
@@ -26,13 +32,9 @@ func TestProgramsAreShort(t *testing.T) {
 	}
 }
 
-// With LATCHKEY_TEST_FULL=1 a missing program fails the test instead of skipping it.
 func TestPolyglot(t *testing.T) {
 	for _, program := range []string{"sh", "curl", "python3", "node"} {
-		if _, err := exec.LookPath(program); err != nil {
-			require.Empty(t, os.Getenv("LATCHKEY_TEST_FULL"), err)
-			t.Skip(err)
-		}
+		testrun.Program(t, program)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -54,7 +56,7 @@ func TestPolyglot(t *testing.T) {
 	subscriber := command("node", "subscriber.mjs")
 	out, err := subscriber.StdoutPipe()
 	require.NoError(t, err)
-	for _, cmd := range []*exec.Cmd{subscriber, command("python3", "worker.py")} {
+	for _, cmd := range []*exec.Cmd{subscriber, command("python3", "-B", "worker.py")} {
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Wait() })
 	}
@@ -69,7 +71,7 @@ func TestPolyglot(t *testing.T) {
 	require.Contains(t, enqueue("ada@example.org"), `"duplicate":true`)
 
 	// A job on which the worker fails does not stop it, and has its error.
-	q, err := queue.Open[[]byte](ctx, c, "mail", queue.WithCodec(pubsub.Raw()))
+	q, err := queue.Open[[]byte](ctx, c, "mail", queue.WithCodec(client.Raw()))
 	require.NoError(t, err)
 	id, err := q.Enqueue(ctx, []byte("{}"), queue.Attempts(1), queue.KeepResult(time.Minute))
 	require.NoError(t, err)

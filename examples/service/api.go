@@ -4,6 +4,7 @@ import (
 	"crypto/subtle"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"regexp"
 
@@ -30,6 +31,17 @@ func (s *shop) handler() http.Handler {
 		}
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// ready responds with 200 if this instance can read orders, and with 503 if not, so that a load balancer avoids an
+// instance that is cut off from the cluster.
+func (s *shop) ready(w http.ResponseWriter, r *http.Request) {
+	_, err := s.orders.Get(r.Context(), ".probe") // no order has this id
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
+		http.Error(w, "not ready: "+err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
 }
 
 func (s *shop) putOrder(w http.ResponseWriter, r *http.Request) {

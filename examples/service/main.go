@@ -10,7 +10,10 @@
 //	curl -X PUT -H 'Authorization: Bearer secret' -d '{"item":"tea","cents":450}' localhost:8080/orders/1
 //	curl -H 'Authorization: Bearer secret' localhost:8080/orders/1
 //
-// The second port, 8081, is for operators: /metrics, /healthz, /leader, and the console at /console/.
+// The second port, 8081, is for operators: /metrics, /healthz for liveness, /readyz for readiness, /leader, and the
+// console at /console/.
+//
+// To copy it, put this directory into a module of your own and run "go mod tidy". Its tests work there too.
 //
 // In production, give -ca, -user and SHOP_PASSWORD for the cluster, and -tls-cert and -tls-key for both ports. The user
 // needs readwrite on the prefix "shop/". Traces go to OTEL_EXPORTER_OTLP_ENDPOINT if that is set.
@@ -65,7 +68,7 @@ type config struct {
 func configure(args []string, getenv func(string) string, log *slog.Logger) (config, error) {
 	conf := config{
 		cluster:  client.Config{Namespace: "shop/", Password: getenv("SHOP_PASSWORD"), Logger: log},
-		apiToken: getenv("SHOP_API_TOKEN"),
+		apiToken: strings.TrimSpace(getenv("SHOP_API_TOKEN")), // a secret often ends in a newline, which no header can hold
 		log:      log,
 		charge: func(ctx context.Context, id string, cents int) error {
 			log.InfoContext(ctx, "charged", "order", id, "cents", cents)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"time"
@@ -59,11 +60,12 @@ func run(ctx context.Context, conf config, traces trace.TracerProvider) (err err
 	admin.Handle("GET /leader", leader.ReadyHandler())
 	// It does not ask the cluster: a restart would not help against an outage.
 	admin.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	admin.HandleFunc("GET /readyz", s.ready)
 
 	conf.log.Info("serving", "api", conf.api.Addr().String(), "admin", conf.admin.Addr().String())
 	return runAll(ctx, map[string]func(context.Context) error{
-		"API":        func(ctx context.Context) error { return serve(ctx, conf.api, traced(traces, s.handler())) },
-		"admin port": func(ctx context.Context) error { return serve(ctx, conf.admin, admin) },
+		"API":        func(ctx context.Context) error { return serve(ctx, conf.log, conf.api, traced(traces, s.handler())) },
+		"admin port": func(ctx context.Context) error { return serve(ctx, conf.log, conf.admin, admin) },
 		"worker": func(ctx context.Context) error {
 			return s.payments.Run(ctx, s.pay, queue.WithDrainTimeout(drainTimeout))
 		},
@@ -96,8 +98,11 @@ func runAll(ctx context.Context, parts map[string]func(context.Context) error) (
 }
 
 // serve serves until ctx ends, and then lets running requests finish.
-func serve(ctx context.Context, l net.Listener, h http.Handler) error {
-	server := &http.Server{Handler: h, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute}
+func serve(ctx context.Context, log *slog.Logger, l net.Listener, h http.Handler) error {
+	server := &http.Server{
+		Handler: h, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelError), // a handler's panic, with its stack
+	}
 	defer func() { _ = server.Close() }() // cuts off requests that outlast the drain
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(l) }()

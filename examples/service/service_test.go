@@ -21,7 +21,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/certtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -34,7 +33,8 @@ const (
 	tea      = `{"item":"tea","cents":450}`
 )
 
-var secrets = map[string]string{"SHOP_PASSWORD": "secret", "SHOP_API_TOKEN": "token"}
+// The token ends in a newline, as one does that was made with echo.
+var secrets = map[string]string{"SHOP_PASSWORD": "secret", "SHOP_API_TOKEN": "token\n"}
 
 // site is a cluster with TLS and authentication, and a caller of the service.
 type site struct {
@@ -47,28 +47,27 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	ca := certtest.New(t)
-	pair := ca.Issue("shop")
+	cert := newCertificate(t)
 	cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.ClientTLS, c.Auth.BcryptCost = server.TLS{CertFile: pair.Cert, KeyFile: pair.Key}, 4
+		c.ClientTLS, c.Auth.BcryptCost = server.TLS{CertFile: cert.file, KeyFile: cert.keyFile}, 4
 	}))
-	cluster.UseTLS(&tls.Config{RootCAs: ca.Pool()})
+	cluster.UseTLS(&tls.Config{RootCAs: cert.pool})
 	c, ctx := cluster.Client(), t.Context()
 	require.NoError(t, errors.Join(
 		c.AddUser(ctx, "root", "root"), c.GrantRole(ctx, "root", "root"),
 		c.AddRole(ctx, "shop"), c.GrantPermission(ctx, "shop", client.ReadWrite, "shop/", client.Prefix()),
 		c.AddUser(ctx, "shop", "secret"), c.GrantRole(ctx, "shop", "shop"), c.EnableAuth(ctx),
 	))
-	root, err := client.New(client.Config{Endpoints: cluster.Endpoints(), TLS: &tls.Config{RootCAs: ca.Pool()}, Username: "root", Password: "root"})
+	root, err := client.New(client.Config{Endpoints: cluster.Endpoints(), TLS: &tls.Config{RootCAs: cert.pool}, Username: "root", Password: "root"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, root.Close()) })
 	jar, err := cookiejar.New(nil)
 	require.NoError(t, err)
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool()}, DisableKeepAlives: true, ForceAttemptHTTP2: true}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: cert.pool}, DisableKeepAlives: true, ForceAttemptHTTP2: true}
 	return &site{
 		t: t, cluster: cluster, root: root, spans: tracetest.NewSpanRecorder(), caller: &http.Client{Transport: transport, Jar: jar, Timeout: patience},
 		args: []string{
-			"-endpoints", cluster.Endpoints()[0], "-ca", ca.File(), "-user", "shop", "-tls-cert", pair.Cert, "-tls-key", pair.Key,
+			"-endpoints", cluster.Endpoints()[0], "-ca", cert.file, "-user", "shop", "-tls-cert", cert.file, "-tls-key", cert.keyFile,
 			"-listen", "127.0.0.1:0", "-admin-listen", "127.0.0.1:0", "-clean-every", "20ms",
 		},
 	}
@@ -162,6 +161,7 @@ func TestAnOrderIsPaidShippedAndObserved(t *testing.T) {
 	require.Contains(t, s.call("PUT", url, `{"item":"coffee","cents":450}`), "409 ")
 
 	require.Contains(t, s.call("GET", in.admin+"/healthz", ""), "200 ")
+	require.Contains(t, s.call("GET", in.admin+"/readyz", ""), "200 ")
 	require.Contains(t, s.call("GET", in.admin+"/metrics", ""), `latchkey_client_sent_total{name="payments"`)
 	require.NotContains(t, s.call("GET", in.admin+"/console/keys", ""), "orders/")
 	s.call("POST", in.admin+"/console/login", "user=shop&password=secret", "Content-Type", "application/x-www-form-urlencoded")
@@ -219,7 +219,11 @@ func TestAnOutageEndsNothing(t *testing.T) {
 	in := s.start(func(*config) {})
 	s.awaitLeader(in)
 	s.cluster.Kill(0)
+	readiness := make(chan string, 1)
+	go func() { readiness <- s.call("GET", in.admin+"/readyz", "") }()
 	require.Contains(t, s.call("PUT", in.api+"/orders/1", tea), "503 ")
+	require.Contains(t, <-readiness, "503 ")
+	require.Contains(t, s.call("GET", in.admin+"/healthz", ""), "200 ")
 	s.cluster.Restart(0)
 	response := "503 "
 	for n := 0; n < 10 && strings.HasPrefix(response, "503 "); n++ { // as the response advises

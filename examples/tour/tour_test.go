@@ -7,9 +7,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.Quiet()
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // The whole tour, as `go run ./examples/tour` shows it.
 func TestTour(t *testing.T) {
