@@ -1,12 +1,9 @@
-# A static binary and the licences of what it links. `make image` does what stands here:
-#
-#   CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o bin/image/latchkey ./cmd/latchkey
-#   CGO_ENABLED=0 .ci/licenses bin/image/licenses ./cmd/latchkey
-#   mkdir -p bin/image/data
-#   docker build -f deploy/Dockerfile -t latchkey bin/image
+# A static binary, the licences of what it links, and CA roots. `make image` collects them, and builds this.
 FROM scratch
 COPY latchkey /latchkey
 COPY licenses /licenses
+# Commands that call https URLs, such as `latchkey queue work`, verify them with these.
+COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # A volume that is mounted here gets this owner.
 COPY --chown=65532:65532 data /var/lib/latchkey
 # Of a variable with both prefixes LATCHKEY_ wins, and flags win over variables.

@@ -5,6 +5,8 @@
 #   bin/latchkey status --endpoints=127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379
 #   docker compose -f deploy/compose.yaml down            # with --volumes to forget the data
 #
+# docs/containers.md says how to replace a member, grow, shrink and restore.
+#
 # They share one disk and one power supply, so this is no protection against the loss of either. Other machines reach none
 # of the ports: there is no TLS here.
 
@@ -12,6 +14,7 @@ x-member: &member
   image: ${LATCHKEY_IMAGE:-latchkey}
   restart: unless-stopped
   stop_grace_period: 20s
+  mem_limit: 7g # the default quota needs 6.2 GiB
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -26,9 +29,10 @@ x-member: &member
 x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
-  ETCD_INITIAL_CLUSTER_STATE: ${LATCHKEY_CLUSTER_STATE:-new}
   # Members that have lost their volumes never found a new cluster while another may have the data.
   LATCHKEY_WAIT_FOR_ALL_FOUNDERS: "true"
+  # For one start of one member, after a majority is lost. Never export it.
+  LATCHKEY_FORCE_NEW_CLUSTER: ${LATCHKEY_FORCE_NEW_CLUSTER:-false}
 
 services:
   a:
@@ -58,6 +62,27 @@ services:
       ETCD_ADVERTISE_CLIENT_URLS: http://c:2379
     ports: ["127.0.0.1:${LATCHKEY_PORT_C:-32379}:2379"]
     volumes: ["c:/var/lib/latchkey"]
+  # Spares, to grow the cluster. They start only when they are named.
+  d:
+    <<: *member
+    profiles: [spare]
+    environment:
+      <<: *cluster
+      ETCD_NAME: d
+      ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380,d=http://d:2380,e=http://e:2380
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://d:2380
+      ETCD_ADVERTISE_CLIENT_URLS: http://d:2379
+    volumes: ["d:/var/lib/latchkey"]
+  e:
+    <<: *member
+    profiles: [spare]
+    environment:
+      <<: *cluster
+      ETCD_NAME: e
+      ETCD_INITIAL_CLUSTER: a=http://a:2380,b=http://b:2380,c=http://c:2380,d=http://d:2380,e=http://e:2380
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://e:2380
+      ETCD_ADVERTISE_CLIENT_URLS: http://e:2379
+    volumes: ["e:/var/lib/latchkey"]
 
 networks:
   cluster:
@@ -66,3 +91,5 @@ volumes:
   a:
   b:
   c:
+  d:
+  e:

@@ -2,9 +2,9 @@
 #
 #   kubectl apply -f deploy/kubernetes/latchkey.yaml
 #
-# Clients in the cluster connect to latchkey:2379. Change the image, the size of the volumes and the memory; for TLS mount a
-# secret, set ETCD_CERT_FILE and the others, and write https in the URLs. The number of replicas is the number of members
-# in ETCD_INITIAL_CLUSTER: to grow an existing cluster, `latchkey member add` comes before the new pod.
+# Clients in the cluster connect to latchkey:2379. Put your registry before the image's name, and check the size of the
+# volumes; for TLS mount a secret, set ETCD_CERT_FILE and the others, and write https in the URLs. The number of replicas is
+# the number of members in ETCD_INITIAL_CLUSTER. docs/containers.md says how to replace a member, grow, shrink and restore.
 apiVersion: v1
 kind: Service
 metadata:
@@ -71,7 +71,7 @@ spec:
                 matchLabels: {app: latchkey}
       containers:
         - name: latchkey
-          image: latchkey
+          image: latchkey:0.4.0
           args: [server]
           env:
             - name: POD_NAME
@@ -116,8 +116,9 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          # 1.5 times ETCD_QUOTA_BACKEND_BYTES, 3 times ETCD_RESPONSE_MEMORY_BYTES, and 128 MiB. Lower them together.
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
+            requests: {cpu: 250m, memory: 6272Mi}
             limits: {memory: 7Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/latchkey}

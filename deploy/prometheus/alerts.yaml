@@ -1,24 +1,29 @@
 # Alerts on the metrics of members, which have etcd's names: rules for etcd work as well. The job is called latchkey; each
-# of its targets is a member's /metrics.
+# of its targets is a member's /metrics. alerts_test.yaml has the unit tests.
+#
+# Conditions that have the same remedy are one alert. Each gets its own value of the label "symptom", because "or" keeps
+# only the first of two series with the same labels. "for" is that of the most urgent one; the others look further back.
 groups:
   - name: latchkey
     rules:
       - alert: LatchkeyMemberDown
-        expr: up{job="latchkey"} == 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} does not respond"
-          description: "The others serve as long as they are a majority. See its log: the last line says why it ended."
-      - alert: LatchkeyMajorityAtRisk
         expr: |
-          sum by (job) (up{job="latchkey"}) <= floor(count by (job) (up{job="latchkey"}) / 2) + 1
-          and count by (job) (up{job="latchkey"}) > 1
+          label_replace(up{job="latchkey"} == 0, "symptom", "no_response", "", "")
+          or label_replace(etcd_network_active_peers{job="latchkey"} == 0, "symptom", "peer_away", "", "")
+          or label_replace(
+            sum by (job) (up{job="latchkey"}) <= floor(count by (job) (up{job="latchkey"}) / 2) + 1
+            and count by (job) (up{job="latchkey"}) > 1,
+            "symptom", "majority_at_risk", "", "")
         for: 1m
-        labels: {severity: critical}
+        labels:
+          severity: '{{ if eq $labels.symptom "majority_at_risk" }}critical{{ else }}warning{{ end }}'
         annotations:
-          summary: "with one member less, {{ $labels.job }} has no majority"
-          description: "Bring back a member that is down before anything else is touched."
+          summary: >-
+            {{ if eq $labels.symptom "no_response" }}{{ $labels.instance }} does not respond
+            {{- else if eq $labels.symptom "peer_away" }}{{ $labels.instance }} is not connected to member {{ $labels.Remote }}
+            {{- else }}with one member less, {{ $labels.job }} has no majority{{ end }}
+          description: "Bring the member back before anything else is changed. If it runs, check addresses, firewall and certificates."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#member-down
       - alert: LatchkeyNoLeader
         expr: etcd_server_has_leader{job="latchkey"} == 0
         for: 30s
@@ -26,69 +31,57 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows of no leader"
           description: "It serves no writes and no linearizable reads. Either a majority is down, or the network keeps it from them."
-      - alert: LatchkeyLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total{job="latchkey"}[15m]) > 4
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader in 15 minutes"
-          description: "Slow disks, a busy network or too short an --election-timeout. Each change costs clients a moment."
-      - alert: LatchkeySlowSync
-        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey"}[5m])) > 0.1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "the log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to reach the disk"
-          description: "Every write waits for a majority of the disks. Something else may be using this one."
-      - alert: LatchkeySlowCheckpoint
-        expr: histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job="latchkey"}[5m])) > 5
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "the checkpoint of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
-          description: "No request waits for it, but the log grows meanwhile, and with it the time that a restart takes."
-      - alert: LatchkeyProposalsFail
-        expr: rate(etcd_server_proposals_failed_total{job="latchkey"}[5m]) > 0.1
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-leader
+      - alert: LatchkeyMemberSlow
+        expr: |
+          label_replace(increase(etcd_server_leader_changes_seen_total{job="latchkey"}[20m]) > 4, "symptom", "leader_changes", "", "")
+          or label_replace(
+            min_over_time(histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="latchkey"}[5m]))[5m:1m]) > 0.1,
+            "symptom", "wal_sync_seconds", "", "")
+          or label_replace(
+            min_over_time(histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job="latchkey"}[5m]))[5m:1m]) > 5,
+            "symptom", "checkpoint_seconds", "", "")
+          or label_replace(rate(etcd_server_proposals_failed_total{job="latchkey"}[5m]) > 0.1, "symptom", "failed_writes_per_second", "", "")
+          or label_replace(etcd_server_proposals_pending{job="latchkey"} > 10000, "symptom", "waiting_writes", "", "")
+          or label_replace(
+            max by (job) (etcd_server_proposals_committed_total{job="latchkey"})
+            - on (job) group_right etcd_server_proposals_applied_total{job="latchkey"} > 10000,
+            "symptom", "entries_behind", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} fails {{ $value | humanize }} writes a second"
-          description: "Usually there is no leader, or no majority that the leader can reach."
-      - alert: LatchkeyProposalsWait
-        expr: etcd_server_proposals_pending{job="latchkey"} > 10000
+          summary: "{{ $labels.instance }} does not keep up: {{ $labels.symptom }} is {{ $value | humanize }}"
+          description: "Its disk or its network is too slow for what is written, or --election-timeout is too short for them."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#slow-member
+      # The forecast's rate is that of the last hour. Its other conditions require growth that lasts and has not ended.
+      - alert: LatchkeyStoreFillsUp
+        expr: |
+          label_replace(
+            latchkey_live_bytes{job="latchkey"} / (etcd_server_quota_backend_bytes{job="latchkey"} > 0) > 0.8,
+            "symptom", "nearly_full", "", "")
+          or label_replace(
+            (((etcd_server_quota_backend_bytes{job="latchkey"} > 0) - latchkey_live_bytes{job="latchkey"})
+            / (deriv(latchkey_live_bytes{job="latchkey"}[1h]) > 0) > 0 < 86400)
+            and delta(latchkey_live_bytes{job="latchkey"}[10m]) > 0
+            and delta(latchkey_live_bytes{job="latchkey"}[10m] offset 10m) > 0,
+            "symptom", "forecast", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} writes wait on {{ $labels.instance }}"
-          description: "More comes in than the disks take. Beyond 100000 they are refused."
-      - alert: LatchkeyQuotaNearlyFull
-        expr: latchkey_live_bytes{job="latchkey"} / (etcd_server_quota_backend_bytes{job="latchkey"} > 0) > 0.8
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "At 100% puts are refused; deletes are not. Delete keys, or raise --quota-backend-bytes on all members."
+          summary: >-
+            {{ $labels.instance }} {{ if eq $labels.symptom "forecast" }}will be full in {{ $value | humanizeDuration }} at the present rate
+            {{- else }}uses {{ $value | humanizePercentage }} of its quota{{ end }}
+          description: "Large queues and topics are refused at 90%, and all puts at 100%. Delete data, add workers, or raise --quota-backend-bytes."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#store-full
       - alert: LatchkeyAlarm
         expr: latchkey_alarms{job="latchkey"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has raised the alarm {{ $labels.alarm }}"
           description: "NOSPACE: the quota is used up, puts are refused. CORRUPT: members do not agree; replace the one that is named."
-      - alert: LatchkeyPeerAway
-        expr: etcd_network_active_peers{job="latchkey"} == 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} is not connected to member {{ $labels.Remote }}"
-          description: "If that one is up, look at the network between them: addresses, firewall, certificates."
-      - alert: LatchkeyMemberLags
-        expr: |
-          max by (job) (etcd_server_proposals_committed_total{job="latchkey"})
-          - on (job) group_right etcd_server_proposals_applied_total{job="latchkey"} > 10000
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanize }} entries behind"
-          description: "Its disk or its network is slower than what is written. It serves no fresh reads until it has caught up."
+          runbook_url: >-
+            {{ if eq $labels.alarm "NOSPACE" }}https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#store-full
+            {{- else }}https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#corruption{{ end }}
       - alert: LatchkeyFileDescriptors
         expr: process_open_fds{job="latchkey"} / process_max_fds{job="latchkey"} > 0.8
         for: 5m
@@ -96,31 +89,34 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: "Each connection takes one. Raise the limit (LimitNOFILE), or look for clients that do not close."
-      - alert: LatchkeyBackupTooOld
-        expr: latchkey_backup_age_seconds{job="latchkey"} > 2 * latchkey_backup_interval_seconds{job="latchkey"}
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} has no backup from the last two intervals"
-          description: "Look for \"backup failed\" in its log. Without that line, the backup directory may hang, or the member has not joined."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#file-descriptors
       - alert: LatchkeyBackupsFail
-        expr: increase(latchkey_backup_failures_total{job="latchkey"}[10m]) > 0
+        expr: |
+          label_replace(
+            latchkey_backup_age_seconds{job="latchkey"} > 2 * latchkey_backup_interval_seconds{job="latchkey"},
+            "symptom", "too_old", "", "")
+          or label_replace(increase(latchkey_backup_failures_total{job="latchkey"}[10m]) > 0, "symptom", "errors", "", "")
         for: 15m
-        labels: {severity: warning}
+        labels:
+          severity: '{{ if eq $labels.symptom "too_old" }}critical{{ else }}warning{{ end }}'
         annotations:
-          summary: "{{ $labels.instance }} cannot write backups"
-          description: "Its log has the reason: a full or missing directory, no quorum, or corruption. The old backups stay."
-      - alert: LatchkeyCertificateExpiresSoon
-        expr: latchkey_certificate_end_seconds{job="latchkey"} - time() < 14 * 86400
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "the certificate {{ $labels.for }} of {{ $labels.instance }} expires within 14 days"
-          description: "Replace the file; no restart is needed. For certificates that live less than 30 days, lower this threshold."
+          summary: >-
+            {{ $labels.instance }} {{ if eq $labels.symptom "too_old" }}has no backup from the last two intervals
+            {{- else }}cannot write backups{{ end }}
+          description: "Look for \"backup failed\" in its log. Without that line, the backup directory may hang, or the member has not joined."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backup-late
+      # "ignoring" leaves only the more urgent symptom of a certificate.
       - alert: LatchkeyCertificateExpires
-        expr: latchkey_certificate_end_seconds{job="latchkey"} - time() < 2 * 86400
+        expr: |
+          label_replace(latchkey_certificate_end_seconds{job="latchkey"} - time() < 2 * 86400, "symptom", "two_days", "", "")
+          or ignoring (symptom)
+          label_replace(latchkey_certificate_end_seconds{job="latchkey"} - time() < 14 * 86400, "symptom", "two_weeks", "", "")
         for: 5m
-        labels: {severity: critical}
+        labels:
+          severity: '{{ if eq $labels.symptom "two_days" }}critical{{ else }}warning{{ end }}'
         annotations:
-          summary: "the certificate {{ $labels.for }} of {{ $labels.instance }} expires within 2 days, or has expired"
-          description: "New connections fail from then on. Replace the file, or remove an authority that is no longer used from the CA file."
+          summary: >-
+            the certificate {{ $labels.for }} of {{ $labels.instance }} expires within
+            {{ if eq $labels.symptom "two_days" }}2 days, or has expired{{ else }}14 days{{ end }}
+          description: "Replace the file; no restart is needed. For certificates that live less than 30 days, lower the thresholds."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#certificate-expires

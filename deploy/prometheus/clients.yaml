@@ -1,20 +1,20 @@
 # Alerts on programs that register observe/metrics. clients_test.yaml has the unit tests.
+# A condition that recipes.yaml also sees, from the store, has the same name and remedy there.
 groups:
   - name: latchkey-clients
     rules:
+      # The two conditions have different labels, so "or" keeps both. The offset spares a single late renewal.
       - alert: LatchkeyHoldLost
-        expr: sum by (job, recipe, name, cause) (increase(latchkey_client_losses_total{recipe!="session"}[10m])) > 0
+        expr: |
+          sum by (job, recipe, name, cause) (increase(latchkey_client_losses_total{recipe!="session"}[10m])) > 0
+          or (avg_over_time(latchkey_client_suspect_sessions[10m]) > 0.1 and avg_over_time(latchkey_client_suspect_sessions[10m] offset 5m) > 0.1)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} lost a hold of {{ $labels.recipe }}: {{ $labels.cause }}"
-          description: "Work under it may have been cut short. If a session expired, look for pauses of the process and for network trouble."
-      - alert: LatchkeySessionSuspect
-        expr: avg_over_time(latchkey_client_suspect_sessions[10m]) > 0.1
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} often renews its session late"
-          description: "It is close to losing its locks. Check its CPU throttling and its route to the cluster, or raise SessionTTL."
+          summary: >-
+            {{ with $labels.cause }}{{ $labels.job }} lost a hold of {{ $labels.recipe }}: {{ . }}
+            {{- else }}{{ $labels.instance }} often renews its session late, and may lose its locks{{ end }}
+          description: "Work under a lost hold may have been cut short. Look for pauses of the process and for network trouble, or raise SessionTTL."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#hold-lost
       - alert: LatchkeyElectionHasNoLeader
         expr: sum by (name) (latchkey_client_held{recipe="election"}) == 0 and sum by (name) (latchkey_client_waiting{recipe="election"}) > 0
         for: 2m
@@ -22,6 +22,7 @@ groups:
         annotations:
           summary: "election {{ $labels.name }} has candidates, and no scraped process leads"
           description: "The console shows the leader. If there is none, check the candidates' health checks and the cluster."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#election-leaderless
       - alert: LatchkeyHandlersFail
         expr: >
           sum by (recipe, name, group) (rate(latchkey_client_processed_total{outcome=~"retry|dead"}[5m]))
@@ -31,6 +32,7 @@ groups:
         annotations:
           summary: "more than 10% of the attempts in {{ $labels.recipe }} {{ $labels.name }} fail"
           description: "The console shows the last errors."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-fail
       - alert: LatchkeySendsFail
         expr: sum by (recipe, name, outcome) (rate(latchkey_client_sent_total{outcome!~"ok|staged|duplicate|canceled"}[5m])) > 0
         for: 10m
@@ -38,6 +40,7 @@ groups:
         annotations:
           summary: "sends to {{ $labels.recipe }} {{ $labels.name }} keep failing: {{ $labels.outcome }}"
           description: "For busy and no_space, drain the backlog. Otherwise check the cluster and the producers' logs."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#sends-fail
       - alert: LatchkeyHandlersHang
         expr: min_over_time(latchkey_client_abandoned_handlers[10m]) > 0
         for: 5m
@@ -45,6 +48,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has hung handlers of {{ $labels.recipe }} {{ $labels.name }}"
           description: "They ignore their contexts and occupy slots. The log names their jobs. A restart frees the slots."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
       - alert: LatchkeyWorkDropped
         # A series begins with its first drop, which increase() does not see.
         expr: >
@@ -55,3 +59,4 @@ groups:
         annotations:
           summary: "{{ $labels.recipe }} {{ $labels.name }} has deleted unprocessed work: {{ $labels.reason }}"
           description: "Add consumers, or raise the TTL, the retention or the limits of the dead letters."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped

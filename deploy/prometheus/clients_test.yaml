@@ -15,20 +15,22 @@ tests:
           - exp_labels: {severity: warning, job: app, recipe: lock, cause: session_expired}
             exp_annotations:
               summary: "app lost a hold of lock: session_expired"
-              description: "Work under it may have been cut short. If a session expired, look for pauses of the process and for network trouble."
+              description: "Work under a lost hold may have been cut short. Look for pauses of the process and for network trouble, or raise SessionTTL."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#hold-lost
   - interval: 1m
     input_series:
       - {series: 'latchkey_client_suspect_sessions{instance="a"}', values: 1+0x30}
       - {series: 'latchkey_client_suspect_sessions{instance="once"}', values: 0+0x17 1 0+0x12}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeySessionSuspect}
+      - {eval_time: 4m, alertname: LatchkeyHoldLost}
       - eval_time: 20m
-        alertname: LatchkeySessionSuspect
+        alertname: LatchkeyHoldLost
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a often renews its session late"
-              description: "It is close to losing its locks. Check its CPU throttling and its route to the cluster, or raise SessionTTL."
+              summary: "a often renews its session late, and may lose its locks"
+              description: "Work under a lost hold may have been cut short. Look for pauses of the process and for network trouble, or raise SessionTTL."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#hold-lost
   - interval: 1m
     input_series:
       - {series: 'latchkey_client_held{recipe="election",name="a"}', values: 0+0x30}
@@ -47,6 +49,7 @@ tests:
             exp_annotations:
               summary: "election a has candidates, and no scraped process leads"
               description: "The console shows the leader. If there is none, check the candidates' health checks and the cluster."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#election-leaderless
   - interval: 1m
     input_series:
       - {series: 'latchkey_client_processed_total{recipe="queue",name="a",outcome="ok"}', values: 0+80x30}
@@ -62,6 +65,7 @@ tests:
             exp_annotations:
               summary: "more than 10% of the attempts in queue a fail"
               description: "The console shows the last errors."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-fail
   - interval: 1m
     input_series:
       - {series: 'latchkey_client_sent_total{recipe="topic",name="a",outcome="no_space"}', values: 0+5x30}
@@ -76,6 +80,7 @@ tests:
             exp_annotations:
               summary: "sends to topic a keep failing: no_space"
               description: "For busy and no_space, drain the backlog. Otherwise check the cluster and the producers' logs."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#sends-fail
   - interval: 1m
     input_series:
       - {series: 'latchkey_client_abandoned_handlers{instance="a",recipe="queue",name="mail"}', values: 0 1+0x30}
@@ -89,6 +94,7 @@ tests:
             exp_annotations:
               summary: "a has hung handlers of queue mail"
               description: "They ignore their contexts and occupy slots. The log names their jobs. A restart frees the slots."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
       - eval_time: 8m
         alertname: LatchkeyWorkDropped
         exp_alerts:
@@ -96,4 +102,5 @@ tests:
             exp_annotations:
               summary: "queue mail has deleted unprocessed work: expired"
               description: "Add consumers, or raise the TTL, the retention or the limits of the dead letters."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
       - {eval_time: 25m, alertname: LatchkeyWorkDropped}

@@ -14,28 +14,30 @@ tests:
       - {series: 'latchkey_queue_workers{queue="served"}', values: 2+0x30}
       - {series: 'latchkey_queue_paused{queue="served"}', values: 0+0x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyQueueHasNoWorker}
+      - {eval_time: 4m, alertname: LatchkeyNoWorker}
       - eval_time: 30m
-        alertname: LatchkeyQueueHasNoWorker
+        alertname: LatchkeyNoWorker
         exp_alerts:
           - exp_labels: {severity: critical, queue: a, state: ready}
             exp_annotations:
               summary: "queue a has jobs and no worker"
-              description: "Start a worker, or pause the queue if that is intended."
+              description: "Start a worker or member. If none is meant to run, pause the queue or delete the group."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-worker
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_jobs{queue="a",state="ready"}', values: 2000+100x30}
       - {series: 'latchkey_queue_jobs{queue="draining",state="ready"}', values: 9000-100x30}
       - {series: 'latchkey_queue_jobs{queue="small",state="ready"}', values: 0+10x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyQueueBacklogGrows}
+      - {eval_time: 4m, alertname: LatchkeyBacklog}
       - eval_time: 30m
-        alertname: LatchkeyQueueBacklogGrows
+        alertname: LatchkeyBacklog
         exp_alerts:
-          - exp_labels: {severity: warning, queue: a, state: ready}
+          - exp_labels: {severity: warning, queue: a, state: ready, symptom: growth}
             exp_annotations:
-              summary: "the backlog of queue a keeps growing"
-              description: "Jobs come faster than they are done. Add workers or concurrency, or look for a slow dependency."
+              summary: "queue a keeps falling behind"
+              description: "Work comes faster than it is done. Add workers or concurrency, or look for a slow dependency."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backlog
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_oldest_job_age_seconds{queue="a"}', values: 0+60x30}
@@ -43,28 +45,30 @@ tests:
       - {series: 'latchkey_queue_oldest_job_age_seconds{queue="paused"}', values: 0+60x30}
       - {series: 'latchkey_queue_paused{queue="paused"}', values: 1+0x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyQueueJobWaitsLong}
+      - {eval_time: 4m, alertname: LatchkeyBacklog}
       - eval_time: 30m
-        alertname: LatchkeyQueueJobWaitsLong
+        alertname: LatchkeyBacklog
         exp_alerts:
-          - exp_labels: {severity: warning, queue: a}
+          - exp_labels: {severity: warning, queue: a, symptom: old_job}
             exp_annotations:
-              summary: "a job of queue a has waited for more than 15 minutes"
-              description: "The workers are too few or stuck. The console shows what they are running."
+              summary: "queue a has a job that has waited for more than 15 minutes"
+              description: "Work comes faster than it is done. Add workers or concurrency, or look for a slow dependency."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backlog
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_jobs{queue="a",state="dead"}', values: 1+0x30}
       - {series: 'latchkey_queue_jobs{queue="clean",state="dead"}', values: 0+0x30}
       - {series: 'latchkey_queue_jobs{queue="clean",state="ready"}', values: 7+0x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyQueueDeadLetters}
+      - {eval_time: 4m, alertname: LatchkeyDeadLetters}
       - eval_time: 30m
-        alertname: LatchkeyQueueDeadLetters
+        alertname: LatchkeyDeadLetters
         exp_alerts:
           - exp_labels: {severity: warning, queue: a, state: dead}
             exp_annotations:
               summary: "queue a has dead letters"
-              description: "The console shows their last errors. Fix the cause, then redrive or purge them."
+              description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_lag_messages{topic="t",group="a"}', values: 3+0x30}
@@ -72,40 +76,43 @@ tests:
       - {series: 'latchkey_topic_group_lag_messages{topic="t",group="served"}', values: 3+0x30}
       - {series: 'latchkey_topic_group_unowned_partitions{topic="t",group="served"}', values: 0+0x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyGroupHasNoMember}
+      - {eval_time: 4m, alertname: LatchkeyNoWorker}
       - eval_time: 30m
-        alertname: LatchkeyGroupHasNoMember
+        alertname: LatchkeyNoWorker
         exp_alerts:
           - exp_labels: {severity: critical, topic: t, group: a}
             exp_annotations:
               summary: "group a of topic t has partitions without an owner"
-              description: "Start a member, or delete the group if it is no longer used."
+              description: "Start a worker or member. If none is meant to run, pause the queue or delete the group."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-worker
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_lag_messages{topic="t",group="a"}', values: 2000+100x30}
       - {series: 'latchkey_topic_group_lag_messages{topic="t",group="recovering"}', values: 9000-100x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyGroupFallsBehind}
+      - {eval_time: 4m, alertname: LatchkeyBacklog}
       - eval_time: 30m
-        alertname: LatchkeyGroupFallsBehind
+        alertname: LatchkeyBacklog
         exp_alerts:
-          - exp_labels: {severity: warning, topic: t, group: a}
+          - exp_labels: {severity: warning, topic: t, group: a, symptom: growth}
             exp_annotations:
               summary: "group a of topic t keeps falling behind"
-              description: "Retention may delete messages before the group has handled them. Add members or concurrency."
+              description: "Work comes faster than it is done. Add workers or concurrency, or look for a slow dependency."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#backlog
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_dead_letters{topic="t",group="a"}', values: 2+0x30}
       - {series: 'latchkey_topic_group_dead_letters{topic="t",group="clean"}', values: 0+0x30}
     alert_rule_test:
-      - {eval_time: 4m, alertname: LatchkeyGroupDeadLetters}
+      - {eval_time: 4m, alertname: LatchkeyDeadLetters}
       - eval_time: 30m
-        alertname: LatchkeyGroupDeadLetters
+        alertname: LatchkeyDeadLetters
         exp_alerts:
           - exp_labels: {severity: warning, topic: t, group: a}
             exp_annotations:
               summary: "group a of topic t has dead letters"
-              description: "The console shows their errors. Fix the cause, then redrive or delete them."
+              description: "The console shows their last errors. Fix the cause, then redrive or delete them."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#dead-letters
   - interval: 1m
     input_series:
       - {series: 'latchkey_lock_longest_contended_hold_seconds{kind="lock"}', values: 0+60x30}
@@ -119,18 +126,20 @@ tests:
             exp_annotations:
               summary: "a lock with waiters has been held for more than 15 minutes"
               description: "The console shows the holder, and can request a release or break the lock."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#lock-held-long
   - interval: 1m
     input_series:
       - {series: 'latchkey_sample_success{instance="c",source="queues"}', values: 1+0x10 stale}
     alert_rule_test:
-      - {eval_time: 14m, alertname: LatchkeySamplingAbsent}
+      - {eval_time: 14m, alertname: LatchkeySamplingFails}
       - eval_time: 20m
-        alertname: LatchkeySamplingAbsent
+        alertname: LatchkeySamplingFails
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "no metrics of queues, topics and locks are scraped"
-              description: "Their alerts cannot fire meanwhile. The console is down, cannot reach the cluster, or refuses the scraper's login."
+              description: "Their alerts cannot fire meanwhile. If the console runs, its overview shows the error."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#not-seen
   - interval: 1m
     input_series:
       - {series: 'latchkey_sample_success{instance="c",source="queues"}', values: 0+0x30}
@@ -143,95 +152,169 @@ tests:
           - exp_labels: {severity: warning, instance: c, source: queues}
             exp_annotations:
               summary: "c cannot read all queues"
-              description: "Their alerts cannot fire meanwhile. The overview of the console shows the error."
+              description: "Their alerts cannot fire meanwhile. If the console runs, its overview shows the error."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#not-seen
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_failed_attempts_total{namespace="shop/",queue="a"}', values: 0+3x40}
       - {series: 'latchkey_queue_failed_attempts_total{queue="over"}', values: 0 1+0x39}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyQueueJobsFail}
+      - {eval_time: 9m, alertname: LatchkeyHandlersFail}
       - eval_time: 30m
-        alertname: LatchkeyQueueJobsFail
+        alertname: LatchkeyHandlersFail
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, queue: a}
             exp_annotations:
-              summary: "jobs of queue a in shop/ keep failing"
+              summary: "the handlers of queue a in shop/ keep failing"
               description: "The console shows the commonest error."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-fail
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_abandoned_handlers{namespace="shop/",queue="a"}', values: 1+0x40}
       - {series: 'latchkey_queue_abandoned_handlers{queue="over"}', values: 1 1 0+0x38}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyQueueHandlersHang}
+      - {eval_time: 9m, alertname: LatchkeyHandlersHang}
       - eval_time: 30m
-        alertname: LatchkeyQueueHandlersHang
+        alertname: LatchkeyHandlersHang
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, queue: a}
             exp_annotations:
               summary: "queue a in shop/ has hung handlers"
-              description: "They ignore their contexts and occupy slots. The console shows their workers. A restart frees the slots."
+              description: "They ignore their contexts and occupy slots. The console shows their processes. A restart frees the slots."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
   - interval: 1m
     input_series:
       - {series: 'latchkey_queue_expired_jobs_total{namespace="shop/",queue="a"}', values: 0+0x25 3+0x15}
       - {series: 'latchkey_queue_expired_jobs_total{queue="over"}', values: 9+0x40}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyQueueJobsExpire}
+      - {eval_time: 9m, alertname: LatchkeyWorkDropped}
       - eval_time: 30m
-        alertname: LatchkeyQueueJobsExpire
+        alertname: LatchkeyWorkDropped
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, queue: a}
             exp_annotations:
-              summary: "queue a in shop/ has dropped jobs that did not start within their TTL"
-              description: "Add workers, or raise the TTL."
+              summary: "queue a in shop/ has lost jobs that did not start within their TTL"
+              description: "Add consumers, or raise the TTL or the retention."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_failing_messages{namespace="shop/",topic="t",group="a"}', values: 2+0x40}
       - {series: 'latchkey_topic_group_failing_messages{topic="t",group="over"}', values: 1 1 0+0x38}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyGroupMessagesFail}
+      - {eval_time: 9m, alertname: LatchkeyHandlersFail}
       - eval_time: 30m
-        alertname: LatchkeyGroupMessagesFail
+        alertname: LatchkeyHandlersFail
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, topic: t, group: a}
             exp_annotations:
-              summary: "messages of group a of topic t in shop/ keep failing"
-              description: "Later messages with their keys wait for them. The console shows the commonest error."
+              summary: "the handlers of group a of topic t in shop/ keep failing"
+              description: "The console shows the commonest error."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-fail
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_abandoned_handlers{namespace="shop/",topic="t",group="a"}', values: 1+0x40}
       - {series: 'latchkey_topic_group_abandoned_handlers{topic="t",group="over"}', values: 1 1 0+0x38}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyGroupHandlersHang}
+      - {eval_time: 9m, alertname: LatchkeyHandlersHang}
       - eval_time: 30m
-        alertname: LatchkeyGroupHandlersHang
+        alertname: LatchkeyHandlersHang
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, topic: t, group: a}
             exp_annotations:
               summary: "group a of topic t in shop/ has hung handlers"
-              description: "They ignore their contexts and occupy slots. The console shows their members. A restart frees the slots."
+              description: "They ignore their contexts and occupy slots. The console shows their processes. A restart frees the slots."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_group_trimmed_messages_total{namespace="shop/",topic="t",group="a"}', values: 0+0x25 3+0x15}
       - {series: 'latchkey_topic_group_trimmed_messages_total{topic="t",group="over"}', values: 9+0x40}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeyGroupLosesMessages}
+      - {eval_time: 9m, alertname: LatchkeyWorkDropped}
       - eval_time: 30m
-        alertname: LatchkeyGroupLosesMessages
+        alertname: LatchkeyWorkDropped
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, topic: t, group: a}
             exp_annotations:
-              summary: "retention has deleted messages that group a of topic t in shop/ had not handled"
-              description: "Add members or concurrency, or raise the retention."
+              summary: "group a of topic t in shop/ has lost messages that retention deleted unread"
+              description: "Add consumers, or raise the TTL or the retention."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
   - interval: 1m
     input_series:
       - {series: 'latchkey_topic_subscription_trimmed_messages_total{namespace="shop/",topic="t",subscription="a"}', values: 0+0x25 3+0x15}
       - {series: 'latchkey_topic_subscription_trimmed_messages_total{topic="t",subscription="over"}', values: 9+0x40}
     alert_rule_test:
-      - {eval_time: 9m, alertname: LatchkeySubscriptionLosesMessages}
+      - {eval_time: 9m, alertname: LatchkeyWorkDropped}
       - eval_time: 30m
-        alertname: LatchkeySubscriptionLosesMessages
+        alertname: LatchkeyWorkDropped
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop/, topic: t, subscription: a}
             exp_annotations:
-              summary: "retention has deleted messages that subscription a of topic t in shop/ had not read"
-              description: "Start the subscriber, raise the retention, or delete the durable name if it is no longer used."
+              summary: "subscription a of topic t in shop/ has lost messages that retention deleted unread"
+              description: "Add consumers, or raise the TTL or the retention."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-dropped
+  # Ten minutes of growth, or one failed attempt, raise nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_queue_jobs{queue="burst",state="ready"}', values: 0+0x20 2000+100x10 0+0x10}
+      - {series: 'latchkey_topic_group_lag_messages{topic="t",group="burst"}', values: 0+0x20 2000+100x10 0+0x10}
+      - {series: 'latchkey_queue_failed_attempts_total{queue="once"}', values: 0+0x20 1+0x20}
+    alert_rule_test:
+      - {eval_time: 31m, alertname: LatchkeyBacklog}
+      - {eval_time: 31m, alertname: LatchkeyHandlersFail}
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_queue_stalled_seconds{namespace="shop/",queue="a"}', values: 0+0x4 300+60x20}
+      - {series: 'latchkey_queue_paused{namespace="shop/",queue="a"}', values: 0+0x25}
+      - {series: 'latchkey_queue_stalled_seconds{queue="paused"}', values: 0+0x4 300+60x20}
+      - {series: 'latchkey_queue_paused{queue="paused"}', values: 1+0x25}
+      - {series: 'latchkey_queue_stalled_seconds{queue="busy"}', values: 0+0x25}
+      - {series: 'latchkey_topic_group_stalled_seconds{topic="t",group="a"}', values: 0+0x4 300+60x20}
+      - {series: 'latchkey_topic_group_stalled_seconds{topic="t",group="busy"}', values: 0+0x25}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: LatchkeyWorkStalled}
+      - eval_time: 6m
+        alertname: LatchkeyWorkStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop/, queue: a}
+            exp_annotations:
+              summary: "queue a in shop/ has had work and no success for 6m 0s"
+              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
+          - exp_labels: {severity: critical, topic: t, group: a}
+            exp_annotations:
+              summary: "group a of topic t has had work and no success for 6m 0s"
+              description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
+  - interval: 1m
+    input_series:
+      - {series: 'latchkey_queue_missed_cron_entries{queue="a"}', values: 1+0x10}
+      - {series: 'latchkey_queue_missed_cron_entries{queue="punctual"}', values: 0+0x10}
+      - {series: 'latchkey_election_leaderless{namespace="shop/",name="a"}', values: 1+0x10}
+      - {series: 'latchkey_election_leaderless{name="over"}', values: 1 1 stale}
+      - {series: 'latchkey_service_down{name="a"}', values: 1+0x10}
+      - {series: 'latchkey_service_down{name="over"}', values: 1 1 stale}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: LatchkeyCronMissed
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: a}
+            exp_annotations:
+              summary: "a cron entry of queue a misses its ticks"
+              description: "No process runs the entry, or it cannot enqueue. The console shows which one it is."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#cron-missed
+      - eval_time: 5m
+        alertname: LatchkeyElectionHasNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop/, name: a}
+            exp_annotations:
+              summary: "election a in shop/ has no leader"
+              description: "Its candidates fail their health checks, or the last one has crashed. The console shows which."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#election-leaderless
+      - eval_time: 5m
+        alertname: LatchkeyServiceDown
+        exp_alerts:
+          - exp_labels: {severity: critical, name: a}
+            exp_annotations:
+              summary: "service a has no instance up"
+              description: "Its instances fail their health checks, or the last one has crashed. The console shows which."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#service-empty
