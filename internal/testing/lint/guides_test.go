@@ -1,0 +1,117 @@
+package lint
+
+import (
+	"go/ast"
+	"go/types"
+	"maps"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// guideWordsMax is what a user can read in an evening. A subject that does not fit moves to docs/internals.
+const guideWordsMax = 22_000
+
+var (
+	releaseNumber = regexp.MustCompile(`(?:^|[^\d.])(0\.\d+\.\d+)\.?(?:[^\d.]|$)`)
+	healthAlias   = regexp.MustCompile(`cluster-health|endpoint health`)
+)
+
+// guides returns the pages for users.
+func guides(t *testing.T) map[string]string {
+	t.Helper()
+	pages := manual(t)
+	maps.DeleteFunc(pages, func(name, _ string) bool { return path.Dir(name) != "docs" && path.Dir(name) != "docs/recipes" })
+	return pages
+}
+
+func TestGuidesAreShort(t *testing.T) {
+	words := 0
+	for _, text := range guides(t) {
+		words += len(strings.Fields(text))
+	}
+	require.LessOrEqual(t, words, guideWordsMax)
+}
+
+func TestGuidesNameNoRelease(t *testing.T) {
+	for name, text := range guides(t) {
+		found := releaseNumber.FindStringSubmatch(text)
+		if name == "docs/upgrade.md" {
+			require.NotNil(t, found)
+		} else if found != nil {
+			t.Errorf("%s names the release %s; that belongs in docs/upgrade.md", name, found[1])
+		}
+	}
+}
+
+func TestGuidesNameOneHealthCommand(t *testing.T) {
+	for name, text := range guides(t) {
+		if alias := healthAlias.FindString(text); alias != "" {
+			t.Errorf("%s names %q instead of health", name, alias)
+		}
+	}
+}
+
+// TestGuidesNameNothingDeprecated finds a deprecated function or method by its name alone if no other has that name,
+// and otherwise only after the name of its package.
+func TestGuidesNameNothingDeprecated(t *testing.T) {
+	deprecated := make(map[string]string) // the names, by their qualified forms
+	current := make(map[string]bool)
+	for _, s := range sources(t) {
+		if s.isTest() || strings.Contains(s.name, "internal/") {
+			continue
+		}
+		ast.Inspect(s.syntax, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.FuncDecl:
+				if strings.Contains(n.Doc.Text(), "Deprecated:") {
+					deprecated[qualified(s, n)] = n.Name.Name
+					return false
+				}
+				current[n.Name.Name] = true
+			case *ast.Ident:
+				current[n.Name] = true
+			}
+			return true
+		})
+	}
+	require.Contains(t, deprecated, "pubsub.Backoff")
+	for page, text := range guides(t) {
+		for full, name := range deprecated {
+			pattern := `\b` + regexp.QuoteMeta(full) + `\b`
+			if !current[name] {
+				pattern = "[`.]" + name + "[`(]"
+			}
+			if regexp.MustCompile(pattern).MatchString(text) {
+				t.Errorf("%s names %s, which is deprecated", page, full)
+			}
+		}
+	}
+}
+
+// qualified returns a function's name after that of its package, and a method's after that of its type.
+func qualified(s source, f *ast.FuncDecl) string {
+	if f.Recv == nil {
+		return s.syntax.Name.Name + "." + f.Name.Name
+	}
+	receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
+	return strings.TrimPrefix(receiver, "*") + "." + f.Name.Name
+}
+
+// The README tells users to copy examples/service, and their module cannot import what is internal to this one.
+func TestServiceExampleCanBeCopied(t *testing.T) {
+	imports := 0
+	for _, s := range sources(t) {
+		if path.Dir(s.name) != "examples/service" {
+			continue
+		}
+		for _, spec := range s.syntax.Imports {
+			require.NotContains(t, spec.Path.Value, "/internal/", s.name)
+			imports++
+		}
+	}
+	require.NotZero(t, imports)
+}

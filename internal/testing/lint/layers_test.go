@@ -1,0 +1,94 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestLayers checks what no row of the import table may allow.
+func TestLayers(t *testing.T) {
+	for _, fault := range checkLayers(listPackages(t, "./...")) {
+		t.Error(fault)
+	}
+}
+
+func TestCheckLayers(t *testing.T) {
+	pkg := func(name, path string, deps ...string) Package {
+		p := Package{Name: name, ImportPath: Module + "/" + path}
+		for _, dep := range deps {
+			p.Deps = append(p.Deps, Module+"/"+dep)
+		}
+		return p
+	}
+	base := []Package{pkg("memo", "internal/memo"), pkg("console", "console", "internal/memo")}
+	for want, added := range map[string][]Package{
+		"": {
+			pkg("memo", "internal/memo", "client", "client/internal/conn", "api/latchkey/v1"),
+			pkg("sweep", "internal/testing/sweep", "server", "internal/testing/bubble"),
+			pkg("locktest", "recipes/lock/locktest", "internal/testing/bubble"),
+			pkg("server", "server", "server/internal/rpc"),
+		},
+		"internal/memo: depends on recipes/lock, which is above client":          {pkg("memo", "internal/memo", "recipes/lock")},
+		"cmd/latchkey: depends on internal/testing/bubble, which is for tests":   {pkg("main", "cmd/latchkey", "internal/testing/bubble")},
+		"examples/latest: depends on internal/testing/ports, which is for tests": {pkg("main", "examples/latest", "internal/testing/ports")},
+		"server/internal/node: depends on server/internal/rpc, which calls it":   {pkg("node", "server/internal/node", "server/internal/rpc")},
+		"internal/helper: no product code imports it; move it to internal/testing": {
+			pkg("helper", "internal/helper"), pkg("locktest", "recipes/lock/locktest", "internal/helper"),
+		},
+	} {
+		require.Equal(t, want, strings.Join(checkLayers(slices.Concat(base, added)), "\n"))
+	}
+}
+
+// checkLayers returns a sentence for each dependency, direct or not, that runs against the layers, and for each package
+// of internal/ that only tests need.
+func checkLayers(packages []Package) (faults []string) {
+	used := make(map[string]bool) // by product code
+	for _, p := range packages {
+		if isTestMachinery(p) {
+			continue
+		}
+		path := relative(p.ImportPath)
+		for _, dep := range p.Deps {
+			dep, own := strings.CutPrefix(dep, Module+"/")
+			if !own {
+				continue
+			}
+			used[dep] = true
+			if why := whyForbidden(path, dep); why != "" {
+				faults = append(faults, fmt.Sprintf("%s: depends on %s, which %s", path, dep, why))
+			}
+		}
+	}
+	for _, p := range packages {
+		path := relative(p.ImportPath)
+		if strings.HasPrefix(path, "internal/") && !isTestMachinery(p) && !used[path] {
+			faults = append(faults, path+": no product code imports it; move it to internal/testing")
+		}
+	}
+	return faults
+}
+
+// isTestMachinery reports whether only tests import p: it is a library in internal/testing, or named like locktest.
+func isTestMachinery(p Package) bool {
+	path := relative(p.ImportPath)
+	return p.Name != "main" && (strings.HasPrefix(path, "internal/testing/") || strings.HasSuffix(path, "test"))
+}
+
+// whyForbidden returns why product code at path may not depend on dep, or "" if it may.
+func whyForbidden(path, dep string) string {
+	memberParts := []string{"server/internal/node", "server/internal/lease", "server/internal/cluster", "server/internal/maintenance"}
+	switch {
+	case strings.HasPrefix(dep, "internal/testing/"):
+		return "is for tests"
+	case strings.HasPrefix(path, "internal/") && !matchesPrefix([]string{"api", "client", "internal"}, dep):
+		return "is above client"
+	case matchesPrefix(memberParts, path) && dep == "server/internal/rpc":
+		return "calls it"
+	}
+	return ""
+}

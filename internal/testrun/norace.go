@@ -1,6 +1,0 @@
-//go:build !race
-
-package testrun
-
-// Race reports whether the race detector is on.
-const Race = false
