@@ -20,7 +20,7 @@ var (
 	// example is a block of commands, and the block of output that may follow it.
 	example = regexp.MustCompile("(?s)```sh\n(.*?)```\n(?:\n```(?:json|text)\n(.*?)```)?")
 	// varying is what differs between runs.
-	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time)":[^,}]+|"id":"[^"]+"|^id: .*|is held by .*`)
+	varying = regexp.MustCompile(`"(valid_ms|until|token|receipt|time)":[^,}]+|"u?id":"[^"]+"|^id: .*|is held by .*`)
 	receipt = regexp.MustCompile(`"receipt":"(\w+)"`)
 )
 
@@ -101,8 +101,10 @@ func examples(t *testing.T, page string) (found [][]string) {
 
 func TestManual(t *testing.T) {
 	m := newTerminal(t)
-	for _, e := range examples(t, "docs/agent.md") {
-		m.run(e[0], e[1])
+	for _, page := range []string{"docs/agent.md", "docs/internals/agent.md"} {
+		for _, e := range examples(t, page) {
+			m.run(e[0], e[1])
+		}
 	}
 }
 
@@ -114,9 +116,9 @@ func TestReadme(t *testing.T) {
 		case strings.HasPrefix(command, "latchkey"):
 			m.run(command, "Agent: http://127.0.0.1:2391")
 		case strings.Contains(command, "/take/"):
-			m.run(command, `{"event":"held","valid_ms":1,"until":1,"receipt":"R","id":"1","time":"1","attempt":1,"data":"{\"to\":\"ada\"}"}`)
+			m.run(command, `{"event":"held","valid_ms":1,"until":1,"receipt":"R","id":"1","uid":"1","time":"1","attempt":1,"data":"{\"to\":\"ada\"}"}`)
 		case strings.Contains(command, "/lock/"):
-			m.run(command, `{"event":"held","valid_ms":1,"until":1,"token":1}`)
+			m.run(command, `{"event":"held","valid_ms":1,"until":1,"token":1,"receipt":"R"}`)
 		default:
 			m.run(command, "")
 		}

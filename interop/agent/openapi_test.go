@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -62,7 +64,10 @@ func newChecker(s *site) *checker {
 func (c *checker) do(status int, request, body string, headers ...string) *exchange {
 	c.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	req, err := http.NewRequestWithContext(c.ctx, method, c.agent.URL+"/v1/"+path, strings.NewReader(body))
+	if !strings.HasPrefix(path, "/") {
+		path = "/v1/" + path
+	}
+	req, err := http.NewRequestWithContext(c.ctx, method, c.agent.URL+path, strings.NewReader(body))
 	require.NoError(c.t, err)
 	req.Header.Set("Content-Type", "application/octet-stream")
 	for i := 0; i < len(headers); i += 2 {
@@ -81,13 +86,32 @@ func (c *checker) do(status int, request, body string, headers ...string) *excha
 	status = cmp.Or(status, res.StatusCode)
 	require.Equal(c.t, status, res.StatusCode, request)
 	c.seen[fmt.Sprint(route.Operation.OperationID, " ", status)] = true
-	e := &exchange{c.t, &openapi3filter.ResponseValidationInput{RequestValidationInput: input, Status: status, Header: res.Header, Options: options}, bufio.NewReader(res.Body)}
+	e := &exchange{c.t, &openapi3filter.ResponseValidationInput{RequestValidationInput: input, Status: status, Header: res.Header, Options: options}, nil}
 	if kind := res.Header.Get("Content-Type"); kind != "application/x-ndjson" && kind != "text/event-stream" {
 		whole, err := io.ReadAll(res.Body)
 		require.NoError(c.t, err)
 		e.check(whole)
+		return e
 	}
+	e.lines = c.readAhead(res.Body)
 	return e
+}
+
+// readAhead reads a stream into a pipe's buffer, because a caller that does not read loses its hold.
+func (c *checker) readAhead(body io.ReadCloser) *bufio.Reader {
+	r, w, err := os.Pipe()
+	require.NoError(c.t, err)
+	var copying sync.WaitGroup
+	copying.Go(func() {
+		defer w.Close()
+		_, _ = io.Copy(w, body)
+	})
+	c.t.Cleanup(func() {
+		_ = body.Close()
+		_ = r.Close()
+		copying.Wait()
+	})
+	return bufio.NewReader(r)
 }
 
 func (e *exchange) check(body []byte) {
@@ -113,7 +137,15 @@ func (e *exchange) until(text string) (l line) {
 
 func TestOpenAPI(t *testing.T) {
 	c := newChecker(newSite(t, harness.Config{Kind: harness.Latchkey, Flags: []string{"--quota-backend-bytes=8388608"}}))
-	c.do(200, "GET openapi.json", "")
+	for _, path := range []string{"openapi.json", "/healthz", "/livez"} {
+		c.do(200, "GET "+path, "")
+	}
+	for c.do(anyStatus, "GET /readyz", "").input.Status != 200 {
+		require.True(t, pause(c.ctx, 100*time.Millisecond))
+	}
+	released := c.do(200, "POST lock/l?release=explicit", "")
+	c.do(204, "POST release/"+released.until("receipt").Receipt, "")
+	released.until("released")
 	c.do(403, "POST lock/l", "", "Sec-Fetch-Site", "cross-site")
 	for _, request := range []string{"POST enqueue/q?delay=5", "POST enqueue/q?header=a", "POST consume/t", "POST fail/R?dead=maybe", "GET subscribe/t?from=x"} {
 		c.do(400, request, "")
@@ -156,6 +188,7 @@ func TestOpenAPI(t *testing.T) {
 	require.NoError(t, c.agent.Signal(syscall.SIGTERM))
 	messages.until("unavailable")
 	c.do(503, "POST lock/l", "")
+	c.do(503, "GET /readyz", "")
 	holds[1].until("stopping")
 	for _, hold := range holds {
 		hold.until("lost")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -157,17 +158,14 @@ func runQueuePacked(ctx context.Context, e *env) (*Run, error) {
 	}
 	r.run = []queue.RunOption{queue.WithConcurrency(4)}
 	r.produce = func(ctx context.Context, r *queueRun, worker int) error {
-		q := r.queues[worker%len(r.queues)]
-		jobs := func(yield func(queue.Item[[]byte]) bool) {
-			for r.admit(ctx) == nil && yield(queue.Item[[]byte]{Value: newJob(r.origin)}) {
-			}
+		p, err := r.queues[worker%len(r.queues)].Producer(queue.WithPending(jobsAheadPacked))
+		if err != nil {
+			return err
 		}
-		for _, err := range q.EnqueueSeq(ctx, jobs, queue.WithPending(jobsAheadPacked)) {
-			if err != nil {
-				return err
-			}
+		for err == nil && r.admit(ctx) == nil {
+			_, err = p.Send(ctx, newJob(r.origin))
 		}
-		return nil
+		return cmp.Or(err, p.Close(ctx), ctx.Err())
 	}
 	return r.measure(ctx)
 }

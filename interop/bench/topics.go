@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -26,7 +27,7 @@ func openTopics(ctx context.Context, e *env, name string) ([]*pubsub.Topic[[]byt
 			continue
 		}
 		var err error
-		topics[i], err = pubsub.Open[[]byte](ctx, e.client(i), name, pubsub.MaxBytes(topicBytes), pubsub.WithCodec(pubsub.Raw()))
+		topics[i], err = pubsub.Open[[]byte](ctx, e.client(i), name, pubsub.MaxBytes(topicBytes), pubsub.WithCodec(client.Raw()))
 		if err != nil {
 			return nil, err
 		}

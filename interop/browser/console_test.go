@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -296,14 +297,14 @@ func hostileText(b tab, c *client.Client) {
 	seen, shown := map[string]bool{}, map[string]bool{}
 	for ; len(todo) > 0; todo = todo[1:] {
 		u := must(url.Parse(todo[0]))(b)
-		page := strings.TrimPrefix(u.Path, "/admin/ui/")
-		// One page of each kind and tab is enough.
-		if kind := fmt.Sprint(page, u.Query()["state"], u.Query()["tab"], u.Query().Has("id"), u.Query().Has("q")); !seen[kind] {
+		namespace, page := path.Split(strings.TrimPrefix(u.Path, "/admin/ui/"))
+		// One page of each kind and tab is enough, and one more in a namespace that has the text in its name.
+		if kind := fmt.Sprint(page, strings.Contains(namespace, "injected"), u.Query()["state"], u.Query()["tab"], u.Query().Has("id"), u.Query().Has("q")); !seen[kind] {
 			seen[kind] = true
 			b.do(chromedp.Navigate(todo[0]))
 			require.False(b.t, eval[bool](b, "!!document.querySelector('#injected, [onerror]')"), todo[0])
-			shown[page] = shown[page] || strings.Contains(eval[string](b, "document.querySelector('main').innerText"), text)
-			todo = append(todo, eval[[]string](b, "[...document.links].map(a => a.href)")...)
+			shown[namespace+page] = shown[namespace+page] || strings.Contains(eval[string](b, "document.querySelector('main').innerText"), text)
+			todo = append(todo, eval[[]string](b, "[...document.links].filter(a => a.origin == location.origin).map(a => a.href)")...)
 		}
 	}
 	for _, page := range strings.Fields("queues queue job topics topic group letter locks lock elections election barriers barrier services service keys key edit lease") {

@@ -13,6 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/console"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
@@ -22,7 +23,7 @@ var (
 	readme = flag.Bool("readme", false, "write docs/console.png")
 )
 
-func TestReadmeScreenshot(t *testing.T) {
+func TestScreenshots(t *testing.T) {
 	c := startDemo(t)
 	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
 	b.open("")
@@ -38,17 +39,18 @@ func TestReadmeScreenshot(t *testing.T) {
 	if *readme {
 		require.NoError(t, os.WriteFile("../../docs/console.png", shot, 0o644))
 	}
+	if *shots != "" {
+		saveEveryPage(b, c)
+	}
 }
 
-func TestScreenshots(t *testing.T) {
-	if *shots == "" {
-		t.Skip("needs -shots")
-	}
-	c := startDemo(t)
-	b := tab{t, startBrowser(t), serve(t, c, console.Config{})}
+func saveEveryPage(b tab, c *client.Client) {
 	b.open("queue?name=thumbnails")
 	b.wait("document.querySelectorAll('.plot').length == 2")
-	b.eachPage(b.save)
+	b.eachPage(func(name string) {
+		b.fits(name)
+		b.save(name)
+	})
 	b.open("lock?name=db/migration")
 	b.click("[data-action=lock-break] button")
 	b.see("dialog", "token")
@@ -64,8 +66,10 @@ func (b tab) save(name string) {
 	if *shots == "" {
 		return
 	}
-	for _, width := range []int64{390, 1360} {
+	for _, width := range []int64{390, 1280} {
 		b.do(chromedp.EmulateViewport(width, 900))
+		height := eval[int64](b, "document.documentElement.scrollHeight")
+		b.do(chromedp.EmulateViewport(width, min(height, 2000)))
 		for _, theme := range []string{"dark", "light"} {
 			eval[string](b, "document.documentElement.dataset.theme = "+quote(theme))
 			require.NoError(b.t, os.WriteFile(filepath.Join(*shots, fmt.Sprintf("%s-%d-%s.png", name, width, theme)), b.screenshot(), 0o644))

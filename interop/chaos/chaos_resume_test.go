@@ -288,9 +288,11 @@ func (l *chaosCalls) topic() {
 }
 
 func (l *chaosCalls) service() {
-	s := pubsub.NewService[int64, int64](l.c, "echo")
+	//lint:ignore SA1019 it is deprecated, and must keep working
+	s := pubsub.NewService[int64, int64](l.c, "echo") //nolint:staticcheck // as above
 	l.feed(func(ctx context.Context, at int64) error {
-		_, err := pubsub.Request(ctx, s, at)
+		//lint:ignore SA1019 it is deprecated, and must keep working
+		_, err := pubsub.Request(ctx, s, at) //nolint:staticcheck // as above
 		return err
 	})
 	l.run("Service.Serve", func(report func(int64)) error {

@@ -157,7 +157,6 @@ func (l *traffic) replace(ctx context.Context, e *engine, member string) {
 		}
 		return err
 	})
-	e.state = "existing"
 	e.must(ctx, append(e.compose, "up", "--detach", "--no-deps", member)...)
 	l.change(ctx, e, member+" is promoted", func() error {
 		_, err := l.client.MemberPromote(ctx, id)

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 )
 
@@ -35,25 +37,22 @@ type engine struct {
 	project   string
 	image     string
 	endpoints map[string]string // by member, on loopback
-	state     string            // initial-cluster-state of members that are created
+	root      string            // of the source tree
 }
 
-// newEngine builds the image. Where there is no engine, the test is skipped,
-// and says so on standard error as well.
+// newEngine builds the image.
 func newEngine(ctx context.Context, t *testing.T) *engine {
 	t.Helper()
 	compose, err := findCompose(ctx)
 	if err != nil {
-		why := fmt.Sprintf("NOT RUN: %s: there is no container engine here (%v), so deploy/Dockerfile and deploy/compose.yaml are untested", t.Name(), err)
-		fmt.Fprintln(os.Stderr, why)
-		t.Skip(why)
+		testrun.Missing(t, fmt.Errorf("there is no container engine: %w", err))
 	}
 	dir, err := harness.ModuleDir()
 	require.NoError(t, err)
 	deploy := filepath.Join(filepath.Dir(dir), "deploy")
 	name := fmt.Sprintf("latchkeytest%08x", rand.Uint32())
 	e := &engine{
-		t: t, project: name, image: name, endpoints: make(map[string]string), state: "new",
+		t: t, project: name, image: name, endpoints: make(map[string]string), root: filepath.Dir(dir),
 		compose: append(compose, "-p", name, "-f", filepath.Join(deploy, "compose.yaml")),
 	}
 	addrs, err := harness.ReservePorts(len(members))
@@ -61,7 +60,7 @@ func newEngine(ctx context.Context, t *testing.T) *engine {
 	for i, m := range members {
 		e.endpoints[m] = addrs[i]
 	}
-	e.build(ctx, filepath.Dir(dir), filepath.Join(deploy, "Dockerfile"))
+	e.build(ctx)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
 		defer cancel()
@@ -70,8 +69,8 @@ func newEngine(ctx context.Context, t *testing.T) *engine {
 				t.Logf("log of %s:\n%s", m, e.run(ctx, append(e.compose, "logs", "--no-color", "--tail=60", m)...))
 			}
 		}
-		e.run(ctx, append(e.compose, "down", "--volumes", "--remove-orphans", "--timeout", "1")...)
-		e.run(ctx, "docker", "image", "rm", "--force", e.image)
+		e.run(ctx, append(e.compose, "--profile", "spare", "down", "--volumes", "--remove-orphans", "--timeout", "1")...)
+		e.run(ctx, "docker", "image", "rm", "--force", e.image, e.image+":"+release.Current.Version)
 	})
 	return e
 }
@@ -91,21 +90,10 @@ func findCompose(ctx context.Context) ([]string, error) {
 	return []string{"docker-compose"}, nil
 }
 
-// build makes the image as `make image` does: nothing is fetched.
-func (e *engine) build(ctx context.Context, root, dockerfile string) {
+// build runs `make image`, which fetches nothing.
+func (e *engine) build(ctx context.Context) {
 	e.t.Helper()
-	dir := e.t.TempDir()
-	require.NoError(e.t, os.Mkdir(filepath.Join(dir, "data"), 0o755))
-	for _, cmd := range []*exec.Cmd{
-		exec.CommandContext(ctx, "bash", ".ci/licenses", filepath.Join(dir, "licenses"), "./cmd/latchkey"),
-		exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Join(dir, "latchkey"), "./cmd/latchkey"),
-	} {
-		cmd.Dir = root
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
-		out, err := cmd.CombinedOutput()
-		require.NoError(e.t, err, "%s", out)
-	}
-	e.must(ctx, "docker", "build", "--quiet", "--file", dockerfile, "--tag", e.image, dir)
+	e.must(ctx, "make", "-C", e.root, "image", "GOWORK=off", "IMAGE="+e.image, "IMAGE_DIR="+filepath.Join(e.t.TempDir(), "image"))
 }
 
 // run runs a command with the variables of compose.yaml.
@@ -127,7 +115,7 @@ func (e *engine) must(ctx context.Context, args ...string) string {
 
 func (e *engine) output(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Env = append(os.Environ(), "LATCHKEY_IMAGE="+e.image, "LATCHKEY_CLUSTER_STATE="+e.state)
+	cmd.Env = append(os.Environ(), "LATCHKEY_IMAGE="+e.image, "COMPOSE_PROJECT_NAME="+e.project)
 	for m, endpoint := range e.endpoints {
 		_, port, _ := net.SplitHostPort(endpoint)
 		cmd.Env = append(cmd.Env, "LATCHKEY_PORT_"+strings.ToUpper(m)+"="+port)

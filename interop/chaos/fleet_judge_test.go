@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // keys returns the keys below a prefix, without it, with their versions.
@@ -52,7 +53,7 @@ func (f *fleet) judge() {
 		}
 	}
 	killers := 0
-	for in, err := range f.queue.Dead().Items(f.ctx) {
+	for in, err := range f.queue.Items(f.ctx, queue.Filter{State: queue.Dead}) {
 		require.NoError(f.t, err)
 		killers++
 		require.Contains(f.t, in.LastError, "workers died", "%+v", in)

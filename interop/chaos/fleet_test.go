@@ -411,7 +411,7 @@ func (f *fleet) revive(over context.Context) {
 
 // reviveAll redrives what was discarded, and returns how many dead letters are left to redrive.
 func (f *fleet) reviveAll() (left int, err error) {
-	for in, err := range f.queue.Dead().Items(f.ctx) {
+	for in, err := range f.queue.Items(f.ctx, queue.Filter{State: queue.Dead}) {
 		if err != nil {
 			return left, err
 		}

@@ -20,7 +20,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.servers, "servers", "etcd,latchkey", "which servers to run")
 	flag.StringVar(&o.run, "run", "", "run only the tests that match, as go test's -run")
-	flag.StringVar(&o.out, "out", "docs/etcd-common.md", "the page that a full run writes, from the root of the repository; empty for none")
+	flag.StringVar(&o.out, "out", "docs/internals/etcd-common.md", "the page that a full run writes, from the root of the repository; empty for none")
 	flag.StringVar(&o.reuse, "reuse", "", "servers of which the results of an earlier run are taken from its log in -logs")
 	flag.DurationVar(&o.timeout, "timeout", time.Hour, "longest run of one server")
 	flag.StringVar(&o.logs, "logs", "", "directory for each server's whole output; empty for etcd-common-logs in the temporary directory")

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -130,7 +129,7 @@ func page(results map[string]Results) []byte {
 	fmt.Fprintf(&b, "# etcd's own test suite\n\n")
 	fmt.Fprintf(&b, "`make etcd-common` runs package `tests/common` of etcd %s against both servers, with `etcdctl` and `etcdutl` of that version.\n", suiteVersion)
 	fmt.Fprintf(&b, "It covers keys, transactions, watches, leases, users, members and maintenance, with and without TLS.\n")
-	fmt.Fprintf(&b, "It wrote this page on %s, on %d cores. Subtests count as tests.\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU())
+	fmt.Fprintf(&b, "Subtests count as tests.\n\n")
 	b.WriteString("| Server | Passed | Failed | Skipped by the suite |\n|---|---|---|---|\n")
 	for _, server := range slices.Sorted(maps.Keys(results)) {
 		r := results[server]

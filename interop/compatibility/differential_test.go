@@ -87,6 +87,7 @@ type difference struct {
 	tally
 
 	compacting  bool // the last compaction may be under way
+	needsUsers  bool
 	authChanged bool // users or roles, since all watchers were compared
 }
 
@@ -109,6 +110,7 @@ type watchPair struct {
 	user    string
 	token   [2]string
 	sides   [2]*watchStream
+	known   bool           // a watcher was created on it while users were needed
 	behind  bool           // a watcher may be reading the past, or wait for the future
 	overrun map[int64]bool // watchers that a compaction ended, and that were not cancelled
 }
@@ -248,6 +250,7 @@ func (d *difference) learn(t *testing.T, user string, req proto.Message, got [2]
 			})
 		}
 	}
+	d.followTokens(t, req)
 	d.authChanged = d.authChanged || changesRights(req)
 	if h, ok := a.message.(headed); ok {
 		d.gen.revision = max(d.gen.revision, h.GetHeader().GetRevision())

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os/exec"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -26,9 +25,8 @@ func behindProxy(ctx context.Context, t *testing.T) (proxied, direct *client.Cli
 	addrs, err := harness.ReservePorts(1)
 	require.NoError(t, err)
 	proxy := exec.CommandContext(ctx, etcd, "grpc-proxy", "start", "--endpoints="+member, "--listen-addr="+addrs[0])
-	proxy.Dir, proxy.SysProcAttr = t.TempDir(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	require.NoError(t, proxy.Start())
-	t.Cleanup(func() { _ = proxy.Wait() }) // ctx has ended by then, which kills it
+	proxy.Dir = t.TempDir()
+	runUntilTheTestEnds(t, proxy)
 	dial := func(endpoint string) *client.Client {
 		c, err := client.New(client.Config{Endpoints: []string{endpoint}})
 		require.NoError(t, err)

@@ -7,11 +7,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 )
 
-func TestMain(m *testing.M) { interoptest.Main(m) }
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	interoptest.Main(m)
+}
 
 // side is one of the two servers that a test compares, with raw gRPC clients:
 // what goes over the wire is exactly what the test says.

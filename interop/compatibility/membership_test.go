@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 )
@@ -209,7 +210,7 @@ func TestEtcdctlGrowsACluster(t *testing.T) {
 		require.NoError(t, err, "%v: %s", args, out)
 		return out
 	}
-	const peer, client = "http://127.0.0.1:28380", "http://127.0.0.1:28379"
+	peer, client := "http://"+ports.Addr(t), "http://"+ports.Addr(t)
 	out := must("member", "add", "second", "--peer-urls="+peer, "--learner")
 	id := strings.Fields(out)[1]
 	env := os.Environ()

@@ -32,6 +32,7 @@ const (
 	cancelledLast   reason = "how far a watcher is when it is cancelled, and the last previous values"
 	emptyRange      reason = "the right to read a range that ends before it begins"
 	rightsTaken     reason = "a watcher that its owner may not have any more"
+	tokenRevoked    reason = "a watch stream whose token is revoked"
 	overrunCancel   reason = "cancelling a watcher that a compaction has ended"
 	overrunProgress reason = "the progress of a stream with a watcher that a compaction has ended"
 	compactionHash  reason = "the hash at a revision at which history was compacted"
@@ -53,6 +54,7 @@ var reasons = map[reason]string{
 	cancelledLast:   "how much was read is a matter of time, and etcd forgets at once that it wanted the values; the rest is compared",
 	emptyRange:      "etcd's search goes astray by the shape of a tree, and denies; nothing is in the range",
 	rightsTaken:     "etcd lets it go on; ours ends it, with what etcd answers to a new watch of that range",
+	tokenRevoked:    "etcd lets it go on; ours ends the stream, with what etcd answers to a new watch on it",
 	overrunCancel:   "etcd says a second time that it is cancelled; ours knows it no more",
 	overrunProgress: "etcd counts it with those that are behind, and never answers again; ours answers",
 	compactionHash:  "etcd gives the hash that it made before it compacted, even if nothing of that is readable; for 0 too",
@@ -60,7 +62,7 @@ var reasons = map[reason]string{
 
 // A difference that the differential test tolerates is one that the manual lists.
 func TestToleratedDifferencesAreInTheManual(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/etcd.md")
+	manual, err := os.ReadFile("../../docs/internals/etcd.md")
 	require.NoError(t, err)
 	for r := range reasons {
 		require.True(t, strings.Contains(string(manual), "\n| "+string(r)+" |"), "no row for %q", r)

@@ -1,12 +1,14 @@
 package compatibility_test
 
 import (
+	"errors"
 	"flag"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 	"github.com/latchkey-go/latchkey/recipes/barrier/barriertest"
@@ -60,7 +62,7 @@ var oldEtcd = flag.String("old-etcd", "", "the `program` of the oldest supported
 // TestOldEtcd is TestOurs on the oldest etcd that the recipes support.
 func TestOldEtcd(t *testing.T) {
 	if *oldEtcd == "" {
-		t.Skip("needs -old-etcd; .ci/run oldetcd fetches one")
+		testrun.Missing(t, errors.New("needs -old-etcd; .ci/run oldetcd fetches one"))
 	}
 	t.Parallel()
 	for _, s := range suites {

@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/sweep"
-	"github.com/latchkey-go/latchkey/internal/sweep/rows"
+	"github.com/latchkey-go/latchkey/internal/testing/sweep"
+	"github.com/latchkey-go/latchkey/internal/testing/sweep/rows"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 )
@@ -21,10 +22,18 @@ import (
 // busy machine, which adds faults that the trials do not expect.
 const rowsAtOnce = 8
 
-// TestSweepOnEtcd runs the table of the fault sweep, with every fault, on an etcd process.
+const quickRowStep = 8
+
+// TestSweepOnEtcd runs the table of the fault sweep, with every fault, on an etcd process. The quick size has a sample
+// of the rows that need no cluster of their own.
 func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
-	table := rows.All()
+	var table []sweep.Row
+	for i, row := range rows.All() {
+		if testrun.Size(i%quickRowStep == 0 && !row.Alone, true) {
+			table = append(table, row)
+		}
+	}
 	for part := range slices.Chunk(table, rowsAtOnce) {
 		t.Run("from "+strings.ReplaceAll(part[0].Name, "/", ","), func(t *testing.T) {
 			sweep.Run(t, onEtcd, part, slices.Concat(sweep.Faults, sweep.EtcdFaults))

@@ -2,10 +2,14 @@ package compatibility_test
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -42,6 +46,54 @@ func (d *difference) closeStream(t *testing.T, p *watchPair) {
 		s.stop()
 	}
 	delete(d.streams, p.user)
+}
+
+// followTokens closes the streams whose tokens a request that succeeded has revoked. That takes effect while users are needed.
+func (d *difference) followTokens(t *testing.T, req proto.Message) {
+	t.Helper()
+	var users []string
+	switch r := req.(type) {
+	case *pb.AuthUserChangePasswordRequest:
+		users = []string{r.Name}
+	case *pb.AuthUserDeleteRequest:
+		users = []string{r.Name}
+	case *pb.AuthDisableRequest:
+		d.needsUsers = false
+	case *pb.AuthEnableRequest:
+		if !d.needsUsers { // all tokens are from before users were switched off
+			users = slices.Sorted(maps.Keys(d.streams))
+		}
+		d.needsUsers = true
+	}
+	for _, user := range users {
+		p := d.streams[user]
+		if !d.needsUsers || p == nil || p.token[1] == "" {
+			continue
+		}
+		if p.known {
+			require.ErrorIs(t, p.sides[1].awaitEnd(t), rpctypes.ErrGRPCInvalidAuthToken, "the stream of %q", user)
+			d.masks[tokenRevoked]++
+		}
+		d.closeStream(t, p)
+	}
+}
+
+// awaitEnd returns why the server has ended the stream.
+func (w *watchStream) awaitEnd(t *testing.T) error {
+	t.Helper()
+	for timeout := time.After(requestTimeout); ; {
+		w.mu.Lock()
+		err := w.broken
+		w.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		select {
+		case <-w.wake:
+		case <-timeout:
+			require.Fail(t, "the stream goes on")
+		}
+	}
 }
 
 // stepWatch is a step about watchers.
@@ -85,6 +137,7 @@ func (d *difference) create(t *testing.T, user string, r *pb.WatchCreateRequest)
 		d.requireOverrun(t, p, r.WatchId)
 	default:
 		d.watchers[r.WatchId] = &liveWatcher{WatchCreateRequest: r, pair: p}
+		p.known = p.known || d.needsUsers
 		p.behind = p.behind || r.StartRevision > 0
 	}
 	return a

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -24,6 +25,7 @@ const endpointVariable = "GOCRON_TEST_ENDPOINT"
 // The test's own program is also the leader that gets frozen.
 func TestMain(m *testing.M) {
 	if endpoint := os.Getenv(endpointVariable); endpoint == "" {
+		testrun.TempInMemory()
 		m.Run()
 	} else if err := leadAndAnswer(endpoint); err != nil {
 		fmt.Println(err)

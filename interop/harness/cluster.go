@@ -117,18 +117,7 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 		c.Members = append(c.Members, m)
 	}
 	for _, m := range c.Members {
-		if cfg.Kind == Latchkey {
-			m.args = append(m.args, "server")
-		}
-		m.args = append(m.args,
-			"--name="+m.Name,
-			"--data-dir="+m.DataDir,
-			"--listen-client-urls="+m.ClientURL,
-			"--advertise-client-urls="+m.ClientURL,
-			"--listen-peer-urls="+m.listenURL,
-			"--initial-advertise-peer-urls="+m.PeerURL,
-			"--initial-cluster-state=new",
-		)
+		m.args = append(m.ownArgs(cfg.Kind), "--initial-cluster-state=new")
 		if len(cfg.Founding) == 0 {
 			m.args = append(m.args, "--initial-cluster="+strings.Join(initial, ","), "--initial-cluster-token=interop")
 		}
@@ -141,6 +130,21 @@ func prepare(ctx context.Context, cfg Config) (*Cluster, error) {
 		}
 	}
 	return c, nil
+}
+
+// ownArgs returns the arguments with the member's name, directory and addresses.
+func (m *Member) ownArgs(kind Kind) (args []string) {
+	if kind == Latchkey {
+		args = append(args, "server")
+	}
+	return append(args,
+		"--name="+m.Name,
+		"--data-dir="+m.DataDir,
+		"--listen-client-urls="+m.ClientURL,
+		"--advertise-client-urls="+m.ClientURL,
+		"--listen-peer-urls="+m.listenURL,
+		"--initial-advertise-peer-urls="+m.PeerURL,
+	)
 }
 
 // connect opens the network between the members.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"os/exec"
@@ -88,7 +89,7 @@ func start(t *testing.T, stdout *os.File, variable string, argv ...string) (kill
 
 // manualCommand returns the arguments of the manual's example of a command, with another handler's address.
 func manualCommand(t *testing.T, command, addr string) []string {
-	page, err := os.ReadFile("../../docs/agent.md")
+	page, err := os.ReadFile("../../docs/push.md")
 	require.NoError(t, err)
 	m := regexp.MustCompile(`(?m)^latchkey (` + command + ` .*--url.*)$`).FindSubmatch(page)
 	require.NotNil(t, m, command)
@@ -117,7 +118,11 @@ func subjects(t *testing.T, c *client.Client) []subject {
 		{"topic work", "latchkey.message", "/topics/shop/orders", rounds * perRound, func(key string, number int) string {
 			offset, err := topic.Publish(ctx, number, pubsub.Key(key), pubsub.WithHeader("traceparent", traceparent))
 			require.NoError(t, err)
-			return offset.String()
+			for m, err := range topic.Retained(ctx, pubsub.After(pubsub.Offset{Revision: offset.Revision - 1, Index: math.MaxUint64})) {
+				require.NoError(t, err)
+				return m.UID()
+			}
+			return ""
 		}},
 	}
 }

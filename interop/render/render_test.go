@@ -24,6 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
@@ -111,14 +112,9 @@ func (h *host) fromManual(name, pattern string) string {
 
 const nginxBlock = "(?s)```nginx\n(.*?)```"
 
-// findNginx returns the path of nginx, or skips the test.
+// findNginx returns the path of nginx: the variable NGINX, or the program in PATH.
 func findNginx(t *testing.T) string {
-	nginx, err := exec.LookPath(cmp.Or(os.Getenv("NGINX"), "nginx"))
-	if err != nil && os.Getenv("NGINX") == "" {
-		t.Skip("needs nginx in PATH, or its path in NGINX")
-	}
-	require.NoError(t, err)
-	return nginx
+	return testrun.Program(t, cmp.Or(os.Getenv("NGINX"), "nginx"))
 }
 
 // installNginx makes nginx use the host's directory, and writes a configuration for port 80 to a file, with a free port.
@@ -216,17 +212,17 @@ func TestNginxFollowsARollingDeploy(t *testing.T) {
 		h.client, err = client.New(client.Config{Endpoints: h.cluster.Endpoints()})
 		require.NoError(t, err)
 		defer h.client.Close()
-		url := h.installNginx(nginx, "nginx.tmpl", h.fromManual("agent.md", nginxBlock))
+		url := h.installNginx(nginx, "nginx.tmpl", h.fromManual("render.md", nginxBlock))
 		var registrations [3]*discovery.Registration[string]
 		var servers [3]*httptest.Server
 		for i := range servers {
 			registrations[i], servers[i] = h.deploy(fmt.Sprint("old", i))
 		}
 		h.run(`latchkey put web/forged '{"Addr":"127.0.0.1:1; } server { listen 127.0.0.1:2"}'`)
-		h.run(h.fromManual("agent.md", `(?m)^(latchkey service list)`))
-		h.run(h.fromManual("agent.md", `(?m)^(latchkey render .*--once)$`))
+		h.run(h.fromManual("render.md", `(?m)^(latchkey service list)`))
+		h.run(h.fromManual("render.md", `(?m)^(latchkey render .*--once)$`))
 		h.start("nginx")(func(line string) bool { return strings.Contains(line, "start worker process") })
-		h.start(h.fromManual("agent.md", `(?m)^(latchkey render .* -- nginx .*)$`))
+		h.start(h.fromManual("render.md", `(?m)^(latchkey render .* -- nginx .*)$`))
 
 		await, stop := load(t, url)
 		defer stop()
@@ -247,6 +243,24 @@ func TestNginxFollowsARollingDeploy(t *testing.T) {
 	})
 }
 
+func TestNginxAcceptsTheExamplesWithoutInstances(t *testing.T) {
+	nginx := findNginx(t)
+	onEachServer(t, func(t *testing.T, h *host) {
+		h.installNginx(nginx, "nginx.tmpl", h.fromManual("render.md", nginxBlock))
+		h.run(h.fromManual("render.md", `(?m)^(latchkey render .*--once)$`))
+		h.run("nginx -t")
+
+		h.run("mkdir conf.d")
+		render := h.fromManual("internals/agent.md", `(?m)^(latchkey render --template=web.tmpl .*\n.*) -- nginx`) + " --once"
+		h.installNginx(nginx, "check.tmpl", h.fromManual("internals/agent.md", `(?m)^echo '(events .*)' >`))
+		h.write("web.tmpl", h.fromManual("render.md", `(?s)(upstream web \{.*?\n    \})`))
+		h.run(render)
+		require.Contains(t, h.read("conf.d/web.conf"), "down;")
+		h.write("web.tmpl", "upstream web {}")
+		require.Error(t, h.command(render).Run())
+	})
+}
+
 func TestRenderFollowsARecreatedCluster(t *testing.T) {
 	onEachServer(t, func(t *testing.T, h *host) {
 		for i := range 5 { // so that the next cluster's revisions are lower
@@ -254,7 +268,7 @@ func TestRenderFollowsARecreatedCluster(t *testing.T) {
 		}
 		h.run(`latchkey put web/1 '{"Addr":"127.0.0.1:1"}'`)
 		h.write("template", `{{key "color"}}{{range service "web"}} {{.Addr}}{{end}}`)
-		await := h.start("latchkey render --template=template --out=out")
+		await := h.start("latchkey render --template=template --out=out --keep-lost=2s")
 		awaitOut := func(want string) { await(func(string) bool { return h.read("out") == want }) } // each update logs a line
 		awaitOut("red4 127.0.0.1:1")
 		member := h.cluster.Members[0]
@@ -262,7 +276,7 @@ func TestRenderFollowsARecreatedCluster(t *testing.T) {
 		require.NoError(t, os.RemoveAll(member.DataDir))
 		require.NoError(t, member.Start(t.Context()))
 		h.run("latchkey put color blue")
-		awaitOut("blue 127.0.0.1:1")
+		await(func(line string) bool { return strings.Contains(line, "the cluster is new or was restored") })
 		h.run(`latchkey put web/2 '{"Addr":"127.0.0.1:2"}'`)
 		awaitOut("blue 127.0.0.1:2")
 	})

@@ -107,7 +107,9 @@ func survey(t *testing.T, s *side) estate {
 		require.NoError(t, err)
 	}
 	require.NotEmpty(t, e.kvs)
-	require.Len(t, e.leases, 3)
+	for id := range int64(3) { // those of furnish; a backlog may have its own
+		require.Contains(t, e.leases, 0x7001+id)
+	}
 	return e
 }
 
@@ -269,7 +271,8 @@ func TestMigrateFromEtcd(t *testing.T) {
 		s := startAt(t, harness.Latchkey, data)
 		got := survey(t, s)
 		requireMoved(t, want, got)
-		require.InDelta(t, time.Now().UnixMicro(), got.revision, 120e6, "the revision continues at the clock")
+		clock := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)).Microseconds() / 10
+		require.InDelta(t, clock, got.revision, 12e6, "the revision continues at the clock")
 		requireForward(t, s, want.revision, got.revision)
 	})
 	t.Run("a copy of the file", func(t *testing.T) {

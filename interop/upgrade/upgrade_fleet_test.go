@@ -21,6 +21,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -31,8 +32,17 @@ import (
 // queue is resharded. Each acknowledged job and message is handled once, and in order where that is promised.
 func TestReleasesShareQueuesAndTopics(t *testing.T) {
 	t.Parallel()
+	all := releases()
+	strict := slices.DeleteFunc(releases(), func(r release.Release) bool { return r.Version == "0.2.0" })
+	t.Run("without 0.2.0", func(t *testing.T) { shareQueuesAndTopics(t, strict) })
+	if len(strict) < len(all) {
+		t.Run("with 0.2.0", func(t *testing.T) { shareQueuesAndTopics(t, all) })
+	}
+}
+
+func shareQueuesAndTopics(t *testing.T, earlier []release.Release) {
 	const kills = 24
-	f := newMixedFleet(t)
+	f := newMixedFleet(t, earlier)
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, version := range slices.Sorted(maps.Keys(f.programs)) {
 		f.running = append(f.running, f.start(version), f.start(version))
@@ -76,13 +86,13 @@ type mixedProcess struct {
 	kill          func()
 }
 
-func newMixedFleet(t *testing.T) *mixedFleet {
+func newMixedFleet(t *testing.T, earlier []release.Release) *mixedFleet {
 	f := &mixedFleet{t: t, programs: make(map[string]string)}
-	for _, r := range append(slices.Clone(release.Earlier), release.Release{Version: release.Current.Version}) {
+	for _, r := range append(slices.Clone(earlier), release.Release{Version: release.Current.Version}) {
 		f.programs[r.Version] = filepath.Join(t.TempDir(), "mixedfleet")
 		err := harness.BuildProgram(t.Context(), r.Commit, "upgrade/testdata/mixedfleet/main.go", f.programs[r.Version])
 		if errors.Is(err, harness.ErrNoHistory) {
-			t.Skip(err)
+			testrun.Missing(t, err)
 		}
 		require.NoError(t, err)
 	}
@@ -163,7 +173,8 @@ func (f *mixedFleet) check() {
 			require.NotZero(f.t, kv.Version, "%s was acknowledged and is lost", key)
 			handler, _, _ := strings.Cut(string(kv.Value), "-")
 			// As the manual says, 0.1.0 can start a job early that 0.2.0 has given back after a crash.
-			if strings.Contains(stream, "ordered") && (handler != "0.1.0" || !strings.Contains(stream, "job")) {
+			mayOvertake := f.programs["0.2.0"] != "" && handler == "0.1.0" && strings.Contains(stream, "job")
+			if strings.Contains(stream, "ordered") && !mayOvertake {
 				assert.Greater(f.t, kv.CreateRevision, previous[stream].CreateRevision, "%s overtook %s", key, previous[stream].Key)
 			}
 			previous[stream] = kv

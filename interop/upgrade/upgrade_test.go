@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 )
@@ -24,15 +26,20 @@ import (
 // program is the path of a build of latchkey.
 type program string
 
-// eachRelease runs a test for every earlier release, together with the current build.
+// releases returns the last release, or all of them if LATCHKEY_TEST_FULL is set.
+func releases() []release.Release {
+	return slices.Clone(testrun.Size(release.Earlier[len(release.Earlier)-1:], release.Earlier))
+}
+
+// eachRelease runs a test for each of the releases, together with the current build.
 func eachRelease(t *testing.T, test func(t *testing.T, r release.Release, released, current program)) {
 	current, err := harness.Build(t.Context(), harness.ToolLatchkey)
 	require.NoError(t, err)
-	for _, r := range release.Earlier {
+	for _, r := range releases() {
 		t.Run(r.Version, func(t *testing.T) {
 			released, err := harness.BuildRelease(t.Context(), r.Commit)
 			if errors.Is(err, harness.ErrNoHistory) {
-				t.Skip(err)
+				testrun.Missing(t, err)
 			}
 			require.NoError(t, err)
 			test(t, r, program(released), program(current))
@@ -212,6 +219,14 @@ func catchUpBySnapshot(t *testing.T, p program, c *harness.Cluster, i int) {
 	require.Contains(t, m.Output(), "checkpoint installed")
 }
 
+// reportedVersion is what `latchkey version --cluster` shows for a member of a release.
+func reportedVersion(r release.Release) string {
+	if r.Version == "0.1.0" || r.Version == "0.2.0" {
+		return "unknown"
+	}
+	return r.Version
+}
+
 // A cluster is upgraded member by member under load. While it is mixed, either build leads, is killed, and sends its
 // checkpoint to the other, and an upgraded member is rolled back.
 func TestRollingUpgrade(t *testing.T) {
@@ -236,13 +251,14 @@ func TestRollingUpgrade(t *testing.T) {
 		current.replace(t, c.Members[0])
 		require.NotContains(t, c.Members[1].Output(), raised)
 		versions := current.run(t, c, "version", "--cluster")
-		require.Contains(t, versions, fmt.Sprintf("%s: latchkey unknown,", c.Members[2].ClientURL))
+		require.Regexp(t, fmt.Sprintf(`%s: latchkey %s\S*,`, c.Members[2].ClientURL, reportedVersion(r)), versions)
 		require.Regexp(t, fmt.Sprintf(`%s: latchkey %s\S*, cluster version %d\n`, c.Members[1].ClientURL, release.Current.Version, r.ClusterVersion), versions)
 		lead(t, current, c, 2)
 		load.progress(t)
 
 		current.replace(t, c.Members[2])
-		for !strings.Contains(c.Members[2].Output(), raised) {
+		newFormat := r.ClusterVersion < release.Current.ClusterVersion
+		for newFormat && !strings.Contains(c.Members[2].Output(), raised) {
 			load.progress(t)
 		}
 		for _, m := range c.Members {
@@ -253,6 +269,11 @@ func TestRollingUpgrade(t *testing.T) {
 		current.finishBacklog(t, c)
 
 		late := c.Members[0]
+		if !newFormat {
+			released.replace(t, late)
+			load.verify(t, c)
+			return
+		}
 		require.NoError(t, late.Terminate(interoptest.Context(t)))
 		late.SetBinary(string(released))
 		require.ErrorContains(t, late.Start(interoptest.Context(t)), fmt.Sprint("format version ", release.Current.ClusterVersion), "a late rollback is refused by name")
