@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [chaos]
+  build-tags: [chaos, examples]
 
 issues:
   max-issues-per-linter: 0

@@ -1,13 +1,17 @@
 # Everything here is a short name for a command that works without make.
 
 .DEFAULT_GOAL := help
-.PHONY: help build dist image test race sim fuzz lint fmt bench bench-scale interop regressions chaos fleet stall nats etcd-common tour generate ci
+.PHONY: help build dist image test race sim fuzz lint fmt bench bench-scale interop regressions chaos fleet stall nats etcd-common tour generate ci nightly
 
 SEEDS ?= 200
 FIRST ?= 1
 CHAOS_FOR ?= 30m
 FLEET_FOR ?= 20m
 STALL_FOR ?= 10m
+IMAGE = latchkey
+IMAGE_DIR = bin/image
+VERSION = $(shell awk 'END { print $$1 }' internal/release/releases.txt)
+CA_BUNDLE ?= $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/ca-bundle.pem /etc/ssl/cert.pem))
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -18,12 +22,14 @@ build: ## build bin/latchkey
 dist: ## build archives with checksums for Linux, macOS and Windows in bin/dist
 	.ci/dist
 
-image: ## build the container image latchkey
-	rm -rf bin/image
-	mkdir -p bin/image/data
-	CGO_ENABLED=0 GOOS=linux .ci/licenses bin/image/licenses ./cmd/latchkey
-	CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags='-s -w' -o bin/image/latchkey ./cmd/latchkey
-	docker build -f deploy/Dockerfile -t latchkey bin/image
+image: ## build the container image latchkey, with this machine's CA roots or those of CA_BUNDLE=FILE
+	@test -s "$(CA_BUNDLE)" || { echo 'no CA roots were found: name a PEM file with CA_BUNDLE=FILE' >&2; exit 1; }
+	rm -rf $(IMAGE_DIR)
+	mkdir -p $(IMAGE_DIR)/data
+	install -m 0644 "$(CA_BUNDLE)" $(IMAGE_DIR)/ca-certificates.crt
+	CGO_ENABLED=0 GOOS=linux .ci/licenses $(IMAGE_DIR)/licenses ./cmd/latchkey
+	CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags='-s -w' -o $(IMAGE_DIR)/latchkey ./cmd/latchkey
+	docker build -f deploy/Dockerfile -t $(IMAGE) -t $(IMAGE):$(VERSION) $(IMAGE_DIR)
 
 test: ## run the tests, as a new user would
 	go test ./...
@@ -38,7 +44,7 @@ fuzz: ## fuzz what reads bytes from outside: make fuzz FUZZ_TIMES=10 is ten time
 	.ci/run fuzz
 
 lint: ## check formatting, vet, staticcheck, golangci-lint and the exported API, here and in interop/
-	.ci/run format vet staticcheck lint api
+	.ci/run format vet staticcheck lint fulllint api oldapi
 
 fmt: ## format every Go file
 	gofmt -w $$(git ls-files '*.go')
@@ -78,3 +84,6 @@ generate: ## write the Go code of api/*.proto anew (needs protoc)
 
 ci: ## run everything that a change must pass
 	.ci/run
+
+nightly: ## run the longer checks: more seeds, minutes, releases and platforms
+	.ci/run nightly
