@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
@@ -13,12 +14,24 @@ import (
 // listeners are the sockets of a member.
 type listeners struct{ client, peer, http, metrics []net.Listener }
 
+// onceListener makes every call of Close wait until the socket is closed. Of concurrent calls on a net.TCPListener only
+// the first does, so a member could end while its port was still in use.
+type onceListener struct {
+	net.Listener
+	close func() error
+}
+
+func (l *onceListener) Close() error { return l.close() }
+
 // listen opens the member's sockets, before anything is written, so that a
 // port in use leaves no data directory behind.
 func listen(ctx context.Context, c Config) (l listeners, err error) {
 	open := func(kind string, urls []string, given net.Listener) (sockets []net.Listener) {
 		if err == nil {
 			sockets, err = endpoint.Listen(ctx, kind, urls, given)
+		}
+		for i, each := range sockets {
+			sockets[i] = &onceListener{Listener: each, close: sync.OnceValue(each.Close)}
 		}
 		return sockets
 	}

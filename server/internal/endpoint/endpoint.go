@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // isUnix reports whether a URL names a socket in the file system.
@@ -45,15 +46,38 @@ func Check(raw string) error {
 
 // openSocket listens on a URL.
 func openSocket(ctx context.Context, u *url.URL) (net.Listener, error) {
-	var lc net.ListenConfig
 	if !isUnix(u) {
-		return lc.Listen(ctx, "tcp", u.Host)
+		return listenTCP(ctx, u.Host)
 	}
 	path := socketPath(u)
 	if err := removeStaleSocket(ctx, path); err != nil {
 		return nil, err
 	}
+	var lc net.ListenConfig
 	return lc.Listen(ctx, "unix", path) // which removes the file when it is closed
+}
+
+// A port that is in use is tried for a second.
+const (
+	listenAttempts = 50
+	listenPause    = 20 * time.Millisecond
+)
+
+// listenTCP waits briefly for a port that is in use. A closed socket stays open in a child process that has been forked
+// and has not yet executed its program, and a killed process keeps its sockets until it has exited.
+func listenTCP(ctx context.Context, host string) (net.Listener, error) {
+	var lc net.ListenConfig
+	for attempt := 1; ; attempt++ {
+		l, err := lc.Listen(ctx, "tcp", host)
+		if !errors.Is(err, syscall.EADDRINUSE) || attempt == listenAttempts {
+			return l, err
+		}
+		select {
+		case <-time.After(listenPause):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
 }
 
 // removeStaleSocket removes a socket on which no process listens. Any other file stays, and is an error.
