@@ -76,7 +76,7 @@ func shareDataDir(l layout) (io.Closer, error) {
 		_ = f.Close()
 		return nil, fmt.Errorf("%w: a process has %s open; stop it, or use \"latchkey snapshot save\"", ErrDataDirInUse, l.root)
 	}
-	return f, nil
+	return &dirLock{file: f}, nil
 }
 
 // copyCheckpoint opens a copy: replaying writes to it.

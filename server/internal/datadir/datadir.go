@@ -38,8 +38,14 @@ var (
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 )
 
-// lockDataDir locks the directory against other processes until the returned file is closed.
-func lockDataDir(l layout) (*os.File, error) {
+// dirLock is the lock of a data directory.
+type dirLock struct{ file *os.File }
+
+// Close releases the lock.
+func (l *dirLock) Close() error { return disk.CloseLocked(l.file) }
+
+// lockDataDir locks the directory against other processes until the result is closed.
+func lockDataDir(l layout) (*dirLock, error) {
 	if err := os.MkdirAll(l.root, 0o700); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
@@ -51,7 +57,7 @@ func lockDataDir(l layout) (*os.File, error) {
 		_ = f.Close()
 		return nil, fmt.Errorf("%w: another process has %s open; stop it or choose another data-dir", ErrDataDirInUse, l.root)
 	}
-	return f, nil
+	return &dirLock{file: f}, nil
 }
 
 // Seed is what the directory of a new member is created from.

@@ -43,7 +43,7 @@ type Dir struct {
 	Received   *Received
 
 	layout     layout
-	lock       *os.File
+	lock       *dirLock
 	disposable bool // at the start
 }
 

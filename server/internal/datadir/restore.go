@@ -68,7 +68,7 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 	out.Record.Advance = advance
 	dir := layout{root: c.Path}
 	if !c.claimed {
-		var lock *os.File
+		var lock *dirLock
 		if lock, err = claimEmptyDir(dir); err != nil {
 			return out, err
 		}
@@ -126,7 +126,7 @@ func restoredToken(a checkpoint.About, bump int64) string {
 
 // claimEmptyDir locks a data directory that is empty, apart from a disposable seed, the leftovers of an interrupted
 // restore, generated certificates and lost+found.
-func claimEmptyDir(l layout) (*os.File, error) {
+func claimEmptyDir(l layout) (*dirLock, error) {
 	if err := disk.OS().MkdirAll(l.root); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}

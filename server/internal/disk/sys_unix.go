@@ -22,6 +22,13 @@ func TryLock(f *os.File, exclusive bool) error {
 	return err
 }
 
+// CloseLocked releases the lock of f and closes it. Closing alone leaves the lock with a child process that has been
+// forked and has not yet executed its program.
+func CloseLocked(f *os.File) error {
+	err := unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	return errors.Join(err, f.Close())
+}
+
 // FreeBytes returns the space that this user may still fill on the file system of dir.
 func FreeBytes(dir string) (int64, error) {
 	var stat unix.Statfs_t

@@ -26,6 +26,9 @@ func TryLock(f *os.File, exclusive bool) error {
 	return err
 }
 
+// CloseLocked releases the lock of f and closes it.
+func CloseLocked(f *os.File) error { return f.Close() }
+
 // FreeBytes returns the space that this user may still fill on the volume of dir.
 func FreeBytes(dir string) (int64, error) {
 	name, err := windows.UTF16PtrFromString(dir)
