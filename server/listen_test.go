@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,7 +17,9 @@ import (
 // return at once, and the port is free last.
 type slowListener struct {
 	net.Listener
-	closing, free atomic.Bool
+	closing atomic.Bool
+	stopped chan struct{} // closed when Accept fails
+	proceed chan struct{} // lets the first Close return
 }
 
 func (l *slowListener) Close() error {
@@ -24,8 +27,8 @@ func (l *slowListener) Close() error {
 		return net.ErrClosed
 	}
 	err := l.Listener.Close()
-	time.Sleep(200 * time.Millisecond)
-	l.free.Store(true)
+	close(l.stopped)
+	<-l.proceed
 	return err
 }
 
@@ -39,15 +42,23 @@ func TestPortsAreFreeWhenTheMemberHasEnded(t *testing.T) {
 			t.Parallel()
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			require.NoError(t, err)
-			slow := &slowListener{Listener: l}
+			slow := &slowListener{Listener: l, stopped: make(chan struct{}), proceed: make(chan struct{})}
 			m, err := server.Start(t.Context(), server.Config{
 				DataDir: t.TempDir(), Sockets: sockets(slow),
 				ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
 			})
 			require.NoError(t, err)
 			<-m.Ready()
-			m.Kill()
-			require.True(t, slow.free.Load())
+			var killing sync.WaitGroup
+			killing.Go(m.Kill)
+			<-slow.stopped
+			select {
+			case <-m.Done():
+				t.Error("the member ended while its port was in use")
+			case <-time.After(200 * time.Millisecond):
+			}
+			close(slow.proceed)
+			killing.Wait()
 		})
 	}
 }
