@@ -198,14 +198,18 @@ func (r *report) addVacancy(in scope, v sampler.Vacancy) {
 	service := in.subject("Service "+v.Name, "service", "name", v.Name)
 	election := in.subject("Election "+v.Name, "election", "name", v.Name)
 	switch {
+	case v.Kind == sampler.Election && v.Looping:
+		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "has leaders that keep failing")
+	case v.Looping:
+		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "has only instances that keep failing")
 	case v.Kind == sampler.Election && v.Unhealthy == 0:
-		r.add(critical, runbook.ElectionLeaderless, election, "lost its leader %s and has no candidate", when(v.Lost))
+		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "lost its leader %s and has no candidate", when(v.Lost))
 	case v.Kind == sampler.Election:
 		r.explain(critical, runbook.ElectionLeaderless, election, v.Error, "has no leader and %s", plural(v.Unhealthy, "unhealthy candidate"))
 	case v.Unhealthy > 0:
 		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "has no instance up and %s", plural(v.Unhealthy, "unhealthy instance"))
 	default:
-		r.add(critical, runbook.ServiceEmpty, service, "lost its last instance %s", when(v.Lost))
+		r.explain(critical, runbook.ServiceEmpty, service, v.Error, "lost its last instance %s", when(v.Lost))
 	}
 }
 

@@ -180,6 +180,17 @@ var incidents = []incident{
 		entry:   runbook.ElectionLeaderless,
 	},
 	{
+		name: "each leader fails after eight seconds",
+		prepare: func(s *site) (cause, cure func()) {
+			s.program().leadWithRestarts(8 * time.Second)
+			return s.breakDown, s.repair
+		},
+		noLog:   "Run returns the error",
+		finding: `Election scheduler has leaders that keep failing.*database is down`,
+		metric:  positive(`latchkey_election_leaderless{name="scheduler"}`),
+		entry:   runbook.ElectionLeaderless,
+	},
+	{
 		name: "no instance is healthy",
 		prepare: func(s *site) (cause, cure func()) {
 			s.program().register("a:80")

@@ -142,6 +142,24 @@ func (p *program) campaign() {
 	})
 }
 
+// leadWithRestarts runs a leader that uses the dependency at intervals, and starts it again when it fails.
+func (p *program) leadWithRestarts(interval time.Duration) {
+	lead := func(ctx context.Context, _ *election.Leadership[string]) error {
+		for backoff.Sleep(ctx, interval) {
+			if p.broken.Load() {
+				return fail(ctx)
+			}
+		}
+		return nil
+	}
+	p.run(func(ctx context.Context) (err error) {
+		for ctx.Err() == nil {
+			err = election.New[string](p.client, "scheduler").Run(ctx, "leader", lead)
+		}
+		return err
+	})
+}
+
 func (p *program) register(address string) {
 	health := discovery.Health{Every: healthEvery, Check: p.whileBroken(fail)}
 	r, err := discovery.Register(p.ctx, p.client, discovery.Instance[string]{Service: "mail", Addr: address}, discovery.WithHealth(health))

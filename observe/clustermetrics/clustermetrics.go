@@ -66,8 +66,8 @@ var (
 	namedHolders = desc("lock_named_holders", "Holders of one lock.", "name")
 	namedWaiters = desc("lock_named_waiters", "Waiters for one lock.", "name")
 
-	leaderless  = desc("election_leaderless", "1 while the election has no leader, and an unhealthy candidate or a crash within the last hour; otherwise absent.", "name")
-	serviceDown = desc("service_down", "1 while no instance is up, and one is unhealthy or the last was lost within an hour; otherwise absent.", "name")
+	leaderless  = desc("election_leaderless", "1 while the election has no leader, and an unhealthy candidate or a failure within the last hour, or while its leaders keep failing; otherwise absent.", "name")
+	serviceDown = desc("service_down", "1 while no instance is up, and one is unhealthy or the last was lost within an hour, or while all keep failing; otherwise absent.", "name")
 
 	sampleOK   = desc("sample_success", "1 if all figures of a source could be read, in all namespaces: queues, topics or locks.", "source")
 	restricted = desc("sample_restricted", "1 if the user may read only a part of the keys, to which the figures are limited.")

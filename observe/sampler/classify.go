@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 )
 
 // Kind is the recipe that uses a name.
@@ -27,6 +28,8 @@ const (
 	candidateRecord Kind = "candidate"
 	// unhealthyMarker is the key of a candidate or instance whose health check keeps failing.
 	unhealthyMarker Kind = "unhealthy"
+	// lastFailure is the key that says why a leader or instance has ended with an error.
+	lastFailure Kind = "failure"
 	// queueSettings and topicSettings are the one key that every queue and topic has.
 	queueSettings Kind = "queue"
 	topicSettings Kind = "topic"
@@ -42,9 +45,9 @@ type entry struct {
 	namespace         string // of a queue or topic; the name of any other kind includes it
 	lease             client.LeaseID
 	created, modified client.Revision
-	label             string // the owner, a candidate's proposal or identity, or a health check's error
+	label             string // the owner, a candidate's proposal or identity, or an error
 	mode              string // of a read-write lock
-	marks             Kind   // of a health marker: Election or Service
+	marks             Kind   // of a health marker or a failure: Election or Service
 	waits             bool   // for permits; of an instance: it is draining
 }
 
@@ -146,7 +149,12 @@ func classify(kv client.KV) *entry {
 	last, lease := kv.Key[slash+1:], kv.Lease.String()
 	switch {
 	case r.Unhealthy != "" && strings.HasSuffix(e.name, ".unhealthy"):
-		e.kind, e.name, e.marks = unhealthyMarker, strings.TrimSuffix(e.name, ".unhealthy"), r.Unhealthy
+		e.kind = unhealthyMarker
+		if strings.HasSuffix(kv.Key, lastfailure.Suffix) {
+			e.kind = lastFailure
+		}
+		e.name = strings.TrimSuffix(e.name, ".unhealthy")
+		e.marks = r.Unhealthy
 		e.label = r.Error[:min(len(r.Error), labelMax)]
 	case last == lease && strings.HasSuffix(e.name, ".prio"):
 		e.kind, e.name, e.label = candidateRecord, strings.TrimSuffix(e.name, ".prio"), r.ID

@@ -85,10 +85,10 @@ type leaders struct {
 	leases     map[client.LeaseID]*followedLease
 }
 
-// next follows the leaders of another scan. It returns the elections that have lost their last candidate in a crash.
+// next follows the leaders of another scan. It returns the elections whose leader has crashed since the last one.
 func (l *leaders) next(keys map[string]leasedKey) (lost []string) {
 	for name, before := range l.byElection {
-		if _, led := keys[name]; !led && before.crashed() {
+		if keys[name].key != before.key && before.crashed() {
 			lost = append(lost, name)
 		}
 	}

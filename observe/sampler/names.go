@@ -137,7 +137,7 @@ func namesOf(byName map[string][]*entry, held *holds) Names {
 			switch e.kind {
 			case Barrier, Latch:
 				barrier = true
-			case unhealthyMarker: // see vacancies
+			case unhealthyMarker, lastFailure: // see vacancies
 			case candidateRecord:
 				identities[e.lease] = e.label
 			case Service, Members:

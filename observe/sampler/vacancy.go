@@ -14,7 +14,7 @@ import (
 const (
 	// lostSpan is how long an election or service that has lost its last process is reported. It may never come back.
 	lostSpan = time.Hour
-	// exitsMax is how many of a service's last instances are examined, and exitsTimeout the time for that in one scan.
+	// exitsMax is how many of a service's oldest instances are examined, and exitsTimeout the time for that in one scan.
 	exitsMax     = 4
 	exitsTimeout = 2 * time.Second
 )
@@ -28,15 +28,17 @@ type Vacancy struct {
 	// before 0.4.0. Error is that of the first.
 	Unhealthy int
 	Error     string
-	// Lost is set if there are none of those. It is when the sampler saw that the service's last instances had gone without
-	// draining, or that the lease of the election's last leader had expired. It is forgotten after an hour.
+	// Lost is set if there are none of those. It is when the sampler saw that the last leader or instance had crashed or
+	// ended with an error, which Error then has. It is forgotten after an hour.
 	Lost time.Time
+	// Looping is set with Lost if the leaders or all instances have kept failing for a minute. One may exist at the moment.
+	Looping bool
 }
 
-// registration is the key of an instance, with a revision at which it existed.
+// registration is the key of an instance, with its create revision and a revision at which it existed.
 type registration struct {
-	key  string
-	seen client.Revision
+	key           string
+	created, seen client.Revision
 }
 
 // subject is an election or a service.
@@ -50,59 +52,96 @@ type vacancies struct {
 	client  *client.Client
 	leaders leaders
 
-	epoch uint64
-	up    map[string][]registration // by service, in the last scan
-	lost  map[subject]time.Time
+	epoch    uint64
+	previous processes // of the last scan
+	failed   map[subject]*failures
 }
 
 // next returns the vacancies after a scan, sorted by name. names has its elections and services.
 func (v *vacancies) next(ctx context.Context, segments []segment, names Names) []Vacancy {
-	up, markers := instancesAndMarkers(segments)
-	if epoch := v.client.Epoch(); epoch != v.epoch || v.lost == nil || names.Incomplete {
-		v.epoch, v.up, v.lost = epoch, nil, make(map[subject]time.Time)
-		v.leaders.forget()
+	if v.client.Epoch() != v.epoch || v.failed == nil || names.Incomplete {
+		v.forget()
 	}
-	v.noteLosses(ctx, up)
 	if names.Incomplete {
 		return nil // the leader or an instance may have been left out
 	}
-	led := leaderKeys(segments, names.Elections)
-	for _, name := range v.leaders.next(led) {
-		v.lost[subject{name, Election}] = time.Now()
+	current := processesOf(segments, names.Elections)
+	now := time.Now()
+	for _, f := range v.newFailures(ctx, current) {
+		if v.failed[f.subject] == nil {
+			v.failed[f.subject] = &failures{}
+		}
+		f.seen = now
+		v.failed[f.subject].add(f)
 	}
-	vacant := func(s subject) bool {
-		_, hasLeader := led[s.name]
-		return s.kind == Election && !hasLeader || s.kind == Service && up[s.name] == nil
-	}
-	maps.DeleteFunc(v.lost, func(s subject, at time.Time) bool { return !vacant(s) || time.Since(at) > lostSpan })
+	v.previous = current
+	maps.DeleteFunc(v.failed, func(_ subject, f *failures) bool { return f.expire(now) })
+
 	var out []Vacancy
-	for _, vacancy := range unhealthyOf(markers) {
-		if s := (subject{vacancy.Name, vacancy.Kind}); vacant(s) {
+	for _, vacancy := range unhealthyOf(current.markers) {
+		if s := (subject{vacancy.Name, vacancy.Kind}); current.vacant(s) {
 			out = append(out, vacancy)
-			delete(v.lost, s) // its processes have not all crashed, and may yet be shut down
+			delete(v.failed, s) // its processes have not all crashed, and may yet be shut down
 		}
 	}
-	for s, at := range v.lost {
-		out = append(out, Vacancy{Name: s.name, Kind: s.kind, Lost: at})
+	for s, f := range v.failed {
+		if !current.vacant(s) {
+			f.replaced = true
+		}
+		if looping := f.looping(current.up[s]); looping || !f.replaced {
+			out = append(out, Vacancy{Name: s.name, Kind: s.kind, Error: f.last.text, Lost: f.last.seen, Looping: looping})
+		}
 	}
 	slices.SortFunc(out, func(a, b Vacancy) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind)) })
 	return out
 }
 
-// instancesAndMarkers returns some of the instances that are up of each service, and all keys of unhealthy processes.
-func instancesAndMarkers(segments []segment) (up map[string][]registration, markers []*entry) {
-	up = make(map[string][]registration)
+// forget drops what earlier scans have seen.
+func (v *vacancies) forget() {
+	v.epoch = v.client.Epoch()
+	v.previous = processes{}
+	v.failed = make(map[subject]*failures)
+	v.leaders.forget()
+}
+
+// processes has the leaders and instances of one scan, and what unhealthy and failed ones have written.
+type processes struct {
+	leaders  map[string]leasedKey
+	up       map[subject][]registration // the oldest instances of each service, in order
+	markers  []*entry
+	recorded map[subject]failure
+}
+
+func processesOf(segments []segment, elections []Line) processes {
+	p := processes{
+		leaders:  leaderKeys(segments, elections),
+		up:       make(map[subject][]registration),
+		recorded: make(map[subject]failure),
+	}
 	for _, seg := range segments {
 		for key, e := range seg.entries {
 			switch {
 			case e.kind == unhealthyMarker:
-				markers = append(markers, e)
-			case e.kind == Service && !e.waits && len(up[e.name]) < exitsMax:
-				up[e.name] = append(up[e.name], registration{key, max(seg.revision, e.modified)})
+				p.markers = append(p.markers, e)
+			case e.kind == lastFailure:
+				s := subject{e.name, e.marks}
+				p.recorded[s] = failure{subject: s, revision: e.modified, text: e.label}
+			case e.kind == Service && !e.waits:
+				s := subject{e.name, Service}
+				p.up[s] = append(p.up[s], registration{key, e.created, max(seg.revision, e.modified)})
 			}
 		}
 	}
-	return up, markers
+	for s, up := range p.up {
+		slices.SortFunc(up, func(a, b registration) int { return cmp.Compare(a.created, b.created) })
+		p.up[s] = up[:min(len(up), exitsMax)]
+	}
+	return p
+}
+
+func (p processes) vacant(s subject) bool {
+	_, hasLeader := p.leaders[s.name]
+	return s.kind == Election && !hasLeader || s.kind == Service && p.up[s] == nil
 }
 
 // unhealthyOf sums up the markers of each election and service.
@@ -118,16 +157,36 @@ func unhealthyOf(markers []*entry) []Vacancy {
 	return slices.Collect(maps.Values(sums))
 }
 
-// noteLosses compares the instances that are up with those of the last scan.
-func (v *vacancies) noteLosses(ctx context.Context, up map[string][]registration) {
-	ctx, cancel := context.WithTimeout(ctx, exitsTimeout)
-	defer cancel()
-	for name, before := range v.up {
-		if up[name] == nil && slices.ContainsFunc(before, func(r registration) bool { return v.wasLost(ctx, r) }) {
-			v.lost[subject{name, Service}] = time.Now()
+// newFailures returns the failures since the last scan. Those with an error come last.
+func (v *vacancies) newFailures(ctx context.Context, current processes) []failure {
+	found := v.lostInstances(ctx, current)
+	for _, name := range v.leaders.next(current.leaders) {
+		found = append(found, failure{subject: subject{name, Election}})
+	}
+	for s, f := range current.recorded {
+		if f.revision != v.previous.recorded[s].revision {
+			found = append(found, f)
 		}
 	}
-	v.up = up
+	return found
+}
+
+// lostInstances returns a failure for each service that has lost one of its oldest instances. Empty services are examined
+// first, in case the time does not suffice for all.
+func (v *vacancies) lostInstances(ctx context.Context, current processes) (found []failure) {
+	ctx, cancel := context.WithTimeout(ctx, exitsTimeout)
+	defer cancel()
+	byInstances := func(a, b subject) int { return cmp.Compare(len(current.up[a]), len(current.up[b])) }
+	for _, s := range slices.SortedFunc(maps.Keys(v.previous.up), byInstances) {
+		for _, before := range v.previous.up[s] {
+			remains := slices.ContainsFunc(current.up[s], func(r registration) bool { return r.created == before.created })
+			if !remains && v.wasLost(ctx, before) {
+				found = append(found, failure{subject: s, revision: before.seen})
+				break
+			}
+		}
+	}
+	return found
 }
 
 // wasLost reports whether the history of an instance's key shows a deletion without draining. Only the instances of package

@@ -18,12 +18,16 @@ import (
 
 var errDown = errors.New("database is down")
 
-// vacancies returns each as "kind name unhealthy", or "kind name lost".
+// vacancies returns each as "kind name unhealthy", "kind name loops" or "kind name lost".
 func (r *rig) vacancies() (out []string) {
 	r.sampler.Refresh()
 	names, err := r.sampler.Names(r.ctx)
 	require.NoError(r.t, err)
 	for _, v := range names.Vacancies {
+		if v.Looping {
+			out = append(out, fmt.Sprint(v.Kind, " ", v.Name, " loops"))
+			continue
+		}
 		if !v.Lost.IsZero() {
 			out = append(out, fmt.Sprint(v.Kind, " ", v.Name, " lost"))
 			continue

@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
+
+var errPanicked = errors.New("the leader's function has panicked or called runtime.Goexit")
 
 // Run campaigns, calls fn while it leads, and then campaigns again. It is a wait.
 //
@@ -24,7 +27,7 @@ import (
 //   - any result after a loss of this leadership or a step-down request: it campaigns again. After a request it hands over
 //     to the named candidate, or else to the one that would lead without it.
 //   - nil, or a transient error of the client (see [client.IsTransient]): it resigns and rejoins at the end of the queue.
-//   - any other error: it resigns and returns the error.
+//   - any other error: it resigns and returns the error. The console reports that error if no other candidate leads.
 //
 // Run logs an error that it does not return, and a function that is still running one TTL after its context ended. It pauses
 // before it campaigns again after an error or a term of less than a second; the pause grows from 10 ms to 5 s.
@@ -94,8 +97,15 @@ func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Lea
 		defer context.AfterFunc(end, func() { cancel(context.Cause(end)) })()
 	}
 	l.election.last.set(work, l.Valid)
-	held := holder.Hold{Session: l.claim.Session(), Kind: "election", Name: l.Name(), Release: func() { left = l.leave(ctx) }}
+	release := func() {
+		left = l.leave(ctx)
+		if result.Verdict == holder.Failed && !errors.Is(result.Err, ErrStop) {
+			l.election.recordFailure(ctx, result.Err)
+		}
+	}
+	held := holder.Hold{Session: l.claim.Session(), Kind: "election", Name: l.Name(), Release: release}
 	ended := holder.Call(work, held, func() {
+		result = holder.Result{Verdict: holder.Failed, Err: errPanicked} // unless fn returns
 		err := fn(work, l)
 		if l.asked.Err() != nil { // fn may have seen the request before its context did
 			cancel(context.Cause(l.asked))
@@ -106,6 +116,13 @@ func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Lea
 		result.Verdict = holder.Interrupted
 	}
 	return result, left
+}
+
+// recordFailure tells monitors that a resignation was no orderly shutdown.
+func (e *Election[T]) recordFailure(ctx context.Context, cause error) {
+	ctx, cancel := lifecycle.Final(ctx, e.client)
+	defer cancel()
+	lastfailure.Record(ctx, e.client, lastfailure.Election, e.name, cause)
 }
 
 // pause waits before the next campaign, but not beyond the session, so that Run notices Close at once.

@@ -32,7 +32,7 @@ func TestElectCommand(t *testing.T) {
 		require.Equal(t, cmdutil.ExitUsage, code, args)
 		require.Contains(t, errOut, "latchkey elect NAME VALUE -- COMMAND")
 	}
-	require.Empty(t, sh.must("", "get", "svc", "--prefix"))
+	require.Equal(t, []string{"svc.unhealthy/last"}, strings.Fields(sh.must("", "get", "svc", "--prefix", "--keys-only")))
 }
 
 // untilStopped is a command that says that it runs, and ends on SIGTERM.

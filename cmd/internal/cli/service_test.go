@@ -35,7 +35,26 @@ func TestServiceRegister(t *testing.T) {
 	code, _, errOut = sh.run("", "service", "register", "mail//", "h:1", "--", "true")
 	require.Equal(t, cmdutil.ExitFailed, code)
 	require.Contains(t, errOut, "invalid name")
-	require.Empty(t, sh.must("", "get", "mail", "--prefix"))
+	require.Equal(t, []string{"mail.unhealthy/last"}, strings.Fields(sh.must("", "get", "mail", "--prefix", "--keys-only")))
+}
+
+func TestFailedCommandOfALeaderOrInstanceIsRecorded(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer l.Close()
+	for name, command := range map[string]string{
+		"e": "elect e value", "s": "service register s h:1", "checked": "service register checked --check " + l.Addr().String(),
+	} {
+		args := append(strings.Fields(command), "--", "/bin/sh", "-c")
+		code, _, _ := sh.run("", append(args, "exit 0")...)
+		require.Zero(t, code, command)
+		require.Empty(t, sh.must("", "get", name+".unhealthy/last"), command)
+		code, _, _ = sh.run("", append(args, "exit 7")...)
+		require.Equal(t, 7, code, command)
+		require.Contains(t, sh.must("", "get", name+".unhealthy/last"), "exited with code 7", command)
+	}
 }
 
 func TestServiceWhoseCommandFailsIsLost(t *testing.T) {

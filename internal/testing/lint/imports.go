@@ -184,7 +184,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/waitqueue":    {Own: []string{"client", "recipes/internal/leasedkey", "recipes/internal/naming"}},
 	"recipes/lock":                  {Own: []string{"client", "recipes/fence", "recipes/internal/leasedkey", "recipes/internal/waitqueue", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
 	"recipes/lock/locktest":         {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "internal/testing/testrun", "recipes/fence", "recipes/lock"}, External: []string{etcdAPI, grpc, testify}},
-	"recipes/election":              {Own: []string{"client", "recipes/fence", "recipes/internal/leasedkey", "recipes/internal/waitqueue", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
+	"recipes/election":              {Own: []string{"client", "internal/lastfailure", "recipes/fence", "recipes/internal/leasedkey", "recipes/internal/waitqueue", "recipes/internal/retry", "recipes/internal/naming"}, External: []string{uuid}},
 	"recipes/election/electiontest": {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "recipes/election", "recipes/fence"}, External: []string{etcdAPI, protobuf, testify}},
 	"recipes/cache":                 {Own: []string{"client", "internal/recipekey", "recipes/internal/ephemeral"}},
 	"recipes/cache/cachetest":       {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "recipes/cache"}, External: []string{etcdAPI, protobuf, testify}},
@@ -199,7 +199,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/ephemeral":        {Own: []string{"client"}},
 	"recipes/internal/space":            {Own: []string{"client", "internal/backoff", "recipes/internal/paging"}},
 	"recipes/internal/stall":            {},
-	"recipes/internal/unhealthy":        {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming"}, External: []string{uuid}},
+	"recipes/internal/unhealthy":        {Own: []string{"client", "internal/lastfailure", "recipes/internal/ephemeral"}, External: []string{uuid}},
 	"recipes/internal/rendezvous":       {},
 	"recipes/internal/callback":         {},
 	"recipes/internal/outage":           {},
@@ -240,7 +240,7 @@ var Rules = map[string]Rule{
 	// What shows a cluster, on the public API alone.
 	"observe/metrics":        {External: []string{prometheus}},
 	"observe/tracing":        {External: []string{otel}},
-	"observe/sampler":        {Own: []string{"client", "internal/health", "internal/memo", "internal/readable", "recipes/pubsub", "recipes/queue"}},
+	"observe/sampler":        {Own: []string{"client", "internal/health", "internal/lastfailure", "internal/memo", "internal/readable", "recipes/pubsub", "recipes/queue"}},
 	"observe/clustermetrics": {Own: []string{"observe/sampler"}, External: []string{prometheus}},
 	"console": {
 		Own:      []string{"client", "internal/health", "internal/httpguard", "internal/memo", "internal/readable", "internal/runbook", "observe/clustermetrics", "observe/sampler", "recipes/..."},
@@ -255,6 +255,8 @@ var Rules = map[string]Rule{
 	"internal/readable":  {Own: []string{"client"}},
 	"internal/health":    {Own: []string{"client"}},
 
+	"internal/lastfailure": {Own: []string{"client"}},
+
 	// The recipes over HTTP, on the public API alone.
 	"agent": {Own: []string{"client", "internal/httpguard", "internal/unread", "recipes/election", "recipes/fence", "recipes/lock", "recipes/pubsub", "recipes/queue"}},
 
@@ -268,7 +270,7 @@ var Rules = map[string]Rule{
 	"cmd/internal/cli/child":   {Own: []string{"cmd/internal/cli/cmdutil"}, External: []string{sys}},
 	"cmd/internal/cli/kv":      {Own: []string{"api/latchkey/v1", "client", "cmd/internal/cli/child", "cmd/internal/cli/cmdutil"}, External: []string{grpc, cobra, pflag}},
 	"cmd/internal/cli/clitest": {Own: []string{"cmd/internal/cli/cmdutil"}, External: []string{"github.com/stretchr/testify", sys}},
-	"cmd/internal/cli/recipes": {Own: []string{"client", "cmd/internal/cli/child", "cmd/internal/cli/cmdutil", "cmd/internal/push", "cmd/internal/render", "internal/readable", "recipes/..."}, External: []string{cobra, pflag}},
+	"cmd/internal/cli/recipes": {Own: []string{"client", "cmd/internal/cli/child", "cmd/internal/cli/cmdutil", "cmd/internal/push", "cmd/internal/render", "internal/lastfailure", "internal/readable", "recipes/..."}, External: []string{cobra, pflag}},
 	"cmd/internal/cli/admin":   {Own: []string{"agent", "client", "console", "cmd/internal/cli/cmdutil", "cmd/internal/daemon", "cmd/internal/demo", "internal/backoff", "internal/health", "internal/httplog", "internal/release", "internal/unread", "server"}, External: []string{cobra, pflag, sys}},
 	"cmd/internal/daemon": {
 		Own:      []string{"api/latchkey/v1", "client", "cmd/internal/cli/cmdutil", "cmd/internal/gateway", "internal/release", "server"},

@@ -29,6 +29,7 @@ func testRunGoexitAndResign(t *testing.T, h *harness) {
 		})
 	}).MustSucceed()
 	require.Equal(t, 2, terms)
+	h.takeFailure("Goexit")
 	h.nothingLeft()
 }
 

@@ -110,6 +110,15 @@ func testRunWaits(t *testing.T, h *harness) {
 	h.nothingLeft()
 }
 
+// takeFailure checks the stored failure of the last leader, and deletes it.
+func (h *harness) takeFailure(text string) {
+	h.T.Helper()
+	deleted, err := h.Client.Delete(h.Ctx, "job.unhealthy/last", client.PrevKV())
+	require.NoError(h.T, err)
+	require.Len(h.T, deleted.Prev, 1)
+	require.Contains(h.T, string(deleted.Prev[0].Value), text)
+}
+
 func testRunResults(t *testing.T, h *harness) {
 	failed := errors.New("work failed")
 	for _, c := range []struct {
@@ -135,6 +144,9 @@ func testRunResults(t *testing.T, h *harness) {
 			require.NoError(t, err)
 		} else {
 			require.ErrorIs(t, err, c.wanted)
+		}
+		if errors.Is(c.returns, failed) && !c.ended {
+			h.takeFailure("work failed")
 		}
 		h.nothingLeft()
 		cancel()
@@ -191,5 +203,6 @@ func testRunPanic(t *testing.T, h *harness) {
 	require.PanicsWithValue(t, "out of paper", func() {
 		_ = h.node().Run(h.Ctx, "a", func(context.Context, *leadership) error { panic("out of paper") })
 	})
+	h.takeFailure("panicked")
 	h.nothingLeft()
 }

@@ -4,28 +4,23 @@ package unhealthy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
-	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 )
 
-const (
-	// markAfter is how long checks fail before the key is written. A slow start or a short failure writes nothing.
-	markAfter = time.Minute
-	// errorBytesMax limits the stored text of the check's error.
-	errorBytesMax = 256
-)
+// markAfter is how long checks fail before the key is written. A slow start or a short failure writes nothing.
+const markAfter = time.Minute
 
 // The values of Marker.Kind.
 const (
-	Election = "election"
-	Service  = "service"
+	Election = lastfailure.Election
+	Service  = lastfailure.Service
 )
 
 var (
@@ -35,18 +30,13 @@ var (
 
 // Marker is the key "<name>.unhealthy/<id>". It is not safe for concurrent use. The methods of a nil Marker do nothing.
 type Marker struct {
-	Client     *client.Client
-	Session    *client.Session // nil for the client's default session
-	Kind, Name string
+	Client  *client.Client
+	Session *client.Session // nil for the client's default session
+	Kind    lastfailure.Kind
+	Name    string
 
 	since time.Time // of the first failure; zero after Clear
 	key   *ephemeral.Key
-}
-
-// record is the key's value. Readers recognize it by its first field.
-type record struct {
-	Kind  string `json:"unhealthy"`
-	Error string `json:"error"`
 }
 
 // Fail records a failed check, and writes the key in the background once checks have failed for long enough.
@@ -56,11 +46,10 @@ func (m *Marker) Fail(cause error) {
 	case m.since.IsZero():
 		m.since = time.Now()
 	case time.Since(m.since) >= markAfter:
-		value, _ := json.Marshal(record{m.Kind, naming.Truncate(cause.Error(), errorBytesMax)}) // cannot fail
 		m.key = ephemeral.Start(ephemeral.Config{
 			Client: m.Client, Session: m.Session, Key: m.Name + ".unhealthy/" + uuid.NewString(),
 			Taken: func(client.KV) error { return errTaken }, Removed: errCleared,
-		}, value)
+		}, lastfailure.Value(m.Kind, cause))
 	}
 }
 

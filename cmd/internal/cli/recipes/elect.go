@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
 
@@ -123,6 +124,7 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		return a.electedCode(ctx, context.Cause(run), cmdutil.ExitFailed, nil)
 	}
 	code, failed := cmdutil.ExitFailed, error(nil)
+	crashed := false
 	err = election.New[string](c, name, opts...).Run(run, value, func(work context.Context, l *election.Leadership[string]) error {
 		if !line() {
 			return election.ErrStop // it was left just before
@@ -133,13 +135,18 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		g.Lost = errLed
 		g.Supervisor = &supervisor
 		code, failed = runLeased(ctx, work, c, g)
-		if lost := work.Err() != nil || errors.Is(failed, errLed); !o.again || !lost || ctx.Err() != nil {
+		lost := work.Err() != nil || errors.Is(failed, errLed)
+		crashed = !lost && a.failedByItself(ctx, code)
+		if !o.again || !lost || ctx.Err() != nil {
 			return election.ErrStop
 		}
 		a.Notef("%s; campaigning again", cmdutil.MessageOf(failed))
 		line = a.standInLine(ctx, c, name, stopRun, o)
 		return nil
 	})
+	if crashed {
+		a.recordFailure(ctx, c, lastfailure.Election, name, code)
+	}
 	return a.electedCode(ctx, err, code, failed)
 }
 

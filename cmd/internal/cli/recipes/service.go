@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
 
@@ -155,15 +156,20 @@ func (a *app) runRegistered(ctx context.Context, name, addr string, argv []strin
 	k := newRegistrar(ctx)
 	go k.keep(ctx, c, o.instance(name, addr), o.options(a, addr), o.drain, a.Timeout)
 	code, err := cmdutil.ExitFailed, error(nil)
-	// What is not there before it listens cannot be waited for before it is started.
-	if o.check && len(argv) > 0 {
-		code, err = a.runBeside(k, argv, o)
-	} else if err = <-k.registered; err == nil {
-		code, err = a.runBeside(k, argv, o)
+	if !o.check || len(argv) == 0 { // with --check, the command must listen before it is registered
+		err = <-k.registered
 	}
-	failed := len(argv) > 0 && code != cmdutil.ExitOK && k.stop.Err() == nil
-	k.finish(failed && !a.Signals.Stopping(child.SignalOfCode(code)))
+	failed := false
+	if err == nil {
+		code, err = a.runBeside(k, argv, o)
+		stopped := k.stop.Err() != nil || k.held.Err() != nil
+		failed = len(argv) > 0 && !stopped && a.failedByItself(ctx, code)
+	}
+	k.finish(failed)
 	<-k.ended
+	if failed && !k.drained {
+		a.recordFailure(ctx, c, lastfailure.Service, name, code)
+	}
 	if k.err != nil {
 		a.Notef("%s", cmdutil.MessageOf(k.err))
 	}
