@@ -61,12 +61,13 @@ func (r *run) supervise(ctx, held context.Context) {
 			r.lose(context.Cause(held))
 		case <-interrupted:
 			interrupted = nil
-			if i, ok := cmdutil.SignalOf(ctx); ok {
-				r.forward(r.stopSignal(i.Signal))
-			}
+			stop, signaled := cmdutil.SignalOf(ctx)
 			if own := r.command.Signals.Context(); own.Err() == nil { // the caller has ended ctx, and the first signal is still to come
 				ctx = own
 				interrupted = own.Done()
+			}
+			if signaled { // after the check above, which would take a signal that follows this one for the same request
+				r.forward(r.stopSignal(stop.Signal))
 			}
 		case s := <-r.signals:
 			r.receive(ctx, s)
