@@ -20,6 +20,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -328,7 +330,11 @@ func TestFullStoreCostsNoAttempt(t *testing.T) {
 // Serve answers for a handler that exits, and returns although another ignores its context.
 func TestServeOutlivesItsHandlers(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t).Client()
+	bubble.Test(t, serveOutlivesItsHandlers)
+}
+
+func serveOutlivesItsHandlers(t *testing.T) {
+	c := inmemory.Start(t).Client()
 	s := pubsub.NewService[string, int](c, "s")
 	serving, stop := context.WithCancel(t.Context())
 	defer stop()

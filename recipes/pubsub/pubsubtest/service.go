@@ -94,8 +94,8 @@ func testService(t *testing.T, h *harness) {
 // given up leaves nothing.
 func testServerLeaves(t *testing.T, h *harness) {
 	begun := make(chan struct{}, 10)
-	serve := func(ctx context.Context, answer string) <-chan error {
-		s := pubsub.NewService[int, string](h.NewClient(client.Config{}), "s")
+	serve := func(ctx context.Context, c *client.Client, answer string) <-chan error {
+		s := pubsub.NewService[int, string](c, "s")
 		return background(func() error {
 			return s.Serve(ctx, func(ctx context.Context, n int) (string, error) {
 				if answer != "" {
@@ -108,7 +108,8 @@ func testServerLeaves(t *testing.T, h *harness) {
 		})
 	}
 	stuck, leave := context.WithCancel(h.Ctx)
-	first := serve(stuck, "")
+	leaving := h.NewClient(client.Config{})
+	first := serve(stuck, leaving, "")
 	h.Await("service/s:server/", func(kvs []client.KV) bool { return len(kvs) == 1 })
 	s := pubsub.NewService[int, string](h.Client, "s")
 	var res string
@@ -121,9 +122,11 @@ func testServerLeaves(t *testing.T, h *harness) {
 	require.ErrorIs(t, conformance.Receive(h.Env, given), context.Canceled)
 	h.Await("service/s:call/", func(kvs []client.KV) bool { return len(kvs) == 1 })
 	other, end := context.WithCancel(h.Ctx)
-	second := serve(other, "second")
+	second := serve(other, h.NewClient(client.Config{}), "second")
 	h.Await("service/s:server/", func(kvs []client.KV) bool { return len(kvs) == 2 })
 	leave()
+	h.Await("service/s:running/", func(kvs []client.KV) bool { return len(kvs) == 1 })
+	require.NoError(t, leaving.Close()) // ends the drain, which would take 20 s
 	require.ErrorIs(t, conformance.Receive(h.Env, first), context.Canceled)
 	require.NoError(t, conformance.Receive(h.Env, asked))
 	require.Equal(t, "second", res)
