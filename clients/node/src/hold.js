@@ -174,11 +174,14 @@ export class Holding {
 /** @template T @param {ItemFields} fields @returns {import("../index.js").Item<T>} */
 export function item({ id, uid, time, key, group, headers = {}, data: text, data_base64: base64 = "" }) {
   const data = text === undefined ? Buffer.from(base64, "base64") : Buffer.from(text);
+  /** @type {{value: T} | undefined} */
+  let decoded;
   return {
     id, uid, time: new Date(time), key: key ?? group, headers, data,
     get value() {
       try {
-        return JSON.parse(data.toString());
+        decoded ??= { value: JSON.parse(data.toString()) };
+        return decoded.value;
       } catch (cause) {
         throw new Discard(`the data of ${id} are not JSON: ${describe(cause)}`, { cause });
       }

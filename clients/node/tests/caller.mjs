@@ -151,6 +151,7 @@ const scenarios = {
       const id = await agent.enqueue(queue, value, { group: "a b&c", headers: { kind: "x:y" } });
       const [job] = await take(queue, 1);
       assert.deepEqual([job.id, job.value, job.key, job.headers], [id, value, "a b&c", { kind: "x:y" }]);
+      assert.equal(job.value, job.value, "each read decodes another object");
       assert(Math.abs(Date.now() - job.time) < maxAge);
     }
     for (const data of [Buffer.alloc(0), Buffer.from([255, 0]), Buffer.alloc(500_000, "x")]) {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import datetime
+import functools
 import json
 import math
 import os
@@ -155,7 +156,7 @@ class Item:
         self.data: bytes = fields["data"].encode() if "data" in fields else base64.b64decode(fields["data_base64"])
         self._time: str = fields["time"]
 
-    @property
+    @functools.cached_property
     def value(self) -> Any:
         """The data, decoded as JSON. It raises Discard if they are not JSON."""
         try:

@@ -166,6 +166,7 @@ def values():
         added = agent.enqueue(queue, value, group="a b&c", headers={"kind": "x:y"})
         [job] = take(queue, 1)
         expect.assertEqual((job.id, job.value, job.key, job.headers), (added, value, "a b&c", {"kind": "x:y"}))
+        expect.assertIs(job.value, job.value)
         expect.assertLess(abs(datetime.datetime.now(datetime.timezone.utc) - job.time), datetime.timedelta(hours=1))
     for data in (b"", b"\xff\x00", b"x" * 500_000):
         agent.enqueue(queue, data)
