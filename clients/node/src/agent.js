@@ -1,6 +1,7 @@
 // The calls of the client. index.d.ts documents them.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
+import { types } from "node:util";
 
 import { Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
@@ -181,7 +182,13 @@ export class Agent {
 function split(args) {
   const [options, callback] = args.length === 1 ? [{}, args[0]] : args;
   if (typeof callback !== "function") throw new TypeError("the last argument must be a function");
+  refuseGenerator(callback);
   return [options ?? {}, callback];
+}
+
+/** @param {unknown} callback */
+function refuseGenerator(callback) {
+  if (types.isGeneratorFunction(callback)) throw new TypeError("the callback cannot be a generator, which returns before it has run");
 }
 
 /**

@@ -184,6 +184,7 @@ const scenarios = {
     await agent.enqueue(name, "last");
     await assert.rejects(agent.enqueue(name, 2, { maxLength: 1 }), Full);
 
+    await assert.rejects(agent.lock(name, async function* () { yield; }), TypeError);
     await assert.rejects(agent.work(name, { concurency: 2 }, assert.fail), TypeError);
     for (const value of [undefined, Promise.resolve(1), { user: Promise.resolve(1) }, new Map(), new Set(), new ArrayBuffer(1)]) {
       await assert.rejects(agent.enqueue(name, value), TypeError);

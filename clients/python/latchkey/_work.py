@@ -20,7 +20,8 @@ NOT_PLAIN = "a handler must do its work before it returns; it cannot be async or
 
 def work(take: Take, handler: Handler, concurrency: int, stop: threading.Event | None) -> None:
     """Runs one loop in the calling thread, and the others in threads. An error in any of them stops all."""
-    if not callable(handler) or inspect.iscoroutinefunction(handler) or inspect.isgeneratorfunction(handler):
+    is_async = inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler)
+    if not callable(handler) or is_async or inspect.isgeneratorfunction(handler):
         raise TypeError(f"{handler!r}: {NOT_PLAIN}")
     if concurrency < 1:
         raise ValueError(f"concurrency={concurrency!r} must be at least 1")
@@ -65,7 +66,7 @@ def _deliver(delivery: Delivery, handler: Handler, stopped: bool) -> None:
 def _run(delivery: Delivery, handler: Handler) -> None:
     try:
         result = handler(delivery)
-        if inspect.isawaitable(result) or inspect.isgenerator(result):
+        if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError(NOT_PLAIN)
     except Exception as error:
         expected = isinstance(error, (Discard, Lost, Retry))

@@ -201,7 +201,11 @@ def failures():
     async def asynchronous(job):
         pass
 
+    async def generating(job):
+        yield
+
     expect.assertRaises(TypeError, agent.work, name, asynchronous)
+    expect.assertRaises(TypeError, agent.work, name, generating)
     expect.assertRaises(ValueError, agent.enqueue, name, float("nan"))
     expect.assertRaises(TypeError, agent.enqueue, name, 1, idempotency_key=7)
     expect.assertRaises(ValueError, agent.lock, name, wait=-1)
