@@ -42,6 +42,17 @@ function limit(ms, expire) {
   };
 }
 
+/**
+ * Returns onError as a function that does not throw, so that a fault in it ends no worker and replaces no outcome.
+ * @param {(error: Error) => void} onError @returns {(error: Error) => void}
+ */
+function guard(onError) {
+  return (error) => {
+    new Promise((resolve) => resolve(onError(error)))
+      .catch((failure) => console.error("latchkey: %s; onError failed: %s", describe(error), describe(failure)));
+  };
+}
+
 /** A response that owns its connection. Its methods throw Uncertain if that fails. */
 export class Response {
   #message;
@@ -107,7 +118,7 @@ export class Transport {
     if (!/^[!-~]*$/.test(token)) throw new TypeError("the agent's token must have only printable ASCII characters, and no spaces");
     this.#options.headers = token ? { authorization: `Bearer ${token}` } : {};
     this.timeout = timeout;
-    this.onError = onError;
+    this.onError = guard(onError);
     if (/^unix:\/\/./.test(url)) {
       this.#options.socketPath = url.slice("unix://".length);
       return;

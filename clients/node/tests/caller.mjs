@@ -196,7 +196,7 @@ const scenarios = {
     await agent.lock(name, () => assert.rejects(agent.lock(name, { signal: AbortSignal.timeout(100) }, assert.fail), DOMException));
     assert.equal((await take(name, 1))[0].value, "last");
 
-    const silent = new Agent({ url: `unix://${name}.sock`, timeout: 200 });
+    const silent = new Agent({ url: `unix://${name}.sock`, timeout: 200, onError: () => assert.fail("on purpose") });
     await assert.rejects(silent.enqueue(name, 1), Unavailable);
     await assert.rejects(silent.lock(name, { wait: 200 }, assert.fail), Unavailable);
     silent.subscribe(name, { signal: stop });
