@@ -11,6 +11,7 @@ import math
 import os
 import threading
 import time
+import weakref
 from types import TracebackType
 from typing import Any
 
@@ -109,20 +110,31 @@ class Holding:
             self._transport.open(Request(route, self._receipt, body=self._end.encode()), GRACE).rest()
 
 
-class Hold(Holding):
+class Hold:
     """A lock or leadership. Leaving its with block releases it."""
 
     token: int
     """The fencing token, which is larger than that of every earlier holder."""
+    lost: threading.Event
+    """Set when the hold is lost or released, or the agent is silent, before another caller can have it."""
+    stopping: threading.Event
+    """Set when the hold will end soon: the agent is stopping, or the leader was asked to step down."""
 
     def __init__(self, transport: Transport, response: Response, first: dict[str, Any], what: str, timeout: float):
         self.token = first["token"]
-        super().__init__(transport, response, first, what, timeout)
+        self._holding = Holding(transport, response, first, what, timeout)  # its thread does not keep this object alive
+        self.lost = self._holding.lost
+        self.stopping = self._holding.stopping
+        weakref.finalize(self, _report_dropped, self._holding).atexit = False
+
+    def check(self) -> None:
+        """Raises Lost unless it is still held. Call it before each side effect."""
+        self._holding.check()
 
     def release(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing."""
-        if not self._finished:
-            self._finish("release")
+        if not self._holding._finished:
+            self._holding._finish("release")
 
     def __enter__(self) -> Hold:
         try:
@@ -140,6 +152,13 @@ class Hold(Holding):
                 raise
             if not isinstance(error, Lost):  # the block's own exception wins
                 log.warning("latchkey: %s", failure)
+
+
+def _report_dropped(holding: Holding) -> None:
+    """Does not release the hold, because a program may rely on it without a reference."""
+    if holding._process == os.getpid() and not holding.lost.is_set():
+        log.warning("latchkey: %s was dropped without a release, and stays held until this process exits; "
+                    "use a with block, and with asyncio run the whole block in asyncio.to_thread", holding._what)
 
 
 class Item:

@@ -61,8 +61,10 @@ def lead():
 
 
 def collected():
-    agent.lock(name).__enter__()
-    gc.collect()
+    with expect.assertLogs("latchkey") as logs:
+        agent.lock(name).__enter__()
+        gc.collect()
+    expect.assertIn("dropped without a release", logs.output[-1])
     say("held")
     stop.wait()
 
