@@ -1,9 +1,10 @@
 // The calls of the client. index.d.ts documents them.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 
-import { Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
+import { LatchkeyError, Lost, Unavailable, Uncertain, describe, isTransient, milliseconds, refuseUnknown } from "./errors.js";
 import { Holding } from "./hold.js";
 import { GRACE, SILENCE, Transport, duration } from "./http.js";
 import { findStart, follow } from "./subscribe.js";
@@ -20,6 +21,12 @@ const TIMEOUT_MAX = 300_000;
 /** @template O, F @typedef {import("../index.js").WithOptions<O, F>} WithOptions */
 /** @template R @typedef {import("../index.js").Holder<R>} Holder */
 /** @template T @typedef {import("../index.js").Handler<T>} Handler */
+
+/**
+ * The holds whose callbacks have started the running code.
+ * @type {AsyncLocalStorage<{what: string, signal: AbortSignal}[]>}
+ */
+const enclosing = new AsyncLocalStorage();
 
 export class Agent {
   #transport;
@@ -106,6 +113,11 @@ export class Agent {
 
   /** @template R @param {Request} request @param {string} what @param {HoldOptions} options @param {Holder<R>} holder */
   async #hold(request, what, options, holder) {
+    const outer = (enclosing.getStore() ?? []).filter(({ signal }) => !signal.aborted);
+    if (options.wait !== 0 && outer.some((held) => held.what === what)) {
+      // It is not refused, because the callback may not await this call.
+      this.#transport.onError(new LatchkeyError(`a call waits for ${what} inside its own callback; it is not reentrant`));
+    }
     const holding = await this.#acquire(request, what, options);
     const hold = { ...holding.view(), token: holding.first.token };
     const abort = () => holding.abort(options.signal?.reason);
@@ -114,7 +126,7 @@ export class Agent {
     try {
       if (options.signal?.aborted) throw options.signal.reason;
       hold.check();
-      result = await holder(hold);
+      result = await enclosing.run([...outer, { what, signal: hold.signal }], () => holder(hold));
     } catch (error) {
       const causedByLoss = error instanceof Error && (error instanceof Lost || error.name === "AbortError") && holding.lost;
       await holding.finish("release").catch((failure) => {

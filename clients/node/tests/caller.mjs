@@ -75,6 +75,12 @@ const scenarios = {
     }
   },
 
+  async nested() {
+    const reported = new AbortController();
+    const own = new Agent({ timeout: 300_000, onError: (error) => reported.abort(error) });
+    await own.lock(name, () => assert.rejects(own.lock(name, { wait: 1, signal: reported.signal }, assert.fail), /not reentrant/));
+  },
+
   // It blocks the event loop beyond the promise that was read.
   busy: () => agent.lock(name, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)),
 

@@ -12,7 +12,7 @@ import uuid
 from typing import Callable, Generator, Mapping
 
 from ._errors import Gap, LatchkeyError, Unavailable, Uncertain, from_problem, seconds
-from ._hold import Delivery, Hold, Message
+from ._hold import Delivery, Hold, Message, check_reentry
 from ._http import GRACE, Request, Response, Stopped, Transport, duration, never, persist
 from ._work import Handler, work
 
@@ -105,6 +105,8 @@ class Agent:
 
     def _acquire(self, request: Request, what: str, wait: float | None) -> Hold:
         deadline = math.inf if wait is None else time.monotonic() + seconds("wait", wait)
+        if wait != 0:
+            check_reentry(self._transport, what)
 
         def attempt() -> Hold:
             left = wait and max(deadline - time.monotonic(), 0.001)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
 import datetime
@@ -15,10 +16,12 @@ import weakref
 from types import TracebackType
 from typing import Any
 
-from ._errors import Discard, LatchkeyError, Lost, Unavailable, Uncertain
+from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncertain
 from ._http import GRACE, Request, Response, Transport, log, persist
 
 MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
+
+_entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
 
 
 class Holding:
@@ -133,6 +136,7 @@ class Hold:
 
     def release(self) -> None:
         """Returns once the release is stored. It raises Lost if the hold ended early. A second call does nothing."""
+        _entered.pop(self._holding, None)
         if not self._holding._finished:
             self._holding._finish("release")
 
@@ -142,6 +146,7 @@ class Hold:
         except Lost:
             self.release()
             raise
+        _entered[self._holding] = threading.get_ident()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
@@ -152,6 +157,19 @@ class Hold:
                 raise
             if not isinstance(error, Lost):  # the block's own exception wins
                 log.warning("latchkey: %s", failure)
+
+
+def check_reentry(transport: Transport, what: str) -> None:
+    """Reports a wait for a hold whose with block this thread has entered, and raises Refused if the wait cannot succeed."""
+    caller = (os.getpid(), threading.get_ident(), transport.url, what)
+    if caller not in [(h._process, thread, h._transport.url, h._what) for h, thread in _entered.copy().items()]:
+        return
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:  # a thread pool may enter a block in one thread, and leave it in another
+        log.warning("latchkey: this thread waits for %s inside its own with block; it is not reentrant", what)
+    else:
+        raise Refused(f"{what} is held in this event loop, which a wait would block; run the with block in asyncio.to_thread")
 
 
 def _report_dropped(holding: Holding) -> None:

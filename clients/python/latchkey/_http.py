@@ -88,6 +88,7 @@ class Transport:
     """Makes requests on kept-alive connections. Threads may share it."""
 
     def __init__(self, url: str, token: str) -> None:
+        self.url = url
         self._url = urllib.parse.urlsplit(url if "://" in url else "http://" + url)
         self._path = url.removeprefix("unix://") if self._url.scheme == "unix" else ""
         if not self._path and not (self._url.scheme == "http" and self._url.hostname):

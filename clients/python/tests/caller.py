@@ -1,5 +1,6 @@
 """The Python side of the scenarios in interop/agent: caller.py SCENARIO NAME. clients/node/tests/caller.mjs is its twin."""
 
+import asyncio
 import concurrent.futures
 import ctypes
 import datetime
@@ -76,6 +77,22 @@ def raising():
             raise KeyError
         expect.assertRaises(latchkey.Lost, held.check)
         expect.assertTrue(held.lost.is_set())
+
+
+def nested():
+    async def request():
+        with agent.lock(name, wait=60):
+            await asyncio.sleep(0)
+
+    async def two_requests():
+        return await asyncio.gather(request(), request(), return_exceptions=True)
+
+    first, second = asyncio.run(two_requests())
+    expect.assertIsNone(first)
+    expect.assertIsInstance(second, latchkey.Refused)
+    with agent.lock(name), expect.assertLogs("latchkey") as logs:
+        expect.assertRaises(latchkey.LatchkeyError, agent.lock, name, wait=0.01)
+    expect.assertIn("not reentrant", logs.output[0])
 
 
 def forking():
