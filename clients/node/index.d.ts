@@ -7,7 +7,7 @@ export interface AgentOptions {
   token?: string;
   /** Limits an enqueue, a publish and a release, with their repetitions. Default: 30 s. */
   timeout?: number;
-  /** Gets the errors that no call throws: outages, failed attempts and lost jobs. Default: console.error. */
+  /** Gets the errors that no call throws: outages, failed attempts and lost holds. Default: console.error. */
   onError?: (error: Error) => void;
 }
 

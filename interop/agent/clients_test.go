@@ -81,6 +81,19 @@ func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
 	eachLanguage(s, func(p *programs) { p.start(a.URL, "busy").succeed() })
 }
 
+func TestClientsReportALossWhileTheHandlerHangs(t *testing.T) {
+	s := newParallelSite(t, 1)
+	a := s.agent(longTTL)
+	var workers []*caller
+	for language := range languages {
+		workers = append(workers, newPrograms(s.ctx, t, language).start(a.URL, "hanging").expect("held"))
+	}
+	a.Kill()
+	for _, worker := range workers {
+		worker.succeed()
+	}
+}
+
 // contest is a holder at one agent and a waiter at another, for a lock and a leadership in each language.
 type contest struct {
 	*site

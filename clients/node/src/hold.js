@@ -52,7 +52,7 @@ export class Holding {
 
   /** Whether it has ended before it was finished. */
   get lost() {
-    if (performance.now() >= this.#deadline) this.#lose("the agent has not confirmed it in time");
+    if (performance.now() >= this.#deadline) this.#lose("the agent has not confirmed it in time, or the event loop was blocked");
     return this.#lost;
   }
 
@@ -152,20 +152,30 @@ export class Holding {
     this.#aborter.abort(this.#end);
   }
 
+  /**
+   * Is #lose with a report, because a callback that hangs never settles its call.
+   * @param {string} cause
+   */
+  #reportLoss(cause) {
+    if (this.#end) return;
+    this.#lose(cause);
+    this.#transport.onError(new Lost(`${this.what} was lost while its callback is still running: ${cause}`));
+  }
+
   async #read() {
     try {
       for (;;) {
         /** @type {Line} */
         const line = JSON.parse(await this.#response.line(this.#deadline - performance.now()));
         if (line.event !== "held") {
-          this.#lose(line.cause ?? line.event);
+          this.#reportLoss(line.cause ?? line.event);
           await this.#response.rest();
           return;
         }
         this.#extend(line);
       }
     } catch (error) {
-      this.#lose(describe(error));
+      this.#reportLoss(describe(error));
       this.#response.close();
     }
   }

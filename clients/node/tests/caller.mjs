@@ -81,6 +81,15 @@ const scenarios = {
     await own.lock(name, () => assert.rejects(own.lock(name, { wait: 1, signal: reported.signal }, assert.fail), /not reentrant/));
   },
 
+  async hanging() {
+    const own = new Agent({ onError: ({ message }) => message.includes("still running") && stopper.abort() });
+    await agent.enqueue(name, 1);
+    await own.work(name, { signal: stop }, () => {
+      say("held");
+      return once(stop, "abort");
+    });
+  },
+
   // It blocks the event loop beyond the promise that was read.
   busy: () => agent.lock(name, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)),
 

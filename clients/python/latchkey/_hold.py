@@ -72,6 +72,11 @@ class Holding:
             self.lost.set()
         return held
 
+    def _report_loss(self, cause: str) -> None:
+        """Is _lose with a warning, because code that hangs never reaches the call that raises Lost."""
+        if self._lose(cause):
+            log.warning("latchkey: %s was lost while its code is still running: %s", self._what, cause)
+
     def _read(self, response: Response) -> None:
         try:
             while (line := json.loads(response.line(self._deadline - time.monotonic())))["event"] == "held":
@@ -79,10 +84,10 @@ class Holding:
                     response.close()
                     return
                 self._extend(line)
-            self._lose(line.get("cause", line["event"]))
+            self._report_loss(line.get("cause", line["event"]))
             response.rest()
         except Exception as error:
-            self._lose(str(error))
+            self._report_loss(str(error))
             response.close()
 
     def _finish(self, route: str, params: dict[str, str | None] | None = None, body: bytes = b"") -> None:

@@ -6,6 +6,7 @@ import ctypes
 import datetime
 import gc
 import itertools
+import logging
 import os
 import signal
 import socket
@@ -93,6 +94,12 @@ def nested():
     with agent.lock(name), expect.assertLogs("latchkey") as logs:
         expect.assertRaises(latchkey.LatchkeyError, agent.lock, name, wait=0.01)
     expect.assertIn("not reentrant", logs.output[0])
+
+
+def hanging():
+    logging.getLogger("latchkey").addFilter(lambda record: "still running" in record.getMessage() and stop.set())
+    agent.enqueue(name, 1)
+    agent.work(name, lambda job: (say("held"), stop.wait()), stop=stop)
 
 
 def forking():
