@@ -8,6 +8,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/httpguard"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/internal/unread"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -51,6 +53,7 @@ type Config struct {
 type Agent struct {
 	client    *client.Client
 	conf      Config
+	log       *slog.Logger // the client's, with one line a minute for records that are alike
 	shutdowns httpguard.Shutdowns
 	queues    cache[queueKey, *queue.Queue[[]byte]]
 	topics    cache[topicKey, *pubsub.Topic[[]byte]]
@@ -105,6 +108,7 @@ var routes = map[string]route{
 func New(c *client.Client, conf Config) *Agent {
 	conf.MaxRequests = cmp.Or(max(conf.MaxRequests, 0), DefaultMaxRequests)
 	a := &Agent{client: c, conf: conf, backlog: unread.Backlog}
+	a.log = client.Local[loglimit.Table](c).Limit(c.Logger())
 	a.draining, a.drain = context.WithCancel(context.Background())
 	a.stopped, a.stop = context.WithCancel(context.Background())
 	return a
@@ -131,6 +135,19 @@ func (a *Agent) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if err := a.serve(r); err != nil && !r.streaming {
 		r.discardBody()
 		r.writeProblem(err)
+		a.logProblem(r, err)
+	}
+}
+
+// logProblem logs a failed request, because its caller may ignore the status. It omits ordinary outcomes, and outages,
+// which the client logs.
+func (a *Agent) logProblem(r *request, err error) {
+	switch kind := typeOf(err); kind {
+	case errHeld, errDuplicate, errUnavailable:
+	default:
+		if !errors.Is(err, errGone) {
+			a.log.With("type", kind.name).Warn("request failed", "path", fmt.Sprintf("%.200s", r.URL.Path), "error", err)
+		}
 	}
 }
 

@@ -209,8 +209,16 @@ func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context)
 	o := settled(receipt.verdict, release(ctx))
 	if !requested {
 		o = outcome{eventLost, ended}
+		a.logAbandoned(r, ended)
 	}
 	return a.conclude(r, receipt, o, ended)
+}
+
+// logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
+func (a *Agent) logAbandoned(r *request, ended error) {
+	if errors.Is(ended, errUnread) || errors.Is(ended, errGone) && r.streaming && r.explicit() {
+		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading")
+	}
 }
 
 // conclude closes the receipt of a hold that keep has left with ended, and returns the result of the request.

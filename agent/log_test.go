@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+)
+
+// logText is what an agent has logged.
+type logText struct {
+	mu   sync.Mutex // protects text
+	text strings.Builder
+}
+
+func (l *logText) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *logText) count(phrase string) int {
+	synctest.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Count(l.text.String(), phrase)
+}
+
+func (c *cluster) loggingSidecar(conf Config) (*sidecar, *logText) {
+	log := new(logText)
+	return c.sidecarWith(client.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}, conf), log
+}
+
+func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, log := c.loggingSidecar(Config{MaxRequests: 2})
+		s.do(200, "POST lock/a", "")
+		s.refused(errHeld, "POST lock/a?wait=0", "")
+		require.Zero(t, log.count("request failed"))
+		s.do(200, "POST lock/b", "")
+		for range 3 {
+			s.refused(errBusy, "POST lock/c", "")
+			s.refused(errNotFound, "POST publish/missing", "")
+		}
+		require.Equal(t, 1, log.count("type=busy"))
+		require.Equal(t, 1, log.count("type=not-found"))
+	})
+}
+
+func TestAbandonedLockIsLogged(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, log := c.loggingSidecar(Config{})
+		s.do(200, "POST lock/closed", "").close()
+		s.do(204, "POST release/"+s.do(200, "POST lock/released?release=explicit", "").next().Receipt, "")
+		s.do(200, "POST lock/killed?release=explicit", "").close()
+		c.Elapse(promiseMax + time.Second)
+		require.Equal(t, 1, log.count("without a release"))
+		require.Equal(t, 1, log.count("name=killed"))
+	})
+}
