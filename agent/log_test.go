@@ -64,3 +64,14 @@ func TestAbandonedLockIsLogged(t *testing.T) {
 		require.Equal(t, 1, log.count("name=killed"))
 	})
 }
+
+func TestIgnoredMaxAgeIsLogged(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, log := c.loggingSidecar(Config{})
+		s.do(201, "POST publish/t?max-age=1m", "")
+		s.do(201, "POST publish/t", "")
+		require.Zero(t, log.count("another retention"))
+		s.do(201, "POST publish/t?max-age=24h", "")
+		require.Equal(t, 1, log.count("another retention"))
+	})
+}

@@ -92,13 +92,13 @@ func (a *Agent) withTopic(ctx context.Context, r *request, f func(*pubsub.Topic[
 		ctx, cancel := context.WithTimeout(ctx, a.client.RequestTimeout())
 		defer cancel()
 		opts := []pubsub.Option{pubsub.WithCodec(client.Raw()), pubsub.WithDedupWindow(idempotencyWindow)}
+		if key.maxAge > 0 {
+			opts = append(opts, pubsub.MaxAge(key.maxAge))
+		}
 		t, err := pubsub.Open[[]byte](ctx, a.client, key.name, opts...)
-		switch {
-		case !errors.Is(err, pubsub.ErrUnbounded):
-			return t, err
-		case key.maxAge == 0:
+		if errors.Is(err, pubsub.ErrUnbounded) {
 			return nil, errNotFound.errorf("topic %q does not exist; the parameter max-age, such as max-age=24h, creates it", key.name)
 		}
-		return pubsub.Open[[]byte](ctx, a.client, key.name, append(opts, pubsub.MaxAge(key.maxAge))...)
+		return t, err
 	}, f)
 }
