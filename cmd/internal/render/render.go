@@ -15,11 +15,13 @@
 package render
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"text/template"
@@ -32,7 +34,8 @@ import (
 const (
 	settle         = 200 * time.Millisecond // changes within this time share a rendering
 	commandTimeout = time.Minute
-	executionsMax  = 5 // of the template for one rendering
+	editInterval   = 5 * time.Second // between two comparisons of the file
+	executionsMax  = 5               // of the template for one rendering
 )
 
 // retries are the pauses after failures. While the cluster cannot be read, they do not grow.
@@ -119,7 +122,7 @@ func (r *Renderer) Run(ctx context.Context) error {
 			r.conf.Notef("%s is up to date", r.conf.Out)
 			failures, reported = 0, ""
 		}
-		if t := awaitChange(ctx, r.conf.Client, v, r.conf.NewTemplates); t != nil {
+		if t := r.awaitChange(ctx, v); t != nil {
 			r.conf.Template = t
 		}
 		backoff.Sleep(ctx, settle)
@@ -215,7 +218,8 @@ func isRefusal(err error) bool {
 
 // awaitChange returns when what a view has read may have changed, or cannot be watched. It returns a template if that
 // comes first.
-func awaitChange(ctx context.Context, c *client.Client, v *view, templates <-chan *template.Template) *template.Template {
+func (r *Renderer) awaitChange(ctx context.Context, v *view) *template.Template {
+	c := r.conf.Client
 	ctx, wake := context.WithCancel(ctx)
 	var watches sync.WaitGroup
 	defer watches.Wait()
@@ -239,10 +243,25 @@ func awaitChange(ctx context.Context, c *client.Client, v *view, templates <-cha
 			}
 		})
 	}
+	watches.Go(func() { r.reportEdit(ctx) })
 	select {
-	case t := <-templates:
+	case t := <-r.conf.NewTemplates:
 		return t
 	case <-ctx.Done():
 		return nil
+	}
+}
+
+// reportEdit warns if the file changes before ctx ends. It does not undo the change, which may be an operator's repair.
+func (r *Renderer) reportEdit(ctx context.Context) {
+	before, err := os.ReadFile(r.conf.Out)
+	if err != nil {
+		return
+	}
+	for backoff.Sleep(ctx, editInterval) {
+		if now, err := os.ReadFile(r.conf.Out); err != nil || !bytes.Equal(now, before) {
+			r.conf.Notef("%s was changed or removed by another program; the next change in the cluster, or a restart, replaces it", r.conf.Out)
+			return
+		}
 	}
 }
