@@ -142,6 +142,7 @@ func (r *Renderer) render(ctx context.Context) (v *view) {
 		return v
 	}
 	maps.DeleteFunc(r.services, func(name string, _ *lastSeen) bool { return len(v.instances[name]) == 0 && !v.named[name] })
+	v.warnOfMisprints()
 	for _, warning := range slices.Sorted(maps.Keys(v.warnings)) {
 		if !r.warned[warning] {
 			r.conf.Notef("%s", warning)

@@ -54,6 +54,7 @@ type view struct {
 	read      map[dependency]bool
 	instances map[string][]Instance // so that each mention of a service shows the same ones
 	named     map[string]bool       // the services that the template has asked for
+	leaders   map[string]Value
 	warnings  map[string]bool
 	due       time.Time // of the next rendering if nothing changes; zero for never
 
@@ -66,7 +67,7 @@ func execute(ctx context.Context, conf *Config, services map[string]*lastSeen) *
 	v := &view{
 		conf: conf, services: services, epoch: conf.Client.Epoch(), revision: conf.Client.Seen(),
 		read: make(map[dependency]bool), instances: make(map[string][]Instance), warnings: make(map[string]bool),
-		named: make(map[string]bool),
+		named: make(map[string]bool), leaders: make(map[string]Value),
 	}
 	var out bytes.Buffer
 	if err := conf.Template.Funcs(v.funcs(ctx)).Execute(&out, nil); err != nil {
@@ -216,5 +217,6 @@ func (v *view) leader(ctx context.Context, name string) (Value, error) {
 	if leader.Vacant {
 		return "", nil
 	}
-	return Value(leader.Value), err
+	v.leaders[name] = Value(leader.Value)
+	return v.leaders[name], err
 }
