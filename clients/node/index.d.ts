@@ -39,7 +39,7 @@ export interface Item<T = unknown> {
   readonly key?: string;
   readonly headers: Record<string, string>;
   readonly data: Uint8Array;
-  /** The data, decoded as JSON. Reading it throws Discard if they are not JSON. */
+  /** The data, decoded as JSON. Reading it throws Discard if they are not JSON, and RangeError if an integer would be rounded. */
   readonly value: T;
 }
 

@@ -215,12 +215,15 @@ function encode(value) {
 }
 
 /**
- * Throws for objects that JSON.stringify would turn into {}, such as a promise that was not awaited.
+ * Throws for objects that JSON.stringify would turn into {}, such as a promise that was not awaited, and for
+ * numbers that it would turn into null.
  * @param {string} key @param {unknown} value
  */
 function refuseOpaque(key, value) {
   const type = typeof value === "object" && [Promise, Map, Set, ArrayBuffer].find((opaque) => value instanceof opaque);
-  if (type) throw new TypeError(`${key ? `field ${JSON.stringify(key)}` : "the value"} is of type ${type.name}, which has no JSON`);
+  const subject = () => (key ? `field ${JSON.stringify(key)}` : "the value");
+  if (type) throw new TypeError(`${subject()} is of type ${type.name}, which has no JSON`);
+  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${subject()} is ${value}, which has no JSON`);
   return value;
 }
 

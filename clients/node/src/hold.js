@@ -6,6 +6,7 @@ import { GRACE, SILENCE } from "./http.js";
 
 /** The milliseconds by which a holder is told before the agent's promise ends. */
 const MARGIN = 200;
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
 /**
  * @typedef {import("./http.js").Transport} Transport
@@ -189,12 +190,29 @@ export function item({ id, uid, time, key, group, headers = {}, data: text, data
   return {
     id, uid, time: new Date(time), key: key ?? group, headers, data,
     get value() {
-      try {
-        decoded ??= { value: JSON.parse(data.toString()) };
-        return decoded.value;
-      } catch (cause) {
-        throw new Discard(`the data of ${id} are not JSON: ${describe(cause)}`, { cause });
-      }
+      decoded ??= { value: decode(id, data.toString()) };
+      return decoded.value;
     },
   };
+}
+
+/** @param {string} id @param {string} text */
+function decode(id, text) {
+  let value;
+  try {
+    value = JSON.parse(text);
+  } catch (cause) {
+    throw new Discard(`the data of ${id} are not JSON: ${describe(cause)}`, { cause });
+  }
+  const rounded = /\d{16}/.test(text) && text.match(STRING_OR_NUMBER)?.find(isRounded);
+  if (rounded) throw new RangeError(`${id} has the integer ${rounded}, which JavaScript would round: send it as a string, or parse "data"`);
+  return value;
+}
+
+/**
+ * Reports whether a token of JSON is an integer that a number changes, such as a 64-bit id from Go or Python.
+ * @param {string} token
+ */
+function isRounded(token) {
+  return /^\d+$/.test(token) && String(Number(token)) !== token;
 }

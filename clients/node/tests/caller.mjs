@@ -162,7 +162,7 @@ const scenarios = {
 
   async values() {
     const queue = `${name}/a`;
-    for (const value of [{ to: "\u00e4\u2028\n\u{1f511}" }, "text", null]) {
+    for (const value of [{ to: "\u00e4\u2028\n\u{1f511}" }, "text", null, [2 ** 60, 0.1 + 0.2, '"9007199254740993']]) {
       const id = await agent.enqueue(queue, value, { group: "a b&c", headers: { kind: "x:y" } });
       const [job] = await take(queue, 1);
       assert.deepEqual([job.id, job.value, job.key, job.headers], [id, value, "a b&c", { kind: "x:y" }]);
@@ -173,6 +173,10 @@ const scenarios = {
       await agent.enqueue(queue, data);
       assert.deepEqual((await take(queue, 1))[0].data, data);
     }
+
+    await agent.enqueue(queue, Buffer.from('{"id":-9007199254740993}'));
+    const [large] = await take(queue, 1);
+    assert.throws(() => large.value, RangeError);
 
     const messages = agent.subscribe(name, { maxAge });
     const added = [];
@@ -201,7 +205,7 @@ const scenarios = {
 
     await assert.rejects(agent.lock(name, async function* () { yield; }), TypeError);
     await assert.rejects(agent.work(name, { concurency: 2 }, assert.fail), TypeError);
-    for (const value of [undefined, Promise.resolve(1), { user: Promise.resolve(1) }, new Map(), new Set(), new ArrayBuffer(1)]) {
+    for (const value of [undefined, NaN, Promise.resolve(1), { user: Promise.resolve(1) }, new Map(), new Set(), new ArrayBuffer(1)]) {
       await assert.rejects(agent.enqueue(name, value), TypeError);
     }
     await assert.rejects(agent.lock(name, { wait: -1 }, assert.fail), RangeError);
