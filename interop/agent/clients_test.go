@@ -94,6 +94,17 @@ func TestClientsReportALossWhileTheHandlerHangs(t *testing.T) {
 	}
 }
 
+func TestSubscriberWithMaxAgeGetsAGapAfterItsTopicIsDeleted(t *testing.T) {
+	s := newParallelSite(t, 1)
+	a := s.agent(longTTL)
+	g, _ := threeLanguages(s)
+	eachLanguage(s, func(p *programs) {
+		subscriber := p.start(a.URL, "deleted").expect("subscribed")
+		require.NoError(p.t, pubsub.Delete(s.ctx, g.client, p.name))
+		subscriber.succeed()
+	})
+}
+
 // contest is a holder at one agent and a waiter at another, for a lock and a leadership in each language.
 type contest struct {
 	*site

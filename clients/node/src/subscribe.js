@@ -1,7 +1,7 @@
 // Following a topic.
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Gap, fromProblem, isTransient } from "./errors.js";
+import { Gap, Unavailable, fromProblem, isTransient } from "./errors.js";
 import { item } from "./hold.js";
 import { SILENCE } from "./http.js";
 
@@ -45,7 +45,11 @@ export async function* follow(transport, request, start, signal) {
       after ??= await start;
       const { response } = await connect(transport, request, after, signal);
       for await (const { event, id, data } of readEvents(response, signal)) {
-        if (event === "error") throw fromProblem(JSON.parse(data));
+        if (event === "error") {
+          const problem = JSON.parse(data);
+          // After a 404 the next request creates the topic and finds the gap, or is refused.
+          throw problem.status === 404 ? new Unavailable(problem.detail) : fromProblem(problem);
+        }
         if (event === "gap") throw new Gap(JSON.parse(data).cause, id);
         if (event !== "message") continue;
         after = id;

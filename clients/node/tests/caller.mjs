@@ -160,6 +160,14 @@ const scenarios = {
     }
   },
 
+  async deleted() {
+    const messages = agent.subscribe(name, { maxAge });
+    await agent.publish(name, 1);
+    await messages.next();
+    say("subscribed");
+    await assert.rejects(messages.next(), Gap);
+  },
+
   async values() {
     const queue = `${name}/a`;
     for (const value of [{ to: "\u00e4\u2028\n\u{1f511}" }, "text", null, [2 ** 60, 0.1 + 0.2, '"9007199254740993']]) {

@@ -205,7 +205,10 @@ def _read_event(response: Response) -> dict[str, str]:
 def _message(event: dict[str, str]) -> Message | None:
     kind = event.get("event")
     if kind == "error":
-        raise from_problem(json.loads(event["data"]))
+        problem = json.loads(event["data"])
+        if problem["status"] == 404:  # the next request creates the topic and finds the gap, or is refused
+            raise Unavailable(problem["detail"])
+        raise from_problem(problem)
     if kind == "gap":
         gap = Gap(json.loads(event["data"])["cause"])
         gap.position = event["id"]

@@ -172,6 +172,14 @@ def subscribe():
         append("events", "python", message.value["key"], message.value["n"])
 
 
+def deleted():
+    messages = agent.subscribe(name, max_age=3600)
+    agent.publish(name, 1)
+    next(messages)
+    say("subscribed")
+    expect.assertRaises(latchkey.Gap, next, messages)
+
+
 def take(queue, count, handler=lambda job: None):
     """Returns the next deliveries of a queue."""
     jobs, done = [], threading.Event()
