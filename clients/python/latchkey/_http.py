@@ -17,7 +17,7 @@ import urllib.parse
 import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
-from ._errors import Full, LatchkeyError, Unavailable, Uncertain, from_problem
+from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
 
 T = TypeVar("T")
 log = logging.getLogger("latchkey")
@@ -35,7 +35,7 @@ def never() -> bool:
 
 
 def duration(seconds: float | None) -> str | None:
-    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
+    return None if seconds is None else f"{math.ceil(min(seconds, SECONDS_MAX) * 1000)}ms"
 
 
 class Request(NamedTuple):

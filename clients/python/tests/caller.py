@@ -244,6 +244,7 @@ def failures():
     expect.assertRaises(TypeError, agent.enqueue, name, 1, idempotency_key=7)
     expect.assertRaises(ValueError, agent.lock, name, wait=-1)
     agent.lock(name, wait=sys.maxsize).release()
+    agent.publish(name + "-forever", 1, max_age=sys.maxsize)
     expect.assertRaises(latchkey.Refused, agent.work, "a//b", print, concurrency=3)
     expect.assertRaises(latchkey.Refused, agent.subscribe, name + "-missing")
     expect.assertRaises(latchkey.Refused, latchkey.Agent(token="wrong").lock, name)
