@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"time"
 )
 
@@ -113,6 +114,9 @@ func (f *file) replace(ctx context.Context, text []byte) (changed bool, err erro
 		}
 	}
 	err = os.Rename(candidate, f.path)
+	if errors.Is(err, syscall.EBUSY) {
+		return false, fmt.Errorf("%w: a mounted file cannot be replaced; mount its directory instead", err)
+	}
 	return err == nil, err
 }
 
