@@ -215,6 +215,10 @@ func judge(resp *http.Response) error {
 	if err.Code == http.StatusTooManyRequests || err.Code == http.StatusServiceUnavailable {
 		err.RetryAfter = retryAfter(resp.Header)
 	}
+	down := err.Code == http.StatusBadGateway || err.Code == http.StatusServiceUnavailable
+	if down && err.RetryAfter == 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") { // as a proxy's error page
+		return fmt.Errorf("%w (a proxy whose handler is down must respond with 503 and Retry-After, or attempts are used)", err)
+	}
 	return err
 }
 

@@ -109,6 +109,16 @@ func TestResponses(t *testing.T) {
 	}
 }
 
+func TestErrorPageOfAProxyGetsAdvice(t *testing.T) {
+	e, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		w.WriteHeader(http.StatusBadGateway)
+	})
+	err := e.Post(t.Context(), Event{})
+	require.ErrorAs(t, err, new(*StatusError))
+	require.ErrorContains(t, err, "503 and Retry-After")
+}
+
 func TestEndlessResponsesEnd(t *testing.T) {
 	t.Parallel()
 	fast, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
