@@ -107,8 +107,10 @@ var routes = map[string]route{
 // New returns an agent without contacting the cluster. Call [Agent.Shutdown] before closing c.
 func New(c *client.Client, conf Config) *Agent {
 	conf.MaxRequests = cmp.Or(max(conf.MaxRequests, 0), DefaultMaxRequests)
-	a := &Agent{client: c, conf: conf, backlog: unread.Backlog}
-	a.log = client.Local[loglimit.Table](c).Limit(c.Logger())
+	a := &Agent{client: c, conf: conf, backlog: unread.Backlog, log: slog.New(slog.DiscardHandler)}
+	if c != nil { // the document and the guards work without a client
+		a.log = client.Local[loglimit.Table](c).Limit(c.Logger())
+	}
 	a.draining, a.drain = context.WithCancel(context.Background())
 	a.stopped, a.stop = context.WithCancel(context.Background())
 	return a
