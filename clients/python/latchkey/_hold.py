@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import contextlib
 import datetime
@@ -169,6 +168,7 @@ def check_reentry(transport: Transport, what: str) -> None:
     caller = (os.getpid(), threading.get_ident(), transport.url, what)
     if caller not in [(h._process, thread, h._transport.url, h._what) for h, thread in _entered.copy().items()]:
         return
+    import asyncio  # it is slow to load, and few programs get here
     try:
         asyncio.get_running_loop()
     except RuntimeError:  # a thread pool may enter a block in one thread, and leave it in another

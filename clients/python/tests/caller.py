@@ -1,6 +1,5 @@
 """The Python side of the scenarios in interop/agent: caller.py SCENARIO NAME. clients/node/tests/caller.mjs is its twin."""
 
-import asyncio
 import concurrent.futures
 import ctypes
 import datetime
@@ -81,6 +80,8 @@ def raising():
 
 
 def nested():
+    import asyncio  # it would slow the start of every scenario
+
     async def request():
         with agent.lock(name, wait=60):
             await asyncio.sleep(0)
