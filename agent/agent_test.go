@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -201,4 +202,11 @@ func TestDocumentHasEveryRouteAndParameter(t *testing.T) {
 		}
 		require.ElementsMatch(t, strings.Fields(route.params), params, template)
 	}
+}
+
+func TestTokenThatCanBeReplacedIsAnOutage(t *testing.T) {
+	inCluster(t, func(_ *testing.T, c *cluster) {
+		token := func(context.Context) (string, error) { return "", context.DeadlineExceeded }
+		c.sidecarWith(client.Config{Token: token}, Config{}).refused(errUnavailable, "POST take/q", "")
+	})
 }

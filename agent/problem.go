@@ -95,6 +95,9 @@ func typeOf(err error) problemType {
 	if typed, ok := errors.AsType[*typedError](err); ok {
 		return typed.kind
 	}
+	if errors.Is(err, client.ErrUnauthenticated) && client.IsTransient(err) { // the next token may be accepted
+		return errUnavailable
+	}
 	for _, s := range sentinels {
 		if slices.ContainsFunc(s.errs, func(target error) bool { return errors.Is(err, target) }) {
 			return s.kind
