@@ -35,8 +35,10 @@
 //   - The cluster is unreachable: watches and [Sequence.Next] wait. Other calls time out with a transient error.
 //   - The store is full: [client.ErrNoSpace], and nothing changes.
 //   - The cluster is re-created or restored: values go back, and watches yield them again. A running Sequence drops
-//     its block and continues above it, so it never repeats its own numbers. It can repeat those of another process:
-//     advance the key before programs continue.
+//     its block, and never repeats its own numbers.
+//   - A Latchkey cluster is restored or forced: the next block of a Sequence jumps to the store's revision, above 10¹², so
+//     no process repeats a number. On etcd, and for a key that is not in the snapshot, advance the key before programs
+//     continue. docs/internals/recipes.md has the conditions.
 //
 // # Keys
 //

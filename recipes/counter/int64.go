@@ -57,6 +57,7 @@ type Int64 struct {
 type number struct {
 	value int64
 	rev   client.Revision
+	epoch uint64 // the client's; set only in the result of an update
 }
 
 // NewInt64 returns the named counter without contacting the cluster.
@@ -116,8 +117,15 @@ func (n *Int64) CompareAndSwap(ctx context.Context, old, new int64) (bool, error
 // have no side effects. An error from f ends the update and is returned wrapped. Other errors are those of [Int64.Add].
 // It is a request.
 func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64, error) {
+	out, err := n.update(ctx, func(_ *client.Tx, old number) (int64, error) { return f(old.value) })
+	return out.value, err
+}
+
+// update is Update with the revisions. The first update of an epoch reads the key; later ones may not, and tx then has no
+// revision.
+func (n *Int64) update(ctx context.Context, f func(tx *client.Tx, old number) (int64, error)) (number, error) {
 	if n.name == "" {
-		return 0, ErrName
+		return number{}, ErrName
 	}
 	var guess *number
 	var out number
@@ -136,15 +144,19 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 				return fmt.Errorf("waiting for earlier updates: %w: %w", client.ErrUnavailable, retry.GaveUp(tx.Context(), n.client))
 			}
 		}
+		epoch := n.client.Epoch() // the commit succeeds only in this epoch
+		if guess != nil && guess.epoch != epoch {
+			guess = nil
+		}
 		old, err := n.read(tx, guess)
 		if err != nil {
 			return err
 		}
-		v, err := f(old.value)
+		v, err := f(tx, old)
 		if err != nil && guess != nil {
 			// What f does not like may be out of date.
 			if old, err = n.read(tx, nil); err == nil {
-				v, err = f(old.value)
+				v, err = f(tx, old)
 			}
 		}
 		if err != nil {
@@ -156,14 +168,14 @@ func (n *Int64) Update(ctx context.Context, f func(int64) (int64, error)) (int64
 			opts = append(opts, client.KeepLease())
 		}
 		tx.Put(n.name, strconv.AppendInt(nil, v, 10), opts...)
-		tx.AfterCommit(func(rev client.Revision) { out = number{v, rev} })
+		tx.AfterCommit(func(rev client.Revision) { out = number{value: v, rev: rev, epoch: epoch} })
 		return nil
 	})
 	if err != nil {
-		return 0, fmt.Errorf("update counter %q: %w", n.name, err)
+		return number{}, fmt.Errorf("update counter %q: %w", n.name, err)
 	}
 	n.last = &out
-	return out.value, nil
+	return out, nil
 }
 
 // read returns the number as the transaction sees it: what was seen last, if there is
@@ -193,7 +205,7 @@ func (n *Int64) parse(kvs []client.KV) (number, error) {
 	if err != nil {
 		return number{}, &ValueError{Name: n.name, Value: bytes.Clone(kvs[0].Value)}
 	}
-	return number{v, kvs[0].ModRevision}, nil
+	return number{value: v, rev: kvs[0].ModRevision}, nil
 }
 
 // Watch yields the value now and after each change. A value that is not a number is yielded as a [*ValueError], and

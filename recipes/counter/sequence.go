@@ -16,6 +16,8 @@ const blockMax = 1_000_000
 // ErrBlock means that the block size is not from 1 to 1,000,000.
 var ErrBlock = errors.New("invalid block size")
 
+var errWentBack = errors.New("key was deleted, lowered or restored")
+
 // Sequence issues unique numbers, starting at 1. Each Sequence reserves blocks of numbers from the store, so a program
 // should share one for each name. It is safe for concurrent use.
 type Sequence struct {
@@ -39,7 +41,8 @@ func NewSequence(c *client.Client, name string, block int64) *Sequence {
 func (s *Sequence) Name() string { return s.blocks.name }
 
 // Next returns the next number. It contacts the cluster only once for each block. When the client finds the cluster
-// re-created or restored, the rest of the block is dropped, and the next one begins above it. It is a wait.
+// re-created or restored, the rest of the block is dropped. After a restore the numbers jump above 10¹², so store them in
+// 64 bits. It is a wait.
 //
 // Errors include ctx's error, [ErrOverflow], [ErrNotNumber] and [ErrBlock]. An error never causes a number to be issued
 // twice.
@@ -71,17 +74,55 @@ func (s *Sequence) Next(ctx context.Context) (int64, error) {
 // reservation has an uncertain outcome is never used.
 func (s *Sequence) reserve(ctx context.Context) error {
 	again := func(err error) bool {
-		return errors.Is(err, client.ErrConflict) || retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
+		if errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrLeaseNotFound) {
+			return true
+		}
+		return retry.Temporary(err) && !errors.Is(err, client.ErrNoSpace) && client.IsTransient(err)
 	}
 	return retry.While(ctx, again, func() error {
-		var epoch uint64
-		end, err := s.blocks.Update(ctx, func(v int64) (int64, error) {
-			epoch = s.blocks.client.Epoch() // the commit succeeds only in this epoch
-			return sum(max(v, s.end), s.size)
+		var stored, start int64
+		end, err := s.blocks.update(ctx, func(tx *client.Tx, old number) (_ int64, err error) {
+			stored = old.value
+			start, err = s.start(tx, old)
+			if err != nil {
+				return 0, err
+			}
+			return sum(start, s.size)
 		})
-		if err == nil {
-			s.end, s.left, s.epoch = end, s.size, epoch
+		if err != nil {
+			return err
 		}
-		return err
+		s.reportGap(stored, start)
+		s.end, s.left, s.epoch = end.value, s.size, end.epoch
+		return nil
 	})
+}
+
+// start returns the number that the next block follows.
+func (s *Sequence) start(tx *client.Tx, stored number) (int64, error) {
+	c, now := s.blocks.client, tx.Revision()
+	recovered, err := recoveredSince(stored.rev, now, func() (uint64, error) { return raftTerm(tx.Context(), c) })
+	if err != nil {
+		return 0, err
+	}
+	last := max(stored.value, s.end)
+	// This shows a recovery also if the key is missing, or an older client has written it since.
+	lostOwnBlock := stored.value < s.end && s.epoch != c.Epoch() && now >= firstClockRevision
+	if recovered || lostOwnBlock {
+		return jump(last, stored.rev, now)
+	}
+	return last, nil
+}
+
+// reportGap reports a new block that does not follow the stored number. s.end is still that of the previous block.
+func (s *Sequence) reportGap(stored, start int64) {
+	if start == stored {
+		return
+	}
+	subject := reporter.For(s.blocks.client, s.Name())
+	if start == s.end {
+		subject.Event("sequence may repeat the numbers of other processes; advance its key", errWentBack, "stored", stored, "next", start+1)
+		return
+	}
+	subject.Event("sequence has jumped, so that no number repeats", client.ErrClusterChanged, "stored", stored, "next", start+1)
 }
