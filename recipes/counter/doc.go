@@ -26,7 +26,7 @@
 //     [client.ExactlyOnce]). Nothing is applied twice.
 //   - The context or session ends first, or the cluster is replaced: the error is [client.ErrUncertain] if the update
 //     may have been applied. A Sequence loses at most one block.
-//   - Updates of different objects conflict: the loser retries after a short random pause. With hundreds of writing
+//   - Updates of different clients conflict: the loser retries after a short random pause. With hundreds of writing
 //     processes, use a Sequence or several counters.
 //   - The sum overflows: [ErrOverflow], and nothing changes.
 //   - The key holds other data: [ErrNotNumber] or a [*client.DecodeError]. A watch continues.

@@ -2,6 +2,7 @@ package counter
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 var reporter = &report.Recipe{Name: hooks.Counter}
@@ -42,16 +44,24 @@ func (e *ValueError) Error() string {
 func (e *ValueError) Is(target error) bool { return target == ErrNotNumber }
 
 // Int64 is a shared counter. All Int64 values with the same name, in any process, are the same counter. It is safe for
-// concurrent use, and should be shared: the updates of one object wait for each other instead of conflicting.
+// concurrent use. The updates of one client wait for each other instead of conflicting.
 type Int64 struct {
 	client *client.Client
 	name   string
 	// dropsLease makes an update take the key off its lease. A Sequence sets it: if its key expired, numbers would repeat.
 	dropsLease bool
-	// turn is full while an update runs, so that the updates of one object do not conflict with each other. It protects last.
-	turn chan struct{}
-	last *number // the result of the last update, to be tried first; nil before
+	// last is the result of this object's last update, to be tried first; nil before. updates.turn protects it.
+	last *number
 }
+
+// updates is what a client's concurrent updates of one name share.
+type updates struct {
+	// turn is full while an update runs, so that they do not conflict with each other. It protects last.
+	turn chan struct{}
+	last *number // the newest of their results; nil before
+}
+
+func newUpdates() *updates { return &updates{turn: make(chan struct{}, 1)} }
 
 // number is a counter as it was at one revision, zero if it did not exist.
 type number struct {
@@ -62,7 +72,7 @@ type number struct {
 
 // NewInt64 returns the named counter without contacting the cluster.
 func NewInt64(c *client.Client, name string) *Int64 {
-	return &Int64{client: c, name: name, turn: make(chan struct{}, 1)}
+	return &Int64{client: c, name: name}
 }
 
 // Name returns the counter's name, which is its key.
@@ -127,19 +137,22 @@ func (n *Int64) update(ctx context.Context, f func(tx *client.Tx, old number) (i
 	if n.name == "" {
 		return number{}, ErrName
 	}
+	all, release := shared.NewRef(n.client, n.name, shared.Config[updates]{New: newUpdates, Brief: true}).Hold()
+	defer release()
 	var guess *number
 	var out number
 	hasTurn := false
 	defer func() {
 		if hasTurn {
-			<-n.turn
+			<-all.turn
 		}
 	}()
 	err := once(ctx, n.client, func(tx *client.Tx) error {
 		if !hasTurn {
 			select {
-			case n.turn <- struct{}{}:
-				hasTurn, guess = true, n.last
+			case all.turn <- struct{}{}:
+				hasTurn = true
+				guess = cmp.Or(all.last, n.last)
 			case <-tx.Context().Done(): // it has the client's timeout
 				return fmt.Errorf("waiting for earlier updates: %w: %w", client.ErrUnavailable, retry.GaveUp(tx.Context(), n.client))
 			}
@@ -175,6 +188,7 @@ func (n *Int64) update(ctx context.Context, f func(tx *client.Tx, old number) (i
 		return number{}, fmt.Errorf("update counter %q: %w", n.name, err)
 	}
 	n.last = &out
+	all.last = &out
 	return out, nil
 }
 

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 )
 
 // A watch that waits for the cluster ends with the error of its context.
@@ -27,5 +31,26 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		for _, err := range NewInt64(c, "n").Watch(ctx) {
 			require.ErrorIs(t, err, context.Canceled)
 		}
+	})
+}
+
+func TestCountersOfOneClientDoNotConflict(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := inmemory.Start(t)
+		c := m.Client()
+		var runs atomic.Int64
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() {
+				_, err := NewInt64(c, "n").Update(t.Context(), func(v int64) (int64, error) {
+					runs.Add(1)
+					m.Elapse(time.Millisecond)
+					return v + 1, nil
+				})
+				assert.NoError(t, err)
+			})
+		}
+		wg.Wait()
+		require.EqualValues(t, 10, runs.Load())
 	})
 }

@@ -28,6 +28,8 @@ type Config[T any] struct {
 	New func() *T
 	// Idle is how long the value stays useful after its last release.
 	Idle time.Duration
+	// Brief drops the value at its last release, for keys that can be many. Idle and Free then do not apply.
+	Brief bool
 	// Free, if set, removes what the value has left in the store. Its context ends with the client.
 	Free func(context.Context, *T)
 }
@@ -97,6 +99,9 @@ func (r Ref[T]) newEntry() *entry {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		e.holders--
+		if e.holders == 0 && r.conf.Brief {
+			delete(t.entries, r.id)
+		}
 	}
 	if free := r.conf.Free; free != nil {
 		e.free = func(ctx context.Context) { free(ctx, value) }

@@ -55,3 +55,15 @@ func TestValueIsFreedWhenIdle(t *testing.T) {
 		require.EqualValues(t, 2, freed.Load())
 	})
 }
+
+func TestBriefValueEndsWithItsLastRelease(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ref := NewRef(inmemory.Start(t).Client(), "k", Config[int]{Brief: true})
+		v, release := ref.Hold()
+		for range 2 {
+			require.Same(t, v, valueOf(ref))
+		}
+		release()
+		require.NotSame(t, v, valueOf(ref))
+	})
+}
