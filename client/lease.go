@@ -91,6 +91,9 @@ type granted struct {
 // grant makes a lease with an id of our choice, so that a request whose outcome is uncertain can be repeated: that the
 // lease exists already is then the answer that it was granted.
 func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
+	if ttl < time.Millisecond {
+		co.log.Warn("lease gets the server's shortest TTL; a TTL is a time.Duration, such as 60*time.Second", "ttl", ttl)
+	}
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
 	g := granted{LeaseID(1 + rand.Int64N(math.MaxInt64)), renew.Deadline{SentAt: co.now()}}

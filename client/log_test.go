@@ -1,0 +1,33 @@
+package client
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// warningsOf returns the warnings that a client logs while f uses it.
+func warningsOf(t *testing.T, f func(context.Context, *Client) error) string {
+	var log strings.Builder
+	logged := func(cfg *Config) {
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	var err error
+	inBubble(t, 1, logged, func(ctx context.Context, _ *fakeCluster, c *Client) { err = f(ctx, c) })
+	require.NoError(t, err)
+	return log.String()
+}
+
+func TestTTLWithoutAUnitIsLogged(t *testing.T) {
+	for ttl, warns := range map[time.Duration]bool{0: true, 3600: true, time.Second / 2: false} {
+		log := warningsOf(t, func(ctx context.Context, c *Client) error {
+			_, err := c.Grant(ctx, ttl)
+			return err
+		})
+		require.Equal(t, warns, strings.Contains(log, "shortest TTL"), ttl)
+	}
+}
