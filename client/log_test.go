@@ -31,3 +31,19 @@ func TestTTLWithoutAUnitIsLogged(t *testing.T) {
 		require.Equal(t, warns, strings.Contains(log, "shortest TTL"), ttl)
 	}
 }
+
+func TestDroppedFieldIsLogged(t *testing.T) {
+	type user struct{ Name string }
+	for stored, warns := range map[string]bool{`{"Name":"a","Mail":"b"}`: true, `{"name":"a"}`: false, "": false} {
+		log := warningsOf(t, func(ctx context.Context, c *Client) error {
+			if stored != "" {
+				if _, err := c.Put(ctx, "users/k", []byte(stored)); err != nil {
+					return err
+				}
+			}
+			_, err := NewTyped[user](c, "users/").Update(ctx, "k", func(u user, _ bool) (user, error) { return u, nil })
+			return err
+		})
+		require.Equal(t, warns, strings.Contains(log, "dropped a stored field"), stored)
+	}
+}

@@ -150,7 +150,8 @@ func (t *Typed[T]) swap(ctx context.Context, key string, rev Revision, v T, opts
 // exist, old is the zero value and exists is false. An error from f is returned unchanged. The key keeps its lease. See
 // [Client.Update] for limits and uncertain outcomes. It is a request.
 //
-// With the JSON codec, a number in an any that f leaves in its place keeps the digits that a float64 cannot hold.
+// With the JSON codec, a number in an any that f leaves in its place keeps the digits that a float64 cannot hold. A stored
+// field that T lacks is dropped, with a warning in the log.
 func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists bool) (T, error), opts ...UpdateOption) (Item[T], error) {
 	var item Item[T]
 	// Not from the client with the prefix: a marker of ExactlyOnce must not stand among the values.
@@ -179,6 +180,7 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		}
 		if _, isJSON := t.codec.(jsonCodec[T]); isJSON {
 			b = keepLongNumbers[T](kv.Value, b)
+			tx.AfterCommit(func(Revision) { t.warnOfDroppedField(kv) })
 		}
 		if exists {
 			tx.Put(key, b, KeepLease())

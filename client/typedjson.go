@@ -6,6 +6,19 @@ import (
 	"regexp"
 )
 
+// warnOfDroppedField logs if a value that was decoded and written again had a field that T lacks.
+func (t *Typed[T]) warnOfDroppedField(old KV) {
+	if old.ModRevision == 0 {
+		return
+	}
+	d := json.NewDecoder(bytes.NewReader(old.Value))
+	d.DisallowUnknownFields()
+	if err := d.Decode(new(T)); err != nil {
+		log := t.client.core.log.With("prefix", t.client.ns)
+		log.Warn("Update has dropped a stored field that this program's type lacks", "key", old.Key, "reason", err)
+	}
+}
+
 // longNumber finds a number that may have more digits than a float64 holds.
 var longNumber = regexp.MustCompile(`[0-9]{16}`)
 
