@@ -26,6 +26,8 @@ const (
 	// heardLately is how long a report of the watch outweighs the client's last check of
 	// the cluster, which notices the end of an outage a moment later.
 	heardLately = time.Second
+	// staleAfterClose is the age from which reading a closed cache is no longer taken for part of a shutdown.
+	staleAfterClose = 2 * time.Minute
 )
 
 // ErrClosed means that the cache or its client was closed. In the latter case the error also matches
@@ -47,6 +49,8 @@ type Cache[T any] struct {
 	decoding atomic.Pointer[time.Time]
 	// reload ends the watch, so that run reads the prefix again; nil from its use until that read is done.
 	reload atomic.Pointer[context.CancelFunc]
+	// warnedEarly and warnedLate say that a read before the first sync, or long after Close, was logged.
+	warnedEarly, warnedLate atomic.Bool
 
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when run has ended
@@ -92,7 +96,16 @@ func (c *Cache[T]) Close() error {
 }
 
 // View returns an immutable snapshot of the current content, for several consistent reads.
-func (c *Cache[T]) View() *View[T] { return c.head.Load().view }
+func (c *Cache[T]) View() *View[T] {
+	s := c.head.Load()
+	if !s.synced && !c.warnedEarly.Swap(true) {
+		c.schema.log.Warn("cache is read before it has loaded, so all keys seem missing; call WaitSynced first")
+	}
+	if s.ended && time.Since(s.heard) >= staleAfterClose && !c.warnedLate.Swap(true) {
+		c.schema.log.Warn("cache is read long after it or its client was closed; its content no longer changes")
+	}
+	return s.view
+}
 
 // Get returns the item for a key, given without the cache's prefix. The value is shared; do not modify it.
 func (c *Cache[T]) Get(key string) (client.Item[T], bool) { return c.View().Get(key) }
@@ -109,11 +122,11 @@ func (c *Cache[T]) ByIndex(name, term string) iter.Seq[client.Item[T]] {
 }
 
 // Len returns the number of items.
-func (c *Cache[T]) Len() int { return c.View().Len() }
+func (c *Cache[T]) Len() int { return c.head.Load().view.Len() }
 
 // Rev returns the store revision that the content reflects. It is zero before the first sync, and decreases only if the
 // cluster was re-created or restored.
-func (c *Cache[T]) Rev() client.Revision { return c.View().Rev() }
+func (c *Cache[T]) Rev() client.Revision { return c.head.Load().view.Rev() }
 
 // Stale returns the time since a member last confirmed that the cache is up to date, or since New before the first
 // sync. When healthy it stays below 30 s plus a round trip, unless [client.Client.ProgressErr] reports an error.
@@ -126,8 +139,8 @@ func (c *Cache[T]) Stale() time.Duration { return time.Since(c.head.Load().heard
 // function that has run for 5 s, or [ErrClosed].
 func (c *Cache[T]) Err() error {
 	s := c.head.Load()
-	if since := c.decoding.Load(); !s.ended && since != nil && time.Since(*since) >= stuckAfter {
-		return fmt.Errorf("a codec, filter or index function has not returned for %v", time.Since(*since).Round(time.Second))
+	if err := c.stuck(); err != nil && !s.ended {
+		return err
 	}
 	switch {
 	case s.err != nil:
@@ -138,6 +151,15 @@ func (c *Cache[T]) Err() error {
 		return nil
 	}
 	return c.client.Trouble()
+}
+
+// stuck returns an error if a call of the user's functions has lasted for stuckAfter.
+func (c *Cache[T]) stuck() error {
+	since := c.decoding.Load()
+	if since == nil || time.Since(*since) < stuckAfter {
+		return nil
+	}
+	return fmt.Errorf("a codec, filter or index function has not returned for %v", time.Since(*since).Round(time.Second))
 }
 
 // current reports whether s was read from the cluster that the client talks to.

@@ -38,7 +38,8 @@
 //   - A value does not decode, or the codec, a filter or an index function panics: the key is left out, and its earlier
 //     value is removed. A [Rejected] event, [View.Rejected] and the log report it. The key's next value is decoded as
 //     usual.
-//   - One of those functions hangs: updates stop, and [Cache.Err] reports it after 5 s.
+//   - One of those functions hangs: updates stop, and [Cache.Err] and the log report it after 5 s.
+//   - The cache is read before its first sync, or minutes after Close: it is empty or stale, and logs that once.
 //   - A connection or member fails: the watch resumes on another member.
 //   - The cluster is unreachable: reads serve the last content, Err has the reason after about 2 s, and Sync waits.
 //   - History is compacted: the prefix is read again, in pages at one revision, and loops get a Resynced.

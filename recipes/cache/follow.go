@@ -103,7 +103,7 @@ func (c *Cache[T]) read(ctx context.Context) (*client.GetResult, error) {
 
 // reset replaces the content with a complete read.
 func (c *Cache[T]) reset(ctx context.Context, u follow.Update) error {
-	was := c.View()
+	was := c.head.Load().view
 	c.recipes = recipekey.Filter[T]{Prefix: c.store.Prefix(), Codec: c.schema.codec}
 	for _, kv := range u.KVs {
 		c.recipes.Note(recipeKV(kv))
@@ -178,7 +178,7 @@ func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(cli
 	defer c.decoding.Store(nil)
 	entries := make([]*entry[T], 0, len(kvs))
 	for len(entries) < len(kvs) {
-		err := callback.Within(ctx, func(ctx context.Context) error {
+		err := c.supervise(ctx, func() error {
 			for len(entries) < len(kvs) && ctx.Err() == nil {
 				now := time.Now()
 				c.decoding.Store(&now)
@@ -196,10 +196,32 @@ func (c *Cache[T]) decode(ctx context.Context, kvs []client.KV, entryOf func(cli
 	return entries, nil
 }
 
+// supervise runs f on another goroutine until it returns or ctx ends, and reports it while it is stuck.
+func (c *Cache[T]) supervise(ctx context.Context, f func() error) error {
+	result := callback.Start(f)
+	check := time.NewTicker(stuckAfter)
+	defer check.Stop()
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-check.C:
+			if err := c.stuck(); err != nil {
+				c.subject().Warn("cache is not being updated", err)
+			}
+		}
+	}
+}
+
+func (c *Cache[T]) subject() report.Subject {
+	return report.Subject{Recipe: reporter, Client: c.client, Name: c.prefix, Log: c.schema.log}
+}
+
 // fail records what keeps the cache from following. The content stays.
 func (c *Cache[T]) fail(err error) {
-	subject := report.Subject{Recipe: reporter, Client: c.client, Name: c.prefix, Log: c.schema.log}
-	subject.Trouble("cache cannot follow its prefix; retrying", err)
+	c.subject().Trouble("cache cannot follow its prefix; retrying", err)
 	s := *c.head.Load()
 	s.err = withClosed(err)
 	c.publish(s)

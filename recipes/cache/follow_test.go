@@ -2,6 +2,8 @@ package cache
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 )
 
 // A loop whose context is done ends, also where there is always something new.
@@ -34,18 +37,47 @@ func TestEventsEnd(t *testing.T) {
 	}
 }
 
+// loggingClient returns a client of a store with the key "n/a", and its warnings, which may be read after its Close.
+func loggingClient(t *testing.T) (*client.Client, *strings.Builder) {
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	c, _ := inmemory.Start(t).ClientWith(client.Config{Logger: logger})
+	_, err := c.Put(t.Context(), "n/a", []byte("1"))
+	require.NoError(t, err)
+	return c, &log
+}
+
 // A cache whose filter hangs does not pass for one that follows its prefix.
 func TestErrReportsAStuckFunction(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := &Cache[int]{}
-		c.head.Store(&state[int]{})
-		go func() {
-			_, _ = c.decode(t.Context(), []client.KV{{}}, func(client.KV) *entry[int] {
-				<-t.Context().Done()
-				return nil
-			})
-		}()
-		<-time.After(stuckAfter)
-		require.ErrorContains(t, c.Err(), "has not returned for 5s")
+		c, log := loggingClient(t)
+		ca, err := New(c, "n/", WithFilter(func(client.Item[int]) bool {
+			<-t.Context().Done()
+			return true
+		}))
+		require.NoError(t, err)
+		<-time.After(stuckAfter + time.Second/4)
+		require.ErrorContains(t, ca.Err(), "has not returned for 5s")
+		ca.Get("a")
+		require.NoError(t, ca.Close())
+		require.NoError(t, c.Close())
+		require.Contains(t, log.String(), "has not returned for 5s")
+		require.Contains(t, log.String(), "call WaitSynced first")
+	})
+}
+
+func TestReadLongAfterCloseIsLogged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, log := loggingClient(t)
+		ca, err := New[int](c, "n/")
+		require.NoError(t, err)
+		require.NoError(t, ca.WaitSynced(t.Context()))
+		require.NoError(t, ca.Close())
+		require.NoError(t, c.Close())
+		ca.Get("a")
+		require.Empty(t, log.String())
+		<-time.After(staleAfterClose)
+		ca.Get("a")
+		require.Contains(t, log.String(), "no longer changes")
 	})
 }
