@@ -133,6 +133,9 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
 		Recipe: reporter, Name: group,
 	}, editRecord(nil, func(r *record) { r.Meta, r.Even, r.By = encoded, o.even, m.by }))
+	if errors.Is(err, ErrDuplicateID) && o.conflict == ephemeral.Fail {
+		return nil, fmt.Errorf("join: %w; after a crash, WithWait waits until the old membership expires", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("join: %w", err)
 	}
