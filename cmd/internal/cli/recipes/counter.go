@@ -157,8 +157,11 @@ LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers cannot be lost
 				return cmdutil.UsageErrorf("--count %d: at least 1, at most %d", n, counterNextMax)
 			}
 			var last int64
-			err := a.WithClient(func(cl *client.Client) (err error) {
-				last, err = counter.NewInt64(cl, args[0]).Add(c.Context(), n)
+			err := a.WithClient(func(cl *client.Client) error {
+				ctx, cancel := context.WithTimeout(c.Context(), cl.RequestTimeout())
+				defer cancel()
+				first, err := counter.NewSequence(cl, args[0], n).Next(ctx) // reserves all n
+				last = first + n - 1
 				return err
 			})
 			switch {
