@@ -178,7 +178,9 @@ func (w *writer) conflict(theirs client.KV) (wait bool) {
 		return false
 	}
 	w.publish(func(s *state) { s.err, s.refused = err, false })
-	w.warn(err)
+	if w.cfg.Recipe != nil { // reported once, so silence does not mean that it has ended
+		w.cfg.Recipe.For(w.cfg.Client, w.cfg.Name).Event("cannot maintain key; retrying", err, "key", w.cfg.Key)
+	}
 	return true
 }
 
