@@ -64,7 +64,7 @@
 //   - A member is paused or cut off: its handlers' contexts end before its lease expires, and its later commits get
 //     [ErrLost].
 //   - After one death in a partition, [WithMaxCrashes] more members die while the same message is running: it becomes
-//     a dead letter. Messages that have a crash run one at a time, so the others are spared. A member that only lost its
+//     a dead letter. Its last call is delayed and runs alone, so that other work does not bury it. A member that only lost its
 //     session does not count, provided that it has joined again 2 s after the message's last takeover.
 //   - A value does not decode: a subscription yields a [*DecodeError] and continues. A group counts a failed attempt.
 //   - A second subscription uses the same durable name: the first ends with [ErrTaken], also while it is idle.

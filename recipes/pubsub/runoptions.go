@@ -60,7 +60,10 @@ func WithMaxAttempts(n int) RunOption {
 
 // WithMaxCrashes sets how many members may die while they handle a message, after a first death in its partition,
 // before it becomes a dead letter with [ErrCrashed]. Default 3. A member that loses its session and joins again has not
-// died. A group cannot tell why a process died, so allow more if other work can crash several processes in a row.
+// died.
+//
+// The last of those calls is set apart from other causes, unless n is 1: the member must first stay alive without the
+// message for up to a minute, and the client's other handlers then pause for up to 90 s.
 func WithMaxCrashes(n int) RunOption {
 	return func(c *runConfig) { c.MaxCrashes = atLeast(c, "WithMaxCrashes", n, 1) }
 }

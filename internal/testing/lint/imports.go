@@ -172,6 +172,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/shared":       {Own: []string{"client"}},
 	"recipes/internal/lifecycle":    {Own: []string{"client"}},
 	"recipes/internal/holder":       {Own: []string{"client"}},
+	"recipes/internal/isolation":    {Own: []string{"client"}},
 	"recipes/internal/paging":       {Own: []string{"client"}},
 	"recipes/internal/deadletter":   {Own: []string{"client"}},
 	"recipes/internal/leasepool":    {Own: []string{"client"}},
@@ -335,7 +336,7 @@ func shared(path, imported string) bool {
 		"recipes/internal/attempt", "recipes/internal/batcher", "recipes/internal/callback", "recipes/internal/deadletter",
 		"recipes/internal/follow", "recipes/internal/leasepool", "recipes/internal/report", "recipes/internal/retry",
 		"recipes/internal/holder", "recipes/internal/lifecycle", "recipes/internal/paging", "recipes/internal/shared",
-		"recipes/internal/stall", "recipes/internal/unhealthy",
+		"recipes/internal/isolation", "recipes/internal/stall", "recipes/internal/unhealthy",
 	}
 	return imported == "internal/backoff" || imported == "internal/forever" || imported == "internal/loglimit" ||
 		imported == "client/hooks" || strings.HasPrefix(path, "recipes/") && slices.Contains(recipeHelpers, imported)

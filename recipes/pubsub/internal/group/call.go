@@ -54,8 +54,8 @@ type Message struct {
 }
 
 // probe is call for suspects: the cursor counts the call as a crash until it has ended. A message that already has a
-// crash, or would be buried for its first, is alone in its call.
-func (c *consumer) probe(ds []*delivery) (*Call, error) {
+// crash, or would be buried for its first, is alone in its call. enter waits for the client's gate.
+func (c *consumer) probe(ds []*delivery, enter func() (leave func())) (*Call, error) {
 	m := c.member
 	crashed := ds[0].crashes > 0
 	fatal := ds[0].crashes+1 >= m.MaxCrashes
@@ -72,7 +72,13 @@ func (c *consumer) probe(ds []*delivery) (*Call, error) {
 			d.suspect = false
 		}
 	}
+	leave := func() {}
+	defer func() { leave() }() // when the mark is gone
 	call, err := c.call(ds, func() error {
+		leave = enter()
+		if c.reading.Err() != nil {
+			return ErrLeft
+		}
 		trial.start(ds[0].timeout)
 		mark(true)
 		return c.commit(nil)
@@ -88,7 +94,7 @@ func (c *consumer) probe(ds []*delivery) (*Call, error) {
 }
 
 // call runs the handler in a slot. It returns ErrLeft if the consumer stops before the handler starts. step, if set,
-// runs between taking the slot and starting the handler.
+// runs between taking the slot and starting the handler, and must pass the client's gate.
 func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 	m := c.member
 	call := &Call{consumer: c, deliveries: ds}
@@ -98,6 +104,9 @@ func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 	}
 	defer m.releaseSlot(c.id(ds[0]), slot)
 	defer c.exit(call)
+	if step == nil {
+		defer c.enterGate()()
+	}
 	if c.reading.Err() != nil || !call.load() || step != nil && step() != nil || c.reading.Err() != nil {
 		return call, ErrLeft
 	}
@@ -114,6 +123,9 @@ func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 	m.load.returned(time.Since(began))
 	return call, err
 }
+
+// enterGate waits while a last call of the client runs alone, or until the consumer stops.
+func (c *consumer) enterGate() (leave func()) { return c.member.gate.Enter(c.reading) }
 
 // admit waits until a call has a slot and no handover is in progress. exit must follow, unless it returns nil: the
 // consumer has stopped.

@@ -201,7 +201,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			return err
 		}
 		for i, m := range b.Messages {
-			d := &delivery{offset: m.Offset, record: m.Record, timeout: m.Timeout(c.member.Timeout), message: m}
+			d := &delivery{offset: m.Offset, record: m.Record, published: m.Time, timeout: m.Timeout(c.member.Timeout), message: m}
 			if i+1 == len(b.Messages) || b.Messages[i+1].Offset.Revision != m.Offset.Revision {
 				d.next.Revision, d.next.From = m.Offset.Revision, b.Position.From
 			}

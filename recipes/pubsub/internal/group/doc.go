@@ -30,7 +30,8 @@
 //     A further attempt makes no call: it fails if the message has a timeout, and otherwise waits.
 //  6. A crash counts against a message only if the cursor marked it as running, and the Run that marked it has not
 //     joined again. The mark is stored when the message has a slot. A message that the next crash would bury runs while
-//     no other marked one does; see [probation].
+//     no other marked one does; see [probation]. If it has had a crash, that is its last call: the member must first
+//     stay alive without it, and the client's other handlers pause for it.
 //  7. A member that stays in the group gives up a partition only when none of its calls runs, except abandoned ones.
 //  8. A message has at most one commit, and a call whose commit was refused does not handle it, unless a guard of
 //     the handler has failed and it calls Done.

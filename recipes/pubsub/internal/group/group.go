@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/deadletter"
+	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/presence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -51,13 +52,14 @@ type runner struct {
 	load    load
 	hangs   hangs
 	probes  *probation
+	gate    *isolation.Gate
 }
 
 // Run is a member of a group, in one session after the other. It returns nil when Config.Session has ended, and
 // otherwise ctx's error or a permanent one.
 func Run(ctx context.Context, h *store.Handle, conf Config) error {
 	ctx = client.WithReserve(ctx)
-	r := &runner{Config: conf, log: conf.Log, probes: newProbation()}
+	r := &runner{Config: conf, log: conf.Log, probes: newProbation(), gate: isolation.Of(h.Client)}
 	r.policy = attempt.Policy{MaxAttempts: conf.MaxAttempts, Backoff: conf.Backoff}
 	r.repeats = &attempt.Repeats{Consumer: report.Subject{Recipe: store.Recipe, Client: h.Client, Name: h.Name, Log: r.log}}
 	r.pool = attempt.NewPool(attempt.Config{

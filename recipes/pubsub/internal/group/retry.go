@@ -72,7 +72,7 @@ func (c *consumer) attempt(d *delivery) (*Call, error) {
 	if c.crashes(d) >= m.MaxCrashes {
 		return c.refuse(d), attempt.Discard(store.ErrCrashed)
 	}
-	if !c.awaitSuccessor(d) {
+	if !c.awaitSurvival(d) || !c.awaitSuccessor(d) {
 		return &Call{}, ErrLeft
 	}
 	switch err := c.awaitHangs(d); {
@@ -85,8 +85,12 @@ func (c *consumer) attempt(d *delivery) (*Call, error) {
 }
 
 func (c *consumer) callOrProbe(ds []*delivery) (*Call, error) {
-	if slices.ContainsFunc(ds, func(d *delivery) bool { return d.suspect || d.crashes > 0 }) {
-		return c.probe(ds)
+	switch {
+	case ds[0].survived:
+	case c.isLastCall(ds[0]): // it is not in a batch; see needsOwnCall
+		return c.lastCall(ds[0])
+	case slices.ContainsFunc(ds, func(d *delivery) bool { return d.suspect || d.crashes > 0 }):
+		return c.probe(ds, c.enterGate)
 	}
 	return c.call(ds, nil)
 }

@@ -21,10 +21,11 @@ const (
 
 // delivery is a message in a window. The first block of fields is immutable.
 type delivery struct {
-	offset  store.Offset
-	record  sequence.ID
-	timeout time.Duration     // of a call for this message alone
-	next    sequence.Position // after the message's commit; zero unless it is that commit's last message in the partition
+	offset    store.Offset
+	record    sequence.ID
+	published int64             // in Unix milliseconds
+	timeout   time.Duration     // of a call for this message alone
+	next      sequence.Position // after the message's commit; zero unless it is that commit's last message in the partition
 
 	message   *store.Message // nil once it was dropped to make room
 	queue     *queue
@@ -36,6 +37,7 @@ type delivery struct {
 	lastError string // of an attempt by this consumer
 	suspect   bool   // it may have been running when an earlier owner died
 	marked    bool   // the cursor counts the current call as a crash
+	survived  bool   // this consumer has made its last call, so its retries are not marked
 }
 
 // history is what a cursor stores about the attempts of an unhandled message.
