@@ -32,7 +32,8 @@
 //   - Members own equal shares of the partitions. A member that is draining, or has no slot left, keeps only the
 //     partitions in which a handler is running. A member that joins interrupts no handler.
 //   - Messages are kept as long as the [Retention] requires. A topic exceeds its limits by at most a tenth plus one
-//     trimming pass. A new topic needs a limit, or [Unlimited].
+//     trimming pass. A new topic needs a limit, or [Unlimited]. An unused topic is trimmed by its next consumer, before
+//     that reads, and by the clients that use other topics of its namespace.
 //   - Messages that are trimmed before a group or a durable subscription has handled them are counted in [Lag], logged,
 //     and reported to the Drop hook of the process that trims, whether the consumer is running or not.
 //

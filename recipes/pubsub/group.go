@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -70,6 +71,7 @@ func (g *Group[T]) run(ctx context.Context, options runConfig) error {
 		conf.Log.Warn("option is out of range", "correction", correction)
 	}
 	conf.Name, conf.RunID = g.name, t.runID(g.name)
+	conf.Expire = retention.Expire
 	conf.KeepTrimmed = func(ctx context.Context, in *store.Topic) func() {
 		return t.trimmer.Keep(ctx, in, store.Consumer{Name: g.name})
 	}

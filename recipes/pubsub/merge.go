@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/subscribe"
 )
@@ -88,6 +89,7 @@ func merge[T any](ctx context.Context, what string, from Start, conf subscribe.M
 	start := from.pinOnce(ctx, conf.Client, store.Registry)
 	return func(yield func(*Msg[T], error) bool) {
 		run := conf
+		run.Expire = retention.Expire
 		log := report.Logger(conf.Client, nil).With("subscription", what)
 		run.Yield = func(topic string, m *store.Message) bool {
 			msg, err := decode(topic, codec(topic), m)

@@ -79,8 +79,8 @@ type Trimmed struct {
 }
 
 // Trim cuts the topic to its retention at once, also on a full store. Publishers
-// and consumers trim in the background, so it is needed only for a topic that has
-// neither. It measures ages by this host's clock and the times of the messages, but
+// and consumers trim in the background, also the unused topics of their namespace,
+// so it is rarely needed. It measures ages by this host's clock and the times of the messages, but
 // keeps what may be fresh by the cluster's own clock, which counts from the first pass
 // after a message was published.
 // [Interest] applies to what was published before the previous pass. Trim returns no

@@ -173,7 +173,7 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 			"topic", name, "stored", stored.String(), "options", given.String())
 	}
 	t := &topic{handle: h, trimmer: retention.NewTrimmer(h, missing)}
-	t.source = subscribe.NewSource(subscribe.Config{Topic: h, Window: o.window, KeepTrimmed: t.trimmer.Keep})
+	t.source = subscribe.NewSource(subscribe.Config{Topic: h, Window: o.window, Expire: retention.Expire, KeepTrimmed: t.trimmer.Keep})
 	t.writer = publish.NewWriter(publish.Config{
 		Topic: h, Trimmer: t.trimmer, DedupWindow: o.dedupWindow,
 		Duplicate: func(id string, first store.Offset) error { return &DuplicateError{ID: id, Offset: Offset(first)} },

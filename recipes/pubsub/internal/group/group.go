@@ -28,6 +28,8 @@ type Config struct {
 	Handle func(context.Context, *Call) error
 	// Log has the attributes that name the topic and the group.
 	Log *slog.Logger
+	// Expire deletes the messages that have expired while the topic was idle.
+	Expire func(context.Context, *store.Topic)
 	// KeepTrimmed applies the topic's retention until stop is called.
 	KeepTrimmed func(context.Context, *store.Topic) (stop func())
 
@@ -77,6 +79,7 @@ func Run(ctx context.Context, h *store.Handle, conf Config) error {
 		default:
 			from = bookmark.Rewind()
 		}
+		conf.Expire(ctx, t)
 		if err := create(ctx, t, conf.Name, from); err != nil {
 			return err
 		}

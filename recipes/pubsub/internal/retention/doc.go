@@ -7,6 +7,9 @@
 //  4. It counts the messages of the cut segments that each group and durable subscription has not handled.
 //  5. It deletes their records, and saves that it has. The next pass repeats steps 4 and 5 after a failure.
 //
+// A topic without publishers and consumers gets its passes from its next reader, before that reads, and from the clients
+// that use other topics of its namespace; see idle.go.
+//
 // The invariants:
 //
 //  1. Records are deleted only below the floor, where a late duplicate of their publish cannot bring them back.

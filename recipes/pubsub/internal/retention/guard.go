@@ -76,6 +76,9 @@ func (g *ageGuard) limit(now client.Revision) client.Revision {
 	return now
 }
 
+// idle reports whether, by the cluster's clock, no pass has seen a new record for some time.
+func (g *ageGuard) idle() bool { return len(g.Marks) == 0 || g.elapsed > 2*guardSave }
+
 // cover gives the records up to a revision a mark, and reports whether the guard should be saved. An exact pass
 // relies on a mark that exists: it may come long after the records, which followed a publisher's own pass closely.
 func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact bool) bool {

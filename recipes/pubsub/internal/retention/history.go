@@ -27,6 +27,9 @@ type history struct{ *store.History }
 // last returns the newest segment, or the beginning of the topic.
 func (h history) last() *store.Segment { return h.Previous(len(h.Segments)) }
 
+// grew reports whether the latest pass has found new records.
+func (h history) grew() bool { return len(h.Segments) > 0 && h.last().At >= h.At }
+
 // total returns the messages and bytes of all segments.
 func (h history) total() (sum store.Segment) {
 	for _, s := range h.Segments {

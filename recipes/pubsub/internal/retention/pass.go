@@ -52,6 +52,31 @@ type pass struct {
 	// newest segment for its age or size. Otherwise that is left to the next pass, so
 	// that the floor stays below the ids of publishes that are in flight.
 	exact bool
+	// idle means that the age guard explains a jump of the clock, so no second pass needs to confirm it.
+	idle    bool
+	hasTail bool // dateTail has added a segment
+}
+
+// dateTail adds a segment for the records that followed the previous pass too closely to cause another, if that pass is
+// long ago. They would otherwise count as published now.
+func (p *pass) dateTail(ctx context.Context, now int64) error {
+	h := history{&p.History}
+	last := *h.last()
+	end := last.At + 2*limits(p.Retention).pause().Milliseconds()
+	if !h.grew() || now <= end {
+		return nil
+	}
+	at, err := p.topic.Since(ctx, last.End(), p.Revision, end)
+	if err != nil {
+		return err
+	}
+	h.Segments = append(h.Segments, store.Segment{Until: at.Revision, At: end, Floor: at.From})
+	pieces, err := p.split(ctx, len(h.Segments)-1)
+	if pieces > 0 {
+		p.hasTail = true
+		h.Revision = at.Revision
+	}
+	return err
 }
 
 // run makes the pass at a clock reading. It writes nothing if nothing has changed, and returns
@@ -64,6 +89,9 @@ func (p *pass) run(ctx context.Context, now int64) (Result, error) {
 	h.Segments = append(h.Segments, store.Segment{Until: p.Revision, At: at, Floor: p.Floor})
 	h.Revision = p.Revision
 	z := horizon{now: min(now, h.Clock), handled: before.Revision, aged: p.aged, limit: before.Revision}
+	if p.idle {
+		z.now = now
+	}
 	if p.exact {
 		z.now, z.limit = now, p.Revision
 	}
@@ -80,7 +108,7 @@ func (p *pass) run(ctx context.Context, now int64) (Result, error) {
 	if floor <= p.Floor {
 		floor = ""
 	}
-	if floor != "" || h.Trimmed != before.Trimmed || !slices.Equal(h.Segments, before.Segments) ||
+	if floor != "" || p.hasTail || h.Trimmed != before.Trimmed || !slices.Equal(h.Segments, before.Segments) ||
 		h.Jump != before.Jump && p.Retention.Age > 0 && len(h.Segments) > 0 {
 		if ok, err := p.topic.save(ctx, &p.State, floor); err != nil || !ok {
 			return out, cmp.Or(err, client.ErrConflict)

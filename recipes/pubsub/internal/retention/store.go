@@ -31,8 +31,19 @@ func (t topicStore) trim(ctx context.Context, s store.State, exact bool) (Result
 		return Result{}, err
 	}
 	p.aged = guard.limit(s.Revision)
-	out, err := p.run(ctx, time.Now().UnixMilli())
-	if err == nil && len(p.History.Segments) > 0 && guard.cover(history{&p.History}.last().Until, maxAge, exact) {
+	p.idle = guard.idle()
+	now := time.Now().UnixMilli()
+	if err := p.dateTail(ctx, now); err != nil {
+		return Result{}, err
+	}
+	if p.hasTail && guard.Seen >= s.History.Revision { // the tail shares the mark of the previous pass
+		guard.Seen = max(guard.Seen, p.History.Revision)
+	}
+	out, err := p.run(ctx, now)
+	if err != nil || len(p.History.Segments) == 0 {
+		return out, err
+	}
+	if guard.cover(history{&p.History}.last().Until, maxAge, exact) || p.hasTail {
 		if err = guard.save(ctx, t.Topic, maxAge); errors.Is(err, client.ErrNoSpace) {
 			err = nil // a full store takes no fresh records either
 		}

@@ -42,6 +42,7 @@ type schedule struct {
 	last     atomic.Int64 // start of the latest pass, as a time.Duration since began
 	messages atomic.Int64 // published here since the latest pass
 	bytes    atomic.Int64
+	refused  atomic.Bool   // the store was too full for a publisher since the latest pass
 	running  chan struct{} // capacity 1; held during a pass
 	logged   sync.Map      // by store.Consumer, the store.Loss that Keep has logged
 }
@@ -115,31 +116,40 @@ func (tr *Trimmer) background(ctx context.Context, sc *schedule, apart time.Dura
 	limited, cancel := context.WithTimeout(ctx, trimTimeout)
 	defer cancel()
 	t := tr.handle.Last()
+	startRounds(t.Client)
 	s, err := t.State(limited)
-	if err == nil && topicDue(&s, time.Now().UnixMilli(), apart) {
+	// Messages that skip their pass are dated by the previous one, which must have made a segment; see dateTail.
+	undated := s.Retention.Age > 0 && sc.messages.Load() > 0 && !history{&s.History}.grew()
+	if err == nil && (undated || topicDue(&s, time.Now().UnixMilli(), apart)) {
 		sc.messages.Store(0)
 		sc.bytes.Store(0)
 		_, err = topicStore{t}.trim(limited, s, false)
 	}
-	tr.trouble(ctx, err)
+	trouble(ctx, t.Reporter, err)
+	if sc.refused.Swap(false) {
+		makeRoom(limited, t.Client)
+	}
 }
 
 // trouble reports the error of background work, unless it is expected: a consumer may have no permission to write, and
 // the caller learns by itself that the topic or the client is gone.
-func (tr *Trimmer) trouble(ctx context.Context, err error) {
+func trouble(ctx context.Context, r *store.Reporter, err error) {
 	expected := []error{nil, client.ErrPermissionDenied, client.ErrClosed, client.ErrConflict, client.ErrClusterChanged, store.ErrNoTopic}
 	if ctx.Err() == nil && !slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {
-		tr.handle.Trouble("trim", err)
+		r.Trouble("trim", err)
 	}
 }
 
 // Published counts what was published and starts a pass if one is due. The pass outlives ctx. Published reports whether
-// it is the trimmer's first, for which a process that may be about to exit should Wait.
+// it is the trimmer's first, for which a process that may be about to exit should Wait. No messages mean a full store.
 func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (first bool) {
 	sc, release := tr.schedule.Hold()
 	defer release()
 	sc.messages.Add(int64(messages))
 	sc.bytes.Add(int64(bytes))
+	if messages == 0 {
+		sc.refused.Store(true)
+	}
 	apart, ok := tr.begin(sc)
 	if !ok {
 		return false
@@ -172,7 +182,7 @@ func (tr *Trimmer) Keep(ctx context.Context, t *store.Topic, c store.Consumer) (
 			loss, err := topicStore{t}.checkLoss(ctx, c, known.(store.Loss))
 			sc.logged.Store(c, loss)
 			checked = time.Now()
-			tr.trouble(ctx, err)
+			trouble(ctx, t.Reporter, err)
 		}
 	}
 	check()
@@ -211,9 +221,7 @@ func (tr *Trimmer) Trim(ctx context.Context, t *store.Topic, r *store.Retention)
 		return Result{}, retry.Why(ctx)
 	}
 	var res Result
-	attempts := 0
-	overtaken := func(err error) bool { attempts++; return errors.Is(err, client.ErrConflict) && attempts < trimAttempts }
-	err := retry.While(ctx, overtaken, func() error {
+	err := whileOvertaken(ctx, func() error {
 		s, err := t.State(ctx)
 		if err == nil {
 			s.Retention = *cmp.Or(r, &s.Retention)
@@ -221,8 +229,16 @@ func (tr *Trimmer) Trim(ctx context.Context, t *store.Topic, r *store.Retention)
 		}
 		return err
 	})
-	if errors.Is(err, client.ErrConflict) {
-		err = nil // other processes keep trimming
-	}
 	return res, err
+}
+
+// whileOvertaken repeats a pass while others write first.
+func whileOvertaken(ctx context.Context, pass func() error) error {
+	attempts := 0
+	overtaken := func(err error) bool { attempts++; return errors.Is(err, client.ErrConflict) && attempts < trimAttempts }
+	err := retry.While(ctx, overtaken, pass)
+	if errors.Is(err, client.ErrConflict) {
+		return nil // other processes keep trimming
+	}
+	return err
 }

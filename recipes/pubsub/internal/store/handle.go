@@ -161,6 +161,9 @@ func (h *Handle) incarnation(epoch uint64, created client.Revision, partitions i
 	return t
 }
 
+// Retention returns the retention that was seen last.
+func (t *Topic) Retention() Retention { return t.handle.Retention() }
+
 // SetRetention stores other limits.
 func (t *Topic) SetRetention(ctx context.Context, r Retention) error {
 	put := client.OpPut(t.Keys.Settings, Settings{Partitions: t.Partitions, Retention: r}.Encode())

@@ -22,6 +22,8 @@ type Merge struct {
 	// List returns the topics that exist now. Includes reports whether a topic that appears later is read too.
 	List     func(context.Context) ([]*store.Topic, error)
 	Includes func(name string) bool
+	// Expire is that of Config.
+	Expire func(context.Context, *store.Topic)
 	// Yield is the body of the loop.
 	Yield func(topic string, m *store.Message) bool
 
@@ -73,6 +75,9 @@ func (m *Merge) Run(ctx context.Context, from store.Start) error {
 func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.Revision, from store.Start) error {
 	m.at = store.Place{Position: sequence.Position{Revision: listed}}
 	for i, t := range topics {
+		if from.Kind != store.Latest {
+			m.Expire(ctx, t)
+		}
 		p, err := t.Resolve(ctx, from)
 		if err != nil {
 			return err

@@ -16,6 +16,8 @@ type Config struct {
 	Topic *store.Handle
 	// Window limits the feed.
 	Window Size
+	// Expire deletes the messages that have expired while the topic was idle.
+	Expire func(context.Context, *store.Topic)
 	// KeepTrimmed applies the topic's retention until stop is called. See retention.Trimmer.Keep.
 	KeepTrimmed func(context.Context, *store.Topic, store.Consumer) (stop func())
 }
@@ -93,6 +95,9 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 		from = s.mark.Rewind()
 	} else if named {
 		from = *from.First
+	}
+	if s.from.Kind != store.Latest {
+		s.source.conf.Expire(s.ctx, t)
 	}
 	if named {
 		s.mark = store.NewBookmark(from) // the cursor decides what is repeated

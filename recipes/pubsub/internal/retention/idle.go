@@ -1,0 +1,116 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
+)
+
+const (
+	// A client looks for idle topics in a namespace every roundPause, plus topicPause for each topic in it.
+	roundPause = 10 * time.Minute
+	topicPause = 10 * time.Second
+	// refusedPause is the least time between the rounds that a full store causes.
+	refusedPause = time.Minute
+)
+
+// Expire makes a pass if the topic has messages well beyond its maximum age. A reader calls it before it resolves its
+// start, since the topic may have had no process to trim it. A failure is logged.
+func Expire(ctx context.Context, t *store.Topic) {
+	if t.Retention().Age > 0 {
+		trimIf(ctx, t, overdue)
+	}
+}
+
+// overdue reports whether the oldest segment should have been deleted by now.
+func overdue(s *store.State) bool {
+	h, age := &s.History, s.Retention.Age
+	return h.Swept < h.Trimmed.Until || len(h.Segments) > 0 && time.Since(time.UnixMilli(h.Segments[0].At))-age > age/10
+}
+
+// idle reports whether no process seems to make passes.
+func idle(s *store.State) bool {
+	return time.Since(time.UnixMilli(s.History.At)).Abs() > 2*limits(s.Retention).pause()
+}
+
+// trimIf makes a pass if the topic's state needs one. It leaves Interest to the topic's publishers and consumers,
+// because a consumer may be about to be created.
+func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State) bool) {
+	limited, cancel := context.WithTimeout(ctx, trimTimeout)
+	defer cancel()
+	trouble(ctx, t.Reporter, whileOvertaken(limited, func() error {
+		s, err := t.State(limited)
+		if err != nil || !needed(&s) {
+			return err
+		}
+		s.Retention.Interest = false
+		_, err = topicStore{t}.trim(limited, s, false)
+		return err
+	}))
+}
+
+// trimIdle makes a round: a pass for each idle topic of c's namespace that has a limit. It returns the number of topics.
+func trimIdle(ctx context.Context, c *client.Client) (topics int, _ error) {
+	res, err := c.Get(ctx, store.Registry, client.Prefix())
+	if err != nil {
+		return 0, err
+	}
+	for _, kv := range res.KVs {
+		s, err := store.ParseSettings(kv.Value)
+		if err != nil || s.Retention.Age <= 0 && !limits(s.Retention).sized() {
+			continue
+		}
+		t, err := store.NewHandle(c, strings.TrimPrefix(kv.Key, store.Registry)).Refresh(ctx)
+		if err == nil {
+			trimIf(ctx, t, idle)
+		} else if client.IsTransient(err) || ctx.Err() != nil {
+			return len(res.KVs), err
+		}
+	}
+	return len(res.KVs), nil
+}
+
+// rounds has the namespaces in which a client makes rounds.
+type rounds struct{ namespaces sync.Map }
+
+// startRounds makes rounds in c's namespace until it has no topics, c may not list them, or c is closed.
+func startRounds(c *client.Client) {
+	running := &client.Local[rounds](c).namespaces
+	if _, found := running.LoadOrStore(c.Prefix(), true); found {
+		return
+	}
+	_ = c.Go(func(ctx context.Context) { // a closed client trims nothing
+		defer running.Delete(c.Prefix())
+		for pause := roundPause; backoff.Sleep(ctx, pause); {
+			topics, err := trimIdle(ctx, c)
+			if err == nil && topics == 0 || errors.Is(err, client.ErrPermissionDenied) {
+				return
+			}
+			pause = roundPause + time.Duration(topics)*topicPause
+		}
+	})
+}
+
+// refusedRound is when a full store last caused a round in a namespace.
+type refusedRound struct{ at atomic.Pointer[time.Time] }
+
+// makeRoom makes a round for a publisher that was refused, unless its client has just made one.
+func makeRoom(ctx context.Context, c *client.Client) {
+	round, release := shared.NewRef(c, "", shared.Config[refusedRound]{Idle: refusedPause}).Hold()
+	defer release()
+	last := round.at.Load()
+	if last != nil && time.Since(*last) < refusedPause {
+		return
+	}
+	if round.at.CompareAndSwap(last, new(time.Now())) {
+		_, _ = trimIdle(ctx, c) // the publisher has its error, and a later refusal tries again
+	}
+}
