@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/batcher"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -154,6 +155,8 @@ func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*
 	}
 	if err != nil && !errors.Is(err, store.ErrDuplicate) {
 		p.losses.Add(len(batch), err)
+		log := store.Recipe.For(w.client, w.conf.Topic.Name).Log
+		log.Warn("publisher has given up on messages", "count", len(batch), "error", report.Text(err))
 	}
 	for i, m := range batch {
 		if m.Err = err; err == nil {
