@@ -68,7 +68,23 @@ func MaxMessages(n int64) Option { return bound(func(r *store.Retention) { r.Mes
 func Interest() Option { return bound(func(r *store.Retention) { r.Interest = true }) }
 
 // Unlimited allows a topic that keeps everything, until the store is full.
-func Unlimited() Option { return bound(func(*store.Retention) {}) }
+func Unlimited() Option {
+	return func(o *options) {
+		o.bounded = true
+		o.unlimited = true
+	}
+}
+
+// retentionWarning describes limits that are probably a mistake, or is empty.
+func (o *options) retentionWarning() string {
+	switch r := o.settings.Retention; {
+	case r.Age > 0 && r.Age < time.Millisecond:
+		return "topic's options set a MaxAge below a millisecond, so messages expire at once; multiply it by a unit such as time.Second"
+	case o.bounded && !o.unlimited && !r.Interest && r.Age <= 0 && r.Bytes <= 0 && r.Messages <= 0:
+		return "topic's options set no positive limit, so a new topic keeps everything; set one, or use Unlimited"
+	}
+	return ""
+}
 
 // Trimmed is the result of a trimming pass.
 type Trimmed struct {

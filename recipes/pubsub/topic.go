@@ -51,6 +51,7 @@ type Option func(*options)
 type options struct {
 	settings    store.Settings
 	bounded     bool
+	unlimited   bool
 	kubernetes  bool
 	window      subscribe.Size
 	dedupWindow time.Duration
@@ -171,6 +172,9 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 	if given := Retention(want.Retention); o.bounded && given != stored && shared.First(c, fmt.Sprint("retention ", name, given, stored)) {
 		c.Logger().Warn("topic has another retention than the options of Open; keeping it, use SetRetention to change it",
 			"topic", name, "stored", stored.String(), "options", given.String())
+	}
+	if warning := o.retentionWarning(); warning != "" && shared.First(c, warning+name) {
+		c.Logger().Warn(warning, "topic", name)
 	}
 	t := &topic{handle: h, trimmer: retention.NewTrimmer(h, missing)}
 	t.source = subscribe.NewSource(subscribe.Config{Topic: h, Window: o.window, Expire: retention.Expire, KeepTrimmed: t.trimmer.Keep})
