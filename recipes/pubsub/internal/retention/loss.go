@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -52,8 +53,14 @@ func (t topicStore) handled(ctx context.Context, from sequence.Position, until c
 func (t topicStore) countLosses(ctx context.Context, s *store.State) error {
 	until := s.History.Trimmed.Until
 	all, err := t.consumers(ctx)
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(all) == 0 {
+		if s.Retention.Interest && shared.First(t.Client, "no interest "+t.Name) {
+			store.Recipe.For(t.Client, t.Name).Log.Warn("topic with Interest has no group or durable subscription, so its messages are deleted; create one first")
+		}
+		return nil
 	}
 	lost := make([]int64, len(all))
 	for e, err := range t.Records(ctx, store.AllPartitions, sequence.Position{From: s.History.Deleted}, until) {
