@@ -41,6 +41,7 @@
 //   - Exactly-once effects outside the store.
 //   - Any order between publishers other than the commit order.
 //   - That a subscription without a durable name is told about messages that were trimmed before it reached them.
+//     Subscribe logs a warning if it finds that while it catches up.
 //
 // # Failure handling
 //

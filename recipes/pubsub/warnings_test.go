@@ -1,0 +1,67 @@
+package pubsub_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+)
+
+func TestPublisherLogsALostMessageWithoutAFlush(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		publisher := r.open(r.process().Client).Publisher()
+		require.NoError(r, pubsub.Delete(r.Context(), r.client, "t"))
+		pending, err := publisher.Publish(r.Context(), "v")
+		require.NoError(r, err)
+		<-pending.Done()
+		require.Equal(r, 1, r.events.of("publisher has given up"))
+		require.Error(r, publisher.Close(r.Context()))
+	})
+}
+
+func TestUselessLimitsAreLogged(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		c := r.process().Client
+		r.open(c, pubsub.Unlimited())
+		r.open(c, pubsub.MaxAge(time.Hour), pubsub.MaxBytes(0))
+		require.Zero(r, r.events.of("topic's options"))
+		r.open(c, pubsub.MaxAge(0))
+		require.Equal(r, 1, r.events.of("topic's options set no positive limit"))
+		r.open(c, pubsub.MaxAge(86400))
+		require.Equal(r, 1, r.events.of("topic's options set a MaxAge"))
+	})
+}
+
+func TestInterestWithoutConsumersIsLogged(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.topic = r.open(r.process().Client)
+		require.NoError(r, r.topic.SetRetention(r.Context(), pubsub.Retention{Interest: true}))
+		for range 4 {
+			r.publish("k", "v")
+			time.Sleep(11 * time.Second)
+		}
+		require.Equal(r, 1, r.events.of("no group or durable subscription"))
+	})
+}
+
+func TestSubscriptionBehindTheTrimmingIsLogged(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		require.NoError(r, r.topic.SetRetention(r.Context(), pubsub.Retention{Messages: 1}))
+		first, err := r.topic.Publish(r.Context(), "read")
+		require.NoError(r, err)
+		r.publish("k", "lost", "kept")
+		_, err = r.topic.Trim(r.Context())
+		require.NoError(r, err)
+		topic := r.open(r.process().Client)
+		for warnings, from := range []pubsub.Start{pubsub.Earliest(), pubsub.After(first)} {
+			for m, err := range topic.Subscribe(r.Context(), from) {
+				require.NoError(r, err)
+				require.Equal(r, "kept", m.Value)
+				break
+			}
+			require.Equal(r, warnings, r.events.of("may miss messages"))
+		}
+	})
+}
