@@ -19,7 +19,7 @@ func taking(d time.Duration) handlerFunc {
 func (r *groupRig) crashLoop(n int) {
 	for range n {
 		p := r.join(taking(time.Hour))
-		time.Sleep(5 * time.Second)
+		r.cluster.Elapse(5 * time.Second)
 		r.kill(p)
 		<-p.done
 	}
