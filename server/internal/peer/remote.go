@@ -115,7 +115,7 @@ func (r *remote) run(after <-chan struct{}) {
 		r.t.log.Error("cannot connect to a peer", "peer", formatID(r.id), "reason", r.err.Error())
 		<-r.ctx.Done()
 	}
-	var reason string
+	var logged string
 	for failures := 0; r.ctx.Err() == nil; failures++ {
 		began := time.Now()
 		connected, err := r.session()
@@ -123,11 +123,11 @@ func (r *remote) run(after <-chan struct{}) {
 			return
 		}
 		if connected {
-			reason = ""
+			logged = ""
 			r.t.log.Warn("lost a peer", "peer", formatID(r.id), "reason", err.Error())
-		} else if err.Error() != reason {
-			reason = err.Error()
-			r.t.log.Warn("cannot connect to a peer", "peer", formatID(r.id), "reason", reason)
+		} else if cause := causeOf(err); cause != logged {
+			logged = cause
+			r.t.log.Warn("cannot connect to a peer", "peer", formatID(r.id), "reason", err.Error())
 		}
 		// A session that lasted, or an attempt that took its time, needs no delay. What ends early is a refusal, or a
 		// session that the other side ends again and again.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -304,14 +305,22 @@ func (t *Transport) enter() bool {
 
 func (t *Transport) known(id uint64) bool { return (*t.peers.Load())[id] != nil }
 
+// varyingText matches what differs between two attempts that fail for one cause: ports, and the time at which a
+// certificate was checked.
+var varyingText = regexp.MustCompile(`:\d+\b|current time \S+`)
+
+// causeOf returns the text by which repeated failures are recognized.
+func causeOf(err error) string { return varyingText.ReplaceAllString(err.Error(), "") }
+
 // refuse logs why a stream or a message was refused, once a reason: the sender will be back within 250 ms. Reasons hold
 // ids that a stranger chose, so their number is bounded.
 func (t *Transport) refuse(reason error) {
+	cause := causeOf(reason)
 	t.mu.Lock()
-	_, seen := t.refused[reason.Error()]
+	_, seen := t.refused[cause]
 	fresh := !seen && len(t.refused) < refusalsMax
 	if fresh {
-		t.refused[reason.Error()] = struct{}{}
+		t.refused[cause] = struct{}{}
 	}
 	t.mu.Unlock()
 	if fresh {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -257,6 +258,18 @@ func TestBadURL(t *testing.T) {
 	require.False(t, wait(t, a.sent))
 	_, err := a.Call(t.Context(), 2, 1, nil)
 	require.ErrorIs(t, err, ErrNotConnected)
+}
+
+func TestRepeatedFailureLeavesRoomInTheLog(t *testing.T) {
+	l := newLogs()
+	a := start(t, 1, "", withConfig(func(c *Config) { c.Logger = newLogger(l) }))
+	for i := range refusalsMax {
+		now := time.Unix(int64(i)*3601, 0).Format(time.RFC3339)
+		a.refuse(fmt.Errorf("x509: certificate has expired: current time %s is after 1969-01-01T00:00:00Z", now))
+		a.refuse(fmt.Errorf("read tcp 10.0.0.1:2380->10.0.0.2:%d: connection reset by peer", 40000+i))
+	}
+	a.refuse(errors.New("another cause"))
+	require.Len(t, l.reasons(), 3)
 }
 
 // steadyPair is pair for a test that must lose no message: its session outlasts the pauses of a busy machine.
