@@ -8,6 +8,7 @@ import (
 	"runtime"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
+	"github.com/latchkey-go/latchkey/server/internal/replica"
 	"github.com/latchkey-go/latchkey/server/internal/wal"
 )
 
@@ -74,6 +75,21 @@ func (x *examiner) compare(log wal.Inspection) {
 	default:
 		x.report(SeverityOK, "together", "the WAL continues the checkpoint; a start replays up to %d entries", x.LastIndex-meta.Index)
 	}
+	if x.Condition == DirHealthy {
+		term, index := lastEntry(rec)
+		x.report(SeverityOK, "together", "the last entry has term %d and index %d; of several members, the one with the highest term, "+
+			"and then the highest index, has the newest data", term, index)
+	}
+}
+
+// lastEntry returns where a member's history ends. The index alone does not rank members: a deposed leader may have the
+// longest log, and lack what its successor has committed.
+func lastEntry(rec replica.Recovered) (term, index uint64) {
+	if !rec.Continues() || len(rec.Entries) == 0 {
+		return rec.Snapshot.Term, rec.Snapshot.Index
+	}
+	last := rec.Entries[len(rec.Entries)-1]
+	return last.GetTerm(), last.GetIndex()
 }
 
 // spaceWarnBytes is the free space needed besides another copy of the checkpoint: some WAL segments, and the

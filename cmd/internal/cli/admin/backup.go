@@ -19,7 +19,7 @@ func newBackupCommand(a *app) *cobra.Command {
 		Use:   "backup --data-dir DIR --backup-dir DIR",
 		Short: "save the data of a member that is stopped",
 		Long: `Save the data of a stopped member as ` + backupName + ` in the backup directory: its checkpoint with the whole WAL
-applied. Of several members, take the one whose WAL is longest; "latchkey doctor" prints its last entry.
+applied. Of several members, take the one whose last entry has the highest term, then index; see "latchkey doctor".
 The data directory is only read. "latchkey snapshot restore" takes the file, and so does etcdutl. For a running member,
 use "latchkey snapshot save".`,
 		Example: `  latchkey backup --data-dir=/var/lib/latchkey --backup-dir=/backup/monday`,
