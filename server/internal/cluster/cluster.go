@@ -146,6 +146,7 @@ func (c *Cluster) Run() {
 	wg.Go(c.resolveUnknown)
 	wg.Go(c.verifyMismatched)
 	wg.Go(c.checkRevisions)
+	wg.Go(c.warnWhileForced)
 	c.probe()
 	wg.Wait()
 }

@@ -93,6 +93,7 @@ func (d *Dir) open(c Config, rec *Recovered) error {
 		}
 	}
 	rec.Stored = l.inspect(rec)
+	rec.Stored.Forced = c.Force != nil
 	d.disposable = rec.Stored.Disposable()
 	if err := l.checkMarkers(rec.Stored); err != nil {
 		return err

@@ -32,6 +32,8 @@ type Stored struct {
 	HasPeers bool
 	// Lost says that a peer has told the member that it has lost data.
 	Lost bool
+	// Forced says that this start was asked to force a new cluster.
+	Forced bool
 }
 
 // Inspect returns what a directory with this log and checkpoint holds. A member that has heard of any term but the first
