@@ -1,16 +1,46 @@
 package daemon
 
 import (
+	"cmp"
 	"io/fs"
+	"log/slog"
 	"math"
 	"path"
 	"strconv"
 	"strings"
+
+	"github.com/latchkey-go/latchkey/server"
 )
 
 // memoryShare is how much of what a container may have the runtime is told to use:
 // the rest is for the pages of files, the stacks of threads and the kernel's own.
 const memoryShare = 0.9
+
+const (
+	// defaultResponseBytes is the default of response-memory-bytes.
+	defaultResponseBytes = 1 << 30
+	// baseMemoryMiB is what a member needs besides its data and its clients' calls.
+	baseMemoryMiB = 128
+)
+
+// neededMemoryMiB is the most that a member holds with these settings. Data without a quota is left out.
+func neededMemoryMiB(c server.Config) int64 {
+	quota, _ := c.SpaceLimits()
+	quotaMiB := max(quota, 0) >> 20
+	responseMiB := cmp.Or(c.Limits.ResponseBytes, defaultResponseBytes) >> 20
+	return quotaMiB*3/2 + 3*responseMiB + baseMemoryMiB
+}
+
+// warnOfMemory warns if the member can reach the container's limit before its own. The kernel then kills it without a
+// line in its log, and the other members too, since they hold the same data.
+func warnOfMemory(log *slog.Logger, c server.Config, limit int64) {
+	needed := neededMemoryMiB(c)
+	if limit == math.MaxInt64 || limit>>20 >= needed {
+		return
+	}
+	log.Warn("the memory limit is below what the settings allow, so the member can be killed before it refuses writes: "+
+		"raise the limit, or lower quota-backend-bytes and response-memory-bytes", "limit-mib", limit>>20, "needed-mib", needed)
+}
 
 // containerLimit returns the bytes of memory that the process's control groups allow
 // it, of both of their versions, by what root (the root directory) says; MaxInt64

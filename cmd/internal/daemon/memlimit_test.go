@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"log/slog"
 	"math"
+	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -42,4 +44,19 @@ func TestContainerLimit(t *testing.T) {
 			require.Equal(t, test.want, containerLimit(files))
 		})
 	}
+}
+
+func TestMemoryLimitBelowTheSettingsIsLogged(t *testing.T) {
+	logged := func(limit int64, args ...string) string {
+		o, err := ParseFlags(args, nil)
+		require.NoError(t, err)
+		var log strings.Builder
+		warnOfMemory(slog.New(slog.NewTextHandler(&log, nil)), o.Config, limit)
+		return log.String()
+	}
+	require.Contains(t, logged(512<<20), "limit-mib=512 needed-mib=6272")
+	responses, _ := findFlag("response-memory-bytes")
+	require.Contains(t, logged(512<<20, "--response-memory-bytes="+responses.fallback), "needed-mib=6272")
+	require.Empty(t, logged(416<<20, "--quota-backend-bytes=67108864", "--response-memory-bytes=67108864"))
+	require.Empty(t, logged(math.MaxInt64))
 }

@@ -87,7 +87,9 @@ func (a *app) runServer(ctx context.Context, args []string) error {
 
 // runMember runs a member whose log is there.
 func (a *app) runMember(ctx context.Context, log *slog.Logger, o Options) error {
-	a.limitMemory()
+	limit := containerLimit(os.DirFS("/"))
+	a.limitMemory(limit)
+	warnOfMemory(log, o.Config, limit)
 	stopTracing, err := o.tracing.start(ctx, log, &o.Config)
 	if err != nil {
 		return err
@@ -133,8 +135,8 @@ func (a *app) startAndServe(ctx context.Context, log *slog.Logger, o Options) er
 }
 
 // limitMemory sets the defaults of GOGC and GOMEMLIMIT, unless the environment sets them.
-func (a *app) limitMemory() {
-	if limit := containerLimit(os.DirFS("/")); a.Getenv("GOMEMLIMIT") == "" && limit != math.MaxInt64 {
+func (a *app) limitMemory(limit int64) {
+	if a.Getenv("GOMEMLIMIT") == "" && limit != math.MaxInt64 {
 		debug.SetMemoryLimit(int64(float64(limit) * memoryShare))
 	}
 	if a.Getenv("GOGC") == "" {
