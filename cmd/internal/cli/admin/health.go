@@ -25,7 +25,8 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 0 if all of them respond and agree on the cluster id and the leader, and 1 otherwise.
 An endpoint that demands a login counts as healthy.
 With --cluster the exit code is 0 only if every member in the member list has started, serves such a read at one of
-its client URLs, responds there with its own id, and has no alarm. Check that before you stop a member.
+its client URLs, responds there with its own id, and has no alarm or expired peer certificate.
+Check that before you stop a member.
 A learner need not serve the read. If the user may not read a member's status, a note says so.`,
 		Example: "  latchkey health\n  latchkey health --cluster --timeout=2s --output=json",
 		Args:    cmdutil.Exactly(),

@@ -64,7 +64,11 @@ func judgeProbes(members []client.Member, probes [][]probe) clusterCheck {
 	var out clusterCheck
 	var observations []health.Observation
 	for i, m := range members {
-		own := probes[i]
+		var own []probe
+		for _, p := range probes[i] {
+			p.Status = withExpiredCertificates(p.Status, members)
+			own = append(own, p)
+		}
 		if len(own) == 0 {
 			own = []probe{{Response: health.Response{Err: health.ErrNotAsked}}}
 		}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -56,4 +57,22 @@ func TestMemberThatRefusesItsStatusPassesWithANote(t *testing.T) {
 	require.NoError(t, countUnhealthy(c.endpoints))
 	require.Len(t, c.unchecked, 1)
 	require.ErrorContains(t, c.unchecked[0], "member 0000000000000001: its id and alarms cannot be read")
+}
+
+func TestExpiredPeerCertificateIsUnhealthy(t *testing.T) {
+	check := func(scheme, use string, left time.Duration) clusterCheck {
+		members := []client.Member{
+			{ID: 1, Name: "a", ClientURLs: []string{"a"}, PeerURLs: []string{scheme + "://a:2380"}},
+			{ID: 2, Name: "b", ClientURLs: []string{"b"}, PeerURLs: []string{scheme + "://b:2380"}},
+		}
+		a := responseOf("a", 1)
+		a.Status.Certificates = []client.CertificateExpiry{{Use: use, NotAfter: time.Now().Add(left)}}
+		return judgeProbes(members, [][]probe{{a}, {responseOf("b", 2)}})
+	}
+	expired := check("https", "members", -time.Hour)
+	require.Equal(t, health.Unhealthy, expired.grade)
+	require.ErrorContains(t, expired.endpoints[0].err, "its peer certificate expired")
+	require.Equal(t, health.Healthy, check("https", "members", time.Hour).grade)
+	require.Equal(t, health.Healthy, check("https", "members-ca", -time.Hour).grade)
+	require.Equal(t, health.Healthy, check("http", "members", -time.Hour).grade)
 }
