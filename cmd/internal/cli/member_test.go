@@ -66,7 +66,9 @@ func TestMemberCommands(t *testing.T) {
 	<-m.Done()
 	require.ErrorIs(t, m.Err(), server.ErrRemoved)
 
-	simple := sh.must("", "member", "add", "n5", "--peer-urls=http://127.0.0.1:1,http://127.0.0.2:1")
+	code, simple, errOut := sh.run("", "member", "add", "n5", "--peer-urls=http://127.0.0.1:1,http://127.0.0.2:1")
+	require.Equal(t, cmdutil.ExitOK, code)
+	require.Contains(t, errOut, "no quorum until this member runs")
 	for _, line := range []string{
 		"ETCD_NAME=\"n5\"\n", "ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
 		"n5=http://127.0.0.1:1,n5=http://127.0.0.2:1", "\nlatchkey server --name=n5 ",

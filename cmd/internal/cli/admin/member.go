@@ -72,6 +72,10 @@ when it has caught up. Add and start one member at a time.`,
 				if err != nil {
 					return err
 				}
+				if !startedAreQuorum(all) {
+					a.Notef("the cluster has no quorum until this member runs; --learner avoids that. " +
+						"If it cannot start, restart a member once with --force-new-cluster")
+				}
 				return a.Print(addedAnswer(args[0], added, all))
 			})
 		},
@@ -79,6 +83,21 @@ when it has caught up. Add and start one member at a time.`,
 	cmdutil.ListVar(c.Flags(), &urls, "peer-urls", nil, "the new member's peer URLs, URL,...")
 	c.Flags().BoolVar(&learner, "learner", false, "add it without a vote")
 	return a.AddGlobals(c)
+}
+
+// startedAreQuorum reports whether a majority of the voters has ever run.
+func startedAreQuorum(members []client.Member) bool {
+	var started, unstarted int
+	for _, m := range members {
+		switch {
+		case m.Learner:
+		case m.Name == "":
+			unstarted++
+		default:
+			started++
+		}
+	}
+	return started > unstarted
 }
 
 func (a *app) memberRemove() *cobra.Command {
