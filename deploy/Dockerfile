@@ -6,6 +6,8 @@ COPY licenses /licenses
 COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # A volume that is mounted here gets this owner.
 COPY --chown=65532:65532 data /var/lib/latchkey
+# The same for a volume that LATCHKEY_BACKUP_DIR names.
+COPY --chown=65532:65532 data /var/backups/latchkey
 # Of a variable with both prefixes LATCHKEY_ wins, and flags win over variables.
 ENV ETCD_DATA_DIR=/var/lib/latchkey \
     ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 \
@@ -14,6 +16,7 @@ VOLUME /var/lib/latchkey
 EXPOSE 2379 2380
 USER 65532:65532
 # There is no shell and no curl. LATCHKEY_ENDPOINTS tells it where to ask, if not on 127.0.0.1:2379.
+# With TLS it needs LATCHKEY_CACERT.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=10s --retries=3 CMD ["/latchkey", "health", "--timeout=3s"]
 ENTRYPOINT ["/latchkey"]
 CMD ["server"]
