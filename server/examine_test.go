@@ -172,7 +172,7 @@ func TestExamineTornEnd(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(filepath.Dir(name), "closed"))) // there was no time for it
 	x := server.Examine(dataDir)
 	require.Equal(t, server.DirHealthy, x.Condition, "%+v", x.Findings)
-	require.Contains(t, x.Findings[len(x.Findings)-2].Text, "never acknowledged")
+	require.Contains(t, x.Findings[len(x.Findings)-3].Text, "never acknowledged")
 	c.Restart(0)
 }
 
