@@ -26,15 +26,16 @@ var ErrBusy = errors.New("too many passwords")
 // Hasher hashes passwords, on at most half of the processors at once, so that who floods a member with passwords does
 // not keep it from its work. It is safe for concurrent use.
 type Hasher struct {
-	cost    int
-	slots   chan struct{} // one element for each hash under way
-	waiting atomic.Int64  // and those under way
-	nobody  []byte        // a hash that no password has
+	cost     int
+	slots    chan struct{} // one element for each hash under way
+	waiting  atomic.Int64  // and those under way
+	nobody   []byte        // a hash that no password has
+	verified *verified
 }
 
 // NewHasher returns a hasher of new passwords with the given cost.
 func NewHasher(cost int) *Hasher {
-	h := &Hasher{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+	h := &Hasher{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), verified: newVerified()}
 	// Salt and sum of no password that anybody knows.
 	h.nobody = fmt.Appendf(nil, "$2a$%02d$%s", cost, "abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyz01234")
 	return h
@@ -64,7 +65,8 @@ func (h *Hasher) Matches(ctx context.Context, hash []byte, password string) (boo
 		_ = bcrypt.CompareHashAndPassword(h.nobody, []byte(password))
 		return false, nil
 	}
-	return bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil, nil
+	// Not before enter: ErrBusy or a wait would then reveal a wrong password that Attempts does not count.
+	return h.verified.matches(hash, password, bcrypt.CompareHashAndPassword), nil
 }
 
 func (h *Hasher) enter(ctx context.Context) error {

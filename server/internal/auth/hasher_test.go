@@ -64,3 +64,29 @@ func TestHasherIsBounded(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+func TestRightPasswordIsComparedOnce(t *testing.T) {
+	h := NewHasher(CostMin)
+	hash, err := h.Hash(t.Context(), "secret")
+	require.NoError(t, err)
+	changed, err := h.Hash(t.Context(), "new")
+	require.NoError(t, err)
+	_, err = h.Matches(t.Context(), hash, "secret")
+	require.NoError(t, err)
+
+	comparisons := 0
+	compare := func(hash, password []byte) error {
+		comparisons++
+		return bcrypt.CompareHashAndPassword(hash, password)
+	}
+	for range 2 {
+		require.True(t, h.verified.matches(hash, "secret", compare))
+		require.False(t, h.verified.matches(hash, "wrong", compare))
+		require.False(t, h.verified.matches(changed, "secret", compare))
+	}
+	require.Equal(t, 4, comparisons, "only the wrong ones")
+
+	h.waiting.Store(int64(hashQueueMax + h.Parallel()))
+	_, err = h.Matches(t.Context(), hash, "secret")
+	require.ErrorIs(t, err, ErrBusy, "a full queue does not tell right from wrong")
+}
