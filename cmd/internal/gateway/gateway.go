@@ -6,7 +6,8 @@
 //
 // Bytes pass unchanged, so TLS and authentication are between the client and the member. A new connection goes to a ready
 // member, or to any that accepts it if none is ready. Connections to a member are closed when it has failed two rounds of
-// probes in a row that another member passed: its clients reconnect and reach a member that works.
+// probes in a row that another member passed: its clients reconnect and reach a member that works. A member that is
+// only at a connection limit keeps its connections.
 package gateway
 
 import (

@@ -25,6 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type fake struct {
 	*httptest.Server
 	status atomic.Int32
+	full   atomic.Bool // probes are refused as at a connection limit
 }
 
 func newFake(t *testing.T, name string, start func(http.Handler) *httptest.Server) *fake {
@@ -34,6 +35,8 @@ func newFake(t *testing.T, name string, start func(http.Handler) *httptest.Serve
 		switch status := f.status.Load(); {
 		case r.URL.Path != "/readyz":
 			_, _ = io.WriteString(w, name)
+		case f.full.Load():
+			http.Error(w, "latchkey: too many connections: the member accepts 1", http.StatusServiceUnavailable)
 		case status == 0:
 			<-r.Context().Done()
 		default:
@@ -209,4 +212,16 @@ func TestEndpointsFromSRVRecords(t *testing.T) {
 	got, err = srv.Endpoints(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, []string{"https://a.test:1", "http://b.test:2"}, got)
+}
+
+func TestMemberAtItsConnectionLimitKeepsItsConnections(t *testing.T) {
+	a, b := newFake(t, "a", httptest.NewServer), newFake(t, "b", httptest.NewServer)
+	r := newRig(t, Config{Endpoints: []string{a.URL, b.URL}})
+	connections := r.monitor.members.all()[0].lifetime
+	a.full.Store(true)
+	for range 2 * evictAfter {
+		r.round()
+	}
+	require.NoError(t, connections.Err())
+	require.Equal(t, []string{"b", "b"}, r.reached())
 }

@@ -11,12 +11,16 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 )
 
 // probeBodyBytes is how much of a probe's response is read.
 const probeBodyBytes = 4 << 10
+
+// tooManyConnections begins the response of a member that is at a connection limit.
+const tooManyConnections = "latchkey: too many connections"
 
 // monitor keeps the pool's endpoints and their health up to date. One goroutine owns it.
 type monitor struct {
@@ -93,6 +97,8 @@ func (m *monitor) probe(ctx context.Context, e member) verdict {
 	switch {
 	case errors.As(r.err, &badCertificate), verify && !r.verified && e.health == untrusted:
 		v.health = untrusted
+	case strings.HasPrefix(r.body, tooManyConnections):
+		v.health, v.err = full, errors.New(r.body)
 	case r.status == http.StatusServiceUnavailable:
 		v.health, v.err = unready, fmt.Errorf("/readyz responds %d", r.status)
 	case r.status == 0 && ctx.Err() != nil:
@@ -108,6 +114,7 @@ type probeResult struct {
 	connected bool
 	verified  bool // the member's certificate was accepted
 	status    int  // 0 without a response
+	body      string
 	err       error
 }
 
@@ -141,6 +148,8 @@ func (m *monitor) get(ctx context.Context, e endpoint, useTLS bool) (r probeResu
 	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(stream, probeBodyBytes)), request)
 	if r.err = err; err == nil {
 		r.status = response.StatusCode
+		body, _ := io.ReadAll(response.Body) // without it, the status decides
+		r.body = strings.TrimSpace(string(body))
 		_ = response.Body.Close()
 	}
 	return r

@@ -16,6 +16,7 @@ type health int
 const (
 	untrusted health = iota // not probed yet, or its certificate has not passed: it gets no connections
 	unready
+	full // at a connection limit: it keeps its connections, and new ones try it last
 	ready
 )
 
@@ -85,7 +86,7 @@ func (p *pool) record(verdicts []verdict) (anyReady bool) {
 	for i, v := range verdicts {
 		m := &p.members[i]
 		m.verdict, m.probed = v, true
-		if v.health == ready || !anyReady {
+		if v.health >= full || !anyReady {
 			m.failures = 0
 		} else if m.failures++; m.failures >= evictAfter {
 			m.evict()
@@ -104,7 +105,7 @@ func (p *pool) candidates() []member {
 		switch m.health {
 		case ready:
 			first = append(first, m)
-		case unready:
+		case unready, full:
 			rest = append(rest, m)
 		case untrusted:
 		}
