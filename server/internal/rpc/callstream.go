@@ -78,7 +78,7 @@ func (b *Budget) Stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, weight int64, handler func(grpc.ServerStream) error) error {
 	s := &stream{ServerStream: ss, info: info, written: make(chan struct{}, 1)}
 	s.ctx = streamContext{s.begin(ss.Context(), b, weight), s}
-	s.who = auth.Identity{}                                      // each new watch, and each request on a pipe, needs a token that has not expired
+	s.who = auth.Identity{}                                      // each new watch, and each request on a pipe, is identified by itself
 	if info.FullMethod != latchkeyv1.Pipe_Carry_FullMethodName { // a pipe's messages are the responses of calls
 		s.kind = admit.Events
 		s.held = s.account.Load().Hold(s.kind)

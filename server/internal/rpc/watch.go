@@ -243,6 +243,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	if r.GetStartRevision() < 0 {
 		return s.refuse(rpctypes.ErrCompacted.Error())
 	}
+	ctx = s.rights.creating(ctx)
 	err := wireError(s.rights.permit(ctx, r))
 	if s.config.Decided != nil {
 		s.config.Decided(ctx, r, err)

@@ -23,8 +23,18 @@ type watchRights struct {
 	revoked   error // not nil once the owner's token is: nothing more is sent, and the stream is to be ended
 }
 
-// permit tells whether the watcher may be created. The caller's token must be valid now; later it may
-// expire.
+// creating returns the context in which the stream creates a watcher. A simple token expires only for lack of use, so it
+// stays valid for its open stream: etcd's clients add watchers to one stream, and cannot replace its token. A signed token
+// must not have expired.
+func (r *watchRights) creating(ctx context.Context) context.Context {
+	if r.id.User == "" || !r.guard.tokens.Simple() {
+		return ctx
+	}
+	_, _ = r.guard.identifyMetadata(ctx, r.guard.backend.Auth()) // a use, which keeps the token valid for other calls too
+	return withCaller(ctx, r.id)
+}
+
+// permit tells whether the watcher may be created. ctx comes from creating.
 func (r *watchRights) permit(ctx context.Context, c *pb.WatchCreateRequest) error {
 	if r.guard == nil || !r.guard.enabled() {
 		return nil

@@ -1,0 +1,29 @@
+package server_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+)
+
+// etcd's clients add each watch to the stream that they have, however long it has been idle.
+func TestIdleStreamTakesAnotherWatch(t *testing.T) {
+	t.Parallel()
+	for kind, refused := range map[string]bool{"simple": false, "jwt": true} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newTokenRig(t, kind, 0, tokenEvent{})
+			s := r.established(pb.Watch_Watch_FullMethodName, watchK)
+			r.member.Elapse(2 * tokenTTL)
+			r.must(s.SendMsg(watchK))
+			var response pb.WatchResponse
+			r.must(s.RecvMsg(&response))
+			require.Equal(t, refused, response.Canceled, kind)
+
+			r.must(r.root.ChangePassword(r.ctx, "admin", "q"))
+			require.Error(t, receiveAny(s))
+		})
+	}
+}
