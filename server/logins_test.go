@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
@@ -26,4 +27,20 @@ func TestIdleStreamTakesAnotherWatch(t *testing.T) {
 			require.Error(t, receiveAny(s))
 		})
 	}
+}
+
+// Clients open their pipes before they log in.
+func TestStartingFleetIsNotReportedAsRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		var last error
+		for range 20 {
+			pipe, err := latchkeyv1.NewPipeClient(r.conn).Carry(r.ctx)
+			r.must(err)
+			_, last = pipe.Recv()
+		}
+		require.ErrorContains(t, last, "without a login")
+		require.NotContains(t, r.log.String(), "refused a client")
+	})
 }

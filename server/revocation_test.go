@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -219,6 +220,7 @@ type tokenRig struct {
 	conn   *grpc.ClientConn
 	web    *http.Client
 	token  string
+	log    logBuffer // the member's
 	// refusal is the error of a new call after the event; "" if the token is still valid.
 	refusal string
 }
@@ -234,6 +236,7 @@ func newTokenRig(t *testing.T, kind string, version int, event tokenEvent) *toke
 	r.member = inmemory.Start(t, cheap, func(c *server.Config) {
 		c.Membership.MaxClusterVersion = version
 		c.Web.Pprof = true
+		c.Logger = slog.New(slog.NewTextHandler(&r.log, nil))
 		c.Auth.TokenTTL = tokenTTL
 		if kind == "jwt" {
 			c.Auth.Token = signedTokens(t, tokenTTL)

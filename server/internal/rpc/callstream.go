@@ -128,7 +128,9 @@ func (s *stream) admit(renews bool) error {
 		return a.Refuse(admit.Streams, cost, errStreamsFull)
 	case !a.guest:
 	// A client does without a pipe, but not without the stream on which it learns that it has to log in.
-	case pipe && a.Held(admit.Streams) >= a.Max(admit.Streams)/2, !s.open.Grow(cost + s.unread):
+	case pipe && a.Held(admit.Streams) >= a.Max(admit.Streams)/2:
+		return errGuestsFull // not counted as a refusal: no call fails, and the client gets its pipe after its login
+	case !s.open.Grow(cost + s.unread):
 		return a.Refuse(admit.Streams, cost+s.unread, errGuestsFull)
 	case pipe:
 		s.link.guestPipe.Store(s)
