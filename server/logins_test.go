@@ -1,12 +1,15 @@
 package server_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
@@ -42,5 +45,30 @@ func TestStartingFleetIsNotReportedAsRefused(t *testing.T) {
 		}
 		require.ErrorContains(t, last, "without a login")
 		require.NotContains(t, r.log.String(), "refused a client")
+	})
+}
+
+func TestDenialsAreLoggedOnceAMinute(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		r.must(r.root.AddUser(r.ctx, "ann", "p"))
+		r.must(r.root.AddRole(r.ctx, "shop"))
+		r.must(r.root.GrantPermission(r.ctx, "shop", client.ReadWrite, "mine"))
+		r.must(r.root.GrantRole(r.ctx, "ann", "shop"))
+		ann, _ := r.member.ClientWith(client.Config{Username: "ann", Password: "p"})
+		for _, pause := range []time.Duration{0, time.Second, time.Minute} {
+			r.member.Elapse(pause)
+			_, err := ann.Txn().Then(client.OpPut("mine", nil), client.OpPut("theirs", []byte("hunter2"))).Commit(r.ctx)
+			require.ErrorIs(t, err, client.ErrPermissionDenied)
+			for _, name := range []string{"ann", "hunter2"} {
+				_, err = pb.NewAuthClient(r.conn).Authenticate(r.ctx, &pb.AuthenticateRequest{Name: name, Password: "hunter2"})
+				require.Error(t, err)
+			}
+		}
+		log := r.log.String()
+		require.Equal(t, 2, strings.Count(log, `request=TxnRequest needs="write on theirs"`), log)
+		require.Equal(t, 4, strings.Count(log, "refused a login"), log)
+		require.NotContains(t, log, "hunter2")
 	})
 }

@@ -79,7 +79,11 @@ func (g *Guard) admit(ctx context.Context, row auth.Row, m proto.Message) (auth.
 			return id, err
 		}
 	}
-	return g.try(ctx, row, m)
+	id, err = g.try(ctx, row, m)
+	if errors.Is(err, state.ErrPermissionDenied) {
+		g.logDenied(ctx, id, row, m)
+	}
+	return id, err
 }
 
 // try is admit with what this member knows now. It returns the zero identity while users are not needed.

@@ -63,6 +63,9 @@ func (s *Auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	for {
 		revision, err := s.comparePassword(ctx, r.Name, password)
 		if err != nil {
+			if ctx.Err() == nil && !errors.Is(err, state.ErrAuthNotEnabled) {
+				s.guard.logRefusedLogin(ctx, r.Name, err)
+			}
 			return nil, wireError(err)
 		}
 		resp, err := s.token(ctx, auth.Identity{User: r.Name, Revision: revision})

@@ -133,6 +133,7 @@ type Budget struct {
 
 	recent  atomic.Pointer[recentView]
 	unsaved unsaved
+	denials denialLog
 }
 
 // NewBudget returns a budget. Run must be called.
@@ -156,6 +157,7 @@ func NewBudget(cfg BudgetConfig) *Budget {
 	b.guests = b.newAccount(admit.AccountConfig{Name: guestsName, Ceiling: max(cfg.Bytes/guestDivisor, guestMessages*message)})
 	b.guests.guest = true
 	b.inProcess = newLink(nil)
+	b.denials.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return b
 }
 
