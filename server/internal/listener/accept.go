@@ -24,7 +24,8 @@ const (
 // handshakeRecord is the first byte of TLS.
 const handshakeRecord = 22
 
-// Listen returns l with the gate's limits, for a [Server], which does the TLS handshakes that mode asks for.
+// Listen returns l with the gate's limits, for a [Server], which does the TLS handshakes that mode asks for. If conf has
+// GetConfigForClient, its results must have VerifyConnection, which open connections must keep passing.
 func (g *Gate) Listen(l net.Listener, mode Mode, conf *tls.Config) net.Listener {
 	return &gatedListener{Listener: l, gate: g, mode: mode, conf: conf}
 }
@@ -88,6 +89,7 @@ func (h *gatedConn) secure(ctx context.Context) (net.Conn, error) {
 	if err := t.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("handshake: %w", err)
 	}
+	h.reverifyLater(t)
 	return t, h.SetDeadline(time.Time{})
 }
 

@@ -92,6 +92,7 @@ type slot struct {
 	// Protected by gate.mu.
 	accepted time.Time
 	unused   *list.Element // in gate.unused; nil after the first request
+	reverify *time.Timer   // of the client's certificate; nil without one
 	released bool
 }
 
@@ -174,6 +175,9 @@ func (s *slot) releaseLocked() {
 		return
 	}
 	s.released = true
+	if s.reverify != nil {
+		s.reverify.Stop()
+	}
 	if s.refusal != "" {
 		s.expiry.Stop()
 		g.refusing--

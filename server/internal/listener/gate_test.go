@@ -262,3 +262,20 @@ func poll(t testing.TB, done func() bool) {
 		}
 	}
 }
+
+func TestRevokedCertificateLosesItsConnection(t *testing.T) {
+	for _, relayed := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newRig(t, Secure, Bounds{})
+			r.OpenGRPC()
+			stream := openStream(t.Context(), t, grpcClient(t, r.dial, relayed))
+			time.Sleep(3 * reverifyInterval)
+			roundTrip(t, stream)
+
+			r.revoked.Store(true)
+			time.Sleep(reverifyInterval + time.Second)
+			require.Zero(t, r.gate.Stats().Connections)
+			require.Error(t, stream.RecvMsg(new(message)))
+		})
+	}
+}

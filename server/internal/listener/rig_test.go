@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -41,6 +42,7 @@ type rig struct {
 	tls     *tls.Config  // of clients; nil without TLS
 	log     bytes.Buffer // read it after synctest.Wait
 	dials   atomic.Int64
+	revoked atomic.Bool // the client's certificate
 	handler atomic.Pointer[func(grpc.ServerStream) error]
 }
 
@@ -68,6 +70,13 @@ func newRig(t *testing.T, mode Mode, bounds Bounds) *rig {
 	var conf *tls.Config
 	if mode == Secure {
 		conf, r.tls = testTLS(t)
+		conf.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return conf, nil }
+		conf.VerifyConnection = func(tls.ConnectionState) error {
+			if r.revoked.Load() {
+				return errors.New("revoked")
+			}
+			return nil
+		}
 	}
 	served := make(chan error)
 	go func() { served <- r.Serve(r.gate.Listen(r.socket, mode, conf)) }()
