@@ -10,12 +10,15 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
@@ -278,4 +281,22 @@ func TestRevokedCertificateLosesItsConnection(t *testing.T) {
 			require.Error(t, stream.RecvMsg(new(message)))
 		})
 	}
+}
+
+func TestEtcdsClientBehindAProxyIsLogged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t, Plain, Bounds{})
+		r.OpenGRPC()
+		direct, proxied := grpcClient(t, r.dial, false), grpcClient(t, r.dial, true)
+		asEtcd := metadata.AppendToOutgoingContext(t.Context(), "client-api-version", "3.7")
+		require.NoError(t, call(asEtcd, direct))
+		require.NoError(t, call(t.Context(), proxied))
+		synctest.Wait()
+		require.Empty(t, r.log.String())
+
+		require.NoError(t, call(asEtcd, proxied))
+		require.NoError(t, call(asEtcd, proxied))
+		synctest.Wait()
+		require.Equal(t, 1, strings.Count(r.log.String(), "use a TCP proxy"))
+	})
 }

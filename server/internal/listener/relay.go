@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 
 	"golang.org/x/net/http2"
@@ -152,6 +153,17 @@ func (r *relay) ServeHTTP(w http.ResponseWriter, in *http.Request) {
 	for name, values := range response.Trailer {
 		header[http.TrailerPrefix+name] = values
 	}
+}
+
+// warnOfProxy logs the first relayed call of etcd's Go client. Without a proxy, grpc-go's calls are not relayed.
+func (s *Server) warnOfProxy(call *http.Request) {
+	if call.Header.Get("Client-Api-Version") == "" || !strings.Contains(call.UserAgent(), "grpc-go/") {
+		return
+	}
+	s.proxyWarning.Do(func() {
+		s.cfg.Logger.Warn("etcd's client connects through an HTTP/2 proxy; behind HAProxy's mode http it can apply a write twice: use a TCP proxy",
+			"from", call.RemoteAddr)
+	})
 }
 
 // copyMessages sends the response's headers, and then each part of body as soon as it is read.

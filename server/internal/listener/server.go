@@ -69,6 +69,7 @@ type Server struct {
 	held           context.Context // ends with OpenGRPC
 	release        context.CancelFunc
 	opening        sync.Once
+	proxyWarning   sync.Once
 	running        sync.WaitGroup // the two servers, sniffers and HTTP handlers; added to with mu held
 	received, sent atomic.Uint64
 
@@ -163,6 +164,7 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	case c.refusal != "":
 		refuse(w, r, call, c.refusal)
 	case call && s.cfg.GRPC != nil:
+		s.warnOfProxy(r)
 		c.relay.ServeHTTP(w, r)
 	default:
 		r.TLS = c.tlsState()
