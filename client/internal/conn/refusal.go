@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -35,4 +36,12 @@ func (ep *Endpoint) atLimit() *status.Status {
 		return l.status
 	}
 	return nil
+}
+
+// errProxySize has gRPC's words for a size limit, by which package client knows that no retry helps.
+var errProxySize = status.Error(codes.ResourceExhausted, "larger than max of a proxy (HTTP 413): raise its limit, which is client_max_body_size in nginx")
+
+// exceedsProxySize reports whether a proxy has refused a request for its size. gRPC has no code for that.
+func exceedsProxySize(err error) bool {
+	return status.Code(err) == codes.Unknown && strings.Contains(status.Convert(err).Message(), "unexpected HTTP status code received from server: 413 ")
 }

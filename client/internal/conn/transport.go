@@ -162,6 +162,9 @@ func (wire) Unary(ctx context.Context, ep *Endpoint, r Request, resp proto.Messa
 		options = append(options, noReplay)
 	}
 	err := ep.conn.Load().Invoke(withToken(ctx, r.token), r.Method, r.Body, resp, options...)
+	if exceedsProxySize(err) {
+		err = errProxySize
+	}
 	ep.noteLimit(err)
 	sent := to.Addr != nil && !errors.Is(err, errReplaced) && !errors.Is(err, errGoneAway)
 	if limit := ep.atLimit(); limit != nil && !sent && status.Code(err) == codes.Unavailable {

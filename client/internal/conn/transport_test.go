@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
@@ -88,5 +90,18 @@ func TestAnUnprocessedRequestIsNotSentOnAnUnverifiedConnection(t *testing.T) {
 		sent, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
 		require.ErrorIs(t, err, errReplaced)
 		require.False(t, sent)
+	})
+}
+
+func TestAProxysSizeLimitIsNamed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var header bytes.Buffer
+		require.NoError(t, hpack.NewEncoder(&header).WriteField(hpack.HeaderField{Name: ":status", Value: "413"}))
+		ep := endpointOf(t, func(f *http2.Framer, stream uint32) error {
+			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: header.Bytes(), EndHeaders: true, EndStream: true})
+		})
+		put := Request{Method: pb.KV_Put_FullMethodName, Body: &pb.PutRequest{}, Once: true}
+		_, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
+		require.ErrorIs(t, err, errProxySize)
 	})
 }
