@@ -60,6 +60,7 @@ type Endpoint struct {
 	failure   atomic.Pointer[string]       // why there is no connection; nil if there is one
 	attempt   atomic.Uint32                // selects the address that is dialed next, see address.dial
 	limit     atomic.Pointer[limitRefusal] // the member's last, until it responds or cannot be dialed
+	warned    atomic.Bool                  // of renewals through etcd grpc-proxy
 	login     login
 
 	// generation starts at 1, and increases whenever the endpoint may have come to lead to another cluster.

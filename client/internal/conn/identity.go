@@ -30,6 +30,7 @@ type verdict struct {
 	standing   standing
 	reason     string // why it is excluded
 	proxied    bool
+	etcdProxy  bool
 	at         time.Time
 
 	// What earlier checks in this epoch have shown.
@@ -330,7 +331,7 @@ func (id *identity) decideLocked(o observation, s standing, reason string) {
 		return
 	}
 	v := &verdict{
-		clusterID: o.clusterID, generation: o.generation, standing: s, reason: reason, proxied: o.proxied, at: time.Now(),
+		clusterID: o.clusterID, generation: o.generation, standing: s, reason: reason, proxied: o.proxied, etcdProxy: o.etcdProxy, at: time.Now(),
 		wasConfirmed: before.wasConfirmed, needsProof: before.needsProof, foreign: before.foreign,
 	}
 	switch s {

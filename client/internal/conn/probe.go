@@ -24,6 +24,7 @@ type observation struct {
 	ep         *Endpoint
 	generation uint64
 	proxied    bool     // a proxy forwards each request separately
+	etcdProxy  bool     // that proxy is etcd grpc-proxy
 	advertised []string // the voting members' client URLs
 	members    string   // a digest of the member list, if that was read linearizably
 
@@ -112,7 +113,8 @@ func (p prober) list(ctx context.Context, o *observation, linearizable bool) (*p
 		return nil, err
 	}
 	o.clusterID = clusterID{id: list.GetHeader().GetClusterId(), identity: strings.Join(header.Get(latchkeyv1.ClusterIdentity), "")}
-	o.proxied = o.id == 0 || pipe.ViaProxy(header) // etcd's gRPC proxy lists itself, without a response header
+	o.etcdProxy = o.id == 0 // it lists itself, without a response header
+	o.proxied = o.etcdProxy || pipe.ViaProxy(header)
 	o.advertised = nil
 	for _, m := range list.Members {
 		if !m.IsLearner {

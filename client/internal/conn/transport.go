@@ -106,6 +106,10 @@ func (p *Pool) Stream(ctx context.Context, ep *Endpoint, desc *grpc.StreamDesc, 
 	if err != nil || method != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return s, err
 	}
+	if ep.current().etcdProxy && !ep.warned.Swap(true) {
+		p.cfg.Logger.Warn("leases are renewed through etcd grpc-proxy, which loses every lock if authentication is enabled, "+
+			"and can lose sessions shorter than 5 s; connect to the members or through a TCP proxy", "endpoint", ep.name)
+	}
 	return &renewalStream{ClientStream: s, ep: ep}, nil
 }
 

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -104,4 +106,21 @@ func TestAProxysSizeLimitIsNamed(t *testing.T) {
 		_, err := wire{}.Unary(t.Context(), ep, put, &pb.PutResponse{})
 		require.ErrorIs(t, err, errProxySize)
 	})
+}
+
+func TestRenewalsThroughEtcdsProxyAreLoggedOnce(t *testing.T) {
+	for etcdProxy, want := range map[bool]int{false: 0, true: 1} {
+		bubble.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			p := &Pool{cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, transport: wire{}}
+			p.identity = &identity{pool: p}
+			ep := endpointOf(t, goAway)
+			p.identity.confirm(knowledge{}, observation{ep: ep, generation: ep.generation.Load(), etcdProxy: etcdProxy})
+			for range 2 {
+				_, err := p.Stream(t.Context(), ep, &pb.Lease_ServiceDesc.Streams[0], pb.Lease_LeaseKeepAlive_FullMethodName)
+				require.NoError(t, err)
+			}
+			require.Equal(t, want, strings.Count(log.String(), "grpc-proxy"))
+		})
+	}
 }
