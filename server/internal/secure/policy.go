@@ -63,6 +63,9 @@ func New(s Settings) (*Policy, error) {
 	if p.files, err = newFiles(s); err != nil {
 		return nil, err
 	}
+	if p.demands && s.TrustedCAFile == "" {
+		s.Logger.Warn("certificates are required but no CA is set, so all the system's CAs are trusted", "set", s.Flag+"trusted-ca-file")
+	}
 	return p, nil
 }
 

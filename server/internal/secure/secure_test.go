@@ -316,3 +316,15 @@ func TestOldNamesOfSuites(t *testing.T) {
 	_, err = suites([]string{"TLS_ECDHE_RSA_WITH_AES_128_GCM"})
 	require.Error(t, err)
 }
+
+func TestRequiringCertificatesWithoutACAIsLogged(t *testing.T) {
+	a := certtest.New(t)
+	pair := a.Issue("server")
+	var log bytes.Buffer
+	s := Settings{CertFile: pair.Cert, KeyFile: pair.Key, TrustedCAFile: a.File(), ClientCertAuth: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	policy(t, s)
+	require.Empty(t, log.String())
+	s.TrustedCAFile = ""
+	policy(t, s)
+	require.Contains(t, log.String(), "set=trusted-ca-file")
+}
