@@ -21,7 +21,7 @@ const (
 const hashQueueMax = 64
 
 // ErrBusy means that too many passwords wait to be hashed.
-var ErrBusy = errors.New("too many passwords")
+var ErrBusy = errors.New("too many logins wait for their password check")
 
 // Hasher hashes passwords, on at most half of the processors at once, so that who floods a member with passwords does
 // not keep it from its work. It is safe for concurrent use.
