@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -117,6 +118,9 @@ func (d *Delivery[T]) inProgress() bool {
 // Jobs yields jobs until ctx ends or the loop breaks. A job starts only when the loop asks for the next one, so none
 // waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, unfinished and
 // prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run. It is a wait.
+//
+// When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. The loop waits for
+// deliveries that the body has passed on only if [WithDrainTimeout] is given.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)
@@ -141,7 +145,11 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 					return
 				}
 				d.release()
-			case <-p.done:
+			case <-p.ctx.Done():
+				if !o.drainGiven {
+					p.endDrain()
+				}
+				<-p.done
 				yield(nil, p.err)
 				return
 			}
@@ -155,21 +163,30 @@ type puller[T any] struct {
 	codec  client.Codec[T]
 	out    chan *Delivery[T]
 	enough <-chan struct{} // closed when Receive takes no more; nil for Jobs
-	ctx    context.Context
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // readable once done is closed
+	log    *slog.Logger
+
+	ctx      context.Context // ends when the worker begins to drain, or has ended
+	cancel   context.CancelFunc
+	drain    context.Context // ends when unfinished deliveries are no longer waited for
+	endDrain context.CancelFunc
+	done     chan struct{}
+	err      error // readable once done is closed
 }
 
 // pull starts a puller.
 func (q *Queue[T]) pull(ctx context.Context, o runOptions, enough <-chan struct{}) *puller[T] {
-	p := &puller[T]{codec: q.codec, out: make(chan *Delivery[T]), enough: enough, done: make(chan struct{})}
+	p := &puller[T]{codec: q.codec, out: make(chan *Delivery[T]), enough: enough, log: q.store.Log, done: make(chan struct{})}
+	p.drain, p.endDrain = context.WithCancel(context.WithoutCancel(ctx))
 	conf := q.workerConfig(&o, p.handle)
-	conf.Pull, conf.Enough, conf.DrainTimeout = true, enough, 0
+	conf.Pull = true
+	conf.Enough = enough
+	conf.EndDrain = p.drain.Done()
 	p.worker = worker.New(conf)
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(p.done)
+		defer p.cancel()
+		defer p.endDrain()
 		p.err = cmp.Or(q.wrap("work on", p.worker.Run(p.ctx)), retry.Why(p.ctx))
 	}()
 	return p
@@ -177,6 +194,7 @@ func (q *Queue[T]) pull(ctx context.Context, o runOptions, enough <-chan struct{
 
 // close gives back the unfinished jobs and waits for the worker.
 func (p *puller[T]) close() {
+	p.endDrain()
 	p.cancel()
 	<-p.done
 }
@@ -191,23 +209,31 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 		j.attempt.Delivered.Store(true)
 	case <-p.enough:
 		return worker.ErrReturned
+	case <-p.ctx.Done():
+		return worker.ErrReturned
 	case <-ctx.Done():
 		return worker.ErrReturned
 	}
 	select {
 	case err := <-d.result:
+		if err != nil && p.enough == nil && p.ctx.Err() != nil { // the body may have worked with the context of Jobs
+			return worker.ErrReturned
+		}
 		return err
 	case <-ctx.Done():
 	}
 	if d.closed.Swap(true) {
 		return <-d.result
 	}
+	if p.enough != nil && p.ctx.Err() != nil && p.drain.Err() == nil {
+		p.log.Warn("context of Receive ended before its job was finished, so the job runs again; see WithDrainTimeout", "job", j.ID)
+	}
 	cause := context.Cause(ctx)
 	closingInLoop := errors.Is(cause, client.ErrClosed) && p.enough == nil // Close waits for the body, as for a handler
 	if closingInLoop || errors.Is(cause, ErrTimeout) && d.inProgress() {
 		select { // as long as the caller hangs, so does this call
 		case <-d.released:
-		case <-p.ctx.Done():
+		case <-p.drain.Done():
 		}
 	}
 	return worker.ErrReturned
@@ -215,12 +241,12 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for
 // more. The caller must call the returned function. That call, or the end of ctx, returns unfinished jobs to the queue.
-// It is a wait.
+// So a ctx that limits the wait needs [WithDrainTimeout], which keeps them for that much longer. It is a wait.
 //
 // Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
 // a loop.
 func (q *Queue[T]) Receive(ctx context.Context, n int, opts ...RunOption) ([]*Delivery[T], func(), error) {
-	o, err := newRunOptions(append(slices.Clip(opts), WithConcurrency(n)))
+	o, err := newRunOptions(slices.Concat([]RunOption{WithDrainTimeout(0)}, opts, []RunOption{WithConcurrency(n)}))
 	if err != nil {
 		return nil, nil, fmt.Errorf("receive from queue %q: %w", q.name, err)
 	}
@@ -250,7 +276,7 @@ func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Deliver
 			got = insertInOrder(got, d)
 		case <-linger:
 			return got, p.close, nil
-		case <-p.done:
+		case <-p.ctx.Done():
 			p.close()
 			return nil, nil, p.err
 		}

@@ -38,6 +38,7 @@ type runOptions struct {
 	concurrency int
 	prefetch    int
 	drain       time.Duration
+	drainGiven  bool
 	middleware  []Middleware
 	groupLimit  int
 	weights     []int
@@ -55,8 +56,13 @@ func WithConcurrency(n int) RunOption { return func(o *runOptions) { o.concurren
 func WithPrefetch(n int) RunOption { return func(o *runOptions) { o.prefetch = n } }
 
 // WithDrainTimeout sets how long running jobs may continue after Run's context has ended, before their contexts end
-// too. Default 20 s.
-func WithDrainTimeout(d time.Duration) RunOption { return func(o *runOptions) { o.drain = d } }
+// too. Default 20 s. With [Queue.Jobs] the default applies only while the loop's body runs, and [Queue.Receive] has none.
+func WithDrainTimeout(d time.Duration) RunOption {
+	return func(o *runOptions) {
+		o.drain = d
+		o.drainGiven = true
+	}
+}
 
 // WithMiddleware wraps the handler; the first one is the outermost.
 func WithMiddleware(m ...Middleware) RunOption {

@@ -196,11 +196,13 @@ func (m *member) loop(ctx context.Context) error {
 	defer m.loseJobs()
 	stop, enough := ctx.Done(), m.conf.Enough
 	var drainTimeout <-chan time.Time
+	var endDrain <-chan struct{}
 	step := func() {
 		// These come first, so that nothing starts afterwards, whatever else has happened.
 		select {
 		case <-stop:
 			stop, drainTimeout, m.stopping = nil, time.After(m.conf.DrainTimeout), true
+			endDrain = m.conf.EndDrain
 			m.drain()
 		case <-enough:
 			enough = nil
@@ -225,7 +227,11 @@ func (m *member) loop(ctx context.Context) error {
 		case <-upkeep.C:
 			m.upkeep()
 		case <-drainTimeout:
-			m.cancelJobs(fmt.Errorf("worker is stopping: %w", retry.Why(ctx)))
+			m.reportDrainTimeout()
+			m.interrupt(ctx)
+		case <-endDrain:
+			endDrain = nil
+			m.interrupt(ctx)
 		case <-alarm.C:
 		case <-m.wake:
 		case <-stop:
@@ -239,6 +245,11 @@ func (m *member) loop(ctx context.Context) error {
 func (m *member) drain() {
 	m.draining = true
 	m.scheduler.Drain()
+}
+
+// interrupt ends the contexts of the jobs, after ctx has ended.
+func (m *member) interrupt(ctx context.Context) {
+	m.cancelJobs(fmt.Errorf("worker is stopping: %w", retry.Why(ctx)))
 }
 
 // yield lets handlers run before a write, so that the completions of short jobs share its transaction. It reports

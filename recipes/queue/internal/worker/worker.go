@@ -45,6 +45,8 @@ type Config struct {
 	Pull bool
 	// Enough, if set, makes the worker a guest, which stops claiming when the channel is closed.
 	Enough <-chan struct{}
+	// EndDrain, if set, ends a drain before its timeout when the channel is closed.
+	EndDrain <-chan struct{}
 }
 
 // Handler handles one attempt. Started and Ended are called on the loop.

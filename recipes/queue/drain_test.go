@@ -1,0 +1,113 @@
+package queue_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+func (r *rig) countsCalls(_ context.Context, j *queue.Job[string]) error {
+	r.add(j.Value, 1)
+	return nil
+}
+
+func TestLoopBodyKeepsItsJobDuringTheDrain(t *testing.T) {
+	for name, c := range map[string]struct {
+		takes         time.Duration
+		result        error
+		during, after int // calls in another worker
+	}{
+		"succeeds":       {takes: 5 * time.Second},
+		"is interrupted": {takes: 5 * time.Second, result: context.Canceled, after: 1},
+		"overruns":       {takes: 25 * time.Second, during: 1, after: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				p := r.open(queue.WithShards(1), queue.WithMaxAttempts(1))
+				p.enqueue("x")
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for d, err := range p.Jobs(ctx) {
+					if err != nil {
+						require.ErrorIs(t, err, context.Canceled)
+						break
+					}
+					r.open().work(r.countsCalls)
+					cancel()
+					r.Elapse(c.takes)
+					require.Equal(t, c.during, r.count("x"))
+					_ = d.Finish(ctx, c.result) // the count shows its effect
+				}
+				r.Elapse(2 * time.Second)
+				require.Equal(t, c.after, r.count("x"))
+			})
+		})
+	}
+}
+
+func TestLoopWaitsForOtherDeliveriesOnlyWithADrainTimeout(t *testing.T) {
+	for wait, opts := range map[float64][]queue.RunOption{0: nil, 5: {queue.WithDrainTimeout(5 * time.Second)}} {
+		withRig(t, func(t *testing.T, r *rig) {
+			p := r.open(queue.WithShards(1))
+			id := p.enqueue("x")
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			began := time.Now()
+			for range p.Jobs(ctx, opts...) {
+				cancel()
+			}
+			require.InDelta(t, wait, time.Since(began).Seconds(), 1)
+			require.Equal(t, queue.Ready, p.get(id).State)
+		})
+	}
+}
+
+func TestReceiveReportsThatItsContextHasEnded(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("x")
+		_, done, err := p.Receive(t.Context(), 1)
+		require.NoError(t, err)
+		done()
+		require.NotContains(t, r.logged(), "level=WARN")
+
+		ctx, cancel := context.WithCancel(t.Context())
+		got, done, err := p.Receive(ctx, 1)
+		cancel()
+		require.NoError(t, err)
+		defer done()
+		r.Elapse(time.Second)
+		require.Contains(t, r.logged(), "context of Receive ended")
+		require.ErrorIs(t, got[0].Ack(t.Context()), queue.ErrClosed)
+	})
+}
+
+func TestDrainTimeoutIsLogged(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("x")
+		stop := p.work(r.timesOut, queue.WithDrainTimeout(time.Second))
+		r.Elapse(time.Second)
+		stop()
+		require.Contains(t, r.logged(), "drain timeout has passed")
+	})
+}
+
+func TestReceiveKeepsItsJobsForTheDrainTimeout(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		id := p.enqueue("x")
+		ctx, cancel := context.WithCancel(t.Context())
+		got, done, err := p.Receive(ctx, 1, queue.WithDrainTimeout(time.Minute))
+		cancel()
+		require.NoError(t, err)
+		defer done()
+		r.Elapse(5 * time.Second)
+		require.NoError(t, got[0].Finish(t.Context(), queue.Retry(nil, time.Hour)))
+		require.Equal(t, 1, p.get(id).Attempts)
+	})
+}
