@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -27,6 +28,8 @@ const (
 	// attempts to fire a tick: most of them see that it was fired.
 	cronSpread = 100 * time.Millisecond
 	cronsMax   = 1000
+	// cronLate is for how long after a tick another process may still be firing it.
+	cronLate = 500 * time.Millisecond
 	// cronRecheck is the longest sleep, so that a clock that was set is noticed.
 	cronRecheck = time.Minute
 	// cronSkew is how far an entry's last tick may be in the future and still be trusted.
@@ -43,7 +46,8 @@ type Cron[T any] struct {
 	Job  func(tick time.Time) T
 	Opts []EnqueueOption // Delay and At have no effect; with Unique, a tick is dropped while the key is taken
 	// CatchUp fires a tick that was missed while no process ran the entry, if it is at most this old when a process
-	// starts. Only the latest missed tick fires, and none from before the entry's schedule was changed.
+	// starts. Only the latest missed tick fires, and none from before the entry's schedule was changed. By default
+	// a missed tick is only logged.
 	CatchUp time.Duration
 	// SkipIfUnfinished drops a tick while the job of an earlier one is still in the queue,
 	// whether it waits, runs or is being retried. A dead job is finished. It makes the job hold a Unique key that
@@ -70,6 +74,9 @@ func (q *Queue[T]) Cron(ctx context.Context, entries ...Cron[T]) error {
 		if err != nil {
 			return fmt.Errorf("cron entry %q: %w", e.Name, err)
 		}
+		if slices.ContainsFunc(crons, func(other *cron) bool { return other.name == c.name }) {
+			c.log.Warn("cron entries have the same name, so only one of them fires at a common tick; rename one")
+		}
 		crons = append(crons, c)
 	}
 	if err := q.runCrons(ctx, crons); ctx.Err() == nil {
@@ -86,6 +93,7 @@ type cron struct {
 	catchUp  time.Duration
 	opts     producer.Options
 	encode   func(tick time.Time) ([]byte, error)
+	log      *slog.Logger // names the queue and the entry
 
 	next time.Time     // the tick to fire
 	job  *producer.Job // of that tick, once it was made
@@ -107,6 +115,7 @@ func (q *Queue[T]) newCron(ctx context.Context, e Cron[T]) (*cron, error) {
 		return nil, fmt.Errorf("%w: CatchUp %v is negative", ErrOption, e.CatchUp)
 	}
 	c := &cron{name: e.Name, spec: strings.Join(strings.Fields(e.Schedule), " "), schedule: s, catchUp: e.CatchUp}
+	c.log = q.store.Log.With("entry", e.Name)
 	c.encode = func(tick time.Time) ([]byte, error) { return q.codec.Encode(e.Job(tick)) }
 	applyOptions(&c.opts, e.Opts)
 	// A due time would come from this host's clock, which may be years ahead of the workers'.
@@ -204,11 +213,16 @@ func (c *cron) begin(ctx context.Context, q *store.Queue, now time.Time) error {
 			return err
 		}
 	}
-	from := slices.MaxFunc([]time.Time{s.last, s.since, now.Add(-c.catchUp)}, time.Time.Compare)
+	covered := slices.MaxFunc([]time.Time{s.last, s.since}, time.Time.Compare)
+	from := slices.MaxFunc([]time.Time{covered, now.Add(-c.catchUp)}, time.Time.Compare)
 	if from.After(now) {
 		from = now
 	}
 	c.moveTo(c.schedule.Next(from))
+	if due := c.schedule.Next(covered); now.Sub(due) > cronLate && c.next.After(now) {
+		c.log.Warn("cron entry has missed a tick while no process ran it; set CatchUp to fire such a tick late",
+			"tick", c.schedule.latest(due, now), "catch_up", c.catchUp)
+	}
 	return nil
 }
 
@@ -230,7 +244,7 @@ type cronState struct {
 	fired    bool           // last is not just when the entry was first started
 	held     bool           // the hold key of the last tick still exists
 	hold     client.LeaseID // of that key
-	taken    bool           // a unique key of its job
+	holder   string         // the job that has a unique key of the entry's job, if any
 	schedule string         // see Schedule.id; empty if none is recorded
 	since    time.Time      // when the entry got that schedule
 }
@@ -268,7 +282,9 @@ func (c *cron) read(ctx context.Context, q *store.Queue) (s cronState, err error
 			if err != nil {
 				return s, err
 			}
-			s.taken = s.taken || !gone
+			if !gone {
+				s.holder = string(kv.Value)
+			}
 		}
 	}
 	return s, nil
@@ -297,10 +313,13 @@ func (q *core) fire(ctx context.Context, queue *store.Queue, c *cron) error {
 	if s.mod == 0 { // the entry was forgotten, or the queue created again
 		t.Then = append(t.Then, c.putSchedule(c.next))
 	}
-	if s.taken {
+	if s.holder != "" {
 		err = queue.Try(ctx, t)
 	} else if err = q.makeCronJob(ctx, c); err == nil {
 		err = q.enqueuer.EnqueueWith(ctx, queue, c.job, t)
+	}
+	if err == nil && s.holder != "" {
+		c.log.Warn("cron entry has skipped a tick: an earlier job is unfinished or holds its unique key", "tick", c.next, "job", s.holder)
 	}
 	if err == nil && s.last.After(c.next) {
 		q.store.Log.Warn("cron entry had a tick in the future; check the hosts' clocks", "entry", c.name, "tick", s.last)
