@@ -375,3 +375,22 @@ func TestCloseIsNoTroubleForAWorker(t *testing.T) {
 		require.NotContains(t, r.logged(), "level=WARN")
 	})
 }
+
+func TestFailuresInASlotSurviveACrash(t *testing.T) {
+	forEachForm(t, func(t *testing.T, r *rig, enqueue func(*process) queue.ID) {
+		h, _ := r.hangs()
+		p := r.open(hanging...)
+		stop := p.work(h, queue.WithConcurrency(4), queue.WithDrainTimeout(0))
+		id := enqueue(p)
+		r.Elapse(5500 * time.Millisecond)
+		require.Equal(t, 2, p.get(id).Attempts)
+		p.cut(time.Hour)
+		stop()
+		r.open(hanging...).work(func(_ context.Context, j *queue.Job[string]) error {
+			r.add("earlier failures", j.Attempt-j.Crashes-1)
+			return nil
+		})
+		r.Elapse(15 * time.Second)
+		require.Equal(t, 2, r.count("earlier failures"))
+	})
+}

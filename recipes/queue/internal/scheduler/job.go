@@ -66,6 +66,21 @@ func (j Job) Due() int64 {
 // also while the worker drains or the queue is paused. Settle withdraws it.
 func (j Job) RequestStart() { j.claim.shard.env.restarts = append(j.claim.shard.env.restarts, j) }
 
+// StoreFailures adds n failed attempts to the journal while the job keeps its claim, so that they survive its
+// worker. It returns false if the claim's count would also apply to other jobs of its chunk.
+func (j Job) StoreFailures(n int, lastError string, history schema.History) bool {
+	c := j.claim
+	if c.over || c.left() > 1 || c.running.Len() > 1 || c.Done.Has(j.part) {
+		return false
+	}
+	c.Failures += n
+	c.LastError = End{Error: lastError}.lastError()
+	c.History = history
+	c.Tried = withTried(j.Item().Tried, c.shard.env.fleet.self)
+	c.shard.journal.dirty = true
+	return true
+}
+
 // record returns the last segment of the key under which the job is stored on its own.
 func (j Job) record() string {
 	if j.claim.item.Chunk > 0 {

@@ -29,7 +29,7 @@ type job struct {
 	// The job's goroutine owns these.
 	item     *schema.Item // its Failures, Repeats, LastError and History follow the attempts
 	slot     *attempt.Slot
-	failures int // of the attempts before the current one, which the store does not have yet
+	failures int // that countFailure could not pass to the scheduler
 
 	// The loop owns these.
 	began    time.Time // of the last attempt
@@ -141,6 +141,9 @@ func (j *job) run(a *Attempt) {
 		end, err := j.attempt(a)
 		took := time.Since(a.began)
 		j.record(a.began, took, end, err)
+		if end != nil && !end.Free && errors.Is(err, ErrTimeout) {
+			end.TimedOut = max(1, took.Milliseconds())
+		}
 		ended := func() {
 			m.scheduler.Observe(float64(took) / float64(time.Millisecond))
 			a.handler.Ended(took, err)
@@ -155,16 +158,30 @@ func (j *job) run(a *Attempt) {
 			}
 			return
 		}
-		m.call(ended)
+		m.call(func() {
+			ended()
+			j.countFailure(end)
+		})
 		if !j.awaitRetry(end) {
 			m.events <- func() { j.finish(a, end, err) }
 			return
 		}
-		if j.item.LastError = end.Error; !end.Free {
-			j.item.Failures++
-			j.failures++
-		}
 		m.call(func() { a = j.newAttempt(end.At) })
+	}
+}
+
+// countFailure counts an attempt after which the job may stay in its slot, and makes its end free. It is called on the
+// loop, while the job's goroutine waits.
+func (j *job) countFailure(end *scheduler.End) {
+	j.item.LastError = end.Error
+	if end.Free {
+		return
+	}
+	end.Free = true
+	j.item.Failures++
+	j.failures++
+	if j.claim.StoreFailures(j.failures, end.Error, j.item.History) {
+		j.failures = 0
 	}
 }
 
@@ -300,9 +317,6 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 		end.Failures = j.failures
 		end.Repeats = j.item.Repeats
 		end.Hung = hung && end.Kind == scheduler.Retry
-		if errors.Is(err, ErrTimeout) && !end.Free {
-			end.TimedOut = max(1, time.Since(a.began).Milliseconds())
-		}
 		end.Awaited = m.conf.Pull
 		if end.Kind == scheduler.Return && j.failures > 0 {
 			end.Error = j.item.LastError
