@@ -53,7 +53,7 @@
 //   - A worker dies: others adopt its jobs when its lease expires, after one TTL (10 s by default). Each change of the
 //     cluster's leader can add a full TTL. A job's first crash counts even if it had not started, and never makes it a
 //     dead letter. Later crashes count only while it runs, and such suspects start up to 10 s apart. One whose
-//     next crash would bury it keeps the others waiting until it ends.
+//     next crash would bury it runs beside no other suspect.
 //   - A worker loses its session: its jobs' contexts end with [ErrClaimLost]. It waits a second for the handlers and
 //     joins again, and then the jobs count no crash; they do if Run ends with the session, as under [WithSession].
 //     Their commits succeed only until another worker adopts the claims.

@@ -35,3 +35,25 @@ func TestSuspicionFades(t *testing.T) {
 		require.Equal(t, together, running[59], "%d crashes", crashes)
 	}
 }
+
+// A job that crashes its workers after its probation does not bury a long job that has had one crash more.
+func TestSlowCrashBuriesNoOtherJob(t *testing.T) {
+	for seed := range int64(8) {
+		w := newWorld(seed, 2, Config{Limits: Limits{Crashes: 5}})
+		crashLater := func(n *node) {
+			w.after(30_000, func() {
+				n.crash()
+				w.boot(&node{slots: 4}, Rate{}).limited = true // suspects wait beside free slots
+			})
+		}
+		long := &task{takes: 100_000}
+		poison := &task{takes: 100_000, onStart: crashLater}
+		w.enqueue(int(seed%2), 0, false, long)
+		w.after(35_000, func() { w.enqueue(0, 0, false, poison) })
+		crashLater(w.boot(&node{slots: 4}, Rate{}))
+		w.run()
+		require.Empty(t, w.failure)
+		require.True(t, poison.buried, "seed %d", seed)
+		require.True(t, long.done, "seed %d", seed)
+	}
+}

@@ -43,6 +43,9 @@ func (s *Shard) start(free *capacity, allow func() bool) (Job, bool) {
 				s.env.probation.begin(c, s.env.clock.elapsed)
 			}
 			return s.claims.start(c), true
+		case c.Parked && limits.fatal(c.crashes()+1) && s.env.probation.active():
+			s.env.probation.extend() // so that the worker does not claim it again before they end
+			free.suspect = false
 		case free.slots <= 0 || c.Parked && suspect && !free.suspect || !allow():
 		case c.Parked:
 			free.slots, free.suspect = free.slots-1, free.suspect && !suspect
