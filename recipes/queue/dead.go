@@ -63,8 +63,8 @@ func (d *DeadLetters) Purge(ctx context.Context, ids ...ID) (n int, err error) {
 }
 
 // Trim deletes the dead letters that exceed WithDeadMaxAge or WithDeadMaxCount, oldest first, and returns how many. Run
-// and Jobs do this automatically. A dead letter written by an earlier release has no time of death, so its age counts
-// from when it was enqueued. It is a request.
+// and Jobs do this automatically, and so does a Receive that has added a letter. A dead letter written by an earlier
+// release has no time of death, so its age counts from when it was enqueued. It is a request.
 func (d *DeadLetters) Trim(ctx context.Context) (int, error) {
 	n, err := d.core.store.Dead.Trim(ctx)
 	return n, d.core.wrap("trim dead letters of", err)

@@ -33,6 +33,7 @@ type Client interface {
 	Get(ctx context.Context, key string, opts ...client.GetOption) (*client.GetResult, error)
 	Txn() *client.Txn
 	Hooks() hooks.Set
+	Usage(ctx context.Context) (client.Usage, error)
 }
 
 // Trimmer deletes the oldest dead letters while they exceed a limit.
@@ -54,28 +55,32 @@ type Trimmer struct {
 func (t *Trimmer) Trim(ctx context.Context) (int, error) { return t.trim(ctx, t.MaxAge) }
 
 // Start trims in the background until ctx ends or stop is called. stop waits for that to end.
+// Without limits it only logs when the letters take much of the store.
 func (t *Trimmer) Start(ctx context.Context) (stop func()) {
+	run := t.keepTrimming
 	if t.MaxAge <= 0 && t.MaxCount <= 0 {
-		return func() {}
+		run = t.watchSize
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		var ageChecked time.Time
-		for rest := time.Duration(0); backoff.Sleep(ctx, rest); {
-			began, maxAge := time.Now(), time.Duration(0)
-			if began.Sub(ageChecked) >= min(t.MaxAge/10, ageInterval) {
-				ageChecked, maxAge = began, t.MaxAge
-			}
-			if _, err := t.trim(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) && !errors.Is(err, client.ErrClosed) {
-				t.trouble(err)
-			}
-			rest = min(max(countInterval, restFactor*time.Since(began)), ageInterval)
-		}
-	})
+	wg.Go(func() { run(ctx) })
 	return func() {
 		cancel()
 		wg.Wait()
+	}
+}
+
+func (t *Trimmer) keepTrimming(ctx context.Context) {
+	var ageChecked time.Time
+	for rest := time.Duration(0); backoff.Sleep(ctx, rest); {
+		began, maxAge := time.Now(), time.Duration(0)
+		if began.Sub(ageChecked) >= min(t.MaxAge/10, ageInterval) {
+			ageChecked, maxAge = began, t.MaxAge
+		}
+		if _, err := t.trim(ctx, maxAge); err != nil && ctx.Err() == nil && !client.IsTransient(err) && !errors.Is(err, client.ErrClosed) {
+			t.trouble(err)
+		}
+		rest = min(max(countInterval, restFactor*time.Since(began)), ageInterval)
 	}
 }
 

@@ -79,6 +79,7 @@ func (m *member) bury(claim scheduler.Job) {
 	_, span := j.beginSpan()
 	span.EndAs(hooks.Dead, err)
 	m.conf.Store.Tally.Fail(time.Now(), j.item.Job, err.Error())
+	m.buried = true
 	claim.Settle(scheduler.End{Kind: scheduler.Dead, Free: true, Error: err.Error(), Result: j.encodeResult(nil, err)})
 }
 
@@ -318,6 +319,7 @@ func (j *job) finish(a *Attempt, end *scheduler.End, err error) {
 		end.Repeats = j.item.Repeats
 		end.Hung = hung && end.Kind == scheduler.Retry
 		end.Awaited = m.conf.Pull
+		m.buried = m.buried || end.Kind == scheduler.Dead
 		if end.Kind == scheduler.Return && j.failures > 0 {
 			end.Error = j.item.LastError
 		}

@@ -18,6 +18,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
+// trimTimeout limits how long trimming delays the end of a guest.
+const trimTimeout = 2 * time.Second
+
 var reporter = &report.Recipe{Name: hooks.Queue}
 
 // Config configures a Worker.
@@ -68,6 +71,7 @@ type Worker struct {
 	// acquittals are the keys that the last member has left for the next one to write.
 	acquittals []string
 	attempts   int64        // that have started; it belongs to the current loop
+	buried     bool         // it has made a dead letter; it belongs to the current loop
 	wanted     atomic.Int64 // jobs that Want has asked for and that have not started
 
 	wake             signal // of the loop
@@ -123,6 +127,8 @@ func (w *Worker) Want(n int) {
 func (w *Worker) Run(ctx context.Context) error {
 	if w.conf.Enough == nil {
 		defer w.conf.Store.Dead.Start(ctx)()
+	} else {
+		defer w.trimOnce(ctx)
 	}
 	defer w.conf.Store.Tally.Start(ctx)()
 	var lost error // of a session that cannot be replaced
@@ -142,6 +148,19 @@ func (w *Worker) Run(ctx context.Context) error {
 		return nil
 	}
 	return cmp.Or(lost, err)
+}
+
+// trimOnce enforces the limits of the dead letters if the worker has added one. It is for a guest, which ends too soon
+// to trim in the background.
+func (w *Worker) trimOnce(ctx context.Context) {
+	if !w.buried {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), trimTimeout)
+	defer cancel()
+	if _, err := w.conf.Store.Dead.Trim(ctx); err != nil {
+		w.conf.Store.Subject().Trouble("cannot trim dead letters", err)
+	}
 }
 
 // trouble reports a transient error, unless the client is being closed.
