@@ -392,5 +392,6 @@ func TestFailuresInASlotSurviveACrash(t *testing.T) {
 		})
 		r.Elapse(15 * time.Second)
 		require.Equal(t, 2, r.count("earlier failures"))
+		require.Contains(t, r.logged(), "starting a job whose worker has died")
 	})
 }

@@ -33,6 +33,8 @@ func (q *core) Wait(ctx context.Context, id ID) (res Result, err error) {
 		return err
 	})
 	switch {
+	case errors.Is(err, ErrNotFound):
+		return Result{}, fmt.Errorf("wait for job %s: %w, and no result is kept; see KeepResult", id, err)
 	case err != nil:
 		return Result{}, fmt.Errorf("wait for job %s: %w", id, err)
 	case res.Expired:

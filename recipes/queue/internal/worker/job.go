@@ -52,6 +52,9 @@ func (m *member) start(claim scheduler.Job) {
 		j.passOn()
 		return
 	}
+	if j.item.Crashes > 0 { // a worker that dies logs nothing
+		m.conf.Store.Log.Warn("starting a job whose worker has died; it may have run before", "job", j.item.Job, "crashes", j.item.Crashes)
+	}
 	j.slot = m.acquireSlot(j.item.Job)
 	m.jobs[claim] = j
 	m.running++

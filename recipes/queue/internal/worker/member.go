@@ -393,6 +393,7 @@ func (m *member) upkeep() {
 	m.scheduler.Upkeep()
 	m.conf.Store.Tally.Upkeep(now)
 	m.reportStarts(now)
+	m.reportUnfinished(now)
 	m.reportExpired()
 	if now.Sub(m.swept) > sweepInterval && now.Sub(m.samples[0].at) > sweepAge {
 		m.swept = now

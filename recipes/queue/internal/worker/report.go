@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
+	"github.com/latchkey-go/latchkey/recipes/internal/stall"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -72,4 +73,18 @@ func (m *member) reportDrainTimeout() {
 	if m.running > 0 && m.conf.DrainTimeout > 0 && m.jobsCtx.Err() == nil {
 		m.conf.Store.Log.Warn("drain timeout has passed; interrupted jobs run again", "jobs", m.running, "timeout", m.conf.DrainTimeout)
 	}
+}
+
+// reportUnfinished logs that a loop has long been asking for a job which it cannot get: it may have skipped deliveries
+// without finishing them, and no timeout will free their slots. It is called on the loop.
+func (m *member) reportUnfinished(now time.Time) {
+	if m.wanted.Load() <= 0 || m.running < m.conf.Concurrency || m.conf.Timeout > 0 {
+		return
+	}
+	for _, j := range m.jobs {
+		if now.Sub(j.began) < stall.After || j.item.Timeout > 0 {
+			return
+		}
+	}
+	m.conf.Store.Log.Warn("unfinished deliveries occupy every slot; call Ack or Finish on each, or set WithTimeout", "slots", m.running)
 }

@@ -1,0 +1,34 @@
+package queue_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
+)
+
+func TestLoopThatFinishesNoDeliveryIsLogged(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("x")
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+5*time.Second)
+		defer cancel()
+		for range p.Jobs(ctx, queue.WithConcurrency(1)) {
+			require.Equal(t, ctx.Err() != nil, strings.Contains(r.logged(), "unfinished deliveries occupy every slot"))
+		}
+	})
+}
+
+func TestWaitWithoutAResultNamesKeepResult(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.work(r.countsCalls)
+		_, err := p.Wait(t.Context(), p.enqueue("x"))
+		require.ErrorIs(t, err, queue.ErrNotFound)
+		require.ErrorContains(t, err, "KeepResult")
+	})
+}
