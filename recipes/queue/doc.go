@@ -48,7 +48,7 @@
 //
 //   - A response is lost: the request is resent and applied once. Enqueue returns [client.ErrUncertain] only if its
 //     context or session ends first, or the queue or cluster is re-created meanwhile.
-//   - A job of a [Producer] fails: its [Pending] has the error, and the next Flush or Close reports it.
+//   - A job of a [Producer] fails: it is logged, its [Pending] has the error, and the next Flush or Close reports it.
 //   - A worker stops: it returns its waiting jobs at once, and running jobs get [WithDrainTimeout] to finish.
 //   - A worker dies: others adopt its jobs when its lease expires, after one TTL (10 s by default). Each change of the
 //     cluster's leader can add a full TTL. A job's first crash counts even if it had not started, and never makes it a

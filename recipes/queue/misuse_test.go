@@ -32,3 +32,19 @@ func TestWaitWithoutAResultNamesKeepResult(t *testing.T) {
 		require.ErrorContains(t, err, "KeepResult")
 	})
 }
+
+func TestProducerThatIsNotClosed(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1), queue.WithMaxLength(1))
+		producer, err := p.Producer()
+		require.NoError(t, err)
+		for _, value := range []string{"fits", "waits for room"} {
+			_, err := producer.Send(t.Context(), value)
+			require.NoError(t, err)
+		}
+		require.NoError(t, p.client.Close())
+		r.Elapse(time.Second)
+		require.Equal(t, 1, r.open().stats().Ready)
+		require.Contains(t, r.logged(), "jobs that a Producer had accepted have failed")
+	})
+}

@@ -51,7 +51,7 @@ type Producer[T any] struct {
 // Pending is a job that was given to a Producer.
 type Pending struct{ outcome producer.Outcome }
 
-// Producer returns a producer. It should be closed.
+// Producer returns a producer. It should be closed: [client.Client.Close] gives its jobs only a second.
 func (q *Queue[T]) Producer(opts ...ProducerOption) (*Producer[T], error) {
 	o := producerOptions{Linger: defaultLinger, Pack: producer.PackMax, Pending: defaultPending}
 	for _, opt := range opts {

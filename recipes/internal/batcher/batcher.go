@@ -26,7 +26,7 @@ type Limit struct{ Items, Bytes int }
 
 func (l Limit) reaches(limit Limit) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
 
-// Config configures a Batcher. All fields but Linger and LingerAlways are required.
+// Config configures a Batcher. All fields but Linger, LingerAlways and Busy are required.
 type Config[T any] struct {
 	// Linger is how long the first item waits for others, unless Enough is reached.
 	Linger time.Duration
@@ -41,6 +41,8 @@ type Config[T any] struct {
 	Cut func(waiting []T) int
 	// Commit writes a batch and gives each item its outcome.
 	Commit func(batch []T)
+	// Busy is called when an empty batcher accepts an item, and done when it is empty again. Neither may block.
+	Busy func() (done func())
 }
 
 // Batcher is a bounded queue of items that are committed in batches. It is safe for concurrent use.
@@ -55,11 +57,15 @@ type Batcher[T any] struct {
 	since     time.Time     // when the waiting items began to linger, with LingerAlways
 	progress  chan struct{} // closed and replaced after each commit, and by Close
 	lingering *time.Timer   // not nil while the first item waits for others
+	done      func()        // from Config.Busy
 	closed    bool
 }
 
 // New returns an empty batcher.
 func New[T any](conf Config[T]) *Batcher[T] {
+	if conf.Busy == nil {
+		conf.Busy = func() func() { return func() {} }
+	}
 	return &Batcher[T]{conf: conf, progress: make(chan struct{})}
 }
 
@@ -75,6 +81,7 @@ func (b *Batcher[T]) Add(ctx context.Context, item T) error {
 		return ErrClosed
 	}
 	if b.pending.Items == 0 {
+		b.done = b.conf.Busy()
 		b.lingering = time.AfterFunc(b.conf.Linger, b.run)
 	}
 	if len(b.waiting) == 0 && b.conf.LingerAlways {
@@ -157,6 +164,7 @@ func (b *Batcher[T]) run() {
 			return
 		}
 	}
+	b.done()
 }
 
 func (b *Batcher[T]) wakeLocked() {

@@ -73,6 +73,7 @@ func (e *Enqueuer) NewPacker(conf PackerConfig) *Packer {
 	}
 	batches := batcher.Config[accepted]{
 		Size: accepted.size, Cut: p.cut, Commit: p.commit, Pending: batcher.Limit{Items: math.MaxInt, Bytes: math.MaxInt},
+		Busy: e.store.Client.Cleanup, // so that Client.Close lets the accepted jobs be written
 	}
 	p.single = batcher.New(batches)
 	batches.Linger, batches.LingerAlways, batches.Enough = conf.Linger, true, batcher.Limit{Items: min(p.pack, conf.Pending), Bytes: packBytesMax}
@@ -233,6 +234,7 @@ func (p *Packer) complete(items []*item, res result) (again []*item) {
 		}
 		if err != nil && !errors.Is(err, ErrDuplicate) {
 			p.losses.Add(len(it.members), err)
+			p.enqueuer.store.Log.Warn("jobs that a Producer had accepted have failed", "count", len(it.members), "error", report.Text(err))
 		}
 		for part, a := range it.members {
 			o := a.outcome
