@@ -250,9 +250,9 @@ func TestDeadWatchdogIsReplaced(t *testing.T) {
 	require.NoError(t, w.cmd.Process.Kill())
 	w.mu.Unlock()
 	awaitExit()
-	group, err := unix.Getpgid(program)
+	id, err := unix.Getpgid(program)
 	require.NoError(t, err)
-	w.guard(group, time.Time{}) // as Run is about to
+	w.guard(group{ID: int64(id)}, time.Time{}) // as Run is about to
 	w.mu.Lock()
 	require.NoError(t, w.orders.Close()) // as at the death of this process
 	w.orders = nil

@@ -10,6 +10,7 @@
 //  1. Run returns only when no process of the group is running, so its caller can release what it holds.
 //  2. The group gets SIGKILL no later than the lease's local deadline, from Run or from the watchdog.
 //  3. The group's leader is reaped last, so the group's id cannot be reused while it may still be signalled.
+//  4. 1 and 2 also hold for the subgroups that were found, unless the first process has ended by itself.
 //
 // On other systems the command is one process, and there is no watchdog.
 package child

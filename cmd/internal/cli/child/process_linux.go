@@ -14,6 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// cldExited is the si_code of a child that has ended without a signal.
+const cldExited = 1
+
 // process is a command's process group.
 type process struct {
 	supervisor *Supervisor
@@ -21,6 +24,8 @@ type process struct {
 	id         int           // of the group and of its leader, the first process
 	exited     chan struct{} // closed when the leader has ended; it stays a zombie until wait
 	detached   bool          // it has a session of its own, and so no terminal
+	signalled  bool          // a signal has ended the leader; readable once exited is closed
+	subgroups  subgroups
 
 	interactive bool // it gets the terminal whenever this process has it; protected by the supervisor's mu
 	hadTerminal bool // at its end; written by wait
@@ -44,9 +49,11 @@ func (p *process) spawn() error {
 			p.id = p.cmd.Process.Pid
 		}
 		started <- err
+		var info unix.Siginfo
 		for again := err == nil; again; {
-			again = errors.Is(unix.Waitid(unix.P_PID, p.id, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR)
+			again = errors.Is(unix.Waitid(unix.P_PID, p.id, &info, unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR)
 		}
+		p.signalled = info.Code != cldExited
 	}()
 	return <-started
 }
@@ -54,6 +61,7 @@ func (p *process) spawn() error {
 // wait reaps the leader. The group must not be signalled afterwards.
 func (p *process) wait() error {
 	<-p.exited
+	p.subgroups.release()
 	p.supervisor.remove(p)
 	return p.cmd.Wait()
 }
@@ -63,6 +71,7 @@ func (p *process) signal(s syscall.Signal) { _ = unix.Kill(-p.id, s) }
 
 // forward passes on a signal that this process got. A stopped process must be continued to handle it.
 func (p *process) forward(s syscall.Signal) {
+	p.subgroups.search(p.id) // the signal may end their parents
 	p.signal(s)
 	p.signal(unix.SIGCONT)
 }
@@ -75,8 +84,37 @@ func (p *process) forwardToFirst(s syscall.Signal) {
 
 func (p *process) terminate() { p.forward(unix.SIGTERM) }
 
+// kill sends SIGKILL to the group and its subgroups.
+func (p *process) kill() {
+	p.subgroups.search(p.id)
+	p.signal(unix.SIGKILL)
+	p.subgroups.signal(unix.SIGKILL)
+}
+
+// spareSubgroups leaves the subgroups running if the leader, which has ended, did so without a signal.
+func (p *process) spareSubgroups() {
+	if !p.signalled {
+		p.subgroups.release()
+	}
+}
+
+// finish reports whether all processes have ended, after the leader has. The subgroups get SIGTERM only when the group
+// is empty, because until then their parents may be stopping them in order.
+func (p *process) finish() bool {
+	if groupRuns(p.id) {
+		return false
+	}
+	p.subgroups.terminate()
+	return !p.subgroups.run()
+}
+
+func (p *process) group() group { return group{ID: int64(p.id)} }
+
 // killAt tells the watchdog the deadline.
-func (p *process) killAt(deadline time.Time) { p.supervisor.watchdog.guard(p.id, deadline) }
+func (p *process) killAt(deadline time.Time) {
+	p.supervisor.watchdog.guard(p.group(), deadline)
+	p.subgroups.killAt(p.id, deadline)
+}
 
 // shareInterrupt passes a Ctrl-C that has ended the command on to our own group, which the terminal left out. A script
 // that runs latchkey thus ends as it would with any other program, and latchkey waits for nothing more.
@@ -90,16 +128,16 @@ func (p *process) shareInterrupt() {
 	}
 }
 
-// othersRun reports whether the group has a process that has not ended. kill(2) cannot tell, because it counts zombies,
+// groupRuns reports whether a group has a process that has not ended. kill(2) cannot tell, because it counts zombies,
 // and in a container there may be no process that reaps them.
-func (p *process) othersRun() bool {
+func groupRuns(id int) bool {
 	entries, _ := os.ReadDir("/proc") // without it the others are killed, not waited for
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == p.id {
+		if err != nil {
 			continue
 		}
-		if group, err := unix.Getpgid(pid); err == nil && group == p.id && runs(pid) {
+		if its, err := unix.Getpgid(pid); err == nil && its == id && runs(pid) {
 			return true
 		}
 	}
@@ -108,10 +146,15 @@ func (p *process) othersRun() bool {
 
 // runs reports whether a process has a thread that has not ended.
 func runs(pid int) bool {
-	const state, threads = 0, 17 // among the fields after the name; see proc_pid_stat(5)
-	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	return err == nil && len(fields) > threads && (string(fields[state]) != "Z" || string(fields[threads]) != "1")
+	const state, threads = 0, 17
+	fields := statOf(pid)
+	return len(fields) > threads && (string(fields[state]) != "Z" || string(fields[threads]) != "1")
+}
+
+// statOf returns the fields of proc_pid_stat(5) that follow the name, or none if the process does not exist.
+func statOf(pid int) [][]byte {
+	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	return bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 }
 
 // childStatus is how siginfo_t begins for SIGCHLD. unix.Siginfo does not name these fields.

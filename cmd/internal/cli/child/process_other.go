@@ -57,7 +57,11 @@ func (p *process) forward(s syscall.Signal) {
 
 func (p *process) forwardToFirst(s syscall.Signal) { p.signal(s) }
 
-func (*process) othersRun() bool { return false }
+func (p *process) kill() { p.signal(syscall.SIGKILL) }
+
+func (*process) spareSubgroups() {}
+
+func (*process) finish() bool { return true }
 
 func (*process) killAt(time.Time) {}
 

@@ -50,8 +50,12 @@ func (r *run) supervise(ctx, held context.Context) {
 		select {
 		case <-exited:
 			exited = nil
-			if held.Done() == nil && !slices.ContainsFunc(cmdutil.StopSignals(), r.got) {
+			stopped := r.lost != nil || slices.ContainsFunc(cmdutil.StopSignals(), r.got)
+			if held.Done() == nil && !stopped {
 				return
+			}
+			if !stopped {
+				r.process.spareSubgroups()
 			}
 			if !r.got(syscall.SIGTERM) { // else the others are stopping, and like the first may take their time
 				r.termAt = time.Now().Add(r.command.Grace)
@@ -73,8 +77,8 @@ func (r *run) supervise(ctx, held context.Context) {
 			r.receive(ctx, s)
 		case <-time.After(r.untilDue()):
 		}
-		if exited == nil && !r.process.othersRun() {
-			r.process.signal(syscall.SIGKILL) // a process that was forked during the search
+		if exited == nil && r.process.finish() {
+			r.process.kill() // a process that was forked during the search
 			return
 		}
 		r.enforce()
@@ -137,7 +141,7 @@ func (r *run) enforce() {
 		r.terminate()
 	}
 	if passed(r.killAt) || passed(r.deadline) {
-		r.process.signal(syscall.SIGKILL)
+		r.process.kill()
 	}
 }
 

@@ -35,7 +35,7 @@ func Init() {
 
 // order tells the watchdog when to kill a process group. It replaces earlier orders for the group.
 type order struct {
-	Group int64
+	Group group
 	// At is a time on CLOCK_BOOTTIME, so an order that is read late does not extend it; or never, or released.
 	At time.Duration
 }
@@ -53,8 +53,7 @@ func bootTime() time.Duration {
 
 // serveOrders is the watchdog process. The orders end when their sender dies; it then kills every group that is left.
 func serveOrders(orders io.Reader) {
-	timers := make(map[int64]*time.Timer)
-	kill := func(group int64) { _ = unix.Kill(-int(group), unix.SIGKILL) } // it may be gone already
+	timers := make(map[group]*time.Timer)
 	for {
 		var o order
 		if binary.Read(orders, binary.NativeEndian, &o) != nil {
@@ -65,11 +64,11 @@ func serveOrders(orders io.Reader) {
 			delete(timers, o.Group)
 		}
 		if o.At != released {
-			timers[o.Group] = time.AfterFunc(o.At-bootTime(), func() { kill(o.Group) })
+			timers[o.Group] = time.AfterFunc(o.At-bootTime(), func() { o.Group.signal(unix.SIGKILL) })
 		}
 	}
-	for group := range timers {
-		kill(group)
+	for g := range timers {
+		g.signal(unix.SIGKILL)
 	}
 }
 
@@ -113,15 +112,15 @@ func (w *watchdog) openLocked() error {
 
 // guard has the group killed at the deadline, unless that is zero, and when this process dies. Run repeats the call
 // while the group exists, so a watchdog that replaces a dead one learns of every group.
-func (w *watchdog) guard(group int, deadline time.Time) {
-	o := order{Group: int64(group), At: never}
+func (w *watchdog) guard(g group, deadline time.Time) {
+	o := order{Group: g, At: never}
 	if !deadline.IsZero() {
 		o.At = bootTime() + time.Until(deadline)
 	}
 	w.send(o)
 }
 
-func (w *watchdog) release(group int) { w.send(order{Group: int64(group), At: released}) }
+func (w *watchdog) release(g group) { w.send(order{Group: g, At: released}) }
 
 func (w *watchdog) send(o order) {
 	w.mu.Lock()

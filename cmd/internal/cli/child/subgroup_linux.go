@@ -1,0 +1,151 @@
+package child
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// searchPause is the time between two searches for subgroups, for each thread that a search visits. A large command
+// thus costs no more CPU time than a script.
+const searchPause = 10 * time.Millisecond
+
+// group identifies a process group.
+type group struct {
+	ID int64
+	// Started is the start time of its leader. It is 0 for a command's own group, whose id cannot be reused.
+	Started int64
+}
+
+// signal sends s to the group, unless its id now belongs to another process. It reports whether that succeeded.
+func (g group) signal(s syscall.Signal) bool {
+	if g.Started != 0 {
+		if now := startTime(int(g.ID)); now != 0 && now != g.Started {
+			return false
+		}
+	}
+	return unix.Kill(-int(g.ID), s) == nil
+}
+
+// subgroups are the process groups that a command's processes have created in its session, as timeout(1) and shells
+// with job control do. They must be found while the command runs: an orphan does not show where it came from.
+//
+// It belongs to the goroutine of Command.Run.
+type subgroups struct {
+	watchdog   *watchdog
+	groups     []group
+	searchAt   time.Time
+	terminated bool
+}
+
+// search adds the groups below the first process, and drops those that have ended.
+func (s *subgroups) search(first int) {
+	s.dropEnded()
+	session, err := unix.Getsid(first)
+	if err != nil {
+		return
+	}
+	visited := 0
+	for pending := []int{first}; len(pending) > 0; pending = pending[1:] {
+		pid := pending[0]
+		if its, _ := unix.Getsid(pid); its != session { // a daemon
+			continue
+		}
+		if leader, _ := unix.Getpgid(pid); leader == pid && pid != first {
+			s.add(pid, session)
+		}
+		children, threads := childrenOf(pid)
+		pending = append(pending, children...)
+		visited += threads
+	}
+	s.searchAt = time.Now().Add(time.Duration(visited) * searchPause)
+}
+
+func (s *subgroups) add(leader, session int) {
+	g := group{ID: int64(leader), Started: startTime(leader)}
+	its, _ := unix.Getsid(leader) // setsid may have made it a leader since the caller's check
+	if its == session && g.Started != 0 && !slices.Contains(s.groups, g) {
+		s.groups = append(s.groups, g)
+	}
+}
+
+func (s *subgroups) dropEnded() {
+	var left []group
+	for _, g := range s.groups {
+		if g.signal(0) {
+			left = append(left, g)
+		} else {
+			s.watchdog.release(g)
+		}
+	}
+	s.groups = left
+}
+
+// killAt tells the watchdog the deadline, after a search if one is due.
+func (s *subgroups) killAt(first int, deadline time.Time) {
+	if !time.Now().Before(s.searchAt) {
+		s.search(first)
+	}
+	for _, g := range s.groups {
+		s.watchdog.guard(g, deadline)
+	}
+}
+
+func (s *subgroups) signal(signal syscall.Signal) {
+	for _, g := range s.groups {
+		g.signal(signal)
+	}
+}
+
+// terminate sends SIGTERM, once.
+func (s *subgroups) terminate() {
+	if !s.terminated {
+		s.terminated = true
+		s.signal(unix.SIGTERM)
+		s.signal(unix.SIGCONT)
+	}
+}
+
+// run reports whether one of the groups has a process that has not ended.
+func (s *subgroups) run() bool {
+	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.ID)) })
+}
+
+// release leaves the groups running.
+func (s *subgroups) release() {
+	for _, g := range s.groups {
+		s.watchdog.release(g)
+	}
+	s.groups = nil
+}
+
+// childrenOf returns the children of a process, and the number of its threads. One that has ended has neither.
+func childrenOf(pid int) (children []int, threads int) {
+	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
+	tasks, _ := os.ReadDir(dir)
+	for _, task := range tasks {
+		list, _ := os.ReadFile(dir + task.Name() + "/children")
+		for field := range bytes.FieldsSeq(list) {
+			if child, err := strconv.Atoi(string(field)); err == nil {
+				children = append(children, child)
+			}
+		}
+	}
+	return children, len(tasks)
+}
+
+// startTime returns when a process started, in clock ticks since the boot, or 0 if it does not exist.
+func startTime(pid int) int64 {
+	const started = 19
+	fields := statOf(pid)
+	if len(fields) <= started {
+		return 0
+	}
+	ticks, _ := strconv.ParseInt(string(fields[started]), 10, 64)
+	return ticks
+}

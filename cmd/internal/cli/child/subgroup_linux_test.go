@@ -1,0 +1,115 @@
+package child
+
+import (
+	"context"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+)
+
+func TestProgramBehindTimeoutIsStopped(t *testing.T) {
+	t.Parallel()
+	t.Run("by a signal", func(t *testing.T) {
+		g, lines := script(t, "timeout 60 "+wrapped(`trap "echo clean; exit" TERM`))
+		g.ErrOut = nil // Run would wait for a pipe
+		ctx, interrupt := context.WithCancelCause(t.Context())
+		result := start(ctx, t.Context(), g)
+		program := nextPID(t, lines)
+		interrupt(cmdutil.Interrupted{Signal: syscall.SIGTERM})
+		require.Equal(t, 143, (<-result).code)
+		require.False(t, runs(program))
+		require.Equal(t, "clean", nextLine(t, lines))
+	})
+	t.Run("after the grace", func(t *testing.T) {
+		g, lines := script(t, "timeout -s KILL 60 "+wrapped(`trap "" TERM`))
+		g.Grace = pollEvery
+		held, lose := context.WithCancelCause(t.Context())
+		result := start(t.Context(), held, g)
+		program := nextPID(t, lines)
+		lose(errTaken)
+		require.ErrorIs(t, (<-result).err, errTaken)
+		require.False(t, runs(program))
+	})
+}
+
+// polledLease never ends, and reports each time that Run reads it.
+type polledLease chan struct{}
+
+func (polledLease) TTL() time.Duration { return time.Hour }
+
+func (l polledLease) Remaining() time.Duration {
+	select {
+	case l <- struct{}{}:
+	default:
+	}
+	return time.Hour
+}
+
+func (l polledLease) awaitSearch() {
+	for range 4 {
+		<-l
+	}
+}
+
+func TestWatchdogKillsProgramBehindTimeout(t *testing.T) {
+	t.Parallel()
+	g, lines := script(t, "timeout -s KILL 60 "+wrapped(`trap "" TERM`))
+	polled := make(polledLease)
+	g.Lease = polled
+	g.Supervisor = new(Supervisor)
+	defer g.Supervisor.Close()
+	result := start(t.Context(), t.Context(), g)
+	awaitExit := clitest.WatchExit(t, nextPID(t, lines))
+	polled.awaitSearch()
+	w := &g.Supervisor.watchdog
+	w.mu.Lock()
+	require.NoError(t, w.orders.Close()) // as at the death of this process
+	w.orders = nil
+	w.mu.Unlock()
+	awaitExit()
+	require.Equal(t, 137, (<-result).code)
+}
+
+func TestDaemonsStay(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		starter string
+		end     syscall.Signal // SIGUSR1 is a normal end
+		stays   bool
+	}{
+		{"timeout 60", unix.SIGUSR1, true},
+		{"timeout 60", unix.SIGKILL, false},
+		{"setsid", unix.SIGKILL, true},
+	} {
+		g, lines := script(t, `trap exit USR1; echo $$; `+tt.starter+` sh -c 'echo $$; exec sleep 60' 2>&- & `+idle)
+		polled := make(polledLease)
+		g.Lease = polled
+		result := start(t.Context(), t.Context(), g)
+		first := nextPID(t, lines)
+		program := nextPID(t, lines)
+		polled.awaitSearch()
+		require.NoError(t, unix.Kill(first, tt.end))
+		require.NoError(t, (<-result).err)
+		require.Equal(t, tt.stays, runs(program), "%+v", tt)
+		if tt.stays {
+			require.NoError(t, unix.Kill(program, unix.SIGKILL))
+		}
+	}
+}
+
+func TestReusedGroupIDIsNotSignalled(t *testing.T) {
+	t.Parallel()
+	runner, _ := startRunner(t, time.Hour, "exec sleep 60")
+	g := group{ID: int64(runner.Process.Pid), Started: startTime(runner.Process.Pid)}
+	require.GreaterOrEqual(t, g.Started, startTime(os.Getpid()))
+	require.True(t, g.signal(0))
+	g.Started--
+	require.False(t, g.signal(0))
+}
