@@ -132,7 +132,11 @@ func TestTopicGroupCommands(t *testing.T) {
 	require.True(t, lines.Scan())
 	require.Equal(t, "latchkey: message "+offsets[1]+" failed in attempt 1: exit code 65", lines.Text())
 	require.True(t, lines.Scan())
-	require.Equal(t, "c", lines.Text())
+	rest := []string{lines.Text()}
+	require.True(t, lines.Scan())
+	rest = append(rest, lines.Text())
+	require.Contains(t, rest, "c")
+	require.Contains(t, strings.Join(rest, "\n"), "message became a dead letter")
 	stop()
 	require.Equal(t, offsets[1]+"\tbad\texit code 65\n", sh.must("", "topic", "dead", "t", "g"))
 	require.Contains(t, sh.fails(cmdutil.ExitError, "topic", "redrive", "t", "g", offsets[0]), "not found")

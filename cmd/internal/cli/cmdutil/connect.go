@@ -33,6 +33,11 @@ func (a *App) ConnectAs(conf client.Config) (*client.Client, error) {
 	return c, nil
 }
 
+// Warnings returns the logger for a command that waits through outages, and so has no error to report them with.
+func (a *App) Warnings() *slog.Logger {
+	return slog.New(slog.NewTextHandler(a.Notes(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
 // WithClient runs f with a client, and closes it afterwards.
 func (a *App) WithClient(f func(*client.Client) error) error {
 	return a.WithClientAs(client.Config{}, f)
@@ -50,7 +55,7 @@ func (a *App) WithClientAs(conf client.Config, f func(*client.Client) error) err
 // WithMember is WithClient for what waits for a member however long there is none. It fails
 // if there is none to begin with: most likely the endpoints are wrong, and nobody would know.
 func (a *App) WithMember(ctx context.Context, f func(*client.Client) error) error {
-	return a.WithClient(func(c *client.Client) error {
+	return a.WithClientAs(client.Config{Logger: a.Warnings()}, func(c *client.Client) error {
 		if err := a.Reach(ctx, c); err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package recipes
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"math"
 	"strconv"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
-	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -78,8 +76,8 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 	return a.AddGlobals(c)
 }
 
-func (f workFlags) queueOptions(log *slog.Logger) []queue.Option {
-	return append(beside(f.kubernetes), queue.WithCodec[[]byte](bytesCodec{}), queue.WithMaxAttempts(f.attempts), queue.WithLogger(log),
+func (f workFlags) queueOptions() []queue.Option {
+	return append(beside(f.kubernetes), queue.WithCodec[[]byte](bytesCodec{}), queue.WithMaxAttempts(f.attempts),
 		queue.WithDeadMaxAge(f.deadAge), queue.WithDeadMaxCount(f.deadCount))
 }
 
@@ -97,12 +95,11 @@ func (f workFlags) runOptions() []queue.RunOption {
 
 // workOnQueue works until a signal comes, or --max is reached.
 func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags workFlags) error {
-	log := loglimit.Exempt(slog.NewTextHandler(w.errOut, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	_, missing := queue.Open[[]byte](ctx, w.client, name, queue.MustExist())
 	if missing != nil && !errors.Is(missing, queue.ErrNoQueue) {
 		return missing
 	}
-	q, err := queue.Open[[]byte](ctx, w.client, name, flags.queueOptions(log)...)
+	q, err := queue.Open[[]byte](ctx, w.client, name, flags.queueOptions()...)
 	if err != nil {
 		return withHint(err)
 	}

@@ -229,7 +229,7 @@ With --durable or --group a message is acknowledged when it is printed. Use topi
 			if flags.match && flags.durable != "" {
 				return cmdutil.UsageErrorf("--durable is for one topic")
 			}
-			return a.WithClient(func(cl *client.Client) error {
+			return a.WithClientAs(client.Config{Logger: a.Warnings()}, func(cl *client.Client) error {
 				return a.subscribe(c.Context(), cl, args[0], start, flags)
 			})
 		},

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/cmd/internal/push"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 )
 
 // workerLong is part of the help of queue work and topic work.
@@ -126,7 +127,8 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 		w.command = &workerCommand{app: a.App, noun: r.noun, argv: argv, grace: flags.grace, out: a.OutputLog()}
 		defer w.command.supervisor.Close()
 	}
-	if w.client, err = a.ConnectAs(client.Config{SessionTTL: flags.ttl}); err != nil {
+	log := loglimit.Exempt(a.Warnings().Handler())
+	if w.client, err = a.ConnectAs(client.Config{SessionTTL: flags.ttl, Logger: log}); err != nil {
 		return err
 	}
 	err = run(w)

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+)
+
+// notesInOutage requires that a command outlasts an outage, and returns its standard error. Topic t exists, and lock l
+// is held.
+func notesInOutage(t *testing.T, line string) string {
+	var notes strings.Builder
+	bubble.Test(t, func(t *testing.T) {
+		m := inmemory.Start(t)
+		_, err := pubsub.Open[string](t.Context(), m.Client(), "t", pubsub.Unlimited())
+		require.NoError(t, err)
+		_, err = lock.New(m.Client(), "l").Acquire(t.Context())
+		require.NoError(t, err)
+
+		a := &cmdutil.App{Out: io.Discard, ErrOut: &notes}
+		a.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return m.Dial(ctx) }
+		defer a.OpenNotes()()
+		root := newRoot(a)
+		root.SetArgs(strings.Fields(line))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		defer time.AfterFunc(time.Second, m.Server.Kill).Stop()
+		defer time.AfterFunc(30*time.Second, cancel).Stop()
+		err = root.ExecuteContext(ctx)
+		require.Error(t, ctx.Err(), "%s has ended: %v", line, err)
+	})
+	return notes.String()
+}
+
+func TestWaitingCommandsReportAnOutage(t *testing.T) {
+	for _, line := range []string{"watch k", "locks watch l", "topic sub t", "topic work t g -- true", "queue work q -- true"} {
+		require.Contains(t, notesInOutage(t, line), "cluster lost", line)
+	}
+}
