@@ -203,3 +203,9 @@ func TestTooManyPartiesAreNoTimeout(t *testing.T) {
 	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("barrier enter b --count=4096 -- true", "0")...), "lacks 4095")
 	require.Contains(t, sh.fails(cmdutil.ExitFailed, withWait("barrier enter b --count=4097 -- true", "0")...), "must be 1 to 4096")
 }
+
+func TestWaitForALockOutlastsAnOutage(t *testing.T) {
+	for _, line := range []string{"lock l -- true", "lock l --wait=1h -- true"} {
+		require.Contains(t, notesInOutage(t, line), `waiting for "l" again`, line)
+	}
+}

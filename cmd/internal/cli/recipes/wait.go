@@ -140,6 +140,7 @@ func awaitWithin[T any](ctx context.Context, l waitLimit, wait func(context.Cont
 func acquire[H any](
 	ctx context.Context, a *app, c *client.Client, name string, o lockOptions, try, wait func(context.Context) (H, error),
 ) (H, error) {
+	wait = throughOutages(a, name, wait)
 	if !o.try && !o.bounded {
 		if _, err := c.Session(ctx); err != nil { // a cluster that is down at the start is an error, not a reason to wait
 			var none H
@@ -164,6 +165,20 @@ func acquire[H any](
 		}
 	}
 	return held, refusal
+}
+
+// throughOutages makes wait join the wait queue again when an outage has outlasted its session.
+func throughOutages[H any](a *app, name string, wait func(context.Context) (H, error)) func(context.Context) (H, error) {
+	return func(ctx context.Context) (H, error) {
+		for {
+			held, err := wait(ctx)
+			session, ended := errors.AsType[*client.SessionError](err)
+			if !ended || !errors.Is(session.Reason, client.ErrSessionExpired) || ctx.Err() != nil {
+				return held, err
+			}
+			a.Notef("%v; waiting for %q again", session, name)
+		}
+	}
 }
 
 // lockObstacle returns what keeps this client from a lock now. refusal is the error of an earlier try.
