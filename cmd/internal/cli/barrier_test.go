@@ -168,3 +168,10 @@ func TestCounterCommands(t *testing.T) {
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, errOut, "value is not a number")
 }
+
+func TestCounterNextPrintsTheLargestNumber(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	sh.must("", "counter", "set", "c", "9223372036854775806")
+	require.Equal(t, "9223372036854775807\n", sh.must("", "counter", "next", "c"))
+}

@@ -190,8 +190,8 @@ func (a *app) runNumbered(ctx context.Context, argv []string, first, last int64)
 func rangeAnswer(name string, first, last int64) cmdutil.Answer {
 	return cmdutil.Answer{
 		Simple: func(w *cmdutil.Printer) {
-			for v := first; v <= last; v++ {
-				fmt.Fprintln(w, v)
+			for i := range last - first + 1 {
+				fmt.Fprintln(w, first+i)
 			}
 		},
 		JSON: map[string]any{"name": cmdutil.Text(name), "first": first, "last": last},
