@@ -70,7 +70,7 @@ func TestWeightAboveTheLimitChangesNothing(t *testing.T) {
 func TestEmptyInputGetsAWarning(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
-	for _, line := range []string{"queue push q", "queue push q -", "queue push q --lines", "topic pub t --unlimited", "topic pub t - --unlimited"} {
+	for _, line := range []string{"txn", "queue push q", "queue push q -", "queue push q --lines", "topic pub t --unlimited", "topic pub t - --unlimited"} {
 		for _, in := range []string{"", "\n"} {
 			code, _, errOut := sh.run(in, strings.Fields(line)...)
 			require.Equal(t, cmdutil.ExitOK, code, line)
@@ -105,4 +105,24 @@ func TestTempFailUsesNoAttempt(t *testing.T) {
 		lines := c.start("--attempts=1", "--snooze=1ms", "--", "/bin/sh", "-c", "echo attempt $LATCHKEY_JOB_ATTEMPT$LATCHKEY_MESSAGE_ATTEMPT; exit 75")
 		require.NotContains(t, readUntil(t, lines, "attempt 1\nattempt 1\n"), "failed")
 	})
+}
+
+func TestLikelyMistakesGetAWarning(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for _, line := range []string{"put k v --lease=", "mk new v --ttl="} {
+		code, _, errOut := sh.run("", strings.Fields(line)...)
+		require.Equal(t, cmdutil.ExitOK, code, line)
+		require.Contains(t, errOut, "will never expire", line)
+	}
+	sh.must("", "put", "k", "v", "--lease=", "--ttl=0")
+
+	_, _, errOut := sh.run("", "exec-watch", "k", "--rev=1", "--", "/no/such")
+	require.Contains(t, errOut, "the first change will fail")
+
+	for name, warns := range map[string]bool{"jobs/a": true, "jobs": false} {
+		code, _, errOut := runApp(t, []string{"LATCHKEY_LOCK_KEY=jobs/a/1f"}, "lock", name, "--endpoints="+sh.endpoints, "--", "true")
+		require.Equal(t, cmdutil.ExitOK, code, name)
+		require.Equal(t, warns, strings.Contains(errOut, "both wait forever"), name)
+	}
 }

@@ -44,6 +44,9 @@ exist. Otherwise it goes on until it is interrupted, which is passed on to the c
 			if err != nil {
 				return err
 			}
+			if err := child.Check(args[1]); err != nil { // it may be installed later
+				a.Notef("%v; the first change will fail unless that is corrected", err)
+			}
 			return a.WithMember(c.Context(), func(cl *client.Client) error {
 				return a.execWatch(c.Context(), cl, key, options, args[1:])
 			})

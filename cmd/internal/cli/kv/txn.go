@@ -51,6 +51,9 @@ func newTxnCommand(a *app) *cobra.Command {
 			if err != nil {
 				return cmdutil.UsageError{Err: err}
 			}
+			if len(request.compares)+len(request.success)+len(request.failure) == 0 {
+				a.Notef("standard input is empty or blank, and so is the transaction")
+			}
 			return a.WithClient(func(cl *client.Client) error {
 				res, err := cl.Txn().If(request.compares...).
 					Then(ops(request.success)...).Else(ops(request.failure)...).Commit(c.Context())

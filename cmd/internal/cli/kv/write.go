@@ -178,6 +178,9 @@ func (a *app) write(c *cobra.Command, args []string, flags writeFlags, swap swap
 	if err != nil {
 		return err
 	}
+	if flags.lease == "" && flags.ttl == "" && (c.Flags().Changed("lease") || c.Flags().Changed("ttl")) {
+		a.Notef("--lease or --ttl is empty, so key %q will never expire; give --ttl=0 if that is intended", args[0])
+	}
 	if d, err := cmdutil.ParseDuration(flags.ttl); err == nil && d == 0 {
 		flags.ttl = ""
 	}
