@@ -232,3 +232,13 @@ func TestNobodyAnswers(t *testing.T) {
 		})
 	}
 }
+
+func TestUsageHints(t *testing.T) {
+	t.Parallel()
+	for _, deprecated := range []string{"cluster-healt", "queue name", "queue dead q --purg"} {
+		_, _, errOut := runApp(t, nil, strings.Fields(deprecated)...)
+		require.NotRegexp(t, "cluster-health|names|--purge", errOut)
+	}
+	_, _, errOut := runApp(t, nil, "counter", "add", "c", "-12")
+	require.Contains(t, errOut, "put -- before a negative number")
+}

@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,7 +17,9 @@ func RunGroup(c *cobra.Command, args []string) error {
 	}
 	var names []string
 	for _, sub := range c.Commands() {
-		names = append(names, sub.Name())
+		if !sub.Hidden {
+			names = append(names, sub.Name())
+		}
 	}
 	if near, ok := Nearest(args[0], names); ok {
 		return UsageErrorf("%s has no command %q, did you mean %q?", c.CommandPath(), args[0], near)
@@ -30,8 +33,15 @@ func FlagError(c *cobra.Command, err error) error {
 	if !errors.As(err, &unknown) {
 		return UsageErrorf("%w: see %s --help", err, c.CommandPath())
 	}
+	if _, notNumber := strconv.ParseFloat(unknown.GetSpecifiedShortnames(), 64); notNumber == nil {
+		return UsageErrorf("%w: put -- before a negative number", err)
+	}
 	var names []string
-	c.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	c.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
 	name := unknown.GetSpecifiedName()
 	if near, ok := Nearest(name, names); ok && len(name) > 1 {
 		return UsageErrorf("unknown flag --%s, did you mean --%s?", name, near)
