@@ -51,7 +51,7 @@ func (s *server) Client() *client.Client { return s.inProcess.get(s.newClient) }
 
 // newClient returns a client of this member alone.
 func (s *server) newClient() *client.Client {
-	conf := client.Config{Logger: s.log}
+	conf := client.Config{Logger: s.clientLogger()}
 	for i, u := range s.listeners.advertiseClients(Config{ListenClientURLs: s.cfg.ListenClientURLs}) {
 		if !endpoint.IsSecure(u) {
 			conf.Endpoints = append(conf.Endpoints, endpoint.Of(s.listeners.client[i]))

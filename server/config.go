@@ -94,7 +94,8 @@ type Config struct {
 	// Extensions add a program's own services, interceptors and HTTP handlers.
 	Extensions Extensions
 
-	// Logger takes the member's log. Default: nothing is logged.
+	// Logger takes the member's log, and that of [Server.Client]. By default, the member's errors and the client's
+	// warnings and errors go to [slog.Default]. To log nothing, pass slog.New(slog.DiscardHandler).
 	Logger *slog.Logger
 
 	// Sockets that are set are used instead of listening on the URLs: tests
@@ -158,7 +159,7 @@ func (c Config) withDefaults() Config {
 	c.Checks.slowDisk = cmp.Or(c.Checks.slowDisk, max(slowDiskMin, c.ElectionTimeout))
 	c.Limits = c.Limits.withDefaults()
 	c.Backups = c.Backups.withDefaults()
-	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.New(errorLog{slog.Default().Handler()}))
 	if c.Membership.resolver == nil {
 		c.Membership.resolver = net.DefaultResolver
 	}

@@ -43,6 +43,8 @@ func WithLog(t testing.TB) Option {
 	}
 }
 
+func withoutLog(c *server.Config) { c.Logger = slog.New(slog.DiscardHandler) }
+
 // Cluster is a running cluster. It may be used from several goroutines, but one
 // member must not be stopped and restarted at the same time, and no member be
 // added meanwhile.
@@ -76,6 +78,7 @@ func Three(t testing.TB, opts ...Option) *Cluster {
 // not come up.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
+	opts = append([]Option{withoutLog}, opts...)
 	c := &Cluster{t: t, dir: t.TempDir(), opts: opts, members: make([]*server.Server, n), learner: make(map[int]bool)}
 	c.configure(n)
 	t.Cleanup(c.stopAll)
@@ -244,6 +247,9 @@ func (c *Cluster) Leader() int {
 func (c *Cluster) WaitReady(i int) {
 	c.t.Helper()
 	m := c.Member(i)
+	if m == nil {
+		c.t.Fatalf("member %d is down: call Restart", i)
+	}
 	select {
 	case <-m.Ready():
 	case <-m.Done():
