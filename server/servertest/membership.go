@@ -2,17 +2,23 @@ package servertest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server"
 )
 
+// addRetry is the pause between two attempts to add a member.
+const addRetry = 100 * time.Millisecond
+
 // Add adds a member to the running cluster, as a voter or as a learner, starts
 // it and returns its number once it has joined. Clients made before do not know
-// it.
+// it. A cluster accepts a voter only after its members have been connected for five seconds; Add waits for that.
 func (c *Cluster) Add(learner bool) int {
 	c.t.Helper()
 	i := c.Announce(learner)
@@ -39,6 +45,9 @@ func (c *Cluster) Announce(learner bool) int {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	added, all, err := c.Client().AddMember(ctx, cfg.ListenPeerURLs, learner)
+	for isUnhealthy(err) && backoff.Sleep(ctx, addRetry) {
+		added, all, err = c.Client().AddMember(ctx, cfg.ListenPeerURLs, learner)
+	}
 	if err != nil {
 		c.t.Fatalf("add member %d: %v", i, err)
 	}
@@ -49,6 +58,11 @@ func (c *Cluster) Announce(learner bool) int {
 	c.members = append(c.members, nil)
 	c.learner[i] = learner
 	return i
+}
+
+// isUnhealthy reports the refusal of a cluster whose members have been connected for less than five seconds.
+func isUnhealthy(err error) bool {
+	return errors.Is(err, client.ErrUnavailable) && strings.Contains(err.Error(), "unhealthy cluster")
 }
 
 // initialCluster says who the members are, in the words of Config.
