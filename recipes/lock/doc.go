@@ -118,7 +118,8 @@
 // context does not carry it.
 //
 // The failures above apply, and also:
-//   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting.
+//   - A call whose context derives from a live handle of the same lock returns [ErrWouldDeadlock] instead of waiting,
+//     unless it shares the lock by [WithReentrant].
 //   - If Downgrade returns [client.ErrUncertain], the write lock has ended. Call it again, or Release.
 //   - If Upgrade gives up, the lock is kept, and readers are readmitted in the background.
 //   - If history is compacted during an upgrade, a reader may queue again behind the upgrade.

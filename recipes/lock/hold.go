@@ -24,6 +24,8 @@ type hold struct {
 	mark   mark
 	// shared says that the token is no fencing token: it is a reader's or a permit's.
 	shared bool
+	// mode is that of a read-write lock, and otherwise nil.
+	mode *holdMode
 	// permits are those held of a semaphore.
 	permits atomic.Int64
 
@@ -102,6 +104,9 @@ type handle struct {
 	ctx   context.Context
 	end   context.CancelCauseFunc // of a reentrant lock's handle; else nil
 	once  sync.Once               // counts the handle out
+
+	parent *handle // of a WriteHeld: the handle that outlasts Downgrade, and is counted
+	writes bool    // it is counted in hold.mode.writers, whose mutex protects it
 }
 
 // handle returns a handle of the hold for a call of t with ctx.
@@ -161,7 +166,7 @@ func (h *handle) States(ctx context.Context) iter.Seq[client.State] {
 // ReleaseRequested returns a channel that holds the latest unread request from [RequestRelease]. The holder decides
 // whether to comply. The channel is never closed.
 func (h *handle) ReleaseRequested() <-chan Request {
-	if ofRW(h.hold.target.title(), h.hold.claim.Key(0)) {
+	if h.hold.mode != nil {
 		h.hold.listen()
 	}
 	return h.hold.requests
@@ -192,6 +197,12 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 // Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
 // acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.
 func (h *handle) Release(ctx context.Context) error {
+	if h.parent != nil {
+		return h.parent.Release(ctx)
+	}
+	if h.hold.mode != nil {
+		defer h.hold.mode.leaveWriters(h) // after its context has ended
+	}
 	if h.end != nil && !h.last() {
 		if lost := context.Cause(h.hold.claim.Context()); errors.Is(lost, ErrLost) {
 			return lost

@@ -56,7 +56,7 @@ func WithInfo(info string) Option { return func(o *options) { o.info = info } }
 // Both calls need the option and the same session, and the inner one must not add locks to those that the outer one
 // holds. Otherwise an inner Acquire with the option returns [ErrWouldDeadlock] instead of waiting for its own caller.
 //
-// Passing such a context to another goroutine shares the lock with it.
+// Passing such a context to another goroutine shares the lock with it. See [NewRW] for read-write locks.
 func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 
 // WithDelay keeps the lock unavailable for a while after a holder ends without releasing it, because its process died,

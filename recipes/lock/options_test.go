@@ -52,7 +52,7 @@ var options = optiontest.Generator[caller]{
 		c.opts = append(c.opts, lock.WithInfo(strings.Repeat("i", r.IntN(100))))
 	},
 	"WithReentrant": func(_ *rand.Rand, c *caller) {
-		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), c.kind != rwLock
+		c.opts, c.reentrant = append(c.opts, lock.WithReentrant()), true
 	},
 	"WithDelay": func(r *rand.Rand, c *caller) {
 		c.opts, c.delayed = append(c.opts, lock.WithDelay(optiontest.OrExtreme(r, time.Hour))), c.kind == mutex
@@ -381,7 +381,9 @@ func (w *world) use(c *caller, h handle) {
 			w.fail(errUnsafe)
 		}
 	case *lock.WriteHeld:
-		if _, err := w.acquire(h.Context(), c, true); !errors.Is(err, lock.ErrWouldDeadlock) {
+		if again, err := w.acquire(h.Context(), c, true); c.reentrant && w.ok(err) {
+			w.ok(again.Release(w.ctx))
+		} else if !errors.Is(err, lock.ErrWouldDeadlock) {
 			w.fail(fmt.Errorf("a writer locks again: %w", err))
 		}
 	case *lock.Permit:
@@ -401,6 +403,9 @@ func (w *world) use(c *caller, h handle) {
 		inner.names = c.names[len(c.names)-1:]
 		if again, err := w.acquire(h.Context(), &inner, true); w.ok(err) {
 			w.ok(again.Release(w.ctx))
+		}
+		if c.kind == rwLock {
+			return
 		}
 		inner.names = append([]string{"e"}, c.names...)
 		if _, err := w.acquire(h.Context(), &inner, true); !errors.Is(err, lock.ErrWouldDeadlock) {

@@ -65,6 +65,8 @@ func (t *target) reenter(ctx context.Context, s *client.Session) (*hold, error) 
 			continue
 		case !t.opts.reentrant:
 			reason = "by the caller; to share it, pass WithReentrant to both calls"
+		case !h.isExclusiveLock():
+			reason = "as a read-write lock or a semaphore"
 		case !outer.opts.reentrant:
 			reason = "without WithReentrant"
 		case h.claim.Session() != s:
@@ -84,7 +86,7 @@ func (t *target) reenter(ctx context.Context, s *client.Session) (*hold, error) 
 }
 
 // isExclusiveLock reports whether h is of a Lock or a set. Other kinds give ErrConflict to a Lock with their name.
-func (h *hold) isExclusiveLock() bool { return !h.shared && !ofRW(h.target.title(), h.claim.Key(0)) }
+func (h *hold) isExclusiveLock() bool { return !h.shared && h.mode == nil }
 
 // overlap returns how many of t's locks are also other's.
 func (t *target) overlap(other *target) (n int) {

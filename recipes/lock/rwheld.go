@@ -15,8 +15,51 @@ import (
 // holdMode is the mode that a lock is held in, which all handles of one acquisition
 // share.
 type holdMode struct {
-	mu   sync.Mutex
-	mode Mode // protected by mu
+	mu   sync.Mutex // protects what follows; taken before the hold's
+	mode Mode
+	// writers counts the write handles that are neither released nor downgraded. Only reentry makes it more than one.
+	writers int
+	changed client.Revision // the key's last change, once it is held for writing
+}
+
+// beginWriting counts the first write handle.
+func (h *holdMode) beginWriting(changed client.Revision) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.writers = 1
+	h.changed = changed
+}
+
+// joinWriters counts one more write handle of the hold, if that has one.
+func (h *holdMode) joinWriters(of *hold) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.writers == 0 || !of.join() {
+		return false
+	}
+	h.writers++
+	return true
+}
+
+// leaveWriters counts a handle out, if it writes.
+func (h *holdMode) leaveWriters(of *handle) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if of.writes {
+		of.writes = false
+		h.writers--
+	}
+}
+
+// endWriting counts the last write handle out. It reports false, and changes nothing, if another handle writes.
+func (h *holdMode) endWriting(of *handle) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if of.writes && h.writers == 1 {
+		of.writes = false
+		h.writers = 0
+	}
+	return h.writers == 0
 }
 
 // become changes the mode, if it is the one that is expected.
@@ -50,10 +93,15 @@ type WriteHeld struct {
 	end     context.CancelCauseFunc
 }
 
-func newWriteHeld(l *RWLock, h *Held, mode *holdMode, changed client.Revision) *WriteHeld {
-	w := &WriteHeld{lock: l, mode: mode, alone: mode.now(), whole: h, changed: changed}
+// newWriteHeld returns the write handle that beginWriting or joinWriters has counted.
+func newWriteHeld(l *RWLock, h *Held) *WriteHeld {
+	mode := h.hold.mode
+	mode.mu.Lock()
+	defer mode.mu.Unlock()
+	h.writes = true
+	w := &WriteHeld{lock: l, mode: mode, alone: mode.mode, whole: h, changed: mode.changed}
 	ctx, cancel := context.WithCancelCause(h.ctx)
-	w.Held, w.end = &Held{&handle{hold: h.hold, names: h.names, ctx: ctx}}, cancel
+	w.Held, w.end = &Held{&handle{hold: h.hold, names: h.names, ctx: ctx, parent: h.handle}}, cancel
 	return w
 }
 
@@ -81,13 +129,16 @@ func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn()
 // The writer's context ends first, with [ErrDowngraded], and its transactions fail from then on. Releasing either
 // handle releases the lock.
 //
-// Errors include [ErrMode] if it is already downgraded, [ErrLost] and ctx's error. After [client.ErrUncertain], call it
-// again.
+// Errors include [ErrMode] if it is already downgraded or another handle shares it for writing, [ErrLost] and ctx's error.
+// After [client.ErrUncertain], call it again.
 func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
 	ctx, cancel := retry.Bounded(ctx, w.lock.target.client)
 	defer cancel()
 	if w.mode.now() != w.alone {
 		return nil, fmt.Errorf("downgrade lock %q: %w", w.Name(), ErrMode)
+	}
+	if !w.mode.endWriting(w.whole.handle) {
+		return nil, fmt.Errorf("downgrade lock %q: %w: another handle shares it for writing; release that first", w.Name(), ErrMode)
 	}
 	w.end(ErrDowngraded)
 	if err := w.hold.claim.Rewrite(ctx, 0, w.lock.record(ModeRead).encode()); err != nil {
@@ -139,7 +190,8 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	if err != nil {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
 	}
-	return newWriteHeld(u.lock, u.Held, u.mode, changed), nil
+	u.mode.beginWriting(changed)
+	return newWriteHeld(u.lock, u.Held), nil
 }
 
 func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision, written bool, err error) {
@@ -156,7 +208,7 @@ func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision,
 
 // revert undoes an upgrade. It tries for as long as the lock is held.
 func (u *UpgradeableHeld) revert(context.Context) {
-	if err := u.hold.claim.Rewrite(u.ctx, 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
+	if err := u.hold.claim.Rewrite(u.hold.claim.Context(), 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
 		u.hold.claim.Lose(err)
 		return
 	}

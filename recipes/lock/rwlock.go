@@ -23,10 +23,13 @@ import (
 type RWLock struct{ target *target }
 
 // NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. WithReentrant and WithDelay have no effect.
+// [ErrName]. WithDelay has no effect.
+//
+// With [WithReentrant], a nested RLock shares its caller's lock in any mode, and a nested Lock shares a write lock. The
+// lock keeps its mode until the last handle is released. A nested ULock shares nothing.
 func NewRW(c *client.Client, name string, opts ...Option) *RWLock {
 	l := &RWLock{target: newTarget(c, []string{name}, opts)}
-	l.target.opts.reentrant, l.target.opts.delay = false, 0
+	l.target.opts.delay = 0
 	return l
 }
 
@@ -40,8 +43,8 @@ func (l *RWLock) prefix() string { return l.target.names[0] + "/" }
 // wait.
 //
 // ctx applies only to the wait, as in [Lock.Acquire]. If it derives from the context of a live handle of the same lock,
-// the caller could wait for itself, so RLock returns [ErrWouldDeadlock] instead of waiting. Other errors are those of
-// Acquire.
+// the caller could wait for itself, so RLock returns [ErrWouldDeadlock] instead of waiting, unless it shares that lock by
+// [WithReentrant]. Other errors are those of Acquire.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.read(l.enter(ctx, ModeRead, true))
 }
@@ -170,8 +173,15 @@ func (l *RWLock) enter(ctx context.Context, m Mode, wait bool) (*Held, error) {
 
 func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 	s, err := l.target.open(ctx)
+	if err != nil {
+		return nil, l.target.wrap(err)
+	}
+	if h := l.reenter(ctx, s, m); h != nil {
+		return h, nil
+	}
 	for err == nil {
 		h := newHold(l.target)
+		h.mode = &holdMode{mode: m}
 		h.shared = m == ModeRead
 		var c *leasedkey.Claim
 		spec := h.spec(s, l.newKey(s, m))
@@ -187,6 +197,9 @@ func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 			err = c.Run(ctx, q.seize)
 		}
 		if err == nil {
+			if m == ModeWrite {
+				h.mode.beginWriting(c.Token())
+			}
 			return h, nil
 		}
 		if errors.Is(err, errPositionUnknown) {
@@ -194,6 +207,29 @@ func (l *RWLock) claim(ctx context.Context, m Mode, wait bool) (*hold, error) {
 		}
 	}
 	return nil, l.target.wrap(err)
+}
+
+// reenter returns the hold that ctx carries and that a call for the mode m can share, with one more handle counted, or nil.
+func (l *RWLock) reenter(ctx context.Context, s *client.Session, m Mode) *hold {
+	if !l.target.opts.reentrant {
+		return nil
+	}
+	for c := innermost(ctx); c != nil; c = c.outer {
+		h := c.hold
+		sameNamespace := h.target.client.Prefix() == l.target.client.Prefix()
+		if !l.isHeldIn(h) || !h.target.opts.reentrant || h.claim.Session() != s || !sameNamespace {
+			continue
+		}
+		if m == ModeRead && h.join() || m == ModeWrite && h.mode.joinWriters(h) {
+			return h
+		}
+	}
+	return nil
+}
+
+// isHeldIn reports whether h is a live hold of this lock.
+func (l *RWLock) isHeldIn(h *hold) bool {
+	return h.mode != nil && l.target.overlap(h.target) > 0 && h.claim.Context().Err() == nil
 }
 
 // onRelease deletes a request that was made to the holder.
@@ -204,7 +240,7 @@ func (l *RWLock) onRelease(c *leasedkey.Claim) []client.Op {
 // heldBy says whether ctx comes from a handle of this lock that is still held.
 func (l *RWLock) heldBy(ctx context.Context) bool {
 	for c := innermost(ctx); c != nil; c = c.outer {
-		if h := c.hold; l.target.overlap(h.target) > 0 && ofRW(h.target.title(), h.claim.Key(0)) && h.claim.Context().Err() == nil {
+		if l.isHeldIn(c.hold) {
 			return true
 		}
 	}
@@ -217,14 +253,14 @@ func (l *RWLock) write(h *Held, err error) (*WriteHeld, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newWriteHeld(l, h, &holdMode{mode: ModeWrite}, client.Revision(h.Token())), nil
+	return newWriteHeld(l, h), nil
 }
 
 func (l *RWLock) upgradeable(h *Held, err error) (*UpgradeableHeld, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &UpgradeableHeld{Held: h, lock: l, mode: &holdMode{mode: ModeUpgradeable}}, nil
+	return &UpgradeableHeld{Held: h, lock: l, mode: h.hold.mode}, nil
 }
 
 func (l *RWLock) record(m Mode) record {

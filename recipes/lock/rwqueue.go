@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,6 +17,9 @@ import (
 // errPositionUnknown means that compaction hides whether a reader held the lock at the revision of an upgrade. The reader
 // deletes its key, which the upgrade may be waiting for, and queues again.
 var errPositionUnknown = errors.New("position in the queue is unknown")
+
+// errNested refuses a call that would wait while its context holds the lock.
+var errNested = fmt.Errorf("%w; to share it, pass WithReentrant to both calls; to write after reading, use ULock and Upgrade", ErrWouldDeadlock)
 
 // rwQueue is how a claim gets a read-write lock: it waits for the newest contender
 // older than itself that it excludes, until there is none. So the end of one writer
@@ -71,7 +75,7 @@ func (q *rwQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wai
 		}
 	}
 	if q.again {
-		return nil, ErrWouldDeadlock
+		return nil, errNested
 	}
 	return &waitqueue.Wait{Key: b.key}, nil
 }
@@ -157,7 +161,7 @@ func (q *rwQueue) seize(ctx context.Context) error {
 		case err != nil:
 			return err
 		case b != nil && q.again:
-			return ErrWouldDeadlock
+			return errNested
 		case b != nil:
 			holder := contenderOf(*b.stored)
 			holder.Mode = b.mode
