@@ -36,7 +36,7 @@ func (l *Lock) Name() string { return l.target.names[0] }
 // while its session lives.
 //
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName],
-// [ErrWouldDeadlock] if ctx ends with a hold of this lock (see [WithReentrant]),
+// [ErrWouldDeadlock] if ctx ends with a hold of this lock (see [WithReentrant]) or a leadership of the same name,
 // and [client.ErrLimit] if the client has no watches left.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) { return l.take(ctx, l.target.acquire) }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
@@ -166,8 +167,8 @@ type UpgradeableHeld struct {
 //
 // The upgradeable handle and its context remain valid. After [WriteHeld.Downgrade] the lock cannot be upgraded again.
 //
-// Errors include [ErrMode] if the lock is upgraded, being upgraded or downgraded, [ErrLost], ctx's error, and the
-// client's permanent errors.
+// Errors include [ErrMode] if the lock is upgraded, being upgraded or downgraded, [ErrWouldDeadlock] if ctx ends with a
+// reader's hold of it, [ErrLost], ctx's error, and the client's permanent errors.
 func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	scope := u.lock.target.scope
 	if err := scope.Settle(ctx); err != nil {
@@ -175,6 +176,9 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	}
 	if lost := context.Cause(u.ctx); errors.Is(lost, ErrLost) { // possibly by an upgrade that could not be undone
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), lost)
+	}
+	if u.waitsForItself(ctx) {
+		return nil, fmt.Errorf("upgrade lock %q: %w as a reader; release that handle first", u.Name(), ErrWouldDeadlock)
 	}
 	if !u.mode.become(ModeUpgradeable, ModeUpgraded) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), ErrMode)
@@ -192,6 +196,18 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 	}
 	u.mode.beginWriting(changed)
 	return newWriteHeld(u.lock, u.Held), nil
+}
+
+// waitsForItself reports whether ctx ends with another hold of the lock, and so before an upgrade with it can succeed.
+func (u *UpgradeableHeld) waitsForItself(ctx context.Context) bool {
+	for c := innermost(ctx); c != nil; c = c.outer {
+		h := c.hold
+		sameClient := *h.claim.Session().Client() == *u.hold.claim.Session().Client()
+		if h != u.hold && sameClient && u.lock.isHeldIn(h) && holder.EndsWith(ctx, c) {
+			return true
+		}
+	}
+	return false
 }
 
 func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision, written bool, err error) {
