@@ -22,7 +22,7 @@ type Lock struct {
 
 // New returns the named lock without contacting the cluster. If the name is invalid, every call returns [ErrName].
 func New(c *client.Client, name string, opts ...Option) *Lock {
-	return &Lock{target: newTarget(c, []string{name}, opts)}
+	return &Lock{target: newTarget(c, lockRecipe, []string{name}, opts)}
 }
 
 // Name returns the lock's name.

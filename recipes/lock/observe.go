@@ -5,6 +5,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 const lostMessage = "lock was lost"
@@ -29,4 +30,11 @@ func (t *target) observed(ctx context.Context, recipe *report.Recipe, acquire fu
 		recipe.Hold(h.claim.Context(), t.client, t.title())
 	}
 	return h, err
+}
+
+// warnOnce logs a mistake of the program once for each client, however many names it is made with. message is a constant.
+func (t *target) warnOnce(recipe *report.Recipe, message string) {
+	if shared.First(t.client, string(recipe.Name)+message) {
+		recipe.For(t.client, t.title()).Log.Warn(message)
+	}
 }

@@ -67,7 +67,7 @@ func WithReentrant() Option { return func(o *options) { o.reentrant = true } }
 // All contenders must use the option; those without it, and etcd's clients, do not wait. Another process with the
 // holder's [WithOwner] counts as its restart, and skips the delay once the old lease has expired. The holder's own
 // process never does. The option costs three more requests for each acquisition, and one every third of a TTL. A d of
-// zero or less means no delay.
+// zero or less means no delay. On a read-write lock or a semaphore it only logs a warning.
 func WithDelay(d time.Duration) Option { return func(o *options) { o.delay = forever.Cap(max(d, 0)) } }
 
 func newOptions(opts []Option) options {

@@ -23,14 +23,12 @@ import (
 type RWLock struct{ target *target }
 
 // NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
-// [ErrName]. WithDelay has no effect.
+// [ErrName]. WithDelay and WithBarging only log a warning.
 //
 // With [WithReentrant], a nested RLock shares its caller's lock in any mode, and a nested Lock shares a write lock. The
 // lock keeps its mode until the last handle is released. A nested ULock shares nothing.
 func NewRW(c *client.Client, name string, opts ...Option) *RWLock {
-	l := &RWLock{target: newTarget(c, []string{name}, opts)}
-	l.target.opts.delay = 0
-	return l
+	return &RWLock{target: newTarget(c, rwRecipe, []string{name}, opts)}
 }
 
 // Name returns the lock's name.

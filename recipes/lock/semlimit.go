@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 // limitKey is outside of "<name>/", where it would be a contender.
@@ -85,6 +86,7 @@ func (q *semQueue) readLimit(ctx context.Context, v leasedkey.View) (semLimit, e
 		q.call.storedLimit = stored.Limit
 		if stored.Set {
 			q.call.storedLimit = 0
+			q.sem.warnIfDiffers(stored.Limit, "semaphore has a limit from SetLimit, which overrides the program's; use SetLimit to change it")
 		}
 		if q.sem.limit != 0 && q.sem.limit != stored.Limit && !stored.Set {
 			return semLimit{}, q.replaceLimit(ctx, v, limit)
@@ -103,6 +105,14 @@ func (q *semQueue) readLimit(ctx context.Context, v leasedkey.View) (semLimit, e
 	}
 	q.limit = limit.permits
 	return limit, nil
+}
+
+// warnIfDiffers logs once that the stored limit is not the program's. message is a constant.
+func (s *Semaphore) warnIfDiffers(stored int64, message string) {
+	c := s.target.client
+	if s.limit != 0 && s.limit != stored && shared.First(c, fmt.Sprint(message, stored, s.limit)) {
+		semaphoreRecipe.For(c, s.Name()).Log.Warn(message, "stored", stored, "given", s.limit)
+	}
 }
 
 // replaceLimit writes our limit over one that was not set explicitly, unless a

@@ -57,6 +57,13 @@ func (q *semQueue) countCarried(ctx context.Context) {
 	q.carried = q.sem.carriedPermits(ctx, q.claim.Session())
 }
 
+// warnIfNested is called before a wait. It cannot refuse it, because another holder may still release.
+func (q *semQueue) warnIfNested() {
+	if q.carried > 0 {
+		q.sem.target.warnOnce(semaphoreRecipe, "a holder of permits waits for more, which can deadlock; acquire all in one call")
+	}
+}
+
 // carriedPermits returns the permits that a wait with ctx cannot outlast. With WithReentrant, all that ctx carries count.
 func (s *Semaphore) carriedPermits(ctx context.Context, session *client.Session) (n int64) {
 	for c := innermost(ctx); c != nil; c = c.outer {
@@ -125,6 +132,7 @@ func (q *semQueue) Blocker(ctx context.Context, v leasedkey.View) (*waitqueue.Wa
 	case fits(counted, q.want, limit.permits):
 		return nil, q.say(ctx, false, client.ModRevision(q.sem.limitKey()).Equal(limit.changed))
 	case !q.waits || q.dirty:
+		q.warnIfNested()
 		if err := q.say(ctx, true); err != nil {
 			return nil, err
 		}

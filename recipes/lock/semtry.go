@@ -174,6 +174,7 @@ func (q *semQueue) barge(ctx context.Context) error {
 			case !held:
 				return err
 			}
+			q.warnIfNested()
 			if err := waitqueue.Watch(ctx, q.claim, freed, q.seen); err != nil {
 				return err
 			}

@@ -64,7 +64,7 @@ func newSetTarget(c *client.Client, names []string, opts []Option) (*target, err
 	if len(names) == 0 || len(names) > namesMax {
 		return nil, fmt.Errorf("acquire locks: %w: got %d names; must be 1 to %d", ErrName, len(names), namesMax)
 	}
-	return newTarget(c, names, opts), nil
+	return newTarget(c, lockRecipe, names, opts), nil
 }
 
 // HeldSet is a set of locks acquired together. Its methods are those of [Held], applied to all of them. It is safe for

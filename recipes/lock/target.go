@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
@@ -25,7 +26,7 @@ type target struct {
 	err    error  // what is wrong with the names; each call returns it
 }
 
-func newTarget(c *client.Client, names []string, opts []Option) *target {
+func newTarget(c *client.Client, recipe *report.Recipe, names []string, opts []Option) *target {
 	t := &target{client: c, names: names, opts: newOptions(opts), scope: lifecycle.For(c, names...)}
 	t.record = record{Owner: t.opts.owner, Info: t.opts.info}
 	if !t.opts.named {
@@ -37,7 +38,21 @@ func newTarget(c *client.Client, names []string, opts []Option) *target {
 			break
 		}
 	}
+	t.dropUnsupported(recipe)
 	return t
+}
+
+// dropUnsupported clears the options that the recipe does not support, and logs them. Released programs pass them, so they
+// cannot be refused.
+func (t *target) dropUnsupported(recipe *report.Recipe) {
+	if t.opts.barging && recipe != semaphoreRecipe {
+		t.warnOnce(recipe, "WithBarging has no effect on a lock; waiters are served in order")
+		t.opts.barging = false
+	}
+	if t.opts.delay > 0 && recipe != lockRecipe {
+		t.warnOnce(recipe, "WithDelay has no effect on a read-write lock or a semaphore; use lock.New, or fence the writes")
+		t.opts.delay = 0
+	}
 }
 
 // title is what errors call the locks.

@@ -1,0 +1,74 @@
+package lock_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		m := inmemory.Start(t)
+		c, warnings := m.WarningClient()
+		lock.New(c, "a", lock.WithDelay(time.Second), lock.WithReentrant())
+		lock.NewRW(c, "a", lock.WithDelay(0), lock.WithReentrant())
+		lock.NewSemaphore(c, "a", 1, lock.WithDelay(0), lock.WithBarging())
+		require.Empty(t, warnings())
+		for want, open := range map[string]func(name string){
+			"WithBarging.* lock=a":        func(name string) { lock.New(c, name, lock.WithBarging()) },
+			"WithBarging.* rwlock=a":      func(name string) { lock.NewRW(c, name, lock.WithBarging()) },
+			"WithDelay.* rwlock=a":        func(name string) { lock.NewRW(c, name, lock.WithDelay(time.Second)) },
+			"WithDelay.* semaphore=a":     func(name string) { lock.NewSemaphore(c, name, 1, lock.WithDelay(time.Second)) },
+			"WithReentrant.* semaphore=a": func(name string) { lock.NewSemaphore(c, name, 1, lock.WithReentrant()) },
+		} {
+			open("a")
+			require.Regexp(t, want, warnings())
+			open("b")
+			require.Empty(t, warnings())
+		}
+		c, warnings = m.WarningClient()
+		_, err := lock.AcquireAll(t.Context(), c, []string{"a", "b"}, lock.WithBarging())
+		require.NoError(t, err)
+		require.Contains(t, warnings(), "WithBarging")
+	})
+}
+
+func TestOverriddenLimitIsLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c, warnings := inmemory.Start(t).WarningClient()
+		require.NoError(t, lock.NewSemaphore(c, "a", 0).SetLimit(t.Context(), 4))
+		for limit, want := range map[int64]string{0: "^$", 4: "^$", 8: "stored=4 given=8"} {
+			_, err := lock.NewSemaphore(c, "a", limit).Acquire(t.Context(), 1)
+			require.NoError(t, err)
+			require.Regexp(t, want, warnings())
+		}
+	})
+}
+
+func TestWaitOfAPermitHolderIsLogged(t *testing.T) {
+	t.Parallel()
+	for _, opts := range [][]lock.Option{nil, {lock.WithBarging()}} {
+		bubble.Test(t, func(t *testing.T) {
+			c, warnings := inmemory.Start(t).WarningClient()
+			s := lock.NewSemaphore(c, "a", 2, opts...)
+			p, err := s.Acquire(t.Context(), 1)
+			require.NoError(t, err)
+			ctx, cancel := context.WithTimeout(p.Context(), time.Second)
+			defer cancel()
+			_, err = s.Acquire(ctx, 1)
+			require.NoError(t, err)
+			require.Empty(t, warnings())
+			_, err = s.Acquire(ctx, 1)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.Contains(t, warnings(), "deadlock")
+		})
+	}
+}
