@@ -24,9 +24,18 @@ type Gate struct {
 // NewGate returns the named gate without contacting the cluster. With [WithSession], a gate that it closes opens when
 // the session ends; otherwise only Open opens it. If the name is invalid, every call returns [ErrName].
 //
-// A gate has no members, so [WithMember], [WithOnLoss] and [WithAction] have no effect.
+// A gate has no members, so [WithMember], [WithOnLoss] and [WithAction] only log a warning.
 func NewGate(c *client.Client, name string, opts ...Option) *Gate {
 	o := newOptions(options{}, opts)
+	if o.hasName {
+		warnIgnored(c, name, "WithMember has no effect on a gate, which has no members")
+	}
+	if o.hasOnLoss {
+		warnIgnored(c, name, "WithOnLoss has no effect on a gate; use WithSession to open it when its holder is lost")
+	}
+	if o.action != nil {
+		warnIgnored(c, name, "WithAction has no effect on a gate; only a cyclic barrier runs an action")
+	}
 	return &Gate{client: c, name: name, session: o.session, err: naming.CheckContended(ErrName, name)}
 }
 

@@ -40,8 +40,8 @@ func NewLatch(c *client.Client, name string) *Latch {
 // Name returns the latch's name.
 func (l *Latch) Name() string { return l.name }
 
-// Init creates the latch for n counts, and reports whether it did. An existing latch is left unchanged, whatever its
-// count. It returns [ErrParties] if n is below 1. It is a request.
+// Init creates the latch for n counts, and reports whether it did. An existing latch is left unchanged, with a warning
+// if it has another count. It returns [ErrParties] if n is below 1. It is a request.
 func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	if l.err != nil {
 		return false, l.err
@@ -50,9 +50,11 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 		return false, fmt.Errorf("init latch %q: %w: %d; must be at least 1", l.name, ErrParties, n)
 	}
 	made := false
+	var stored string
 	err := l.client.Update(ctx, func(tx *client.Tx) error {
 		made = false
-		if _, err := tx.Get(l.count); !errors.Is(err, client.ErrNotFound) {
+		if kv, err := tx.Get(l.count); !errors.Is(err, client.ErrNotFound) {
+			stored = string(kv.Value)
 			return err
 		}
 		tx.Put(l.count, strconv.AppendInt(nil, int64(n), 10))
@@ -64,6 +66,10 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	}, client.ExactlyOnce())
 	if err != nil {
 		return false, fmt.Errorf("init latch %q: %w", l.name, err)
+	}
+	if count, err := strconv.Atoi(stored); !made && err == nil && count != n {
+		log := reporter.For(l.client, l.name).Log
+		log.Warn("latch has another count than Init gives; keeping it, use Delete to make it again", "stored", count, "given", n)
 	}
 	return made, nil
 }

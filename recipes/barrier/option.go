@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 )
 
 const (
@@ -30,6 +31,9 @@ type options struct {
 	name    string
 	onLoss  LossPolicy
 	action  Action
+
+	hasName   bool // WithMember was given
+	hasOnLoss bool // WithOnLoss was given
 }
 
 // WithSession binds members, or a closed gate, to s. By default members use the client's session, and a gate uses none.
@@ -41,11 +45,16 @@ func WithMember(name string) Option { return func(o *options) { o.name = name } 
 
 // WithOnLoss sets what happens to a generation when a member is lost. All members must use the same policy. Default:
 // Break, or Shrink for a phaser.
-func WithOnLoss(p LossPolicy) Option { return func(o *options) { o.onLoss = p } }
+func WithOnLoss(p LossPolicy) Option {
+	return func(o *options) {
+		o.onLoss = p
+		o.hasOnLoss = true
+	}
+}
 
 // WithAction makes one member of a cyclic barrier run a after all have arrived and before any continues. All members
 // must pass the same action, because any of them may be chosen. An error, a panic or runtime.Goexit breaks the barrier.
-// A double barrier refuses the option with [ErrOption]; a phaser and a gate ignore it.
+// A double barrier refuses the option with [ErrOption]; a phaser and a gate only log a warning.
 //
 // The action runs once per generation, unless its process dies or loses its session. Another member then runs it again.
 // The first run's context ends with a cause, its transactions ([Trip.Txn]) fail, and its token ([Arrival.Token], or
@@ -56,12 +65,21 @@ func newOptions(o options, opts []Option) options {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if o.name == "" {
+	o.hasName = o.name != ""
+	if !o.hasName {
 		host, _ := os.Hostname() // only for people to read
 		o.name = fmt.Sprintf("%s/%d", host, os.Getpid())
 	}
 	o.name = naming.Truncate(o.name, memberBytesMax)
 	return o
+}
+
+// warnIgnored logs an option that has no effect, once for each client. Released programs pass it, so it cannot be refused.
+// message is a constant.
+func warnIgnored(c *client.Client, name, message string) {
+	if shared.First(c, message) {
+		reporter.For(c, name).Log.Warn(message)
+	}
 }
 
 // lastID makes members' ids unique in the process; a session belongs to one.

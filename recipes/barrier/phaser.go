@@ -19,10 +19,13 @@ type Phaser struct{ base }
 // [ErrName].
 //
 // By default the phaser continues without a lost member ([Shrink]); with [Break] it breaks. [Wait] makes every call
-// return [ErrPolicy]. [WithAction] has no effect.
+// return [ErrPolicy]. [WithAction] only logs a warning.
 func NewPhaser(c *client.Client, name string, opts ...Option) *Phaser {
 	o := newOptions(options{onLoss: Shrink}, opts)
-	o.action = nil
+	if o.action != nil {
+		warnIgnored(c, name, "WithAction has no effect on a phaser; only a cyclic barrier runs an action")
+		o.action = nil
+	}
 	return &Phaser{newBase(c, name, terms{Recipe: phaser}, o)}
 }
 
