@@ -43,6 +43,7 @@ type Provider[M any] struct {
 	cancel   context.CancelFunc
 	ended    chan struct{} // closed when the goroutine is gone
 	synced   chan struct{} // closed when the service was read once
+	warned   sync.Once     // of a key that does not suit the strategy
 
 	mu       sync.Mutex // protects what follows, and each conduct
 	known    candidateSet[M]
@@ -174,7 +175,8 @@ func (p *Provider[M]) Pick(ctx context.Context) (in Instance[M], done func(error
 	return p.PickKey(ctx, "")
 }
 
-// PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash]. It is a wait.
+// PickKey is like Pick, for a strategy that uses the request's key, such as [ConsistentHash]. A key that a built-in
+// strategy ignores or lacks is logged once. It is a wait.
 func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], done func(error), err error) {
 	if err := checkStrategy(p.strategy); err != nil {
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, err)
@@ -190,6 +192,9 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, ErrClosed)
 	case <-ctx.Done():
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, p.why(ctx))
+	}
+	if mistake := keyMistake(p.strategy, key); mistake != "" {
+		p.warned.Do(func() { p.src.Logger().With("service", p.service).Warn(mistake) })
 	}
 	c, err := p.choose(key, time.Now())
 	if err != nil {

@@ -161,3 +161,20 @@ func checkStrategy[M any](s Strategy[M]) error {
 	}
 	return nil
 }
+
+// keyMistake returns a warning if a built-in strategy needs a key and gets none, or ignores the one that it gets.
+func keyMistake[M any](s Strategy[M], key string) string {
+	switch s := s.(type) {
+	case consistentHash[M]:
+		if key == "" {
+			return "ConsistentHash sends all requests without a key to one instance; use PickKey"
+		}
+	case *roundRobin[M], leastLoaded[M]:
+		if key != "" {
+			return "the strategy ignores the key of PickKey; use ConsistentHash"
+		}
+	case zoneFirst[M]:
+		return keyMistake(s.among, key)
+	}
+	return ""
+}
