@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -35,6 +36,7 @@ type heir struct {
 }
 
 func newLeadership[T any](e *Election[T]) *Leadership[T] {
+	e.last.campaigned.Store(true)
 	l := &Leadership[T]{election: e, requests: make(chan *StepDown, 1)}
 	l.asked, l.ask = context.WithCancelCause(context.Background())
 	return l
@@ -78,6 +80,7 @@ func (l *Leadership[T]) onRelease(c *leasedkey.Claim) []client.Op {
 func (l *Leadership[T]) begin(line *line) {
 	l.ctx = l.values(l.claim.Context())
 	l.election.last.set(l.ctx, l.Valid)
+	context.AfterFunc(l.asked, func() { l.claim.Go(l.warnIfUnread) })
 	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line) })
 	if health := l.election.health; health.check != nil {
 		l.claim.Go(func(ctx context.Context) { health.watch(ctx, l.stepDown) })
@@ -205,7 +208,17 @@ func (l *Leadership[T]) stepDown(why error) {
 	}
 }
 
+// warnIfUnread logs a step-down request that the caller of Campaign has not received within a TTL. Under Run, the request
+// ends the function's context, so that the value no longer leads.
+func (l *Leadership[T]) warnIfUnread(ctx context.Context) {
+	if backoff.Sleep(ctx, l.claim.Session().TTL()) && len(l.requests) > 0 && l.election.last.leads() {
+		log := reporter.For(l.election.client, l.Name()).Log
+		log.Warn("leader was asked to step down and still leads; read StepDownRequested, or use Run", "cause", context.Cause(l.asked))
+	}
+}
+
 // StepDownRequested returns a channel that receives this term's first step-down request, from RequestStepDown, a
 // preempting candidate or the health check. [Election.Run] complies automatically. After Campaign, the caller should
-// finish its work and call Resign, or HandOver if the request names a successor. Ignoring the request has no effect.
+// finish its work and call Resign, or HandOver if the request names a successor. Otherwise it keeps leading; a
+// request that is unread after one TTL is logged.
 func (l *Leadership[T]) StepDownRequested() <-chan *StepDown { return l.requests }

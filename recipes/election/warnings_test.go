@@ -1,0 +1,58 @@
+package election_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/election"
+)
+
+func TestIsLeaderWithoutACampaignIsLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := inmemory.Start(t), t.Context()
+		c, warnings := m.WarningClient()
+		e := election.New[string](c, "a")
+		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)
+		l, err := e.Campaign(ctx, "")
+		require.NoError(t, err)
+		require.NoError(t, l.Resign(ctx))
+		m.Elapse(time.Minute)
+		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)
+		require.Empty(t, warnings(), "a probe may come before the campaign")
+		require.ErrorIs(t, election.New[string](c, "a").IsLeader(ctx), election.ErrNotLeader)
+		require.Contains(t, warnings(), "has not campaigned")
+	})
+}
+
+func TestUnreadStepDownIsLogged(t *testing.T) {
+	t.Parallel()
+	for read, want := range map[bool]string{true: "^$", false: "StepDownRequested.*disk failed"} {
+		bubble.Test(t, func(t *testing.T) {
+			m := inmemory.Start(t)
+			c, warnings := m.WarningClient()
+			var sick atomic.Bool
+			l, err := election.New[string](c, "a", election.WithHealth(func(context.Context) error {
+				if sick.Load() {
+					return errors.New("disk failed")
+				}
+				return nil
+			}, 0)).Campaign(t.Context(), "")
+			require.NoError(t, err)
+			sick.Store(true)
+			if read {
+				<-l.StepDownRequested()
+			}
+			m.Elapse(time.Minute)
+			require.True(t, l.Valid())
+			require.Regexp(t, want, warnings())
+		})
+	}
+}
