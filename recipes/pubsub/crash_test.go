@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 func taking(d time.Duration) handlerFunc {
@@ -108,6 +109,26 @@ func TestLastCallWaitsForOtherHandlersForALimitedTime(t *testing.T) {
 			require.WithinDuration(r, joined.Add(wait), time.Now(), time.Second)
 		})
 	}
+}
+
+func TestLastCallPausesQueues(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		p, began := r.lastCall(taking(5 * time.Second))
+		q, err := queue.Open[string](r.Context(), p.Client, "q")
+		require.NoError(r, err)
+		started := make(chan time.Time, 1)
+		r.start(&process{}, func(ctx context.Context) error {
+			return q.Run(ctx, func(context.Context, *queue.Job[string]) error {
+				started <- time.Now()
+				return nil
+			})
+		})
+		<-began
+		end := time.Now().Add(5 * time.Second)
+		_, err = q.Enqueue(r.Context(), "job")
+		require.NoError(r, err)
+		require.WithinDuration(r, end, <-started, time.Second)
+	})
 }
 
 func TestRetryAfterALastCallIsAnOrdinaryCall(t *testing.T) {
