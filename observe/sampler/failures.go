@@ -8,11 +8,12 @@ import (
 )
 
 // A crash loop is at least loopFailures failures within loopWindow, of which the first and the last are loopSpan apart.
-// Processes that fail together are therefore no loop.
+// Processes that fail together are therefore no loop. It ends after loopPause without a failure.
 const (
 	loopFailures = 3
 	loopSpan     = time.Minute
 	loopWindow   = 2 * time.Minute
+	loopPause    = 75 * time.Second
 )
 
 // failure is the end of a leader or an instance by a crash or an error.
@@ -25,7 +26,7 @@ type failure struct {
 
 // failures is what is remembered about those of one election or service.
 type failures struct {
-	recent []failure // within loopWindow, oldest first, at most one for each scan
+	recent []failure // within loopWindow of the last, oldest first, at most one for each scan
 	last   failure
 	// replaced is set if a leader or instance was seen after the last failure.
 	replaced bool
@@ -35,13 +36,16 @@ func (f *failures) add(next failure) {
 	if !next.seen.Equal(f.last.seen) {
 		f.recent = append(f.recent, next)
 	}
+	f.recent = slices.DeleteFunc(f.recent, func(old failure) bool { return next.seen.Sub(old.seen) > loopWindow })
 	f.last = next
 	f.replaced = false
 }
 
 // expire drops the failures that are too old, and reports whether none is left.
 func (f *failures) expire(now time.Time) bool {
-	f.recent = slices.DeleteFunc(f.recent, func(old failure) bool { return now.Sub(old.seen) > loopWindow })
+	if now.Sub(f.last.seen) > loopPause {
+		f.recent = nil
+	}
 	return len(f.recent) == 0 && (f.replaced || now.Sub(f.last.seen) > lostSpan)
 }
 

@@ -68,3 +68,21 @@ func TestCrashLoopIsReportedAlthoughEachScanSeesAnInstance(t *testing.T) {
 		require.Empty(t, r.vacancies())
 	})
 }
+
+// An alert fires only if its condition holds without a break.
+func TestSlowCrashLoopIsReportedWithoutABreak(t *testing.T) {
+	for _, period := range []time.Duration{35 * time.Second, 45 * time.Second, time.Minute} {
+		var f failures
+		start := time.Now()
+		for elapsed := time.Duration(0); elapsed < 10*period; elapsed += time.Second {
+			now := start.Add(elapsed)
+			if elapsed%period == 0 {
+				f.add(failure{seen: now})
+			}
+			f.expire(now)
+			require.Equal(t, elapsed >= 2*period, f.looping(nil), "every %v, after %v", period, elapsed)
+		}
+		f.expire(f.last.seen.Add(loopWindow))
+		require.False(t, f.looping(nil))
+	}
+}
