@@ -69,6 +69,26 @@ func TestCrashLoopIsReportedAlthoughEachScanSeesAnInstance(t *testing.T) {
 	})
 }
 
+func TestSuccessorBetweenTwoScansEndsTheReport(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		fail := func(name string) { require.ErrorIs(t, r.lead(name, func() error { return errDown }), errDown) }
+		finish := func(name string) { require.NoError(t, r.lead(name, func() error { return election.ErrStop })) }
+		r.member.Elapse(time.Second)
+		fail("at once")
+		finish("at once")
+		fail("later")
+		fail("fails again")
+		r.member.Elapse(6 * time.Minute)
+		require.Equal(t, []string{"election fails again lost", "election later lost"}, r.vacancies())
+
+		finish("later")
+		finish("fails again")
+		fail("fails again")
+		r.member.Elapse(2 * time.Minute)
+		require.Equal(t, []string{"election fails again lost"}, r.vacancies())
+	})
+}
+
 // An alert fires only if its condition holds without a break.
 func TestSlowCrashLoopIsReportedWithoutABreak(t *testing.T) {
 	for _, period := range []time.Duration{35 * time.Second, 45 * time.Second, time.Minute} {

@@ -67,7 +67,7 @@ type index struct {
 func newIndex(c *client.Client, t *tasks, interval time.Duration, allowed func(context.Context) ([]readable.Span, error)) *index {
 	return &index{
 		interval: interval, readable: allowed, scanner: scanner{client: c},
-		vacancies: vacancies{client: c, leaders: leaders{client: c, tasks: t}},
+		vacancies: vacancies{client: c, leaders: leaders{client: c, tasks: t}, successors: successors{client: c, tasks: t}},
 		wake:      make(chan struct{}, 1), published: make(chan struct{}),
 	}
 }

@@ -49,8 +49,9 @@ type subject struct {
 
 // vacancies finds them from one scan to the next. One goroutine uses it.
 type vacancies struct {
-	client  *client.Client
-	leaders leaders
+	client     *client.Client
+	leaders    leaders
+	successors successors
 
 	epoch    uint64
 	previous processes // of the last scan
@@ -75,6 +76,7 @@ func (v *vacancies) next(ctx context.Context, segments []segment, names Names) [
 		v.failed[f.subject].add(f)
 	}
 	v.previous = current
+	v.successors.update(v.failed)
 	maps.DeleteFunc(v.failed, func(_ subject, f *failures) bool { return f.expire(now) })
 
 	var out []Vacancy
@@ -102,6 +104,7 @@ func (v *vacancies) forget() {
 	v.previous = processes{}
 	v.failed = make(map[subject]*failures)
 	v.leaders.forget()
+	v.successors.forget()
 }
 
 // processes has the leaders and instances of one scan, and what unhealthy and failed ones have written.
