@@ -41,13 +41,18 @@ func Value(kind Kind, cause error) []byte {
 	return value
 }
 
-// Record replaces the last failure of a name, or logs why it cannot. Call it after the process's own key is deleted: a monitor
-// that sees both takes the process for a successor.
-func Record(ctx context.Context, c *client.Client, kind Kind, name string, cause error) {
-	if c.Trouble() != nil {
-		return // the outage is reported, and must not delay the exit
+// Store replaces the last failure of a name. Call it after the process's own key is deleted: a monitor that sees both takes
+// the process for a successor.
+func Store(ctx context.Context, c *client.Client, kind Kind, name string, cause error) error {
+	if reachable := c.Trouble() == nil; !reachable {
+		return nil // the outage is reported, and must not delay the exit
 	}
-	if err := replace(ctx, c, name+Suffix, Value(kind, cause)); err != nil {
+	return replace(ctx, c, name+Suffix, Value(kind, cause))
+}
+
+// Record calls Store and logs its error.
+func Record(ctx context.Context, c *client.Client, kind Kind, name string, cause error) {
+	if err := Store(ctx, c, kind, name, cause); err != nil {
 		c.Logger().Warn("cannot store the failure, so the console may miss it", string(kind), name, "error", err)
 	}
 }

@@ -57,6 +57,20 @@ func TestFailedCommandOfALeaderOrInstanceIsRecorded(t *testing.T) {
 	}
 }
 
+func TestServiceSaysThatItMayNotStoreItsFailure(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for _, command := range []string{
+		"user add root:top", "role add root", "user grant-role root root", "user add mail:secret", "role add mail",
+		"role grant-permission mail readwrite mail/ --prefix", "user grant-role mail mail", "auth enable",
+	} {
+		sh.must("", strings.Fields(command)...)
+	}
+	code, _, errOut := sh.run("", "service", "register", "mail", "h:1", "--user=mail:secret", "--", "/bin/sh", "-c", "exit 7")
+	require.Equal(t, 7, code)
+	require.Regexp(t, `cannot store the command's failure.*mail\.unhealthy/last.*permission denied`, errOut)
+}
+
 func TestServiceWhoseCommandFailsIsLost(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]struct {

@@ -19,5 +19,8 @@ func (a *app) failedByItself(ctx context.Context, code int) bool {
 func (a *app) recordFailure(ctx context.Context, c *client.Client, kind lastfailure.Kind, name string, code int) {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout())
 	defer cancel()
-	lastfailure.Record(ctx, c, kind, name, fmt.Errorf("the command has exited with code %d", code))
+	cause := fmt.Errorf("the command has exited with code %d", code)
+	if err := lastfailure.Store(ctx, c, kind, name, cause); err != nil {
+		a.Notef("cannot store the command's failure, so the console may miss it: %s", cmdutil.MessageOf(err))
+	}
 }
