@@ -132,7 +132,17 @@ func TestDeployCompose(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, name, o.Config.Name)
 		require.Contains(t, o.Config.InitialCluster, name+"="+o.Config.AdvertisePeerURLs[0])
+		require.GreaterOrEqual(t, limitMiB(t, fmt.Sprint(service["mem_limit"]), "g"), neededMemoryMiB(o.Config), name)
 	}
+}
+
+// limitMiB converts a memory limit in GiB, which a file writes with this suffix.
+func limitMiB(t *testing.T, limit, suffix string) int64 {
+	t.Helper()
+	var gib int64
+	_, err := fmt.Sscanf(limit, "%d"+suffix, &gib)
+	require.NoError(t, err, limit)
+	return gib << 10
 }
 
 func TestDeployKubernetes(t *testing.T) {
@@ -153,7 +163,7 @@ func TestDeployKubernetes(t *testing.T) {
 					Containers []struct {
 						Image     string
 						Env       []struct{ Name, Value string }
-						Resources struct{ Requests struct{ Memory string } }
+						Resources struct{ Requests, Limits struct{ Memory string } }
 					}
 				}
 			}
@@ -176,6 +186,7 @@ func TestDeployKubernetes(t *testing.T) {
 	responseBytes, err := parseInteger(responses.fallback)
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprintf("%dMi", (quota*3/2+3*responseBytes)>>20+128), container.Resources.Requests.Memory, "as the manual advises")
+	require.GreaterOrEqual(t, limitMiB(t, container.Resources.Limits.Memory, "Gi"), neededMemoryMiB(o.Config))
 	require.Equal(t, set.Spec.Replicas, strings.Count(o.Config.InitialCluster, "="))
 	for _, w := range o.warnings {
 		require.Contains(t, w, "has no TLS")
