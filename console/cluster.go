@@ -96,7 +96,7 @@ func newClusterPage(c sampler.Cluster, err error) clusterPage {
 	for _, m := range c.Members {
 		observations = append(observations, health.Observation{Member: m.Member, Response: health.Response{Status: m.Status, Err: m.Err}})
 	}
-	out := clusterPage{Cluster: c, Err: err, Health: health.Judge(observations)}
+	out := clusterPage{Cluster: c, Err: err, Health: health.Judge(observations, time.Now())}
 	for i, m := range c.Members {
 		row := newMemberRow(m, out.Health.Members[i], c)
 		if row.Role == "leader" {

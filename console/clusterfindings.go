@@ -64,6 +64,7 @@ func (r *report) addCondition(m memberRow, c clusterPage) {
 		if c.Outage == "" {
 			r.explain(unseen, runbook.NotSeen, s, m.Err.Error(), "responds, but does not tell you its state")
 		}
+	case health.Expired: // addMember reports each certificate
 	case health.Alarmed:
 		if len(c.Alarms) == 0 || c.Outage != "" { // or else addStorage reports them
 			r.explain(critical, reportedEntry(m.Status), s, m.Diagnosis.Err.Error(), "reports an alarm")

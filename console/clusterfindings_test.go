@@ -24,6 +24,10 @@ func TestOverviewIsHealthyOnlyIfTheVerdictIs(t *testing.T) {
 		"reports an alarm [NOSPACE": func(m *sampler.Member) { m.Status.Errors = []string{"NOSPACE"} },
 		"claim to be the leader":    func(m *sampler.Member) { m.Status.Leader = 3 },
 		"2 different clusters":      func(m *sampler.Member) { m.Status.ClusterID = 8 },
+		"(members) that expired": func(m *sampler.Member) {
+			m.PeerURLs = []string{"https://m3"}
+			m.Status.Certificates = []client.CertificateExpiry{{Use: "members", NotAfter: time.Now().Add(-time.Hour)}}
+		},
 	} {
 		cluster := sampler.Cluster{At: time.Now().Add(time.Hour), Leader: 1, Usage: client.Usage{Quota: 100}}
 		for id := uint64(1); id <= 3; id++ {
@@ -39,5 +43,6 @@ func TestOverviewIsHealthyOnlyIfTheVerdictIs(t *testing.T) {
 		require.Equal(t, finding == "" || finding == "does not tell you", o.Health.Grade == health.Healthy, finding)
 		require.Equal(t, finding == "", o.rank(false).Healthy, finding)
 		require.Contains(t, fmt.Sprint(findingLines(o.findings)), finding)
+		require.LessOrEqual(t, len(o.findings), 1, "one fault is one finding: %s", finding)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -32,6 +33,7 @@ const (
 	Displaced                   // another member responds at its address
 	Leaderless                  // it responds and has no leader
 	Alarmed                     // it reports an alarm
+	Expired                     // its peer certificate has expired: open connections work, but no new ones
 	Refused                     // its address responds, but the caller may not read the status
 	NotAsked                    // it may be up or down
 )
@@ -49,8 +51,14 @@ type Diagnosis struct {
 	Err       error
 }
 
+// Cluster is what a diagnosis depends on besides the member.
+type Cluster struct {
+	Size int // the number of members, with learners
+	Now  time.Time
+}
+
 // Diagnose judges a member by one response from an address of it. A status lists the alarms that affect its member.
-func Diagnose(m client.Member, r Response) Diagnosis {
+func (c Cluster) Diagnose(m client.Member, r Response) Diagnosis {
 	switch {
 	case r.Err != nil && (m.Name == "" || len(m.ClientURLs) == 0):
 		return Diagnosis{NotStarted, errors.New("it has not started yet")}
@@ -69,7 +77,26 @@ func Diagnose(m client.Member, r Response) Diagnosis {
 	case len(r.Status.Errors) > 0:
 		return Diagnosis{Alarmed, Reported(r.Status)}
 	}
+	if err := c.checkPeerCertificates(m, r.Status); err != nil {
+		return Diagnosis{Expired, err}
+	}
 	return Diagnosis{Condition: Sound}
+}
+
+// checkPeerCertificates returns an error if a certificate that the member shows to its peers has expired.
+func (c Cluster) checkPeerCertificates(m client.Member, s client.Status) error {
+	isPlain := func(url string) bool { return strings.HasPrefix(url, "http:") || strings.HasPrefix(url, "unix:") }
+	if c.Size == 1 || slices.ContainsFunc(m.PeerURLs, isPlain) {
+		return nil
+	}
+	for _, cert := range s.Certificates {
+		isOwn := cert.Use == "members" || cert.Use == "members-outgoing" // an expired CA may be an unused one of several
+		if isOwn && c.Now.After(cert.NotAfter) {
+			return fmt.Errorf("its peer certificate expired at %s: replace the file before any member restarts",
+				cert.NotAfter.UTC().Format(time.RFC3339))
+		}
+	}
+	return nil
 }
 
 // IsRefusal reports whether an error means that a running member demands a login or a permission.
@@ -114,12 +141,13 @@ type Verdict struct {
 func (v Verdict) QuorumLost() bool { return v.Voters > 0 && 2*(v.Voters-v.AbsentVoters) <= v.Voters }
 
 // Judge returns the verdict on a cluster, given one observation for each of its members.
-func Judge(members []Observation) Verdict {
+func Judge(members []Observation, now time.Time) Verdict {
+	cluster := Cluster{Size: len(members), Now: now}
 	var v Verdict
 	var statuses []client.Status
 	healthy, healthyVoters := 0, 0
 	for _, m := range members {
-		d := Diagnose(m.Member, m.Response)
+		d := cluster.Diagnose(m.Member, m.Response)
 		v.Members = append(v.Members, d)
 		if m.Err == nil {
 			statuses = append(statuses, m.Status)

@@ -3,11 +3,19 @@ package health
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 )
+
+var now = time.Unix(1_000_000, 0)
+
+func expireCertificate(m *Observation) {
+	m.Member.PeerURLs = []string{"https://peer"}
+	m.Status.Certificates = []client.CertificateExpiry{{Use: "members-outgoing", NotAfter: now.Add(-time.Second)}}
+}
 
 // soundCluster returns three voters, of which the first leads, and a learner.
 func soundCluster() []Observation {
@@ -37,16 +45,17 @@ func TestEveryFaultLowersTheGrade(t *testing.T) {
 		"no leader":      {func(m *Observation) { m.Status.Leader = 0 }, Leaderless, false},
 		"read refused":   {fail(client.ErrNoLeader), Leaderless, false},
 		"alarm":          {func(m *Observation) { m.Status.Errors = []string{"alarm:NOSPACE"} }, Alarmed, false},
+		"expired":        {expireCertificate, Expired, false},
 		"not asked":      {fail(ErrNotAsked), NotAsked, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			members := soundCluster()
-			require.Equal(t, Healthy, Judge(members).Grade)
+			require.Equal(t, Healthy, Judge(members, now).Grade)
 			// The learner, then one voter, then a majority of them.
 			for n, grade := range []Grade{Degraded, Degraded, Unhealthy} {
 				i := len(members) - 1 - n
 				c.fault(&members[i])
-				v := Judge(members)
+				v := Judge(members, now)
 				require.Equal(t, grade, v.Grade)
 				require.Equal(t, c.want, v.Members[i].Condition)
 				require.Error(t, v.Members[i].Err)
@@ -62,26 +71,32 @@ func TestRefusedStatusIsNoFault(t *testing.T) {
 		members[i].Response = Response{Err: client.ErrPermissionDenied}
 	}
 	members[3].Err = client.ErrNotSupported // the learner's response to a login
-	v := Judge(members)
+	v := Judge(members, now)
 	require.Equal(t, Healthy, v.Grade)
 	require.Equal(t, Refused, v.Members[0].Condition)
 	require.Error(t, v.Members[0].Err)
 }
 
+func TestOnlyMemberNeedsNoPeerCertificate(t *testing.T) {
+	members := soundCluster()[:1]
+	expireCertificate(&members[0])
+	require.Equal(t, Healthy, Judge(members, now).Grade)
+}
+
 func TestNoMembersAreNotHealthy(t *testing.T) {
-	require.Equal(t, Unhealthy, Judge(nil).Grade)
+	require.Equal(t, Unhealthy, Judge(nil, now).Grade)
 }
 
 func TestSplitClusterIsUnhealthy(t *testing.T) {
 	members := soundCluster()
 	members[2].Status.Leader = 3
-	v := Judge(members)
+	v := Judge(members, now)
 	require.Equal(t, Unhealthy, v.Grade)
 	require.ErrorContains(t, v.Split, "2 members claim to be the leader: 0000000000000001 at m1, 0000000000000003 at m3")
 
 	members = soundCluster()
 	members[1].Status.ClusterID = 8
-	v = Judge(members)
+	v = Judge(members, now)
 	require.Equal(t, Unhealthy, v.Grade)
 	require.ErrorContains(t, v.Split, "2 different clusters")
 }

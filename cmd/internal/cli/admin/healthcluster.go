@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -61,24 +62,21 @@ func (a *app) checkCluster(ctx context.Context) (clusterCheck, error) {
 
 // judgeProbes judges the members, given the probes of the client URLs of each.
 func judgeProbes(members []client.Member, probes [][]probe) clusterCheck {
+	cluster := health.Cluster{Size: len(members), Now: time.Now()}
 	var out clusterCheck
 	var observations []health.Observation
 	for i, m := range members {
-		var own []probe
-		for _, p := range probes[i] {
-			p.Status = withExpiredCertificates(p.Status, members)
-			own = append(own, p)
-		}
+		own := probes[i]
 		if len(own) == 0 {
 			own = []probe{{Response: health.Response{Err: health.ErrNotAsked}}}
 		}
 		var checks []healthCheck
 		for _, p := range own {
-			checks = append(checks, checkOf(m, p))
+			checks = append(checks, checkOf(cluster, m, p))
 		}
 		best := max(0, slices.IndexFunc(checks, func(c healthCheck) bool { return c.err == nil }))
 		for j, p := range own {
-			if checks[best].err == nil && reachedAnAdvertiser(p, members) {
+			if checks[best].err == nil && reachedAnAdvertiser(cluster, p, members) {
 				checks[j].err = nil
 			}
 		}
@@ -89,7 +87,7 @@ func judgeProbes(members []client.Member, probes [][]probe) clusterCheck {
 		}
 		out.endpoints = append(out.endpoints, checks...)
 	}
-	verdict := health.Judge(observations)
+	verdict := health.Judge(observations, cluster.Now)
 	out.grade = verdict.Grade
 	out.split = verdict.Split
 	for i, d := range verdict.Members {
@@ -101,9 +99,9 @@ func judgeProbes(members []client.Member, probes [][]probe) clusterCheck {
 }
 
 // checkOf judges a member by the probe of one of its URLs.
-func checkOf(m client.Member, p probe) healthCheck {
+func checkOf(cluster health.Cluster, m client.Member, p probe) healthCheck {
 	check := healthCheck{endpoint: p.endpoint, took: p.took}
-	if d := health.Diagnose(m, p.Response); !d.Condition.Healthy() {
+	if d := cluster.Diagnose(m, p.Response); !d.Condition.Healthy() {
 		check.err = d.Err
 	}
 	return check
@@ -111,9 +109,9 @@ func checkOf(m client.Member, p probe) healthCheck {
 
 // reachedAnAdvertiser reports whether a healthy member that advertises the probe's URL responded there. Beside its own
 // URL, each member may advertise that of a load balancer.
-func reachedAnAdvertiser(p probe, members []client.Member) bool {
+func reachedAnAdvertiser(cluster health.Cluster, p probe, members []client.Member) bool {
 	return slices.ContainsFunc(members, func(m client.Member) bool {
-		return slices.Contains(m.ClientURLs, p.endpoint) && health.Diagnose(m, p.Response).Condition == health.Sound
+		return slices.Contains(m.ClientURLs, p.endpoint) && cluster.Diagnose(m, p.Response).Condition == health.Sound
 	})
 }
 
