@@ -72,3 +72,20 @@ func TestDenialsAreLoggedOnceAMinute(t *testing.T) {
 		require.NotContains(t, log, "hunter2")
 	})
 }
+
+// Opening a queue or a topic looks for the keys of Kubernetes, and expects a denial.
+func TestDeniedReadIsNotLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		r := newTokenRig(t, "simple", 0, tokenEvent{})
+		r.must(r.root.AddUser(r.ctx, "ann", "p"))
+		ann, _ := r.member.ClientWith(client.Config{Username: "ann", Password: "p"})
+		_, err := ann.Get(r.ctx, "/registry/", client.Prefix())
+		require.ErrorIs(t, err, client.ErrPermissionDenied)
+		require.NotContains(t, r.log.String(), "denied a request")
+
+		_, err = ann.Put(r.ctx, "theirs", nil)
+		require.ErrorIs(t, err, client.ErrPermissionDenied)
+		require.Regexp(t, "level=INFO .*write on theirs", r.log.String())
+	})
+}

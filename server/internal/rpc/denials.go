@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
@@ -46,7 +47,7 @@ func (l *denialLog) due(d denial) bool {
 }
 
 // logDenial logs a denial of the call of ctx.
-func logDenial(ctx context.Context, d denial, details ...slog.Attr) {
+func logDenial(ctx context.Context, level slog.Level, d denial, details ...slog.Attr) {
 	c := callOf(ctx)
 	if c == nil || !c.budget.denials.due(d) {
 		return
@@ -55,7 +56,7 @@ func logDenial(ctx context.Context, d denial, details ...slog.Attr) {
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		attrs = append(attrs, slog.String("from", p.Addr.String()))
 	}
-	c.budget.denials.log.LogAttrs(ctx, slog.LevelWarn, d.message, append(attrs, details...)...)
+	c.budget.denials.log.LogAttrs(ctx, level, d.message, append(attrs, details...)...)
 }
 
 // logRefusedLogin logs why a login has failed.
@@ -63,15 +64,19 @@ func (g *Guard) logRefusedLogin(ctx context.Context, user string, err error) {
 	if g.backend.Auth().User(user) == nil {
 		user = "(no such user)" // the name may be a misplaced password
 	}
-	logDenial(ctx, denial{"refused a login", user}, slog.String("err", err.Error()))
+	logDenial(ctx, slog.LevelWarn, denial{"refused a login", user}, slog.String("err", err.Error()))
 }
 
-// logDenied logs the first permission that a request lacks.
+// logDenied logs the first permission that a request lacks. That is no warning, because correct programs try what they may
+// not do: a read-only subscriber tries to trim its topic.
 func (g *Guard) logDenied(ctx context.Context, id auth.Identity, row auth.Row, m proto.Message) {
 	a := g.backend.Auth()
 	if a.User(id.User) == nil {
-		logDenial(ctx, denial{"denied a request: the certificate's user does not exist", id.User})
+		logDenial(ctx, slog.LevelWarn, denial{"denied a request: the certificate's user does not exist", id.User})
 		return
+	}
+	if _, ok := m.(*pb.RangeRequest); ok {
+		return // the caller knows the key, and a recipe's probe at its start would hide the user's next denial
 	}
 	var last state.Need
 	err := row.Visit(m, func(n state.Need) error {
@@ -79,7 +84,7 @@ func (g *Guard) logDenied(ctx context.Context, id auth.Identity, row auth.Row, m
 		return a.Check(callerOf(id, a), n, g.backend)
 	})
 	if err != nil {
-		logDenial(ctx, denial{"denied a request: the user lacks a permission", id.User},
+		logDenial(ctx, slog.LevelInfo, denial{"denied a request: the user lacks a permission", id.User},
 			slog.String("request", string(proto.MessageName(m).Name())), slog.String("needs", describeNeed(last)))
 	}
 }
