@@ -26,7 +26,7 @@ func spaceWarnings(c Config, size state.Size) (warnings []string) {
 	return warnings
 }
 
-// logSettings logs the effective membership, and warns about settings that have no effect.
+// logSettings logs the effective membership, and warns about settings that have no effect or are unsafe.
 func (s *server) logSettings(m *state.Machine) {
 	s.log.Info("current membership", "cluster-id", hex(s.identity.ClusterID), "cluster-version", m.ClusterVersion(),
 		"members", cluster.Format(m.Members()))
@@ -37,6 +37,11 @@ func (s *server) logSettings(m *state.Machine) {
 	warnings := append(cluster.Contradictions(flags, m.Members(), s.cluster.Self()), spaceWarnings(s.cfg, m.Size())...)
 	if limit := s.cfg.Membership.MaxClusterVersion; limit > 0 && limit < int(m.ClusterVersion()) {
 		warnings = append(warnings, fmt.Sprintf("max-cluster-version %d has no effect: the cluster is already at version %d", limit, m.ClusterVersion()))
+	}
+	clients, members := s.security.clients, s.security.members
+	if m.Auth().Enabled() && clients != nil && members != nil && members.AcceptsAllOf(clients) {
+		warnings = append(warnings, "clients and members have the same CA, so a user's certificate can pass for a member: "+
+			"use two CAs, or set peer-cert-allowed-cn")
 	}
 	for _, w := range warnings {
 		s.log.Warn(w)

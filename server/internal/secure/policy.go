@@ -182,3 +182,10 @@ func allows(allowed []string, uri string) bool {
 		return ok && (below == "" || strings.HasSuffix(a, "/") && !strings.ContainsAny(below, "/?#%") && below != "." && below != "..")
 	})
 }
+
+// AcceptsAllOf reports whether p trusts the same CAs as other, and does not limit which of their certificates pass.
+func (p *Policy) AcceptsAllOf(other *Policy) bool {
+	s := p.settings
+	return s.TrustedCAFile != "" && len(s.AllowedCN)+len(s.AllowedHostnames)+len(s.AllowedURIs) == 0 &&
+		p.files.current().authorities.Equal(other.files.current().authorities)
+}
