@@ -37,6 +37,7 @@ var judgeCases = []struct {
 	{rpctypes.ErrGRPCAuthOldRevision, ErrUnauthenticated, false, false, false},
 	{rpctypes.ErrGRPCUserEmpty, ErrUnauthenticated, false, false, false},
 	{rpctypes.ErrGRPCAuthFailed, ErrUnauthenticated, false, false, false},
+	{status.Error(codes.Unknown, "bcrypt: password length exceeds 72 bytes"), ErrInvalid, false, false, false},
 	{rpctypes.ErrGRPCCorrupt, ErrCorrupt, false, false, false},
 	{status.Error(codes.Unimplemented, "unknown method"), ErrNotSupported, false, false, false},
 	{status.Error(codes.ResourceExhausted, "trying to send message larger than max (5 vs. 4)"), ErrTooLarge, false, false, false},

@@ -42,6 +42,7 @@ var userAnswers = []answer{
 	{"etcdserver: root user does not exist", refused, ErrNoRoot},
 	{"etcdserver: root user does not have root role", refused, ErrNoRoot},
 	{"etcdserver: invalid auth management", refused, ErrRootNeeded},
+	{"bcrypt: password length exceeds", refused, ErrInvalid},
 }
 
 // The calls about users and roles. A change is not repeated after an uncertain outcome: it could undo what another
