@@ -20,6 +20,9 @@ import (
 // hundred milliseconds.
 var retryDelays = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
+// errOtherKey follows the first key of a denied transaction: the server does not say which key it has denied.
+var errOtherKey = errors.New("for this or another of its keys")
+
 // bounded returns ctx with a deadline: its own, or RequestTimeout from now.
 func (co *core) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
@@ -98,6 +101,9 @@ func (co *core) failed(ctx context.Context, m method, r conn.Request, ep *conn.E
 	last := judge(m, ep.Name(), sent, err)
 	if errors.Is(last.Kind, ErrPermissionDenied) {
 		last.Key = firstKey(r.Body)
+		if m.full == methodTxn.full {
+			last.join(errOtherKey)
+		}
 	}
 	if sent && !m.read && responseTooLarge(last, r.Body) {
 		last.Uncertain = true

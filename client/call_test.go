@@ -310,6 +310,19 @@ func TestInterceptorsDecideToo(t *testing.T) {
 	})
 }
 
+func TestDeniedTransactionDoesNotBlameItsFirstKey(t *testing.T) {
+	refuse := func(context.Context, string, any, any, *grpc.ClientConn, grpc.UnaryInvoker, ...grpc.CallOption) error {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	change := func(cfg *Config) { cfg.DialOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(refuse)} }
+	inBubble(t, 1, change, func(ctx context.Context, _ *fakeCluster, c *Client) {
+		_, err := c.Txn().Then(OpPut("mine", nil), OpPut("theirs", nil)).Commit(ctx)
+		require.ErrorIs(t, err, ErrPermissionDenied)
+		require.ErrorContains(t, err, "another of its keys")
+		require.False(t, IsTransient(err))
+	})
+}
+
 func TestConfig(t *testing.T) {
 	for _, c := range []struct {
 		cfg  Config
