@@ -28,6 +28,9 @@ func (a *App) ReadPassword(ctx context.Context, user string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if first == "" {
+		return "", UsageErrorf("a user cannot log in with an empty password (user add --no-password makes a user without one)")
+	}
 	second, err := a.askPassword(ctx, f, fmt.Sprintf("Type password of %s again for confirmation: ", user))
 	if err != nil {
 		return "", err
