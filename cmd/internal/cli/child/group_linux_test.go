@@ -252,7 +252,7 @@ func TestDeadWatchdogIsReplaced(t *testing.T) {
 	awaitExit()
 	id, err := unix.Getpgid(program)
 	require.NoError(t, err)
-	w.guard(group{ID: int64(id)}, time.Time{}) // as Run is about to
+	w.guard(group{Key: groupKey{ID: int64(id)}}, time.Time{}) // as Run is about to
 	w.mu.Lock()
 	require.NoError(t, w.orders.Close()) // as at the death of this process
 	w.orders = nil

@@ -108,7 +108,7 @@ func (p *process) finish() bool {
 	return !p.subgroups.run()
 }
 
-func (p *process) group() group { return group{ID: int64(p.id)} }
+func (p *process) group() group { return group{Key: groupKey{ID: int64(p.id)}} }
 
 // killAt tells the watchdog the deadline.
 func (p *process) killAt(deadline time.Time) {
@@ -130,14 +130,17 @@ func (p *process) shareInterrupt() {
 
 // groupRuns reports whether a group has a process that has not ended. kill(2) cannot tell, because it counts zombies,
 // and in a container there may be no process that reaps them.
-func groupRuns(id int) bool {
+func groupRuns(id int) bool { return groupHas(id, runs) }
+
+// groupHas reports whether a group has a process that matches.
+func groupHas(id int, matches func(pid int) bool) bool {
 	entries, _ := os.ReadDir("/proc") // without it the others are killed, not waited for
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
 		if err != nil {
 			continue
 		}
-		if its, err := unix.Getpgid(pid); err == nil && its == id && runs(pid) {
+		if its, err := unix.Getpgid(pid); err == nil && its == id && matches(pid) {
 			return true
 		}
 	}

@@ -15,22 +15,45 @@ import (
 // thus costs no more CPU time than a script.
 const searchPause = 10 * time.Millisecond
 
-// group identifies a process group.
-type group struct {
+// clockTick is the unit of a process's start time.
+const clockTick = 10 * time.Millisecond
+
+// groupKey identifies a process group.
+type groupKey struct {
 	ID int64
 	// Started is the start time of its leader. It is 0 for a command's own group, whose id cannot be reused.
 	Started int64
 }
 
-// signal sends s to the group, unless its id now belongs to another process. It reports whether that succeeded.
-func (g group) signal(s syscall.Signal) bool {
-	if g.Started != 0 {
-		if now := startTime(int(g.ID)); now != 0 && now != g.Started {
-			return false
-		}
-	}
-	return unix.Kill(-int(g.ID), s) == nil
+// group is a process group of a command.
+type group struct {
+	Key groupKey
+	// Seen is the last time, in clock ticks, at which a subgroup is known to have existed.
+	Seen int64
 }
+
+// signal sends s to the group, unless its id may now belong to another one. It reports whether that succeeded.
+func (g group) signal(s syscall.Signal) bool {
+	return g.ownsID() && unix.Kill(-int(g.Key.ID), s) == nil
+}
+
+// ownsID reports whether the group's id has not been reused, as it can be while latchkey is suspended. A group without
+// a leader needs a process that had started when it was last seen.
+func (g group) ownsID() bool {
+	if g.Key.Started == 0 {
+		return true
+	}
+	id := int(g.Key.ID)
+	if started := startTime(id); started != 0 {
+		return started == g.Key.Started
+	}
+	return groupHas(id, func(pid int) bool {
+		started := startTime(pid)
+		return started != 0 && started <= g.Seen
+	})
+}
+
+func ticksNow() int64 { return int64(bootTime() / clockTick) }
 
 // subgroups are the process groups that a command's processes have created in its session, as timeout(1) and shells
 // with job control do. They must be found while the command runs: an orphan does not show where it came from.
@@ -67,17 +90,21 @@ func (s *subgroups) search(first int) {
 }
 
 func (s *subgroups) add(leader, session int) {
-	g := group{ID: int64(leader), Started: startTime(leader)}
+	now := ticksNow()
+	key := groupKey{ID: int64(leader), Started: startTime(leader)}
+	known := slices.ContainsFunc(s.groups, func(g group) bool { return g.Key == key })
 	its, _ := unix.Getsid(leader) // setsid may have made it a leader since the caller's check
-	if its == session && g.Started != 0 && !slices.Contains(s.groups, g) {
-		s.groups = append(s.groups, g)
+	if its == session && key.Started != 0 && !known {
+		s.groups = append(s.groups, group{Key: key, Seen: now})
 	}
 }
 
 func (s *subgroups) dropEnded() {
+	now := ticksNow()
 	var left []group
 	for _, g := range s.groups {
 		if g.signal(0) {
+			g.Seen = now
 			left = append(left, g)
 		} else {
 			s.watchdog.release(g)
@@ -113,7 +140,7 @@ func (s *subgroups) terminate() {
 
 // run reports whether one of the groups has a process that has not ended.
 func (s *subgroups) run() bool {
-	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.ID)) })
+	return slices.ContainsFunc(s.groups, func(g group) bool { return groupRuns(int(g.Key.ID)) })
 }
 
 // release leaves the groups running.

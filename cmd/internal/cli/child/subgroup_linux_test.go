@@ -3,6 +3,7 @@ package child
 import (
 	"context"
 	"os"
+	"os/exec"
 	"syscall"
 	"testing"
 	"time"
@@ -107,9 +108,21 @@ func TestDaemonsStay(t *testing.T) {
 func TestReusedGroupIDIsNotSignalled(t *testing.T) {
 	t.Parallel()
 	runner, _ := startRunner(t, time.Hour, "exec sleep 60")
-	g := group{ID: int64(runner.Process.Pid), Started: startTime(runner.Process.Pid)}
-	require.GreaterOrEqual(t, g.Started, startTime(os.Getpid()))
+	g := group{Key: groupKey{ID: int64(runner.Process.Pid), Started: startTime(runner.Process.Pid)}}
+	require.GreaterOrEqual(t, g.Key.Started, startTime(os.Getpid()))
 	require.True(t, g.signal(0))
-	g.Started--
+	g.Key.Started--
 	require.False(t, g.signal(0))
+}
+
+func TestReusedGroupIDWithoutALeaderIsNotSignalled(t *testing.T) {
+	t.Parallel()
+	before := ticksNow() - 1
+	daemon := exec.CommandContext(t.Context(), "sh", "-c", "sleep 60 &")
+	daemon.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	require.NoError(t, daemon.Run())
+	g := group{Key: groupKey{ID: int64(daemon.Process.Pid), Started: before}, Seen: before}
+	require.False(t, g.signal(0))
+	g.Seen = ticksNow()
+	require.True(t, g.signal(unix.SIGKILL))
 }

@@ -53,22 +53,27 @@ func bootTime() time.Duration {
 
 // serveOrders is the watchdog process. The orders end when their sender dies; it then kills every group that is left.
 func serveOrders(orders io.Reader) {
-	timers := make(map[group]*time.Timer)
+	type guarded struct {
+		group group
+		timer *time.Timer
+	}
+	groups := make(map[groupKey]guarded)
 	for {
 		var o order
 		if binary.Read(orders, binary.NativeEndian, &o) != nil {
 			break
 		}
-		if t := timers[o.Group]; t != nil {
-			t.Stop()
-			delete(timers, o.Group)
+		if g, ok := groups[o.Group.Key]; ok {
+			g.timer.Stop()
+			delete(groups, o.Group.Key)
 		}
 		if o.At != released {
-			timers[o.Group] = time.AfterFunc(o.At-bootTime(), func() { o.Group.signal(unix.SIGKILL) })
+			timer := time.AfterFunc(o.At-bootTime(), func() { o.Group.signal(unix.SIGKILL) })
+			groups[o.Group.Key] = guarded{o.Group, timer}
 		}
 	}
-	for g := range timers {
-		g.signal(unix.SIGKILL)
+	for _, g := range groups {
+		g.group.signal(unix.SIGKILL)
 	}
 }
 
