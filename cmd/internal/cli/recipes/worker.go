@@ -34,6 +34,10 @@ the same signal, uses no attempt.`
 // 30 s that Kubernetes allows.
 const defaultDrain = 20 * time.Second
 
+// overdueAfter is how long a task without a timeout runs before it is reported. Its queue or group can count as stalled
+// from then on.
+const overdueAfter = 5 * time.Minute
+
 const pushLong = `With --url instead of a command, each one is posted to that URL as a CloudEvent in binary mode. The response decides:
   2xx                           it is done
   422                           it goes to the dead letters at once
@@ -220,7 +224,7 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 	if w.endpoint != nil {
 		return "", w.post(ctx, handler, joined, t)
 	}
-	ctx, cancel := w.withTimeout(ctx, handler)
+	ctx, cancel := w.withTimeout(ctx, handler, t)
 	defer cancel()
 	session, err := w.client.Session(ctx)
 	if err != nil {
@@ -230,10 +234,19 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 }
 
 // withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command no
-// time for its grace.
-func (w *worker) withTimeout(ctx, handler context.Context) (context.Context, context.CancelFunc) {
-	if _, own := handler.Deadline(); own || w.timeout <= 0 {
+// time for its grace. A task without any timeout is reported when it is overdue.
+func (w *worker) withTimeout(ctx, handler context.Context, t task) (context.Context, context.CancelFunc) {
+	if _, own := handler.Deadline(); own {
 		return ctx, func() {}
 	}
+	if w.timeout <= 0 {
+		overdue := time.AfterFunc(overdueAfter, func() { w.noteOverdue(t) })
+		return ctx, func() { overdue.Stop() }
+	}
 	return context.WithTimeoutCause(ctx, w.timeout, fmt.Errorf("%w after %v", w.errTimeout, w.timeout))
+}
+
+func (w *worker) noteOverdue(t task) {
+	fmt.Fprintf(w.errOut, "latchkey: %s %s is still running after %v, and has no timeout; "+
+		"set --job-timeout for a queue, or --handler-timeout for a topic\n", w.noun, t.name(), overdueAfter)
 }

@@ -25,7 +25,7 @@ func (w *worker) post(ctx, handler context.Context, joined membership, t task) e
 		if _, own := handler.Deadline(); own && waited { // the wait has used a part of its timeout
 			return push.ErrNotSent
 		}
-		ctx, cancel := w.withTimeout(ctx, handler)
+		ctx, cancel := w.withTimeout(ctx, handler, t)
 		defer cancel()
 		return w.endpoint.Post(ctx, t.Event)
 	})
