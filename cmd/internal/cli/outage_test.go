@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,12 +14,13 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
-// notesInOutage requires that a command outlasts an outage, and returns its standard error. Topic t exists, and lock l
-// is held.
+// notesInOutage requires that a command outlasts an outage, and returns its standard error. Topic t exists, lock l
+// is held, and election e has a leader.
 func notesInOutage(t *testing.T, line string) string {
 	var notes strings.Builder
 	bubble.Test(t, func(t *testing.T) {
@@ -27,13 +29,16 @@ func notesInOutage(t *testing.T, line string) string {
 		require.NoError(t, err)
 		_, err = lock.New(m.Client(), "l").Acquire(t.Context())
 		require.NoError(t, err)
+		_, err = election.New[string](m.Client(), "e").Campaign(t.Context(), "first")
+		require.NoError(t, err)
 
 		a := &cmdutil.App{Out: io.Discard, ErrOut: &notes}
 		a.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return m.Dial(ctx) }
 		defer a.OpenNotes()()
 		root := newRoot(a)
 		root.SetArgs(strings.Fields(line))
-		ctx, cancel := context.WithCancel(t.Context())
+		ctx, interrupt := context.WithCancelCause(t.Context())
+		cancel := func() { interrupt(cmdutil.Interrupted{Signal: syscall.SIGTERM}) }
 		defer cancel()
 		defer time.AfterFunc(time.Second, m.Server.Kill).Stop()
 		defer time.AfterFunc(30*time.Second, cancel).Stop()
@@ -46,5 +51,13 @@ func notesInOutage(t *testing.T, line string) string {
 func TestWaitingCommandsReportAnOutage(t *testing.T) {
 	for _, line := range []string{"watch k", "locks watch l", "topic sub t", "topic work t g -- true", "queue work q -- true"} {
 		require.Contains(t, notesInOutage(t, line), "cluster lost", line)
+	}
+}
+
+func TestCandidatesAndInstancesReportAnOutageOnce(t *testing.T) {
+	for _, line := range []string{"elect e v -- true", "service register s host:80"} {
+		notes := notesInOutage(t, line)
+		require.Contains(t, notes, "cluster lost", line)
+		require.Equal(t, 1, strings.Count(notes, "level="), notes)
 	}
 }

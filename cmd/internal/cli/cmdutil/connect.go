@@ -38,6 +38,25 @@ func (a *App) Warnings() *slog.Logger {
 	return slog.New(slog.NewTextHandler(a.Notes(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
+// Outages is Warnings for a command that reports everything else in its own words.
+func (a *App) Outages() *slog.Logger { return slog.New(outageLog{a.Warnings().Handler()}) }
+
+// outageLog passes on only the client's "cluster lost", "cluster is still lost" and "cluster regained".
+type outageLog struct{ slog.Handler }
+
+func (h outageLog) Handle(ctx context.Context, r slog.Record) error {
+	if !strings.HasPrefix(r.Message, "cluster ") {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+func (h outageLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return outageLog{h.Handler.WithAttrs(attrs)}
+}
+
+func (h outageLog) WithGroup(name string) slog.Handler { return outageLog{h.Handler.WithGroup(name)} }
+
 // WithClient runs f with a client, and closes it afterwards.
 func (a *App) WithClient(f func(*client.Client) error) error {
 	return a.WithClientAs(client.Config{}, f)

@@ -98,7 +98,7 @@ func newElectCommand(a *app) *cobra.Command {
 
 // runElected leads around the command. It returns an ExitCode for all but success.
 func (a *app) runElected(ctx context.Context, name, value string, argv []string, o electOptions) (err error) {
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl})
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, Logger: a.Outages()})
 	if err != nil {
 		return err
 	}

@@ -135,7 +135,7 @@ func (o registerOptions) options(a *app, addr string) []discovery.RegisterOption
 // runRegistered keeps an instance registered while the command runs. It returns an
 // ExitCode for all but success.
 func (a *app) runRegistered(ctx context.Context, name, addr string, argv []string, o registerOptions) error {
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl})
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, Logger: a.Outages()})
 	if err != nil {
 		return err
 	}
