@@ -23,6 +23,16 @@ type holdMode struct {
 	changed client.Revision // the key's last change, once it is held for writing
 }
 
+// upgradedKey marks the contexts that derive from the write handle of an upgrade.
+type upgradedKey struct{ mode *holdMode }
+
+// isSharedWith reports whether a nested call with ctx may share the hold. An upgrade excludes all calls but those nested in
+// its write handle, so a reader under an upgradeable handle needs its own key.
+func (h *holdMode) isSharedWith(ctx context.Context) bool {
+	mode := h.now()
+	return mode == ModeRead || mode == ModeWrite || ctx.Value(upgradedKey{h}) != nil
+}
+
 // beginWriting counts the first write handle.
 func (h *holdMode) beginWriting(changed client.Revision) {
 	h.mu.Lock()
@@ -195,7 +205,9 @@ func (u *UpgradeableHeld) Upgrade(ctx context.Context) (*WriteHeld, error) {
 		return nil, fmt.Errorf("upgrade lock %q: %w", u.Name(), err)
 	}
 	u.mode.beginWriting(changed)
-	return newWriteHeld(u.lock, u.Held), nil
+	w := newWriteHeld(u.lock, u.Held)
+	w.ctx = context.WithValue(w.ctx, upgradedKey{u.mode}, true)
+	return w, nil
 }
 
 // waitsForItself reports whether ctx ends with another hold of the lock, and so before an upgrade with it can succeed.

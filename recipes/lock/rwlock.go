@@ -25,8 +25,9 @@ type RWLock struct{ target *target }
 // NewRW returns the named read-write lock without contacting the cluster. If the name is invalid, every call returns
 // [ErrName]. WithDelay and WithBarging only log a warning.
 //
-// With [WithReentrant], a nested RLock shares its caller's lock in any mode, and a nested Lock shares a write lock. The
-// lock keeps its mode until the last handle is released. A nested ULock shares nothing.
+// With [WithReentrant], a nested RLock shares a read or write lock, and a nested Lock shares a write lock. The
+// lock keeps its mode until the last handle is released. A nested ULock shares nothing. Neither does a call with an
+// upgradeable handle's context, so Upgrade excludes such readers like any other.
 func NewRW(c *client.Client, name string, opts ...Option) *RWLock {
 	return &RWLock{target: newTarget(c, rwRecipe, []string{name}, opts)}
 }
@@ -216,6 +217,9 @@ func (l *RWLock) reenter(ctx context.Context, s *client.Session, m Mode) *hold {
 		h := c.hold
 		sameNamespace := h.target.client.Prefix() == l.target.client.Prefix()
 		if !l.isHeldIn(h) || !h.target.opts.reentrant || h.claim.Session() != s || !sameNamespace {
+			continue
+		}
+		if !h.mode.isSharedWith(ctx) {
 			continue
 		}
 		if m == ModeRead && h.join() || m == ModeWrite && h.mode.joinWriters(h) {

@@ -19,7 +19,8 @@ import (
 var errPositionUnknown = errors.New("position in the queue is unknown")
 
 // errNested refuses a call that would wait while its context holds the lock.
-var errNested = fmt.Errorf("%w; to share it, pass WithReentrant to both calls; to write after reading, use ULock and Upgrade", ErrWouldDeadlock)
+var errNested = fmt.Errorf("%w; to share RLock or Lock, pass WithReentrant to both calls; "+
+	"to write after reading, use ULock and Upgrade", ErrWouldDeadlock)
 
 // rwQueue is how a claim gets a read-write lock: it waits for the newest contender
 // older than itself that it excludes, until there is none. So the end of one writer

@@ -88,3 +88,32 @@ func TestReentrantWriter(t *testing.T) {
 		require.ErrorIs(t, context.Cause(inner.Context()), lock.ErrLost)
 	})
 }
+
+func TestUpgradeExcludesNestedReaders(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c, ctx := inmemory.Start(t).Client(), t.Context()
+		rw := lock.NewRW(c, "a", lock.WithReentrant())
+		u, err := rw.ULock(ctx)
+		require.NoError(t, err)
+		reader, err := rw.RLock(u.Context())
+		require.NoError(t, err)
+		brief, cancel := context.WithTimeout(u.Context(), time.Second)
+		defer cancel()
+		_, err = u.Upgrade(brief)
+		require.ErrorIs(t, err, context.DeadlineExceeded, "it waits for the reader")
+		_, err = u.Upgrade(reader.Context())
+		require.ErrorIs(t, err, lock.ErrWouldDeadlock)
+
+		require.NoError(t, reader.Release(ctx))
+		w, err := u.Upgrade(u.Context())
+		require.NoError(t, err)
+		_, err = rw.RLock(u.Context())
+		require.ErrorIs(t, err, lock.ErrWouldDeadlock, "a late reader is not nested in the writer")
+		_, err = w.Downgrade(ctx)
+		require.NoError(t, err)
+		reader, err = rw.RLock(u.Context())
+		require.NoError(t, err)
+		require.Equal(t, u.Token(), reader.Token())
+	})
+}
