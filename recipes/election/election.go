@@ -75,6 +75,7 @@ func (e *Election[T]) Name() string { return e.name }
 // Errors include ctx's error, [ErrLost] if the session ended or the key was deleted, [ErrConflict], [ErrName], the
 // codec's error, the client's errors that waiting cannot resolve, and [ErrWouldDeadlock].
 func (e *Election[T]) Campaign(ctx context.Context, val T) (*Leadership[T], error) {
+	e.last.campaigned.Store(true)
 	wait := reporter.Wait(ctx, e.client, e.name)
 	proposal, err := e.encode(val)
 	if err == nil && e.waitsForItself(ctx) {

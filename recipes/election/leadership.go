@@ -36,7 +36,6 @@ type heir struct {
 }
 
 func newLeadership[T any](e *Election[T]) *Leadership[T] {
-	e.last.campaigned.Store(true)
 	l := &Leadership[T]{election: e, requests: make(chan *StepDown, 1)}
 	l.asked, l.ask = context.WithCancelCause(context.Background())
 	return l

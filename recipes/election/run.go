@@ -66,7 +66,6 @@ func (e *Election[T]) Run(ctx context.Context, val T, fn func(ctx context.Contex
 
 // elect campaigns until it leads, through transient errors and lost candidacies.
 func (e *Election[T]) elect(ctx context.Context, val T) (l *Leadership[T], err error) {
-	e.last.campaigned.Store(true) // also while it waits for its health check or a session
 	trouble := func(err error) { reporter.For(e.client, e.name).Trouble("election: cannot campaign, retrying", err) }
 	again := func(err error) bool {
 		if e.sessionEnded() || !client.IsTransient(err) && !errors.Is(err, ErrLost) && !errors.Is(err, client.ErrLimit) {

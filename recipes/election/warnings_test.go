@@ -56,3 +56,19 @@ func TestUnreadStepDownIsLogged(t *testing.T) {
 		})
 	}
 }
+
+func TestCampaignThatWaitsForHealthCountsForIsLeader(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		m, ctx := inmemory.Start(t), t.Context()
+		c, warnings := m.WarningClient()
+		e := election.New[string](c, "a", election.WithHealth(func(context.Context) error { return errors.New("loading") }, 0))
+		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)
+		wait, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		_, err := e.Campaign(wait, "")
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)
+		require.NotContains(t, warnings(), "has not campaigned")
+	})
+}
