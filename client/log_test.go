@@ -47,3 +47,19 @@ func TestDroppedFieldIsLogged(t *testing.T) {
 		require.Equal(t, warns, strings.Contains(log, "dropped a stored field"), stored)
 	}
 }
+
+// computedField writes a field that it does not read.
+type computedField struct{}
+
+func (computedField) MarshalJSON() ([]byte, error) { return []byte(`{"kind":"user"}`), nil }
+
+func TestComputedFieldIsNotLogged(t *testing.T) {
+	require.Empty(t, warningsOf(t, func(ctx context.Context, c *Client) error {
+		users := NewTyped[computedField](c, "users/")
+		if _, err := users.Put(ctx, "k", computedField{}); err != nil {
+			return err
+		}
+		_, err := users.Update(ctx, "k", func(v computedField, _ bool) (computedField, error) { return v, nil })
+		return err
+	}))
+}

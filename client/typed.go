@@ -180,7 +180,7 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		}
 		if _, isJSON := t.codec.(jsonCodec[T]); isJSON {
 			b = keepLongNumbers[T](kv.Value, b)
-			tx.AfterCommit(func(Revision) { t.warnOfDroppedField(kv) })
+			tx.AfterCommit(func(Revision) { t.warnOfDroppedField(kv, b) })
 		}
 		if exists {
 			tx.Put(key, b, KeepLease())

@@ -7,16 +7,22 @@ import (
 )
 
 // warnOfDroppedField logs if a value that was decoded and written again had a field that T lacks.
-func (t *Typed[T]) warnOfDroppedField(old KV) {
+func (t *Typed[T]) warnOfDroppedField(old KV, written []byte) {
 	if old.ModRevision == 0 {
 		return
 	}
-	d := json.NewDecoder(bytes.NewReader(old.Value))
-	d.DisallowUnknownFields()
-	if err := d.Decode(new(T)); err != nil {
+	// A MarshalJSON method can write a field that T lacks.
+	if err := checkFields[T](old.Value); err != nil && checkFields[T](written) == nil {
 		log := t.client.core.log.With("prefix", t.client.ns)
 		log.Warn("Update has dropped a stored field that this program's type lacks", "key", old.Key, "reason", err)
 	}
+}
+
+// checkFields returns an error if the JSON value has a field that T lacks.
+func checkFields[T any](value []byte) error {
+	d := json.NewDecoder(bytes.NewReader(value))
+	d.DisallowUnknownFields()
+	return d.Decode(new(T))
 }
 
 // longNumber finds a number that may have more digits than a float64 holds.
