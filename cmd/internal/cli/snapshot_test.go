@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -74,6 +75,26 @@ func TestBackupStatusRestore(t *testing.T) {
 	code, _, errOut := sh.run("", "snapshot", "restore", file, "--data-dir="+made)
 	require.Equal(t, cmdutil.ExitError, code)
 	require.Contains(t, errOut, "not empty")
+}
+
+func TestCounterNextAfterARestore(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	file, dir := filepath.Join(t.TempDir(), "snapshot.db"), filepath.Join(t.TempDir(), "restored")
+	sh.must("", "counter", "next", "ids")
+	sh.must("", "snapshot", "save", file)
+	require.Equal(t, "2\n", sh.must("", "counter", "next", "ids"))
+	sh.must("", "snapshot", "restore", file, "--data-dir="+dir, "--name=m0")
+	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = dir }))
+	sh = &shell{t, strings.Join(c.Endpoints(), ",")}
+
+	code, out, errOut := sh.run("", "counter", "next", "ids")
+	require.Equal(t, cmdutil.ExitOK, code)
+	require.Contains(t, errOut, `sequence "ids" has jumped`)
+	first, err := strconv.ParseInt(strings.TrimSpace(out), 10, 64)
+	require.NoError(t, err)
+	require.Greater(t, first, int64(2))
+	require.Equal(t, fmt.Sprintln(first+1), sh.must("", "counter", "next", "ids"))
 }
 
 // fakeMaintenance sends a file as a snapshot.

@@ -2,11 +2,13 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/recipes/counter"
@@ -157,7 +159,7 @@ LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers cannot be lost
 				return cmdutil.UsageErrorf("--count %d: at least 1, at most %d", n, counterNextMax)
 			}
 			var last int64
-			err := a.WithClient(func(cl *client.Client) error {
+			err := a.WithClientAs(client.Config{Hooks: hooks.Set{Trouble: a.noteJump}}, func(cl *client.Client) error {
 				ctx, cancel := context.WithTimeout(c.Context(), cl.RequestTimeout())
 				defer cancel()
 				first, err := counter.NewSequence(cl, args[0], n).Next(ctx) // reserves all n
@@ -175,6 +177,13 @@ LATCHKEY_COUNTER_LAST, and its exit code is returned. The numbers cannot be lost
 	}
 	c.Flags().Int64Var(&n, "count", 1, "how many numbers")
 	return a.AddGlobals(c)
+}
+
+// noteJump explains the large numbers of a sequence after a recovery.
+func (a *app) noteJump(recipe hooks.Recipe, name string, result hooks.Result) {
+	if recipe == hooks.Counter && errors.Is(result.Err, client.ErrClusterChanged) {
+		a.Notef("sequence %q has jumped, so that no number repeats: the cluster was restored or forced", name)
+	}
 }
 
 // runNumbered runs a command that has the numbers from first to last. It returns an ExitCode for all but success.
