@@ -13,7 +13,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 )
@@ -255,8 +257,20 @@ func drained(value []byte) []byte {
 // Close marks the instance as draining, so that watchers do not report it as lost, and deletes its key. It is a request,
 // and returns nil once the key is known to be gone. If it gives up first, it returns [client.ErrUncertain], and both steps
 // continue in the background. Later calls wait for the same deletion. Closing the client takes both steps too.
+//
+// A deferred Close that ends the registration during a panic also stores a failure for the console, even if ctx is canceled.
 func (r *Registration[M]) Close(ctx context.Context) error {
+	failed := r.Context().Err() == nil && lastfailure.Panicking()
+	if failed { // an earlier deferred call may have canceled ctx
+		var cancel context.CancelFunc
+		ctx, cancel = lifecycle.Final(ctx, r.client)
+		defer cancel()
+	}
 	r.endChecks()
-	defer r.checks.Wait() // which does not wait for a check that hangs
-	return r.key.Remove(ctx)
+	err := r.key.Remove(ctx)
+	r.checks.Wait() // which does not wait for a check that hangs
+	if failed && err == nil {
+		lastfailure.Record(ctx, r.client, lastfailure.Service, r.service, lastfailure.ErrPanicked)
+	}
+	return err
 }

@@ -10,8 +10,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -153,8 +155,19 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 //
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
+//
+// A deferred Resign that ends the leadership during a panic also stores a failure for the console, even if ctx is canceled.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
+	failed := l.ctx.Err() == nil && lastfailure.Panicking()
+	if failed { // an earlier deferred call may have canceled ctx
+		var cancel context.CancelFunc
+		ctx, cancel = lifecycle.Final(ctx, l.election.client)
+		defer cancel()
+	}
 	err := l.claim.Release(ctx)
+	if failed && err == nil {
+		l.election.recordFailure(ctx, lastfailure.ErrPanicked)
+	}
 	if err != nil && !errors.Is(err, ErrLost) {
 		return fmt.Errorf("resign from election %q: %w", l.election.name, err)
 	}

@@ -99,6 +99,9 @@ func (l *Leadership[T]) serve(ctx context.Context, fn func(context.Context, *Lea
 	l.election.last.set(work, l.Valid)
 	release := func() {
 		left = l.leave(ctx)
+		if lastfailure.Panicking() && errors.Is(context.Cause(l.ctx), ErrResigned) {
+			return // Resign records a panic, also if fn has deferred it
+		}
 		if result.Verdict == holder.Failed && !errors.Is(result.Err, ErrStop) {
 			l.election.recordFailure(ctx, result.Err)
 		}

@@ -207,7 +207,7 @@ var Rules = map[string]Rule{
 	"recipes/internal/optiontest":       {Own: []string{"internal/testing/testrun"}, External: []string{testify}},
 	"recipes/internal/follow":           {Own: []string{"client", "recipes/internal/naming"}},
 	"recipes/internal/retry":            {Own: []string{"client"}},
-	"recipes/discovery":                 {Own: []string{"client", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},
+	"recipes/discovery":                 {Own: []string{"client", "internal/lastfailure", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous"}, External: []string{uuid}},
 	"recipes/discovery/discoverygrpc":   {Own: []string{"client", "recipes/discovery", "recipes/internal/naming"}, External: []string{grpc}},
 	"recipes/discovery/discoverytest":   {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "internal/testing/testrun", "recipes/discovery", "recipes/discovery/discoverygrpc"}, External: []string{etcdAPI, grpc, testify}},
 	"recipes/membership":                {Own: []string{"client", "recipes/fence", "recipes/internal/ephemeral", "recipes/internal/naming", "recipes/internal/rendezvous", "recipes/lock"}, External: []string{uuid}},
