@@ -89,6 +89,37 @@ func TestSuccessorBetweenTwoScansEndsTheReport(t *testing.T) {
 	})
 }
 
+func TestShortTermOfAWaitingCandidateEndsTheReport(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		waiting, stop := context.WithCancel(r.ctx)
+		defer stop()
+		require.ErrorIs(t, r.lead("job", func() error {
+			r.runFor(waiting, r.member.Client(), "job")
+			r.member.Elapse(time.Second)
+			return errDown
+		}), errDown)
+		stop()
+		r.member.Elapse(2 * time.Minute)
+		require.Empty(t, r.vacancies())
+	})
+}
+
+func TestSuccessorEndsTheReportOfACompactedFailure(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, r *rig) {
+		finish := func(name string) { require.NoError(t, r.lead(name, func() error { return election.ErrStop })) }
+		r.member.Elapse(time.Second)
+		require.ErrorIs(t, r.lead("job", func() error { return errDown }), errDown)
+		finish("other")
+		require.NoError(t, r.client.Compact(r.ctx, r.client.Seen()))
+		r.member.Elapse(2 * time.Minute)
+		require.Equal(t, []string{"election job lost"}, r.vacancies())
+		r.member.Elapse(time.Second)
+		finish("job")
+		r.member.Elapse(time.Second)
+		require.Empty(t, r.vacancies())
+	})
+}
+
 // An alert fires only if its condition holds without a break.
 func TestSlowCrashLoopIsReportedWithoutABreak(t *testing.T) {
 	for _, period := range []time.Duration{35 * time.Second, 45 * time.Second, time.Minute} {

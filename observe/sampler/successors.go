@@ -2,6 +2,7 @@ package sampler
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -21,16 +22,16 @@ type successors struct {
 
 // successorWatch waits for the first candidate after a failure.
 type successorWatch struct {
-	stop   context.CancelFunc
-	joined atomic.Bool
+	stop  context.CancelFunc
+	found atomic.Bool
 }
 
-// update marks the failures after which a candidate has joined as replaced, and watches the elections of the others.
+// update marks the failures after which there was a candidate as replaced, and watches the elections of the others.
 func (s *successors) update(failed map[subject]*failures) {
 	for watched, w := range s.watches {
 		f := failed[watched.subject]
 		current := f != nil && f.last == watched
-		if current && w.joined.Load() {
+		if current && w.found.Load() {
 			f.replaced = true
 		}
 		if !current || f.replaced {
@@ -46,19 +47,27 @@ func (s *successors) update(failed map[subject]*failures) {
 	}
 }
 
-// watch follows the candidates' records, which have no proposals. After an error, only a scan finds a successor.
+// watch starts to wait for a candidate. After an error, only a scan finds a successor.
 func (s *successors) watch(f failure) *successorWatch {
 	ctx, stop := context.WithCancel(s.tasks.ctx)
 	w := &successorWatch{stop: stop}
-	s.tasks.start(func() {
-		for event, err := range s.client.Watch(ctx, f.subject.name+".prio/", client.Prefix(), client.FromRevision(f.revision+1)) {
-			if err == nil && event.Created() {
-				w.joined.Store(true)
-				return
-			}
-		}
-	})
+	s.tasks.start(func() { w.found.Store(s.awaitCandidate(ctx, f.subject.name, f.revision+1)) })
 	return w
+}
+
+// awaitCandidate follows the candidates' records, which have no proposals, and skips compacted history. A deletion counts
+// too: that candidate was already waiting when the leader failed.
+func (s *successors) awaitCandidate(ctx context.Context, name string, from client.Revision) bool {
+	for _, err := range s.client.Watch(ctx, name+".prio/", client.Prefix(), client.FromRevision(from)) {
+		var compacted *client.CompactedError
+		if !errors.As(err, &compacted) {
+			return err == nil
+		}
+		if compacted.Revision > from {
+			return s.awaitCandidate(ctx, name, compacted.Revision)
+		}
+	}
+	return false
 }
 
 // forget stops all watches.
