@@ -318,3 +318,13 @@ func TestSlowRequestFinishesInADeploy(t *testing.T) {
 		require.Equal(r, 1, calls.of("request"))
 	})
 }
+
+func TestClientCloseWritesTheMessagesOfAPublisher(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.Unlimited()}, func(r *topicRig) {
+		c := r.member.Client()
+		_, err := r.open(c).Publisher().Publish(r.ctx, 1)
+		require.NoError(r, err)
+		require.NoError(r, c.Close())
+		require.EqualValues(r, 1, r.stored())
+	})
+}

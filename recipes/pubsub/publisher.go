@@ -55,7 +55,7 @@ func DeliverTimeout(d time.Duration) PublisherOption {
 }
 
 // Publisher publishes in the background, and packs messages that arrive close together into one commit. It must be
-// closed. It is safe for concurrent use.
+// closed: [client.Client.Close] gives its messages only a second. It is safe for concurrent use.
 type Publisher[T any] struct {
 	topic *Topic[T]
 	inner *publish.Publisher

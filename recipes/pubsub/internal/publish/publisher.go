@@ -61,6 +61,7 @@ func (w *Writer) Publisher(conf PublisherConfig) *Publisher {
 			Size:    func(m *Pending) int { return m.draft.StoredBytes() },
 			Cut:     cut,
 			Commit:  func(batch []*Pending) { p.commit(ctx, conf.Timeout, batch) },
+			Busy:    w.client.Cleanup, // so that Client.Close lets the accepted messages be written
 		}))
 	}
 	return p
