@@ -12,7 +12,9 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -75,10 +77,7 @@ func TestShortLivedPublishersKeepTheMaximumAge(t *testing.T) {
 func TestUnusedTopicIsTrimmedByTheUsersOfOthers(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 		r.publishAndExit()
-		other, err := pubsub.Open[int](r.ctx, r.client, "other", pubsub.MaxAge(time.Hour))
-		require.NoError(r, err)
-		_, err = other.Publish(r.ctx, 1)
-		require.NoError(r, err)
+		r.useOtherTopic()
 		time.Sleep(11 * time.Minute)
 		require.Zero(r, r.stored())
 	})
@@ -104,4 +103,101 @@ func TestExpiredMessagesDoNotKeepTheStoreFull(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.NoError(t, publish("other"))
 	})
+}
+
+// publishUnseen stores a record with a time, as a publisher does that dies before its pass.
+func (r *topicRig) publishUnseen(at time.Time) {
+	keys := store.KeysOf("t")
+	res, err := r.client.Get(r.ctx, keys.Floor)
+	require.NoError(r, err)
+	value := store.EncodeRecord([]*store.Message{{Payload: []byte("0")}}, at.UnixMilli())
+	note := store.Note{Messages: 1, Bytes: int64(len(value))}
+	_, err = r.client.Put(r.ctx, sequence.Key(keys.Partition(0), sequence.NewMint().Next(res.Revision, 1), note.String()), value)
+	require.NoError(r, err)
+}
+
+// useOtherTopic starts the client's rounds.
+func (r *topicRig) useOtherTopic() {
+	other, err := pubsub.Open[int](r.ctx, r.client, "other", pubsub.MaxAge(time.Hour))
+	require.NoError(r, err)
+	_, err = other.Publish(r.ctx, 1)
+	require.NoError(r, err)
+}
+
+// The publisher's clock is behind, or its request has waited through an outage.
+func TestFreshMessageWithAnOldTimeIsKept(t *testing.T) {
+	for _, behind := range []time.Duration{2 * idleAge, time.Hour} {
+		inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+			r.publishAndExit()
+			time.Sleep(2 * idleAge)
+			r.publishUnseen(time.Now().Add(-behind))
+			require.EqualValues(r, 1, r.read(pubsub.Earliest()))
+		})
+	}
+}
+
+func TestWrongClockDeletesNothingFreshOfAnIdleTopic(t *testing.T) {
+	const age = 25 * time.Minute
+	for name, first := range map[string]pubsub.Option{
+		"unchanged": pubsub.MaxAge(age), "set later": pubsub.Unlimited(), "raised": pubsub.MaxAge(time.Second),
+	} {
+		t.Run(name, func(t *testing.T) {
+			inTopicBubble(t, []pubsub.Option{first}, func(r *topicRig) {
+				r.publishAndExit()
+				time.Sleep(5 * time.Second)
+				require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: age}))
+				r.backdate()
+				require.EqualValues(r, 3, r.read(pubsub.Earliest()))
+				r.useOtherTopic()
+				time.Sleep(21 * time.Minute)
+				require.EqualValues(r, 3, r.stored())
+				time.Sleep(10 * time.Minute)
+				require.Zero(r, r.stored(), "they still expire")
+			})
+		})
+	}
+}
+
+func TestLastMessagesOfARunningPublisherExpire(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+		r.publish(3)
+		time.Sleep(3 * idleAge)
+		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
+func TestRoundsKeepWhatIsWithinTheLimits(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.Interest(), pubsub.MaxMessages(3), pubsub.MaxAge(time.Hour)}, func(r *topicRig) {
+		r.publishAndExit()
+		for key, value := range map[string]string{"topics/own": "text", "topics/own2": `{"partitions":1,"retention":{"age":1}}`} {
+			_, err := r.client.Put(r.ctx, key, []byte(value))
+			require.NoError(r, err)
+		}
+		r.useOtherTopic()
+		time.Sleep(11 * time.Minute)
+		require.EqualValues(r, 3, r.stored())
+		for prefix, keys := range map[string]int{"topics/own": 2, "topic/own": 0} {
+			res, err := r.client.Get(r.ctx, prefix, client.Prefix())
+			require.NoError(r, err)
+			require.Len(r, res.KVs, keys)
+		}
+	})
+}
+
+// Earlier releases write only one of the keys of the age guard, or neither.
+func TestMessagesThatWereNotTimedExpireAfterAFullAge(t *testing.T) {
+	for _, missing := range [][]string{{"timed"}, {"timed", "fresh"}} {
+		inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+			r.publishAndExit()
+			for _, key := range missing {
+				_, err := r.client.Txn().Then(client.OpDelete("topic/t:" + key)).Commit(r.ctx)
+				require.NoError(r, err)
+			}
+			r.backdate()
+			for _, kept := range []int64{3, 3, 0} {
+				require.Equal(r, kept, r.read(pubsub.Earliest()), "without %v", missing)
+				time.Sleep(idleAge * 4 / 5)
+			}
+		})
+	}
 }

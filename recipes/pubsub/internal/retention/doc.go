@@ -17,4 +17,5 @@
 //     that it covers, by compare-and-swap.
 //  3. A cut that was not counted, by an earlier release, is recognized, because only step 3 writes [store.Counted].
 //  4. No host's clock decides alone that a message is old: the age guard measures time with a lease, on the cluster.
+//     Records that it has not timed are cut for their age only by Trim and by the topic's own publishers and consumers.
 package retention

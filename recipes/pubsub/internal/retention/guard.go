@@ -30,6 +30,15 @@ type ageGuard struct {
 
 	kv      client.KV
 	elapsed time.Duration // since the key was written
+	timed   timed         // zero if it does not describe this guard
+}
+
+// timed says that each record in (After, Until] has had a mark for an age. It is written with the guard and has no lease, so
+// it tells a mark that has ended from one that was never made: by an earlier release, or before the age was set or raised.
+type timed struct {
+	After client.Revision `json:"after"`
+	Until client.Revision `json:"until"`
+	Age   time.Duration   `json:"age"`
 }
 
 // mark says that the records after a revision were first seen Age ago, or later.
@@ -38,13 +47,14 @@ type mark struct {
 	Age   time.Duration   `json:"age"`
 }
 
-// readGuard reads a topic's guard as of now. If there is none, records up to seen get no mark.
-func readGuard(ctx context.Context, t *store.Topic, maxAge time.Duration, seen client.Revision) (*ageGuard, error) {
-	res, err := t.Commit(ctx, client.OpGet(t.Keys.AgeGuard))
+// readGuard reads a topic's guard as of now. If there is none, the records in the history get no mark.
+func readGuard(ctx context.Context, t *store.Topic, s *store.State) (*ageGuard, error) {
+	res, err := t.Commit(ctx, client.OpGet(t.Keys.AgeGuard), client.OpGet(t.Keys.Timed))
 	if err != nil {
 		return nil, err
 	}
-	g := &ageGuard{Seen: seen}
+	maxAge := s.Retention.Age
+	g := &ageGuard{Seen: s.History.Revision}
 	for _, g.kv = range res.Results[0].Get.KVs {
 		_ = json.Unmarshal(g.kv.Value, g) // a value that cannot be read is replaced
 		lease, err := t.Client.TimeToLive(ctx, g.kv.Lease)
@@ -52,6 +62,18 @@ func readGuard(ctx context.Context, t *store.Topic, maxAge time.Duration, seen c
 			return nil, err
 		}
 		g.advance(lease, maxAge)
+	}
+	for _, kv := range res.Results[1].Get.KVs {
+		var stored timed
+		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age < maxAge {
+			continue
+		}
+		ended := g.kv.ModRevision == 0 && history{&s.History}.last().Until <= stored.Until
+		if ended || kv.ModRevision == g.kv.ModRevision {
+			g.timed = stored
+			g.timed.Age = maxAge
+			g.Seen = stored.Until
+		}
 	}
 	return g, nil
 }
@@ -76,17 +98,56 @@ func (g *ageGuard) limit(now client.Revision) client.Revision {
 	return now
 }
 
-// idle reports whether, by the cluster's clock, no pass has seen a new record for some time.
-func (g *ageGuard) idle() bool { return len(g.Marks) == 0 || g.elapsed > 2*guardSave }
+// expired returns the revision up to which records are old by the cluster's clock: their mark, or a later one, has ended.
+func (g *ageGuard) expired() client.Revision {
+	if len(g.Marks) > 0 && g.Marks[0].After <= g.timed.After {
+		return 0
+	}
+	return min(g.timed.Until, g.limit(g.Seen))
+}
+
+// startTiming begins timed at a recent mark, unless it has begun. It follows cover, and reports whether it has changed the guard.
+func (g *ageGuard) startTiming(maxAge time.Duration) bool {
+	if g.timed.Age > 0 {
+		return false
+	}
+	if !g.hasRecentMark(maxAge) {
+		g.Marks = append(g.Marks, mark{After: g.Seen})
+	}
+	g.timed = timed{After: g.Marks[len(g.Marks)-1].After, Age: maxAge}
+	return true
+}
+
+// hasRecentMark reports whether new records can share the last mark.
+func (g *ageGuard) hasRecentMark(maxAge time.Duration) bool {
+	return len(g.Marks) > 0 && g.Marks[len(g.Marks)-1].Age <= maxAge/markShare
+}
+
+// update covers the records up to a revision, and saves the guard if necessary.
+func (g *ageGuard) update(ctx context.Context, t *store.Topic, newest client.Revision, maxAge time.Duration, exact bool) error {
+	changed := g.cover(newest, maxAge, exact)
+	started := g.startTiming(maxAge)
+	if !changed && !started {
+		return nil
+	}
+	err := g.save(ctx, t, maxAge)
+	if errors.Is(err, client.ErrNoSpace) {
+		return nil // a full store takes no fresh records either
+	}
+	return err
+}
 
 // cover gives the records up to a revision a mark, and reports whether the guard should be saved. An exact pass
 // relies on a mark that exists: it may come long after the records, which followed a publisher's own pass closely.
 func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact bool) bool {
 	n, seen := len(g.Marks), g.Seen
 	g.Seen = max(seen, newest)
-	if newest > seen && (n == 0 || !exact && g.Marks[n-1].Age > maxAge/markShare) {
+	if newest > seen && (n == 0 || !exact && !g.hasRecentMark(maxAge)) {
 		g.Marks = append(g.Marks, mark{After: seen})
 		return true
+	}
+	if newest > seen && !g.hasRecentMark(maxAge) {
+		g.timed = timed{} // the records may be younger than their mark
 	}
 	return newest > seen || n > 0 && g.elapsed >= guardSave
 }
@@ -106,8 +167,16 @@ func (g *ageGuard) save(ctx context.Context, t *store.Topic, maxAge time.Duratio
 	if err != nil {
 		return err
 	}
+	g.timed.Until = g.Seen
+	timedValue, err := json.Marshal(g.timed)
+	if err != nil {
+		return err
+	}
 	key := t.Keys.AgeGuard
-	res, err := t.Txn().If(client.ModRevision(key).Equal(g.kv.ModRevision)).Then(client.OpPut(key, value, client.WithLease(g.kv.Lease))).Commit(ctx)
+	res, err := t.Txn().If(client.ModRevision(key).Equal(g.kv.ModRevision)).Then(
+		client.OpPut(key, value, client.WithLease(g.kv.Lease)),
+		client.OpPut(t.Keys.Timed, timedValue),
+	).Commit(ctx)
 	if err == nil && !res.Succeeded && granted {
 		return t.Client.Revoke(ctx, g.kv.Lease)
 	}

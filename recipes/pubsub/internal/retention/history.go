@@ -130,6 +130,15 @@ type horizon struct {
 	handled client.Revision // all groups and durable names have handled the topic up to it
 	aged    client.Revision // nothing after it is cut for its age
 	limit   client.Revision // nothing after it is cut
+	// The records up to expired are old by the cluster's clock, so this host's reading needs no second pass to confirm it.
+	expired client.Revision
+	reading int64
+}
+
+// tooOld reports whether a segment may be cut for its age.
+func (z horizon) tooOld(s store.Segment, age time.Duration) bool {
+	end := s.At + age.Milliseconds()
+	return end <= z.now && s.Until <= z.aged || end <= z.reading && s.Until <= z.expired
 }
 
 // cut removes the leading segments that exceed a limit of r.
@@ -141,7 +150,7 @@ func (h history) cut(r limits, z horizon) {
 		rest.Messages -= s.Messages
 		rest.Bytes -= s.Bytes
 		over := r.Messages > 0 && rest.Messages >= r.Messages || r.Bytes > 0 && rest.Bytes >= r.Bytes ||
-			r.Age > 0 && s.At+r.Age.Milliseconds() <= z.now && s.Until <= z.aged || r.Interest && s.Until <= z.handled
+			r.Age > 0 && z.tooOld(s, r.Age) || r.Interest && s.Until <= z.handled
 		if !over {
 			return
 		}

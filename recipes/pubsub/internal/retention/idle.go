@@ -52,7 +52,7 @@ func trimIf(ctx context.Context, t *store.Topic, needed func(*store.State) bool)
 			return err
 		}
 		s.Retention.Interest = false
-		_, err = topicStore{t}.trim(limited, s, false)
+		_, err = topicStore{t}.trim(limited, s, idlePass)
 		return err
 	}))
 }

@@ -51,22 +51,22 @@ type pass struct {
 	// exact goes by this host's clock and the times of the records, and may cut the
 	// newest segment for its age or size. Otherwise that is left to the next pass, so
 	// that the floor stays below the ids of publishes that are in flight.
-	exact bool
-	// idle means that the age guard explains a jump of the clock, so no second pass needs to confirm it.
-	idle    bool
-	hasTail bool // dateTail has added a segment
+	exact   bool
+	expired client.Revision // see horizon
+	hasTail bool            // dateTail has added a segment
 }
 
 // dateTail adds a segment for the records that followed the previous pass too closely to cause another, if that pass is
-// long ago. They would otherwise count as published now.
-func (p *pass) dateTail(ctx context.Context, now int64) error {
+// long ago. They would otherwise count as published now. It takes only those that markTail has marked, because a fresh
+// record can have an old time.
+func (p *pass) dateTail(ctx context.Context, now int64, marked client.Revision) error {
 	h := history{&p.History}
 	last := *h.last()
 	end := last.At + 2*limits(p.Retention).pause().Milliseconds()
-	if !h.grew() || now <= end {
+	if !h.grew() || now <= end || marked <= h.Revision {
 		return nil
 	}
-	at, err := p.topic.Since(ctx, last.End(), p.Revision, end)
+	at, err := p.topic.Since(ctx, last.End(), marked, end)
 	if err != nil {
 		return err
 	}
@@ -88,10 +88,7 @@ func (p *pass) run(ctx context.Context, now int64) (Result, error) {
 	at := h.observe(now, p.Retention.Age)
 	h.Segments = append(h.Segments, store.Segment{Until: p.Revision, At: at, Floor: p.Floor})
 	h.Revision = p.Revision
-	z := horizon{now: min(now, h.Clock), handled: before.Revision, aged: p.aged, limit: before.Revision}
-	if p.idle {
-		z.now = now
-	}
+	z := horizon{now: min(now, h.Clock), handled: before.Revision, aged: p.aged, limit: before.Revision, reading: now, expired: p.expired}
 	if p.exact {
 		z.now, z.limit = now, p.Revision
 	}

@@ -20,35 +20,39 @@ const (
 // topicStore is the passStore of an incarnation.
 type topicStore struct{ *store.Topic }
 
+// passKind says what has caused a pass.
+type passKind int
+
+const (
+	regularPass passKind = iota // a publisher or consumer of the topic
+	exactPass                   // Trim; see pass.exact
+	idlePass                    // a new reader or a round: it cuts for its age only what the cluster's clock has seen expire
+)
+
 // trim makes a pass over a state that was just read, under the age guard.
-func (t topicStore) trim(ctx context.Context, s store.State, exact bool) (Result, error) {
-	p, maxAge := &pass{State: s, aged: s.Revision, topic: t, exact: exact}, s.Retention.Age
+func (t topicStore) trim(ctx context.Context, s store.State, kind passKind) (Result, error) {
+	p, maxAge := &pass{State: s, aged: s.Revision, topic: t, exact: kind == exactPass}, s.Retention.Age
 	if maxAge <= 0 {
 		return p.run(ctx, time.Now().UnixMilli())
 	}
-	guard, err := readGuard(ctx, t.Topic, maxAge, s.History.Revision)
+	guard, err := readGuard(ctx, t.Topic, &s)
 	if err != nil {
 		return Result{}, err
 	}
 	p.aged = guard.limit(s.Revision)
-	p.idle = guard.idle()
-	now := time.Now().UnixMilli()
-	if err := p.dateTail(ctx, now); err != nil {
-		return Result{}, err
+	p.expired = guard.expired()
+	if kind == idlePass {
+		p.aged = p.expired
 	}
-	if p.hasTail && guard.Seen >= s.History.Revision { // the tail shares the mark of the previous pass
-		guard.Seen = max(guard.Seen, p.History.Revision)
+	now := time.Now().UnixMilli()
+	if err := p.dateTail(ctx, now, min(guard.timed.Until, s.Revision)); err != nil {
+		return Result{}, err
 	}
 	out, err := p.run(ctx, now)
 	if err != nil || len(p.History.Segments) == 0 {
 		return out, err
 	}
-	if guard.cover(history{&p.History}.last().Until, maxAge, exact) || p.hasTail {
-		if err = guard.save(ctx, t.Topic, maxAge); errors.Is(err, client.ErrNoSpace) {
-			err = nil // a full store takes no fresh records either
-		}
-	}
-	return out, err
+	return out, guard.update(ctx, t.Topic, history{&p.History}.last().Until, maxAge, p.exact)
 }
 
 // save implements passStore. A full store that refuses the write counts as saved:

@@ -43,6 +43,7 @@ type schedule struct {
 	messages atomic.Int64 // published here since the latest pass
 	bytes    atomic.Int64
 	refused  atomic.Bool   // the store was too full for a publisher since the latest pass
+	tail     atomic.Bool   // awaitTail is running
 	running  chan struct{} // capacity 1; held during a pass
 	logged   sync.Map      // by store.Consumer, the store.Loss that Keep has logged
 }
@@ -117,13 +118,14 @@ func (tr *Trimmer) background(ctx context.Context, sc *schedule, apart time.Dura
 	defer cancel()
 	t := tr.handle.Last()
 	startRounds(t.Client)
+	messages := sc.messages.Load() // the state has at least these
 	s, err := t.State(limited)
 	// Messages that skip their pass are dated by the previous one, which must have made a segment; see dateTail.
-	undated := s.Retention.Age > 0 && sc.messages.Load() > 0 && !history{&s.History}.grew()
+	undated := s.Retention.Age > 0 && messages > 0 && !history{&s.History}.grew()
 	if err == nil && (undated || topicDue(&s, time.Now().UnixMilli(), apart)) {
-		sc.messages.Store(0)
+		sc.messages.Add(-messages)
 		sc.bytes.Store(0)
-		_, err = topicStore{t}.trim(limited, s, false)
+		_, err = topicStore{t}.trim(limited, s, regularPass)
 	}
 	trouble(ctx, t.Reporter, err)
 	if sc.refused.Swap(false) {
@@ -151,6 +153,7 @@ func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (first bo
 		sc.refused.Store(true)
 	}
 	apart, ok := tr.begin(sc)
+	tr.watchTail(sc)
 	if !ok {
 		return false
 	}
@@ -225,7 +228,7 @@ func (tr *Trimmer) Trim(ctx context.Context, t *store.Topic, r *store.Retention)
 		s, err := t.State(ctx)
 		if err == nil {
 			s.Retention = *cmp.Or(r, &s.Retention)
-			res, err = topicStore{t}.trim(ctx, s, true)
+			res, err = topicStore{t}.trim(ctx, s, exactPass)
 		}
 		return err
 	})

@@ -37,6 +37,7 @@ type Keys struct {
 	History       string
 	Counted       string
 	AgeGuard      string
+	Timed         string
 	DurableLosses string // + name
 	Dedup         string // + hash
 	Windows       string // + lease
@@ -50,7 +51,7 @@ func KeysOf(name string) Keys {
 	p := Root + name + ":"
 	return Keys{
 		Settings: Registry + name, Prefix: p, Log: p + "log/", Floor: p + "log/floor", History: p + "segments",
-		Counted: p + "counted", AgeGuard: p + "fresh", DurableLosses: p + "lost/",
+		Counted: p + "counted", AgeGuard: p + "fresh", Timed: p + "timed", DurableLosses: p + "lost/",
 		Dedup: p + "dedup/", Windows: p + "window/", Durables: p + "durable/", GroupNames: p + "groups/", Groups: p + "group/",
 	}
 }

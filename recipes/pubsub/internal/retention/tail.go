@@ -1,0 +1,62 @@
+package retention
+
+import (
+	"context"
+	"time"
+
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
+
+// tailPollMax and tailTimeout limit how long a tail delays Client.Close.
+const (
+	tailPollMax = 250 * time.Millisecond
+	tailTimeout = 750 * time.Millisecond
+)
+
+// watchTail marks the tail, the messages after this client's last pass, when the client stops publishing or is closed.
+func (tr *Trimmer) watchTail(sc *schedule) {
+	if tr.handle.Retention().Age <= 0 || sc.tail.Swap(true) {
+		return
+	}
+	c := tr.handle.Client
+	done := c.Cleanup()
+	err := c.Go(func(ctx context.Context) {
+		defer done()
+		tr.awaitTail(ctx, sc)
+		sc.tail.Store(false)
+		if sc.messages.Load() > 0 {
+			_ = tr.markTail(ctx) // the messages then count as published at the next pass
+		}
+	})
+	if err != nil {
+		done()
+	}
+}
+
+// awaitTail returns when a pass has taken all messages, no message has started the pass that is due, or Close is called.
+func (tr *Trimmer) awaitTail(ctx context.Context, sc *schedule) {
+	for poll := time.Millisecond; backoff.Sleep(ctx, poll); poll = min(2*poll, tailPollMax) {
+		since := time.Since(sc.began) - time.Duration(sc.last.Load())
+		if sc.messages.Load() == 0 || since >= 2*limits(tr.handle.Retention()).pause() || tr.handle.Client.Closed() {
+			return
+		}
+	}
+}
+
+// markTail gives the records since the last pass an age mark. Unlike a pass it does not raise the floor, so any number of
+// short-lived publishers can call it.
+func (tr *Trimmer) markTail(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
+	defer cancel()
+	tr.Wait(ctx)
+	t := tr.handle.Last()
+	s, err := t.State(ctx)
+	if err != nil || s.Retention.Age <= 0 {
+		return err
+	}
+	guard, err := readGuard(ctx, t, &s)
+	if err != nil {
+		return err
+	}
+	return guard.update(ctx, t, s.Revision, s.Retention.Age, false)
+}
