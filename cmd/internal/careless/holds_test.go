@@ -31,7 +31,6 @@ const (
 	repeats                       // it goes on after a transient error
 	endures                       // it goes on after any error
 	nests                         // a nested call could only wait for itself
-	pulls                         // the end of its context gives the work away at once
 )
 
 // hold is a way to run a function in one process at a time.
@@ -59,7 +58,7 @@ var holds = []hold{
 	{name: "WithRetry", traits: guards | repeats | endures, run: share(membership.WithRetry())},
 	{name: "WithAction", covers: []string{"barrier.WithAction"}, traits: guards, run: act},
 	{name: "Queue.Run", run: handleJobs, feed: feedQueue},
-	{name: "Queue.Jobs", traits: pulls, run: loopOverJobs, feed: feedQueue},
+	{name: "Queue.Jobs", run: loopOverJobs, feed: feedQueue},
 	{name: "Group.Run", run: handleMessages, feed: feedTopic},
 	{name: "Group.Batches", run: loopOverBatches, feed: feedTopic},
 }

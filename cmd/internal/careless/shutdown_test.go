@@ -47,9 +47,6 @@ func TestShutdownInEveryOrder(t *testing.T) {
 	}
 	for _, h := range holds {
 		for _, order := range orders {
-			if h.traits&pulls != 0 && slices.Index(order, cancelStep) < slices.Index(order, returnStep) {
-				continue
-			}
 			t.Run(h.name+"/"+strings.Join(order, ","), func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { shutDown(newStage(t, h, slices.Contains(order, stopStep)), order) })
