@@ -141,7 +141,9 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 			select {
 			case d := <-p.out:
 				rate.settle(0, 1)
-				if !yield(d, nil) {
+				more := yield(d, nil)
+				p.awaitFinish(d)
+				if !more {
 					return
 				}
 				d.release()
@@ -216,8 +218,8 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	}
 	select {
 	case err := <-d.result:
-		if err != nil && p.enough == nil && p.ctx.Err() != nil { // the body may have worked with the context of Jobs
-			return worker.ErrReturned
+		if err != nil && p.enough == nil && p.ctx.Err() != nil {
+			return p.resultInDrain(err)
 		}
 		return err
 	case <-ctx.Done():
@@ -237,6 +239,29 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 		}
 	}
 	return worker.ErrReturned
+}
+
+// resultInDrain returns what a delivery's error means after the context of Jobs has ended. The body may have worked
+// with that context, so a failure counts no attempt. A Discard or a delay stays, unless the context is its reason.
+func (p *puller[T]) resultInDrain(err error) error {
+	verdict := attempt.Policy{}.Judge(attempt.Result{Err: err})
+	switch {
+	case errors.Is(err, p.ctx.Err()), errors.Is(err, context.Cause(p.ctx)):
+		return worker.ErrReturned
+	case verdict.Kind == attempt.Dead:
+		return err
+	case verdict.Requested:
+		return Snooze(verdict.Delay)
+	}
+	return worker.ErrReturned
+}
+
+// awaitFinish waits until the result of a delivery that was finished during the drain is stored. Finish does not wait
+// if it is given the context of Jobs, and the end of the loop would interrupt the job.
+func (p *puller[T]) awaitFinish(d *Delivery[T]) {
+	if p.ctx.Err() != nil && d.closed.Load() {
+		_ = d.attempt.Wait(d.ctx) // after an error the job runs again
+	}
 }
 
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for

@@ -2,6 +2,7 @@ package queue_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -110,4 +111,37 @@ func TestReceiveKeepsItsJobsForTheDrainTimeout(t *testing.T) {
 		require.NoError(t, got[0].Finish(t.Context(), queue.Retry(nil, time.Hour)))
 		require.Equal(t, 1, p.get(id).Attempts)
 	})
+}
+
+func TestLoopBodyDecidesAboutItsJobDuringTheDrain(t *testing.T) {
+	failure := errors.New("failure")
+	for name, c := range map[string]struct {
+		result   error
+		state    queue.State
+		attempts int
+	}{
+		"Discard":             {queue.Discard(failure), queue.Dead, 1},
+		"Snooze":              {queue.Snooze(time.Hour), queue.Delayed, 0},
+		"Retry":               {queue.Retry(failure, time.Hour), queue.Delayed, 0},
+		"failure":             {failure, queue.Ready, 0},
+		"interrupted Discard": {queue.Discard(context.Canceled), queue.Ready, 0},
+		"interrupted Retry":   {queue.Retry(context.Canceled, time.Hour), queue.Ready, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				p := r.open(queue.WithShards(1), queue.WithMaxAttempts(1))
+				id := p.enqueue("x")
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for d, err := range p.Jobs(ctx) {
+					require.NoError(t, err)
+					cancel()
+					_ = d.Finish(ctx, c.result) // with that context it does not wait
+					break
+				}
+				require.Equal(t, c.state, p.get(id).State)
+				require.Equal(t, c.attempts, p.get(id).Attempts)
+			})
+		})
+	}
 }
