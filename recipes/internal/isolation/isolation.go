@@ -65,6 +65,21 @@ func (g *Gate) Enter(ctx context.Context) (leave func()) {
 	return func() { g.leave(b) }
 }
 
+// Paused returns nil if an ordinary call may start now, and otherwise a channel that is closed when the pause ends.
+func (g *Gate) Paused() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.latest == nil {
+		return nil
+	}
+	select {
+	case <-g.latest.open:
+		return nil
+	default:
+		return g.latest.open
+	}
+}
+
 // Isolate keeps further calls from starting, and waits for the running ones or until ctx ends. Calls start again when
 // leave is called, or limit after Isolate has returned. The caller runs one isolated call at a time.
 func (g *Gate) Isolate(ctx context.Context, limit time.Duration) (leave func()) {

@@ -10,7 +10,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
-	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -249,7 +248,7 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 	if j.member.conf.Pull && j.slot.Hung() { // so the caller cannot take another delivery
 		return fmt.Errorf("%w: %w, in an earlier attempt", ErrTimeout, attempt.ErrAbandoned)
 	}
-	defer isolation.Of(j.member.conf.Client).Enter(ctx)() // a message that may crash the process runs alone
+	defer j.member.gate.Enter(ctx)() // a message that may crash the process runs alone
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

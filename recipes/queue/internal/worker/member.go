@@ -56,6 +56,7 @@ type member struct {
 	writes  []*scheduler.Request   // not yet passed to the completer
 	pending int                    // requests without a response
 	watches map[int]*shardWatch
+	resumed <-chan struct{} // see isolation.Gate.Paused
 
 	expired       int64 // jobs that were not reported yet
 	lastExpired   string
@@ -234,6 +235,7 @@ func (m *member) loop(ctx context.Context) error {
 			m.interrupt(ctx)
 		case <-alarm.C:
 		case <-m.wake:
+		case <-m.resumed:
 		case <-stop:
 		case <-enough:
 		case <-m.ctx.Done():
@@ -290,6 +292,10 @@ func (m *member) step(alarm *time.Timer) {
 		return
 	}
 	slots := scheduler.Slots{Free: m.freeSlots(), Running: m.running, Exhausted: m.slots.Exhausted()}
+	m.resumed = m.gate.Paused()
+	if m.resumed != nil { // a job would wait at the gate with its claim and a permit of the rates
+		slots.Free = 0
+	}
 	plan := m.scheduler.Step(time.Now().UnixMilli(), slots)
 	for _, claim := range plan.Ended {
 		m.close(claim, nil)

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
@@ -65,6 +66,7 @@ type Worker struct {
 	conf    Config
 	slots   *attempt.Pool
 	repeats *attempt.Repeats
+	gate    *isolation.Gate
 	host    string
 	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
 	hung map[string]*attempt.Slot
@@ -104,6 +106,7 @@ func (s signal) wait(ctx context.Context) bool {
 func New(conf Config) *Worker {
 	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
 	w.host, _ = os.Hostname() // only for display
+	w.gate = isolation.Of(conf.Client)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
 	w.slots = attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
