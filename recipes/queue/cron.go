@@ -28,8 +28,11 @@ const (
 	// attempts to fire a tick: most of them see that it was fired.
 	cronSpread = 100 * time.Millisecond
 	cronsMax   = 1000
-	// cronLate is for how long after a tick another process may still be firing it.
-	cronLate = 500 * time.Millisecond
+	// cronLate is for how long after a tick another process may still be firing it. A process that starts in that
+	// time fires it too, since the other one may be stopping.
+	cronLate = 2 * time.Second
+	// cronBlocked is for how long one job may make an entry skip ticks before that is a warning.
+	cronBlocked = time.Hour
 	// cronRecheck is the longest sleep, so that a clock that was set is noticed.
 	cronRecheck = time.Minute
 	// cronSkew is how far an entry's last tick may be in the future and still be trusted.
@@ -47,7 +50,7 @@ type Cron[T any] struct {
 	Opts []EnqueueOption // Delay and At have no effect; with Unique, a tick is dropped while the key is taken
 	// CatchUp fires a tick that was missed while no process ran the entry, if it is at most this old when a process
 	// starts. Only the latest missed tick fires, and none from before the entry's schedule was changed. By default
-	// a missed tick is only logged.
+	// a missed tick is only logged. A tick counts as missed after two seconds.
 	CatchUp time.Duration
 	// SkipIfUnfinished drops a tick while the job of an earlier one is still in the queue,
 	// whether it waits, runs or is being retried. A dead job is finished. It makes the job hold a Unique key that
@@ -98,6 +101,9 @@ type cron struct {
 	next time.Time     // the tick to fire
 	job  *producer.Job // of that tick, once it was made
 	hold holdTimer
+
+	blocker      string    // the job that has caused the last skipped tick
+	blockedSince time.Time // the tick before the first one that this process has skipped for that job
 }
 
 func (q *Queue[T]) newCron(ctx context.Context, e Cron[T]) (*cron, error) {
@@ -215,11 +221,16 @@ func (c *cron) begin(ctx context.Context, q *store.Queue, now time.Time) error {
 	}
 	covered := slices.MaxFunc([]time.Time{s.last, s.since}, time.Time.Compare)
 	from := slices.MaxFunc([]time.Time{covered, now.Add(-c.catchUp)}, time.Time.Compare)
+	due := c.schedule.Next(covered)
+	missed := now.Sub(due) > cronLate
+	if !missed {
+		from = covered
+	}
 	if from.After(now) {
 		from = now
 	}
 	c.moveTo(c.schedule.Next(from))
-	if due := c.schedule.Next(covered); now.Sub(due) > cronLate && c.next.After(now) {
+	if missed && c.next.After(now) {
 		c.log.Warn("cron entry has missed a tick while no process ran it; set CatchUp to fire such a tick late",
 			"tick", c.schedule.latest(due, now), "catch_up", c.catchUp)
 	}
@@ -319,12 +330,25 @@ func (q *core) fire(ctx context.Context, queue *store.Queue, c *cron) error {
 		err = q.enqueuer.EnqueueWith(ctx, queue, c.job, t)
 	}
 	if err == nil && s.holder != "" {
-		c.log.Warn("cron entry has skipped a tick: an earlier job is unfinished or holds its unique key", "tick", c.next, "job", s.holder)
+		c.logSkip(ctx, s)
 	}
 	if err == nil && s.last.After(c.next) {
 		q.store.Log.Warn("cron entry had a tick in the future; check the hosts' clocks", "entry", c.name, "tick", s.last)
 	}
 	return err
+}
+
+// logSkip logs a skipped tick. The entry has asked for that, so it is a warning only if the earlier job may be stuck.
+func (c *cron) logSkip(ctx context.Context, s cronState) {
+	if c.blocker != s.holder {
+		c.blocker = s.holder
+		c.blockedSince = cmp.Or(s.last, c.next)
+	}
+	level := slog.LevelDebug
+	if c.next.Sub(c.blockedSince) >= cronBlocked {
+		level = slog.LevelWarn
+	}
+	c.log.Log(ctx, level, "cron entry has skipped a tick: an earlier job is unfinished or holds its unique key", "tick", c.next, "job", s.holder)
 }
 
 // makeCronJob makes the job of the entry's next tick and passes it through the enqueue middleware, once.

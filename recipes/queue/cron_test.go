@@ -2,6 +2,7 @@ package queue_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -38,12 +39,42 @@ func TestCronLogsATickThatARestartHasMissed(t *testing.T) {
 	})
 }
 
-func TestCronLogsASkippedTick(t *testing.T) {
+// The process that stops may have been about to fire the tick.
+func TestCronFiresATickThatFallsIntoAHandover(t *testing.T) {
+	for _, late := range []time.Duration{time.Millisecond, time.Second} {
+		withRig(t, func(t *testing.T, r *rig) {
+			p := r.open(queue.WithShards(1))
+			stop := p.cron(everyTenSeconds())
+			r.Elapse(time.Second)
+			stop()
+			entries, err := p.CronEntries(t.Context())
+			require.NoError(t, err)
+			r.Elapse(time.Until(entries[0].Due()) + late)
+			p.cron(everyTenSeconds())
+			p.cron(everyTenSeconds())
+			r.Elapse(time.Second)
+			require.Equal(t, 1, p.stats().Ready)
+			require.NotContains(t, r.logged(), "level=WARN")
+		})
+	}
+}
+
+func TestCronLogsSkippedTicksAfterAnHour(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		entry := everyTenSeconds()
 		entry.SkipIfUnfinished = true
-		r.open(queue.WithShards(1)).cron(entry)
-		r.Elapse(11 * time.Second)
+		p := r.open(queue.WithShards(1))
+		stop := p.cron(entry)
+		r.Elapse(21 * time.Second)
+		stop()
+		require.NotContains(t, r.logged(), "level=WARN")
+
+		lastTick := time.Now().Add(-time.Hour + 15*time.Second)
+		_, err := p.client.Put(t.Context(), "q/q/k/report", fmt.Appendf(nil, "%016x", lastTick.UnixMilli()))
+		require.NoError(t, err)
+		entry.CatchUp = time.Minute
+		p.cron(entry)
+		r.Elapse(10 * time.Second)
 		require.NotContains(t, r.logged(), "level=WARN")
 		r.Elapse(10 * time.Second)
 		require.Regexp(t, `cron entry has skipped a tick.* entry=report .*job=\w`, r.logged())
