@@ -158,6 +158,20 @@ func TestWrongClockDeletesNothingFreshOfAnIdleTopic(t *testing.T) {
 	}
 }
 
+// The later messages share the age mark of the earlier ones.
+func TestReaderWithAWrongClockKeepsMessagesForTheirFullAge(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+		r.publishAndExit()
+		time.Sleep(idleAge / 21)
+		r.publishAndExit()
+		r.backdate()
+		time.Sleep(idleAge - time.Second)
+		require.GreaterOrEqual(r, r.read(pubsub.Earliest()), int64(3))
+		time.Sleep(idleAge / 5)
+		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
 func TestLastMessagesOfARunningPublisherExpire(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 		r.publish(3)

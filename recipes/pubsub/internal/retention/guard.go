@@ -12,8 +12,11 @@ import (
 )
 
 const (
-	// A mark covers the records of 1/markShare of the maximum age, and ends as much before that age.
+	// A mark covers the records of 1/markShare of the maximum age, and ends as much before that age, so that it delays no
+	// trimming. It is dropped as much after that age: only then are all its records known to be old.
 	markShare = 20
+	// markSlack allows for the whole seconds in which leases are read.
+	markSlack = 2 * time.Second
 	// guardSave is the most time that a change of the cluster's leader hides from a guard that is read often.
 	guardSave = time.Minute
 	// guardTTLMax keeps the lease within what servers grant.
@@ -22,7 +25,7 @@ const (
 
 // ageGuard knows which records are fresh, without any host's clock. Its key has a lease that is never renewed, so the
 // remaining TTL is a stopwatch. A new leader may restart that, which only makes records seem younger. The lease outlasts
-// every mark.
+// each write of the key by the maximum age.
 type ageGuard struct {
 	TTL   time.Duration   `json:"ttl"`  // of the lease, when the marks had their ages
 	Seen  client.Revision `json:"seen"` // records up to it have been given a mark
@@ -30,11 +33,12 @@ type ageGuard struct {
 
 	kv      client.KV
 	elapsed time.Duration // since the key was written
+	ended   int           // how many of the leading marks have ended
 	timed   timed         // zero if it does not describe this guard
 }
 
 // timed says that each record in (After, Until] has had a mark for an age. It is written with the guard and has no lease, so
-// it tells a mark that has ended from one that was never made: by an earlier release, or before the age was set or raised.
+// it tells a mark that was dropped from one that was never made: by an earlier release, or before the age was set or raised.
 type timed struct {
 	After client.Revision `json:"after"`
 	Until client.Revision `json:"until"`
@@ -78,7 +82,7 @@ func readGuard(ctx context.Context, t *store.Topic, s *store.State) (*ageGuard, 
 	return g, nil
 }
 
-// advance ages the marks by a reading of the lease, and drops those that have ended.
+// advance ages the marks by a reading of the lease, drops those whose records are old, and counts those that have ended.
 func (g *ageGuard) advance(lease client.LeaseInfo, maxAge time.Duration) {
 	if g.elapsed = g.TTL - lease.TTL; g.elapsed < -time.Second { // restarted
 		g.elapsed = lease.Granted - lease.TTL
@@ -87,23 +91,33 @@ func (g *ageGuard) advance(lease client.LeaseInfo, maxAge time.Duration) {
 	for i := range g.Marks {
 		g.Marks[i].Age += g.elapsed
 	}
-	g.Marks = slices.DeleteFunc(g.Marks, func(m mark) bool { return m.Age+time.Second >= maxAge-maxAge/markShare })
+	g.Marks = slices.DeleteFunc(g.Marks, func(m mark) bool { return m.Age-markSlack-maxAge/markShare >= maxAge })
+	g.ended = 0
+	for _, m := range g.Marks {
+		if m.Age+time.Second < maxAge-maxAge/markShare {
+			break
+		}
+		g.ended++
+	}
 }
 
 // limit returns the revision after which records are fresh, or else now.
 func (g *ageGuard) limit(now client.Revision) client.Revision {
-	if len(g.Marks) > 0 {
-		return g.Marks[0].After
+	if len(g.Marks) > g.ended {
+		return g.Marks[g.ended].After
 	}
 	return now
 }
 
-// expired returns the revision up to which records are old by the cluster's clock: their mark, or a later one, has ended.
+// expired returns the revision up to which records are old by the cluster's clock: their mark, or a later one, was dropped.
 func (g *ageGuard) expired() client.Revision {
-	if len(g.Marks) > 0 && g.Marks[0].After <= g.timed.After {
+	if len(g.Marks) == 0 {
+		return g.timed.Until
+	}
+	if g.Marks[0].After <= g.timed.After {
 		return 0
 	}
-	return min(g.timed.Until, g.limit(g.Seen))
+	return min(g.timed.Until, g.Marks[0].After)
 }
 
 // startTiming begins timed at a recent mark, unless it has begun. It follows cover, and reports whether it has changed the guard.
@@ -140,7 +154,7 @@ func (g *ageGuard) update(ctx context.Context, t *store.Topic, newest client.Rev
 // cover gives the records up to a revision a mark, and reports whether the guard should be saved. An exact pass
 // relies on a mark that exists: it may come long after the records, which followed a publisher's own pass closely.
 func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact bool) bool {
-	n, seen := len(g.Marks), g.Seen
+	n, seen := len(g.Marks)-g.ended, g.Seen
 	g.Seen = max(seen, newest)
 	if newest > seen && (n == 0 || !exact && !g.hasRecentMark(maxAge)) {
 		g.Marks = append(g.Marks, mark{After: seen})
