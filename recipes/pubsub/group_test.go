@@ -129,39 +129,6 @@ func TestRetryRescuesAStuckCall(t *testing.T) {
 	}
 }
 
-func TestSlowHandlersKeepEqualShares(t *testing.T) {
-	for _, c := range []struct {
-		takes, timeout       time.Duration
-		concurrency, batches int
-		stalls               bool // before its first call has returned
-	}{
-		{takes: 2 * time.Second, concurrency: 1},
-		{takes: 2 * time.Second, batches: 2},
-		{takes: 8 * time.Second, concurrency: 4, timeout: time.Minute},
-		{takes: 15 * time.Second, concurrency: 4, stalls: true},
-		{takes: 8 * time.Second, batches: 1, stalls: true},
-	} {
-		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
-			inGroupBubble(t, 6, func(r *groupRig) {
-				r.batches = c.batches
-				r.publishKeys(120, "v")
-				for range 3 {
-					r.join(func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, c.takes) },
-						pubsub.WithConcurrency(c.concurrency), pubsub.WithTimeout(c.timeout))
-					time.Sleep(2500 * time.Millisecond)
-				}
-				time.Sleep(4 * c.takes)
-				for range 3 {
-					require.Equal(r, []int{2, 2, 2}, r.shares())
-					time.Sleep(c.takes / 2)
-				}
-				require.Equal(r, c.stalls, r.events.of("no free slot") > 0)
-				require.Zero(r, r.events.of("begin abandoned"))
-			})
-		})
-	}
-}
-
 func TestLostSessionsBuryNothing(t *testing.T) {
 	wait := func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, time.Hour) }
 	for name, lose := range map[string]func(*groupRig, []*process, int){

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
+	"github.com/latchkey-go/latchkey/recipes/internal/stall"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -34,6 +35,7 @@ type load struct {
 	// Owned by the member's goroutine: started at the last tick, and when a slot was last free or changed hands.
 	sampled    uint64
 	progressed time.Time
+	warned     bool // that the member is busy
 }
 
 // returned records a call's duration. An outlier is forgotten after a few hundred calls.
@@ -64,9 +66,20 @@ func (r *runner) checkLoad() {
 	}
 	stalled := time.Since(l.progressed) > r.stallTimeout() && (l.busy.Load() || l.waiting.Load() > 0)
 	busy := stalled || r.pool.Exhausted()
-	if was := l.busy.Swap(busy); busy && !was {
+	l.busy.Store(busy)
+	r.logLoad(busy)
+}
+
+// logLoad warns of a busy member, and of its recovery. Slow handlers make a healthy member busy too, so the warning
+// needs an abandoned call or a long stall.
+func (r *runner) logLoad(busy bool) {
+	l := &r.load
+	stuck := r.pool.Abandoned() > 0 || time.Since(l.progressed) >= stall.After
+	if busy && stuck && !l.warned {
+		l.warned = true
 		r.log.Warn("member has no free slot, and leaves its partitions to the others", "slots", r.Concurrency, "abandoned", r.pool.Abandoned())
-	} else if was && !busy {
+	} else if !busy && l.warned {
+		l.warned = false
 		r.log.Warn("member has a free slot again")
 	}
 }
