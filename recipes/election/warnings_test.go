@@ -48,7 +48,7 @@ func TestUnreadStepDownIsLogged(t *testing.T) {
 			require.NoError(t, err)
 			sick.Store(true)
 			if read {
-				<-l.StepDownRequested()
+				require.ErrorIs(t, <-l.StepDownRequested(), election.ErrUnhealthy)
 			}
 			m.Elapse(time.Minute)
 			require.True(t, l.Valid())

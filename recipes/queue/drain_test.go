@@ -58,7 +58,8 @@ func TestLoopWaitsForOtherDeliveriesOnlyWithADrainTimeout(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			began := time.Now()
-			for range p.Jobs(ctx, opts...) {
+			for _, err := range p.Jobs(ctx, opts...) {
+				require.ErrorIs(t, err, ctx.Err())
 				cancel()
 			}
 			require.InDelta(t, wait, time.Since(began).Seconds(), 1)

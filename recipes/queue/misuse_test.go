@@ -17,8 +17,8 @@ func TestLoopThatFinishesNoDeliveryIsLogged(t *testing.T) {
 		p.enqueue("x")
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+5*time.Second)
 		defer cancel()
-		for range p.Jobs(ctx, queue.WithConcurrency(1)) {
-			require.Equal(t, ctx.Err() != nil, strings.Contains(r.logged(), "unfinished deliveries occupy every slot"))
+		for _, err := range p.Jobs(ctx, queue.WithConcurrency(1)) {
+			require.Equal(t, err != nil, strings.Contains(r.logged(), "unfinished deliveries occupy every slot"))
 		}
 	})
 }
