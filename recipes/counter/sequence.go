@@ -93,7 +93,9 @@ func (s *Sequence) reserve(ctx context.Context) error {
 			return err
 		}
 		s.reportGap(stored, start)
-		s.end, s.left, s.epoch = end.value, s.size, end.epoch
+		s.end = end.value
+		s.left = s.size
+		s.epoch = end.epoch
 		return nil
 	})
 }
