@@ -203,10 +203,14 @@ func (c *Cluster) Client() *client.Client {
 // "https://host:port" where ClientTLS is set.
 func (c *Cluster) Endpoints() []string {
 	var endpoints []string
-	for _, cfg := range c.configs {
-		endpoints = append(endpoints, strings.TrimPrefix(cfg.ListenClientURLs[0], "http://"))
+	for i := range c.configs {
+		endpoints = append(endpoints, c.endpoint(i))
 	}
 	return endpoints
+}
+
+func (c *Cluster) endpoint(i int) string {
+	return strings.TrimPrefix(c.configs[i].ListenClientURLs[0], "http://")
 }
 
 // Member returns member i, nil while it is down.
@@ -259,10 +263,26 @@ func (c *Cluster) WaitReady(i int) {
 	}
 }
 
-// Kill ends member i abruptly, as a crash would.
+// Kill ends member i abruptly, as a crash would. It returns when [Cluster.Client] has noticed, so that only writes which
+// began earlier can be uncertain for that reason.
 func (c *Cluster) Kill(i int) {
 	if m := c.take(i); m != nil {
 		m.Kill()
+		c.awaitDisconnect(i)
+	}
+}
+
+// awaitDisconnect waits until the shared client has dropped its connection to member i, which is down.
+func (c *Cluster) awaitDisconnect(i int) {
+	c.mu.Lock()
+	shared := c.client
+	c.mu.Unlock()
+	if shared == nil || len(c.configs[i].ListenClientURLs) == 0 {
+		return
+	}
+	// The first request may still be sent on the old connection, and fails when that closes. The second needs a new one.
+	for range 2 {
+		_, _ = shared.Status(context.Background(), c.endpoint(i))
 	}
 }
 
@@ -273,6 +293,7 @@ func (c *Cluster) Stop(i int) {
 		if err := m.Stop(context.Background()); err != nil {
 			c.t.Errorf("stop member %d: %v", i, err)
 		}
+		c.awaitDisconnect(i)
 	}
 }
 
