@@ -6,16 +6,29 @@ import (
 	"regexp"
 )
 
+// rewrite returns what tx is to store for an encoded value. If tx has read the key as JSON, the long numbers are restored,
+// and a dropped field is logged after the commit.
+func (t *Typed[T]) rewrite(tx *Tx, key string, encoded []byte) []byte {
+	old := tx.run.read[t.client.ns+key]
+	if _, isJSON := t.codec.(jsonCodec[T]); !isJSON || old.ModRevision == 0 {
+		return encoded
+	}
+	written := keepLongNumbers[T](old.Value, encoded)
+	tx.AfterCommit(func(Revision) { t.warnOfDroppedField(key, old.Value, written) })
+	return written
+}
+
 // warnOfDroppedField logs if a value that was decoded and written again had a field that T lacks.
-func (t *Typed[T]) warnOfDroppedField(old KV, written []byte) {
-	if old.ModRevision == 0 {
+func (t *Typed[T]) warnOfDroppedField(key string, old, written []byte) {
+	unknown := checkFields[T](old)
+	if unknown == nil || checkFields[T](written) != nil { // a MarshalJSON method can write a field that T lacks
 		return
 	}
-	// A MarshalJSON method can write a field that T lacks.
-	if err := checkFields[T](old.Value); err != nil && checkFields[T](written) == nil {
-		log := t.client.core.log.With("prefix", t.client.ns)
-		log.Warn("Update has dropped a stored field that this program's type lacks", "key", old.Key, "reason", err)
+	if _, err := t.codec.Decode(old); err != nil {
+		return // the caller has replaced a value that it could not read
 	}
+	log := t.client.core.log.With("prefix", t.client.ns)
+	log.Warn("an update has dropped a stored field that this program's type lacks", "key", key, "reason", unknown)
 }
 
 // checkFields returns an error if the JSON value has a field that T lacks.

@@ -1,0 +1,49 @@
+package client
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// putBack stores a value, passes it from GetTx to PutTx, and returns what is then stored, and the warnings. A value that
+// cannot be decoded is replaced.
+func putBack[T any](t *testing.T, stored string) (value, log string) {
+	t.Helper()
+	log = warningsOf(t, func(ctx context.Context, c *Client) error {
+		if _, err := c.Put(ctx, "docs/k", []byte(stored)); err != nil {
+			return err
+		}
+		docs := NewTyped[T](c, "docs/")
+		err := c.Update(ctx, func(tx *Tx) error {
+			v, _ := docs.GetTx(tx, "k")
+			return docs.PutTx(tx, "k", v)
+		})
+		if err != nil {
+			return err
+		}
+		kv, err := c.GetOne(ctx, "docs/k")
+		value = string(kv.Value)
+		return err
+	})
+	return value, log
+}
+
+func TestPutTxLogsADroppedField(t *testing.T) {
+	type user struct{ Name string }
+	_, log := putBack[user](t, `{"Name":"a","Mail":"b"}`)
+	require.Contains(t, log, "dropped a stored field")
+	require.Contains(t, log, "prefix=docs/ key=k")
+
+	for _, stored := range []string{`{"Name":"a"}`, `{"Name":1}`, "not JSON"} {
+		_, log = putBack[user](t, stored)
+		require.Empty(t, log, stored)
+	}
+}
+
+func TestPutTxKeepsLongNumbers(t *testing.T) {
+	const stored = `{"id":9007199254740993}`
+	value, _ := putBack[map[string]any](t, stored)
+	require.Equal(t, stored, value)
+}
