@@ -257,7 +257,7 @@ func (p *puller[T]) resultInDrain(err error) error {
 }
 
 // awaitFinish waits until the result of a delivery that was finished during the drain is stored. Finish does not wait
-// if it is given the context of Jobs, and the end of the loop would interrupt the job.
+// if it is given the context of Jobs or Receive, and close would interrupt the job.
 func (p *puller[T]) awaitFinish(d *Delivery[T]) {
 	if p.ctx.Err() != nil && d.closed.Load() {
 		_ = d.attempt.Wait(d.ctx) // after an error the job runs again
@@ -291,6 +291,12 @@ func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Deliver
 	p := q.pull(ctx, o, enough)
 	p.worker.Want(n)
 	var got []*Delivery[T]
+	done := func() {
+		for _, d := range got {
+			p.awaitFinish(d)
+		}
+		p.close()
+	}
 	var linger <-chan time.Time
 	for len(got) < n {
 		select {
@@ -300,13 +306,13 @@ func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Deliver
 			}
 			got = insertInOrder(got, d)
 		case <-linger:
-			return got, p.close, nil
+			return slices.Clone(got), done, nil
 		case <-p.ctx.Done():
 			p.close()
 			return nil, nil, p.err
 		}
 	}
-	return got, p.close, nil
+	return slices.Clone(got), done, nil
 }
 
 // insertInOrder adds a delivery to those of a Receive. Their goroutines pass them on in any order.

@@ -146,3 +146,27 @@ func TestLoopBodyDecidesAboutItsJobDuringTheDrain(t *testing.T) {
 		})
 	}
 }
+
+// The results race with the end of the worker, so there are many.
+func TestReceiveStoresResultsGivenWithItsEndedContext(t *testing.T) {
+	const jobs = 50
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		for range jobs {
+			p.enqueue("x")
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		got, done, err := p.Receive(ctx, jobs, queue.WithDrainTimeout(time.Minute))
+		cancel()
+		require.NoError(t, err)
+		require.Len(t, got, jobs)
+		r.Elapse(time.Second)
+		for _, d := range got {
+			_ = d.Finish(ctx, queue.Discard(nil)) // with that context it does not wait
+		}
+		done()
+		for _, d := range got {
+			require.Equal(t, queue.Dead, p.get(d.ID).State)
+		}
+	})
+}
