@@ -5,17 +5,12 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/recovery"
 )
 
 // A cluster that is restored or forced raises its revision and its raft term to clocks, so the two show whether a key was
 // written before that. See "Revisions after a recovery" in docs/internals/operations.md.
 const (
-	// firstClockRevision is a revision that a store reaches only by a recovery.
-	firstClockRevision = 1_000_000_000_000
-	// firstMicrosecondRevision is where the revision's clock changes its unit, and no longer matches that of the term.
-	firstMicrosecondRevision = 100_000_000_000_000
-	// revisionsPerTerm is the ratio of the two clocks.
-	revisionsPerTerm = 1000
 	// leastJump is 10 s on both clocks. Without a recovery it takes a million writes and a thousand elections.
 	leastJump = 1_000_000
 	// leastJumpWithoutTerm replaces leastJump where only the revision can tell.
@@ -25,21 +20,21 @@ const (
 // recoveredSince reports whether a cluster at the revision now was restored or forced after the revision written. It
 // calls term only if the revisions cannot tell.
 func recoveredSince(written, now client.Revision, term func() (uint64, error)) (bool, error) {
-	if written == 0 || now < firstClockRevision || now-written < leastJump {
+	if written == 0 || now < recovery.FirstClockRevision || now-written < leastJump {
 		return false, nil
 	}
-	if written < firstClockRevision {
+	if written < recovery.FirstClockRevision {
 		return true, nil
 	}
 	t, err := term()
 	if err != nil {
 		return false, err
 	}
-	recovery := client.Revision(t * revisionsPerTerm)
-	if recovery < firstClockRevision || now >= firstMicrosecondRevision {
+	recoveredAt := client.Revision(t * recovery.RevisionsPerTerm)
+	if recoveredAt < recovery.FirstClockRevision || now >= recovery.FirstMicrosecondRevision {
 		return now-written >= leastJumpWithoutTerm, nil
 	}
-	return recovery-written >= leastJump, nil
+	return recoveredAt-written >= leastJump, nil
 }
 
 // raftTerm returns the cluster's term. It asks about a lease without keys, which needs no permission, and lets that expire.

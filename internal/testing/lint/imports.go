@@ -93,7 +93,7 @@ var Rules = map[string]Rule{
 	"server/internal/datadir": {
 		Own: []string{
 			"server/internal/checkpoint", "server/internal/disk", "server/internal/etcddir", "server/internal/identity", "server/internal/replica",
-			"server/internal/state", "server/internal/wal",
+			"server/internal/state", "server/internal/wal", "internal/recovery",
 		},
 		External: []string{raft},
 	},
@@ -194,7 +194,7 @@ var Rules = map[string]Rule{
 
 	"recipes/barrier":             {Own: []string{"client", "recipes/fence", "recipes/internal/retry", "recipes/internal/naming"}},
 	"recipes/barrier/barriertest": {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "internal/testing/testrun", "recipes/barrier", "recipes/fence"}, External: []string{etcdAPI, testify}},
-	"recipes/counter":             {Own: []string{"client", "recipes/internal/retry"}},
+	"recipes/counter":             {Own: []string{"client", "internal/recovery", "recipes/internal/retry"}},
 	"recipes/counter/countertest": {Own: []string{"client", "client/clienttest", "internal/testing/conformance", "recipes/counter"}, External: []string{etcdAPI, testify}},
 
 	"recipes/internal/ephemeral":        {Own: []string{"client"}},
@@ -285,6 +285,7 @@ var Rules = map[string]Rule{
 
 	"internal/backoff":          {},
 	"internal/loglimit":         {},
+	"internal/recovery":         {},
 	"internal/forever":          {},
 	"internal/recipekey":        {Pure: true},
 	"internal/grpcbuf":          {External: []string{protobuf, grpc}},

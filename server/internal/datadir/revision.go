@@ -3,6 +3,8 @@ package datadir
 import (
 	"fmt"
 	"time"
+
+	"github.com/latchkey-go/latchkey/internal/recovery"
 )
 
 // A cluster that is restored or forced must issue no revision, and so no fencing token, that its predecessor has issued.
@@ -14,10 +16,6 @@ const (
 	// DefaultBumpRevision is more revisions than a cluster is likely to have written since a snapshot. It protects a
 	// cluster that cannot use the clock.
 	DefaultBumpRevision = 1_000_000_000
-	// firstClockRevision is a time in April 2026. A clock that reads less is not set.
-	firstClockRevision = 1_000_000_000_000
-	// firstRoundedRevision is the lowest number that Lua rounds when it prints it.
-	firstRoundedRevision = 100_000_000_000_000
 )
 
 // clockEpoch is the start of 2026.
@@ -33,14 +31,14 @@ type revisionClock struct {
 }
 
 var (
-	// standardClock stays below firstRoundedRevision until 2057.
-	standardClock = revisionClock{epoch: clockEpoch, unit: 10 * time.Microsecond, bump: 1}
+	// standardClock stays below recovery.FirstMicrosecondRevision until 2057.
+	standardClock = revisionClock{epoch: clockEpoch, unit: recovery.RevisionUnit, bump: 1}
 	// microsecondClock is that of 0.3.0. Revisions cannot go down, so its stores keep it.
 	microsecondClock = revisionClock{epoch: time.Unix(0, 0), unit: time.Microsecond, bump: 100_000}
 )
 
 func clockOf(revision int64) revisionClock {
-	if revision >= firstRoundedRevision {
+	if revision >= recovery.FirstMicrosecondRevision {
 		return microsecondClock
 	}
 	return standardClock
@@ -56,7 +54,7 @@ func ClockRevision(revision int64, now time.Time) int64 {
 }
 
 // FollowsClock reports whether a revision is large enough to descend from a reading of the clock.
-func FollowsClock(revision int64) bool { return revision >= firstClockRevision }
+func FollowsClock(revision int64) bool { return revision >= recovery.FirstClockRevision }
 
 // AheadOfClock reports whether the clock cannot protect a store at revision: it is behind, or not set.
 func AheadOfClock(revision int64, now time.Time) bool { return revision > ClockRevision(revision, now) }
@@ -81,19 +79,16 @@ func restoreBump(revision, bump int64, now time.Time) (int64, error) {
 		"repeat fencing tokens; leave it out, and the cluster continues at the clock", bump, revision, ClockRevision(revision+bump, now))
 }
 
-// A restored or forced cluster can have the cluster id of its predecessor, and clients such as Patroni reject a lower term
-// under the same id. So its term continues at a clock too.
-const termUnit = 10 * time.Millisecond
-
-// NextTerm returns the term from which a recovered cluster continues whose log ends in term.
+// NextTerm returns the term from which a recovered cluster continues whose log ends in term. That is a clock too, because the
+// cluster can have the id of its predecessor, and clients such as Patroni reject a lower term under the same id.
 func NextTerm(term uint64, now time.Time) uint64 {
 	if ClockRevision(0, now) == 0 {
 		return term
 	}
-	return max(term, uint64(now.Sub(clockEpoch)/termUnit))
+	return max(term, uint64(now.Sub(clockEpoch)/recovery.TermUnit))
 }
 
 // TermFollowsClock reports whether a term descends from one that NextTerm took from the clock.
 func TermFollowsClock(term uint64) bool {
-	return term >= firstClockRevision/uint64(termUnit/standardClock.unit)
+	return term >= recovery.FirstClockRevision/recovery.RevisionsPerTerm
 }
