@@ -193,6 +193,10 @@ func (s *stage) isCutOff(ctx context.Context) error {
 	if s.member, err = server.Start(ctx, s.config); err != nil {
 		return err
 	}
+	// A read is repeated until the client has reconnected. A write on the old connection would end as uncertain.
+	if _, err := s.c.GetOne(ctx, "config/shop/web"); err != nil {
+		return err
+	}
 	var rev client.Revision
 	for v := versions + 2; v <= versions+4; v++ {
 		if rev, err = s.set(ctx, v); err != nil {
