@@ -178,7 +178,10 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		if err != nil {
 			return err
 		}
-		b = t.rewrite(tx, key, b)
+		if t.usesJSON() {
+			b = keepLongNumbers[T](kv.Value, b)
+		}
+		t.warnOfLoss(tx, key, b)
 		if exists {
 			tx.Put(key, b, KeepLease())
 		} else {
@@ -282,8 +285,8 @@ func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
 	return t.items(kvs)
 }
 
-// PutTx is Put in a transaction. An encoding error also fails the transaction. If the transaction has read the key, long
-// numbers and unknown fields are treated as in [Typed.Update].
+// PutTx is Put in a transaction. An encoding error also fails the transaction. With the JSON codec it logs a warning if
+// the transaction has read the key, and v lacks a stored field that T cannot hold, or has a number that decoding has rounded.
 func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 	b, err := t.encode(key, v)
 	if err != nil {
@@ -293,7 +296,7 @@ func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 	if err := tx.run.open("PutTx", t.client.ns+key); err != nil {
 		return err
 	}
-	b = t.rewrite(tx, key, b)
+	t.warnOfLoss(tx, key, b)
 	t.protect(tx, key, OpPut(key, b, opts...))
 	tx.In(t.client).Put(key, b, opts...)
 	return nil

@@ -3,32 +3,42 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"log/slog"
 	"regexp"
 )
 
-// rewrite returns what tx is to store for an encoded value. If tx has read the key as JSON, the long numbers are restored,
-// and a dropped field is logged after the commit.
-func (t *Typed[T]) rewrite(tx *Tx, key string, encoded []byte) []byte {
-	old := tx.run.read[t.client.ns+key]
-	if _, isJSON := t.codec.(jsonCodec[T]); !isJSON || old.ModRevision == 0 {
-		return encoded
-	}
-	written := keepLongNumbers[T](old.Value, encoded)
-	tx.AfterCommit(func(Revision) { t.warnOfDroppedField(key, old.Value, written) })
-	return written
+func (t *Typed[T]) usesJSON() bool {
+	_, is := t.codec.(jsonCodec[T])
+	return is
 }
 
-// warnOfDroppedField logs if a value that was decoded and written again had a field that T lacks.
-func (t *Typed[T]) warnOfDroppedField(key string, old, written []byte) {
-	unknown := checkFields[T](old)
-	if unknown == nil || checkFields[T](written) != nil { // a MarshalJSON method can write a field that T lacks
+// warnOfLoss logs after the commit what a JSON value has lost that tx has read and writes again.
+func (t *Typed[T]) warnOfLoss(tx *Tx, key string, written []byte) {
+	old := tx.run.read[t.client.ns+key]
+	if old.ModRevision == 0 || !t.usesJSON() {
 		return
 	}
-	if _, err := t.codec.Decode(old); err != nil {
-		return // the caller has replaced a value that it could not read
+	log := func() *slog.Logger { return t.client.core.log.With("prefix", t.client.ns) }
+	tx.AfterCommit(func(Revision) {
+		if err := droppedField[T](old.Value, written); err != nil {
+			log().Warn("an update has dropped a stored field that this program's type lacks", "key", key, "reason", err)
+		}
+		if !bytes.Equal(keepLongNumbers[T](old.Value, written), written) {
+			log().Warn("an update has rounded a long stored number; decode it as int64 or json.Number", "key", key)
+		}
+	})
+}
+
+// droppedField returns an error that names a field which was stored, and is not written because T lacks it.
+func droppedField[T any](stored, written []byte) error {
+	unknown := checkFields[T](stored)
+	if unknown == nil || checkFields[T](written) != nil { // a MarshalJSON method can write a field that T lacks
+		return nil
 	}
-	log := t.client.core.log.With("prefix", t.client.ns)
-	log.Warn("an update has dropped a stored field that this program's type lacks", "key", key, "reason", unknown)
+	if readable := json.Unmarshal(stored, new(T)) == nil; !readable {
+		return nil // the caller has replaced the value
+	}
+	return unknown
 }
 
 // checkFields returns an error if the JSON value has a field that T lacks.

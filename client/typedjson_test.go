@@ -42,8 +42,13 @@ func TestPutTxLogsADroppedField(t *testing.T) {
 	}
 }
 
-func TestPutTxKeepsLongNumbers(t *testing.T) {
+func TestPutTxLogsARoundedNumber(t *testing.T) {
 	const stored = `{"id":9007199254740993}`
-	value, _ := putBack[map[string]any](t, stored)
+	value, log := putBack[map[string]any](t, stored)
+	require.Equal(t, `{"id":9007199254740992}`, value, "PutTx stores what it is given")
+	require.Contains(t, log, "rounded a long stored number")
+
+	value, log = putBack[map[string]int64](t, stored)
 	require.Equal(t, stored, value)
+	require.Empty(t, log)
 }
