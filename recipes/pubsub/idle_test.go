@@ -172,6 +172,20 @@ func TestReaderWithAWrongClockKeepsMessagesForTheirFullAge(t *testing.T) {
 	})
 }
 
+// A mark of the earlier age spans more than the whole new age.
+func TestReaderWithAWrongClockKeepsFreshMessagesAfterTheAgeIsLowered(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(time.Hour)}, func(r *topicRig) {
+		r.publishAndExit()
+		time.Sleep(2 * idleAge)
+		r.publishAndExit()
+		require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: idleAge}))
+		r.backdate()
+		require.GreaterOrEqual(r, r.read(pubsub.Earliest()), int64(3))
+		time.Sleep(idleAge * 5 / 4)
+		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
 func TestLastMessagesOfARunningPublisherExpire(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 		r.publish(3)

@@ -39,6 +39,7 @@ type ageGuard struct {
 
 // timed says that each record in (After, Until] has had a mark for an age. It is written with the guard and has no lease, so
 // it tells a mark that was dropped from one that was never made: by an earlier release, or before the age was set or raised.
+// It does not hold for a lower age either, whose marks span less time.
 type timed struct {
 	After client.Revision `json:"after"`
 	Until client.Revision `json:"until"`
@@ -69,13 +70,12 @@ func readGuard(ctx context.Context, t *store.Topic, s *store.State) (*ageGuard, 
 	}
 	for _, kv := range res.Results[1].Get.KVs {
 		var stored timed
-		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age < maxAge {
+		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age != maxAge {
 			continue
 		}
 		ended := g.kv.ModRevision == 0 && history{&s.History}.last().Until <= stored.Until
 		if ended || kv.ModRevision == g.kv.ModRevision {
 			g.timed = stored
-			g.timed.Age = maxAge
 			g.Seen = stored.Until
 		}
 	}
@@ -163,7 +163,7 @@ func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact boo
 	if newest > seen && !g.hasRecentMark(maxAge) {
 		g.timed = timed{} // the records may be younger than their mark
 	}
-	return newest > seen || n > 0 && g.elapsed >= guardSave
+	return newest > seen || len(g.Marks) > 0 && g.elapsed >= guardSave
 }
 
 // save writes the guard, unless another pass has.

@@ -23,5 +23,15 @@ func TestAgeGuardOutlastsLeaderChanges(t *testing.T) {
 		g.advance(client.LeaseInfo{TTL: ttl, Granted: granted}, maxAge)
 	}
 	require.GreaterOrEqual(t, minutes, 57)
-	require.False(t, g.cover(9, maxAge, false), "an idle topic is not written")
+	g.advance(client.LeaseInfo{TTL: ttl - 10*time.Minute, Granted: granted}, maxAge)
+	require.False(t, g.cover(9, maxAge, false), "an idle topic is not written once its marks are dropped")
+}
+
+// Time that is not saved is lost at the next change of leader.
+func TestEndedMarkIsSavedUntilItIsDropped(t *testing.T) {
+	const maxAge, granted = time.Hour, 2 * time.Hour
+	g := &ageGuard{TTL: granted, Seen: 9, Marks: []mark{{After: 5}}}
+	g.advance(client.LeaseInfo{TTL: granted - maxAge, Granted: granted}, maxAge)
+	require.Equal(t, 1, g.ended)
+	require.True(t, g.cover(9, maxAge, false))
 }
