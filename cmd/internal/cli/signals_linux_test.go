@@ -53,6 +53,7 @@ type parent struct {
 	conduct
 	name, line string
 	prepare    string
+	failure    string // the key that records a failed command
 	// For a worker: what lists its dead letters, and what prints done if nothing is left to do.
 	dead, backlog, done string
 }
@@ -61,10 +62,13 @@ var parents = []parent{
 	{conduct: wraps, name: "lock", line: "lock l -- CHILD"},
 	{conduct: wraps, name: "rwlock", line: "rwlock l -- CHILD"},
 	{conduct: wraps, name: "semaphore", line: "semaphore s --limit=1 -- CHILD"},
-	{conduct: wraps, name: "elect", line: "elect e v --again -- CHILD"},
+	{conduct: wraps, name: "elect", line: "elect e v --again -- CHILD", failure: "e.unhealthy/last"},
 	{conduct: wraps, name: "barrier enter", line: "barrier enter b --count=1 -- CHILD"},
 	{conduct: wraps, name: "counter next", line: "counter next c -- CHILD"},
-	{conduct: conduct{stops: fourStops, passes: unchanged}, name: "service register", line: "service register s h:1 --drain=1ms -- CHILD"},
+	{
+		conduct: conduct{stops: fourStops, passes: unchanged},
+		name:    "service register", line: "service register s h:1 --drain=1ms -- CHILD", failure: "s.unhealthy/last",
+	},
 	{
 		conduct: conduct{stops: fourStops, passes: unchanged, repeats: true, streams: true},
 		name:    "exec-watch", line: "exec-watch k --rev=1 -- CHILD", prepare: "put k v",
@@ -152,6 +156,15 @@ func (r *trial) requireWork(want string) {
 	require.Equal(r.t, want, got)
 }
 
+// takeFailure requires the record of a failed command, if the parent keeps one, and deletes it.
+func (r *trial) takeFailure(exitCode int) {
+	r.t.Helper()
+	if key := r.parent.failure; key != "" {
+		require.Contains(r.t, r.must("get "+key), fmt.Sprintf("exited with code %d", exitCode))
+		r.must("del " + key)
+	}
+}
+
 // signalLatchkey sends s to latchkey alone, and lets the command succeed.
 func (r *trial) signalLatchkey(s syscall.Signal, times int) {
 	for n := range times {
@@ -189,6 +202,9 @@ func (r *trial) killCommand(s syscall.Signal, both bool) {
 	if !r.parent.retries || both && r.stops(s) {
 		require.Equal(r.t, 128+int(s), r.exitCode())
 		r.requireWork("waiting")
+		if shutdown := both && slices.Contains(fourStops, s); !shutdown {
+			r.takeFailure(128 + int(s))
+		}
 		return
 	}
 	if r.parent.dead == "" {
@@ -213,7 +229,7 @@ var signalTargets = map[string]func(*trial, syscall.Signal){
 var everydayCells = []string{
 	"lock/SIGQUIT/twice/file", "lock/SIGTERM/twice/closed", "rwlock/SIGUSR1/twice/full", "semaphore/SIGINT/both/stalled",
 	"elect/SIGHUP/latchkey/closed", "barrier enter/SIGUSR2/child/file", "counter next/SIGHUP/both/full",
-	"service register/SIGQUIT/twice/stalled", "exec-watch/SIGHUP/latchkey/file",
+	"service register/SIGQUIT/twice/stalled", "exec-watch/SIGHUP/latchkey/file", "elect/SIGUSR1/child/file",
 	"queue work/SIGTERM/twice/full", "queue work/SIGTERM/both/closed", "queue work/SIGQUIT/latchkey/stalled",
 	"topic work/SIGTERM/both/file", "topic work/SIGHUP/twice/closed", "topic work/SIGINT/child/full",
 	"render/SIGTERM/latchkey/closed", "render/SIGHUP/twice/file", "render --check/SIGQUIT/latchkey/full",
