@@ -154,7 +154,7 @@ func bury(b tab, q *queue.Queue[string], n int, text string) {
 	}
 	for job, err := range q.Jobs(b.t.Context()) {
 		require.NoError(b.t, err)
-		require.NoError(b.t, job.Dead(b.t.Context(), errors.New(text)))
+		require.NoError(b.t, job.Finish(b.t.Context(), queue.Discard(errors.New(text))))
 		if n--; n == 0 {
 			return
 		}
