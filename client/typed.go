@@ -286,7 +286,7 @@ func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
 }
 
 // PutTx is Put in a transaction. An encoding error also fails the transaction. With the JSON codec it logs a warning if
-// the transaction has read the key, and v lacks a stored field that T cannot hold, or has a number that decoding has rounded.
+// the transaction has read the key, and T lacks a stored field, or v has a stored integer in its place, but rounded.
 func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 	b, err := t.encode(key, v)
 	if err != nil {

@@ -23,7 +23,7 @@ func (t *Typed[T]) warnOfLoss(tx *Tx, key string, written []byte) {
 		if err := droppedField[T](old.Value, written); err != nil {
 			log().Warn("an update has dropped a stored field that this program's type lacks", "key", key, "reason", err)
 		}
-		if !bytes.Equal(keepLongNumbers[T](old.Value, written), written) {
+		if longInteger.Match(old.Value) && !bytes.Equal(keepLongNumbers[T](old.Value, written), written) {
 			log().Warn("an update has rounded a long stored number; decode it as int64 or json.Number", "key", key)
 		}
 	})
@@ -50,6 +50,9 @@ func checkFields[T any](value []byte) error {
 
 // longNumber finds a number that may have more digits than a float64 holds.
 var longNumber = regexp.MustCompile(`[0-9]{16}`)
+
+// longInteger is longNumber without fractions, which languages print differently for the same float64.
+var longInteger = regexp.MustCompile(`(^|[^0-9.])[0-9]{16,}($|[^0-9.eE])`)
 
 // keepLongNumbers returns updated, the JSON of a value that was decoded from stored and then changed, with the stored digits of
 // each number that decoding has rounded and that was left as it was. encoding/json decodes a number in an any as a float64.

@@ -52,3 +52,8 @@ func TestPutTxLogsARoundedNumber(t *testing.T) {
 	require.Equal(t, stored, value)
 	require.Empty(t, log)
 }
+
+func TestPutTxDoesNotLogFloatsOfOtherLanguages(t *testing.T) {
+	_, log := putBack[[]float64](t, `[3.3333333333333335e-05,1798431830123456.0,0.10000000000000001]`)
+	require.Empty(t, log)
+}
