@@ -186,6 +186,15 @@ func TestReaderWithAWrongClockKeepsFreshMessagesAfterTheAgeIsLowered(t *testing.
 	})
 }
 
+func TestLoweredAgeAppliesAtTheNextPass(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(time.Hour)}, func(r *topicRig) {
+		r.publishAndExit()
+		time.Sleep(2 * idleAge)
+		require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: idleAge}))
+		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
 func TestLastMessagesOfARunningPublisherExpire(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 		r.publish(3)

@@ -17,6 +17,7 @@ import (
 // also to messages that have not been handled; [Lag] counts those.
 type Retention struct {
 	// Age is how long messages are kept. A host with a wrong clock can shorten it by a fifth plus 2 s at most.
+	// For messages from before it was lowered, that is a fifth of the earlier value.
 	Age time.Duration `json:"age,omitempty"`
 	// Bytes limits the total size of the topic's records, excluding their keys.
 	Bytes int64 `json:"bytes,omitempty"`

@@ -39,7 +39,6 @@ type ageGuard struct {
 
 // timed says that each record in (After, Until] has had a mark for an age. It is written with the guard and has no lease, so
 // it tells a mark that was dropped from one that was never made: by an earlier release, or before the age was set or raised.
-// It does not hold for a lower age either, whose marks span less time.
 type timed struct {
 	After client.Revision `json:"after"`
 	Until client.Revision `json:"until"`
@@ -50,6 +49,8 @@ type timed struct {
 type mark struct {
 	After client.Revision `json:"after"`
 	Age   time.Duration   `json:"age"`
+	// Span is the mark's age when it last took records. It exceeds the mark's share if the maximum age was lowered since.
+	Span time.Duration `json:"span,omitempty"`
 }
 
 // readGuard reads a topic's guard as of now. If there is none, the records in the history get no mark.
@@ -70,12 +71,13 @@ func readGuard(ctx context.Context, t *store.Topic, s *store.State) (*ageGuard, 
 	}
 	for _, kv := range res.Results[1].Get.KVs {
 		var stored timed
-		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age != maxAge {
+		if json.Unmarshal(kv.Value, &stored) != nil || stored.Age < maxAge {
 			continue
 		}
 		ended := g.kv.ModRevision == 0 && history{&s.History}.last().Until <= stored.Until
 		if ended || kv.ModRevision == g.kv.ModRevision {
 			g.timed = stored
+			g.timed.Age = maxAge
 			g.Seen = stored.Until
 		}
 	}
@@ -91,7 +93,7 @@ func (g *ageGuard) advance(lease client.LeaseInfo, maxAge time.Duration) {
 	for i := range g.Marks {
 		g.Marks[i].Age += g.elapsed
 	}
-	g.Marks = slices.DeleteFunc(g.Marks, func(m mark) bool { return m.Age-markSlack-maxAge/markShare >= maxAge })
+	g.Marks = slices.DeleteFunc(g.Marks, func(m mark) bool { return m.Age-markSlack-max(m.Span, maxAge/markShare) >= maxAge })
 	g.ended = 0
 	for _, m := range g.Marks {
 		if m.Age+time.Second < maxAge-maxAge/markShare {
@@ -128,6 +130,7 @@ func (g *ageGuard) startTiming(maxAge time.Duration) bool {
 	if !g.hasRecentMark(maxAge) {
 		g.Marks = append(g.Marks, mark{After: g.Seen})
 	}
+	g.extendLastMark()
 	g.timed = timed{After: g.Marks[len(g.Marks)-1].After, Age: maxAge}
 	return true
 }
@@ -160,10 +163,21 @@ func (g *ageGuard) cover(newest client.Revision, maxAge time.Duration, exact boo
 		g.Marks = append(g.Marks, mark{After: seen})
 		return true
 	}
-	if newest > seen && !g.hasRecentMark(maxAge) {
+	if newest <= seen {
+		return len(g.Marks) > 0 && g.elapsed >= guardSave
+	}
+	if g.hasRecentMark(maxAge) {
+		g.extendLastMark()
+	} else {
 		g.timed = timed{} // the records may be younger than their mark
 	}
-	return newest > seen || len(g.Marks) > 0 && g.elapsed >= guardSave
+	return true
+}
+
+// extendLastMark records that the last mark covers the records up to now.
+func (g *ageGuard) extendLastMark() {
+	last := &g.Marks[len(g.Marks)-1]
+	last.Span = last.Age
 }
 
 // save writes the guard, unless another pass has.
