@@ -251,7 +251,11 @@ func (x *sim) check(job string, it *schema.Item) {
 			x.fail("expired job %s: %d effects, dead %v, expiry time %d", job, effects, dead, it.Expires)
 		}
 	case payload == "poison":
-		if !dead || x.killed[job] > limit+2*x.acquitted[job] {
+		acquitted := x.acquitted[job]
+		if chunk, _, packed := schema.ParsePartID(job); packed {
+			acquitted += x.acquitted[chunk]
+		}
+		if !dead || x.killed[job] > limit+2*acquitted {
 			x.fail("poison %s: dead %v, killed %d", job, dead, x.killed[job])
 		}
 	case payload == "tx":
