@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -27,6 +26,7 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 )
@@ -73,20 +73,10 @@ func startHAProxy(t *testing.T, member string) *haproxy {
 	return p
 }
 
-// runUntilTheTestEnds starts a process that t.Context kills. Pdeathsig, for a test that crashes, is sent when the thread that
-// started the process ends, so that thread is kept for as long as the process runs.
+// runUntilTheTestEnds starts a process that t.Context kills.
 func runUntilTheTestEnds(t *testing.T, process *exec.Cmd) {
-	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started := make(chan error)
-	var running sync.WaitGroup
-	t.Cleanup(running.Wait)
-	running.Go(func() {
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		started <- process.Start()
-		_ = process.Wait()
-	})
-	require.NoError(t, <-started)
+	require.NoError(t, harness.StartChild(process, syscall.SIGKILL))
+	t.Cleanup(func() { _ = process.Wait() })
 }
 
 func listenOnLoopback(t *testing.T) *net.TCPListener {

@@ -77,8 +77,7 @@ func handle(addr string) error {
 func start(t *testing.T, stdout *os.File, variable string, argv ...string) (kill func()) {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), variable), stdout, t.Output()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	require.NoError(t, cmd.Start())
+	require.NoError(t, harness.StartChild(cmd, syscall.SIGKILL))
 	kill = func() {
 		_ = cmd.Process.Kill() // it may have been killed before
 		_ = cmd.Wait()

@@ -60,12 +60,18 @@ func (h *host) command(line string) *exec.Cmd {
 	cmd := exec.CommandContext(h.t.Context(), "sh", "-c", "exec "+line)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = h.dir, h.t.Output(), h.t.Output()
 	cmd.Env = append(os.Environ(), "PATH="+h.dir+":"+os.Getenv("PATH"), "LATCHKEY_ENDPOINTS="+h.cluster.Endpoints()[0])
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	return cmd
 }
 
-func (h *host) run(line string) { require.NoError(h.t, h.command(line).Run(), line) }
+// try runs a command that may fail.
+func (h *host) try(line string) error {
+	cmd := h.command(line)
+	require.NoError(h.t, harness.StartChild(cmd, syscall.SIGTERM))
+	return cmd.Wait()
+}
+
+func (h *host) run(line string) { require.NoError(h.t, h.try(line), line) }
 
 // start starts a command that ends with the test. await reads its standard error until done returns true for a line.
 func (h *host) start(line string) (await func(done func(line string) bool)) {
@@ -74,7 +80,7 @@ func (h *host) start(line string) (await func(done func(line string) bool)) {
 	defer to.Close()
 	cmd := h.command(line)
 	cmd.Stderr = to
-	require.NoError(h.t, cmd.Start())
+	require.NoError(h.t, harness.StartChild(cmd, syscall.SIGTERM))
 	lines := bufio.NewScanner(from)
 	scan := func(done func(string) bool) bool {
 		require.NoError(h.t, from.SetReadDeadline(time.Now().Add(patience)))
@@ -257,7 +263,7 @@ func TestNginxAcceptsTheExamplesWithoutInstances(t *testing.T) {
 		h.run(render)
 		require.Contains(t, h.read("conf.d/web.conf"), "down;")
 		h.write("web.tmpl", "upstream web {}")
-		require.Error(t, h.command(render).Run())
+		require.Error(t, h.try(render))
 	})
 }
 
@@ -285,7 +291,7 @@ func TestRenderFollowsARecreatedCluster(t *testing.T) {
 func TestKillBeforeTheReloadIsMadeUpFor(t *testing.T) {
 	onEachServer(t, func(t *testing.T, h *host) {
 		h.write("template", "new")
-		require.Error(t, h.command(`latchkey render --template=template --out=out -- sh -c 'kill -9 $PPID'`).Run())
+		require.Error(t, h.try(`latchkey render --template=template --out=out -- sh -c 'kill -9 $PPID'`))
 		require.Equal(t, "new", h.read("out"))
 		h.run("latchkey render --template=template --out=out --once -- cp out loaded")
 		require.Equal(t, "new", h.read("loaded"))
