@@ -179,7 +179,7 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 			return err
 		}
 		if t.usesJSON() {
-			b = keepLongNumbers[T](kv.Value, b)
+			b = keepLongNumbers[T](kv.Value, b, longNumber)
 		}
 		t.warnOfLoss(tx, key, b)
 		if exists {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"regexp"
+	"strings"
 )
 
 func (t *Typed[T]) usesJSON() bool {
@@ -23,7 +24,7 @@ func (t *Typed[T]) warnOfLoss(tx *Tx, key string, written []byte) {
 		if err := droppedField[T](old.Value, written); err != nil {
 			log().Warn("an update has dropped a stored field that this program's type lacks", "key", key, "reason", err)
 		}
-		if longInteger.Match(old.Value) && !bytes.Equal(keepLongNumbers[T](old.Value, written), written) {
+		if !bytes.Equal(keepLongNumbers[T](old.Value, written, longInteger), written) {
 			log().Warn("an update has rounded a long stored number; decode it as int64 or json.Number", "key", key)
 		}
 	})
@@ -51,12 +52,13 @@ func checkFields[T any](value []byte) error {
 // longNumber finds a number that may have more digits than a float64 holds.
 var longNumber = regexp.MustCompile(`[0-9]{16}`)
 
-// longInteger is longNumber without fractions, which languages print differently for the same float64.
-var longInteger = regexp.MustCompile(`(^|[^0-9.])[0-9]{16,}($|[^0-9.eE])`)
+// longInteger matches a long number unless it has a fraction, which languages print differently for the same float64.
+var longInteger = regexp.MustCompile(`^-?[0-9]{16,}$`)
 
 // keepLongNumbers returns updated, the JSON of a value that was decoded from stored and then changed, with the stored digits of
-// each number that decoding has rounded and that was left as it was. encoding/json decodes a number in an any as a float64.
-func keepLongNumbers[T any](stored, updated []byte) []byte {
+// each number that matches long, that decoding has rounded and that was left as it was. encoding/json decodes a number in an any
+// as a float64.
+func keepLongNumbers[T any](stored, updated []byte, long *regexp.Regexp) []byte {
 	if !longNumber.Match(stored) {
 		return updated
 	}
@@ -68,7 +70,7 @@ func keepLongNumbers[T any](stored, updated []byte) []byte {
 	if err != nil || bytes.Equal(unchanged, stored) {
 		return updated
 	}
-	tree, restored := restoreNumbers(exactJSON(stored), exactJSON(unchanged), exactJSON(updated))
+	tree, restored := restoreNumbers(exactJSON(stored), exactJSON(unchanged), exactJSON(updated), long)
 	if !restored {
 		return updated
 	}
@@ -89,17 +91,17 @@ func exactJSON(b []byte) (tree any) {
 
 // restoreNumbers puts the long numbers of stored into updated where that has the number of rounded, and reports whether any
 // differed.
-func restoreNumbers(stored, rounded, updated any) (_ any, restored bool) {
+func restoreNumbers(stored, rounded, updated any, long *regexp.Regexp) (_ any, restored bool) {
 	switch updated := updated.(type) {
 	case json.Number:
-		if exact, ok := stored.(json.Number); ok && rounded == updated && exact != updated && longNumber.MatchString(string(exact)) {
+		if exact, ok := stored.(json.Number); ok && rounded == updated && exact != updated && long.MatchString(string(exact)) {
 			return exact, true
 		}
 	case map[string]any:
 		stored, _ := stored.(map[string]any)
 		rounded, _ := rounded.(map[string]any)
-		for name, field := range updated {
-			if exact, ok := restoreNumbers(stored[name], rounded[name], field); ok {
+		for name, field := range rounded {
+			if exact, ok := restoreNumbers(storedField(stored, name), field, updated[name], long); ok {
 				updated[name] = exact
 				restored = true
 			}
@@ -108,11 +110,24 @@ func restoreNumbers(stored, rounded, updated any) (_ any, restored bool) {
 		stored, _ := stored.([]any)
 		rounded, _ := rounded.([]any)
 		for i := range min(len(stored), len(rounded), len(updated)) {
-			if exact, ok := restoreNumbers(stored[i], rounded[i], updated[i]); ok {
+			if exact, ok := restoreNumbers(stored[i], rounded[i], updated[i], long); ok {
 				updated[i] = exact
 				restored = true
 			}
 		}
 	}
 	return updated, restored
+}
+
+// storedField returns what encoding/json has decoded into the field with a name. It ignores case for the fields of a struct.
+func storedField(object map[string]any, name string) any {
+	if field, found := object[name]; found {
+		return field
+	}
+	for other, field := range object {
+		if strings.EqualFold(other, name) {
+			return field
+		}
+	}
+	return nil
 }

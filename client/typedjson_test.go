@@ -57,3 +57,21 @@ func TestPutTxDoesNotLogFloatsOfOtherLanguages(t *testing.T) {
 	_, log := putBack[[]float64](t, `[3.3333333333333335e-05,1798431830123456.0,0.10000000000000001]`)
 	require.Empty(t, log)
 }
+
+func TestPutTxDoesNotLogAFloatBesideALongInteger(t *testing.T) {
+	type sample struct {
+		Nanos int64
+		Value float64
+	}
+	_, log := putBack[sample](t, `{"Nanos":1798431830123456789,"Value":3.3333333333333335e-05}`)
+	require.Empty(t, log)
+}
+
+func TestLongNumberIsFoundInAFieldOfAnotherCase(t *testing.T) {
+	type document struct{ Meta map[string]any }
+	const stored = `{"meta":{"id":9007199254740993}}`
+	written, log := putBack[document](t, stored)
+	require.Contains(t, log, "rounded a long stored number")
+	kept := keepLongNumbers[document]([]byte(stored), []byte(written), longNumber)
+	require.Equal(t, `{"Meta":{"id":9007199254740993}}`, string(kept))
+}
