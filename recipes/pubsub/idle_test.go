@@ -186,6 +186,31 @@ func TestReaderWithAWrongClockKeepsFreshMessagesAfterTheAgeIsLowered(t *testing.
 	})
 }
 
+// No pass follows before the lease of the earlier age has expired.
+func TestTrimWithAWrongClockKeepsMessagesForARaisedAge(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+		r.publishAndExit()
+		require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: 10 * idleAge}))
+		time.Sleep(3 * idleAge)
+		r.backdate()
+		_, err := r.topic.Trim(r.ctx)
+		require.NoError(r, err)
+		require.EqualValues(r, 3, r.stored())
+		time.Sleep(11 * idleAge) // Trim has dated the last two messages
+		require.Zero(r, r.read(pubsub.Earliest()), "they still expire")
+	})
+}
+
+func TestMessagesOfAClockThatIsAheadExpire(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+		r.publishAndExit()
+		r.shiftTimes(24 * time.Hour)
+		require.EqualValues(r, 3, r.read(pubsub.Earliest()))
+		time.Sleep(2 * idleAge)
+		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
 func TestLoweredAgeAppliesAtTheNextPass(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(time.Hour)}, func(r *topicRig) {
 		r.publishAndExit()

@@ -17,7 +17,7 @@ import (
 // also to messages that have not been handled; [Lag] counts those.
 type Retention struct {
 	// Age is how long messages are kept. A host with a wrong clock can shorten it by a fifth plus 2 s at most.
-	// For messages from before it was lowered, that is a fifth of the earlier value.
+	// For messages from before the first pass with a lower age, that is a fifth of the earlier value, or unbounded if there was none.
 	Age time.Duration `json:"age,omitempty"`
 	// Bytes limits the total size of the topic's records, excluding their keys.
 	Bytes int64 `json:"bytes,omitempty"`
@@ -118,10 +118,15 @@ func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 // the topic is trimmed to them once, and the error is client.ErrNoSpace.
 func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 	in, err := t.handle.Refresh(ctx)
-	if err == nil {
-		err = in.SetRetention(ctx, store.Retention(r))
+	if err != nil {
+		return t.wrap("set retention of", err)
 	}
-	if in != nil && errors.Is(err, client.ErrNoSpace) {
+	earlier := in.Retention().Age
+	err = in.SetRetention(ctx, store.Retention(r))
+	if err == nil && earlier > 0 && r.Age > earlier {
+		t.trimmer.AgeRaised(ctx)
+	}
+	if errors.Is(err, client.ErrNoSpace) {
 		if _, failed := t.trimmer.Trim(ctx, in, (*store.Retention)(&r)); failed != nil {
 			err = errors.Join(err, failed)
 		} else {
