@@ -101,7 +101,7 @@ func restoreNumbers(stored, rounded, updated any, long *regexp.Regexp) (_ any, r
 		stored, _ := stored.(map[string]any)
 		rounded, _ := rounded.(map[string]any)
 		for name, field := range rounded {
-			if exact, ok := restoreNumbers(storedField(stored, name), field, updated[name], long); ok {
+			if exact, ok := restoreNumbers(storedField(stored, rounded, name), field, updated[name], long); ok {
 				updated[name] = exact
 				restored = true
 			}
@@ -119,13 +119,14 @@ func restoreNumbers(stored, rounded, updated any, long *regexp.Regexp) (_ any, r
 	return updated, restored
 }
 
-// storedField returns what encoding/json has decoded into the field with a name. It ignores case for the fields of a struct.
-func storedField(object map[string]any, name string) any {
-	if field, found := object[name]; found {
+// storedField returns what encoding/json has decoded into a field of rounded. It ignores the case of a stored name that no
+// field has exactly.
+func storedField(stored, rounded map[string]any, name string) any {
+	if field, found := stored[name]; found {
 		return field
 	}
-	for other, field := range object {
-		if strings.EqualFold(other, name) {
+	for other, field := range stored {
+		if _, taken := rounded[other]; !taken && strings.EqualFold(other, name) {
 			return field
 		}
 	}

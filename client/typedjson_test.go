@@ -75,3 +75,14 @@ func TestLongNumberIsFoundInAFieldOfAnotherCase(t *testing.T) {
 	kept := keepLongNumbers[document]([]byte(stored), []byte(written), longNumber)
 	require.Equal(t, `{"Meta":{"id":9007199254740993}}`, string(kept))
 }
+
+func TestLongNumberStaysOutOfAFieldThatDiffersInCase(t *testing.T) {
+	type span struct {
+		Start int64 `json:"t"`
+		End   int64 `json:"T"`
+	}
+	const stored = `{"t":1798431830123456789}`
+	written, log := putBack[span](t, stored)
+	require.Empty(t, log)
+	require.Equal(t, written, string(keepLongNumbers[span]([]byte(stored), []byte(written), longNumber)))
+}
