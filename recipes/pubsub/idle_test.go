@@ -201,13 +201,26 @@ func TestTrimWithAWrongClockKeepsMessagesForARaisedAge(t *testing.T) {
 	})
 }
 
-func TestMessagesOfAClockThatIsAheadExpire(t *testing.T) {
+func TestRaisedAgeCountsFromThePublish(t *testing.T) {
 	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
 		r.publishAndExit()
-		r.shiftTimes(24 * time.Hour)
+		time.Sleep(idleAge * 3 / 4)
+		require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: 2 * idleAge}))
+		time.Sleep(idleAge)
 		require.EqualValues(r, 3, r.read(pubsub.Earliest()))
-		time.Sleep(2 * idleAge)
+		time.Sleep(idleAge * 3 / 4)
 		require.Zero(r, r.read(pubsub.Earliest()))
+	})
+}
+
+func TestRaisedAgeMakesNoOldMessageFresh(t *testing.T) {
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxAge(idleAge)}, func(r *topicRig) {
+		r.publishAndExit()
+		time.Sleep(5 * idleAge)
+		require.NoError(r, r.topic.SetRetention(r.ctx, pubsub.Retention{Age: 2 * idleAge}))
+		_, err := r.topic.Trim(r.ctx)
+		require.NoError(r, err)
+		require.Zero(r, r.stored())
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
@@ -124,7 +125,7 @@ func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 	earlier := in.Retention().Age
 	err = in.SetRetention(ctx, store.Retention(r))
 	if err == nil && earlier > 0 && r.Age > earlier {
-		t.trimmer.AgeRaised(ctx)
+		_ = retention.ExtendGuard(ctx, in, earlier) // the limits are stored, and the next pass extends it too
 	}
 	if errors.Is(err, client.ErrNoSpace) {
 		if _, failed := t.trimmer.Trim(ctx, in, (*store.Retention)(&r)); failed != nil {

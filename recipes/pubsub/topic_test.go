@@ -284,11 +284,8 @@ func TestTrimmingByAnEarlierReleaseIsUnknown(t *testing.T) {
 
 // backdate makes every stored time a year older. That is what a publisher whose clock is behind writes, and what a host
 // whose clock is ahead sees.
-func (r *topicRig) backdate() { r.shiftTimes(-365 * 24 * time.Hour) }
-
-// shiftTimes adds a duration to every stored time.
-func (r *topicRig) shiftTimes(by time.Duration) {
-	ms := by.Milliseconds()
+func (r *topicRig) backdate() {
+	const year = 365 * 24 * 3600 * 1000
 	res, err := r.client.Get(r.ctx, "topic/t:", client.Prefix())
 	require.NoError(r, err)
 	for _, kv := range res.KVs {
@@ -296,13 +293,13 @@ func (r *topicRig) shiftTimes(by time.Duration) {
 		switch {
 		case strings.HasSuffix(kv.Key, ":segments"):
 			require.NoError(r, json.Unmarshal(kv.Value, &h))
-			h.At, h.Clock = h.At+ms, h.Clock+ms
+			h.At, h.Clock = h.At-year, h.Clock-year
 			for i := range h.Segments {
-				h.Segments[i].At += ms
+				h.Segments[i].At -= year
 			}
 			kv.Value = h.Encode()
 		case strings.Contains(kv.Key, ":log/") && !strings.HasSuffix(kv.Key, "floor"):
-			kv.Value = store.EncodeRecord([]*store.Message{{Payload: []byte("0")}}, time.Now().UnixMilli()+ms)
+			kv.Value = store.EncodeRecord([]*store.Message{{Payload: []byte("0")}}, time.Now().UnixMilli()-year)
 		default:
 			continue
 		}

@@ -211,6 +211,25 @@ func (g *ageGuard) save(ctx context.Context, t *store.Topic, maxAge time.Duratio
 	return err
 }
 
+// ExtendGuard makes the marks of an earlier maximum age last for the raised one. Their lease could otherwise expire before
+// the next pass. It adds no mark, which would make old records fresh.
+func ExtendGuard(ctx context.Context, t *store.Topic, earlier time.Duration) error {
+	s, err := t.State(ctx)
+	if err != nil || s.Retention.Age <= earlier {
+		return err
+	}
+	raised := s.Retention.Age
+	s.Retention.Age = earlier
+	g, err := readGuard(ctx, t, &s)
+	if err != nil || len(g.Marks) == 0 {
+		return err
+	}
+	if g.timed.Age > 0 {
+		g.timed = timed{After: max(g.timed.After, g.Marks[0].After), Age: raised}
+	}
+	return g.save(ctx, t, raised)
+}
+
 // ReleaseGuard calls remove, which deletes a topic, and then revokes the lease that the topic's guard had.
 func ReleaseGuard(ctx context.Context, c *client.Client, keys store.Keys, remove func() error) error {
 	res, err := c.Get(ctx, keys.AgeGuard)

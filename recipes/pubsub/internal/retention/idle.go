@@ -30,10 +30,10 @@ func Expire(ctx context.Context, t *store.Topic) {
 	}
 }
 
-// overdue reports whether the oldest segment should have been deleted by now, or is dated as far in the future by a wrong clock.
+// overdue reports whether the oldest segment should have been deleted by now.
 func overdue(s *store.State) bool {
 	h, age := &s.History, s.Retention.Age
-	return h.Swept < h.Trimmed.Until || len(h.Segments) > 0 && time.Since(time.UnixMilli(h.Segments[0].At)).Abs()-age > age/10
+	return h.Swept < h.Trimmed.Until || len(h.Segments) > 0 && time.Since(time.UnixMilli(h.Segments[0].At))-age > age/10
 }
 
 // idle reports whether no process seems to make passes.

@@ -43,11 +43,6 @@ func (tr *Trimmer) awaitTail(ctx context.Context, sc *schedule) {
 	}
 }
 
-// AgeRaised makes the age marks last for the new maximum age. Their lease could otherwise expire before the next pass.
-func (tr *Trimmer) AgeRaised(ctx context.Context) {
-	_ = tr.markTail(ctx) // the next pass does the same
-}
-
 // markTail gives the records since the last pass an age mark. Unlike a pass it does not raise the floor, so any number of
 // short-lived publishers can call it.
 func (tr *Trimmer) markTail(ctx context.Context) error {
