@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // readyLine is what both servers print on stderr when they serve clients.
@@ -233,8 +235,21 @@ func (m *Member) Exited() <-chan struct{} {
 	return done
 }
 
-// Pause freezes the process with SIGSTOP.
-func (m *Member) Pause() error { return m.signal(syscall.SIGSTOP) }
+// Pause freezes the process with SIGSTOP, and returns when all its threads have stopped. They keep serving until the one
+// that receives the signal gets a processor. Resume must not be called at the same time.
+func (m *Member) Pause() error {
+	if err := m.signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	pid, err := m.PID()
+	for again := err == nil; again; again = errors.Is(err, unix.EINTR) {
+		err = unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED|unix.WNOWAIT, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("pause %s: %w", m.Name, err)
+	}
+	return nil
+}
 
 // Resume continues a frozen process with SIGCONT.
 func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
