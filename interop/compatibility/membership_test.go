@@ -31,13 +31,14 @@ type changer struct {
 	t      *testing.T
 	ctx    context.Context
 	conns  []*grpc.ClientConn // of the first members, in order
+	kind   harness.Kind
 	leader int
 	names  map[uint64]string
 	said   []string
 }
 
 func newChanger(t *testing.T, s *side) *changer {
-	c := &changer{t: t, ctx: interoptest.Context(t), names: make(map[uint64]string)}
+	c := &changer{t: t, ctx: interoptest.Context(t), kind: s.cluster.Kind, names: make(map[uint64]string)}
 	for _, u := range s.cluster.Endpoints() {
 		conn, err := grpc.NewClient("passthrough:///"+strings.TrimPrefix(u, "http://"),
 			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUnaryInterceptor(s.called.unary))
@@ -91,6 +92,18 @@ func (c *changer) note(what string, h *pb.ResponseHeader, members []*pb.Member, 
 	c.said = append(c.said, line+" "+strings.Join(list, " "))
 }
 
+// settle waits until all members of etcd have applied the last change. A follower can respond before the leader has
+// applied it, and until then the leader drops another change without a response.
+func (c *changer) settle() {
+	if c.kind != harness.Etcd {
+		return
+	}
+	for place := range c.conns {
+		_, err := c.cluster(place).MemberList(c.ctx, &pb.MemberListRequest{Linearizable: true})
+		require.NoError(c.t, err)
+	}
+}
+
 func (c *changer) add(place int, name string, learner bool, urls ...string) {
 	r, err := c.cluster(place).MemberAdd(c.ctx, &pb.MemberAddRequest{PeerURLs: urls, IsLearner: learner})
 	if err == nil {
@@ -98,16 +111,19 @@ func (c *changer) add(place int, name string, learner bool, urls ...string) {
 		c.note("added "+name, r.Header, []*pb.Member{r.Member}, nil)
 	}
 	c.note("add "+name, r.GetHeader(), r.GetMembers(), err)
+	c.settle()
 }
 
 func (c *changer) remove(place int, name string) {
 	r, err := c.cluster(place).MemberRemove(c.ctx, &pb.MemberRemoveRequest{ID: c.id(name)})
 	c.note("remove "+name, r.GetHeader(), r.GetMembers(), err)
+	c.settle()
 }
 
 func (c *changer) update(place int, name string, urls ...string) {
 	r, err := c.cluster(place).MemberUpdate(c.ctx, &pb.MemberUpdateRequest{ID: c.id(name), PeerURLs: urls})
 	c.note("update "+name, r.GetHeader(), r.GetMembers(), err)
+	c.settle()
 }
 
 // promote asks again while a voter is said to be behind: etcd looks at that first, and on a busy machine one may be.
@@ -130,10 +146,12 @@ func (c *changer) move(place int, name string) {
 	c.note("move leader to "+name, r.GetHeader(), nil, err)
 }
 
-// becomeHealthy waits until the strict check lets a member in, and removes that.
-func (c *changer) becomeHealthy() {
+// becomeHealthy waits until the strict check at a place lets a member in, and removes that. Each member goes by the age
+// of its own connections.
+func (c *changer) becomeHealthy(place int) {
+	url := fmt.Sprint("http://127.0.0.1:", 5+place) // etcd makes the id of the URL and the second
 	for {
-		r, err := c.cluster(0).MemberAdd(c.ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:5"}})
+		r, err := c.cluster(place).MemberAdd(c.ctx, &pb.MemberAddRequest{PeerURLs: []string{url}})
 		if status.Code(err) == codes.Unavailable && c.ctx.Err() == nil {
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -142,15 +160,18 @@ func (c *changer) becomeHealthy() {
 			continue
 		}
 		require.NoError(c.t, err)
-		_, err = c.cluster(0).MemberRemove(c.ctx, &pb.MemberRemoveRequest{ID: r.Member.ID})
+		c.settle()
+		_, err = c.cluster(place).MemberRemove(c.ctx, &pb.MemberRemoveRequest{ID: r.Member.ID})
 		require.NoError(c.t, err)
+		c.settle()
 		return
 	}
 }
 
 func (c *changer) run() []string {
 	const learnerURL, otherURL = "http://127.0.0.1:1", "http://127.0.0.1:2"
-	c.becomeHealthy()
+	c.becomeHealthy(0)
+	c.becomeHealthy(1)
 	for _, bad := range [][]string{nil, {"127.0.0.1:1"}, {"http://127.0.0.1"}, {"http://127.0.0.1:1/path"}, {"ftp://127.0.0.1:1"}} {
 		c.add(0, "bad", false, bad...)
 	}
