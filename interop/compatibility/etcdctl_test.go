@@ -5,7 +5,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/exec"
 	"regexp"
@@ -178,9 +180,12 @@ var ctlNoise = []struct {
 	with    string
 }{
 	{regexp.MustCompile(`"(cluster_id|member_id|raft_term|ID|id|leader|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|dbSizeQuota)":-?\d+`), `"$1":N`},
-	{regexp.MustCompile(`\b[0-9a-f]{14,16}\b`), "ID"},
 	{regexp.MustCompile(`127\.0\.0\.1:\d+`), "ADDRESS"},
 	{regexp.MustCompile(`"(ClusterID|MemberID|RaftTerm)" : \d+`), `"$1" : N`},
+	// Hexadecimal ids come after the decimal ones, which can look the same. Those in keys and of members are not padded.
+	{regexp.MustCompile(`\b[0-9a-f]{16}\b`), "ID"},
+	{regexp.MustCompile(`(/lock|/leader)/[0-9a-f]+\b`), "$1/ID"},
+	{regexp.MustCompile(`(?m)(^|ADDRESS, )[0-9a-f]+, `), "${1}ID, "},
 	{regexp.MustCompile(`remaining\(\d+s\)`), "remaining(N)"},
 	{regexp.MustCompile(`"ttl":\d+`), `"ttl":N`},
 	{regexp.MustCompile(`"ts":"[^"]*"`), `"ts":T`},
@@ -196,6 +201,18 @@ func quiet(s string) string {
 		s = n.pattern.ReplaceAllString(s, n.with)
 	}
 	return s
+}
+
+func TestQuietHidesIDsOfAnyLength(t *testing.T) {
+	for _, format := range []string{
+		`"member_id":%d`, `"MemberID" : %d`, "lease %016x revoked", "g/lock/%x 31", "h/leader/%x",
+		"%x, started, m0", "http://127.0.0.1:2379, %x, 3.7.3",
+	} {
+		const longest = uint64(math.MaxUint64)
+		for id := longest; id > 0; id >>= 1 {
+			require.Equal(t, quiet(fmt.Sprintf(format, longest)), quiet(fmt.Sprintf(format, id)))
+		}
+	}
 }
 
 // TestEtcdctl types the same commands to etcdctl on both servers. What it
