@@ -238,11 +238,15 @@ func runQueueHerd(ctx context.Context, e *env) (*Run, error) {
 	timer := time.AfterFunc(warmUp, func() { open.Store(true) })
 	defer timer.Stop()
 	r.produce = enqueue
-	r.run = []queue.RunOption{queue.WithHooks(queue.Hooks{Ended: func(*queue.RawJob, time.Duration, error) {
-		if open.Load() {
-			jobs.Add(1)
+	countJobs := func(next queue.RawHandler) queue.RawHandler {
+		return func(ctx context.Context, j *queue.RawJob) error {
+			if open.Load() {
+				jobs.Add(1)
+			}
+			return next(ctx, j)
 		}
-	}})}
+	}
+	r.run = []queue.RunOption{queue.WithMiddleware(countJobs)}
 	res, err := r.measure(ctx)
 	if err != nil {
 		return nil, err
