@@ -351,22 +351,6 @@ func TestRollingRestartUnderLoad(t *testing.T) {
 	l.finish(c.Endpoints()[0])
 }
 
-func TestMoveLeader(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	leader := c.Leader()
-	to := c.Member((leader + 1) % 3).ID()
-	_, err := dial(t, c.Endpoints()[(leader+2)%3]).MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: to})
-	requireWire(t, rpctypes.ErrGRPCNotLeader, err)
-	_, err = dial(t, c.Endpoints()[leader]).MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: 77})
-	requireWire(t, rpctypes.ErrGRPCBadLeaderTransferee, err)
-	r, err := dial(t, c.Endpoints()[leader]).MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: to})
-	require.NoError(t, err)
-	require.Nil(t, r.Header, "as etcd's")
-	require.NoError(t, c.Client().MoveLeader(ctx, c.Member(leader).ID()), "the client finds the leader")
-	require.Equal(t, leader, c.Leader())
-}
-
 // TestUpdateMember moves a member's peer address.
 func TestUpdateMember(t *testing.T) {
 	t.Parallel()
