@@ -76,6 +76,7 @@ func TestAgentAddresses(t *testing.T) {
 	require.NoError(t, err)
 	stale.SetUnlinkOnClose(false)
 	require.NoError(t, stale.Close())
+	awaitRefusal(t, "unix", path)
 	url, stop := startAgent(s, "--listen=unix://"+path)
 	code, _, _ := s.run("", "agent", "--listen=unix://"+path)
 	require.Equal(t, 1, code)

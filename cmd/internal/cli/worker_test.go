@@ -156,20 +156,21 @@ func (h *switchedHandler) up() (down func()) {
 	h.t.Cleanup(s.Close)
 	return func() {
 		s.Close()
-		h.awaitRefusal()
+		awaitRefusal(h.t, "tcp", h.addr)
 	}
 }
 
 // awaitRefusal waits until nothing listens: a child that another test has just forked can still have the socket.
-func (h *switchedHandler) awaitRefusal() {
+func awaitRefusal(t *testing.T, network, addr string) {
+	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(time.Millisecond) {
-		conn, err := net.Dial("tcp", h.addr)
+		conn, err := net.Dial(network, addr)
 		if err != nil {
 			return
 		}
 		_ = conn.Close()
 	}
-	h.t.Fatal("the handler still listens")
+	t.Fatalf("%s still accepts connections", addr)
 }
 
 func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
