@@ -27,6 +27,7 @@ func removeAndEmpty(t *testing.T, c *servertest.Cluster, i, through int) {
 	killAndEmpty(t, c, i)
 	_, err := c.Member(through).Client().RemoveMember(testContext(t), id)
 	require.NoError(t, err)
+	catchUp(t, c) // a follower that still lists the member would tell it that it has run before
 }
 
 func addAt(t *testing.T, c *servertest.Cluster, i, through int) {
