@@ -68,7 +68,7 @@ func TestFirstThenCountThenRecovery(t *testing.T) {
 		Succeed(root.With("queue", "a"), failure)
 		time.Sleep(Period)
 		require.Equal(t, []string{"level=WARN msg=recovered queue=a after=failed total=5"}, out.take())
-		require.Empty(t, table.messages["failed"])
+		require.Zero(t, countSubjects(table, "failed"))
 		require.Zero(t, table.awaiting.Load())
 	})
 }
@@ -86,18 +86,24 @@ func TestAlternatingResultsAreOneFailure(t *testing.T) {
 	})
 }
 
+func countSubjects(table *Table, message string) int {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	return len(table.messages[message])
+}
+
 func TestNamesAndMemoryAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, table *Table, log *slog.Logger, out *output) {
 		for i := range 10_000 {
 			Fail(log.With("lock", i), failure, "error", fmt.Sprint("text ", i))
 		}
 		require.Len(t, out.take(), SubjectsMax+1)
-		require.Len(t, table.messages["failed"], SubjectsMax+1)
+		require.Equal(t, SubjectsMax+1, countSubjects(table, "failed"))
 		time.Sleep(Period)
 		require.Equal(t, []string{`level=WARN msg=failed lock=9999 error="text 9999" times=9899 includes_other_names=true`}, out.take())
 		time.Sleep(patience)
 		require.Empty(t, out.take())
-		require.Empty(t, table.messages["failed"])
+		require.Zero(t, countSubjects(table, "failed"))
 	})
 }
 
