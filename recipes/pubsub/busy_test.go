@@ -62,3 +62,16 @@ func TestBusyMemberIsLoggedOnlyAfterALongStall(t *testing.T) {
 		require.Equal(r, 1, r.events.of("member has a free slot again"))
 	})
 }
+
+// A member that cancels a claim because another has joined may own the partition nevertheless.
+func TestMembersThatStartTogetherGetTheirSharesAtOnce(t *testing.T) {
+	for range 10 {
+		inGroupBubble(t, 8, func(r *groupRig) {
+			for range 8 {
+				r.join(func(context.Context, *pubsub.Msg[string]) error { return nil })
+			}
+			time.Sleep(time.Second)
+			require.Equal(r, []int{1, 1, 1, 1, 1, 1, 1, 1}, r.shares())
+		})
+	}
+}

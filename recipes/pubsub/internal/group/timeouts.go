@@ -88,7 +88,8 @@ func (c *consumer) successor() string {
 // owesRetry reports whether the partition may have a message that has timed out only in other members, and that this
 // consumer has not tried. One that was just given its claim may not have read it yet. The caller holds mu.
 func (c *consumer) owesRetry() bool {
-	if c.adopted && time.Since(c.started) < rejoinTimeout {
+	mayHaveTimeouts := c.slot == nil || len(c.window.found.TimedOutIn) > 0
+	if c.adopted && mayHaveTimeouts && time.Since(c.started) < rejoinTimeout {
 		return true
 	}
 	return slices.ContainsFunc(c.window.deliveries, func(d *delivery) bool {
