@@ -1,31 +1,41 @@
 package harness
 
 import (
+	"errors"
 	"os/exec"
 	"runtime"
-	"sync"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // StartChild starts cmd, which receives the signal when this process ends, even by a crash. It sets cmd.SysProcAttr.
 //
 // Use it instead of setting Pdeathsig. Linux sends that signal when the thread that started the child ends, and each
-// member ends an arbitrary thread when it stops.
+// member ends an arbitrary thread when it stops. So the thread is reserved until the child has exited.
 func StartChild(cmd *exec.Cmd, signal syscall.Signal) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: signal}
 	started := make(chan error)
-	permanentThread() <- func() { started <- cmd.Start() }
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		if err := cmd.Start(); err != nil {
+			started <- err
+			return
+		}
+		pid := cmd.Process.Pid
+		started <- nil
+		_ = awaitChild(pid, unix.WEXITED) // it fails if cmd.Wait was faster
+	}()
 	return <-started
 }
 
-// permanentThread returns a channel whose functions run on a thread that lasts as long as the process.
-var permanentThread = sync.OnceValue(func() chan<- func() {
-	calls := make(chan func())
-	go func() {
-		runtime.LockOSThread()
-		for call := range calls {
-			call()
+// awaitChild waits until a child is in a state, unix.WEXITED or unix.WSTOPPED. It leaves the exit status to exec.Cmd.Wait.
+func awaitChild(pid, state int) error {
+	for {
+		err := unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), state|unix.WNOWAIT, nil)
+		if !errors.Is(err, unix.EINTR) {
+			return err
 		}
-	}()
-	return calls
-})
+	}
+}

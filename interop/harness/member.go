@@ -242,8 +242,8 @@ func (m *Member) Pause() error {
 		return err
 	}
 	pid, err := m.PID()
-	for again := err == nil; again; again = errors.Is(err, unix.EINTR) {
-		err = unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED|unix.WNOWAIT, nil)
+	if err == nil {
+		err = awaitChild(pid, unix.WSTOPPED)
 	}
 	if err != nil {
 		return fmt.Errorf("pause %s: %w", m.Name, err)
