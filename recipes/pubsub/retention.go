@@ -18,7 +18,7 @@ import (
 // also to messages that have not been handled; [Lag] counts those.
 type Retention struct {
 	// Age is how long messages are kept. A host with a wrong clock can shorten it by a fifth plus 2 s at most.
-	// For messages from before the first pass with a lower age, that is a fifth of the earlier value, or unbounded if there was none.
+	// After Age is changed, such a host can delete the existing messages earlier than that.
 	Age time.Duration `json:"age,omitempty"`
 	// Bytes limits the total size of the topic's records, excluding their keys.
 	Bytes int64 `json:"bytes,omitempty"`
