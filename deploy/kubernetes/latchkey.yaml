@@ -71,7 +71,7 @@ spec:
                 matchLabels: {app: latchkey}
       containers:
         - name: latchkey
-          image: latchkey:0.4.0
+          image: latchkey:0.5.0
           args: [server]
           env:
             - name: POD_NAME
