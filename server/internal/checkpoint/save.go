@@ -66,7 +66,7 @@ func (s *Store) update(conf *raftpb.ConfState, write func(*writer)) error {
 		return s.failed
 	}
 	s.spillSnapshots()
-	db, p := s.file.db, s.pos
+	db, p := s.file.db.DB, s.pos
 	var size int64
 	err := guard(func() error {
 		defer s.arena.reset()

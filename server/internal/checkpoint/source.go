@@ -74,7 +74,7 @@ func OpenSource(path string, needHash bool) (*Source, error) {
 	}
 	s := &Source{path: path, file: f, about: About{Hashed: needHash}}
 	if err := s.read(); err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, errors.Join(err, f.Close()))
+		return nil, fmt.Errorf("read %s: %w", path, errors.Join(err, s.Close()))
 	}
 	return s, nil
 }
@@ -107,7 +107,7 @@ func (s *Source) read() error {
 func (s *Source) About() About { return s.about }
 
 // Close lets go of the file.
-func (s *Source) Close() error { return s.file.Close() }
+func (s *Source) Close() error { return disk.CloseLocked(s.file) }
 
 // checkHash holds the file against the hash at its end.
 func checkHash(f *os.File) error {

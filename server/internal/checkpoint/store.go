@@ -76,7 +76,7 @@ type Store struct {
 
 // file is an open database. Readers hold it open when an Install or Close has taken it out of the store.
 type file struct {
-	db *bolt.DB
+	db *database
 
 	// Protected by Store.mu.
 	refs      int         // the store's own is one
@@ -152,20 +152,6 @@ func openWith(path string, o *bolt.Options) (*Store, error) {
 		path: path, mapped: int64(o.InitialMmapSize), damaged: make(chan struct{}, 1),
 		meta: v.meta, pos: v.position, file: &file{db: db, refs: 1},
 	}, nil
-}
-
-// openDB opens a database and calls prepare, under guard. After an error the database is closed.
-func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (db *bolt.DB, err error) {
-	err = guard(func() error {
-		if db, err = bolt.Open(path, fileMode, o); err != nil {
-			return openError(err)
-		}
-		return prepare(db)
-	})
-	if err != nil && db != nil {
-		err = errors.Join(err, db.Close())
-	}
-	return db, err
 }
 
 // Meta returns the point of the log that is durable, and whose checkpoint it is. The ConfState must not be written to.

@@ -30,9 +30,9 @@ func verify(path string) (verified, error) {
 		return verified{}, err
 	}
 	// bbolt's lock, shared, without having bbolt look at any page but the meta pages.
-	lock, err := bolt.Open(path, fileMode, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	lock, err := openDB(path, &bolt.Options{ReadOnly: true, Timeout: lockTimeout}, func(*bolt.DB) error { return nil })
 	if err != nil {
-		return verified{}, openError(err)
+		return verified{}, err
 	}
 	v, err := verifyFile(f)
 	return v, errors.Join(err, lock.Close())

@@ -22,10 +22,13 @@ func TryLock(f *os.File, exclusive bool) error {
 	return err
 }
 
-// CloseLocked releases the lock of f and closes it. Closing alone leaves the lock with a child process that has been
-// forked and has not yet executed its program.
+// Unlock must precede closing a locked file. Closing alone leaves the lock with a child process that has been forked and
+// has not yet executed its program.
+func Unlock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_UN) }
+
+// CloseLocked releases the lock of f and closes it.
 func CloseLocked(f *os.File) error {
-	err := unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	err := Unlock(f)
 	return errors.Join(err, f.Close())
 }
 

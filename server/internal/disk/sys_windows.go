@@ -26,6 +26,9 @@ func TryLock(f *os.File, exclusive bool) error {
 	return err
 }
 
+// Unlock must precede closing a locked file. It has nothing to do here, where no child process inherits the file.
+func Unlock(*os.File) error { return nil }
+
 // CloseLocked releases the lock of f and closes it.
 func CloseLocked(f *os.File) error { return f.Close() }
 

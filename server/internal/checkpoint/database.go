@@ -1,0 +1,51 @@
+package checkpoint
+
+import (
+	"errors"
+	"os"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/latchkey-go/latchkey/server/internal/disk"
+)
+
+// database is a bbolt database whose lock ends with Close.
+type database struct {
+	*bolt.DB
+	locked *os.File // owned by bbolt
+}
+
+// openDB opens a database and calls prepare, under guard. After an error the database is closed.
+func openDB(path string, o *bolt.Options, prepare func(*bolt.DB) error) (*database, error) {
+	db := &database{}
+	withFile := *o
+	withFile.OpenFile = db.openFile
+	err := guard(func() (err error) {
+		if db.DB, err = bolt.Open(path, fileMode, &withFile); err != nil {
+			return openError(err)
+		}
+		return prepare(db.DB)
+	})
+	if err != nil && db.DB != nil {
+		err = errors.Join(err, db.Close())
+	}
+	return db, err
+}
+
+// openFile keeps the first file that bbolt opens, which is the one that it locks. It opens others to copy the database.
+func (db *database) openFile(name string, flag int, mode os.FileMode) (*os.File, error) {
+	f, err := os.OpenFile(name, flag, mode)
+	if db.locked == nil {
+		db.locked = f
+	}
+	return f, err
+}
+
+// Close releases the lock and closes the database. bbolt itself unlocks only a writable one; see [disk.Unlock].
+func (db *database) Close() error {
+	var err error
+	if db.IsReadOnly() {
+		err = disk.Unlock(db.locked)
+	}
+	return errors.Join(err, db.DB.Close())
+}
