@@ -177,9 +177,18 @@ func (wire) Unary(ctx context.Context, ep *Endpoint, r Request, resp proto.Messa
 	return sent, err
 }
 
-// Stream lets gRPC repeat what was sent before the server's first response. That is harmless for watches, renewals and snapshots.
+// Stream keeps gRPC from reopening a bidirectional stream. That would block SendMsg until this endpoint has a new
+// connection, which generationGuard then refuses; the caller goes to another endpoint instead. A snapshot's only request
+// may be repeated.
 func (wire) Stream(ctx context.Context, ep *Endpoint, desc *grpc.StreamDesc, method string) (grpc.ClientStream, error) {
-	return ep.conn.Load().NewStream(ctx, desc, method)
+	stream, err := ep.conn.Load().NewStream(ctx, desc, method)
+	if err != nil {
+		return nil, err
+	}
+	if desc.ClientStreams {
+		stream.Context() // disables the stream's retries, as its documentation says
+	}
+	return stream, nil
 }
 
 // noReplay keeps gRPC from sending a request twice. Even with retries disabled, gRPC repeats a call that is answered with

@@ -162,8 +162,7 @@ func (r *Renewer) run() {
 			return
 		}
 		for _, id := range p.due {
-			// A small message does not block, unless gRPC is reopening the stream and waits for a connection. The
-			// receiver gets any error.
+			// A small message does not block, unless the member has stopped reading. The receiver gets any error.
 			giveUp := time.AfterFunc(AckTimeoutMin, p.attempt.cancel)
 			_ = p.attempt.stream.Send(&pb.LeaseKeepAliveRequest{ID: id})
 			giveUp.Stop()
