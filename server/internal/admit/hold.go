@@ -55,12 +55,15 @@ func (h *Hold) Grow(n int64) bool {
 	return true
 }
 
-// GrowBeside is Grow for a kind that is mostly counted outside the pool: there the account has own, of a total of all.
-func (h *Hold) GrowBeside(n, own, all int64) bool {
+// GrowBeside is Grow for a kind that is mostly counted outside the pool: outside returns what the account has there, and
+// the total. It is called with the pool's lock held, and must not block. An amount that is counted outside before its hold
+// is released is therefore never missed.
+func (h *Hold) GrowBeside(n int64, outside func() (own, all int64)) bool {
 	s := h.share
 	r := s.part.resource
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	own, all := outside()
 	if _, limit := s.limits(max(all-own, 0) + r.used - s.held); own+s.held+n > limit {
 		return false
 	}

@@ -61,10 +61,13 @@ func TestStreamsAndEventsLeaveRoomForTheirAccountsCalls(t *testing.T) {
 func TestGrowBesideCountsWhatIsStoredAndWhatIsUnderWay(t *testing.T) {
 	p := New(Config{Caps: testCaps})
 	large, small := p.NewAccount(AccountConfig{}).Hold(Leases), p.NewAccount(AccountConfig{}).Hold(Leases)
-	require.True(t, large.GrowBeside(1, 799, 799))
-	require.False(t, large.GrowBeside(1, 799, 799))
-	require.True(t, small.GrowBeside(1, 0, 998))
-	require.False(t, small.GrowBeside(1, 0, 998))
+	stored := func(own, all int64) func() (int64, int64) {
+		return func() (int64, int64) { return own, all }
+	}
+	require.True(t, large.GrowBeside(1, stored(799, 799)))
+	require.False(t, large.GrowBeside(1, stored(799, 799)))
+	require.True(t, small.GrowBeside(1, stored(0, 998)))
+	require.False(t, small.GrowBeside(1, stored(0, 998)))
 }
 
 func TestAccountsTakeTurns(t *testing.T) {

@@ -106,7 +106,7 @@ type BudgetConfig struct {
 	Intercepted bool
 	// Applied returns the index of the last applied entry.
 	Applied func() uint64
-	// LeaseCounts returns the leases as of that entry.
+	// LeaseCounts returns the leases as of that entry. It must not block.
 	LeaseCounts func() *state.LeaseCounts
 	// Stopped ends with the member.
 	Stopped context.Context

@@ -70,8 +70,11 @@ func (s *Lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.Le
 // beginGrant reports whether the account may have another lease, and counts it until the caller releases the hold. Grants that
 // are on their way through other members are not counted, so there may be a few leases more.
 func (b *Budget) beginGrant(a *account) (admit.Hold, bool) {
-	leases, granting := b.cfg.LeaseCounts(), a.Hold(admit.Leases)
-	ok := granting.GrowBeside(1, leases.Of(a.user), leases.All())
+	granting := a.Hold(admit.Leases)
+	ok := granting.GrowBeside(1, func() (own, all int64) {
+		leases := b.cfg.LeaseCounts()
+		return leases.Of(a.user), leases.All()
+	})
 	return granting, ok
 }
 
