@@ -34,8 +34,11 @@ type catalog struct {
 	overfull bool // some settings are left out
 	err      error
 
-	started, expires time.Time
+	generation uint64 // of the index when the scan started
+	expires    time.Time
 }
+
+func (c *catalog) expired() bool { return !time.Now().Before(c.expires) }
 
 // incomplete returns why the catalog may lack a queue or topic, or nil.
 func (c *catalog) incomplete() error {
@@ -57,11 +60,11 @@ type index struct {
 	vacancies vacancies
 	took      time.Duration
 
-	mu        sync.Mutex
-	last      *catalog      // nil before the first scan has ended
-	published chan struct{} // closed when last is replaced
-	forgotten time.Time     // a scan that started before it is outdated
-	stopped   bool
+	mu         sync.Mutex
+	last       *catalog      // nil before the first scan has ended
+	published  chan struct{} // closed when last is replaced
+	generation uint64        // counts the calls of forget; a coarse clock could not order them and the scans
+	stopped    bool
 }
 
 func newIndex(c *client.Client, t *tasks, interval time.Duration, allowed func(context.Context) ([]readable.Span, error)) *index {
@@ -77,7 +80,7 @@ func (x *index) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-x.wake:
-			if last, outdated, _ := x.state(); outdated || time.Now().After(last.expires) {
+			if last, outdated, _ := x.state(); outdated || last.expired() {
 				x.publish(x.scan(ctx), false)
 			}
 		case <-ctx.Done():
@@ -87,7 +90,10 @@ func (x *index) run(ctx context.Context) {
 }
 
 func (x *index) scan(ctx context.Context) *catalog {
-	out := &catalog{started: time.Now()}
+	started := time.Now()
+	x.mu.Lock()
+	out := &catalog{generation: x.generation}
+	x.mu.Unlock()
 	if out.allowed, out.err = x.readable(ctx); out.err == nil {
 		out.err = x.scanner.update(ctx, out.allowed)
 	}
@@ -108,7 +114,7 @@ func (x *index) scan(ctx context.Context) *catalog {
 	if out.err == nil {
 		out.names = namesOf(byName, &x.holds)
 		out.names.Incomplete, out.overfull = x.scanner.full, x.scanner.overfull
-		took := time.Since(out.started)
+		took := time.Since(started)
 		rest, x.took = max(rest, min(scanRest*min(took, x.took), scanRestMax)), took
 		out.names.Vacancies = x.vacancies.next(ctx, x.scanner.segments, out.names)
 	}
@@ -128,14 +134,14 @@ func (x *index) publish(c *catalog, final bool) {
 func (x *index) state() (last *catalog, outdated bool, published <-chan struct{}) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.last, !x.stopped && (x.last == nil || x.last.started.Before(x.forgotten)), x.published
+	return x.last, !x.stopped && (x.last == nil || x.last.generation != x.generation), x.published
 }
 
 // forget makes get wait for a scan that starts after this call.
 func (x *index) forget() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.forgotten = time.Now()
+	x.generation++
 }
 
 // get returns a recent result. If a scan is slow, or ctx ends, it returns the previous
@@ -143,7 +149,7 @@ func (x *index) forget() {
 func (x *index) get(ctx context.Context) *catalog {
 	for waited := false; ; waited = true {
 		last, outdated, published := x.state()
-		if !outdated && (waited || last.expires.IsZero() || time.Now().Before(last.expires)) {
+		if !outdated && (waited || last.expires.IsZero() || !last.expired()) {
 			return last
 		}
 		select {

@@ -36,8 +36,8 @@ func (l *losses) add(figure string, began time.Time, total int64, uncounted bool
 	defer l.mu.Unlock()
 	now := time.Now()
 	c, known := l.counts[figure]
-	if total < c.total && began.Before(c.sampled) {
-		return c.Loss // a later read has overtaken this one
+	if total < c.total && !began.After(c.sampled) {
+		return c.Loss // a later read may have overtaken this one
 	}
 	if total < c.total { // its queue or consumer was created again
 		c = lossCount{}

@@ -21,8 +21,10 @@ func TestLossIsTheLatestRise(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, Loss{Count: 5, At: time.Now()}, l.add("q", time.Now(), 45, false))
 		require.Equal(t, Loss{Count: 5, At: time.Now()}, l.add("q", start, 44, false), "an overtaken read")
+		require.Equal(t, Loss{Count: 5, At: time.Now()}, l.add("q", time.Now(), 44, false), "overtaken within one tick of the clock")
 		time.Sleep(historySpan + time.Second)
 		require.Zero(t, l.add("q", time.Now(), 45, false))
+		time.Sleep(time.Second)
 		require.Equal(t, Loss{Count: 3, At: time.Now()}, l.add("q", time.Now(), 3, false), "created again")
 
 		require.Equal(t, Loss{At: time.Now(), AtLeast: true}, l.add("quiet", time.Now(), 0, true))
