@@ -6,7 +6,9 @@ import (
 	"flag"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -48,4 +50,17 @@ func FIFO(t *testing.T) string {
 	name := filepath.Join(t.TempDir(), "fifo")
 	require.NoError(t, exec.CommandContext(t.Context(), "mkfifo", name).Run())
 	return name
+}
+
+// CatchIgnoredSignals gives SIGHUP and SIGINT their default action in children, also under nohup and in a background job.
+// A child inherits that a signal is ignored, but not that it is caught.
+//
+// Call it in TestMain. signal.Ignored turns false before signal.Notify has installed its handler, so a parallel test
+// could start a child in between.
+func CatchIgnoredSignals() {
+	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
+		if signal.Ignored(s) {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
+	}
 }

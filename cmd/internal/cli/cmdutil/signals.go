@@ -178,9 +178,14 @@ func (s *Signals) deliver(r Received, wants func(*taker) bool) (taken bool) {
 	return taken
 }
 
-// dieOf ends the process as if it had never caught the signal.
+// interruptWasIgnored reports whether the process started with SIGINT ignored, as a script's background job does. It is
+// read at the start, because signal.Notify makes signal.Ignored false.
+var interruptWasIgnored = signal.Ignored(syscall.SIGINT)
+
+// dieOf ends the process with the signal, or else with the code that shells report for it.
 func dieOf(number syscall.Signal) {
-	if number != syscall.SIGQUIT { // for which Go would print all goroutines
+	ignoredAfterReset := number == syscall.SIGINT && interruptWasIgnored
+	if !ignoredAfterReset && number != syscall.SIGQUIT { // for SIGQUIT, Go would print all goroutines
 		signal.Reset(number)
 		if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(number) == nil {
 			return
