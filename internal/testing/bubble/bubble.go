@@ -30,7 +30,21 @@ func Test(t *testing.T, f func(*testing.T)) {
 		enter()
 		defer leave()
 	}
-	synctest.Test(t, f)
+	synctest.Test(t, func(t *testing.T) {
+		tests.Store(t, true)
+		t.Cleanup(func() { tests.Delete(t) })
+		f(t)
+	})
+}
+
+// tests is the set of the running bubbles' *testing.T.
+var tests sync.Map
+
+// Contains reports whether t is that of a function that [Test] runs.
+func Contains(t testing.TB) bool {
+	test, _ := t.(*testing.T) // another type may be unfit for a map key
+	_, ok := tests.Load(test)
+	return ok
 }
 
 func enter() {

@@ -28,3 +28,15 @@ func TestDueTimersOfManyGoroutines(t *testing.T) {
 	})
 	require.Equal(t, processors, runtime.GOMAXPROCS(0))
 }
+
+func TestTimePassesWhileAGoroutineWaitsForAMutex(t *testing.T) {
+	Test(t, func(t *testing.T) {
+		var mu Mutex
+		start := time.Now()
+		mu.Lock()
+		time.AfterFunc(time.Hour, mu.Unlock)
+		mu.Lock()
+		defer mu.Unlock()
+		require.Equal(t, time.Hour, time.Since(start))
+	})
+}

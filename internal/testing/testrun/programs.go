@@ -3,6 +3,7 @@ package testrun
 import (
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
 )
 
@@ -14,6 +15,17 @@ func Program(t testing.TB, name string) string {
 		Missing(t, err)
 	}
 	return path
+}
+
+// WriteProgram writes an executable file. No process is forked meanwhile: the child of a parallel test would keep the
+// file open for writing, and executing it would fail with ETXTBSY.
+func WriteProgram(t testing.TB, path, text string) {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // Missing ends a test that lacks an outside program. It skips the test, or fails it if the variable CI is true. No
