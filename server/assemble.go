@@ -26,7 +26,7 @@ func (s *server) assemble(rec *datadir.Recovered) error {
 	}
 	s.peers = peer.New(peer.Config{
 		ID: s.identity.MemberID, ClusterID: s.identity.ClusterID,
-		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Secure: s.peerSecure(),
+		Handler: peerHandler{s}, OpenSnapshot: s.openSnapshot, Logger: s.log, Network: s.peerNetwork(),
 		Describe:    func(ctx context.Context, asker uint64) ([]byte, error) { return s.cluster.Describe(ctx, asker) },
 		Introduced:  func(d peer.Description) { s.cluster.Introduced(d) },
 		Verify:      func(ctx context.Context, id uint64, refusal error) error { return s.cluster.Verify(ctx, id, refusal) },
@@ -84,7 +84,7 @@ func (s *server) assembleCluster(rec *datadir.Recovered) {
 		ListsPeers: s.cfg.listsPeers(), PeersBound: s.cfg.Sockets.Peer != nil, NewPeerAddress: s.cfg.hasNewPeerAddress(),
 		LooseReconfigCheck: m.LooseReconfigCheck, MaxLearners: m.MaxLearners, MaxVersion: m.MaxClusterVersion,
 		RequestTimeout: s.requestTimeout, ElectionTimeout: s.cfg.ElectionTimeout,
-		Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Secure: s.peerSecure(),
+		Node: s.node, Leadership: s.node, Store: s.store, Transport: s.peers, Network: s.peerNetwork(),
 		Propose: s.Propose, ProposeAsMember: s.proposeAndWait, DataLost: s.refuseLostData, Logger: s.log,
 		RecordRemoval: s.recordRemoval, Removed: s.removed, Fail: s.fail, FallBack: s.fallBack,
 		RoundTrip: func(member string, seconds float64) { s.metrics.roundTrip(member).Observe(seconds) },

@@ -57,6 +57,12 @@ func (s *server) newClient() *client.Client {
 			conf.Endpoints = append(conf.Endpoints, endpoint.Of(s.listeners.client[i]))
 		}
 	}
+	if l, ok := s.cfg.Sockets.Client.(virtualListener); ok {
+		addr := s.cfg.Sockets.Client.Addr()
+		conf.Dialer = func(ctx context.Context, _ string) (net.Conn, error) {
+			return l.DialVirtual(ctx, addr.Network(), addr.String())
+		}
+	}
 	if len(conf.Endpoints) == 0 { // the member has no client certificate for its own listener
 		conf.Endpoints = []string{"in-process"}
 		conf.Dialer = func(context.Context, string) (net.Conn, error) { return s.api.clients.Dial(), nil }

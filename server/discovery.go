@@ -124,7 +124,7 @@ func (s *server) bootstrap(ctx context.Context, known []state.Member) (datadir.S
 		Existing: c.InitialClusterState == "existing", Known: known, PeersBound: c.Sockets.Peer != nil,
 		DNS:       m.DNS.records(),
 		Discovery: cluster.Discovery{Token: m.Discovery.Token, Endpoints: m.Discovery.Endpoints, Connect: m.Discovery.client},
-		Resolver:  m.resolver, Secure: s.peerSecure(), Logger: s.log,
+		Resolver:  m.resolver, Network: s.peerNetwork(), Logger: s.log,
 	}
 	seed, err := b.Bootstrap(ctx)
 	s.cfg.InitialCluster = b.InitialCluster

@@ -16,7 +16,7 @@ import (
 // like a member. It is not safe for concurrent use.
 type MemberFinder struct {
 	cfg     Config
-	secure  peer.Secure
+	network peer.Network
 	learned []string // peer URLs of the last answer
 }
 
@@ -34,7 +34,7 @@ func NewMemberFinder(c Config) (*MemberFinder, error) {
 		if err != nil {
 			return nil, err
 		}
-		f.secure.Client = dialTLS(policy)
+		f.network.Client = dialTLS(policy)
 	}
 	return f, nil
 }
@@ -42,11 +42,11 @@ func NewMemberFinder(c Config) (*MemberFinder, error) {
 // ClientURLs returns the client URLs of all members that have started. It asks the members of its last answer and the
 // configured ones, so it follows a cluster whose members are all replaced over time.
 func (f *MemberFinder) ClientURLs(ctx context.Context) ([]string, error) {
-	view, err := cluster.Ask(ctx, f.learned, f.secure)
+	view, err := cluster.Ask(ctx, f.learned, f.network)
 	if err != nil {
 		var urls []string
 		if urls, err = f.configured(ctx); err == nil {
-			view, err = cluster.Ask(ctx, urls, f.secure)
+			view, err = cluster.Ask(ctx, urls, f.network)
 		}
 	}
 	if err != nil {

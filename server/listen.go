@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/cluster"
 	"github.com/latchkey-go/latchkey/server/internal/endpoint"
+	"github.com/latchkey-go/latchkey/server/internal/peer"
 )
 
 // listeners are the sockets of a member.
@@ -49,6 +50,20 @@ func (l listeners) close() {
 	for _, each := range slices.Concat(l.client, l.peer, l.http, l.metrics) {
 		_ = each.Close()
 	}
+}
+
+// virtualListener is a listener of Config.Sockets on a network of its own, such as the one in memory that tests use.
+type virtualListener interface {
+	DialVirtual(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// peerNetwork returns how the member connects to other members: through the network that it listens on.
+func (s *server) peerNetwork() peer.Network {
+	network := s.peerTLS()
+	if l, ok := s.cfg.Sockets.Peer.(virtualListener); ok {
+		network.Dial = l.DialVirtual
+	}
+	return network
 }
 
 // advertisePeers returns what other members are told to connect to.

@@ -156,6 +156,6 @@ func (s *server) forceCheck(ctx context.Context) func(identity.Self) error {
 	if !s.cfg.Membership.ForceNewCluster {
 		return nil
 	}
-	c := cluster.ForceConfig{Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, Secure: s.peerSecure(), Logger: s.log}
+	c := cluster.ForceConfig{Name: s.cfg.Name, InitialCluster: s.cfg.InitialCluster, Network: s.peerNetwork(), Logger: s.log}
 	return func(self identity.Self) error { return c.CheckForce(ctx, self) }
 }

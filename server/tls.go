@@ -173,13 +173,13 @@ func dialTLS(p *secure.Policy) func(context.Context, net.Conn, string) (net.Conn
 	}
 }
 
-// peerSecure returns the TLS handshakes for peer connections.
-func (s *server) peerSecure() peer.Secure {
+// peerTLS returns the TLS handshakes for peer connections.
+func (s *server) peerTLS() peer.Network {
 	p := s.security.members
 	if p == nil {
-		return peer.Secure{}
+		return peer.Network{}
 	}
-	hooks := peer.Secure{Client: dialTLS(p)}
+	hooks := peer.Network{Client: dialTLS(p)}
 	if !slices.ContainsFunc(s.cfg.ListenPeerURLs, endpoint.IsSecure) {
 		return hooks
 	}

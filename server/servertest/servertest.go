@@ -8,6 +8,8 @@
 //
 // A cluster can lose a member ([Cluster.Kill], [Cluster.Stop]) and get it back
 // ([Cluster.Restart]), so a test can show what a program does then. All members may be down at once.
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package servertest
 
 import (
@@ -24,6 +26,8 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -130,9 +134,13 @@ func (c *Cluster) UseTLS(conf *tls.Config) {
 	c.tls = conf
 }
 
-// bind listens on a free port, which stays reserved until the test ends.
+// bind listens on a free port, which stays reserved until the test ends. For this project's tests in virtual time,
+// it listens in memory.
 func (c *Cluster) bind() net.Listener {
 	c.t.Helper()
+	if bubble.Contains(c.t) {
+		return memnet.Listen(c.t)
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		c.t.Fatalf("listen: %v", err)
@@ -166,13 +174,28 @@ func (c *Cluster) reserve(l net.Listener) error {
 	}
 }
 
+// listenInMemory sets socket, if it is nil and the address is in memory: a member can only listen on real addresses by itself.
+func listenInMemory(socket *net.Listener, urls []string) (err error) {
+	if *socket == nil && len(urls) == 1 && memnet.Has(urls[0]) {
+		*socket, err = memnet.ListenAt(urls[0])
+	}
+	return err
+}
+
 func (c *Cluster) start(i int) error {
+	cfg := &c.configs[i]
+	if err := listenInMemory(&cfg.Sockets.Client, cfg.ListenClientURLs); err != nil {
+		return err
+	}
+	if err := listenInMemory(&cfg.Sockets.Peer, cfg.ListenPeerURLs); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	m, err := server.Start(ctx, c.configs[i])
+	m, err := server.Start(ctx, *cfg)
 	// The sockets that were bound ahead serve one start; a restart listens on
 	// their addresses again.
-	c.configs[i].Sockets = server.Sockets{}
+	cfg.Sockets = server.Sockets{}
 	if err != nil {
 		return err
 	}
@@ -189,7 +212,10 @@ func (c *Cluster) Client() *client.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.client == nil || c.client.Closed() {
-		cl, err := client.New(client.Config{Endpoints: c.Endpoints(), TLS: c.tls, Logger: slog.New(slog.DiscardHandler)})
+		endpoints := c.Endpoints()
+		cl, err := client.New(client.Config{
+			Endpoints: endpoints, Dialer: memnet.DialerFor(endpoints), TLS: c.tls, Logger: slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			c.t.Fatalf("connect: %v", err)
 		}

@@ -40,7 +40,7 @@ type BootstrapConfig struct {
 	PeersBound bool
 
 	Resolver Resolver
-	Secure   peer.Secure
+	Network  peer.Network
 	Logger   *slog.Logger
 }
 
@@ -117,7 +117,7 @@ func (b *BootstrapConfig) foundOrJoin(ctx context.Context, s identity.Settings, 
 		defer cancel()
 	}
 	// Founders that start together do not respond to each other yet, so the first blank view ends the poll too.
-	p := poll(ctx, others, b.Secure, func(v identity.View) bool { return v.HasLeader || v.Blank() })
+	p := poll(ctx, others, b.Network, func(v identity.View) bool { return v.HasLeader || v.Blank() })
 	self := identity.View{ClusterID: seed.Identity.ClusterID, MemberID: seed.Identity.MemberID, Members: seed.Members}
 	switch d := identity.Decide(s, self, p); {
 	case d.Action == identity.Exit:
@@ -137,7 +137,7 @@ func (b *BootstrapConfig) awaitCluster(ctx context.Context, s identity.Settings,
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for {
-		p := poll(ctx, others, b.Secure, func(v identity.View) bool { return v.HasLeader })
+		p := poll(ctx, others, b.Network, func(v identity.View) bool { return v.HasLeader })
 		s.PeerURLs = knownAs(s.PeerURLs, p.Views, hosts)
 		d := identity.Decide(s, identity.View{}, p)
 		switch {

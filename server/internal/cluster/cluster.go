@@ -84,7 +84,7 @@ type Config struct {
 	Leadership  Leadership
 	Store       *node.Store
 	Transport   Transport
-	Secure      peer.Secure
+	Network     peer.Network
 	PeerIndexes PeerIndexStore
 	// Propose proposes with the permissions of the client in ctx, ProposeAsMember without a check. Both wait for the result.
 	Propose, ProposeAsMember func(context.Context, state.Command) (proto.Message, error)

@@ -21,7 +21,7 @@ type ForceConfig struct {
 	Name string
 	// InitialCluster names further peers to ask.
 	InitialCluster string
-	Secure         peer.Secure
+	Network        peer.Network
 	Logger         *slog.Logger
 }
 
@@ -33,7 +33,7 @@ func (c ForceConfig) CheckForce(ctx context.Context, self identity.Self) error {
 	slices.Sort(urls)
 	urls = slices.DeleteFunc(slices.Compact(urls), func(u string) bool { return slices.Contains(own, u) })
 	for began := time.Now(); ; {
-		p := poll(ctx, urls, c.Secure, func(identity.View) bool { return false })
+		p := poll(ctx, urls, c.Network, func(identity.View) bool { return false })
 		if err := identity.MayForce(self, p); err != nil || len(p.Loading) == 0 || time.Since(began) >= forceLoadingWait {
 			return cmp.Or(err, context.Cause(ctx))
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 // inquire asks the member at a peer URL for its view, and tells it own, unless that is zero.
-func inquire(ctx context.Context, u string, secure peer.Secure, own peer.Description) (identity.View, error) {
-	d, err := peer.Inquire(ctx, u, secure, own)
+func inquire(ctx context.Context, u string, network peer.Network, own peer.Description) (identity.View, error) {
+	d, err := peer.Inquire(ctx, u, network, own)
 	var v identity.View
 	if err == nil {
 		v, err = identity.DecodeView(d.Cluster, d.Member, d.Body)
@@ -26,7 +26,7 @@ func inquire(ctx context.Context, u string, secure peer.Secure, own peer.Descrip
 }
 
 // askPeers asks all urls at once, and yields each response or failure as it arrives.
-func askPeers(ctx context.Context, urls []string, secure peer.Secure, own peer.Description) iter.Seq2[identity.View, error] {
+func askPeers(ctx context.Context, urls []string, network peer.Network, own peer.Description) iter.Seq2[identity.View, error] {
 	type response struct {
 		identity.View
 		err error
@@ -39,7 +39,7 @@ func askPeers(ctx context.Context, urls []string, secure peer.Secure, own peer.D
 		responses := make(chan response, len(urls))
 		for _, u := range urls {
 			wg.Go(func() {
-				v, err := inquire(ctx, u, secure, own)
+				v, err := inquire(ctx, u, network, own)
 				responses <- response{v, err}
 			})
 		}
@@ -52,8 +52,8 @@ func askPeers(ctx context.Context, urls []string, secure peer.Secure, own peer.D
 }
 
 // Ask returns the first response of the peers at urls, or else the first failure.
-func Ask(ctx context.Context, urls []string, secure peer.Secure) (identity.View, error) {
-	return first(askPeers(ctx, urls, secure, peer.Description{}))
+func Ask(ctx context.Context, urls []string, network peer.Network) (identity.View, error) {
+	return first(askPeers(ctx, urls, network, peer.Description{}))
 }
 
 func first(responses iter.Seq2[identity.View, error]) (_ identity.View, failure error) {
@@ -67,8 +67,8 @@ func first(responses iter.Seq2[identity.View, error]) (_ identity.View, failure 
 }
 
 // poll asks the peers at urls, and waits for all of them unless one's view is decisive.
-func poll(ctx context.Context, urls []string, secure peer.Secure, decisive func(identity.View) bool) (p identity.Poll) {
-	for v, err := range askPeers(ctx, urls, secure, peer.Description{}) {
+func poll(ctx context.Context, urls []string, network peer.Network, decisive func(identity.View) bool) (p identity.Poll) {
+	for v, err := range askPeers(ctx, urls, network, peer.Description{}) {
 		if errors.Is(err, peer.ErrNotReady) {
 			p.Loading = append(p.Loading, err)
 		}

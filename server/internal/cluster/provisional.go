@@ -68,7 +68,7 @@ func (c *Cluster) awaitDecision() {
 
 // pollFounders asks the other founders, and adds the view of a member that has connected meanwhile.
 func (c *Cluster) pollFounders() identity.Poll {
-	p := poll(c.stopped, peerURLsOf(c.others()), c.cfg.Secure, func(v identity.View) bool {
+	p := poll(c.stopped, peerURLsOf(c.others()), c.cfg.Network, func(v identity.View) bool {
 		return v.HasLeader && v.At(c.cfg.Settings.PeerURLs).ID != 0
 	})
 	if c.cfg.PeersBound {

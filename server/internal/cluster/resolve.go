@@ -61,6 +61,6 @@ func (c *Cluster) learnMembers() bool {
 func (c *Cluster) askOwnCluster(urls []string) (identity.View, bool) {
 	ctx, cancel := context.WithTimeout(c.stopped, joinTimeout)
 	defer cancel()
-	v, err := Ask(ctx, urls, c.cfg.Secure)
+	v, err := Ask(ctx, urls, c.cfg.Network)
 	return v, err == nil && c.meet(v) == nil
 }

@@ -78,7 +78,7 @@ func (c *Cluster) Verify(ctx context.Context, id uint64, refusal error) error {
 	}
 	own := peer.Description{Cluster: c.cfg.Identity.ClusterID, Member: c.cfg.Identity.MemberID, Body: body}
 	urls := identity.View{Members: c.others()}.Member(id).PeerURLs
-	v, err := first(askPeers(ctx, urls, c.cfg.Secure, own))
+	v, err := first(askPeers(ctx, urls, c.cfg.Network, own))
 	if err != nil {
 		return cmp.Or(refusal, err)
 	}

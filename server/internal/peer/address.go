@@ -15,7 +15,7 @@ type address struct {
 }
 
 // parseAddress reads a peer URL. As in etcd, unix://name:port is a socket of that name in the working directory.
-func parseAddress(raw string, secure Secure) (address, error) {
+func parseAddress(raw string, network Network) (address, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
 		return address{}, err
@@ -27,7 +27,7 @@ func parseAddress(raw string, secure Secure) (address, error) {
 	case u.Scheme != "http" && u.Scheme != "https" || u.Port() == "":
 		return address{}, fmt.Errorf("peer URL %q is not of the form http://host:port", raw)
 	}
-	if a.secure && secure.Client == nil {
+	if a.secure && network.Client == nil {
 		return address{}, fmt.Errorf("peer URL %q needs TLS, which is not configured: set peer-cert-file and peer-key-file, or peer-auto-tls", raw)
 	}
 	return a, nil

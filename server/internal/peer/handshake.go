@@ -66,10 +66,17 @@ func (c *connection) expect(kinds ...frameKind) (frameKind, []byte, error) {
 	return 0, nil, errFraming
 }
 
-// dial connects to an address, with TLS if it asks for that, and calls greet. ctx bounds all of it.
-func dial(ctx context.Context, a address, secure Secure, greet func(*connection) error) (*connection, error) {
+func (n Network) connect(ctx context.Context, a address) (net.Conn, error) {
+	if n.Dial != nil {
+		return n.Dial(ctx, a.network, a.host)
+	}
 	dialer := net.Dialer{Timeout: connectTimeout}
-	raw, err := dialer.DialContext(ctx, a.network, a.host)
+	return dialer.DialContext(ctx, a.network, a.host)
+}
+
+// dial connects to an address, with TLS if it asks for that, and calls greet. ctx bounds all of it.
+func dial(ctx context.Context, a address, network Network, greet func(*connection) error) (*connection, error) {
+	raw, err := network.connect(ctx, a)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +84,7 @@ func dial(ctx context.Context, a address, secure Secure, greet func(*connection)
 	c := newConnection(raw)
 	if a.secure {
 		var top net.Conn
-		if top, err = secure.Client(ctx, c.link, a.name); err != nil {
+		if top, err = network.Client(ctx, c.link, a.name); err != nil {
 			err = fmt.Errorf("secure connection: %w", err)
 		}
 		c.use(top)
@@ -175,7 +182,7 @@ func (t *Transport) admit(ctx context.Context, in *inbound) error {
 	if in.secure {
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
-		top, err := t.cfg.Secure.Server(ctx, in.link)
+		top, err := t.cfg.Network.Server(ctx, in.link)
 		if err != nil {
 			host, _, _ := net.SplitHostPort(in.RemoteAddr().String()) // a reason is logged once, ports differ
 			err = fmt.Errorf("secure connection from %s: %w", host, err)

@@ -76,14 +76,14 @@ func (t *Transport) describe(ctx context.Context, in *inbound, asker hello) erro
 
 // Inquire returns the description of the member at a peer URL, whatever its cluster. A member passes its own, which goes
 // to Config.Introduced there; other askers pass the zero Description. ctx bounds it, as do two seconds.
-func Inquire(ctx context.Context, peerURL string, secure Secure, own Description) (d Description, err error) {
-	a, err := parseAddress(peerURL, secure)
+func Inquire(ctx context.Context, peerURL string, network Network, own Description) (d Description, err error) {
+	a, err := parseAddress(peerURL, network)
 	if err != nil {
 		return d, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, ErrNotReady) // connecting times out before
 	defer cancel()
-	c, err := dial(ctx, a, secure, func(c *connection) error {
+	c, err := dial(ctx, a, network, func(c *connection) error {
 		h, err := c.exchange(hello{cluster: own.Cluster, from: own.Member, kind: kindInquiry})
 		if err != nil {
 			return err

@@ -66,7 +66,7 @@ func (t *Transport) newRemote(id uint64, urls []string) *remote {
 // parseURLs returns the usable ones, or an error when there is none.
 func (t *Transport) parseURLs(urls []string) (usable []address, bad error) {
 	for _, s := range urls {
-		if a, err := parseAddress(s, t.cfg.Secure); err != nil {
+		if a, err := parseAddress(s, t.cfg.Network); err != nil {
 			bad = err
 		} else {
 			usable = append(usable, a)
@@ -91,7 +91,7 @@ func (r *remote) open(ctx context.Context, kind connectionKind) (c *connection, 
 func (r *remote) openAt(ctx context.Context, a address, kind connectionKind) (*connection, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.t.timing.open, errOpenTimeout)
 	defer cancel()
-	return dial(ctx, a, r.t.cfg.Secure, func(c *connection) error {
+	return dial(ctx, a, r.t.cfg.Network, func(c *connection) error {
 		setUserTimeout(c.Conn, r.t.timing.patience(kind))
 		err := c.greet(hello{cluster: r.t.cfg.ClusterID, from: r.t.cfg.ID, to: r.id, kind: kind})
 		if err != nil || kind != kindControl || r.t.cfg.Versions == (Versions{}) {

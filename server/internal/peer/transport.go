@@ -79,13 +79,16 @@ type Config struct {
 	// behind. It must not block; it may be called often.
 	UnknownPeer func(id uint64)
 	Logger      *slog.Logger // nil: discarded
-	Secure      Secure       // zero: connections are not encrypted
+	Network     Network      // zero: sockets without encryption
 	Versions    Versions     // zero: none is negotiated
 }
 
-// Secure puts TLS over connections. Both functions do the whole handshake before they return, and end with ctx. What they
-// return reads from and writes to the connection that they were given, and nothing else: see link.
-type Secure struct {
+// Network says how connections are made. Client and Server put TLS over one: they do the whole handshake before they
+// return, and end with ctx. What they return reads from and writes to the connection that they were given, and nothing
+// else: see link.
+type Network struct {
+	// Dial, if set, replaces [net.Dialer.DialContext].
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Client is for connections to https URLs; name is the host of the URL.
 	Client func(ctx context.Context, c net.Conn, name string) (net.Conn, error)
 	// Server is for all connections that Serve accepts with TLS.
@@ -165,7 +168,7 @@ func New(c Config) *Transport {
 	return t
 }
 
-// SetPeers tells the other members and their URLs ("http://host:port"; https needs Secure.Client).
+// SetPeers tells the other members and their URLs ("http://host:port"; https needs Network.Client).
 // New ones are connected, missing ones disconnected, changed ones reconnected. This member's own row is ignored. A
 // member without a usable URL is known, but only its own connections reach it. It does not wait for connections.
 func (t *Transport) SetPeers(urls map[uint64][]string) {
