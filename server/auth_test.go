@@ -8,11 +8,10 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -70,9 +69,7 @@ func secure(t *testing.T, c *servertest.Cluster) *secured {
 func (s *secured) dial(i int) {
 	s.Helper()
 	endpoint := s.cluster.Endpoints()[i]
-	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(s, err)
-	s.Cleanup(func() { _ = conn.Close() })
+	conn := server.Connect(s.T, endpoint)
 	s.members[i], s.auths[i] = dial(s.T, endpoint), pb.NewAuthClient(conn)
 }
 
@@ -101,228 +98,240 @@ func (s *secured) revoke(ctx context.Context, key, end string) {
 // that they need.
 func TestUsersOnThreeMembers(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	for i, m := range s.members {
-		_, err := m.Put(s.user, put("a", "1"))
-		require.NoError(t, err)
-		_, err = m.Put(s.root, put("c", "2"))
-		require.NoError(t, err)
-		_, err = m.Put(s.root, put("z", "2"))
-		require.NoError(t, err)
-		got, err := m.Range(s.user, get("c"))
-		require.NoError(t, err)
-		require.Len(t, got.Kvs, 1)
-		fresh := s.as(i, "u", userPassword)
-		_, err = s.members[(i+1)%len(s.members)].Put(fresh, put("aa", "1"))
-		require.NoError(t, err, "a token that another member has given just now")
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		for i, m := range s.members {
+			_, err := m.Put(s.user, put("a", "1"))
+			require.NoError(t, err)
+			_, err = m.Put(s.root, put("c", "2"))
+			require.NoError(t, err)
+			_, err = m.Put(s.root, put("z", "2"))
+			require.NoError(t, err)
+			got, err := m.Range(s.user, get("c"))
+			require.NoError(t, err)
+			require.Len(t, got.Kvs, 1)
+			fresh := s.as(i, "u", userPassword)
+			_, err = s.members[(i+1)%len(s.members)].Put(fresh, put("aa", "1"))
+			require.NoError(t, err, "a token that another member has given just now")
 
-		_, err = m.Put(s.user, put("c", "2"))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-		_, err = m.Range(s.user, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("d")})
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied, "b is in between")
-		_, err = m.Range(s.user, &pb.RangeRequest{Key: []byte("z"), Serializable: true})
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-		_, err = m.Range(s.ctx, get("a"))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-		_, err = m.Put(s.ctx, put("a", ""))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-		_, err = m.Put(s.ctx, put("", ""))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCEmptyKey, "which comes first")
-		for _, token := range []string{"wrong", "wrong.1", "wrong.999999999", "local.guess"} {
-			_, err = m.Put(metadata.AppendToOutgoingContext(s.ctx, "token", token), put("a", ""))
-			require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken, "%q", token)
+			_, err = m.Put(s.user, put("c", "2"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+			_, err = m.Range(s.user, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("d")})
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied, "b is in between")
+			_, err = m.Range(s.user, &pb.RangeRequest{Key: []byte("z"), Serializable: true})
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+			_, err = m.Range(s.ctx, get("a"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+			_, err = m.Put(s.ctx, put("a", ""))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+			_, err = m.Put(s.ctx, put("", ""))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCEmptyKey, "which comes first")
+			for _, token := range []string{"wrong", "wrong.1", "wrong.999999999", "local.guess"} {
+				_, err = m.Put(metadata.AppendToOutgoingContext(s.ctx, "token", token), put("a", ""))
+				require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken, "%q", token)
+			}
+			md, _ := metadata.FromOutgoingContext(s.user)
+			_, err = m.Put(metadata.AppendToOutgoingContext(s.ctx, "authorization", md["token"][0]), put("a", "3"))
+			require.NoError(t, err)
+			// The member's own client is root.
+			require.NoError(t, putWith(s.ctx, s.cluster.Member(i).Client(), "z", "own"))
 		}
-		md, _ := metadata.FromOutgoingContext(s.user)
-		_, err = m.Put(metadata.AppendToOutgoingContext(s.ctx, "authorization", md["token"][0]), put("a", "3"))
-		require.NoError(t, err)
-		// The member's own client is root.
-		require.NoError(t, putWith(s.ctx, s.cluster.Member(i).Client(), "z", "own"))
-	}
+	})
 }
 
 // What is not about keys needs a user or root.
 func TestUsersAndTheirAdministration(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
-	m, a := s.members[0], s.auths[0]
-	_, err := m.Txn(s.ctx, &pb.TxnRequest{})
-	require.NoError(t, err, "as in etcd: it needs nothing")
-	_, err = m.Status(s.ctx, &pb.StatusRequest{})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-	_, err = m.Status(s.user, &pb.StatusRequest{})
-	require.NoError(t, err)
-	_, err = m.Compact(s.user, &pb.CompactionRequest{Revision: 2})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = m.MemberList(s.ctx, &pb.MemberListRequest{})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-	_, err = m.LeaseGrant(s.ctx, &pb.LeaseGrantRequest{TTL: 60})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-	_, err = a.UserGet(s.user, &pb.AuthUserGetRequest{Name: "u"})
-	require.NoError(t, err)
-	_, err = a.UserGet(s.user, &pb.AuthUserGetRequest{Name: "root"})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = a.RoleGet(s.user, &pb.AuthRoleGetRequest{Role: "r"})
-	require.NoError(t, err)
-	_, err = a.RoleGet(s.user, &pb.AuthRoleGetRequest{Role: "root"})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = a.UserList(s.user, &pb.AuthUserListRequest{})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	status, err := a.AuthStatus(s.ctx, &pb.AuthStatusRequest{})
-	require.NoError(t, err)
-	require.True(t, status.Enabled)
-	for _, bad := range []*pb.AuthenticateRequest{{Name: "u", Password: "x"}, {Name: "nobody", Password: "x"}, {Name: "u"}} {
-		_, err = a.Authenticate(s.ctx, bad)
-		require.ErrorIs(t, err, rpctypes.ErrGRPCAuthFailed)
-	}
-	_, err = a.UserAdd(s.root, &pb.AuthUserAddRequest{Name: "tls", Options: &authpb.UserAddOptions{NoPassword: true}})
-	require.NoError(t, err)
-	_, err = a.Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "tls", Password: "x"})
-	require.EqualError(t, err, "rpc error: code = Unknown desc = auth: authentication failed, password was given for no password user")
-	_, err = a.UserDelete(s.root, &pb.AuthUserDeleteRequest{Name: "root"})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthMgmt)
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
+		m, a := s.members[0], s.auths[0]
+		_, err := m.Txn(s.ctx, &pb.TxnRequest{})
+		require.NoError(t, err, "as in etcd: it needs nothing")
+		_, err = m.Status(s.ctx, &pb.StatusRequest{})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+		_, err = m.Status(s.user, &pb.StatusRequest{})
+		require.NoError(t, err)
+		_, err = m.Compact(s.user, &pb.CompactionRequest{Revision: 2})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = m.MemberList(s.ctx, &pb.MemberListRequest{})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+		_, err = m.LeaseGrant(s.ctx, &pb.LeaseGrantRequest{TTL: 60})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+		_, err = a.UserGet(s.user, &pb.AuthUserGetRequest{Name: "u"})
+		require.NoError(t, err)
+		_, err = a.UserGet(s.user, &pb.AuthUserGetRequest{Name: "root"})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = a.RoleGet(s.user, &pb.AuthRoleGetRequest{Role: "r"})
+		require.NoError(t, err)
+		_, err = a.RoleGet(s.user, &pb.AuthRoleGetRequest{Role: "root"})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = a.UserList(s.user, &pb.AuthUserListRequest{})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		status, err := a.AuthStatus(s.ctx, &pb.AuthStatusRequest{})
+		require.NoError(t, err)
+		require.True(t, status.Enabled)
+		for _, bad := range []*pb.AuthenticateRequest{{Name: "u", Password: "x"}, {Name: "nobody", Password: "x"}, {Name: "u"}} {
+			_, err = a.Authenticate(s.ctx, bad)
+			require.ErrorIs(t, err, rpctypes.ErrGRPCAuthFailed)
+		}
+		_, err = a.UserAdd(s.root, &pb.AuthUserAddRequest{Name: "tls", Options: &authpb.UserAddOptions{NoPassword: true}})
+		require.NoError(t, err)
+		_, err = a.Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "tls", Password: "x"})
+		require.EqualError(t, err, "rpc error: code = Unknown desc = auth: authentication failed, password was given for no password user")
+		_, err = a.UserDelete(s.root, &pb.AuthUserDeleteRequest{Name: "root"})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthMgmt)
+	})
 }
 
 // A lease's keys decide who may end, renew or list it.
 func TestUsersAndLeases(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
-	m := s.members[0]
-	for _, id := range []int64{1, 2} {
-		_, err := m.LeaseGrant(s.user, &pb.LeaseGrantRequest{ID: id, TTL: 600})
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
+		m := s.members[0]
+		for _, id := range []int64{1, 2} {
+			_, err := m.LeaseGrant(s.user, &pb.LeaseGrantRequest{ID: id, TTL: 600})
+			require.NoError(t, err)
+		}
+		_, err := m.Put(s.root, &pb.PutRequest{Key: []byte("z"), Lease: 2})
 		require.NoError(t, err)
-	}
-	_, err := m.Put(s.root, &pb.PutRequest{Key: []byte("z"), Lease: 2})
-	require.NoError(t, err)
-	renew := func(ctx context.Context, id int64) error {
-		stream, err := m.LeaseKeepAlive(ctx)
+		renew := func(ctx context.Context, id int64) error {
+			stream, err := m.LeaseKeepAlive(ctx)
+			require.NoError(t, err)
+			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
+			_, err = stream.Recv()
+			return err
+		}
+		require.NoError(t, renew(s.user, 1))
+		require.ErrorIs(t, renew(s.user, 2), rpctypes.ErrGRPCPermissionDenied)
+		require.ErrorIs(t, renew(s.ctx, 1), rpctypes.ErrGRPCUserEmpty)
+		_, err = m.Put(s.user, &pb.PutRequest{Key: []byte("a"), Lease: 2})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied, "its end would delete a key that he can not")
+		_, err = m.LeaseTimeToLive(s.user, &pb.LeaseTimeToLiveRequest{ID: 2})
 		require.NoError(t, err)
-		require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
-		_, err = stream.Recv()
-		return err
-	}
-	require.NoError(t, renew(s.user, 1))
-	require.ErrorIs(t, renew(s.user, 2), rpctypes.ErrGRPCPermissionDenied)
-	require.ErrorIs(t, renew(s.ctx, 1), rpctypes.ErrGRPCUserEmpty)
-	_, err = m.Put(s.user, &pb.PutRequest{Key: []byte("a"), Lease: 2})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied, "its end would delete a key that he can not")
-	_, err = m.LeaseTimeToLive(s.user, &pb.LeaseTimeToLiveRequest{ID: 2})
-	require.NoError(t, err)
-	_, err = m.LeaseTimeToLive(s.user, &pb.LeaseTimeToLiveRequest{ID: 2, Keys: true})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = m.LeaseLeases(s.user, &pb.LeaseLeasesRequest{})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = m.LeaseRevoke(s.user, &pb.LeaseRevokeRequest{ID: 2})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	_, err = m.LeaseRevoke(s.user, &pb.LeaseRevokeRequest{ID: 1})
-	require.NoError(t, err)
+		_, err = m.LeaseTimeToLive(s.user, &pb.LeaseTimeToLiveRequest{ID: 2, Keys: true})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = m.LeaseLeases(s.user, &pb.LeaseLeasesRequest{})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = m.LeaseRevoke(s.user, &pb.LeaseRevokeRequest{ID: 2})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		_, err = m.LeaseRevoke(s.user, &pb.LeaseRevokeRequest{ID: 1})
+		require.NoError(t, err)
+	})
 }
 
 // What is changed through one member counts on all of them at once.
 func TestUsersChange(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	for _, m := range s.members {
-		s.grant(s.root, authpb.Permission_WRITE, "new", "")
-		_, err := m.Put(s.user, put("new", ""))
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		for _, m := range s.members {
+			s.grant(s.root, authpb.Permission_WRITE, "new", "")
+			_, err := m.Put(s.user, put("new", ""))
+			require.NoError(t, err)
+			s.revoke(s.root, "new", "")
+			_, err = m.Put(s.user, put("new", ""))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		}
+		_, err := s.auths[1].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "other"})
 		require.NoError(t, err)
-		s.revoke(s.root, "new", "")
-		_, err = m.Put(s.user, put("new", ""))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	}
-	_, err := s.auths[1].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "other"})
-	require.NoError(t, err)
-	for _, m := range s.members {
-		_, err = m.Range(s.user, get("a"))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken, "the password was changed")
-		_, err = m.Put(s.user, put("a", ""))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken)
-	}
-	_, err = s.auths[2].AuthDisable(s.root, &pb.AuthDisableRequest{})
-	require.NoError(t, err)
-	for _, m := range s.members {
-		_, err = m.Range(s.ctx, get("z"))
+		for _, m := range s.members {
+			_, err = m.Range(s.user, get("a"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken, "the password was changed")
+			_, err = m.Put(s.user, put("a", ""))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCInvalidAuthToken)
+		}
+		_, err = s.auths[2].AuthDisable(s.root, &pb.AuthDisableRequest{})
 		require.NoError(t, err)
-	}
+		for _, m := range s.members {
+			_, err = m.Range(s.ctx, get("z"))
+			require.NoError(t, err)
+		}
+	})
 }
 
 // A watch is refused, and ended, by an answer that says why.
 func TestUsersAndWatches(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	m := s.members[1]
-	create := func(w pb.Watch_WatchClient, key string) *pb.WatchResponse {
-		require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
-			CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}))
-		r, err := w.Recv()
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		m := s.members[1]
+		create := func(w pb.Watch_WatchClient, key string) *pb.WatchResponse {
+			require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+				CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}))
+			r, err := w.Recv()
+			require.NoError(t, err)
+			require.True(t, r.Created)
+			return r
+		}
+		_, err := m.Range(s.user, get("a")) // by then this member knows that users are needed
 		require.NoError(t, err)
-		require.True(t, r.Created)
-		return r
-	}
-	_, err := m.Range(s.user, get("a")) // by then this member knows that users are needed
-	require.NoError(t, err)
-	nobody, err := m.Watch(s.ctx)
-	require.NoError(t, err)
-	r := create(nobody, "c")
-	require.True(t, r.Canceled)
-	require.Equal(t, rpctypes.ErrGRPCUserEmpty.Error(), r.CancelReason)
+		nobody, err := m.Watch(s.ctx)
+		require.NoError(t, err)
+		r := create(nobody, "c")
+		require.True(t, r.Canceled)
+		require.Equal(t, rpctypes.ErrGRPCUserEmpty.Error(), r.CancelReason)
 
-	w, err := m.Watch(s.user)
-	require.NoError(t, err)
-	r = create(w, "z")
-	require.True(t, r.Canceled)
-	require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
-	a, c := create(w, "a"), create(w, "c")
-	require.False(t, a.Canceled)
+		w, err := m.Watch(s.user)
+		require.NoError(t, err)
+		r = create(w, "z")
+		require.True(t, r.Canceled)
+		require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
+		a, c := create(w, "a"), create(w, "c")
+		require.False(t, a.Canceled)
 
-	s.revoke(s.root, "c", "d")
-	_, err = s.members[0].Put(s.root, put("c", "secret"))
-	require.NoError(t, err)
-	r, err = w.Recv()
-	require.NoError(t, err)
-	require.True(t, r.Canceled, "%v", r)
-	require.Equal(t, c.WatchId, r.WatchId)
-	require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
+		s.revoke(s.root, "c", "d")
+		_, err = s.members[0].Put(s.root, put("c", "secret"))
+		require.NoError(t, err)
+		r, err = w.Recv()
+		require.NoError(t, err)
+		require.True(t, r.Canceled, "%v", r)
+		require.Equal(t, c.WatchId, r.WatchId)
+		require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
 
-	_, err = s.members[0].Put(s.root, put("a", "seen"))
-	require.NoError(t, err)
-	r, err = w.Recv()
-	require.NoError(t, err)
-	require.Equal(t, a.WatchId, r.WatchId, "the other watch goes on")
-	require.Len(t, r.Events, 1)
+		_, err = s.members[0].Put(s.root, put("a", "seen"))
+		require.NoError(t, err)
+		r, err = w.Recv()
+		require.NoError(t, err)
+		require.Equal(t, a.WatchId, r.WatchId, "the other watch goes on")
+		require.Len(t, r.Events, 1)
+	})
 }
 
 // Users are there after a restart, and on a member that was given a checkpoint.
 func TestUsersOutliveAMember(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	c := s.cluster
-	behind := (c.Leader() + 1) % 3
-	c.Kill(behind)
-	other := s.members[(behind+1)%3]
-	// More than the log keeps behind a checkpoint, and checkpoints.
-	for i := range 4 {
-		for range 64 {
-			_, err := other.Put(s.root, put("big", string(make([]byte, 64<<10))))
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		c := s.cluster
+		behind := (c.Leader() + 1) % 3
+		c.Kill(behind)
+		other := s.members[(behind+1)%3]
+		// More than the log keeps behind a checkpoint, and checkpoints.
+		for i := range 4 {
+			for range 64 {
+				_, err := other.Put(s.root, put("big", string(make([]byte, 64<<10))))
+				require.NoError(t, err)
+			}
+			_, err := s.members[c.Leader()].Compact(s.root, &pb.CompactionRequest{Revision: int64(10 + i), Physical: true})
 			require.NoError(t, err)
 		}
-		_, err := s.members[c.Leader()].Compact(s.root, &pb.CompactionRequest{Revision: int64(10 + i), Physical: true})
-		require.NoError(t, err)
-	}
-	c.Restart(behind)
-	require.NotZero(t, c.Member(behind).InstalledCheckpoints(), "it caught up from the log: nothing was tested")
-	for range 2 {
-		s.dial(behind)
-		m := s.members[behind]
-		_, err := m.Range(s.ctx, get("a"))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
-		u := s.as(behind, "u", userPassword)
-		_, err = m.Put(u, put("a", "1"))
-		require.NoError(t, err)
-		_, err = m.Put(u, put("z", "1"))
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-		c.Kill(behind)
 		c.Restart(behind)
-	}
+		require.NotZero(t, c.Member(behind).InstalledCheckpoints(), "it caught up from the log: nothing was tested")
+		for range 2 {
+			s.dial(behind)
+			m := s.members[behind]
+			_, err := m.Range(s.ctx, get("a"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCUserEmpty)
+			u := s.as(behind, "u", userPassword)
+			_, err = m.Put(u, put("a", "1"))
+			require.NoError(t, err)
+			_, err = m.Put(u, put("z", "1"))
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+			c.Kill(behind)
+			c.Restart(behind)
+		}
+	})
 }
 
 func putWith(ctx context.Context, c *client.Client, key, value string) error {
@@ -333,26 +342,28 @@ func putWith(ctx context.Context, c *client.Client, key, value string) error {
 // The permission check of a renewal needs the lease's keys, and does not wait for the applier to get them.
 func TestUserRenewsDuringLongApply(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	for id, key := range map[int64]string{1: "a", 2: "z"} {
-		_, err := s.members[0].LeaseGrant(s.root, &pb.LeaseGrantRequest{ID: id, TTL: 60})
-		require.NoError(t, err)
-		_, err = s.members[0].Put(s.root, &pb.PutRequest{Key: []byte(key), Lease: id})
-		require.NoError(t, err)
-	}
-	for i, m := range s.members {
-		_, err := m.Range(s.user, &pb.RangeRequest{Key: []byte("a")}) // the member has applied the keys
-		require.NoError(t, err)
-		stream, err := m.LeaseKeepAlive(s.user)
-		require.NoError(t, err)
-		server.DuringApply(s.cluster.Member(i), func() {
-			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
-			renewed, err := stream.Recv()
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		for id, key := range map[int64]string{1: "a", 2: "z"} {
+			_, err := s.members[0].LeaseGrant(s.root, &pb.LeaseGrantRequest{ID: id, TTL: 60})
 			require.NoError(t, err)
-			require.EqualValues(t, 60, renewed.TTL)
-		})
-		require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 2}))
-		_, err = stream.Recv()
-		require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
-	}
+			_, err = s.members[0].Put(s.root, &pb.PutRequest{Key: []byte(key), Lease: id})
+			require.NoError(t, err)
+		}
+		for i, m := range s.members {
+			_, err := m.Range(s.user, &pb.RangeRequest{Key: []byte("a")}) // the member has applied the keys
+			require.NoError(t, err)
+			stream, err := m.LeaseKeepAlive(s.user)
+			require.NoError(t, err)
+			server.DuringApply(s.cluster.Member(i), func() {
+				require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+				renewed, err := stream.Recv()
+				require.NoError(t, err)
+				require.EqualValues(t, 60, renewed.TTL)
+			})
+			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 2}))
+			_, err = stream.Recv()
+			require.ErrorIs(t, err, rpctypes.ErrGRPCPermissionDenied)
+		}
+	})
 }

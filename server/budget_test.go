@@ -14,8 +14,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
@@ -24,48 +25,50 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 
 // The budget has room for one response with all of the 3 MB.
 func TestResponseBudget(t *testing.T) {
-	const keys = 30
-	ctx := boundedContext(t)
-	members := threeMembers(t, func(_ int, cfg *Config) { cfg.Limits.ResponseBytes = 8 << 20 })
-	m := members[0]
-	for i := range keys {
-		require.NoError(t, putOn(ctx, m, fmt.Sprintf("r/%02d", i), strings.Repeat("x", 100_000)))
-	}
-	kv := pb.NewKVClient(connectTo(t, m))
-	all := &pb.RangeRequest{Key: []byte("r/"), RangeEnd: []byte("r0")}
-	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("written")}}}
-	requireRefused := func(t *testing.T, err error) {
-		require.Equal(t, codes.ResourceExhausted, status.Code(err), "%v", err)
-		require.ErrorContains(t, err, "RangeStream")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		const keys = 30
+		ctx := boundedContext(t)
+		members := threeMembers(t, func(_ int, cfg *Config) { cfg.Limits.ResponseBytes = 8 << 20 })
+		m := members[0]
+		for i := range keys {
+			require.NoError(t, putOn(ctx, m, fmt.Sprintf("r/%02d", i), strings.Repeat("x", 100_000)))
+		}
+		kv := pb.NewKVClient(connectTo(t, m))
+		all := &pb.RangeRequest{Key: []byte("r/"), RangeEnd: []byte("r0")}
+		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("written")}}}
+		requireRefused := func(t *testing.T, err error) {
+			require.Equal(t, codes.ResourceExhausted, status.Code(err), "%v", err)
+			require.ErrorContains(t, err, "RangeStream")
+		}
 
-	t.Run("readers take turns", func(t *testing.T) { readInTurns(t, ctx, m, kv, all, keys) })
-	t.Run("a read that can never fit is refused", func(t *testing.T) {
+		// Readers take turns.
+		readInTurns(t, ctx, m, kv, all, keys)
+
+		// A read that can never fit is refused.
 		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{rangeOp(all), rangeOp(all)}})
 		requireRefused(t, err)
-	})
-	t.Run("so is a write, before it is applied", func(t *testing.T) {
-		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, rangeOp(all), rangeOp(all)}})
+
+		// So is a write, before it is applied.
+		_, err = kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, rangeOp(all), rangeOp(all)}})
 		requireRefused(t, err)
 		require.Nil(t, m.store.View().Get("written"))
-	})
-	t.Run("JSON counts more", func(t *testing.T) {
+
+		// JSON counts more.
 		for body, want := range map[string]int{`,"limit":10}`: http.StatusOK, `}`: http.StatusTooManyRequests} {
-			resp, err := http.Post("http://"+m.listeners.client[0].Addr().String()+"/v3/kv/range", "", strings.NewReader(`{"key":"ci8=","range_end":"cjA="`+body))
+			resp, err := HTTPClient().Post("http://"+m.listeners.client[0].Addr().String()+"/v3/kv/range", "", strings.NewReader(`{"key":"ci8=","range_end":"cjA="`+body))
 			require.NoError(t, err)
 			_, err = io.Copy(io.Discard, resp.Body)
 			require.NoError(t, err)
 			require.NoError(t, resp.Body.Close())
 			require.Equal(t, want, resp.StatusCode)
 		}
-		http.DefaultClient.CloseIdleConnections()
-	})
-	t.Run("a write whose response is dropped is applied everywhere", func(t *testing.T) {
+
+		// A write whose response is dropped is applied everywhere.
 		ops := []*pb.RequestOp{put}
 		for range 100 {
 			ops = append(ops, rangeOp(&pb.RangeRequest{Key: []byte("r/00")}))
 		}
-		_, err := kv.Txn(ctx, &pb.TxnRequest{Success: ops})
+		_, err = kv.Txn(ctx, &pb.TxnRequest{Success: ops})
 		require.Equal(t, codes.Unknown, status.Code(err))
 		require.ErrorContains(t, err, "the write was applied")
 		for _, each := range members {
@@ -73,9 +76,11 @@ func TestResponseBudget(t *testing.T) {
 			require.NoError(t, err)
 			require.NotNil(t, view.Get("written"))
 		}
-	})
-	t.Run("a client that leaves without reading returns its share", func(t *testing.T) { leaveUnread(ctx, t, m, kv, all) })
-	t.Run("nothing is leaked", func(t *testing.T) {
+
+		// A client that leaves without reading returns its share.
+		leaveUnread(ctx, t, m, kv, all)
+
+		// Nothing is leaked.
 		deleted, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, PrevKv: true})
 		require.NoError(t, err)
 		require.Len(t, deleted.PrevKvs, keys)
@@ -105,9 +110,7 @@ func readInTurns(t *testing.T, ctx context.Context, m *server, kv pb.KVClient, a
 
 // leaveUnread has a response stuck behind flow control when its connection breaks.
 func leaveUnread(ctx context.Context, t *testing.T, m *server, kv pb.KVClient, all *pb.RangeRequest) {
-	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithStaticStreamWindowSize(64<<10))
-	require.NoError(t, err)
+	conn := Connect(t, m.listeners.client[0].Addr().String(), grpc.WithStaticStreamWindowSize(64<<10))
 	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, pb.KV_Range_FullMethodName)
 	require.NoError(t, err)
 	require.NoError(t, stream.SendMsg(all))

@@ -9,12 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -42,205 +43,216 @@ func (w watcher) recv() string {
 // with the revision to go on from; and nothing else comes, above all no answer without an event.
 func TestWatchAsClientsReadIt(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	m := dial(t, servertest.One(t).Endpoints()[0])
-	for range 3 { // revisions 2 to 4
-		_, err := m.Put(ctx, put("a", "0"))
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		m := dial(t, servertest.One(t).Endpoints()[0])
+		for range 3 { // revisions 2 to 4
+			_, err := m.Put(ctx, put("a", "0"))
+			require.NoError(t, err)
+		}
+		stream, err := m.Watch(ctx)
 		require.NoError(t, err)
-	}
-	stream, err := m.Watch(ctx)
-	require.NoError(t, err)
-	w := watcher{t, stream}
-	w.create(&pb.WatchCreateRequest{Key: []byte("a"), PrevKv: true})
-	require.Equal(t, "header:{revision:4} created:true", w.recv())
-	w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 100, WatchId: 7})
-	require.Equal(t, "header:{revision:4} watch_id:7 created:true", w.recv())
-	_, err = m.Put(ctx, put("a", "1"))
-	require.NoError(t, err)
-	require.Equal(t, "header:{revision:5} events:{kv:{key:a create_revision:2 mod_revision:5 version:4 value:1} "+
-		"prev_kv:{key:a create_revision:2 mod_revision:4 version:3 value:0}}", w.recv())
-	_, err = m.Put(ctx, put("other", ""))
-	require.NoError(t, err)
-	_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a")})
-	require.NoError(t, err)
-	require.Equal(t, "header:{revision:7} events:{type:DELETE kv:{key:a mod_revision:7} "+
-		"prev_kv:{key:a create_revision:2 mod_revision:5 version:4 value:1}}", w.recv())
-	_, err = m.Put(ctx, put("other", ""))
-	require.NoError(t, err)
-	_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 6})
-	require.NoError(t, err)
-	w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 3})
-	require.Equal(t, "header:{revision:8} watch_id:1 created:true", w.recv())
-	require.Equal(t, "header:{} watch_id:1 canceled:true compact_revision:6", w.recv())
-	w.create(&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")})
-	require.Equal(t, "header:{revision:8} watch_id:-1 created:true canceled:true cancel_reason:mvcc: watcher range is empty", w.recv())
+		w := watcher{t, stream}
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), PrevKv: true})
+		require.Equal(t, "header:{revision:4} created:true", w.recv())
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 100, WatchId: 7})
+		require.Equal(t, "header:{revision:4} watch_id:7 created:true", w.recv())
+		_, err = m.Put(ctx, put("a", "1"))
+		require.NoError(t, err)
+		require.Equal(t, "header:{revision:5} events:{kv:{key:a create_revision:2 mod_revision:5 version:4 value:1} "+
+			"prev_kv:{key:a create_revision:2 mod_revision:4 version:3 value:0}}", w.recv())
+		_, err = m.Put(ctx, put("other", ""))
+		require.NoError(t, err)
+		_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a")})
+		require.NoError(t, err)
+		require.Equal(t, "header:{revision:7} events:{type:DELETE kv:{key:a mod_revision:7} "+
+			"prev_kv:{key:a create_revision:2 mod_revision:5 version:4 value:1}}", w.recv())
+		_, err = m.Put(ctx, put("other", ""))
+		require.NoError(t, err)
+		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 6})
+		require.NoError(t, err)
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 3})
+		require.Equal(t, "header:{revision:8} watch_id:1 created:true", w.recv())
+		require.Equal(t, "header:{} watch_id:1 canceled:true compact_revision:6", w.recv())
+		w.create(&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")})
+		require.Equal(t, "header:{revision:8} watch_id:-1 created:true canceled:true cancel_reason:mvcc: watcher range is empty", w.recv())
 
-	quiet, err := m.Watch(ctx) // whose watchers all begin now: progress waits for those that do not
-	require.NoError(t, err)
-	w = watcher{t, quiet}
-	w.create(&pb.WatchCreateRequest{Key: []byte("a")})
-	require.Equal(t, "header:{revision:8} created:true", w.recv())
-	w.progress()
-	require.Equal(t, "header:{revision:8} watch_id:-1", w.recv())
-	require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{}}}))
-	require.Equal(t, "header:{revision:8} canceled:true", w.recv())
+		quiet, err := m.Watch(ctx) // whose watchers all begin now: progress waits for those that do not
+		require.NoError(t, err)
+		w = watcher{t, quiet}
+		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
+		require.Equal(t, "header:{revision:8} created:true", w.recv())
+		w.progress()
+		require.Equal(t, "header:{revision:8} watch_id:-1", w.recv())
+		require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{}}}))
+		require.Equal(t, "header:{revision:8} canceled:true", w.recv())
+	})
 }
 
 // A report of progress promises that all events up to its revision were sent before it, on every member, while others
 // write; and a watcher that did not ask for reports gets no answer without an event.
 func TestProgressIsBehindTheEvents(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	stop, stopped := make(chan struct{}), make(chan error, 1)
-	writer := dial(t, c.Endpoints()[c.Leader()])
-	go func() {
-		for {
-			select {
-			case <-stop:
-				stopped <- nil
-				return
-			default:
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		stop, stopped := make(chan struct{}), make(chan error, 1)
+		writer := dial(t, c.Endpoints()[c.Leader()])
+		go func() {
+			for n := 0; ; n++ {
+				server.Pace(t, n)
+				select {
+				case <-stop:
+					stopped <- nil
+					return
+				default:
+				}
+				if _, err := writer.Put(ctx, put("a", "")); err != nil {
+					stopped <- err
+					return
+				}
 			}
-			if _, err := writer.Put(ctx, put("a", "")); err != nil {
-				stopped <- err
-				return
-			}
-		}
-	}()
-	for _, endpoint := range c.Endpoints() {
-		stream, err := dial(t, endpoint).Watch(ctx)
-		require.NoError(t, err)
-		w := watcher{t, stream}
-		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
-		created, err := w.Recv()
-		require.NoError(t, err)
-		seen := created.Header.Revision
-		w.progress()
-		for reports := 0; reports < 20; {
-			r, err := w.Recv()
+		}()
+		for _, endpoint := range c.Endpoints() {
+			stream, err := dial(t, endpoint).Watch(ctx)
 			require.NoError(t, err)
-			if len(r.Events) == 0 {
-				require.EqualValues(t, -1, r.WatchId, "nobody asked: %v", r)
-				require.Equal(t, seen, r.Header.Revision, "each revision has an event")
-				reports++
-				w.progress()
-			}
-			for _, e := range r.Events {
-				require.Equal(t, seen+1, e.Kv.ModRevision)
-				seen = e.Kv.ModRevision
+			w := watcher{t, stream}
+			w.create(&pb.WatchCreateRequest{Key: []byte("a")})
+			created, err := w.Recv()
+			require.NoError(t, err)
+			seen := created.Header.Revision
+			w.progress()
+			for reports := 0; reports < 20; {
+				r, err := w.Recv()
+				require.NoError(t, err)
+				if len(r.Events) == 0 {
+					require.EqualValues(t, -1, r.WatchId, "nobody asked: %v", r)
+					require.Equal(t, seen, r.Header.Revision, "each revision has an event")
+					reports++
+					w.progress()
+				}
+				for _, e := range r.Events {
+					require.Equal(t, seen+1, e.Kv.ModRevision)
+					seen = e.Kv.ModRevision
+				}
 			}
 		}
-	}
-	close(stop)
-	require.NoError(t, <-stopped)
+		close(stop)
+		require.NoError(t, <-stopped)
+	})
 }
 
 // Python's client sends one renewal, says that there is no other, and reads to the end. A lease that has ended is
 // answered with no TTL, not with an error.
 func TestKeepAliveIsDrained(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	for i, endpoint := range c.Endpoints() {
-		m := dial(t, endpoint)
-		id := int64(70 + i)
-		granted, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 9_000_000_000})
-		require.NoError(t, err)
-		require.EqualValues(t, 9_000_000_000, granted.TTL)
-		for lease, want := range map[int64]int64{id: 9_000_000_000, 4242: 0} {
-			stream, err := m.LeaseKeepAlive(ctx)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		for i, endpoint := range c.Endpoints() {
+			m := dial(t, endpoint)
+			id := int64(70 + i)
+			granted, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 9_000_000_000})
 			require.NoError(t, err)
-			require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: lease}))
-			require.NoError(t, stream.CloseSend())
-			r, err := stream.Recv()
-			require.NoError(t, err)
-			require.Equal(t, []int64{lease, want}, []int64{r.ID, r.TTL})
-			_, err = stream.Recv()
-			require.ErrorIs(t, err, io.EOF, "the stream ends with OK")
+			require.EqualValues(t, 9_000_000_000, granted.TTL)
+			for lease, want := range map[int64]int64{id: 9_000_000_000, 4242: 0} {
+				stream, err := m.LeaseKeepAlive(ctx)
+				require.NoError(t, err)
+				require.NoError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: lease}))
+				require.NoError(t, stream.CloseSend())
+				r, err := stream.Recv()
+				require.NoError(t, err)
+				require.Equal(t, []int64{lease, want}, []int64{r.ID, r.TTL})
+				_, err = stream.Recv()
+				require.ErrorIs(t, err, io.EOF, "the stream ends with OK")
+			}
+			left, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 4242, Keys: true})
+			require.Equal(t, "header:{revision:1} ID:4242 TTL:-1", tell(left, err))
+			_, err = m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 9_000_000_001})
+			require.Equal(t, "OutOfRange etcdserver: too large lease TTL", tell(nil, err))
 		}
-		left, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 4242, Keys: true})
-		require.Equal(t, "header:{revision:1} ID:4242 TTL:-1", tell(left, err))
-		_, err = m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 9_000_000_001})
-		require.Equal(t, "OutOfRange etcdserver: too large lease TTL", tell(nil, err))
-	}
+	})
 }
 
 // Streams whose client asked for a leader end when there is none for long, and new ones are refused; others stay.
 func TestStreamsThatWantALeader(t *testing.T) {
-	t.Parallel() // it mostly waits
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	left := c.Leader()
-	m := dial(t, c.Endpoints()[left])
-	wants := metadata.AppendToOutgoingContext(ctx, "hasleader", "true")
-	begun, err := m.Watch(wants)
-	require.NoError(t, err)
-	renewed, err := m.LeaseKeepAlive(wants)
-	require.NoError(t, err)
-	stays, err := m.Watch(ctx)
-	require.NoError(t, err)
-	for _, w := range []pb.Watch_WatchClient{begun, stays} {
-		watcher{t, w}.create(&pb.WatchCreateRequest{Key: []byte("a")})
-		require.Equal(t, "header:{revision:1} created:true", watcher{t, w}.recv())
-	}
-	for i := range 3 {
-		if i != left {
-			c.Kill(i)
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		left := c.Leader()
+		m := dial(t, c.Endpoints()[left])
+		wants := metadata.AppendToOutgoingContext(ctx, "hasleader", "true")
+		begun, err := m.Watch(wants)
+		require.NoError(t, err)
+		renewed, err := m.LeaseKeepAlive(wants)
+		require.NoError(t, err)
+		stays, err := m.Watch(ctx)
+		require.NoError(t, err)
+		for _, w := range []pb.Watch_WatchClient{begun, stays} {
+			watcher{t, w}.create(&pb.WatchCreateRequest{Key: []byte("a")})
+			require.Equal(t, "header:{revision:1} created:true", watcher{t, w}.recv())
 		}
-	}
-	const noLeader = "Unavailable etcdserver: no leader"
-	require.Equal(t, noLeader, watcher{t, begun}.recv())
-	_, err = renewed.Recv()
-	require.Equal(t, noLeader, tell(nil, err))
-	late, err := m.Watch(wants)
-	require.NoError(t, err)
-	require.Equal(t, noLeader, watcher{t, late}.recv())
-	later, err := m.LeaseKeepAlive(wants)
-	require.NoError(t, err)
-	_, err = later.Recv()
-	require.Equal(t, noLeader, tell(nil, err))
-	_, err = m.Range(wants, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
-	require.Equal(t, noLeader, tell(nil, err))
-	chunks, err := m.RangeStream(wants, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
-	require.NoError(t, err)
-	_, err = chunks.Recv()
-	require.Equal(t, noLeader, tell(nil, err))
-	backup, err := m.Snapshot(wants, &pb.SnapshotRequest{})
-	require.NoError(t, err)
-	_, err = backup.Recv()
-	require.Equal(t, noLeader, tell(nil, err))
-	_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
-	require.NoError(t, err)
-	watcher{t, stays}.create(&pb.WatchCreateRequest{Key: []byte("b")})
-	require.Equal(t, "header:{revision:1} watch_id:1 created:true", watcher{t, stays}.recv())
+		for i := range 3 {
+			if i != left {
+				c.Kill(i)
+			}
+		}
+		const noLeader = "Unavailable etcdserver: no leader"
+		require.Equal(t, noLeader, watcher{t, begun}.recv())
+		_, err = renewed.Recv()
+		require.Equal(t, noLeader, tell(nil, err))
+		late, err := m.Watch(wants)
+		require.NoError(t, err)
+		require.Equal(t, noLeader, watcher{t, late}.recv())
+		later, err := m.LeaseKeepAlive(wants)
+		require.NoError(t, err)
+		_, err = later.Recv()
+		require.Equal(t, noLeader, tell(nil, err))
+		_, err = m.Range(wants, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		require.Equal(t, noLeader, tell(nil, err))
+		chunks, err := m.RangeStream(wants, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		require.NoError(t, err)
+		_, err = chunks.Recv()
+		require.Equal(t, noLeader, tell(nil, err))
+		backup, err := m.Snapshot(wants, &pb.SnapshotRequest{})
+		require.NoError(t, err)
+		_, err = backup.Recv()
+		require.Equal(t, noLeader, tell(nil, err))
+		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		require.NoError(t, err)
+		watcher{t, stays}.create(&pb.WatchCreateRequest{Key: []byte("b")})
+		require.Equal(t, "header:{revision:1} watch_id:1 created:true", watcher{t, stays}.recv())
+	})
 }
 
 // A range in chunks, merged, is the range; a client that probes for the method (Kubernetes) finds it.
 func TestRangeStreamMerges(t *testing.T) {
 	t.Parallel()
-	ctx, m := testContext(t), dial(t, servertest.One(t).Endpoints()[0])
-	_, err := m.Txn(ctx, &pb.TxnRequest{Success: manyPuts(100)})
-	require.NoError(t, err)
-	for _, r := range []*pb.RangeRequest{
-		{Key: []byte{0}, RangeEnd: []byte{0}}, {Key: []byte{0}, RangeEnd: []byte{0}, Limit: 30}, {Key: []byte("none")},
-		{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}, {Key: []byte{0}, RangeEnd: []byte{0}, KeysOnly: true, Serializable: true},
-	} {
-		want, err := m.Range(ctx, r)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, m := testContext(t), dial(t, servertest.One(t).Endpoints()[0])
+		_, err := m.Txn(ctx, &pb.TxnRequest{Success: manyPuts(100)})
 		require.NoError(t, err)
-		stream, err := m.RangeStream(ctx, r)
-		require.NoError(t, err)
-		got := &pb.RangeResponse{}
-		for {
-			chunk, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				break
-			}
+		for _, r := range []*pb.RangeRequest{
+			{Key: []byte{0}, RangeEnd: []byte{0}}, {Key: []byte{0}, RangeEnd: []byte{0}, Limit: 30}, {Key: []byte("none")},
+			{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}, {Key: []byte{0}, RangeEnd: []byte{0}, KeysOnly: true, Serializable: true},
+		} {
+			want, err := m.Range(ctx, r)
 			require.NoError(t, err)
-			proto.Merge(got, chunk.RangeResponse)
+			stream, err := m.RangeStream(ctx, r)
+			require.NoError(t, err)
+			got := &pb.RangeResponse{}
+			for {
+				chunk, err := stream.Recv()
+				if errors.Is(err, io.EOF) {
+					break
+				}
+				require.NoError(t, err)
+				proto.Merge(got, chunk.RangeResponse)
+			}
+			require.Equal(t, tell(want, nil), tell(got, nil))
 		}
-		require.Equal(t, tell(want, nil), tell(got, nil))
-	}
+	})
 }
 
 // calls are one of every unary kind that answers with a header.
@@ -324,32 +336,33 @@ func calls(conn *grpc.ClientConn) map[string]func(context.Context) (interface{ G
 
 // Patroni refuses a member whose term goes back: every answer has one, of every member, and it only rises.
 func TestTermIsInEveryHeader(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	terms, first := make([]uint64, 3), uint64(0)
-	all := func() {
-		for i, endpoint := range c.Endpoints() {
-			if c.Member(i) == nil {
-				continue
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		terms, first := make([]uint64, 3), uint64(0)
+		all := func() {
+			for i, endpoint := range c.Endpoints() {
+				if c.Member(i) == nil {
+					continue
+				}
+				conn := server.Connect(t, endpoint)
+				for name, call := range calls(conn) {
+					r, err := call(ctx)
+					require.NoError(t, err, name)
+					h := r.GetHeader()
+					require.NotZero(t, h.GetClusterId(), name)
+					require.Equal(t, c.Member(i).ID(), h.MemberId, name)
+					require.GreaterOrEqual(t, h.RaftTerm, max(terms[i], 1), "%s of member %d", name, i)
+					terms[i] = h.RaftTerm
+				}
+				require.NoError(t, conn.Close())
 			}
-			conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-			require.NoError(t, err)
-			for name, call := range calls(conn) {
-				r, err := call(ctx)
-				require.NoError(t, err, name)
-				h := r.GetHeader()
-				require.NotZero(t, h.GetClusterId(), name)
-				require.Equal(t, c.Member(i).ID(), h.MemberId, name)
-				require.GreaterOrEqual(t, h.RaftTerm, max(terms[i], 1), "%s of member %d", name, i)
-				terms[i] = h.RaftTerm
-			}
-			require.NoError(t, conn.Close())
 		}
-	}
-	all()
-	first = terms[0]
-	c.Stop(c.Leader())
-	c.Leader()
-	all()
-	require.Greater(t, max(terms[0], terms[1], terms[2]), first, "no other leader was elected")
+		all()
+		first = terms[0]
+		c.Stop(c.Leader())
+		c.Leader()
+		all()
+		require.Greater(t, max(terms[0], terms[1], terms[2]), first, "no other leader was elected")
+	})
 }

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/api"
 	"github.com/latchkey-go/latchkey/server/internal/datadir"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -60,33 +61,35 @@ func TestOneMemberDiffers(t *testing.T) {
 	t.Parallel()
 	for _, leads := range []bool{false, true} {
 		t.Run(fmt.Sprint("leads=", leads), func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-			defer cancel()
-			members := threeMembers(t, quickChecks(50*time.Millisecond))
-			bad := leaderOf(t, members)
-			if !leads {
-				bad = (bad + 1) % 3
-			}
-			good := members[(bad+1)%3]
-			require.NoError(t, putOn(ctx, good, "rotten", "v"))
-			awaitChecks(t, ctx, members, 2)
-			require.Empty(t, good.alarms.List())
-			for _, m := range members {
-				require.NoError(t, m.node.Confirm(ctx)) // so that what is planted is planted everywhere at one revision
-			}
+			bubble.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				defer cancel()
+				members := threeMembers(t, quickChecks(50*time.Millisecond))
+				bad := leaderOf(t, members)
+				if !leads {
+					bad = (bad + 1) % 3
+				}
+				good := members[(bad+1)%3]
+				require.NoError(t, putOn(ctx, good, "rotten", "v"))
+				awaitChecks(t, ctx, members, 2)
+				require.Empty(t, good.alarms.List())
+				for _, m := range members {
+					require.NoError(t, m.node.Confirm(ctx)) // so that what is planted is planted everywhere at one revision
+				}
 
-			plant(members[bad])
-			require.NoError(t, putOn(ctx, good, "another", "v"))
-			select {
-			case <-members[bad].Done():
-				require.ErrorIs(t, members[bad].Err(), ErrDiverged)
-			case <-ctx.Done():
-				t.Fatal("nobody noticed")
-			}
-			require.NoError(t, putOn(ctx, good, "later", "v"))
-			require.NoError(t, good.node.Confirm(ctx))
-			require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Member: members[bad].ID(), Raised: true}}, good.alarms.List())
-			requireHealthy(ctx, t, good, true)
+				plant(members[bad])
+				require.NoError(t, putOn(ctx, good, "another", "v"))
+				select {
+				case <-members[bad].Done():
+					require.ErrorIs(t, members[bad].Err(), ErrDiverged)
+				case <-ctx.Done():
+					t.Fatal("nobody noticed")
+				}
+				require.NoError(t, putOn(ctx, good, "later", "v"))
+				require.NoError(t, good.node.Confirm(ctx))
+				require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Member: members[bad].ID(), Raised: true}}, good.alarms.List())
+				requireHealthy(ctx, t, good, true)
+			})
 		})
 	}
 }
@@ -111,171 +114,163 @@ func awaitChecks(t *testing.T, ctx context.Context, members []*server, n int64) 
 // A member that lost a wrong state with its memory, and has the right one from
 // the log, serves again, and the alarm about it is taken back.
 func TestMemberIsRightAfterARestart(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
-	configs := make([]Config, 3)
-	members := threeMembers(t, quickChecks(50*time.Millisecond), func(i int, cfg *Config) { configs[i] = *cfg })
-	bad := (leaderOf(t, members) + 1) % 3
-	good := members[(bad+1)%3]
-	require.NoError(t, putOn(ctx, good, "rotten", "v"))
-	require.NoError(t, members[bad].node.Confirm(ctx))
-	require.NoError(t, members[bad].checkpointer.Save(ctx)) // the checkpoint is right
-	plant(members[bad])
-	require.NoError(t, putOn(ctx, good, "another", "v"))
-	<-members[bad].Done()
-	require.ErrorIs(t, members[bad].Err(), ErrDiverged)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+		defer cancel()
+		configs := make([]Config, 3)
+		members := threeMembers(t, quickChecks(50*time.Millisecond), func(i int, cfg *Config) { configs[i] = *cfg })
+		bad := (leaderOf(t, members) + 1) % 3
+		good := members[(bad+1)%3]
+		require.NoError(t, putOn(ctx, good, "rotten", "v"))
+		require.NoError(t, members[bad].node.Confirm(ctx))
+		require.NoError(t, members[bad].checkpointer.Save(ctx)) // the checkpoint is right
+		plant(members[bad])
+		require.NoError(t, putOn(ctx, good, "another", "v"))
+		<-members[bad].Done()
+		require.ErrorIs(t, members[bad].Err(), ErrDiverged)
 
-	m := startAgain(ctx, t, configs[bad])
-	select {
-	case <-m.Ready():
-	case <-m.Done():
-		t.Fatal(m.Err())
-	}
-	for i := 0; len(good.alarms.List()) > 0; i++ {
-		require.NoError(t, putOn(ctx, good, "beat", fmt.Sprint(i)))
-		require.True(t, backoff.Sleep(ctx, 10*time.Millisecond), "the alarm stays")
-	}
-	require.NoError(t, m.node.Confirm(ctx))
-	require.Equal(t, "v", string(m.store.View().Get("rotten").Value))
+		m := startAgain(ctx, t, configs[bad])
+		select {
+		case <-m.Ready():
+		case <-m.Done():
+			t.Fatal(m.Err())
+		}
+		for i := 0; len(good.alarms.List()) > 0; i++ {
+			require.NoError(t, putOn(ctx, good, "beat", fmt.Sprint(i)))
+			require.True(t, backoff.Sleep(ctx, 10*time.Millisecond), "the alarm stays")
+		}
+		require.NoError(t, m.node.Confirm(ctx))
+		require.Equal(t, "v", string(m.store.View().Get("rotten").Value))
+	})
 }
 
 // Nobody can tell who of two is right: the alarm stops the cluster.
 func TestNobodyKnowsWhoDiffers(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	members := threeMembers(t, quickChecks(50*time.Millisecond))
-	leader := leaderOf(t, members)
-	require.NoError(t, putOn(ctx, members[leader], "rotten", "v"))
-	bad, gone := members[(leader+1)%3], members[(leader+2)%3]
-	require.NoError(t, bad.node.Confirm(ctx))
-	gone.Kill()
-	plant(bad)
-	var err error
-	for i := 0; err == nil; i++ {
-		err = putOn(ctx, members[leader], "beat", fmt.Sprint(i))
-		backoff.Sleep(ctx, 10*time.Millisecond)
-	}
-	require.ErrorIs(t, err, state.ErrCorrupt)
-	require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Raised: true}}, members[leader].alarms.List())
-	requireHealthy(ctx, t, members[leader], false)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		members := threeMembers(t, quickChecks(50*time.Millisecond))
+		leader := leaderOf(t, members)
+		require.NoError(t, putOn(ctx, members[leader], "rotten", "v"))
+		bad, gone := members[(leader+1)%3], members[(leader+2)%3]
+		require.NoError(t, bad.node.Confirm(ctx))
+		gone.Kill()
+		plant(bad)
+		var err error
+		for i := 0; err == nil; i++ {
+			err = putOn(ctx, members[leader], "beat", fmt.Sprint(i))
+			backoff.Sleep(ctx, 10*time.Millisecond)
+		}
+		require.ErrorIs(t, err, state.ErrCorrupt)
+		require.Equal(t, []state.Alarm{{Type: pb.AlarmType_CORRUPT, Raised: true}}, members[leader].alarms.List())
+		requireHealthy(ctx, t, members[leader], false)
+	})
 }
 
 // Memory that changes by itself is noticed.
 func TestMemoryChanges(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	m, err := start(ctx, Config{
-		DataDir:          t.TempDir(),
-		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-		Checks: Checks{every: 20 * time.Millisecond},
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		m := soleMember(ctx, t, Config{DataDir: t.TempDir(), Checks: Checks{every: 20 * time.Millisecond}})
+		for i := range 3 {
+			require.NoError(t, putOn(ctx, m, fmt.Sprint("key", i), "value"))
+		}
+		m.store.With(func(machine *state.Machine) {
+			v := machine.View()
+			wrong := *v.Get("key1")
+			wrong.Value = []byte("valve") // a bit; the machine's own copy is not written to, as readers may have it
+			*v.Get("key1") = wrong
+		})
+		select {
+		case <-m.Done():
+			require.ErrorIs(t, m.Err(), state.ErrMemory)
+		case <-ctx.Done():
+			t.Fatal("nobody noticed")
+		}
 	})
-	require.NoError(t, err)
-	defer m.Kill()
-	<-m.Ready()
-	for i := range 3 {
-		require.NoError(t, putOn(ctx, m, fmt.Sprint("key", i), "value"))
-	}
-	m.store.With(func(machine *state.Machine) {
-		v := machine.View()
-		wrong := *v.Get("key1")
-		wrong.Value = []byte("valve") // a bit; the machine's own copy is not written to, as readers may have it
-		*v.Get("key1") = wrong
-	})
-	select {
-	case <-m.Done():
-		require.ErrorIs(t, m.Err(), state.ErrMemory)
-	case <-ctx.Done():
-		t.Fatal("nobody noticed")
-	}
 }
 
 // A checkpoint that differs is found by the comparison of hashes, at intervals
 // and before a member serves.
 func TestCheckpointDiffers(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
-	configs := make([]Config, 3)
-	members := threeMembers(t, func(i int, cfg *Config) {
-		cfg.Checks.InitialCorrupt = true // all start together: nothing to find
-		cfg.Checks.every = time.Hour     // or it may find first that memory differs from its checksum
-		configs[i] = *cfg
-	})
-	bad := (leaderOf(t, members) + 1) % 3
-	good := members[(bad+1)%3]
-	require.NoError(t, putOn(ctx, good, "rotten", "v"))
-	require.NoError(t, members[bad].node.Confirm(ctx))
-	members[bad].store.With(func(machine *state.Machine) { // before the checkpoint has it
-		for _, v := range []*state.Version{machine.View().Get("rotten")} {
-			v.Value[0] = 'w'
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+		defer cancel()
+		configs := make([]Config, 3)
+		members := threeMembers(t, func(i int, cfg *Config) {
+			cfg.Checks.InitialCorrupt = true // all start together: nothing to find
+			cfg.Checks.every = time.Hour     // or it may find first that memory differs from its checksum
+			configs[i] = *cfg
+		})
+		bad := (leaderOf(t, members) + 1) % 3
+		good := members[(bad+1)%3]
+		require.NoError(t, putOn(ctx, good, "rotten", "v"))
+		require.NoError(t, members[bad].node.Confirm(ctx))
+		members[bad].store.With(func(machine *state.Machine) { // before the checkpoint has it
+			for _, v := range []*state.Version{machine.View().Get("rotten")} {
+				v.Value[0] = 'w'
+			}
+		})
+		require.NoError(t, members[bad].checkpointer.Save(ctx))
+		for _, m := range members { // a majority must have the revision that is compared
+			require.NoError(t, m.node.Confirm(ctx))
 		}
-	})
-	require.NoError(t, members[bad].checkpointer.Save(ctx))
-	for _, m := range members { // a majority must have the revision that is compared
-		require.NoError(t, m.node.Confirm(ctx))
-	}
-	until(ctx, t, "the member ends", func() bool {
-		good.checker.CompareHashes(ctx)
-		return members[bad].Err() != nil
-	})
-	<-members[bad].Done()
-	require.ErrorIs(t, members[bad].Err(), ErrDiverged)
+		until(ctx, t, "the member ends", func() bool {
+			good.checker.CompareHashes(ctx)
+			return members[bad].Err() != nil
+		})
+		<-members[bad].Done()
+		require.ErrorIs(t, members[bad].Err(), ErrDiverged)
 
-	m := startAgain(ctx, t, configs[bad])
-	select {
-	case <-m.Done():
-		require.ErrorIs(t, m.Err(), ErrDiverged)
-	case <-m.Ready():
-		t.Fatal("it serves")
-	case <-ctx.Done():
-		t.Fatal("it neither serves nor ends")
-	}
-	require.NoError(t, putOn(ctx, good, "later", "v"))
-	require.NotErrorIs(t, putOn(ctx, good, "later", "v"), api.ErrNoSpace)
+		m := startAgain(ctx, t, configs[bad])
+		select {
+		case <-m.Done():
+			require.ErrorIs(t, m.Err(), ErrDiverged)
+		case <-m.Ready():
+			t.Fatal("it serves")
+		case <-ctx.Done():
+			t.Fatal("it neither serves nor ends")
+		}
+		require.NoError(t, putOn(ctx, good, "later", "v"))
+		require.NotErrorIs(t, putOn(ctx, good, "later", "v"), api.ErrNoSpace)
+	})
 }
 
-// startAgain starts a member that had sockets from its test, at its peer address.
+// startAgain starts a member that had sockets from its test, at its addresses.
 func startAgain(ctx context.Context, t *testing.T, cfg Config) *server {
 	t.Helper()
-	cfg.ListenClientURLs = []string{"http://127.0.0.1:0"}
-	cfg.ListenPeerURLs = []string{"http://" + cfg.Sockets.Peer.Addr().String()}
-	cfg.Sockets = Sockets{}
-	m, err := start(ctx, cfg)
-	require.NoError(t, err)
-	t.Cleanup(m.Kill)
-	return m
+	cfg.Sockets = ListenAgain(t, cfg.Sockets)
+	return startQuiet(ctx, t, cfg)
 }
 
 // A member that was found to be right after all goes on when it gets a checkpoint of the
 // others, though the alarm about it is still on.
 func TestPardonedMemberGetsACheckpoint(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	m, err := start(ctx, Config{
-		DataDir:          t.TempDir(),
-		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		m := soleMember(ctx, t, Config{DataDir: t.TempDir()})
+		m.checker.Dismiss(1)
+		accusation := state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: m.ID()}}
+		_, err := m.Propose(ctx, accusation)
+		require.NoError(t, err)
+		require.Len(t, m.alarms.List(), 1)
+		require.NoError(t, m.checkpointer.Save(ctx))
+		machine, err := m.dir.Checkpoint.Load(datadir.StateConfig())
+		require.NoError(t, err)
+
+		require.NoError(t, m.node.Replace(func() error {
+			m.adopt(machine)
+			return nil
+		}))
+		require.NoError(t, m.stopped.Err())
+		require.Len(t, m.alarms.List(), 1)
+
+		_, _ = m.Propose(ctx, accusation) // the next one counts
+		<-m.Done()
+		require.ErrorIs(t, m.Err(), ErrDiverged)
 	})
-	require.NoError(t, err)
-	defer m.Kill()
-	<-m.Ready()
-	m.checker.Dismiss(1)
-	accusation := state.Command{Kind: state.KindDivergence, Request: &state.Divergence{Member: m.ID()}}
-	_, err = m.Propose(ctx, accusation)
-	require.NoError(t, err)
-	require.Len(t, m.alarms.List(), 1)
-	require.NoError(t, m.checkpointer.Save(ctx))
-	machine, err := m.dir.Checkpoint.Load(datadir.StateConfig())
-	require.NoError(t, err)
-
-	require.NoError(t, m.node.Replace(func() error {
-		m.adopt(machine)
-		return nil
-	}))
-	require.NoError(t, m.stopped.Err())
-	require.Len(t, m.alarms.List(), 1)
-
-	_, _ = m.Propose(ctx, accusation) // the next one counts
-	<-m.Done()
-	require.ErrorIs(t, m.Err(), ErrDiverged)
 }

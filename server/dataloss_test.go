@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -63,6 +64,7 @@ func restoreAll(t *testing.T, c *servertest.Cluster) (snapshot string) {
 
 func restoreMember(t *testing.T, cfg *server.Config, snapshot string) {
 	t.Helper()
+	server.Elapse(t, recoveryTime)
 	require.NoError(t, os.RemoveAll(cfg.DataDir))
 	made, err := server.Restore(server.RestoreConfig{Snapshot: snapshot, Name: cfg.Name, DataDir: cfg.DataDir, InitialCluster: cfg.InitialCluster})
 	require.NoError(t, err)
@@ -82,28 +84,31 @@ func startTogether(t *testing.T, c *servertest.Cluster, members ...int) {
 
 func TestRolledBackMemberIsRefused(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	leader := c.Leader()
-	follower, other := (leader+1)%3, (leader+2)%3
-	dir, old := c.Config(follower).DataDir, filepath.Join(t.TempDir(), "old")
-	c.Stop(follower)
-	require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
-	c.Restart(follower)
-	c.Stop(other) // so that the write needs the follower's acknowledgement
-	putOn(t, c.Member(leader), "acknowledged")
-	c.Restart(other)
-	c.Kill(follower)
-	require.NoError(t, os.RemoveAll(dir))
-	require.NoError(t, os.Rename(old, dir))
-	_, err := c.Start(follower)
-	require.NoError(t, err)
-	requireRefusedForGood(t, c, follower)
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.Three(t)
+		leader := c.Leader()
+		follower, other := (leader+1)%3, (leader+2)%3
+		dir, old := c.Config(follower).DataDir, filepath.Join(t.TempDir(), "old")
+		c.Stop(follower)
+		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+		c.Restart(follower)
+		c.Stop(other) // so that the write needs the follower's acknowledgement
+		putOn(t, c.Member(leader), "acknowledged")
+		c.Restart(other)
+		c.Kill(follower)
+		require.NoError(t, os.RemoveAll(dir))
+		require.NoError(t, os.Rename(old, dir))
+		_, err := c.Start(follower)
+		require.NoError(t, err)
+		requireRefusedForGood(t, c, follower)
 
-	// The marked directory may be the last copy.
-	c.Kill(leader)
-	c.Kill(other)
-	c.Config(follower).Membership.ForceNewCluster = true
-	c.Restart(follower)
+		// The marked directory may be the last copy.
+		c.Kill(leader)
+		c.Kill(other)
+		c.Config(follower).Membership.ForceNewCluster = true
+		c.Restart(follower)
+	})
 }
 
 // exchangeIndexes has the members report their applied indexes to each other, and save the reports.
@@ -122,52 +127,57 @@ func TestRolledBackMemberIsRefusedByAnotherLeader(t *testing.T) {
 	for name, others := range map[string][]int{"a new leader": {0, 1}, "no quorum without it": {0}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := servertest.Three(t)
-			dir, old := c.Config(2).DataDir, filepath.Join(t.TempDir(), "old")
-			c.Stop(2)
-			require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
-			c.Restart(2)
-			exchangeIndexes(t, c)
-			for i := range 3 {
-				c.Kill(i)
-			}
-			require.NoError(t, os.RemoveAll(dir))
-			require.NoError(t, os.Rename(old, dir))
-			for _, i := range append(others, 2) {
-				_, err := c.Start(i)
-				require.NoError(t, err)
-			}
-			requireRefusedForGood(t, c, 2)
-			if len(others) == 1 {
-				require.False(t, c.Member(0).HasLeader(), "the rolled-back member gave no vote")
-			} else {
-				c.WaitReady(0)
-			}
+			server.VirtualUnlessTagged(t, func(t *testing.T) {
+				c := servertest.Three(t)
+				dir, old := c.Config(2).DataDir, filepath.Join(t.TempDir(), "old")
+				c.Stop(2)
+				require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
+				c.Restart(2)
+				exchangeIndexes(t, c)
+				for i := range 3 {
+					c.Kill(i)
+				}
+				require.NoError(t, os.RemoveAll(dir))
+				require.NoError(t, os.Rename(old, dir))
+				for _, i := range append(others, 2) {
+					_, err := c.Start(i)
+					require.NoError(t, err)
+				}
+				requireRefusedForGood(t, c, 2)
+				if len(others) == 1 {
+					require.False(t, c.Member(0).HasLeader(), "the rolled-back member gave no vote")
+				} else {
+					c.WaitReady(0)
+				}
+			})
 		})
 	}
 }
 
 func TestEmptiedMajorityStopsWhenASurvivorReturns(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	putOn(t, c.Member(0), "kept")
-	exchangeIndexes(t, c)
-	for i := range 3 {
-		c.Kill(i)
-	}
-	require.NoError(t, os.RemoveAll(c.Config(1).DataDir))
-	require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
-	startTogether(t, c, 1, 2) // they cannot tell this from the first start of a cluster
-	_, err := c.Start(0)
-	require.NoError(t, err)
-	requireRefusedForGood(t, c, 1)
-	requireRefusedForGood(t, c, 2)
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.Three(t)
+		putOn(t, c.Member(0), "kept")
+		exchangeIndexes(t, c)
+		for i := range 3 {
+			c.Kill(i)
+		}
+		require.NoError(t, os.RemoveAll(c.Config(1).DataDir))
+		require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+		startTogether(t, c, 1, 2) // they cannot tell this from the first start of a cluster
+		_, err := c.Start(0)
+		require.NoError(t, err)
+		requireRefusedForGood(t, c, 1)
+		requireRefusedForGood(t, c, 2)
 
-	c.Kill(0)
-	c.Config(0).Membership.ForceNewCluster = true
-	c.Restart(0)
-	_, err = c.Member(0).Client().GetOne(testContext(t), "kept")
-	require.NoError(t, err)
+		c.Kill(0)
+		c.Config(0).Membership.ForceNewCluster = true
+		c.Restart(0)
+		_, err = c.Member(0).Client().GetOne(testContext(t), "kept")
+		require.NoError(t, err)
+	})
 }
 
 func TestEmptiedMemberIsRefusedWhenPeersAnswerLate(t *testing.T) {
@@ -175,69 +185,78 @@ func TestEmptiedMemberIsRefusedWhenPeersAnswerLate(t *testing.T) {
 	for name, restored := range map[string]bool{"founded": false, "restored": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := servertest.Three(t)
-			if restored {
-				restoreAll(t, c)
-			}
-			putOn(t, c.Member(0), "k")
-			for i := range 3 {
-				c.Stop(i)
-			}
-			require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
-			for _, i := range []int{2, 0} {
-				_, err := c.Start(i)
-				require.NoError(t, err)
-			}
-			requireRefusedAsEmpty(t, c, 2)
-			require.False(t, c.Member(0).HasLeader(), "the emptied member gave no vote")
+			server.VirtualUnlessTagged(t, func(t *testing.T) {
+				server.PassRevisionEpoch(t)
+				c := servertest.Three(t)
+				if restored {
+					restoreAll(t, c)
+				}
+				putOn(t, c.Member(0), "k")
+				for i := range 3 {
+					c.Stop(i)
+				}
+				require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+				for _, i := range []int{2, 0} {
+					_, err := c.Start(i)
+					require.NoError(t, err)
+				}
+				requireRefusedAsEmpty(t, c, 2)
+				require.False(t, c.Member(0).HasLeader(), "the emptied member gave no vote")
+			})
 		})
 	}
 }
 
 func TestRestoredClusterRefusesAMemberThatStartsOver(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	snapshot := restoreAll(t, c)
-	putOn(t, c.Member(0), "k")
-	putOn(t, c.Member(1), "k")
-	c.Stop(2)
-	require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
-	_, err := c.Start(2)
-	require.ErrorIs(t, err, server.ErrStartedBefore)
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.Three(t)
+		snapshot := restoreAll(t, c)
+		putOn(t, c.Member(0), "k")
+		putOn(t, c.Member(1), "k")
+		c.Stop(2)
+		require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+		_, err := c.Start(2)
+		require.ErrorIs(t, err, server.ErrStartedBefore)
 
-	restoreMember(t, c.Config(2), snapshot)
-	for range 2 {
-		start(t, c, 2)
-		requireEnds(t, c.Member(2), server.ErrDataLost)
-		c.Kill(2)
-		require.Greater(t, server.Examine(c.Config(2).DataDir).Revision, int64(1), "the restored keys are kept")
-	}
+		restoreMember(t, c.Config(2), snapshot)
+		for range 2 {
+			start(t, c, 2)
+			requireEnds(t, c.Member(2), server.ErrDataLost)
+			c.Kill(2)
+			require.Greater(t, server.Examine(c.Config(2).DataDir).Revision, int64(1), "the restored keys are kept")
+		}
+	})
 }
 
 func TestForceNewClusterIssuesNoRevisionTwice(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	kept := putOn(t, c.Member(2), "kept")
-	c.Stop(2)
-	var lost int64
-	for range 5 {
-		lost = putOn(t, c.Member(0), "lost")
-	}
-	c.Kill(0)
-	c.Kill(1)
-	c.Config(2).Membership.ForceNewCluster = true
-	c.Restart(2)
-	c.Kill(2)
-	c.Config(2).Membership.ForceNewCluster = false
-	c.Restart(2)
-	require.Greater(t, putOn(t, c.Member(2), "next"), lost+server.DefaultBumpRevision)
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		c := servertest.Three(t)
+		kept := putOn(t, c.Member(2), "kept")
+		c.Stop(2)
+		var lost int64
+		for range 5 {
+			lost = putOn(t, c.Member(0), "lost")
+		}
+		c.Kill(0)
+		c.Kill(1)
+		c.Config(2).Membership.ForceNewCluster = true
+		c.Restart(2)
+		c.Kill(2)
+		c.Config(2).Membership.ForceNewCluster = false
+		c.Restart(2)
+		require.Greater(t, putOn(t, c.Member(2), "next"), lost+server.DefaultBumpRevision)
 
-	m := dial(t, c.Endpoints()[2])
-	r, err := m.Range(testContext(t), get("kept"))
-	require.NoError(t, err)
-	require.Equal(t, kept, r.Kvs[0].ModRevision)
-	_, err = m.Range(testContext(t), &pb.RangeRequest{Key: []byte("lost"), Revision: lost})
-	require.ErrorContains(t, err, "compacted")
+		m := dial(t, c.Endpoints()[2])
+		r, err := m.Range(testContext(t), get("kept"))
+		require.NoError(t, err)
+		require.Equal(t, kept, r.Kvs[0].ModRevision)
+		_, err = m.Range(testContext(t), &pb.RangeRequest{Key: []byte("lost"), Revision: lost})
+		require.ErrorContains(t, err, "compacted")
+	})
 }
 
 func TestEtcdDirectoryStopsAnEmptyDefaultStart(t *testing.T) {

@@ -9,11 +9,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -63,12 +67,20 @@ func (z *zone) add(service, host, peerURL string) {
 	z.records[service] = append(z.records[service], &net.SRV{Target: host + ".", Port: uint16(port)})
 }
 
+// localhostListener lets its member reach addresses in memory by the name localhost.
+type localhostListener struct{ net.Listener }
+
+func (localhostListener) DialVirtual(ctx context.Context, network, address string) (net.Conn, error) {
+	return memnet.DialContext(ctx, network, strings.Replace(address, "localhost:", "127.0.0.1:", 1))
+}
+
 // config returns that of the member with a name on a socket of its own, which has a
 // record of the service if that is not "".
 func (z *zone) config(name, service string) server.Config {
 	z.t.Helper()
 	cfg := server.Config{Name: name, DataDir: filepath.Join(z.t.TempDir(), name)}
 	bindSockets(z.t, &cfg)
+	cfg.Sockets.Peer = localhostListener{cfg.Sockets.Peer}
 	cfg.Membership.DNS = server.DNS{Domain: "example.com"}
 	cfg.Membership.LooseReconfigCheck = true // else the members must have been connected for five seconds
 	server.SetResolver(&cfg, z)
@@ -81,36 +93,39 @@ func (z *zone) config(name, service string) server.Config {
 // Three members that know a domain found one cluster; a fourth joins by the same
 // records, and one that has data does not ask for them any more.
 func TestDiscoveryByDNS(t *testing.T) {
-	z := newZone(t)
-	configs := []server.Config{z.config("a", "etcd-server"), z.config("b", "etcd-server"), z.config("c", "etcd-server")}
-	members := startAll(t, configs...)
-	ctx := testContext(t)
-	_, err := members[0].Client().Put(ctx, "a", []byte("1"))
-	require.NoError(t, err)
-	list, err := members[1].Client().Members(ctx)
-	require.NoError(t, err)
-	require.Len(t, list, 3)
-	for _, m := range list {
-		u, err := url.Parse(m.PeerURLs[0])
+	bubble.Test(t, func(t *testing.T) {
+		z := newZone(t)
+		configs := []server.Config{z.config("a", "etcd-server"), z.config("b", "etcd-server"), z.config("c", "etcd-server")}
+		members := startAll(t, configs...)
+		ctx := testContext(t)
+		_, err := members[0].Client().Put(ctx, "a", []byte("1"))
 		require.NoError(t, err)
-		require.Equal(t, "localhost", u.Hostname(), "a member is known by its record")
-		require.Contains(t, []string{"a", "b", "c"}, m.Name, "and has published its name")
-	}
+		list, err := members[1].Client().Members(ctx)
+		require.NoError(t, err)
+		require.Len(t, list, 3)
+		for _, m := range list {
+			u, err := url.Parse(m.PeerURLs[0])
+			require.NoError(t, err)
+			require.Equal(t, "localhost", u.Hostname(), "a member is known by its record")
+			require.Contains(t, []string{"a", "b", "c"}, m.Name, "and has published its name")
+		}
 
-	d := z.config("d", "etcd-server")
-	d.InitialClusterState = "existing"
-	_, _, err = members[0].Client().AddMember(ctx, []string{"http://localhost:" + portOf(t, d.ListenPeerURLs[0])}, true)
-	require.NoError(t, err)
-	fourth := startAll(t, d)[0]
-	got, err := fourth.Client().GetOne(ctx, "a", client.Serializable())
-	require.NoError(t, err)
-	require.Equal(t, "1", string(got.Value))
+		d := z.config("d", "etcd-server")
+		d.InitialClusterState = "existing"
+		_, _, err = members[0].Client().AddMember(ctx, []string{"http://localhost:" + portOf(t, d.ListenPeerURLs[0])}, true)
+		require.NoError(t, err)
+		fourth := startAll(t, d)[0]
+		got, err := fourth.Client().GetOne(ctx, "a", client.Serializable())
+		require.NoError(t, err)
+		require.Equal(t, "1", string(got.Value))
 
-	members[2].Kill()
-	again := configs[2]
-	again.Sockets = server.Sockets{}
-	server.SetResolver(&again, newZone(t))
-	startAll(t, again)
+		members[2].Kill()
+		again := configs[2]
+		again.Sockets = server.ListenAgain(t, again.Sockets)
+		again.Sockets.Peer = localhostListener{again.Sockets.Peer}
+		server.SetResolver(&again, newZone(t))
+		startAll(t, again)
+	})
 }
 
 // What is wrong with the records is said, and nothing is founded.
@@ -154,31 +169,35 @@ func TestDiscoveryByDNSRefuses(t *testing.T) {
 // The services may have another name.
 func TestDiscoveryByDNSOfAService(t *testing.T) {
 	t.Parallel()
-	z := newZone(t)
-	cfg := z.config("a", "etcd-server-x")
-	cfg.Membership.DNS.Service = "x"
-	list, err := startAll(t, cfg)[0].Client().Members(testContext(t))
-	require.NoError(t, err)
-	require.Len(t, list, 1)
+	bubble.Test(t, func(t *testing.T) {
+		z := newZone(t)
+		cfg := z.config("a", "etcd-server-x")
+		cfg.Membership.DNS.Service = "x"
+		list, err := startAll(t, cfg)[0].Client().Members(testContext(t))
+		require.NoError(t, err)
+		require.Len(t, list, 1)
+	})
 }
 
 // As for etcd, initial-cluster may name hosts whose addresses are advertised, and
 // the reverse; what is not the same place is refused.
 func TestInitialClusterNamesHosts(t *testing.T) {
 	t.Parallel()
-	z := newZone(t)
-	cfg := z.config("a", "etcd-server")
-	cfg.Membership.DNS = server.DNS{}
-	cfg.InitialCluster = "a=http://localhost:" + portOf(t, cfg.ListenPeerURLs[0])
-	list, err := startAll(t, cfg)[0].Client().Members(testContext(t))
-	require.NoError(t, err)
-	require.Equal(t, "a="+list[0].PeerURLs[0], cfg.InitialCluster)
+	bubble.Test(t, func(t *testing.T) {
+		z := newZone(t)
+		cfg := z.config("a", "etcd-server")
+		cfg.Membership.DNS = server.DNS{}
+		cfg.InitialCluster = "a=http://localhost:" + portOf(t, cfg.ListenPeerURLs[0])
+		list, err := startAll(t, cfg)[0].Client().Members(testContext(t))
+		require.NoError(t, err)
+		require.Equal(t, "a="+list[0].PeerURLs[0], cfg.InitialCluster)
 
-	other := z.config("b", "")
-	other.Membership.DNS = server.DNS{}
-	other.InitialCluster = "b=http://localhost:1"
-	_, err = server.Start(testContext(t), other)
-	require.ErrorContains(t, err, "but initial-advertise-peer-urls is")
+		other := z.config("b", "")
+		other.Membership.DNS = server.DNS{}
+		other.InitialCluster = "b=http://localhost:1"
+		_, err = server.Start(testContext(t), other)
+		require.ErrorContains(t, err, "but initial-advertise-peer-urls is")
+	})
 }
 
 func portOf(t *testing.T, raw string) string {
@@ -186,4 +205,41 @@ func portOf(t *testing.T, raw string) string {
 	u, err := url.Parse(raw)
 	require.NoError(t, err)
 	return u.Port()
+}
+
+// bindSockets gives a member sockets that are bound already.
+func bindSockets(t *testing.T, cfg *server.Config) {
+	t.Helper()
+	for _, s := range []struct {
+		l    *net.Listener
+		urls *[]string
+	}{{&cfg.Sockets.Client, &cfg.ListenClientURLs}, {&cfg.Sockets.Peer, &cfg.ListenPeerURLs}} {
+		l := memnet.Listen(t)
+		*s.l, *s.urls = l, []string{"http://" + l.Addr().String()}
+	}
+}
+
+// startAll starts members beside each other, and returns when they have joined.
+func startAll(t *testing.T, configs ...server.Config) []*server.Server {
+	t.Helper()
+	members, errs := make([]*server.Server, len(configs)), make([]error, len(configs))
+	var group sync.WaitGroup
+	for i, cfg := range configs {
+		group.Go(func() { members[i], errs[i] = server.Start(testContext(t), cfg) })
+	}
+	group.Wait()
+	for i, err := range errs {
+		require.NoError(t, err)
+		t.Cleanup(members[i].Kill)
+	}
+	for _, m := range members {
+		select {
+		case <-m.Ready():
+		case <-m.Done():
+			require.NoError(t, m.Err())
+		case <-testContext(t).Done():
+			t.Fatal("the members did not find each other")
+		}
+	}
+	return members
 }

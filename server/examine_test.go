@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -49,18 +50,20 @@ func flip(t *testing.T, path string, offset int64) {
 // Every condition is told by its files, where damage is named, and nothing is changed.
 func TestExamine(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	var dataDir string
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
-	fill(t, ctx, dial(t, c.Endpoints()[0]))
-	x := server.Examine(dataDir)
-	require.Equal(t, server.DirInUse, x.Condition)
-	require.Contains(t, x.Findings[0].Text, "process ")
-	c.Kill(0)
+	dataDir := filepath.Join(t.TempDir(), "data")
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t)
+		fill(t, testContext(t), dial(t, c.Endpoints()[0]))
+		x := server.Examine(c.Config(0).DataDir)
+		require.Equal(t, server.DirInUse, x.Condition)
+		require.Contains(t, x.Findings[0].Text, "process ")
+		c.Kill(0)
+		require.NoError(t, os.Rename(c.Config(0).DataDir, dataDir))
+	})
 
 	db := func(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
 	other := func(t *testing.T) string {
-		_, _, _, dir := backedUp(t)
+		_, dir := backedUpFiles(t)
 		return dir
 	}
 	for _, test := range []struct {
@@ -118,7 +121,7 @@ func TestExamine(t *testing.T) {
 			if test.make != nil {
 				test.make(t, dir)
 			}
-			before := map[string][32]byte{}
+			before := map[string]uint32{}
 			if test.name != "none" {
 				before = content(t, dir)
 			}
@@ -154,39 +157,43 @@ func toEtcd(t *testing.T, path string) {
 // A crash may cut the log's end off. That is no damage, and said so.
 func TestExamineTornEnd(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	var dataDir string
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
-	m := dial(t, c.Endpoints()[0])
-	fill(t, ctx, m)
-	_, err := m.Put(ctx, put("large", strings.Repeat("x", 5000)))
-	require.NoError(t, err)
-	c.Kill(0)
-	name := newestSegment(t, dataDir)
-	data, err := os.ReadFile(name)
-	require.NoError(t, err)
-	at := strings.LastIndex(string(data), strings.Repeat("x", 5000))
-	require.Positive(t, at)
-	clear(data[at/512*512+1024:]) // the sectors after that were never written
-	require.NoError(t, os.WriteFile(name, data, 0o600))
-	require.NoError(t, os.Remove(filepath.Join(filepath.Dir(name), "closed"))) // there was no time for it
-	x := server.Examine(dataDir)
-	require.Equal(t, server.DirHealthy, x.Condition, "%+v", x.Findings)
-	require.Contains(t, x.Findings[len(x.Findings)-3].Text, "never acknowledged")
-	c.Restart(0)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		var dataDir string
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { dataDir = c.DataDir }))
+		m := dial(t, c.Endpoints()[0])
+		fill(t, ctx, m)
+		_, err := m.Put(ctx, put("large", strings.Repeat("x", 5000)))
+		require.NoError(t, err)
+		c.Kill(0)
+		name := newestSegment(t, dataDir)
+		data, err := os.ReadFile(name)
+		require.NoError(t, err)
+		at := strings.LastIndex(string(data), strings.Repeat("x", 5000))
+		require.Positive(t, at)
+		clear(data[at/512*512+1024:]) // the sectors after that were never written
+		require.NoError(t, os.WriteFile(name, data, 0o600))
+		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(name), "closed"))) // there was no time for it
+		x := server.Examine(dataDir)
+		require.Equal(t, server.DirHealthy, x.Condition, "%+v", x.Findings)
+		require.Contains(t, x.Findings[len(x.Findings)-3].Text, "never acknowledged")
+		c.Restart(0)
+	})
 }
 
 // A start that fails on damage names the command that explains it.
 func TestDamagedStartNamesTheDoctor(t *testing.T) {
 	t.Parallel()
-	_, _, _, dataDir := backedUp(t)
-	flip(t, newestSegment(t, dataDir), 600)
-	_, err := server.Start(testContext(t), server.Config{
-		DataDir: dataDir, ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
+	bubble.Test(t, func(t *testing.T) {
+		_, _, _, dataDir := backedUp(t)
+		flip(t, newestSegment(t, dataDir), 600)
+		_, err := server.Start(testContext(t), server.Config{
+			DataDir: dataDir, Sockets: server.NewSockets(t),
+		})
+		require.ErrorIs(t, err, server.ErrDamagedDataDir)
+		require.ErrorContains(t, err, "latchkey doctor "+dataDir)
+		_, err = server.Backup(dataDir, filepath.Join(t.TempDir(), "s.db"))
+		require.ErrorIs(t, err, server.ErrDamagedDataDir)
+		require.ErrorContains(t, err, "latchkey doctor "+dataDir)
 	})
-	require.ErrorIs(t, err, server.ErrDamagedDataDir)
-	require.ErrorContains(t, err, "latchkey doctor "+dataDir)
-	_, err = server.Backup(dataDir, filepath.Join(t.TempDir(), "s.db"))
-	require.ErrorIs(t, err, server.ErrDamagedDataDir)
-	require.ErrorContains(t, err, "latchkey doctor "+dataDir)
 }

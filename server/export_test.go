@@ -4,10 +4,10 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"runtime"
 	"sync"
 	"time"
 
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/rpc"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -38,6 +38,7 @@ func AwaitClusterVersion(ctx context.Context, public *Server, version int) error
 		if err := s.node.Confirm(ctx); err != nil {
 			return err
 		}
+		backoff.Sleep(ctx, time.Millisecond)
 	}
 	return nil
 }
@@ -46,8 +47,10 @@ func AwaitClusterVersion(ctx context.Context, public *Server, version int) error
 func Probe(ctx context.Context, public *Server) error {
 	s := public.control.(*server)
 	for _, m := range s.cluster.Members() {
-		for up := m.ID == s.ID(); !up && ctx.Err() == nil; runtime.Gosched() {
-			_, up = s.peers.Active(m.ID)
+		for m.ID != s.ID() {
+			if _, up := s.peers.Active(m.ID); up || !backoff.Sleep(ctx, time.Millisecond) {
+				break
+			}
 		}
 	}
 	s.cluster.ProbeAll(ctx)

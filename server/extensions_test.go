@@ -11,22 +11,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
-
-func dialPlain(t *testing.T, endpoint string) *grpc.ClientConn {
-	conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn
-}
 
 func fetch(t *testing.T, c *http.Client, method, url, body string) (code int, proto, text string) {
 	r, err := http.NewRequestWithContext(testContext(t), method, url, strings.NewReader(body))
@@ -57,49 +51,53 @@ func readOnly(ctx context.Context, r any, info *grpc.UnaryServerInfo, next grpc.
 
 func TestExtensions(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	noWatches := func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-		if info.FullMethod == pb.Watch_Watch_FullMethodName {
-			return status.Error(codes.PermissionDenied, "no watches")
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		noWatches := func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+			if info.FullMethod == pb.Watch_Watch_FullMethodName {
+				return status.Error(codes.PermissionDenied, "no watches")
+			}
+			return next(srv, s)
 		}
-		return next(srv, s)
-	}
-	cl := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.Extensions = server.Extensions{
-			RegisterServices:   func(g *grpc.Server) { testpb.RegisterTestServiceServer(g, ownService{}) },
-			UnaryInterceptors:  []grpc.UnaryServerInterceptor{readOnly},
-			StreamInterceptors: []grpc.StreamServerInterceptor{noWatches},
-			HTTPHandlers:       map[string]http.Handler{"GET /own/": http.RedirectHandler("/version", http.StatusFound)},
-		}
-	}))
-	endpoint, web := cl.Endpoints()[0], &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	conn := dialPlain(t, endpoint)
-	_, err := testpb.NewTestServiceClient(conn).EmptyCall(ctx, &testpb.Empty{})
-	require.NoError(t, err)
-	_, _, text := fetch(t, web, http.MethodGet, "http://"+endpoint+"/own/page", "")
-	require.Contains(t, text, "etcdserver")
+		cl := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.Extensions = server.Extensions{
+				RegisterServices:   func(g *grpc.Server) { testpb.RegisterTestServiceServer(g, ownService{}) },
+				UnaryInterceptors:  []grpc.UnaryServerInterceptor{readOnly},
+				StreamInterceptors: []grpc.StreamServerInterceptor{noWatches},
+				HTTPHandlers:       map[string]http.Handler{"GET /own/": http.RedirectHandler("/version", http.StatusFound)},
+			}
+		}))
+		endpoint, web := cl.Endpoints()[0], server.HTTPClient()
+		conn := server.Connect(t, endpoint)
+		_, err := testpb.NewTestServiceClient(conn).EmptyCall(ctx, &testpb.Empty{})
+		require.NoError(t, err)
+		_, _, text := fetch(t, web, http.MethodGet, "http://"+endpoint+"/own/page", "")
+		require.Contains(t, text, "etcdserver")
 
-	_, err = pb.NewKVClient(conn).Put(ctx, put("k", "v"))
-	require.ErrorContains(t, err, "read-only")
-	require.ErrorContains(t, openPipe(t, endpoint).ask(ctx, put("k", "v")), "read-only")
-	_, _, text = fetch(t, web, http.MethodPost, "http://"+endpoint+"/v3/kv/put", `{"key":"aw=="}`)
-	require.Contains(t, text, "read-only")
-	_, _, text = fetch(t, web, http.MethodPost, "http://"+endpoint+"/v3/watch", `{"create_request":{"key":"aw=="}}`)
-	require.Contains(t, text, "no watches")
-	for _, err = range cl.Client().Watch(ctx, "k") {
-	}
-	require.ErrorContains(t, err, "no watches")
+		_, err = pb.NewKVClient(conn).Put(ctx, put("k", "v"))
+		require.ErrorContains(t, err, "read-only")
+		require.ErrorContains(t, openPipe(t, endpoint).ask(ctx, put("k", "v")), "read-only")
+		_, _, text = fetch(t, web, http.MethodPost, "http://"+endpoint+"/v3/kv/put", `{"key":"aw=="}`)
+		require.Contains(t, text, "read-only")
+		_, _, text = fetch(t, web, http.MethodPost, "http://"+endpoint+"/v3/watch", `{"create_request":{"key":"aw=="}}`)
+		require.Contains(t, text, "no watches")
+		for _, err = range cl.Client().Watch(ctx, "k") {
+		}
+		require.ErrorContains(t, err, "no watches")
+	})
 }
 
 func TestServerOptionsSeeEveryRequest(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.Extensions.ServerOptions = []grpc.ServerOption{grpc.UnaryInterceptor(readOnly)}
-	})).Client()
-	for range 100 { // a pipe would be open by the end
-		_, err := c.Put(testContext(t), "k", nil)
-		require.ErrorIs(t, err, client.ErrPermissionDenied)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.Extensions.ServerOptions = []grpc.ServerOption{grpc.UnaryInterceptor(readOnly)}
+		})).Client()
+		for range 100 { // a pipe would be open by the end
+			_, err := c.Put(testContext(t), "k", nil)
+			require.ErrorIs(t, err, client.ErrPermissionDenied)
+		}
+	})
 }
 
 func TestAConflictingHTTPHandlerIsAnError(t *testing.T) {
@@ -113,30 +111,32 @@ func TestAConflictingHTTPHandlerIsAnError(t *testing.T) {
 
 func TestOnePortServesEveryProtocol(t *testing.T) {
 	t.Parallel()
-	ctx, endpoint := testContext(t), servertest.One(t).Endpoints()[0]
-	for want, set := range map[string]func(*http.Protocols, bool){
-		"HTTP/1.1": (*http.Protocols).SetHTTP1, "HTTP/2.0": (*http.Protocols).SetUnencryptedHTTP2,
-	} {
-		transport := &http.Transport{Protocols: new(http.Protocols)}
-		set(transport.Protocols, true)
-		for range 3 { // the connection lasts
-			code, proto, _ := fetch(t, &http.Client{Transport: transport}, http.MethodPost, "http://"+endpoint+"/v3/kv/put", `{"key":"aw=="}`)
-			require.Equal(t, http.StatusOK, code)
-			require.Equal(t, want, proto)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, endpoint := testContext(t), servertest.One(t).Endpoints()[0]
+		for want, set := range map[string]func(*http.Protocols, bool){
+			"HTTP/1.1": (*http.Protocols).SetHTTP1, "HTTP/2.0": (*http.Protocols).SetUnencryptedHTTP2,
+		} {
+			transport := &http.Transport{DialContext: memnet.DialContext, Protocols: new(http.Protocols)}
+			set(transport.Protocols, true)
+			for range 3 { // the connection lasts
+				code, proto, _ := fetch(t, &http.Client{Transport: transport}, http.MethodPost, "http://"+endpoint+"/v3/kv/put", `{"key":"aw=="}`)
+				require.Equal(t, http.StatusOK, code)
+				require.Equal(t, want, proto)
+			}
+			transport.CloseIdleConnections()
 		}
-		transport.CloseIdleConnections()
-	}
 
-	conn := dialPlain(t, endpoint)
-	_, err := pb.NewKVClient(conn).Put(ctx, put("k", strings.Repeat("v", 1000)), grpc.UseCompressor("gzip"))
-	require.NoError(t, err)
+		conn := server.Connect(t, endpoint)
+		_, err := pb.NewKVClient(conn).Put(ctx, put("k", strings.Repeat("v", 1000)), grpc.UseCompressor("gzip"))
+		require.NoError(t, err)
 
-	stream, err := reflectionpb.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
-	require.NoError(t, err)
-	require.NoError(t, stream.Send(&reflectionpb.ServerReflectionRequest{
-		MessageRequest: &reflectionpb.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "etcdserverpb.KV"},
-	}))
-	described, err := stream.Recv()
-	require.NoError(t, err)
-	require.NotEmpty(t, described.GetFileDescriptorResponse().GetFileDescriptorProto())
+		stream, err := reflectionpb.NewServerReflectionClient(conn).ServerReflectionInfo(ctx)
+		require.NoError(t, err)
+		require.NoError(t, stream.Send(&reflectionpb.ServerReflectionRequest{
+			MessageRequest: &reflectionpb.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "etcdserverpb.KV"},
+		}))
+		described, err := stream.Recv()
+		require.NoError(t, err)
+		require.NotEmpty(t, described.GetFileDescriptorResponse().GetFileDescriptorProto())
+	})
 }

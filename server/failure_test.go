@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -51,62 +51,58 @@ func (f syncFile) Sync() error {
 // sync again, and tells why. What it acknowledged before is there on restart.
 func TestFailedSyncEndsTheMember(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	var broken atomic.Bool
-	var failed atomic.Int64
-	cfg := Config{
-		DataDir:          t.TempDir(),
-		ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-		files: syncFiles{disk.OS(), func() error {
-			if broken.Load() {
-				failed.Add(1)
-				return errDisk
-			}
-			return nil
-		}},
-	}
-	m, err := start(ctx, cfg)
-	require.NoError(t, err)
-	<-m.Ready()
-	put := func(m *server, key string) error {
-		_, err := m.Propose(ctx, state.Command{
-			Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte("v")},
-		})
-		return err
-	}
-	for i := range 20 {
-		require.NoError(t, put(m, fmt.Sprint("before", i)))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		var broken atomic.Bool
+		var failed atomic.Int64
+		cfg := Config{
+			DataDir: t.TempDir(),
+			files: syncFiles{disk.OS(), func() error {
+				if broken.Load() {
+					failed.Add(1)
+					return errDisk
+				}
+				return nil
+			}},
+		}
+		m := soleMember(ctx, t, cfg)
+		put := func(m *server, key string) error {
+			_, err := m.Propose(ctx, state.Command{
+				Kind: state.KindPut, Request: &pb.PutRequest{Key: []byte(key), Value: []byte("v")},
+			})
+			return err
+		}
+		for i := range 20 {
+			require.NoError(t, put(m, fmt.Sprint("before", i)))
+		}
 
-	broken.Store(true)
-	acknowledged := make(chan error, 1)
-	go func() { acknowledged <- put(m, "after") }()
-	select {
-	case <-m.Done():
-	case <-ctx.Done():
-		t.Fatal("the member goes on after a failed sync")
-	}
-	require.ErrorIs(t, m.Err(), errDisk)
-	require.EqualValues(t, 1, failed.Load(), "no sync is tried again")
-	select {
-	case err := <-acknowledged:
-		require.Error(t, err, "a write is acknowledged that may not be on disk")
-	default: // it waits for ever: its member is gone, and its caller's context ends it
-		cancel()
-		require.Error(t, <-acknowledged)
-	}
+		broken.Store(true)
+		acknowledged := make(chan error, 1)
+		go func() { acknowledged <- put(m, "after") }()
+		select {
+		case <-m.Done():
+		case <-ctx.Done():
+			t.Fatal("the member goes on after a failed sync")
+		}
+		require.ErrorIs(t, m.Err(), errDisk)
+		require.EqualValues(t, 1, failed.Load(), "no sync is tried again")
+		select {
+		case err := <-acknowledged:
+			require.Error(t, err, "a write is acknowledged that may not be on disk")
+		default: // it waits for ever: its member is gone, and its caller's context ends it
+			cancel()
+			require.Error(t, <-acknowledged)
+		}
 
-	broken.Store(false)
-	ctx, cancel = context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	m, err = start(ctx, cfg)
-	require.NoError(t, err)
-	defer m.Kill()
-	<-m.Ready()
-	view, err := m.Read(ctx)
-	require.NoError(t, err)
-	for i := range 20 {
-		require.NotNil(t, view.Get(fmt.Sprint("before", i)))
-	}
+		broken.Store(false)
+		ctx, cancel = context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		m = soleMember(ctx, t, cfg)
+		view, err := m.Read(ctx)
+		require.NoError(t, err)
+		for i := range 20 {
+			require.NotNil(t, view.Get(fmt.Sprint("before", i)))
+		}
+	})
 }

@@ -8,38 +8,41 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 // Each request is counted once, whether it comes as a call, on a pipe or through the gateway.
 func TestLatencyHistogramsOfEtcd(t *testing.T) {
 	t.Parallel()
-	ctx, cluster := testContext(t), servertest.One(t)
-	url, calls, piped := "http://"+cluster.Endpoints()[0], dial(t, cluster.Endpoints()[0]), cluster.Client()
-	for range 10 {
-		_, err := piped.Put(ctx, "k", nil)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cluster := testContext(t), servertest.One(t)
+		url, calls, piped := "http://"+cluster.Endpoints()[0], dial(t, cluster.Endpoints()[0]), cluster.Client()
+		for range 10 {
+			_, err := piped.Put(ctx, "k", nil)
+			require.NoError(t, err)
+			_, err = piped.Txn().Then(client.OpGet("k")).Commit(ctx)
+			require.NoError(t, err)
+		}
+		_, err := calls.Put(ctx, put("k", "v"))
 		require.NoError(t, err)
-		_, err = piped.Txn().Then(client.OpGet("k")).Commit(ctx)
-		require.NoError(t, err)
-	}
-	_, err := calls.Put(ctx, put("k", "v"))
-	require.NoError(t, err)
-	_, err = calls.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: 1})
-	require.Error(t, err)
-	code, _ := requestHTTP(t, false, url+"/v3/kv/deleterange", `{"key":"aw=="}`)
-	require.Equal(t, http.StatusOK, code)
+		_, err = calls.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: 1})
+		require.Error(t, err)
+		code, _ := requestHTTP(t, false, url+"/v3/kv/deleterange", `{"key":"aw=="}`)
+		require.Equal(t, http.StatusOK, code)
 
-	_, metrics := requestHTTP(t, false, url+"/metrics", "")
-	for _, line := range []string{
-		`etcd_server_request_duration_seconds_count{success="true",type="Put"} 11`,
-		`etcd_server_request_duration_seconds_count{success="true",type="ReadonlyTxn"} 10`,
-		`etcd_server_request_duration_seconds_count{success="true",type="DeleteRange"} 1`,
-		`etcd_server_request_duration_seconds_bucket{success="false",type="Put",le="8.192"} 1`,
-		`etcd_server_apply_duration_seconds_count{op="Put",success="true",version="v3"} 11`,
-		`etcd_server_apply_duration_seconds_bucket{op="Put",success="false",version="v3",le="52.4288"} 1`,
-		`etcd_server_read_indexes_failed_total 0`,
-	} {
-		require.Contains(t, metrics, "\n"+line+"\n")
-	}
-	require.Contains(t, metrics, "\netcd_server_slow_read_indexes_total ")
+		_, metrics := requestHTTP(t, false, url+"/metrics", "")
+		for _, line := range []string{
+			`etcd_server_request_duration_seconds_count{success="true",type="Put"} 11`,
+			`etcd_server_request_duration_seconds_count{success="true",type="ReadonlyTxn"} 10`,
+			`etcd_server_request_duration_seconds_count{success="true",type="DeleteRange"} 1`,
+			`etcd_server_request_duration_seconds_bucket{success="false",type="Put",le="8.192"} 1`,
+			`etcd_server_apply_duration_seconds_count{op="Put",success="true",version="v3"} 11`,
+			`etcd_server_apply_duration_seconds_bucket{op="Put",success="false",version="v3",le="52.4288"} 1`,
+			`etcd_server_read_indexes_failed_total 0`,
+		} {
+			require.Contains(t, metrics, "\n"+line+"\n")
+		}
+		require.Contains(t, metrics, "\netcd_server_slow_read_indexes_total ")
+	})
 }

@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,9 +22,10 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // A crowd is a process that holds connections and does nothing with them: with both ends in one process the system's
@@ -136,56 +136,6 @@ func openBoth(t testing.TB) (s *server.Server, plain, secure string) {
 	return s, hostOf(members[0].ClientURLs[0]), hostOf(members[0].ClientURLs[1])
 }
 
-// Thousands of idle connections, and thousands that never finish their TLS handshake, keep nobody out.
-func TestIdleConnectionsCostLittle(t *testing.T) {
-	s, plain, secure := openBoth(t)
-	before := inUse()
-	var puts atomic.Int64
-	stop := make(chan struct{})
-	putting := make(chan error, 1)
-	go func() {
-		for {
-			select {
-			case <-stop:
-				putting <- nil
-				return
-			default:
-			}
-			if _, err := s.Client().Put(t.Context(), "k", []byte("v")); err != nil {
-				putting <- err
-				return
-			}
-			puts.Add(1)
-		}
-	}()
-	const idle = 2_000
-	disperse := gather(t,
-		fmt.Sprintf("%s %s %d", crowdGreeted, plain, idle),
-		fmt.Sprintf("%s %s 1500", crowdConnected, secure), fmt.Sprintf("%s %s 1500", crowdHalfHello, secure))
-	defer disperse()
-	ctx := testContext(t) // from now on: on a busy machine it takes long to gather so many
-	at := puts.Load()
-	for _, endpoint := range []string{"http://" + plain, "https://" + secure} {
-		var conf *tls.Config
-		if strings.HasPrefix(endpoint, "https") {
-			conf = &tls.Config{InsecureSkipVerify: true}
-		}
-		began := time.Now()
-		c, err := client.New(client.Config{Endpoints: []string{endpoint}, TLS: conf})
-		require.NoError(t, err)
-		_, err = c.Put(ctx, "new", []byte("client"))
-		require.NoError(t, err)
-		t.Logf("a new client at %s was served after %s", endpoint, time.Since(began))
-		require.NoError(t, c.Close())
-	}
-	close(stop)
-	require.NoError(t, <-putting)
-	require.Greater(t, puts.Load(), at, "puts went on")
-	grown := inUse() - before
-	t.Logf("%d puts meanwhile; memory in use grew by %d kB", puts.Load(), grown>>10)
-	require.Less(t, grown/idle, int64(100<<10))
-}
-
 // inUse is the memory that is in use, after a collection.
 func inUse() int64 {
 	runtime.GC()
@@ -215,83 +165,85 @@ func BenchmarkIdleConnection(b *testing.B) {
 // What is beyond a bound is refused, and everything else goes on.
 func TestBounds(t *testing.T) {
 	t.Parallel()
-	var log logBuffer
-	c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
-		c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: 3 * time.Second}
-	}))
-	ctx := testContext(t)
-	api := dial(t, c.Endpoints()[0])
-	watch := func() func() *pb.WatchResponse {
-		w, err := api.WatchClient.Watch(ctx)
-		require.NoError(t, err)
-		return func() *pb.WatchResponse {
-			require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
-			r, err := w.Recv()
+	bubble.Test(t, func(t *testing.T) {
+		var log logBuffer
+		c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
+			c.Limits = server.Limits{Connections: 3, StreamsPerConnection: 2, WatchesPerStream: 2, Watches: 3, HandshakeTimeout: 3 * time.Second}
+		}))
+		ctx := testContext(t)
+		api := dial(t, c.Endpoints()[0])
+		watch := func() func() *pb.WatchResponse {
+			w, err := api.Watch(ctx)
 			require.NoError(t, err)
-			return r
+			return func() *pb.WatchResponse {
+				require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+				r, err := w.Recv()
+				require.NoError(t, err)
+				return r
+			}
 		}
-	}
-	one := watch()
-	require.False(t, one().Canceled)
-	require.False(t, one().Canceled)
-	r := one()
-	require.True(t, r.Canceled)
-	require.Equal(t, "etcdserver: too many requests", r.CancelReason)
-	two := watch()
-	require.False(t, two().Canceled)
-	require.True(t, two().Canceled, "the member's bound")
+		one := watch()
+		require.False(t, one().Canceled)
+		require.False(t, one().Canceled)
+		r := one()
+		require.True(t, r.Canceled)
+		require.Equal(t, "etcdserver: too many requests", r.CancelReason)
+		two := watch()
+		require.False(t, two().Canceled)
+		require.True(t, two().Canceled, "the member's bound")
 
-	// Both calls that a connection may have are under way: a third waits for its client's own sake.
-	soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	_, err := api.KVClient.Put(soon, put("k", "v"))
-	require.ErrorContains(t, err, "DeadlineExceeded")
+		// Both calls that a connection may have are under way: a third waits for its client's own sake.
+		soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		defer cancel()
+		_, err := api.Put(soon, put("k", "v"))
+		require.ErrorContains(t, err, "DeadlineExceeded")
 
-	// One connection is api's. Of three more one is too many, and those that say nothing have to go.
-	var silent []net.Conn
-	for range 3 {
-		nc, err := net.Dial("tcp", c.Endpoints()[0])
+		// One connection is api's. Of three more one is too many, and those that say nothing have to go.
+		var silent []net.Conn
+		for range 3 {
+			nc, err := memnet.Dial(ctx, c.Endpoints()[0])
+			require.NoError(t, err)
+			defer nc.Close()
+			silent = append(silent, nc)
+		}
+		log.await(t, "refused a client connection: too many are open")
+		for _, nc := range silent {
+			require.NoError(t, nc.SetDeadline(time.Now().Add(10*time.Second)))
+			_, err := io.Copy(io.Discard, nc)
+			var timeout net.Error
+			require.False(t, errors.As(err, &timeout) && timeout.Timeout())
+		}
+		_, err = dial(t, c.Endpoints()[0]).Put(ctx, put("k", "v"))
 		require.NoError(t, err)
-		defer nc.Close()
-		silent = append(silent, nc)
-	}
-	log.await(t, "refused a client connection: too many are open")
-	for _, nc := range silent {
-		require.NoError(t, nc.SetDeadline(time.Now().Add(10*time.Second)))
-		_, err := io.Copy(io.Discard, nc)
-		var timeout net.Error
-		require.False(t, errors.As(err, &timeout) && timeout.Timeout())
-	}
-	_, err = dial(t, c.Endpoints()[0]).KVClient.Put(ctx, put("k", "v"))
-	require.NoError(t, err)
+	})
 }
 
 // A client beyond the connection limit is told so, and uses another member if it knows one.
 func TestClientBeyondTheConnectionLimit(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Limits.Connections = 4 }))
-	full := c.Endpoints()[c.Leader()]
-	var err error
-	for i := 0; err == nil && i <= 4; i++ {
-		_, err = dial(t, full).Put(ctx, put("k", "v"))
-	}
-	require.ErrorContains(t, err, "too many connections: the member accepts 4 (--max-connections)")
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Limits.Connections = 4 }))
+		full := c.Endpoints()[c.Leader()]
+		var err error
+		for i := 0; err == nil && i <= 4; i++ {
+			_, err = dial(t, full).Put(ctx, put("k", "v"))
+		}
+		require.ErrorContains(t, err, "too many connections: the member accepts 4 (--max-connections)")
 
-	cl, err := client.New(client.Config{Endpoints: append([]string{full}, c.Endpoints()...)})
-	require.NoError(t, err)
-	defer cl.Close()
-	for range 20 {
-		_, err = cl.Put(ctx, "k", nil)
-		require.NoError(t, err)
-	}
+		cl := fixture.NewClient(t, append([]string{full}, c.Endpoints()...), client.Config{})
+		for range 20 {
+			_, err = cl.Put(ctx, "k", nil)
+			require.NoError(t, err)
+		}
+	})
 }
 
 // The member keeps such a connection only briefly, so in real time a busy machine could miss its reason.
 func TestClientWithOnlyAFullMemberNamesTheLimit(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t, func(c *server.Config) { c.Limits.Connections = 4 })
+		m := fixture.Start(t, func(c *server.Config) { c.Limits.Connections = 4 })
 		var err error
 		for i := 0; err == nil && i <= 4; i++ {
 			// The member greets every 500 ms. A deadline at the same instant would end the request before its refusal.
@@ -308,44 +260,48 @@ func TestClientWithOnlyAFullMemberNamesTheLimit(t *testing.T) {
 // is room again when one ends.
 func TestLeasesAreBounded(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Limits.Leases = 3 })).Client()
-	ctx := testContext(t)
-	var last client.LeaseInfo
-	for range 3 {
-		var err error
-		last, err = c.Grant(ctx, time.Minute)
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.Limits.Leases = 3 })).Client()
+		ctx := testContext(t)
+		var last client.LeaseInfo
+		for range 3 {
+			var err error
+			last, err = c.Grant(ctx, time.Minute)
+			require.NoError(t, err)
+		}
+		_, err := c.Grant(ctx, time.Minute)
+		require.ErrorContains(t, err, "too many leases")
+		require.NotErrorIs(t, err, client.ErrUncertain)
+		require.NoError(t, c.Revoke(ctx, last.ID))
+		_, err = c.Grant(ctx, time.Minute)
 		require.NoError(t, err)
-	}
-	_, err := c.Grant(ctx, time.Minute)
-	require.ErrorContains(t, err, "too many leases")
-	require.NotErrorIs(t, err, client.ErrUncertain)
-	require.NoError(t, c.Revoke(ctx, last.ID))
-	_, err = c.Grant(ctx, time.Minute)
-	require.NoError(t, err)
+	})
 }
 
 // Wrong passwords are throttled for each user name, whether or not it exists. Right ones cost nothing.
 func TestWrongPasswordsAreBounded(t *testing.T) {
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { cheap(c); server.CountLoopback(c) }))
-	s := secure(t, c)
-	authenticate := func(name, password string) error {
-		_, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: name, Password: password})
-		return err
-	}
-	for range 50 {
-		require.NoError(t, authenticate("u", userPassword))
-	}
-	refused := 0
-	for i := range 60 {
-		err := authenticate([]string{"u", "nobody"}[i%2], fmt.Sprint("guess ", i))
-		require.Error(t, err)
-		if strings.Contains(err.Error(), "too many requests") {
-			refused++
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { cheap(c); server.CountLoopback(c) }))
+		s := secure(t, c)
+		authenticate := func(name, password string) error {
+			_, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+			return err
 		}
-	}
-	require.Greater(t, refused, 20)
-	require.ErrorContains(t, authenticate("u", userPassword), "too many requests")
-	require.NoError(t, authenticate("root", rootPassword), "another user at the same address")
-	_, err := s.members[0].Put(s.user, put("a", "1"))
-	require.NoError(t, err, "who has a token goes on")
+		for range 50 {
+			require.NoError(t, authenticate("u", userPassword))
+		}
+		refused := 0
+		for i := range 60 {
+			err := authenticate([]string{"u", "nobody"}[i%2], fmt.Sprint("guess ", i))
+			require.Error(t, err)
+			if strings.Contains(err.Error(), "too many requests") {
+				refused++
+			}
+		}
+		require.Greater(t, refused, 20)
+		require.ErrorContains(t, authenticate("u", userPassword), "too many requests")
+		require.NoError(t, authenticate("root", rootPassword), "another user at the same address")
+		_, err := s.members[0].Put(s.user, put("a", "1"))
+		require.NoError(t, err, "who has a token goes on")
+	})
 }

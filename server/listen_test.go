@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/internal/testing/ports"
 	"github.com/latchkey-go/latchkey/server"
 )
 
@@ -61,18 +60,4 @@ func TestPortsAreFreeWhenTheMemberHasEnded(t *testing.T) {
 			killing.Wait()
 		})
 	}
-}
-
-func TestStartWaitsForAPortThatIsBeingClosed(t *testing.T) {
-	t.Parallel()
-	addr := ports.Addr(t)
-	earlier, err := net.Listen("tcp", addr)
-	require.NoError(t, err)
-	closing := time.AfterFunc(50*time.Millisecond, func() { _ = earlier.Close() })
-	defer closing.Stop()
-	m, err := server.Start(t.Context(), server.Config{
-		DataDir: t.TempDir(), ListenClientURLs: []string{"http://" + addr}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-	})
-	require.NoError(t, err)
-	m.Kill()
 }

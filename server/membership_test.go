@@ -17,8 +17,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // loose lets a test change members that were connected a moment ago only.
@@ -38,8 +42,7 @@ type load struct {
 }
 
 func startLoad(t *testing.T, endpoints []string, prefix string) *load {
-	cl, err := client.New(client.Config{Endpoints: endpoints, RequestTimeout: 20 * time.Second})
-	require.NoError(t, err)
+	cl := fixture.NewClient(t, endpoints, client.Config{RequestTimeout: 20 * time.Second})
 	l := &load{t: t, client: cl, prefix: prefix, stop: make(chan struct{}), news: make(chan struct{}, 1)}
 	for w := range 4 {
 		l.wg.Go(func() { l.write(w) })
@@ -49,6 +52,7 @@ func startLoad(t *testing.T, endpoints []string, prefix string) *load {
 
 func (l *load) write(w int) {
 	for n := 0; ; n++ {
+		server.Pace(l.t, n)
 		select {
 		case <-l.stop:
 			return
@@ -103,7 +107,7 @@ func (l *load) finish(endpoint string) {
 	ctx := testContext(l.t)
 	all := &pb.RangeRequest{Key: []byte(l.prefix), RangeEnd: []byte(l.prefix + "0"), CountOnly: true}
 	r, err := m.Range(ctx, all)
-	for status.Code(err) == codes.FailedPrecondition && ctx.Err() == nil { // promoted, and does not know it yet
+	for status.Code(err) == codes.FailedPrecondition && backoff.Sleep(ctx, 10*time.Millisecond) { // promoted, and does not know it yet
 		r, err = m.Range(ctx, all)
 	}
 	require.NoError(l.t, err)
@@ -134,138 +138,146 @@ func requireWire(t *testing.T, want, got error, about ...any) {
 // TestGrowAndShrinkUnderLoad takes a cluster from one member to five and back to
 // one that was not there at first, the leader going first each time.
 func TestGrowAndShrinkUnderLoad(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.One(t, loose)
-	l := startLoad(t, c.Endpoints(), "grow")
-	for range 4 {
-		c.Add(false)
-		l.more(20)
-	}
-	l.finish(c.Endpoints()[4])
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.One(t, loose)
+		l := startLoad(t, c.Endpoints(), "grow")
+		for range 4 {
+			c.Add(false)
+			l.more(20)
+		}
+		l.finish(c.Endpoints()[4])
 
-	l = startLoad(t, c.Endpoints(), "shrink")
-	survivor := c.Member(4)
-	all := []*server.Server{c.Member(0), c.Member(1), c.Member(2), c.Member(3)}
-	for others := slices.Clone(all); len(others) > 0; {
-		leader, err := survivor.WaitLeader(ctx)
-		require.NoError(t, err)
-		// The leader goes first, unless it is the survivor.
-		i := max(0, slices.IndexFunc(others, func(m *server.Server) bool { return m.ID() == leader }))
-		// Not by the load's client, which may be at a member that has not heard of its own removal yet.
-		left, err := survivor.Client().RemoveMember(ctx, others[i].ID())
-		require.NoError(t, err)
-		require.False(t, slices.ContainsFunc(left, func(m client.Member) bool { return m.ID == others[i].ID() }))
-		others = slices.Delete(others, i, i+1)
+		l = startLoad(t, c.Endpoints(), "shrink")
+		survivor := c.Member(4)
+		all := []*server.Server{c.Member(0), c.Member(1), c.Member(2), c.Member(3)}
+		for others := slices.Clone(all); len(others) > 0; {
+			leader, err := survivor.WaitLeader(ctx)
+			require.NoError(t, err)
+			// The leader goes first, unless it is the survivor.
+			i := max(0, slices.IndexFunc(others, func(m *server.Server) bool { return m.ID() == leader }))
+			// Not by the load's client, which may be at a member that has not heard of its own removal yet.
+			left, err := survivor.Client().RemoveMember(ctx, others[i].ID())
+			require.NoError(t, err)
+			require.False(t, slices.ContainsFunc(left, func(m client.Member) bool { return m.ID == others[i].ID() }))
+			others = slices.Delete(others, i, i+1)
+			l.more(20)
+		}
+		for i, m := range all {
+			requireEnds(t, m, server.ErrRemoved)
+			c.Kill(i)
+		}
 		l.more(20)
-	}
-	for i, m := range all {
-		requireEnds(t, m, server.ErrRemoved)
-		c.Kill(i)
-	}
-	l.more(20)
-	members, err := l.client.Members(ctx)
-	require.NoError(t, err)
-	require.Len(t, members, 1)
-	require.Equal(t, survivor.ID(), members[0].ID)
-	l.finish(c.Endpoints()[4])
+		members, err := l.client.Members(ctx)
+		require.NoError(t, err)
+		require.Len(t, members, 1)
+		require.Equal(t, survivor.ID(), members[0].ID)
+		l.finish(c.Endpoints()[4])
+	})
 }
 
 // TestLearnerJoinsUnderLoad adds a learner, looks at what it serves, and promotes
 // it through a follower.
 func TestLearnerJoinsUnderLoad(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	l := startLoad(t, c.Endpoints(), "learn")
-	l.more(50)
-	i := c.Add(true)
-	learner := dial(t, c.Endpoints()[i])
-	id := c.Member(i).ID()
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		l := startLoad(t, c.Endpoints(), "learn")
+		l.more(50)
+		i := c.Add(true)
+		learner := dial(t, c.Endpoints()[i])
+		id := c.Member(i).ID()
 
-	st, err := learner.Status(ctx, &pb.StatusRequest{})
-	require.NoError(t, err)
-	require.True(t, st.IsLearner)
-	_, err = learner.Range(ctx, &pb.RangeRequest{Key: []byte("learn"), Serializable: true})
-	require.NoError(t, err)
-	for name, call := range map[string]func() error{
-		"range":  func() error { _, err := learner.Range(ctx, get("learn")); return err },
-		"put":    func() error { _, err := learner.Put(ctx, put("a", "b")); return err },
-		"list":   func() error { _, err := learner.MemberList(ctx, &pb.MemberListRequest{}); return err },
-		"leases": func() error { _, err := learner.LeaseLeases(ctx, &pb.LeaseLeasesRequest{}); return err },
-		"watch": func() error {
-			w, err := learner.Watch(ctx)
-			require.NoError(t, err)
-			_, err = w.Recv()
-			return err
-		},
-	} {
-		requireWire(t, rpctypes.ErrGRPCNotSupportedForLearner, call(), name)
-	}
-	_, err = l.client.RemoveMember(ctx, 12345)
-	require.ErrorContains(t, err, "member not found")
-	_, err = dial(t, c.Endpoints()[0]).MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:9"}, IsLearner: true})
-	requireWire(t, rpctypes.ErrGRPCTooManyLearners, err)
+		st, err := learner.Status(ctx, &pb.StatusRequest{})
+		require.NoError(t, err)
+		require.True(t, st.IsLearner)
+		_, err = learner.Range(ctx, &pb.RangeRequest{Key: []byte("learn"), Serializable: true})
+		require.NoError(t, err)
+		for name, call := range map[string]func() error{
+			"range":  func() error { _, err := learner.Range(ctx, get("learn")); return err },
+			"put":    func() error { _, err := learner.Put(ctx, put("a", "b")); return err },
+			"list":   func() error { _, err := learner.MemberList(ctx, &pb.MemberListRequest{}); return err },
+			"leases": func() error { _, err := learner.LeaseLeases(ctx, &pb.LeaseLeasesRequest{}); return err },
+			"watch": func() error {
+				w, err := learner.Watch(ctx)
+				require.NoError(t, err)
+				_, err = w.Recv()
+				return err
+			},
+		} {
+			requireWire(t, rpctypes.ErrGRPCNotSupportedForLearner, call(), name)
+		}
+		_, err = l.client.RemoveMember(ctx, 12345)
+		require.ErrorContains(t, err, "member not found")
+		_, err = dial(t, c.Endpoints()[0]).MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:9"}, IsLearner: true})
+		requireWire(t, rpctypes.ErrGRPCTooManyLearners, err)
 
-	follower := (c.Leader() + 1) % 3
-	promoted, err := dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
-	require.NoError(t, err)
-	require.Len(t, promoted.Members, 4)
-	require.Zero(t, promoted.Header.Revision)
-	_, err = dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
-	requireWire(t, rpctypes.ErrGRPCMemberNotLearner, err)
-	_, err = dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: 5})
-	requireWire(t, rpctypes.ErrGRPCMemberNotFound, err)
+		follower := (c.Leader() + 1) % 3
+		promoted, err := dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
+		require.NoError(t, err)
+		require.Len(t, promoted.Members, 4)
+		require.Zero(t, promoted.Header.Revision)
+		_, err = dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: id})
+		requireWire(t, rpctypes.ErrGRPCMemberNotLearner, err)
+		_, err = dial(t, c.Endpoints()[follower]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: 5})
+		requireWire(t, rpctypes.ErrGRPCMemberNotFound, err)
 
-	// It counts now: without two of the others nothing would go on but for it.
-	for err = errors.New("not yet"); err != nil; { // until it has applied that it is no learner
-		require.NoError(t, ctx.Err())
-		_, err = learner.Range(ctx, get("learn"))
-	}
-	c.Kill(follower)
-	l.more(50)
-	l.finish(c.Endpoints()[i])
+		// It counts now: without two of the others nothing would go on but for it.
+		until(t, ctx, "it has applied that it is no learner", func() bool {
+			_, err := learner.Range(ctx, get("learn"))
+			return err == nil
+		})
+		c.Kill(follower)
+		l.more(50)
+		l.finish(c.Endpoints()[i])
+	})
 }
 
 // TestLearnerThatIsNotThereIsNotPromoted asks the leader and a follower.
 func TestLearnerThatIsNotThereIsNotPromoted(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	c.Announce(true)
-	members, err := c.Client().Members(ctx)
-	require.NoError(t, err)
-	for _, m := range members {
-		if !m.Learner {
-			continue
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		c.Announce(true)
+		members, err := c.Client().Members(ctx)
+		require.NoError(t, err)
+		for _, m := range members {
+			if !m.Learner {
+				continue
+			}
+			for i := range 3 {
+				_, err := dial(t, c.Endpoints()[i]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: m.ID})
+				requireWire(t, rpctypes.ErrGRPCLearnerNotReady, err)
+			}
+			return
 		}
-		for i := range 3 {
-			_, err := dial(t, c.Endpoints()[i]).MemberPromote(ctx, &pb.MemberPromoteRequest{ID: m.ID})
-			requireWire(t, rpctypes.ErrGRPCLearnerNotReady, err)
-		}
-		return
-	}
-	t.Fatal("no learner")
+		t.Fatal("no learner")
+	})
 }
 
 // TestRemovedWhileDown removes a member that is down: it learns of that when it
 // comes back, and from then on by itself.
 func TestRemovedWhileDown(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	gone := (c.Leader() + 1) % 3
-	id := c.Member(gone).ID()
-	c.Kill(gone)
-	_, err := c.Client().RemoveMember(ctx, id)
-	require.NoError(t, err)
-	m, err := c.Start(gone)
-	require.NoError(t, err)
-	requireEnds(t, m, server.ErrRemoved)
-	c.Kill(gone)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		gone := (c.Leader() + 1) % 3
+		id := c.Member(gone).ID()
+		c.Kill(gone)
+		_, err := c.Client().RemoveMember(ctx, id)
+		require.NoError(t, err)
+		m, err := c.Start(gone)
+		require.NoError(t, err)
+		requireEnds(t, m, server.ErrRemoved)
+		c.Kill(gone)
 
-	// An id is not used again, a URL is.
-	i := c.Add(false)
-	require.NotEqual(t, id, c.Member(i).ID())
+		// An id is not used again, a URL is.
+		i := c.Add(false)
+		require.NotEqual(t, id, c.Member(i).ID())
+	})
 }
 
 // TestRemovedMember removes a member that is asked to do so itself, the leader and
@@ -275,33 +287,35 @@ func TestRemovedMember(t *testing.T) {
 	t.Parallel()
 	for name, behind := range map[string]int{"leader": 0, "follower": 1} {
 		t.Run(name, func(t *testing.T) {
-			ctx := testContext(t)
-			c := servertest.Three(t, loose)
-			gone := (c.Leader() + behind) % 3
-			m, api := c.Member(gone), dial(t, c.Endpoints()[gone])
-			w, err := api.Watch(ctx)
-			require.NoError(t, err)
-			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}
-			require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: create}))
-			_, err = w.Recv()
-			require.NoError(t, err)
+			bubble.Test(t, func(t *testing.T) {
+				ctx := testContext(t)
+				c := servertest.Three(t, loose)
+				gone := (c.Leader() + behind) % 3
+				m, api := c.Member(gone), dial(t, c.Endpoints()[gone])
+				w, err := api.Watch(ctx)
+				require.NoError(t, err)
+				create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}
+				require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: create}))
+				_, err = w.Recv()
+				require.NoError(t, err)
 
-			r, err := api.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: m.ID()})
-			require.NoError(t, err)
-			_, err = w.Recv()
-			requireWire(t, rpctypes.ErrGRPCStopped, err, "clients are sent away before the connections close")
-			require.Len(t, r.Members, 2)
-			for _, left := range r.Members {
-				require.NotEqual(t, m.ID(), left.ID)
-			}
-			requireEnds(t, m, server.ErrRemoved)
-			again, err := c.Start(gone)
-			if err == nil {
-				requireEnds(t, again, server.ErrRemoved)
-				c.Kill(gone)
-				return
-			}
-			require.ErrorIs(t, err, server.ErrRemoved)
+				r, err := api.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: m.ID()})
+				require.NoError(t, err)
+				_, err = w.Recv()
+				requireWire(t, rpctypes.ErrGRPCStopped, err, "clients are sent away before the connections close")
+				require.Len(t, r.Members, 2)
+				for _, left := range r.Members {
+					require.NotEqual(t, m.ID(), left.ID)
+				}
+				requireEnds(t, m, server.ErrRemoved)
+				again, err := c.Start(gone)
+				if err == nil {
+					requireEnds(t, again, server.ErrRemoved)
+					c.Kill(gone)
+					return
+				}
+				require.ErrorIs(t, err, server.ErrRemoved)
+			})
 		})
 	}
 }
@@ -310,202 +324,216 @@ func TestRemovedMember(t *testing.T) {
 // a new learner.
 func TestWipedMember(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	l := startLoad(t, c.Endpoints(), "wipe")
-	lost := (c.Leader() + 1) % 3
-	id := c.Member(lost).ID()
-	c.Kill(lost)
-	require.NoError(t, os.RemoveAll(c.Config(lost).DataDir))
-	for _, state := range []string{"new", "existing"} {
-		c.Config(lost).InitialClusterState = state
-		_, err := c.Start(lost)
-		require.ErrorIs(t, err, server.ErrStartedBefore, state)
-		require.ErrorContains(t, err, "latchkey member replace")
-	}
-	_, err := c.Client().RemoveMember(ctx, id)
-	require.NoError(t, err)
-	_, err = c.Start(lost) // of the same URLs, which nobody expects now
-	require.ErrorIs(t, err, server.ErrNotAdded)
-	i := c.Add(true)
-	l.more(20)
-	for err = errors.New("not yet"); err != nil; { // until it has caught up
-		require.NoError(t, ctx.Err())
-		_, err = c.Client().PromoteMember(ctx, c.Member(i).ID())
-	}
-	l.finish(c.Endpoints()[i])
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		l := startLoad(t, c.Endpoints(), "wipe")
+		lost := (c.Leader() + 1) % 3
+		id := c.Member(lost).ID()
+		c.Kill(lost)
+		require.NoError(t, os.RemoveAll(c.Config(lost).DataDir))
+		for _, state := range []string{"new", "existing"} {
+			c.Config(lost).InitialClusterState = state
+			_, err := c.Start(lost)
+			require.ErrorIs(t, err, server.ErrStartedBefore, state)
+			require.ErrorContains(t, err, "latchkey member replace")
+		}
+		_, err := c.Client().RemoveMember(ctx, id)
+		require.NoError(t, err)
+		_, err = c.Start(lost) // of the same URLs, which nobody expects now
+		require.ErrorIs(t, err, server.ErrNotAdded)
+		i := c.Add(true)
+		l.more(20)
+		until(t, ctx, "it has caught up", func() bool {
+			_, err := c.Client().PromoteMember(ctx, c.Member(i).ID())
+			return err == nil
+		})
+		l.finish(c.Endpoints()[i])
+	})
 }
 
 // TestRollingRestartUnderLoad restarts all three members twice. No request that
 // the client repeats safely fails.
 func TestRollingRestartUnderLoad(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	l := startLoad(t, c.Endpoints(), "roll")
-	for n := range 6 {
-		l.more(20)
-		c.Stop(n % 3)
-		l.more(20)
-		c.Restart(n % 3)
-	}
-	l.finish(c.Endpoints()[0])
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		l := startLoad(t, c.Endpoints(), "roll")
+		for n := range 6 {
+			l.more(20)
+			c.Stop(n % 3)
+			l.more(20)
+			c.Restart(n % 3)
+		}
+		l.finish(c.Endpoints()[0])
+	})
 }
 
 // TestUpdateMember moves a member's peer address.
 func TestUpdateMember(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	m := dial(t, c.Endpoints()[0])
-	id := c.Member(1).ID()
-	other := c.Config(2).ListenPeerURLs
-	_, err := m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: other})
-	requireWire(t, rpctypes.ErrGRPCPeerURLExist, err)
-	_, err = m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: 99, PeerURLs: []string{"http://127.0.0.1:1"}})
-	requireWire(t, rpctypes.ErrGRPCMemberNotFound, err)
-	for _, urls := range [][]string{nil, {"127.0.0.1:1"}, {"ftp://127.0.0.1:1"}, {"http://127.0.0.1"}, {"http://127.0.0.1:1/x"}} {
-		_, err = m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: urls})
-		requireWire(t, rpctypes.ErrGRPCMemberBadURLs, err, "%v", urls)
-		_, err = m.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: urls})
-		requireWire(t, rpctypes.ErrGRPCMemberBadURLs, err, "%v", urls)
-	}
-	c.Stop(1)
-	moved := c.Move(1)
-	r, err := m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: moved})
-	require.NoError(t, err)
-	for _, member := range r.Members {
-		if member.ID == id {
-			require.Equal(t, moved, member.PeerURLs)
-			require.Equal(t, "m1", member.Name)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		m := dial(t, c.Endpoints()[0])
+		id := c.Member(1).ID()
+		other := c.Config(2).ListenPeerURLs
+		_, err := m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: other})
+		requireWire(t, rpctypes.ErrGRPCPeerURLExist, err)
+		_, err = m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: 99, PeerURLs: []string{"http://127.0.0.1:1"}})
+		requireWire(t, rpctypes.ErrGRPCMemberNotFound, err)
+		for _, urls := range [][]string{nil, {"127.0.0.1:1"}, {"ftp://127.0.0.1:1"}, {"http://127.0.0.1"}, {"http://127.0.0.1:1/x"}} {
+			_, err = m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: urls})
+			requireWire(t, rpctypes.ErrGRPCMemberBadURLs, err, "%v", urls)
+			_, err = m.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: urls})
+			requireWire(t, rpctypes.ErrGRPCMemberBadURLs, err, "%v", urls)
 		}
-	}
-	c.Restart(1)
-	c.Kill(2) // so that the one that moved is needed
-	_, err = m.Put(ctx, put("a", "b"))
-	require.NoError(t, err)
+		c.Stop(1)
+		moved := c.Move(1)
+		r, err := m.MemberUpdate(ctx, &pb.MemberUpdateRequest{ID: id, PeerURLs: moved})
+		require.NoError(t, err)
+		for _, member := range r.Members {
+			if member.ID == id {
+				require.Equal(t, moved, member.PeerURLs)
+				require.Equal(t, "m1", member.Name)
+			}
+		}
+		c.Restart(1)
+		c.Kill(2) // so that the one that moved is needed
+		_, err = m.Put(ctx, put("a", "b"))
+		require.NoError(t, err)
+	})
 }
 
 // TestStrictReconfigCheck refuses what could cost the quorum, with etcd's codes.
 func TestStrictReconfigCheck(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	m := dial(t, c.Endpoints()[0])
-	_, err := m.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}})
-	requireWire(t, rpctypes.ErrGRPCUnhealthy, err, "the members have not been connected for long")
-	_, err = m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: c.Member(1).ID()})
-	requireWire(t, rpctypes.ErrGRPCUnhealthy, err)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		m := dial(t, c.Endpoints()[0])
+		_, err := m.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}})
+		requireWire(t, rpctypes.ErrGRPCUnhealthy, err, "the members have not been connected for long")
+		_, err = m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: c.Member(1).ID()})
+		requireWire(t, rpctypes.ErrGRPCUnhealthy, err)
 
-	one := servertest.One(t)
-	m = dial(t, one.Endpoints()[0])
-	_, err = m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: one.Member(0).ID()})
-	require.Equal(t, codes.Unknown, status.Code(err))
-	require.ErrorContains(t, err, "etcdserver: re-configuration failed due to not enough started members")
+		one := servertest.One(t)
+		m = dial(t, one.Endpoints()[0])
+		_, err = m.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: one.Member(0).ID()})
+		require.Equal(t, codes.Unknown, status.Code(err))
+		require.ErrorContains(t, err, "etcdserver: re-configuration failed due to not enough started members")
 
-	lonely := servertest.One(t, loose)
-	_, err = dial(t, lonely.Endpoints()[0]).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: lonely.Member(0).ID()})
-	require.ErrorContains(t, err, "not enough started members", "the last voter stays, however loose the check")
+		lonely := servertest.One(t, loose)
+		_, err = dial(t, lonely.Endpoints()[0]).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: lonely.Member(0).ID()})
+		require.ErrorContains(t, err, "not enough started members", "the last voter stays, however loose the check")
+	})
 }
 
 // TestJoinRefusals names what is wrong with a member that wants to join.
 func TestJoinRefusals(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	peer := c.Config(0).ListenPeerURLs[0]
-	for _, join := range []struct{ cluster, says string }{
-		{"m0=" + peer + ",new=http://127.0.0.1:1", "run `latchkey member add new --peer-urls=http://127.0.0.1:1` first"},
-		{"m0=" + peer, "does not name this member"},
-		{"m0=" + peer + ",new=http://127.0.0.1:2", "initial-advertise-peer-urls is http://127.0.0.1:1"},
-		{"new=http://127.0.0.1:1", "names no other member"},
-	} {
-		_, err := server.Start(testContext(t), server.Config{
-			Name: "new", DataDir: t.TempDir(), InitialCluster: join.cluster, InitialClusterState: "existing",
-			ListenClientURLs: []string{"http://127.0.0.1:0"}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-			AdvertisePeerURLs: []string{"http://127.0.0.1:1"},
-		})
-		require.ErrorContains(t, err, join.says)
-		require.NotContains(t, err.Error(), "\n")
-	}
-	i := c.Announce(false)
-	c.Config(i).InitialCluster += ",third=http://127.0.0.1:3"
-	c.Restart(i) // the list only says whom to ask
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t)
+		peer := c.Config(0).ListenPeerURLs[0]
+		for _, join := range []struct{ cluster, says string }{
+			{"m0=" + peer + ",new=http://127.0.0.1:1", "run `latchkey member add new --peer-urls=http://127.0.0.1:1` first"},
+			{"m0=" + peer, "does not name this member"},
+			{"m0=" + peer + ",new=http://127.0.0.1:2", "initial-advertise-peer-urls is http://127.0.0.1:1"},
+			{"new=http://127.0.0.1:1", "names no other member"},
+		} {
+			_, err := server.Start(testContext(t), server.Config{
+				Name: "new", DataDir: t.TempDir(), InitialCluster: join.cluster, InitialClusterState: "existing",
+				Sockets:           server.NewSockets(t),
+				AdvertisePeerURLs: []string{"http://127.0.0.1:1"},
+			})
+			require.ErrorContains(t, err, join.says)
+			require.NotContains(t, err.Error(), "\n")
+		}
+		i := c.Announce(false)
+		c.Config(i).InitialCluster += ",third=http://" + memnet.Addr(t)
+		c.Restart(i) // the list only says whom to ask
+	})
 }
 
 // TestForceNewCluster rebuilds a cluster of which one member is left.
 func TestForceNewCluster(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	l := startLoad(t, c.Endpoints(), "force")
-	l.more(200)
-	l.finish(c.Endpoints()[0])
-	for i := range 3 {
-		c.Kill(i)
-	}
-	c.Config(0).Membership.ForceNewCluster = true
-	c.Restart(0)
-	c.Config(0).Membership.ForceNewCluster = false
-	m := dial(t, c.Endpoints()[0])
-	list, err := m.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
-	require.NoError(t, err)
-	require.Len(t, list.Members, 1)
-	for _, key := range l.acked {
-		r, err := m.Range(ctx, get(key))
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		l := startLoad(t, c.Endpoints(), "force")
+		l.more(200)
+		l.finish(c.Endpoints()[0])
+		for i := range 3 {
+			c.Kill(i)
+		}
+		c.Config(0).Membership.ForceNewCluster = true
+		c.Restart(0)
+		c.Config(0).Membership.ForceNewCluster = false
+		m := dial(t, c.Endpoints()[0])
+		list, err := m.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		require.NoError(t, err)
-		require.EqualValues(t, 1, r.Count)
-	}
-	// One of the others comes back and hears that it is out.
-	lost, err := c.Start(1)
-	require.NoError(t, err)
-	requireEnds(t, lost, server.ErrRemoved)
-	c.Kill(1)
-	c.Kill(0)
-	c.Restart(0)
-	c.Add(false)
-	_, err = dial(t, c.Endpoints()[0]).Put(ctx, put("a", "b"))
-	require.NoError(t, err)
+		require.Len(t, list.Members, 1)
+		for _, key := range l.acked {
+			r, err := m.Range(ctx, get(key))
+			require.NoError(t, err)
+			require.EqualValues(t, 1, r.Count)
+		}
+		// One of the others comes back and hears that it is out.
+		lost, err := c.Start(1)
+		require.NoError(t, err)
+		requireEnds(t, lost, server.ErrRemoved)
+		c.Kill(1)
+		c.Kill(0)
+		c.Restart(0)
+		c.Add(false)
+		_, err = dial(t, c.Endpoints()[0]).Put(ctx, put("a", "b"))
+		require.NoError(t, err)
+	})
 }
 
 // TestMemberThatMissedAChange was down while another joined and became the
 // leader, which it does not know and so refuses, until the third vouches for it.
 func TestMemberThatMissedAChange(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	down := (c.Leader() + 1) % 3
-	c.Kill(down)
-	i := c.Add(false)
-	for err := errors.New("not yet"); err != nil; {
-		require.NoError(t, ctx.Err())
-		err = c.Client().MoveLeader(ctx, c.Member(i).ID())
-	}
-	for gone := range 3 { // one of those that it knows goes for good; all three that are left are needed
-		if gone != down {
-			_, err := c.Client().RemoveMember(ctx, c.Member(gone).ID())
-			require.NoError(t, err)
-			break
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		down := (c.Leader() + 1) % 3
+		c.Kill(down)
+		i := c.Add(false)
+		until(t, ctx, "the added member leads", func() bool { return c.Client().MoveLeader(ctx, c.Member(i).ID()) == nil })
+		for gone := range 3 { // one of those that it knows goes for good; all three that are left are needed
+			if gone != down {
+				_, err := c.Client().RemoveMember(ctx, c.Member(gone).ID())
+				require.NoError(t, err)
+				break
+			}
 		}
-	}
-	c.Restart(down)
-	require.Equal(t, i, c.Leader())
+		c.Restart(down)
+		require.Equal(t, i, c.Leader())
+	})
 }
 
 // TestMemberThatOutlivedAllItKnew has nobody left to vouch for the others, until
 // its operator names one of them.
 func TestMemberThatOutlivedAllItKnew(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t, loose)
-	c.Kill(0)
-	c.Leader()
-	c.Add(false)
-	heir := c.Add(false)
-	for _, gone := range []int{1, 2} {
-		_, err := c.Member(heir).Client().RemoveMember(ctx, c.Member(gone).ID())
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t, loose)
+		c.Kill(0)
+		c.Leader()
+		c.Add(false)
+		heir := c.Add(false)
+		for _, gone := range []int{1, 2} {
+			_, err := c.Member(heir).Client().RemoveMember(ctx, c.Member(gone).ID())
+			require.NoError(t, err)
+			<-c.Member(gone).Done()
+		}
+		c.Config(0).InitialCluster = c.Config(heir).InitialCluster
+		c.Restart(0)
+		_, err := c.Member(0).Client().Put(ctx, "back", nil)
 		require.NoError(t, err)
-		<-c.Member(gone).Done()
-	}
-	c.Config(0).InitialCluster = c.Config(heir).InitialCluster
-	c.Restart(0)
-	_, err := c.Member(0).Client().Put(ctx, "back", nil)
-	require.NoError(t, err)
+	})
 }

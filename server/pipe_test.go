@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,15 +15,15 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -38,9 +37,7 @@ type pipe struct {
 
 func openPipe(t *testing.T, endpoint string) *pipe {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
+	conn := server.Connect(t, endpoint)
 	stream, err := latchkeyv1.NewPipeClient(conn).Carry(testContext(t))
 	require.NoError(t, err)
 	m, err := stream.Recv()
@@ -100,50 +97,49 @@ func (p *pipe) same(ctx context.Context, m api, r proto.Message) error {
 // TestPipeUsers: each request on a pipe is looked at as its own, whatever was allowed when the pipe was opened.
 func TestPipeUsers(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
-	p, m := openPipe(t, s.cluster.Endpoints()[0]), s.members[0]
-	wrong := metadata.AppendToOutgoingContext(s.ctx, "token", "wrong.1")
-	for name, c := range map[string]struct {
-		ctx  context.Context
-		r    proto.Message
-		code codes.Code
-	}{
-		"no token":             {s.ctx, put("a", "1"), codes.InvalidArgument},
-		"no token, read":       {s.ctx, get("a"), codes.InvalidArgument},
-		"wrong token":          {wrong, put("a", "1"), codes.Unauthenticated},
-		"wrong token, read":    {wrong, get("a"), codes.Unauthenticated},
-		"allowed":              {s.user, put("a", "1"), codes.OK},
-		"allowed, read":        {s.user, get("c"), codes.OK},
-		"only to be read":      {s.user, put("c", "1"), codes.PermissionDenied},
-		"not at all":           {s.user, get("z"), codes.PermissionDenied},
-		"a range":              {s.user, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("d")}, codes.PermissionDenied},
-		"root":                 {s.root, put("z", "1"), codes.OK},
-		"no key, no token":     {s.ctx, put("", ""), codes.InvalidArgument},
-		"transaction, nothing": {s.ctx, &pb.TxnRequest{}, codes.OK},
-		"transaction": {s.user, &pb.TxnRequest{Success: []*pb.RequestOp{
-			{Request: &pb.RequestOp_RequestPut{RequestPut: put("z", "1")}},
-		}}, codes.PermissionDenied},
-	} {
-		require.Equal(t, c.code, status.Code(p.same(c.ctx, m, c.r)), name)
-	}
-	s.revoke(s.root, "a", "b")
-	require.Equal(t, codes.PermissionDenied, status.Code(p.same(s.user, m, put("a", "2"))))
-	s.grant(s.root, authpb.Permission_READWRITE, "a", "b")
-	require.NoError(t, p.same(s.user, m, put("a", "2")))
-	_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "another"})
-	require.NoError(t, err)
-	require.Equal(t, codes.Unauthenticated, status.Code(p.same(s.user, m, put("a", "3"))), "the token has ended")
-	_, err = s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
-	require.NoError(t, err)
-	require.NoError(t, p.same(s.ctx, m, put("a", "4")))
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
+		p, m := openPipe(t, s.cluster.Endpoints()[0]), s.members[0]
+		wrong := metadata.AppendToOutgoingContext(s.ctx, "token", "wrong.1")
+		for name, c := range map[string]struct {
+			ctx  context.Context
+			r    proto.Message
+			code codes.Code
+		}{
+			"no token":             {s.ctx, put("a", "1"), codes.InvalidArgument},
+			"no token, read":       {s.ctx, get("a"), codes.InvalidArgument},
+			"wrong token":          {wrong, put("a", "1"), codes.Unauthenticated},
+			"wrong token, read":    {wrong, get("a"), codes.Unauthenticated},
+			"allowed":              {s.user, put("a", "1"), codes.OK},
+			"allowed, read":        {s.user, get("c"), codes.OK},
+			"only to be read":      {s.user, put("c", "1"), codes.PermissionDenied},
+			"not at all":           {s.user, get("z"), codes.PermissionDenied},
+			"a range":              {s.user, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("d")}, codes.PermissionDenied},
+			"root":                 {s.root, put("z", "1"), codes.OK},
+			"no key, no token":     {s.ctx, put("", ""), codes.InvalidArgument},
+			"transaction, nothing": {s.ctx, &pb.TxnRequest{}, codes.OK},
+			"transaction": {s.user, &pb.TxnRequest{Success: []*pb.RequestOp{
+				{Request: &pb.RequestOp_RequestPut{RequestPut: put("z", "1")}},
+			}}, codes.PermissionDenied},
+		} {
+			require.Equal(t, c.code, status.Code(p.same(c.ctx, m, c.r)), name)
+		}
+		s.revoke(s.root, "a", "b")
+		require.Equal(t, codes.PermissionDenied, status.Code(p.same(s.user, m, put("a", "2"))))
+		s.grant(s.root, authpb.Permission_READWRITE, "a", "b")
+		require.NoError(t, p.same(s.user, m, put("a", "2")))
+		_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "another"})
+		require.NoError(t, err)
+		require.Equal(t, codes.Unauthenticated, status.Code(p.same(s.user, m, put("a", "3"))), "the token has ended")
+		_, err = s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
+		require.NoError(t, err)
+		require.NoError(t, p.same(s.ctx, m, put("a", "4")))
+	})
 }
 
 // TestPipeAnswers: what is refused is refused in the same words.
 func TestPipeAnswers(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.MaxRequestBytes = 100_000 }))
-	m, p := dial(t, c.Endpoints()[0]), openPipe(t, c.Endpoints()[0])
-	ctx := testContext(t)
 	for name, q := range map[string]struct {
 		r    proto.Message
 		code codes.Code
@@ -159,35 +155,42 @@ func TestPipeAnswers(t *testing.T) {
 		}}, codes.InvalidArgument},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p.T = t
-			require.Equal(t, q.code, status.Code(p.same(ctx, m, q.r)))
+			bubble.Test(t, func(t *testing.T) {
+				c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.MaxRequestBytes = 100_000 }))
+				m, p := dial(t, c.Endpoints()[0]), openPipe(t, c.Endpoints()[0])
+				ctx := testContext(t)
+				require.Equal(t, q.code, status.Code(p.same(ctx, m, q.r)))
+			})
 		})
 	}
 }
 
 // TestPipeWithoutLeader: a request that needs one is refused, one that does not is not.
 func TestPipeWithoutLeader(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := servertest.Three(t)
-	m, p := dial(t, c.Endpoints()[0]), openPipe(t, c.Endpoints()[0])
-	ctx := testContext(t)
-	require.NoError(t, p.ask(ctx, put("k", "v")))
-	c.Kill(1)
-	c.Kill(2)
-	leader := metadata.AppendToOutgoingContext(ctx, "hasleader", "true")
-	for _, err := m.Range(leader, get("k")); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no leader"); {
-		require.NoError(t, ctx.Err())
-		_, err = m.Range(leader, get("k"))
-	}
-	require.ErrorContains(t, p.same(leader, m, put("k", "v")), "etcdserver: no leader")
-	require.ErrorContains(t, p.same(leader, m, get("k")), "etcdserver: no leader")
-	require.NoError(t, p.same(ctx, m, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		m, p := dial(t, c.Endpoints()[0]), openPipe(t, c.Endpoints()[0])
+		ctx := testContext(t)
+		require.NoError(t, p.ask(ctx, put("k", "v")))
+		c.Kill(1)
+		c.Kill(2)
+		leader := metadata.AppendToOutgoingContext(ctx, "hasleader", "true")
+		for _, err := m.Range(leader, get("k")); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no leader"); {
+			require.NoError(t, ctx.Err())
+			_, err = m.Range(leader, get("k"))
+		}
+		require.ErrorContains(t, p.same(leader, m, put("k", "v")), "etcdserver: no leader")
+		require.ErrorContains(t, p.same(leader, m, get("k")), "etcdserver: no leader")
+		require.NoError(t, p.same(ctx, m, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
+	})
 }
 
 // keepWriting writes keys, each once, until stop is closed, and tells what became of them.
-func keepWriting(ctx context.Context, c *client.Client, worker int, stop <-chan struct{}, done *atomic.Int64) map[string]error {
+func keepWriting(ctx context.Context, t *testing.T, c *client.Client, worker int, stop <-chan struct{}, done *atomic.Int64) map[string]error {
 	results := make(map[string]error)
 	for n := 0; ; n++ {
+		server.Pace(t, n)
 		select {
 		case <-stop:
 			return results
@@ -201,15 +204,17 @@ func keepWriting(ctx context.Context, c *client.Client, worker int, stop <-chan 
 	}
 }
 
-// underLoad runs what happens while 32 callers of one client write, between thousands of writes before it and after. It
+// underLoad runs what happens while 32 callers of one client write, between many writes before it and after. It
 // returns how many writes had an uncertain outcome; no write was lost or done twice.
 func underLoad(t *testing.T, c *servertest.Cluster, happens func()) (uncertain int) {
-	const workers, writes = 32, 1000
+	const workers = 32
+	writes := integration.Sample[int64](300, 1000)
 	ctx := testContext(t)
 	cl := c.Client()
 	var done atomic.Int64
 	reach := func(n int64) {
-		for done.Load() < n {
+		for round := 0; done.Load() < n; round++ {
+			server.Pace(t, round)
 			require.NoError(t, ctx.Err())
 			require.NoError(t, putWith(ctx, cl, "other", ""))
 		}
@@ -218,7 +223,7 @@ func underLoad(t *testing.T, c *servertest.Cluster, happens func()) (uncertain i
 	results := make([]map[string]error, workers)
 	var wg sync.WaitGroup
 	for i := range workers {
-		wg.Go(func() { results[i] = keepWriting(ctx, cl, i, stop, &done) })
+		wg.Go(func() { results[i] = keepWriting(ctx, t, cl, i, stop, &done) })
 	}
 	func() {
 		defer wg.Wait()
@@ -226,7 +231,8 @@ func underLoad(t *testing.T, c *servertest.Cluster, happens func()) (uncertain i
 		reach(writes)
 		happens()
 		now := done.Load()
-		for done.Load() < now+writes && ctx.Err() == nil {
+		for round := 0; done.Load() < now+writes && ctx.Err() == nil; round++ {
+			server.Pace(t, round)
 			_ = putWith(ctx, cl, "other", "")
 		}
 	}()
@@ -254,33 +260,37 @@ func underLoad(t *testing.T, c *servertest.Cluster, happens func()) (uncertain i
 }
 
 func TestPipeLeaderKilled(t *testing.T) {
-	c := servertest.Three(t)
-	n := underLoad(t, c, func() { c.Kill(c.Leader()) })
-	t.Logf("%d writes are uncertain", n)
-	require.NotEmpty(t, carried(t, c))
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		n := underLoad(t, c, func() { c.Kill(c.Leader()) })
+		t.Logf("%d writes are uncertain", n)
+		require.NotEmpty(t, carried(t, c))
+	})
 }
 
 // TestPipeMemberStopped: a member that stops in order answers what it has taken.
 func TestPipeMemberStopped(t *testing.T) {
-	c := servertest.Three(t)
-	follower := (c.Leader() + 1) % 3
-	var took time.Duration
-	n := underLoad(t, c, func() {
-		begin := time.Now()
-		c.Stop(follower)
-		took = time.Since(begin)
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		follower := (c.Leader() + 1) % 3
+		var took time.Duration
+		n := underLoad(t, c, func() {
+			begin := time.Now()
+			c.Stop(follower)
+			took = time.Since(begin)
+		})
+		c.Restart(follower)
+		t.Logf("%d writes are uncertain; the stop took %v", n, took)
+		if took < time.Second { // what takes longer is cut off: drainTimeout
+			require.Zero(t, n)
+		}
 	})
-	c.Restart(follower)
-	t.Logf("%d writes are uncertain; the stop took %v", n, took)
-	if took < time.Second { // what takes longer is cut off: drainTimeout
-		require.Zero(t, n)
-	}
 }
 
 // carried returns what the members say of the messages that pipes brought them.
 func carried(t *testing.T, c *servertest.Cluster) (lines []string) {
 	for _, endpoint := range c.Endpoints() {
-		resp, err := http.Get("http://" + endpoint + "/metrics")
+		resp, err := server.HTTPClient().Get("http://" + endpoint + "/metrics")
 		if err != nil {
 			continue // it was killed
 		}
@@ -299,11 +309,13 @@ func carried(t *testing.T, c *servertest.Cluster) (lines []string) {
 // TestPipeOfOwnClient: a member's own client, and those of servertest, send their requests on pipes.
 func TestPipeOfOwnClient(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	for _, cl := range []*client.Client{c.Member(0).Client(), c.Client()} {
-		before := carried(t, c)
-		for ctx := testContext(t); len(carried(t, c)) == 0 || fmt.Sprint(before) == fmt.Sprint(carried(t, c)); {
-			require.NoError(t, putWith(ctx, cl, "k", "v")) // until the pipe stands
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t)
+		for _, cl := range []*client.Client{c.Member(0).Client(), c.Client()} {
+			before := carried(t, c)
+			for ctx := testContext(t); len(carried(t, c)) == 0 || fmt.Sprint(before) == fmt.Sprint(carried(t, c)); {
+				require.NoError(t, putWith(ctx, cl, "k", "v")) // until the pipe stands
+			}
 		}
-	}
+	})
 }

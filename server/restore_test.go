@@ -2,10 +2,9 @@ package server_test
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,20 +15,21 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 // content is every file below dir by its hash.
-func content(t *testing.T, dir string) map[string][32]byte {
+func content(t *testing.T, dir string) map[string]uint32 {
 	t.Helper()
-	files := make(map[string][32]byte)
+	files := make(map[string]uint32)
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		b, err := os.ReadFile(path)
-		files[path] = sha256.Sum256(b)
+		files[path] = crc32.ChecksumIEEE(b)
 		return err
 	}))
 	return files
@@ -97,145 +97,163 @@ func backedUp(t *testing.T) (kvs []*mvccpb.KeyValue, revision int64, file, dataD
 	return kvs, revision, file, dataDir
 }
 
+// backedUpFiles is backedUp for a test that is not in a bubble.
+func backedUpFiles(t *testing.T) (file, dataDir string) {
+	t.Helper()
+	file = filepath.Join(t.TempDir(), "snapshot.db")
+	dataDir = filepath.Join(t.TempDir(), "data")
+	bubble.Test(t, func(t *testing.T) {
+		_, _, madeFile, madeDir := backedUp(t)
+		require.NoError(t, os.Rename(madeFile, file))
+		require.NoError(t, os.Rename(madeDir, dataDir))
+	})
+	return file, dataDir
+}
+
 // A backup of a member that was killed has all that it acknowledged. Restored, it is another cluster with the same keys
 // and leases, whose revisions are above all that the old one gave out.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	kvs, revision, file, _ := backedUp(t)
-	var cfg server.RestoreConfig
-	var made server.Restored
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		var err error
-		cfg = server.RestoreConfig{Snapshot: file, Name: c.Name, DataDir: c.DataDir}
-		made, err = server.Restore(cfg)
-		require.NoError(t, err)
-		_, err = server.Restore(cfg)
-		require.ErrorIs(t, err, server.ErrForeignDataDir, "there is a member now")
-	}))
-	m := dial(t, c.Endpoints()[0])
-	got, now := all(t, ctx, m)
-	sameKeys(t, kvs, got)
-	require.Equal(t, revision+server.DefaultBumpRevision, made.Revision)
-	sinceEpoch := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC))
-	require.InDelta(t, sinceEpoch, time.Duration(now)*10*time.Microsecond, float64(time.Minute), "the first start goes on to the clock")
-	require.NotEqual(t, made.Snapshot.ClusterID, made.ClusterID)
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		ctx := testContext(t)
+		kvs, revision, file, _ := backedUp(t)
+		var cfg server.RestoreConfig
+		var made server.Restored
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			var err error
+			cfg = server.RestoreConfig{Snapshot: file, Name: c.Name, DataDir: c.DataDir}
+			made, err = server.Restore(cfg)
+			require.NoError(t, err)
+			_, err = server.Restore(cfg)
+			require.ErrorIs(t, err, server.ErrForeignDataDir, "there is a member now")
+		}))
+		m := dial(t, c.Endpoints()[0])
+		got, now := all(t, ctx, m)
+		sameKeys(t, kvs, got)
+		require.Equal(t, revision+server.DefaultBumpRevision, made.Revision)
+		sinceEpoch := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC))
+		require.InDelta(t, sinceEpoch, time.Duration(now)*10*time.Microsecond, float64(time.Minute), "the first start goes on to the clock")
+		require.NotEqual(t, made.Snapshot.ClusterID, made.ClusterID)
 
-	lease, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 0x77, Keys: true})
-	require.NoError(t, err)
-	require.EqualValues(t, 3600, lease.GrantedTTL)
-	require.NotEmpty(t, lease.Keys)
-	revoked, err := m.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 0x77})
-	require.NoError(t, err)
-	require.Equal(t, now+1, revoked.Header.Revision)
-	got, _ = all(t, ctx, m)
-	require.Len(t, got, len(kvs)-len(lease.Keys))
-
-	w, err := m.Watch(ctx)
-	require.NoError(t, err)
-	require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
-		CreateRequest: &pb.WatchCreateRequest{Key: []byte("k/"), StartRevision: revision + 1}}}))
-	for {
-		r, err := w.Recv()
+		lease, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 0x77, Keys: true})
 		require.NoError(t, err)
-		require.Empty(t, r.Events)
-		if r.Canceled {
-			require.Equal(t, now, r.CompactRevision, "the watcher is told where to begin again")
-			break
+		require.EqualValues(t, 3600, lease.GrantedTTL)
+		require.NotEmpty(t, lease.Keys)
+		revoked, err := m.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 0x77})
+		require.NoError(t, err)
+		require.Equal(t, now+1, revoked.Header.Revision)
+		got, _ = all(t, ctx, m)
+		require.Len(t, got, len(kvs)-len(lease.Keys))
+
+		w, err := m.Watch(ctx)
+		require.NoError(t, err)
+		require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{
+			CreateRequest: &pb.WatchCreateRequest{Key: []byte("k/"), StartRevision: revision + 1}}}))
+		for {
+			r, err := w.Recv()
+			require.NoError(t, err)
+			require.Empty(t, r.Events)
+			if r.Canceled {
+				require.Equal(t, now, r.CompactRevision, "the watcher is told where to begin again")
+				break
+			}
 		}
-	}
-	c.Kill(0)
-	c.Restart(0)
-	again, _ := all(t, ctx, dial(t, c.Endpoints()[0]))
-	sameKeys(t, got, again)
+		c.Kill(0)
+		c.Restart(0)
+		again, _ := all(t, ctx, dial(t, c.Endpoints()[0]))
+		sameKeys(t, got, again)
+	})
 }
 
 // Three members come up from one snapshot; one that was restored from nothing is none of them.
 func TestRestoreThreeMembers(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	kvs, revision, file, _ := backedUp(t)
-	var sockets [3]server.Sockets
-	var initial []string
-	for i := range sockets {
-		for _, l := range []*net.Listener{&sockets[i].Client, &sockets[i].Peer} {
-			var err error
-			*l, err = net.Listen("tcp", "127.0.0.1:0")
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		ctx := testContext(t)
+		kvs, revision, file, _ := backedUp(t)
+		var sockets [3]server.Sockets
+		var initial []string
+		for i := range sockets {
+			sockets[i] = server.NewSockets(t)
+			initial = append(initial, fmt.Sprintf("m%d=http://%s", i, sockets[i].Peer.Addr()))
+		}
+		var members [3]*server.Server
+		clusters := make(map[uint64]bool)
+		for i := range members {
+			r := server.RestoreConfig{
+				Snapshot: file, Name: fmt.Sprintf("m%d", i), DataDir: filepath.Join(t.TempDir(), "new", "data"),
+				InitialCluster: strings.Join(initial, ","), BumpRevision: -1,
+				AdvertisePeerURLs: []string{"http://" + sockets[i].Peer.Addr().String()},
+			}
+			made, err := server.Restore(r)
 			require.NoError(t, err)
+			require.Equal(t, revision, made.Revision)
+			clusters[made.ClusterID] = true
+			members[i], err = server.Start(ctx, server.Config{
+				Name: r.Name, DataDir: r.DataDir, Sockets: sockets[i],
+				ListenPeerURLs: r.AdvertisePeerURLs, ListenClientURLs: []string{"http://" + sockets[i].Client.Addr().String()},
+			})
+			require.NoError(t, err)
+			t.Cleanup(members[i].Kill)
 		}
-		initial = append(initial, fmt.Sprintf("m%d=http://%s", i, sockets[i].Peer.Addr()))
-	}
-	var members [3]*server.Server
-	clusters := make(map[uint64]bool)
-	for i := range members {
-		r := server.RestoreConfig{
-			Snapshot: file, Name: fmt.Sprintf("m%d", i), DataDir: filepath.Join(t.TempDir(), "new", "data"),
-			InitialCluster: strings.Join(initial, ","), BumpRevision: -1,
-			AdvertisePeerURLs: []string{"http://" + sockets[i].Peer.Addr().String()},
+		require.Len(t, clusters, 1)
+		for i, s := range members {
+			<-s.Ready()
+			got, _ := all(t, ctx, dial(t, sockets[i].Client.Addr().String()))
+			sameKeys(t, kvs, got)
 		}
-		made, err := server.Restore(r)
+		_, err := dial(t, sockets[0].Client.Addr().String()).Put(ctx, put("k/new", "1"))
 		require.NoError(t, err)
-		require.Equal(t, revision, made.Revision)
-		clusters[made.ClusterID] = true
-		members[i], err = server.Start(ctx, server.Config{
-			Name: r.Name, DataDir: r.DataDir, Sockets: sockets[i],
-			ListenPeerURLs: r.AdvertisePeerURLs, ListenClientURLs: []string{"http://" + sockets[i].Client.Addr().String()},
+		got, now := all(t, ctx, dial(t, sockets[2].Client.Addr().String()))
+		require.Len(t, got, len(kvs)+1)
+		require.Equal(t, revision+1, now)
+
+		other, err := server.Restore(server.RestoreConfig{
+			Snapshot: file, Name: "m0", DataDir: filepath.Join(t.TempDir(), "x"), InitialCluster: strings.Join(initial, ","),
+			AdvertisePeerURLs: []string{"http://" + sockets[0].Peer.Addr().String()},
 		})
 		require.NoError(t, err)
-		t.Cleanup(members[i].Kill)
-	}
-	require.Len(t, clusters, 1)
-	for i, s := range members {
-		<-s.Ready()
-		got, _ := all(t, ctx, dial(t, sockets[i].Client.Addr().String()))
-		sameKeys(t, kvs, got)
-	}
-	_, err := dial(t, sockets[0].Client.Addr().String()).Put(ctx, put("k/new", "1"))
-	require.NoError(t, err)
-	got, now := all(t, ctx, dial(t, sockets[2].Client.Addr().String()))
-	require.Len(t, got, len(kvs)+1)
-	require.Equal(t, revision+1, now)
-
-	other, err := server.Restore(server.RestoreConfig{
-		Snapshot: file, Name: "m0", DataDir: filepath.Join(t.TempDir(), "x"), InitialCluster: strings.Join(initial, ","),
-		AdvertisePeerURLs: []string{"http://" + sockets[0].Peer.Addr().String()},
+		require.False(t, clusters[other.ClusterID], "another bump is another cluster")
 	})
-	require.NoError(t, err)
-	require.False(t, clusters[other.ClusterID], "another bump is another cluster")
 }
 
 // One of three members knows less of what is committed than all of them do. What its backup has is a state that was.
 func TestBackupOfOneOfThree(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	dirs := make(map[string]string)
-	c := servertest.New(t, 3, servertest.WithConfig(func(c *server.Config) { dirs[c.Name] = c.DataDir }))
-	leader := c.Leader()
-	m := dial(t, c.Endpoints()[leader])
-	fill(t, ctx, m)
-	follower := (leader + 1) % 3
-	c.Kill(follower)
-	file := filepath.Join(t.TempDir(), "s.db")
-	made, err := server.Backup(dirs[fmt.Sprintf("m%d", follower)], file)
-	require.NoError(t, err)
-	require.Positive(t, made.Replayed)
-	require.Greater(t, made.Snapshot.Revision, int64(1))
-
-	var restored server.Restored
-	one := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		restored, err = server.Restore(server.RestoreConfig{Snapshot: file, DataDir: c.DataDir, BumpRevision: -1})
+	bubble.Test(t, func(t *testing.T) {
+		server.PassRevisionEpoch(t)
+		ctx := testContext(t)
+		dirs := make(map[string]string)
+		c := servertest.New(t, 3, servertest.WithConfig(func(c *server.Config) { dirs[c.Name] = c.DataDir }))
+		leader := c.Leader()
+		m := dial(t, c.Endpoints()[leader])
+		fill(t, ctx, m)
+		follower := (leader + 1) % 3
+		c.Kill(follower)
+		file := filepath.Join(t.TempDir(), "s.db")
+		made, err := server.Backup(dirs[fmt.Sprintf("m%d", follower)], file)
 		require.NoError(t, err)
-	}))
-	got, revision := all(t, ctx, dial(t, one.Endpoints()[0]))
-	require.Equal(t, restored.Revision, revision)
-	then, err := m.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision})
-	require.NoError(t, err)
-	sameKeys(t, then.Kvs, got)
+		require.Positive(t, made.Replayed)
+		require.Greater(t, made.Snapshot.Revision, int64(1))
+
+		var restored server.Restored
+		one := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			restored, err = server.Restore(server.RestoreConfig{Snapshot: file, DataDir: c.DataDir, BumpRevision: -1})
+			require.NoError(t, err)
+		}))
+		got, revision := all(t, ctx, dial(t, one.Endpoints()[0]))
+		require.Equal(t, restored.Revision, revision)
+		then, err := m.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision})
+		require.NoError(t, err)
+		sameKeys(t, then.Kvs, got)
+	})
 }
 
 func TestRestoreRefuses(t *testing.T) {
 	t.Parallel()
-	_, _, file, dataDir := backedUp(t)
+	file, dataDir := backedUpFiles(t)
 	good, err := os.ReadFile(file)
 	require.NoError(t, err)
 	write := func(b []byte) string {

@@ -42,9 +42,10 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/release"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // tokenTTL is shorter than the time for which a snapshot waits for its reader.
@@ -178,30 +179,35 @@ var (
 
 func TestTokenTableIsComplete(t *testing.T) {
 	t.Parallel()
-	require.ElementsMatch(t, server.Methods(servertest.One(t).Member(0)), slices.Collect(maps.Keys(tokenRows)))
-	for method, row := range tokenRows {
-		if d := describe(t, method); d.IsStreamingServer() && !row.open {
-			require.NotNil(t, row.lasts, method)
+	bubble.Test(t, func(t *testing.T) {
+		require.ElementsMatch(t, server.Methods(servertest.One(t).Member(0)), slices.Collect(maps.Keys(tokenRows)))
+		for method, row := range tokenRows {
+			if d := describe(t, method); d.IsStreamingServer() && !row.open {
+				require.NotNil(t, row.lasts, method)
+			}
 		}
-	}
-	require.Len(t, pipedMethods, len(latchkeyv1.Method_name)-1, "all but the zero value")
+		require.Len(t, pipedMethods, len(latchkeyv1.Method_name)-1, "all but the zero value")
 
-	manual, err := os.ReadFile("../docs/reference.md")
-	require.NoError(t, err)
-	var routes []string
-	for _, cell := range regexp.MustCompile("(?m)^\\| `/[^|]*").FindAllString(string(manual), -1) {
-		routes = append(routes, regexp.MustCompile("/[^`]*").FindAllString(cell, -1)...)
-	}
-	require.ElementsMatch(t, routes, slices.Concat(gatewayPrefixes, openRoutes))
+		manual, err := os.ReadFile("../docs/reference.md")
+		require.NoError(t, err)
+		var routes []string
+		for _, cell := range regexp.MustCompile("(?m)^\\| `/[^|]*").FindAllString(string(manual), -1) {
+			routes = append(routes, regexp.MustCompile("/[^`]*").FindAllString(cell, -1)...)
+		}
+		require.ElementsMatch(t, routes, slices.Concat(gatewayPrefixes, openRoutes))
+	})
 }
 
 // Every method, by every transport, against everything that may end a token: both kinds of token, before and after an upgrade
-// has raised the cluster version.
+// has raised the cluster version. The default run gives each event one of these four settings.
 func TestEveryCallAgainstEveryEndOfAToken(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{"simple", "jwt"} {
-		for _, version := range []int{3, release.Current.ClusterVersion} {
-			for _, event := range tokenEvents {
+	for k, kind := range []string{"simple", "jwt"} {
+		for v, version := range []int{3, release.Current.ClusterVersion} {
+			for e, event := range tokenEvents {
+				if !integration.Enabled && e%4 != k+2*(1-v) {
+					continue
+				}
 				t.Run(fmt.Sprintf("%s/version %d/%s", kind, version, event.name), func(t *testing.T) {
 					bubble.Test(t, func(t *testing.T) { newTokenRig(t, kind, version, event).run() })
 				})
@@ -215,7 +221,7 @@ type tokenRig struct {
 	*testing.T
 	ctx    context.Context
 	event  tokenEvent
-	member *inmemory.Member
+	member *fixture.Member
 	root   *client.Client
 	conn   *grpc.ClientConn
 	web    *http.Client
@@ -233,7 +239,7 @@ func signedTokens(t *testing.T, ttl time.Duration) string {
 
 func newTokenRig(t *testing.T, kind string, version int, event tokenEvent) *tokenRig {
 	r := &tokenRig{T: t, ctx: t.Context(), event: event}
-	r.member = inmemory.Start(t, cheap, func(c *server.Config) {
+	r.member = fixture.Start(t, cheap, func(c *server.Config) {
 		c.Membership.MaxClusterVersion = version
 		c.Web.Pprof = true
 		c.Logger = slog.New(slog.NewTextHandler(&r.log, nil))
@@ -551,41 +557,47 @@ func TestClientOutlastsARevocation(t *testing.T) {
 // The member's own client has no password, so none revokes it.
 func TestOwnClientOutlastsRootsPassword(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
-	own := s.cluster.Member(0).Client()
-	require.NoError(t, own.ChangePassword(s.ctx, "root", "new"))
-	require.NoError(t, putWith(s.ctx, own, "z", "own"))
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
+		own := s.cluster.Member(0).Client()
+		require.NoError(t, own.ChangePassword(s.ctx, "root", "new"))
+		require.NoError(t, putWith(s.ctx, own, "z", "own"))
+	})
 }
 
 // A member knows whose tokens are revoked after replaying its log, and after loading its checkpoint.
 func TestRevocationOutlastsARestart(t *testing.T) {
 	t.Parallel()
-	tokens := signedTokens(t, time.Hour)
-	s := secure(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		cheap(c)
-		c.Auth.Token = tokens
-	})))
-	_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "root", Password: "new"})
-	require.NoError(t, err)
-	for _, end := range []func(int){s.cluster.Kill, s.cluster.Stop} {
-		end(0)
-		s.cluster.Restart(0)
-		s.dial(0)
-		_, err = s.members[0].Put(s.user, put("a", ""))
+	bubble.Test(t, func(t *testing.T) {
+		tokens := signedTokens(t, time.Hour)
+		s := secure(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			cheap(c)
+			c.Auth.Token = tokens
+		})))
+		_, err := s.auths[0].UserChangePassword(s.root, &pb.AuthUserChangePasswordRequest{Name: "root", Password: "new"})
 		require.NoError(t, err)
-		_, err = s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
-		require.ErrorIs(t, err, rpctypes.ErrGRPCAuthOldRevision)
-	}
+		for _, end := range []func(int){s.cluster.Kill, s.cluster.Stop} {
+			end(0)
+			s.cluster.Restart(0)
+			s.dial(0)
+			_, err = s.members[0].Put(s.user, put("a", ""))
+			require.NoError(t, err)
+			_, err = s.auths[0].AuthDisable(s.root, &pb.AuthDisableRequest{})
+			require.ErrorIs(t, err, rpctypes.ErrGRPCAuthOldRevision)
+		}
+	})
 }
 
 // An operator needs a snapshot most when the majority is lost.
 func TestRootSavesASnapshotWithoutAQuorum(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
-	s.cluster.Kill(1)
-	s.cluster.Kill(2)
-	snapshot, err := s.members[0].Snapshot(s.root, &pb.SnapshotRequest{})
-	require.NoError(t, err)
-	_, err = snapshot.Recv()
-	require.NoError(t, err)
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		s.cluster.Kill(1)
+		s.cluster.Kill(2)
+		snapshot, err := s.members[0].Snapshot(s.root, &pb.SnapshotRequest{})
+		require.NoError(t, err)
+		_, err = snapshot.Recv()
+		require.NoError(t, err)
+	})
 }

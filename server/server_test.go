@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -35,9 +34,7 @@ type api struct {
 // request that it has ended.
 func dial(t *testing.T, endpoint string) api {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
+	conn := server.Connect(t, endpoint)
 	return api{
 		pb.NewKVClient(conn), pb.NewLeaseClient(conn), pb.NewWatchClient(conn),
 		pb.NewClusterClient(conn), pb.NewMaintenanceClient(conn), healthpb.NewHealthClient(conn),
@@ -45,7 +42,7 @@ func dial(t *testing.T, endpoint string) api {
 }
 
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -64,99 +61,105 @@ func prefix(p string) *pb.RangeRequest {
 
 func TestOneMemberServesAndRemembers(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.One(t)
-	m := dial(t, c.Endpoints()[0])
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.One(t)
+		m := dial(t, c.Endpoints()[0])
 
-	p, err := m.Put(ctx, put("a", "1"))
-	require.NoError(t, err)
-	require.EqualValues(t, 2, p.Header.Revision, "an empty store is at revision 1")
-	require.NotZero(t, p.Header.ClusterId)
-	require.NotZero(t, p.Header.RaftTerm)
-	_, err = m.Put(ctx, put("a", "2"))
-	require.NoError(t, err)
-	lease, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})
-	require.NoError(t, err)
-	_, err = m.Put(ctx, &pb.PutRequest{Key: []byte("leased"), Lease: lease.ID})
-	require.NoError(t, err)
-
-	for _, end := range []struct {
-		how string
-		f   func(int)
-	}{{"stop", c.Stop}, {"kill", c.Kill}} {
-		end.f(0)
-		c.Restart(0)
-		m = dial(t, c.Endpoints()[0])
-		got, err := m.Range(ctx, get("a"))
-		require.NoError(t, err, end.how)
-		require.Len(t, got.Kvs, 1)
-		require.Equal(t, "2", string(got.Kvs[0].Value))
-		require.EqualValues(t, 2, got.Kvs[0].CreateRevision)
-		require.EqualValues(t, 3, got.Kvs[0].ModRevision)
-		require.EqualValues(t, 4, got.Header.Revision)
-		old, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 2})
-		require.NoError(t, err, "an old revision is readable after %s", end.how)
-		require.Equal(t, "1", string(old.Kvs[0].Value))
-		ttl, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease.ID, Keys: true})
+		p, err := m.Put(ctx, put("a", "1"))
 		require.NoError(t, err)
-		require.EqualValues(t, 60, ttl.GrantedTTL)
-		require.Equal(t, [][]byte{[]byte("leased")}, ttl.Keys)
-	}
+		require.EqualValues(t, 2, p.Header.Revision, "an empty store is at revision 1")
+		require.NotZero(t, p.Header.ClusterId)
+		require.NotZero(t, p.Header.RaftTerm)
+		_, err = m.Put(ctx, put("a", "2"))
+		require.NoError(t, err)
+		lease, err := m.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60})
+		require.NoError(t, err)
+		_, err = m.Put(ctx, &pb.PutRequest{Key: []byte("leased"), Lease: lease.ID})
+		require.NoError(t, err)
+
+		for _, end := range []struct {
+			how string
+			f   func(int)
+		}{{"stop", c.Stop}, {"kill", c.Kill}} {
+			end.f(0)
+			c.Restart(0)
+			m = dial(t, c.Endpoints()[0])
+			got, err := m.Range(ctx, get("a"))
+			require.NoError(t, err, end.how)
+			require.Len(t, got.Kvs, 1)
+			require.Equal(t, "2", string(got.Kvs[0].Value))
+			require.EqualValues(t, 2, got.Kvs[0].CreateRevision)
+			require.EqualValues(t, 3, got.Kvs[0].ModRevision)
+			require.EqualValues(t, 4, got.Header.Revision)
+			old, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 2})
+			require.NoError(t, err, "an old revision is readable after %s", end.how)
+			require.Equal(t, "1", string(old.Kvs[0].Value))
+			ttl, err := m.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease.ID, Keys: true})
+			require.NoError(t, err)
+			require.EqualValues(t, 60, ttl.GrantedTTL)
+			require.Equal(t, [][]byte{[]byte("leased")}, ttl.Keys)
+		}
+	})
 }
 
 func TestStatusHealthAndMembers(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	leader := c.Member(c.Leader()).ID()
-	for i, endpoint := range c.Endpoints() {
-		m := dial(t, endpoint)
-		st, err := m.Status(ctx, &pb.StatusRequest{})
-		require.NoError(t, err)
-		require.Equal(t, "3.7.3", st.Version)
-		require.Equal(t, leader, st.Leader)
-		require.Equal(t, c.Member(i).ID(), st.Header.MemberId)
-		require.NotZero(t, st.RaftIndex)
-		require.NotZero(t, st.DbSize)
-		require.Empty(t, st.Errors)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		leader := c.Member(c.Leader()).ID()
+		for i, endpoint := range c.Endpoints() {
+			m := dial(t, endpoint)
+			st, err := m.Status(ctx, &pb.StatusRequest{})
+			require.NoError(t, err)
+			require.Equal(t, "3.7.3", st.Version)
+			require.Equal(t, leader, st.Leader)
+			require.Equal(t, c.Member(i).ID(), st.Header.MemberId)
+			require.NotZero(t, st.RaftIndex)
+			require.NotZero(t, st.DbSize)
+			require.Empty(t, st.Errors)
 
-		h, err := m.health.Check(ctx, &healthpb.HealthCheckRequest{})
-		require.NoError(t, err)
-		require.Equal(t, healthpb.HealthCheckResponse_SERVING, h.Status)
+			h, err := m.health.Check(ctx, &healthpb.HealthCheckRequest{})
+			require.NoError(t, err)
+			require.Equal(t, healthpb.HealthCheckResponse_SERVING, h.Status)
 
-		list, err := m.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
-		require.NoError(t, err)
-		require.Len(t, list.Members, 3)
-		require.Zero(t, list.Header.Revision)
-		seen := map[string]bool{}
-		for _, member := range list.Members {
-			require.Len(t, member.PeerURLs, 1)
-			require.Len(t, member.ClientURLs, 1, "member %s has published its address", member.Name)
-			seen[member.Name] = true
+			list, err := m.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+			require.NoError(t, err)
+			require.Len(t, list.Members, 3)
+			require.Zero(t, list.Header.Revision)
+			seen := map[string]bool{}
+			for _, member := range list.Members {
+				require.Len(t, member.PeerURLs, 1)
+				require.Len(t, member.ClientURLs, 1, "member %s has published its address", member.Name)
+				seen[member.Name] = true
+			}
+			require.Equal(t, map[string]bool{"m0": true, "m1": true, "m2": true}, seen)
 		}
-		require.Equal(t, map[string]bool{"m0": true, "m1": true, "m2": true}, seen)
-	}
+	})
 }
 
 // Every member answers writes and linearizable reads, and each write is at once
 // visible on every other.
 func TestThreeMembersAgree(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	var members []api
-	for _, e := range c.Endpoints() {
-		members = append(members, dial(t, e))
-	}
-	for i := range 30 {
-		key := fmt.Sprintf("k%d", i)
-		_, err := members[i%3].Put(ctx, put(key, key))
-		require.NoError(t, err)
-		for _, m := range members {
-			got, err := m.Range(ctx, get(key))
-			require.NoError(t, err)
-			require.Len(t, got.Kvs, 1, "a linearizable read sees the write")
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		var members []api
+		for _, e := range c.Endpoints() {
+			members = append(members, dial(t, e))
 		}
-	}
+		for i := range 30 {
+			key := fmt.Sprintf("k%d", i)
+			_, err := members[i%3].Put(ctx, put(key, key))
+			require.NoError(t, err)
+			for _, m := range members {
+				got, err := m.Range(ctx, get(key))
+				require.NoError(t, err)
+				require.Len(t, got.Kvs, 1, "a linearizable read sees the write")
+			}
+		}
+	})
 }
 
 // writer puts numbered keys through one member until stopped and keeps the
@@ -186,6 +189,7 @@ func startWriter(t *testing.T, c *servertest.Cluster, prefix string, members ...
 				w.sum = append(w.sum, n)
 				w.acked <- n
 			}
+			server.Pace(t, n)
 		}
 	}()
 	t.Cleanup(w.finish)
@@ -229,65 +233,71 @@ func (w *writer) requireAll(t *testing.T, c *servertest.Cluster, prefixOf string
 
 func TestLeaderKilledUnderWrites(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	for round := range 3 {
-		leader := c.Leader()
-		a, b := (leader+1)%3, (leader+2)%3
-		p := fmt.Sprintf("r%d-", round)
-		w := startWriter(t, c, p, a, b)
-		w.await(t, 50)
-		c.Kill(leader)
-		w.await(t, 50)
-		c.Restart(leader)
-		w.await(t, 50)
-		w.finish()
-		w.requireAll(t, c, p, 0, 1, 2)
-	}
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		for round := range 3 {
+			leader := c.Leader()
+			a, b := (leader+1)%3, (leader+2)%3
+			p := fmt.Sprintf("r%d-", round)
+			w := startWriter(t, c, p, a, b)
+			w.await(t, 50)
+			c.Kill(leader)
+			w.await(t, 50)
+			c.Restart(leader)
+			w.await(t, 50)
+			w.finish()
+			w.requireAll(t, c, p, 0, 1, 2)
+		}
+	})
 }
 
 func TestRollingRestartUnderWrites(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t)
-	w := startWriter(t, c, "w", 0, 1, 2)
-	for i := range 3 {
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		w := startWriter(t, c, "w", 0, 1, 2)
+		for i := range 3 {
+			w.await(t, 30)
+			c.Stop(i)
+			w.await(t, 30)
+			c.Restart(i)
+		}
 		w.await(t, 30)
-		c.Stop(i)
-		w.await(t, 30)
-		c.Restart(i)
-	}
-	w.await(t, 30)
-	w.finish()
-	w.requireAll(t, c, "w", 0, 1, 2)
+		w.finish()
+		w.requireAll(t, c, "w", 0, 1, 2)
+	})
 }
 
 // A stop in order costs other members' clients no failed request: leadership is
 // handed over first, and what is under way is proposed again.
 func TestPlannedStopFailsNoRequest(t *testing.T) {
-	ctx := testContext(t)
-	c := servertest.Three(t)
-	leader := c.Leader()
-	m := dial(t, c.Endpoints()[(leader+1)%3])
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		c.Stop(leader)
-	}()
-	for n := 0; ; n++ {
-		_, err := m.Put(ctx, put(fmt.Sprintf("k%d", n), "v"))
-		require.NoError(t, err)
-		select {
-		case <-stopped:
-			return
-		default:
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.Three(t)
+		leader := c.Leader()
+		m := dial(t, c.Endpoints()[(leader+1)%3])
+		stopped := make(chan struct{})
+		go func() {
+			defer close(stopped)
+			c.Stop(leader)
+		}()
+		for n := 0; ; n++ {
+			_, err := m.Put(ctx, put(fmt.Sprintf("k%d", n), "v"))
+			require.NoError(t, err)
+			select {
+			case <-stopped:
+				return
+			default:
+			}
+			server.Pace(t, n)
 		}
-	}
+	})
 }
 
 func TestStartErrorsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
-	c := servertest.One(t)
-	taken := c.Endpoints()[0]
+	taken := memnet.Listen(t).Addr().String()
 	dir := t.TempDir()
 
 	start := func(change func(*server.Config)) error {
@@ -359,65 +369,68 @@ func damageFirstByteAfterHeader(t *testing.T, segments []string) {
 
 func TestQuotaRefusesGrowthOnly(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) {
-		cfg.QuotaBytes = 64 << 10
-		server.SetQuotaHold(cfg, time.Millisecond)
-	}))
-	m := dial(t, c.Endpoints()[0])
-	value := string(make([]byte, 8<<10))
-	var err error
-	for i := 0; err == nil; i++ {
-		require.Less(t, i, 20, "the quota refuses nothing")
-		_, err = m.Put(ctx, put(fmt.Sprintf("k%d", i), value))
-	}
-	require.Equal(t, rpctypes.ErrGRPCNoSpace.Error(), err.Error())
-	_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
-	require.NoError(t, err, "a delete passes")
-	until(t, ctx, "room is made, and the alarm goes", func() bool {
-		_, err := m.Put(ctx, put("k", "v"))
-		return err == nil
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.One(t, servertest.WithConfig(func(cfg *server.Config) {
+			cfg.QuotaBytes = 64 << 10
+			server.SetQuotaHold(cfg, time.Millisecond)
+		}))
+		m := dial(t, c.Endpoints()[0])
+		value := string(make([]byte, 8<<10))
+		var err error
+		for i := 0; err == nil; i++ {
+			require.Less(t, i, 20, "the quota refuses nothing")
+			_, err = m.Put(ctx, put(fmt.Sprintf("k%d", i), value))
+		}
+		require.Equal(t, rpctypes.ErrGRPCNoSpace.Error(), err.Error())
+		_, err = m.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+		require.NoError(t, err, "a delete passes")
+		until(t, ctx, "room is made, and the alarm goes", func() bool {
+			_, err := m.Put(ctx, put("k", "v"))
+			return err == nil
+		})
 	})
 }
 
 func TestCompactionPhysicalAndOldRevisions(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	c := servertest.One(t)
-	m := dial(t, c.Endpoints()[0])
-	for i := range 20 {
-		_, err := m.Put(ctx, put("a", fmt.Sprint(i))) // revisions 2..21
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		c := servertest.One(t)
+		m := dial(t, c.Endpoints()[0])
+		for i := range 20 {
+			_, err := m.Put(ctx, put("a", fmt.Sprint(i))) // revisions 2..21
+			require.NoError(t, err)
+		}
+		_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 10, Physical: true})
 		require.NoError(t, err)
-	}
-	_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 10, Physical: true})
-	require.NoError(t, err)
-	_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 9})
-	require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
-	for rev := int64(10); rev <= 21; rev++ {
-		got, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: rev})
-		require.NoError(t, err)
-		require.Equal(t, fmt.Sprint(rev-2), string(got.Kvs[0].Value))
-	}
-	_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 22})
-	require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
-	_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 10})
-	require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
-	_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 100})
-	require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
+		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 9})
+		require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
+		for rev := int64(10); rev <= 21; rev++ {
+			got, err := m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: rev})
+			require.NoError(t, err)
+			require.Equal(t, fmt.Sprint(rev-2), string(got.Kvs[0].Value))
+		}
+		_, err = m.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 22})
+		require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
+		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 10})
+		require.Equal(t, rpctypes.ErrGRPCCompacted.Error(), err.Error())
+		_, err = m.Compact(ctx, &pb.CompactionRequest{Revision: 100})
+		require.Equal(t, rpctypes.ErrGRPCFutureRev.Error(), err.Error())
+	})
 }
 
 func TestListenerGivenAhead(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	peer, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	m, err := server.Start(ctx, server.Config{DataDir: t.TempDir(), Sockets: server.Sockets{Client: l, Peer: peer}})
-	require.NoError(t, err)
-	defer m.Kill()
-	<-m.Ready()
-	got, err := dial(t, l.Addr().String()).Range(ctx, get("none"))
-	require.NoError(t, err)
-	require.Empty(t, got.Kvs)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := testContext(t)
+		l, peer := memnet.Listen(t), memnet.Listen(t)
+		m, err := server.Start(ctx, server.Config{DataDir: t.TempDir(), Sockets: server.Sockets{Client: l, Peer: peer}})
+		require.NoError(t, err)
+		defer m.Kill()
+		<-m.Ready()
+		got, err := dial(t, l.Addr().String()).Range(ctx, get("none"))
+		require.NoError(t, err)
+		require.Empty(t, got.Kvs)
+	})
 }

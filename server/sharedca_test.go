@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -29,21 +30,23 @@ func TestOneCAForUsersAndMembersIsLogged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var log logBuffer
-			cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-				c.ClientTLS = tc.clients
-				c.PeerTLS = tc.peers
-				c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			}))
-			require.NotContains(t, log.String(), warning, "without users, every client has full access anyway")
+			bubble.Test(t, func(t *testing.T) {
+				var log logBuffer
+				cluster := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+					c.ClientTLS = tc.clients
+					c.PeerTLS = tc.peers
+					c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+				}))
+				require.NotContains(t, log.String(), warning, "without users, every client has full access anyway")
 
-			ctx, root := testContext(t), cluster.Member(0).Client()
-			require.NoError(t, root.AddUserWithoutPassword(ctx, "root"))
-			require.NoError(t, root.GrantRole(ctx, "root", "root"))
-			require.NoError(t, root.EnableAuth(ctx))
-			cluster.Stop(0)
-			cluster.Restart(0)
-			require.Equal(t, tc.warnings, strings.Count(log.String(), warning))
+				ctx, root := testContext(t), cluster.Member(0).Client()
+				require.NoError(t, root.AddUserWithoutPassword(ctx, "root"))
+				require.NoError(t, root.GrantRole(ctx, "root", "root"))
+				require.NoError(t, root.EnableAuth(ctx))
+				cluster.Stop(0)
+				cluster.Restart(0)
+				require.Equal(t, tc.warnings, strings.Count(log.String(), warning))
+			})
 		})
 	}
 }

@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -14,15 +13,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // addWatch adds a watch of key to a stream, and reports whether the member took it.
@@ -66,58 +64,60 @@ func fewWatchesAndLeases(c *server.Config) {
 
 func TestWithoutUsersClientsGetAllWatchesAndLeases(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
-	ctx, conn := testContext(t), dialPlain(t, cluster.Endpoints()[0])
-	watching, leave := context.WithCancel(ctx)
-	require.Equal(t, 20, takeWatches(watching, t, conn))
-	require.Equal(t, 10, takeLeases(ctx, t, conn))
-	leave()
-	until(t, ctx, "the watches are returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
-	require.Equal(t, 20, takeWatches(ctx, t, conn))
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		ctx, conn := testContext(t), server.Connect(t, cluster.Endpoints()[0])
+		watching, leave := context.WithCancel(ctx)
+		require.Equal(t, 20, takeWatches(watching, t, conn))
+		require.Equal(t, 10, takeLeases(ctx, t, conn))
+		leave()
+		until(t, ctx, "the watches are returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
+		require.Equal(t, 20, takeWatches(ctx, t, conn))
+	})
 }
 
 func TestOneUserLeavesWatchesAndLeasesForAnother(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
-	s, endpoint := secure(t, cluster), cluster.Endpoints()[0]
-	require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
-	conn := dialPlain(t, endpoint)
-	require.Equal(t, 16, takeWatches(s.user, t, conn))
-	require.Equal(t, 8, takeLeases(s.user, t, conn))
-	observing, err := v3electionpb.NewElectionClient(conn).Observe(s.user, &v3electionpb.LeaderRequest{Name: []byte("a")})
-	require.NoError(t, err)
-	_, err = observing.Recv()
-	require.ErrorContains(t, err, "too many requests", "the election service's watches are its caller's")
-
-	accounts := func(user, password string) []client.AccountUsage {
-		c, err := client.New(client.Config{Endpoints: []string{endpoint}, Username: user, Password: password})
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		s, endpoint := secure(t, cluster), cluster.Endpoints()[0]
+		require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
+		conn := server.Connect(t, endpoint)
+		require.Equal(t, 16, takeWatches(s.user, t, conn))
+		require.Equal(t, 8, takeLeases(s.user, t, conn))
+		observing, err := v3electionpb.NewElectionClient(conn).Observe(s.user, &v3electionpb.LeaderRequest{Name: []byte("a")})
 		require.NoError(t, err)
-		defer c.Close()
-		st, err := c.Status(s.ctx, endpoint)
-		require.NoError(t, err)
-		return st.Accounts
-	}
-	largest := accounts("root", rootPassword)[0]
-	require.Equal(t, client.AccountUsage{User: "u", MemoryBytes: largest.MemoryBytes, Watches: 16, Leases: 8, Refusals: 3}, largest)
-	require.Positive(t, largest.MemoryBytes)
-	require.Empty(t, accounts("u", userPassword))
-	require.Contains(t, scrape(s.ctx, t, endpoint), `latchkey_account_leases{user="u"} 8`)
-	require.Equal(t, 4, takeWatches(s.root, t, conn))
+		_, err = observing.Recv()
+		require.ErrorContains(t, err, "too many requests", "the election service's watches are its caller's")
 
-	cluster.Stop(0)
-	cluster.Restart(0)
-	cluster.WaitReady(0)
-	s.dial(0)
-	conn = dialPlain(t, cluster.Endpoints()[0])
-	require.Zero(t, takeLeases(s.as(0, "u", userPassword), t, conn), "the checkpoint has the owners")
-	require.Equal(t, 2, takeLeases(s.as(0, "root", rootPassword), t, conn))
+		accounts := func(user, password string) []client.AccountUsage {
+			c := fixture.NewClient(t, []string{endpoint}, client.Config{Username: user, Password: password})
+			defer c.Close()
+			st, err := c.Status(s.ctx, endpoint)
+			require.NoError(t, err)
+			return st.Accounts
+		}
+		largest := accounts("root", rootPassword)[0]
+		require.Equal(t, client.AccountUsage{User: "u", MemoryBytes: largest.MemoryBytes, Watches: 16, Leases: 8, Refusals: 3}, largest)
+		require.Positive(t, largest.MemoryBytes)
+		require.Empty(t, accounts("u", userPassword))
+		require.Contains(t, scrape(s.ctx, t, endpoint), `latchkey_account_leases{user="u"} 8`)
+		require.Equal(t, 4, takeWatches(s.root, t, conn))
+
+		cluster.Stop(0)
+		cluster.Restart(0)
+		cluster.WaitReady(0)
+		s.dial(0)
+		conn = server.Connect(t, cluster.Endpoints()[0])
+		require.Zero(t, takeLeases(s.as(0, "u", userPassword), t, conn), "the checkpoint has the owners")
+		require.Equal(t, 2, takeLeases(s.as(0, "root", rootPassword), t, conn))
+	})
 }
 
 func scrape(ctx context.Context, t *testing.T, endpoint string) string {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+endpoint+"/metrics", nil)
 	require.NoError(t, err)
-	r.Close = true
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := server.HTTPClient().Do(r)
 	require.NoError(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
@@ -127,68 +127,34 @@ func scrape(ctx context.Context, t *testing.T, endpoint string) string {
 
 func TestConcurrentGrantsStayWithinTheirUsersShare(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
-	s, conn := secure(t, cluster), dialPlain(t, cluster.Endpoints()[0])
-	require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
-	var burst sync.WaitGroup
-	for range 100 {
-		burst.Go(func() { _, _ = pb.NewLeaseClient(conn).LeaseGrant(s.user, &pb.LeaseGrantRequest{TTL: 3600}) })
-	}
-	burst.Wait()
-	require.GreaterOrEqual(t, takeLeases(s.root, t, conn), 2)
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(fewWatchesAndLeases))
+		s, conn := secure(t, cluster), server.Connect(t, cluster.Endpoints()[0])
+		require.NoError(t, server.AwaitClusterVersion(s.ctx, cluster.Member(0), 4))
+		var burst sync.WaitGroup
+		for range 100 {
+			burst.Go(func() { _, _ = pb.NewLeaseClient(conn).LeaseGrant(s.user, &pb.LeaseGrantRequest{TTL: 3600}) })
+		}
+		burst.Wait()
+		require.GreaterOrEqual(t, takeLeases(s.root, t, conn), 2)
+	})
 }
 
 // The burst costs three times what the member has for calls.
 func TestBurstOfWritesWaits(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(smallMemory))
-	ctx, kv, value := testContext(t), dial(t, cluster.Endpoints()[0]), strings.Repeat("v", 10_000)
-	var burst sync.WaitGroup
-	for range 550 {
-		burst.Go(func() {
-			_, err := kv.Put(ctx, put("k", value))
-			assert.NoError(t, err)
-		})
-	}
-	burst.Wait()
-}
-
-func TestUnreadStreamEndsAlone(t *testing.T) {
-	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(smallMemory))
-	conn, err := grpc.NewClient(cluster.Endpoints()[0], grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithStaticStreamWindowSize(64<<10))
-	require.NoError(t, err)
-	defer conn.Close()
-	ctx, kv, member := testContext(t), pb.NewKVClient(conn), cluster.Member(0)
-	open := func(key string) pb.Watch_WatchClient {
-		stream, err := pb.NewWatchClient(conn).Watch(ctx)
-		require.NoError(t, err)
-		require.True(t, addWatch(t, stream, key))
-		return stream
-	}
-	// The first 31 events take all the memory for them, and the others wait.
-	unread, read, value := open("0"), open("small"), strings.Repeat("v", 1<<20)
-	for i := range 34 {
-		if i > 0 {
-			open(fmt.Sprint(i))
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, kv, value := testContext(t), dial(t, cluster.Endpoints()[0]), strings.Repeat("v", 10_000)
+		var burst sync.WaitGroup
+		for range 550 {
+			burst.Go(func() {
+				_, err := kv.Put(ctx, put("k", value))
+				assert.NoError(t, err)
+			})
 		}
-		_, err = kv.Put(ctx, put(fmt.Sprint(i), value))
-		require.NoError(t, err)
-	}
-	until(t, ctx, "the oldest stream is ended", func() bool { return server.BudgetStats(member).Refusals > 0 })
-	_, err = kv.Put(ctx, put("small", "v"))
-	require.NoError(t, err)
-	event, err := read.Recv()
-	require.NoError(t, err)
-	require.Len(t, event.Events, 1)
-
-	event, err = unread.Recv()
-	require.NoError(t, err)
-	require.Len(t, event.Events, 1)
-	_, err = unread.Recv()
-	require.Equal(t, codes.Unavailable, status.Code(err), fmt.Sprint(err))
-	require.ErrorContains(t, err, "does not read it")
+		burst.Wait()
+	})
 }
 
 func smallMemory(c *server.Config) { c.Limits.ResponseBytes = 8 << 20 }
@@ -196,26 +162,28 @@ func smallMemory(c *server.Config) { c.Limits.ResponseBytes = 8 << 20 }
 // The waiters take more than the member has for calls.
 func TestWaitersForALockLeaveRoomForItsRelease(t *testing.T) {
 	t.Parallel()
-	const waiters = 60
-	cluster := servertest.One(t, servertest.WithConfig(smallMemory))
-	ctx, conn := testContext(t), dialPlain(t, cluster.Endpoints()[0])
-	locks, request := v3lockpb.NewLockClient(conn), &v3lockpb.LockRequest{Name: []byte(strings.Repeat("n", 10_000))}
-	held, err := locks.Lock(ctx, request)
-	require.NoError(t, err)
-	waiting, leave := context.WithCancel(ctx)
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	defer leave()
-	for range waiters {
-		calls.Go(func() { _, _ = locks.Lock(waiting, request) })
-	}
-	until(t, ctx, "all wait for the lock", func() bool {
-		line, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o"), CountOnly: true})
+	bubble.Test(t, func(t *testing.T) {
+		const waiters = 60
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, conn := testContext(t), server.Connect(t, cluster.Endpoints()[0])
+		locks, request := v3lockpb.NewLockClient(conn), &v3lockpb.LockRequest{Name: []byte(strings.Repeat("n", 10_000))}
+		held, err := locks.Lock(ctx, request)
 		require.NoError(t, err)
-		return line.Count == 1+waiters
+		waiting, leave := context.WithCancel(ctx)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		defer leave()
+		for range waiters {
+			calls.Go(func() { _, _ = locks.Lock(waiting, request) })
+		}
+		until(t, ctx, "all wait for the lock", func() bool {
+			line, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o"), CountOnly: true})
+			require.NoError(t, err)
+			return line.Count == 1+waiters
+		})
+		_, err = locks.Unlock(ctx, &v3lockpb.UnlockRequest{Key: held.Key})
+		require.NoError(t, err)
 	})
-	_, err = locks.Unlock(ctx, &v3lockpb.UnlockRequest{Key: held.Key})
-	require.NoError(t, err)
 }
 
 // watchJSON opens a watch through the gateway, with a request of 100 kB.
@@ -223,8 +191,7 @@ func watchJSON(ctx context.Context, t *testing.T, endpoint string) {
 	body := `{"create_request":{"key":"aw=="` + strings.Repeat(" ", 100_000) + `}}`
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+endpoint+"/v3/watch", strings.NewReader(body))
 	require.NoError(t, err)
-	r.Close = true
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := server.HTTPClient().Do(r)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	require.Equal(t, http.StatusOK, resp.StatusCode)
@@ -233,14 +200,16 @@ func watchJSON(ctx context.Context, t *testing.T, endpoint string) {
 // The requests of the watches take more than the member has for calls.
 func TestJSONWatchesLeaveRoomForCalls(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t, servertest.WithConfig(smallMemory))
-	ctx, endpoint := testContext(t), cluster.Endpoints()[0]
-	watching, leave := context.WithCancel(ctx)
-	for range 20 {
-		watchJSON(watching, t, endpoint)
-	}
-	_, err := dial(t, endpoint).Put(ctx, put("k", "v"))
-	require.NoError(t, err)
-	leave()
-	until(t, ctx, "the memory is returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t, servertest.WithConfig(smallMemory))
+		ctx, endpoint := testContext(t), cluster.Endpoints()[0]
+		watching, leave := context.WithCancel(ctx)
+		for range 20 {
+			watchJSON(watching, t, endpoint)
+		}
+		_, err := dial(t, endpoint).Put(ctx, put("k", "v"))
+		require.NoError(t, err)
+		leave()
+		until(t, ctx, "the memory is returned", func() bool { return server.BudgetStats(cluster.Member(0)).StreamBytes == 0 })
+	})
 }

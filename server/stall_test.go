@@ -1,8 +1,9 @@
+//go:build integration
+
 package server
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -11,12 +12,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
+
+// These tests need real time: goroutines wait on a mutex behind the stalled one, which stops a bubble's clock.
 
 // stallingDisk is a member's disk whose syncs a test can hold up, any number of times.
 type stallingDisk struct {
@@ -55,32 +56,6 @@ func stallingMembers(t *testing.T, slowDisk time.Duration, change ...func(int, *
 		t.Cleanup(d.resume)
 	}
 	return members, disks
-}
-
-func connectTo(t *testing.T, m *server) *grpc.ClientConn {
-	conn, err := grpc.NewClient(m.listeners.client[0].Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn
-}
-
-func httpGet(t *testing.T, ctx context.Context, m *server, path string) (code int, body string) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.listeners.client[0].Addr().String()+path, nil)
-	require.NoError(t, err)
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	require.NoError(t, err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	require.NoError(t, err)
-	return resp.StatusCode, string(text)
-}
-
-func boundedContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
 }
 
 // A leader whose disk stalls, and that cannot hand over, renews leases for longer than

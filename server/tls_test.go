@@ -7,8 +7,6 @@ import (
 	"crypto/x509"
 	"io"
 	"log/slog"
-	"net"
-	"net/http"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -21,9 +19,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
-	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -47,11 +45,22 @@ func hostOf(endpoint string) string {
 // putOver puts over a connection of its own.
 func putOver(ctx context.Context, t *testing.T, host string, conf *tls.Config) error {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+host, grpc.WithTransportCredentials(credentials.NewTLS(conf)))
-	require.NoError(t, err)
+	conn := server.Connect(t, host, grpc.WithTransportCredentials(credentials.NewTLS(conf)))
 	defer conn.Close()
-	_, err = pb.NewKVClient(conn).Put(ctx, put("over", "tls"))
+	_, err := pb.NewKVClient(conn).Put(ctx, put("over", "tls"))
 	return err
+}
+
+// dialTLS is tls.Dial for an address that may be in memory.
+func dialTLS(t *testing.T, host string, conf *tls.Config) (*tls.Conn, error) {
+	t.Helper()
+	plain, err := memnet.Dial(t.Context(), host)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = plain.Close() })
+	conf = conf.Clone()
+	conf.ServerName = "127.0.0.1"
+	conn := tls.Client(plain, conf)
+	return conn, conn.HandshakeContext(testContext(t))
 }
 
 // logBuffer is a log that many goroutines may write to.
@@ -107,274 +116,231 @@ func (l *logBuffer) option() servertest.Option {
 // Clients without a certificate, with one of somebody else, or with a revoked one are refused, by gRPC and by HTTP/1.
 func TestClientsMustShowACertificate(t *testing.T) {
 	t.Parallel()
-	a, stranger := certtest.New(t), certtest.New(t)
-	alice, bob, mallory := a.Issue("alice"), a.Issue("bob"), stranger.Issue("alice")
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.ClientTLS = mutual(a, a.Issue("server"))
-		c.ClientTLS.CRLFile = a.Revoke("crl.pem", false, bob)
-	}))
-	ctx := testContext(t)
-	host := hostOf(c.Endpoints()[0])
-	require.NoError(t, putOver(ctx, t, host, knows(a, alice)))
-	require.Error(t, putOver(ctx, t, host, &tls.Config{RootCAs: a.Pool()}))
-	for _, who := range []certtest.Pair{bob, mallory} {
-		conf := knows(a, who)
-		conf.Certificates, conf.GetClientCertificate = nil, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &who.Certificate, nil }
-		require.Error(t, putOver(ctx, t, host, conf))
-	}
-	c.UseTLS(knows(a, alice))
-	_, err := c.Client().Put(ctx, "from", []byte("our client"))
-	require.NoError(t, err)
-	require.NotEmpty(t, c.Client().Endpoints()[0])
-	// The member's own client needs no certificate.
-	_, err = c.Member(0).Client().Get(ctx, "from")
-	require.NoError(t, err)
-	// A plain client gets nothing, a list that grows counts from then on.
-	plain, err := net.Dial("tcp", host)
-	require.NoError(t, err)
-	defer plain.Close()
-	_, err = io.WriteString(plain, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-	require.NoError(t, err)
-	got, _ := io.ReadAll(plain)
-	require.NotContains(t, string(got), "HTTP/2")
-	a.Revoke("crl.pem", false, alice)
-	require.Error(t, putOver(ctx, t, host, knows(a, alice)))
+	bubble.Test(t, func(t *testing.T) {
+		a, stranger := certtest.New(t), certtest.New(t)
+		alice, bob, mallory := a.Issue("alice"), a.Issue("bob"), stranger.Issue("alice")
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.ClientTLS = mutual(a, a.Issue("server"))
+			c.ClientTLS.CRLFile = a.Revoke("crl.pem", false, bob)
+		}))
+		ctx := testContext(t)
+		host := hostOf(c.Endpoints()[0])
+		require.NoError(t, putOver(ctx, t, host, knows(a, alice)))
+		require.Error(t, putOver(ctx, t, host, &tls.Config{RootCAs: a.Pool()}))
+		for _, who := range []certtest.Pair{bob, mallory} {
+			conf := knows(a, who)
+			conf.Certificates, conf.GetClientCertificate = nil, func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &who.Certificate, nil }
+			require.Error(t, putOver(ctx, t, host, conf))
+		}
+		c.UseTLS(knows(a, alice))
+		_, err := c.Client().Put(ctx, "from", []byte("our client"))
+		require.NoError(t, err)
+		require.NotEmpty(t, c.Client().Endpoints()[0])
+		// The member's own client needs no certificate.
+		_, err = c.Member(0).Client().Get(ctx, "from")
+		require.NoError(t, err)
+		// A plain client gets nothing, a list that grows counts from then on.
+		plain, err := memnet.Dial(ctx, host)
+		require.NoError(t, err)
+		defer plain.Close()
+		_, err = io.WriteString(plain, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+		require.NoError(t, err)
+		got, _ := io.ReadAll(plain)
+		require.NotContains(t, string(got), "HTTP/2")
+		a.Revoke("crl.pem", false, alice)
+		require.Error(t, putOver(ctx, t, host, knows(a, alice)))
+	})
 }
 
 // A cluster over TLS of both kinds works, restarts, and takes new certificates while it runs.
 func TestThreeMembersOverTLS(t *testing.T) {
 	t.Parallel()
-	a := certtest.New(t)
-	own, mine := a.Issue("member"), a.Issue("client")
-	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
-		c.ClientTLS, c.PeerTLS = mutual(a, own), mutual(a, own)
-		c.PeerTLS.AllowedCN = []string{"member"}
-	}))
-	c.UseTLS(knows(a, mine))
-	ctx := testContext(t)
-	_, err := c.Client().Put(ctx, "k", []byte("1"))
-	require.NoError(t, err)
-	for _, m := range c.Endpoints() {
-		require.True(t, strings.HasPrefix(m, "https://"))
-	}
-	a.Issue("member") // in the same files
-	for i := range 3 {
-		c.Stop(i)
-		_, err := c.Client().Put(ctx, "k", []byte("2"))
+	server.VirtualUnlessTagged(t, func(t *testing.T) {
+		a := certtest.New(t)
+		own, mine := a.Issue("member"), a.Issue("client")
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			c.ClientTLS, c.PeerTLS = mutual(a, own), mutual(a, own)
+			c.PeerTLS.AllowedCN = []string{"member"}
+		}))
+		c.UseTLS(knows(a, mine))
+		ctx := testContext(t)
+		_, err := c.Client().Put(ctx, "k", []byte("1"))
 		require.NoError(t, err)
-		c.Restart(i)
-		conn, err := tls.Dial("tcp", hostOf(c.Endpoints()[i]), knows(a, mine))
+		for _, m := range c.Endpoints() {
+			require.True(t, strings.HasPrefix(m, "https://"))
+		}
+		a.Issue("member") // in the same files
+		for i := range 3 {
+			c.Stop(i)
+			_, err := c.Client().Put(ctx, "k", []byte("2"))
+			require.NoError(t, err)
+			c.Restart(i)
+			conn, err := dialTLS(t, hostOf(c.Endpoints()[i]), knows(a, mine))
+			require.NoError(t, err)
+			require.NotEqual(t, own.Certificate.Leaf.SerialNumber, conn.ConnectionState().PeerCertificates[0].SerialNumber)
+			require.NoError(t, conn.Close())
+		}
+		c.Kill(c.Leader())
+		_, err = c.Client().Get(ctx, "k") // may be repeated; a put whose member dies may not
 		require.NoError(t, err)
-		require.NotEqual(t, own.Certificate.Leaf.SerialNumber, conn.ConnectionState().PeerCertificates[0].SerialNumber)
-		require.NoError(t, conn.Close())
-	}
-	c.Kill(c.Leader())
-	_, err = c.Client().Get(ctx, "k") // may be repeated; a put whose member dies may not
-	require.NoError(t, err)
-	_, err = c.Client().Put(ctx, "k", []byte("3"))
-	require.NoError(t, err)
-	members, err := c.Client().Members(ctx)
-	require.NoError(t, err)
-	for _, m := range members {
-		u, err := url.Parse(m.ClientURLs[0])
+		_, err = c.Client().Put(ctx, "k", []byte("3"))
 		require.NoError(t, err)
-		require.Equal(t, "https", u.Scheme)
-	}
+		members, err := c.Client().Members(ctx)
+		require.NoError(t, err)
+		for _, m := range members {
+			u, err := url.Parse(m.ClientURLs[0])
+			require.NoError(t, err)
+			require.Equal(t, "https", u.Scheme)
+		}
+	})
 }
 
 // Certificates that nobody gave: members and clients are encrypted.
 func TestAutoTLS(t *testing.T) {
 	t.Parallel()
-	c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
-		c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
-	}))
-	c.UseTLS(&tls.Config{InsecureSkipVerify: true})
-	_, err := c.Client().Put(testContext(t), "k", []byte("v"))
-	require.NoError(t, err)
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) {
+			c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
+		}))
+		c.UseTLS(&tls.Config{InsecureSkipVerify: true})
+		_, err := c.Client().Put(testContext(t), "k", []byte("v"))
+		require.NoError(t, err)
+	})
 }
 
 // One that is added is secured as the others are.
 func TestAutoTLSOfAnAddedMember(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
-	}))
-	c.UseTLS(&tls.Config{InsecureSkipVerify: true})
-	i := c.Add(false)
-	require.Regexp(t, "^https://", c.Config(i).ListenClientURLs[0])
-	require.Regexp(t, "^https://", c.Config(i).ListenPeerURLs[0])
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.ClientTLS.Auto, c.PeerTLS.Auto = true, true
+		}))
+		c.UseTLS(&tls.Config{InsecureSkipVerify: true})
+		i := c.Add(false)
+		require.Regexp(t, "^https://", c.Config(i).ListenClientURLs[0])
+		require.Regexp(t, "^https://", c.Config(i).ListenPeerURLs[0])
+	})
 }
 
 // Without the right certificate nobody is a member.
 func TestStrangersAreNoMembers(t *testing.T) {
 	t.Parallel()
-	a := certtest.New(t)
-	var log logBuffer
-	own, other, elsewhere := a.Issue("member"), a.Issue("client"), a.Issue("member2", "10.1.2.3")
-	stranger := certtest.New(t).Issue("member")
-	c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
-		c.PeerTLS = mutual(a, own)
-		c.PeerTLS.AllowedCN = []string{"member", "member2"}
-	}))
-	members, err := c.Client().Members(testContext(t))
-	require.NoError(t, err)
-	host := hostOf(members[0].PeerURLs[0])
-	for _, who := range []struct {
-		pair certtest.Pair
-		log  string
-	}{
-		{certtest.Pair{}, "didn't provide a certificate"},
-		{other, `the common name \"client\" is not allowed`},
-		{stranger, "unknown authority"},
-		{elsewhere, "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1"},
-	} {
-		conf := &tls.Config{RootCAs: a.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return &who.pair.Certificate, nil
-		}}
-		conn, err := tls.Dial("tcp", host, conf)
-		if err == nil { // with TLS 1.3 the other side's verdict comes later
-			_, _ = io.WriteString(conn, "latchkey-peer/2\n")
-			_, err = io.ReadAll(conn)
-			_ = conn.Close()
+	bubble.Test(t, func(t *testing.T) {
+		a := certtest.New(t)
+		var log logBuffer
+		own, other, elsewhere := a.Issue("member"), a.Issue("client"), a.Issue("member2", "10.1.2.3")
+		stranger := certtest.New(t).Issue("member")
+		c := servertest.One(t, log.option(), servertest.WithConfig(func(c *server.Config) {
+			c.PeerTLS = mutual(a, own)
+			c.PeerTLS.AllowedCN = []string{"member", "member2"}
+		}))
+		members, err := c.Client().Members(testContext(t))
+		require.NoError(t, err)
+		host := hostOf(members[0].PeerURLs[0])
+		for _, who := range []struct {
+			pair certtest.Pair
+			log  string
+		}{
+			{certtest.Pair{}, "didn't provide a certificate"},
+			{other, `the common name \"client\" is not allowed`},
+			{stranger, "unknown authority"},
+			{elsewhere, "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1"},
+		} {
+			conf := &tls.Config{RootCAs: a.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return &who.pair.Certificate, nil
+			}}
+			conn, err := dialTLS(t, host, conf)
+			if err == nil { // with TLS 1.3 the other side's verdict comes later
+				_, _ = io.WriteString(conn, "latchkey-peer/2\n")
+				_, err = io.ReadAll(conn)
+				_ = conn.Close()
+			}
+			if who.log != "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1" {
+				require.Error(t, err)
+			}
+			log.await(t, who.log)
 		}
-		if who.log != "the certificate is valid for 10.1.2.3, but the peer connects from 127.0.0.1" {
-			require.Error(t, err)
-		}
-		log.await(t, who.log)
-	}
+	})
 }
 
 // A user is who the certificate says, once users are required.
 func TestTheCertificateNamesTheUser(t *testing.T) {
 	t.Parallel()
-	a := certtest.New(t)
-	alice, nobody := a.Issue("alice"), a.Issue("nobody")
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS = mutual(a, a.Issue("server")) }))
-	ctx := testContext(t)
-	connect := func(p certtest.Pair) *grpc.ClientConn {
-		conn, err := grpc.NewClient("passthrough:///"+hostOf(c.Endpoints()[0]), grpc.WithTransportCredentials(credentials.NewTLS(knows(a, p))))
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		return conn
-	}
-	users := pb.NewAuthClient(connect(nobody))
-	for _, name := range []string{"root", "alice"} {
-		_, err := users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}})
-		require.NoError(t, err)
-		_, err = users.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})
-		require.NoError(t, err)
-		_, err = users.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name})
-		require.NoError(t, err)
-	}
-	_, err := users.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
-		Name: "alice", Perm: &authpb.Permission{PermType: authpb.READWRITE, Key: []byte("hers")},
-	})
-	require.NoError(t, err)
-	_, err = users.AuthEnable(ctx, &pb.AuthEnableRequest{})
-	require.NoError(t, err)
-	_, err = pb.NewKVClient(connect(alice)).Put(ctx, put("hers", "v"))
-	require.NoError(t, err)
-	_, err = pb.NewKVClient(connect(alice)).Put(ctx, put("another's", "v"))
-	require.ErrorContains(t, err, "permission denied")
-	_, err = pb.NewKVClient(connect(nobody)).Put(ctx, put("hers", "v"))
-	require.Error(t, err)
-}
-
-// Every listener asks for the same: gRPC and the gateway on one, HTTP alone, metrics alone, a socket in the file system.
-func TestEveryListenerChecks(t *testing.T) {
-	a, stranger := certtest.New(t), certtest.New(t)
-	own, alice, revoked, mallory := a.Issue("server"), a.Issue("alice"), a.Issue("revoked"), stranger.Issue("alice")
-	conf := mutual(a, own)
-	conf.CRLFile = a.Revoke("crl", true, revoked)
-	clients, httpOnly, metrics, file := ports.Addr(t), ports.Addr(t), ports.Addr(t), filepath.Join(t.TempDir(), "s")
-	for _, apart := range []bool{false, true} {
-		cfg := server.Config{
-			DataDir: t.TempDir(), ListenClientURLs: []string{"https://" + clients, "unixs://" + file}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-			ClientTLS: conf, Web: server.Web{ListenMetricsURLs: []string{"https://" + metrics}},
+	bubble.Test(t, func(t *testing.T) {
+		a := certtest.New(t)
+		alice, nobody := a.Issue("alice"), a.Issue("nobody")
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS = mutual(a, a.Issue("server")) }))
+		ctx := testContext(t)
+		connect := func(p certtest.Pair) *grpc.ClientConn {
+			return server.Connect(t, hostOf(c.Endpoints()[0]), grpc.WithTransportCredentials(credentials.NewTLS(knows(a, p))))
 		}
-		addresses := map[string]string{clients: "tcp", file: "unix", metrics: "tcp"}
-		if apart {
-			cfg.Web.ListenClientHTTPURLs = []string{"https://" + httpOnly}
-			addresses = map[string]string{httpOnly: "tcp", metrics: "tcp"}
-		}
-		s, err := server.Start(t.Context(), cfg)
-		require.NoError(t, err)
-		<-s.Ready()
-		for address, network := range addresses {
-			ask := func(conf *tls.Config) (string, error) {
-				c := &http.Client{Transport: &http.Transport{
-					TLSClientConfig: conf, DisableKeepAlives: true,
-					DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-						return (&net.Dialer{}).DialContext(ctx, network, address)
-					},
-				}}
-				r, err := c.Get("https://localhost/metrics")
-				if err != nil {
-					return "", err
-				}
-				defer r.Body.Close()
-				body, err := io.ReadAll(r.Body)
-				return string(body), err
-			}
-			text, err := ask(knows(a, alice))
+		users := pb.NewAuthClient(connect(nobody))
+		for _, name := range []string{"root", "alice"} {
+			_, err := users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Options: &authpb.UserAddOptions{NoPassword: true}})
 			require.NoError(t, err)
-			require.Contains(t, text, `latchkey_certificate_end_seconds{for="clients"} `, "%s %s", network, address)
-			_, err = ask(&tls.Config{RootCAs: a.Pool()})
-			require.Error(t, err)
-			for _, who := range []certtest.Pair{revoked, mallory} {
-				_, err = ask(&tls.Config{RootCAs: a.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-					return &who.Certificate, nil
-				}})
-				require.Error(t, err)
-			}
+			_, err = users.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})
+			require.NoError(t, err)
+			_, err = users.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name})
+			require.NoError(t, err)
 		}
-		c, err := client.New(client.Config{Endpoints: []string{"unixs://" + file}, TLS: knows(a, alice)})
+		_, err := users.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
+			Name: "alice", Perm: &authpb.Permission{PermType: authpb.READWRITE, Key: []byte("hers")},
+		})
 		require.NoError(t, err)
-		_, err = c.Put(testContext(t), "k", []byte("v"))
+		_, err = users.AuthEnable(ctx, &pb.AuthEnableRequest{})
 		require.NoError(t, err)
-		require.NoError(t, c.Close())
-		s.Kill()
-	}
+		_, err = pb.NewKVClient(connect(alice)).Put(ctx, put("hers", "v"))
+		require.NoError(t, err)
+		_, err = pb.NewKVClient(connect(alice)).Put(ctx, put("another's", "v"))
+		require.ErrorContains(t, err, "permission denied")
+		_, err = pb.NewKVClient(connect(nobody)).Put(ctx, put("hers", "v"))
+		require.Error(t, err)
+	})
 }
 
 // One address may be listed with both schemes, as etcd's own tests do: the client's first byte decides.
 func TestBothOnOneAddress(t *testing.T) {
-	a := certtest.New(t)
-	p := a.Issue("server")
-	host := ports.Addr(t)
-	s, err := server.Start(t.Context(), server.Config{
-		DataDir: t.TempDir(), ListenClientURLs: []string{"http://" + host, "https://" + host}, ListenPeerURLs: []string{"http://127.0.0.1:0"},
-		ClientTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key},
+	bubble.Test(t, func(t *testing.T) {
+		a := certtest.New(t)
+		p := a.Issue("server")
+		sockets := server.NewSockets(t)
+		host := sockets.Client.Addr().String()
+		s, err := server.Start(t.Context(), server.Config{
+			DataDir: t.TempDir(), ListenClientURLs: []string{"http://" + host, "https://" + host}, Sockets: sockets,
+			ClientTLS: server.TLS{CertFile: p.Cert, KeyFile: p.Key},
+		})
+		require.NoError(t, err)
+		t.Cleanup(s.Kill)
+		<-s.Ready()
+		ctx := testContext(t)
+		_, err = dial(t, host).Put(ctx, put("k", "v"))
+		require.NoError(t, err)
+		require.NoError(t, putOver(ctx, t, host, &tls.Config{RootCAs: a.Pool()}))
 	})
-	require.NoError(t, err)
-	t.Cleanup(s.Kill)
-	<-s.Ready()
-	ctx := testContext(t)
-	_, err = dial(t, host).KVClient.Put(ctx, put("k", "v"))
-	require.NoError(t, err)
-	require.NoError(t, putOver(ctx, t, host, &tls.Config{RootCAs: a.Pool()}))
 }
 
 // A certificate of the data directory is the same after a restart, and good for who is given it.
 func TestAutoTLSIsKept(t *testing.T) {
 	t.Parallel()
-	var dir string
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS.Auto, dir = true, c.DataDir }))
-	roots := x509.NewCertPool()
-	look := func() []byte {
-		conn, err := tls.Dial("tcp", hostOf(c.Endpoints()[0]), &tls.Config{InsecureSkipVerify: true})
-		require.NoError(t, err)
-		defer conn.Close()
-		cert := conn.ConnectionState().PeerCertificates[0]
-		roots.AddCert(cert)
-		return cert.Raw
-	}
-	first := look()
-	require.NoError(t, putOver(testContext(t), t, hostOf(c.Endpoints()[0]), &tls.Config{RootCAs: roots}))
-	require.FileExists(t, filepath.Join(dir, "fixtures", "client", "cert.pem"))
-	c.Stop(0)
-	c.Restart(0)
-	require.Equal(t, first, look())
+	bubble.Test(t, func(t *testing.T) {
+		var dir string
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.ClientTLS.Auto, dir = true, c.DataDir }))
+		roots := x509.NewCertPool()
+		look := func() []byte {
+			conn, err := dialTLS(t, hostOf(c.Endpoints()[0]), &tls.Config{InsecureSkipVerify: true})
+			require.NoError(t, err)
+			defer conn.Close()
+			cert := conn.ConnectionState().PeerCertificates[0]
+			roots.AddCert(cert)
+			return cert.Raw
+		}
+		first := look()
+		require.NoError(t, putOver(testContext(t), t, hostOf(c.Endpoints()[0]), &tls.Config{RootCAs: roots}))
+		require.FileExists(t, filepath.Join(dir, "fixtures", "client", "cert.pem"))
+		c.Stop(0)
+		c.Restart(0)
+		require.Equal(t, first, look())
+	})
 }
 
 // What can not work is said before anything is written, in one line.

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -30,7 +32,7 @@ type wire struct {
 }
 
 func dialWire(t testing.TB, addr string) *wire {
-	nc, err := net.Dial("tcp", addr)
+	nc, err := memnet.Dial(t.Context(), addr)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = nc.Close() })
 	require.NoError(t, nc.SetDeadline(time.Now().Add(30*time.Second)))
@@ -169,77 +171,83 @@ func refusals() []refusal {
 // Its code and its text are etcd's, to the letter.
 func TestErrorsAreTrailersOnly(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	ctx, m := testContext(t), dial(t, c.Endpoints()[0])
-	w := dialWire(t, c.Endpoints()[0])
-	for range 3 {
-		_, err := m.Put(ctx, put("a", ""))
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t)
+		ctx, m := testContext(t), dial(t, c.Endpoints()[0])
+		w := dialWire(t, c.Endpoints()[0])
+		for range 3 {
+			_, err := m.Put(ctx, put("a", ""))
+			require.NoError(t, err)
+		}
+		_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 3})
 		require.NoError(t, err)
-	}
-	_, err := m.Compact(ctx, &pb.CompactionRequest{Revision: 3})
-	require.NoError(t, err)
-	_, err = m.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600})
-	require.NoError(t, err)
-	kinds, fields, data := w.frames(w.begin(authService+"RoleAdd", &pb.AuthRoleAddRequest{Name: "there"}, true))
-	require.Equal(t, "HDh", kinds, "what succeeds has headers, a message and trailers")
-	require.Equal(t, "0", fields["grpc-status"])
-	require.NotEmpty(t, data)
-	for _, r := range refusals() {
-		kinds, fields, _ := w.frames(w.begin(r.method, r.request, true))
-		require.Equal(t, r.code+" "+r.text, fields["grpc-status"]+" "+fields["grpc-message"], "%s %v", r.method, fields)
-		require.Equal(t, "h", kinds, r.method)
-		require.Equal(t, "200", fields[":status"])
-		require.Equal(t, "application/grpc", fields["content-type"])
-	}
+		_, err = m.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 600})
+		require.NoError(t, err)
+		kinds, fields, data := w.frames(w.begin(authService+"RoleAdd", &pb.AuthRoleAddRequest{Name: "there"}, true))
+		require.Equal(t, "HDh", kinds, "what succeeds has headers, a message and trailers")
+		require.Equal(t, "0", fields["grpc-status"])
+		require.NotEmpty(t, data)
+		for _, r := range refusals() {
+			kinds, fields, _ := w.frames(w.begin(r.method, r.request, true))
+			require.Equal(t, r.code+" "+r.text, fields["grpc-status"]+" "+fields["grpc-message"], "%s %v", r.method, fields)
+			require.Equal(t, "h", kinds, r.method)
+			require.Equal(t, "200", fields[":status"])
+			require.Equal(t, "application/grpc", fields["content-type"])
+		}
+	})
 }
 
 // A token comes in either of two fields, raw, as each client has it; what calls without one may do is as in etcd.
 func TestTokenFields(t *testing.T) {
 	t.Parallel()
-	s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
-	w := dialWire(t, s.cluster.Endpoints()[0])
-	login, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "u", Password: userPassword})
-	require.NoError(t, err)
-	call := func(method string, m proto.Message, more ...string) string {
-		kinds, fields, _ := w.frames(w.begin(method, m, true, more...))
-		if fields["grpc-status"] != "0" {
-			require.Equal(t, "h", kinds, "%s: Trailers-Only", method)
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.One(t, servertest.WithConfig(cheap)))
+		w := dialWire(t, s.cluster.Endpoints()[0])
+		login, err := s.auths[0].Authenticate(s.ctx, &pb.AuthenticateRequest{Name: "u", Password: userPassword})
+		require.NoError(t, err)
+		call := func(method string, m proto.Message, more ...string) string {
+			kinds, fields, _ := w.frames(w.begin(method, m, true, more...))
+			if fields["grpc-status"] != "0" {
+				require.Equal(t, "h", kinds, "%s: Trailers-Only", method)
+			}
+			return fields["grpc-status"] + " " + fields["grpc-message"]
 		}
-		return fields["grpc-status"] + " " + fields["grpc-message"]
-	}
-	for _, field := range []string{"token", "authorization"} {
-		require.Equal(t, "0 ", call(kvService+"Range", get("a"), field, login.Token), field)
-		require.Equal(t, "0 ", call(kvService+"Put", put("a", "1"), field, login.Token), field)
-		require.Equal(t, "7 etcdserver: permission denied", call(kvService+"Put", put("z", "1"), field, login.Token))
-		require.Equal(t, "0 ", call(kvService+"Range", get("a"), field, "Bearer "+login.Token), "etcd takes this as well")
-		require.Equal(t, "16 etcdserver: invalid auth token", call(kvService+"Put", put("a", "1"), field, "nonsense.1"))
-	}
-	require.Equal(t, "3 etcdserver: user name is empty", call(kvService+"Range", get("a")))
-	require.Equal(t, "3 etcdserver: authentication failed, invalid user ID or password",
-		call(authService+"Authenticate", &pb.AuthenticateRequest{Name: "u", Password: "wrong"}))
-	// Rust's client shows no token with these; etcd 3.7 wants one, too.
-	require.Equal(t, "3 etcdserver: user name is empty", call(clusterService+"MemberList", &pb.MemberListRequest{}))
-	require.Equal(t, "3 etcdserver: user name is empty", call(leaseService+"LeaseGrant", &pb.LeaseGrantRequest{ID: 9, TTL: 600}))
-	require.Equal(t, "0 ", call("/grpc.health.v1.Health/Check", &pb.StatusRequest{}))
+		for _, field := range []string{"token", "authorization"} {
+			require.Equal(t, "0 ", call(kvService+"Range", get("a"), field, login.Token), field)
+			require.Equal(t, "0 ", call(kvService+"Put", put("a", "1"), field, login.Token), field)
+			require.Equal(t, "7 etcdserver: permission denied", call(kvService+"Put", put("z", "1"), field, login.Token))
+			require.Equal(t, "0 ", call(kvService+"Range", get("a"), field, "Bearer "+login.Token), "etcd takes this as well")
+			require.Equal(t, "16 etcdserver: invalid auth token", call(kvService+"Put", put("a", "1"), field, "nonsense.1"))
+		}
+		require.Equal(t, "3 etcdserver: user name is empty", call(kvService+"Range", get("a")))
+		require.Equal(t, "3 etcdserver: authentication failed, invalid user ID or password",
+			call(authService+"Authenticate", &pb.AuthenticateRequest{Name: "u", Password: "wrong"}))
+		// Rust's client shows no token with these; etcd 3.7 wants one, too.
+		require.Equal(t, "3 etcdserver: user name is empty", call(clusterService+"MemberList", &pb.MemberListRequest{}))
+		require.Equal(t, "3 etcdserver: user name is empty", call(leaseService+"LeaseGrant", &pb.LeaseGrantRequest{ID: 9, TTL: 600}))
+		require.Equal(t, "0 ", call("/grpc.health.v1.Health/Check", &pb.StatusRequest{}))
+	})
 }
 
 // Clients ping while they idle (dskit, Rust), some every two seconds (Portworx). Go's own server would send them away.
 func TestClientsMayPing(t *testing.T) {
 	t.Parallel()
-	w := dialWire(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) {
-		c.Limits.KeepAliveMinTime = time.Hour
-	})).Endpoints()[0])
-	for range 10 {
-		_ = w.WritePing(false, [8]byte{})
-	}
-	for {
-		f, err := w.ReadFrame()
-		require.NoError(t, err)
-		if g, ok := f.(*http2.GoAwayFrame); ok {
-			require.Equal(t, http2.ErrCodeEnhanceYourCalm, g.ErrCode)
-			require.Equal(t, "too_many_pings", string(g.DebugData()))
-			break
+	bubble.Test(t, func(t *testing.T) {
+		w := dialWire(t, servertest.One(t, servertest.WithConfig(func(c *server.Config) {
+			c.Limits.KeepAliveMinTime = time.Hour
+		})).Endpoints()[0])
+		for range 10 {
+			_ = w.WritePing(false, [8]byte{})
 		}
-	}
-	require.LessOrEqual(t, server.DefaultKeepAliveMinTime, 5*time.Second, "CoreDNS pings every five seconds")
+		for {
+			f, err := w.ReadFrame()
+			require.NoError(t, err)
+			if g, ok := f.(*http2.GoAwayFrame); ok {
+				require.Equal(t, http2.ErrCodeEnhanceYourCalm, g.ErrCode)
+				require.Equal(t, "too_many_pings", string(g.DebugData()))
+				break
+			}
+		}
+		require.LessOrEqual(t, server.DefaultKeepAliveMinTime, 5*time.Second, "CoreDNS pings every five seconds")
+	})
 }

@@ -10,11 +10,13 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 var restored = ImportConfig{
@@ -353,7 +355,8 @@ func TestSourceSurvivesDamage(t *testing.T) {
 	good, _ := sample(t)
 	rnd := rand.New(rand.NewPCG(3, 3))
 	accepted := 0
-	for range 300 {
+	flips := integration.Sample(60, 300)
+	for range flips {
 		data := bytes.Clone(good)
 		data[rnd.IntN(len(data))] ^= 1 << rnd.IntN(8)
 		src, err := OpenSource(image(t, data), false)
@@ -366,6 +369,6 @@ func TestSourceSurvivesDamage(t *testing.T) {
 		}
 		require.NoError(t, src.Close())
 	}
-	t.Logf("%d of 300 flips in spare room", accepted)
-	require.Less(t, accepted, 250)
+	t.Logf("%d of %d flips in spare room", accepted, flips)
+	require.Less(t, accepted, flips*5/6)
 }

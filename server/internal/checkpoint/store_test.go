@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // Whatever happened, what is loaded is what was saved, and goes on like the machine that was never restarted.
@@ -93,7 +95,7 @@ func TestCrashDuringSave(t *testing.T) {
 	before := read()
 	last := m.Digest()
 	torn := 0
-	for range 12 {
+	for range integration.Sample(4, 12) {
 		for range 1 + h.IntN(20) {
 			h.entry(m)
 		}

@@ -9,9 +9,12 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/latchkey-go/latchkey/server/internal/state"
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
 // withSmallPages closes s and opens a copy with pages of 4 KiB, as etcd's files and our older ones have: few rows make a
@@ -114,11 +117,13 @@ func TestOpenRefuses(t *testing.T) {
 
 func TestOpenInUse(t *testing.T) {
 	t.Parallel()
-	s := create(t, 1)
-	_, err := Open(s.path)
-	require.ErrorIs(t, err, ErrInUse)
-	require.NoError(t, s.Close())
-	open(t, s.path)
+	bubble.Test(t, func(t *testing.T) {
+		s := create(t, 1)
+		_, err := Open(s.path)
+		require.ErrorIs(t, err, ErrInUse)
+		require.NoError(t, s.Close())
+		open(t, s.path)
+	})
 }
 
 // One flipped bit, or one page overwritten by another, anywhere behind the meta pages: it is refused, or it did not
@@ -141,7 +146,8 @@ func TestFlippedBits(t *testing.T) {
 		digest := m.Digest()
 		return string(digest[:])
 	}
-	const flips, pages, metas = 250, 30, 40
+	const pages, metas = 30, 40
+	flips := integration.Sample(60, 250)
 	refused := 0
 	check := func(data []byte) {
 		switch outcome(data) {

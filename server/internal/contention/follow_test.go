@@ -178,27 +178,29 @@ func (s *fakeStore) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (
 // Who gives up takes away what it made, and nothing that others did, although its
 // context is over, and with a leader or without one.
 func TestLeave(t *testing.T) {
-	for _, tt := range []struct {
-		p    contender
-		want []string
-	}{
-		{contender{key: []byte("k"), rev: 7, made: true, lease: 1}, []string{"k"}},
-		{contender{key: []byte("k"), rev: 7, lease: 1}, nil},
-		{contender{key: []byte("k"), lease: 1}, nil},
-		{contender{key: []byte("k"), rev: 7, made: true, lease: 5, own: true}, []string{"lease 5"}},
-		{contender{key: []byte("k"), lease: 5, own: true}, []string{"lease 5"}},
-	} {
-		s := &fakeStore{}
-		ctx, cancel := context.WithCancel(metadata.NewIncomingContext(t.Context(),
-			metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, "token", "t")))
-		cancel()
-		(&Service{Access: everything{}, KV: s, Logger: slog.New(slog.DiscardHandler)}).leave(ctx, &tt.p)
-		require.Equal(t, tt.want, s.undone)
-		require.Empty(t, s.leader)
-		for _, err := range s.alive {
-			require.NoError(t, err)
+	bubble.Test(t, func(t *testing.T) {
+		for _, tt := range []struct {
+			p    contender
+			want []string
+		}{
+			{contender{key: []byte("k"), rev: 7, made: true, lease: 1}, []string{"k"}},
+			{contender{key: []byte("k"), rev: 7, lease: 1}, nil},
+			{contender{key: []byte("k"), lease: 1}, nil},
+			{contender{key: []byte("k"), rev: 7, made: true, lease: 5, own: true}, []string{"lease 5"}},
+			{contender{key: []byte("k"), lease: 5, own: true}, []string{"lease 5"}},
+		} {
+			s := &fakeStore{}
+			ctx, cancel := context.WithCancel(metadata.NewIncomingContext(t.Context(),
+				metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, "token", "t")))
+			cancel()
+			(&Service{Access: everything{}, KV: s, Logger: slog.New(slog.DiscardHandler)}).leave(ctx, &tt.p)
+			require.Equal(t, tt.want, s.undone)
+			require.Empty(t, s.leader)
+			for _, err := range s.alive {
+				require.NoError(t, err)
+			}
 		}
-	}
+	})
 }
 
 // The store's errors come out as those of etcd's services do.
@@ -276,13 +278,15 @@ func (h hasty) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, erro
 
 // Who leaves while its key is written leaves no key behind, though it would have had the lock.
 func TestLeavingWhileEntering(t *testing.T) {
-	m := newFakeMember(t)
-	m.apply(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: sessionTTL})
-	ctx, leave := context.WithCancel(t.Context())
-	defer leave()
-	l := &Service{Access: everything{}, KV: hasty{member: m, leave: leave}, Logger: slog.New(slog.DiscardHandler)}
-	_, err := l.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("n"), Lease: 1})
-	require.ErrorIs(t, err, rpctypes.ErrGRPCCanceled)
-	require.EqualValues(t, 3, m.machine.Revision(), "made, and deleted")
-	require.Zero(t, m.machine.Size().Keys)
+	bubble.Test(t, func(t *testing.T) {
+		m := newFakeMember(t)
+		m.apply(state.KindLeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: sessionTTL})
+		ctx, leave := context.WithCancel(t.Context())
+		defer leave()
+		l := &Service{Access: everything{}, KV: hasty{member: m, leave: leave}, Logger: slog.New(slog.DiscardHandler)}
+		_, err := l.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("n"), Lease: 1})
+		require.ErrorIs(t, err, rpctypes.ErrGRPCCanceled)
+		require.EqualValues(t, 3, m.machine.Revision(), "made, and deleted")
+		require.Zero(t, m.machine.Size().Keys)
+	})
 }

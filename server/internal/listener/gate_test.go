@@ -22,6 +22,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/certtest"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,8 +31,7 @@ const testTimeout = 30 * time.Second
 
 // open listens in a mode until the test ends.
 func open(t *testing.T, g *Gate, mode Mode) (l net.Listener, addr string) {
-	plain, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	plain := memnet.Listen(t)
 	pair := certtest.New(t).Issue("server")
 	l = completeHandshakes(g.Listen(plain, mode, &tls.Config{Certificates: []tls.Certificate{pair.Certificate}}))
 	t.Cleanup(func() { _ = l.Close() })
@@ -67,7 +67,7 @@ func completeHandshakes(l net.Listener) net.Listener {
 }
 
 func dial(t *testing.T, addr string) net.Conn {
-	c, err := net.Dial("tcp", addr)
+	c, err := memnet.Dial(t.Context(), addr)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
@@ -116,55 +116,59 @@ func TestModes(t *testing.T) {
 		plain, secure bool
 	}{{"plain", Plain, true, false}, {"secure", Secure, false, true}, {"both", Both, true, true}} {
 		t.Run(c.name, func(t *testing.T) {
-			g := New(Bounds{}, nil)
-			l, addr := open(t, g, c.mode)
-			if c.plain {
-				done := pinging(t, dial(t, addr))
-				got := echo(t, l)
-				<-done
-				require.IsType(t, &conn{}, got)
-				require.NoError(t, got.Close())
-			}
-			if c.secure {
-				done := pinging(t, tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true}))
-				got := echo(t, l)
-				<-done
-				require.True(t, got.(*tls.Conn).ConnectionState().HandshakeComplete)
-				require.IsType(t, &conn{}, got.(*tls.Conn).NetConn())
-				require.NoError(t, got.Close())
-			}
-			if !c.plain { // is turned away, and nobody else hears of it
-				c := dial(t, addr)
-				_, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n")
-				require.NoError(t, err)
-				hungUp(t, c)
-			}
+			bubble.Test(t, func(t *testing.T) {
+				g := New(Bounds{}, nil)
+				l, addr := open(t, g, c.mode)
+				if c.plain {
+					done := pinging(t, dial(t, addr))
+					got := echo(t, l)
+					<-done
+					require.IsType(t, &conn{}, got)
+					require.NoError(t, got.Close())
+				}
+				if c.secure {
+					done := pinging(t, tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true}))
+					got := echo(t, l)
+					<-done
+					require.True(t, got.(*tls.Conn).ConnectionState().HandshakeComplete)
+					require.IsType(t, &conn{}, got.(*tls.Conn).NetConn())
+					require.NoError(t, got.Close())
+				}
+				if !c.plain { // is turned away, and nobody else hears of it
+					c := dial(t, addr)
+					_, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n")
+					require.NoError(t, err)
+					hungUp(t, c)
+				}
+			})
 		})
 	}
 }
 
 // A connection counts until it is closed, however often.
 func TestConnections(t *testing.T) {
-	var log bytes.Buffer
-	g := New(Bounds{Connections: 2}, slog.New(slog.NewTextHandler(&log, nil)))
-	admit := func() *slot { return g.admit(from{addr: "127.0.0.1:1"}) }
-	first, second := admit(), admit()
-	for range refusingMax {
-		refused := admit()
-		require.NotEmpty(t, refused.refusal)
-		defer refused.release()
-	}
-	require.Nil(t, admit(), "so many are told why at a time")
-	require.Equal(t, Stats{Connections: 2, Refused: refusingMax + 1}, g.Stats())
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("refused a client connection: too many are open")))
-	first.release()
-	first.release()
-	third := admit()
-	require.Empty(t, third.refusal)
-	require.Equal(t, 2, g.Stats().Connections)
-	second.release()
-	third.release()
-	require.Zero(t, g.Stats().Connections)
+	bubble.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		g := New(Bounds{Connections: 2}, slog.New(slog.NewTextHandler(&log, nil)))
+		admit := func() *slot { return g.admit(from{addr: "127.0.0.1:1"}) }
+		first, second := admit(), admit()
+		for range refusingMax {
+			refused := admit()
+			require.NotEmpty(t, refused.refusal)
+			defer refused.release()
+		}
+		require.Nil(t, admit(), "so many are told why at a time")
+		require.Equal(t, Stats{Connections: 2, Refused: refusingMax + 1}, g.Stats())
+		require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("refused a client connection: too many are open")))
+		first.release()
+		first.release()
+		third := admit()
+		require.Empty(t, third.refusal)
+		require.Equal(t, 2, g.Stats().Connections)
+		second.release()
+		third.release()
+		require.Zero(t, g.Stats().Connections)
+	})
 }
 
 // from is a connection that claims to be from somewhere.
@@ -217,38 +221,41 @@ func TestPerHostEviction(t *testing.T) {
 
 // Handshakes that stall neither keep others out nor stay: the oldest make room, and all have a deadline.
 func TestStalledHandshakes(t *testing.T) {
-	g := New(Bounds{HandshakeTimeout: 3 * time.Second}, nil)
-	l, addr := open(t, g, Secure)
-	stalled := make([]net.Conn, handshakesMax+10)
-	for i := range stalled {
-		stalled[i] = dial(t, addr)
-	}
-	done := pinging(t, tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true}))
-	c := echo(t, l)
-	<-done
-	require.LessOrEqual(t, g.Stats().Handshakes, handshakesMax)
-	for _, s := range stalled {
-		hungUp(t, s)
-	}
-	require.NoError(t, c.Close())
-	poll(t, func() bool { return g.Stats().Connections == 0 })
-	require.Equal(t, uint64(len(stalled)), g.Stats().Failed)
+	bubble.Test(t, func(t *testing.T) {
+		g := New(Bounds{HandshakeTimeout: 3 * time.Second}, nil)
+		l, addr := open(t, g, Secure)
+		stalled := make([]net.Conn, handshakesMax+10)
+		for i := range stalled {
+			stalled[i] = dial(t, addr)
+		}
+		done := pinging(t, tls.Client(dial(t, addr), &tls.Config{InsecureSkipVerify: true}))
+		c := echo(t, l)
+		<-done
+		require.LessOrEqual(t, g.Stats().Handshakes, handshakesMax)
+		for _, s := range stalled {
+			hungUp(t, s)
+		}
+		require.NoError(t, c.Close())
+		poll(t, func() bool { return g.Stats().Connections == 0 })
+		require.Equal(t, uint64(len(stalled)), g.Stats().Failed)
+	})
 }
 
 // Close ends the handshakes that are under way, and waits for them: goleak would find them.
 func TestCloseWithHandshakes(t *testing.T) {
-	g := New(Bounds{}, nil)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	s := NewServer(Config{HTTP: http.NotFoundHandler(), Logger: slog.New(slog.DiscardHandler)})
-	served := make(chan error)
-	go func() { served <- s.Serve(g.Listen(l, Secure, &tls.Config{})) }()
-	c := dial(t, l.Addr().String())
-	poll(t, func() bool { return g.Stats().Handshakes == 1 })
-	s.Close()
-	require.NoError(t, <-served)
-	hungUp(t, c)
-	require.Zero(t, g.Stats().Connections)
+	bubble.Test(t, func(t *testing.T) {
+		g := New(Bounds{}, nil)
+		l := memnet.Listen(t)
+		s := NewServer(Config{HTTP: http.NotFoundHandler(), Logger: slog.New(slog.DiscardHandler)})
+		served := make(chan error)
+		go func() { served <- s.Serve(g.Listen(l, Secure, &tls.Config{})) }()
+		c := dial(t, l.Addr().String())
+		poll(t, func() bool { return g.Stats().Handshakes == 1 })
+		s.Close()
+		require.NoError(t, <-served)
+		hungUp(t, c)
+		require.Zero(t, g.Stats().Connections)
+	})
 }
 
 // poll waits for something that nothing signals.

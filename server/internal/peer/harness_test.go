@@ -15,7 +15,9 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -23,7 +25,20 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const testCluster = 0xc1
 
 // patience bounds every wait of a test; no test is meant to reach it.
-const patience = 20 * time.Second
+const patience = time.Minute
+
+// onNetwork runs f in virtual time. With the build tag integration it runs f over TCP, where a link writes to the socket
+// without blocking.
+func onNetwork(t *testing.T, f func(*testing.T)) {
+	if integration.Enabled {
+		f(t)
+		return
+	}
+	bubble.Test(t, f)
+}
+
+// plainNetwork reaches the nodes of a test without TLS.
+var plainNetwork = integration.Sample(Network{Dial: memnet.DialContext}, Network{})
 
 // recorder turns what a Handler is told into channels. The channels are large enough for every test, so that
 // it never blocks unless a hook does.
@@ -81,7 +96,7 @@ func offer[T any](c chan T, v T) {
 	}
 }
 
-// node is a transport with a real listener.
+// node is a transport with a listener.
 type node struct {
 	*Transport
 	*recorder
@@ -105,9 +120,9 @@ type nodeOption func(*setup)
 func start(t testing.TB, id uint64, addr string, options ...nodeOption) *node {
 	t.Helper()
 	if addr == "" {
-		addr = ports.Addr(t)
+		addr = memnet.Addr(t)
 	}
-	l, err := net.Listen("tcp", addr)
+	l, err := memnet.ListenAt(addr)
 	require.NoError(t, err)
 	recorder := newRecorder()
 	s := &setup{recorder, Config{ID: id, ClusterID: testCluster, Handler: recording{recorder}, Verify: func(context.Context, uint64, error) error { return nil }, UnknownPeer: func(uint64) {}}, l, func(*timing) {}}
@@ -116,10 +131,11 @@ func start(t testing.TB, id uint64, addr string, options ...nodeOption) *node {
 	}
 	n := &node{id: id, recorder: recorder, addr: l.Addr().String(), served: make(chan error, 1)}
 	n.url = []string{"http://" + n.addr}
+	s.config.Network.Dial = plainNetwork.Dial
 	n.Transport = New(s.config)
 	s.timing(&n.timing)
 	go func() {
-		n.served <- n.Serve(s.listener, s.config.Secure.Server != nil)
+		n.served <- n.Serve(s.listener, s.config.Network.Server != nil)
 		close(n.served)
 	}()
 	t.Cleanup(n.stop)
@@ -234,7 +250,7 @@ func (l *logs) reasons() (reasons []string) {
 // change the bytes, block, or return false to cut the connection.
 type spoiler func(offset int64, b []byte) bool
 
-// proxy forwards TCP connections to a target and lets a test spoil the bytes that go there and back.
+// proxy forwards connections to a target and lets a test spoil the bytes that go there and back.
 type proxy struct {
 	listener net.Listener
 	target   string
@@ -247,9 +263,7 @@ type proxy struct {
 
 func startProxy(t *testing.T, target string, there, back spoiler) *proxy {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	p := &proxy{listener: l, target: target, spoil: [2]spoiler{there, back}}
+	p := &proxy{listener: memnet.Listen(t), target: target, spoil: [2]spoiler{there, back}}
 	p.wg.Go(p.accept)
 	t.Cleanup(p.close)
 	return p
@@ -263,7 +277,7 @@ func (p *proxy) accept() {
 		if err != nil {
 			return
 		}
-		out, err := net.Dial("tcp", p.target)
+		out, err := memnet.Dial(context.Background(), p.target)
 		if err != nil || !p.keep(in, out) {
 			_ = in.Close()
 			continue

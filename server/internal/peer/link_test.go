@@ -85,56 +85,6 @@ func TestLinkPartialWrites(t *testing.T) {
 	require.Positive(t, partial, "no write was taken in part")
 }
 
-// A peer that reads nothing for a while, behind tiny buffers: Send never waits, what it could not write arrives in order
-// when the peer reads again, nothing is lost, and then Send writes by itself again.
-func TestSlowReader(t *testing.T) {
-	for _, secure := range []bool{false, true} {
-		gate := make(chan struct{})
-		withTiny := withListener(tiny)
-		options := []nodeOption{withTiny, withHandler(func(r *recorder) { r.onMessage = func(*raftpb.Message) { <-gate } })}
-		var a, b *node
-		if secure {
-			s := withSecure(t)
-			a, b = start(t, 1, "", s), start(t, 2, "", append(options, s)...)
-			a.url[0], b.url[0] = "https://"+a.addr, "https://"+b.addr
-			join(t, a, b)
-		} else {
-			a, b = pair(t, options...)
-		}
-		s := (*a.peers.Load())[2].bulk
-		require.NoError(t, s.conn.Conn.(*net.TCPConn).SetWriteBuffer(tinyBuffer))
-		const count = 1000
-		held := false
-		for i := range uint64(count) {
-			size := 100 + i*i%3000
-			if i%100 == 99 {
-				size = directBytesMax + 1
-			}
-			a.Send([]*raftpb.Message{message(raftpb.MsgApp, 1, 2, i, make([]byte, size))})
-			busy, err := s.begin()
-			require.NoError(t, err)
-			held = held || busy
-		}
-		require.True(t, held, "everything fitted")
-		close(gate)
-		for i := range uint64(count) {
-			require.Equal(t, i, wait(t, b.messages).GetIndex())
-		}
-		require.Zero(t, a.Stats().Dropped)
-		require.Less(t, a.Stats().FramesSent, uint64(count), "what waits is sent together")
-		// The last one has arrived, so the sender is about to find that nothing waits.
-		for i := uint64(0); ; i++ {
-			a.Send([]*raftpb.Message{message(raftpb.MsgApp, 1, 2, i, []byte("x"))})
-			require.Equal(t, i, wait(t, b.messages).GetIndex())
-			if busy, _ := s.begin(); !busy {
-				break
-			}
-		}
-		a.stop()
-		b.stop()
-	}
-}
-
 // withSecure puts TLS over all connections of a node.
 func withSecure(t *testing.T) nodeOption {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -151,7 +101,7 @@ func withSecure(t *testing.T) nodeOption {
 	roots.AddCert(leaf)
 	certificates := []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}}
 	return withConfig(func(c *Config) {
-		c.Secure = Secure{
+		c.Network = Network{
 			Client: func(ctx context.Context, c net.Conn, name string) (net.Conn, error) {
 				top := tls.Client(c, &tls.Config{RootCAs: roots, ServerName: name})
 				return top, top.HandshakeContext(ctx)
@@ -166,34 +116,36 @@ func withSecure(t *testing.T) nodeOption {
 
 // Messages, calls and snapshots work over TLS, and a plain client is cut off.
 func TestSecure(t *testing.T) {
-	s := withSecure(t)
-	blob := newBlob(1 << 20)
-	a := start(t, 1, "", s, withConfig(func(c *Config) {
-		c.OpenSnapshot = func(*raftpb.Message) (Snapshot, error) { return blob, nil }
-	}))
-	b := start(t, 2, "", s, withHandler(func(r *recorder) {
-		r.onCall = func(_ context.Context, _ uint64, _ byte, body []byte) ([]byte, error) { return body, nil }
-		r.onSnapshot = func(_ uint64, _ *raftpb.Message, rd io.Reader) error {
-			_, err := io.Copy(io.Discard, rd)
-			return err
+	onNetwork(t, func(t *testing.T) {
+		s := withSecure(t)
+		blob := newBlob(1 << 20)
+		a := start(t, 1, "", s, withConfig(func(c *Config) {
+			c.OpenSnapshot = func(*raftpb.Message) (Snapshot, error) { return blob, nil }
+		}))
+		b := start(t, 2, "", s, withHandler(func(r *recorder) {
+			r.onCall = func(_ context.Context, _ uint64, _ byte, body []byte) ([]byte, error) { return body, nil }
+			r.onSnapshot = func(_ uint64, _ *raftpb.Message, rd io.Reader) error {
+				_, err := io.Copy(io.Discard, rd)
+				return err
+			}
+		}))
+		a.url[0], b.url[0] = "https://"+a.addr, "https://"+b.addr
+		join(t, a, b)
+		for i := range uint64(500) {
+			a.Send([]*raftpb.Message{message(raftpb.MsgApp, 1, 2, i, make([]byte, 1000*(i%200)))})
 		}
-	}))
-	a.url[0], b.url[0] = "https://"+a.addr, "https://"+b.addr
-	join(t, a, b)
-	for i := range uint64(500) {
-		a.Send([]*raftpb.Message{message(raftpb.MsgApp, 1, 2, i, make([]byte, 1000*(i%200)))})
-	}
-	for i := range uint64(500) {
-		require.Equal(t, i, wait(t, b.messages).GetIndex())
-	}
-	question := make([]byte, maxCallBytes)
-	answer, err := a.Call(t.Context(), 2, 1, question)
-	require.NoError(t, err)
-	require.Len(t, answer, maxCallBytes)
-	a.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
-	require.True(t, wait(t, a.sent))
-	require.Error(t, stranger(t, b.addr).greet(good))
-	require.Empty(t, a.lost)
+		for i := range uint64(500) {
+			require.Equal(t, i, wait(t, b.messages).GetIndex())
+		}
+		question := make([]byte, maxCallBytes)
+		answer, err := a.Call(t.Context(), 2, 1, question)
+		require.NoError(t, err)
+		require.Len(t, answer, maxCallBytes)
+		a.Send([]*raftpb.Message{snapshotMessage(1, 2, 1)})
+		require.True(t, wait(t, a.sent))
+		require.Error(t, stranger(t, b.addr).greet(good))
+		require.Empty(t, a.lost)
+	})
 }
 
 // https needs TLS; without it no connection is made, rather than one in the clear.

@@ -11,23 +11,27 @@ import (
 func withVersions(v Versions) nodeOption { return withConfig(func(c *Config) { c.Versions = v }) }
 
 func TestPeersAgreeOnTheHighestCommonVersion(t *testing.T) {
-	a, b := start(t, 1, "", withVersions(Versions{1, 4})), start(t, 2, "", withVersions(Versions{2, 3}))
-	require.Zero(t, a.Version(2))
-	join(t, a, b)
-	require.EqualValues(t, 3, a.Version(2))
-	require.EqualValues(t, 3, b.Version(1))
-	b.stop()
-	wait(t, a.lost)
-	require.Zero(t, a.Version(2), "the member may come back as another build")
+	onNetwork(t, func(t *testing.T) {
+		a, b := start(t, 1, "", withVersions(Versions{1, 4})), start(t, 2, "", withVersions(Versions{2, 3}))
+		require.Zero(t, a.Version(2))
+		join(t, a, b)
+		require.EqualValues(t, 3, a.Version(2))
+		require.EqualValues(t, 3, b.Version(1))
+		b.stop()
+		wait(t, a.lost)
+		require.Zero(t, a.Version(2), "the member may come back as another build")
+	})
 }
 
 func TestPeerThatDoesNotNegotiateHasVersionOne(t *testing.T) {
-	a := start(t, 1, "", withVersions(Versions{1, 2}))
-	b := start(t, 2, "", withHandler(func(r *recorder) {
-		r.onCall = func(context.Context, uint64, byte, []byte) ([]byte, error) { return nil, errors.New("unknown call") }
-	}))
-	join(t, a, b)
-	require.EqualValues(t, 1, a.Version(2))
+	onNetwork(t, func(t *testing.T) {
+		a := start(t, 1, "", withVersions(Versions{1, 2}))
+		b := start(t, 2, "", withHandler(func(r *recorder) {
+			r.onCall = func(context.Context, uint64, byte, []byte) ([]byte, error) { return nil, errors.New("unknown call") }
+		}))
+		join(t, a, b)
+		require.EqualValues(t, 1, a.Version(2))
+	})
 }
 
 func TestDisjointVersionRangesAreRefused(t *testing.T) {

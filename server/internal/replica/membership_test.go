@@ -7,6 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 )
 
 const (
@@ -202,7 +204,8 @@ func TestCheckpointOvertakesChanges(t *testing.T) {
 // TestChangesUnderFaults changes members at random while members are cut off, and requires that all agree in the end.
 func TestChangesUnderFaults(t *testing.T) {
 	changed := 0
-	for seed := range uint64(40) {
+	seeds := integration.Sample(10, 40)
+	for seed := range uint64(seeds) {
 		rng := newRand(seed ^ 0xc0f)
 		c := newCluster(t, 5, Config{})
 		cryptotest.SetGlobalRandom(t, seed)
@@ -256,5 +259,5 @@ func TestChangesUnderFaults(t *testing.T) {
 		}
 	}
 	t.Logf("%d changes", changed)
-	require.Greater(t, changed, 200)
+	require.Greater(t, changed, 5*seeds)
 }

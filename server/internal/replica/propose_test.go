@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 )
 
 func TestPacking(t *testing.T) {
@@ -378,7 +380,7 @@ func (c *cluster) elect12() *member {
 // checkpoints, and requires that each proposal whose origin lives is resolved exactly once, as the log says.
 func TestEveryProposalHasOneOutcome(t *testing.T) {
 	var handed, retry, unknown int
-	const seeds = 150
+	seeds := integration.Sample(45, 150)
 	for seed := range uint64(seeds) {
 		c := chaos(t, seed)
 		for _, f := range c.proposals {
@@ -391,7 +393,7 @@ func TestEveryProposalHasOneOutcome(t *testing.T) {
 	t.Logf("%d seeds: %d handed out, %d to retry, %d unknown", seeds, handed, retry, unknown)
 	require.Greater(t, handed, 50*seeds)
 	require.Greater(t, retry, seeds/2)
-	require.Greater(t, unknown, 10)
+	require.Greater(t, unknown, seeds/15)
 }
 
 func chaos(t *testing.T, seed uint64) *cluster {

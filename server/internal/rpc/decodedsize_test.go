@@ -21,6 +21,7 @@ func field(number protowire.Number, value []byte) []byte {
 func liveHeap() int64 {
 	var m runtime.MemStats
 	runtime.GC()
+	runtime.GC() // what earlier tests have left in a sync.Pool survives one collection
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }

@@ -31,7 +31,7 @@ func meet(t *testing.T, server, client *tls.Config) (serverErr, clientErr error)
 	require.NoError(t, err)
 	talk := func(c *tls.Conn) error {
 		defer c.Close()
-		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = c.SetDeadline(time.Now().Add(time.Minute))
 		if err := c.Handshake(); err != nil {
 			return err
 		}

@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 )
 
 // memory is an archive fed from Changes, as the checkpoint is.
@@ -122,7 +124,8 @@ func shortRun(t *rapid.T) {
 
 // Long runs, in which all that can happen does.
 func TestMachineAgreesWithModelForLong(t *testing.T) {
-	const runs, steps = 25, 250
+	const steps = 250
+	runs := integration.Sample(10, 25)
 	met := tally{}
 	for seed := range uint64(runs) {
 		t.Logf("seed %d", seed)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/server/internal/disk"
 	"github.com/latchkey-go/latchkey/server/internal/disk/disktest"
@@ -202,7 +203,9 @@ func (s *sample) damage(t *testing.T,
 // How the log ended makes no difference to the segments before the newest, so those are flipped once.
 func TestEveryBit(t *testing.T) {
 	everyBit := testrun.Size(false, true) // or one of each byte
-	for name, how := range map[string]ending{"closed": closed, "killed": killed, "grouped": grouped, "behind": behind} {
+	all := map[string]ending{"closed": closed, "killed": killed, "grouped": grouped, "behind": behind}
+	few := map[string]ending{"closed": closed, "grouped": grouped}
+	for name, how := range testrun.Size(integration.Sample(few, all), all) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSample(t, how)
@@ -259,13 +262,14 @@ func TestEveryBit(t *testing.T) {
 // TestEveryTruncation cuts every file at every length: files have all their bytes before they are part of the log, so a
 // shorter one is refused.
 func TestEveryTruncation(t *testing.T) {
+	sampled := testrun.Race || testrun.Size(!integration.Enabled, false)
 	for name, how := range map[string]ending{"closed": closed, "killed": killed} {
 		t.Run(name, func(t *testing.T) {
 			s := newSample(t, how)
 			cuts := 0
 			cut := func(_ string, b []byte, try func(int64, []byte)) {
 				for n := range b {
-					if testrun.Race && n%7 > 0 {
+					if sampled && n%7 > 0 {
 						continue
 					}
 					try(int64(n), b[:n:n])

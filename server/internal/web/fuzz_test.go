@@ -2,12 +2,14 @@ package web_test
 
 import (
 	"context"
+	"flag"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -22,8 +24,20 @@ func FuzzGateway(f *testing.F) {
 	} {
 		f.Add(byte(i), body)
 	}
-	c := servertest.One(f)
-	a := &asker{t: f, http: speaker(f, false), addr: strings.TrimPrefix(c.Endpoints()[0], "http://")}
+	// The fuzzer needs a member that lasts. The seeds alone can each have their own, in virtual time.
+	try := func(t *testing.T, path, body string) {
+		inBubble(t, func(t *testing.T) { gatewayChecker(t)(t, path, body) })
+	}
+	if integration.Enabled || flag.Lookup("test.fuzz").Value.String() != "" {
+		try = gatewayChecker(f)
+	}
+	f.Fuzz(func(t *testing.T, path byte, body string) { try(t, paths[int(path)%len(paths)], body) })
+}
+
+// gatewayChecker starts a member, and returns a function that checks its response to a request.
+func gatewayChecker(tb testing.TB) func(t *testing.T, path, body string) {
+	c := servertest.One(tb)
+	a := &asker{t: tb, http: speaker(tb, false), addr: strings.TrimPrefix(c.Endpoints()[0], "http://")}
 	ours := c.Client()
 	revision := func(t *testing.T) int64 {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -32,13 +46,13 @@ func FuzzGateway(f *testing.F) {
 		require.NoError(t, err)
 		return int64(r.Revision)
 	}
-	f.Fuzz(func(t *testing.T, path byte, body string) {
+	return func(t *testing.T, path, body string) {
 		before := revision(t)
 		a := &asker{t: t, http: a.http, addr: a.addr}
-		status, answer, _ := a.do("POST", paths[int(path)%len(paths)], body)
+		status, answer, _ := a.do("POST", path, body)
 		require.Contains(t, []int{http.StatusOK, http.StatusBadRequest, http.StatusNotFound, http.StatusTooManyRequests}, status, answer)
 		if status != http.StatusOK {
 			require.Equal(t, before, revision(t))
 		}
-	})
+	}
 }

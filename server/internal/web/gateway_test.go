@@ -16,11 +16,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
-const testTimeout = 30 * time.Second
+const testTimeout = time.Minute
 
 // asker makes requests to one member.
 type asker struct {
@@ -40,7 +41,7 @@ func newAsker(t testing.TB, http2 bool, configure ...func(*server.Config)) *aske
 
 // speaker returns a client of HTTP/1, or of HTTP/2 without TLS.
 func speaker(t testing.TB, http2 bool) *http.Client {
-	tr := &http.Transport{Protocols: new(http.Protocols)}
+	tr := &http.Transport{DialContext: memnet.DialContext, Protocols: new(http.Protocols)}
 	tr.Protocols.SetHTTP1(!http2)
 	tr.Protocols.SetUnencryptedHTTP2(http2)
 	t.Cleanup(tr.CloseIdleConnections)
@@ -130,18 +131,20 @@ func TestGoldenReplies(t *testing.T) {
 	}
 	for name, http2 := range map[string]bool{"HTTP1": false, "HTTP2": true} {
 		t.Run(name, func(t *testing.T) {
-			a := newAsker(t, http2)
-			for _, c := range cases {
-				status, answer, h := a.do(c.method, c.path, c.body, c.header...)
-				require.Equal(t, c.status, status, "%s: %s", c.name, answer)
-				if c.answer != "" {
-					require.Equal(t, c.answer, answer, c.name)
+			inBubble(t, func(t *testing.T) {
+				a := newAsker(t, http2)
+				for _, c := range cases {
+					status, answer, h := a.do(c.method, c.path, c.body, c.header...)
+					require.Equal(t, c.status, status, "%s: %s", c.name, answer)
+					if c.answer != "" {
+						require.Equal(t, c.answer, answer, c.name)
+					}
+					if strings.HasPrefix(c.path, "/v3") {
+						require.Equal(t, "application/json", h.Get("Content-Type"), c.name)
+						require.Empty(t, h.Get("Access-Control-Allow-Origin"), c.name)
+					}
 				}
-				if strings.HasPrefix(c.path, "/v3") {
-					require.Equal(t, "application/json", h.Get("Content-Type"), c.name)
-					require.Empty(t, h.Get("Access-Control-Allow-Origin"), c.name)
-				}
-			}
+			})
 		})
 	}
 }
@@ -171,63 +174,69 @@ func (a *asker) stream(path, first string) (more io.WriteCloser, next func() str
 func TestWatchStream(t *testing.T) {
 	for name, http2 := range map[string]bool{"HTTP1": false, "HTTP2": true} {
 		t.Run(name, func(t *testing.T) {
-			a := newAsker(t, http2)
-			more, next := a.stream("/v3/watch", `{"create_request":{"key":"YQ=="}}`)
-			require.Equal(t, `{"result":{`+header(1)+`,"created":true}}`, next())
-			a.do("POST", "/v3/kv/put", `{"key":"YQ==","value":"PDw="}`)
-			require.Equal(t, `{"result":{`+header(2)+`,"events":[{"kv":{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"PDw="}}]}}`, next())
-			a.do("POST", "/v3/kv/deleterange", `{"key":"YQ=="}`)
-			require.Equal(t, `{"result":{`+header(3)+`,"events":[{"type":"DELETE","kv":{"key":"YQ==","mod_revision":"3"}}]}}`, next())
-			_, err := io.WriteString(more, `{"create_request":{"key":"Yg==","watch_id":"7"}} {"cancel_request":{"watch_id":7}}`)
-			require.NoError(t, err)
-			require.Equal(t, `{"result":{`+header(3)+`,"watch_id":"7","created":true}}`, next())
-			require.Equal(t, `{"result":{`+header(3)+`,"watch_id":"7","canceled":true}}`, next())
+			inBubble(t, func(t *testing.T) {
+				a := newAsker(t, http2)
+				more, next := a.stream("/v3/watch", `{"create_request":{"key":"YQ=="}}`)
+				require.Equal(t, `{"result":{`+header(1)+`,"created":true}}`, next())
+				a.do("POST", "/v3/kv/put", `{"key":"YQ==","value":"PDw="}`)
+				require.Equal(t, `{"result":{`+header(2)+`,"events":[{"kv":{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"PDw="}}]}}`, next())
+				a.do("POST", "/v3/kv/deleterange", `{"key":"YQ=="}`)
+				require.Equal(t, `{"result":{`+header(3)+`,"events":[{"type":"DELETE","kv":{"key":"YQ==","mod_revision":"3"}}]}}`, next())
+				_, err := io.WriteString(more, `{"create_request":{"key":"Yg==","watch_id":"7"}} {"cancel_request":{"watch_id":7}}`)
+				require.NoError(t, err)
+				require.Equal(t, `{"result":{`+header(3)+`,"watch_id":"7","created":true}}`, next())
+				require.Equal(t, `{"result":{`+header(3)+`,"watch_id":"7","canceled":true}}`, next())
+			})
 		})
 	}
 }
 
 // TestKeepAliveStream ends its stream as python clients do: they send one request, and read to the end.
 func TestKeepAliveStream(t *testing.T) {
-	a := newAsker(t, false)
-	a.do("POST", "/v3/lease/grant", `{"TTL":"60","ID":7}`)
-	more, next := a.stream("/v3/lease/keepalive", `{"ID":7}`)
-	require.Equal(t, `{"result":{`+header(1)+`,"ID":"7","TTL":"60"}}`, next())
-	_, err := io.WriteString(more, `{"ID":"8"}`)
-	require.NoError(t, err)
-	require.Equal(t, `{"result":{`+header(1)+`,"ID":"8"}}`, next())
-	status, answer, _ := a.do("POST", "/v3/lease/keepalive", `{"ID":7}{"ID":7}`)
-	require.Equal(t, 200, status)
-	require.Equal(t, strings.Repeat(`{"result":{`+header(1)+`,"ID":"7","TTL":"60"}}`+"\n", 2), answer)
+	inBubble(t, func(t *testing.T) {
+		a := newAsker(t, false)
+		a.do("POST", "/v3/lease/grant", `{"TTL":"60","ID":7}`)
+		more, next := a.stream("/v3/lease/keepalive", `{"ID":7}`)
+		require.Equal(t, `{"result":{`+header(1)+`,"ID":"7","TTL":"60"}}`, next())
+		_, err := io.WriteString(more, `{"ID":"8"}`)
+		require.NoError(t, err)
+		require.Equal(t, `{"result":{`+header(1)+`,"ID":"8"}}`, next())
+		status, answer, _ := a.do("POST", "/v3/lease/keepalive", `{"ID":7}{"ID":7}`)
+		require.Equal(t, 200, status)
+		require.Equal(t, strings.Repeat(`{"result":{`+header(1)+`,"ID":"7","TTL":"60"}}`+"\n", 2), answer)
+	})
 }
 
 // TestChunks reads a watch as clients do that take each chunk of HTTP/1 for a document.
 func TestChunks(t *testing.T) {
-	a := newAsker(t, false)
-	nc, err := net.Dial("tcp", a.addr)
-	require.NoError(t, err)
-	defer func() { _ = nc.Close() }()
-	require.NoError(t, nc.SetDeadline(time.Now().Add(testTimeout)))
-	body := `{"create_request":{"key":"YQ==","start_revision":"1"}}`
-	_, err = fmt.Fprintf(nc, "POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-	require.NoError(t, err)
-	in := bufio.NewReader(nc)
-	for line := ""; line != "\r\n"; {
-		line, err = in.ReadString('\n')
+	inBubble(t, func(t *testing.T) {
+		a := newAsker(t, false)
+		nc, err := memnet.Dial(t.Context(), a.addr)
 		require.NoError(t, err)
-	}
-	for i := range 5 {
-		var size int
-		line, err := in.ReadString('\n')
+		defer func() { _ = nc.Close() }()
+		require.NoError(t, nc.SetDeadline(time.Now().Add(testTimeout)))
+		body := `{"create_request":{"key":"YQ==","start_revision":"1"}}`
+		_, err = fmt.Fprintf(nc, "POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
 		require.NoError(t, err)
-		_, err = fmt.Sscanf(line, "%x", &size)
-		require.NoError(t, err)
-		chunk := make([]byte, size+2)
-		_, err = io.ReadFull(in, chunk)
-		require.NoError(t, err)
-		require.True(t, json.Valid(chunk[:size]), string(chunk))
-		require.Equal(t, "\n\r\n", string(chunk[size-1:]))
-		a.do("POST", "/v3/kv/put", fmt.Sprintf(`{"key":"YQ==","value":"%04d"}`, i))
-	}
+		in := bufio.NewReader(nc)
+		for line := ""; line != "\r\n"; {
+			line, err = in.ReadString('\n')
+			require.NoError(t, err)
+		}
+		for i := range 5 {
+			var size int
+			line, err := in.ReadString('\n')
+			require.NoError(t, err)
+			_, err = fmt.Sscanf(line, "%x", &size)
+			require.NoError(t, err)
+			chunk := make([]byte, size+2)
+			_, err = io.ReadFull(in, chunk)
+			require.NoError(t, err)
+			require.True(t, json.Valid(chunk[:size]), string(chunk))
+			require.Equal(t, "\n\r\n", string(chunk[size-1:]))
+			a.do("POST", "/v3/kv/put", fmt.Sprintf(`{"key":"YQ==","value":"%04d"}`, i))
+		}
+	})
 }
 
 // TestStreamErrors has an error before the first document, and one after it, with the fields that clients of all versions
@@ -237,52 +246,58 @@ func TestStreamErrors(t *testing.T) {
 	const late = `{"error":{"grpc_code":4,"http_code":504,"message":"context deadline exceeded","http_status":"Gateway Timeout","code":4}}` + "\n"
 	for name, http2 := range map[string]bool{"HTTP1": false, "HTTP2": true} {
 		t.Run(name, func(t *testing.T) {
-			a := newAsker(t, http2)
-			status, answer, _ := a.do("POST", "/v3/watch", `{}`, "Grpc-Timeout", "50m")
-			require.Equal(t, 504, status)
-			require.Equal(t, late, answer)
-			status, answer, _ = a.do("POST", "/v3/watch", `{"create_request":{"key":"YQ=="}}`, "Grpc-Timeout", "500m")
-			require.Equal(t, 200, status)
-			require.Equal(t, `{"result":{`+header(1)+`,"created":true}}`+"\n"+late, answer)
+			inBubble(t, func(t *testing.T) {
+				a := newAsker(t, http2)
+				status, answer, _ := a.do("POST", "/v3/watch", `{}`, "Grpc-Timeout", "50m")
+				require.Equal(t, 504, status)
+				require.Equal(t, late, answer)
+				status, answer, _ = a.do("POST", "/v3/watch", `{"create_request":{"key":"YQ=="}}`, "Grpc-Timeout", "500m")
+				require.Equal(t, 200, status)
+				require.Equal(t, `{"result":{`+header(1)+`,"created":true}}`+"\n"+late, answer)
+			})
 		})
 	}
 }
 
 func TestBounds(t *testing.T) {
 	t.Parallel()
-	a := newAsker(t, false, func(c *server.Config) { c.MaxRequestBytes = 10_000 })
-	value := func(n int) string { return fmt.Sprintf(`{"key":"YQ==","value":%q}`, strings.Repeat("A", n)) }
-	status, answer, _ := a.do("POST", "/v3/kv/put", value(12_000))
-	require.Equal(t, 200, status, answer) // its 9,000 bytes
-	for _, n := range []int{16_000, 19_900} {
-		status, answer, _ = a.do("POST", "/v3/kv/put", value(n))
-		require.Equal(t, 400, status, answer)
-		require.Equal(t, failure("etcdserver: request is too large", 3), answer)
-	}
-	for _, n := range []int{30_000, 1 << 20} {
-		status, answer, _ = a.do("POST", "/v3/kv/put", value(n))
-		require.Equal(t, 429, status, answer)
-		require.Contains(t, answer, "received message larger than max")
-	}
-	// A document of a stream is bounded, the stream is not.
-	status, answer, _ = a.do("POST", "/v3/lease/keepalive", strings.Repeat(`{"ID":7}`, 10_000))
-	require.Equal(t, 200, status)
-	require.Equal(t, 10_000, strings.Count(answer, "\n"))
-	status, answer, _ = a.do("POST", "/v3/lease/keepalive", `{"ID":7}`+strings.Repeat(" ", 30_000)+`{"ID":7}`)
-	require.Equal(t, 200, status)
-	require.Equal(t, 1, strings.Count(answer, "\n"))
+	inBubble(t, func(t *testing.T) {
+		a := newAsker(t, false, func(c *server.Config) { c.MaxRequestBytes = 10_000 })
+		value := func(n int) string { return fmt.Sprintf(`{"key":"YQ==","value":%q}`, strings.Repeat("A", n)) }
+		status, answer, _ := a.do("POST", "/v3/kv/put", value(12_000))
+		require.Equal(t, 200, status, answer) // its 9,000 bytes
+		for _, n := range []int{16_000, 19_900} {
+			status, answer, _ = a.do("POST", "/v3/kv/put", value(n))
+			require.Equal(t, 400, status, answer)
+			require.Equal(t, failure("etcdserver: request is too large", 3), answer)
+		}
+		for _, n := range []int{30_000, 1 << 20} {
+			status, answer, _ = a.do("POST", "/v3/kv/put", value(n))
+			require.Equal(t, 429, status, answer)
+			require.Contains(t, answer, "received message larger than max")
+		}
+		// A document of a stream is bounded, the stream is not.
+		status, answer, _ = a.do("POST", "/v3/lease/keepalive", strings.Repeat(`{"ID":7}`, 10_000))
+		require.Equal(t, 200, status)
+		require.Equal(t, 10_000, strings.Count(answer, "\n"))
+		status, answer, _ = a.do("POST", "/v3/lease/keepalive", `{"ID":7}`+strings.Repeat(" ", 30_000)+`{"ID":7}`)
+		require.Equal(t, 200, status)
+		require.Equal(t, 1, strings.Count(answer, "\n"))
+	})
 }
 
 // TestDeepNesting has JSON that is nested as deep as it may be, and deeper.
 func TestDeepNesting(t *testing.T) {
-	a := newAsker(t, false)
-	for _, depth := range []int{10, 3_000, 20_000} {
-		body := strings.Repeat(`{"success":[{"request_txn":`, depth) + `{}` + strings.Repeat(`}]}`, depth)
-		status, _, _ := a.do("POST", "/v3/kv/txn", body)
-		require.Contains(t, []int{200, 400}, status)
-	}
-	status, _, _ := a.do("GET", "/health", "")
-	require.Equal(t, 200, status)
+	inBubble(t, func(t *testing.T) {
+		a := newAsker(t, false)
+		for _, depth := range []int{10, 3_000, 20_000} {
+			body := strings.Repeat(`{"success":[{"request_txn":`, depth) + `{}` + strings.Repeat(`}]}`, depth)
+			status, _, _ := a.do("POST", "/v3/kv/txn", body)
+			require.Contains(t, []int{200, 400}, status)
+		}
+		status, _, _ := a.do("GET", "/health", "")
+		require.Equal(t, 200, status)
+	})
 }
 
 // TestRestOfBodyIsNoRequest ends a stream with a bad document while more of its body is on the way. In HTTP/1 that rest
@@ -298,21 +313,23 @@ func TestRestOfBodyIsNoRequest(t *testing.T) {
 		"chunked": fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", len(bad), bad),
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newAsker(t, false)
-			conn, err := net.Dial("tcp", a.addr)
-			require.NoError(t, err)
-			defer conn.Close()
-			require.NoError(t, conn.SetDeadline(time.Now().Add(testTimeout)))
-			_, err = io.WriteString(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\n"+framing+bad)
-			require.NoError(t, err)
-			in := bufio.NewReader(conn)
-			answer, err := http.ReadResponse(in, nil)
-			require.NoError(t, err)
-			require.NoError(t, answer.Body.Close())
-			require.True(t, answer.Close, "the client is told not to use the connection again")
-			_, _ = io.WriteString(conn, smuggled) // it may be closed by now
-			rest, _ := io.ReadAll(in)
-			require.Empty(t, string(rest))
+			inBubble(t, func(t *testing.T) {
+				a := newAsker(t, false)
+				conn, err := memnet.Dial(t.Context(), a.addr)
+				require.NoError(t, err)
+				defer func() { _ = conn.Close() }()
+				require.NoError(t, conn.SetDeadline(time.Now().Add(testTimeout)))
+				_, err = io.WriteString(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\n"+framing+bad)
+				require.NoError(t, err)
+				in := bufio.NewReader(conn)
+				answer, err := http.ReadResponse(in, nil)
+				require.NoError(t, err)
+				require.NoError(t, answer.Body.Close())
+				require.True(t, answer.Close, "the client is told not to use the connection again")
+				_, _ = io.WriteString(conn, smuggled) // it may be closed by now
+				rest, _ := io.ReadAll(in)
+				require.Empty(t, string(rest))
+			})
 		})
 	}
 }
@@ -320,15 +337,17 @@ func TestRestOfBodyIsNoRequest(t *testing.T) {
 // TestShortStreamKeepsConnection: clients that renew a lease with a request each do not pay a connection each, whatever
 // their bodies were.
 func TestShortStreamKeepsConnection(t *testing.T) {
-	a := newAsker(t, false)
-	var dials atomic.Int32
-	a.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		dials.Add(1)
-		return new(net.Dialer).DialContext(ctx, network, addr)
-	}
-	for _, body := range []string{`{"ID":"7"}`, "nope" + strings.Repeat("x", 20_000), `{"ID":"7"}`} {
-		status, answer, _ := a.do("POST", "/v3/lease/keepalive", body)
-		require.Equal(t, http.StatusOK, status, answer)
-	}
-	require.EqualValues(t, 1, dials.Load())
+	inBubble(t, func(t *testing.T) {
+		a := newAsker(t, false)
+		var dials atomic.Int32
+		a.http.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			dials.Add(1)
+			return memnet.DialContext(ctx, network, addr)
+		}
+		for _, body := range []string{`{"ID":"7"}`, "nope" + strings.Repeat("x", 20_000), `{"ID":"7"}`} {
+			status, answer, _ := a.do("POST", "/v3/lease/keepalive", body)
+			require.Equal(t, http.StatusOK, status, answer)
+		}
+		require.EqualValues(t, 1, dials.Load())
+	})
 }
