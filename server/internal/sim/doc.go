@@ -17,7 +17,7 @@
 // it. [Run] of the same seed and [Options] gives the same events in the same order, which Report.Trace proves. Raft
 // draws its election timeouts from crypto/rand; the caller makes that deterministic with testing/cryptotest.
 //
-//	go test ./server/internal/sim                      the quick number of seeds, and all mutants
+//	go test ./server/internal/sim                      a sample of seeds and mutants; -tags=integration has all mutants
 //	go test ./server/internal/sim -run TestSeeds -seeds=2000 -first=1 -v
 //	go test ./server/internal/sim -run TestSeeds -seed=360 -v
 //

@@ -5,14 +5,13 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 )
 
-// checkTime bounds the search for a linearization of one history, in real time. What is not decided by then is counted
-// and not held against the run, which keeps the trace independent of the machine.
-const checkTime = 2 * time.Second
+// checkStepsMax bounds the search for a linearization of one key's history to some seconds. It counts steps, so that the
+// verdict does not depend on the machine. What is not decided by then is counted and not held against the run.
+const checkStepsMax = 20_000_000
 
 // register is the state of one key in the model: its value, or absent when empty.
 type register string
@@ -75,12 +74,36 @@ func (s *sim) checkHistory() {
 	}
 	s.counts.Histories++
 	s.counts.HistoryOps += len(ops)
-	switch porcupine.CheckOperationsTimeout(registerModel, ops, checkTime) {
+	switch linearize(ops, checkStepsMax) {
 	case porcupine.Illegal:
 		s.violate("history", "not linearizable:\n%s", s.worstKey(ops))
 	case porcupine.Unknown:
 		s.counts.Undecided++
 	}
+}
+
+// linearize checks the operations of each key, and gives a key up after stepsMax steps of the model.
+func linearize(ops []porcupine.Operation, stepsMax int) porcupine.CheckResult {
+	result := porcupine.Ok
+	for _, part := range registerModel.Partition(ops) {
+		steps := 0
+		bounded := registerModel
+		bounded.Step = func(state, input, output any) (bool, any) {
+			steps++
+			if steps > stepsMax {
+				return false, state // the search backtracks to its start
+			}
+			return registerModel.Step(state, input, output)
+		}
+		if porcupine.CheckOperations(bounded, part) {
+			continue
+		}
+		if steps <= stepsMax {
+			return porcupine.Illegal
+		}
+		result = porcupine.Unknown
+	}
+	return result
 }
 
 // mayHaveHappened leaves out operations without an answer that surely had no effect: reads, and writes of a value that
@@ -99,7 +122,7 @@ func (s *sim) mayHaveHappened(op *operation) bool {
 // worstKey prints the operations on a key that has no linearization.
 func (s *sim) worstKey(ops []porcupine.Operation) string {
 	for _, part := range registerModel.Partition(ops) {
-		if porcupine.CheckOperations(registerModel, part) {
+		if linearize(part, checkStepsMax) != porcupine.Illegal {
 			continue
 		}
 		slices.SortStableFunc(part, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -115,11 +116,17 @@ const leastCaught = 0.1
 var wholeHunt = flag.Bool("hunt", false, "run all seeds of every mutant, also when enough have caught it, to tell the share")
 
 // TestMutants plants each bug and requires that runs under faults catch it; at full size, by more than a lucky seed.
+// A default run without flags plants every fourth.
 func TestMutants(t *testing.T) {
-	for _, m := range Mutants() {
+	asked := *wholeHunt || *manySeeds > 0 || flag.Lookup("test.run").Value.String() != ""
+	all := asked || testrun.Size(integration.Enabled, true)
+	for i, m := range Mutants() {
+		h, ok := hunts[m]
+		require.True(t, ok, "%v has no hunt", m)
+		if !all && i%4 != 1 {
+			continue
+		}
 		t.Run(m.String(), func(t *testing.T) {
-			h, ok := hunts[m]
-			require.True(t, ok)
 			enough := testrun.Size(1, leastCaught*float64(h.seeds))
 			var caught []uint64
 			ran := uint64(0)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/server/internal/replica"
@@ -215,4 +216,15 @@ func TestHistoryOracle(t *testing.T) {
 			require.Zero(t, s.counts.Undecided)
 		})
 	}
+}
+
+func TestALongSearchIsUndecided(t *testing.T) {
+	var ops []porcupine.Operation
+	for i := range int64(5) {
+		ops = append(ops, porcupine.Operation{Input: &operation{kind: opPut, key: "k", value: "a"}, Call: 2 * i, Return: 2*i + 1})
+	}
+	require.Equal(t, porcupine.Ok, linearize(ops, 5))
+	require.Equal(t, porcupine.Unknown, linearize(ops, 4))
+	unwritten := porcupine.Operation{Input: &operation{kind: opGet, key: "other", got: "a", found: true}, Return: 1}
+	require.Equal(t, porcupine.Illegal, linearize(append(ops, unwritten), 4), "the other keys are still checked")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -43,7 +44,7 @@ func seedRange() (first, count uint64) {
 	if *oneSeed > 0 {
 		return *oneSeed, 1
 	}
-	return *firstSeed, cmp.Or(*manySeeds, testrun.Size[uint64](12, quickSeeds))
+	return *firstSeed, cmp.Or(*manySeeds, testrun.Size(integration.Sample[uint64](4, 12), quickSeeds))
 }
 
 // TestSeeds runs clusters under faults. One in a hundred runs twice, to see that a seed decides everything.
