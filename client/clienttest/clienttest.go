@@ -1,5 +1,7 @@
 // Package clienttest holds the behaviour that package client promises on top of any server that speaks the etcd v3 API.
 // It is test support: the tests of Latchkey's server run it against their members, and the interop tests against etcd.
+//
+// Like package client, it is part of the core. See "Core and extras" in docs/recipes/README.md.
 package clienttest
 
 import (

@@ -3,9 +3,9 @@ package clienttest
 import (
 	"context"
 	"net"
-	"net/url"
-	"strings"
 	"sync"
+
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // Link is a network whose connections can be cut, and kept from coming back.
@@ -32,14 +32,7 @@ func (l *Link) Dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	network, address := "tcp", endpoint
-	if u, err := url.Parse(endpoint); err == nil && strings.Contains(endpoint, "://") {
-		address = u.Host
-		if u.Scheme == "unix" {
-			network, address = "unix", u.Host+u.Path
-		}
-	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+	conn, err := memnet.Dial(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}

@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // Every member has the same hash at the same revision.
@@ -20,7 +22,7 @@ func testHash(t *testing.T, h *harness) {
 		for {
 			got, err := h.Client.HashKV(h.Ctx, e, rev)
 			if errors.Is(err, client.ErrFutureRevision) {
-				require.NoError(t, h.Ctx.Err()) // this member is behind
+				require.True(t, backoff.Sleep(h.Ctx, time.Millisecond), "member %s stays behind", e)
 				continue
 			}
 			require.NoError(t, err)

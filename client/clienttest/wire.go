@@ -3,7 +3,6 @@ package clienttest
 import (
 	"context"
 	"slices"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -11,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 )
 
@@ -80,7 +80,7 @@ type Wire struct {
 	// before the first call.
 	After func(c *Call, err error)
 
-	mu     sync.Mutex
+	mu     bubble.Mutex
 	n      int                                     // protected by mu; calls so far
 	before func(ctx context.Context, c *Call) Fate // protected by mu
 }

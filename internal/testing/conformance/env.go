@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // Env is the environment of one case. Its fields do not change. Methods that return no
@@ -38,6 +39,9 @@ func (e *Env) NewClient(cfg client.Config) *client.Client {
 	e.T.Helper()
 	cfg.Endpoints, cfg.Namespace = e.Endpoints, e.Namespace
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Dialer == nil {
+		cfg.Dialer = memnet.DialerFor(e.Endpoints)
+	}
 	c, err := client.New(cfg)
 	require.NoError(e.T, err)
 	e.T.Cleanup(func() { require.NoError(e.T, c.Close()) })

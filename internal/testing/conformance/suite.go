@@ -5,7 +5,7 @@
 // case gets an [Env]: a key namespace of its own, clients in that namespace, and a deadline
 // at which every wait fails. A suite adds its own helpers to a struct that embeds *Env.
 //
-// Faults are injected with clienttest's Wire and Link, which are public. internal/testing/sweep
+// Faults are injected with clienttest's Wire and Link, which are public. tests/sweep
 // repeats an operation with a fault at each of its requests.
 package conformance
 
@@ -66,7 +66,7 @@ func (s Suite[H]) Run(t *testing.T, endpoints []string, only ...string) {
 			if c.Repeats != "" {
 				t.Log("repeats", c.Repeats)
 			}
-			c.Run(t, s.NewHarness(t, endpoints))
+			OnCluster(t, endpoints, func(t *testing.T, endpoints []string) { c.Run(t, s.NewHarness(t, endpoints)) })
 		})
 	}
 	for _, c := range s.Serial {

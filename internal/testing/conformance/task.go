@@ -2,10 +2,12 @@ package conformance
 
 import (
 	"context"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 // Task is a blocking call that runs on its own goroutine.
@@ -62,9 +64,13 @@ func (t *Task[T]) MustFail() error {
 	return err
 }
 
-// MustBePending fails the case if the call has returned.
+// MustBePending fails the case if the call has returned. In virtual time it first lets the call run until it blocks:
+// its goroutine may not even have started.
 func (t *Task[T]) MustBePending() {
 	t.env.T.Helper()
+	if bubble.Contains(t.env.T) {
+		synctest.Wait()
+	}
 	if t.returned.Err() != nil {
 		t.env.T.Fatalf("the call returned: %v, %v", t.result, t.err)
 	}

@@ -1,6 +1,8 @@
 // Package barriertest holds what package barrier promises on top of any server that
 // speaks the etcd v3 API. It is test support: the tests of Latchkey's server run it
 // against their members, and the interop tests against etcd.
+//
+// Like package barrier, it is part of the core. See "Core and extras" in docs/recipes/README.md.
 package barriertest
 
 import (

@@ -18,6 +18,8 @@ const (
 	chaosMembers = 3
 	// chaosKillPart is how many steps there are to one death, on average.
 	chaosKillPart = 12
+	// chaosKills is the least number of deaths under each policy.
+	chaosKills = 5
 )
 
 var chaosGenerations = testrun.Size(60, 1000)
@@ -25,7 +27,7 @@ var chaosGenerations = testrun.Size(60, 1000)
 // ledger is what the members of a cyclic barrier have done, to be compared with what they
 // were told.
 type ledger struct {
-	ctx  context.Context // ends when there were enough generations, or something is wrong
+	ctx  context.Context // ends when there were enough generations and deaths, or something is wrong
 	stop context.CancelFunc
 
 	mu      sync.Mutex          // protects what follows
@@ -59,7 +61,7 @@ func (l *ledger) saw(name string, a barrier.Arrival) {
 	} else if fmt.Sprint(known) != fmt.Sprint(a.Members) {
 		l.faultf("generation %d: %v and %v", a.Generation, known, a.Members)
 	}
-	if len(l.rosters) >= chaosGenerations || l.fault != nil {
+	if len(l.rosters) >= chaosGenerations && l.kills >= chaosKills || l.fault != nil {
 		l.stop()
 	}
 }
@@ -86,7 +88,7 @@ func testCyclicKills(t *testing.T, h *harness) {
 		wg.Wait()
 		require.NoError(t, h.Ctx.Err(), "policy %s: stuck after %d generations", policy, len(l.rosters))
 		require.NoError(t, errors.Join(append(errs, l.fault)...), "policy %s", policy)
-		require.Greater(t, l.kills, 4, "policy %s", policy)
+		require.GreaterOrEqual(t, l.kills, chaosKills, "policy %s", policy)
 		t.Logf("%s: %d generations, %d killed", policy, len(l.rosters), l.kills)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -234,7 +235,10 @@ func testDoubleHandle(t *testing.T, h *harness) {
 
 // A barrier of a thousand, which is far more than a transaction has room for.
 func testDoubleThousand(t *testing.T, h *harness) {
-	const members, perProcess = 1000, 250
+	members, perProcess := 1000, 250
+	if bubble.Contains(t) {
+		members, perProcess = 200, 50 // saves CPU time in the default run
+	}
 	var calls []*conformance.Task[*barrier.Inside]
 	for range members / perProcess {
 		p := h.processOn(client.Config{SessionTTL: time.Minute}) // renewals may queue behind the other requests
@@ -244,7 +248,7 @@ func testDoubleThousand(t *testing.T, h *harness) {
 			}
 		}
 	}
-	h.awaitMany("job/g/m/", members-1)
+	h.awaitMany("job/g/m/", int64(members-1))
 	for _, a := range calls {
 		a.MustBePending()
 	}

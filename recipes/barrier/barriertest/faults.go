@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,32 +18,36 @@ import (
 
 // mortal returns a process that dies at its k-th request after its session was made,
 // before the server executes that or after, and a channel that is closed then.
-func (h *harness) mortal(k int, executed bool) (*process, <-chan struct{}) {
-	died := make(chan struct{})
-	var p *process
+// spare prevents the death, or returns false if it has begun.
+func (h *harness) mortal(k int, executed bool) (p *process, died <-chan struct{}, spare func() bool) {
+	dead, markDead := context.WithCancel(context.Background())
+	var decided atomic.Bool // by the k-th request or by spare, whichever is first
+	decide := func() bool { return decided.CompareAndSwap(false, true) }
 	var w clienttest.Wire
-	first := 0
 	p = h.processOn(w.Config())
-	first = w.Calls()
+	first := w.Calls()
 	w.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
 		_, closing := c.Req.(*pb.LeaseRevokeRequest) // the end of the test is no request of the dead
 		switch {
-		case c.N-first < k || closing:
+		case closing:
 			return clienttest.Arrives
-		case c.N-first == k:
-			if executed {
-				if _, err := c.Deliver(); err != nil && h.Ctx.Err() == nil {
-					h.T.Error(err)
-				}
-			}
-			if err := h.Client.Revoke(h.Ctx, p.s.ID()); err != nil && h.Ctx.Err() == nil {
+		case dead.Err() != nil:
+			return clienttest.RequestLost
+		case c.N-first < k || !decide():
+			return clienttest.Arrives
+		}
+		if executed {
+			if _, err := c.Deliver(); err != nil && h.Ctx.Err() == nil {
 				h.T.Error(err)
 			}
-			close(died)
 		}
+		if err := h.Client.Revoke(h.Ctx, p.s.ID()); err != nil && h.Ctx.Err() == nil {
+			h.T.Error(err)
+		}
+		markDead()
 		return clienttest.RequestLost
 	})
-	return p, died
+	return p, dead.Done(), decide
 }
 
 // round is one round of a double barrier; its result is how many were inside.

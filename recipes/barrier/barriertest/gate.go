@@ -138,8 +138,7 @@ func testGateCompacted(t *testing.T, h *harness) {
 	w.MustSucceed()
 
 	require.NoError(t, g.Hold(h.Ctx))
-	other, err := client.New(client.Config{Endpoints: h.Endpoints, Namespace: h.Namespace})
-	require.NoError(t, err)
+	other := h.NewClient(client.Config{})
 	w = h.Go(h.Ctx, barrier.NewGate(other, "gate").Wait)
 	require.NoError(t, other.Close())
 	require.ErrorIs(t, w.MustFail(), client.ErrClosed)

@@ -258,7 +258,7 @@ func testLossEveryStep(t *testing.T, h *harness) {
 func (h *harness) dieAt(others [3]*process, policy barrier.LossPolicy, k int, executed, last bool) bool {
 	h.T.Helper()
 	name := fmt.Sprintf("job-%s-%d-%t-%t", policy, k, executed, last)
-	mortal, died := h.mortal(k, executed)
+	mortal, died, spare := h.mortal(k, executed)
 	ctx, cancel := context.WithCancel(h.Ctx)
 	defer cancel()
 	var through atomic.Int64
@@ -277,12 +277,15 @@ func (h *harness) dieAt(others [3]*process, policy barrier.LossPolicy, k int, ex
 	select {
 	case <-died:
 	case <-three.Done():
+	}
+	if spare() { // otherwise a background request could still become the k-th
 		three.MustSucceed()
 		one.MustSucceed()
 		two.MustSucceed()
-		require.NoError(h.T, mortal.c.Close()) // or what it still sends is the k-th request after all
+		require.NoError(h.T, mortal.c.Close())
 		return false
 	}
+	conformance.Receive(h.Env, died)
 	// If it died before it came, nobody knows of it, and another one has to come. If it had
 	// been counted, that one may be too many, and goes when the others are through.
 	substitute := h.rounds(ctx, others[2], name, 3, policy, func() {})

@@ -2,6 +2,7 @@ package barriertest
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 )
@@ -33,14 +35,25 @@ func testBrokenPhase(t *testing.T, h *harness) {
 
 // The phases of a phaser that was made again do not complete those of the deleted one.
 func testDeletedPhaser(t *testing.T, h *harness) {
-	p := barrier.NewPhaser(h.Client, "job")
+	err := awaitAcrossDeletion(t, h, "job-0")
+	// In real time nothing shows that the call has begun, and one that begins after the deletion rightly succeeds.
+	for i := 1; err == nil && i < 5 && !bubble.Contains(t); i++ {
+		err = awaitAcrossDeletion(t, h, fmt.Sprint("job-", i))
+	}
+	require.ErrorIs(t, err, barrier.ErrBroken)
+}
+
+// awaitAcrossDeletion returns the result of AwaitAdvance on a phaser that is deleted, made again and advanced.
+func awaitAcrossDeletion(t *testing.T, h *harness, name string) error {
+	p := barrier.NewPhaser(h.Client, name)
 	h.register(p)
 	waiting := h.advance(p, 0)
 	waiting.MustBePending()
-	_, err := h.Client.Delete(h.Ctx, "job", client.Prefix())
+	_, err := h.Client.Delete(h.Ctx, name, client.Prefix())
 	require.NoError(t, err)
-	h.arrive(h.register(barrier.NewPhaser(h.NewClient(client.Config{}), "job")))
-	require.ErrorIs(t, waiting.MustFail(), barrier.ErrBroken)
+	h.arrive(h.register(barrier.NewPhaser(h.NewClient(client.Config{}), name)))
+	_, err = waiting.Wait()
+	return err
 }
 
 // A member that is leaving is cut off while the barrier is reset, and the record that broke it is compacted.

@@ -1,6 +1,8 @@
 // Package cachetest holds what package cache promises on top of any server that
 // speaks the etcd v3 API. It is test support: the tests of Latchkey's server run
 // it against their members, and the interop tests against etcd.
+//
+// Like package cache, it is an extra. See "Core and extras" in docs/recipes/README.md.
 package cachetest
 
 import (
@@ -146,10 +148,12 @@ type mirror struct {
 	rev    client.Revision
 	events int
 	resync int
+
+	resynced chan struct{} // has a value once a Resynced was taken
 }
 
 func newMirror(h *harness) *mirror {
-	return &mirror{h: h, items: make(map[string]client.Item[int])}
+	return &mirror{h: h, items: make(map[string]client.Item[int]), resynced: make(chan struct{}, 1)}
 }
 
 // take carries out an event, after it was checked against what is known.
@@ -159,6 +163,10 @@ func (m *mirror) take(ev cache.Event[int]) {
 	m.rev = ev.Rev
 	if ev.Type == cache.Resynced {
 		m.resync++
+		select {
+		case m.resynced <- struct{}{}:
+		default:
+		}
 		last := ""
 		for _, d := range ev.Diff {
 			require.Less(m.h.T, last, d.Key, "in order, each key once")
@@ -197,6 +205,15 @@ func (m *mirror) listen(ca *cache.Cache[int]) error {
 		}
 	}
 	return nil
+}
+
+// start runs listen on a new goroutine, and returns when that has taken the cache's present state.
+func (m *mirror) start(ca *cache.Cache[int]) <-chan error {
+	m.h.T.Helper()
+	done := make(chan error, 1)
+	go func() { done <- m.listen(ca) }()
+	conformance.Receive(m.h.Env, m.resynced)
+	return done
 }
 
 // page returns req if it reads a range of keys, and nil otherwise.

@@ -1,6 +1,8 @@
 // Package countertest holds what package counter promises on top of any server that
 // speaks the etcd v3 API. It is test support: the tests of Latchkey's server run it
 // against their members, and the interop tests against etcd.
+//
+// Like package counter, it is an extra. See "Core and extras" in docs/recipes/README.md.
 package countertest
 
 import (

@@ -23,6 +23,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 )
@@ -244,8 +245,7 @@ type who struct {
 
 func (h *harness) serve() *who {
 	h.T.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(h.T, err)
+	l := memnet.Listen(h.T)
 	w := &who{addr: l.Addr().String(), s: grpc.NewServer(), done: make(chan struct{})}
 	healthpb.RegisterHealthServer(w.s, healthyServer{})
 	go func() { defer close(w.done); _ = w.s.Serve(l) }()
@@ -283,7 +283,7 @@ func (h *harness) dial(target string, opts ...discoverygrpc.Option) *callers {
 			c.mu.Lock()
 			c.dials[addr]++
 			c.mu.Unlock()
-			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+			return memnet.Dial(ctx, addr)
 		}))
 	require.NoError(h.T, err)
 	h.T.Cleanup(func() { _ = c.conn.Close() })

@@ -7,25 +7,42 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/election"
+)
+
+const (
+	// chaosDisasters is the least number of disasters. More follow until every kind has occurred, and chaosTerms is reached.
+	chaosDisasters = 60
+	chaosKinds     = 6
+	// chaosTerms is the least number of terms that write to the log. A term may end before its first write.
+	chaosTerms = 16
+	// chaosBurst is how often a leader writes before it begins to pause.
+	chaosBurst = 8
 )
 
 // chaosNode is a process that stands again and again, and writes down that it
 // leads.
 type chaosNode struct {
-	link *clienttest.Link
-	c    *client.Client
+	link  *clienttest.Link
+	c     *client.Client
+	pause time.Duration // between writes; virtual time advances only while the leader waits
+	terms *atomic.Int64 // counts the terms of all nodes that have written
 }
 
 // lead appends the term to the log, in a transaction of the term, until it has
 // to stop.
 func (n *chaosNode) lead(ctx context.Context, l *leadership) error {
+	countTerm := sync.OnceFunc(func() { n.terms.Add(1) })
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("log/%020d/%06d", l.Term(), i)
 		_, err := l.Txn().Then(client.OpPut(key, nil), client.OpPut("last", nil)).Commit(context.WithoutCancel(ctx))
@@ -35,10 +52,14 @@ func (n *chaosNode) lead(ctx context.Context, l *leadership) error {
 			}
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if err == nil {
+			countTerm()
+		}
+		if i >= chaosBurst {
+			backoff.Sleep(ctx, n.pause)
+		}
+		if ctx.Err() != nil {
 			return nil
-		default:
 		}
 	}
 }
@@ -46,16 +67,20 @@ func (n *chaosNode) lead(ctx context.Context, l *leadership) error {
 // All that can happen happens, in an order drawn from a seed. The terms in the
 // log never go back, every one of them was observed, and observed terms grow.
 func testChaos(t *testing.T, h *harness) {
-	const nodes, disasters = 4, 60
+	const nodes = 4
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	ctx, stop := context.WithCancel(h.Ctx)
+	var terms atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, nodes)
 	all := make([]*chaosNode, nodes)
 	for i := range nodes {
-		n := &chaosNode{link: clienttest.NewLink()}
+		n := &chaosNode{link: clienttest.NewLink(), terms: &terms}
+		if bubble.Contains(t) {
+			n.pause = 100 * time.Millisecond
+		}
 		n.c = h.NewClient(client.Config{Dialer: n.link.Dial})
 		all[i] = n
 		e := election.New[string](n.c, "job", election.WithPriority(i/2), election.WithIdentity(strconv.Itoa(i)))
@@ -79,9 +104,9 @@ func testChaos(t *testing.T, h *harness) {
 		}
 	}
 	kinds := make(map[int]int)
-	for range disasters {
+	for i := 0; i < chaosDisasters || len(kinds) < chaosKinds || terms.Load() < chaosTerms; i++ {
 		now = follow()
-		kind := random.IntN(6)
+		kind := random.IntN(chaosKinds)
 		kinds[kind]++
 		h.disaster(kind, now, all[random.IntN(nodes)])
 	}
@@ -91,7 +116,7 @@ func testChaos(t *testing.T, h *harness) {
 	for _, err := range errs {
 		require.ErrorIs(t, err, context.Canceled)
 	}
-	require.Len(t, kinds, 6, "every kind of disaster")
+	require.Len(t, kinds, chaosKinds, "every kind of disaster")
 	h.AwaitKeys("job/", 0)
 	h.checkLog(seen)
 }
@@ -146,5 +171,5 @@ func (h *harness) checkLog(seen map[uint64]bool) {
 		last = max(last, kv.ModRevision)
 	}
 	h.T.Logf("%d entries of %d terms, %d terms observed", len(res.KVs), terms, len(seen))
-	require.Greater(h.T, terms, len(seen)/4, "leaders had the time to write")
+	require.GreaterOrEqual(h.T, terms, chaosTerms, "leaders had the time to write")
 }

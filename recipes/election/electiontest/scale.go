@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -33,7 +34,11 @@ func testCostOfJoining(t *testing.T, h *harness) {
 		n++
 		return conformance.Start(h.Env, func() (*leadership, error) { return e.Campaign(h.Ctx, "waiter") })
 	}
-	for n < 400 {
+	candidates := 400
+	if bubble.Contains(t) {
+		candidates = 150 // saves CPU time in the default run
+	}
+	for n < candidates {
 		join(election.WithIdentity(fmt.Sprint(n)))
 	}
 	h.AwaitKeys("job/", n)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -19,6 +20,9 @@ import (
 // server, and after it was executed but before the answer came. No key is left.
 func testCancelInFlight(t *testing.T, h *harness) {
 	rounds := testrun.Size(200, 10_000)
+	if bubble.Contains(t) {
+		rounds /= 5 // saves CPU time in the default run
+	}
 	var cancel context.CancelFunc
 	var w clienttest.Wire
 	round, created := 0, 0

@@ -3,8 +3,6 @@ package locktest
 import (
 	"context"
 	"net"
-	"net/url"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
@@ -21,11 +20,7 @@ type abyss struct{ opened chan struct{} }
 
 // dial is a client.Config.Dialer.
 func (a *abyss) dial(ctx context.Context, endpoint string) (net.Conn, error) {
-	address := endpoint
-	if u, err := url.Parse(endpoint); err == nil && strings.Contains(endpoint, "://") {
-		address = u.Host
-	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	conn, err := memnet.Dial(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
@@ -107,7 +108,7 @@ func testNames(t *testing.T, h *harness) {
 // testKubernetes looks at keys outside of the case's namespace: the refusal is about
 // the cluster.
 func testKubernetes(t *testing.T, h *harness) {
-	root, err := client.New(client.Config{Endpoints: h.Endpoints})
+	root, err := client.New(client.Config{Endpoints: h.Endpoints, Dialer: memnet.DialerFor(h.Endpoints)})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, root.Close()) }()
 	const key = "/registry/pubsubtest"

@@ -1,6 +1,8 @@
 // Package pubsubtest holds what package pubsub promises on top of any server that
 // speaks the etcd v3 API. It is test support: the tests of Latchkey's server run it
 // against their members, and the interop tests against etcd.
+//
+// Like package pubsub, it is part of the core. See "Core and extras" in docs/recipes/README.md.
 package pubsubtest
 
 import (

@@ -221,6 +221,10 @@ func testTrimInAHurry(t *testing.T, h *harness) {
 	for ctx.Err() == nil { // passes are some time apart
 		_, err := topic.Publish(ctx, "x")
 		require.NoError(t, err)
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+		}
 	}
 	close(returned)
 }

@@ -42,7 +42,9 @@ func Storm(t *testing.T, endpoints []string, seeds int, between func(seed int)) 
 			between(seed)
 		}
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
-			suite.NewHarness(t, endpoints).storm(uint64(seed), 40, &seen)
+			conformance.OnCluster(t, endpoints, func(t *testing.T, endpoints []string) {
+				suite.NewHarness(t, endpoints).storm(uint64(seed), 40, &seen)
+			})
 		})
 		if t.Failed() {
 			return

@@ -210,7 +210,7 @@ func testRate(t *testing.T, h *harness) {
 	begin := time.Now()
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil }, queue.WithRate(perSecond, 1))
 	y.wait(h)
-	require.Greater(t, time.Since(begin), (jobs-1)*time.Second/perSecond)
+	require.GreaterOrEqual(t, time.Since(begin), (jobs-1)*time.Second/perSecond)
 }
 
 func testMiddleware(t *testing.T, h *harness) {

@@ -391,20 +391,18 @@ func testNoResult(t *testing.T, h *harness) {
 			return nil
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			opts := []queue.EnqueueOption{queue.Delay(time.Hour), queue.KeepResult(time.Minute)}
-			if name == "done" {
-				opts = nil
-			}
-			id := h.enqueue(q, name, opts...)
-			results := make(chan error, 1)
-			go func() {
-				_, err := waiting.Wait(h.Ctx, id)
-				results <- err
-			}()
-			conformance.Receive(h.Env, found)
-			require.NoError(t, end(id))
-			require.ErrorIs(t, conformance.Receive(h.Env, results), queue.ErrNotFound)
-		})
+		opts := []queue.EnqueueOption{queue.Delay(time.Hour), queue.KeepResult(time.Minute)}
+		if name == "done" {
+			opts = nil
+		}
+		id := h.enqueue(q, name, opts...)
+		results := make(chan error, 1)
+		go func() {
+			_, err := waiting.Wait(h.Ctx, id)
+			results <- err
+		}()
+		conformance.Receive(h.Env, found)
+		require.NoError(t, end(id), name)
+		require.ErrorIs(t, conformance.Receive(h.Env, results), queue.ErrNotFound, name)
 	}
 }
