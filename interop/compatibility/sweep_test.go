@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/testing/sweep"
-	"github.com/latchkey-go/latchkey/internal/testing/sweep/rows"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/interop/harness"
 	"github.com/latchkey-go/latchkey/interop/internal/interoptest"
+	"github.com/latchkey-go/latchkey/tests/sweep"
+	"github.com/latchkey-go/latchkey/tests/sweep/rows"
 )
 
 // rowsAtOnce keeps a member's clients to under a hundred. With more, as the rows of queues have, health checks time out on a

@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
 )
 
 // lasting returns a cleanup that takes d.
@@ -40,8 +40,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 
 func TestSettleWaitsForTheAbandonedTasksOfItsNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
-		c, other := m.Client(), m.Client()
+		c, other := offlinetest.NewClient(t), offlinetest.NewClient(t)
 		For(c.Namespace("app/"), "a", "b").Abandon(lasting(time.Second))
 
 		require.Zero(t, settleTime(t, For(c, "a")), "another namespace")
@@ -55,7 +54,7 @@ func TestSettleWaitsForTheAbandonedTasksOfItsNames(t *testing.T) {
 
 func TestSettleWaitsForSubtasksButIsNotStarved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := For(inmemory.Start(t).Client(), "a")
+		s := For(offlinetest.NewClient(t), "a")
 		s.Start(lasting(time.Hour))
 		s.Abandon(func(ctx context.Context) {
 			lasting(time.Second)(ctx)
@@ -68,7 +67,7 @@ func TestSettleWaitsForSubtasksButIsNotStarved(t *testing.T) {
 
 func TestWaitIsARequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := inmemory.Start(t).Client()
+		c := offlinetest.NewClient(t)
 		s, timeout := For(c, "a"), c.RequestTimeout()
 		task := s.Start(lasting(timeout + time.Second))
 		err := task.Wait(t.Context())
@@ -96,7 +95,7 @@ func TestRunUndoesWhatItsCallerDoesNotGet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				s := For(inmemory.Start(t).Client(), "a")
+				s := For(offlinetest.NewClient(t), "a")
 				attempt := func() error {
 					time.Sleep(2 * time.Second)
 					return tc.result
@@ -119,7 +118,7 @@ func TestRunUndoesWhatItsCallerDoesNotGet(t *testing.T) {
 
 func TestFailedRunWaitsOnlyBrieflyForItsUndo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, start := inmemory.Start(t).Client(), time.Now()
+		c, start := offlinetest.NewClient(t), time.Now()
 		refuse := func() error { return client.ErrNoSpace }
 		require.ErrorIs(t, For(c, "a").Run(within(t, time.Hour), refuse, lasting(time.Hour)), client.ErrNoSpace)
 		require.Equal(t, c.RequestTimeout(), time.Since(start))
@@ -128,7 +127,7 @@ func TestFailedRunWaitsOnlyBrieflyForItsUndo(t *testing.T) {
 
 func TestCleanupRunsOnAClosedClient(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := inmemory.Start(t).Client()
+		c := offlinetest.NewClient(t)
 		require.NoError(t, c.Close())
 		var cause error
 		task := For(c, "a").Start(func(ctx context.Context) { cause = context.Cause(ctx) })
@@ -158,7 +157,7 @@ func TestCloseWaitsForCleanupsButNotForAttempts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				c := inmemory.Start(t).Client()
+				c := offlinetest.NewClient(t)
 				tc.begin(t, For(c, "a"))
 				start := time.Now()
 				require.NoError(t, c.Close())

@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
 )
 
 var testRecipe = &Recipe{Name: hooks.Lock}
@@ -23,12 +23,12 @@ func reportAll(ctx context.Context, c *client.Client) {
 }
 
 func TestUnsetHooksDoNotAllocate(t *testing.T) {
-	ctx, c := t.Context(), servertest.One(t).Client()
+	ctx, c := t.Context(), offlinetest.NewClient(t)
 	require.Zero(t, testing.AllocsPerRun(100_000, func() { reportAll(ctx, c) }))
 }
 
 func BenchmarkUnsetHooks(b *testing.B) {
-	ctx, c := b.Context(), servertest.One(b).Client()
+	ctx, c := b.Context(), offlinetest.NewClient(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		reportAll(ctx, c)

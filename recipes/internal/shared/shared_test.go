@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/recipes/internal/offlinetest"
 )
 
 func valueOf[T any](r Ref[T]) *T {
@@ -21,44 +21,42 @@ func valueOf[T any](r Ref[T]) *T {
 
 func TestValueBelongsToTheClientTheNamespaceAndTheKey(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
-		c := m.Client()
+		c := offlinetest.NewClient(t)
 		of := func(c *client.Client, key string) *int { return valueOf(NewRef(c, key, Config[int]{})) }
 		v := of(c.Namespace("a/b/"), "k")
 		require.Same(t, v, of(c.Namespace("a/").Namespace("b/"), "k"))
 		require.NotSame(t, v, of(c.Namespace("a/b/"), "other"))
 		require.NotSame(t, v, of(c, "k"))
-		require.NotSame(t, v, of(m.Client().Namespace("a/b/"), "k"))
+		require.NotSame(t, v, of(offlinetest.NewClient(t).Namespace("a/b/"), "k"))
 	})
 }
 
 func TestValueIsFreedWhenIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
-		c := m.Client()
+		c := offlinetest.NewClient(t)
 		var freed atomic.Int32
 		ref := NewRef(c, "k", Config[int]{Idle: 3 * sweepPause, Free: func(context.Context, *int) { freed.Add(1) }})
 		v, release := ref.Hold()
-		m.Elapse(5*sweepPause + time.Second)
+		time.Sleep(5*sweepPause + time.Second)
 		release()
-		m.Elapse(3 * sweepPause)
+		time.Sleep(3 * sweepPause)
 		require.Same(t, v, valueOf(ref), "it is kept while it is held, and for its idle time")
 		require.Zero(t, freed.Load())
-		m.Elapse(5 * sweepPause)
+		time.Sleep(5 * sweepPause)
 		require.EqualValues(t, 1, freed.Load())
 		ref.table.mu.Lock()
 		sweeping := ref.table.sweeping
 		ref.table.mu.Unlock()
 		require.False(t, sweeping)
 		require.NotSame(t, v, valueOf(ref))
-		m.Elapse(5 * sweepPause)
+		time.Sleep(5 * sweepPause)
 		require.EqualValues(t, 2, freed.Load())
 	})
 }
 
 func TestBriefValueEndsWithItsLastRelease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ref := NewRef(inmemory.Start(t).Client(), "k", Config[int]{Brief: true})
+		ref := NewRef(offlinetest.NewClient(t), "k", Config[int]{Brief: true})
 		v, release := ref.Hold()
 		for range 2 {
 			require.Same(t, v, valueOf(ref))

@@ -1,3 +1,0 @@
-// Package outage holds the test that every long-running call of the client and
-// the recipes resumes by itself after every kind of outage. It has no other code.
-package outage

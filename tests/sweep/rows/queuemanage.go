@@ -1,0 +1,143 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/tests/sweep"
+)
+
+func manageRows() []sweep.Row {
+	single := func(t queueTrial) queue.ID {
+		return t.enqueue(subjectJob, queue.Unique("key"), queue.Delay(time.Minute))
+	}
+	return append(deadLetterRows(),
+		queueRow("Delete", func(t queueTrial, op *sweep.Op) {
+			t.enqueue(subjectJob)
+			op.Call = func(ctx context.Context) error { return queue.Delete(ctx, t.Client, sweep.Name) }
+			op.Effects, op.Interfere = t.gone, nil
+		}),
+		queueRow("Queue.Pause", func(t queueTrial, op *sweep.Op) {
+			op.Call, op.Repeat, op.Effects = t.q.Pause, t.q.Pause, func() int { return sweep.Count(t.has("m/pause")) }
+		}),
+		queueRow("Queue.Resume", func(t queueTrial, op *sweep.Op) {
+			require.NoError(t, t.other.Pause(t.Ctx))
+			op.Call, op.Repeat, op.Effects = t.q.Resume, t.q.Resume, func() int { return sweep.Count(!t.has("m/pause")) }
+		}),
+		queueRow("Queue.Reshard", func(t queueTrial, op *sweep.Op) {
+			op.Call, op.Resolves = func(ctx context.Context) error { return t.q.Reshard(ctx, 3) }, true
+			op.Effects = func() int {
+				st, err := t.other.Stats(t.Ctx)
+				require.NoError(t, ignore(err, queue.ErrNoQueue))
+				return sweep.Count(st.Shards == 3)
+			}
+		}),
+		queueRow("Queue.ForgetCron", func(t queueTrial, op *sweep.Op) {
+			require.NoError(t, errorOf(t.Other.Put(t.Ctx, queuePrefix+"k/entry", []byte("0"))))
+			op.Call = func(ctx context.Context) error { return t.q.ForgetCron(ctx, "entry") }
+			op.Repeat, op.Effects = op.Call, func() int { return sweep.Count(!t.has("k/entry")) }
+		}),
+		queueRow("Queue.Purge", func(t queueTrial, op *sweep.Op) {
+			single(t)
+			op.Call, op.Effects = func(ctx context.Context) error { return counted(t.q.Purge(ctx, queue.Filter{})) }, t.gone
+			op.Repeat, op.Interfere = op.Call, nil
+		}),
+		cancelAllRow("", single, 0), cancelAllRow("/many", single, 100), cancelAllRow("/packed", queueTrial.pack, 100),
+		cancelRow("", single), cancelRow("/packed", queueTrial.pack),
+		rescheduleRow("", single), rescheduleRow("/packed", queueTrial.pack),
+		queueRow("Queue.RunNow", func(t queueTrial, op *sweep.Op) {
+			id := t.enqueue(subjectJob, queue.Delay(time.Hour))
+			//lint:ignore SA1019 it is deprecated, and must keep working
+			op.Call = func(ctx context.Context) error { return t.q.RunNow(ctx, id) } //nolint:staticcheck // as above
+			op.Repeat, op.Effects = op.Call, t.count(func(in queue.Info) bool { return in.State == queue.Ready })
+		}))
+}
+
+// gone is the effect of removing the subject.
+func (t queueTrial) gone() int { return 1 - t.queued() }
+
+// count returns a function that counts the queued subjects that match.
+func (t queueTrial) count(match func(queue.Info) bool) func() int {
+	return func() int {
+		return len(slices.DeleteFunc(t.subjects(false), func(in queue.Info) bool { return !match(in) }))
+	}
+}
+
+// counted is the verdict of a call that returns how many jobs it has changed, also with an error.
+func counted(n int, err error) error {
+	if n > 0 {
+		return nil
+	}
+	return err
+}
+
+func cancelRow(situation string, enqueue func(queueTrial) queue.ID) sweep.Row {
+	return queueRow("Queue.Cancel"+situation, func(t queueTrial, op *sweep.Op) {
+		id := enqueue(t)
+		op.Call, op.Effects = func(ctx context.Context) error { return t.q.Cancel(ctx, id) }, t.gone
+		op.Repeat = func(ctx context.Context) error { return ignore(op.Call(ctx), queue.ErrNotFound) }
+	})
+}
+
+// cancelAllRow names the subject among the IDs of some jobs that are gone.
+func cancelAllRow(situation string, enqueue func(queueTrial) queue.ID, gone int) sweep.Row {
+	return queueRow("Queue.CancelAll"+situation, func(t queueTrial, op *sweep.Op) {
+		ids := []queue.ID{enqueue(t)}
+		for i := range gone {
+			ids = append(ids, queue.ID(fmt.Sprint("0000-00-", i)))
+		}
+		op.Call = func(ctx context.Context) error {
+			n, err := t.q.CancelAll(ctx, ids...)
+			if n == 0 && err == nil && t.Destroyed() {
+				return queue.ErrNotFound // the fault has removed the job
+			}
+			return counted(n, err)
+		}
+		op.Repeat, op.Effects, op.Interfere = op.Call, t.gone, nil
+	})
+}
+
+func rescheduleRow(situation string, enqueue func(queueTrial) queue.ID) sweep.Row {
+	return queueRow("Queue.Reschedule"+situation, func(t queueTrial, op *sweep.Op) {
+		id, at := enqueue(t), time.Now().Add(time.Hour).Truncate(time.Second)
+		op.Call = func(ctx context.Context) error { return t.q.Reschedule(ctx, id, at) }
+		op.Repeat, op.Effects = op.Call, t.count(func(in queue.Info) bool { return in.Due.Equal(at) })
+	})
+}
+
+func deadLetterRows() []sweep.Row {
+	row := func(name string, call func(context.Context, *queue.DeadLetters, queue.ID) (int, error)) sweep.Row {
+		return queueRow("DeadLetters."+name, func(t queueTrial, op *sweep.Op) {
+			id, letters := t.enqueue(subjectJob, queue.Unique("key")), t.open(t.Client, queue.WithDeadMaxAge(time.Millisecond)).Dead()
+			for d, err := range t.other.Jobs(t.Ctx) {
+				require.NoError(t, err)
+				require.NoError(t, d.Finish(t.Ctx, queue.Discard(errors.New("failed"))))
+				break
+			}
+			time.Sleep(10 * time.Millisecond)
+			op.Call = func(ctx context.Context) error {
+				n, err := call(ctx, letters, id)
+				if n == 0 && err == nil && t.Destroyed() {
+					return queue.ErrNotFound // the fault has removed the letter
+				}
+				return counted(n, err)
+			}
+			op.Repeat, op.Effects = op.Call, func() int { return 1 - len(t.subjects(true)) }
+			if name == "Redrive" {
+				op.Effects, op.Resolves = t.queued, true
+			}
+		})
+	}
+	return []sweep.Row{
+		row("Redrive", func(ctx context.Context, d *queue.DeadLetters, _ queue.ID) (int, error) { return d.Redrive(ctx) }),
+		//lint:ignore SA1019 it is deprecated, and must keep working
+		row("Purge", func(ctx context.Context, d *queue.DeadLetters, id queue.ID) (int, error) { return d.Purge(ctx, id) }), //nolint:staticcheck // as above
+		row("Trim", func(ctx context.Context, d *queue.DeadLetters, _ queue.ID) (int, error) { return d.Trim(ctx) }),
+	}
+}
