@@ -3,9 +3,15 @@ package client
 import (
 	"context"
 	"sync/atomic"
+	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/latchkey-go/latchkey/client/internal/renew"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // NewSuspendable is New for a client on a machine that can be suspended: resume lets its wall clock be ahead of its
@@ -28,4 +34,14 @@ func CheckCluster(ctx context.Context, c *Client) error {
 		return err
 	}
 	return c.core.pool.Check(ctx, ep)
+}
+
+// WithoutDialer is for a test of advertised URLs, which a client with a Dialer does not use. By default it runs f in a
+// bubble, with the DialOptions that connect in memory. Those turn pipes off, so the build tag integration runs f over TCP.
+func WithoutDialer(t *testing.T, f func(t *testing.T, dial []grpc.DialOption)) {
+	if integration.Enabled {
+		f(t, nil)
+		return
+	}
+	bubble.Test(t, func(t *testing.T) { f(t, []grpc.DialOption{grpc.WithContextDialer(memnet.Dial)}) })
 }

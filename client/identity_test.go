@@ -6,16 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -90,6 +93,7 @@ func (r arrangement) expected(s servers) (running, fresh byte) {
 
 func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 	const kinds = "OXT-"
+	sample := []arrangement{"OXT", "TT-", "XT-", "T--", "XXX"}
 	for name, s := range map[string]servers{
 		"identities":                 {true, 5000, "", ""},
 		"identities and users":       {true, 5000, "p", "p"},
@@ -103,6 +107,9 @@ func TestEveryArrangementOfThreeEndpoints(t *testing.T) {
 			r := arrangement([]byte{kinds[i/16], kinds[i/4%4], kinds[i%4]})
 			if testrun.Size(i/16 > i/4%4 || i/4%4 > i%4, false) {
 				continue // a permutation of another arrangement; the client shuffles its endpoints anyway
+			}
+			if testrun.Size(!integration.Enabled, false) && !slices.Contains(sample, r) {
+				continue
 			}
 			t.Run(name+"/"+string(r), func(t *testing.T) { testArrangement(t, s, r) })
 		}
@@ -343,7 +350,6 @@ func TestASlowCheckKeepsAConnectionWithRenewals(t *testing.T) {
 	})
 }
 
-// The client has no fallback with a Dialer, so this test uses the network.
 func TestAnAdvertisedURLNeedsProof(t *testing.T) {
 	for _, c := range []struct {
 		name, identity string
@@ -359,21 +365,23 @@ func TestAnAdvertisedURLNeedsProof(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			own := newHistory("O", 1, c.identity, 100)
-			tunnel, stop := listen(t, own)
-			url, _ := listen(t, cmp.Or(c.twin, own))
-			own.set(func(h *history) { h.advertised = []string{"http://" + url} })
-			client := open(t, Config{Endpoints: []string{tunnel}, Username: "u", Password: "p", RequestTimeout: time.Minute})
-			require.NoError(t, put(t.Context(), client))
-			if c.session {
-				_, err := client.Session(t.Context())
-				require.NoError(t, err)
-			}
-			stop()
-			err := readUntil(t.Context(), client, url)
-			require.Equal(t, c.used, err == nil, "%v", err)
-			require.Zero(t, client.Epoch())
-			require.True(t, c.twin == nil || c.twin.uses() == 0)
+			WithoutDialer(t, func(t *testing.T, dial []grpc.DialOption) {
+				own := newHistory("O", 1, c.identity, 100)
+				tunnel, stop := listen(t, own)
+				url, _ := listen(t, cmp.Or(c.twin, own))
+				own.set(func(h *history) { h.advertised = []string{"http://" + url} })
+				client := open(t, Config{Endpoints: []string{tunnel}, Username: "u", Password: "p", RequestTimeout: time.Minute, DialOptions: dial})
+				require.NoError(t, put(t.Context(), client))
+				if c.session {
+					_, err := client.Session(t.Context())
+					require.NoError(t, err)
+				}
+				stop()
+				err := readUntil(t.Context(), client, url)
+				require.Equal(t, c.used, err == nil, "%v", err)
+				require.Zero(t, client.Epoch())
+				require.True(t, c.twin == nil || c.twin.uses() == 0)
+			})
 		})
 	}
 }
@@ -394,8 +402,7 @@ func readUntil(ctx context.Context, c *Client, text string) (err error) {
 }
 
 func listen(t *testing.T, h *history) (addr string, stop func()) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	l := memnet.Listen(t)
 	stop = h.serve(l)
 	t.Cleanup(stop)
 	return l.Addr().String(), stop
@@ -403,15 +410,17 @@ func listen(t *testing.T, h *history) (addr string, stop func()) {
 
 func TestSetEndpointsForgetsTheAdvertisedURLs(t *testing.T) {
 	t.Parallel()
-	own := newHistory("O", 1, "x", 100)
-	addr, _ := listen(t, own)
-	own.set(func(h *history) { h.advertised = []string{"http://" + addr} })
-	c := open(t, Config{Endpoints: []string{addr}})
-	require.NoError(t, put(t.Context(), c))
-	require.NoError(t, c.SetEndpoints("unix://"+t.TempDir()+"/none"))
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	require.ErrorIs(t, put(ctx, c), ErrUnavailable)
+	WithoutDialer(t, func(t *testing.T, dial []grpc.DialOption) {
+		own := newHistory("O", 1, "x", 100)
+		addr, _ := listen(t, own)
+		own.set(func(h *history) { h.advertised = []string{"http://" + addr} })
+		c := open(t, Config{Endpoints: []string{addr}, DialOptions: dial})
+		require.NoError(t, put(t.Context(), c))
+		require.NoError(t, c.SetEndpoints(memnet.Addr(t)))
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		require.ErrorIs(t, put(ctx, c), ErrUnavailable)
+	})
 }
 
 func TestNoSpaceIsCertainOnlyWithProof(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -20,18 +22,22 @@ var givenEndpoints = flag.String("endpoints", "", "the `cluster` for TestSuspend
 // TestSuspendedHolder: a holder's machine sleeps, and its monotonic clock with it, while the lease ends and the lock
 // passes on. Its context ends when it wakes, although it cannot reach the cluster.
 func TestSuspendedHolder(t *testing.T) {
+	if *givenEndpoints != "" {
+		testSuspendedHolder(t, strings.Split(*givenEndpoints, ","))
+		return
+	}
+	bubble.Test(t, func(t *testing.T) { testSuspendedHolder(t, servertest.One(t).Endpoints()) })
+}
+
+func testSuspendedHolder(t *testing.T, endpoints []string) {
 	const ttl = time.Hour // only the jump of the clock can use it up
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	endpoints := strings.Split(*givenEndpoints, ",")
-	if *givenEndpoints == "" {
-		endpoints = servertest.One(t).Endpoints()
-	}
 	link := clienttest.NewLink()
 	sleeper, resume, err := client.NewSuspendable(client.Config{Endpoints: endpoints, Dialer: link.Dial, SessionTTL: ttl})
 	require.NoError(t, err)
 	defer sleeper.Close()
-	other, err := client.New(client.Config{Endpoints: endpoints})
+	other, err := client.New(client.Config{Endpoints: endpoints, Dialer: memnet.DialerFor(endpoints)})
 	require.NoError(t, err)
 	defer other.Close()
 	old, err := lock.New(sleeper, t.Name()).Acquire(ctx)

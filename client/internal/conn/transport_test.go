@@ -75,6 +75,37 @@ func TestARefusedWriteIsNotSentAgain(t *testing.T) {
 	})
 }
 
+func TestAnUnprocessedStreamIsNotReopened(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var deliveries atomic.Int64
+		ep := endpointOf(t, func(f *http2.Framer, stream uint32) error {
+			deliveries.Add(1)
+			return goAway(f, stream)
+		})
+		stream, err := wire{}.Stream(t.Context(), ep, &pb.Lease_ServiceDesc.Streams[0], pb.Lease_LeaseKeepAlive_FullMethodName)
+		require.NoError(t, err)
+		require.NoError(t, stream.SendMsg(&pb.LeaseKeepAliveRequest{ID: 1}))
+		require.NoError(t, stream.CloseSend())
+		require.ErrorIs(t, stream.RecvMsg(&pb.LeaseKeepAliveResponse{}), errGoneAway)
+		require.EqualValues(t, 1, deliveries.Load())
+	})
+}
+
+func TestARefusedSnapshotIsRequestedAgain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var deliveries atomic.Int64
+		ep := endpointOf(t, func(f *http2.Framer, stream uint32) error {
+			deliveries.Add(1)
+			return f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
+		})
+		stream, err := wire{}.Stream(t.Context(), ep, &pb.Maintenance_ServiceDesc.Streams[0], pb.Maintenance_Snapshot_FullMethodName)
+		require.NoError(t, err)
+		require.NoError(t, stream.SendMsg(&pb.SnapshotRequest{}))
+		require.ErrorContains(t, stream.RecvMsg(&pb.SnapshotResponse{}), "REFUSED_STREAM")
+		require.EqualValues(t, 2, deliveries.Load())
+	})
+}
+
 func TestAWriteThatGoAwayExcludesIsNotUncertain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ep := endpointOf(t, goAway)

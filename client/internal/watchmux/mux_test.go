@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 type event struct {
@@ -277,26 +278,28 @@ func TestFullQueuePausesTheWatch(t *testing.T) {
 }
 
 func TestSpares(t *testing.T) {
-	spare := func() *fixture {
-		f := newFixture(t)
-		w := f.add(Request{Key: "k", From: 5})
-		f.sent()
-		f.respond(created(1, 9), events(1, 5))
-		f.Remove(w)
+	bubble.Test(t, func(t *testing.T) {
+		spare := func() *fixture {
+			f := newFixture(t)
+			w := f.add(Request{Key: "k", From: 5})
+			f.sent()
+			f.respond(created(1, 9), events(1, 5))
+			f.Remove(w)
+			require.Empty(t, f.sent())
+			return f
+		}
+		f := spare()
+		f.add(Request{Key: "k", From: 4})
+		require.Equal(t, "create k@4", f.sent(), "the spare started later")
+		require.Equal(t, "k5", f.taken(f.add(Request{Key: "k", From: 5})))
 		require.Empty(t, f.sent())
-		return f
-	}
-	f := spare()
-	f.add(Request{Key: "k", From: 4})
-	require.Equal(t, "create k@4", f.sent(), "the spare started later")
-	require.Equal(t, "k5", f.taken(f.add(Request{Key: "k", From: 5})))
-	require.Empty(t, f.sent())
 
-	f, sent := spare(), ""
-	for rev := range int64(SpareBatchesMax) {
-		sent += f.respond(events(1, 6+rev))
-	}
-	require.Equal(t, "cancel 1", sent, "a busy key is not followed without a consumer")
+		f, sent := spare(), ""
+		for rev := range int64(SpareBatchesMax) {
+			sent += f.respond(events(1, 6+rev))
+		}
+		require.Equal(t, "cancel 1", sent, "a busy key is not followed without a consumer")
+	})
 }
 
 func TestWatchesAreBounded(t *testing.T) {
