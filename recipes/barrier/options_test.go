@@ -18,9 +18,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 // drawn are the options of one case.
@@ -71,23 +74,24 @@ var kinds = map[string]func(*meeting){"double": (*meeting).double, "cyclic": (*m
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".")
-	endpoints := servertest.One(t).Endpoints()
-	optiontest.Run(t, 12, 200, func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, integration.Sample[uint64](4, 12), 200, func(t *testing.T, c optiontest.Case) {
 		var d drawn
 		names := generator.Draw(c.Rand, &d)
 		parties, processes, loss, hasty := 1+c.IntN(c.Callers), 1+c.IntN(4), c.IntN(2) == 0, c.IntN(2) == 0
-		for kind, run := range kinds {
-			m := &meeting{drawn: d, callers: c.Callers, parties: parties, loss: loss, hasty: hasty}
-			err := m.hold(t, client.Config{Endpoints: endpoints, Namespace: t.Name() + kind}, processes, time.Minute, run)
-			require.NoError(t, err, "%s with %v: %d callers in %d processes, loss %t, hasty %t", kind, names, c.Callers, processes, loss, hasty)
-		}
+		bubble.Test(t, func(t *testing.T) {
+			endpoints := servertest.One(t).Endpoints()
+			for kind, run := range kinds {
+				m := &meeting{drawn: d, callers: c.Callers, parties: parties, loss: loss, hasty: hasty}
+				err := m.hold(t, client.Config{Endpoints: endpoints, Namespace: t.Name() + kind}, processes, time.Minute, run)
+				require.NoError(t, err, "%s with %v: %d callers in %d processes, loss %t, hasty %t", kind, names, c.Callers, processes, loss, hasty)
+			}
+		})
 	})
 }
 
 // The defects are planted between the recipe and the server.
 func TestOptionsInCombinationFindsPlantedDefects(t *testing.T) {
 	t.Parallel()
-	endpoints := servertest.One(t).Endpoints()
 	var claim atomic.Pointer[[]byte]
 	var repeated atomic.Bool
 	for want, plant := range map[string]func(req *pb.TxnRequest, send func() *pb.TxnResponse){
@@ -127,7 +131,7 @@ func TestOptionsInCombinationFindsPlantedDefects(t *testing.T) {
 				})
 				return err
 			}
-			cfg := client.Config{Endpoints: endpoints, Namespace: t.Name(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)}}
+			cfg := client.Config{Namespace: t.Name(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)}}
 			m, limit := &meeting{callers: 4}, time.Minute
 			switch want {
 			case "left waiting":
@@ -135,7 +139,10 @@ func TestOptionsInCombinationFindsPlantedDefects(t *testing.T) {
 			case "action has run":
 				m.action = time.Millisecond
 			}
-			require.ErrorContains(t, m.hold(t, cfg, 1, limit, (*meeting).cyclic), want)
+			bubble.Test(t, func(t *testing.T) {
+				cfg.Endpoints = servertest.One(t).Endpoints()
+				require.ErrorContains(t, m.hold(t, cfg, 1, limit, (*meeting).cyclic), want)
+			})
 		})
 	}
 }
@@ -149,8 +156,7 @@ func (m *meeting) hold(t *testing.T, cfg client.Config, processes int, limit tim
 	m.generations = make(map[uint64]*generation)
 	cfg.SessionTTL = time.Minute
 	for range processes {
-		c, err := client.New(cfg)
-		require.NoError(t, err)
+		c := fixture.NewClient(t, cfg.Endpoints, cfg)
 		defer c.Close()
 		m.clients = append(m.clients, c)
 	}

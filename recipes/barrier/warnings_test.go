@@ -7,14 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c, warnings := inmemory.Start(t).WarningClient()
+		c, warnings := fixture.Start(t).WarningClient()
 		action := barrier.WithAction(func(context.Context, *barrier.Trip) error { return nil })
 		barrier.NewGate(c, "a")
 		barrier.NewPhaser(c, "a", barrier.WithMember("m"), barrier.WithOnLoss(barrier.Break))
@@ -37,7 +37,7 @@ func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
 func TestIgnoredLatchCountIsLogged(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c, warnings := inmemory.Start(t).WarningClient()
+		c, warnings := fixture.Start(t).WarningClient()
 		for _, n := range []int{2, 2, 3} {
 			require.Empty(t, warnings())
 			_, err := barrier.NewLatch(c, "a").Init(t.Context(), n)

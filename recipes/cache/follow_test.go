@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // A loop whose context is done ends, also where there is always something new.
@@ -41,7 +41,7 @@ func TestEventsEnd(t *testing.T) {
 func loggingClient(t *testing.T) (*client.Client, *strings.Builder) {
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	c, _ := inmemory.Start(t).ClientWith(client.Config{Logger: logger})
+	c, _ := fixture.Start(t).ClientWith(client.Config{Logger: logger})
 	_, err := c.Put(t.Context(), "n/a", []byte("1"))
 	require.NoError(t, err)
 	return c, &log

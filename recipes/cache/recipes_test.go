@@ -17,11 +17,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 type account struct {
@@ -65,7 +65,7 @@ func eventsUntil(t *testing.T, events iter.Seq2[client.TypedEvent[account], erro
 
 func TestKeysOfRecipesAreNotData(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ctx, member := t.Context(), inmemory.Start(t)
+		ctx, member := t.Context(), fixture.Start(t)
 		c, holder := member.Client().Namespace("shop/"), member.Client().Namespace("shop/")
 		accounts := client.NewTyped[account](c, "accounts/")
 		session := must(c.NewSession(ctx))
@@ -148,7 +148,7 @@ func checkUntouchable(t *testing.T, c *client.Client, accounts *client.Typed[acc
 // The keys that a typed list skips do not count towards the server's limit of conditions.
 func TestManyLocksDoNotFailATypedTransaction(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), inmemory.Start(t).Client()
+		ctx, c := t.Context(), fixture.Start(t).Client()
 		accounts := client.NewTyped[account](c, "accounts/")
 		for i := range 130 {
 			must(lock.New(c, fmt.Sprint("accounts/", i)).Acquire(ctx))
@@ -163,7 +163,7 @@ func TestManyLocksDoNotFailATypedTransaction(t *testing.T) {
 // A value that could be a semaphore's limit or an etcd lock is data for a program that stores such values.
 func TestValuesThatResembleARecipesAreData(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), inmemory.Start(t).Client()
+		ctx, c := t.Context(), fixture.Start(t).Client()
 		quotas := client.NewTyped[map[string]int](c, "quotas/")
 		must(quotas.Put(ctx, "api.limit", map[string]int{"limit": 5}))
 		must(quotas.Get(ctx, "api.limit"))
@@ -184,7 +184,7 @@ func TestTypeThatResemblesALockIsData(t *testing.T) {
 		Mode  string `json:"mode"`
 	}
 	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), inmemory.Start(t).Client()
+		ctx, c := t.Context(), fixture.Start(t).Client()
 		lease := must(c.Session(ctx)).ID()
 		own, instances := "api/"+lease.String(), client.NewTyped[instance](c, "services/")
 		must(instances.Put(ctx, own, instance{Owner: "ada", Mode: "active"}, client.WithLease(lease)))
@@ -210,7 +210,7 @@ func (decoder) Decode(b []byte) (string, error) { return string(b), nil }
 
 func TestValuesFromOtherWritersAreData(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), inmemory.Start(t).Client()
+		ctx, c := t.Context(), fixture.Start(t).Client()
 		must(c.Put(ctx, "quotas/api.limit", []byte(`{"limit": 5}`)))
 		require.Equal(t, 5, must(client.NewTyped[map[string]int](c, "quotas/").Get(ctx, "api.limit")).Value["limit"])
 
@@ -223,7 +223,7 @@ func TestValuesFromOtherWritersAreData(t *testing.T) {
 func TestLongestDurationMeansForeverOrIsRefused(t *testing.T) {
 	const longest = time.Duration(math.MaxInt64)
 	bubble.Test(t, func(t *testing.T) {
-		ctx, member := t.Context(), inmemory.Start(t)
+		ctx, member := t.Context(), fixture.Start(t)
 		c, _ := member.ClientWith(client.Config{DialTimeout: longest, RequestTimeout: longest, SessionTTL: longest})
 		_, err := c.Grant(ctx, longest)
 		require.Error(t, err)
@@ -252,7 +252,7 @@ func TestLongestDurationMeansForeverOrIsRefused(t *testing.T) {
 
 func TestSyncWaitsThroughAnOutage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, cut := inmemory.Start(t).CuttableClient()
+		c, cut := fixture.Start(t).CuttableClient()
 		copied := must(cache.New[int](c, "n/"))
 		defer copied.Close()
 		require.NoError(t, copied.WaitSynced(t.Context()))

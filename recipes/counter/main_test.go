@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -12,5 +13,6 @@ import (
 func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.TempInMemory()
+	integration.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }

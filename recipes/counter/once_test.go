@@ -14,7 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // A watch that waits for the cluster ends with the error of its context.
@@ -36,7 +36,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 
 func TestCountersOfOneClientDoNotConflict(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t)
 		c := m.Client()
 		var runs atomic.Int64
 		var wg sync.WaitGroup

@@ -15,16 +15,16 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/counter"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // site is a member that can be recovered, and a client that keeps running meanwhile.
 type site struct {
 	t        *testing.T
 	dir      string
-	member   atomic.Pointer[inmemory.Member]
+	member   atomic.Pointer[fixture.Member]
 	client   *client.Client
 	troubles atomic.Int64
 }
@@ -45,7 +45,7 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) start(force bool) {
-	s.member.Store(inmemory.Start(s.t, func(c *server.Config) {
+	s.member.Store(fixture.Start(s.t, func(c *server.Config) {
 		c.DataDir = s.dir
 		c.Membership.ForceNewCluster = force
 	}))

@@ -2,7 +2,6 @@ package discovery_test
 
 import (
 	"context"
-	"net"
 	"testing"
 	"time"
 
@@ -14,6 +13,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -36,23 +37,24 @@ func (p eastPicker) Pick(balancer.PickInfo) (balancer.PickResult, error) {
 }
 
 func TestResolverServesBaseBalancers(t *testing.T) {
-	balancer.Register(base.NewBalancerBuilder("east", eastPicker{}, base.Config{}))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	c := servertest.One(t).Client()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	backend := grpc.NewServer()
-	healthpb.RegisterHealthServer(backend, health.NewServer())
-	go func() { _ = backend.Serve(l) }()
-	defer backend.Stop()
-	_, err = discovery.Register(ctx, c, discovery.Instance[int]{Service: "api", Addr: l.Addr().String(), Zone: "east"})
-	require.NoError(t, err)
+	bubble.Test(t, func(t *testing.T) {
+		balancer.Register(base.NewBalancerBuilder("east", eastPicker{}, base.Config{}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		c := servertest.One(t).Client()
+		l := memnet.Listen(t)
+		backend := grpc.NewServer()
+		healthpb.RegisterHealthServer(backend, health.NewServer())
+		go func() { _ = backend.Serve(l) }()
+		defer backend.Stop()
+		_, err := discovery.Register(ctx, c, discovery.Instance[int]{Service: "api", Addr: l.Addr().String(), Zone: "east"})
+		require.NoError(t, err)
 
-	conn, err := grpc.NewClient("latchkey:///api", grpc.WithResolvers(discoverygrpc.NewBuilder(c)),
-		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"east": {}}]}`), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	defer func() { require.NoError(t, conn.Close()) }()
-	_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
-	require.NoError(t, err)
+		conn, err := grpc.NewClient("latchkey:///api", grpc.WithResolvers(discoverygrpc.NewBuilder(c)), grpc.WithContextDialer(memnet.Dial),
+			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"east": {}}]}`), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, conn.Close()) }()
+		_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+		require.NoError(t, err)
+	})
 }

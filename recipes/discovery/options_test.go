@@ -21,10 +21,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 type instance = discovery.Instance[int]
@@ -76,7 +77,7 @@ var generator = optiontest.Generator[combination]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".", "discoverygrpc")
-	optiontest.Run(t, 8, 100, func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, integration.Sample[uint64](3, 8), 100, func(t *testing.T, c optiontest.Case) {
 		var o combination
 		t.Log(c.Callers, "callers:", generator.Draw(c.Rand, &o))
 		require.Empty(t, violations(t, c, o, ""))
@@ -96,7 +97,7 @@ func TestOptionsCatchPlantedDefects(t *testing.T) {
 
 func TestImpossibleOptionsAreRefusedAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := inmemory.Start(t).Client()
+		c := fixture.Start(t).Client()
 		ended, err := c.NewSession(t.Context())
 		require.NoError(t, err)
 		require.NoError(t, ended.Close(t.Context()))
@@ -119,7 +120,7 @@ type world struct {
 	combination
 	t       *testing.T
 	defect  string
-	member  *inmemory.Member
+	member  *fixture.Member
 	clients []*client.Client
 
 	joined, left, lost atomic.Int64 // what the callers have done
@@ -136,7 +137,7 @@ func (w *world) Errorf(format string, args ...any) {
 func violations(t *testing.T, c optiontest.Case, o combination, defect string) []string {
 	w := &world{Case: c, combination: o, defect: defect}
 	bubble.Test(t, func(t *testing.T) {
-		w.t, w.member = t, inmemory.Start(t)
+		w.t, w.member = t, fixture.Start(t)
 		w.clients = []*client.Client{w.member.Client(), w.member.Client()}
 		w.churn()
 		w.balance()

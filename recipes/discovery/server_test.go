@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/latchkey-go/latchkey/recipes/discovery/discoverytest"
-	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestDiscovery(t *testing.T) {
 	t.Parallel()
-	discoverytest.Run(t, servertest.One(t).Endpoints())
+	discoverytest.Run(t, fixture.SuiteEndpoints(t, 1))
 }

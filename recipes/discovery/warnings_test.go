@@ -6,14 +6,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestKeyThatDoesNotSuitTheStrategyIsLogged(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t)
 		_, err := discovery.Register(t.Context(), m.Client(), discovery.Instance[int]{Service: "mail", Addr: "a:1"})
 		require.NoError(t, err)
 		for _, row := range []struct {

@@ -15,10 +15,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 // termsMax bounds the terms of one case.
@@ -60,27 +63,30 @@ var options = optiontest.Generator[candidate]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	cluster := servertest.One(t)
-	optiontest.Run(t, 16, 400, func(t *testing.T, c optiontest.Case) { require.NoError(t, newWorld(t, cluster, c).check()) })
+	optiontest.Run(t, integration.Sample[uint64](4, 16), 400, func(t *testing.T, c optiontest.Case) {
+		bubble.Test(t, func(t *testing.T) { require.NoError(t, newWorld(t, c).check()) })
+	})
 }
 
 // Each defect makes a candidate differ from what the checks assume.
 func TestOptionsInCombinationFindsDefects(t *testing.T) {
-	cluster := servertest.One(t)
 	for want, plant := range map[error]func(last *candidate){
 		errWrongLeader:  func(last *candidate) { last.priority, last.preempts = 9, false },
 		errNotPreempted: func(last *candidate) { last.priority, last.preempts = 9, true },
 		errTwoLeaders:   func(last *candidate) { last.name = "another" },
 	} {
 		t.Run(want.Error(), func(t *testing.T) {
-			w := newWorld(t, cluster, optiontest.NewCase(2))
-			last := &candidate{value: "2"}
-			w.candidates = []*candidate{{value: "0"}, {value: "1", priority: 1, opts: []election.Option{election.WithPriority(1)}}, last}
-			w.draw = func(int) int { return 0 }
-			if plant(last); errors.Is(want, errNotPreempted) {
-				w.patience = 100 * time.Millisecond
-			}
-			require.ErrorIs(t, w.check(), want)
+			bubble.Test(t, func(t *testing.T) {
+				w := newWorld(t, optiontest.NewCase(2))
+				last := &candidate{value: "2"}
+				w.candidates = []*candidate{{value: "0"}, {value: "1", priority: 1, opts: []election.Option{election.WithPriority(1)}}, last}
+				w.draw = func(int) int { return 0 }
+				plant(last)
+				if errors.Is(want, errNotPreempted) {
+					w.patience = 100 * time.Millisecond
+				}
+				require.ErrorIs(t, w.check(), want)
+			})
 		})
 	}
 }
@@ -107,8 +113,8 @@ type world struct {
 	waiting   []*candidate
 }
 
-func newWorld(t *testing.T, cluster *servertest.Cluster, c optiontest.Case) *world {
-	w := &world{t: t, cluster: cluster, draw: c.IntN, patience: time.Minute, elected: make(chan *candidate, c.Callers+termsMax)}
+func newWorld(t *testing.T, c optiontest.Case) *world {
+	w := &world{t: t, cluster: servertest.One(t), draw: c.IntN, patience: time.Minute, elected: make(chan *candidate, c.Callers+termsMax)}
 	w.shared = w.newClient()
 	for i := range c.Callers {
 		p := &candidate{value: strconv.Itoa(i)}
@@ -119,8 +125,7 @@ func newWorld(t *testing.T, cluster *servertest.Cluster, c optiontest.Case) *wor
 }
 
 func (w *world) newClient() *client.Client {
-	c, err := client.New(client.Config{Endpoints: w.cluster.Endpoints(), Namespace: w.t.Name() + "/", SessionTTL: time.Minute})
-	require.NoError(w.t, err)
+	c := fixture.NewClient(w.t, w.cluster.Endpoints(), client.Config{Namespace: w.t.Name() + "/", SessionTTL: time.Minute})
 	w.t.Cleanup(func() { require.NoError(w.t, c.Close()) })
 	return c
 }

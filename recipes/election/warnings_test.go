@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestIsLeaderWithoutACampaignIsLogged(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m, ctx := inmemory.Start(t), t.Context()
+		m, ctx := fixture.Start(t), t.Context()
 		c, warnings := m.WarningClient()
 		e := election.New[string](c, "a")
 		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)
@@ -36,7 +36,7 @@ func TestUnreadStepDownIsLogged(t *testing.T) {
 	t.Parallel()
 	for read, want := range map[bool]string{true: "^$", false: "StepDownRequested.*disk failed"} {
 		bubble.Test(t, func(t *testing.T) {
-			m := inmemory.Start(t)
+			m := fixture.Start(t)
 			c, warnings := m.WarningClient()
 			var sick atomic.Bool
 			l, err := election.New[string](c, "a", election.WithHealth(func(context.Context) error {
@@ -60,7 +60,7 @@ func TestUnreadStepDownIsLogged(t *testing.T) {
 func TestCampaignThatWaitsForHealthCountsForIsLeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m, ctx := inmemory.Start(t), t.Context()
+		m, ctx := fixture.Start(t), t.Context()
 		c, warnings := m.WarningClient()
 		e := election.New[string](c, "a", election.WithHealth(func(context.Context) error { return errors.New("loading") }, 0))
 		require.ErrorIs(t, e.IsLeader(ctx), election.ErrNotLeader)

@@ -12,20 +12,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 // What is called right before each side effect must not cost anything.
 func TestValidAllocatesNothing(t *testing.T) {
-	held, err := lock.New(servertest.One(t).Client(), "job", lock.WithReentrant()).Acquire(t.Context())
-	require.NoError(t, err)
-	require.Zero(t, testing.AllocsPerRun(1000, func() {
-		if !held.Valid() || held.Remaining() <= 0 {
-			t.Error("lost")
-		}
-	}))
-	require.NoError(t, held.Release(t.Context()))
+	bubble.Test(t, func(t *testing.T) {
+		held, err := lock.New(servertest.One(t).Client(), "job", lock.WithReentrant()).Acquire(t.Context())
+		require.NoError(t, err)
+		require.Zero(t, testing.AllocsPerRun(1000, func() {
+			if !held.Valid() || held.Remaining() <= 0 {
+				t.Error("lost")
+			}
+		}))
+		require.NoError(t, held.Release(t.Context()))
+	})
 }
 
 func BenchmarkValid(b *testing.B) {

@@ -8,15 +8,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestUpgradeDoesNotWaitForItsCaller(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		rw := lock.NewRW(inmemory.Start(t).Client(), "a")
+		rw := lock.NewRW(fixture.Start(t).Client(), "a")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		u, err := rw.ULock(ctx)
@@ -33,7 +33,7 @@ func TestUpgradeDoesNotWaitForItsCaller(t *testing.T) {
 func TestLockDoesNotWaitForItsCallersLeadership(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c := inmemory.Start(t).Client()
+		c := fixture.Start(t).Client()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		err := election.New[string](c, "a").Run(ctx, "", func(ctx context.Context, _ *election.Leadership[string]) error {

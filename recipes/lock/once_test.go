@@ -17,10 +17,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // In virtual time, an hour has five seconds.
@@ -28,6 +28,9 @@ const (
 	hour = 5 * time.Second
 	day  = 24 * hour
 )
+
+// rareHeartbeats saves CPU time while days pass.
+func rareHeartbeats(c *server.Config) { c.HeartbeatInterval = time.Second }
 
 // runs reports whether a call with the period runs its function, which takes d.
 func runs(t *testing.T, c *client.Client, period, d time.Duration) bool {
@@ -81,7 +84,7 @@ func TestOnceFollowsASchedule(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
-				m := inmemory.Start(t)
+				m := fixture.Start(t, rareHeartbeats)
 				c := m.Client()
 				midnight := time.Now().Truncate(day).Add(day)
 				for _, call := range calls {
@@ -111,7 +114,7 @@ func TestOnceFollowsASchedule(t *testing.T) {
 func TestOnceWithARunLongerThanItsPeriod(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t, rareHeartbeats)
 		hosts, start := []*client.Client{m.Client(), m.Client(), m.Client()}, time.Now()
 		var mu sync.Mutex // protects ran and skipped
 		var ran, skipped []int
@@ -151,7 +154,7 @@ func TestOnceRunsEachPunctualStartAfterALongRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			bubble.Test(t, func(t *testing.T) {
-				m := inmemory.Start(t)
+				m := fixture.Start(t)
 				ran := make([]bool, len(tc.starts))
 				var wg sync.WaitGroup
 				for i, at := range tc.starts {
@@ -174,7 +177,7 @@ func TestOnceLimitsACallerThatPolls(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		const period, periods = 4 * time.Second, 12
-		m := inmemory.Start(t)
+		m := fixture.Start(t)
 		c, n := m.Client(), 0
 		for end := time.Now().Add(periods*period - period/2); time.Now().Before(end); m.Elapse(period / 50) {
 			if runs(t, c, period, 0) {
@@ -188,45 +191,47 @@ func TestOnceLimitsACallerThatPolls(t *testing.T) {
 // A new leader starts the record's lease again. That must not cost a run, and a wrong clock is still reported.
 func TestOnceAfterAChangeOfLeader(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t)
-	var log bytes.Buffer
-	require.True(t, runs(t, newClient(t, cluster, client.Config{}), 24*time.Hour, 0))
-	cluster.Stop(0)
-	cluster.Restart(0)
-	cluster.WaitReady(0)
-	c, err := client.New(client.Config{Endpoints: cluster.Endpoints(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	require.NoError(t, err)
-	defer c.Close()
-	require.False(t, runs(t, c, 24*time.Hour, 0))
-	shiftRun(t, c, 1000*time.Hour)
-	require.False(t, runs(t, c, 24*time.Hour, 0))
-	shiftRun(t, c, -1023*time.Hour) // 23 hours have passed
-	require.True(t, runs(t, c, 24*time.Hour, 0))
-	require.NoError(t, c.Close())
-	require.Equal(t, 1, strings.Count(log.String(), "check the hosts' clocks"))
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		var log bytes.Buffer
+		require.True(t, runs(t, newClient(t, cluster, client.Config{}), 24*time.Hour, 0))
+		cluster.Stop(0)
+		cluster.Restart(0)
+		cluster.WaitReady(0)
+		c := fixture.NewClient(t, cluster.Endpoints(), client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		require.False(t, runs(t, c, 24*time.Hour, 0))
+		shiftRun(t, c, 1000*time.Hour)
+		require.False(t, runs(t, c, 24*time.Hour, 0))
+		shiftRun(t, c, -1023*time.Hour) // 23 hours have passed
+		require.True(t, runs(t, c, 24*time.Hour, 0))
+		require.NoError(t, c.Close())
+		require.Equal(t, 1, strings.Count(log.String(), "check the hosts' clocks"))
+	})
 }
 
 // A restored cluster starts the record's lease again, and may have the same term as the one that recorded the run.
 func TestOnceAfterARestore(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t)
-	c := newClient(t, cluster, client.Config{})
-	require.True(t, runs(t, c, 24*time.Hour, 0))
-	shiftRun(t, c, -23*time.Hour) // they pass before the restore
-	file, err := os.Create(filepath.Join(t.TempDir(), "snapshot"))
-	require.NoError(t, err)
-	_, err = c.Snapshot(t.Context(), file)
-	require.NoError(t, errors.Join(err, file.Close(), c.Close()))
-	cluster.Kill(0)
-	conf := cluster.Config(0)
-	conf.DataDir = filepath.Join(filepath.Dir(conf.DataDir), "restored")
-	_, err = server.Restore(server.RestoreConfig{
-		Snapshot: file.Name(), Name: conf.Name, DataDir: conf.DataDir, InitialCluster: conf.InitialCluster, AdvertisePeerURLs: conf.ListenPeerURLs,
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		c := newClient(t, cluster, client.Config{})
+		require.True(t, runs(t, c, 24*time.Hour, 0))
+		shiftRun(t, c, -23*time.Hour) // they pass before the restore
+		file, err := os.Create(filepath.Join(t.TempDir(), "snapshot"))
+		require.NoError(t, err)
+		_, err = c.Snapshot(t.Context(), file)
+		require.NoError(t, errors.Join(err, file.Close(), c.Close()))
+		cluster.Kill(0)
+		conf := cluster.Config(0)
+		conf.DataDir = filepath.Join(filepath.Dir(conf.DataDir), "restored")
+		_, err = server.Restore(server.RestoreConfig{
+			Snapshot: file.Name(), Name: conf.Name, DataDir: conf.DataDir, InitialCluster: conf.InitialCluster, AdvertisePeerURLs: conf.ListenPeerURLs,
+		})
+		require.NoError(t, err)
+		cluster.Restart(0)
+		cluster.WaitReady(0)
+		c = newClient(t, cluster, client.Config{})
+		require.True(t, runs(t, c, 24*time.Hour, 0))
+		require.False(t, runs(t, c, 24*time.Hour, 0))
 	})
-	require.NoError(t, err)
-	cluster.Restart(0)
-	cluster.WaitReady(0)
-	c = newClient(t, cluster, client.Config{})
-	require.True(t, runs(t, c, 24*time.Hour, 0))
-	require.False(t, runs(t, c, 24*time.Hour, 0))
 }

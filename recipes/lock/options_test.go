@@ -14,11 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 type kind string
@@ -65,11 +67,10 @@ var options = optiontest.Generator[caller]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	cluster := servertest.One(t)
 	for _, k := range []kind{mutex, rwLock, semaphore} {
 		t.Run(string(k), func(t *testing.T) {
-			optiontest.Run(t, 12, 300, func(t *testing.T, c optiontest.Case) {
-				require.NoError(t, newWorld(t, cluster, k, c).check())
+			optiontest.Run(t, integration.Sample[uint64](3, 12), 300, func(t *testing.T, c optiontest.Case) {
+				bubble.Test(t, func(t *testing.T) { require.NoError(t, newWorld(t, k, c).check()) })
 			})
 		})
 	}
@@ -78,7 +79,6 @@ func TestOptionsInCombination(t *testing.T) {
 // Each defect is planted around the product's calls.
 func TestOptionsInCombinationFindsDefects(t *testing.T) {
 	t.Parallel()
-	cluster := servertest.One(t)
 	for name, d := range map[string]struct {
 		acquire acquireFunc
 		want    error
@@ -104,13 +104,16 @@ func TestOptionsInCombinationFindsDefects(t *testing.T) {
 	} {
 		for _, k := range []kind{mutex, rwLock, semaphore} {
 			t.Run(name+"/"+string(k), func(t *testing.T) {
-				c := optiontest.NewCase(2)
-				c.Callers = 12
-				w := newWorld(t, cluster, k, c)
-				if w.acquire = d.acquire; errors.Is(d.want, errStuck) {
-					w.patience = 100 * time.Millisecond
-				}
-				require.ErrorIs(t, w.check(), d.want)
+				bubble.Test(t, func(t *testing.T) {
+					c := optiontest.NewCase(2)
+					c.Callers = 12
+					w := newWorld(t, k, c)
+					w.acquire = d.acquire
+					if errors.Is(d.want, errStuck) {
+						w.patience = 100 * time.Millisecond
+					}
+					require.ErrorIs(t, w.check(), d.want)
+				})
 			})
 		}
 	}
@@ -187,7 +190,8 @@ type world struct {
 	handles map[*caller]handle
 }
 
-func newWorld(t *testing.T, cluster *servertest.Cluster, k kind, c optiontest.Case) *world {
+func newWorld(t *testing.T, k kind, c optiontest.Case) *world {
+	cluster := servertest.One(t)
 	w := &world{rand: c.Rand, acquire: acquire, patience: time.Minute, handles: make(map[*caller]handle), changed: make(chan struct{}, 1)}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 5*time.Minute, errStuck)
 	t.Cleanup(cancel)

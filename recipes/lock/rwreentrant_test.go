@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestReentrantReaderPassesAWaitingWriter(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m, ctx := inmemory.Start(t), t.Context()
+		m, ctx := fixture.Start(t), t.Context()
 		c := m.Client()
 		rw := lock.NewRW(c, "a", lock.WithReentrant())
 		outer, err := rw.RLock(ctx)
@@ -46,7 +46,7 @@ func TestReentrantReaderPassesAWaitingWriter(t *testing.T) {
 func TestReentrantWriter(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c, ctx := inmemory.Start(t).Client(), t.Context()
+		c, ctx := fixture.Start(t).Client(), t.Context()
 		rw := lock.NewRW(c, "a", lock.WithReentrant())
 		upgrade := func(ctx context.Context) (*lock.WriteHeld, error) {
 			u, err := rw.TryULock(ctx)
@@ -92,7 +92,7 @@ func TestReentrantWriter(t *testing.T) {
 func TestUpgradeExcludesNestedReaders(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c, ctx := inmemory.Start(t).Client(), t.Context()
+		c, ctx := fixture.Start(t).Client(), t.Context()
 		rw := lock.NewRW(c, "a", lock.WithReentrant())
 		u, err := rw.ULock(ctx)
 		require.NoError(t, err)

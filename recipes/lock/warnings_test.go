@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t)
 		c, warnings := m.WarningClient()
 		lock.New(c, "a", lock.WithDelay(time.Second), lock.WithReentrant())
 		lock.NewRW(c, "a", lock.WithDelay(0), lock.WithReentrant())
@@ -43,7 +43,7 @@ func TestIgnoredOptionsAreLoggedOnce(t *testing.T) {
 func TestOverriddenLimitIsLogged(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		c, warnings := inmemory.Start(t).WarningClient()
+		c, warnings := fixture.Start(t).WarningClient()
 		require.NoError(t, lock.NewSemaphore(c, "a", 0).SetLimit(t.Context(), 4))
 		for limit, want := range map[int64]string{0: "^$", 4: "^$", 8: "stored=4 given=8"} {
 			_, err := lock.NewSemaphore(c, "a", limit).Acquire(t.Context(), 1)
@@ -57,7 +57,7 @@ func TestWaitOfAPermitHolderIsLogged(t *testing.T) {
 	t.Parallel()
 	for _, opts := range [][]lock.Option{nil, {lock.WithBarging()}} {
 		bubble.Test(t, func(t *testing.T) {
-			c, warnings := inmemory.Start(t).WarningClient()
+			c, warnings := fixture.Start(t).WarningClient()
 			s := lock.NewSemaphore(c, "a", 2, opts...)
 			p, err := s.Acquire(t.Context(), 1)
 			require.NoError(t, err)

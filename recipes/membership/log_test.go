@@ -7,14 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/membership"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestWaitForATakenIDLogsNoRecovery(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m, ctx := inmemory.Start(t), t.Context()
+		m, ctx := fixture.Start(t), t.Context()
 		c, warnings := m.WarningClient()
 		first, err := membership.Join(ctx, m.Client(), "g", "a", 0)
 		require.NoError(t, err)

@@ -17,9 +17,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/membership"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 // settle is long enough for all items to move.
@@ -43,7 +44,7 @@ var generator = optiontest.Generator[combination]{
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	generator.Complete(t, ".")
-	optiontest.Run(t, 8, 100, func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, integration.Sample[uint64](3, 8), 100, func(t *testing.T, c optiontest.Case) {
 		var o combination
 		t.Log(c.Callers, "callers:", generator.Draw(c.Rand, &o))
 		require.Empty(t, violations(t, c, o, ""))
@@ -68,7 +69,7 @@ type group struct {
 	combination
 	t       *testing.T
 	defect  string
-	member  *inmemory.Member
+	member  *fixture.Member
 	running sync.WaitGroup
 
 	mu     sync.Mutex // protects the fields below
@@ -100,7 +101,7 @@ func (g *group) Errorf(format string, args ...any) {
 func violations(t *testing.T, c optiontest.Case, o combination, defect string) []string {
 	g := &group{Case: c, combination: o, defect: defect, last: make(map[string]*membership.Share), owners: make(map[string]*caller)}
 	bubble.Test(t, func(t *testing.T) {
-		g.t, g.member = t, inmemory.Start(t)
+		g.t, g.member = t, fixture.Start(t)
 		clients := []*client.Client{g.member.Client(), g.member.Client(), g.member.Client()}
 		items := make([]string, 16+g.IntN(32))
 		for i := range items {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/membership"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // runItems runs a partitioner until stop is called or the test ends. It must not end by itself.
@@ -29,7 +29,7 @@ func runItems(t *testing.T, m *membership.Member[int], fn func(context.Context, 
 
 func TestWithRetryKeepsTheOtherItemsRunning(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		member, errBad := inmemory.Start(t), errors.New("bad input")
+		member, errBad := fixture.Start(t), errors.New("bad input")
 		var reports, bad, good atomic.Int32
 		m, err := membership.Join(t.Context(), member.Client(), "team", "a", 0, membership.WithRetry(), membership.OnTrouble(func(err error) {
 			assert.ErrorIs(t, err, errBad)
@@ -53,7 +53,7 @@ func TestWithRetryKeepsTheOtherItemsRunning(t *testing.T) {
 
 func TestItemOfARunningPartitionerIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		member := inmemory.Start(t)
+		member := fixture.Start(t)
 		m, err := membership.Join(t.Context(), member.Client(), "team", "a", 0)
 		require.NoError(t, err)
 		var calls atomic.Int32
@@ -79,7 +79,7 @@ func TestItemOfARunningPartitionerIsRefused(t *testing.T) {
 // A transaction with the share's guard can fail before the share's context ends, and with an error that names no lock.
 func TestFailedGuardIsALossOfTheShare(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		member := inmemory.Start(t)
+		member := fixture.Start(t)
 		c := member.Client()
 		m, err := membership.Join(t.Context(), c, "team", "a", 0)
 		require.NoError(t, err)

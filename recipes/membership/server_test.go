@@ -5,9 +5,10 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/membership/membershiptest"
-	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // Nothing may run on after members have left and runs have ended.
@@ -15,10 +16,11 @@ func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.Overlap()
 	testrun.TempInMemory()
+	integration.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }
 
 func TestMembership(t *testing.T) {
 	t.Parallel()
-	membershiptest.Run(t, servertest.One(t).Endpoints())
+	membershiptest.Run(t, fixture.SuiteEndpoints(t, 1))
 }

@@ -8,21 +8,23 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func TestSlowHandlersKeepEqualShares(t *testing.T) {
-	for _, c := range []struct {
+	cases := []struct {
 		takes, timeout       time.Duration
 		concurrency, batches int
 		stalls               bool // before its first call has returned
 	}{
 		{takes: 2 * time.Second, concurrency: 1},
+		{takes: 8 * time.Second, batches: 1, stalls: true},
 		{takes: 2 * time.Second, batches: 2},
 		{takes: 8 * time.Second, concurrency: 4, timeout: time.Minute},
 		{takes: 15 * time.Second, concurrency: 4, stalls: true},
-		{takes: 8 * time.Second, batches: 1, stalls: true},
-	} {
+	}
+	for _, c := range integration.Sample(cases[:2], cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, 6, func(r *groupRig) {
 				r.batches = c.batches
@@ -65,7 +67,7 @@ func TestBusyMemberIsLoggedOnlyAfterALongStall(t *testing.T) {
 
 // A member that cancels a claim because another has joined may own the partition nevertheless.
 func TestMembersThatStartTogetherGetTheirSharesAtOnce(t *testing.T) {
-	for range 10 {
+	for range integration.Sample(2, 10) {
 		inGroupBubble(t, 8, func(r *groupRig) {
 			for range 8 {
 				r.join(func(context.Context, *pubsub.Msg[string]) error { return nil })

@@ -13,9 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // hanging returns a handler that counts its calls by value and member, and ignores its context for the value "hangs".
@@ -140,7 +143,7 @@ func TestLostSessionsBuryNothing(t *testing.T) {
 			r.cluster.Elapse(25 * time.Second)
 		},
 	} {
-		for maxCrashes := 1; maxCrashes <= 2; maxCrashes++ {
+		for maxCrashes := 1; maxCrashes <= integration.Sample(1, 2); maxCrashes++ {
 			t.Run(fmt.Sprint(name, "/", maxCrashes), func(t *testing.T) {
 				inGroupBubble(t, 2, func(r *groupRig) {
 					r.publishKeys(8, "v")
@@ -215,38 +218,39 @@ func TestHangInATransactionEndsAsADeadLetter(t *testing.T) {
 // The snapshot has a cursor that marks the message as running.
 func TestRestoreBuriesNothing(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cl := servertest.One(t)
-	c, err := client.New(client.Config{Endpoints: cl.Endpoints(), SessionTTL: 2 * time.Second})
-	require.NoError(t, err)
-	defer c.Close()
-	topic, err := pubsub.Open[int](ctx, c, "t", pubsub.Unlimited(), pubsub.WithPartitions(1))
-	require.NoError(t, err)
-	_, err = topic.Publish(ctx, 1)
-	require.NoError(t, err)
-	attempts, ended := make(chan int, 16), make(chan error, 1)
-	go func() {
-		defer close(attempts)
-		ended <- topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
-			attempts <- m.Attempt
-			return work(ctx, time.Hour)
-		}, pubsub.WithMaxCrashes(1), pubsub.WithDrainTimeout(0))
-	}()
-	require.Equal(t, 1, <-attempts)
-	s, err := c.Session(ctx)
-	require.NoError(t, err)
-	require.NoError(t, c.Revoke(ctx, s.ID()))
-	require.Equal(t, 1, <-attempts)
-	snapshot(ctx, t, cl, c)(1 << 30)
-	require.Equal(t, 1, <-attempts)
-	cancel()
-	require.ErrorIs(t, <-ended, context.Canceled)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		cl := servertest.One(t)
+		c := fixture.NewClient(t, cl.Endpoints(), client.Config{SessionTTL: 2 * time.Second})
+		topic, err := pubsub.Open[int](ctx, c, "t", pubsub.Unlimited(), pubsub.WithPartitions(1))
+		require.NoError(t, err)
+		_, err = topic.Publish(ctx, 1)
+		require.NoError(t, err)
+		attempts, ended := make(chan int, 16), make(chan error, 1)
+		go func() {
+			defer close(attempts)
+			ended <- topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
+				attempts <- m.Attempt
+				return work(ctx, time.Hour)
+			}, pubsub.WithMaxCrashes(1), pubsub.WithDrainTimeout(0))
+		}()
+		require.Equal(t, 1, <-attempts)
+		s, err := c.Session(ctx)
+		require.NoError(t, err)
+		require.NoError(t, c.Revoke(ctx, s.ID()))
+		require.Equal(t, 1, <-attempts)
+		snapshot(ctx, t, cl, c)(1 << 30)
+		require.Equal(t, 1, <-attempts)
+		cancel()
+		require.ErrorIs(t, <-ended, context.Canceled)
+	})
 }
 
 // Each process is killed by the same message, while slower ones run or wait for a slot in all partitions.
 func TestCrashesBuryOnlyTheirCause(t *testing.T) {
-	for _, c := range []struct{ concurrency, batches, maxCrashes int }{{1, 0, 3}, {2, 0, 1}, {16, 0, 1}, {16, 0, 2}, {16, 0, 3}, {1, 4, 2}} {
+	cases := []struct{ concurrency, batches, maxCrashes int }{{16, 0, 2}, {1, 4, 2}, {1, 0, 3}, {2, 0, 1}, {16, 0, 1}, {16, 0, 3}}
+	for _, c := range integration.Sample(cases[:2], cases) {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			inGroupBubble(t, 4, func(r *groupRig) {
 				r.batches = c.batches

@@ -11,11 +11,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 const idleAge = 40 * time.Second
@@ -85,7 +85,7 @@ func TestUnusedTopicIsTrimmedByTheUsersOfOthers(t *testing.T) {
 
 func TestExpiredMessagesDoNotKeepTheStoreFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		member := inmemory.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
+		member := fixture.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
 		publish := func(name string) error {
 			c := member.Client()
 			defer c.Close()

@@ -13,10 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 )
 
 func TestLagReportsFailingMessagesUntilTheySucceed(t *testing.T) {
+	backoff := integration.Sample(2*time.Minute, time.Hour)
 	inGroupBubble(t, 1, func(r *groupRig) {
 		var repaired atomic.Bool
 		handle := func(_ context.Context, m *pubsub.Msg[string]) error {
@@ -30,7 +32,7 @@ func TestLagReportsFailingMessagesUntilTheySucceed(t *testing.T) {
 			r.publish("", rare)
 		}
 		r.publishKeys(5, "database is down")
-		first := r.join(handle, backoffOf(time.Hour))
+		first := r.join(handle, backoffOf(backoff))
 		want := map[string]int{"database is down": 5, long[:255]: 1, "w": 1, "x": 1}
 		time.Sleep(time.Second)
 		require.EqualValues(r, 10, r.lag().Failing)
@@ -38,13 +40,13 @@ func TestLagReportsFailingMessagesUntilTheySucceed(t *testing.T) {
 
 		first.stop()
 		<-first.done
-		r.join(handle, backoffOf(time.Hour))
+		r.join(handle, backoffOf(backoff))
 		time.Sleep(time.Minute)
 		require.EqualValues(r, 10, r.lag().Failing)
 		require.Equal(r, want, r.lag().Errors, "the next owner keeps the errors during the backoff")
 
 		repaired.Store(true)
-		time.Sleep(time.Hour)
+		time.Sleep(backoff)
 		require.Zero(r, r.lag().Failing)
 		require.Empty(r, r.lag().Errors)
 	})
@@ -110,7 +112,7 @@ func TestRetainedAndPreviewSeekFromEveryOffset(t *testing.T) {
 			return offsets
 		}
 		r.publishKeys(10, "old")
-		time.Sleep(time.Hour)
+		time.Sleep(integration.Sample(time.Minute, time.Hour))
 		later := time.Now()
 		_, err := idle.Publish(ctx, "its key sorts before the others")
 		require.NoError(r, err)

@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -14,5 +15,6 @@ func TestMain(m *testing.M) {
 	testrun.Quiet()
 	testrun.Overlap()
 	testrun.TempInMemory()
+	integration.ExamplesNeedRealTime()
 	goleak.VerifyTestMain(m)
 }

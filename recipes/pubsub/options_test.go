@@ -11,9 +11,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/internal/forever"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
-	"github.com/latchkey-go/latchkey/recipes/internal/optiontest"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+	"github.com/latchkey-go/latchkey/tests/optiontest"
 )
 
 // task is a message that tells its handler what to do.
@@ -206,10 +207,10 @@ type wrappedKey struct{}
 func TestOptionsInCombination(t *testing.T) {
 	t.Parallel()
 	options.Complete(t, ".")
-	optiontest.Run(t, 8, 200, func(t *testing.T, c optiontest.Case) {
+	optiontest.Run(t, integration.Sample[uint64](3, 8), 200, func(t *testing.T, c optiontest.Case) {
 		bubble.Test(t, func(t *testing.T) {
 			w := &world{
-				groupRig: &groupRig{T: t, cluster: inmemory.Start(t)}, plan: plan{concurrency: 16, attempts: 20, drain: 10 * time.Second},
+				groupRig: &groupRig{T: t, cluster: fixture.Start(t)}, plan: plan{concurrency: 16, attempts: 20, drain: 10 * time.Second},
 				states: make(map[task]*taskState), running: make(map[*call]bool),
 			}
 			t.Log(options.Draw(c.Rand, &w.plan))

@@ -20,11 +20,13 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // consumers runs every kind of consumer of a topic until the test ends.
@@ -93,37 +95,35 @@ func TestConsumersAndPublishersOutlastAChangedCluster(t *testing.T) {
 	for name, bump := range map[string]int64{"re-created": 0, "restored": -1, "restored with a bump": 1 << 30} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			cl := servertest.One(t)
-			// A restored cluster keeps the members' keys for their TTL.
-			c, err := client.New(client.Config{Endpoints: cl.Endpoints(), SessionTTL: 2 * time.Second})
-			require.NoError(t, err)
-			defer c.Close()
-			open := func(c *client.Client) *pubsub.Topic[string] {
-				topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
-				require.NoError(t, err)
-				return topic
-			}
-			other, err := client.New(client.Config{Endpoints: cl.Endpoints()})
-			require.NoError(t, err)
-			defer other.Close()
-			producer, all := open(other), consume(ctx, t, c, open(c))
-			publish := func(v string) {
-				_, err := producer.Publish(ctx, v)
-				require.NoError(t, err)
-				all.expect(ctx, t, v)
-			}
-			publish("in the snapshot")
-			replace := snapshot(ctx, t, cl, c)
-			for range 100 {
-				_, err := other.Put(ctx, "revision", nil)
-				require.NoError(t, err)
-			}
-			publish("after the snapshot")
-			replace(bump)
-			publish("first")
-			publish("second")
+			bubble.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				cl := servertest.One(t)
+				// A restored cluster keeps the members' keys for their TTL.
+				c := fixture.NewClient(t, cl.Endpoints(), client.Config{SessionTTL: 2 * time.Second})
+				open := func(c *client.Client) *pubsub.Topic[string] {
+					topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
+					require.NoError(t, err)
+					return topic
+				}
+				other := fixture.NewClient(t, cl.Endpoints(), client.Config{})
+				producer, all := open(other), consume(ctx, t, c, open(c))
+				publish := func(v string) {
+					_, err := producer.Publish(ctx, v)
+					require.NoError(t, err)
+					all.expect(ctx, t, v)
+				}
+				publish("in the snapshot")
+				replace := snapshot(ctx, t, cl, c)
+				for range 100 {
+					_, err := other.Put(ctx, "revision", nil)
+					require.NoError(t, err)
+				}
+				publish("after the snapshot")
+				replace(bump)
+				publish("first")
+				publish("second")
+			})
 		})
 	}
 }
@@ -132,41 +132,45 @@ func TestConsumersAndPublishersOutlastAChangedCluster(t *testing.T) {
 // one. It must not be stored where readers do not look.
 func TestPublishAcrossARestore(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cl := servertest.One(t)
-	var wire clienttest.Wire
-	conf := wire.Config()
-	conf.Endpoints = cl.Endpoints()
-	c, err := client.New(conf)
-	require.NoError(t, err)
-	defer c.Close()
-	topic, err := pubsub.Open[string](ctx, c, "t", pubsub.Unlimited())
-	require.NoError(t, err)
-	restore := snapshot(ctx, t, cl, c)
-	for range 100 {
-		_, err := topic.Publish(ctx, "lost with the old cluster")
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		cl := servertest.One(t)
+		var holding atomic.Bool
+		sent, restored := make(chan struct{}), make(chan struct{})
+		signal := sync.OnceFunc(func() { close(sent) })
+		c := fixture.NewClient(t, cl.Endpoints(), conformance.Intercept(func(_ context.Context, _, _ any, send func() error) error {
+			if holding.Load() {
+				signal()
+				<-restored
+			}
+			return send()
+		}))
+		topic, err := pubsub.Open[string](ctx, c, "t", pubsub.Unlimited())
 		require.NoError(t, err)
-	}
-	sent, restored := make(chan struct{}), make(chan struct{})
-	hold := sync.OnceFunc(func() { close(sent); <-restored })
-	wire.Before(func(context.Context, *clienttest.Call) clienttest.Fate { hold(); return clienttest.Arrives })
-	var at pubsub.Offset
-	published := make(chan error)
-	go func() {
-		var err error
-		at, err = topic.Publish(ctx, "across")
-		published <- err
-	}()
-	<-sent
-	restore(-1)
-	close(restored)
-	require.NoError(t, <-published)
-	res, err := c.Get(ctx, "topic/t:log/", client.Prefix(), client.MinCreateRevision(at.Revision), client.KeysOnly())
-	require.NoError(t, err)
-	require.Len(t, res.KVs, 1)
-	id := res.KVs[0].Key[len("topic/t:log/00/"):]
-	require.Less(t, id, fmt.Sprintf("%016x", int64(at.Revision)), "the seed is below the create revision")
+		restore := snapshot(ctx, t, cl, c)
+		for range 100 {
+			_, err := topic.Publish(ctx, "lost with the old cluster")
+			require.NoError(t, err)
+		}
+		holding.Store(true)
+		var at pubsub.Offset
+		published := make(chan error)
+		go func() {
+			var err error
+			at, err = topic.Publish(ctx, "across")
+			published <- err
+		}()
+		<-sent
+		restore(-1)
+		close(restored)
+		require.NoError(t, <-published)
+		res, err := c.Get(ctx, "topic/t:log/", client.Prefix(), client.MinCreateRevision(at.Revision), client.KeysOnly())
+		require.NoError(t, err)
+		require.Len(t, res.KVs, 1)
+		id := res.KVs[0].Key[len("topic/t:log/00/"):]
+		require.Less(t, id, fmt.Sprintf("%016x", int64(at.Revision)), "the seed is below the create revision")
+	})
 }
 
 // snapshot saves a cluster of one. replace restores it with a revision bump, or
@@ -178,6 +182,8 @@ func snapshot(ctx context.Context, t *testing.T, cl *servertest.Cluster, c *clie
 	require.NoError(t, errors.Join(err, file.Close()))
 	return func(bump int64) {
 		cl.Kill(0)
+		// Subscribers resume by the millisecond of their last message. In a bubble, a restart alone takes no time.
+		backoff.Sleep(ctx, time.Millisecond)
 		cfg := cl.Config(0)
 		cfg.DataDir, cfg.InitialClusterToken = filepath.Join(filepath.Dir(cfg.DataDir), "new"), "new"
 		if bump != 0 {
@@ -193,138 +199,144 @@ func snapshot(ctx context.Context, t *testing.T, cl *servertest.Cluster, c *clie
 
 func TestFullStore(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.QuotaBytes = 4 << 20 })).Client()
-	topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
-	require.NoError(t, err)
-	n := 0
-	for ; err == nil; n++ {
-		_, err = topic.Publish(ctx, strings.Repeat("x", 20<<10))
-	}
-	require.ErrorIs(t, err, client.ErrNoSpace)
-	_, err = c.Put(ctx, "lock", nil)
-	require.NoError(t, err, "publishers stop while there is room")
-	small, err := pubsub.Open[string](ctx, c, "t/small", pubsub.MaxAge(time.Hour))
-	require.NoError(t, err)
-	_, err = small.Publish(ctx, strings.Repeat("x", 20<<10))
-	require.NoError(t, err, "a topic that holds little takes more")
-	for i := 0; err == nil; i++ {
-		_, err = c.Put(ctx, fmt.Sprint("other/", i), make([]byte, 20<<10))
-	}
-	require.ErrorIs(t, err, client.ErrNoSpace)
-
-	for b, err := range topic.Group("g").Batches(ctx, 16, 0) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.QuotaBytes = 4 << 20 })).Client()
+		topic, err := pubsub.Open[string](ctx, c, "t", pubsub.MaxAge(time.Hour), pubsub.WithPartitions(1))
 		require.NoError(t, err)
-		if n -= len(b.Messages); n == 1 {
-			b.Done()
-			break
+		n := 0
+		for ; err == nil; n++ {
+			_, err = topic.Publish(ctx, strings.Repeat("x", 20<<10))
 		}
-	}
-	lag, err := topic.Group("g").Lag(ctx)
-	require.NoError(t, err)
-	require.Zero(t, lag.Messages, "a new group has worked and stored its cursor")
-	require.NoError(t, topic.SetRetention(ctx, pubsub.Retention{Messages: 1}))
-	trimmed, err := topic.Trim(ctx)
-	require.NoError(t, err)
-	require.Greater(t, trimmed.Keys, int64(100))
+		require.ErrorIs(t, err, client.ErrNoSpace)
+		_, err = c.Put(ctx, "lock", nil)
+		require.NoError(t, err, "publishers stop while there is room")
+		small, err := pubsub.Open[string](ctx, c, "t/small", pubsub.MaxAge(time.Hour))
+		require.NoError(t, err)
+		_, err = small.Publish(ctx, strings.Repeat("x", 20<<10))
+		require.NoError(t, err, "a topic that holds little takes more")
+		for i := 0; err == nil; i++ {
+			_, err = c.Put(ctx, fmt.Sprint("other/", i), make([]byte, 20<<10))
+		}
+		require.ErrorIs(t, err, client.ErrNoSpace)
+
+		for b, err := range topic.Group("g").Batches(ctx, 16, 0) {
+			require.NoError(t, err)
+			if n -= len(b.Messages); n == 1 {
+				b.Done()
+				break
+			}
+		}
+		lag, err := topic.Group("g").Lag(ctx)
+		require.NoError(t, err)
+		require.Zero(t, lag.Messages, "a new group has worked and stored its cursor")
+		require.NoError(t, topic.SetRetention(ctx, pubsub.Retention{Messages: 1}))
+		trimmed, err := topic.Trim(ctx)
+		require.NoError(t, err)
+		require.Greater(t, trimmed.Keys, int64(100))
+	})
 }
 
 // A full etcd refuses every transaction with a put. Trimming still deletes, and a
 // member continues when there is room again.
 func TestFullStoreWithoutAReserve(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var full atomic.Bool
-	refused := make(chan struct{}, 1)
-	refuse := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if !full.Load() || !(&clienttest.Call{Req: req}).Puts() {
-			return invoke(ctx, method, req, reply, cc, opts...)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var full atomic.Bool
+		refused := make(chan struct{}, 1)
+		refuse := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			if !full.Load() || !(&clienttest.Call{Req: req}).Puts() {
+				return invoke(ctx, method, req, reply, cc, opts...)
+			}
+			select {
+			case refused <- struct{}{}:
+			default:
+			}
+			return rpctypes.ErrGRPCNoSpace
 		}
-		select {
-		case refused <- struct{}{}:
-		default:
-		}
-		return rpctypes.ErrGRPCNoSpace
-	}
-	c, err := client.New(client.Config{
-		Endpoints: servertest.One(t).Endpoints(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(refuse)},
-	})
-	require.NoError(t, err)
-	defer c.Close()
-	topic, err := pubsub.Open[int](ctx, c, "t", pubsub.Unlimited())
-	require.NoError(t, err)
-	for i := range 100 {
-		_, err := topic.Publish(ctx, i, pubsub.Key("k"))
+		c := fixture.NewClient(t, servertest.One(t).Endpoints(), client.Config{
+			DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(refuse)},
+		})
+		topic, err := pubsub.Open[int](ctx, c, "t", pubsub.Unlimited())
 		require.NoError(t, err)
-	}
-	full.Store(true)
-	for range 2 {
-		err = topic.SetRetention(ctx, pubsub.Retention{Messages: 10})
-		require.ErrorIs(t, err, client.ErrNoSpace)
-		require.ErrorContains(t, err, "was trimmed to messages 10")
-	}
-	_, err = topic.Trim(ctx)
-	require.NoError(t, err)
-	<-refused
-	go func() {
+		for i := range 100 {
+			_, err := topic.Publish(ctx, i, pubsub.Key("k"))
+			require.NoError(t, err)
+		}
+		full.Store(true)
+		for range 2 {
+			err = topic.SetRetention(ctx, pubsub.Retention{Messages: 10})
+			require.ErrorIs(t, err, client.ErrNoSpace)
+			require.ErrorContains(t, err, "was trimmed to messages 10")
+		}
+		_, err = topic.Trim(ctx)
+		require.NoError(t, err)
 		<-refused
-		full.Store(false)
-	}()
-	for b, err := range topic.Group("g").Batches(ctx, 10, time.Hour) {
-		require.NoError(t, err)
-		require.Equal(t, 90, b.Messages[0].Value)
-		break
-	}
+		go func() {
+			<-refused
+			full.Store(false)
+		}()
+		for b, err := range topic.Group("g").Batches(ctx, 10, time.Hour) {
+			require.NoError(t, err)
+			require.Equal(t, 90, b.Messages[0].Value)
+			break
+		}
+	})
 }
 
 // A member whose handler is stuck reads ahead a limited number of bytes.
 func TestReadAheadIsLimitedInBytes(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	topic, err := pubsub.Open[[]byte](ctx, servertest.One(t).Client(), "t",
-		pubsub.Unlimited(), pubsub.WithPartitions(32), pubsub.WithCodec(client.Raw()))
-	require.NoError(t, err)
-	for range 8 {
-		_, err := topic.Publish(ctx, make([]byte, 200<<10), pubsub.Key("k"))
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		topic, err := pubsub.Open[[]byte](ctx, servertest.One(t).Client(), "t",
+			pubsub.Unlimited(), pubsub.WithPartitions(32), pubsub.WithCodec(client.Raw()))
 		require.NoError(t, err)
-	}
-	for b, err := range topic.Group("g").Batches(ctx, 8, 200*time.Millisecond) {
-		require.NoError(t, err)
-		require.LessOrEqual(t, len(b.Messages), 2, "a partition has 512 KiB")
-		break
-	}
+		for range 8 {
+			_, err := topic.Publish(ctx, make([]byte, 200<<10), pubsub.Key("k"))
+			require.NoError(t, err)
+		}
+		for b, err := range topic.Group("g").Batches(ctx, 8, 200*time.Millisecond) {
+			require.NoError(t, err)
+			require.LessOrEqual(t, len(b.Messages), 2, "a partition has 512 KiB")
+			break
+		}
+	})
 }
 
 // A pipeline whose next topic finds no space waits, and buries nothing.
 func TestFullStoreCostsNoAttempt(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	topic, err := pubsub.Open[int](ctx, servertest.One(t).Client(), "t", pubsub.Unlimited())
-	require.NoError(t, err)
-	_, err = topic.Publish(ctx, 1)
-	require.NoError(t, err)
-	var attempts []int
-	runs := 0
-	err = topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
-		attempts = append(attempts, m.Attempt)
-		if len(attempts) == 1 {
-			return client.ErrNoSpace
-		}
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		return m.Tx(ctx, func(*client.Tx) error {
-			runs++
-			if runs == 1 {
+		topic, err := pubsub.Open[int](ctx, servertest.One(t).Client(), "t", pubsub.Unlimited())
+		require.NoError(t, err)
+		_, err = topic.Publish(ctx, 1)
+		require.NoError(t, err)
+		var attempts []int
+		runs := 0
+		err = topic.Group("g").Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
+			attempts = append(attempts, m.Attempt)
+			if len(attempts) == 1 {
 				return client.ErrNoSpace
 			}
-			return nil
-		})
-	}, pubsub.WithMaxAttempts(1))
-	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, []int{1, 1}, attempts)
-	require.Equal(t, 2, runs, "the transaction is repeated within the call")
+			defer cancel()
+			return m.Tx(ctx, func(*client.Tx) error {
+				runs++
+				if runs == 1 {
+					return client.ErrNoSpace
+				}
+				return nil
+			})
+		}, pubsub.WithMaxAttempts(1))
+		require.ErrorIs(t, err, context.Canceled)
+		require.Equal(t, []int{1, 1}, attempts)
+		require.Equal(t, 2, runs, "the transaction is repeated within the call")
+	})
 }
 
 // Serve answers for a handler that exits, and returns although another ignores its context.
@@ -334,7 +346,7 @@ func TestServeOutlivesItsHandlers(t *testing.T) {
 }
 
 func serveOutlivesItsHandlers(t *testing.T) {
-	c := inmemory.Start(t).Client()
+	c := fixture.Start(t).Client()
 	s := pubsub.NewService[string, int](c, "s")
 	serving, stop := context.WithCancel(t.Context())
 	defer stop()

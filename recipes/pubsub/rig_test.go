@@ -16,8 +16,8 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 type handlerFunc = func(context.Context, *pubsub.Msg[string]) error
@@ -25,7 +25,7 @@ type handlerFunc = func(context.Context, *pubsub.Msg[string]) error
 // groupRig is a topic "t" with a group "g" in virtual time. It records what its processes log and report.
 type groupRig struct {
 	*testing.T
-	cluster *inmemory.Member
+	cluster *fixture.Member
 	client  *client.Client
 	topic   *pubsub.Topic[string]
 	group   *pubsub.Group[string]
@@ -35,7 +35,7 @@ type groupRig struct {
 
 func inGroupBubble(t *testing.T, partitions int, test func(r *groupRig)) {
 	bubble.Test(t, func(t *testing.T) {
-		r := &groupRig{T: t, cluster: inmemory.Start(t)}
+		r := &groupRig{T: t, cluster: fixture.Start(t)}
 		r.client = r.cluster.Client()
 		r.topic = r.open(r.client, pubsub.Unlimited(), pubsub.WithPartitions(partitions))
 		r.group = r.topic.Group("g")

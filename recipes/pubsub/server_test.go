@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/latchkey-go/latchkey/recipes/pubsub/pubsubtest"
-	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestPubsub(t *testing.T) {
 	t.Parallel()
-	pubsubtest.Run(t, servertest.One(t).Endpoints())
+	pubsubtest.Run(t, fixture.SuiteEndpoints(t, 1))
 }

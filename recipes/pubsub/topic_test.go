@@ -20,16 +20,16 @@ import (
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // topicRig is a topic "t" in virtual time, whose client records drops and warnings.
 type topicRig struct {
 	*testing.T
 	ctx      context.Context
-	member   *inmemory.Member
+	member   *fixture.Member
 	client   *client.Client
 	topic    *pubsub.Topic[int]
 	dropped  sync.Map // by consumer, *atomic.Int64
@@ -50,7 +50,7 @@ func inTopicBubble(t *testing.T, opts []pubsub.Option, f func(*topicRig)) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		r := &topicRig{T: t, ctx: ctx, member: inmemory.Start(t)}
+		r := &topicRig{T: t, ctx: ctx, member: fixture.Start(t)}
 		r.client, _ = r.member.ClientWith(client.Config{
 			Logger: slog.New(slog.NewTextHandler(r, nil)),
 			Hooks:  hooks.Set{Drop: func(d hooks.Drop) { r.drops(d.Group).Add(d.Count) }},

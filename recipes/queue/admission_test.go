@@ -18,33 +18,33 @@ import (
 )
 
 // paths are the ways to enqueue a job. Each gives up after some seconds if it has to wait.
-var paths = map[string]func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error{
-	"Enqueue": func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
+var paths = map[string]func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error{
+	"Enqueue": func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
 		return errorOf(f.Enqueue(ctx, v, opts...))
 	},
-	"EnqueueBatch": func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
+	"EnqueueBatch": func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
 		return errorOf(f.EnqueueBatch(ctx, queue.Item[string]{Value: v, Opts: opts}))
 	},
-	"EnqueueTx": func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
+	"EnqueueTx": func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
 		return f.client.Update(ctx, func(tx *client.Tx) error { return errorOf(f.EnqueueTx(tx, v, opts...)) })
 	},
-	"Producer": func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
+	"Producer": func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
 		pending, err := ok(f.Producer())(f).Send(ctx, v, opts...)
 		if err != nil {
 			return err
 		}
 		return errorOf(pending.Wait(ctx))
 	},
-	"Cron": func(f *fixture, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
+	"Cron": func(f *producerRig, ctx context.Context, v string, opts ...queue.EnqueueOption) error {
 		ok(f.client.Put(ctx, "q/jobs/k/"+v, []byte("0")))(f) // so that it has missed a tick
 		return f.Cron(ctx, queue.Cron[string]{Name: v, Schedule: "@yearly", CatchUp: 9000 * time.Hour, Opts: opts, Job: func(time.Time) string { return v }})
 	},
 }
 
-func forEachPath(t *testing.T, test func(f *fixture, add func(string, ...queue.EnqueueOption) error), opts ...queue.Option) {
+func forEachPath(t *testing.T, test func(f *producerRig, add func(string, ...queue.EnqueueOption) error), opts ...queue.Option) {
 	for name, path := range paths {
 		t.Run(name, func(t *testing.T) {
-			withQueue(t, func(f *fixture) {
+			withQueue(t, func(f *producerRig) {
 				test(f, func(v string, opts ...queue.EnqueueOption) error {
 					ctx, cancel := context.WithTimeout(f.ctx, 2*time.Second)
 					defer cancel()
@@ -56,7 +56,7 @@ func forEachPath(t *testing.T, test func(f *fixture, add func(string, ...queue.E
 }
 
 func TestEveryPathKeepsAJobsPromises(t *testing.T) {
-	forEachPath(t, func(f *fixture, add func(string, ...queue.EnqueueOption) error) {
+	forEachPath(t, func(f *producerRig, add func(string, ...queue.EnqueueOption) error) {
 		ok(f.Enqueue(f.ctx, "1", queue.Group("g"), queue.Unique("first")))(f)
 		if err := add("duplicate", queue.Unique("first")); err != nil { // Cron drops the tick
 			require.ErrorIs(f.T, err, queue.ErrDuplicate)
@@ -72,7 +72,7 @@ func TestEveryPathKeepsAJobsPromises(t *testing.T) {
 }
 
 func TestEveryPathRefusesADelayBeyondTheTTL(t *testing.T) {
-	forEachPath(t, func(f *fixture, add func(string, ...queue.EnqueueOption) error) {
+	forEachPath(t, func(f *producerRig, add func(string, ...queue.EnqueueOption) error) {
 		for _, late := range []queue.EnqueueOption{queue.Delay(time.Hour), queue.At(time.Now().Add(2 * time.Hour))} {
 			if err := add(rand.Text(), queue.TTL(time.Hour), late); strings.HasSuffix(f.T.Name(), "Cron") {
 				require.NoError(f.T, err, "Cron ignores delays")
@@ -84,7 +84,7 @@ func TestEveryPathRefusesADelayBeyondTheTTL(t *testing.T) {
 }
 
 func TestEveryPathUsesTheSettingsOfARecreatedQueue(t *testing.T) {
-	forEachPath(t, func(f *fixture, add func(string, ...queue.EnqueueOption) error) {
+	forEachPath(t, func(f *producerRig, add func(string, ...queue.EnqueueOption) error) {
 		recreate := func(priorities int) {
 			require.NoError(f.T, queue.Delete(f.ctx, f.client, "jobs"))
 			f.open(f.client, queue.WithPriorities(priorities), queue.WithShards(1+priorities))
@@ -101,7 +101,7 @@ func TestEveryPathUsesTheSettingsOfARecreatedQueue(t *testing.T) {
 }
 
 func TestTransactionsKeepTheLengthLimit(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		stage := func(jobs int, then error) error {
 			return f.client.Update(f.ctx, func(tx *client.Tx) error {
 				for range jobs {
@@ -125,7 +125,7 @@ func TestTransactionsKeepTheLengthLimit(t *testing.T) {
 }
 
 func TestRescheduleKeepsTheTTL(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		id := ok(f.Enqueue(f.ctx, "x", queue.TTL(time.Minute)))(f)
 		require.ErrorIs(f.T, f.Reschedule(f.ctx, id, time.Now().Add(time.Minute)), queue.ErrOption)
 		require.NoError(f.T, f.Reschedule(f.ctx, id, time.Now().Add(time.Second)))
@@ -136,14 +136,14 @@ func TestRescheduleKeepsTheTTL(t *testing.T) {
 }
 
 // bury makes dead letters of all jobs.
-func (f *fixture) bury() {
+func (f *producerRig) bury() {
 	stop := f.work(func(context.Context, *queue.Job[string]) error { return queue.Discard(nil) })
 	f.member.Elapse(3 * time.Second)
 	stop()
 }
 
 func TestRedriveKeepsAJobsPromises(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		var ids []queue.ID
 		for i := range 5 {
 			ids = append(ids, ok(f.Enqueue(f.ctx, fmt.Sprint(i), queue.Group("g"), queue.Unique(fmt.Sprint(i))))(f))
@@ -168,7 +168,7 @@ func TestRedriveKeepsAJobsPromises(t *testing.T) {
 }
 
 func TestCatchUpEndsAtAChangeOfSchedule(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		// restart stops all processes for 90 s, runs the entry for a second, and returns how many ticks it has fired.
 		restart := func(schedule string) int {
 			f.member.Elapse(90 * time.Second)
@@ -213,7 +213,7 @@ func oneShotCalls(ctx context.Context, c *client.Client, q *queue.Queue[string],
 }
 
 func TestManagementLeavesNothingOfADeletedQueue(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		changes, _ := oneShotCalls(f.ctx, f.client, f.Queue, ok(f.Enqueue(f.ctx, "x"))(f))
 		existing := f.open(f.client, queue.MustExist())
 		changes["Cron"] = func() error {
@@ -228,7 +228,7 @@ func TestManagementLeavesNothingOfADeletedQueue(t *testing.T) {
 }
 
 func TestOneShotCallsKeepTheRequestTimeout(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		c, cut := f.member.ClientWith(client.Config{RequestTimeout: time.Second, SessionTTL: time.Hour})
 		q := f.open(c)
 		changes, others := oneShotCalls(f.ctx, c, q, ok(q.Enqueue(f.ctx, "x"))(f))

@@ -9,14 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestDeadLettersWithoutALimitAreLoggedBeforeTheStoreIsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		member := inmemory.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
+		member := fixture.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
 		r := &rig{Member: member, t: t, counts: make(map[string]int)}
 		p := r.open(queue.WithShards(1))
 		p.work(func(context.Context, *queue.Job[string]) error { return queue.Discard(nil) })

@@ -12,16 +12,16 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestOpensShareOneFailureReport(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		const requests = 5
-		member := inmemory.Start(t)
+		member := fixture.Start(t)
 		ctx, c := t.Context(), member.Client()
 		for i := range requests {
 			q, err := queue.Open[int](ctx, c, "jobs", queue.WithShards(1), queue.WithMaxAttempts(1))
@@ -46,7 +46,7 @@ func TestCronOutlastsAStretchedHold(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second
-		member := inmemory.Start(t)
+		member := fixture.Start(t)
 		ctx, c := t.Context(), member.Client()
 		q, err := queue.Open[int](ctx, c, "jobs", queue.WithShards(1))
 		require.NoError(t, err)

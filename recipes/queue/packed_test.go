@@ -15,7 +15,7 @@ import (
 )
 
 // pack enqueues one chunk with a job for each letter, and returns their IDs.
-func (f *fixture) pack(letters string) map[string]queue.ID {
+func (f *producerRig) pack(letters string) map[string]queue.ID {
 	var items []queue.Item[string]
 	for v := range strings.SplitSeq(letters, "") {
 		items = append(items, queue.Item[string]{Value: v})
@@ -28,7 +28,7 @@ func (f *fixture) pack(letters string) map[string]queue.ID {
 }
 
 func TestWaitingPackedJobIsManagedByItself(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		ids := f.pack("abcde")
 		in := ok(f.Get(f.ctx, ids["d"]))(f)
 		require.Equal(f.T, []any{ids["d"], `"d"`, 1}, []any{in.ID, string(in.Payload), in.Messages})
@@ -58,7 +58,7 @@ func TestWaitingPackedJobIsManagedByItself(t *testing.T) {
 }
 
 func TestPurgeOfARunningJobEndsItsChunk(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		f.pack("ab")
 		started := make(chan string, 2)
 		stop := f.work(func(ctx context.Context, j *queue.Job[string]) error {
@@ -77,7 +77,7 @@ func TestPurgeOfARunningJobEndsItsChunk(t *testing.T) {
 func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 	for holder, wantStarts := range map[string]string{"current": "abc", "earlier release": "aabcc", "dead": "aabcc"} {
 		t.Run(holder, func(t *testing.T) {
-			withQueue(t, func(f *fixture) {
+			withQueue(t, func(f *producerRig) {
 				ids, finish := f.pack("abc"), make(chan struct{})
 				var mu sync.Mutex
 				var starts []string
@@ -130,7 +130,7 @@ func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 }
 
 func TestPackedJobBehindARunningOneIsRescheduled(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		ids, started := f.pack("ab"), make(chan struct{})
 		f.work(func(ctx context.Context, _ *queue.Job[string]) error {
 			close(started)

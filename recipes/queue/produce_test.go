@@ -19,6 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/leasepool/leasetest"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // reopen returns the process with another Queue value.
@@ -319,29 +320,29 @@ func TestFlushReportsALostJobOnce(t *testing.T) {
 
 func TestLargeJobsAreListedAndPurgedInSmallPages(t *testing.T) {
 	t.Parallel()
-	const jobs = 24
-	ctx := t.Context()
-	cluster := servertest.One(t)
-	c, err := client.New(client.Config{
-		Endpoints: cluster.Endpoints(), RequestTimeout: time.Minute,
-		DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(limitResponses(10 << 20))},
-	})
-	require.NoError(t, err)
-	defer c.Close()
-	q, err := queue.Open[[]byte](ctx, c, "q", queue.WithCodec(client.Raw()))
-	require.NoError(t, err)
-	for range jobs {
-		require.NoError(t, errorOf(q.Enqueue(ctx, make([]byte, 512<<10))))
-	}
-	listed := 0
-	for _, err := range q.Items(ctx, queue.Filter{}) {
+	bubble.Test(t, func(t *testing.T) {
+		const jobs = 24
+		ctx := t.Context()
+		cluster := servertest.One(t)
+		c := fixture.NewClient(t, cluster.Endpoints(), client.Config{
+			RequestTimeout: time.Minute,
+			DialOptions:    []grpc.DialOption{grpc.WithUnaryInterceptor(limitResponses(10 << 20))},
+		})
+		q, err := queue.Open[[]byte](ctx, c, "q", queue.WithCodec(client.Raw()))
 		require.NoError(t, err)
-		listed++
-	}
-	require.Equal(t, jobs, listed)
-	purged, err := q.Purge(ctx, queue.Filter{})
-	require.NoError(t, err)
-	require.Equal(t, jobs, purged)
+		for range jobs {
+			require.NoError(t, errorOf(q.Enqueue(ctx, make([]byte, 512<<10))))
+		}
+		listed := 0
+		for _, err := range q.Items(ctx, queue.Filter{}) {
+			require.NoError(t, err)
+			listed++
+		}
+		require.Equal(t, jobs, listed)
+		purged, err := q.Purge(ctx, queue.Filter{})
+		require.NoError(t, err)
+		require.Equal(t, jobs, purged)
+	})
 }
 
 // limitResponses fails a call whose response is larger than limit.

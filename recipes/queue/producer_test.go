@@ -11,37 +11,37 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
-// fixture is a queue of one shard on a member in virtual time.
-type fixture struct {
+// producerRig is a queue of one shard on a member in virtual time.
+type producerRig struct {
 	*testing.T
 	*queue.Queue[string]
-	member *inmemory.Member
+	member *fixture.Member
 	client *client.Client
 	ctx    context.Context
 }
 
-func withQueue(t *testing.T, test func(f *fixture), opts ...queue.Option) {
+func withQueue(t *testing.T, test func(f *producerRig), opts ...queue.Option) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		f := &fixture{T: t, member: inmemory.Start(t), ctx: t.Context()}
+		f := &producerRig{T: t, member: fixture.Start(t), ctx: t.Context()}
 		f.client = f.member.Client()
 		f.Queue = f.open(f.client, opts...)
 		test(f)
 	})
 }
 
-func (f *fixture) open(c *client.Client, opts ...queue.Option) *queue.Queue[string] {
+func (f *producerRig) open(c *client.Client, opts ...queue.Option) *queue.Queue[string] {
 	return ok(queue.Open[string](f.ctx, c, "jobs", append([]queue.Option{queue.WithShards(1)}, opts...)...))(f)
 }
 
 // ok returns a function that fails the test unless err is nil, and returns v.
-func ok[V any](v V, err error) func(*fixture) V {
-	return func(f *fixture) V {
+func ok[V any](v V, err error) func(*producerRig) V {
+	return func(f *producerRig) V {
 		f.Helper()
 		require.NoError(f.T, err)
 		return v
@@ -51,12 +51,12 @@ func ok[V any](v V, err error) func(*fixture) V {
 func errorOf[V any](_ V, err error) error { return err }
 
 // keys returns the queue's keys with a prefix.
-func (f *fixture) keys(prefix string) []client.KV {
+func (f *producerRig) keys(prefix string) []client.KV {
 	return ok(f.client.Get(f.ctx, "q/jobs/"+prefix, client.Prefix()))(f).KVs
 }
 
 // sizes returns the number of jobs in each item.
-func (f *fixture) sizes() (sizes []int) {
+func (f *producerRig) sizes() (sizes []int) {
 	for _, kv := range f.keys("i/") {
 		sizes = append(sizes, schema.JobsIn(kv.Key))
 	}
@@ -64,7 +64,7 @@ func (f *fixture) sizes() (sizes []int) {
 }
 
 // values returns the values of the jobs that match.
-func (f *fixture) values(filter queue.Filter) (values []string) {
+func (f *producerRig) values(filter queue.Filter) (values []string) {
 	for in, err := range f.Items(f.ctx, filter) {
 		require.NoError(f.T, err)
 		values = append(values, strings.Trim(string(in.Payload), `"`))
@@ -73,7 +73,7 @@ func (f *fixture) values(filter queue.Filter) (values []string) {
 }
 
 // work runs a worker until stop is called or the test ends.
-func (f *fixture) work(h queue.Handler[string], opts ...queue.RunOption) (stop func()) {
+func (f *producerRig) work(h queue.Handler[string], opts ...queue.RunOption) (stop func()) {
 	ctx, cancel := context.WithCancel(f.ctx)
 	done := make(chan struct{})
 	go func() {
@@ -88,7 +88,7 @@ func (f *fixture) work(h queue.Handler[string], opts ...queue.RunOption) (stop f
 }
 
 // drain runs the jobs that are ready, one at a time, and returns their values in order.
-func (f *fixture) drain() (ran []string) {
+func (f *producerRig) drain() (ran []string) {
 	stop := f.work(func(_ context.Context, j *queue.Job[string]) error {
 		ran = append(ran, j.Value)
 		return nil
@@ -99,7 +99,7 @@ func (f *fixture) drain() (ran []string) {
 }
 
 func TestProducerLingers(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		p := ok(f.Producer(queue.WithPack(3), queue.WithLinger(time.Minute)))(f)
 		first := ok(p.Send(f.ctx, "x"))(f)
 		f.member.Elapse(59 * time.Second)
@@ -124,7 +124,7 @@ func TestProducerLingers(t *testing.T) {
 }
 
 func TestProducerIsBounded(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		c, cut := f.member.CuttableClient()
 		p := ok(f.open(c).Producer(queue.WithPack(2), queue.WithPending(2)))(f)
 		cut(time.Hour)
@@ -144,7 +144,7 @@ func TestProducerIsBounded(t *testing.T) {
 }
 
 func TestProducerRefusesOnlyTheDuplicates(t *testing.T) {
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		holder := ok(f.Enqueue(f.ctx, "holder", queue.Unique("taken")))(f)
 		c, cut := f.member.CuttableClient()
 		p := ok(f.open(c).Producer())(f)
@@ -177,7 +177,7 @@ func TestEnqueueSeq(t *testing.T) {
 			}
 		}
 	}
-	withQueue(t, func(f *fixture) {
+	withQueue(t, func(f *producerRig) {
 		var got []string
 		for id, err := range f.EnqueueSeq(f.ctx, items(8), queue.WithPack(3), queue.WithPending(4), queue.WithLinger(time.Hour)) {
 			if len(got) == 2 {

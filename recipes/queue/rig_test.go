@@ -15,13 +15,13 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // rig is a member in virtual time, and what the workers of a test report.
 type rig struct {
-	*inmemory.Member
+	*fixture.Member
 	t *testing.T
 
 	mu     sync.Mutex // protects what follows
@@ -30,7 +30,7 @@ type rig struct {
 }
 
 func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
-	bubble.Test(t, func(t *testing.T) { test(t, &rig{Member: inmemory.Start(t), t: t, counts: make(map[string]int)}) })
+	bubble.Test(t, func(t *testing.T) { test(t, &rig{Member: fixture.Start(t), t: t, counts: make(map[string]int)}) })
 }
 
 func (r *rig) Write(p []byte) (int, error) {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // next returns the process with the queue "next".
@@ -107,7 +107,7 @@ func TestHandlerThatMetADuplicateRunsOnceAndLeavesAJob(t *testing.T) {
 func TestHandlerThatStagesOnAFullStoreRunsOnce(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		member := inmemory.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
+		member := fixture.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
 		r := &rig{Member: member, t: t, counts: make(map[string]int)}
 		ctx, p, full := t.Context(), r.open(), make(chan struct{})
 		next := p.next()

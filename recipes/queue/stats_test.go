@@ -6,43 +6,46 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
 func TestEstimateStats(t *testing.T) {
-	ctx := t.Context()
-	q, err := queue.Open[int](ctx, servertest.One(t).Client(), "jobs", queue.WithShards(2))
-	require.NoError(t, err)
-	read := func() (exact, estimate queue.Stats, estimated bool) {
-		exact, err := q.Stats(ctx)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		q, err := queue.Open[int](ctx, servertest.One(t).Client(), "jobs", queue.WithShards(2))
 		require.NoError(t, err)
-		estimate, estimated, err = q.EstimateStats(ctx)
-		require.NoError(t, err)
-		return exact, estimate, estimated
-	}
-	for range 30 { // from few keys to more than are read
-		_, err := q.EnqueueBatch(ctx, append(make([]queue.Item[int], 49), queue.Item[int]{Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}})...)
-		require.NoError(t, err)
-		exact, estimate, estimated := read()
-		require.False(t, estimated, "keys that hold one job each are counted")
-		require.Equal(t, exact, estimate)
-	}
-
-	// The oldest keys, which hold one job each, must not stand for the chunks after them.
-	p, err := q.Producer(queue.WithLinger(time.Hour))
-	require.NoError(t, err)
-	for range 100 {
-		for i := range 5 * 64 {
-			_, err := p.Send(ctx, i)
+		read := func() (exact, estimate queue.Stats, estimated bool) {
+			exact, err := q.Stats(ctx)
 			require.NoError(t, err)
+			estimate, estimated, err = q.EstimateStats(ctx)
+			require.NoError(t, err)
+			return exact, estimate, estimated
 		}
-		require.NoError(t, p.Flush(ctx))
-	}
-	require.NoError(t, p.Close(ctx))
-	exact, estimate, estimated := read()
-	require.True(t, estimated)
-	require.InEpsilon(t, exact.Ready, estimate.Ready, 0.2)
-	estimate.Ready = exact.Ready
-	require.Equal(t, exact, estimate)
+		for range 30 { // from few keys to more than are read
+			_, err := q.EnqueueBatch(ctx, append(make([]queue.Item[int], 49), queue.Item[int]{Opts: []queue.EnqueueOption{queue.Delay(time.Hour)}})...)
+			require.NoError(t, err)
+			exact, estimate, estimated := read()
+			require.False(t, estimated, "keys that hold one job each are counted")
+			require.Equal(t, exact, estimate)
+		}
+
+		// The oldest keys, which hold one job each, must not stand for the chunks after them.
+		p, err := q.Producer(queue.WithLinger(time.Hour))
+		require.NoError(t, err)
+		for range 100 {
+			for i := range 5 * 64 {
+				_, err := p.Send(ctx, i)
+				require.NoError(t, err)
+			}
+			require.NoError(t, p.Flush(ctx))
+		}
+		require.NoError(t, p.Close(ctx))
+		exact, estimate, estimated := read()
+		require.True(t, estimated)
+		require.InEpsilon(t, exact.Ready, estimate.Ready, 0.2)
+		estimate.Ready = exact.Ready
+		require.Equal(t, exact, estimate)
+	})
 }

@@ -3,7 +3,6 @@ package fencegrpc_test
 import (
 	"context"
 	"maps"
-	"net"
 	"testing"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/fence/fencegrpc"
 )
@@ -54,11 +54,11 @@ func serve(t *testing.T, g *fence.Gate, names ...string) (*service, healthpb.Hea
 	}}
 	server.RegisterService(&desc, s)
 	healthpb.RegisterHealthServer(server, s)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	l := memnet.Listen(t)
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(l) }()
-	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithContextDialer(memnet.Dial),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(fencegrpc.UnaryClient()), grpc.WithStreamInterceptor(fencegrpc.StreamClient()))
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -82,70 +82,80 @@ func (c renamed) Invoke(ctx context.Context, _ string, req, reply any, opts ...g
 var request = &healthpb.HealthCheckRequest{}
 
 func TestTokensTravelAndStaleOnesAreRefused(t *testing.T) {
-	const name = "jobs/nightly run, #2"
-	var g fence.Gate
-	s, c := serve(t, &g, name)
-	old := fence.NewContext(fence.NewContext(t.Context(), name, 7), "other", 1)
-	_, err := c.Check(old, request)
-	require.NoError(t, err)
-	require.Equal(t, map[string]fence.Token{name: 7, "other": 1}, <-s.seen)
+	bubble.Test(t, func(t *testing.T) {
+		const name = "jobs/nightly run, #2"
+		var g fence.Gate
+		s, c := serve(t, &g, name)
+		old := fence.NewContext(fence.NewContext(t.Context(), name, 7), "other", 1)
+		_, err := c.Check(old, request)
+		require.NoError(t, err)
+		require.Equal(t, map[string]fence.Token{name: 7, "other": 1}, <-s.seen)
 
-	_, err = c.Check(fence.NewContext(t.Context(), name, 9), request)
-	require.NoError(t, err)
-	require.Equal(t, map[string]fence.Token{name: 9}, <-s.seen)
-	_, err = c.Check(old, request)
-	var stale *fence.StaleError
-	require.ErrorAs(t, err, &stale)
-	require.Equal(t, fence.StaleError{Resource: name, Token: 7, Newest: 9}, *stale)
-	require.Equal(t, codes.FailedPrecondition, status.Code(err))
-	require.Empty(t, s.seen, "the handler was not called")
+		_, err = c.Check(fence.NewContext(t.Context(), name, 9), request)
+		require.NoError(t, err)
+		require.Equal(t, map[string]fence.Token{name: 9}, <-s.seen)
+		_, err = c.Check(old, request)
+		var stale *fence.StaleError
+		require.ErrorAs(t, err, &stale)
+		require.Equal(t, fence.StaleError{Resource: name, Token: 7, Newest: 9}, *stale)
+		require.Equal(t, codes.FailedPrecondition, status.Code(err))
+		require.Empty(t, s.seen, "the handler was not called")
 
-	_, err = c.Check(t.Context(), request)
-	require.ErrorIs(t, err, fence.ErrStale, "no token at all")
-	require.ErrorContains(t, err, "no token")
+		_, err = c.Check(t.Context(), request)
+		require.ErrorIs(t, err, fence.ErrStale, "no token at all")
+		require.ErrorContains(t, err, "no token")
+	})
 }
 
 func TestHandlersOwnErrorsComeBack(t *testing.T) {
-	var g fence.Gate
-	s, c := serve(t, &g, "a", "b", "a")
-	s.fail = status.Error(codes.FailedPrecondition, "not now")
-	ctx := fence.NewContext(fence.NewContext(t.Context(), "a", 3), "b", 4)
-	_, err := c.Check(ctx, request)
-	require.Equal(t, codes.FailedPrecondition, status.Code(err))
-	require.NotErrorIs(t, err, fence.ErrStale)
-	<-s.seen
-	require.Equal(t, fence.Token(3), g.Newest("a"))
-	require.Equal(t, fence.Token(4), g.Newest("b"))
+	bubble.Test(t, func(t *testing.T) {
+		var g fence.Gate
+		s, c := serve(t, &g, "a", "b", "a")
+		s.fail = status.Error(codes.FailedPrecondition, "not now")
+		ctx := fence.NewContext(fence.NewContext(t.Context(), "a", 3), "b", 4)
+		_, err := c.Check(ctx, request)
+		require.Equal(t, codes.FailedPrecondition, status.Code(err))
+		require.NotErrorIs(t, err, fence.ErrStale)
+		<-s.seen
+		require.Equal(t, fence.Token(3), g.Newest("a"))
+		require.Equal(t, fence.Token(4), g.Newest("b"))
+	})
 }
 
 func TestWithoutNamesTokensAreOnlyCarried(t *testing.T) {
-	s, c := serve(t, nil)
-	_, err := c.Check(fence.NewContext(t.Context(), "a", 3), request)
-	require.NoError(t, err)
-	require.Equal(t, map[string]fence.Token{"a": 3}, <-s.seen)
+	bubble.Test(t, func(t *testing.T) {
+		s, c := serve(t, nil)
+		_, err := c.Check(fence.NewContext(t.Context(), "a", 3), request)
+		require.NoError(t, err)
+		require.Equal(t, map[string]fence.Token{"a": 3}, <-s.seen)
 
-	garbage := metadata.AppendToOutgoingContext(t.Context(), "x-fence", "x a", "x-fence", "5", "x-fence", "5 %zz", "x-fence", "-1 a")
-	_, err = c.Check(garbage, request)
-	require.NoError(t, err)
-	require.Empty(t, <-s.seen)
+		garbage := metadata.AppendToOutgoingContext(t.Context(), "x-fence", "x a", "x-fence", "5", "x-fence", "5 %zz", "x-fence", "-1 a")
+		_, err = c.Check(garbage, request)
+		require.NoError(t, err)
+		require.Empty(t, <-s.seen)
+	})
 }
 
 func TestStreamsCarryTokens(t *testing.T) {
-	s, c := serve(t, nil)
-	stream, err := c.Watch(fence.NewContext(t.Context(), "a", 3), request)
-	require.NoError(t, err)
-	_, err = stream.Recv()
-	require.Error(t, err)
-	require.Equal(t, map[string]fence.Token{"a": 3}, <-s.seen)
+	bubble.Test(t, func(t *testing.T) {
+		s, c := serve(t, nil)
+		stream, err := c.Watch(fence.NewContext(t.Context(), "a", 3), request)
+		require.NoError(t, err)
+		_, err = stream.Recv()
+		require.Error(t, err)
+		require.Equal(t, map[string]fence.Token{"a": 3}, <-s.seen)
+	})
 }
 
 func TestHealthChecksNeedNoTokenAndDoNotWait(t *testing.T) {
-	var g fence.Gate
-	s, _ := serve(t, &g, "a")
-	require.NoError(t, g.Do("a", 3, func() error {
-		_, err := s.health.Check(t.Context(), request)
-		return err
-	}))
+	bubble.Test(t, func(t *testing.T) {
+		var g fence.Gate
+		s, _ := serve(t, &g, "a")
+		require.NoError(t, g.Do("a", 3, func() error {
+			_, err := s.health.Check(t.Context(), request)
+			return err
+		}))
+	})
 }
 
 func TestCallWhoseCallerHasLeftIsNotStarted(t *testing.T) {

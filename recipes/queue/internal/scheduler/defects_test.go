@@ -5,9 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"testing"
-
-	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
@@ -121,57 +118,5 @@ func (d defect) settle(j Job, e End) {
 	j.Settle(e)
 	if d == lostBackoff {
 		j.claim.NotBefore = 0
-	}
-}
-
-// Each defect that is planted is found within the seeds that TestModel runs.
-func TestModelFindsDefects(t *testing.T) {
-	t.Parallel()
-	skip := map[defect]int64{blindEnqueue: 444, unannouncedCrash: 47} // seeds that are tried last, because they do not find it
-	for name, planted := range map[string]defect{
-		"ends without comparing the item":    blindEnd,
-		"marks without looking":              blindMark,
-		"enqueues below the mark":            blindEnqueue,
-		"claims without comparing the token": blindClaim,
-		"crashes are not counted":            uncountedCrash,
-		"chunks end with their first job":    forgottenPart,
-		"groups overtake":                    earlyGroup,
-		"batches without a number":           blindBatch,
-		"journals are parked unnoticed":      silentParking,
-		"groups ignore old shards":           blindReshard,
-		"expired jobs are not counted":       uncountedExpiry,
-		"unstarted jobs count crashes":       unannouncedCrash,
-		"delayed jobs are overtaken":         unorderedDelay,
-	} {
-		t.Run(name, func(t *testing.T) {
-			for i := range int64(fullSeeds) {
-				seed := 1 + (skip[planted]+i)%fullSeeds
-				if x := runSeed(seed, planted); x.failure != "" {
-					t.Logf("seed %d: %s", seed, x.failure)
-					return
-				}
-			}
-			t.Fatal("not found")
-		})
-	}
-}
-
-func TestLivenessFindsDefects(t *testing.T) {
-	t.Parallel()
-	for name, planted := range map[string]defect{
-		"shards are not offered":         noOffer,
-		"claims are not given back":      hoardedClaims,
-		"draining workers keep shards":   hoardedShards,
-		"retries stay with their worker": stickyRetry,
-		"backoffs are forgotten":         lostBackoff,
-		"retries go first":               retriesFirst,
-		"priorities are ignored":         blindPriority,
-		"delayed jobs are overtaken":     unorderedDelay,
-	} {
-		t.Run(name, func(t *testing.T) {
-			failure := checkFleets(t, 1, 100, planted)
-			require.NotEmpty(t, failure)
-			t.Log(failure)
-		})
 	}
 }

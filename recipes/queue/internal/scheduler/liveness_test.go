@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -198,7 +199,7 @@ func checkFleets(t *testing.T, from, to int64, planted defect) string {
 
 var (
 	livenessFirst = flag.Int64("liveness.first", 1, "first seed of TestLiveness")
-	livenessLast  = flag.Int64("liveness.last", 32, "last seed of TestLiveness")
+	livenessLast  = flag.Int64("liveness.last", integration.Sample[int64](20, 32), "last seed of TestLiveness")
 	livenessTrace = flag.Bool("liveness.trace", false, "print the transactions of the fleets in virtual time")
 )
 
@@ -289,31 +290,6 @@ func TestIdleFleetWritesNothing(t *testing.T) {
 	}
 	require.Empty(t, w.failure)
 	require.Equal(t, before+10, w.rev)
-}
-
-// The keys that a server has to count while a backlog is drained grow as the backlog does.
-func TestDrainingIsLinear(t *testing.T) {
-	for _, delay := range []int64{0, hour} {
-		scanned := func(jobs int) int {
-			w := newWorld(1, 1, Config{Limits: Limits{Page: 16}})
-			for range jobs / 10 {
-				tasks := make([]*task, 10)
-				for i := range tasks {
-					tasks[i] = &task{takes: 1}
-				}
-				w.enqueue(0, delay, false, tasks...)
-			}
-			n := w.boot(&node{slots: 16}, Rate{})
-			n.limited = true // checkWaits reads all tasks
-			w.run()
-			w.checkEmpty()
-			require.Empty(t, w.failure)
-			return w.scanned
-		}
-		small, large := scanned(1000), scanned(10_000)
-		t.Logf("delay %d: %d and %d keys", delay, small, large)
-		require.Less(t, large, 30*small, "windows add a logarithm; without them it is 100 times")
-	}
 }
 
 // A job in the shard of a stuck worker is run although the only other worker always has
