@@ -21,6 +21,9 @@
 //
 // `latchkey lock` passes on the exit code of its command, and has a few of its
 // own; see `latchkey help lock`.
+//
+// The commands are part of the core. The extras, which get no new features, are counter, render, and flags that select
+// an extra, such as --url for push delivery. See "Core and extras" in docs/recipes/README.md.
 package main
 
 import (

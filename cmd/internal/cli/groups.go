@@ -2,20 +2,14 @@ package cli
 
 import "github.com/spf13/cobra"
 
-// groups are the headings under which `latchkey help` lists the commands.
+// groups are the headings under which `latchkey help` lists the commands. All but the last are the core.
 var groups = []struct {
 	title    string
 	commands []string
 }{
+	{"Core recipes:", []string{"lock", "rwlock", "semaphore", "locks", "elect", "queue", "topic", "barrier"}},
 	{"Keys:", []string{"get", "ls", "put", "mk", "update", "del", "rm", "txn", "watch", "exec-watch"}},
-	{"Coordination:", []string{
-		"lock", "rwlock", "semaphore", "locks",
-		"elect",
-		"barrier", "counter",
-		"service", "render",
-		"queue", "topic",
-		"lease",
-	}},
+	{"Leases and services:", []string{"lease", "service"}},
 	{"Other languages:", []string{"agent"}},
 	{"Web console:", []string{"console", "demo"}},
 	{"Users:", []string{"user", "role", "auth"}},
@@ -23,6 +17,7 @@ var groups = []struct {
 		"status", "health", "endpoint", "member", "move-leader", "alarm", "compact", "defrag",
 	}},
 	{"A member and its data:", []string{"server", "gateway", "snapshot", "backup", "doctor"}},
+	{"Extras (supported, no new features):", []string{"counter", "render"}},
 }
 
 // groupCommands puts the commands that root has under their headings.

@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/daemon"
 )
 
-const rootLong = `Latchkey: locks, leases, watches and transactions on a small replicated server.
+const rootLong = `Latchkey: locks, elections, queues, topics and barriers on a small replicated server.
 
 The server speaks the etcd v3 API; the client commands work on etcd too.
 
@@ -30,7 +30,7 @@ const rootExample = `  latchkey server
 func newRoot(a *cmdutil.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "latchkey",
-		Short:         "locks, leases, watches and transactions on a small replicated server",
+		Short:         "locks, elections, queues, topics and barriers on a small replicated server",
 		Long:          rootLong,
 		Example:       rootExample,
 		SilenceErrors: true, // run reports them, in one line
