@@ -99,7 +99,7 @@ func (h *host) start(line string) (await func(done func(line string) bool)) {
 }
 
 func (h *host) write(name, text string) {
-	require.NoError(h.t, os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o755))
+	require.NoError(h.t, os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o644))
 }
 
 func (h *host) read(name string) string {
@@ -126,7 +126,8 @@ func findNginx(t *testing.T) string {
 // installNginx makes nginx use the host's directory, and writes a configuration for port 80 to a file, with a free port.
 // It returns nginx's URL.
 func (h *host) installNginx(nginx, file, conf string) string {
-	h.write("nginx", fmt.Sprintf("#!/bin/sh\nunset NGINX # which nginx reads too\nexec %q -e stderr -p %[2]q -c %[2]q/nginx.conf \"$@\"\n", nginx, h.dir))
+	script := fmt.Sprintf("#!/bin/sh\nunset NGINX # which nginx reads too\nexec %q -e stderr -p %[2]q -c %[2]q/nginx.conf \"$@\"\n", nginx, h.dir)
+	testrun.WriteProgram(h.t, filepath.Join(h.dir, "nginx"), script)
 	addrs, err := harness.ReservePorts(1)
 	require.NoError(h.t, err)
 	// proxy_next_upstream would hide a failed request.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,14 +41,13 @@ var functionRows = []struct {
 }
 
 func TestCarelessFunctions(t *testing.T) {
-	for _, row := range functionRows {
-		for _, h := range holds {
-			if h.traits&row.needs == row.needs {
-				t.Run(row.name+"/"+h.name, func(t *testing.T) {
-					t.Parallel()
-					bubble.Test(t, func(t *testing.T) { row.test(newStage(t, h, false)) })
-				})
-			}
+	for i, row := range functionRows {
+		suitable := slices.DeleteFunc(slices.Clone(holds), func(h hold) bool { return h.traits&row.needs != row.needs })
+		for _, h := range sample(i, suitable) {
+			t.Run(row.name+"/"+h.name, func(t *testing.T) {
+				t.Parallel()
+				bubble.Test(t, func(t *testing.T) { row.test(newStage(t, h, false)) })
+			})
 		}
 	}
 }

@@ -17,12 +17,27 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testrun.TempInMemory()
+	goleak.VerifyTestMain(m)
+}
+
+// sample returns the columns that a row runs with: all with the build tag integration, or else every sixth and at least
+// one. Neighboring rows get different ones.
+func sample[T any](row int, columns []T) (chosen []T) {
+	stride := min(integration.Sample(6, 1), len(columns))
+	for i := row % stride; i < len(columns); i += stride {
+		chosen = append(chosen, columns[i])
+	}
+	return chosen
+}
 
 const (
 	// name is that of the queue, the topic, the group, the durable subscription and the service.
@@ -36,7 +51,7 @@ const (
 // rig is a member in virtual time, and what the processes of one cell of the table report.
 type rig struct {
 	*testing.T
-	member *inmemory.Member
+	member *fixture.Member
 	way    way
 	driver *process
 	began  time.Time
@@ -59,7 +74,7 @@ type process struct {
 }
 
 func newRig(t *testing.T, w way) *rig {
-	r := &rig{T: t, member: inmemory.Start(t), way: w, began: time.Now(), calls: make(map[string]int)}
+	r := &rig{T: t, member: fixture.Start(t), way: w, began: time.Now(), calls: make(map[string]int)}
 	r.driver = r.newProcess()
 	return r
 }

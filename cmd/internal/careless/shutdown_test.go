@@ -45,8 +45,8 @@ func TestShutdownInEveryOrder(t *testing.T) {
 	} else {
 		orders = append(orders, []string{stopStep, closeStep, returnStep, cancelStep})
 	}
-	for _, h := range holds {
-		for _, order := range orders {
+	for i, h := range holds {
+		for _, order := range sample(i, orders) {
 			t.Run(h.name+"/"+strings.Join(order, ","), func(t *testing.T) {
 				t.Parallel()
 				bubble.Test(t, func(t *testing.T) { shutDown(newStage(t, h, slices.Contains(order, stopStep)), order) })

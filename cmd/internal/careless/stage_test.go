@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // ttl is that of all sessions; it is the default, because the client of a member has no other.
@@ -47,7 +47,7 @@ type party struct {
 func newStage(t *testing.T, h hold, embedded bool) *stage {
 	s := &stage{rig: &rig{T: t}, hold: h}
 	conf := client.Config{Logger: slog.New(slog.NewTextHandler(s.rig, nil))}
-	s.member = inmemory.Start(t, func(c *server.Config) {
+	s.member = fixture.Start(t, func(c *server.Config) {
 		if embedded { // with TLS, the member's client connects within the process
 			c.ListenClientURLs = []string{"https://127.0.0.1:0"}
 			c.ClientTLS.Auto = true

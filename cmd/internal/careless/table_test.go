@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -76,14 +77,13 @@ var rows = []row{
 }
 
 func TestCarelessHandlers(t *testing.T) {
-	for _, row := range rows {
-		for _, w := range ways {
-			if w.traits&row.needs == row.needs {
-				t.Run(row.name+"/"+w.name, func(t *testing.T) {
-					t.Parallel()
-					bubble.Test(t, func(t *testing.T) { row.test(newRig(t, w)) })
-				})
-			}
+	for i, row := range rows {
+		suitable := slices.DeleteFunc(slices.Clone(ways), func(w way) bool { return w.traits&row.needs != row.needs })
+		for _, w := range sample(i, suitable) {
+			t.Run(row.name+"/"+w.name, func(t *testing.T) {
+				t.Parallel()
+				bubble.Test(t, func(t *testing.T) { row.test(newRig(t, w)) })
+			})
 		}
 	}
 }

@@ -1,128 +1,39 @@
 package cli
 
 import (
-	"bufio"
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 func TestGateCommands(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready"))
-	require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready", "--wait=0"))
-	require.Equal(t, "gate ready is closed\n", sh.must("", "barrier", "hold", "ready"))
-	require.Equal(t, map[string]any{"name": "ready", "closed": true}, jsonOf(t, sh.must("", "barrier", "hold", "ready", "--output=json")))
-	for _, wait := range []string{"--wait=50ms", "--wait=0"} {
-		code, out, errOut := sh.run("", "barrier", "wait", "ready", wait)
-		require.Equal(t, cmdutil.ExitNotAcquired, code)
-		require.Empty(t, out)
-		require.Contains(t, errOut, "the wait timed out")
-	}
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready"))
+		require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "wait", "ready", "--wait=0"))
+		require.Equal(t, "gate ready is closed\n", sh.must("", "barrier", "hold", "ready"))
+		require.Equal(t, map[string]any{"name": "ready", "closed": true}, jsonOf(t, sh.must("", "barrier", "hold", "ready", "--output=json")))
+		for _, wait := range []string{"--wait=50ms", "--wait=0"} {
+			code, out, errOut := sh.run("", "barrier", "wait", "ready", wait)
+			require.Equal(t, cmdutil.ExitNotAcquired, code)
+			require.Empty(t, out)
+			require.Contains(t, errOut, "the wait timed out")
+		}
 
-	lines, stop := sh.begin("barrier", "wait", "ready")
-	require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "open", "ready"))
-	require.True(t, lines.Scan())
-	require.Equal(t, "gate ready is open", lines.Text())
-	require.Equal(t, cmdutil.ExitOK, stop())
+		lines, stop := sh.begin("barrier", "wait", "ready")
+		require.Equal(t, "gate ready is open\n", sh.must("", "barrier", "open", "ready"))
+		require.True(t, lines.Scan())
+		require.Equal(t, "gate ready is open", lines.Text())
+		require.Equal(t, cmdutil.ExitOK, stop())
 
-	code, _, errOut := sh.run("", "barrier", "hold", "ready/")
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "invalid barrier name")
-}
-
-// Two commands begin when both have come, and both ends wait for each other.
-func TestBarrierEnter(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	pipe := clitest.FIFO(t)
-	script := `echo "$LATCHKEY_BARRIER_INDEX $LATCHKEY_BARRIER_PARTIES $LATCHKEY_BARRIER_GENERATION $LATCHKEY_BARRIER_TOKEN"; `
-	first, stop := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script+"read x <"+pipe+"; echo $x")
-	second, stopSecond := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script+"true")
-	require.True(t, first.Scan())
-	require.True(t, second.Scan())
-	require.Regexp(t, `^[01] 2 [0-9]+ [1-9][0-9]*$`, first.Text())
-	require.NotEqual(t, first.Text(), second.Text())
-	require.Equal(t, first.Text()[1:], second.Text()[1:])
-	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
-	require.True(t, first.Scan())
-	require.False(t, first.Scan())
-	require.False(t, second.Scan())
-	require.Equal(t, cmdutil.ExitOK, stop())
-	require.Equal(t, cmdutil.ExitOK, stopSecond())
-	require.Empty(t, sh.must("", "get", "job/", "--prefix"))
-}
-
-// A command that fails breaks the barrier, unless the others are to continue without it.
-func TestBarrierEnterFails(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	for policy, want := range map[string]int{"break": cmdutil.ExitFailed, "shrink": cmdutil.ExitOK} {
-		enter := []string{"barrier", "enter", policy, "--count=2", "--on-loss=" + policy}
-		failing, stop := sh.begin(append(enter, "--member=ann", "--", "/bin/sh", "-c", "exit 7")...)
-		code, _, errOut := sh.run("", append(enter, "--", "true")...)
-		require.Equal(t, want, code, errOut)
-		require.Equal(t, want != cmdutil.ExitOK, strings.Contains(errOut, `member "ann" failed: its command exited with 7`), errOut)
-		require.False(t, failing.Scan())
-		require.Equal(t, 7, stop())
-	}
-}
-
-// A party that stops waiting leaves the barrier intact.
-func TestBarrierEnterWithdraws(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	ann, stopAnn := sh.begin(strings.Fields("barrier enter b --count=3 --member=ann -- true")...)
-	sh.await("ann", "get b/g/m/ --prefix")
-	_, stopBob := sh.begin(strings.Fields("barrier enter b --count=3 --member=bob -- true")...)
-	sh.await("bob", "get b/g/m/ --prefix")
-	require.NotEqual(t, cmdutil.ExitOK, stopBob())
-	cid, stopCid := sh.begin(strings.Fields("barrier enter b --count=3 -- true")...)
-	sh.must("", strings.Fields("barrier enter b --count=3 -- true")...)
-	require.False(t, ann.Scan() || cid.Scan())
-	require.Equal(t, []int{cmdutil.ExitOK, cmdutil.ExitOK}, []int{stopAnn(), stopCid()})
-}
-
-// A party that is stopped while it waits for the others to finish is not lost.
-func TestBarrierEnterIsStoppedAfterItsCommand(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	pipe := clitest.FIFO(t)
-	slow, stopSlow := sh.begin("barrier", "enter", "b", "--count=2", "--", "/bin/sh", "-c", "read x <"+pipe)
-	_, stopAnn := sh.begin(strings.Fields("barrier enter b --count=2 --member=ann -- true")...)
-	sh.await("ann", "get b/g/a/ --prefix")
-	require.NotEqual(t, cmdutil.ExitOK, stopAnn(), "the other has not finished")
-	require.NoError(t, os.WriteFile(pipe, []byte("go on\n"), 0))
-	require.False(t, slow.Scan(), slow.Text())
-	require.Equal(t, cmdutil.ExitOK, stopSlow())
-}
-
-// One of two is cut off: the command of the other one is stopped.
-func TestBarrierEnterBreaks(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	script := "trap 'echo bye; exit 0' TERM; echo running; " + clitest.Busy
-	lines, stop := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script)
-	other, stopOther := sh.begin("barrier", "enter", "job", "--count=2", "--", "/bin/sh", "-c", script)
-	require.True(t, lines.Scan())
-	require.True(t, other.Scan())
-	keys := strings.Fields(sh.must("", "get", "job/g/m/", "--prefix", "--keys-only"))
-	require.Len(t, keys, 2)
-	require.Equal(t, "1\n", sh.must("", "del", keys[0]))
-	for _, one := range []*bufio.Scanner{lines, other} {
-		require.True(t, one.Scan())
-		require.Equal(t, "bye", one.Text())
-		require.True(t, one.Scan())
-		require.Contains(t, one.Text(), "the barrier broke while the command ran")
-	}
-	require.Equal(t, cmdutil.ExitFailed, stop())
-	require.Equal(t, cmdutil.ExitFailed, stopOther())
+		code, _, errOut := sh.run("", "barrier", "hold", "ready/")
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, "invalid barrier name")
+	})
 }
 
 func TestBarrierEnterUsage(t *testing.T) {
@@ -144,34 +55,35 @@ func TestBarrierEnterUsage(t *testing.T) {
 
 func TestCounterCommands(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.Equal(t, "0\n", sh.must("", "counter", "get", "orders"))
-	require.Equal(t, "1\n", sh.must("", "counter", "add", "orders"))
-	require.Equal(t, "11\n", sh.must("", "counter", "add", "orders", "10"))
-	require.Equal(t, "8\n", sh.must("", "counter", "add", "orders", "--", "-3"))
-	require.Equal(t, map[string]any{"name": "orders", "value": 8.0}, jsonOf(t, sh.must("", "counter", "get", "orders", "-w", "json")))
-	require.Equal(t, "5\n", sh.must("", "counter", "set", "orders", "5"))
-	require.Equal(t, "6\n", sh.must("", "counter", "set", "orders", "6", "--from=5"))
-	code, out, errOut := sh.run("", "counter", "set", "orders", "7", "--from=5")
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Empty(t, out)
-	require.Contains(t, errOut, "it is 6, not 5")
-	require.Equal(t, "1\n", sh.must("", "counter", "next", "ids"))
-	require.Equal(t, "2\n3\n4\n", sh.must("", "counter", "next", "ids", "--count=3"))
-	require.Equal(t, map[string]any{"name": "ids", "first": 5.0, "last": 6.0},
-		jsonOf(t, sh.must("", "counter", "next", "ids", "--count=2", "--output=json")))
-	code, out, _ = sh.run("", "counter", "next", "ids", "--count=2", "--", "sh", "-c", "echo $LATCHKEY_COUNTER_FIRST $LATCHKEY_COUNTER_LAST; exit 7")
-	require.Equal(t, "7 8\n", out)
-	require.Equal(t, 7, code)
-	sh.must("", "put", "orders", "many")
-	code, _, errOut = sh.run("", "counter", "add", "orders")
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "value is not a number")
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.Equal(t, "0\n", sh.must("", "counter", "get", "orders"))
+		require.Equal(t, "1\n", sh.must("", "counter", "add", "orders"))
+		require.Equal(t, "11\n", sh.must("", "counter", "add", "orders", "10"))
+		require.Equal(t, "8\n", sh.must("", "counter", "add", "orders", "--", "-3"))
+		require.Equal(t, map[string]any{"name": "orders", "value": 8.0}, jsonOf(t, sh.must("", "counter", "get", "orders", "-w", "json")))
+		require.Equal(t, "5\n", sh.must("", "counter", "set", "orders", "5"))
+		require.Equal(t, "6\n", sh.must("", "counter", "set", "orders", "6", "--from=5"))
+		code, out, errOut := sh.run("", "counter", "set", "orders", "7", "--from=5")
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Empty(t, out)
+		require.Contains(t, errOut, "it is 6, not 5")
+		require.Equal(t, "1\n", sh.must("", "counter", "next", "ids"))
+		require.Equal(t, "2\n3\n4\n", sh.must("", "counter", "next", "ids", "--count=3"))
+		require.Equal(t, map[string]any{"name": "ids", "first": 5.0, "last": 6.0},
+			jsonOf(t, sh.must("", "counter", "next", "ids", "--count=2", "--output=json")))
+		sh.must("", "put", "orders", "many")
+		code, _, errOut = sh.run("", "counter", "add", "orders")
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, "value is not a number")
+	})
 }
 
 func TestCounterNextPrintsTheLargestNumber(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "counter", "set", "c", "9223372036854775806")
-	require.Equal(t, "9223372036854775807\n", sh.must("", "counter", "next", "c"))
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "counter", "set", "c", "9223372036854775806")
+		require.Equal(t, "9223372036854775807\n", sh.must("", "counter", "next", "c"))
+	})
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // complete returns the names that a shell is offered for the last word of a line.
@@ -26,48 +26,17 @@ func (s *shell) complete(line string) (names []string) {
 	return names
 }
 
-func TestCompletionOffersNames(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	for _, line := range []string{
-		"queue create mail", "queue create media/thumbs", "queue create reports", "queue create m$(id)", "queue create m\x1b[2J",
-		"queue create inside --namespace=team/", "topic pub orders m --unlimited", "topic pub chat/a m --unlimited",
-		"topic seek orders billing --latest", "put events/1700000000000 data",
-	} {
-		sh.must("", strings.Fields(line)...)
-	}
-	for _, line := range []string{
-		"lock jobs/nightly", "rwlock config --shared", "semaphore builds --limit=2", "elect svc v --priority=1", "barrier enter b --count=1",
-		"lock zebra",
-	} {
-		defer sh.hold(line)()
-	}
-	for line, want := range map[string]string{
-		"queue stats ": "mail media/thumbs reports", "queue work m": "mail media/thumbs", "queue list r": "reports", "queue push mail ": "",
-		"queue work mail -- ": "", "queue stats --namespace=team/ ": "inside", "queue stats --endpoints=" + sh.endpoints + " r": "reports",
-		"topic sub ": "chat/a orders", "topic pub chat/": "chat/a", "topic work orders ": "billing", "topic dead nosuch ": "",
-		"locks show ": "builds config jobs/nightly svc zebra", "locks break jobs/": "jobs/nightly", "lock j": "jobs/nightly",
-		"rwlock ": "config", "rwlock list ": "config", "semaphore limit ": "builds", "elect step-down s": "svc",
-	} {
-		last := strings.LastIndexByte(line, ' ')
-		if !strings.Contains(line, " -- ") {
-			line = line[:last] + " --timeout=1m" + line[last:] // a busy machine may need more than the default
-		}
-		require.Equal(t, want, strings.Join(sh.complete(line), " "), line)
-	}
-}
-
 func TestCompletionIsQuickAndSilentInAnOutage(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections, and never responds
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = silent.Close() })
 	for _, line := range []string{"queue stats ", "topic sub ", "topic work t ", "locks show ", "locks show --user=ann "} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
-			began := time.Now()
-			require.Empty(t, (&shell{t, silent.Addr().String()}).complete(line))
-			require.Less(t, time.Since(began), 5*time.Second, "the timeout of other commands")
+			inBubble(t, func(t *testing.T) {
+				silent := memnet.Listen(t) // accepts connections, and never responds
+				began := time.Now()
+				require.Empty(t, (&shell{t, silent.Addr().String()}).complete(line))
+				require.Less(t, time.Since(began), 5*time.Second, "the timeout of other commands")
+			})
 		})
 	}
 }

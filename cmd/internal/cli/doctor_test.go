@@ -10,14 +10,16 @@ import (
 )
 
 func TestDoctor(t *testing.T) {
-	sh, dataDir := stoppedMember(t)
-	out := sh.must("", "doctor", dataDir)
-	require.Contains(t, out, dataDir+": healthy\n")
-	require.Equal(t, "healthy", jsonOf(t, sh.must("", "doctor", dataDir, "--output=json"))["condition"])
-	code, out, errOut := sh.run("", "doctor", filepath.Join(dataDir, "none"))
-	require.Equal(t, 10, code)
-	require.Empty(t, errOut, "the code says it")
-	require.Contains(t, out, "fresh")
-	code, _, _ = sh.run("", "doctor")
-	require.Equal(t, cmdutil.ExitUsage, code)
+	inBubble(t, func(t *testing.T) {
+		sh, dataDir := stoppedMember(t)
+		out := sh.must("", "doctor", dataDir)
+		require.Contains(t, out, dataDir+": healthy\n")
+		require.Equal(t, "healthy", jsonOf(t, sh.must("", "doctor", dataDir, "--output=json"))["condition"])
+		code, out, errOut := sh.run("", "doctor", filepath.Join(dataDir, "none"))
+		require.Equal(t, 10, code)
+		require.Empty(t, errOut, "the code says it")
+		require.Contains(t, out, "fresh")
+		code, _, _ = sh.run("", "doctor")
+		require.Equal(t, cmdutil.ExitUsage, code)
+	})
 }

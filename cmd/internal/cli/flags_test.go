@@ -64,11 +64,13 @@ func TestValuesThatTakeEffectAreAccepted(t *testing.T) {
 
 func TestLimitsThatMeanNoLimit(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.Contains(t, sh.fails(cmdutil.ExitOK, "topic", "pub", "t", "m", "--max-age=0"), "a limit of 0 is no limit")
-	require.Equal(t, "m\n", sh.must("", "topic", "sub", "t", "--earliest", "--count=1"))
-	sh.must("", "put", "k", "v")
-	require.Equal(t, "k\nv\n", sh.must("", "get", "k", "--limit=-1"))
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.Contains(t, sh.fails(cmdutil.ExitOK, "topic", "pub", "t", "m", "--max-age=0"), "a limit of 0 is no limit")
+		require.Equal(t, "m\n", sh.must("", "topic", "sub", "t", "--earliest", "--count=1"))
+		sh.must("", "put", "k", "v")
+		require.Equal(t, "k\nv\n", sh.must("", "get", "k", "--limit=-1"))
+	})
 }
 
 // No member runs: each of these is refused before anything is sent.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
 
@@ -27,27 +28,44 @@ func requireUnhealthyCluster(t *testing.T, c *servertest.Cluster, reason string)
 
 func TestClusterIsUnhealthyWithAMemberThatNeverStarted(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	c.Announce(true)
-	requireUnhealthyCluster(t, c, "is unhealthy: it has not started yet")
+	inBubble(t, func(t *testing.T) {
+		c := servertest.One(t)
+		c.Announce(true)
+		requireUnhealthyCluster(t, c, "is unhealthy: it has not started yet")
+	})
 }
 
 func TestClusterIsHealthyWithALearner(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	c.Add(true)
-	sh := &shell{t, c.Endpoints()[0]}
-	require.Equal(t, 2, strings.Count(sh.must("", "health", "--cluster", "--timeout=1m"), " is healthy: "))
+	inBubble(t, func(t *testing.T) {
+		c := servertest.One(t)
+		c.Add(true)
+		sh := &shell{t, c.Endpoints()[0]}
+		require.Equal(t, 2, strings.Count(sh.must("", "health", "--cluster", "--timeout=1m"), " is healthy: "))
+	})
 }
 
 func TestClusterIsUnhealthyWithAnAlarm(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t)
-	conn, err := grpc.NewClient(c.Endpoints()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	defer conn.Close()
-	// Unlike a member's own alarm, this one stays until it is disarmed.
-	_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
-	require.NoError(t, err)
-	requireUnhealthyCluster(t, c, "NOSPACE")
+	inBubble(t, func(t *testing.T) {
+		c := servertest.One(t)
+		conn, err := grpc.NewClient("passthrough:///"+c.Endpoints()[0],
+			grpc.WithContextDialer(memnet.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		require.NoError(t, err)
+		defer func() { _ = conn.Close() }()
+		// Unlike a member's own alarm, this one stays until it is disarmed.
+		_, err = pb.NewMaintenanceClient(conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
+		require.NoError(t, err)
+		requireUnhealthyCluster(t, c, "NOSPACE")
+	})
+}
+
+func TestHealthOfNobody(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		address := memnet.Addr(t)
+		code, out, errOut := runApp(t, nil, "health", "--timeout=300ms", "--endpoints="+address)
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, out, address+" is unhealthy: ")
+		require.Equal(t, "latchkey: 1 of 1 endpoints are not healthy\n", errOut)
+	})
 }

@@ -20,14 +20,16 @@ func Main() int {
 }
 
 // run executes one command line and returns the code to exit with. It ends
-// early when parent does, or on a signal.
-func run(parent context.Context, a *cmdutil.App, args []string) int {
+// early when ctx does, or on a signal.
+func run(ctx context.Context, a *cmdutil.App, args []string) int {
 	root := newRoot(a)
 	args, err := commandLine(root, args)
-	signals, release := cmdutil.CatchSignals(parent, stopSignals(args))
-	defer release()
-	ctx := signals.Context()
-	a.Signals = signals
+	if !a.NoSignals {
+		signals, release := cmdutil.CatchSignals(ctx, stopSignals(args))
+		defer release()
+		ctx = signals.Context()
+		a.Signals = signals
+	}
 	a.Interrupt = ctx.Done()
 	defer a.OpenNotes()()
 	if err == nil {

@@ -3,12 +3,13 @@ package cli
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
@@ -19,15 +20,20 @@ func TestMain(m *testing.M) {
 		os.Args = slices.Delete(os.Args, 1, 2)
 		os.Exit(program())
 	}
+	unsetSettings()
+	clitest.CatchIgnoredSignals()
 	testrun.Overlap()
 	testrun.TempInMemory()
 	goleak.VerifyTestMain(m)
 }
 
-// signalSelf sends a signal to the test process, and so to every running command: the test must not be parallel.
-func signalSelf(t *testing.T, s os.Signal) {
-	t.Helper()
-	self, err := os.FindProcess(os.Getpid())
-	require.NoError(t, err)
-	require.NoError(t, self.Signal(s))
+// unsetSettings keeps the settings for a developer's own cluster from the commands under test.
+func unsetSettings() {
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		isSetting := strings.HasPrefix(name, "LATCHKEY_") || strings.HasPrefix(name, "ETCD")
+		if isSetting && !strings.HasPrefix(name, "LATCHKEY_TEST_") {
+			_ = os.Unsetenv(name) // the name is valid
+		}
+	}
 }

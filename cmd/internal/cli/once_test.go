@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli
 
 import (
@@ -11,6 +13,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 func TestLockOncePerPeriod(t *testing.T) {
@@ -33,10 +36,10 @@ func TestLockOncePerPeriod(t *testing.T) {
 	require.NoError(t, os.WriteFile(script, nil, 0o600))
 	code, _, errOut = nightly("--", script)
 	require.Equal(t, cmdutil.ExitNotExecutable, code, errOut)
-	require.NoError(t, os.WriteFile(script, []byte("#!/no/such/shell\n"), 0o600))
-	require.NoError(t, os.Chmod(script, 0o700))
+	require.NoError(t, os.Remove(script))
+	testrun.WriteProgram(t, script, "#!/no/such/shell\n")
 	code, _, errOut = nightly("--", script)
-	require.Contains(t, []int{cmdutil.ExitNotFound, cmdutil.ExitNotExecutable}, code, errOut) // the latter while a fork has it open
+	require.Equal(t, cmdutil.ExitNotFound, code, errOut)
 	fifo := clitest.FIFO(t)
 	lines, stop := sh.begin("lock", "jobs/nightly", "--", "/bin/sh", "-c", `echo held; read line <"$0"`, fifo)
 	require.True(t, lines.Scan())

@@ -13,10 +13,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // notesInOutage requires that a command outlasts an outage, and returns its standard error. Topic t exists, lock l
@@ -24,7 +24,7 @@ import (
 func notesInOutage(t *testing.T, line string) string {
 	var notes strings.Builder
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t)
 		_, err := pubsub.Open[string](t.Context(), m.Client(), "t", pubsub.Unlimited())
 		require.NoError(t, err)
 		_, err = lock.New(m.Client(), "l").Acquire(t.Context())

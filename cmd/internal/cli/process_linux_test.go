@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli
 
 import (
@@ -106,9 +108,6 @@ type process struct {
 // spawn starts latchkey with out, which it closes, as its standard output and error.
 func (s *shell) spawn(out *os.File, args ...string) *process {
 	t := s.t
-	if signal.Ignored(unix.SIGHUP) { // under nohup; a signal that is caught has its default action in a child
-		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
-	}
 	events, reports := newPipe(t)
 	obeys, orders := newPipe(t)
 	require.NoError(t, events.SetReadDeadline(time.Now().Add(processPatience)))

@@ -10,110 +10,62 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
-
-func TestRenderChecksAndReloads(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	out := filepath.Join(t.TempDir(), "it's $a.conf")
-	render := func(check string) []string {
-		return []string{"render", "--template=-", "--out=" + out, "--once", "--check=" + check, "--", "cat", out}
-	}
-	for _, check := range []string{"grep -q good", "grep -q good {} && true", `grep -q good "{}"`, "grep -q good <'{}'", `test "$(head -c4 {})" = good`,
-		"dd 'if={}' 2>/dev/null | grep -q good", `sh -c 'grep -q good "$1"' sh {}`} {
-		sh.must("", "put", "k", "good "+check)
-		require.Equal(t, "good "+check, sh.must(`{{key "k"}}`, render(check)...))
-		require.Empty(t, sh.must(`{{key "k"}}`, render(check)...), "nothing has changed")
-		sh.must("", "put", "k", "bad")
-		code, reloaded, errOut := sh.run(`{{key "k"}}`, render(check)...)
-		require.Equal(t, cmdutil.ExitError, code)
-		require.Empty(t, reloaded)
-		require.Contains(t, errOut, out+" is unchanged: the check failed: exit code 1")
-	}
-}
-
-func TestRenderChecksThroughAnotherShell(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	dir := t.TempDir()
-	for _, check := range []string{`sh -c 'grep -q good {}'`, `sh -c "grep -q good '{}'"`, `sh -c 'grep -q good "{}"'`} {
-		render := func(name string) []string {
-			return []string{"render", "--template=-", "--out=" + filepath.Join(dir, name), "--once", "--check=" + check}
-		}
-		sh.must("good "+check, render("é.conf")...)
-		code, _, errOut := sh.run("bad", render("é.conf")...)
-		require.Equal(t, cmdutil.ExitError, code, errOut)
-		code, _, errOut = sh.run("good", render("two words")...)
-		require.Equal(t, cmdutil.ExitUsage, code)
-		require.Contains(t, errOut, "pass it as an argument")
-	}
-}
-
-func TestRenderOnceKeepsALostService(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	const text = `[{{range service "web"}}{{.Addr}}{{end}}]`
-	out := filepath.Join(t.TempDir(), "out")
-	render := func(keepLost string) []string {
-		return []string{"render", "--template=-", "--out=" + out, "--once", "--keep-lost=" + keepLost, "--", "cat", out}
-	}
-	sh.must("", "put", "web/1", `{"Addr":"a:1"}`)
-	require.Equal(t, "[a:1]", sh.must(text, render("1h")...))
-	sh.must("", "del", "web/1")
-	code, reloaded, errOut := sh.run(text, render("1h")...)
-	require.Equal(t, cmdutil.ExitOK, code)
-	require.Empty(t, reloaded)
-	require.Contains(t, errOut, "keeping its last ones")
-	require.Equal(t, "[]", sh.must(text, render("0")...))
-}
 
 func TestRenderReadsTemplatesHoweverTheyWereSaved(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "put", "web/1", `{"Addr":"a:1"}`)
-	const clean = "é {\n{{- range service \"web\"}}\n  {{.Addr}};\n{{- end}}\n\n}\n"
-	windows := strings.ReplaceAll(clean, "\n", "\r\n")
-	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows)
-	require.NoError(t, err)
-	for _, saved := range []string{clean, windows, "\ufeff" + windows, strings.ReplaceAll(clean, "\n", "\r"), utf16} {
-		require.Equal(t, "é {\n  a:1;\n\n}\n", sh.must(saved, "render", "--template=-", "--out=-", "--once"), "%q", saved)
-	}
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "put", "web/1", `{"Addr":"a:1"}`)
+		const clean = "é {\n{{- range service \"web\"}}\n  {{.Addr}};\n{{- end}}\n\n}\n"
+		windows := strings.ReplaceAll(clean, "\n", "\r\n")
+		utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows)
+		require.NoError(t, err)
+		for _, saved := range []string{clean, windows, "\ufeff" + windows, strings.ReplaceAll(clean, "\n", "\r"), utf16} {
+			require.Equal(t, "é {\n  a:1;\n\n}\n", sh.must(saved, "render", "--template=-", "--out=-", "--once"), "%q", saved)
+		}
+	})
 }
 
 func TestRenderRefuses(t *testing.T) {
 	t.Parallel()
-	sh := &shell{t, "127.0.0.1:1"}
-	dir := t.TempDir()
-	for name, text := range map[string]string{"t": `{{key "k"}}`, "empty": "\n", "typo": `{{servise "a"}}`, "out": "old"} {
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
-	}
-	line := func(s string) []string { return strings.Fields("render " + strings.ReplaceAll(s, "@", dir+"/")) }
-	for args, want := range map[string]string{
-		"--template=@t":                               "takes --template and --out",
-		"--template=@t --out=@out true":               "after --",
-		"--template=@t --out=@t":                      "is the same file",
-		"--template=@t --out=-":                       "needs --once",
-		"--template=@t --out=- --once --keep-lost=1s": "no effect",
-		"--template=@missing --out=@out":              "no such file",
-		"--template=@empty --out=@out":                "is empty",
-		"--template=@typo --out=@out":                 `typo:1: function "servise" not defined`,
-	} {
-		require.Contains(t, sh.fails(cmdutil.ExitUsage, line(args)...), want)
-	}
-	require.Contains(t, sh.fails(cmdutil.ExitNotFound, line("--template=@t --out=@out -- @missing")...), "cannot run")
-	require.Contains(t, sh.fails(cmdutil.ExitError, line("--template=@t --out=@missing/out")...), "directory of")
-	require.Contains(t, sh.fails(cmdutil.ExitError, line("--template=@t --out=@out --once --timeout=50ms")...), "is a member running")
-	kept, err := os.ReadFile(filepath.Join(dir, "out"))
-	require.NoError(t, err)
-	require.Equal(t, "old", string(kept))
+	inBubble(t, func(t *testing.T) {
+		sh := &shell{t, memnet.Addr(t)}
+		dir := t.TempDir()
+		for name, text := range map[string]string{"t": `{{key "k"}}`, "empty": "\n", "typo": `{{servise "a"}}`, "out": "old"} {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+		}
+		line := func(s string) []string { return strings.Fields("render " + strings.ReplaceAll(s, "@", dir+"/")) }
+		for args, want := range map[string]string{
+			"--template=@t":                               "takes --template and --out",
+			"--template=@t --out=@out true":               "after --",
+			"--template=@t --out=@t":                      "is the same file",
+			"--template=@t --out=-":                       "needs --once",
+			"--template=@t --out=- --once --keep-lost=1s": "no effect",
+			"--template=@missing --out=@out":              "no such file",
+			"--template=@empty --out=@out":                "is empty",
+			"--template=@typo --out=@out":                 `typo:1: function "servise" not defined`,
+		} {
+			require.Contains(t, sh.fails(cmdutil.ExitUsage, line(args)...), want)
+		}
+		require.Contains(t, sh.fails(cmdutil.ExitNotFound, line("--template=@t --out=@out -- @missing")...), "cannot run")
+		require.Contains(t, sh.fails(cmdutil.ExitError, line("--template=@t --out=@missing/out")...), "directory of")
+		require.Contains(t, sh.fails(cmdutil.ExitError, line("--template=@t --out=@out --once --timeout=50ms")...), "is a member running")
+		kept, err := os.ReadFile(filepath.Join(dir, "out"))
+		require.NoError(t, err)
+		require.Equal(t, "old", string(kept))
+	})
 }
 
 func TestServiceListWithoutAName(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.JSONEq(t, `{"services":[]}`, sh.must("", "service", "list", "--output=json"))
-	for _, key := range []string{"web/1", "web/2", "api/v2/1", "two\nlines/1"} {
-		sh.must("", "put", key, `{"Addr":"a:1"}`)
-	}
-	require.Equal(t, "api/v2\n\"two\\nlines\"\nweb\n", sh.must("", "service", "list"))
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.JSONEq(t, `{"services":[]}`, sh.must("", "service", "list", "--output=json"))
+		for _, key := range []string{"web/1", "web/2", "api/v2/1", "two\nlines/1"} {
+			sh.must("", "put", key, `{"Addr":"a:1"}`)
+		}
+		require.Equal(t, "api/v2\n\"two\\nlines\"\nweb\n", sh.must("", "service", "list"))
+	})
 }

@@ -13,14 +13,19 @@ import (
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/release"
-	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
-// runApp runs a command line that needs no member.
+// runApp runs a command line in a bubble: that of t, or a new one.
 func runApp(t *testing.T, env []string, args ...string) (code int, out, errOut string) {
 	t.Helper()
+	if !bubble.Contains(t) {
+		inBubble(t, func(t *testing.T) { code, out, errOut = runApp(t, env, args...) })
+		return code, out, errOut
+	}
 	var stdout, stderr bytes.Buffer
-	a := &cmdutil.App{In: strings.NewReader(""), Out: &stdout, ErrOut: &stderr, Environ: env}
+	a := newApp(t, strings.NewReader(""), &stdout, &stderr, env)
 	code = run(t.Context(), a, args)
 	return code, stdout.String(), stderr.String()
 }
@@ -198,7 +203,6 @@ func TestCompletion(t *testing.T) {
 
 // When nobody answers, every command says so, and where it has looked. None waits in silence.
 func TestNobodyAnswers(t *testing.T) {
-	address := ports.Addr(t)
 	for _, line := range []string{
 		"get k", "ls", "put k v", "put k v --ttl=5", "mk k v", "del k", "rm k", "rm k --recursive", "txn", "watch k", "exec-watch k -- true",
 		"lease grant 5", "lease list", "lease revoke 1", "lease timetolive 1", "lease keep-alive 1 --once",
@@ -215,20 +219,23 @@ func TestNobodyAnswers(t *testing.T) {
 	} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
-			options, command, _ := strings.Cut(line, " -- ")
-			args := append(strings.Fields(options), "--timeout=100ms", "--endpoints="+address)
-			if command != "" {
-				args = append(args, "--", command)
-			}
-			ctx, cancel := context.WithCancel(t.Context()) // a deadline would take the place of --timeout
-			defer cancel()
-			defer time.AfterFunc(30*time.Second, cancel).Stop()
-			var out, errOut bytes.Buffer
-			a := &cmdutil.App{In: strings.NewReader(""), Out: &out, ErrOut: &errOut}
-			require.Contains(t, []int{cmdutil.ExitError, cmdutil.ExitFailed}, run(ctx, a, args), errOut.String())
-			require.NoError(t, ctx.Err(), "it waits")
-			require.Contains(t, errOut.String(), "is a member running at "+address+"?")
-			require.Empty(t, out.String())
+			inBubble(t, func(t *testing.T) {
+				address := memnet.Addr(t)
+				options, command, _ := strings.Cut(line, " -- ")
+				args := append(strings.Fields(options), "--timeout=100ms", "--endpoints="+address)
+				if command != "" {
+					args = append(args, "--", command)
+				}
+				ctx, cancel := context.WithCancel(t.Context()) // a deadline would take the place of --timeout
+				defer cancel()
+				defer time.AfterFunc(30*time.Second, cancel).Stop()
+				var out, errOut bytes.Buffer
+				a := newApp(t, strings.NewReader(""), &out, &errOut, nil)
+				require.Contains(t, []int{cmdutil.ExitError, cmdutil.ExitFailed}, run(ctx, a, args), errOut.String())
+				require.NoError(t, ctx.Err(), "it waits")
+				require.Contains(t, errOut.String(), "is a member running at "+address+"?")
+				require.Empty(t, out.String())
+			})
 		})
 	}
 }

@@ -34,95 +34,64 @@ func TestEveryFlagReadsNumbersAsScriptsMakeThem(t *testing.T) {
 
 func TestDaysAndDatesOutsideTypedFlags(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "put", "k", "v", "--ttl=1d")
-	require.Contains(t, sh.must("", "lease", "grant", "2d"), "TTL(172800s)")
-	sh.must("", "topic", "pub", "t", "m", "--max-age=7d")
-	for _, since := range []string{"1d", "2020-01-02"} {
-		require.Equal(t, "m\n", sh.must("", "topic", "sub", "t", "--count=1", "--since="+since))
-	}
-	require.Contains(t, sh.fails(cmdutil.ExitUsage, "topic", "sub", "t", "--since=noon"), "such as 1h, 2026-01-02")
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "put", "k", "v", "--ttl=1d")
+		require.Contains(t, sh.must("", "lease", "grant", "2d"), "TTL(172800s)")
+		sh.must("", "topic", "pub", "t", "m", "--max-age=7d")
+		for _, since := range []string{"1d", "2020-01-02"} {
+			require.Equal(t, "m\n", sh.must("", "topic", "sub", "t", "--count=1", "--since="+since))
+		}
+		require.Contains(t, sh.fails(cmdutil.ExitUsage, "topic", "sub", "t", "--since=noon"), "such as 1h, 2026-01-02")
+	})
 }
 
 func TestArgumentsReadNumbersAsFlagsDo(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.Equal(t, "10\n", sh.must("", "counter", "set", "c", " 010\r"))
-	require.Equal(t, "26\n", sh.must("", "counter", "add", "c", "0x10\r"))
-	require.Equal(t, "limit 8\n", sh.must("", "semaphore", "limit", "s", "08\r"))
-	require.Equal(t, "compacted revision 2\n", sh.must("", "compact", " 2\r"))
-	offset := strings.TrimSpace(sh.must("", "topic", "pub", "t", "first", "--unlimited", "--partitions=1"))
-	sh.must("", "topic", "pub", "t", "second")
-	require.Equal(t, "second\n", sh.must("", "topic", "sub", "t", "--count=1", "--after="+offset+"\r"))
-}
-
-func TestWeightAboveTheLimitChangesNothing(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	line := strings.Fields("semaphore s --limit=2 --weight=8 -- true")
-	before := sh.must("", "get", "s", "--output=json")
-	require.Contains(t, sh.fails(cmdutil.ExitFailed, line...), "--weight 8 is more than --limit 2")
-	require.Equal(t, jsonOf(t, before)["revision"], jsonOf(t, sh.must("", "get", "s", "--output=json"))["revision"])
-	sh.must("", "semaphore", "limit", "s", "8")
-	sh.must("", line...)
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.Equal(t, "10\n", sh.must("", "counter", "set", "c", " 010\r"))
+		require.Equal(t, "26\n", sh.must("", "counter", "add", "c", "0x10\r"))
+		require.Equal(t, "limit 8\n", sh.must("", "semaphore", "limit", "s", "08\r"))
+		require.Equal(t, "compacted revision 2\n", sh.must("", "compact", " 2\r"))
+		offset := strings.TrimSpace(sh.must("", "topic", "pub", "t", "first", "--unlimited", "--partitions=1"))
+		sh.must("", "topic", "pub", "t", "second")
+		require.Equal(t, "second\n", sh.must("", "topic", "sub", "t", "--count=1", "--after="+offset+"\r"))
+	})
 }
 
 func TestEmptyInputGetsAWarning(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	for _, line := range []string{"txn", "queue push q", "queue push q -", "queue push q --lines", "topic pub t --unlimited", "topic pub t - --unlimited"} {
-		for _, in := range []string{"", "\n"} {
-			code, _, errOut := sh.run(in, strings.Fields(line)...)
-			require.Equal(t, cmdutil.ExitOK, code, line)
-			require.Contains(t, errOut, "standard input is empty", line)
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for _, line := range []string{"txn", "queue push q", "queue push q -", "queue push q --lines", "topic pub t --unlimited", "topic pub t - --unlimited"} {
+			for _, in := range []string{"", "\n"} {
+				code, _, errOut := sh.run(in, strings.Fields(line)...)
+				require.Equal(t, cmdutil.ExitOK, code, line)
+				require.Contains(t, errOut, "standard input is empty", line)
+			}
 		}
-	}
-	sh.must("", "queue", "push", "q", "")
-	sh.must("", "topic", "pub", "t", "")
-	require.Len(t, sh.jobs("queue", "list", "q"), 5)
+		sh.must("", "queue", "push", "q", "")
+		sh.must("", "topic", "pub", "t", "")
+		require.Len(t, sh.jobs("queue", "list", "q"), 5)
+	})
 }
 
 func TestRefusedPushChangesNothing(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	for flags, want := range map[string]string{
-		"--lines --unique=u":  "line 2: --unique is for one job",
-		"--delay=1h --ttl=1m": "contradict each other",
-		"--priority=1":        "queue create --priorities",
-	} {
-		code, _, errOut := sh.run("a\nb\n", strings.Fields("queue push q "+flags)...)
-		require.NotEqual(t, cmdutil.ExitOK, code, flags)
-		require.Contains(t, errOut, want)
-		require.Empty(t, sh.must("", "get", "", "--prefix"), flags)
-	}
-	sh.must("a\n\n", "queue", "push", "q", "--lines", "--unique=u")
-	require.Len(t, sh.jobs("queue", "list", "q"), 1)
-}
-
-func TestTempFailUsesNoAttempt(t *testing.T) {
-	eachConsumer(t, func(t *testing.T, c consumer) {
-		c.send("a", "job")
-		lines := c.start("--attempts=1", "--snooze=1ms", "--", "/bin/sh", "-c", "echo attempt $LATCHKEY_JOB_ATTEMPT$LATCHKEY_MESSAGE_ATTEMPT; exit 75")
-		require.NotContains(t, readUntil(t, lines, "attempt 1\nattempt 1\n"), "failed")
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for flags, want := range map[string]string{
+			"--lines --unique=u":  "line 2: --unique is for one job",
+			"--delay=1h --ttl=1m": "contradict each other",
+			"--priority=1":        "queue create --priorities",
+		} {
+			code, _, errOut := sh.run("a\nb\n", strings.Fields("queue push q "+flags)...)
+			require.NotEqual(t, cmdutil.ExitOK, code, flags)
+			require.Contains(t, errOut, want)
+			require.Empty(t, sh.must("", "get", "", "--prefix"), flags)
+		}
+		sh.must("a\n\n", "queue", "push", "q", "--lines", "--unique=u")
+		require.Len(t, sh.jobs("queue", "list", "q"), 1)
 	})
-}
-
-func TestLikelyMistakesGetAWarning(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	for _, line := range []string{"put k v --lease=", "mk new v --ttl="} {
-		code, _, errOut := sh.run("", strings.Fields(line)...)
-		require.Equal(t, cmdutil.ExitOK, code, line)
-		require.Contains(t, errOut, "will never expire", line)
-	}
-	sh.must("", "put", "k", "v", "--lease=", "--ttl=0")
-
-	_, _, errOut := sh.run("", "exec-watch", "k", "--rev=1", "--", "/no/such")
-	require.Contains(t, errOut, "the first change will fail")
-
-	for name, warns := range map[string]bool{"jobs/a": true, "jobs": false} {
-		code, _, errOut := runApp(t, []string{"LATCHKEY_LOCK_KEY=jobs/a/1f"}, "lock", name, "--endpoints="+sh.endpoints, "--", "true")
-		require.Equal(t, cmdutil.ExitOK, code, name)
-		require.Equal(t, warns, strings.Contains(errOut, "both wait forever"), name)
-	}
 }

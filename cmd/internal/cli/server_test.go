@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli
 
 import (
@@ -104,7 +106,7 @@ func TestServerThatCanNotStart(t *testing.T) {
 		{"a file for a folder", file, []string{"--data-dir=" + file}},
 		{"a log that cannot be opened", "log-outputs: open " + file + "/x", []string{"--log-outputs=" + file + "/x"}},
 		{"a folder in use", busy, []string{"--data-dir=" + busy}},
-		{"not in the cluster", "initial-cluster", []string{"--data-dir=" + filepath.Join(t.TempDir(), "d"), "--initial-cluster=other=http://127.0.0.1:1"}},
+		{"not in the cluster", "initial-cluster", []string{"--data-dir=" + filepath.Join(t.TempDir(), "d"), "--initial-cluster=other=http://" + ports.Addr(t)}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -122,14 +124,6 @@ func TestServerThatCanNotStart(t *testing.T) {
 	for lines.Scan() {
 	}
 	require.Equal(t, cmdutil.ExitOK, <-code)
-}
-
-func TestHealthOfNobody(t *testing.T) {
-	address := ports.Addr(t)
-	code, out, errOut := runApp(t, nil, "health", "--timeout=300ms", "--endpoints="+address)
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, out, address+" is unhealthy: ")
-	require.Equal(t, "latchkey: 1 of 1 endpoints are not healthy\n", errOut)
 }
 
 // A service manager that waits for the member is told when it serves, and when
@@ -180,4 +174,12 @@ func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
 	require.NoError(t, r.Close())
 	require.NoError(t, member.Process.Signal(syscall.SIGTERM)) // which it logs
 	require.NoError(t, member.Wait())
+}
+
+// signalSelf sends a signal to the test process, and so to every running command: the test must not be parallel.
+func signalSelf(t *testing.T, s os.Signal) {
+	t.Helper()
+	self, err := os.FindProcess(os.Getpid())
+	require.NoError(t, err)
+	require.NoError(t, self.Signal(s))
 }

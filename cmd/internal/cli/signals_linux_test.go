@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli
 
 import (
@@ -6,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -412,6 +413,23 @@ func TestRenderReadsItsTemplateAgain(t *testing.T) {
 	require.Equal(t, 143, p.exitCode())
 }
 
+func TestHangupDuringAReloadIsNotLost(t *testing.T) {
+	t.Parallel()
+	template, out := filepath.Join(t.TempDir(), "template"), filepath.Join(t.TempDir(), "out")
+	require.NoError(t, os.WriteFile(template, []byte("old\n"), 0o600))
+	const reload = `cat "$0" >&3; cat <&4; echo reloaded >&3`
+	p := newShell(t).spawn(outputStates["file"](t), "render", "--template="+template, "--out="+out, "--", "sh", "-c", reload, out)
+	require.Equal(t, "old", p.nextEvent())
+	require.NoError(t, os.WriteFile(template, []byte("new\n"), 0o600))
+	p.signal(unix.SIGHUP)
+	p.finishCommand()
+	for _, want := range []string{"reloaded", "new", "reloaded"} {
+		require.Equal(t, want, p.nextEvent())
+	}
+	p.signal(unix.SIGTERM)
+	require.Equal(t, 143, p.exitCode())
+}
+
 func TestStreamsEndWithTheirReader(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t)
@@ -450,8 +468,7 @@ func TestEveryCommandHintsAtABrokenScript(t *testing.T) {
 		"true\n": 126, "#!/bin/sh\r\ntrue\r\n": 127, "#!/usr/bin/env sh\r\ntrue\r\n": 127, "#!/bin/sh -e\r\ntrue\r\n": 127, "#!/no/such\n": 127,
 	} {
 		script := filepath.Join(t.TempDir(), "script")
-		// Another process writes it: a file that this one has open while it forks cannot be executed.
-		require.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, script, text).Run())
+		testrun.WriteProgram(t, script, text)
 		for _, p := range parents {
 			if p.name == "render --check" && (code == 126 || strings.Contains(text, "-e")) { // the shell runs these itself
 				continue

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
@@ -40,61 +40,65 @@ func stoppedMember(t *testing.T) (sh *shell, dataDir string) {
 
 func TestBackupStatusRestore(t *testing.T) {
 	t.Parallel()
-	sh, dataDir := stoppedMember(t)
-	dir := filepath.Join(t.TempDir(), "backup")
-	file := filepath.Join(dir, "snapshot.db")
-	require.Equal(t, "Snapshot saved at "+file+"\n", sh.must("", "backup", "--data-dir="+dataDir, "--backup-dir="+dir))
-	entries, err := os.ReadDir(dir)
-	require.NoError(t, err)
-	require.Len(t, entries, 1, "nothing else stays")
-	status := jsonOf(t, sh.must("", "snapshot", "status", file, "--output=json"))
-	require.EqualValues(t, 5, status["revision"])
-	require.EqualValues(t, 2, status["total_keys"])
-	require.Equal(t, true, status["hashed"])
-	require.Contains(t, sh.must("", "snapshot", "status", file, "-w", "table"), "TOTAL KEYS")
+	inBubble(t, func(t *testing.T) {
+		sh, dataDir := stoppedMember(t)
+		dir := filepath.Join(t.TempDir(), "backup")
+		file := filepath.Join(dir, "snapshot.db")
+		require.Equal(t, "Snapshot saved at "+file+"\n", sh.must("", "backup", "--data-dir="+dataDir, "--backup-dir="+dir))
+		entries, err := os.ReadDir(dir)
+		require.NoError(t, err)
+		require.Len(t, entries, 1, "nothing else stays")
+		status := jsonOf(t, sh.must("", "snapshot", "status", file, "--output=json"))
+		require.EqualValues(t, 5, status["revision"])
+		require.EqualValues(t, 2, status["total_keys"])
+		require.Equal(t, true, status["hashed"])
+		require.Contains(t, sh.must("", "snapshot", "status", file, "-w", "table"), "TOTAL KEYS")
 
-	made := filepath.Join(t.TempDir(), "made")
-	out := sh.must("", "snapshot", "restore", file, "--data-dir="+made, "--name=m0")
-	require.Contains(t, out, "Restored 2 keys")
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = made }))
-	again := &shell{t, strings.Join(c.Endpoints(), ",")}
-	require.Equal(t, "a\nvalue of a\nc\nvalue of c\n", again.must("", "get", "", "--prefix"))
-	clock := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)).Microseconds() / 10
-	require.InDelta(t, clock, jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"], 6e6)
+		made := filepath.Join(t.TempDir(), "made")
+		out := sh.must("", "snapshot", "restore", file, "--data-dir="+made, "--name=m0")
+		require.Contains(t, out, "Restored 2 keys")
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = made }))
+		again := &shell{t, strings.Join(c.Endpoints(), ",")}
+		require.Equal(t, "a\nvalue of a\nc\nvalue of c\n", again.must("", "get", "", "--prefix"))
+		clock := time.Since(time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)).Microseconds() / 10
+		require.InDelta(t, clock, jsonOf(t, again.must("", "put", "d", "", "--output=json"))["revision"], 6e6)
 
-	plain := jsonOf(t, sh.must("", "snapshot", "restore", file, "--data-dir="+made+"2", "--bump-revision=0", "--output=json"))
-	require.EqualValues(t, 5, plain["revision"])
-	require.EqualValues(t, -1, plain["compact_revision"])
-	for _, args := range [][]string{
-		{"--bump-revision=0", "--mark-compacted"}, {"--mark-compacted=false"}, {"--bump-revision=-1"}, {"--bump-revision=9223372036854775807"},
-	} {
-		code, _, errOut := sh.run("", append([]string{"snapshot", "restore", file, "--data-dir=" + made + "3"}, args...)...)
-		require.Equal(t, cmdutil.ExitUsage, code, errOut)
-	}
-	c.Stop(0)
-	code, _, errOut := sh.run("", "snapshot", "restore", file, "--data-dir="+made)
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "not empty")
+		plain := jsonOf(t, sh.must("", "snapshot", "restore", file, "--data-dir="+made+"2", "--bump-revision=0", "--output=json"))
+		require.EqualValues(t, 5, plain["revision"])
+		require.EqualValues(t, -1, plain["compact_revision"])
+		for _, args := range [][]string{
+			{"--bump-revision=0", "--mark-compacted"}, {"--mark-compacted=false"}, {"--bump-revision=-1"}, {"--bump-revision=9223372036854775807"},
+		} {
+			code, _, errOut := sh.run("", append([]string{"snapshot", "restore", file, "--data-dir=" + made + "3"}, args...)...)
+			require.Equal(t, cmdutil.ExitUsage, code, errOut)
+		}
+		c.Stop(0)
+		code, _, errOut := sh.run("", "snapshot", "restore", file, "--data-dir="+made)
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, "not empty")
+	})
 }
 
 func TestCounterNextAfterARestore(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	file, dir := filepath.Join(t.TempDir(), "snapshot.db"), filepath.Join(t.TempDir(), "restored")
-	sh.must("", "counter", "next", "ids")
-	sh.must("", "snapshot", "save", file)
-	require.Equal(t, "2\n", sh.must("", "counter", "next", "ids"))
-	sh.must("", "snapshot", "restore", file, "--data-dir="+dir, "--name=m0")
-	c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = dir }))
-	sh = &shell{t, strings.Join(c.Endpoints(), ",")}
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		file, dir := filepath.Join(t.TempDir(), "snapshot.db"), filepath.Join(t.TempDir(), "restored")
+		sh.must("", "counter", "next", "ids")
+		sh.must("", "snapshot", "save", file)
+		require.Equal(t, "2\n", sh.must("", "counter", "next", "ids"))
+		sh.must("", "snapshot", "restore", file, "--data-dir="+dir, "--name=m0")
+		c := servertest.One(t, servertest.WithConfig(func(c *server.Config) { c.DataDir = dir }))
+		sh = &shell{t, strings.Join(c.Endpoints(), ",")}
 
-	code, out, errOut := sh.run("", "counter", "next", "ids")
-	require.Equal(t, cmdutil.ExitOK, code)
-	require.Contains(t, errOut, `sequence "ids" has jumped`)
-	first, err := strconv.ParseInt(strings.TrimSpace(out), 10, 64)
-	require.NoError(t, err)
-	require.Greater(t, first, int64(2))
-	require.Equal(t, fmt.Sprintln(first+1), sh.must("", "counter", "next", "ids"))
+		code, out, errOut := sh.run("", "counter", "next", "ids")
+		require.Equal(t, cmdutil.ExitOK, code)
+		require.Contains(t, errOut, `sequence "ids" has jumped`)
+		first, err := strconv.ParseInt(strings.TrimSpace(out), 10, 64)
+		require.NoError(t, err)
+		require.Greater(t, first, int64(2))
+		require.Equal(t, fmt.Sprintln(first+1), sh.must("", "counter", "next", "ids"))
+	})
 }
 
 // fakeMaintenance sends a file as a snapshot.
@@ -120,8 +124,7 @@ func (f *fakeMaintenance) Snapshot(_ *pb.SnapshotRequest, to grpc.ServerStreamin
 
 func serveSnapshot(t *testing.T, data []byte) *shell {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	l := memnet.Listen(t)
 	s := grpc.NewServer()
 	pb.RegisterMaintenanceServer(s, &fakeMaintenance{data: data})
 	done := make(chan struct{})
@@ -138,100 +141,106 @@ func serveSnapshot(t *testing.T, data []byte) *shell {
 
 // What is saved is whole and verified, or not there at all; what was there before stays.
 func TestSnapshotSave(t *testing.T) {
-	sh, dataDir := stoppedMember(t)
-	dir := t.TempDir()
-	sh.must("", "backup", "--data-dir="+dataDir, "--backup-dir="+dir)
-	good, err := os.ReadFile(filepath.Join(dir, "snapshot.db"))
-	require.NoError(t, err)
-	flipped := bytes.Clone(good)
-	flipped[len(good)/2] ^= 1
-	file := filepath.Join(t.TempDir(), "s.db")
-	zeros := sha256.Sum256(make([]byte, 4096))
+	inBubble(t, func(t *testing.T) {
+		sh, dataDir := stoppedMember(t)
+		dir := t.TempDir()
+		sh.must("", "backup", "--data-dir="+dataDir, "--backup-dir="+dir)
+		good, err := os.ReadFile(filepath.Join(dir, "snapshot.db"))
+		require.NoError(t, err)
+		flipped := bytes.Clone(good)
+		flipped[len(good)/2] ^= 1
+		file := filepath.Join(t.TempDir(), "s.db")
+		zeros := sha256.Sum256(make([]byte, 4096))
 
-	require.Equal(t, "Snapshot saved at "+file+"\n", serveSnapshot(t, good).must("", "snapshot", "save", file))
-	saved, err := os.ReadFile(file)
-	require.NoError(t, err)
-	require.Equal(t, good, saved)
-	for name, c := range map[string]struct {
-		data []byte
-		text string
-	}{
-		"cut": {good[:len(good)-512], "truncated"}, "no hash": {good[:len(good)-32], "truncated"}, "flipped": {flipped, "checksum"}, "nothing": {nil, "truncated"},
-		"no database": {append(make([]byte, 4096), zeros[:]...), "not a snapshot"},
-	} {
-		code, _, errOut := serveSnapshot(t, c.data).run("", "snapshot", "save", file)
-		require.Equal(t, cmdutil.ExitError, code, name)
-		require.Contains(t, errOut, c.text, name)
-	}
-	code, _, _ := sh.run("", "snapshot", "save", file, "--timeout=100ms")
-	require.Equal(t, cmdutil.ExitError, code, "nobody there")
-	code, _, errOut := sh.run("", "snapshot", "save", file, "--endpoints=127.0.0.1:1,127.0.0.1:2")
-	require.Equal(t, cmdutil.ExitUsage, code, errOut)
+		require.Equal(t, "Snapshot saved at "+file+"\n", serveSnapshot(t, good).must("", "snapshot", "save", file))
+		saved, err := os.ReadFile(file)
+		require.NoError(t, err)
+		require.Equal(t, good, saved)
+		for name, c := range map[string]struct {
+			data []byte
+			text string
+		}{
+			"cut": {good[:len(good)-512], "truncated"}, "no hash": {good[:len(good)-32], "truncated"}, "flipped": {flipped, "checksum"}, "nothing": {nil, "truncated"},
+			"no database": {append(make([]byte, 4096), zeros[:]...), "not a snapshot"},
+		} {
+			code, _, errOut := serveSnapshot(t, c.data).run("", "snapshot", "save", file)
+			require.Equal(t, cmdutil.ExitError, code, name)
+			require.Contains(t, errOut, c.text, name)
+		}
+		code, _, _ := sh.run("", "snapshot", "save", file, "--timeout=100ms")
+		require.Equal(t, cmdutil.ExitError, code, "nobody there")
+		code, _, errOut := sh.run("", "snapshot", "save", file, "--endpoints="+memnet.Addr(t)+","+memnet.Addr(t))
+		require.Equal(t, cmdutil.ExitUsage, code, errOut)
 
-	entries, err := os.ReadDir(filepath.Dir(file))
-	require.NoError(t, err)
-	require.Len(t, entries, 1, "nothing half made stays")
-	saved, err = os.ReadFile(file)
-	require.NoError(t, err)
-	require.Equal(t, good, saved)
+		entries, err := os.ReadDir(filepath.Dir(file))
+		require.NoError(t, err)
+		require.Len(t, entries, 1, "nothing half made stays")
+		saved, err = os.ReadFile(file)
+		require.NoError(t, err)
+		require.Equal(t, good, saved)
+	})
 }
 
 func TestSnapshotAsAStream(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "put", "k", "v")
-	snapshot := sh.must("", "snapshot", "save", "-")
-	dir := t.TempDir()
-	for input, want := range map[string]string{"": "the input is empty", snapshot[:len(snapshot)-512]: "SHA-256"} {
-		code, _, errOut := sh.run(input, "snapshot", "restore", "-", "--data-dir="+dir)
-		require.Equal(t, cmdutil.ExitError, code)
-		require.Contains(t, errOut, want)
-	}
-	require.Contains(t, sh.must(snapshot, "snapshot", "restore", "-", "--data-dir="+dir), "Restored 1 keys")
-	left, err := filepath.Glob(filepath.Join(dir, "*"))
-	require.NoError(t, err)
-	require.Equal(t, []string{filepath.Join(dir, "LOCK"), filepath.Join(dir, "member")}, left)
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "put", "k", "v")
+		snapshot := sh.must("", "snapshot", "save", "-")
+		dir := t.TempDir()
+		for input, want := range map[string]string{"": "the input is empty", snapshot[:len(snapshot)-512]: "SHA-256"} {
+			code, _, errOut := sh.run(input, "snapshot", "restore", "-", "--data-dir="+dir)
+			require.Equal(t, cmdutil.ExitError, code)
+			require.Contains(t, errOut, want)
+		}
+		require.Contains(t, sh.must(snapshot, "snapshot", "restore", "-", "--data-dir="+dir), "Restored 1 keys")
+		left, err := filepath.Glob(filepath.Join(dir, "*"))
+		require.NoError(t, err)
+		require.Equal(t, []string{filepath.Join(dir, "LOCK"), filepath.Join(dir, "member")}, left)
 
-	code, _, errOut := serveSnapshot(t, []byte(snapshot[:len(snapshot)-32])).run("", "snapshot", "save", "-")
-	require.Equal(t, cmdutil.ExitError, code, errOut)
+		code, _, errOut := serveSnapshot(t, []byte(snapshot[:len(snapshot)-32])).run("", "snapshot", "save", "-")
+		require.Equal(t, cmdutil.ExitError, code, errOut)
+	})
 }
 
 func TestRestoreReadsTheServersSettings(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "s.db")
-	newShell(t).must("", "snapshot", "save", file)
-	restore := func(env []string, args ...string) map[string]any {
-		t.Helper()
-		code, out, errOut := runApp(t, env, append([]string{"snapshot", "restore", file, "--output=json"}, args...)...)
-		require.Equal(t, cmdutil.ExitOK, code, errOut)
-		made := jsonOf(t, out)
-		require.NoError(t, os.RemoveAll(fmt.Sprint(made["data_dir"])))
-		return made
-	}
-	const peers = "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
-	dir := filepath.Join(t.TempDir(), "data")
-	want := restore(nil, "--name=a", "--data-dir="+dir, "--initial-cluster="+peers, "--initial-cluster-token=shop")
-	env := []string{
-		"ETCD_NAME=a", "ETCD_DATA_DIR=" + dir, "ETCD_INITIAL_CLUSTER=" + peers, "LATCHKEY_INITIAL_CLUSTER_TOKEN=shop",
-		"ETCD_INITIAL_ADVERTISE_PEER_URLS=http://10.0.0.1:2380", "ETCD_HEARTBEAT_INTERVAL=not for a restore",
-	}
-	require.Equal(t, want, restore(env))
+	inBubble(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "s.db")
+		newShell(t).must("", "snapshot", "save", file)
+		restore := func(env []string, args ...string) map[string]any {
+			t.Helper()
+			code, out, errOut := runApp(t, env, append([]string{"snapshot", "restore", file, "--output=json"}, args...)...)
+			require.Equal(t, cmdutil.ExitOK, code, errOut)
+			made := jsonOf(t, out)
+			require.NoError(t, os.RemoveAll(fmt.Sprint(made["data_dir"])))
+			return made
+		}
+		const peers = "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
+		dir := filepath.Join(t.TempDir(), "data")
+		want := restore(nil, "--name=a", "--data-dir="+dir, "--initial-cluster="+peers, "--initial-cluster-token=shop")
+		env := []string{
+			"ETCD_NAME=a", "ETCD_DATA_DIR=" + dir, "ETCD_INITIAL_CLUSTER=" + peers, "LATCHKEY_INITIAL_CLUSTER_TOKEN=shop",
+			"ETCD_INITIAL_ADVERTISE_PEER_URLS=http://10.0.0.1:2380", "ETCD_HEARTBEAT_INTERVAL=not for a restore",
+		}
+		require.Equal(t, want, restore(env))
 
-	config := filepath.Join(t.TempDir(), "latchkey.yaml")
-	text := fmt.Sprintf("name: a\ndata-dir: %s\ninitial-cluster: %s\ninitial-cluster-token: shop\n", dir, peers)
-	require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
-	require.Equal(t, want, restore([]string{"ETCD_NAME=hidden"}, "--config-file="+config))
-	require.Equal(t, dir+"2", restore([]string{"ETCD_CONFIG_FILE=" + config}, "--data-dir="+dir+"2")["data_dir"], "a flag wins")
-	_, out, _ := runApp(t, nil, "snapshot", "restore", file, "--config-file="+config)
-	require.Contains(t, out, "Start it with: latchkey server --config-file="+config+"\n")
-	require.NoError(t, os.RemoveAll(dir))
+		config := filepath.Join(t.TempDir(), "latchkey.yaml")
+		text := fmt.Sprintf("name: a\ndata-dir: %s\ninitial-cluster: %s\ninitial-cluster-token: shop\n", dir, peers)
+		require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
+		require.Equal(t, want, restore([]string{"ETCD_NAME=hidden"}, "--config-file="+config))
+		require.Equal(t, dir+"2", restore([]string{"ETCD_CONFIG_FILE=" + config}, "--data-dir="+dir+"2")["data_dir"], "a flag wins")
+		_, out, _ := runApp(t, nil, "snapshot", "restore", file, "--config-file="+config)
+		require.Contains(t, out, "Start it with: latchkey server --config-file="+config+"\n")
+		require.NoError(t, os.RemoveAll(dir))
 
-	require.Equal(t, want["cluster_id"], restore(env, "--name=b", "--data-dir="+dir)["cluster_id"], "another member")
-	require.EqualValues(t, 1, restore(env, "--initial-cluster=a=http://10.0.0.9:2380")["members"], "another address")
-	require.Equal(t, restore(nil, "--data-dir="+dir, "--initial-advertise-peer-urls=http://10.0.0.1:2380"),
-		restore([]string{"ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380"}, "--data-dir="+dir), "a single member")
+		require.Equal(t, want["cluster_id"], restore(env, "--name=b", "--data-dir="+dir)["cluster_id"], "another member")
+		require.EqualValues(t, 1, restore(env, "--initial-cluster=a=http://10.0.0.9:2380")["members"], "another address")
+		require.Equal(t, restore(nil, "--data-dir="+dir, "--initial-advertise-peer-urls=http://10.0.0.1:2380"),
+			restore([]string{"ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380"}, "--data-dir="+dir), "a single member")
 
-	code, _, errOut := runApp(t, []string{"ETCD_DISCOVERY_SRV=example.com"}, "snapshot", "restore", file, "--data-dir="+dir)
-	require.Equal(t, cmdutil.ExitUsage, code)
-	require.Contains(t, errOut, "list them in --initial-cluster")
+		code, _, errOut := runApp(t, []string{"ETCD_DISCOVERY_SRV=example.com"}, "snapshot", "restore", file, "--data-dir="+dir)
+		require.Equal(t, cmdutil.ExitUsage, code)
+		require.Contains(t, errOut, "list them in --initial-cluster")
+	})
 }

@@ -10,53 +10,55 @@ import (
 
 func TestTopicCommands(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	code, _, errOut := sh.run("", "topic", "pub", "orders", "none")
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, `topic "orders" not found: `)
-	require.Regexp(t, `^[1-9][0-9]*\.0\n$`, sh.must("", "topic", "pub", "orders", "one", "--max-messages=100", "--partitions=2"))
-	require.Len(t, jsonOf(t, sh.must("", "topic", "pub", "orders", "two", "--message-key=k", "--header=a=b=c", "--output=json")), 1)
-	require.Regexp(t, `^[1-9][0-9]*\.0\n[1-9][0-9]*\.1\n$`, sh.must("three\nfour\n", "topic", "pub", "orders"))
-	require.Equal(t, "one\ntwo\nthree\nfour\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=4"))
-	two := jsonOf(t, sh.must("", "topic", "sub", "orders", "--after="+offsetOf(t, sh, 0), "--count=1", "--output=json"))
-	require.Equal(t, "two", two["value"])
-	require.Equal(t, "k", two["key"])
-	require.Equal(t, map[string]any{"a": "b=c"}, two["header"])
-	require.Equal(t, "orders", two["topic"])
-	require.Equal(t, "one\n", sh.must("", "topic", "sub", "orders", "--since=1h", "--count=1"))
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		code, _, errOut := sh.run("", "topic", "pub", "orders", "none")
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, `topic "orders" not found: `)
+		require.Regexp(t, `^[1-9][0-9]*\.0\n$`, sh.must("", "topic", "pub", "orders", "one", "--max-messages=100", "--partitions=2"))
+		require.Len(t, jsonOf(t, sh.must("", "topic", "pub", "orders", "two", "--message-key=k", "--header=a=b=c", "--output=json")), 1)
+		require.Regexp(t, `^[1-9][0-9]*\.0\n[1-9][0-9]*\.1\n$`, sh.must("three\nfour\n", "topic", "pub", "orders"))
+		require.Equal(t, "one\ntwo\nthree\nfour\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=4"))
+		two := jsonOf(t, sh.must("", "topic", "sub", "orders", "--after="+offsetOf(t, sh, 0), "--count=1", "--output=json"))
+		require.Equal(t, "two", two["value"])
+		require.Equal(t, "k", two["key"])
+		require.Equal(t, map[string]any{"a": "b=c"}, two["header"])
+		require.Equal(t, "orders", two["topic"])
+		require.Equal(t, "one\n", sh.must("", "topic", "sub", "orders", "--since=1h", "--count=1"))
 
-	// A durable name goes on where it ended.
-	require.Equal(t, "one\ntwo\n", sh.must("", "topic", "sub", "orders", "--durable=d", "--earliest", "--count=2"))
-	require.Equal(t, "three\n", sh.must("", "topic", "sub", "orders", "--durable=d", "--count=1"))
+		// A durable name goes on where it ended.
+		require.Equal(t, "one\ntwo\n", sh.must("", "topic", "sub", "orders", "--durable=d", "--earliest", "--count=2"))
+		require.Equal(t, "three\n", sh.must("", "topic", "sub", "orders", "--durable=d", "--count=1"))
 
-	sh.must("", "topic", "pub", "orders", "once", "--dedup-id=x")
-	code, _, errOut = sh.run("", "topic", "pub", "orders", "once", "--dedup-id=x")
-	require.Equal(t, cmdutil.ExitError, code)
-	require.Contains(t, errOut, "was already published at offset ")
+		sh.must("", "topic", "pub", "orders", "once", "--dedup-id=x")
+		code, _, errOut = sh.run("", "topic", "pub", "orders", "once", "--dedup-id=x")
+		require.Equal(t, cmdutil.ExitError, code)
+		require.Contains(t, errOut, "was already published at offset ")
 
-	require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--after="+offsetOf(t, sh, 1)))
-	require.Equal(t, "billing 3\n", sh.must("", "topic", "groups", "orders"))
-	require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--latest"))
-	require.Equal(t, "billing 0\n", sh.must("", "topic", "groups", "orders"))
-	require.Equal(t, "0\n", sh.must("", "topic", "trim", "orders"))
-	require.Regexp(t, `^[34]\n$`, sh.must("", "topic", "trim", "orders", "--max-messages=1"), "three and four share a key if they were one batch")
-	require.Equal(t, "once\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=1"))
-	sh.must("", "topic", "pub", "orders", "lost")
-	sh.must("", "topic", "pub", "orders", "kept")
-	sh.must("", "topic", "trim", "orders")
-	_, lags, errOut := sh.run("", "topic", "groups", "orders")
-	require.Equal(t, "billing 1\n", lags)
-	require.Contains(t, errOut, `group "billing": messages trimmed before they were handled: 1`)
-	_, lags, _ = sh.run("", "topic", "groups", "orders", "--output=json")
-	require.Contains(t, lags, `"trimmed":1`)
-	for _, limit := range []string{"--max-age=-1s", "--max-bytes=-1", "--max-messages=-1"} {
-		code, _, _ = sh.run("", "topic", "pub", "other/a", "x", limit)
-		require.Equal(t, cmdutil.ExitUsage, code, limit)
-	}
-	sh.must("", "topic", "pub", "other/a", "x", "--unlimited")
-	require.Equal(t, "orders\nother/a\n", sh.must("", "topic", "list"))
-	require.Equal(t, "other/a\n", sh.must("", "topic", "list", "other/*"))
-	require.Equal(t, "x\n", sh.must("", "topic", "sub", "other/*", "--match", "--earliest", "--count=1"))
+		require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--after="+offsetOf(t, sh, 1)))
+		require.Equal(t, "billing 3\n", sh.must("", "topic", "groups", "orders"))
+		require.Equal(t, "OK\n", sh.must("", "topic", "seek", "orders", "billing", "--latest"))
+		require.Equal(t, "billing 0\n", sh.must("", "topic", "groups", "orders"))
+		require.Equal(t, "0\n", sh.must("", "topic", "trim", "orders"))
+		require.Regexp(t, `^[34]\n$`, sh.must("", "topic", "trim", "orders", "--max-messages=1"), "three and four share a key if they were one batch")
+		require.Equal(t, "once\n", sh.must("", "topic", "sub", "orders", "--earliest", "--count=1"))
+		sh.must("", "topic", "pub", "orders", "lost")
+		sh.must("", "topic", "pub", "orders", "kept")
+		sh.must("", "topic", "trim", "orders")
+		_, lags, errOut := sh.run("", "topic", "groups", "orders")
+		require.Equal(t, "billing 1\n", lags)
+		require.Contains(t, errOut, `group "billing": messages trimmed before they were handled: 1`)
+		_, lags, _ = sh.run("", "topic", "groups", "orders", "--output=json")
+		require.Contains(t, lags, `"trimmed":1`)
+		for _, limit := range []string{"--max-age=-1s", "--max-bytes=-1", "--max-messages=-1"} {
+			code, _, _ = sh.run("", "topic", "pub", "other/a", "x", limit)
+			require.Equal(t, cmdutil.ExitUsage, code, limit)
+		}
+		sh.must("", "topic", "pub", "other/a", "x", "--unlimited")
+		require.Equal(t, "orders\nother/a\n", sh.must("", "topic", "list"))
+		require.Equal(t, "other/a\n", sh.must("", "topic", "list", "other/*"))
+		require.Equal(t, "x\n", sh.must("", "topic", "sub", "other/*", "--match", "--earliest", "--count=1"))
+	})
 }
 
 // offsetOf returns the offset of the message at a place of topic orders.
@@ -75,37 +77,41 @@ func offsetOf(t *testing.T, sh *shell, n int) string {
 
 func TestTopicCommandsFollow(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "topic", "pub", "a", "old", "--unlimited")
-	lines, stop := sh.begin("topic", "sub", "a", "--earliest", "--output=table")
-	require.True(t, lines.Scan())
-	require.True(t, lines.Scan())
-	require.Regexp(t, `^[0-9.]+ +20[0-9TZ:.-]+ +old$`, lines.Text())
-	sh.must("", "topic", "pub", "a", "new\nline", "--message-key=k")
-	require.True(t, lines.Scan())
-	require.Regexp(t, `^[0-9.]+ +20[0-9TZ:.-]+  k +"new\\nline"$`, lines.Text())
-	require.Equal(t, cmdutil.ExitError, stop())
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "topic", "pub", "a", "old", "--unlimited")
+		lines, stop := sh.begin("topic", "sub", "a", "--earliest", "--output=table")
+		require.True(t, lines.Scan())
+		require.True(t, lines.Scan())
+		require.Regexp(t, `^[0-9.]+ +20[0-9TZ:.-]+ +old$`, lines.Text())
+		sh.must("", "topic", "pub", "a", "new\nline", "--message-key=k")
+		require.True(t, lines.Scan())
+		require.Regexp(t, `^[0-9.]+ +20[0-9TZ:.-]+  k +"new\\nline"$`, lines.Text())
+		require.Equal(t, cmdutil.ExitError, stop())
+	})
 }
 
 func TestTopicCommandsRefuse(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	for _, args := range [][]string{
-		{"topic", "sub", "a", "--earliest", "--since=1h"},
-		{"topic", "sub", "a", "--after=x"},
-		{"topic", "sub", "a", "--since=yesterday"},
-		{"topic", "sub", "a", "--match", "--durable=d"},
-		{"topic", "pub", "a", "x", "--header=none"},
-		{"topic", "pub", "a", "x", "--unlimited", "--max-age=1h"},
-		{"topic", "pub", "a", "--dedup-id=x"},
-		{"topic", "trim", "a", "--max-messages=0"},
-		{"topic", "trim", "a", "--max-age=1h", "--unlimited"},
-		{"topic", "seek", "a", "g"},
-		{"topic", "seek", "a", "g", "--latest", "--earliest"},
-	} {
-		code, out, errOut := sh.run("", args...)
-		require.Equal(t, cmdutil.ExitUsage, code, args)
-		require.Empty(t, out, args)
-		require.NotEmpty(t, errOut, args)
-	}
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for _, args := range [][]string{
+			{"topic", "sub", "a", "--earliest", "--since=1h"},
+			{"topic", "sub", "a", "--after=x"},
+			{"topic", "sub", "a", "--since=yesterday"},
+			{"topic", "sub", "a", "--match", "--durable=d"},
+			{"topic", "pub", "a", "x", "--header=none"},
+			{"topic", "pub", "a", "x", "--unlimited", "--max-age=1h"},
+			{"topic", "pub", "a", "--dedup-id=x"},
+			{"topic", "trim", "a", "--max-messages=0"},
+			{"topic", "trim", "a", "--max-age=1h", "--unlimited"},
+			{"topic", "seek", "a", "g"},
+			{"topic", "seek", "a", "g", "--latest", "--earliest"},
+		} {
+			code, out, errOut := sh.run("", args...)
+			require.Equal(t, cmdutil.ExitUsage, code, args)
+			require.Empty(t, out, args)
+			require.NotEmpty(t, errOut, args)
+		}
+	})
 }

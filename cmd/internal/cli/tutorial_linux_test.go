@@ -1,3 +1,5 @@
+//go:build integration
+
 package cli
 
 import (
@@ -20,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
 
 // A step of the tutorial is a block of commands with the output that may follow it, or a click with the text that it may reveal.
@@ -66,10 +69,7 @@ func openTutorialTerminal(t *testing.T) *tutorialTerminal {
 	bin := t.TempDir()
 	// Requests get more time than the default, for slow machines.
 	program := fmt.Sprintf("#!/bin/sh\n[ \"$1\" = server ] || set -- --timeout=1m \"$@\"\nexec %q %s \"$@\"\n", self, asLatchkey)
-	// Another process writes it: a file that this one had open for writing could stay busy in a concurrent fork.
-	write := exec.CommandContext(t.Context(), "sh", "-c", `cat > "$0" && chmod +x "$0"`, filepath.Join(bin, "latchkey"))
-	write.Stdin = strings.NewReader(program)
-	require.NoError(t, write.Run())
+	testrun.WriteProgram(t, filepath.Join(bin, "latchkey"), program)
 
 	member := ports.Addr(t)
 	out, w := newPipe(t)

@@ -1,34 +1,15 @@
 package cli
 
 import (
-	"os"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/server/servertest"
 )
-
-// hold runs a command line with a command that lasts until release is called.
-func (s *shell) hold(line string) (release func()) {
-	s.t.Helper()
-	pipe := clitest.FIFO(s.t)
-	lines, stop := s.begin(append(strings.Fields(line), "--", "/bin/sh", "-c", "echo running; read x <"+pipe)...)
-	require.True(s.t, lines.Scan())
-	require.Equal(s.t, "running", lines.Text())
-	return func() {
-		require.NoError(s.t, os.WriteFile(pipe, []byte("\n"), 0))
-		for lines.Scan() {
-		}
-		stop()
-	}
-}
 
 // withWait splits a command line, and adds --wait before its command.
 func withWait(line, wait string) []string {
@@ -40,131 +21,20 @@ func withWait(line, wait string) []string {
 	return args
 }
 
-// waits has a row for each command whose --wait is a duration, but for step-down, which has its own test.
-var waits = []struct{ line, rival, named string }{
-	{"lock l -- true", "lock l --owner=ann", `held by "ann"`},
-	{"rwlock r -- true", "rwlock r --shared --owner=ann", `held by "ann"`},
-	{"rwlock r --shared -- true", "rwlock r --owner=ann", `held by "ann"`},
-	{"semaphore s --limit=2 -- true", "semaphore s --limit=2 --weight=2 --owner=ann", `held by "ann"`},
-	{"elect e v -- true", "elect e host-7 --identity=ann", `"ann" leads election "e" with the value "host-7"`},
-	{"barrier enter b --count=1 -- true", "barrier enter b --count=1 --member=ann", `in use by the previous round: "ann"`},
-	{"barrier wait ready", "", `gate "ready" is closed`},
-}
-
-func TestWaitGetsWhatIsFreeAndNamesWhatIsNot(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	tested := map[string]bool{"latchkey elect step-down": true}
-	for _, tt := range waits {
-		c, _, _ := newRoot(&cmdutil.App{}).Find(strings.Fields(tt.line))
-		tested[c.CommandPath()] = true
-		for _, wait := range []string{"-1s", "0", "1us"} {
-			sh.must("", withWait(tt.line, wait)...)
-		}
-		release := func() { sh.must("", "barrier", "open", "ready") }
-		if tt.rival == "" {
-			sh.must("", "barrier", "hold", "ready")
-		} else {
-			release = sh.hold(tt.rival)
-		}
-		for _, wait := range []string{"-1s", "0", "1us", "50ms"} {
-			require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait(tt.line, wait)...), tt.named, "%s: %s", tt.line, wait)
-		}
-		lines, stop := sh.begin(withWait(tt.line, "10m")...)
-		release()
-		for lines.Scan() {
-		}
-		require.Equal(t, cmdutil.ExitOK, stop(), tt.line)
-	}
-	eachCommand(newRoot(&cmdutil.App{}), func(c *cobra.Command) {
-		if f := c.Flags().Lookup("wait"); f != nil && f.Value.Type() == "duration" {
-			require.True(t, tested[c.CommandPath()], "waits has no row for %s", c.CommandPath())
-		}
-	})
-}
-
-// await repeats a command line until its output contains a text.
-func (s *shell) await(want, line string) {
-	s.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(s.must("", strings.Fields(line)...), want); {
-		require.True(s.t, time.Now().Before(deadline), "%s does not print %s", line, want)
-	}
-}
-
-func TestExpiredWaitNamesTheCurrentObstacle(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	defer sh.hold("rwlock r --shared --owner=ann")()
-	defer sh.hold("rwlock r --shared --owner=bob")()
-	require.Regexp(t, `held by "ann" .*, and by 1 more`, sh.fails(cmdutil.ExitNotAcquired, withWait("rwlock r -- true", "10ms")...))
-
-	sh.must("", "semaphore", "limit", "s", "0")
-	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("semaphore s -- true", "10ms")...), "is paused")
-
-	lines, _ := sh.begin("lock", "l", "--delay=1m", "--", "/bin/sh", "-c", "echo running; read x <"+clitest.FIFO(t))
-	require.True(t, lines.Scan())
-	sh.must("", "lease", "revoke", strings.TrimSpace(strings.TrimPrefix(sh.must("", "get", "l/", "--prefix", "--keys-only"), "l/")))
-	for lines.Scan() {
-	}
-	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("lock l --delay=1m -- true", "10ms")...), "lock delay")
-}
-
-// A party that cannot enter at once does not join.
-func TestOnlyTheLastPartyEntersWithoutWaiting(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	const enter = "barrier enter b --count=3 -- true"
-	ann, stopAnn := sh.begin(withWait("barrier enter b --count=3 --member=ann -- true", "10m")...)
-	sh.await("ann", "get b/g/m/ --prefix")
-	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait(enter, "0")...), `lacks 1 of 3 parties; arrived: "ann", this process`)
-	bob, stopBob := sh.begin(withWait("barrier enter b --count=3 --member=bob -- true", "10m")...)
-	sh.await("bob", "get b/g/m/ --prefix")
-	sh.must("", withWait(enter, "0")...)
-	require.False(t, ann.Scan() || bob.Scan())
-	require.Equal(t, []int{cmdutil.ExitOK, cmdutil.ExitOK}, []int{stopAnn(), stopBob()})
-	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait(enter, "10ms")...), "lacks 2 of 3 parties")
-}
-
 func TestInvalidNameIsNoTimeout(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	for line, code := range map[string]int{
-		"lock a/ -- true": cmdutil.ExitFailed, "elect a/ v -- true": cmdutil.ExitFailed, "barrier wait a/": cmdutil.ExitError,
-		"barrier enter a/ --count=2 -- true": cmdutil.ExitFailed, "rwlock a/ -- true": cmdutil.ExitFailed,
-		"semaphore a/ --limit=1 -- true": cmdutil.ExitFailed, "elect step-down a/": cmdutil.ExitError,
-	} {
-		errOut := sh.fails(code, withWait(line, "0")...)
-		require.Regexp(t, `invalid \w+ name: "a/"`, errOut)
-		require.NotContains(t, errOut, "timed out")
-	}
-}
-
-func TestRestartedCandidateLeadsWithoutWaiting(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	lines, _ := sh.begin(append(strings.Fields("elect e old --identity=ann"), untilStopped(t)...)...)
-	require.True(t, lines.Scan())
-	sh.must("", withWait("elect e new --identity=ann -- true", "0")...)
-	for lines.Scan() {
-	}
-}
-
-func TestStepDownWait(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	lines, _ := sh.begin(append(strings.Fields("elect e v"), untilStopped(t)...)...)
-	require.True(t, lines.Scan())
-	require.Equal(t, "OK\n", sh.must("", "elect", "step-down", "e", "--wait=0"))
-	for lines.Scan() {
-	}
-
-	pipe := clitest.FIFO(t)
-	lines, _ = sh.begin("elect", "e", "v", "--identity=ann", "--grace=1h", "--", "/bin/sh", "-c", "trap '' TERM; echo running; read x <"+pipe)
-	require.True(t, lines.Scan())
-	require.Regexp(t, `did not step down within 50ms.*"ann" leads`, sh.fails(cmdutil.ExitError, "elect", "step-down", "e", "--wait=50ms"))
-	require.NoError(t, os.WriteFile(pipe, []byte("\n"), 0))
-	for lines.Scan() {
-	}
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		for line, code := range map[string]int{
+			"lock a/ -- true": cmdutil.ExitFailed, "elect a/ v -- true": cmdutil.ExitFailed, "barrier wait a/": cmdutil.ExitError,
+			"barrier enter a/ --count=2 -- true": cmdutil.ExitFailed, "rwlock a/ -- true": cmdutil.ExitFailed,
+			"semaphore a/ --limit=1 -- true": cmdutil.ExitFailed, "elect step-down a/": cmdutil.ExitError,
+		} {
+			errOut := sh.fails(code, withWait(line, "0")...)
+			require.Regexp(t, `invalid \w+ name: "a/"`, errOut)
+			require.NotContains(t, errOut, "timed out")
+		}
+	})
 }
 
 // An expired --wait exits with 124 whatever is in the way.
@@ -173,35 +43,39 @@ func TestWaitInAnOutageNamesTheOutage(t *testing.T) {
 	for _, line := range []string{"lock l", "elect e v"} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
-			cluster := servertest.One(t)
-			sh := &shell{t, cluster.Endpoints()[0]}
-			c := cluster.Client()
-			session, err := c.Session(t.Context())
-			require.NoError(t, err)
-			name := strings.Fields(line)[1]
-			holder, err := c.Put(t.Context(), name+"/"+session.ID().String(), nil, client.WithLease(session.ID()))
-			require.NoError(t, err)
-			lines, stop := sh.begin(withWait(line+" --timeout=3s -- true", "4s")...)
-			for _, err := range c.Watch(t.Context(), name+"/", client.Prefix(), client.FromRevision(holder.Revision+1)) {
+			inBubble(t, func(t *testing.T) {
+				cluster := servertest.One(t)
+				sh := &shell{t, cluster.Endpoints()[0]}
+				c := cluster.Client()
+				session, err := c.Session(t.Context())
 				require.NoError(t, err)
-				break // the command is queued
-			}
-			cluster.Kill(0)
-			require.True(t, lines.Scan())
-			for !strings.Contains(lines.Text(), "timed out") {
+				name := strings.Fields(line)[1]
+				holder, err := c.Put(t.Context(), name+"/"+session.ID().String(), nil, client.WithLease(session.ID()))
+				require.NoError(t, err)
+				lines, stop := sh.begin(withWait(line+" --timeout=3s -- true", "4s")...)
+				for _, err := range c.Watch(t.Context(), name+"/", client.Prefix(), client.FromRevision(holder.Revision+1)) {
+					require.NoError(t, err)
+					break // the command is queued
+				}
+				cluster.Kill(0)
 				require.True(t, lines.Scan())
-			}
-			require.Contains(t, lines.Text(), "is a member running")
-			require.Equal(t, cmdutil.ExitNotAcquired, stop())
+				for !strings.Contains(lines.Text(), "timed out") {
+					require.True(t, lines.Scan())
+				}
+				require.Contains(t, lines.Text(), "is a member running")
+				require.Equal(t, cmdutil.ExitNotAcquired, stop())
+			})
 		})
 	}
 }
 
 func TestTooManyPartiesAreNoTimeout(t *testing.T) {
 	t.Parallel()
-	sh := newShell(t)
-	require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("barrier enter b --count=4096 -- true", "0")...), "lacks 4095")
-	require.Contains(t, sh.fails(cmdutil.ExitFailed, withWait("barrier enter b --count=4097 -- true", "0")...), "must be 1 to 4096")
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		require.Contains(t, sh.fails(cmdutil.ExitNotAcquired, withWait("barrier enter b --count=4096 -- true", "0")...), "lacks 4095")
+		require.Contains(t, sh.fails(cmdutil.ExitFailed, withWait("barrier enter b --count=4097 -- true", "0")...), "must be 1 to 4096")
+	})
 }
 
 func TestWaitForALockOutlastsAnOutage(t *testing.T) {

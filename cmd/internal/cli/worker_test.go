@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/testing/ports"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 // consumer is a queue or a group, so that each test covers both.
@@ -24,22 +24,35 @@ type consumer struct {
 	send       func(key, value string)
 }
 
-func eachConsumer(t *testing.T, test func(*testing.T, consumer)) {
-	t.Parallel()
-	t.Run("queue", func(t *testing.T) {
-		t.Parallel()
-		sh := newShell(t)
-		test(t, consumer{sh, []string{"queue", "work", "mail"}, []string{"queue", "dead", "mail"}, func(key, value string) {
+var consumers = map[string]func(*shell) consumer{
+	"queue": func(sh *shell) consumer {
+		return consumer{sh, []string{"queue", "work", "mail"}, []string{"queue", "dead", "mail"}, func(key, value string) {
 			sh.must("", "queue", "push", "mail", value, "--group="+key)
-		}})
-	})
-	t.Run("group", func(t *testing.T) {
-		t.Parallel()
-		sh := newShell(t)
-		test(t, consumer{sh, []string{"topic", "work", "mail", "g"}, []string{"topic", "dead", "mail", "g"}, func(key, value string) {
+		}}
+	},
+	"group": func(sh *shell) consumer {
+		return consumer{sh, []string{"topic", "work", "mail", "g"}, []string{"topic", "dead", "mail", "g"}, func(key, value string) {
 			sh.must("", "topic", "pub", "mail", value, "--message-key="+key, "--unlimited")
-		}})
-	})
+		}}
+	},
+}
+
+func eachConsumerInBubble(t *testing.T, test func(*testing.T, consumer)) {
+	t.Parallel()
+	for name, newConsumer := range consumers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T) { test(t, newConsumer(newShell(t))) })
+		})
+	}
+}
+
+// serveHTTP serves until the test ends.
+func serveHTTP(t *testing.T, l net.Listener, h http.HandlerFunc) *httptest.Server {
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
+	s.Start()
+	t.Cleanup(s.Close)
+	return s
 }
 
 func (c consumer) start(args ...string) *bufio.Scanner {
@@ -51,7 +64,7 @@ func (c consumer) start(args ...string) *bufio.Scanner {
 // awaitDead returns the dead letters as JSON once they contain text.
 func (c consumer) awaitDead(text string) (letters string) {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(letters, text); {
+	for deadline := time.Now().Add(time.Minute); !strings.Contains(letters, text); <-time.After(pollPause) {
 		require.True(c.t, time.Now().Before(deadline), "no %q in %s", text, letters)
 		_, letters, _ = c.run("", append(c.dead, "--output=json")...)
 	}
@@ -69,10 +82,10 @@ func readUntil(t *testing.T, lines *bufio.Scanner, text string) (read string) {
 }
 
 func TestWorkerActsOnTheResponse(t *testing.T) {
-	eachConsumer(t, func(t *testing.T, c consumer) {
+	eachConsumerInBubble(t, func(t *testing.T, c consumer) {
 		done := make(chan string, 10)
 		var postponed sync.Map
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s := serveHTTP(t, memnet.Listen(t), func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			attempt := r.Header.Get("Ce-Attempt")
 			switch at, again := postponed.LoadOrStore(string(body), time.Now()); {
@@ -86,8 +99,7 @@ func TestWorkerActsOnTheResponse(t *testing.T) {
 			default:
 				done <- string(body) + " " + attempt
 			}
-		}))
-		t.Cleanup(s.Close)
+		})
 		c.send("a", "later")
 		c.send("a", "behind")
 		c.send("b", "invalid")
@@ -100,41 +112,14 @@ func TestWorkerActsOnTheResponse(t *testing.T) {
 
 func TestWorkerExitsAtItsMaximumDuringAPause(t *testing.T) {
 	t.Parallel()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Retry-After", "3600")
-		w.WriteHeader(http.StatusTooManyRequests)
-	}))
-	defer s.Close()
-	sh := newShell(t)
-	sh.must("", "queue", "push", "mail", "a")
-	sh.must("", "queue", "work", "mail", "--max=1", "--url="+s.URL)
-}
-
-func TestWorkerKeepsTheCauseOfAFailure(t *testing.T) {
-	eachConsumer(t, func(t *testing.T, c consumer) {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if body, _ := io.ReadAll(r.Body); string(body) == "hang" {
-				<-r.Context().Done()
-			}
-			http.Error(w, "no database", http.StatusServiceUnavailable)
-		}))
-		t.Cleanup(s.Close)
-		c.send("a", "fail")
-		_, stop := c.begin(append(c.work, "--url="+s.URL, "--attempts=1")...)
-		c.awaitDead("HTTP 503 Service Unavailable: no database")
-		stop()
-
-		c.send("b", "hang")
-		timeout := map[string]string{"queue": "--job-timeout=100ms", "topic": "--handler-timeout=100ms"}[c.work[0]]
-		_, stop = c.begin(append(c.work, "--url="+s.URL, "--attempts=1", timeout)...)
-		c.awaitDead("timed out after 100ms")
-		stop()
-
-		c.send("c", "command")
-		c.start("--attempts=1", "--", "/bin/sh", "-c", `printf 'first%02000d\nno such table\n' 0 >&2; exit 3`)
-		letters := c.awaitDead(`0\nno such table"`)
-		require.Contains(t, letters, "exit code 3: 000")
-		require.NotContains(t, letters, "first")
+	inBubble(t, func(t *testing.T) {
+		s := serveHTTP(t, memnet.Listen(t), func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "3600")
+			w.WriteHeader(http.StatusTooManyRequests)
+		})
+		sh := newShell(t)
+		sh.must("", "queue", "push", "mail", "a")
+		sh.must("", "queue", "work", "mail", "--max=1", "--url="+s.URL)
 	})
 }
 
@@ -146,36 +131,18 @@ type switchedHandler struct {
 }
 
 func (h *switchedHandler) up() (down func()) {
-	l, err := net.Listen("tcp", h.addr)
+	l, err := memnet.ListenAt(h.addr)
 	require.NoError(h.t, err)
-	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s := serveHTTP(h.t, l, func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		h.handled <- string(body) + " " + r.Header.Get("Ce-Attempt")
-	})}}
-	s.Start()
-	h.t.Cleanup(s.Close)
-	return func() {
-		s.Close()
-		awaitRefusal(h.t, "tcp", h.addr)
-	}
-}
-
-// awaitRefusal waits until nothing listens: a child that another test has just forked can still have the socket.
-func awaitRefusal(t *testing.T, network, addr string) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-time.After(time.Millisecond) {
-		conn, err := net.Dial(network, addr)
-		if err != nil {
-			return
-		}
-		_ = conn.Close()
-	}
-	t.Fatalf("%s still accepts connections", addr)
+	})
+	return s.Close
 }
 
 func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
-	eachConsumer(t, func(t *testing.T, c consumer) {
-		first := &switchedHandler{t, ports.Addr(t), make(chan string, 10)}
+	eachConsumerInBubble(t, func(t *testing.T, c consumer) {
+		first := &switchedHandler{t, memnet.Addr(t), make(chan string, 10)}
 		down := first.up()
 		c.send("a", "0")
 		lines := c.start("--url=http://ann:secret@"+first.addr+"/?secret", "--attempts=1")
@@ -185,7 +152,7 @@ func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
 		c.send("a", "2")
 		said := readUntil(t, lines, "handler is unreachable at "+first.addr)
 
-		second := &switchedHandler{t, ports.Addr(t), make(chan string, 10)}
+		second := &switchedHandler{t, memnet.Addr(t), make(chan string, 10)}
 		second.up()
 		_, stop := c.begin(append(c.work, "--url=http://"+second.addr)...)
 		require.Equal(t, "1 1", <-second.handled)
@@ -202,30 +169,19 @@ func TestWorkerLeavesWhileItsHandlerIsDown(t *testing.T) {
 	})
 }
 
-func TestWorkerSaysWhatItCreates(t *testing.T) {
-	t.Parallel()
-	sh := newShell(t)
-	sh.must("", "topic", "pub", "t", "a", "--unlimited")
-	for line, want := range map[string]string{
-		"queue work mial -- cat": `created queue "mial"`, "topic work t g -- cat": `creating group "g"`, "topic sub t --group=h": `creating group "h"`,
-	} {
-		lines, stop := sh.begin(strings.Fields(line)...)
-		readUntil(t, lines, want)
-		stop()
-	}
-}
-
 func TestWorkerRefusesWhatCannotTakeEffect(t *testing.T) {
 	t.Parallel()
-	sh := &shell{t, "127.0.0.1:1"}
-	for line, want := range map[string]string{
-		"queue work q --url=http://127.0.0.1:1 -- cat":       "either --url or a command",
-		"topic work t --url=http://127.0.0.1:1":              "a topic and a group",
-		"queue work q --url=http://127.0.0.1:1 --snooze=1s":  "--snooze applies to a command",
-		"topic work t g --url=http://127.0.0.1:1 --grace=1s": "--grace applies to a command",
-		"queue work q --url=127.0.0.1:1":                     "--url must have the form http://",
-		"queue work q --url=":                                "--url must have the form http://",
-	} {
-		require.Contains(t, sh.fails(cmdutil.ExitUsage, strings.Fields(line)...), want)
-	}
+	inBubble(t, func(t *testing.T) {
+		sh := &shell{t, memnet.Addr(t)}
+		for line, want := range map[string]string{
+			"queue work q --url=http://ADDR -- cat":       "either --url or a command",
+			"topic work t --url=http://ADDR":              "a topic and a group",
+			"queue work q --url=http://ADDR --snooze=1s":  "--snooze applies to a command",
+			"topic work t g --url=http://ADDR --grace=1s": "--grace applies to a command",
+			"queue work q --url=ADDR":                     "--url must have the form http://",
+			"queue work q --url=":                         "--url must have the form http://",
+		} {
+			require.Contains(t, sh.fails(cmdutil.ExitUsage, strings.Fields(strings.ReplaceAll(line, "ADDR", sh.endpoints))...), want)
+		}
+	})
 }

@@ -21,6 +21,8 @@ import (
 
 	"github.com/latchkey-go/latchkey/console"
 	"github.com/latchkey-go/latchkey/internal/release"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
@@ -223,7 +225,12 @@ var (
 )
 
 // exportedMetrics scrapes three members and a console, and returns the labels of each metric.
-func exportedMetrics(t *testing.T) map[string][]string {
+func exportedMetrics(t *testing.T) (labels map[string][]string) {
+	bubble.Test(t, func(t *testing.T) { labels = scrapeNewCluster(t) })
+	return labels
+}
+
+func scrapeNewCluster(t *testing.T) map[string][]string {
 	t.Helper()
 	backups := t.TempDir()
 	ctx, cluster := t.Context(), servertest.Three(t, func(c *server.Config) { c.Backups.Dir, c.PeerTLS.Auto = backups, true })
@@ -243,8 +250,10 @@ func exportedMetrics(t *testing.T) map[string][]string {
 	require.NoError(t, err)
 	ui := console.New(c, console.Config{})
 	defer ui.Close()
-	web := httptest.NewServer(ui)
+	web := &httptest.Server{Listener: memnet.Listen(t), Config: &http.Server{Handler: ui}}
+	web.Start()
 	defer web.Close()
+	scraper := &http.Client{Transport: &http.Transport{DialContext: memnet.DialContext, DisableKeepAlives: true}}
 
 	labels := map[string][]string{"up": nil} // Prometheus adds it
 	// These exist only during an incident. TestIncidents of package console scrapes them.
@@ -254,7 +263,7 @@ func exportedMetrics(t *testing.T) map[string][]string {
 	for _, address := range append([]string{web.Listener.Addr().String()}, cluster.Endpoints()...) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
 		require.NoError(t, err)
-		res, err := web.Client().Do(req)
+		res, err := scraper.Do(req)
 		require.NoError(t, err)
 		text, err := io.ReadAll(res.Body)
 		require.NoError(t, errors.Join(err, res.Body.Close()))

@@ -17,6 +17,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -96,11 +99,17 @@ func ask(c net.Conn) string {
 func (r *rig) reached() []string { return []string{ask(r.dial()), ask(r.dial())} }
 
 func TestConnectionsFollowHealth(t *testing.T) {
-	for name, status := range map[string]int32{"not ready": http.StatusServiceUnavailable, "frozen": 0} {
+	statuses := map[string]int32{"not ready": http.StatusServiceUnavailable}
+	timeout := time.Minute
+	if integration.Enabled { // the probe of a frozen member times out in real time
+		statuses["frozen"] = 0
+		timeout = DefaultDialTimeout
+	}
+	for name, status := range statuses {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a, b := newFake(t, "a", httptest.NewServer), newFake(t, "b", httptest.NewServer)
-			r := newRig(t, Config{Endpoints: []string{a.URL, strings.TrimPrefix(b.URL, "http://")}, DialTimeout: DefaultDialTimeout})
+			r := newRig(t, Config{Endpoints: []string{a.URL, strings.TrimPrefix(b.URL, "http://")}, DialTimeout: timeout})
 			held := make(map[string]net.Conn)
 			for range 2 {
 				c := r.dial()
@@ -139,7 +148,12 @@ func TestWithoutAReadyMemberNothingIsClosed(t *testing.T) {
 }
 
 func TestDeadMemberIsSkippedBeforeTheNextProbe(t *testing.T) {
-	a, b := newFake(t, "a", httptest.NewServer), newFake(t, "b", httptest.NewServer)
+	onReservedPort := func(h http.Handler) *httptest.Server { // which no other process gets after Close
+		s := &httptest.Server{Listener: memnet.Listen(t), Config: &http.Server{Handler: h}}
+		s.Start()
+		return s
+	}
+	a, b := newFake(t, "a", onReservedPort), newFake(t, "b", onReservedPort)
 	r := newRig(t, Config{Endpoints: []string{a.URL, b.URL}})
 	a.Close()
 	require.Equal(t, []string{"b", "b"}, r.reached())
@@ -187,7 +201,7 @@ func TestBadEndpointsAreRejected(t *testing.T) {
 		fmt.Sprint("localhost:", port):      "the gateway's own address",
 		fmt.Sprint("http://0.0.0.0:", port): "the gateway's own address",
 	} {
-		_, err := New(t.Context(), Config{Endpoints: []string{endpoint}}, l)
+		_, err := New(t.Context(), Config{Endpoints: []string{endpoint}, DialTimeout: time.Minute}, l)
 		require.ErrorContains(t, err, want, endpoint)
 	}
 }

@@ -20,12 +20,15 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
+	"github.com/latchkey-go/latchkey/internal/testing/ports"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func serve(t *testing.T, h http.HandlerFunc) (*Endpoint, *httptest.Server) {
-	s := httptest.NewServer(h)
+	s := &httptest.Server{Listener: memnet.Listen(t), Config: &http.Server{Handler: h}}
+	s.Start()
 	t.Cleanup(s.Close)
 	return endpoint(t, s.URL), s
 }
@@ -33,6 +36,7 @@ func serve(t *testing.T, h http.HandlerFunc) (*Endpoint, *httptest.Server) {
 func endpoint(t *testing.T, url string) *Endpoint {
 	e, err := New(url)
 	require.NoError(t, err)
+	e.SetDial(memnet.Dial) // it has no timeout
 	t.Cleanup(e.Close)
 	return e
 }
@@ -88,51 +92,57 @@ func TestAnyHeaderArrivesAndChangesNoOther(t *testing.T) {
 }
 
 func TestResponses(t *testing.T) {
-	const now = "Sun, 06 Nov 1994 08:49:37 GMT"
-	for _, tc := range []struct {
-		code       int
-		retryAfter string
-		want       time.Duration
-	}{
-		{429, "7", 7 * time.Second}, {503, "Sun, 06 Nov 1994 08:51:37 GMT", 2 * time.Minute}, {503, "Sunday, 06-Nov-94 08:49:47 GMT", 10 * time.Second},
-		{429, "0", time.Second}, {429, "Sat, 05 Nov 1994 08:49:37 GMT", time.Second},
-		{429, "99999999999999999999999", time.Hour}, {503, "Fri, 31 Dec 9999 23:59:59 GMT", time.Hour},
-		{429, "", 0}, {503, "-5", 0}, {503, "NaN", 0}, {503, "soon", 0}, {500, "7", 0}, {422, "", 0}, {302, "", 0}, {307, "", 0},
-	} {
-		e, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != "/elsewhere" {
-				w.Header()["Date"], w.Header()["Retry-After"], w.Header()["Location"] = []string{now}, []string{tc.retryAfter}, []string{"/elsewhere"}
-				http.Error(w, "not now", tc.code)
-			}
-		})
-		require.Equal(t, &StatusError{Code: tc.code, RetryAfter: tc.want, Body: "not now"}, e.Post(t.Context(), Event{}), tc)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		const now = "Sun, 06 Nov 1994 08:49:37 GMT"
+		for _, tc := range []struct {
+			code       int
+			retryAfter string
+			want       time.Duration
+		}{
+			{429, "7", 7 * time.Second}, {503, "Sun, 06 Nov 1994 08:51:37 GMT", 2 * time.Minute}, {503, "Sunday, 06-Nov-94 08:49:47 GMT", 10 * time.Second},
+			{429, "0", time.Second}, {429, "Sat, 05 Nov 1994 08:49:37 GMT", time.Second},
+			{429, "99999999999999999999999", time.Hour}, {503, "Fri, 31 Dec 9999 23:59:59 GMT", time.Hour},
+			{429, "", 0}, {503, "-5", 0}, {503, "NaN", 0}, {503, "soon", 0}, {500, "7", 0}, {422, "", 0}, {302, "", 0}, {307, "", 0},
+		} {
+			e, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/elsewhere" {
+					w.Header()["Date"], w.Header()["Retry-After"], w.Header()["Location"] = []string{now}, []string{tc.retryAfter}, []string{"/elsewhere"}
+					http.Error(w, "not now", tc.code)
+				}
+			})
+			require.Equal(t, &StatusError{Code: tc.code, RetryAfter: tc.want, Body: "not now"}, e.Post(t.Context(), Event{}), tc)
+		}
+	})
 }
 
 func TestErrorPageOfAProxyGetsAdvice(t *testing.T) {
-	e, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/html")
-		w.WriteHeader(http.StatusBadGateway)
+	bubble.Test(t, func(t *testing.T) {
+		e, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "text/html")
+			w.WriteHeader(http.StatusBadGateway)
+		})
+		err := e.Post(t.Context(), Event{})
+		require.ErrorAs(t, err, new(*StatusError))
+		require.ErrorContains(t, err, "503 and Retry-After")
 	})
-	err := e.Post(t.Context(), Event{})
-	require.ErrorAs(t, err, new(*StatusError))
-	require.ErrorContains(t, err, "503 and Retry-After")
 }
 
 func TestEndlessResponsesEnd(t *testing.T) {
 	t.Parallel()
-	fast, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusInternalServerError)
-		for err := error(nil); err == nil; {
-			_, err = io.WriteString(w, strings.Repeat("x", 4096))
-		}
+	bubble.Test(t, func(t *testing.T) {
+		fast, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusInternalServerError)
+			for err := error(nil); err == nil; {
+				_, err = io.WriteString(w, strings.Repeat("x", 4096))
+			}
+		})
+		require.EqualError(t, fast.Post(t.Context(), Event{}), "HTTP 500 Internal Server Error: "+strings.Repeat("x", errorBodyMax))
+		silent, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		})
+		require.NoError(t, silent.Post(t.Context(), Event{}))
 	})
-	require.EqualError(t, fast.Post(t.Context(), Event{}), "HTTP 500 Internal Server Error: "+strings.Repeat("x", errorBodyMax))
-	silent, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	})
-	require.NoError(t, silent.Post(t.Context(), Event{}))
 }
 
 func TestPostEndsWithItsContext(t *testing.T) {
@@ -217,8 +227,10 @@ func TestErrorsHaveNoSecrets(t *testing.T) {
 	untrusted.Config.ErrorLog = log.New(io.Discard, "", 0)
 	untrusted.StartTLS()
 	defer untrusted.Close()
-	for _, base := range []string{"http://127.0.0.1:1", untrusted.URL} {
-		e := endpoint(t, strings.Replace(base, "//", "//secret:secret@", 1)+"/secret?secret")
+	for _, base := range []string{"http://" + ports.Addr(t), untrusted.URL} {
+		e, err := New(strings.Replace(base, "//", "//secret:secret@", 1) + "/secret?secret")
+		require.NoError(t, err)
+		t.Cleanup(e.Close)
 		for _, err := range []error{e.Post(t.Context(), Event{}), e.Probe(t.Context())} {
 			require.ErrorIs(t, err, ErrUnreachable)
 			require.NotContains(t, err.Error(), "secret")

@@ -19,10 +19,10 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestMain(m *testing.M) {
@@ -34,7 +34,7 @@ const keepLost = 10 * time.Second
 
 // rig is a member and a Renderer's configuration, in virtual time.
 type rig struct {
-	*inmemory.Member
+	*fixture.Member
 	t     *testing.T
 	other *client.Client
 	cut   func(time.Duration) // the Renderer's connections
@@ -49,7 +49,7 @@ type rig struct {
 func inRig(t *testing.T, text string, f func(*testing.T, *rig)) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		r := &rig{Member: inmemory.Start(t), t: t}
+		r := &rig{Member: fixture.Start(t), t: t}
 		r.other = r.Client()
 		r.conf = Config{
 			Template: template.Must(Parse("t", text)), Out: filepath.Join(t.TempDir(), "out"), KeepLost: keepLost, Timeout: time.Second,
@@ -263,7 +263,7 @@ func TestServiceThatWasNeverSeenIsWarnedAbout(t *testing.T) {
 func (r *rig) switchable() (recreate func()) {
 	var conns []net.Conn // protected by r.mu, like r.Member
 	c, err := client.New(client.Config{Endpoints: []string{"member.invalid:2379"}, Dialer: func(ctx context.Context, _ string) (net.Conn, error) {
-		var member *inmemory.Member
+		var member *fixture.Member
 		r.locked(func() { member = r.Member })
 		conn, err := member.Dial(ctx)
 		if err == nil {
@@ -275,7 +275,7 @@ func (r *rig) switchable() (recreate func()) {
 	r.t.Cleanup(func() { _ = c.Close() })
 	r.conf.Client = c
 	return func() {
-		member := inmemory.Start(r.t)
+		member := fixture.Start(r.t)
 		r.other = member.Client()
 		r.locked(func() {
 			r.Member = member
@@ -379,6 +379,22 @@ func TestFailedStepsAreRetried(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestTemplateThatArrivesDuringAReloadIsUsed(t *testing.T) {
+	inRig(t, "old", func(_ *testing.T, r *rig) {
+		templates := make(chan *template.Template, 1)
+		r.conf.NewTemplates = templates
+		reload := r.conf.Reload
+		r.conf.Reload = func(ctx context.Context) error {
+			r.Elapse(2 * time.Second)
+			return reload(ctx)
+		}
+		r.run()
+		r.after(time.Second)
+		templates <- template.Must(Parse("t", "new"))
+		r.after(5*time.Second, "old", "new")
+	})
 }
 
 func TestNextProcessMakesUpForAMissedReload(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -55,6 +54,7 @@ func TestGuardedReturnsTheExitCode(t *testing.T) {
 func TestGuardedPassesTheStreamsOn(t *testing.T) {
 	var out, errOut bytes.Buffer
 	g := &Command{Argv: []string{"/bin/sh", "-c", "cat; echo wrong >&2"}, In: strings.NewReader("given"), Out: &out, ErrOut: &errOut}
+	g.Grace = time.Minute // also the time for copying the output
 	code, err := g.Run(t.Context(), t.Context())
 	require.NoError(t, err)
 	require.Equal(t, cmdutil.ExitOK, code)
@@ -102,18 +102,6 @@ func TestGuardedIsKilledAfterTheGrace(t *testing.T) {
 	require.NoError(t, g.Out.(*os.File).Close())
 	require.False(t, lines.Scan())
 	require.NoError(t, lines.Err())
-}
-
-// A signal goes to the command, and the lock stays held until that has ended.
-func TestGuardedGetsOurSignals(t *testing.T) {
-	g, lines := script(t, `trap 'echo bye; exit 9' INT; echo running; `+clitest.Busy)
-	ctx, interrupt := context.WithCancelCause(t.Context())
-	result := start(ctx, t.Context(), g)
-	require.True(t, lines.Scan())
-	interrupt(cmdutil.Interrupted{Signal: syscall.SIGINT})
-	got := <-result
-	require.NoError(t, got.err)
-	require.Equal(t, 9, got.code)
 }
 
 type ending struct {

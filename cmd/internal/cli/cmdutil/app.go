@@ -20,6 +20,8 @@ type App struct {
 	Environ []string // "NAME=value"
 	// Dial, if set, replaces the network for connections to members and to a worker's URL.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// NoSignals leaves the signals of the process alone, and Signals nil. A run in virtual time cannot receive any.
+	NoSignals bool
 
 	Signals   *Signals
 	Interrupt <-chan struct{} // closed by a signal
