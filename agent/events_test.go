@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -88,6 +89,7 @@ func TestOvertakenSubscriberIsTold(t *testing.T) {
 					_, err := topic.Publish(t.Context(), []byte(strconv.Itoa(i)), pubsub.WithHeader("ballast", strings.Repeat("x", 8<<10)))
 					require.NoError(t, err)
 				}
+				synctest.Wait() // until the agent is blocked on the slow subscriber
 				c.trim("t", 1)
 				require.NoError(t, c.c.Compact(t.Context(), c.c.Seen()))
 				c.Elapse(2 * slowWrites)

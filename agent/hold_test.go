@@ -3,7 +3,9 @@ package agent
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
@@ -27,8 +30,8 @@ func eachHold(t *testing.T, f func(t *testing.T, h contest)) { eachHoldWith(t, "
 
 // eachHoldWith adds parameters, each of which ends with "&", to the requests.
 func eachHoldWith(t *testing.T, params string, f func(t *testing.T, h contest)) {
-	for kind, request := range holds {
-		request += params
+	for _, kind := range integration.Sample([]string{"lock", "job"}, slices.Sorted(maps.Keys(holds))) {
+		request := holds[kind] + params
 		t.Run(kind, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
 				h := contest{cluster: c, kind: kind, request: request, agent: c.sidecar(Config{}), other: c.sidecar(Config{})}

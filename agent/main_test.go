@@ -18,10 +18,11 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 func TestMain(m *testing.M) {
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 
 // cluster is a member in virtual time, with a client of its own.
 type cluster struct {
-	*inmemory.Member
+	*fixture.Member
 	t *testing.T
 	c *client.Client
 }
@@ -40,7 +41,7 @@ type cluster struct {
 func inCluster(t *testing.T, f func(*testing.T, *cluster)) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		m := inmemory.Start(t)
+		m := fixture.Start(t, func(conf *server.Config) { conf.Auth.BcryptCost = 4 })
 		f(t, &cluster{m, t, m.Client()})
 	})
 }

@@ -108,24 +108,6 @@ func TestFailureIsRetriedOrBuried(t *testing.T) {
 	})
 }
 
-func TestWorkThatKillsEveryWorkerIsBuried(t *testing.T) {
-	eachWork(t, func(t *testing.T, c *cluster, s *sidecar, k workKind) {
-		s.do(201, k.add, "")
-		var closed time.Time
-		for attempt := 1; attempt <= 20; attempt++ {
-			holder := <-s.start(t.Context(), k.take, "")
-			require.Equal(t, attempt, holder.next().Attempt)
-			if attempt > 2 {
-				require.Greater(t, time.Since(closed), 100*time.Millisecond, "a repeated disconnect backs off")
-			}
-			closed = time.Now()
-			holder.close()
-		}
-		s.do(204, k.take+"wait=5s", "")
-		require.Equal(t, []string{errGone.Error()}, k.dead(c))
-	})
-}
-
 // One caller is busy and another has gone, so their agent's worker runs but has no caller for more work.
 func TestWorkWithoutACallerMovesOn(t *testing.T) {
 	eachWork(t, func(t *testing.T, c *cluster, s *sidecar, k workKind) {

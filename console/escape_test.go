@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/barrier"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
@@ -102,52 +103,54 @@ func fillWithControls(r *topicRig) (links []string) {
 // The test follows every link, gives every page the characters as parameters, and then sends every form.
 func TestControlCharactersAreEscapedEverywhere(t *testing.T) {
 	t.Parallel()
-	r := newTopicRig(t)
-	key := controlText + "/" + controlText + "\xff"
-	todo := append(fillWithControls(r), "./", link("keys", "prefix", controlText+"/"), link("key", "key", key))
-	for name := range pages {
-		todo = append(todo, link(name), link(name, "q", key, "prefix", key), link(name, "name", key, "group", key, "key", key, "id", key, "offset", key))
-	}
-	seen, shown, forms := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	for ; len(todo) > 0; todo = todo[1:] {
-		if target := todo[0]; !seen[target] {
-			seen[target] = true
-			require.Less(t, len(seen), 2000)
-			w := r.send(http.MethodGet, target, "")
-			page := w.Body.String()
-			require.Less(t, w.Code, 500, "%s: %s", target, page)
-			requireEscaped(t, target, page)
-			name, _, _ := strings.Cut(strings.TrimPrefix(target, "./"), "?")
-			shown[name] = shown[name] || w.Code == 200 && strings.Contains(page, controlShown)
-			todo = append(todo, submatches(`href="(\./[a-z]*(?:\?[^"#]*)?)[#"]`, page)...)
-			for _, form := range submatches(`action="(\./do[^"]*)"`, page) {
-				forms[form] = true
+	bubble.Test(t, func(t *testing.T) {
+		r := newTopicRig(t)
+		key := controlText + "/" + controlText + "\xff"
+		todo := append(fillWithControls(r), "./", link("keys", "prefix", controlText+"/"), link("key", "key", key))
+		for name := range pages {
+			todo = append(todo, link(name), link(name, "q", key, "prefix", key), link(name, "name", key, "group", key, "key", key, "id", key, "offset", key))
+		}
+		seen, shown, forms := map[string]bool{}, map[string]bool{}, map[string]bool{}
+		for ; len(todo) > 0; todo = todo[1:] {
+			if target := todo[0]; !seen[target] {
+				seen[target] = true
+				require.Less(t, len(seen), 2000)
+				w := r.send(http.MethodGet, target, "")
+				page := w.Body.String()
+				require.Less(t, w.Code, 500, "%s: %s", target, page)
+				requireEscaped(t, target, page)
+				name, _, _ := strings.Cut(strings.TrimPrefix(target, "./"), "?")
+				shown[name] = shown[name] || w.Code == 200 && strings.Contains(page, controlShown)
+				todo = append(todo, submatches(`href="(\./[a-z]*(?:\?[^"#]*)?)[#"]`, page)...)
+				for _, form := range submatches(`action="(\./do[^"]*)"`, page) {
+					forms[form] = true
+				}
 			}
 		}
-	}
-	for _, name := range strings.Fields("queue job topic message group letter locks lock election barrier service keys key edit lease") {
-		assert.True(t, shown[name], "the page %q shows the characters", name)
-	}
-	require.Contains(t, r.page(link("edit", "key", key)), "\nQ\nQ\tZ</textarea>", "a text area keeps line breaks")
-
-	for _, form := range slices.Sorted(maps.Keys(forms)) {
-		body := "all=yes&to=" + url.QueryEscape(key)
-		var out outcome
-		require.NoError(t, json.Unmarshal(r.send(http.MethodPost, form, body, header("Accept", "application/json")).Body.Bytes(), &out))
-		requireEscaped(t, form, out.Message+out.Button)
-		requireEscaped(t, form, r.send(http.MethodPost, form, body).Body.String())
-	}
-	r.send(http.MethodPost, link("do", "action", "key-delete", "key", key, "revision", "1"), "confirmed=yes")
-	require.Contains(t, r.log.String(), strings.ReplaceAll(controlShown, `\`, `\\`))
-	for line := range strings.Lines(r.log.String()) {
-		var fields map[string]any
-		require.NoError(t, json.Unmarshal([]byte(line), &fields))
-		if fields["msg"] == "console action" {
-			requireEscaped(t, "the log", fmt.Sprint(fields))
+		for _, name := range strings.Fields("queue job topic message group letter locks lock election barrier service keys key edit lease") {
+			assert.True(t, shown[name], "the page %q shows the characters", name)
 		}
-	}
+		require.Contains(t, r.page(link("edit", "key", key)), "\nQ\nQ\tZ</textarea>", "a text area keeps line breaks")
 
-	w := httptest.NewRecorder()
-	require.NoError(t, (&eventStream{w: w}).send(view{Trouble: controlText}))
-	require.Contains(t, w.Body.String(), strings.ReplaceAll(controlShown, `\`, `\\`), "the banner")
+		for _, form := range slices.Sorted(maps.Keys(forms)) {
+			body := "all=yes&to=" + url.QueryEscape(key)
+			var out outcome
+			require.NoError(t, json.Unmarshal(r.send(http.MethodPost, form, body, header("Accept", "application/json")).Body.Bytes(), &out))
+			requireEscaped(t, form, out.Message+out.Button)
+			requireEscaped(t, form, r.send(http.MethodPost, form, body).Body.String())
+		}
+		r.send(http.MethodPost, link("do", "action", "key-delete", "key", key, "revision", "1"), "confirmed=yes")
+		require.Contains(t, r.log.String(), strings.ReplaceAll(controlShown, `\`, `\\`))
+		for line := range strings.Lines(r.log.String()) {
+			var fields map[string]any
+			require.NoError(t, json.Unmarshal([]byte(line), &fields))
+			if fields["msg"] == "console action" {
+				requireEscaped(t, "the log", fmt.Sprint(fields))
+			}
+		}
+
+		w := httptest.NewRecorder()
+		require.NoError(t, (&eventStream{w: w}).send(view{Trouble: controlText}))
+		require.Contains(t, w.Body.String(), strings.ReplaceAll(controlShown, `\`, `\\`), "the banner")
+	})
 }

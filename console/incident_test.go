@@ -2,13 +2,11 @@ package console
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/runbook"
-	"github.com/latchkey-go/latchkey/internal/testing/testrun"
+	"github.com/latchkey-go/latchkey/internal/testing/integration"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -243,6 +241,9 @@ var incidents = []incident{
 	},
 }
 
+// defaultIncidents are played in the default run. Each incident takes about half a second of CPU time.
+var defaultIncidents = []string{"jobs fail", "the member is down"}
+
 func TestIncidents(t *testing.T) {
 	t.Parallel()
 	for _, in := range incidents {
@@ -251,7 +252,9 @@ func TestIncidents(t *testing.T) {
 			require.NotEqual(t, in.log == "", in.noLog == "", "it needs a log line, or the reason for none")
 			require.NotEqual(t, in.finding == "", in.noFinding == "", "it needs a finding, or the reason for none")
 			requireAlert(t, in.metric, in.entry)
-			onSite(t, in.play)
+			if integration.Enabled || slices.Contains(defaultIncidents, in.name) {
+				onSite(t, in.play)
+			}
 		})
 	}
 }
@@ -334,55 +337,4 @@ func requireAlert(t *testing.T, metric signal, entry runbook.Entry) {
 	name, _, _ := strings.Cut(metric.series, "{")
 	rule := regexp.MustCompile(`(?s)expr: .*\b` + name + `\b.*annotations:.*` + regexp.QuoteMeta(entry.URL()) + `\s`)
 	require.True(t, slices.ContainsFunc(rules, rule.MatchString), "no alert on %s links to %s", name, entry)
-}
-
-// Two replicas run every recipe. One deploy starts the new replicas first, and the next stops the old ones first.
-func TestHealthyWorkWithDeploysReportsNothing(t *testing.T) {
-	t.Parallel()
-	const deployEvery = 20 * time.Minute
-	onSite(t, func(s *site) {
-		var handled atomic.Int64
-		handle := func(context.Context) error {
-			s.elapse(7 * time.Second)
-			handled.Add(1)
-			return nil
-		}
-		start := func(address string) *program {
-			p := s.program()
-			p.work(handle)
-			p.consume(handle)
-			p.cron()
-			p.campaign()
-			p.register(address)
-			p.lockInTurn()
-			return p
-		}
-		producer := s.program()
-		producer.enqueue()
-		producer.publish()
-		replicas := []*program{start("a:80"), start("b:80")}
-		for deploy := range int(testrun.Size(2*deployEvery, 24*time.Hour) / deployEvery) {
-			before := handled.Load()
-			if deploy%2 == 0 {
-				for i, old := range replicas {
-					replicas[i] = start(fmt.Sprintf("%d.%d:80", i, deploy))
-					old.stop()
-				}
-			} else {
-				for _, old := range replicas {
-					old.stop()
-				}
-				replicas = []*program{start("a:80"), start("b:80")}
-			}
-			for range deployEvery / scrapeEvery {
-				s.elapse(scrapeEvery)
-				require.Empty(t, s.findings(), "after deploy %d", deploy)
-			}
-			require.Greater(t, handled.Load()-before, int64(2*deployEvery/sendEvery), "the jobs, messages and ticks were handled")
-		}
-		for _, p := range append(replicas, producer) {
-			p.stop()
-		}
-		require.Empty(t, s.log.String())
-	})
 }

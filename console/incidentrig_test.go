@@ -23,9 +23,9 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
 	"github.com/latchkey-go/latchkey/observe/metrics"
 	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 const (
@@ -39,7 +39,7 @@ const (
 type site struct {
 	t       *testing.T
 	dataDir string
-	member  atomic.Pointer[inmemory.Member]
+	member  atomic.Pointer[fixture.Member]
 	console *browser
 	log     logBuffer
 	metrics *metrics.Collector // of all programs
@@ -59,7 +59,7 @@ func onSite(t *testing.T, f func(*site)) {
 
 // startMember starts the member, or starts it again with its data. Slow heartbeats make an hour cheap.
 func (s *site) startMember() {
-	s.member.Store(inmemory.Start(s.t, func(conf *server.Config) {
+	s.member.Store(fixture.Start(s.t, func(conf *server.Config) {
 		conf.DataDir = s.dataDir
 		conf.QuotaBytes = siteQuota
 		conf.HeartbeatInterval = time.Second

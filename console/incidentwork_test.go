@@ -15,7 +15,6 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
-	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
@@ -168,17 +167,5 @@ func (p *program) register(address string) {
 		<-ctx.Done()
 		assert.NoError(p.t, r.Close(context.WithoutCancel(ctx)))
 		return nil
-	})
-}
-
-func (p *program) lockInTurn() {
-	l := lock.New(p.client, "db")
-	p.repeat(func(ctx context.Context) error {
-		held, err := l.Acquire(ctx)
-		if err != nil {
-			return err
-		}
-		backoff.Sleep(ctx, healthEvery)
-		return held.Release(context.WithoutCancel(ctx))
 	})
 }

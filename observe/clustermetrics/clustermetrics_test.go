@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/observe/sampler"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -42,111 +43,117 @@ func scrape(t *testing.T, s *sampler.Sampler, conf Config) map[string]int {
 }
 
 func TestMetricsEqualStatsAndLag(t *testing.T) {
-	ctx, c := t.Context(), servertest.One(t).Client()
-	q, err := queue.Open[int](ctx, c, "jobs", queue.WithShards(4))
-	require.NoError(t, err)
-	topic, err := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited())
-	require.NoError(t, err)
-	group := topic.Group("readers")
-	require.NoError(t, group.Seek(ctx, pubsub.Earliest()))
-	s := sampler.New(c, sampler.Config{})
-	defer s.Close()
-	read := func() (queue.Stats, int) {
-		stats, err := q.Stats(ctx)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), servertest.One(t).Client()
+		q, err := queue.Open[int](ctx, c, "jobs", queue.WithShards(4))
 		require.NoError(t, err)
-		lag, err := group.Lag(ctx)
+		topic, err := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited())
 		require.NoError(t, err)
-		return stats, int(lag.Messages)
-	}
-
-	// While a producer runs, each value lies between the readings before and after the scrape.
-	var producer sync.WaitGroup
-	producer.Go(func() {
-		for i := range 200 {
-			_, queueErr := q.Enqueue(ctx, i)
-			_, topicErr := topic.Publish(ctx, i)
-			assert.NoError(t, errors.Join(queueErr, topicErr))
+		group := topic.Group("readers")
+		require.NoError(t, group.Seek(ctx, pubsub.Earliest()))
+		s := sampler.New(c, sampler.Config{})
+		defer s.Close()
+		read := func() (queue.Stats, int) {
+			stats, err := q.Stats(ctx)
+			require.NoError(t, err)
+			lag, err := group.Lag(ctx)
+			require.NoError(t, err)
+			return stats, int(lag.Messages)
 		}
-	})
-	for range 10 {
-		before, lagBefore := read()
-		values := scrape(t, s, Config{})
-		after, lagAfter := read()
-		ready, lag := values["latchkey_queue_jobs jobs ready"], values["latchkey_topic_group_lag_messages readers events"]
-		assert.True(t, before.Ready <= ready && ready <= after.Ready, "%d <= %d <= %d", before.Ready, ready, after.Ready)
-		assert.True(t, lagBefore <= lag && lag <= lagAfter, "%d <= %d <= %d", lagBefore, lag, lagAfter)
-	}
-	producer.Wait()
 
-	_, err = q.Enqueue(ctx, 0, queue.Delay(time.Hour))
-	require.NoError(t, err)
-	deliveries, done, err := q.Receive(ctx, 1)
-	require.NoError(t, err)
-	require.NoError(t, deliveries[0].Finish(ctx, queue.Discard(errors.New("failed"))))
-	done()
-	require.NoError(t, q.Pause(ctx))
-	stats, lag := read()
-	require.Equal(t, []int{199, 1, 1, 200}, []int{stats.Ready, stats.Delayed, stats.Dead, lag})
-	require.Subset(t, scrape(t, s, Config{}), map[string]int{
-		"latchkey_queue_jobs jobs ready": 199, "latchkey_queue_jobs jobs delayed": 1,
-		"latchkey_queue_jobs jobs running": 0, "latchkey_queue_jobs jobs dead": 1, "latchkey_queue_paused jobs": 1,
-		"latchkey_topic_group_lag_messages readers events": 200, "latchkey_topic_group_unowned_partitions readers events": 8,
-		"latchkey_sample_success queues": 1, "latchkey_sample_success topics": 1,
+		// While a producer runs, each value lies between the readings before and after the scrape.
+		var producer sync.WaitGroup
+		producer.Go(func() {
+			for i := range 200 {
+				_, queueErr := q.Enqueue(ctx, i)
+				_, topicErr := topic.Publish(ctx, i)
+				assert.NoError(t, errors.Join(queueErr, topicErr))
+			}
+		})
+		for range 10 {
+			before, lagBefore := read()
+			values := scrape(t, s, Config{})
+			after, lagAfter := read()
+			ready, lag := values["latchkey_queue_jobs jobs ready"], values["latchkey_topic_group_lag_messages readers events"]
+			assert.True(t, before.Ready <= ready && ready <= after.Ready, "%d <= %d <= %d", before.Ready, ready, after.Ready)
+			assert.True(t, lagBefore <= lag && lag <= lagAfter, "%d <= %d <= %d", lagBefore, lag, lagAfter)
+		}
+		producer.Wait()
+
+		_, err = q.Enqueue(ctx, 0, queue.Delay(time.Hour))
+		require.NoError(t, err)
+		deliveries, done, err := q.Receive(ctx, 1)
+		require.NoError(t, err)
+		require.NoError(t, deliveries[0].Finish(ctx, queue.Discard(errors.New("failed"))))
+		done()
+		require.NoError(t, q.Pause(ctx))
+		stats, lag := read()
+		require.Equal(t, []int{199, 1, 1, 200}, []int{stats.Ready, stats.Delayed, stats.Dead, lag})
+		require.Subset(t, scrape(t, s, Config{}), map[string]int{
+			"latchkey_queue_jobs jobs ready": 199, "latchkey_queue_jobs jobs delayed": 1,
+			"latchkey_queue_jobs jobs running": 0, "latchkey_queue_jobs jobs dead": 1, "latchkey_queue_paused jobs": 1,
+			"latchkey_topic_group_lag_messages readers events": 200, "latchkey_topic_group_unowned_partitions readers events": 8,
+			"latchkey_sample_success queues": 1, "latchkey_sample_success topics": 1,
+		})
 	})
 }
 
 func TestLocksHaveNoSeriesUnlessAskedFor(t *testing.T) {
-	var waiter sync.WaitGroup
-	defer waiter.Wait()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	c := servertest.One(t).Client()
-	for _, name := range []string{"user/1", "user/2", "db", "db\xff"} {
-		_, err := lock.New(c, name).Acquire(ctx)
-		require.NoError(t, err)
-	}
-	other, err := c.NewSession(ctx)
-	require.NoError(t, err)
-	waiter.Go(func() { _, _ = lock.New(c, "db", lock.WithSession(other)).Acquire(ctx) })
-	for info, err := range lock.Watch(ctx, c, "db") {
-		if require.NoError(t, err); len(info.Waiters) == 1 {
-			break
+	bubble.Test(t, func(t *testing.T) {
+		var waiter sync.WaitGroup
+		defer waiter.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c := servertest.One(t).Client()
+		for _, name := range []string{"user/1", "user/2", "db", "db\xff"} {
+			_, err := lock.New(c, name).Acquire(ctx)
+			require.NoError(t, err)
 		}
-	}
-	s := sampler.New(c, sampler.Config{})
-	defer s.Close()
+		other, err := c.NewSession(ctx)
+		require.NoError(t, err)
+		waiter.Go(func() { _, _ = lock.New(c, "db", lock.WithSession(other)).Acquire(ctx) })
+		for info, err := range lock.Watch(ctx, c, "db") {
+			if require.NoError(t, err); len(info.Waiters) == 1 {
+				break
+			}
+		}
+		s := sampler.New(c, sampler.Config{})
+		defer s.Close()
 
-	values := scrape(t, s, Config{})
-	require.Subset(t, values, map[string]int{"latchkey_lock_holders lock": 4, "latchkey_lock_waiters lock": 1})
-	require.NotContains(t, fmt.Sprint(values), "named")
-	values = scrape(t, s, Config{LockPrefixes: []string{"db"}})
-	require.Subset(t, values, map[string]int{"latchkey_lock_named_waiters db": 1, `latchkey_lock_named_holders "db\xff"`: 1})
-	require.NotContains(t, fmt.Sprint(values), "user/")
+		values := scrape(t, s, Config{})
+		require.Subset(t, values, map[string]int{"latchkey_lock_holders lock": 4, "latchkey_lock_waiters lock": 1})
+		require.NotContains(t, fmt.Sprint(values), "named")
+		values = scrape(t, s, Config{LockPrefixes: []string{"db"}})
+		require.Subset(t, values, map[string]int{"latchkey_lock_named_waiters db": 1, `latchkey_lock_named_holders "db\xff"`: 1})
+		require.NotContains(t, fmt.Sprint(values), "user/")
+	})
 }
 
 func TestNamespacesAreLabeled(t *testing.T) {
-	ctx, c := t.Context(), servertest.One(t).Client()
-	for i, namespace := range []string{"", "shop/", "\xff"} {
-		q, queueErr := queue.Open[int](ctx, c.Namespace(namespace), "mail")
-		_, topicErr := pubsub.Open[int](ctx, c.Namespace(namespace), "news", pubsub.Unlimited(), pubsub.WithPartitions(i+1))
-		_, lockErr := lock.New(c.Namespace(namespace), "db").Acquire(ctx)
-		require.NoError(t, errors.Join(queueErr, topicErr, lockErr))
-		_, err := q.EnqueueBatch(ctx, make([]queue.Item[int], i+1)...)
-		require.NoError(t, err)
-	}
-	s := sampler.New(c, sampler.Config{})
-	defer s.Close()
-	require.Subset(t, scrape(t, s, Config{LockPrefixes: []string{"shop/"}}), map[string]int{
-		"latchkey_queue_jobs mail ready": 1, "latchkey_queue_jobs shop/ mail ready": 2, `latchkey_queue_jobs "\xff" mail ready`: 3,
-		"latchkey_topic_partitions news": 1, "latchkey_topic_partitions shop/ news": 2,
-		"latchkey_lock_holders lock": 1, "latchkey_lock_holders lock shop/": 1, "latchkey_lock_named_holders shop/db shop/": 1,
-		"latchkey_sample_success queues": 1, "latchkey_sample_restricted": 0,
-	})
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), servertest.One(t).Client()
+		for i, namespace := range []string{"", "shop/", "\xff"} {
+			q, queueErr := queue.Open[int](ctx, c.Namespace(namespace), "mail")
+			_, topicErr := pubsub.Open[int](ctx, c.Namespace(namespace), "news", pubsub.Unlimited(), pubsub.WithPartitions(i+1))
+			_, lockErr := lock.New(c.Namespace(namespace), "db").Acquire(ctx)
+			require.NoError(t, errors.Join(queueErr, topicErr, lockErr))
+			_, err := q.EnqueueBatch(ctx, make([]queue.Item[int], i+1)...)
+			require.NoError(t, err)
+		}
+		s := sampler.New(c, sampler.Config{})
+		defer s.Close()
+		require.Subset(t, scrape(t, s, Config{LockPrefixes: []string{"shop/"}}), map[string]int{
+			"latchkey_queue_jobs mail ready": 1, "latchkey_queue_jobs shop/ mail ready": 2, `latchkey_queue_jobs "\xff" mail ready`: 3,
+			"latchkey_topic_partitions news": 1, "latchkey_topic_partitions shop/ news": 2,
+			"latchkey_lock_holders lock": 1, "latchkey_lock_holders lock shop/": 1, "latchkey_lock_named_holders shop/db shop/": 1,
+			"latchkey_sample_success queues": 1, "latchkey_sample_restricted": 0,
+		})
 
-	_, err := c.Put(ctx, "shop/q/newer/m/config", []byte(`{"version":99}`))
-	require.NoError(t, err)
-	require.Subset(t, scrape(t, s, Config{}), map[string]int{
-		"latchkey_sample_success queues": 0, "latchkey_sample_success topics": 1, "latchkey_queue_jobs shop/ mail ready": 2,
+		_, err := c.Put(ctx, "shop/q/newer/m/config", []byte(`{"version":99}`))
+		require.NoError(t, err)
+		require.Subset(t, scrape(t, s, Config{}), map[string]int{
+			"latchkey_sample_success queues": 0, "latchkey_sample_success topics": 1, "latchkey_queue_jobs shop/ mail ready": 2,
+		})
 	})
 }
 

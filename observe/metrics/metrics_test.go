@@ -19,12 +19,13 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
-	"github.com/latchkey-go/latchkey/internal/testing/inmemory"
+	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 	"github.com/latchkey-go/latchkey/server/servertest"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // scrape returns values, and the counts of histograms, by "metric label label" with the
@@ -57,7 +58,7 @@ func connect(t *testing.T, c *Collector) (*client.Client, func(kind hooks.Kind, 
 		}
 		return ctx, func(hooks.Result) { ended[a.Kind] <- struct{}{} }
 	}}
-	cl, err := client.New(client.Config{Endpoints: servertest.One(t).Endpoints(), Hooks: hooks.Join(signal, c.Hooks())})
+	cl, err := client.New(client.Config{Endpoints: servertest.One(t).Endpoints(), Dialer: memnet.Dial, Hooks: hooks.Join(signal, c.Hooks())})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, cl.Close()) })
 	return cl, func(kind hooks.Kind, n int) {
@@ -68,65 +69,69 @@ func connect(t *testing.T, c *Collector) (*client.Client, func(kind hooks.Kind, 
 }
 
 func TestLocksAndLeadership(t *testing.T) {
-	ctx, m := t.Context(), New(Config{})
-	c, await := connect(t, m)
-	for i := range 3 {
-		require.NoError(t, lock.New(c, fmt.Sprint("user/", i)).Do(ctx, func(context.Context, *lock.Held) error { return nil }))
-	}
-	await(hooks.Hold, 3)
-	held, err := lock.New(c, "user/3").Acquire(ctx)
-	require.NoError(t, err)
-	leader, err := election.New[string](c, "scheduler").Campaign(ctx, "me")
-	require.NoError(t, err)
-	values := scrape(t, m)
-	require.Subset(t, values, map[string]int{
-		"wait_seconds ok lock": 4, "waiting lock": 0, "hold_seconds lock": 3, "held lock": 1, "losses_total deleted lock": 0,
-		"held scheduler election": 1,
-	})
-	require.NotContains(t, fmt.Sprint(values), "user/")
+	bubble.Test(t, func(t *testing.T) {
+		ctx, m := t.Context(), New(Config{})
+		c, await := connect(t, m)
+		for i := range 3 {
+			require.NoError(t, lock.New(c, fmt.Sprint("user/", i)).Do(ctx, func(context.Context, *lock.Held) error { return nil }))
+		}
+		await(hooks.Hold, 3)
+		held, err := lock.New(c, "user/3").Acquire(ctx)
+		require.NoError(t, err)
+		leader, err := election.New[string](c, "scheduler").Campaign(ctx, "me")
+		require.NoError(t, err)
+		values := scrape(t, m)
+		require.Subset(t, values, map[string]int{
+			"wait_seconds ok lock": 4, "waiting lock": 0, "hold_seconds lock": 3, "held lock": 1, "losses_total deleted lock": 0,
+			"held scheduler election": 1,
+		})
+		require.NotContains(t, fmt.Sprint(values), "user/")
 
-	_, err = c.Delete(ctx, held.Key())
-	require.NoError(t, errors.Join(err, leader.Resign(ctx)))
-	await(hooks.Hold, 2)
-	require.Subset(t, scrape(t, m), map[string]int{
-		"held lock": 0, "losses_total deleted lock": 1, "held scheduler election": 0, "losses_total deleted scheduler election": 0,
+		_, err = c.Delete(ctx, held.Key())
+		require.NoError(t, errors.Join(err, leader.Resign(ctx)))
+		await(hooks.Hold, 2)
+		require.Subset(t, scrape(t, m), map[string]int{
+			"held lock": 0, "losses_total deleted lock": 1, "held scheduler election": 0, "losses_total deleted scheduler election": 0,
+		})
 	})
 }
 
 func TestJobCountsEqualStats(t *testing.T) {
-	const jobs, failing = 200, 20
-	ctx, m := t.Context(), New(Config{})
-	c, await := connect(t, m)
-	q, err := queue.Open[int](ctx, c, "mail", queue.WithMaxAttempts(2), queue.WithBackoff(func(int) time.Duration { return 0 }))
-	require.NoError(t, err)
-	working, stop := context.WithCancel(ctx)
-	defer stop()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		assert.NoError(t, q.Run(working, func(_ context.Context, j *queue.Job[int]) error {
-			if j.Value < failing {
-				return errors.New("bad job")
-			}
-			return nil
-		}))
-	})
-	p, err := q.Producer()
-	require.NoError(t, err)
-	for i := range jobs {
-		_, err := p.Send(ctx, i)
+	bubble.Test(t, func(t *testing.T) {
+		const jobs, failing = 200, 20
+		ctx, m := t.Context(), New(Config{})
+		c, await := connect(t, m)
+		q, err := queue.Open[int](ctx, c, "mail", queue.WithMaxAttempts(2), queue.WithBackoff(func(int) time.Duration { return 0 }))
 		require.NoError(t, err)
-	}
-	require.NoError(t, p.Close(ctx))
-	await(hooks.Process, jobs+failing)
-	stop()
-	wg.Wait()
-	stats, err := q.Stats(ctx)
-	require.NoError(t, err)
-	require.EqualValues(t, failing, stats.Dead)
-	require.Subset(t, scrape(t, m), map[string]int{
-		"sent_total mail ok queue": jobs, "send_seconds mail queue": jobs, "delay_seconds mail queue": jobs,
-		"processed_total mail ok queue": jobs - failing, "processed_total mail retry queue": failing,
-		"processed_total mail dead queue": failing, "process_seconds mail queue": jobs + failing, "processing mail queue": 0,
+		working, stop := context.WithCancel(ctx)
+		defer stop()
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			assert.NoError(t, q.Run(working, func(_ context.Context, j *queue.Job[int]) error {
+				if j.Value < failing {
+					return errors.New("bad job")
+				}
+				return nil
+			}))
+		})
+		p, err := q.Producer()
+		require.NoError(t, err)
+		for i := range jobs {
+			_, err := p.Send(ctx, i)
+			require.NoError(t, err)
+		}
+		require.NoError(t, p.Close(ctx))
+		await(hooks.Process, jobs+failing)
+		stop()
+		wg.Wait()
+		stats, err := q.Stats(ctx)
+		require.NoError(t, err)
+		require.EqualValues(t, failing, stats.Dead)
+		require.Subset(t, scrape(t, m), map[string]int{
+			"sent_total mail ok queue": jobs, "send_seconds mail queue": jobs, "delay_seconds mail queue": jobs,
+			"processed_total mail ok queue": jobs - failing, "processed_total mail retry queue": failing,
+			"processed_total mail dead queue": failing, "process_seconds mail queue": jobs + failing, "processing mail queue": 0,
+		})
 	})
 }
 
@@ -188,7 +193,7 @@ func TestCountersStartAtZero(t *testing.T) {
 func TestCountersExistBeforeTheFirstJobOrMessage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := New(Config{})
-		c, _ := inmemory.Start(t).ClientWith(client.Config{Hooks: hooks.Join(hooks.Set{}, m.Hooks(), hooks.Set{Expect: func(hooks.Activity) {}})})
+		c, _ := fixture.Start(t).ClientWith(client.Config{Hooks: hooks.Join(hooks.Set{}, m.Hooks(), hooks.Set{Expect: func(hooks.Activity) {}})})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		q, queueErr := queue.Open[int](ctx, c, "jobs")

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -122,18 +123,20 @@ func TestSuccessorEndsTheReportOfACompactedFailure(t *testing.T) {
 
 // An alert fires only if its condition holds without a break.
 func TestSlowCrashLoopIsReportedWithoutABreak(t *testing.T) {
-	for _, period := range []time.Duration{35 * time.Second, 45 * time.Second, time.Minute} {
-		var f failures
-		start := time.Now()
-		for elapsed := time.Duration(0); elapsed < 10*period; elapsed += time.Second {
-			now := start.Add(elapsed)
-			if elapsed%period == 0 {
-				f.add(failure{seen: now})
+	bubble.Test(t, func(t *testing.T) {
+		for _, period := range []time.Duration{35 * time.Second, 45 * time.Second, time.Minute} {
+			var f failures
+			start := time.Now()
+			for elapsed := time.Duration(0); elapsed < 10*period; elapsed += time.Second {
+				now := start.Add(elapsed)
+				if elapsed%period == 0 {
+					f.add(failure{seen: now})
+				}
+				f.expire(now)
+				require.Equal(t, elapsed >= 2*period, f.looping(nil), "every %v, after %v", period, elapsed)
 			}
-			f.expire(now)
-			require.Equal(t, elapsed >= 2*period, f.looping(nil), "every %v, after %v", period, elapsed)
+			f.expire(f.last.seen.Add(loopWindow))
+			require.False(t, f.looping(nil))
 		}
-		f.expire(f.last.seen.Add(loopWindow))
-		require.False(t, f.looping(nil))
-	}
+	})
 }

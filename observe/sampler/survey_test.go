@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -56,181 +57,155 @@ func openQueue(t *testing.T, c *client.Client, name string) *queue.Queue[int] {
 }
 
 func TestSurveyFindsNamespaces(t *testing.T) {
-	ctx, c := t.Context(), servertest.One(t).Client().Namespace("base/")
-	s := start(t, c, Config{})
-	require.Equal(t, `"" [] [] []; `, describe(fresh(t, s)))
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), servertest.One(t).Client().Namespace("base/")
+		s := start(t, c, Config{})
+		require.Equal(t, `"" [] [] []; `, describe(fresh(t, s)))
 
-	for _, namespace := range []string{"", "shop/", "shop/eu/", "app:"} {
-		openQueue(t, c.Namespace(namespace), "mail")
-		_, err := lock.New(c.Namespace(namespace), "db/"+strings.Trim(namespace, "/:")+"1", lock.WithOwner("me")).Acquire(ctx)
+		for _, namespace := range []string{"", "shop/", "shop/eu/", "app:"} {
+			openQueue(t, c.Namespace(namespace), "mail")
+			_, err := lock.New(c.Namespace(namespace), "db/"+strings.Trim(namespace, "/:")+"1", lock.WithOwner("me")).Acquire(ctx)
+			require.NoError(t, err)
+		}
+		_, err := pubsub.Open[int](ctx, c.Namespace("feed"), "a/b", pubsub.Unlimited())
 		require.NoError(t, err)
-	}
-	_, err := pubsub.Open[int](ctx, c.Namespace("feed"), "a/b", pubsub.Unlimited())
-	require.NoError(t, err)
-	_, err = openQueue(t, c.Namespace("shop/"), "mail").Enqueue(ctx, 1)
-	require.NoError(t, err)
-	survey := fresh(t, s)
-	require.Equal(t, `"" [mail] [] [db/1]; "app:" [mail] [] [db/app1]; "feed" [] [a/b] []; "shop/" [mail] [] [db/shop1]; "shop/eu/" [mail] [] [db/shop/eu1]; `,
-		describe(survey))
-	require.Equal(t, []int{0, 1}, []int{survey.Namespaces[0].Queues[0].Ready, survey.Namespaces[3].Queues[0].Ready})
-	require.False(t, survey.Restricted)
+		_, err = openQueue(t, c.Namespace("shop/"), "mail").Enqueue(ctx, 1)
+		require.NoError(t, err)
+		survey := fresh(t, s)
+		require.Equal(t, `"" [mail] [] [db/1]; "app:" [mail] [] [db/app1]; "feed" [] [a/b] []; "shop/" [mail] [] [db/shop1]; "shop/eu/" [mail] [] [db/shop/eu1]; `,
+			describe(survey))
+		require.Equal(t, []int{0, 1}, []int{survey.Namespaces[0].Queues[0].Ready, survey.Namespaces[3].Queues[0].Ready})
+		require.False(t, survey.Restricted)
 
-	shop := s.In("shop/")
-	require.Same(t, s.In("shop/eu/"), shop.In("eu/"))
-	require.Equal(t, `"" [mail] [] [db/shop1]; "eu/" [mail] [] [db/shop/eu1]; `, describe(shop.Survey(ctx)))
-	tallies, err := shop.Namespaces(ctx)
-	require.NoError(t, err)
-	require.Equal(t, []Tally{{"", 1, 0, 1}, {"eu/", 1, 0, 1}}, tallies)
-	awaitNames(t, shop, "lock db/shop1 me 1+0; lock eu/db/shop/eu1 me 1+0; [] []")
+		shop := s.In("shop/")
+		require.Same(t, s.In("shop/eu/"), shop.In("eu/"))
+		require.Equal(t, `"" [mail] [] [db/shop1]; "eu/" [mail] [] [db/shop/eu1]; `, describe(shop.Survey(ctx)))
+		tallies, err := shop.Namespaces(ctx)
+		require.NoError(t, err)
+		require.Equal(t, []Tally{{"", 1, 0, 1}, {"eu/", 1, 0, 1}}, tallies)
+		awaitNames(t, shop, "lock db/shop1 me 1+0; lock eu/db/shop/eu1 me 1+0; [] []")
 
-	require.NoError(t, queue.Delete(ctx, c.Namespace("shop/eu/"), "mail"))
-	shop.Close() // which has no effect
-	require.Equal(t, `"" [mail] [] [db/shop1 eu/db/shop/eu1]; `, describe(fresh(t, shop)))
+		require.NoError(t, queue.Delete(ctx, c.Namespace("shop/eu/"), "mail"))
+		shop.Close() // which has no effect
+		require.Equal(t, `"" [mail] [] [db/shop1 eu/db/shop/eu1]; `, describe(fresh(t, shop)))
+	})
 }
 
 // The settings of topic topics/a in shop/ and of topic a in shop/topics/ would have the same key.
 func TestSurveyFindsTopicsWithAmbiguousSettingsKeys(t *testing.T) {
-	c := servertest.One(t).Client()
-	for namespace, name := range map[string]string{"shop/": "topics/a", "shop/topics/": "b", "app:": "forum/topics/c"} {
-		_, err := pubsub.Open[int](t.Context(), c.Namespace(namespace), name, pubsub.Unlimited())
-		require.NoError(t, err)
-	}
-	s := start(t, c, Config{})
-	require.Equal(t, `"" [] [] []; "app:" [] [forum/topics/c] []; "shop/" [] [topics/a] []; "shop/topics/" [] [b] []; `, describe(fresh(t, s)))
-	require.Equal(t, `"" [] [topics/a] []; "topics/" [] [b] []; `, describe(fresh(t, s.In("shop/"))))
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client()
+		for namespace, name := range map[string]string{"shop/": "topics/a", "shop/topics/": "b", "app:": "forum/topics/c"} {
+			_, err := pubsub.Open[int](t.Context(), c.Namespace(namespace), name, pubsub.Unlimited())
+			require.NoError(t, err)
+		}
+		s := start(t, c, Config{})
+		require.Equal(t, `"" [] [] []; "app:" [] [forum/topics/c] []; "shop/" [] [topics/a] []; "shop/topics/" [] [b] []; `, describe(fresh(t, s)))
+		require.Equal(t, `"" [] [topics/a] []; "topics/" [] [b] []; `, describe(fresh(t, s.In("shop/"))))
+	})
 }
 
 // The leased keys of workers and group members are no locks or services.
 func TestConsumersHaveNoNames(t *testing.T) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	c := servertest.One(t).Client()
-	q := openQueue(t, c.Namespace("shop/"), "mail")
-	topic, err := pubsub.Open[int](ctx, c.Namespace("shop/"), "news", pubsub.Unlimited())
-	require.NoError(t, errors.Join(err, topic.Group("g").Seek(ctx, pubsub.Earliest())))
-	_, queueErr := q.Enqueue(ctx, 1)
-	_, topicErr := topic.Publish(ctx, 1)
-	require.NoError(t, errors.Join(queueErr, topicErr))
-	handled := make(chan struct{}, 10)
-	running.Go(func() {
-		_ = q.Run(ctx, func(context.Context, *queue.Job[int]) error { handled <- struct{}{}; return nil })
+	bubble.Test(t, func(t *testing.T) {
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c := servertest.One(t).Client()
+		q := openQueue(t, c.Namespace("shop/"), "mail")
+		topic, err := pubsub.Open[int](ctx, c.Namespace("shop/"), "news", pubsub.Unlimited())
+		require.NoError(t, errors.Join(err, topic.Group("g").Seek(ctx, pubsub.Earliest())))
+		_, queueErr := q.Enqueue(ctx, 1)
+		_, topicErr := topic.Publish(ctx, 1)
+		require.NoError(t, errors.Join(queueErr, topicErr))
+		handled := make(chan struct{}, 10)
+		running.Go(func() {
+			_ = q.Run(ctx, func(context.Context, *queue.Job[int]) error { handled <- struct{}{}; return nil })
+		})
+		running.Go(func() {
+			_ = topic.Group("g").Run(ctx, func(context.Context, *pubsub.Msg[int]) error { handled <- struct{}{}; return nil })
+		})
+		<-handled
+		<-handled
+		names, err := start(t, c, Config{}).Names(ctx)
+		require.NoError(t, err)
+		require.Zero(t, names)
 	})
-	running.Go(func() {
-		_ = topic.Group("g").Run(ctx, func(context.Context, *pubsub.Msg[int]) error { handled <- struct{}{}; return nil })
-	})
-	<-handled
-	<-handled
-	names, err := start(t, c, Config{}).Names(ctx)
-	require.NoError(t, err)
-	require.Zero(t, names)
 }
 
 func TestSurveyOfAUserWithFewPermissions(t *testing.T) {
-	ctx := t.Context()
-	cluster := servertest.One(t, servertest.WithConfig(func(conf *server.Config) { conf.Auth.BcryptCost = 4 }))
-	root := connect(t, cluster, client.Config{Username: "root", Password: "secret"})
-	for _, namespace := range []string{"", "shop/", "bank/"} {
-		openQueue(t, root.Namespace(namespace), "team-a")
-		openQueue(t, root.Namespace(namespace), "other")
-	}
-	grant := func(prefix string) error {
-		return root.GrantPermission(ctx, "ann", client.Read, prefix, client.Prefix())
-	}
-	require.NoError(t, errors.Join(
-		root.AddUser(ctx, "root", "secret"), root.GrantRole(ctx, "root", "root"), root.AddUser(ctx, "ann", "pw"), root.AddRole(ctx, "ann"),
-		grant("shop/"), grant("q/team-"), grant("bank/q/other/"), root.GrantRole(ctx, "ann", "ann"), root.EnableAuth(ctx)))
-	s := start(t, connect(t, cluster, client.Config{Username: "ann", Password: "pw"}), Config{User: "ann"})
-	survey := fresh(t, s)
-	require.Equal(t, `"" [team-a] [] []; "bank/" [other] [] []; "shop/" [other team-a] [] []; `, describe(survey))
-	require.Equal(t, []bool{true, true, false}, []bool{survey.Restricted, s.In("bank/").Survey(ctx).Restricted, s.In("shop/").Survey(ctx).Restricted})
-	sizes, err := s.Sizes(ctx, "shop/", "bank/")
-	require.NoError(t, errors.Join(err, sizes[0].Err, sizes[1].Err))
-	require.Equal(t, sizes[0].Keys, 2*sizes[1].Keys)
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := servertest.One(t, servertest.WithConfig(func(conf *server.Config) { conf.Auth.BcryptCost = 4 }))
+		root := connect(t, cluster, client.Config{Username: "root", Password: "secret"})
+		for _, namespace := range []string{"", "shop/", "bank/"} {
+			openQueue(t, root.Namespace(namespace), "team-a")
+			openQueue(t, root.Namespace(namespace), "other")
+		}
+		grant := func(prefix string) error {
+			return root.GrantPermission(ctx, "ann", client.Read, prefix, client.Prefix())
+		}
+		require.NoError(t, errors.Join(
+			root.AddUser(ctx, "root", "secret"), root.GrantRole(ctx, "root", "root"), root.AddUser(ctx, "ann", "pw"), root.AddRole(ctx, "ann"),
+			grant("shop/"), grant("q/team-"), grant("bank/q/other/"), root.GrantRole(ctx, "ann", "ann"), root.EnableAuth(ctx)))
+		s := start(t, connect(t, cluster, client.Config{Username: "ann", Password: "pw"}), Config{User: "ann"})
+		survey := fresh(t, s)
+		require.Equal(t, `"" [team-a] [] []; "bank/" [other] [] []; "shop/" [other team-a] [] []; `, describe(survey))
+		require.Equal(t, []bool{true, true, false}, []bool{survey.Restricted, s.In("bank/").Survey(ctx).Restricted, s.In("shop/").Survey(ctx).Restricted})
+		sizes, err := s.Sizes(ctx, "shop/", "bank/")
+		require.NoError(t, errors.Join(err, sizes[0].Err, sizes[1].Err))
+		require.Equal(t, sizes[0].Keys, 2*sizes[1].Keys)
 
-	require.NoError(t, root.RevokePermission(ctx, "ann", "shop/", client.Prefix()))
-	require.Equal(t, `"" [team-a] [] []; "bank/" [other] [] []; `, describe(fresh(t, s)))
+		require.NoError(t, root.RevokePermission(ctx, "ann", "shop/", client.Prefix()))
+		require.Equal(t, `"" [team-a] [] []; "bank/" [other] [] []; `, describe(fresh(t, s)))
+	})
 }
 
 func TestSurveyNamesWhatItLeavesOut(t *testing.T) {
 	t.Parallel()
-	c := servertest.One(t).Client()
-	putMany(t, c, "many/topics/%04d", ListMax+2, `{"partitions":1,"retention":{}}`)
-	putMany(t, c, "shop/q/broken%d/m/config", 1, `{"version":99}`)
-	survey := fresh(t, start(t, c, Config{}))
-	require.Len(t, survey.Namespaces[1].Topics, ListMax)
-	require.Equal(t, `no queues "shop/" "broken0"; no topics "many/" ""; `, describe(Survey{Gaps: survey.Gaps}))
-	require.ErrorIs(t, survey.Gaps[1].Err, ErrLimit)
-	require.ErrorContains(t, survey.Gaps[1].Err, "2 of 1002")
+	bubble.Test(t, func(t *testing.T) {
+		c := servertest.One(t).Client()
+		putMany(t, c, "many/topics/%04d", ListMax+2, `{"partitions":1,"retention":{}}`)
+		putMany(t, c, "shop/q/broken%d/m/config", 1, `{"version":99}`)
+		survey := fresh(t, start(t, c, Config{}))
+		require.Len(t, survey.Namespaces[1].Topics, ListMax)
+		require.Equal(t, `no queues "shop/" "broken0"; no topics "many/" ""; `, describe(Survey{Gaps: survey.Gaps}))
+		require.ErrorIs(t, survey.Gaps[1].Err, ErrLimit)
+		require.ErrorContains(t, survey.Gaps[1].Err, "2 of 1002")
+	})
 }
 
 func TestSurveyEndsWithItsContext(t *testing.T) {
-	cluster := servertest.One(t)
-	openQueue(t, cluster.Client().Namespace("shop/"), "mail")
-	responds := make(chan struct{})
-	s := start(t, connect(t, cluster, conformance.Intercept(func(ctx context.Context, _, _ any, send func() error) error {
-		select {
-		case <-responds:
-		case <-ctx.Done():
-		}
-		return send()
-	})), Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	survey := s.Survey(ctx)
-	require.Equal(t, `"" [] [] []; no namespaces "" ""; no locks "" ""; no queues "" ""; no topics "" ""; `, describe(survey))
-	require.ErrorIs(t, survey.Gaps[0].Err, ErrScanning)
-	close(responds)
-	require.Equal(t, `"" [] [] []; "shop/" [mail] [] []; `, describe(fresh(t, s)))
-}
-
-func TestSizes(t *testing.T) {
-	t.Parallel()
-	ctx, cluster := t.Context(), servertest.One(t)
-	type keys struct {
-		format   string
-		n, bytes int
-	}
-	layouts := map[string][]keys{
-		"exact/":  {{"a%d", 10, 1000}, {"b/%d", 10, 3}},
-		"hidden/": {{"data/%06d", 6000, 5}, {"q/mail/i/0000/00/%016x", 120, 100_000}, {"user/%d/name", 1000, 10}},
-		"flat/":   {{"%05d", 3000, 1}, {"blob-%d", 40, 50_000}, {"tiny-%x", 3000, 20}},
-		"empty/":  nil,
-	}
-	c, bytes := metered(t, cluster)
-	s := start(t, c, Config{Interval: time.Hour})
-	s.recordOnce()
-	for prefix, layout := range layouts {
-		for _, k := range layout {
-			putMany(t, cluster.Client(), prefix+k.format, k.n, strings.Repeat("x", k.bytes))
-		}
-		all, err := cluster.Client().Get(ctx, prefix, client.Prefix())
-		require.NoError(t, err)
-		var want int64
-		for _, kv := range all.KVs {
-			want += int64(len(kv.Key) + len(kv.Value) + keyOverhead)
-		}
-		bytes.Store(0)
-		sizes, err := s.Sizes(ctx, prefix)
-		require.NoError(t, errors.Join(err, sizes[0].Err))
-		require.Less(t, bytes.Load(), int64(2*sizeBytes), prefix)
-		require.Equal(t, all.Count, sizes[0].Keys, prefix)
-		require.Equal(t, all.Count > sizeValues, sizes[0].Estimated, prefix)
-		if sizes[0].Estimated {
-			require.InEpsilon(t, want, sizes[0].Bytes, 0.05, prefix)
-		} else {
-			require.Equal(t, want, sizes[0].Bytes, prefix)
-		}
-	}
+	bubble.Test(t, func(t *testing.T) {
+		cluster := servertest.One(t)
+		openQueue(t, cluster.Client().Namespace("shop/"), "mail")
+		responds := make(chan struct{})
+		s := start(t, connect(t, cluster, conformance.Intercept(func(ctx context.Context, _, _ any, send func() error) error {
+			select {
+			case <-responds:
+			case <-ctx.Done():
+			}
+			return send()
+		})), Config{})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		survey := s.Survey(ctx)
+		require.Equal(t, `"" [] [] []; no namespaces "" ""; no locks "" ""; no queues "" ""; no topics "" ""; `, describe(survey))
+		require.ErrorIs(t, survey.Gaps[0].Err, ErrScanning)
+		close(responds)
+		require.Equal(t, `"" [] [] []; "shop/" [mail] [] []; `, describe(fresh(t, s)))
+	})
 }
 
 func TestSizeIsWhatTheQuotaCounts(t *testing.T) {
-	ctx, c := t.Context(), servertest.One(t).Client()
-	before, beforeErr := c.Usage(ctx)
-	putMany(t, c.Namespace("base/"), "shop/%d", 10, "value")
-	after, afterErr := c.Usage(ctx)
-	sizes, err := start(t, c.Namespace("base/"), Config{}).Sizes(ctx, "shop/")
-	require.NoError(t, errors.Join(beforeErr, afterErr, err))
-	require.Equal(t, after.Used-before.Used, sizes[0].Bytes)
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), servertest.One(t).Client()
+		before, beforeErr := c.Usage(ctx)
+		putMany(t, c.Namespace("base/"), "shop/%d", 10, "value")
+		after, afterErr := c.Usage(ctx)
+		sizes, err := start(t, c.Namespace("base/"), Config{}).Sizes(ctx, "shop/")
+		require.NoError(t, errors.Join(beforeErr, afterErr, err))
+		require.Equal(t, after.Used-before.Used, sizes[0].Bytes)
+	})
 }

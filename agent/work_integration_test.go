@@ -1,0 +1,28 @@
+//go:build integration
+
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestWorkThatKillsEveryWorkerIsBuried(t *testing.T) {
+	eachWork(t, func(t *testing.T, c *cluster, s *sidecar, k workKind) {
+		s.do(201, k.add, "")
+		var closed time.Time
+		for attempt := 1; attempt <= 20; attempt++ {
+			holder := <-s.start(t.Context(), k.take, "")
+			require.Equal(t, attempt, holder.next().Attempt)
+			if attempt > 2 {
+				require.Greater(t, time.Since(closed), 100*time.Millisecond, "a repeated disconnect backs off")
+			}
+			closed = time.Now()
+			holder.close()
+		}
+		s.do(204, k.take+"wait=5s", "")
+		require.Equal(t, []string{errGone.Error()}, k.dead(c))
+	})
+}
