@@ -1,11 +1,11 @@
-// Tour shows on one machine what Latchkey is for. It starts a cluster of three
-// members in this process, with real sockets and real disks. Four workers
-// contend for one lock, and count up a number in a store that only the lock
-// protects. Then the leader is killed, a worker loses its network while it
-// holds the lock, and the dead member comes back. At the end the tour checks
-// what the store and the members have, and exits with 1 if anything is wrong.
+// Tour shows Latchkey's five core recipes on three members, which run in this process with real sockets and disks.
+// Four workers use all five while the cluster's leader is killed and returns, and a lock's holder loses its network.
+// At the end the tour checks what it has observed. If a check fails, it names that check and exits with 1.
 //
 //	go run ./examples/tour
+//
+// To use a recipe, copy its file: lock.go, election.go, queue.go, topic.go or barrier.go. Each needs only a client,
+// and nothing from the other files, which stage the failures and judge the result.
 package main
 
 import (
@@ -17,22 +17,26 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"sync"
+	"syscall"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/examples/internal/cluster"
+	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
-// tourTimeout bounds the whole tour; it needs a quarter of it.
-const tourTimeout = 20 * time.Second
+// These limits only end a tour that is stuck. It advances by counting what the recipes have done.
+const (
+	patience    = time.Minute // for one wait or request, and the TTL of the workers' sessions
+	tourTimeout = 5 * time.Minute
+)
 
 func main() {
 	slog.SetLogLoggerLevel(slog.LevelError + 1) // the failures are staged and explained; a real program keeps the warnings
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	ctx, cancel := context.WithTimeoutCause(ctx, tourTimeout, errTooSlow)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, cancel := context.WithTimeoutCause(ctx, tourTimeout, fmt.Errorf("not over after %s", tourTimeout))
 	err := run(ctx, os.Stdout)
 	cancel()
 	stop()
@@ -46,15 +50,11 @@ func main() {
 type tour struct {
 	*narrator
 	cluster *cluster.Cluster
+	client  *client.Client // produces and observes
 	store   *store
-	held    *tenures
+	log     *logbook
 	killed  int // the member that was killed
 }
-
-var (
-	errWrong   = errors.New("something went wrong, see above")
-	errTooSlow = fmt.Errorf("not over after %s", tourTimeout)
-)
 
 func run(ctx context.Context, out io.Writer) (err error) {
 	dir, err := os.MkdirTemp("", "latchkey-tour-")
@@ -63,70 +63,48 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
-	t := &tour{narrator: newNarrator(out), store: newStore(), held: &tenures{}}
-	t.chapter("Three members")
+	t := &tour{narrator: newNarrator(out), store: &store{}, log: newLogbook()}
+	t.chapter("Three members, five recipes")
 	t.cluster, err = cluster.Start(ctx, dir, "red", "green", "blue")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.cluster.Stop()) }()
-	t.say("red, green and blue are a cluster; each has its log on disk, below %s", dir)
+	t.say("red, green and blue are a cluster; each has its own sockets and its log on disk")
 
-	working, home := context.WithCancel(ctx)
-	var workers sync.WaitGroup
-	errs := make(chan error, len(names)) // each worker sends once
-	for _, name := range names {
-		workers.Go(func() { errs <- t.worker(working, name) })
-	}
-	err = t.story(ctx)
-	home()
-	workers.Wait()
-	close(errs)
-	for e := range errs {
-		err = errors.Join(err, e)
-	}
+	t.client, err = connect(t.cluster.Endpoints())
 	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, t.client.Close()) }()
+	if err := t.whileWorking(ctx, t.introduce, t.loseLeader, t.comeBack, t.loseNetwork); err != nil {
 		return err
 	}
 	return t.verdict(ctx)
 }
 
-// names are the workers' names.
-var names = []string{"ann", "bob", "cid", "dot"}
-
-func (t *tour) story(ctx context.Context) error {
-	for _, chapter := range []func(context.Context) error{t.contend, t.loseLeader, t.loseNetwork, t.comeBack} {
-		if err := chapter(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
+func connect(endpoints []string) (*client.Client, error) {
+	return client.New(client.Config{Endpoints: endpoints, SessionTTL: patience, RequestTimeout: patience})
 }
 
-// writesPerChapter is how much of the workers' progress a chapter waits for.
-const writesPerChapter = 30
-
-// progress returns once the store has taken as many writes more.
-func (t *tour) progress(ctx context.Context) error {
-	_, journal := t.store.snapshot()
-	return t.store.waitWrites(ctx, len(journal)+writesPerChapter)
-}
-
-func (t *tour) contend(ctx context.Context) error {
-	t.chapter("One lock, four workers")
-	t.say("%s all want to count; only the holder of the lock may", strings.Join(names, ", "))
+func (t *tour) introduce(ctx context.Context) error {
+	t.say("the workers %s each have a client, and all of them", strings.Join(names, ", "))
+	t.say("  lock.go      count up a number that only a lock protects")
+	t.say("  election.go  campaign to be the scheduler, which writes plans")
+	t.say("  queue.go     book invoices from a queue")
+	t.say("  topic.go     ship orders from a topic, as one consumer group")
+	t.say("  barrier.go   start and finish each round together")
 	return t.progress(ctx)
 }
 
 func (t *tour) loseLeader(ctx context.Context) error {
-	t.chapter("The leader dies")
+	t.chapter("The cluster's leader dies")
 	leader, err := t.cluster.Leader(ctx, 0)
 	if err != nil {
 		return err
 	}
 	t.killed = leader
-	name := t.cluster.Name(leader)
-	t.say("%s leads, and is killed: no goodbye, nothing flushed", name)
+	t.say("%s leads, and is killed in the middle of that work: no handover, nothing flushed", t.cluster.Name(leader))
 	died := time.Now()
 	t.cluster.Kill(leader)
 	if err := t.progress(ctx); err != nil {
@@ -136,67 +114,26 @@ func (t *tour) loseLeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.say("%s leads now; the longest wait for a write was %s", t.cluster.Name(successor),
-		t.longestGap(died).Round(time.Millisecond))
+	t.say("%s leads now; the longest gap between two counts was %s", t.cluster.Name(successor),
+		t.store.longestGap(died).Round(time.Millisecond))
+	return t.changeScheduler(ctx)
+}
+
+func (t *tour) changeScheduler(ctx context.Context) error {
+	before := t.log.snapshot().lastPlan()
+	// After an uncertain outcome the request is repeated; a second step-down does no harm.
+	err := replaceScheduler(ctx, t.client)
+	for client.IsTransient(err) && pause(ctx, pace) == nil {
+		err = replaceScheduler(ctx, t.client)
+	}
+	if err != nil && !errors.Is(err, election.ErrNoLeader) {
+		return fmt.Errorf("election: %w", err)
+	}
+	if err := t.log.wait(ctx, func(o observed) bool { return o.lastPlan().token != before.token }); err != nil {
+		return fmt.Errorf("election: %w", err)
+	}
+	t.say("the scheduler %s is asked to step down, and %s is elected", before.worker, t.log.snapshot().lastPlan().worker)
 	return nil
-}
-
-// longestGap is the longest time without a write, since the given one.
-func (t *tour) longestGap(since time.Time) time.Duration {
-	var longest time.Duration
-	_, journal := t.store.snapshot()
-	for _, e := range journal {
-		if e.at.After(since) {
-			longest = max(longest, e.at.Sub(since))
-			since = e.at
-		}
-	}
-	return longest
-}
-
-func (t *tour) loseNetwork(ctx context.Context) (err error) {
-	t.chapter("A holder disappears")
-	eve, err := t.newSleeper(ctx, "eve")
-	if err != nil {
-		return err
-	}
-	// Her network is gone, so nobody hears how she leaves.
-	defer func() { _ = eve.c.Close() }()
-	mine := tenure{worker: eve.name, token: eve.held.Token(), from: time.Now()}
-	eve.wire.cut()
-	t.say("eve has the lock, with token %d, and her network fails; the others wait", eve.held.Token())
-	select {
-	case <-eve.held.Context().Done():
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	mine.to = trustedUntil(eve.held)
-	t.held.add(mine)
-	t.say("eve's handle tells her that the lock is lost: %v", context.Cause(eve.held.Context()))
-	if err := t.progress(ctx); err != nil {
-		return err
-	}
-	t.say("eve does not listen, and writes %d with her token", eve.count+1)
-	err = t.store.write(eve.name, eve.held.Token(), eve.count+1)
-	if !errors.Is(err, fence.ErrStale) {
-		return fmt.Errorf("the store should have refused eve's write, but said: %v", err)
-	}
-	t.say("%v", err)
-	return nil
-}
-
-// trustedUntil is when a handle that is lost now could be relied on for the
-// last time: when we hear of it, or a little earlier, when the session that was
-// not renewed had run out.
-func trustedUntil(h *lock.Held) time.Time {
-	now := time.Now()
-	var session *client.SessionError
-	if errors.As(context.Cause(h.Context()), &session) {
-		if end := session.Renewed.Add(sleeperTTL); end.Before(now) {
-			return end
-		}
-	}
-	return now
 }
 
 func (t *tour) comeBack(ctx context.Context) error {
@@ -211,61 +148,84 @@ func (t *tour) comeBack(ctx context.Context) error {
 	return t.progress(ctx)
 }
 
-func (t *tour) verdict(ctx context.Context) error {
-	t.chapter("Was it right?")
-	value, journal := t.store.snapshot()
-	held := t.held.snapshot()
-	checks := judge(value, journal, held)
-	records, err := t.checkRecords(ctx, held)
+func (t *tour) loseNetwork(ctx context.Context) error {
+	t.chapter("A lock's holder disappears")
+	eve, err := t.strand(ctx, "eve")
+	for (errors.Is(err, lock.ErrLost) || client.IsTransient(err)) && pause(ctx, pace) == nil {
+		eve, err = t.strand(ctx, "eve") // on a slow machine her short lease can expire too early
+	}
 	if err != nil {
 		return err
 	}
-	good := true
-	for _, c := range append(checks, records) {
-		if len(c.faults) == 0 {
-			t.say("%s: %s.", c.name, c.detail)
-			continue
-		}
-		good = false
-		for _, fault := range c.faults {
-			t.say("NOT TRUE that %q: %s", strings.ToLower(c.name), fault)
-		}
+	defer eve.close()
+	t.say("eve has the lock, with token %d, and her network fails; the others wait for her lease", eve.held.Token())
+	select {
+	case <-eve.held.Context().Done():
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
-	if !good {
-		return errWrong
+	t.say("eve's context tells her that the lock is lost")
+	if err := t.progress(ctx); err != nil {
+		return err
 	}
+	err = t.store.write("eve", eve.held.Token(), eve.count+1)
+	if !errors.Is(err, fence.ErrStale) {
+		return errors.Join(errors.New("lock: the store did not refuse eve's stale token"), err)
+	}
+	t.say("eve writes anyway, and %v", err)
 	return nil
 }
 
-// checkRecords asks each member, alone, for the records that the workers were
-// told are written.
-func (t *tour) checkRecords(ctx context.Context, held []tenure) (check, error) {
-	result := check{name: "Every member has every record"}
-	var wanted int
-	for i, endpoint := range t.cluster.Endpoints() {
-		c, err := client.New(client.Config{Endpoints: []string{endpoint}})
+// stepsPerChapter is more than can be in flight, so some steps of each recipe both begin and end in each chapter.
+const stepsPerChapter = backlogMax + 2
+
+// progress waits until every recipe has made stepsPerChapter more steps, and prints the totals.
+func (t *tour) progress(ctx context.Context) error {
+	if err := t.log.catchUp(ctx, t.client); err != nil {
+		return err
+	}
+	for i, from := range t.log.snapshot().totals() {
+		err := t.log.wait(ctx, func(o observed) bool { return o.totals()[i].n >= from.n+stepsPerChapter })
 		if err != nil {
-			return result, err
-		}
-		res, err := c.Get(ctx, recordPrefix, client.Prefix())
-		if err = errors.Join(err, c.Close()); err != nil {
-			return result, fmt.Errorf("read the records of %s: %w", t.cluster.Name(i), err)
-		}
-		found := make(map[string]string)
-		for _, kv := range res.KVs {
-			found[kv.Key] = string(kv.Value)
-		}
-		wanted = 0
-		for _, one := range held {
-			if !one.recorded {
-				continue
-			}
-			wanted++
-			if by := found[recordKey(one.token)]; by != one.worker {
-				result.faultf("%s has %q, not %q, under token %d", t.cluster.Name(i), by, one.worker, one.token)
-			}
+			return fmt.Errorf("%s: %w", from.recipe, err)
 		}
 	}
-	result.detail = fmt.Sprintf("%d were acknowledged, three have them all", wanted)
-	return result, nil
+	var parts []string
+	for _, total := range t.log.snapshot().totals() {
+		parts = append(parts, fmt.Sprintf("%d %s", total.n, total.unit))
+	}
+	t.say("all five advance: %s", strings.Join(parts, ", "))
+	return nil
+}
+
+func (t *tour) verdict(ctx context.Context) error {
+	t.chapter("Was it right?")
+	o := t.log.snapshot()
+	o.value, o.journal = t.store.snapshot()
+	o.records = make(map[string]map[string]string)
+	for i, endpoint := range t.cluster.Endpoints() {
+		records, err := readRecords(ctx, endpoint)
+		if err != nil {
+			return fmt.Errorf("read the records of %s: %w", t.cluster.Name(i), err)
+		}
+		o.records[t.cluster.Name(i)] = records
+	}
+	return t.report(judgeAll(o))
+}
+
+// readRecords asks one member, and no other, for the records of the lock's holders.
+func readRecords(ctx context.Context, endpoint string) (map[string]string, error) {
+	c, err := client.New(client.Config{Endpoints: []string{endpoint}, DisableFallback: true, RequestTimeout: patience})
+	if err != nil {
+		return nil, err
+	}
+	res, err := c.Get(ctx, "records/", client.Prefix())
+	if err := errors.Join(err, c.Close()); err != nil {
+		return nil, err
+	}
+	records := make(map[string]string)
+	for _, kv := range res.KVs {
+		records[kv.Key] = string(kv.Value)
+	}
+	return records, nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -22,17 +21,14 @@ type store struct {
 	mu      sync.Mutex // protects what follows
 	value   int
 	journal []entry
-	grown   chan struct{} // closed, and made anew, by each write
 }
 
-// entry is one write that the store took.
+// entry is one write that the store or the cluster took.
 type entry struct {
 	worker string
 	token  fence.Token
 	at     time.Time
 }
-
-func newStore() *store { return &store{grown: make(chan struct{})} }
 
 func (s *store) read() int {
 	s.mu.Lock()
@@ -49,26 +45,7 @@ func (s *store) write(worker string, token fence.Token, value int) error {
 	}
 	s.value = value
 	s.journal = append(s.journal, entry{worker, token, time.Now()})
-	close(s.grown)
-	s.grown = make(chan struct{})
 	return nil
-}
-
-// waitWrites returns once the store has taken n writes.
-func (s *store) waitWrites(ctx context.Context, n int) error {
-	for {
-		s.mu.Lock()
-		have, grown := len(s.journal), s.grown
-		s.mu.Unlock()
-		if have >= n {
-			return nil
-		}
-		select {
-		case <-grown:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for write %d, have %d: %w", n, have, context.Cause(ctx))
-		}
-	}
 }
 
 // snapshot returns what the store holds.
@@ -76,4 +53,41 @@ func (s *store) snapshot() (value int, journal []entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.value, slices.Clone(s.journal)
+}
+
+// longestGap is the longest time without a write, since the given one.
+func (s *store) longestGap(since time.Time) time.Duration {
+	var longest time.Duration
+	_, journal := s.snapshot()
+	for _, e := range journal {
+		if e.at.After(since) {
+			longest = max(longest, e.at.Sub(since))
+			since = e.at
+		}
+	}
+	return longest
+}
+
+// visit is the database for one call of increment. It notes when the caller used the store, and what it was told.
+type visit struct {
+	store  *store
+	tenure tenure
+}
+
+func (v *visit) read() int {
+	v.tenure.from = time.Now()
+	n := v.store.read()
+	time.Sleep(thinking)
+	return n
+}
+
+func (v *visit) write(worker string, token fence.Token, value int) error {
+	err := v.store.write(worker, token, value)
+	v.tenure.worker = worker
+	v.tenure.token = token
+	v.tenure.to = time.Now()
+	if err == nil {
+		v.tenure.writes++
+	}
+	return err
 }

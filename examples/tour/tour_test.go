@@ -1,8 +1,13 @@
+//go:build integration
+
 package main
 
 import (
 	"bytes"
 	"context"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,6 +33,17 @@ func TestTour(t *testing.T) {
 	} {
 		require.Contains(t, out.String(), line)
 	}
+	require.LessOrEqual(t, strings.Count(out.String(), "\n"), 50)
+
+	readme, err := os.ReadFile("../../README.md")
+	require.NoError(t, err)
+	require.Contains(t, outline(string(readme)), outline(out.String()), "the README shows other output")
+}
+
+// outline removes what differs between runs: numbers, durations, names and padding.
+func outline(text string) string {
+	varying := regexp.MustCompile(`\d[\d.ms]*|\b(red|green|blue|ann|bob|cid|dot)\b| `)
+	return varying.ReplaceAllString(text, "")
 }
 
 // Whoever interrupts it gets an error, and nothing is left behind.
@@ -35,4 +51,32 @@ func TestTourEndsEarly(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, run(ctx, &bytes.Buffer{}), context.Canceled)
+}
+
+// interrupter is an output that calls cancel at a line with the given text.
+type interrupter struct {
+	text   string
+	cancel context.CancelFunc
+}
+
+func (w interrupter) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), w.text) {
+		w.cancel()
+	}
+	return len(line), nil
+}
+
+func TestInterruptedTourCleansUp(t *testing.T) {
+	for _, text := range []string{"barrier.go", "and is killed", "her network fails"} {
+		t.Run(text, func(t *testing.T) {
+			dir := t.TempDir()
+			t.Setenv("TMPDIR", dir)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			require.ErrorIs(t, run(ctx, interrupter{text, cancel}), context.Canceled)
+			left, err := os.ReadDir(dir)
+			require.NoError(t, err)
+			require.Empty(t, left)
+		})
+	}
 }
