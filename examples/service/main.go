@@ -13,7 +13,8 @@
 // The second port, 8081, is for operators: /metrics, /healthz for liveness, /readyz for readiness, /leader, and the
 // console at /console/.
 //
-// To copy it, put this directory into a module of your own and run "go mod tidy". Its tests work there too.
+// To copy it, put this directory into a module of your own and run "go mod tidy". Its tests work there too:
+// "go test -tags=integration".
 //
 // In production, give -ca, -user and SHOP_PASSWORD for the cluster, and -tls-cert and -tls-key for both ports. The user
 // needs readwrite on the prefix "shop/". Traces go to OTEL_EXPORTER_OTLP_ENDPOINT if that is set.

@@ -20,8 +20,8 @@ type Cluster struct {
 	members []*server.Server // nil while a member is down
 }
 
-// startTimeout bounds how long a member may take to join.
-const startTimeout = 10 * time.Second
+// startTimeout bounds how long a member may take to join or to stop, also on a busy machine.
+const startTimeout = time.Minute
 
 // Start starts a member for each name, with its data below dir, and
 // returns once all of them have joined.
