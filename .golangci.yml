@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [chaos, examples]
+  build-tags: [chaos, integration]
 
 issues:
   max-issues-per-linter: 0

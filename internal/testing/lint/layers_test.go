@@ -9,7 +9,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestLayers checks what no row of the import table may allow.
+// Module is the import path that every package of this project starts with.
+const Module = "github.com/latchkey-go/latchkey"
+
+// Package is the part of `go list -json` that checkLayers reads.
+type Package struct {
+	Name       string
+	ImportPath string
+	Deps       []string // direct and indirect
+}
+
+// TestLayers checks indirect dependencies, which the depguard rules of .ci/layers.yml do not see.
+//
+// The test cache notices changes of the files that TestStyle opens in the same process, and then runs this test again.
 func TestLayers(t *testing.T) {
 	for _, fault := range checkLayers(listPackages(t, "./...")) {
 		t.Error(fault)
@@ -28,7 +40,7 @@ func TestCheckLayers(t *testing.T) {
 	for want, added := range map[string][]Package{
 		"": {
 			pkg("memo", "internal/memo", "client", "client/internal/conn", "api/latchkey/v1"),
-			pkg("sweep", "internal/testing/sweep", "server", "internal/testing/bubble"),
+			pkg("sweep", "tests/sweep", "server", "internal/testing/bubble"),
 			pkg("locktest", "recipes/lock/locktest", "internal/testing/bubble"),
 			pkg("server", "server", "server/internal/rpc"),
 		},
@@ -73,17 +85,20 @@ func checkLayers(packages []Package) (faults []string) {
 	return faults
 }
 
-// isTestMachinery reports whether only tests import p: it is a library in internal/testing, or named like locktest.
+// testDirs hold what only serves tests.
+var testDirs = []string{"tests", "internal/testing"}
+
+// isTestMachinery reports whether only tests import p: it is a library in tests or internal/testing, or named like locktest.
 func isTestMachinery(p Package) bool {
 	path := relative(p.ImportPath)
-	return p.Name != "main" && (strings.HasPrefix(path, "internal/testing/") || strings.HasSuffix(path, "test"))
+	return p.Name != "main" && (matchesPrefix(testDirs, path) || strings.HasSuffix(path, "test"))
 }
 
 // whyForbidden returns why product code at path may not depend on dep, or "" if it may.
 func whyForbidden(path, dep string) string {
 	memberParts := []string{"server/internal/node", "server/internal/lease", "server/internal/cluster", "server/internal/maintenance"}
 	switch {
-	case strings.HasPrefix(dep, "internal/testing/"):
+	case matchesPrefix(testDirs, dep):
 		return "is for tests"
 	case strings.HasPrefix(path, "internal/") && !matchesPrefix([]string{"api", "client", "internal"}, dep):
 		return "is above client"
@@ -91,4 +106,15 @@ func whyForbidden(path, dep string) string {
 		return "calls it"
 	}
 	return ""
+}
+
+func relative(importPath string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(importPath, Module), "/")
+}
+
+// matchesPrefix says whether path is one of prefixes or stands below one.
+func matchesPrefix(prefixes []string, path string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool {
+		return path == prefix || strings.HasPrefix(path, prefix+"/")
+	})
 }

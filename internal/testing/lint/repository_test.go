@@ -22,21 +22,6 @@ import (
 // root is the repository, from this package's folder.
 const root = "../../.."
 
-// TestImports holds every package of the module against the table of imports.
-//
-// The test cache notices changes of the files that TestStyle opens, in the
-// same process, and so runs `go list` again when any of them changes.
-func TestImports(t *testing.T) {
-	packages := listPackages(t, "./...")
-	require.NotEmpty(t, packages)
-	standard := standardLibrary(t)
-	for _, p := range packages {
-		for _, fault := range CheckImports(p, Rules, standard) {
-			t.Error(fault)
-		}
-	}
-}
-
 // TestUnraced wants the packages that .ci/run does not test with the race detector
 // to start no goroutine, in their tests neither.
 func TestUnraced(t *testing.T) {
@@ -139,7 +124,7 @@ func parse(name string, text []byte) (source, error) {
 // listPackages asks the go command, so that build constraints are respected.
 func listPackages(t *testing.T, patterns ...string) []Package {
 	t.Helper()
-	output := goCommand(t, append([]string{"list", "-json=Name,ImportPath,Imports,Deps"}, patterns...)...)
+	output := goCommand(t, append([]string{"list", "-json=Name,ImportPath,Deps"}, patterns...)...)
 	var packages []Package
 	for decoder := json.NewDecoder(bytes.NewReader(output)); ; {
 		var p Package
@@ -149,16 +134,6 @@ func listPackages(t *testing.T, patterns ...string) []Package {
 			t.Fatal(err)
 		}
 		packages = append(packages, p)
-	}
-}
-
-func standardLibrary(t *testing.T) func(string) bool {
-	t.Helper()
-	names := strings.Fields(string(goCommand(t, "list", "std")))
-	slices.Sort(names)
-	return func(path string) bool {
-		_, found := slices.BinarySearch(names, path)
-		return found || path == "unsafe"
 	}
 }
 

@@ -1,0 +1,89 @@
+# What may import what: `.ci/run layers`. Unlike .golangci.yml, it covers old code too. Tests are exempt.
+# TestLayers in internal/testing/lint checks indirect dependencies.
+version: "2"
+
+run:
+  tests: false
+  relative-path-mode: gomod
+
+issues:
+  uniq-by-line: false
+
+linters:
+  default: none
+  enable: [depguard]
+  settings:
+    depguard:
+      rules:
+        # Results follow from arguments alone: no clock, randomness, goroutine or file.
+        pure:
+          list-mode: lax
+          files:
+            - ${base-path}/server/internal/{pbwire,replica,state}/*.go
+            - ${base-path}/recipes/queue/internal/{scheduler,schema}/*.go
+            - ${base-path}/internal/recipekey/*.go
+          allow:
+            - github.com/latchkey-go/latchkey/recipes/queue/internal/schema
+            - github.com/latchkey-go/latchkey/server/internal/pbwire
+          deny:
+            - pkg: context
+            - pkg: crypto/rand
+            - pkg: io/fs
+            - pkg: io/ioutil
+            - pkg: log
+            - pkg: math/rand
+            - pkg: net
+            - pkg: os
+            - pkg: sync
+            - pkg: syscall
+            - pkg: testing
+            - pkg: time
+            - pkg: github.com/latchkey-go/latchkey
+            - pkg: google.golang.org/grpc
+        # What applications link has no server and no telemetry library.
+        light:
+          list-mode: strict
+          files:
+            - ${base-path}/{client,recipes}/**
+          allow:
+            - $gostd
+            - github.com/latchkey-go/latchkey/api
+            - github.com/latchkey-go/latchkey/client
+            - github.com/latchkey-go/latchkey/internal
+            - github.com/latchkey-go/latchkey/recipes
+            - github.com/google/uuid
+            - github.com/stretchr/testify # for the conformance suites
+            - go.etcd.io/etcd/api/v3
+            - google.golang.org/genproto/googleapis/rpc
+            - google.golang.org/grpc
+            - google.golang.org/protobuf
+        nothing-above-client:
+          list-mode: lax
+          files:
+            - ${base-path}/{api,client,internal}/**
+            - "!${base-path}/internal/testing/conformance/exclusion.go" # checks fencing tokens for the recipes' suites
+          allow:
+            - github.com/latchkey-go/latchkey/api
+            - github.com/latchkey-go/latchkey/client
+            - github.com/latchkey-go/latchkey/internal
+          deny:
+            - pkg: github.com/latchkey-go/latchkey
+        server-without-recipes:
+          list-mode: lax
+          files:
+            - ${base-path}/server/**
+          allow:
+            - github.com/latchkey-go/latchkey/api
+            - github.com/latchkey-go/latchkey/client
+            - github.com/latchkey-go/latchkey/internal
+            - github.com/latchkey-go/latchkey/server
+          deny:
+            - pkg: github.com/latchkey-go/latchkey
+        # They work on etcd too.
+        tools-without-server:
+          list-mode: lax
+          files:
+            - ${base-path}/{agent,console,observe}/**
+            - ${base-path}/cmd/internal/{push,render}/**
+          deny:
+            - pkg: github.com/latchkey-go/latchkey/server
