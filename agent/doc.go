@@ -31,4 +31,6 @@
 //  5. A subscription that may have skipped messages says so.
 //
 // The agent stores nothing of its own, and works on etcd too. All callers act as the client's user, in its namespace.
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package agent

@@ -16,6 +16,9 @@
 //   - [Typed] stores values of one Go type under a prefix.
 //   - [Client.Namespace] confines a client to a prefix.
 //
+// This package is part of the core, and has no extras. Some of its names are only for the recipes, and are listed
+// below. See "Core and extras" in docs/recipes/README.md.
+//
 // # Outcomes
 //
 // A failed call returns an [*Error]. A write has one of three outcomes:
@@ -152,6 +155,17 @@
 //
 // Cancel the contexts, call [Client.Close] and wait for the goroutines, in any order. Close ends the contexts of the functions
 // and handlers that recipes are running, and gives up their locks and claims only when they have returned.
+//
+// # Names for the recipes
+//
+// These names are exported only because the recipes are other packages. They stay compatible like all others, but a
+// program needs them only to write a recipe of its own:
+//   - Shutdown: [Session.Enter], [Session.LeaseContext], [Client.Cleanup], [Client.Go].
+//   - State that calls share: [Local], [TxLocal].
+//   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Tx.StageLate],
+//     [LateWrite], [Tx.CheckReads].
+//   - Recovery: [Session.Doubt], [WithReserve], [WithoutReserve].
+//   - Reports to hooks: [Client.Hooks], [OutcomeOf], [hooks.Set.Start], [hooks.Set.Report], [hooks.Set.Announce].
 //
 // # Limits
 //

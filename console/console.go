@@ -9,6 +9,8 @@
 // It shows what c can see, so a client with a namespace limits it to that namespace.
 // docs/console.md describes the pages and the safety rules.
 //
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
+//
 // # Design
 //
 //	request -> host and origin checks -> visitor -> page, event stream or action

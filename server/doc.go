@@ -7,6 +7,9 @@
 // The latchkey binary is a thin layer over it. Package servertest starts a member
 // for a test in one line.
 //
+// This package is part of the core. Its extra, which gets no new features, is founding a cluster by DNS or a discovery
+// service ([Discovery]). See "Core and extras" in docs/recipes/README.md.
+//
 // # One member
 //
 // This package is the configuration, Start and Stop, and the wiring of the parts below internal/:

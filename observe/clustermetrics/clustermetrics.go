@@ -10,6 +10,8 @@
 //	s := sampler.New(c, sampler.Config{})
 //	defer s.Close()
 //	prometheus.MustRegister(clustermetrics.New(s, clustermetrics.Config{}))
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package clustermetrics
 
 import (

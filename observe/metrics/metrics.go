@@ -6,6 +6,8 @@
 //	m := metrics.New(metrics.Config{})
 //	prometheus.MustRegister(m)
 //	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: m.Hooks()})
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package metrics
 
 import (

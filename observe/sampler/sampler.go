@@ -19,6 +19,8 @@
 // and says what it could not read; [Sampler.In] selects one.
 //
 // It uses only the public client and recipes, so it works on etcd and in a namespace.
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package sampler
 
 import (

@@ -5,6 +5,8 @@
 //	c, err := client.New(client.Config{Endpoints: endpoints, Hooks: tracing.New(tracing.Config{}).Hooks()})
 //
 // It uses OpenTelemetry's API only. The program chooses the SDK and the exporter.
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package tracing
 
 import (

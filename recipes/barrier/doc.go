@@ -21,6 +21,9 @@
 // members a double or cyclic barrier needs, and each member takes one of that many slots. One round of a barrier is a
 // generation. A member withdraws if its caller gives up while it joins, and is lost if it disappears without leaving.
 //
+// [Gate] and [Double] are part of the core. The extras, which get no new features, are [Cyclic], [Phaser], [Latch] and
+// the policies [Shrink] and [Wait]. See "Core and extras" in docs/recipes/README.md.
+//
 // # How a phase works
 //
 // A phase is one meeting of the members. A generation of a cyclic barrier or a phaser is one phase. That of a double

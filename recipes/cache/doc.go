@@ -18,6 +18,9 @@
 // the cache, and [Cache.Sync] until all acknowledged writes are. [NewPersistent] is the writing side: it keeps one key
 // in the store while the process lives.
 //
+// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
+// docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - A [View], and each call on a Cache, shows exactly what the store held under the prefix at one revision. A

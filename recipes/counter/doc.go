@@ -9,6 +9,9 @@
 //	ids := counter.NewSequence(c, "invoice-ids", 100) // one update for every 100 ids
 //	id, err := ids.Next(ctx)
 //
+// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
+// docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - Operations on an [Int64] are linearizable, and each update is applied exactly once. A missing counter is 0.

@@ -19,6 +19,9 @@
 // [Services] and [Drain] are for operators. Package [github.com/latchkey-go/latchkey/recipes/discovery/discoverygrpc]
 // is a gRPC resolver.
 //
+// This package is part of the core. Its extras, which get no new features, are the strategies of a [Provider]:
+// [RoundRobin], [LeastLoaded], [ConsistentHash] and [ZoneFirst]. See "Core and extras" in docs/recipes/README.md.
+//
 // # Waits and requests
 //
 // A wait, such as Register, lasts until it succeeds, fails permanently, or its context ends. A request, such as Close,

@@ -19,6 +19,9 @@
 // lets a restarted process lead again at once, at the risk of overlapping with a predecessor that still runs.
 // [Election.IsLeader] and [Election.ReadyHandler] tell a scheduler or a load balancer whether this process leads.
 //
+// This package is part of the core. Its extras, which get no new features, are priorities ([WithPriority]), preemption
+// ([WithPreempt]) and health checks ([WithHealth]). See "Core and extras" in docs/recipes/README.md.
+//
 // # Waits and requests
 //
 // A wait, such as Campaign, lasts until it succeeds, fails permanently, or its context ends. A request, such as Resign,

@@ -22,6 +22,8 @@
 // A lock handle's context carries its token. [NewContext] adds one, and [FromContext] and [Tokens] read them. Package
 // [github.com/latchkey-go/latchkey/recipes/fence/fencegrpc] sends them over gRPC.
 //
+// This package is part of the core; fencegrpc is an extra. See "Core and extras" in docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - The tokens of one lock strictly increase from holder to holder.

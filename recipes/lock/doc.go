@@ -19,6 +19,9 @@
 //	accounts/7/1a2b   created at revision 9    watches the key of revision 7
 //	accounts/7/77c0   created at revision 12   watches the key of revision 9
 //
+// This package is part of the core. Its extras, which get no new features, are barging ([WithBarging]) and upgrades
+// ([RWLock.ULock], [RWLock.TryULock], [UpgradeableHeld]). See "Core and extras" in docs/recipes/README.md.
+//
 // # Waits and requests
 //
 // A wait, such as Acquire, lasts until it succeeds, fails permanently, its session is lost, or its context ends. A request,

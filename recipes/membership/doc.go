@@ -11,6 +11,9 @@
 //
 // [Members] yields a [View] of the group after each change.
 //
+// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
+// docs/recipes/README.md.
+//
 // # Waits and requests
 //
 // A wait, such as Join, lasts until it succeeds, fails permanently, or its context ends. A request, such as Leave,

@@ -4,6 +4,8 @@
 // "read", for a queue if id is "x", and for a topic if id contains a colon. [Join] accepts any strings:
 //
 //	l := lock.New(c, names.Join("user", id))
+//
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
 package names
 
 import (

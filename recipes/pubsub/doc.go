@@ -19,6 +19,9 @@
 //
 // [Merge] and [Match] read several topics in one order.
 //
+// This package is part of the core. Its extras, which get no new features, are [Merge], [Match] and the deprecated
+// request and reply ([Service]). See "Core and extras" in docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - When Publish returns, the message is stored on a majority of members, exactly once.

@@ -22,6 +22,9 @@
 //	              └──────── dead
 //	               Redrive
 //
+// This package is part of the core. Its extras, which get no new features, are [Queue.Receive], [WithWeights] and
+// [WithFleetRate]. See "Core and extras" in docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - When Enqueue returns, the job is stored on a majority of members. It stays until it is done, canceled, purged,

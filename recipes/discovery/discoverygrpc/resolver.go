@@ -8,6 +8,8 @@
 // The target's path is the service name, in the client's namespace. Pass the builder to each connection; it is not
 // registered globally. With [Scheme]("etcd"), targets written for etcd's resolver keep working.
 //
+// This package is part of the core, and has no extras. See "Core and extras" in docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - The resolver never blocks a dial. It continues through outages, compaction and a re-created or restored cluster.

@@ -14,6 +14,9 @@
 //	var gate fence.Gate
 //	s := grpc.NewServer(grpc.UnaryInterceptor(fencegrpc.UnaryServer(&gate, "invoices")))
 //
+// This package is an extra: it keeps working, and gets no new features. See "Core and extras" in
+// docs/recipes/README.md.
+//
 // # Guarantees
 //
 //   - A unary handler runs only if, for each of the server's lock names, the call has a token at least as new as any
