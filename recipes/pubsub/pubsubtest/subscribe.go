@@ -248,7 +248,8 @@ func (h *harness) feedTo(topic *pubsub.Topic[string], last string) {
 	h.T.Helper()
 	before := topic.Buffered().Subscribers
 	done := background(func() error {
-		for m, err := range topic.Subscribe(h.Ctx, pubsub.Latest()) { // which reads nothing but the feed
+		// DropOldest keeps this subscriber on the feed. CatchUp could read the message from the store before the feed has it.
+		for m, err := range topic.Subscribe(h.Ctx, pubsub.Latest(), pubsub.WithSlow(pubsub.DropOldest)) {
 			if err != nil || m.Value == last {
 				return err
 			}
