@@ -207,7 +207,7 @@ func testRate(t *testing.T, h *harness) {
 		h.enqueue(q, fmt.Sprint(i))
 	}
 	y := newTally(jobs)
-	begin := time.Now()
+	begin := time.Now().Truncate(time.Millisecond) // a worker counts time in whole milliseconds
 	h.work(q, 1, func(_ context.Context, j *queue.Job[string]) error { y.add(j.Value); return nil }, queue.WithRate(perSecond, 1))
 	y.wait(h)
 	require.GreaterOrEqual(t, time.Since(begin), (jobs-1)*time.Second/perSecond)
