@@ -63,6 +63,10 @@ type Config struct {
 	// SessionTTL is the default TTL of the client's sessions. It is rounded up to whole seconds, and the server may
 	// raise it. Default 10 s.
 	SessionTTL time.Duration
+	// SessionStopTime is how long a holder has to stop after its context has ended, before the next holder can start. It
+	// is part of the TTL, at most two thirds of it, so a larger value shortens the outage that a session survives.
+	// Default: a fifth of the session's TTL, at most 5 s. See "Stopping" in the package documentation.
+	SessionStopTime time.Duration
 	// Logger receives outages, lost sessions and holds, failed jobs and messages, and their recovery. A failure is logged
 	// at once, and its repetitions as a count each minute. By default, warnings and errors go to the logger that is
 	// [slog.Default] at that time. To log nothing, pass slog.New(slog.DiscardHandler).
@@ -103,6 +107,9 @@ func (cfg Config) withDefaults() (Config, error) {
 			*d.value = d.def
 		}
 		*d.value = forever.Cap(*d.value)
+	}
+	if err := checkStopTime(cfg.SessionStopTime, cfg.SessionTTL); err != nil {
+		return cfg, fmt.Errorf("client: Config.SessionStopTime: %w", err)
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(defaultHandler{})

@@ -2,11 +2,16 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/latchkey-go/latchkey/client/internal/conn"
+	"github.com/latchkey-go/latchkey/internal/giveup"
 )
 
 // closeTimeout bounds each step of Close that waits for the cluster.
@@ -17,11 +22,13 @@ const closeTimeout = time.Second
 //  1. It lets pending releases finish.
 //  2. It ends the sessions' contexts with [ErrClosed], and so those of locks, leaderships, functions and handlers.
 //  3. It waits until the functions, handlers and actions that recipes are running have returned and have given up what they
-//     held. Meanwhile the leases are renewed and requests work, except those that need a session.
+//     held, and until handles are released. Meanwhile the leases are renewed and requests work, except those that need a
+//     session.
 //  4. It revokes the leases, and ends watches and pending calls with [ErrClosed].
 //
-// Close waits for a function for at most the TTL of its session, and then leaves that lease to expire. A function that calls
-// Close itself thus waits for one TTL: it should cancel a context instead. Each wait for the cluster takes at most a second.
+// Close waits for a handle for at most the stop time of its session, and then revokes the lease. It waits for a function for
+// at most the TTL, and then leaves that lease to expire. A function that calls Close itself thus waits for one TTL: it should
+// cancel a context instead. Each wait for the cluster takes at most a second.
 //
 // Close returns when all of the client's goroutines have exited. Later calls wait for the first.
 func (c *Client) Close() error {
@@ -47,12 +54,13 @@ func (c *Client) close() {
 	c.warnOfOtherNamespaces(sessions)
 	// Sessions end first for this process, so that nothing relies on keys that the revocation is about to delete.
 	for i, s := range sessions {
-		s.cancel(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())})
+		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())})
 		s.announce()
 	}
 	var stuck []LeaseID
 	began := time.Now()
 	for i, s := range sessions {
+		s.awaitHolders(co.ctx)
 		ttl := leases[i].TTL()
 		if s.functions.wait(s.leaseCtx, ttl-time.Since(began)) || s.leaseCtx.Err() != nil {
 			continue
@@ -66,6 +74,52 @@ func (c *Client) close() {
 	co.revokeSessions(stuck)
 	co.stop()
 	co.logLimits().Close()
+}
+
+// Close ends the session locally at once, and with it the contexts of its holders. It waits until those have returned or
+// released their handles, at most for the stop time. Then it revokes the lease, which deletes the attached keys. If ctx ends
+// first, Close returns the error and the client continues in the background. ctx may be the session's own context.
+// Config.RequestTimeout applies to the revocation if ctx has no deadline. Later calls do nothing. It is a request.
+//
+// Unlike [Client.Close], it counts as a crash for all that the session holds. Closing the default session ends all that
+// recipes hold in it, and logs a warning if there is any.
+func (s *Session) Close(ctx context.Context) error {
+	ctx, cancel := giveup.Beyond(ctx, s.ctx)
+	defer cancel()
+	live := s.Err() == nil
+	s.lease.End(ErrSessionClosed) // a live session has more than the stop time left, so it needs no further renewal
+	var err error
+	s.revoked.Do(func() {
+		if live {
+			s.warnIfShared(ctx)
+		}
+		err = s.revoke(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("close session %s: %w", s.id, err)
+	}
+	return nil
+}
+
+// revoke revokes the lease of a session that has ended, after its holders. It continues in the background after an error.
+func (s *Session) revoke(ctx context.Context) error {
+	co := s.core
+	if !s.awaitHolders(ctx) {
+		co.start(func() {
+			if s.awaitHolders(co.ctx) {
+				co.revokeLater(s.id, 0)
+			}
+		})
+		return fmt.Errorf("%w: the lease is revoked when its holders have stopped: %w", ErrUncertain, conn.ContextError(ctx))
+	}
+	ctx, cancel := co.bounded(ctx)
+	defer cancel()
+	err := co.revoke(ctx, s.id)
+	if err == nil || errors.Is(err, ErrLeaseNotFound) {
+		return nil
+	}
+	co.revokeLater(s.id, 0)
+	return err
 }
 
 // revokeSessions stops renewing all leases, and revokes those that are not in except.
@@ -132,18 +186,6 @@ func (co *core) heldKeys(ctx context.Context, sessions []*Session) (keys []strin
 	return keys
 }
 
-// Enter is for recipes, which call it before a user's function that relies on the session. [Client.Close] then keeps the
-// lease until leave is called, which must happen once. If the session has ended, Enter returns its error, and the function
-// must not be called.
-func (s *Session) Enter() (leave func(), err error) {
-	s.functions.add() // before the check, because Close ends the session before it counts
-	if err := s.Err(); err != nil {
-		s.functions.done()
-		return nil, err
-	}
-	return s.functions.done, nil
-}
-
 // LeaseContext is for recipes, which use it to give up the session's keys. It ends with [Session.Context], except in
 // [Client.Close], where it lasts as long as the lease is renewed.
 func (s *Session) LeaseContext() context.Context { return s.leaseCtx }
@@ -178,15 +220,17 @@ func (p *pending) done() {
 	}
 }
 
-// wait reports whether the count has reached zero before the timeout and the end of ctx. One goroutine at a time may call it.
+// wait reports whether the count has reached zero before the timeout and the end of ctx.
 func (p *pending) wait(ctx context.Context, timeout time.Duration) bool {
 	p.mu.Lock()
 	if p.n == 0 {
 		p.mu.Unlock()
 		return true
 	}
-	idle := make(chan struct{})
-	p.idle = idle
+	if p.idle == nil {
+		p.idle = make(chan struct{})
+	}
+	idle := p.idle
 	p.mu.Unlock()
 	select {
 	case <-idle:

@@ -80,10 +80,10 @@ func TestCloseLeavesTheLeaseOfAHungFunctionToExpire(t *testing.T) {
 	})
 }
 
-func TestSessionCloseDoesNotWaitForFunctions(t *testing.T) {
+func TestSessionCloseGivesAFunctionOnlyTheStopTime(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		s, _ := entered(ctx, t, c, time.Minute)
-		require.Zero(t, took(func() { require.NoError(t, s.Close(ctx)) }))
+		require.Equal(t, 5*time.Second, took(func() { require.NoError(t, s.Close(ctx)) }))
 		require.False(t, fake.hasLease(s.ID()))
 		require.Error(t, s.LeaseContext().Err())
 		require.Zero(t, closeTime(t, c))

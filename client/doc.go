@@ -74,18 +74,18 @@
 //	|------ Active ------|------ Suspect ------|---- Lost ------|---->
 //	                                                            earliest expiry on the server
 //
-//	trust deadline = t0 + TTL - TTL/1000 - margin        margin = TTL/20, at most 250 ms
+//	trust deadline = t0 + TTL - TTL/1000 - stop time
 //
-// TTL/1000 allows for clock drift, and the margin gives the program time to stop. With the default TTL of 10 s, the
-// deadline is 9.74 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
+// TTL/1000 allows for clock drift, and the stop time is explained under "Stopping". With the default TTL of 10 s, the
+// deadline is 7.99 s after t0. At the deadline, or when the server reports that the lease is gone, the session is
 // [Lost] for good, and its context ends with a [*SessionError]. From t0 + TTL on, the client revokes the lease as soon
 // as it reaches the cluster, so that the keys do not block other clients.
 //
-// Renewals are sent every TTL/3, with 10 % jitter. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent to
-// another member, so the failure of one member does not make a session [Suspect].
+// Renewals are sent every TTL/6, or up to 10 % sooner. One that is not acknowledged within TTL/8 (200 ms to 1 s) is sent
+// to another member, so the failure of one member does not make a session [Suspect].
 //
-// The monotonic clock can stop while a machine is suspended. If the wall clock gets ahead of it by more than the
-// margin, the session becomes Suspect, [Session.Remaining] subtracts the difference, and a renewal is sent at once.
+// The monotonic clock can stop while a machine is suspended. If the wall clock gets ahead of it by more than TTL/20
+// or 250 ms, the session becomes Suspect, [Session.Remaining] subtracts the difference, and a renewal is sent at once.
 // Only its acknowledgement makes the session [Active] again. If the difference carries it past the deadline, the
 // session is Lost within 250 ms of waking. A wall clock that is set forward has the same effect.
 //
@@ -151,16 +151,28 @@
 // watch is paused until the loop catches up. Old versions of etcd and its gRPC proxy cannot report progress on request;
 // see [Client.ProgressErr].
 //
+// # Stopping
+//
+// The next holder of a lock, leadership, job or message starts only when the last one has finished, or has had the
+// session's stop time since its context ended. The stop time is a fifth of the TTL, at most 5 s: 2 s by default. A program
+// that needs longer sets Config.SessionStopTime or [SessionStopTime], and raises the TTL with it: a session survives an
+// outage of about five sixths of its TTL less the stop time.
+//
+// The rule holds for every end that the process causes or can foresee: the trust deadline, a Close, a drain, a timeout, a
+// preemption or a failed health check. It cannot hold when an operator breaks a lock or revokes a lease, or while the
+// process is paused. Only a guarded transaction or a fencing token protects against those.
+//
 // # Shutting down
 //
-// Cancel the contexts, call [Client.Close] and wait for the goroutines, in any order. Close ends the contexts of the functions
-// and handlers that recipes are running, and gives up their locks and claims only when they have returned.
+// Cancel the contexts, call [Client.Close] and wait for the goroutines, in any order. Close ends the contexts of all holders.
+// It keeps their locks and claims until functions and handlers have returned, at most for a TTL, and until handles are
+// released, at most for the stop time. With nothing held, it does not wait.
 //
 // # Names for the recipes
 //
 // These names are exported only because the recipes are other packages. They stay compatible like all others, but a
 // program needs them only to write a recipe of its own:
-//   - Shutdown: [Session.Enter], [Session.LeaseContext], [Client.Cleanup], [Client.Go].
+//   - Shutdown: [Session.Hold], [Session.Enter], [Session.LeaseContext], [Client.Cleanup], [Client.Go].
 //   - State that calls share: [Local], [TxLocal].
 //   - Transactions shared with a caller: [Client.Begin], [Tx.Commit], [Tx.Lend], [Tx.In], [Compare.In], [Tx.StageLate],
 //     [LateWrite], [Tx.CheckReads].

@@ -35,7 +35,7 @@ type LeaseInfo struct {
 // The lease is not renewed: call [Client.KeepAliveOnce], or use a [Session] instead. After an uncertain outcome Grant retries with the same id.
 // It returns [ErrUncertain] only if ctx ends first; the client then revokes the lease in the background. It is a request.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration) (LeaseInfo, error) {
-	g, err := c.core.grant(ctx, ttl)
+	g, err := c.core.grant(ctx, ttl, 0)
 	return LeaseInfo{ID: g.id, TTL: g.TTL}, err
 }
 
@@ -90,13 +90,13 @@ type granted struct {
 
 // grant makes a lease with an id of our choice, so that a request whose outcome is uncertain can be repeated: that the
 // lease exists already is then the answer that it was granted.
-func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
+func (co *core) grant(ctx context.Context, ttl, stopTime time.Duration) (granted, error) {
 	if ttl < time.Millisecond {
 		co.log.Warn("lease gets the server's shortest TTL; a TTL is a time.Duration, such as 60*time.Second", "ttl", ttl)
 	}
 	ctx, cancel := co.bounded(ctx)
 	defer cancel()
-	g := granted{LeaseID(1 + rand.Int64N(math.MaxInt64)), renew.Deadline{SentAt: co.now()}}
+	g := granted{LeaseID(1 + rand.Int64N(math.MaxInt64)), renew.Deadline{SentAt: co.now(), StopTime: stopTime}}
 	req := &pb.LeaseGrantRequest{ID: int64(g.id), TTL: wholeSeconds(ttl)}
 	var resp pb.LeaseGrantResponse
 	if err := co.callRepeatable(ctx, methodGrant, req, &resp, ErrLeaseExists); err != nil {
@@ -113,6 +113,7 @@ func (co *core) grant(ctx context.Context, ttl time.Duration) (granted, error) {
 			co.revokeLater(g.id, 0)
 			err = fmt.Errorf("%w: %w", ErrUncertain, err) // the lease exists until then
 		}
+		renewed.StopTime = stopTime
 		return renewed, err
 	}
 	return g, nil

@@ -23,7 +23,7 @@ const (
 	// Active means that a renewal was acknowledged less than half a TTL ago.
 	Active = State(renew.Active)
 	// Suspect means that no renewal was acknowledged for half a TTL, or that the process was suspended since the last
-	// one. The session can recover.
+	// one. The session can recover. With a stop time above a third of the TTL, it becomes Suspect sooner.
 	Suspect = State(renew.Suspect)
 	// Lost means that the local deadline passed, the server reported the lease gone, or the session was closed.
 	Lost = State(renew.Lost)
@@ -43,7 +43,7 @@ func (s State) String() string {
 // SessionOption is an option of NewSession.
 type SessionOption interface{ applySession(*sessionConfig) }
 
-type sessionConfig struct{ ttl time.Duration }
+type sessionConfig struct{ ttl, stopTime time.Duration }
 
 type sessionOption func(*sessionConfig)
 
@@ -64,9 +64,13 @@ type Session struct {
 	cancel context.CancelCauseFunc
 	lease  *renew.Lease
 
-	leaseCtx  context.Context // done when the lease is no longer renewed; never before ctx
-	endLease  context.CancelCauseFunc
+	leaseCtx context.Context // done when the lease is no longer renewed; never before ctx
+	endLease context.CancelCauseFunc
+
+	holders   pending // handles and functions; see Hold
 	functions pending // see Enter
+	ending    sync.Once
+	endedAt   time.Time // of ctx; set by ending
 
 	revoked sync.Once   // Close has begun to revoke
 	doubted atomic.Bool // Doubt was called, and Client.Session has not asked the server since
@@ -84,14 +88,17 @@ func (c *Client) Session(ctx context.Context) (*Session, error) {
 // NewSession creates a separate session; ctx applies only to its creation. The caller should Close it. Closing the
 // client also closes it. It is a request.
 func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Session, error) {
-	conf := sessionConfig{ttl: c.core.cfg.SessionTTL}
+	conf := sessionConfig{ttl: c.core.cfg.SessionTTL, stopTime: c.core.cfg.SessionStopTime}
 	for _, o := range opts {
 		o.applySession(&conf)
+	}
+	if err := checkStopTime(conf.stopTime, conf.ttl); err != nil {
+		return nil, fmt.Errorf("new session: %w", err)
 	}
 	if c.core.renewer.Sealed() {
 		return nil, &Error{Op: "new session", Kind: ErrClosed}
 	}
-	g, err := c.core.grant(ctx, conf.ttl)
+	g, err := c.core.grant(ctx, conf.ttl, conf.stopTime)
 	if err != nil {
 		return nil, fmt.Errorf("new session: %w", err)
 	}
@@ -125,7 +132,7 @@ func (o sessionOwner) Ended(end renew.End) {
 	case errors.Is(end.Reason, renew.ErrExpired):
 		err.Reason, err.cause = ErrSessionExpired, co.whyExpired(end)
 	}
-	s.cancel(err)
+	s.end(err)
 	s.endLease(err)
 	s.announce()
 	if !err.lost() {
@@ -135,8 +142,9 @@ func (o sessionOwner) Ended(end renew.End) {
 		co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
 	})
 	if !errors.Is(err.Reason, ErrSessionRevoked) {
-		// Holders were promised the rest of the TTL to stop in. Only monotonic time counts: the wall clock may have been set.
-		co.revokeLater(s.id, end.TTL-end.Elapsed)
+		// Holders have the rest of the TTL to stop in, and after a pause of the process the stop time. Only monotonic time
+		// counts: the wall clock may have been set.
+		co.revokeLater(s.id, max(end.TTL-end.Elapsed, end.StopTime))
 	}
 }
 
@@ -184,7 +192,7 @@ func (s *Session) look() (State, time.Duration) {
 
 // Doubt requests an immediate renewal without waiting for it. Call it after an error such as [ErrLeaseNotFound]
 // suggests that the lease is gone. If it is, the session becomes Lost when the response arrives, rather than up to a
-// third of a TTL later. [Client.Session] asks the server before it returns this session again.
+// sixth of a TTL later. [Client.Session] asks the server before it returns this session again.
 func (s *Session) Doubt() {
 	s.doubted.Store(true)
 	s.lease.RenewNow()
@@ -243,34 +251,6 @@ func (s *Session) States(ctx context.Context) iter.Seq[State] {
 
 // Client returns the client that the session belongs to, without a namespace.
 func (s *Session) Client() *Client { return &Client{core: s.core} }
-
-// Close ends the session locally at once, then revokes its lease, which deletes the attached keys. If ctx ends first,
-// Close returns the error and the client keeps trying in the background. Config.RequestTimeout applies if ctx has no
-// deadline. Later calls do nothing. It is a request.
-//
-// Unlike [Client.Close], it does not wait for functions or releases. Closing the default session ends all that recipes hold
-// in it, and logs a warning if there is any.
-func (s *Session) Close(ctx context.Context) error {
-	live := s.Err() == nil
-	s.lease.End(ErrSessionClosed)
-	var err error
-	s.revoked.Do(func() {
-		ctx, cancel := s.core.bounded(ctx)
-		defer cancel()
-		if live {
-			s.warnIfShared(ctx)
-		}
-		if err = s.core.revoke(ctx, s.id); errors.Is(err, ErrLeaseNotFound) {
-			err = nil
-		} else if err != nil {
-			s.core.revokeLater(s.id, 0)
-		}
-	})
-	if err != nil {
-		return fmt.Errorf("close session %s: %w", s.id, err)
-	}
-	return nil
-}
 
 func (s *Session) changes() <-chan struct{} {
 	s.mu.Lock()

@@ -20,7 +20,7 @@ import (
 // The figures of a session of ten seconds, as the package documents them.
 const (
 	suspectAfter = 5 * time.Second
-	lostAfter    = 10*time.Second - 10*time.Millisecond - 250*time.Millisecond
+	lostAfter    = 10*time.Second - 10*time.Millisecond - 2*time.Second
 )
 
 // change is a state of a session, and when it began.
@@ -42,7 +42,7 @@ func record(s *Session, start time.Time) func() []change {
 	return func() []change { <-done; return out }
 }
 
-// TestSessionLives: for an hour, over one stream, with three renewals a TTL.
+// TestSessionLives: for an hour, over one stream, with six renewals a TTL.
 func TestSessionLives(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		s, err := c.Session(ctx)
@@ -54,7 +54,7 @@ func TestSessionLives(t *testing.T) {
 		require.Equal(t, Active, s.State())
 		require.Equal(t, Active, other.State())
 		require.Equal(t, 1, fake.total("LeaseKeepAlive"), "one stream for both")
-		require.InDelta(t, 3600*(3.0/10+3.0/20), fake.total("renew"), 100)
+		require.InDelta(t, 3600*(6.0/10+6.0/20)/0.95, fake.total("renew"), 100, "jitter shortens the mean interval by 5 %")
 		require.NoError(t, s.Close(ctx))
 		require.Equal(t, []change{{Active, 0}, {Lost, time.Hour}}, states())
 		require.NotContains(t, fake.store.leases, int64(s.ID()))
@@ -181,9 +181,7 @@ func TestDeadlineWhileSending(t *testing.T) {
 		c.core.transport = fullTransport{c.core.transport}
 		s, err := c.Session(ctx)
 		require.NoError(t, err)
-		late := took(func() { <-s.Context().Done() }) - lostAfter
-		require.GreaterOrEqual(t, late, time.Duration(0))
-		require.LessOrEqual(t, late, renew.AckTimeoutMin)
+		require.Equal(t, lostAfter, took(func() { <-s.Context().Done() }))
 	})
 }
 

@@ -72,4 +72,6 @@ type End struct {
 	// TTL is that of the last acknowledged renewal. Elapsed is the monotonic time since it was sent, and Suspended the
 	// further time for which the machine seems to have been suspended.
 	TTL, Elapsed, Suspended time.Duration
+	// StopTime is that of the lease.
+	StopTime time.Duration
 }

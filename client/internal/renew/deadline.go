@@ -1,14 +1,24 @@
 package renew
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 const (
 	// driftPart is how much faster the server's clock may run: one part in a thousand.
 	driftPart = 1000
-	// The margin is the holder's time to stop before the lease can expire: a twentieth of the TTL, at most 250 ms.
-	marginPart = 20
-	marginMax  = 250 * time.Millisecond
+	// The default stop time is a fifth of the TTL, at most 5 s.
+	defaultStopPart = 5
+	defaultStopMax  = 5 * time.Second
+	// A jump of the wall clock counts as a suspension above a twentieth of the TTL, or above 250 ms.
+	jumpPart = 20
+	jumpMax  = 250 * time.Millisecond
 )
+
+// StopTimeMax returns the longest stop time for a TTL. It leaves a sixth of the TTL until a renewal is sent, and as much
+// for its response.
+func StopTimeMax(ttl time.Duration) time.Duration { return ttl - 2*(ttl/renewPart) }
 
 // State is how far a lease can be relied on.
 type State uint8
@@ -44,15 +54,19 @@ func SystemClock() func() Instant {
 type Deadline struct {
 	SentAt Instant       // before the request was sent
 	TTL    time.Duration // from the response
+	// StopTime is how long the deadline precedes the lease's earliest expiry. Zero selects the default.
+	StopTime time.Duration
 }
 
-func (d Deadline) margin() time.Duration { return min(marginMax, d.TTL/marginPart) }
+func (d Deadline) stopTime() time.Duration {
+	return cmp.Or(d.StopTime, min(defaultStopMax, d.TTL/defaultStopPart))
+}
 
 // lifetime is the time from SentAt to the deadline.
-func (d Deadline) lifetime() time.Duration { return d.TTL - d.TTL/driftPart - d.margin() }
+func (d Deadline) lifetime() time.Duration { return d.TTL - d.TTL/driftPart - d.stopTime() }
 
-// suspectAfter is the time from SentAt until the lease is Suspect.
-func (d Deadline) suspectAfter() time.Duration { return d.TTL / 2 }
+// suspectAfter is the time from SentAt until the lease is Suspect: half the TTL, or less with a long stop time.
+func (d Deadline) suspectAfter() time.Duration { return min(d.TTL/2, d.lifetime()/4*3) }
 
 // State returns the lease's state at now.
 func (d Deadline) State(now Instant) State {
@@ -66,10 +80,10 @@ func (d Deadline) State(now Instant) State {
 	return Active
 }
 
-// suspended returns for how long the machine seems to have been suspended since SentAt, or 0 if for less than the margin.
+// suspended returns for how long the machine seems to have been suspended since SentAt, or 0 for a small jump.
 // A wall clock that was set forward looks the same.
 func (d Deadline) suspended(now Instant) time.Duration {
-	if _, jump := now.since(d.SentAt); jump > d.margin() {
+	if _, jump := now.since(d.SentAt); jump > min(jumpMax, d.TTL/jumpPart) {
 		return jump
 	}
 	return 0

@@ -23,6 +23,9 @@ type Lease struct {
 // TTL returns the TTL that the server granted last.
 func (l *Lease) TTL() time.Duration { return l.deadline.Load().TTL }
 
+// StopTime returns how long the local deadline precedes the lease's earliest expiry.
+func (l *Lease) StopTime() time.Duration { return l.deadline.Load().stopTime() }
+
 // Owner returns the owner that was passed to [Renewer.Add].
 func (l *Lease) Owner() Owner { return l.owner }
 

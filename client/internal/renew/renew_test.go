@@ -13,7 +13,7 @@ import (
 // The figures of a lease of ten seconds.
 const (
 	suspectAfter = 5 * time.Second
-	lostAfter    = 10*time.Second - 10*time.Millisecond - 250*time.Millisecond
+	lostAfter    = 10*time.Second - 10*time.Millisecond - 2*time.Second
 )
 
 func TestDeadline(t *testing.T) {
@@ -32,6 +32,7 @@ func TestDeadline(t *testing.T) {
 		{"lost", lostAfter, 0, Lost, 0},
 		{"long lost", time.Hour, 0, Lost, 0},
 		{"a correction of the clock", time.Second, 200 * time.Millisecond, Active, lostAfter - 1200*time.Millisecond},
+		{"suspended briefly", time.Second, 251 * time.Millisecond, Suspect, lostAfter - 1251*time.Millisecond},
 		{"suspended", time.Second, 3 * time.Second, Suspect, lostAfter - 4*time.Second},
 		{"suspended for long", time.Second, time.Hour, Lost, 0},
 		{"clock set back", time.Second, -time.Hour, Active, lostAfter - time.Second},
@@ -41,7 +42,26 @@ func TestDeadline(t *testing.T) {
 		require.Equal(t, c.remaining, d.remaining(now), c.name)
 	}
 	short := Deadline{TTL: 2 * time.Second}
-	require.Equal(t, 2*time.Second-2*time.Millisecond-100*time.Millisecond, short.lifetime())
+	require.Equal(t, 2*time.Second-2*time.Millisecond-400*time.Millisecond, short.lifetime())
+}
+
+// Programs have chosen their TTLs for an outage of 19/30 of it, less the allowance for drift.
+func TestDefaultStopTimeLeavesTimeForAnOutage(t *testing.T) {
+	for ttl := time.Second; ttl <= 5*time.Minute; ttl += time.Second {
+		d := Deadline{TTL: ttl}
+		require.Equal(t, min(ttl/5, 5*time.Second), d.stopTime())
+		require.Equal(t, ttl/2, d.suspectAfter())
+		require.GreaterOrEqual(t, d.lifetime()-renewalInterval(ttl), ttl/30*19-ttl/driftPart, ttl)
+	}
+}
+
+func TestSuspectFollowsTheRenewalAndPrecedesLost(t *testing.T) {
+	const ttl = 12 * time.Second
+	for stopTime := time.Second; stopTime <= StopTimeMax(ttl); stopTime += time.Second {
+		d := Deadline{TTL: ttl, StopTime: stopTime}
+		require.Greater(t, d.suspectAfter(), ttl/renewPart, stopTime)
+		require.Less(t, d.suspectAfter(), d.lifetime(), stopTime)
+	}
 }
 
 // TestLongestTTL: the longest one that a server grants is renewed like any other.
@@ -81,7 +101,7 @@ func TestLostIsFinal(t *testing.T) {
 		f := newFixture(t)
 		f.now = Instant{lostAfter, lostAfter}
 		f.acknowledge(f.attempt, renewed)
-		require.Equal(t, []End{{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: lostAfter}}, f.ends)
+		require.Equal(t, []End{{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: lostAfter, StopTime: 2 * time.Second}}, f.ends)
 		require.Zero(t, f.AnyID())
 	})
 	t.Run("a clock that is set back", func(t *testing.T) {
@@ -91,7 +111,8 @@ func TestLostIsFinal(t *testing.T) {
 			state, _ := f.lease.State()
 			require.Equal(t, Lost, state)
 		}
-		require.Equal(t, []End{{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: 4 * time.Second, Suspended: time.Hour}}, f.ends)
+		want := End{Reason: ErrExpired, TTL: 10 * time.Second, Elapsed: 4 * time.Second, Suspended: time.Hour, StopTime: 2 * time.Second}
+		require.Equal(t, []End{want}, f.ends)
 	})
 }
 

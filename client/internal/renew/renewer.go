@@ -16,8 +16,9 @@ const (
 	// ClockInterval is how soon a suspension is noticed after the machine wakes.
 	ClockInterval = 250 * time.Millisecond
 
-	// A lease is renewed three times in a TTL, with jitter so that a fleet does not renew in step.
-	renewPart          = 3
+	// A lease is renewed six times in a TTL. Jitter keeps a fleet from renewing in step. It only shortens the interval,
+	// because the longest interval decides which outage a lease always survives.
+	renewPart          = 6
 	renewJitterPercent = 10
 
 	// AckTimeoutMin and ackTimeoutMax bound the wait for a response, which is an eighth of the TTL. The renewal then
@@ -132,7 +133,7 @@ func (r *Renewer) endLocked(l *Lease, reason, cause error) {
 	delete(r.leases, l.id)
 	d, now := l.deadline.Load(), r.cfg.Now()
 	elapsed, _ := now.since(d.SentAt)
-	l.owner.Ended(End{Reason: reason, Cause: cause, TTL: d.TTL, Elapsed: elapsed, Suspended: d.suspended(now)})
+	l.owner.Ended(End{Reason: reason, Cause: cause, TTL: d.TTL, Elapsed: elapsed, Suspended: d.suspended(now), StopTime: d.stopTime()})
 	l.ended.Store(true)
 	r.wakeUp()
 }
@@ -163,7 +164,7 @@ func (r *Renewer) run() {
 		}
 		for _, id := range p.due {
 			// A small message does not block, unless the member has stopped reading. The receiver gets any error.
-			giveUp := time.AfterFunc(AckTimeoutMin, p.attempt.cancel)
+			giveUp := time.AfterFunc(p.sendLimit, p.attempt.cancel)
 			_ = p.attempt.stream.Send(&pb.LeaseKeepAliveRequest{ID: id})
 			giveUp.Stop()
 		}
@@ -177,9 +178,10 @@ func (r *Renewer) run() {
 
 // plan is the work of one iteration of run.
 type plan struct {
-	due     []int64  // the leases to renew now
-	attempt *attempt // has an open stream if any are due
-	wait    time.Duration
+	due       []int64       // the leases to renew now
+	attempt   *attempt      // has an open stream if any are due
+	sendLimit time.Duration // for each of them
+	wait      time.Duration
 }
 
 // plan updates the leases' states and replaces a failed stream. It returns false, and stops the Renewer, if no lease is left.
@@ -203,7 +205,16 @@ func (r *Renewer) plan(now Instant) (plan, bool) {
 		r.connectLocked()
 	}
 	due := r.takeDueLocked(now)
-	return plan{due: due, attempt: r.attempt, wait: r.waitLocked(now)}, true
+	return plan{due: due, attempt: r.attempt, sendLimit: r.sendLimitLocked(now), wait: r.waitLocked(now)}, true
+}
+
+// sendLimitLocked returns how long a send may block; see invariant 3.
+func (r *Renewer) sendLimitLocked(now Instant) time.Duration {
+	limit := AckTimeoutMin
+	for _, l := range r.leases {
+		limit = min(limit, l.deadline.Load().remaining(now))
+	}
+	return limit
 }
 
 // overdueLocked reports whether a renewal has waited too long for its response.
@@ -270,7 +281,7 @@ func (r *Renewer) acknowledge(a *attempt, resp *pb.LeaseKeepAliveResponse) {
 		r.endLocked(l, ErrRevoked, nil)
 		return
 	}
-	d := &Deadline{SentAt: l.sentAt, TTL: time.Duration(resp.TTL) * time.Second}
+	d := &Deadline{SentAt: l.sentAt, TTL: time.Duration(resp.TTL) * time.Second, StopTime: l.deadline.Load().StopTime}
 	l.deadline.Store(d)
 	l.dueAt = l.sentAt.Mono + renewalInterval(d.TTL)
 	r.updateLocked(l, now)
@@ -287,5 +298,5 @@ func (r *Renewer) ackDeadlineLocked(l *Lease) time.Duration {
 // renewalInterval draws the time from one renewal to the next.
 func renewalInterval(ttl time.Duration) time.Duration {
 	spread := ttl / renewPart / 100 * renewJitterPercent // in this order, because a TTL can be 285 years
-	return ttl/renewPart - spread + rand.N(2*spread+1)
+	return ttl/renewPart - rand.N(spread+1)
 }

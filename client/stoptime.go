@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/latchkey-go/latchkey/client/internal/renew"
+)
+
+// SessionStopTime is the session's stop time, instead of Config.SessionStopTime. Zero selects the default for its TTL.
+func SessionStopTime(d time.Duration) SessionOption {
+	return sessionOption(func(c *sessionConfig) { c.stopTime = d })
+}
+
+// checkStopTime refuses a stop time that a session with the TTL cannot have.
+func checkStopTime(stopTime, ttl time.Duration) error {
+	ttl = seconds(wholeSeconds(ttl))
+	switch {
+	case stopTime < 0:
+		return fmt.Errorf("stop time %v is negative", stopTime)
+	case stopTime > renew.StopTimeMax(ttl):
+		return fmt.Errorf("stop time %v leaves no time to renew the lease: it must be at most two thirds of the TTL, which is %v",
+			stopTime, ttl)
+	}
+	return nil
+}
+
+// StopTime returns how long a holder has to stop after its context has ended, before the next one can start. See
+// "Stopping" in the package documentation.
+func (s *Session) StopTime() time.Duration { return s.lease.StopTime() }
+
+// Hold is for recipes, which call it before they return a handle that relies on the session. [Client.Close] and
+// [Session.Close] then keep the lease until release is called, at most for the stop time. release may be called
+// repeatedly. If the session has ended, Hold returns its error, and the handle must not be used.
+func (s *Session) Hold() (release func(), err error) {
+	s.holders.add() // before the check, because Close ends the session before it counts
+	if err := s.Err(); err != nil {
+		s.holders.done()
+		return nil, err
+	}
+	var once sync.Once
+	return func() { once.Do(s.holders.done) }, nil
+}
+
+// Enter is [Session.Hold] for a user's function, for which [Client.Close] waits up to a TTL. leave must be called once.
+// If the session has ended, Enter returns its error, and the function must not be called.
+func (s *Session) Enter() (leave func(), err error) {
+	s.functions.add()
+	release, err := s.Hold()
+	if err != nil {
+		s.functions.done()
+		return nil, err
+	}
+	return func() {
+		release()
+		s.functions.done()
+	}, nil
+}
+
+// end ends the session's context, which starts the stop time. Only the first call has an effect.
+func (s *Session) end(cause error) {
+	s.ending.Do(func() {
+		s.cancel(cause)
+		s.endedAt = time.Now()
+	})
+}
+
+// awaitHolders waits until the lease may be revoked: all holders have finished, or have had the stop time. It returns
+// false if ctx ends first. end must have returned.
+func (s *Session) awaitHolders(ctx context.Context) bool {
+	if errors.Is(s.Err(), ErrSessionRevoked) {
+		return true
+	}
+	return s.holders.wait(ctx, s.StopTime()-time.Since(s.endedAt)) || ctx.Err() == nil
+}

@@ -1,0 +1,46 @@
+package giveup
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	errReleased = errors.New("released")
+	errSignal   = errors.New("signal")
+)
+
+func TestBeyondOutlastsTheHandleButNotTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		handle, release := context.WithCancelCause(t.Context())
+		derived, cancel := context.WithTimeout(handle, time.Minute)
+		defer cancel()
+		ctx, stop := Beyond(derived, handle)
+		defer stop()
+		began := time.Now()
+		release(errReleased)
+		<-ctx.Done()
+		require.ErrorIs(t, ctx.Err(), context.DeadlineExceeded)
+		require.Equal(t, time.Minute, time.Since(began))
+	})
+}
+
+func TestBeyondEndsWithAnyOtherCancellation(t *testing.T) {
+	handle, release := context.WithCancelCause(t.Context())
+	caller, cancel := context.WithCancelCause(t.Context())
+	before, stop := Beyond(caller, handle)
+	defer stop()
+	release(errReleased)
+	cancel(errSignal)
+	<-before.Done()
+	require.ErrorIs(t, context.Cause(before), errSignal)
+
+	after, stop := Beyond(caller, handle)
+	defer stop()
+	require.ErrorIs(t, context.Cause(after), errSignal)
+}
