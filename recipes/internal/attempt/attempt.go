@@ -2,7 +2,7 @@
 // those that ignore their context, and decides what their results mean.
 //
 //	Pool.Acquire ──► Slot.Call ──► handler returns ─────────────► Slot.Release
-//	                     ▲    └──► context ends ──► Grace ──► abandoned
+//	                     ▲    └──► context ends ──► grace ──► abandoned
 //	                     └──────────── the next attempt ◄─────────┘
 //
 // A slot belongs to a job or message, not to one call. While [Slot.Hung] holds, the caller leaves the job to another
@@ -15,7 +15,8 @@
 //
 //  1. A slot is free only when it was released and all its calls have returned.
 //  2. At most two calls of a slot run at once, and at least one of those was abandoned.
-//  3. Call returns within [Grace] after its context has ended. While Client.Close keeps the lease, it waits for the handler.
+//  3. After its context has ended, Call waits for the handler for the session's stop time, and at least for [Grace]. It
+//     also waits while Client.Close keeps the lease.
 //  4. Only a call whose context has ended is abandoned. A slow handler is not a hung one.
 //  5. An attempt whose transaction was refused is never Done, unless the handler skips it; see [Refusal.Skip].
 //  6. A repeat that counts no attempt, and that the handler has not asked for, backs off and goes to [Repeats].
@@ -36,13 +37,13 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 )
 
-// Grace is how long a handler has to return after its context has ended.
+// Grace is the least time that a handler has to return after its context has ended.
 const Grace = time.Second
 
 // callsMax limits the running calls of one slot.
 const callsMax = 2
 
-// ErrAbandoned means that a handler was still running [Grace] after its context had ended.
+// ErrAbandoned means that a handler has not returned in time after its context ended.
 var ErrAbandoned = errors.New("handler did not return after its context ended")
 
 // Config configures a Pool.
@@ -211,7 +212,7 @@ func (c *Call) await(ctx context.Context, result <-chan error) (returned bool, e
 	select {
 	case err := <-result:
 		return true, err
-	case <-time.After(Grace):
+	case <-time.After(c.grace()):
 	}
 	if !c.closing() {
 		return false, nil
@@ -222,6 +223,14 @@ func (c *Call) await(ctx context.Context, result <-chan error) (returned bool, e
 	case <-c.Session.LeaseContext().Done():
 		return false, nil
 	}
+}
+
+// grace returns how long the handler has to return after its context has ended.
+func (c *Call) grace() time.Duration {
+	if c.Session == nil {
+		return Grace
+	}
+	return max(Grace, c.Session.StopTime())
 }
 
 func (c *Call) closing() bool { return c.Session != nil && lifecycle.Closing(c.Session) }

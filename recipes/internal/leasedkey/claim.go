@@ -55,7 +55,7 @@ type Spec struct {
 type Loss struct {
 	// Token is that of the claim; zero when it was lost before it had keys.
 	Token client.Revision
-	// Reason is ErrDeleted, ErrDetached, the session's error, the argument of Lose, or the error that ended the watch of
+	// Reason is ErrDeleted, ErrDetached, the session's error, the argument of Lose or Abort, or the error that ended the watch of
 	// a key.
 	Reason error
 	// At is when this process learned of it; zero in the error of a guarded transaction.
@@ -80,9 +80,13 @@ type Claim struct {
 	workers   sync.WaitGroup // the goroutines of Go
 	uncertain bool           // a failed create may have been applied; owned by Run's goroutine while token is zero
 
-	mu   sync.Mutex // protects end, lost and gone
+	mu   sync.Mutex // protects end, and the fields of this block
 	lost error      // the cause of ctx, if that is a loss
 	gone bool       // the loss has deleted all keys, or is about to
+	// finished reports that the holder needs no more time to stop: to the session, and after Abort to the removal. It may be
+	// called repeatedly.
+	finished func()
+	stopping context.Context // set by Abort: ends when the keys may be deleted
 
 	writing chan struct{}     // holds one element: the right to rewrite a key
 	written []client.Revision // of each key, the last change by Rewrite; owned by the holder of that right
@@ -156,7 +160,7 @@ func (s *Spec) turnError(ctx context.Context) error {
 }
 
 func newClaim(ctx context.Context, spec Spec, t *turn) *Claim {
-	c := &Claim{spec: spec, turn: t, writing: make(chan struct{}, 1)}
+	c := &Claim{spec: spec, turn: t, writing: make(chan struct{}, 1), finished: func() {}}
 	c.written = make([]client.Revision, len(spec.Keys))
 	c.writing <- struct{}{}
 	c.removal = sync.OnceValue(func() *lifecycle.Task { return spec.Scope.Start(c.remove) })
@@ -251,9 +255,26 @@ func (c *Claim) Ended() error {
 	return c.spec.Lost(Loss{Token: c.Token(), Reason: ErrDeleted})
 }
 
-// Lose ends the claim as lost, for a reason of the recipe's, and removes the
-// keys. It does nothing to a claim that has ended.
+// Lose ends the claim as lost because another client has taken it, and removes the keys. It does nothing to a claim that
+// has ended.
 func (c *Claim) Lose(reason error) { c.lose(reason, false) }
+
+// Abort is Lose for a failure in this process. The keys still exclude others, so they stay until the holder has released
+// them or has had the stop time.
+func (c *Claim) Abort(reason error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		return
+	}
+	if c.granted.Load() {
+		stopping, cancel := context.WithTimeout(context.Background(), c.spec.Session.StopTime())
+		context.AfterFunc(stopping, c.finished)
+		c.stopping = stopping
+		c.finished = cancel
+	}
+	c.loseLocked(reason, false)
+}
 
 // lose ends the claim as lost, and starts the removal. Before the keys are known to exist, Run does that instead. gone says
 // that they no longer exist, or are about to end with their lease.
@@ -263,6 +284,13 @@ func (c *Claim) lose(reason error, gone bool) {
 	if c.ctx.Err() != nil {
 		return
 	}
+	c.loseLocked(reason, gone)
+	if c.spec.Session.Err() == nil {
+		c.finished() // a later Close has nothing to keep for this holder
+	}
+}
+
+func (c *Claim) loseLocked(reason error, gone bool) {
 	c.lost = c.spec.Lost(Loss{Token: c.Token(), Reason: reason, At: time.Now()})
 	c.gone = gone
 	if errors.Is(reason, ErrDeleted) {
@@ -300,6 +328,7 @@ func (c *Claim) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.end(c.spec.Released) // no effect on a claim that was lost
+	c.finished()
 }
 
 // Run calls acquire, which must create the keys and wait until they are granted, and returns its error. It returns at once
@@ -315,7 +344,9 @@ func (c *Claim) run(ctx context.Context, acquire func(context.Context) error) er
 	defer cancel(nil)
 	c.endWith(cancel)
 	err := acquire(waiting)
-	c.granted.Store(err == nil) // before the check, so that a later loss sees it
+	if err == nil {
+		err = c.hold()
+	}
 	if lost := context.Cause(c.ctx); lost != nil {
 		return lost
 	}
@@ -323,6 +354,23 @@ func (c *Claim) run(ctx context.Context, acquire func(context.Context) error) er
 		c.grant()
 	}
 	return err
+}
+
+// hold counts the claim as a holder of its session, unless either has ended.
+func (c *Claim) hold() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
+	}
+	release, err := c.spec.Session.Hold()
+	if err != nil {
+		c.loseLocked(err, true)
+		return c.lost
+	}
+	c.finished = release
+	c.granted.Store(true)
+	return nil
 }
 
 // Release ends the claim's context at once, and deletes the keys. It is a request. It returns nil when the keys are known

@@ -38,10 +38,16 @@ func (c *Claim) guardKey(i int) {
 	// A claim that cannot see its key cannot know that it has it, so any error is a
 	// loss. It has no effect on a claim that has ended.
 	err := c.followKey(i)
-	if ended := c.spec.Session.Err(); ended != nil {
+	ended := c.spec.Session.Err()
+	switch {
+	case ended != nil:
 		c.lose(ended, true)
-	} else {
-		c.lose(err, errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1)
+	case errors.Is(err, ErrDeleted):
+		c.lose(err, len(c.spec.Keys) == 1)
+	case errors.Is(err, ErrDetached):
+		c.Lose(err)
+	default:
+		c.Abort(err)
 	}
 }
 

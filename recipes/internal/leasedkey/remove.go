@@ -16,6 +16,9 @@ import (
 func (c *Claim) remove(context.Context) {
 	c.stop()
 	gone, lost := c.loss()
+	if c.stopping != nil { // immutable since the claim has ended
+		<-c.stopping.Done()
+	}
 	left := false // keys may remain
 	switch {
 	case c.Token() != 0:

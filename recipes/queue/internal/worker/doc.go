@@ -21,7 +21,7 @@
 // The invariants:
 //
 //  1. Only the loop uses the scheduler and the member's fields. Other goroutines send it functions.
-//  2. The loop outlives the goroutines of its jobs. Those wait for an abandoned handler no longer than [attempt.Grace].
+//  2. The loop outlives the goroutines of its jobs. Those wait for an abandoned handler only as [attempt.Slot.Call] does.
 //  3. A request is sent until it has a response or the member ends. If an earlier copy may have been executed, it is
 //     marked as resent.
 //  4. A job has at most one slot of a Worker, over all sessions. While a call of its handler hangs, the member leaves
