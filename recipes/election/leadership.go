@@ -99,9 +99,9 @@ func (l *Leadership[T]) Key() string { return l.claim.Key(0) }
 func (l *Leadership[T]) Term() fence.Token { return fence.Token(l.claim.Token()) }
 
 // Context returns a context that lasts as long as the leadership. After Resign or HandOver its cause is [ErrResigned].
-// After a loss the cause is a [*LostError], and it ends before another candidate can lead, unless the key was deleted
-// by hand or through [WithIdentity]. It carries the term (see [fence.FromContext]) and the values of Campaign's context,
-// but not that context's deadline or cancellation.
+// After a loss the cause is a [*LostError], and the leader has the session's stop time before another candidate can lead,
+// unless the key was deleted by an operator or through [WithIdentity]. It carries the term (see [fence.FromContext]) and the
+// values of Campaign's context, but not that context's deadline or cancellation.
 func (l *Leadership[T]) Context() context.Context { return l.ctx }
 
 // Valid reports whether the leadership can be relied on now. It is a cheap, local call; make it right before each side
@@ -156,14 +156,17 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
 //
-// A deferred Resign that ends the leadership during a panic also stores a failure for the console, even if ctx is canceled.
+// ctx may be the handle's own context, or one that has already ended. Resign then waits for RequestTimeout at most. A
+// deferred Resign that ends the leadership during a panic also stores a failure for the console.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
+	ctx, cancel := lifecycle.GivingUp(ctx, l.election.client, l.ctx)
+	defer cancel()
+	return l.resign(ctx)
+}
+
+// resign is Resign, but returns as soon as ctx has ended.
+func (l *Leadership[T]) resign(ctx context.Context) error {
 	failed := l.ctx.Err() == nil && lastfailure.Panicking()
-	if failed { // an earlier deferred call may have canceled ctx
-		var cancel context.CancelFunc
-		ctx, cancel = lifecycle.Final(ctx, l.election.client)
-		defer cancel()
-	}
 	err := l.claim.Release(ctx)
 	if failed && err == nil {
 		l.election.recordFailure(ctx, lastfailure.ErrPanicked)
@@ -181,6 +184,8 @@ func (l *Leadership[T]) Resign(ctx context.Context) error {
 // If no other candidate has the ID ([ErrNoCandidate]), or the candidates cannot be read, the leadership continues.
 // Other errors are those of Resign.
 func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
+	ctx, stop := lifecycle.GivingUp(ctx, l.election.client, l.ctx)
+	defer stop()
 	ctx, cancel := retry.Bounded(ctx, l.election.client)
 	defer cancel()
 	r, err := l.election.roll(ctx)
@@ -190,7 +195,7 @@ func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
 	for _, c := range r.line() {
 		if c.answersTo(to) && c.Key != l.Key() {
 			l.name(c, false)
-			return l.Resign(ctx)
+			return l.resign(ctx)
 		}
 	}
 	return fmt.Errorf("hand over election %q to %q: %w", l.election.name, to, ErrNoCandidate)

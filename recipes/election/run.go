@@ -19,7 +19,7 @@ var errPanicked = errors.New("the leader's function has panicked or called runti
 // fn's context derives from ctx and carries the term (see [fence.FromContext]). It ends with a [*LostError] if the
 // leadership is lost, and with a [*StepDown] if the leader is asked to step down. Run resigns only after fn has
 // returned, so unless the leadership is lost, no other candidate leads while fn runs. If it is lost with
-// the session, fn's context ends first. [WithIdentity] gives up that order.
+// the session, fn has the session's stop time to return. [WithIdentity] gives that up.
 //
 // What Run does next depends on fn's result:
 //   - [ErrStop], possibly wrapped: it resigns and returns nil.
@@ -145,7 +145,7 @@ func (l *Leadership[T]) leave(ctx context.Context) error {
 	if errors.As(context.Cause(l.asked), &request) && request.Kind == ErrAsked && l.ctx.Err() == nil { //nolint:errorlint // the kind is that very value
 		l.appoint(resigning, request.To)
 	}
-	if err := l.Resign(resigning); errors.Is(err, client.ErrUncertain) && resigning.Err() != nil && !lifecycle.Expired(ctx) {
+	if err := l.resign(resigning); errors.Is(err, client.ErrUncertain) && resigning.Err() != nil && !lifecycle.Expired(ctx) {
 		return err
 	}
 	return nil

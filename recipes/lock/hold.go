@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 )
 
 // hold is one acquisition of one lock, or of several together: what all its
@@ -137,9 +138,9 @@ func (h *handle) index(name string) int {
 }
 
 // Context returns a context that lasts while the lock is held. After Release its cause is [ErrReleased]. After a loss
-// the cause is a [*LostError], and it ends before another process can get the lock, unless the key was deleted by hand.
-// It carries the values of Acquire's context, but not its deadline or cancellation. Except for a reader or a permit, it
-// also carries the token; see [fence.FromContext].
+// the cause is a [*LostError], and the holder has the session's stop time before another process can get the lock, unless
+// an operator has broken it or revoked the lease. It carries the values of Acquire's context, but not its deadline or
+// cancellation. Except for a reader or a permit, it also carries the token; see [fence.FromContext].
 func (h *handle) Context() context.Context { return h.ctx }
 
 // Valid reports whether the lock can be relied on now. It is a cheap, local call; make it right before each side
@@ -194,11 +195,20 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 // first, it returns the context's error with [client.ErrUncertain], and the release continues in the background. The
 // client's next call on the lock waits for it.
 //
+// ctx may be the handle's own context, or one that has already ended. Release then waits for RequestTimeout at most.
+//
 // Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
 // acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.
 func (h *handle) Release(ctx context.Context) error {
+	ctx, cancel := lifecycle.GivingUp(ctx, h.hold.target.client, h.ctx)
+	defer cancel()
+	return h.release(ctx)
+}
+
+// release is Release, but returns as soon as ctx has ended.
+func (h *handle) release(ctx context.Context) error {
 	if h.parent != nil {
-		return h.parent.Release(ctx)
+		return h.parent.release(ctx)
 	}
 	if h.hold.mode != nil {
 		defer h.hold.mode.leaveWriters(h) // after its context has ended
@@ -209,6 +219,7 @@ func (h *handle) Release(ctx context.Context) error {
 		}
 		return nil
 	}
+	defer h.hold.target.client.Cleanup()() // Close stops waiting for the holder before the mark is revoked
 	err := h.hold.claim.Release(ctx)
 	h.hold.revokeMarkAtClose(ctx)
 	if err != nil && !errors.Is(err, ErrLost) {

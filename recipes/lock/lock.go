@@ -119,7 +119,7 @@ func (h *handle) finish(ctx context.Context) error {
 	valid := h.Valid()
 	releasing, cancel := lifecycle.Final(ctx, h.hold.target.client)
 	defer cancel()
-	err := h.Release(releasing)
+	err := h.release(releasing)
 	if valid && lifecycle.Expired(ctx) && !errors.Is(err, ErrLost) {
 		return nil
 	}

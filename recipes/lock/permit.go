@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -34,6 +35,8 @@ func (p *Permit) Permits() int64 { return p.hold.permits.Load() }
 //
 // Errors include [ErrPermits], [ErrLost] and ctx's error. After [client.ErrUncertain], call it again.
 func (p *Permit) Shrink(ctx context.Context, n int64) error {
+	ctx, stop := lifecycle.GivingUp(ctx, p.sem.target.client, p.ctx)
+	defer stop()
 	ctx, cancel := retry.Bounded(ctx, p.sem.target.client)
 	defer cancel()
 	select {

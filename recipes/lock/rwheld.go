@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
@@ -138,11 +139,13 @@ func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn()
 // which is smaller than that of every later writer. It is a request.
 //
 // The writer's context ends first, with [ErrDowngraded], and its transactions fail from then on. Releasing either
-// handle releases the lock.
+// handle releases the lock. As for Release, ctx may be the writer's context.
 //
 // Errors include [ErrMode] if it is already downgraded or another handle shares it for writing, [ErrLost] and ctx's error.
 // After [client.ErrUncertain], call it again.
 func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
+	ctx, stop := lifecycle.GivingUp(ctx, w.lock.target.client, w.ctx)
+	defer stop()
 	ctx, cancel := retry.Bounded(ctx, w.lock.target.client)
 	defer cancel()
 	if w.mode.now() != w.alone {
@@ -237,7 +240,7 @@ func (u *UpgradeableHeld) upgrade(ctx context.Context) (changed client.Revision,
 // revert undoes an upgrade. It tries for as long as the lock is held.
 func (u *UpgradeableHeld) revert(context.Context) {
 	if err := u.hold.claim.Rewrite(u.hold.claim.Context(), 0, u.lock.record(ModeUpgradeable).encode()); err != nil {
-		u.hold.claim.Lose(err)
+		u.hold.claim.Abort(err)
 		return
 	}
 	u.mode.become(ModeUpgraded, ModeUpgradeable)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/giveup"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -33,6 +34,16 @@ func Final(ctx context.Context, c *client.Client) (context.Context, context.Canc
 		ctx = context.WithoutCancel(ctx)
 	}
 	return context.WithDeadline(ctx, deadline)
+}
+
+// GivingUp returns the context of a request with which a program gives up a handle, so that any ctx serves. The end of the
+// handle's context does not end it. Neither does an end of ctx before the call, as in a deferred call at shutdown, unless the
+// cluster is known to be unreachable.
+func GivingUp(ctx context.Context, c *client.Client, handle context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() != nil && c.Trouble() == nil {
+		return context.WithTimeout(context.WithoutCancel(ctx), c.RequestTimeout())
+	}
+	return giveup.Beyond(ctx, handle)
 }
 
 // Expired reports whether the deadline of ctx has passed, which also ends the context of [Final].
