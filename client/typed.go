@@ -43,7 +43,8 @@ func (rawCodec) Decode(b []byte) ([]byte, error) { return b, nil }
 // nothing open.
 //
 // Locks, semaphores and elections may have names under the prefix. Reads and watches skip their keys, and a write that
-// would delete one or take it off its lease fails with [ErrInvalid]. See "Recipes among typed values" in docs/internals/keys.md.
+// would delete one or take it off its lease fails with [ErrInvalid]. So does a write whose key and value cannot be told from
+// theirs: what a write has acknowledged, reads return. See "Recipes among typed values" in docs/internals/keys.md.
 type Typed[T any] struct {
 	root   *Client // that of NewTyped
 	client *Client // with the prefix as its namespace
@@ -108,12 +109,11 @@ func (t *Typed[T]) List(ctx context.Context, opts ...ReadOption) ([]Item[T], Rev
 // Put writes a value unconditionally and returns the revision. As with [Client.Put], the key loses its lease unless an
 // option says otherwise. It is a request.
 func (t *Typed[T]) Put(ctx context.Context, key string, v T, opts ...PutOption) (Revision, error) {
-	b, err := t.encode(key, v)
+	op, err := t.putOp(key, v, opts)
 	if err != nil {
 		return 0, err
 	}
-	op := OpPut(key, b, opts...)
-	if _, possible := t.mayHarm(key, op); possible {
+	if _, needed := t.needsStored(key, &op.put.pb); needed {
 		res, err := t.commit(ctx, key, op)
 		if err != nil {
 			return 0, err
@@ -139,11 +139,11 @@ func (t *Typed[T]) CompareAndSwap(ctx context.Context, key string, rev Revision,
 }
 
 func (t *Typed[T]) swap(ctx context.Context, key string, rev Revision, v T, opts []PutOption, failed error) (Revision, error) {
-	b, err := t.encode(key, v)
+	op, err := t.putOp(key, v, opts)
 	if err != nil {
 		return 0, err
 	}
-	return t.commitIf(ctx, key, rev, OpPut(key, b, opts...), failed)
+	return t.commitIf(ctx, key, rev, op, failed)
 }
 
 // Update replaces a value with the result of f, and retries if another writer changes it first. If the key does not
@@ -164,7 +164,7 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		}
 		item = Item[T]{Key: key}
 		if exists {
-			if err := t.refusal(kv, t.reader(tx.Context())); err != nil {
+			if err := t.refusal(kv, nil, t.reader(tx.Context())); err != nil {
 				return err
 			}
 			if item, err = t.item(kv); err != nil {
@@ -180,6 +180,9 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 		}
 		if t.usesJSON() {
 			b = keepLongNumbers[T](kv.Value, b, longNumber)
+		}
+		if err := t.checkVisible(key, b, kv.Lease); err != nil {
+			return err
 		}
 		t.warnOfLoss(tx, key, b)
 		if exists {
@@ -203,9 +206,8 @@ func (t *Typed[T]) Update(ctx context.Context, key string, f func(old T, exists 
 
 // Delete deletes a value and reports whether it existed. It is a request.
 func (t *Typed[T]) Delete(ctx context.Context, key string) (bool, error) {
-	op := OpDelete(key)
-	if _, possible := t.mayHarm(key, op); possible {
-		res, err := t.commit(ctx, key, op)
+	if _, needed := t.needsStored(key, nil); needed {
+		res, err := t.commit(ctx, key, OpDelete(key))
 		return err == nil && res.Results[0].Delete.Deleted > 0, err
 	}
 	res, err := t.client.Delete(ctx, key)
@@ -239,19 +241,13 @@ func (t *Typed[T]) Watch(ctx context.Context, key string, opts ...WatchOption) i
 	if _, possible := recipekey.ByName(t.client.ns, key); !req.noDelete && (possible || !req.keys.single()) {
 		req.prev = true // shows whose key was deleted
 	}
-	batches := t.client.watchBatches(ctx, key, req)
+	w := t.client.newWatcher(ctx, key, req)
 	return func(yield func(TypedEvent[T], error) bool) {
 		filter := eventFilter[T]{typed: t, keys: req.keys.in(t.client.ns)}
-		for batch, err := range batches {
-			if err != nil {
-				yield(TypedEvent[T]{}, err)
-				return
-			}
-			for _, ev := range filter.data(ctx, batch.Events) {
-				if !yield(t.event(ev)) {
-					return
-				}
-			}
+		data := func(events []Event) []Event { return filter.data(ctx, events) }
+		err := w.events(ctx, data, func(ev Event) bool { return yield(t.event(ev)) })
+		if err != nil {
+			yield(TypedEvent[T]{}, err)
 		}
 	}
 }
@@ -285,7 +281,7 @@ func (t *Typed[T]) ListTx(tx *Tx, opts ...ListOption) ([]Item[T], error) {
 	return t.items(kvs)
 }
 
-// PutTx is Put in a transaction. An encoding error also fails the transaction. With the JSON codec it logs a warning if
+// PutTx is Put in a transaction. An error also fails the transaction. With the JSON codec it logs a warning if
 // the transaction has read the key, and T lacks a stored field, or v has a stored integer in its place, but rounded.
 func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 	b, err := t.encode(key, v)
@@ -297,15 +293,33 @@ func (t *Typed[T]) PutTx(tx *Tx, key string, v T, opts ...PutOption) error {
 		return err
 	}
 	t.warnOfLoss(tx, key, b)
-	t.protect(tx, key, OpPut(key, b, opts...))
 	tx.In(t.client).Put(key, b, opts...)
+	put := tx.run.written[t.client.ns+key] // with what it keeps of an earlier write
+	if put == nil {
+		return nil // Put has failed the transaction
+	}
+	if err := t.checkPut(key, put); err != nil {
+		tx.run.fail(err)
+		return err
+	}
+	t.protect(tx, key, put)
 	return nil
 }
 
 // DeleteTx is Delete in a transaction.
 func (t *Typed[T]) DeleteTx(tx *Tx, key string) {
-	t.protect(tx, key, OpDelete(key))
+	t.protect(tx, key, nil)
 	tx.In(t.client).Delete(key)
+}
+
+// putOp returns the operation that writes v, if checkPut allows it.
+func (t *Typed[T]) putOp(key string, v T, opts []PutOption) (Op, error) {
+	b, err := t.encode(key, v)
+	if err != nil {
+		return Op{}, err
+	}
+	op := OpPut(key, b, opts...)
+	return op, t.checkPut(key, &op.put.pb)
 }
 
 func (t *Typed[T]) encode(key string, v T) ([]byte, error) {

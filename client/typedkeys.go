@@ -7,10 +7,13 @@ import (
 	"slices"
 	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-go/latchkey/internal/recipekey"
 )
 
-// This file keeps the keys of locks and elections out of typed reads, and typed writes away from them.
+// This file keeps the keys of locks and elections out of typed reads, and typed writes away from them. A write is
+// refused if reads skip its key as it is stored, or would skip it afterwards.
 
 const (
 	// checksAtOnce is how many keys one request reads for a transaction's check; a server allows 128 by default.
@@ -82,38 +85,71 @@ func (t *Typed[T]) found(kv KV, read keyReader) (Item[T], error) {
 	return t.item(kv)
 }
 
-// refusal returns an error if kv is a recipe's key, which must not be written.
-func (t *Typed[T]) refusal(kv KV, read keyReader) error {
-	hidden, err := t.hides(kv, "", read)
+// refusal returns an error if the stored key is a recipe's, or if put would make it look like one. put may be nil.
+func (t *Typed[T]) refusal(stored KV, put *pb.PutRequest, read keyReader) error {
+	hidden, err := t.hides(stored, "", read)
 	if hidden {
-		return fmt.Errorf("write %q: %w: the key belongs to a lock or an election", kv.Key, ErrInvalid)
+		return fmt.Errorf("write %q: %w: the key belongs to a lock or an election", stored.Key, ErrInvalid)
 	}
-	return err
+	if err != nil || put == nil {
+		return err
+	}
+	after := overlay(stored, put)
+	return t.checkVisible(stored.Key, after.Value, after.Lease)
 }
 
-// mayHarm reports whether op could take a recipe's key off its lease, judging by the key's name. It also returns the
-// lease that the key is named after, if any.
-func (t *Typed[T]) mayHarm(key string, op Op) (LeaseID, bool) {
-	lease, possible := recipekey.ByName(t.client.ns, key)
-	if lease != 0 && op.put != nil && (op.put.pb.IgnoreLease || op.put.pb.Lease == lease) {
-		return 0, false
+// checkVisible returns an error if reads would skip the key with this value and lease.
+func (t *Typed[T]) checkVisible(key string, value []byte, lease LeaseID) error {
+	if IsMarker(key) {
+		return fmt.Errorf("write %q: %w: typed reads skip the names of idempotency markers; use another key", key, ErrInvalid)
 	}
-	return LeaseID(lease), possible
+	f := t.filter()
+	if f.Hides(recipekey.KV{Key: key, Value: value, Lease: int64(lease)}) {
+		return fmt.Errorf("write %q: %w: the key and its value cannot be told from those of a lock or an election, "+
+			"which typed reads skip; use another key, or add a field to the value", key, ErrInvalid)
+	}
+	return nil
+}
+
+// checkPut is checkVisible, unless the result depends on the stored key. That case is left to refusal.
+func (t *Typed[T]) checkPut(key string, put *pb.PutRequest) error {
+	if keeps(put) && !IsMarker(key) {
+		return nil
+	}
+	return t.checkVisible(key, put.Value, LeaseID(put.Lease))
+}
+
+// needsStored reports whether a write needs the stored key for refusal, and the condition under which it does not after all.
+// put is nil for a deletion.
+func (t *Typed[T]) needsStored(key string, put *pb.PutRequest) (unless Compare, needed bool) {
+	lease, possible := recipekey.ByName(t.client.ns, key)
+	if !possible {
+		return Compare{}, false
+	}
+	if lease == 0 || put.GetIgnoreValue() {
+		return Missing(key), true
+	}
+	f := t.filter()
+	staysOnLease := put.GetIgnoreLease() || put.GetLease() == lease
+	if staysOnLease && !f.MayHide(recipekey.KV{Key: key, Value: put.Value, Lease: lease}) {
+		return Compare{}, false
+	}
+	return Lease(key).NotEqual(LeaseID(lease)), true
 }
 
 // commit executes op, a write of key, if the conditions hold. It refuses a recipe's key.
 func (t *Typed[T]) commit(ctx context.Context, key string, op Op, conditions ...Compare) (*TxnResult, error) {
 	write := t.client.Txn().If(conditions...).Then(op)
-	lease, possible := t.mayHarm(key, op)
-	if !possible {
+	var put *pb.PutRequest
+	if op.put != nil {
+		put = &op.put.pb
+	}
+	harmless, needed := t.needsStored(key, put)
+	if !needed {
 		return write.Commit(ctx)
 	}
 	ctx, cancel := t.client.core.bounded(ctx)
 	defer cancel()
-	harmless := Missing(key)
-	if lease != 0 {
-		harmless = Lease(key).NotEqual(lease)
-	}
 	res, err := t.client.Txn().If(harmless).Then(Op{txn: write}).Else(OpGet(key)).Commit(ctx)
 	switch {
 	case errors.Is(err, ErrPermissionDenied): // the user may be allowed to write only
@@ -126,16 +162,16 @@ func (t *Typed[T]) commit(ctx context.Context, key string, op Op, conditions ...
 		return inner, nil
 	}
 	for _, kv := range res.Results[0].Get.KVs {
-		if err := t.refusal(kv, t.reader(ctx)); err != nil {
+		if err := t.refusal(kv, put, t.reader(ctx)); err != nil {
 			return nil, err
 		}
 	}
 	return write.Commit(ctx)
 }
 
-// protect makes the transaction fail if op, a write of key, would harm a recipe's key.
-func (t *Typed[T]) protect(tx *Tx, key string, op Op) {
-	if _, possible := t.mayHarm(key, op); !possible {
+// protect makes the transaction fail if a write of key meets a refusal. put is nil for a deletion.
+func (t *Typed[T]) protect(tx *Tx, key string, put *pb.PutRequest) {
+	if _, needed := t.needsStored(key, put); !needed {
 		return
 	}
 	checks := TxLocal[keyChecks](tx)
@@ -144,7 +180,7 @@ func (t *Typed[T]) protect(tx *Tx, key string, op Op) {
 	}
 	*checks = append(*checks, keyCheck{key: t.client.ns + key, refusal: func(ctx context.Context, kv KV) error {
 		kv.Key = key
-		return t.refusal(kv, t.reader(ctx))
+		return t.refusal(kv, put, t.reader(ctx))
 	}})
 }
 

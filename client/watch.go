@@ -77,27 +77,30 @@ type WatchBatch struct {
 // Without [FromRevision], the call returns when a member has started the watch, and the first loop gets every later change:
 // watch, read, then loop misses nothing. In an outage, and after Config.RequestTimeout, the call returns without that, and
 // the loop starts after the last revision that the client had seen. A watch that has no loop holds nothing after a second.
+//
+// A later loop continues after the last event that was yielded. After a [*CompactedError] or [ErrClusterChanged], it continues
+// after the last revision that the client had seen by then. With FromRevision, every loop starts at that revision.
 func (c *Client) Watch(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[Event, error] {
-	batches := c.WatchBatches(ctx, key, opts...)
+	w := c.newWatcher(ctx, key, newWatchRequest(key, opts))
 	return func(yield func(Event, error) bool) {
-		for batch, err := range batches {
-			if err != nil {
-				yield(Event{}, err)
-				return
-			}
-			for _, ev := range batch.Events {
-				if !yield(ev, nil) {
-					return
-				}
-			}
+		all := func(events []Event) []Event { return events }
+		err := w.events(ctx, all, func(ev Event) bool { return yield(ev, nil) })
+		if err != nil {
+			yield(Event{}, err)
 		}
 	}
 }
 
-// WatchBatches is like Watch but yields batches. The first reports that the watch is established, and each has the
-// revision that the watch has reached. It is a wait.
+// WatchBatches is like Watch but yields batches. The first of each loop reports that the watch is established, and each has
+// the revision that the watch has reached. It is a wait.
 func (c *Client) WatchBatches(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[WatchBatch, error] {
-	return c.watchBatches(ctx, key, newWatchRequest(key, opts))
+	w := c.newWatcher(ctx, key, newWatchRequest(key, opts))
+	return func(yield func(WatchBatch, error) bool) {
+		err := w.batches(ctx, func(b WatchBatch) bool { return yield(b, nil) })
+		if err != nil {
+			yield(WatchBatch{}, err)
+		}
+	}
 }
 
 func newWatchRequest(key string, opts []WatchOption) watchRequest {
@@ -106,24 +109,6 @@ func newWatchRequest(key string, opts []WatchOption) watchRequest {
 		o.applyWatch(&req)
 	}
 	return req
-}
-
-func (c *Client) watchBatches(ctx context.Context, key string, req watchRequest) iter.Seq2[WatchBatch, error] {
-	watch := c.watch
-	if req.from == 0 {
-		watch = c.startWatch(ctx, req).watch
-	}
-	return func(yield func(WatchBatch, error) bool) {
-		err := watch(ctx, req, func(b WatchBatch) bool { return yield(b, nil) })
-		var e *Error
-		if errors.As(err, &e) && errors.Is(e.Kind, ErrPermissionDenied) {
-			denied := *e // other watches may have ended with the same value
-			denied.Key, err = c.Prefix()+key, &denied
-		}
-		if err != nil {
-			yield(WatchBatch{}, err)
-		}
-	}
 }
 
 // AskProgress requests a progress notification on the client's watch stream, without waiting. Watches with

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client/internal/watchmux"
@@ -16,9 +15,8 @@ type watchStart struct {
 	client *Client
 	epoch  uint64
 	from   Revision // zero if the client had never reached its cluster
-	looped atomic.Bool
 
-	// The watch that a member has started or refused. It belongs to the loop if that stops expiry, which is nil without one.
+	// The watch that a member has started or refused. It belongs to the loop that stops expiry, which is nil without one.
 	mux    *watchmux.Mux[Event]
 	held   *watchmux.Watch[Event]
 	expiry *time.Timer
@@ -58,17 +56,14 @@ func (s *watchStart) hold(ctx context.Context, mux *watchmux.Mux[Event], w *watc
 	}
 }
 
-// watch is [Client.watch] from the start. Each loop after the first is a new watch.
-func (s *watchStart) watch(ctx context.Context, req watchRequest, yield func(WatchBatch) bool) error {
+// watch is [Client.watch] from a position. The first loop, whose position is the start, takes over the held watch.
+func (s *watchStart) watch(ctx context.Context, req watchRequest, at watchPosition, yield func(WatchBatch) bool) error {
 	c := s.client
-	if s.looped.Swap(true) {
-		return c.watch(ctx, req, yield)
-	}
 	if s.expiry != nil && s.expiry.Stop() {
 		defer s.mux.Remove(s.held)
 		return c.core.consume(ctx, s.mux, s.held, req.trouble, yield)
 	}
-	req.from = s.from
+	req.from = at.from
 	if req.from == 0 {
 		// No read of this client is older than its first response, which a watch waits for.
 		if err := c.watch(ctx, req, func(WatchBatch) bool { return false }); err != nil {
@@ -80,7 +75,7 @@ func (s *watchStart) watch(ctx context.Context, req watchRequest, yield func(Wat
 	}
 	var changed error
 	err := c.watch(ctx, req, func(b WatchBatch) bool {
-		if b.Created && c.Epoch() != s.epoch {
+		if b.Created && c.Epoch() != at.epoch {
 			changed = &Error{Op: methodWatch.name, Kind: ErrClusterChanged}
 			return false
 		}

@@ -65,6 +65,12 @@ func (f *Filter[T]) Hides(kv KV) bool {
 	return isRequest(f.Prefix, kv.Key) && request.matches(kv.Value)
 }
 
+// MayHide reports whether Hides is true for kv, or would be with a candidate's record under the prefix.
+func (f *Filter[T]) MayHide(kv KV) bool {
+	record := RecordOf(f.Prefix, kv)
+	return f.Hides(kv) || record != "" && strings.HasPrefix(record, f.Prefix)
+}
+
 // isLock reports whether the value of a key that is named after its lease is a lock's.
 func (f *Filter[T]) isLock(value []byte) bool {
 	if len(value) == 0 { // as in etcd

@@ -201,6 +201,97 @@ func TestTypeThatResemblesALockIsData(t *testing.T) {
 	})
 }
 
+// typedWrites are all ways to write a value to an existing key, which has the lease and keeps it.
+func typedWrites(ctx context.Context, c *client.Client, values *client.Typed[[]byte], kv client.KV) map[string]error {
+	errOf := func(_ client.Revision, err error) error { return err }
+	inTx := func(opt client.PutOption) error {
+		return c.Update(ctx, func(tx *client.Tx) error {
+			_ = values.PutTx(tx, kv.Key, kv.Value, opt) // the transaction fails all the same
+			return nil
+		})
+	}
+	leased := client.WithLease(kv.Lease)
+	_, updateErr := values.Update(ctx, kv.Key, func([]byte, bool) ([]byte, error) { return kv.Value, nil })
+	return map[string]error{
+		"Update":                    updateErr,
+		"Create":                    errOf(values.Create(ctx, kv.Key, kv.Value, leased)),
+		"Put":                       errOf(values.Put(ctx, kv.Key, kv.Value, leased)),
+		"Put, KeepLease":            errOf(values.Put(ctx, kv.Key, kv.Value, client.KeepLease())),
+		"CompareAndSwap":            errOf(values.CompareAndSwap(ctx, kv.Key, kv.ModRevision, kv.Value, leased)),
+		"CompareAndSwap, KeepLease": errOf(values.CompareAndSwap(ctx, kv.Key, kv.ModRevision, kv.Value, client.KeepLease())),
+		"PutTx":                     inTx(leased),
+		"PutTx, KeepLease":          inTx(client.KeepLease()),
+	}
+}
+
+func TestWriteThatReadsWouldSkipIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), fixture.Start(t).Client()
+		lease := must(c.Session(ctx)).ID()
+		id := lease.String()
+		values := client.NewTyped(c, "v/", client.Raw())
+		must(election.New[string](c, "v/election").Campaign(ctx, "a"))
+		for key, value := range map[string]string{
+			id:                         `{"owner":"ada"}`,
+			"a/" + id + ".2":           `{"owner":"ada","mode":"r"}`,
+			"a.prio/" + id:             `{"priority":1}`,
+			"a.delay":                  `{"token":1,"lease":2}`,
+			"a.once":                   `{"owner":"ada","at":1,"period":2}`,
+			"a.next":                   `{"to":"ada","term":1}`,
+			"a.req/7":                  `{"by":"ada"}`,
+			"a.unhealthy/b":            `{"unhealthy":true,"error":"down"}`,
+			"election/" + id:           "b",
+			"latchkey.tx/" + id + "/1": "b",
+		} {
+			rev := must(c.Put(ctx, "v/"+key, []byte("old"), client.WithLease(lease))).Revision
+			kv := client.KV{Key: key, Value: []byte(value), Lease: lease, ModRevision: rev}
+			for name, err := range typedWrites(ctx, c, values, kv) {
+				require.ErrorIs(t, err, client.ErrInvalid, "%s of %s", name, key)
+			}
+			require.Equal(t, rev, must(c.GetOne(ctx, "v/"+key)).ModRevision)
+		}
+	})
+}
+
+// A value that resembles a lock's is data until its key gets the lease that it is named after.
+func TestWriteIsJudgedWithWhatItKeeps(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), fixture.Start(t).Client()
+		lease := must(c.Session(ctx)).ID()
+		key := lease.String()
+		value := []byte(`{"owner":"ada"}`)
+		values := client.NewTyped(c, "v/", client.Raw())
+		must(values.Put(ctx, key, value))
+		must(values.Put(ctx, key, value, client.KeepLease()))
+
+		_, err := values.Put(ctx, key, nil, client.KeepValue(), client.WithLease(lease))
+		require.ErrorIs(t, err, client.ErrInvalid)
+		err = c.Update(ctx, func(tx *client.Tx) error {
+			require.NoError(t, values.PutTx(tx, key, []byte("plain"), client.WithLease(lease)))
+			return values.PutTx(tx, key, value, client.KeepLease())
+		})
+		require.ErrorIs(t, err, client.ErrInvalid)
+		require.Equal(t, value, must(values.Get(ctx, key)).Value)
+	})
+}
+
+// A typed watch that is left within a revision continues with the rest of it, and still skips the recipes' keys.
+func TestLaterLoopContinuesWithinARevision(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		c := fixture.Start(t).Client()
+		accounts := client.NewTyped[account](c, "accounts/")
+		events := accounts.Watch(ctx, "", client.Prefix())
+		put := func(key string) client.Op { return client.OpPut("accounts/"+key, []byte("{}")) }
+		must(c.Txn().Then(put("a"), put("end"), put("z")).Commit(ctx))
+		require.Equal(t, []string{"put a"}, eventsUntil(t, events))
+		holdEverything(ctx, t, c)
+		must(c.Txn().Then(put("b"), put("end")).Commit(ctx))
+		require.Equal(t, []string{"put z", "put b"}, eventsUntil(t, events))
+	})
+}
+
 // decoder is the codec of a program that only reads.
 type decoder struct{}
 
