@@ -40,7 +40,7 @@ type Option func(*server.Config)
 // WithConfig lets f change what it likes but names, addresses and directories.
 func WithConfig(f func(*server.Config)) Option { return f }
 
-// WithLog sends the members' logs to the test's log.
+// WithLog sends the logs of the members and of [Cluster.Client] to the test's log.
 func WithLog(t testing.TB) Option {
 	return func(c *server.Config) {
 		c.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -206,7 +206,7 @@ func (c *Cluster) start(i int) error {
 }
 
 // Client returns a client of all members, closed with the test. All callers share it; if one closes it, the next call
-// returns a new one.
+// returns a new one. It logs where the first member does.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	c.mu.Lock()
@@ -214,7 +214,7 @@ func (c *Cluster) Client() *client.Client {
 	if c.client == nil || c.client.Closed() {
 		endpoints := c.Endpoints()
 		cl, err := client.New(client.Config{
-			Endpoints: endpoints, Dialer: memnet.DialerFor(endpoints), TLS: c.tls, Logger: slog.New(slog.DiscardHandler),
+			Endpoints: endpoints, Dialer: memnet.DialerFor(endpoints), TLS: c.tls, Logger: c.configs[0].Logger,
 		})
 		if err != nil {
 			c.t.Fatalf("connect: %v", err)
