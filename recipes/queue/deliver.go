@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/worker"
@@ -23,10 +25,13 @@ import (
 // receiveLinger is how long Receive waits for more jobs after the first.
 const receiveLinger = 20 * time.Millisecond
 
+var errAckInPanic = errors.New("acknowledged by a deferred call during a panic, which counts as a failed attempt")
+
 // Delivery is a job pulled by Jobs or Receive. The caller must finish it with Ack or Finish. Until then it
-// stays claimed, as long as the worker lives.
+// stays claimed, as long as the worker lives. After its context has ended, it stays claimed until Finish, at most for the
+// session's stop time.
 //
-// A caller that is still busy with a delivery a second after its timeout counts as an abandoned [Handler]. The job
+// A caller that is still busy with a delivery one stop time after its timeout counts as an abandoned [Handler]. The job
 // then goes to one other caller. If it stops that one too, its further attempts fail without a delivery.
 type Delivery[T any] struct {
 	Job[T]
@@ -38,6 +43,8 @@ type Delivery[T any] struct {
 	result      chan error    // takes what the caller has finished the job with
 	released    chan struct{} // closed when the caller has moved on
 	releaseOnce sync.Once
+	giveUp      func() // reports that no goroutine works on the job any more; it may be called repeatedly
+	client      *client.Client
 	previous    atomic.Pointer[Delivery[T]] // of the same Receive
 }
 
@@ -55,7 +62,13 @@ func (d *Delivery[T]) Ack(ctx context.Context) error { return d.Finish(ctx, nil)
 // Finish ends the delivery with what a [Handler] would return, and returns nil once that is stored. nil is Ack, and an
 // error fails the attempt, unless [Retry], [Discard] or [Snooze] says otherwise. Snooze(0) puts the job back in its
 // place. The errors are those of Ack. It is a wait.
+//
+// ctx may be the delivery's own context, or one that has already ended. A deferred call never completes the job during a
+// panic, even a recovered one: nil then fails the attempt.
 func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
+	if result == nil && lastfailure.Panicking() {
+		return cmp.Or(d.end(ctx, errAckInPanic), fmt.Errorf("finish job %s: %w", d.ID, errAckInPanic))
+	}
 	result = callback.Checked(result)
 	if v := (attempt.Policy{}).Judge(attempt.Result{Err: result}); v.Kind == attempt.Snoozed && v.Delay == 0 {
 		result = worker.ErrReturned
@@ -88,7 +101,11 @@ func (d *Delivery[T]) Return(ctx context.Context) error { return d.Finish(ctx, S
 
 func (d *Delivery[T]) end(ctx context.Context, result error) error {
 	err := ErrClosed
-	if d.release(); !d.closed.Swap(true) {
+	d.release()
+	d.giveUp()
+	if !d.closed.Swap(true) {
+		ctx, cancel := lifecycle.GivingUp(ctx, d.client, d.ctx)
+		defer cancel()
 		d.result <- result
 		err = d.attempt.Wait(ctx)
 	} else if cause := context.Cause(d.ctx); cause != nil && !errors.Is(cause, context.Canceled) {
@@ -101,6 +118,16 @@ func (d *Delivery[T]) end(ctx context.Context, result error) error {
 }
 
 func (d *Delivery[T]) release() { d.releaseOnce.Do(func() { close(d.released) }) }
+
+// lend runs the body of a loop over Jobs. A body that leaves the loop, also by a panic, gives its delivery up.
+func (d *Delivery[T]) lend(yield func(*Delivery[T], error) bool) (more bool) {
+	defer func() {
+		if !more {
+			d.giveUp()
+		}
+	}()
+	return yield(d, nil)
+}
 
 // inProgress reports whether the caller may be working on d. Of the deliveries of one Receive, that is taken to be the
 // first unfinished one: the others may only be waiting behind it.
@@ -120,7 +147,7 @@ func (d *Delivery[T]) inProgress() bool {
 // prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run. It is a wait.
 //
 // When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. The loop waits for
-// deliveries that the body has passed on only if [WithDrainTimeout] is given.
+// deliveries that the body has passed on only if [WithDrainTimeout] is given; otherwise they have the stop time.
 func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Delivery[T], error] {
 	return func(yield func(*Delivery[T], error) bool) {
 		o, err := newRunOptions(opts)
@@ -141,7 +168,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 			select {
 			case d := <-p.out:
 				rate.settle(0, 1)
-				more := yield(d, nil)
+				more := d.lend(yield)
 				p.awaitFinish(d)
 				if !more {
 					return
@@ -162,6 +189,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 // puller is a worker whose handler passes each job to the caller, and waits until that has finished it.
 type puller[T any] struct {
 	worker *worker.Worker
+	client *client.Client
 	codec  client.Codec[T]
 	out    chan *Delivery[T]
 	enough <-chan struct{} // closed when Receive takes no more; nil for Jobs
@@ -183,6 +211,7 @@ func (q *Queue[T]) pull(ctx context.Context, o runOptions, enough <-chan struct{
 	conf.Pull = true
 	conf.Enough = enough
 	conf.EndDrain = p.drain.Done()
+	p.client = conf.Client
 	p.worker = worker.New(conf)
 	p.ctx, p.cancel = context.WithCancel(ctx)
 	go func() {
@@ -202,7 +231,11 @@ func (p *puller[T]) close() {
 }
 
 func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
-	d := &Delivery[T]{Job: Job[T]{RawJob: j}, ctx: ctx, result: make(chan error, 1), released: make(chan struct{})}
+	finished := make(chan struct{})
+	d := &Delivery[T]{
+		Job: Job[T]{RawJob: j}, ctx: ctx, client: p.client, result: make(chan error, 1), released: make(chan struct{}),
+		giveUp: sync.OnceFunc(func() { close(finished) }),
+	}
 	if d.Value, d.Err = p.codec.Decode(j.Payload); d.Err != nil {
 		d.Err = fmt.Errorf("decode: %w", report.Undecodable(d.Err))
 	}
@@ -230,6 +263,7 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	if p.enough != nil && p.ctx.Err() != nil && p.drain.Err() == nil {
 		p.log.Warn("context of Receive ended before its job was finished, so the job runs again; see WithDrainTimeout", "job", j.ID)
 	}
+	inUse := &worker.InUseError{Since: time.Now(), Finished: finished}
 	cause := context.Cause(ctx)
 	closingInLoop := errors.Is(cause, client.ErrClosed) && p.enough == nil // Close waits for the body, as for a handler
 	if closingInLoop || errors.Is(cause, ErrTimeout) && d.inProgress() {
@@ -238,7 +272,7 @@ func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 		case <-p.drain.Done():
 		}
 	}
-	return worker.ErrReturned
+	return inUse
 }
 
 // resultInDrain returns what a delivery's error means after the context of Jobs has ended. The body may have worked
@@ -256,8 +290,8 @@ func (p *puller[T]) resultInDrain(err error) error {
 	return worker.ErrReturned
 }
 
-// awaitFinish waits until the result of a delivery that was finished during the drain is stored. Finish does not wait
-// if it is given the context of Jobs or Receive, and close would interrupt the job.
+// awaitFinish waits until the result of a delivery that was finished during the drain is stored. Finish stops waiting
+// when the context of Jobs or Receive ends during the call, and close would interrupt the job.
 func (p *puller[T]) awaitFinish(d *Delivery[T]) {
 	if p.ctx.Err() != nil && d.closed.Load() {
 		_ = d.attempt.Wait(d.ctx) // after an error the job runs again
@@ -265,8 +299,9 @@ func (p *puller[T]) awaitFinish(d *Delivery[T]) {
 }
 
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for
-// more. The caller must call the returned function. That call, or the end of ctx, returns unfinished jobs to the queue.
-// So a ctx that limits the wait needs [WithDrainTimeout], which keeps them for that much longer. It is a wait.
+// more. The caller must call the returned function. That call returns unfinished jobs to the queue, and so does the end of
+// ctx, after the stop time. So a ctx that limits the wait needs [WithDrainTimeout], which keeps them valid for that much
+// longer. It is a wait.
 //
 // Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
 // a loop.
@@ -294,6 +329,7 @@ func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Deliver
 	done := func() {
 		for _, d := range got {
 			p.awaitFinish(d)
+			d.giveUp()
 		}
 		p.close()
 	}
@@ -308,7 +344,7 @@ func (q *Queue[T]) receive(ctx context.Context, n int, o runOptions) ([]*Deliver
 		case <-linger:
 			return slices.Clone(got), done, nil
 		case <-p.ctx.Done():
-			p.close()
+			done()
 			return nil, nil, p.err
 		}
 	}

@@ -62,7 +62,7 @@
 //     Their commits succeed only until another worker adopts the claims.
 //   - A handler panics or exceeds [WithTimeout], or the store refuses its Tx: the attempt fails. After a conflict or on a
 //     full store it does not: the repeat backs off, is logged, and is shown in [Stats].
-//   - A handler is still running 1 s after its context ended: it is abandoned, logged, and counted in [Stats]. It keeps
+//   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged, and counted in [Stats]. It keeps
 //     its slot, and its Tx is discarded. The job's next attempts, in another worker first, may run alongside it;
 //     see [Handler]. A worker that has no other slot leaves its shards to others until a handler returns.
 //   - A job expires or becomes a dead letter: the worker logs it and reports it to the client's hooks.

@@ -50,8 +50,8 @@ func TestLoopBodyKeepsItsJobDuringTheDrain(t *testing.T) {
 	}
 }
 
-func TestLoopWaitsForOtherDeliveriesOnlyWithADrainTimeout(t *testing.T) {
-	for wait, opts := range map[float64][]queue.RunOption{0: nil, 5: {queue.WithDrainTimeout(5 * time.Second)}} {
+func TestLoopGivesOtherDeliveriesAGivenDrainTimeoutAndTheStopTime(t *testing.T) {
+	for wait, opts := range map[float64][]queue.RunOption{2: nil, 7: {queue.WithDrainTimeout(5 * time.Second)}} {
 		withRig(t, func(t *testing.T, r *rig) {
 			p := r.open(queue.WithShards(1))
 			id := p.enqueue("x")
@@ -168,5 +168,21 @@ func TestReceiveStoresResultsGivenWithItsEndedContext(t *testing.T) {
 		for _, d := range got {
 			require.Equal(t, queue.Dead, p.get(d.ID).State)
 		}
+	})
+}
+
+func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		id := p.enqueue("x")
+		got, done, err := p.Receive(t.Context(), 1)
+		require.NoError(t, err)
+		defer done()
+		require.Panics(t, func() {
+			defer func() { err = got[0].Ack(t.Context()) }()
+			panic("half done")
+		})
+		require.ErrorContains(t, err, "during a panic")
+		require.Equal(t, 1, p.get(id).Attempts)
 	})
 }

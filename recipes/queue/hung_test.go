@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
-// With these options an attempt that hangs takes two seconds, and the next one starts a second later.
+// With these options an attempt that hangs takes three seconds, and the next one starts a second later.
 var hanging = []queue.Option{queue.WithShards(2), queue.WithTimeout(time.Second), every(time.Second), queue.WithMaxAttempts(6)}
 
 // hangs returns a handler that counts its calls by value, and ignores its context for the value "hangs" until release
@@ -56,7 +56,7 @@ func TestHungJobTakesTwoSlotsOfTheFleet(t *testing.T) {
 			p.work(h, queue.WithConcurrency(2))
 		}
 		id := enqueue(p)
-		r.Elapse(16 * time.Second)
+		r.Elapse(19 * time.Second)
 		dead := p.get(id)
 		require.Equal(t, queue.Dead, dead.State)
 		require.Equal(t, 6, dead.Attempts)
@@ -91,7 +91,7 @@ func TestRetryInTheSameSlotRescuesAStuckCall(t *testing.T) {
 		res, err := p.Wait(t.Context(), p.enqueue("x", queue.KeepResult(time.Hour)))
 		require.NoError(t, err)
 		require.Contains(t, string(res.Value), "2: job timed out after 1s")
-		require.InDelta(t, 3, time.Since(began).Seconds(), 0.5, "the timeout, the grace and the backoff")
+		require.InDelta(t, 4, time.Since(began).Seconds(), 0.5, "the timeout, the stop time and the backoff")
 	})
 }
 
@@ -185,7 +185,7 @@ func TestWorkerWithoutSlotsGivesItsWorkAway(t *testing.T) {
 		p := r.open(queue.WithShards(4), queue.WithTimeout(time.Second), queue.WithMaxAttempts(1))
 		p.work(h, queue.WithConcurrency(1))
 		p.enqueue("hangs")
-		r.Elapse(3 * time.Second)
+		r.Elapse(4 * time.Second)
 		require.Contains(t, r.logged(), "abandoned handlers occupy every slot")
 		require.Zero(t, p.stats().Workers[0].Shards)
 
@@ -382,7 +382,7 @@ func TestFailuresInASlotSurviveACrash(t *testing.T) {
 		p := r.open(hanging...)
 		stop := p.work(h, queue.WithConcurrency(4), queue.WithDrainTimeout(0))
 		id := enqueue(p)
-		r.Elapse(5500 * time.Millisecond)
+		r.Elapse(7500 * time.Millisecond)
 		require.Equal(t, 2, p.get(id).Attempts)
 		p.cut(time.Hour)
 		stop()

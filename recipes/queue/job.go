@@ -73,7 +73,7 @@ type Job[T any] struct {
 // is retried; see [WithBackoff], [Retry], [Snooze] and [Discard].
 //
 // ctx ends when the job must stop, with the cause [ErrClaimLost], [ErrCancelled] or [ErrTimeout], or at the drain
-// timeout. A handler that is still running a second later is abandoned: it keeps its slot until it returns, and its
+// timeout. A handler that is still running one stop time later is abandoned: it keeps its slot until it returns, and its
 // result is ignored. A job that has timed out then goes to another worker. If there is none, or the job hangs there too,
 // it is retried in the same slot, and while two calls hang there, further attempts fail without a call. So a job that
 // always hangs takes one slot in each of two workers.

@@ -141,7 +141,7 @@ func newRunOptions(opts []RunOption) (runOptions, error) {
 
 // Run processes jobs until ctx ends, and then drains and returns nil. While draining it starts no more jobs, releases
 // its shards and unstarted claims, and gives running jobs WithDrainTimeout to finish. Then their contexts end, and jobs
-// that return an error go back to the queue. So do jobs whose handlers are still running a second later; Run does not
+// that return an error go back to the queue. So do jobs whose handlers are still running one stop time later; Run does not
 // wait for those. It is a wait.
 //
 // [client.Client.Close] ends the contexts at once, and keeps the jobs claimed until their handlers have returned, for at

@@ -253,14 +253,18 @@ func (j *job) call(ctx context.Context, a *Attempt) error {
 		return context.Cause(ctx)
 	}
 	a.tx, a.Result = nil, nil
-	return j.slot.Call(ctx, attempt.Call{
+	call := attempt.Call{
 		ID: j.item.Job, Timeout: cmp.Or(time.Duration(j.item.Timeout)*time.Millisecond, j.member.conf.Timeout),
 		Session: j.member.session,
 		Handler: func(ctx context.Context) error {
 			a.ctx = ctx
 			return a.handler.Handle(ctx)
 		},
-	})
+	}
+	if j.member.conf.Pull {
+		return j.deliver(ctx, call)
+	}
+	return j.slot.Call(ctx, call)
 }
 
 // awaitRetry waits until the job's next attempt may start in its slot. It returns false if the job is to be retried
