@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/group"
 )
@@ -107,8 +108,12 @@ func (b *Batch[T]) Context() context.Context {
 	return b.ctx
 }
 
-// Done marks the batch as handled. Call it before breaking out of the loop.
-func (b *Batch[T]) Done() { b.done = true }
+// Done marks the batch as handled. Call it before breaking out of the loop. A deferred call does nothing during a panic.
+func (b *Batch[T]) Done() {
+	if !lastfailure.Panicking() {
+		b.done = true
+	}
+}
 
 // Fail marks the batch as failed. err has the meaning of a handler's error. See [Group.Batches].
 func (b *Batch[T]) Fail(err error) {

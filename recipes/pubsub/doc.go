@@ -58,7 +58,7 @@
 //     [WithMaxAttempts], which is logged. Its key waits, and the partition's other keys continue for 256 messages of any
 //     size. With Batches the whole partition waits.
 //   - A handler times out in one member: the partition moves to a member in which the message has not, for the next attempt.
-//   - A handler is still running 1 s after its context ended: it is abandoned, logged and counted in [Lag]. It keeps
+//   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged and counted in [Lag]. It keeps
 //     its slot, and its Tx is refused. The member gives up its partitions for a second, so that another one tries the
 //     message. If there is none, the message is retried in the same slot. While two of its calls hang, only a third
 //     member in which nothing hangs calls it; other attempts fail without a call.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -129,9 +130,9 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 
 // Done marks the message as handled. Call it before breaking out of a durable subscription; otherwise a message counts
 // as handled when the loop asks for the next one. It does nothing after a Tx that was refused, except by a guard that
-// its function has added.
+// its function has added. A deferred call does nothing during a panic.
 func (m *Msg[T]) Done() {
-	if m.cursor != nil {
+	if m.cursor != nil && !lastfailure.Panicking() {
 		m.cursor.Done()
 	}
 }

@@ -94,7 +94,7 @@ func WithDrainTimeout(d time.Duration) RunOption {
 // cause, and an error counts as a failed attempt. A message's own [Timeout] takes precedence. Default: no limit.
 // The next attempt is made by a member in which the message has not timed out, if there is one.
 //
-// A handler that has not returned a second later is abandoned: the attempt has failed, its Tx is refused, and it keeps
+// A handler that has not returned one stop time later is abandoned: the attempt has failed, its Tx is refused, and it keeps
 // its slot. The message goes to another member, or if there is none, is retried in the same slot. While two of its calls
 // hang, only a third member in which nothing hangs calls it; other attempts fail without a call.
 func WithTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.Timeout = d } }

@@ -79,7 +79,7 @@ func (s *Service[Req, Res]) request(ctx context.Context, req Req) (res Res, err 
 // logs a warning, and still gets its share of the requests.
 //
 // When ctx ends, the requests that have not started go to the other servers, and the running ones have 20 s to finish.
-// Then their contexts end, and Serve waits at most a second more.
+// Then their contexts end, and Serve waits at most for the session's stop time.
 //
 // Other errors include [ErrName] and the client's permanent errors.
 func (s *Service[Req, Res]) Serve(ctx context.Context, h func(ctx context.Context, req Req) (Res, error)) error {

@@ -90,7 +90,7 @@ func (c *consumer) run() error {
 	closing.Go(func() {
 		<-c.handling.Done()
 		if !errors.Is(context.Cause(c.handling), errClosing) { // Close has its own limits
-			backoff.Sleep(c.writing, c.member.session.Client().RequestTimeout())
+			backoff.Sleep(c.writing, c.member.session.StopTime()+c.member.session.Client().RequestTimeout())
 			c.stopWriting()
 		}
 	})
