@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
 var (
@@ -16,7 +17,7 @@ var (
 )
 
 func TestBeyondOutlastsTheHandleButNotTheDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		handle, release := context.WithCancelCause(t.Context())
 		derived, cancel := context.WithTimeout(handle, time.Minute)
 		defer cancel()

@@ -1,0 +1,47 @@
+package lock_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+func TestHolderThatCannotWatchItsKeyHasItsStopTime(t *testing.T) {
+	for needs, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 2 * time.Second} {
+		bubble.Test(t, func(t *testing.T) {
+			member := fixture.Start(t)
+			c, _ := member.ClientWith(client.Config{DialOptions: []grpc.DialOption{clienttest.WithoutWatches()}})
+			held, err := lock.New(c, "l").Acquire(t.Context())
+			require.NoError(t, err)
+			<-held.Context().Done()
+			ended := time.Now()
+			release := time.AfterFunc(needs, func() { assert.ErrorIs(t, held.Release(t.Context()), lock.ErrLost) })
+			defer release.Stop()
+			_, err = lock.New(member.Client(), "l").Acquire(t.Context())
+			require.NoError(t, err)
+			require.WithinRange(t, time.Now(), ended.Add(want), ended.Add(want+100*time.Millisecond))
+		})
+	}
+}
+
+func TestCloseDoesNotWaitForABrokenLock(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
+		held, err := lock.New(c, "l").Acquire(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, lock.Break(t.Context(), c, "l", held.Token()))
+		<-held.Context().Done()
+		began := time.Now()
+		require.NoError(t, c.Close())
+		require.Less(t, time.Since(began), time.Second)
+	})
+}
