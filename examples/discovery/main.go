@@ -16,6 +16,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -37,7 +38,7 @@ var errWrong = errors.New("something went wrong, see above")
 
 func main() {
 	slog.SetLogLoggerLevel(slog.LevelError + 1) // the failures are staged and explained; a real program keeps the warnings
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeout(ctx, showTimeout)
 	err := run(ctx, os.Stdout)
 	cancel()

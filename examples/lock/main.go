@@ -6,6 +6,9 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/lock"
@@ -17,9 +20,11 @@ func main() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	err = lock.New(c, "deploy").Do(context.Background(), func(ctx context.Context, h *lock.Held) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err = lock.New(c, "deploy").Do(ctx, func(ctx context.Context, h *lock.Held) error {
 		fmt.Println("mine, with fencing token", h.Token())
-		return context.Cause(ctx) // ctx ends, with a cause, if the lock is lost
+		return context.Cause(ctx) // ctx ends, with a cause, at a signal or if the lock is lost
 	})
 	if err != nil {
 		log.Fatal(err)

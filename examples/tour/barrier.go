@@ -15,7 +15,10 @@ func together(ctx context.Context, c *client.Client, parties int, work func(cont
 	if err != nil {
 		return err
 	}
-	if err := work(in.Context()); err != nil { // the context ends if this party is lost or the barrier breaks
+	working, cancel := context.WithCancel(in.Context()) // ends if this party is lost or the barrier breaks
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)() // and with ctx, as at SIGTERM
+	if err := work(working); err != nil {
 		return errors.Join(err, in.Fail(ctx, err))
 	}
 	return in.Leave(ctx)
