@@ -50,7 +50,7 @@ func (sw *sharedWatch) claim(ctx context.Context, v *view) (done bool, err error
 	next := *v.rec
 	var more []client.Compare
 	if next.Acting == nil {
-		next.Acting = &acting{trip: trip{At: v.at, Members: v.tripMembers(sw.gathering())}}
+		next.Acting = &acting{trip: *v.trip(sw.gathering())}
 		more = sw.complete(v)
 	}
 	m := sw.candidate(next.Acting.Members)

@@ -28,7 +28,7 @@ type detail uint8
 
 const (
 	countsOnly   detail = iota // costs the same for any number of members
-	withRoster                 // view.roster
+	withRoster                 // view.roster and view.earlierRuns
 	withFinished               // view.finishedGone
 )
 
@@ -69,6 +69,7 @@ func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
 	case v.rec == nil:
 	case d == withRoster:
 		kvs := res.Results[details].Get.KVs
+		v.countEarlierRuns(kvs, sw.gathering()) // it matters only if all members have arrived
 		v.roster = kvs[:min(len(kvs), int(v.need()))]
 	case d == withFinished:
 		v.finishedGone = int64(len(sw.withoutMember(sw.keys.finished, res.Results[details].Get, res.Results[details+1].Get)))
@@ -279,7 +280,7 @@ func (sw *sharedWatch) restart(ctx context.Context, v *view) (done bool, err err
 
 // advance ends a phase in which all have arrived.
 func (sw *sharedWatch) advance(ctx context.Context, v *view) (done bool, err error) {
-	t := &trip{At: v.at, Members: v.tripMembers(sw.gathering())}
+	t := v.trip(sw.gathering())
 	return sw.decide(ctx, v, v.next(t), sw.complete(v), sw.cleanup(v))
 }
 

@@ -79,6 +79,7 @@ func barrierInfo(results []client.OpResult, k keys) (Info, error) {
 	}
 	v := view{rec: rec, present: results[1].Get.Count}
 	v.setCounters(k, results[3].Get.KVs)
+	v.countEarlierRuns(results[1].Get.KVs, k.members)
 	info := Info{Kind: rec.Recipe, Needed: int(v.need()), Generation: rec.generation(), OnLoss: rec.OnLoss, Inside: rec.inside()}
 	if rec.Broken != nil {
 		info.Broken = rec.Broken.Reason

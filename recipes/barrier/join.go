@@ -162,7 +162,10 @@ func (j *joiner) explain(ctx context.Context, err error) error {
 	sw := j.watch
 	switch {
 	case errors.Is(err, errMoved):
-		_, err := sw.read(ctx, countsOnly)
+		v, err := sw.read(ctx, countsOnly)
+		if err == nil && v.present == 0 {
+			_, err = sw.tryStep(ctx, &v) // ends the previous run
+		}
 		return cmp.Or(err, errMoved)
 	case j.member.ctx.Err() != nil:
 		return context.Cause(j.member.ctx)

@@ -41,7 +41,8 @@ func NewLatch(c *client.Client, name string) *Latch {
 func (l *Latch) Name() string { return l.name }
 
 // Init creates the latch for n counts, and reports whether it did. An existing latch is left unchanged, with a warning
-// if it has another count. It returns [ErrParties] if n is below 1. It is a request.
+// if it has another count or is already open: to use a name for another run, call [Latch.Reset] or [Latch.Delete] first.
+// It returns [ErrParties] if n is below 1. It is a request.
 func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	if l.err != nil {
 		return false, l.err
@@ -50,11 +51,17 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 		return false, fmt.Errorf("init latch %q: %w: %d; must be at least 1", l.name, ErrParties, n)
 	}
 	made := false
+	open := false
 	var stored string
 	err := l.client.Update(ctx, func(tx *client.Tx) error {
 		made = false
-		if kv, err := tx.Get(l.count); !errors.Is(err, client.ErrNotFound) {
+		kv, err := tx.Get(l.count)
+		if err == nil {
 			stored = string(kv.Value)
+			open, err = l.isOpen(tx)
+			return err
+		}
+		if !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
 		tx.Put(l.count, strconv.AppendInt(nil, int64(n), 10))
@@ -67,11 +74,25 @@ func (l *Latch) Init(ctx context.Context, n int) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("init latch %q: %w", l.name, err)
 	}
-	if count, err := strconv.Atoi(stored); !made && err == nil && count != n {
-		log := reporter.For(l.client, l.name).Log
+	if made {
+		return true, nil
+	}
+	log := reporter.For(l.client, l.name).Log
+	if count, err := strconv.Atoi(stored); err == nil && count != n {
 		log.Warn("latch has another count than Init gives; keeping it, use Delete to make it again", "stored", count, "given", n)
 	}
-	return made, nil
+	if open {
+		log.Warn("latch is already open at Init, so Wait returns at once; use Reset or Delete before another run")
+	}
+	return false, nil
+}
+
+func (l *Latch) isOpen(tx *client.Tx) (bool, error) {
+	_, err := tx.Get(l.open)
+	if errors.Is(err, client.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 func (l *Latch) clearCounts() []client.Op {

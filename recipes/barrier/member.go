@@ -112,10 +112,11 @@ func (m *member) await(ctx context.Context) (phaseWait, error) {
 	return w, w.err
 }
 
-// errMoved means that the record has changed since it was read.
+// errMoved means that the record has changed since it was read, or has to change first.
 var errMoved = errors.New("barrier has moved on")
 
-// create creates the member's key and returns the view at that revision, or errMoved if the record is no longer that of v.
+// create creates the member's key and returns the view at that revision. It returns errMoved if the record is no longer
+// that of v, or if the counters are those of a run whose members are all gone.
 //
 // The request lasts as long as the session, because a caller that gives up still needs its outcome to undo it.
 // [client.ExactlyOnce] resolves a lost response, and keeps a late request from creating a member that no process has.
@@ -124,6 +125,7 @@ func (m *member) create(v view) (view, error) {
 	ctx, cancel := context.WithTimeout(sw.session.Context(), forever.Duration) // without a deadline, RequestTimeout applies
 	defer cancel()
 	runs := 0
+	var creation *client.Staged
 	var staged []*client.Staged
 	var created client.Revision
 	err := sw.client.Update(ctx, func(tx *client.Tx) error {
@@ -135,16 +137,21 @@ func (m *member) create(v view) (view, error) {
 			return client.ErrClusterChanged
 		}
 		tx.If(client.ModRevision(sw.keys.record).Equal(v.rev))
-		tx.Put(m.key, m.value(), client.WithLease(sw.session.ID()))
-		tx.Put(sw.keys.joined, []byte(m.id))
+		creation = tx.Stage(m.creation())
 		for _, op := range sw.counts() {
 			staged = append(staged, tx.Stage(op))
 		}
 		tx.AfterCommit(func(rev client.Revision) { created = rev })
 		return nil
 	}, client.ExactlyOnce())
-	if errors.Is(err, client.ErrUncertain) {
+	switch {
+	case errors.Is(err, client.ErrUncertain):
 		created, err = m.findKey(ctx, err)
+	case err != nil:
+	case creation.Result().Txn == nil: // the response was lost
+		created, err = m.findKey(ctx, errMoved)
+	case creation.Result().Txn.Succeeded:
+		err = errMoved
 	}
 	if err != nil {
 		return view{}, err
@@ -162,17 +169,32 @@ func (m *member) create(v view) (view, error) {
 	return after, nil
 }
 
-// findKey returns the create revision of the member's key, or uncertain if there is none. The marker of ExactlyOnce belongs
-// to the client's default session. If that is lost, the request can no longer be applied, but a key that it has created
-// lives on with the member's session, which may be another.
-func (m *member) findKey(ctx context.Context, uncertain error) (client.Revision, error) {
+// creation returns the writes of create. They are skipped after the end of a run, until its counters are deleted.
+func (m *member) creation() client.Op {
+	sw := m.watch
+	runHasEnded := []client.Compare{client.Exists(sw.keys.joined), client.Missing(sw.keys.members, client.Prefix())}
+	return client.OpTxn(runHasEnded, nil, []client.Op{
+		client.OpPut(m.key, m.value(), client.WithLease(sw.session.ID())),
+		client.OpPut(sw.keys.joined, []byte(m.id)),
+	})
+}
+
+// findKey returns the create revision of the member's key, or missing if there is none. The other members would wait for a
+// key that no process has, so the read is repeated after any error until ctx ends.
+//
+// The marker of ExactlyOnce belongs to the client's default session. If that is lost, the request can no longer be applied,
+// but a key that it has created lives on with the member's session, which may be another.
+func (m *member) findKey(ctx context.Context, missing error) (client.Revision, error) {
 	var res *client.GetResult
-	err := retry.Do(ctx, func() (err error) {
+	err := retry.Always(ctx, nil, func() (err error) {
 		res, err = m.watch.client.Get(ctx, m.key)
 		return err
 	})
-	if err != nil || len(res.KVs) == 0 {
-		return 0, uncertain
+	if err != nil {
+		return 0, markUncertain(err)
+	}
+	if len(res.KVs) == 0 {
+		return 0, missing
 	}
 	return res.KVs[0].CreateRevision, nil
 }

@@ -52,8 +52,11 @@ type terms struct {
 // countsWithdrawals reports whether a member that has left affects the phase, so that one that has withdrawn must be told
 // from it.
 func (t terms) countsWithdrawals() bool {
-	return t.Recipe == phaser || t.Recipe == cyclic && t.OnLoss == Shrink
+	return t.Recipe == phaser || t.shrinksOnExit()
 }
+
+// shrinksOnExit reports whether an orderly exit lowers the number of parties.
+func (t terms) shrinksOnExit() bool { return t.Recipe == cyclic && t.OnLoss == Shrink }
 
 // String describes the terms.
 func (t terms) String() string {
@@ -123,6 +126,8 @@ type trip struct {
 	// At is the revision at which all members were seen to have arrived.
 	At      client.Revision `json:"at"`
 	Members []tripMember    `json:"members,omitempty"` // in the order in which they arrived
+	// Departed is view.departed at that revision, if terms.shrinksOnExit. Release 0.4.0 and older omit it.
+	Departed int64 `json:"departed,omitempty"`
 }
 
 // tripMember is one member in a trip.
@@ -199,10 +204,32 @@ type view struct {
 
 	roster       []client.KV // the first to arrive, in order; read only withRoster
 	finishedGone int64       // members that finished inside a double barrier and are gone; read only withFinished
+	earlierRuns  int64       // departed members that belong to earlier runs; read only withRoster
 }
 
 // gone counts the members whose keys no longer exist.
 func (v *view) gone() int64 { return v.joined - v.present }
+
+// departed counts the members that are gone and have not withdrawn.
+func (v *view) departed() int64 { return v.gone() - v.withdrawn }
+
+// countEarlierRuns sets earlierRuns, given a key under prefix for each member.
+//
+// A run is over when no member of its last trip remains. Its counters outlast it if a member of the next run has joined by
+// then. They include the members of that trip, and those that had departed before it.
+func (v *view) countEarlierRuns(members []client.KV, prefix string) {
+	last := v.rec.Trip
+	if !v.rec.shrinksOnExit() || last == nil {
+		return
+	}
+	present := make(map[string]bool, len(members))
+	for _, kv := range members {
+		present[kv.Key[len(prefix):]] = true
+	}
+	if !slices.ContainsFunc(last.Members, func(m tripMember) bool { return present[m.ID] }) {
+		v.earlierRuns = last.Departed + int64(len(last.Members))
+	}
+}
 
 // vanished counts the members that are gone without an orderly exit. The counters show them, so no event has to be seen.
 func (v *view) vanished() int64 { return v.gone() - v.left }
@@ -235,7 +262,7 @@ func (v *view) need() int64 {
 	case r.OnLoss != Shrink:
 		return r.Parties
 	}
-	departed := v.gone() - v.withdrawn
+	departed := v.departed() - v.earlierRuns
 	if r.Recipe == double {
 		departed = v.lost() // while it gathers, every member that has left has withdrawn
 	}
@@ -293,13 +320,16 @@ func (v *view) stale() bool {
 	return r.Broken != nil || r.Acting != nil || r.inside() || r.Recipe != phaser && v.gone() > 0
 }
 
-// tripMembers returns the members in the roster.
-func (v *view) tripMembers(prefix string) []tripMember {
-	out := make([]tripMember, len(v.roster))
+// trip returns the completion of the phase by the members in the roster.
+func (v *view) trip(prefix string) *trip {
+	t := &trip{At: v.at, Members: make([]tripMember, len(v.roster))}
 	for i, kv := range v.roster {
-		out[i] = tripMemberOf(kv, prefix)
+		t.Members[i] = tripMemberOf(kv, prefix)
 	}
-	return out
+	if v.rec.shrinksOnExit() {
+		t.Departed = v.departed()
+	}
+	return t
 }
 
 func tripMemberOf(kv client.KV, prefix string) tripMember {
