@@ -135,9 +135,11 @@ func (j *job) worker(ctx context.Context, round int, name string, dies bool) err
 				return err
 			}
 		}
-		err = j.work(in, round)
-		if left := in.Leave(ctx); err == nil {
-			err = left
+		err = j.work(ctx, in, round)
+		if err == nil {
+			err = in.Leave(ctx)
+		} else {
+			_ = in.Fail(ctx, err) // if this fails, the end of the session tells the others
 		}
 		switch {
 		case err == nil:
@@ -152,7 +154,10 @@ func (j *job) worker(ctx context.Context, round int, name string, dies bool) err
 // work adds up a share of the numbers. The result is written under the round's name and
 // the member's index, and only while this member has not been lost; so what a broken
 // attempt has left behind is overwritten by the next one, and by nobody who is late.
-func (j *job) work(in *barrier.Inside, round int) error {
+func (j *job) work(ctx context.Context, in *barrier.Inside, round int) error {
+	working, stop := context.WithCancel(in.Context())
+	defer stop()
+	defer context.AfterFunc(ctx, stop)()
 	at, sum := in.Arrival(), 0
 	for n := at.Index + 1; n <= numbers; n += at.Parties {
 		if !in.Valid() {
@@ -162,10 +167,10 @@ func (j *job) work(in *barrier.Inside, round int) error {
 	}
 	if round == 2 && at.Generation == 1 {
 		// One of us is about to die: wait until we know.
-		<-in.Context().Done()
-		return context.Cause(in.Context())
+		<-working.Done()
+		return context.Cause(working)
 	}
-	_, err := in.Txn().Then(client.OpPut(partKey(round, at.Index), fmt.Append(nil, sum))).Commit(in.Context())
+	_, err := in.Txn().Then(client.OpPut(partKey(round, at.Index), fmt.Append(nil, sum))).Commit(working)
 	return err
 }
 

@@ -153,15 +153,17 @@ func (m *member) runningAction() <-chan struct{} {
 	}
 }
 
-// awaitAction waits for the member's action, for at most a TTL. Once the member's key is gone, another one runs the action.
-func (m *member) awaitAction() {
-	returned, session := m.runningAction(), m.watch.session
-	if returned == nil {
-		return
+// awaitAction waits until the member's action has returned: once the member's key is gone, another run can start. It waits
+// for at most a TTL, or after a failure for the stop time.
+func (m *member) awaitAction(returned <-chan struct{}, kind exitKind) {
+	session := m.watch.session
+	limit := session.TTL()
+	if kind == failed {
+		limit = session.StopTime()
 	}
 	select {
 	case <-returned:
-	case <-time.After(session.TTL()):
+	case <-time.After(limit):
 	case <-session.LeaseContext().Done():
 	}
 }

@@ -58,6 +58,9 @@ func (p *Party) Context() context.Context { return p.ctx }
 // [client.ErrUncertain] without ctx's error means that the generation ended, but this process fell so far behind that its
 // member list is no longer available.
 func (p *Party) Await(ctx context.Context) (Arrival, error) {
+	if err := p.member.failIfPanicking(ctx); err != nil {
+		return Arrival{}, err
+	}
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
@@ -119,12 +122,13 @@ func (p *Party) Valid() bool { return p.ctx.Err() == nil && p.member.watch.sessi
 
 // Leave ends the membership, so that another process can join. The others keep waiting for one, except under the policy
 // Shrink; if the work has failed, call [Party.Fail] instead. If the barrier was broken or the member lost, Leave returns
-// that error. It is a request.
+// that error. During a panic it acts as Fail. It is a request.
 //
-// If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed in the background.
+// ctx may be the member's own context, or have ended. If it ends during the call, Leave returns its error with
+// [client.ErrUncertain], and the key is removed in the background.
 // While this member's action runs, Leave returns at once, and the key stays until the action has returned, for at most one TTL.
 func (p *Party) Leave(ctx context.Context) error { return p.member.leave(ctx) }
 
 // Fail reports that this member's work has failed: it breaks the generation and ends the membership, as [Inside.Fail] does.
-// It is a request.
+// While this member's action runs, the key stays until it has returned, for at most the stop time. It is a request.
 func (p *Party) Fail(ctx context.Context, cause error) error { return p.member.fail(ctx, cause) }

@@ -4,8 +4,10 @@
 //	if err != nil {
 //		return err
 //	}
-//	// The context ends, with a cause, if this member is lost or the barrier breaks.
-//	if err := work(in.Context(), in.Arrival().Index); err != nil {
+//	working, stop := context.WithCancel(in.Context()) // ends if this member is lost or the barrier breaks
+//	defer stop()
+//	defer context.AfterFunc(ctx, stop)() // and with ctx, as on SIGTERM
+//	if err := work(working, in.Arrival().Index); err != nil {
 //		return errors.Join(err, in.Fail(ctx, err)) // the others get ErrBroken with the reason
 //	}
 //	return in.Leave(ctx) // returns when all 50 have finished
@@ -36,7 +38,8 @@
 //		           a loss or a failure marks the record as broken ──► all get ErrBroken, and leave ──► a new phase
 //
 //	 1. A member joins by creating a member key with its session's lease, and incrementing a counter of joins. If that makes
-//	    more members than parties, it removes the key again and waits for a free slot.
+//	    more members than parties, it removes the key again and waits for a free slot. If all earlier members are gone,
+//	    their counters are deleted first.
 //	 2. A member arrives by creating an arrival key, in a transaction that also counts the members and arrivals. While a
 //	    double barrier gathers, the join of step 1 is the arrival.
 //	 3. The member that finds enough arrivals writes the record of the next phase, with the list of the members, and deletes
@@ -59,6 +62,8 @@
 //     and its loss is reported right after.
 //   - Generations do not mix. A fast member that returns is not counted in the previous round, and keys left by one
 //     round do not open the next.
+//   - The exits of one run of a job do not count for the next. A run is over when all members are gone. With Shrink, a
+//     cyclic barrier also needs all its parties again when no member of its last generation remains.
 //   - Every lost member is detected, even by members that never saw it, because the store counts how many joined.
 //   - The action runs after all members have arrived and before any continues. It runs once, unless its member is lost
 //     or leaves.
@@ -79,11 +84,18 @@
 // slot, and Shrink continues without it. Inside a double barrier, Wait counts the member as having left.
 //
 // A lost or broken handle never recovers: leave, then enter or join again. A broken barrier resets itself when all its
-// members have left or are lost.
+// members have left or are lost. A call that waits for that, or for a slot that a member with its own session and name
+// has, logs a warning and says so in its error.
 //
 //   - A member dies or is cut off: it is lost when its lease expires, one TTL after the last renewal. Each change of
 //     the cluster's leader can add a full TTL.
 //   - A member's work fails: it calls Fail. Under every policy the others get ErrBroken with the reason.
+//   - A member's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail. A deferred
+//     [Latch.CountDown] is refused, and so is [Gate.Open] without a session. That includes a call in the deferred function
+//     that recovers.
+//   - The client or the session is closed: the member's context ends. Close waits for Leave or Fail, at most for
+//     [client.Session.StopTime], and only then is the member lost to the others. Reset and a revocation give no such time:
+//     use the token or a guarded transaction.
 //   - A member dies inside a double barrier after Leave has recorded that it finished: it is not lost.
 //   - The caller's context ends: the call returns at once, and can be repeated. A member that was joining withdraws in the
 //     background, which is no loss. Leave and Fail still take effect. [client.Client.Close] gives these writes a second.
@@ -93,7 +105,7 @@
 //     transactions fail.
 //   - The action fails or panics: all members get ErrBroken and [ErrAction].
 //   - The action hangs: all members wait. Another runs it once that member has left. Leave returns at once, but the
-//     member's key stays until the action has returned, for at most one TTL.
+//     member's key stays until the action has returned, for at most one TTL, or after Fail for the stop time.
 //   - A response is lost, or history is compacted: no effect. A member joins once or not at all, even if its request
 //     arrives late.
 //   - The cluster is unreachable: a wait lasts until its context or the member's session ends. A request also ends after
@@ -104,6 +116,7 @@
 //
 // Members of release 0.3.0 and older take part beside current ones, and are told of failures. They count a withdrawal as a
 // loss under Shrink, and their own under Break too. They also count a member that dies after it has finished.
+// Those of release 0.4.0 and older can count the exits of one run for the next.
 //
 // # Names and keys
 //

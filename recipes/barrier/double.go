@@ -93,10 +93,12 @@ func (in *Inside) Txn() *client.GuardedTxn {
 
 // Leave marks this member as finished, ends its context, and waits for all other members. A member that dies before it
 // has finished counts as having left, except under the policy Break, where Leave returns [ErrBroken]. A member that dies
-// after it has finished is not lost. If the work has failed, call [Inside.Fail] instead. It is a wait.
+// after it has finished is not lost. If the work has failed, call [Inside.Fail] instead. During a panic, Leave acts as Fail.
+// It is a wait.
 //
 // ctx applies only to the wait; if it ends, Leave returns ctx's error with [client.ErrUncertain], and the member still
-// leaves, in the background. Call Leave again to keep waiting.
+// leaves, in the background. Call Leave again to keep waiting. The end of [Inside.Context] does not end the wait, so ctx
+// may be that context or derive from it.
 func (in *Inside) Leave(ctx context.Context) error {
 	sw := in.member.watch
 	span := reporter.Wait(ctx, sw.client, sw.name)
@@ -112,6 +114,7 @@ func (in *Inside) Leave(ctx context.Context) error {
 // a [*BrokenError] with this member's name and the text of cause, which may be nil. Then it removes the member, without
 // waiting for the others. A later Leave returns that BrokenError. It is a request.
 //
-// If the member has left or was lost, or the barrier was broken before, Fail returns that error. If ctx ends first, it
-// returns ctx's error with [client.ErrUncertain], and continues in the background.
+// If the member has left or was lost, or the barrier was broken before, Fail returns that error. ctx may be the member's
+// own context, or have ended. If it ends during the call, Fail returns its error with [client.ErrUncertain], and continues
+// in the background.
 func (in *Inside) Fail(ctx context.Context, cause error) error { return in.member.fail(ctx, cause) }

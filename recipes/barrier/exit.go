@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/giveup"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -25,6 +26,7 @@ func (m *member) beginExit(e exitRequested) memberState {
 	m.exit.once.Do(func() {
 		s := m.apply(e)
 		m.exit.task = m.scope.Start(func(context.Context) { m.writeExit(s) })
+		m.releaseHold() // after Start, so that Close does not pass between the two
 	})
 	return m.snapshot()
 }
@@ -39,25 +41,40 @@ func (m *member) writeExit(s memberState) {
 	if own := new(BrokenError); s.exit == failed && errors.As(s.ended, &own) {
 		m.exit.err = m.writeFailure(own.Reason)
 	}
-	if s.exit != failed { // a broken phase does not run the action again
-		m.awaitAction()
+	returned := m.runningAction()
+	if returned == nil {
+		m.removeAfter(s.exit)
+		return
 	}
-	if s.exit == left {
+	m.scope.Abandon(func(context.Context) { // the caller may be the action, so it must not wait for this
+		m.awaitAction(returned, s.exit)
+		m.removeAfter(s.exit)
+	})
+}
+
+// removeAfter removes a member that has not finished.
+func (m *member) removeAfter(kind exitKind) {
+	if kind == left {
 		m.remove(m.watch.keys.left)
 		return
 	}
 	m.removeAsLost() // inside a double barrier, an orderly exit would tell the others that the work is done
 }
 
+// requestExit is beginExit as a request, which waits for the writes.
+func (m *member) requestExit(ctx context.Context, e exitRequested) (memberState, error) {
+	ctx, cancel := lifecycle.GivingUp(ctx, m.watch.client, m.ctx)
+	defer cancel()
+	s := m.beginExit(e)
+	return s, m.exit.task.Wait(ctx)
+}
+
 // leave removes the member, and returns why it had ended before, if it had.
 func (m *member) leave(ctx context.Context) error {
-	s := m.beginExit(exitRequested{kind: left, reason: ErrLeft})
-	var err error
-	if m.runningAction() == nil {
-		err = m.exit.task.Wait(ctx)
-	} else { // the removal waits for the action, which may be the caller
-		m.exit.task.Abandon()
+	if err := m.failIfPanicking(ctx); err != nil {
+		return err
 	}
+	s, err := m.requestExit(ctx, exitRequested{kind: left, reason: ErrLeft})
 	if err == nil && s.exit != left {
 		err = s.ended
 	}
@@ -69,6 +86,11 @@ func (m *member) leave(ctx context.Context) error {
 
 // finish arrives inside a double barrier, and waits for the other members.
 func (m *member) finish(ctx context.Context) error {
+	if err := m.failIfPanicking(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := giveup.Beyond(ctx, m.ctx)
+	defer cancel()
 	s := m.beginExit(exitRequested{kind: finished, reason: ErrLeft})
 	select {
 	case <-m.exit.done:
@@ -130,8 +152,7 @@ func (m *member) fail(ctx context.Context, cause error) error {
 	if v, _ := m.watch.current(); v.rec != nil {
 		own.Generation = v.rec.generation()
 	}
-	s := m.beginExit(exitRequested{kind: failed, reason: own})
-	err := m.exit.task.Wait(ctx)
+	s, err := m.requestExit(ctx, exitRequested{kind: failed, reason: own})
 	switch {
 	case err != nil:
 	case s.exit == failed:
@@ -208,6 +229,7 @@ func (m *member) readOwn(ctx context.Context) (rec *record, rev client.Revision,
 // undoJoin removes a member that its caller never got. If a double barrier has started with it, the others rely on it to do
 // its share of the work, so it is reserved for a repeated call.
 func (m *member) undoJoin() {
+	m.releaseHold()
 	if m.watch.id.terms.Recipe != double {
 		m.apply(exitRequested{kind: left, reason: ErrLeft}) // so that it is not chosen to run the action
 	}

@@ -84,9 +84,16 @@ func (g *Gate) Hold(ctx context.Context) error {
 
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. It is a request.
+//
+// During a panic, a gate without [WithSession] stays closed as it would after a crash, and Open returns an error.
 func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
+	}
+	if g.session == nil {
+		if err := refuseIfPanicking(g.client, g.name); err != nil {
+			return fmt.Errorf("open gate %q: %w", g.name, err)
+		}
 	}
 	if err := deleteOnce(ctx, g.client, g.name); err != nil {
 		return fmt.Errorf("open gate %q: %w", g.name, err)

@@ -48,15 +48,23 @@ func (b *base) join(ctx context.Context) (*member, error) {
 		return nil, err
 	}
 	j := &joiner{base: b, watch: sw}
+	stopLogging := j.logStalls()
+	defer stopLogging()
 	err = scope.Run(ctx, func() error {
 		defer sw.release()
-		return j.run(ctx)
+		if err := j.run(ctx); err != nil {
+			return err
+		}
+		return j.member.hold()
 	}, func(context.Context) { j.undo() })
 	if err == nil {
 		return j.member, nil
 	}
 	if obstacle := j.obstacle.Load(); obstacle != nil && ctx.Err() != nil && !errors.Is(err, *obstacle) {
 		err = fmt.Errorf("%w: %w", *obstacle, err)
+	}
+	if stall := j.stall(); stall != nil && ctx.Err() != nil {
+		err = fmt.Errorf("%w: %w", stall, err)
 	}
 	return nil, fmt.Errorf("join barrier %q: %w", b.name, err)
 }

@@ -116,7 +116,7 @@ var errLatchReplaced = errors.New("the latch was reset or made again meanwhile")
 
 // CountDown counts id unless it was already counted, and returns how many counts remain; zero means that the latch is
 // open. It is idempotent, so call it again after ErrUncertain or a crash. One call never counts both before and after a
-// reset. It is a request.
+// reset. During a panic it counts nothing and returns an error. It is a request.
 //
 // It returns [ErrName] if id is empty, contains "/" or is longer than 512 bytes, and [client.ErrNotFound] if the latch
 // does not exist.
@@ -126,6 +126,9 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	}
 	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
+	}
+	if err := refuseIfPanicking(l.client, l.name); err != nil {
+		return 0, fmt.Errorf("count down latch %q: %w", l.name, err)
 	}
 	ctx, cancel := retry.Bounded(ctx, l.client)
 	defer cancel()

@@ -34,6 +34,7 @@ type member struct {
 	waitOver       chan struct{}   // closed when the open wait ends; nil while no goroutine needs it
 	actionReturned <-chan struct{} // closed when its latest action has returned; nil before the first
 	reservation    *time.Timer     // runs while the member is reserved; nil if it never was
+	release        func()          // of Session.Hold; set while the program has the handle and the key exists
 }
 
 // newMember returns a member that has no key yet, and waits for the end of a phase.
@@ -55,8 +56,36 @@ func (sw *sharedWatch) newMember(ctx context.Context, b *base, phase uint64) *me
 	return m
 }
 
+// hold makes Close give the member its stop time, until the program gives it up or its key is gone. A member of a broken
+// barrier still counts, because the next generation waits only for its key.
+func (m *member) hold() error {
+	sw := m.watch
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if m.state.keyGone {
+		return nil
+	}
+	release, err := sw.session.Hold()
+	if err != nil {
+		return sw.lost(err)
+	}
+	m.release = release
+	return nil
+}
+
+// releaseHold undoes hold. It may be called again.
+func (m *member) releaseHold() {
+	m.watch.mu.Lock()
+	defer m.watch.mu.Unlock()
+	if m.release != nil {
+		m.release()
+		m.release = nil
+	}
+}
+
 // detach removes the member from the shared watch, so that it gets no more events. It may be called again.
 func (m *member) detach() {
+	m.releaseHold()
 	sw := m.watch
 	sw.mu.Lock()
 	_, attached := sw.members[m.id]

@@ -130,6 +130,9 @@ func (g *Registered) Context() context.Context { return g.member.ctx }
 // [client.ErrUncertain] the member may have arrived. Call Arrive again: if that arrival has completed the phase, it
 // returns that phase and does not arrive in the next one.
 func (g *Registered) Arrive(ctx context.Context) (uint64, error) {
+	if err := g.member.failIfPanicking(ctx); err != nil {
+		return 0, err
+	}
 	var a pendingArrival
 	if err := g.arrive(ctx, &a); err != nil {
 		if a.sent {
@@ -186,8 +189,7 @@ func (m *member) confirmArrival(ctx context.Context, phase uint64) error {
 }
 
 // ArriveAndDeregister ends the membership, so that other members no longer wait for it. If the member was already lost,
-// it returns that error. If ctx ends first, it returns ctx's error with [client.ErrUncertain], and the key is removed
-// in the background. It is a request.
+// it returns that error. It treats ctx and a panic as [Party.Leave] does. It is a request.
 func (g *Registered) ArriveAndDeregister(ctx context.Context) error { return g.member.leave(ctx) }
 
 // Fail reports that this member's work has failed: it breaks the phase and ends the membership, as [Inside.Fail] does. It
