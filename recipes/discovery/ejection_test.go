@@ -22,7 +22,7 @@ import (
 )
 
 // fakeSource is a store in virtual time: what is sent to it is read, or comes as an
-// event.
+// event. Its reader has no permission for the health markers.
 type fakeSource struct {
 	rev     client.Revision
 	kvs     []client.KV
@@ -38,16 +38,15 @@ func newFakeSource(ids ...string) *fakeSource {
 	return f
 }
 
-func (f *fakeSource) Get(context.Context, string, ...client.GetOption) (*client.GetResult, error) {
-	if f.denied.Load() {
+func (f *fakeSource) Get(_ context.Context, key string, _ ...client.GetOption) (*client.GetResult, error) {
+	if f.denied.Load() || key != "s/" {
 		return nil, client.ErrPermissionDenied
 	}
 	return &client.GetResult{Revision: f.rev, KVs: f.kvs}, nil
 }
 
-func (f *fakeSource) Epoch() uint64        { return 0 }
-func (f *fakeSource) Trouble() error       { return nil }
-func (f *fakeSource) Logger() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func (f *fakeSource) Epoch() uint64  { return 0 }
+func (f *fakeSource) Trouble() error { return nil }
 
 func (f *fakeSource) WatchBatches(ctx context.Context, _ string, _ ...client.WatchOption) iter.Seq2[client.WatchBatch, error] {
 	return func(yield func(client.WatchBatch, error) bool) {
@@ -90,7 +89,7 @@ func inBubble(t *testing.T, src *fakeSource, e Ejection, f func(t *testing.T, p 
 	bubble.Test(t, func(t *testing.T) {
 		src.batches = make(chan client.WatchBatch)
 		o := providerOptions{watch: watchOptions{keepLost: defaultKeepLost}, ejection: e}
-		p := newProvider(src, "s", RoundRobin[struct{}](), o)
+		p := newProvider(src, slog.New(slog.DiscardHandler), "s", RoundRobin[struct{}](), o)
 		defer p.Close()
 		synctest.Wait()
 		f(t, p)

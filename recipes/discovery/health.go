@@ -2,11 +2,11 @@ package discovery
 
 import (
 	"context"
+	"sync"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/backoff"
-	"github.com/latchkey-go/latchkey/recipes/internal/callback"
-	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 )
 
 const (
@@ -31,7 +31,7 @@ type Health struct {
 	Rise int
 }
 
-// withDefaults fills in the defaults, and makes Check return within Timeout.
+// withDefaults fills in the defaults.
 func (h Health) withDefaults() Health {
 	if h.Every <= 0 {
 		h.Every = defaultHealthEvery
@@ -45,54 +45,33 @@ func (h Health) withDefaults() Health {
 	if h.Rise <= 0 {
 		h.Rise = defaultHealthRise
 	}
-	if check := h.Check; check != nil {
-		limited := callback.Limited(h.Timeout, func(ctx context.Context, _ struct{}) error { return check(ctx) })
-		h.Check = func(ctx context.Context) error { return limited(ctx, struct{}{}) }
-	}
 	return h
 }
 
-// pass runs checks until one succeeds. If ctx ends first, it returns the last failure. It keeps the marker meanwhile.
-func (h Health) pass(ctx context.Context, marker *unhealthy.Marker) error {
-	defer marker.Clear()
-	var failure error
-	for {
-		err := h.Check(ctx)
-		if err == nil {
-			return nil
-		}
-		if failure == nil || ctx.Err() == nil {
-			failure = err
-		}
-		marker.Fail(failure)
-		if !backoff.Sleep(ctx, h.Every) {
-			return failure
-		}
-	}
+// newChecker returns the checker of WithHealth, or nil.
+func (r *Registration[M]) newChecker(o registerOptions) *healthcheck.Checker {
+	return healthcheck.New(healthcheck.Config{
+		Policy:  healthcheck.Policy(o.health),
+		Subject: r.subject(),
+		Failed:  "health check failed; instance is deregistered",
+		Passed:  "health check passed; instance is registered again",
+		Kind:    lastfailure.Service,
+		Session: o.session,
+		ID:      r.id,
+	})
 }
 
-// run checks an instance that is up until ctx ends. It calls tell with the last failure
-// when the instance goes down, and with nil when it is up again. It keeps the marker in between.
-func (h Health) run(ctx context.Context, marker *unhealthy.Marker, tell func(failure error)) {
-	defer marker.Clear()
-	up, streak := true, 0 // streak counts consecutive results that contradict up
-	for backoff.Sleep(ctx, h.Every) {
-		err := h.Check(ctx)
-		if ctx.Err() != nil {
-			return
+// watchHealth withdraws the instance while it is unhealthy. stop does not wait for a check that hangs.
+func (r *Registration[M]) watchHealth(checker *healthcheck.Checker) (stop func()) {
+	ctx, cancel := context.WithCancel(r.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for failure := range checker.Changes(ctx) {
+			r.key.Hide(failure != nil)
 		}
-		if !up && err != nil {
-			marker.Fail(err)
-		}
-		if (err == nil) == up {
-			streak = 0
-			continue
-		}
-		streak++
-		if up && streak >= h.Fall || !up && streak >= h.Rise {
-			up, streak = !up, 0
-			tell(err)
-			marker.Clear()
-		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
 	}
 }

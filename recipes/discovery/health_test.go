@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 // told is a change of an instance's health.
@@ -19,20 +23,29 @@ type told struct {
 	at time.Duration
 }
 
+// checkerOf returns the checker of a registration with this health check.
+func checkerOf(c *client.Client, h Health) *healthcheck.Checker {
+	r := &Registration[int]{client: c, service: "s", id: "a"}
+	return r.newChecker(registerOptions{health: h.withDefaults()})
+}
+
 func TestHealthRun(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
 		start := time.Now()
 		sickFrom, sickUntil := 12*time.Second, 33*time.Second
-		h := Health{Every: 5 * time.Second, Rise: 2, Check: func(context.Context) error {
+		h := checkerOf(c, Health{Every: 5 * time.Second, Rise: 2, Check: func(context.Context) error {
 			if at := time.Since(start); at >= sickFrom && at < sickUntil {
 				return errors.New("sick")
 			}
 			return nil
-		}}.withDefaults()
+		}})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var got []told
-		h.run(ctx, nil, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
+		for err := range h.Changes(ctx) {
+			got = append(got, told{err == nil, time.Since(start)})
+		}
 		require.Equal(t, []told{{false, 20 * time.Second}, {true, 40 * time.Second}}, got)
 	})
 }
@@ -41,15 +54,18 @@ func TestHealthRun(t *testing.T) {
 // from running.
 func TestHealthTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
 		start := time.Now()
-		h := Health{Every: 5 * time.Second, Timeout: time.Second, Fall: 1, Check: func(ctx context.Context) error {
+		h := checkerOf(c, Health{Every: 5 * time.Second, Timeout: time.Second, Fall: 1, Check: func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
-		}}.withDefaults()
+		}})
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var got []told
-		h.run(ctx, nil, func(err error) { got = append(got, told{err == nil, time.Since(start)}) })
+		for err := range h.Changes(ctx) {
+			got = append(got, told{err == nil, time.Since(start)})
+		}
 		require.Equal(t, []told{{false, 6 * time.Second}}, got)
 	})
 }
@@ -57,34 +73,36 @@ func TestHealthTimeout(t *testing.T) {
 // One failure between successes is none.
 func TestHealthBlip(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
 		var n atomic.Int32 // the last check is not waited for
-		h := Health{Check: func(context.Context) error {
+		h := checkerOf(c, Health{Check: func(context.Context) error {
 			if n.Add(1)%2 == 0 {
 				return errors.New("blip")
 			}
 			return nil
-		}}.withDefaults()
+		}})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		h.run(ctx, nil, func(error) { t.Error("nothing to tell") })
+		require.Empty(t, slices.Collect(h.Changes(ctx)))
 		require.InDelta(t, 720, n.Load(), 1)
 	})
 }
 
 func TestHealthPass(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		c := fixture.Start(t).Client()
 		start, sick := time.Now(), errors.New("sick")
-		h := Health{Check: func(context.Context) error {
+		h := checkerOf(c, Health{Check: func(context.Context) error {
 			if time.Since(start) < 12*time.Second {
 				return sick
 			}
 			return nil
-		}}.withDefaults()
+		}})
 		ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
 		defer cancel()
-		require.Equal(t, sick, h.pass(ctx, nil))
+		require.ErrorIs(t, h.Await(ctx), sick)
 		require.Equal(t, 11*time.Second, time.Since(start))
-		require.NoError(t, h.pass(t.Context(), nil))
+		require.NoError(t, h.Await(t.Context()))
 		require.Equal(t, 16*time.Second, time.Since(start))
 	})
 }
@@ -100,17 +118,20 @@ func TestHealthMisbehaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
+				c := fixture.Start(t).Client()
 				var calls atomic.Int32
-				h := Health{Timeout: time.Second, Check: func(context.Context) error {
+				h := checkerOf(c, Health{Timeout: time.Second, Check: func(context.Context) error {
 					if calls.Add(1) <= 3 {
 						misbehave(t.Context().Done())
 					}
 					return nil
-				}}.withDefaults()
+				}})
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				var ups []bool
-				h.run(ctx, nil, func(err error) { ups = append(ups, err == nil) })
+				for err := range h.Changes(ctx) {
+					ups = append(ups, err == nil)
+				}
 				require.Equal(t, []bool{false, true}, ups)
 			})
 		})

@@ -55,6 +55,8 @@ type record struct {
 	Weight   uint32          `json:"weight,omitempty"`
 	State    string          `json:"state,omitempty"` // empty means up
 	By       string          `json:"by,omitempty"`    // the incarnation: random, another one for each registration
+
+	Withdrawn bool `json:"withdrawn,omitempty"` // the instance cannot serve, and is about to delete its key
 }
 
 func decodeRecord(value []byte) (record, error) {

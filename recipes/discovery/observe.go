@@ -12,3 +12,8 @@ var reporter = &report.Recipe{Name: hooks.Discovery, Attribute: "service", Lost:
 func (o *watchOptions) observe(c *client.Client, service string) {
 	o.trouble = append(o.trouble, func(err error) { reporter.For(c, service).Trouble("service discovery error", err) })
 }
+
+// subject reports the events of a registration.
+func (r *Registration[M]) subject() report.Subject {
+	return reporter.For(r.client, r.service).With("key", r.Key())
+}

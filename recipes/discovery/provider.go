@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -37,6 +38,7 @@ func WithEjection(e Ejection) ProviderOption {
 // Provider follows the instances of a service and picks one for each request. It is safe for concurrent use.
 type Provider[M any] struct {
 	src      source
+	log      *slog.Logger
 	service  string
 	strategy Strategy[M]
 	ejection Ejection
@@ -60,20 +62,19 @@ func NewProvider[M any](c *client.Client, service string, s Strategy[M], opts ..
 		opt.applyProvider(&o)
 	}
 	o.watch.observe(c, service)
-	return newProvider(c, service, s, o)
+	return newProvider(c, reporter.For(c, service).Log, service, s, o)
 }
 
 // source is the part of a [*client.Client] that a Provider uses.
 type source interface {
 	follow.Source
-	Logger() *slog.Logger
 	Trouble() error
 }
 
-func newProvider[M any](src source, service string, s Strategy[M], o providerOptions) *Provider[M] {
+func newProvider[M any](src source, log *slog.Logger, service string, s Strategy[M], o providerOptions) *Provider[M] {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Provider[M]{
-		src: src, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
+		src: src, log: log, service: service, strategy: s, ejection: o.ejection.withDefaults(), cancel: cancel,
 		ended: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}),
 		known: candidateSet[M]{byID: make(map[string]*Candidate[M])},
 	}
@@ -84,14 +85,14 @@ func newProvider[M any](src source, service string, s Strategy[M], o providerOpt
 // run follows the service until Close.
 func (p *Provider[M]) run(ctx context.Context, o watchOptions) {
 	defer close(p.ended)
-	report := o.reporter(p.src.Logger())
+	report := o.reporter(p.log)
 	refused := func(err error) {
 		p.fail(err)
 		report(ctx, err)
 	}
-	t := newTracker[M](p.service, o.keepLost, report)
+	t := newTracker[M](p.src, p.service, o.keepLost, report)
 	err := retry.Always(ctx, refused, func() error {
-		for deltas, err := range t.follow(ctx, p.src) {
+		for deltas, err := range t.follow(ctx) {
 			if err != nil {
 				return err
 			}
@@ -164,7 +165,8 @@ func (p *Provider[M]) update(t *tracker[M], deltas deltas[M]) {
 }
 
 // Pick chooses an instance for a request. The caller must call done with the request's error when it finishes. Errors
-// other than context.Canceled count toward the instance's ejection. Later calls to done do nothing. It is a wait.
+// other than context.Canceled count toward the instance's ejection, which is logged. Pass nil for an error that is the
+// service's regular response, such as "not found". Later calls to done do nothing. It is a wait.
 //
 // Pick waits only for the first read of the service. After that it needs no cluster: during an outage, or if all
 // instances are lost at once, it picks from the last known ones.
@@ -194,7 +196,7 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 		return in, nil, fmt.Errorf("pick an instance of %q: %w", p.service, p.why(ctx))
 	}
 	if mistake := keyMistake(p.strategy, key); mistake != "" {
-		p.warned.Do(func() { p.src.Logger().With("service", p.service).Warn(mistake) })
+		p.warned.Do(func() { p.log.Warn(mistake) })
 	}
 	c, err := p.choose(key, time.Now())
 	if err != nil {
@@ -202,7 +204,7 @@ func (p *Provider[M]) PickKey(ctx context.Context, key string) (in Instance[M], 
 	}
 	c.usage.inFlight.Add(1)
 	var once sync.Once
-	return c.Instance, func(err error) { once.Do(func() { p.done(c.usage, err) }) }, nil
+	return c.Instance, func(err error) { once.Do(func() { p.done(c, err) }) }, nil
 }
 
 // choose asks the strategy, without holding the lock.
@@ -245,13 +247,22 @@ func (p *Provider[M]) healthiestLocked(candidates []*Candidate[M], now time.Time
 	return prefer(candidates, func(c *Candidate[M]) bool { return !c.usage.conduct.failing(now) })
 }
 
-// done notes what became of a request.
-func (p *Provider[M]) done(u *usage, err error) {
-	u.inFlight.Add(-1)
+// done records the outcome of a request, and logs a penalty.
+func (p *Provider[M]) done(c *Candidate[M], err error) {
+	c.usage.inFlight.Add(-1)
 	if errors.Is(err, context.Canceled) {
 		return
 	}
 	now := time.Now()
+	penalty, until := p.record(c.usage, err, now)
+	if penalty != "" {
+		details := append([]any{"addr", c.Addr, "for", until.Sub(now)}, report.ErrorAttrs(err)...)
+		p.log.With("instance", c.ID).Warn(penalty, details...)
+	}
+}
+
+// record counts the outcome of a request. If that begins a penalty, it returns the log message and the penalty's end.
+func (p *Provider[M]) record(u *usage, err error, now time.Time) (penalty string, until time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -259,10 +270,10 @@ func (p *Provider[M]) done(u *usage, err error) {
 			p.holdOff = 0 // the others may have recovered too
 		}
 		u.conduct.success(now)
-		return
+		return "", time.Time{}
 	}
 	if !u.conduct.failure(now, p.ejection) {
-		return
+		return "", time.Time{}
 	}
 	pickable := p.known.pickable().items
 	ejected := 1 // with this one
@@ -271,15 +282,19 @@ func (p *Provider[M]) done(u *usage, err error) {
 			ejected++
 		}
 	}
-	var until time.Time
 	if ejected*100 > len(pickable)*p.ejection.Share {
+		if !u.conduct.failing(now) {
+			penalty = "requests to an instance fail; it stays in use so that not too many are ejected"
+		}
 		until = u.conduct.markFailing(now, p.ejection)
 	} else {
+		penalty = "instance is ejected because its requests fail"
 		until = u.conduct.eject(now, p.ejection)
 	}
 	if until.After(p.troubled) {
 		p.troubled = until
 	}
+	return penalty, until
 }
 
 // Instances returns the instances that can receive requests, including ejected ones, sorted by id. stale reports that

@@ -17,7 +17,6 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
-	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 )
 
 // defaultDrainTimeout is how long Drain waits for watchers.
@@ -37,7 +36,8 @@ type registerOptions struct {
 // the same cluster.
 func WithSession(s *client.Session) RegisterOption { return func(o *registerOptions) { o.session = s } }
 
-// WithHealth removes the instance from the service while its health check fails.
+// WithHealth withdraws the instance from the service while its health check fails. It then gets no calls, even if the
+// service has no other instance. The first result and each change of health are logged.
 func WithHealth(h Health) RegisterOption {
 	return func(o *registerOptions) { o.health = h.withDefaults() }
 }
@@ -61,9 +61,7 @@ type Registration[M any] struct {
 	by          string // the incarnation
 	drain       time.Duration
 	key         *ephemeral.Key
-
-	checks    sync.WaitGroup // the goroutine of the health check
-	endChecks context.CancelFunc
+	stopChecks  func() // ends the health checks, and waits for their goroutine
 
 	draining    chan struct{} // closed when the record says so
 	setDraining func()        // closes draining, once
@@ -73,7 +71,8 @@ type Registration[M any] struct {
 // UUID. ctx applies only to the call, which includes waiting for the first successful check with [WithHealth], and for
 // the id with [WithWait]. It is a wait.
 //
-// The registration restores itself after an outage, the loss of its session, or the deletion of its key.
+// The registration restores itself after an outage, the loss of its session, or the deletion of its key. A wildcard
+// address, such as "[::]:8080", is logged: callers would dial their own host.
 //
 // Errors include [ErrDuplicateID], [ErrName], ctx's error with the health check's last failure, and a rejected write. A
 // Register that gives up leaves no key.
@@ -105,38 +104,21 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 	if err != nil {
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
-	marker := &unhealthy.Marker{Client: c, Session: o.session, Kind: unhealthy.Service, Name: in.Service}
-	if o.health.Check != nil {
-		if err := o.health.pass(ctx, marker); err != nil {
-			return nil, fmt.Errorf("register %s: %w: %w", r.Key(), retry.Why(ctx), err)
-		}
+	r.warnIfWildcard(in.Addr)
+	checker := r.newChecker(o)
+	if err := checker.Await(ctx); err != nil {
+		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
 	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict,
-		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Last: drained,
+		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Last: drained, MarkHidden: setWithdrawn,
 		Recipe: reporter, Name: in.Service,
 	}, value)
 	if err != nil {
 		return nil, fmt.Errorf("register: %w", err)
 	}
-	checking, cancel := context.WithCancel(r.Context())
-	r.endChecks = cancel
-	if o.health.Check != nil {
-		r.checks.Go(func() { o.health.run(checking, marker, func(failure error) { r.setHealth(failure) }) })
-	}
+	r.stopChecks = r.watchHealth(checker)
 	return r, nil
-}
-
-// setHealth takes the instance out of the service after a failure, and puts it back
-// after nil.
-func (r *Registration[M]) setHealth(failure error) {
-	r.key.Hide(failure != nil)
-	subject := reporter.For(r.client, r.service).With("key", r.Key())
-	if failure != nil {
-		subject.Event("health check failed; instance is deregistered", failure)
-	} else {
-		subject.Log.Warn("health check passed; instance is registered again")
-	}
 }
 
 // owns reports whether this registration has written the value.
@@ -222,6 +204,9 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 		if in.Addr == "" {
 			return fmt.Errorf("update %s: Addr is empty: %w", r.Key(), client.ErrInvalid)
 		}
+		if in.Addr != rec.Addr {
+			r.warnIfWildcard(in.Addr)
+		}
 		in.State = rec.state()
 		*rec, err = recordOf(in, r.by)
 		return err
@@ -231,7 +216,12 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 // Drain marks the instance as draining, and then waits for [WithDrainTimeout] so that clients can notice and finish their
 // requests. The write is a request: if it fails or is not confirmed in time, Drain returns the error without that wait. It
 // returns ctx's error if ctx ends first. The caller must still Close the registration.
+//
+// During a panic, a deferred Drain withdraws the instance instead, as Close does.
 func (r *Registration[M]) Drain(ctx context.Context) error {
+	if lastfailure.Panicking() {
+		r.withdraw()
+	}
 	writing, cancel := retry.Bounded(ctx, r.client)
 	defer cancel()
 	if err := r.key.Update(writing, func(value []byte) ([]byte, error) { return drained(value), nil }); err != nil {
@@ -241,6 +231,12 @@ func (r *Registration[M]) Drain(ctx context.Context) error {
 		return retry.Why(ctx)
 	}
 	return nil
+}
+
+// withdraw takes the instance out of the service permanently, without an orderly exit.
+func (r *Registration[M]) withdraw() {
+	r.stopChecks()
+	r.key.Hide(true)
 }
 
 // drained returns the value of an instance with the state Draining.
@@ -258,17 +254,18 @@ func drained(value []byte) []byte {
 // and returns nil once the key is known to be gone. If it gives up first, it returns [client.ErrUncertain], and both steps
 // continue in the background. Later calls wait for the same deletion. Closing the client takes both steps too.
 //
-// A deferred Close that ends the registration during a panic also stores a failure for the console, even if ctx is canceled.
+// During a panic, a deferred Close withdraws the instance instead: watchers report it as lost, and send it no calls. It also
+// stores a failure for the console.
 func (r *Registration[M]) Close(ctx context.Context) error {
 	failed := r.Context().Err() == nil && lastfailure.Panicking()
 	if failed { // an earlier deferred call may have canceled ctx
 		var cancel context.CancelFunc
 		ctx, cancel = lifecycle.Final(ctx, r.client)
 		defer cancel()
+		r.withdraw()
 	}
-	r.endChecks()
 	err := r.key.Remove(ctx)
-	r.checks.Wait() // which does not wait for a check that hangs
+	r.stopChecks()
 	if failed && err == nil {
 		lastfailure.Record(ctx, r.client, lastfailure.Service, r.service, lastfailure.ErrPanicked)
 	}

@@ -26,7 +26,7 @@ func (f watchOption) applyProvider(o *providerOptions) { f(&o.watch) }
 // KeepLost keeps instances for d after a service has lost all of them, because they may only have failed to renew their
 // leases. A snapshot that would be empty is then Stale, and lists the instances lost within d, with the state Lost. A
 // new snapshot drops each one when its time is up. Zero disables this, and is Watch's default. A Provider's default is
-// 5 minutes.
+// 5 minutes. Instances that have drained, or have withdrawn with [WithHealth], are not kept.
 func KeepLost(d time.Duration) interface {
 	WatchOption
 	ProviderOption
@@ -55,7 +55,7 @@ type Snapshot[M any] struct {
 	Joined  []Instance[M] // new; in the first snapshot, all
 	Changed []Instance[M] // as they are now
 	Left    []Instance[M] // removed after draining
-	Lost    []Instance[M] // removed without draining: the session was lost or the health check failed
+	Lost    []Instance[M] // removed without draining: the session was lost, the health check failed, or it panicked
 	Invalid []string      // keys whose values do not decode
 
 	// Stale reports that the service has no instance, and that Instances holds the last known ones; see [KeepLost].
@@ -80,8 +80,8 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 	}
 	o.observe(c, service)
 	return func(yield func(Snapshot[M], error) bool) {
-		t := newTracker[M](service, o.keepLost, o.reporter(reporter.For(c, service).Log))
-		for deltas, err := range t.follow(ctx, c) {
+		t := newTracker[M](c, service, o.keepLost, o.reporter(reporter.For(c, service).Log))
+		for deltas, err := range t.follow(ctx) {
 			if err != nil {
 				yield(Snapshot[M]{}, err)
 				return
@@ -115,7 +115,7 @@ func Losses[M any](ctx context.Context, c *client.Client, service string) iter.S
 	var o watchOptions
 	o.observe(c, service)
 	return func(yield func(Instance[M], error) bool) {
-		for deltas, err := range newTracker[M](service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx, c) {
+		for deltas, err := range newTracker[M](c, service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx) {
 			if err != nil {
 				yield(Instance[M]{}, err)
 				return

@@ -12,11 +12,11 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/fence"
+	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 	"github.com/latchkey-go/latchkey/recipes/internal/leasedkey"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
-	"github.com/latchkey-go/latchkey/recipes/internal/unhealthy"
 	"github.com/latchkey-go/latchkey/recipes/internal/waitqueue"
 )
 
@@ -34,8 +34,8 @@ type Election[T any] struct {
 	codec   client.Codec[T]
 	session *client.Session // nil for the client's own
 	record  record
-	health  health
-	err     error // what is wrong with the name or the options; each call returns it
+	health  *healthcheck.Checker // nil without WithHealth
+	err     error                // what is wrong with the name or the options; each call returns it
 
 	replaced atomic.Bool // no earlier candidate with our identity is left to look for
 	last     localTerm
@@ -48,11 +48,14 @@ func New[T any](c *client.Client, name string, opts ...Option) *Election[T] {
 		opt(&o)
 	}
 	e := &Election[T]{
-		client: c, name: name, keys: keys(name), scope: lifecycle.For(c, name), session: o.session, health: o.health,
+		client: c, name: name, keys: keys(name), scope: lifecycle.For(c, name), session: o.session,
 		record: record{
 			ID: naming.Truncate(o.identity, identityBytesMax), Digest: naming.Digest(o.identity, identityBytesMax),
 			Priority: o.priority, Preempts: o.preempt,
 		},
+	}
+	if o.health.Check != nil {
+		e.health = e.newChecker(o.health)
 	}
 	e.codec, e.err = codecOf[T](o.codec)
 	if err := naming.CheckContended(ErrName, name); err != nil {
@@ -105,21 +108,10 @@ func (e *Election[T]) encode(val T) ([]byte, error) {
 	return bytes.Clone(b), err // it may be the caller's buffer, and is kept for later campaigns
 }
 
-// reportHealth reports that a failure keeps the candidate out of the election, or after nil that it is back.
-func (e *Election[T]) reportHealth(failure error) {
-	subject := reporter.For(e.client, e.name)
-	if failure != nil {
-		subject.Event("health check failed; candidate does not campaign", failure)
-	} else {
-		subject.Log.Warn("health check passed; candidate campaigns again")
-	}
-}
-
 // stand is one candidacy. It ends with errPassed when the turn came and was
-// passed to another, and with ErrUnhealthy when the candidate fell ill.
+// passed to another, and with ErrUnhealthy when its health check failed.
 func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T], error) {
-	marker := &unhealthy.Marker{Client: e.client, Session: e.session, Kind: unhealthy.Election, Name: e.name}
-	if err := e.health.await(ctx, marker, e.reportHealth); err != nil {
+	if err := e.health.Await(ctx); err != nil {
 		return nil, err
 	}
 	s, err := e.open(ctx)
@@ -134,8 +126,8 @@ func (e *Election[T]) stand(ctx context.Context, proposal []byte) (*Leadership[T
 	var checker sync.WaitGroup
 	defer checker.Wait()
 	defer cancel(nil)
-	if e.health.check != nil {
-		checker.Go(func() { e.health.watch(standing, cancel) })
+	if e.health != nil {
+		checker.Go(func() { e.watchHealth(standing, cancel) })
 	}
 	line := &line{claim: l.claim, keys: e.keys, own: s.ID().String(), record: e.record}
 	err = l.claim.Run(standing, func(ctx context.Context) error {

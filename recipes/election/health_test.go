@@ -12,35 +12,42 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 var errSick = errors.New("sick")
+
+// checked returns an election with a health check.
+func checked(t *testing.T, interval time.Duration, check func(context.Context) error) *Election[string] {
+	return New[string](fixture.Start(t).Client(), "e", WithHealth(check, interval))
+}
 
 // A candidate waits until it is healthy, and looks once in each interval.
 func TestHealthIsAwaited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		checks := 0
-		h := health{interval: 3 * time.Second, check: func(context.Context) error {
+		h := checked(t, 3*time.Second, func(context.Context) error {
 			if checks++; checks < 5 {
 				return errSick
 			}
 			return nil
-		}}
+		})
 		begin := time.Now()
-		require.NoError(t, h.await(t.Context(), nil, func(error) {}))
+		require.NoError(t, h.health.Await(t.Context()))
 		require.Equal(t, 5, checks)
 		require.Equal(t, 4*3*time.Second, time.Since(begin))
-		require.NoError(t, health{}.await(t.Context(), nil, func(error) {}), "without a check, everybody is healthy")
+		require.NoError(t, checked(t, 0, nil).health.Await(t.Context()), "without a check, everybody is healthy")
 	})
 }
 
 func TestHealthIsAwaitedWithinTheContext(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		e := checked(t, time.Hour, func(context.Context) error { return errSick })
 		why := errors.New("had enough")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 10*time.Second, why)
 		defer cancel()
 		begin := time.Now()
-		err := health{interval: time.Hour, check: func(context.Context) error { return errSick }}.await(ctx, nil, func(error) {})
+		err := e.health.Await(ctx)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorIs(t, err, why)
 		require.ErrorIs(t, err, ErrUnhealthy)
@@ -54,18 +61,18 @@ func TestHealthIsWatched(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		told := make(chan error, 2)
 		var n atomic.Int32 // a check that times out is not waited for
-		go health{check: func(ctx context.Context) error {
+		go checked(t, 0, func(ctx context.Context) error {
 			if n.Add(1) == 4 {
 				<-ctx.Done()
 				return ctx.Err()
 			}
 			return nil
-		}}.watch(t.Context(), func(err error) { told <- err })
+		}).watchHealth(t.Context(), func(err error) { told <- err })
 		begin := time.Now()
 		err := <-told
 		require.ErrorIs(t, err, ErrUnhealthy)
 		require.ErrorContains(t, err, context.DeadlineExceeded.Error())
-		require.Equal(t, 5*healthInterval, time.Since(begin), "the fourth check, and the time it had")
+		require.Equal(t, 5*defaultHealthInterval, time.Since(begin), "the fourth check, and the time it had")
 		time.Sleep(time.Hour)
 		require.EqualValues(t, 4, n.Load(), "nobody asks any more")
 		require.Empty(t, told)
@@ -77,11 +84,11 @@ func TestHealthIsWatched(t *testing.T) {
 func TestHealthIsWatchedWhileItMatters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		health{check: func(ctx context.Context) error {
+		checked(t, 0, func(ctx context.Context) error {
 			cancel()
 			<-ctx.Done()
 			return ctx.Err()
-		}}.watch(ctx, func(error) { t.Error("told") })
+		}).watchHealth(ctx, func(error) { t.Error("told") })
 		time.Sleep(time.Hour)
 	})
 }
@@ -111,7 +118,7 @@ func TestStepDownSaysHowTheCheckFailed(t *testing.T) {
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			var request *StepDown
-			health{check: check}.watch(t.Context(), func(err error) { require.ErrorAs(t, err, &request) })
+			checked(t, 0, check).watchHealth(t.Context(), func(err error) { require.ErrorAs(t, err, &request) })
 			require.Equal(t, ErrUnhealthy, request.Kind)
 			require.Regexp(t, reason, request.Reason)
 		})
@@ -126,8 +133,8 @@ func TestHungChecksAreBounded(t *testing.T) {
 		var checks atomic.Int32
 		unblock := make(chan struct{})
 		defer close(unblock)
-		err := health{check: func(context.Context) error { checks.Add(1); <-unblock; return nil }}.await(ctx, nil, func(error) {})
+		err := checked(t, 0, func(context.Context) error { checks.Add(1); <-unblock; return nil }).health.Await(ctx)
 		require.ErrorIs(t, err, ErrUnhealthy)
-		require.EqualValues(t, hungChecksMax, checks.Load())
+		require.EqualValues(t, 8, checks.Load())
 	})
 }

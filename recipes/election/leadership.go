@@ -83,8 +83,8 @@ func (l *Leadership[T]) begin(line *line) {
 	l.election.last.set(l.ctx, l.Valid)
 	context.AfterFunc(l.asked, func() { l.claim.Go(l.warnIfUnread) })
 	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line) })
-	if health := l.election.health; health.check != nil {
-		l.claim.Go(func(ctx context.Context) { health.watch(ctx, l.stepDown) })
+	if l.election.health != nil {
+		l.claim.Go(func(ctx context.Context) { l.election.watchHealth(ctx, l.stepDown) })
 	}
 }
 

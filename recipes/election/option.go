@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 )
 
 // identityBytesMax bounds what WithIdentity takes.
@@ -20,7 +21,7 @@ type options struct {
 	identity string
 	priority int
 	preempt  bool
-	health   health
+	health   healthcheck.Policy
 }
 
 // WithSession uses s instead of the client's default session. It must belong to the same cluster. Run ends when s does,
@@ -55,9 +56,14 @@ func WithPreempt() Option { return func(o *options) { o.preempt = true } }
 // WithHealth lets the candidate campaign only while check returns nil. check runs before each campaign and then every
 // interval (one second if zero). It fails if it panics, calls runtime.Goexit, or has not returned after one interval,
 // when its context ends. An unhealthy candidate leaves the queue until it recovers, and an unhealthy leader is asked to
-// step down.
+// step down. The first result and each change of health are logged.
 func WithHealth(check func(ctx context.Context) error, interval time.Duration) Option {
-	return func(o *options) { o.health = health{check: check, interval: interval} }
+	if interval <= 0 {
+		interval = defaultHealthInterval
+	}
+	return func(o *options) {
+		o.health = healthcheck.Policy{Check: check, Every: interval, Timeout: interval, Fall: 1, Rise: 1}
+	}
 }
 
 // codecOf returns the codec for values of type T.

@@ -72,3 +72,25 @@ func TestCampaignThatWaitsForHealthCountsForIsLeader(t *testing.T) {
 		require.NotContains(t, warnings(), "has not campaigned")
 	})
 }
+
+func TestOneFailedHealthCheckOfALeaderIsLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		c, warnings := fixture.Start(t).WarningClient()
+		var checks atomic.Int32
+		e := election.New[string](c, "a", election.WithHealth(func(context.Context) error {
+			if checks.Add(1) == 3 {
+				return errors.New("disk is slow")
+			}
+			return nil
+		}, 0))
+		l, err := e.Campaign(t.Context(), "")
+		require.NoError(t, err)
+		<-l.StepDownRequested()
+		require.NoError(t, l.Resign(t.Context()))
+		require.Regexp(t, "^.*health check failed.*disk is slow.*\n$", warnings())
+		_, err = e.Campaign(t.Context(), "")
+		require.NoError(t, err)
+		require.Regexp(t, "^.*health check passed.*\n$", warnings())
+	})
+}

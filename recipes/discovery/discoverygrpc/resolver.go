@@ -17,11 +17,13 @@
 //   - If there are no instances, a call fails at once unless it waits for readiness.
 //   - A service that has lost all its instances keeps them for 5 minutes, or until one registers, as in a
 //     [discovery.Provider]. After an outage of the cluster they may only need time to register again. Pass
-//     [discovery.KeepLost] to [Watching] for another time, or zero for none. Instances that have drained are not kept.
+//     [discovery.KeepLost] to [Watching] for another time, or zero for none. Instances that have drained, or have
+//     withdrawn with [discovery.WithHealth], are not kept.
 //   - During an outage a connection uses the instances that it knows. gRPC stops the resolver of an idle connection, by
 //     default after 30 minutes. If the service cannot be read within half a second of the next call, the connection gets
 //     the instances that its builder saw last. With grpc.WithIdleTimeout(0) those are always current.
-//     If the service then turns out to be empty, the connection keeps them for 5 minutes, whatever KeepLost says.
+//     If the service then turns out to be empty, the connection keeps those that have not withdrawn for 5 minutes,
+//     whatever KeepLost says.
 //   - The policy round_robin divides calls among the connected instances in proportion to their weights.
 //
 // # Balancers
@@ -50,6 +52,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
+	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -212,7 +215,9 @@ func (w *watcher) report(ctx context.Context) {
 	}
 	late := time.After(patience)
 	var current known
-	var expired <-chan time.Time // set while current is kept although the service is empty
+	var expired <-chan time.Time        // set while current is kept although the service is empty
+	var markers healthcheck.MarkerWatch // runs while expired is set
+	defer markers.Stop()
 	for resolved := false; ; {
 		var k known
 		var ok bool
@@ -221,8 +226,11 @@ func (w *watcher) report(ctx context.Context) {
 		case k, ok = <-w.latest:
 			if k.first && len(k.instances) == 0 && len(current.instances) > 0 {
 				expired = time.After(defaultKeepLost)
+				markers.Start(ctx, w.builder.client, w.service)
 				continue
 			}
+		case withdrawn := <-markers.C:
+			current = w.drop(current, withdrawn.Has)
 		case <-expired:
 			ok = true
 		case err = <-w.troubles:
@@ -237,6 +245,7 @@ func (w *watcher) report(ctx context.Context) {
 			resolved = true
 			current = k
 			expired = nil
+			markers.Stop()
 			// An error means that the balancer rejects the state, such as an empty one. The
 			// next change is reported anyway.
 			_ = w.conn.UpdateState(stateOf(k.instances))
@@ -244,6 +253,16 @@ func (w *watcher) report(ctx context.Context) {
 			w.conn.ReportError(fmt.Errorf("discovery of %q: %w", w.service, err))
 		}
 	}
+}
+
+// drop returns k without the instances that have withdrawn, and tells gRPC if there are any.
+func (w *watcher) drop(k known, withdrawn func(id string) bool) known {
+	rest := slices.DeleteFunc(slices.Clone(k.instances), func(in discovery.Instance[json.RawMessage]) bool { return withdrawn(in.ID) })
+	if len(rest) < len(k.instances) {
+		k.instances = rest
+		_ = w.conn.UpdateState(stateOf(rest)) // see report
+	}
+	return k
 }
 
 // stateOf lists the instances to send requests to twice: as endpoints, and as addresses

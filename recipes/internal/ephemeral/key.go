@@ -55,8 +55,11 @@ type Config struct {
 	// adopted. It must not block or call the Key.
 	Changed func(value []byte)
 	// Last, if set, returns the value to store before Remove or Client.Close deletes the key, so that watchers see an
-	// orderly exit. It is not used after a failed Create, and must not be user code.
+	// orderly exit. It is not used after a failed Create or Hide, and must not be user code.
 	Last func(value []byte) []byte
+	// MarkHidden, if set, adds a mark to a value or removes it. Hide stores the marked value before it deletes the key,
+	// so that watchers can tell that from a loss. It must not be user code.
+	MarkHidden func(value []byte, hidden bool) []byte
 	// Recipe, if set, reports the key and its trouble to the client's hooks, under Name.
 	Recipe *report.Recipe
 	// Name is the service or group. A Key is not written before the client's abandoned removals of that name have ended.
@@ -110,6 +113,9 @@ func Start(cfg Config, value []byte) *Key {
 	if cfg.Changed == nil {
 		cfg.Changed = func([]byte) {}
 	}
+	if cfg.MarkHidden == nil {
+		cfg.MarkHidden = func(value []byte, _ bool) []byte { return value }
+	}
 	k := &Key{
 		cfg: cfg, scope: lifecycle.For(cfg.Client, cmp.Or(cfg.Name, cfg.Key)), gone: make(chan struct{}), changed: make(chan struct{}),
 		state: state{value: value, version: 1}, interrupt: func() {},
@@ -145,7 +151,7 @@ func Create(ctx context.Context, cfg Config, value []byte) (*Key, error) {
 	}
 	if err != nil {
 		k.edit(func(s *state) { s.failed = true })
-		_ = k.Remove(ctx) // the caller needs the first error
+		_ = k.startRemoval().Wait(ctx) // the caller needs the first error
 		return nil, err
 	}
 	return k, nil
@@ -260,9 +266,7 @@ func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error
 // first, the error is also client.ErrUncertain, and the removal continues in the background. Further calls wait for the
 // same removal.
 func (k *Key) Remove(ctx context.Context) error {
-	removal := k.removal() // first, so that Client.Close waits for what the end of the Key starts
-	k.end(k.cfg.Removed)
-	err := removal.Wait(ctx)
+	err := k.startRemoval().Wait(ctx)
 	if err == nil {
 		return k.removeErr
 	}
@@ -270,6 +274,15 @@ func (k *Key) Remove(ctx context.Context) error {
 		err = fmt.Errorf("%w: %w", err, s.err)
 	}
 	return fmt.Errorf("remove key %q: %w", k.cfg.Key, err)
+}
+
+// Discard is Remove, but does not wait.
+func (k *Key) Discard() { k.startRemoval().Abandon() }
+
+func (k *Key) startRemoval() *lifecycle.Task {
+	removal := k.removal() // first, so that Client.Close waits for what the end of the Key starts
+	k.end(k.cfg.Removed)
+	return removal
 }
 
 // finish ends the pending update, if there is one.

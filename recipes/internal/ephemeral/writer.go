@@ -89,7 +89,7 @@ func (w *writer) maintain(ctx context.Context) error {
 		case w.ctx.Err() != nil:
 			return nil
 		case want.hidden:
-			done, err = w.delete()
+			done, err = w.hide()
 		case w.stored.ModRevision != 0 && !w.ours():
 			if !w.conflict(w.stored) {
 				return nil
@@ -213,6 +213,24 @@ func (w *writer) put(value []byte) (done bool, err error) {
 	return true, nil
 }
 
+// hide makes one attempt to mark the key and delete it. Its results are as put's.
+func (w *writer) hide() (done bool, err error) {
+	if w.ours() {
+		done, err = w.put(w.marked(w.stored.Value))
+		if !done && !isRefusal(err) { // a full store must not keep the key visible
+			return false, err
+		}
+	}
+	return w.delete()
+}
+
+func (w *writer) marked(value []byte) []byte { return w.cfg.MarkHidden(value, true) }
+
+// isRefusal reports whether err is a response of the cluster that a prompt retry would not change.
+func isRefusal(err error) bool {
+	return err != nil && (!client.IsTransient(err) || errors.Is(err, client.ErrNoSpace))
+}
+
 // delete makes one attempt to delete the key if it is ours. Its results are as put's.
 func (w *writer) delete() (done bool, err error) {
 	if !w.unsure && !w.ours() {
@@ -266,6 +284,9 @@ func (w *writer) observe(kv client.KV) {
 		w.patient = true // a predecessor's key, which expires with its lease
 	}
 	edited := ours && !restored && kv.Version > 1 && w.cfg.Owns != nil
+	if edited {
+		kv.Value = w.cfg.MarkHidden(kv.Value, false) // the mark is never adopted
+	}
 	w.publish(func(s *state) {
 		if wasOurs && !ours && !s.hidden {
 			s.losses++
@@ -301,7 +322,7 @@ func (w *writer) report(want state, err error, interrupted bool) error {
 	if want.update != nil && errors.Is(err, client.ErrUncertain) {
 		want.update.uncertain = true
 	}
-	refused := !interrupted && (!client.IsTransient(err) || errors.Is(err, client.ErrNoSpace))
+	refused := !interrupted && isRefusal(err)
 	w.publish(func(s *state) {
 		if !refused || s.update == nil || s.update != want.update {
 			s.tried, s.err, s.refused = want.version, err, refused
@@ -370,8 +391,12 @@ func (w *writer) awaitChange(ctx context.Context) error {
 func (w *writer) remove(ctx context.Context) {
 	s, _ := w.snapshot()
 	orderly := errors.Is(context.Cause(w.ctx), w.cfg.Removed) || w.cfg.Client.Closed()
-	if w.cfg.Last != nil && !s.failed && orderly {
-		_ = retry.Do(ctx, w.putLast) // if the cluster refuses it, watchers see a loss
+	// If the cluster refuses the last value, watchers see a loss.
+	switch {
+	case s.hidden:
+		_ = retry.Do(ctx, func() error { return w.putLast(w.marked) })
+	case w.cfg.Last != nil && !s.failed && orderly:
+		_ = retry.Do(ctx, func() error { return w.putLast(w.cfg.Last) })
 	}
 	err := retry.Always(ctx, w.warn, w.deleteOurs)
 	if err != nil { // that of the last attempt; an earlier one may have been applied
@@ -383,10 +408,10 @@ func (w *writer) remove(ctx context.Context) {
 	}
 }
 
-// putLast stores what Config.Last makes of the value, if the key is ours.
-func (w *writer) putLast() error {
+// putLast stores what last makes of the value, if the key is ours.
+func (w *writer) putLast(last func([]byte) []byte) error {
 	for w.ours() {
-		value := w.cfg.Last(w.stored.Value)
+		value := last(w.stored.Value)
 		done, err := w.put(value)
 		if err != nil {
 			return err
