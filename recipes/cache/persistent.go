@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
 
@@ -141,6 +142,8 @@ func (p *Persistent[T]) Wait(ctx context.Context) error {
 //
 // If a recent write got no response, a key that appears within 30 s is also deleted.
 func (p *Persistent[T]) Close(ctx context.Context) error {
+	ctx, stop := lifecycle.GivingUp(ctx, p.client, p.key.Context())
+	defer stop()
 	ctx, cancel := retry.Bounded(ctx, p.client)
 	defer cancel()
 	if err := p.key.Remove(ctx); ctx.Err() != nil && errors.Is(err, ctx.Err()) {

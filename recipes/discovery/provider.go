@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -256,7 +257,7 @@ func (p *Provider[M]) done(c *Candidate[M], err error) {
 	now := time.Now()
 	penalty, until := p.record(c.usage, err, now)
 	if penalty != "" {
-		details := append([]any{"addr", c.Addr, "for", until.Sub(now)}, report.ErrorAttrs(err)...)
+		details := append([]any{"addr", c.Addr, "for", until.Sub(now)}, report.ErrorAttrs(callback.Checked(err))...)
 		p.log.With("instance", c.ID).Warn(penalty, details...)
 	}
 }

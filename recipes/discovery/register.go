@@ -110,7 +110,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
 	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
-		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict,
+		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict, Exclusive: true,
 		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Last: drained, MarkHidden: setWithdrawn,
 		Recipe: reporter, Name: in.Service,
 	}, value)
@@ -178,6 +178,9 @@ func (r *Registration[M]) Registered() bool { return r.key.Status().Rev != 0 }
 // Context returns a context that lasts as long as the registration. Losing the default session or the key does not end
 // it, because both are restored. Its cause is [ErrClosed] after Close, a [*DuplicateError] if another instance has
 // taken the id, or the error that ended the client or a session given by WithSession.
+//
+// When the client or that session is closed, the id stays taken until Close, at most for the session's stop time. An id is no
+// lock, however: after the loss of the default session, another instance can take it before this context ends.
 func (r *Registration[M]) Context() context.Context { return r.key.Context() }
 
 // Draining returns a channel that is closed when the instance starts draining, by [Registration.Drain] or an operator's
@@ -215,14 +218,17 @@ func (r *Registration[M]) Update(ctx context.Context, f func(in *Instance[M]) er
 
 // Drain marks the instance as draining, and then waits for [WithDrainTimeout] so that clients can notice and finish their
 // requests. The write is a request: if it fails or is not confirmed in time, Drain returns the error without that wait. It
-// returns ctx's error if ctx ends first. The caller must still Close the registration.
+// returns ctx's error if ctx ends first, but marks the instance even if ctx has already ended. The caller must still
+// Close the registration.
 //
 // During a panic, a deferred Drain withdraws the instance instead, as Close does.
 func (r *Registration[M]) Drain(ctx context.Context) error {
 	if lastfailure.Panicking() {
 		r.withdraw()
 	}
-	writing, cancel := retry.Bounded(ctx, r.client)
+	writing, stop := lifecycle.GivingUp(ctx, r.client, r.Context())
+	defer stop()
+	writing, cancel := retry.Bounded(writing, r.client)
 	defer cancel()
 	if err := r.key.Update(writing, func(value []byte) ([]byte, error) { return drained(value), nil }); err != nil {
 		return err
@@ -252,16 +258,16 @@ func drained(value []byte) []byte {
 
 // Close marks the instance as draining, so that watchers do not report it as lost, and deletes its key. It is a request,
 // and returns nil once the key is known to be gone. If it gives up first, it returns [client.ErrUncertain], and both steps
-// continue in the background. Later calls wait for the same deletion. Closing the client takes both steps too.
+// continue in the background. Later calls wait for the same deletion. Closing the client takes both steps too. ctx may be
+// the registration's own, or have ended.
 //
 // During a panic, a deferred Close withdraws the instance instead: watchers report it as lost, and send it no calls. It also
 // stores a failure for the console.
 func (r *Registration[M]) Close(ctx context.Context) error {
 	failed := r.Context().Err() == nil && lastfailure.Panicking()
-	if failed { // an earlier deferred call may have canceled ctx
-		var cancel context.CancelFunc
-		ctx, cancel = lifecycle.Final(ctx, r.client)
-		defer cancel()
+	ctx, cancel := lifecycle.GivingUp(ctx, r.client, r.Context()) // for storing the failure too
+	defer cancel()
+	if failed {
 		r.withdraw()
 	}
 	err := r.key.Remove(ctx)

@@ -34,7 +34,7 @@ func TestIsLeaderWithoutACampaignIsLogged(t *testing.T) {
 
 func TestUnreadStepDownIsLogged(t *testing.T) {
 	t.Parallel()
-	for read, want := range map[bool]string{true: "^$", false: "StepDownRequested.*disk failed"} {
+	for read, want := range map[bool]string{true: "^.*health check failed.*\n$", false: "StepDownRequested.*disk failed"} {
 		bubble.Test(t, func(t *testing.T) {
 			m := fixture.Start(t)
 			c, warnings := m.WarningClient()

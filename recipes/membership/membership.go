@@ -131,7 +131,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 	}
 	m.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
-		Recipe: reporter, Name: group,
+		Exclusive: true, Recipe: reporter, Name: group,
 	}, editRecord(nil, func(r *record) { r.Meta, r.Even, r.By = encoded, o.even, m.by }))
 	if errors.Is(err, ErrDuplicateID) && o.conflict == ephemeral.Fail {
 		return nil, fmt.Errorf("join: %w; after a crash, WithWait waits until the old membership expires", err)
@@ -175,6 +175,9 @@ func (m *Member[M]) Present() bool { return m.key.Status().Rev != 0 }
 // Context returns a context that lasts as long as the membership. Losing the default session or the key does not end
 // it, because both are restored. Its cause is [ErrLeft] after Leave, [ErrDuplicateID] if another member has taken the
 // id, or the error that ended the client or a session given by WithSession.
+//
+// When the client or that session is closed, the id stays taken until Leave, at most for the session's stop time. An id is no
+// lock, however: after the loss of the default session, another member can take it before this context ends.
 func (m *Member[M]) Context() context.Context { return m.key.Context() }
 
 // Update replaces the member's metadata, and returns once it is stored. If ctx ends first, the error can be
@@ -191,6 +194,7 @@ func (m *Member[M]) Update(ctx context.Context, meta M) error {
 
 // Leave ends the membership. It is a request, and returns nil once the key is known to be gone. If it gives up first, it
 // returns [client.ErrUncertain], and the deletion continues in the background. Later calls wait for the same deletion.
+// ctx may be the member's own, or have ended.
 func (m *Member[M]) Leave(ctx context.Context) error { return m.key.Remove(ctx) }
 
 // Peer is a member as others see it.

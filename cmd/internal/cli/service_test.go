@@ -37,6 +37,16 @@ func TestServiceRegisterPrintsTheID(t *testing.T) {
 	})
 }
 
+func TestServiceRegisterWarnsOfAWildcardAddress(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		sh.must("", "put", "mail/a", `{"Addr":"h:1"}`) // so that the command ends
+		_, _, errOut := sh.run("", "service", "register", "mail", ":80", "--id=a")
+		require.Contains(t, errOut, "wildcard")
+	})
+}
+
 func TestServiceRegisterEndsWithoutACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T) {

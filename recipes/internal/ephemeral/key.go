@@ -47,6 +47,9 @@ type Config struct {
 	// time uses a session; for the others the key is taken.
 	Owns     func(value []byte) bool
 	Conflict Conflict
+	// Exclusive is for a key that its owner relies on until the Key's context ends. If a session ends that context, the key
+	// stays until Remove, at most for the stop time. Last needs it to take effect at Client.Close.
+	Exclusive bool
 	// Taken returns the recipe's error for another owner's key.
 	Taken func(client.KV) error
 	// Removed is the recipe's error after Remove.
@@ -72,6 +75,9 @@ type Key struct {
 	cfg Config
 	ctx context.Context // done when the key is no longer kept
 	end context.CancelCauseFunc
+
+	givenUp chan struct{} // closed when the owner has asked for the removal
+	giveUp  func()        // closes givenUp, once
 
 	scope     lifecycle.Scope
 	removal   func() *lifecycle.Task // returns the one task that lasts until gone is closed
@@ -118,8 +124,9 @@ func Start(cfg Config, value []byte) *Key {
 	}
 	k := &Key{
 		cfg: cfg, scope: lifecycle.For(cfg.Client, cmp.Or(cfg.Name, cfg.Key)), gone: make(chan struct{}), changed: make(chan struct{}),
-		state: state{value: value, version: 1}, interrupt: func() {},
+		state: state{value: value, version: 1}, interrupt: func() {}, givenUp: make(chan struct{}),
 	}
+	k.giveUp = sync.OnceFunc(func() { close(k.givenUp) })
 	k.ctx, k.end = context.WithCancelCause(context.Background())
 	k.removal = sync.OnceValue(func() *lifecycle.Task { return k.scope.Start(func(context.Context) { <-k.gone }) })
 	w := &writer{Key: k, patient: cfg.Conflict != Fail}
@@ -264,8 +271,10 @@ func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error
 
 // Remove deletes the key and returns when it is known to be gone, or its session has ended. It is a request. If it gives up
 // first, the error is also client.ErrUncertain, and the removal continues in the background. Further calls wait for the
-// same removal.
+// same removal. ctx may be the Key's own, or have ended; see [lifecycle.GivingUp].
 func (k *Key) Remove(ctx context.Context) error {
+	ctx, cancel := lifecycle.GivingUp(ctx, k.cfg.Client, k.ctx)
+	defer cancel()
 	err := k.startRemoval().Wait(ctx)
 	if err == nil {
 		return k.removeErr
@@ -282,6 +291,7 @@ func (k *Key) Discard() { k.startRemoval().Abandon() }
 func (k *Key) startRemoval() *lifecycle.Task {
 	removal := k.removal() // first, so that Client.Close waits for what the end of the Key starts
 	k.end(k.cfg.Removed)
+	k.giveUp()
 	return removal
 }
 

@@ -27,6 +27,7 @@ const (
 type writer struct {
 	*Key
 	session *client.Session
+	stopped <-chan struct{}  // closed when the owner no longer relies on the key in this session
 	epoch   uint64           // the client's, when the session was opened; stored belongs to it
 	release func()           // ends the claim on this session; nil without one
 	leases  []client.LeaseID // of the sessions, this and earlier ones, on which the key was claimed
@@ -129,32 +130,8 @@ func (w *writer) open() error {
 	w.stored, w.unsure, w.session = client.KV{}, w.session != nil, s
 	w.epoch = w.cfg.Client.Epoch()
 	w.unclaim()
-	if w.cfg.Last != nil {
-		w.removeOnClose(s)
-	}
+	w.stopped = w.hold(s)
 	return nil
-}
-
-// removeOnClose makes Client.Close wait briefly for the removal before it revokes the session's lease, which would delete
-// the key without its last value.
-func (k *Key) removeOnClose(s *client.Session) {
-	leave, err := s.Enter()
-	if err != nil {
-		return
-	}
-	err = k.cfg.Client.Go(func(context.Context) {
-		defer leave()
-		select {
-		case <-s.Context().Done():
-		case <-k.ctx.Done():
-		}
-		if k.cfg.Client.Closed() {
-			k.removal()
-		}
-	})
-	if err != nil {
-		leave()
-	}
 }
 
 // ours reports whether the key exists and belongs to this owner.
@@ -398,6 +375,7 @@ func (w *writer) remove(ctx context.Context) {
 	case w.cfg.Last != nil && !s.failed && orderly:
 		_ = retry.Do(ctx, func() error { return w.putLast(w.cfg.Last) })
 	}
+	w.awaitStop(ctx)
 	err := retry.Always(ctx, w.warn, w.deleteOurs)
 	if err != nil { // that of the last attempt; an earlier one may have been applied
 		cause := errors.Join(w.session.Err(), err)
@@ -427,9 +405,10 @@ func (w *writer) putLast(last func([]byte) []byte) error {
 	return nil
 }
 
-// deleteExpired deletes our key after the session has expired, as soon as the cluster responds. A restarted cluster extends
+// deleteExpired deletes our key after the session has expired and the owner has stopped. A restarted cluster extends
 // the lease, and until the client has revoked that, the key would refuse this process's next attempt.
 func (w *writer) deleteExpired(ctx context.Context) {
+	w.awaitStop(ctx)
 	_ = retry.Do(ctx, func() error { // after a refusal, the key goes with its lease
 		kv, err := w.cfg.Client.GetOne(ctx, w.cfg.Key)
 		if err != nil || !w.owns(kv) {
