@@ -41,8 +41,8 @@ const (
 	outageTime = time.Minute
 	// atOnce is the time that a call gets to return.
 	atOnce = 100 * time.Millisecond
-	// closeLimit is the time that Client.Close gets afterwards.
-	closeLimit = 3 * time.Second
+	// closeLimit is the time that Client.Close gets afterwards: the stop time of an unreleased handle, and two waits for the cluster.
+	closeLimit = 4 * time.Second
 )
 
 // outage is a cluster that one client cannot reach.
