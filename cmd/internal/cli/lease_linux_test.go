@@ -47,6 +47,48 @@ func TestCommandsEndBeforeTheirLeases(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// awaitText reads up to the next line that has the text.
+func awaitText(t *testing.T, lines *bufio.Scanner, text string) {
+	t.Helper()
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), text) {
+			return
+		}
+	}
+	require.Failf(t, "the output has ended", "no line has %q", text)
+}
+
+// The command needs 1.2 s of its 3 s to stop. Workers run it again after the outage, although it has only one attempt.
+func TestCutOffCommandsGetTheirGrace(t *testing.T) {
+	t.Parallel()
+	cluster := servertest.One(t)
+	sh := &shell{t, strings.Join(cluster.Endpoints(), ",")}
+	sh.must("job", "queue", "push", "q")
+	sh.must("job", "queue", "push", "last")
+	sh.must("message\n", "topic", "pub", "t", "--unlimited")
+	sh.must("", "topic", "seek", "t", "g", "--earliest")
+	workers := []string{
+		"queue work q --attempts=1 --drain=0", "queue work last --attempts=1 --drain=0 --max=1", "topic work t g --attempts=1 --drain=0",
+	}
+	outputs := make(map[string]*bufio.Scanner)
+	for _, command := range append([]string{"lock l", "elect e v", "barrier enter b --count=1"}, workers...) {
+		lines, stop := sh.begin(append(strings.Fields(command), "--ttl=9s", "--timeout=2s", "--",
+			"/bin/sh", "-c", `trap 'sleep 1.2; echo clean; exit' TERM; echo running; sleep 100 & wait`)...)
+		defer stop()
+		awaitText(t, lines, "running")
+		outputs[command] = lines
+	}
+	cluster.Kill(0)
+	for _, lines := range outputs {
+		awaitText(t, lines, "clean")
+		awaitText(t, lines, "the lease was not renewed in time")
+	}
+	cluster.Restart(0)
+	for _, command := range workers {
+		awaitText(t, outputs[command], "running")
+	}
+}
+
 // A job that has timed out is not tried again while its command uses its grace, which is longer than a queue waits for a
 // handler.
 func TestTimedOutJobWaitsForItsCommand(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
@@ -51,9 +52,10 @@ func TestCommandIsGoneBeforeItsLease(t *testing.T) {
 	g, lines := script(t, wrapped(`trap "echo warned" TERM`))
 	l := &lease{ttl: time.Hour}
 	g.Lease, g.Grace = l, time.Hour
-	result := start(t.Context(), t.Context(), g)
+	held, lose := context.WithCancelCause(t.Context())
+	result := start(t.Context(), held, g)
 	program := nextPID(t, lines)
-	l.endIn(19 * time.Minute)
+	lose(client.ErrSessionExpired)
 	require.Equal(t, "warned", nextLine(t, lines))
 	require.Empty(t, result)
 	l.endIn(100 * time.Millisecond)
@@ -61,25 +63,24 @@ func TestCommandIsGoneBeforeItsLease(t *testing.T) {
 	require.False(t, runs(program))
 	require.Equal(t, cmdutil.ExitFailed, got.code)
 	require.ErrorIs(t, got.err, ErrLost)
-	require.ErrorIs(t, got.err, ErrExpiring)
+	require.True(t, IsExpiry(got.err), got.err)
 }
 
-func TestCommandDoesNotStartUnderAnExpiringLease(t *testing.T) {
+func TestCommandDoesNotStartAfterItsHoldOrLease(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	l := &lease{ttl: time.Hour}
-	l.endIn(time.Second)
 	g := &Command{Argv: []string{"/bin/sh", "-c", "trap '' TERM; echo ran"}, Out: &out, Grace: time.Minute, Lease: l}
-	held, cancel := context.WithTimeoutCause(t.Context(), 3*pollEvery, errTaken)
-	defer cancel()
+	held, cancel := context.WithCancelCause(t.Context())
+	cancel(errTaken)
 	_, err := g.Run(t.Context(), held)
 	require.ErrorIs(t, err, errTaken)
 	require.Empty(t, out.String())
 
-	defer time.AfterFunc(pollEvery, func() { l.end.Store(nil) }).Stop()
+	l.endIn(0)
 	_, err = g.Run(t.Context(), t.Context())
-	require.NoError(t, err)
-	require.Equal(t, "ran\n", out.String())
+	require.ErrorIs(t, err, ErrExpiring)
+	require.Empty(t, out.String())
 }
 
 func TestProgramBehindAWrapperGetsItsGrace(t *testing.T) {

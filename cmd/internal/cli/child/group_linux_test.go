@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
@@ -39,8 +38,6 @@ type lease struct {
 	end atomic.Pointer[time.Time]
 }
 
-func (l *lease) TTL() time.Duration { return l.ttl }
-
 func (l *lease) Remaining() time.Duration {
 	if end := l.end.Load(); end != nil {
 		return max(0, time.Until(*end))
@@ -48,25 +45,9 @@ func (l *lease) Remaining() time.Duration {
 	return l.ttl
 }
 
+func (l *lease) Expiring() bool { return l.end.Load() != nil }
+
 func (l *lease) endIn(d time.Duration) {
 	end := time.Now().Add(d)
 	l.end.Store(&end)
-}
-
-func TestGraceFitsInsideTheLease(t *testing.T) {
-	for _, tt := range []struct {
-		ttl, grace, remaining time.Duration
-		expiring              bool
-	}{
-		{10 * time.Minute, 5 * time.Minute, 4 * time.Minute, false},
-		{10 * time.Minute, 5 * time.Minute, 3 * time.Minute, true},
-		{10 * time.Minute, time.Minute, 2 * time.Minute, false},
-		{10 * time.Minute, time.Minute, time.Minute, true},
-		{10 * time.Minute, -time.Minute, 0, true},
-	} {
-		l := &lease{ttl: tt.ttl}
-		l.endIn(tt.remaining)
-		g := &Command{Grace: tt.grace, Lease: l}
-		require.Equal(t, tt.expiring, g.expiring(g.deadline()), "%+v", tt)
-	}
 }

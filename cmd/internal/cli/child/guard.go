@@ -8,7 +8,7 @@
 //
 // Invariants:
 //  1. Run returns only when no process of the group is running, so its caller can release what it holds.
-//  2. The group gets SIGKILL no later than the lease's local deadline, from Run or from the watchdog.
+//  2. The group gets SIGKILL no later than the end of its Lease, from Run or from the watchdog.
 //  3. The group's leader is reaped last, so the group's id cannot be reused while it may still be signalled.
 //  4. 1 and 2 also hold for the subgroups that were found, unless the first process has ended by itself.
 //
@@ -25,24 +25,22 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 // DefaultGrace is the default time between SIGTERM and SIGKILL.
 const DefaultGrace = 5 * time.Second
 
-// noticePart limits the grace of a command whose lease is not being renewed to a third of the TTL. Renewals are a third
-// of the TTL apart, which leaves about a third for an outage that the command survives.
-const noticePart = 3
-
 // outputWaitMin is the least time for which Run waits for output pipes that a process outside the group keeps open.
 const outputWaitMin = time.Second
 
-// Lease is the lease that a command must not outlive. A *client.Session is one.
+// Lease is the time that a command must not outlive.
 type Lease interface {
-	// Remaining returns how long the lease lasts if no further renewal succeeds.
+	// Remaining returns the time until SIGKILL if no further renewal succeeds.
 	Remaining() time.Duration
-	TTL() time.Duration
+	// Expiring reports whether renewals have failed for so long that no more are tried.
+	Expiring() bool
 }
 
 // Command is a command that may run only while something is held.
@@ -83,13 +81,17 @@ var (
 	ErrExpiring = errors.New("the lease was not renewed in time: check the connection to the cluster, or raise --ttl")
 )
 
+// IsExpiry reports whether Run has stopped a command because its lease was not renewed.
+func IsExpiry(err error) bool {
+	return errors.Is(err, ErrExpiring) || errors.Is(err, client.ErrSessionExpired)
+}
+
 // Run executes the command and waits for its end. It returns the command's
 // exit code in the way of shells: 128 and the number for one that a signal
 // ended, 126 for one that cannot be executed, 127 for one that does not exist.
 //
-// When held ends, or the lease is about to, the command is stopped: with SIGTERM, and with SIGKILL after the grace or
-// at the end of the lease, whichever is first. The error is then g.Lost with the cause. A command is not started while
-// its lease is about to end.
+// When held ends, the command is stopped: with SIGTERM, and with SIGKILL after the grace or at the end of the lease,
+// whichever is first. The error is then g.Lost with the cause. A command is not started once held or the lease has ended.
 //
 // When ctx ends because of a signal the signal is passed on, unless the command is a Task, and Run goes on waiting: it
 // is up to the command what to do about it. A command that dies of a stop signal that was passed on stops this process.
@@ -102,8 +104,9 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 		supervisor = new(Supervisor)
 		defer supervisor.Close()
 	}
-	if code, err := g.awaitLease(ctx, held); code != cmdutil.ExitOK {
-		return code, err
+	r := &run{command: g, deadline: g.deadline()}
+	if held.Err() != nil || passed(r.deadline) {
+		return r.stopped(held, ErrExpiring)
 	}
 	cmd := exec.Command(g.Argv[0], g.Argv[1:]...)
 	if err := checkScript(cmd.Path); cmd.Err == nil && err != nil {
@@ -111,7 +114,6 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 	}
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = g.Env, g.In, g.Out, g.ErrOut
 	cmd.WaitDelay = max(g.Grace, outputWaitMin)
-	r := &run{command: g, deadline: g.deadline()}
 	defer r.takeSignals()()
 	var err error
 	if r.process, err = supervisor.start(cmd, r.deadline, g.note); err != nil {
@@ -127,9 +129,9 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 	}
 	switch {
 	case r.lost == nil && code == 128+int(syscall.SIGKILL) && passed(r.deadline):
-		return g.stopped(held, ErrExpiring) // by the watchdog, while this process was stopped
+		return r.stopped(held, ErrExpiring) // by the watchdog, while this process was stopped
 	case r.lost != nil:
-		return g.stopped(held, r.lost)
+		return r.stopped(held, r.lost)
 	case ctx.Err() == nil:
 		r.process.shareInterrupt()
 	}
@@ -142,25 +144,6 @@ func (g *Command) note(text string) {
 	}
 }
 
-// awaitLease waits until the command may start, and then returns ExitOK.
-func (g *Command) awaitLease(ctx, held context.Context) (int, error) {
-	for g.expiring(g.deadline()) && held.Err() == nil {
-		select {
-		case <-time.After(pollEvery):
-		case <-held.Done():
-		case <-ctx.Done():
-			if i, ok := cmdutil.SignalOf(ctx); ok {
-				return i.Code(), nil
-			}
-			return cmdutil.ExitFailed, context.Cause(ctx)
-		}
-	}
-	if held.Err() != nil {
-		return g.stopped(held, nil)
-	}
-	return cmdutil.ExitOK, nil
-}
-
 // deadline returns when the lease ends if it is not renewed, or the zero time if there is no lease.
 func (g *Command) deadline() time.Time {
 	if g.Lease == nil {
@@ -169,20 +152,15 @@ func (g *Command) deadline() time.Time {
 	return time.Now().Add(g.Lease.Remaining())
 }
 
-// notice is how long before the deadline the command gets SIGTERM.
-func (g *Command) notice() time.Duration { return max(0, min(g.Grace, g.Lease.TTL()/noticePart)) }
-
-// expiring reports whether the command must be stopped now to be gone by the deadline.
-func (g *Command) expiring(deadline time.Time) bool {
-	return !deadline.IsZero() && passed(deadline.Add(-g.notice()))
-}
-
 // stopped is the result of a command that was stopped. If held has ended, its cause is the more specific one.
-func (g *Command) stopped(held context.Context, cause error) (int, error) {
+func (r *run) stopped(held context.Context, cause error) (int, error) {
 	if held.Err() != nil {
 		cause = context.Cause(held)
 	}
-	lost := g.Lost
+	if time.Now().Before(r.deadline) && r.command.Lease.Expiring() {
+		cause = ErrExpiring
+	}
+	lost := r.command.Lost
 	if lost == nil {
 		lost = ErrLost
 	}

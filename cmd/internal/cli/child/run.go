@@ -133,7 +133,7 @@ func (r *run) enforce() {
 		r.deadline = r.command.deadline()
 	}
 	r.process.killAt(r.deadline)
-	if r.command.expiring(r.deadline) {
+	if passed(r.deadline) {
 		r.lose(ErrExpiring)
 	}
 	if passed(r.termAt) && r.killAt.IsZero() {

@@ -45,7 +45,7 @@ func TestProgramBehindTimeoutIsStopped(t *testing.T) {
 // polledLease never ends, and reports each time that Run reads it.
 type polledLease chan struct{}
 
-func (polledLease) TTL() time.Duration { return time.Hour }
+func (polledLease) Expiring() bool { return false }
 
 func (l polledLease) Remaining() time.Duration {
 	select {

@@ -187,7 +187,8 @@ func newBarrierEnter(a *app) *cobra.Command {
 
 // runInside runs a command inside a barrier. It returns an ExitCode for all but success.
 func (a *app) runInside(ctx context.Context, name string, argv []string, o enterOptions) (err error) {
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl})
+	stopping := newStopTime(o.ttl, o.grace)
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total()})
 	if err != nil {
 		return err
 	}
@@ -215,9 +216,9 @@ func (a *app) runInside(ctx context.Context, name string, argv []string, o enter
 	g.Grace = o.grace
 	g.Lost = errBarrier
 	g.Supervisor = &supervisor
-	code, err := runLeased(ctx, in.Context(), c, g)
-	if errors.Is(err, child.ErrExpiring) {
-		// Leaving would tell the others that the command has finished. Closing the client reports a loss.
+	code, err := runLeased(ctx, in.Context(), c, stopping, g)
+	if child.IsExpiry(err) {
+		// Leaving would tell the others that the command has finished. The end of the lease reports a loss.
 		return cmdutil.ExitCode{Code: code, Err: err}
 	}
 	if code == cmdutil.ExitOK && err == nil {

@@ -98,7 +98,8 @@ func newElectCommand(a *app) *cobra.Command {
 
 // runElected leads around the command. It returns an ExitCode for all but success.
 func (a *app) runElected(ctx context.Context, name, value string, argv []string, o electOptions) (err error) {
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, Logger: a.Outages()})
+	stopping := newStopTime(o.ttl, o.grace)
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total(), Logger: a.Outages()})
 	if err != nil {
 		return err
 	}
@@ -134,7 +135,7 @@ func (a *app) runElected(ctx context.Context, name, value string, argv []string,
 		g.Grace = o.grace
 		g.Lost = errLed
 		g.Supervisor = &supervisor
-		code, failed = runLeased(ctx, work, c, g)
+		code, failed = runLeased(ctx, work, c, stopping, g)
 		lost := work.Err() != nil || errors.Is(failed, errLed)
 		crashed = !lost && a.failedByItself(ctx, code)
 		if !o.again || !lost || ctx.Err() != nil {

@@ -164,7 +164,8 @@ func (a *app) runLocked(
 	ctx context.Context, argv []string, o lockOptions,
 	take func(context.Context, *client.Client) (h holding, variables []string, err error),
 ) (err error) {
-	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl})
+	stopping := newStopTime(o.ttl, o.grace)
+	c, err := a.ConnectAs(client.Config{SessionTTL: o.ttl, SessionStopTime: stopping.total()})
 	if err != nil {
 		return err
 	}
@@ -198,7 +199,7 @@ func (a *app) runLocked(
 	g.Grace = o.grace
 	g.Lost = o.lost
 	working, stop := a.heed(held, o.yield)
-	code, err := runLeased(ctx, working, c, g)
+	code, err := runLeased(ctx, working, c, stopping, g)
 	stop()
 
 	// The command is gone, so nothing is lost if the release fails: what was held
@@ -217,16 +218,6 @@ func (a *app) runLocked(
 		return nil
 	}
 	return cmdutil.ExitCode{Code: code, Err: err}
-}
-
-// runLeased runs a command while held lasts, and stops it before the lease of the client's session ends.
-func runLeased(ctx, held context.Context, c *client.Client, g *child.Command) (int, error) {
-	session, err := c.Session(held)
-	if err != nil {
-		return cmdutil.ExitFailed, err
-	}
-	g.Lease = session
-	return g.Run(ctx, held)
 }
 
 // heed tells the user of requests to release the lock until stop is called. It

@@ -111,7 +111,7 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 	}
 	var started atomic.Int64
 	err = w.serve(ctx, func(joined membership) error {
-		for { // the job that reached --max may not have been sent
+		for { // the job that reached --max may not have been sent, or may have been stopped by an outage
 			err := w.runJobs(joined, q, flags, &started)
 			switch {
 			case err != nil && !errors.Is(err, context.Canceled):
@@ -157,7 +157,7 @@ func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFl
 		defer end(nil)
 		defer context.AfterFunc(drained, func() { end(errDrained) })()
 		err := w.attempt(ctx, handler, joined, jobTask(q.Name(), j))
-		if errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) {
+		if errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) || stoppedByOutage(err) {
 			started.Add(-1)
 		}
 		return err

@@ -101,6 +101,7 @@ type worker struct {
 	client   *client.Client
 	timeout  time.Duration // for a task without one of its own; 0 for no limit
 	tempFail time.Duration // the delay after exitTempFail
+	stopping stopTime      // zero with a URL, which selects the client's default
 	errOut   io.Writer
 	// One of these is nil.
 	command  *workerCommand
@@ -128,11 +129,13 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 		if err := child.Check(argv[0]); err != nil {
 			return cannotRun(err)
 		}
-		w.command = &workerCommand{app: a.App, noun: r.noun, argv: argv, grace: flags.grace, out: a.OutputLog()}
+		w.command = &workerCommand{app: a.App, argv: argv, grace: flags.grace, out: a.OutputLog()}
+		w.stopping = newStopTime(flags.ttl, flags.grace)
 		defer w.command.supervisor.Close()
 	}
 	log := loglimit.Exempt(a.Warnings().Handler())
-	if w.client, err = a.ConnectAs(client.Config{SessionTTL: flags.ttl, Logger: log}); err != nil {
+	w.client, err = a.ConnectAs(client.Config{SessionTTL: flags.ttl, SessionStopTime: w.stopping.total(), Logger: log})
+	if err != nil {
 		return err
 	}
 	err = run(w)
@@ -193,7 +196,7 @@ func (w *worker) attempt(ctx, handler context.Context, joined membership, t task
 		return snooze(0)
 	case errors.Is(err, push.ErrNotSent), errors.Is(err, push.ErrOutage):
 		return snooze(0)
-	case errors.Is(err, errDrained), errors.Is(err, child.ErrHurried):
+	case errors.Is(err, errDrained), errors.Is(err, child.ErrHurried), stoppedByOutage(err):
 		noteRepeat(w.errOut, w.noun, t, err)
 		return snooze(0)
 	case w.cancelGivesBack && errors.Is(handler.Err(), context.Canceled) && errors.Is(err, context.Cause(handler)):
@@ -230,11 +233,12 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 	if err != nil {
 		return "", err
 	}
-	return w.command.run(ctx, &handlerLease{Session: session, handler: handler}, t)
+	lease := sessionLease{session: session, grace: w.stopping.grace}
+	return w.command.run(ctx, &handlerLease{sessionLease: lease, handler: handler}, t)
 }
 
-// withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command no
-// time for its grace. A task without any timeout is reported when it is overdue.
+// withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command only
+// the stop time for its grace. A task without any timeout is reported when it is overdue.
 func (w *worker) withTimeout(ctx, handler context.Context, t task) (context.Context, context.CancelFunc) {
 	if _, own := handler.Deadline(); own {
 		return ctx, func() {}

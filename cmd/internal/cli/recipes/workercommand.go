@@ -9,10 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
 // The exit codes of a command that say more than that it failed, as in sysexits.h.
@@ -20,10 +18,6 @@ const (
 	exitDataErr  = 65
 	exitTempFail = 75
 )
-
-// handoverGrace limits the grace of a command whose handler's context has ended. Queues and topics wait about a second
-// for such a handler, and then give its job or message to another worker.
-const handoverGrace = 500 * time.Millisecond
 
 // tailBytes leaves room for the exit code in the 1,024 bytes that a queue keeps of an error.
 const tailBytes = 900
@@ -36,7 +30,6 @@ var (
 // workerCommand is the command that a worker runs for each job or message.
 type workerCommand struct {
 	app        *cmdutil.App
-	noun       string
 	argv       []string
 	grace      time.Duration
 	supervisor child.Supervisor
@@ -57,23 +50,8 @@ func cannotRun(err error) error {
 	return cmdutil.ExitCode{Code: child.StartCode(err), Err: fmt.Errorf("%w: %w", errCannotRun, err)}
 }
 
-// handlerLease is a session's lease, cut short when the job or message is about to go to another worker.
-type handlerLease struct {
-	*client.Session
-	handler context.Context
-	end     time.Time // zero until the end of handler is noticed
-}
-
-// Remaining implements child.Lease.
-func (l *handlerLease) Remaining() time.Duration {
-	if l.handler.Err() == nil || errors.Is(context.Cause(l.handler), queue.ErrCancelled) { // which no worker runs again
-		return l.Session.Remaining()
-	}
-	if l.end.IsZero() {
-		l.end = time.Now().Add(handoverGrace)
-	}
-	return min(l.Session.Remaining(), time.Until(l.end))
-}
+// stoppedByOutage reports whether a command was stopped because its lease was not renewed. That is no failure of its task.
+func stoppedByOutage(err error) bool { return errors.Is(err, errStopped) && child.IsExpiry(err) }
 
 // run runs the command, stops it when ctx ends, and returns the end of its standard error. An exit code other than 0 is
 // returned as an ExitCode. For a program that cannot be started with any input, the error is errCannotRun, and for one
@@ -85,16 +63,8 @@ func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task) (std
 	g.ErrOut = io.MultiWriter(&end, c.app.Notes())
 	g.Grace = c.grace
 	g.Lease = lease
-	var code int
-	// An outage is not a failure of the job: if the lease recovers, the command starts again.
-	for {
-		g.In, end = bytes.NewReader(t.Data), nil
-		code, err = g.Run(context.WithoutCancel(ctx), ctx)
-		if !errors.Is(err, child.ErrExpiring) {
-			break
-		}
-		noteRepeat(c.app.Notes(), c.noun, t, err)
-	}
+	g.In = bytes.NewReader(t.Data)
+	code, err := g.Run(context.WithoutCancel(ctx), ctx)
 	switch {
 	case err == nil && code == cmdutil.ExitOK:
 	case err == nil && g.Signals.Stopping(child.SignalOfCode(code)):
