@@ -27,7 +27,7 @@ func TestDeferredDoneDuringAPanicHandlesNothing(t *testing.T) {
 				}
 			})
 			require.PanicsWithValue(r, "first", func() {
-				for m, err := range r.topic.Subscribe(ctx, pubsub.Durable("d")) {
+				for m, err := range r.topic.Subscribe(ctx, pubsub.Durable("d", pubsub.Earliest())) {
 					require.NoError(r, err)
 					crash(m.Value, m.Done)
 				}
