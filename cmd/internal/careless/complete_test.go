@@ -63,6 +63,25 @@ func TestHoldsAreComplete(t *testing.T) {
 	require.ElementsMatch(t, found, listed)
 }
 
+// handleResult is a handle that excludes other processes.
+var handleResult = regexp.MustCompile(`\*(\w*Held\w*|Permit|Leadership|Inside|Party|Delivery)\b`)
+
+// TestHandlesAreComplete fails when a call that returns a handle has no column.
+func TestHandlesAreComplete(t *testing.T) {
+	var found, listed []string
+	for _, recipe := range []string{"lock", "election", "barrier", "queue"} {
+		for name, f := range exported.Funcs(t, "../../../recipes/"+recipe) {
+			if slices.ContainsFunc(f.Results, handleResult.MatchString) {
+				found = append(found, recipe+"."+name)
+			}
+		}
+	}
+	for _, h := range handles {
+		listed = append(listed, h.covers...)
+	}
+	require.ElementsMatch(t, found, listed)
+}
+
 // agentRoutes returns the agent's paths that end with a name, without that.
 func agentRoutes(t *testing.T) (routes []string) {
 	text, err := os.ReadFile("../../../agent/openapi.json")

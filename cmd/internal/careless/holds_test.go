@@ -31,6 +31,7 @@ const (
 	repeats                       // it goes on after a transient error
 	endures                       // it goes on after any error
 	nests                         // a nested call could only wait for itself
+	leads                         // it steps down on request
 )
 
 // hold is a way to run a function in one process at a time.
@@ -45,7 +46,7 @@ type hold struct {
 
 var holds = []hold{
 	{name: "Lock.Do", covers: []string{"lock.Lock.Do"}, traits: guards | nests, run: doLock(0)},
-	{name: "WithDelay", traits: guards | nests, run: doLock(0, lock.WithDelay(time.Hour))},
+	{name: "WithDelay", traits: guards | nests, run: doLock(0, lock.WithDelay(2*time.Minute))},
 	{name: "WithReentrant", traits: guards, run: doLock(0, lock.WithReentrant())},
 	{name: "OncePer", traits: guards, run: doLock(time.Second)},
 	{name: "DoAll", covers: []string{"lock.DoAll"}, traits: guards | nests, run: doAll},
@@ -53,7 +54,7 @@ var holds = []hold{
 	{name: "RWLock.RDo", covers: []string{"lock.RWLock.RDo"}, traits: guards, run: doRead, rival: doWrite},
 	{name: "Semaphore.Do", covers: []string{"lock.Semaphore.Do"}, traits: guards | nests, run: doPermit()},
 	{name: "WithBarging", traits: guards | nests, run: doPermit(lock.WithBarging())},
-	{name: "Election.Run", covers: []string{"election.Election.Run"}, traits: guards | repeats | nests, run: lead},
+	{name: "Election.Run", covers: []string{"election.Election.Run"}, traits: guards | repeats | nests | leads, run: lead},
 	{name: "Partitioner.Run", covers: []string{"membership.Partitioner.Run"}, traits: guards | repeats, run: share()},
 	{name: "WithRetry", traits: guards | repeats | endures, run: share(membership.WithRetry())},
 	{name: "WithAction", covers: []string{"barrier.WithAction"}, traits: guards, run: act},
@@ -75,7 +76,7 @@ func doLock(period time.Duration, opts ...lock.Option) runner {
 
 func doAll(ctx context.Context, p *party, fn function) error {
 	both := func(ctx context.Context, h *lock.HeldSet) error { return fn(ctx, h.Txn) }
-	return lock.DoAll(ctx, p.client, []string{name, "zone"}, both, lock.WithDelay(time.Hour))
+	return lock.DoAll(ctx, p.client, []string{name, "zone"}, both, lock.WithDelay(2*time.Minute))
 }
 
 func doWrite(ctx context.Context, p *party, fn function) error {
@@ -93,9 +94,12 @@ func doPermit(opts ...lock.Option) runner {
 	}
 }
 
+func (p *party) election() *election.Election[string] {
+	return election.New[string](p.client, name, p.candidacy...)
+}
+
 func lead(ctx context.Context, p *party, fn function) error {
-	e := election.New[string](p.client, name)
-	return e.Run(ctx, p.id, func(ctx context.Context, l *election.Leadership[string]) error { return fn(ctx, l.Txn) })
+	return p.election().Run(ctx, p.id, func(ctx context.Context, l *election.Leadership[string]) error { return fn(ctx, l.Txn) })
 }
 
 func share(opts ...membership.Option) runner {
@@ -120,8 +124,15 @@ func act(ctx context.Context, p *party, fn function) error {
 	return errors.Join(err, member.Leave(ctx))
 }
 
+func (p *party) checkAttempt(n int) {
+	if !p.retries {
+		assert.Equal(p, 1, n, "a clean stop counts neither a failure nor a crash")
+	}
+}
+
 func (p *party) queue() *queue.Queue[int] {
-	q, err := queue.Open[int](p.Context(), p.client, name, queue.WithShards(1))
+	q, err := queue.Open[int](p.Context(), p.client, name, queue.WithShards(1),
+		queue.WithTimeout(p.timeout), queue.WithBackoff(constantPause))
 	require.NoError(p, err)
 	return q
 }
@@ -133,7 +144,7 @@ func feedQueue(p *party) {
 
 func handleJobs(ctx context.Context, p *party, fn function) error {
 	return p.queue().Run(ctx, func(ctx context.Context, j *queue.Job[int]) error {
-		assert.Equal(p, 1, j.Attempt, "a clean stop counts neither a failure nor a crash")
+		p.checkAttempt(j.Attempt)
 		return fn(ctx, nil)
 	})
 }
@@ -143,7 +154,7 @@ func loopOverJobs(ctx context.Context, p *party, fn function) error {
 		if err != nil {
 			return err
 		}
-		assert.Equal(p, 1, d.Attempt, "a clean stop counts neither a failure nor a crash")
+		p.checkAttempt(d.Attempt)
 		_ = d.Finish(ctx, fn(d.Context(), nil)) // an unfinished job comes again
 	}
 	return nil
@@ -162,13 +173,13 @@ func feedTopic(p *party) {
 
 func handleMessages(ctx context.Context, p *party, fn function) error {
 	return p.topic().Group(name).Run(ctx, func(ctx context.Context, m *pubsub.Msg[int]) error {
-		assert.Equal(p, 1, m.Attempt, "a clean stop counts neither a failure nor a crash")
+		p.checkAttempt(m.Attempt)
 		return fn(ctx, nil)
-	})
+	}, pubsub.WithTimeout(p.timeout))
 }
 
 func loopOverBatches(ctx context.Context, p *party, fn function) error {
-	for b, err := range p.topic().Group(name).Batches(ctx, 1, 0) {
+	for b, err := range p.topic().Group(name).Batches(ctx, 1, 0, pubsub.WithTimeout(p.timeout)) {
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
+	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/tests/fixture"
 )
@@ -36,11 +37,15 @@ type stage struct {
 // party is a process of a stage.
 type party struct {
 	*testing.T
-	id     string
-	client *client.Client
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // of its call; readable once done is closed
+	id        string
+	client    *client.Client
+	cut       func(time.Duration) // breaks its connections for that long
+	retries   bool                // the holder's end counts as a crash or a failure
+	timeout   time.Duration       // of its jobs and messages
+	candidacy []election.Option
+	cancel    context.CancelFunc
+	done      chan struct{}
+	err       error // of its call; readable once done is closed
 }
 
 // newStage returns a stage on which nothing runs yet. If embedded is set, the holder has the member's own client.
@@ -60,7 +65,7 @@ func newStage(t *testing.T, h hold, embedded bool) *stage {
 	if embedded {
 		s.holder.client = s.member.Server.Client()
 	} else {
-		s.holder.client, _ = s.member.ClientWith(conf)
+		s.holder.client, s.holder.cut = s.member.ClientWith(conf)
 	}
 	return s
 }
