@@ -23,7 +23,7 @@ const (
 	leaseRetry   = 5 * time.Second
 )
 
-// expiresWith reports whether a lease is about to expire with the key attached. A session renews after a third of its TTL,
+// expiresWith reports whether a lease is about to expire with the key attached. A session renews within a third of its TTL,
 // so it never gets below half.
 func expiresWith(lease client.LeaseInfo, key string) bool {
 	atMost := lease.TTL + time.Second // the server rounds down

@@ -40,8 +40,9 @@
 //     seen to be deleted or the session is lost.
 //   - [Leadership.Txn] and [Leadership.Guard] fail once the key is gone, however late the request arrives. They can
 //     still succeed between the loss of the session and the expiry of its lease, when no other process leads.
-//   - [Leadership.Context] ends before the lease can expire, so a running leader that obeys it never overlaps with the
-//     next one, unless its key is deleted: by hand, or by a candidate with the same [WithIdentity].
+//   - The next leader starts only after the resignation, or the session's stop time after [Leadership.Context] has ended:
+//     2 s by default, see "Stopping" in package client. There is no such time if an operator deletes the key or revokes the
+//     lease, or a candidate with the same [WithIdentity] replaces the leader. Check the term against those.
 //   - Joining reads a bounded number of keys, however many candidates wait. The first candidate reads all priorities.
 //   - A step-down request is addressed to one term and cannot affect a later leader.
 //

@@ -50,8 +50,8 @@
 //     during the hold.
 //   - [Held.Txn] and [Held.Guard] fail once the key is gone, however late the request arrives. They can still succeed
 //     between the loss of the session and the expiry of its lease, when no other process holds the lock.
-//   - [Held.Context] ends before the lease can expire, so a running holder that obeys it never overlaps with the next
-//     one.
+//   - The next holder starts only after the release, or the session's stop time after [Held.Context] has ended: 2 s by
+//     default, see "Stopping" in package client. [Break] and a revoked lease give no such time.
 //   - AcquireAll creates all its keys at one revision. Of any two callers, one is ahead in every queue that they share,
 //     so they cannot deadlock.
 //

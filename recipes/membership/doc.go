@@ -46,7 +46,8 @@
 //     and acquires its items when it can.
 //   - Run is stopped: the member withdraws at once, and each item moves when its function has returned.
 //   - A function ignores its context: it keeps its item while it runs and the session lives, and is logged after one TTL.
-//   - The client is closed: the functions' contexts end, and the items move when the functions have returned.
+//   - The client is closed: the functions' contexts end, and the items move when the functions have returned and the
+//     member has left, or has had its stop time.
 //   - A function returns nil: the item stays with the member, idle.
 //   - A function returns a transient error of the client: its item is released and acquired again after a pause.
 //   - A function fails otherwise, or panics: with [WithRetry] the same, and OnTrouble gets the error. Without it, Run
