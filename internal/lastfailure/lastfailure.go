@@ -1,7 +1,5 @@
 // Package lastfailure stores why a leader or a service instance has ended with an error. Such a process removes its keys as in
 // an orderly shutdown, and may have lived between two scans of a monitor, so nothing else would show the failure.
-//
-// It also defines the other keys under "<name>.unhealthy/", the health markers.
 package lastfailure
 
 import (

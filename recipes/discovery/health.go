@@ -57,7 +57,6 @@ func (r *Registration[M]) newChecker(o registerOptions) *healthcheck.Checker {
 		Passed:  "health check passed; instance is registered again",
 		Kind:    lastfailure.Service,
 		Session: o.session,
-		ID:      r.id,
 	})
 }
 

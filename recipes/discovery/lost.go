@@ -42,14 +42,10 @@ func (l *lostSet[M]) apply(d follow.Delta[Instance[M]], now time.Time) {
 	l.lost = l.lost[max(0, len(l.lost)-lostMax):]
 }
 
-// forget removes the instances that have withdrawn, and reports whether there were any.
-func (l *lostSet[M]) forget(withdrawn func(id string) bool) bool {
-	before := l.len()
-	l.lost = slices.DeleteFunc(l.lost, func(old *lostInstance[M]) bool { return withdrawn(old.in.ID) })
-	return l.len() < before
+// forget removes an instance that has withdrawn.
+func (l *lostSet[M]) forget(id string) {
+	l.lost = slices.DeleteFunc(l.lost, func(old *lostInstance[M]) bool { return old.in.ID == id })
 }
-
-func (l *lostSet[M]) len() int { return len(l.lost) }
 
 // instances returns those that have not expired, sorted by id, and when the first of them does.
 func (l *lostSet[M]) instances(now time.Time) (instances []Instance[M], expiry time.Time) {

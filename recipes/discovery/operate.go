@@ -59,7 +59,7 @@ func List[M any](ctx context.Context, c *client.Client, service string) (Snapsho
 		return Snapshot[M]{}, err
 	}
 	var s Snapshot[M]
-	t := newTracker[M](c, service, 0, nil)
+	t := newTracker[M](service, 0, nil)
 	u, _ := withoutWithdrawn(follow.Update{Revision: res.Revision, Reset: true, KVs: res.KVs})
 	for d := range t.dir.Apply(u) {
 		s = t.snapshot(d)

@@ -91,9 +91,9 @@ func (p *Provider[M]) run(ctx context.Context, o watchOptions) {
 		p.fail(err)
 		report(ctx, err)
 	}
-	t := newTracker[M](p.src, p.service, o.keepLost, report)
+	t := newTracker[M](p.service, o.keepLost, report)
 	err := retry.Always(ctx, refused, func() error {
-		for deltas, err := range t.follow(ctx) {
+		for deltas, err := range t.follow(ctx, p.src) {
 			if err != nil {
 				return err
 			}

@@ -7,18 +7,12 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
-	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 )
-
-// markerReadTimeout limits how long a change is held back for reading the health markers.
-const markerReadTimeout = time.Second
 
 // tracker keeps the instances of a service up to date, for Watch, Losses and a Provider.
 // It is not safe for concurrent use.
 type tracker[M any] struct {
-	src     follow.Source
 	service string
 	report  func(context.Context, error)
 	dir     *follow.Directory[Instance[M]]
@@ -29,38 +23,28 @@ type tracker[M any] struct {
 // deltas are the changes of one update, by revision. Iterating applies them to the tracker.
 type deltas[M any] = iter.Seq[follow.Delta[Instance[M]]]
 
-func newTracker[M any](src follow.Source, service string, keepLost time.Duration, report func(context.Context, error)) *tracker[M] {
-	return &tracker[M]{src: src, service: service, report: report, dir: newDirectory[M](service), lost: lostSet[M]{keep: keepLost}}
+func newTracker[M any](service string, keepLost time.Duration, report func(context.Context, error)) *tracker[M] {
+	return &tracker[M]{service: service, report: report, dir: newDirectory[M](service), lost: lostSet[M]{keep: keepLost}}
 }
 
 // follow yields the changes that arrive together, and an empty delta when a stale instance
-// expires or withdraws. It ends like [follow.Changes], and may then be called again.
-func (t *tracker[M]) follow(ctx context.Context) iter.Seq2[deltas[M], error] {
+// expires. It ends like [follow.Changes], and may then be called again.
+func (t *tracker[M]) follow(ctx context.Context, src follow.Source) iter.Seq2[deltas[M], error] {
 	return func(yield func(deltas[M], error) bool) {
 		if err := checkService(t.service); err != nil {
 			yield(nil, err)
 			return
 		}
-		steps, stop := startFollowing(ctx, t.src, t.service)
+		steps, stop := startFollowing(ctx, src, t.service)
 		defer stop()
-		var markers healthcheck.MarkerWatch
-		defer markers.Stop()
-		emptyDelta := slices.Values([]follow.Delta[Instance[M]]{{}})
 		for more := true; more; {
 			var expired <-chan time.Time
-			if t.expiry.IsZero() {
-				markers.Stop()
-			} else {
-				markers.Start(ctx, t.src, t.service)
+			if !t.expiry.IsZero() {
 				expired = time.After(time.Until(t.expiry))
 			}
 			select {
 			case <-expired:
-				more = yield(emptyDelta, nil)
-			case withdrawn := <-markers.C:
-				if t.lost.forget(withdrawn.Has) {
-					more = yield(emptyDelta, nil)
-				}
+				more = yield(func(yield func(follow.Delta[Instance[M]]) bool) { yield(follow.Delta[Instance[M]]{}) }, nil)
 			case step := <-steps:
 				switch {
 				case step.trouble != nil:
@@ -84,30 +68,16 @@ func (t *tracker[M]) apply(ctx context.Context, u follow.Update) deltas[M] {
 				for _, err := range d.Broken {
 					t.report(ctx, err)
 				}
-				t.recordLosses(ctx, d, withdrawn)
+				t.lost.apply(d, time.Now())
+				for _, key := range withdrawn {
+					t.lost.forget(key[len(prefix(t.service)):])
+				}
 				if !yield(d) {
 					return
 				}
 			}
 		}
 	}
-}
-
-// recordLosses applies a delta to the lost instances, except for the keys that it has withdrawn. It reads the health markers
-// if changes were missed, and before lost instances come into use.
-func (t *tracker[M]) recordLosses(ctx context.Context, d follow.Delta[Instance[M]], withdrawn []string) {
-	t.lost.apply(d, time.Now())
-	for _, key := range withdrawn {
-		t.lost.forget(func(id string) bool { return prefix(t.service)+id == key })
-	}
-	needsMarkers := d.Resynced || t.dir.Len() == 0
-	if !needsMarkers || t.lost.len() == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, markerReadTimeout)
-	defer cancel()
-	markers, _ := lastfailure.ReadMarkers(ctx, t.src, t.service) // after a failure, the watch in follow reads them
-	t.lost.forget(markers.Has)
 }
 
 // stale returns the recently lost instances if the service has no others, sorted by id.

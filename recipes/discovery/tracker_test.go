@@ -33,7 +33,7 @@ func TestCatchingUpSkipsAnEmptyService(t *testing.T) {
 			u.Events = append(u.Events, ev)
 		}
 		var got []string
-		tr := newTracker[int](nil, "s", 0, nil)
+		tr := newTracker[int]("s", 0, nil)
 		for s := range tr.snapshots(tr.apply(t.Context(), u)) {
 			text := fmt.Sprintf("%s +%s -%s", ids(s.Instances), ids(s.Joined), ids(s.Lost))
 			if s.Resynced {

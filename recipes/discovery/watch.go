@@ -80,8 +80,8 @@ func Watch[M any](ctx context.Context, c *client.Client, service string, opts ..
 	}
 	o.observe(c, service)
 	return func(yield func(Snapshot[M], error) bool) {
-		t := newTracker[M](c, service, o.keepLost, o.reporter(reporter.For(c, service).Log))
-		for deltas, err := range t.follow(ctx) {
+		t := newTracker[M](service, o.keepLost, o.reporter(reporter.For(c, service).Log))
+		for deltas, err := range t.follow(ctx, c) {
 			if err != nil {
 				yield(Snapshot[M]{}, err)
 				return
@@ -115,7 +115,7 @@ func Losses[M any](ctx context.Context, c *client.Client, service string) iter.S
 	var o watchOptions
 	o.observe(c, service)
 	return func(yield func(Instance[M], error) bool) {
-		for deltas, err := range newTracker[M](c, service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx) {
+		for deltas, err := range newTracker[M](service, 0, o.reporter(reporter.For(c, service).Log)).follow(ctx, c) {
 			if err != nil {
 				yield(Instance[M]{}, err)
 				return

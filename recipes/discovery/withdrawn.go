@@ -9,11 +9,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 )
 
-// An instance that withdraws deletes its key, as the expiry of its lease would. Readers tell the two apart in two ways:
-//
-//   - The key's last value has the field "withdrawn". That needs no further permission, and outlasts the process.
-//   - The instance keeps a health marker. That reaches readers that missed the last value, and covers an instance whose
-//     key had already expired.
+// An instance that withdraws deletes its key, as the expiry of its lease would. Readers tell the two apart by the field
+// "withdrawn" in the key's last value.
 
 // isWithdrawn reports whether value is the last one of an instance that withdraws.
 func isWithdrawn(value []byte) bool {

@@ -61,12 +61,12 @@ func (c *resolvedConn) UpdateState(s resolver.State) error {
 	return nil
 }
 
-func resolve(t *testing.T, b resolver.Builder) (*resolvedConn, resolver.Resolver) {
+func resolve(t *testing.T, b resolver.Builder) *resolvedConn {
 	conn := &resolvedConn{}
 	r, err := b.Build(resolver.Target{URL: url.URL{Path: "/db"}}, conn, resolver.BuildOptions{})
 	require.NoError(t, err)
 	t.Cleanup(r.Close)
-	return conn, r
+	return conn
 }
 
 // withdrawal is a service with the checked instance "a" and the plain key "b", and one reader of each kind.
@@ -98,7 +98,7 @@ func withReaders(t *testing.T, f func(*testing.T, *withdrawal)) {
 		w.reader, w.cutReaders = w.CuttableClient()
 		w.provider = discovery.NewProvider(w.reader, "db", discovery.RoundRobin[int]())
 		defer w.provider.Close()
-		w.conn, _ = resolve(t, discoverygrpc.NewBuilder(w.reader))
+		w.conn = resolve(t, discoverygrpc.NewBuilder(w.reader))
 		go func() {
 			for s := range discovery.Watch[int](t.Context(), w.reader, "db", discovery.KeepLost(time.Hour)) {
 				w.snapshots <- s
@@ -134,7 +134,7 @@ func TestWithdrawnInstanceIsNotKept(t *testing.T) {
 		w.a.failing.Store(true)
 		require.Equal(t, 1, w.expect("b"), "a withdrawal is one change")
 		require.Equal(t, "a", addresses(w.last.Lost))
-		require.NoError(t, w.a.Close(t.Context())) // deletes the marker
+		require.NoError(t, w.a.Close(t.Context()))
 		w.expect("b")
 		w.loseB()
 		w.expect("b")
@@ -153,38 +153,12 @@ func TestRecoveredInstanceIsKeptAgain(t *testing.T) {
 	})
 }
 
-func TestCompactionDoesNotHideAWithdrawal(t *testing.T) {
-	withReaders(t, func(t *testing.T, w *withdrawal) {
+func TestReaderThatWasCutOffLearnsOfAWithdrawal(t *testing.T) {
+	withReaders(t, func(_ *testing.T, w *withdrawal) {
 		w.cutReaders(10 * time.Second)
 		w.a.failing.Store(true)
 		w.Elapse(5 * time.Second)
 		w.loseB()
-		require.NoError(t, w.admin.Compact(t.Context(), w.admin.Seen()))
-		require.Equal(t, 1, w.expect("b"))
-		require.True(t, w.last.Resynced)
-	})
-}
-
-func TestLostInstanceCanWithdraw(t *testing.T) {
-	withReaders(t, func(_ *testing.T, w *withdrawal) {
-		w.loseB()
-		w.cutInstance(35 * time.Second)
-		w.expect("ab")
-		w.a.failing.Store(true)
-		w.expect("b")
-	})
-}
-
-func TestIdleConnectionLearnsOfAWithdrawal(t *testing.T) {
-	withReaders(t, func(t *testing.T, w *withdrawal) {
-		b := discoverygrpc.NewBuilder(w.reader)
-		_, idle := resolve(t, b)
-		w.Elapse(time.Second)
-		idle.Close()
-		w.a.failing.Store(true)
-		w.loseB()
-		w.cutReaders(10 * time.Second)
-		w.conn, _ = resolve(t, b)
 		w.expect("b")
 	})
 }
@@ -195,7 +169,7 @@ func TestWithdrawalSurvivesAFailedWrite(t *testing.T) {
 			withReaders(t, func(t *testing.T, w *withdrawal) {
 				var puts atomic.Int32
 				w.wire.Before(func(_ context.Context, c *clienttest.Call) clienttest.Fate {
-					if c.Puts() && (fate == clienttest.StoreFull || puts.Add(1) <= 2) { // the last value and the marker
+					if c.Puts() && (fate == clienttest.StoreFull || puts.Add(1) == 1) {
 						return fate
 					}
 					return clienttest.Arrives

@@ -18,7 +18,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -170,24 +169,6 @@ func TestFollowsWhatTheTemplateReads(t *testing.T) {
 		r.after(time.Second, "api/v2: b:1 b:2;mail: c:1;web: a:2;")
 		require.Equal(t, 1, r.noted(`instance "3" of service "web": address "a:3;\nevil" is not HOST:PORT`))
 		require.Equal(t, 1, r.noted(`skipping key "web/4"`))
-	})
-}
-
-func TestWithdrawnInstancesAreNotKept(t *testing.T) {
-	inRig(t, `web:{{range service "web"}} {{.Addr}}{{end}}`, func(t *testing.T, r *rig) {
-		r.register("web/1", "a:1")
-		r.register("web/2", "a:2")
-		r.run()
-		r.after(time.Second, "web: a:1 a:2")
-		r.delete("web/1")
-		r.put(lastfailure.MarkerKey("web", "1"), "")
-		r.after(time.Second, "web: a:2")
-		r.delete(lastfailure.MarkerKey("web", "1"))
-		r.delete("web/2")
-		r.after(time.Second)
-		require.Equal(t, 1, r.noted("keeping its last ones"))
-		r.put(lastfailure.MarkerKey("web", "2"), "")
-		r.after(time.Second, "web:")
 	})
 }
 

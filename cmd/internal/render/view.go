@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 	"github.com/latchkey-go/latchkey/recipes/election"
 )
@@ -141,38 +140,12 @@ func (v *view) service(ctx context.Context, name string) ([]Instance, error) {
 	}
 	if last := v.services[name]; last != nil {
 		last.update(up, ids, time.Now())
-		if err := v.forgetWithdrawn(ctx, name, last); err != nil {
-			return nil, err
-		}
 	}
 	if len(up) == 0 {
 		up = v.kept(name)
 	}
 	v.instances[name] = up
 	return up, nil
-}
-
-// forgetWithdrawn removes the instances that have a health marker from those that are remembered as lost.
-func (v *view) forgetWithdrawn(ctx context.Context, name string, last *lastSeen) error {
-	keeping := !last.Lost.IsZero() && len(last.Instances) > 0
-	if !keeping && len(last.Vanished) == 0 {
-		return nil
-	}
-	markers, err := lastfailure.ReadMarkers(ctx, v.conf.Client, name)
-	if errors.Is(err, client.ErrPermissionDenied) {
-		v.warnings[fmt.Sprintf("no permission to read %q; unhealthy instances count as lost", lastfailure.MarkerPrefix(name))] = true
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	v.read[dependency{lastfailure.MarkerPrefix(name), allKeys}] = true
-	withdrawn := func(in Instance) bool { return markers.Has(string(in.ID)) }
-	last.Vanished = slices.DeleteFunc(last.Vanished, func(gone vanished) bool { return withdrawn(gone.Instance) })
-	if keeping {
-		last.Instances = slices.DeleteFunc(slices.Clone(last.Instances), withdrawn)
-	}
-	return nil
 }
 
 // kept returns the last instances of a service that has none, for KeepLost.

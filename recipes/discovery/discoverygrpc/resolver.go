@@ -22,8 +22,7 @@
 //   - During an outage a connection uses the instances that it knows. gRPC stops the resolver of an idle connection, by
 //     default after 30 minutes. If the service cannot be read within half a second of the next call, the connection gets
 //     the instances that its builder saw last. With grpc.WithIdleTimeout(0) those are always current.
-//     If the service then turns out to be empty, the connection keeps those that have not withdrawn for 5 minutes,
-//     whatever KeepLost says.
+//     If the service then turns out to be empty, the connection keeps them for 5 minutes, whatever KeepLost says.
 //   - The policy round_robin divides calls among the connected instances in proportion to their weights.
 //
 // # Balancers
@@ -52,7 +51,6 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
-	"github.com/latchkey-go/latchkey/recipes/internal/healthcheck"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -215,9 +213,7 @@ func (w *watcher) report(ctx context.Context) {
 	}
 	late := time.After(patience)
 	var current known
-	var expired <-chan time.Time        // set while current is kept although the service is empty
-	var markers healthcheck.MarkerWatch // runs while expired is set
-	defer markers.Stop()
+	var expired <-chan time.Time // set while current is kept although the service is empty
 	for resolved := false; ; {
 		var k known
 		var ok bool
@@ -226,11 +222,8 @@ func (w *watcher) report(ctx context.Context) {
 		case k, ok = <-w.latest:
 			if k.first && len(k.instances) == 0 && len(current.instances) > 0 {
 				expired = time.After(defaultKeepLost)
-				markers.Start(ctx, w.builder.client, w.service)
 				continue
 			}
-		case withdrawn := <-markers.C:
-			current = w.drop(current, withdrawn.Has)
 		case <-expired:
 			ok = true
 		case err = <-w.troubles:
@@ -245,7 +238,6 @@ func (w *watcher) report(ctx context.Context) {
 			resolved = true
 			current = k
 			expired = nil
-			markers.Stop()
 			// An error means that the balancer rejects the state, such as an empty one. The
 			// next change is reported anyway.
 			_ = w.conn.UpdateState(stateOf(k.instances))
@@ -253,16 +245,6 @@ func (w *watcher) report(ctx context.Context) {
 			w.conn.ReportError(fmt.Errorf("discovery of %q: %w", w.service, err))
 		}
 	}
-}
-
-// drop returns k without the instances that have withdrawn, and tells gRPC if there are any.
-func (w *watcher) drop(k known, withdrawn func(id string) bool) known {
-	rest := slices.DeleteFunc(slices.Clone(k.instances), func(in discovery.Instance[json.RawMessage]) bool { return withdrawn(in.ID) })
-	if len(rest) < len(k.instances) {
-		k.instances = rest
-		_ = w.conn.UpdateState(stateOf(rest)) // see report
-	}
-	return k
 }
 
 // stateOf lists the instances to send requests to twice: as endpoints, and as addresses

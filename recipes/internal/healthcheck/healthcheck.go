@@ -5,8 +5,7 @@
 //	                          └───────Rise successes──────┘
 //
 // A [Checker] logs the first result and each change. An unhealthy process has no key in its election or service, so the
-// Checker keeps a marker for it. Monitors use markers to tell an outage from a shutdown, and readers of a service to tell a
-// withdrawn instance from a lost one.
+// Checker keeps a marker for it. Monitors use markers to tell an outage from a shutdown.
 package healthcheck
 
 import (
@@ -48,8 +47,6 @@ type Config struct {
 	Kind lastfailure.Kind
 	// Session has the marker. Default: the client's default session.
 	Session *client.Session
-	// ID names the marker. Default: a random one.
-	ID string
 }
 
 // The values of Checker.logged, which is zero before the first check.
@@ -101,7 +98,7 @@ func (c *Checker) Await(ctx context.Context) error {
 }
 
 // Changes checks a healthy process until ctx ends. It yields the last failure when the process becomes unhealthy, and nil
-// when it has recovered. If the loop continues after a failure, the process has a marker until it recovers.
+// when it has recovered. If the loop continues after a failure, the process gets a marker, as in Await.
 func (c *Checker) Changes(ctx context.Context) iter.Seq[error] {
 	return func(yield func(error) bool) {
 		if c == nil {
@@ -125,7 +122,7 @@ func (c *Checker) Changes(ctx context.Context) iter.Seq[error] {
 			if !state.unhealthy {
 				marker.clear()
 			} else if err != nil {
-				marker.withdraw(err)
+				marker.fail(err)
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package healthcheck
 
 import (
-	"cmp"
 	"errors"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/ephemeral"
 )
 
-// alertAfter is how long checks fail before monitors count the marker. A slow start or a short failure raises no alert.
+// alertAfter is how long checks fail before the marker is written. A slow start or a short failure raises no alert.
 const alertAfter = time.Minute
 
 var (
@@ -22,10 +21,9 @@ var (
 
 // marker keeps the key "<name>.unhealthy/<uuid>" in the background. It is not safe for concurrent use.
 type marker struct {
-	conf     *Config
-	since    time.Time // of the first failure
-	alerting bool      // the value has a kind, without which monitors ignore it
-	key      *ephemeral.Key
+	conf  *Config
+	since time.Time // of the first failure
+	key   *ephemeral.Key
 }
 
 // fail records a failed check, and stores it for monitors once checks have failed for long enough.
@@ -33,33 +31,17 @@ func (m *marker) fail(cause error) {
 	if m.since.IsZero() {
 		m.since = time.Now()
 	}
-	if !m.alerting && time.Since(m.since) >= alertAfter {
-		m.alerting = true
-		m.store(lastfailure.Value(m.conf.Kind, cause))
-	}
-}
-
-// withdraw is fail for a process that readers already know. They need the key at once.
-func (m *marker) withdraw(cause error) {
-	if m.key == nil {
-		m.store(lastfailure.Value("", cause))
-	}
-	m.fail(cause)
-}
-
-func (m *marker) store(value []byte) {
-	if m.key != nil {
-		m.key.Set(func([]byte) []byte { return value })
+	if m.key != nil || time.Since(m.since) < alertAfter {
 		return
 	}
 	m.key = ephemeral.Start(ephemeral.Config{
 		Client:   m.conf.Subject.Client,
 		Session:  m.conf.Session,
-		Key:      lastfailure.MarkerKey(m.conf.Subject.Name, cmp.Or(m.conf.ID, uuid.NewString())),
+		Key:      m.conf.Subject.Name + ".unhealthy/" + uuid.NewString(),
 		Conflict: ephemeral.WaitAlways,
 		Taken:    func(client.KV) error { return errTaken },
 		Removed:  errCleared,
-	}, value)
+	}, lastfailure.Value(m.conf.Kind, cause))
 }
 
 // clear forgets the failures, and deletes the key.
