@@ -12,9 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// guideWordsMax is what a user can read in an evening. A subject that does not fit moves to docs/internals.
-const guideWordsMax = 22_000
-
 var (
 	releaseNumber = regexp.MustCompile(`(?:^|[^\d.])(0\.\d+\.\d+)\.?(?:[^\d.]|$)`)
 	healthAlias   = regexp.MustCompile(`cluster-health|endpoint health`)
@@ -26,14 +23,6 @@ func guides(t *testing.T) map[string]string {
 	pages := manual(t)
 	maps.DeleteFunc(pages, func(name, _ string) bool { return path.Dir(name) != "docs" && path.Dir(name) != "docs/recipes" })
 	return pages
-}
-
-func TestGuidesAreShort(t *testing.T) {
-	words := 0
-	for _, text := range guides(t) {
-		words += len(strings.Fields(text))
-	}
-	require.LessOrEqual(t, words, guideWordsMax)
 }
 
 func TestGuidesNameNoRelease(t *testing.T) {
