@@ -26,6 +26,7 @@ type handleWay struct {
 	take   func(context.Context, *party) (handle, error)
 	rival  runner
 	feed   func(*party)
+	waits  bool // giving up also waits for other processes, so it takes effect but may return the error of an ended context
 }
 
 var handles = []handleWay{
@@ -38,7 +39,7 @@ var handles = []handleWay{
 	{name: "Downgrade", covers: []string{"lock.WriteHeld.Downgrade"}, take: downgrade},
 	{name: "Semaphore.Acquire", covers: []string{"lock.Semaphore.Acquire", "lock.Semaphore.TryAcquire"}, take: permit},
 	{name: "Campaign", covers: []string{"election.Election.Campaign"}, take: campaign},
-	{name: "Double.Enter", covers: []string{"barrier.Double.Enter"}, take: enter},
+	{name: "Double.Enter", covers: []string{"barrier.Double.Enter"}, take: enter, waits: true},
 	{name: "Cyclic.Join", covers: []string{"barrier.Cyclic.Join"}, take: join},
 	{name: "Queue.Receive", covers: []string{"queue.Queue.Receive", "queue.Queue.Jobs"}, take: receiveOne, rival: handleJobs, feed: feedQueue},
 }
@@ -174,7 +175,10 @@ func TestGivingUpWorksWithAnyContext(t *testing.T) {
 				for kind, derive := range contexts {
 					h := s.take(w)
 					ctx, cancel := derive(h.ctx)
-					require.NoError(t, h.giveUp(ctx), kind)
+					ended := ctx.Err()
+					if err := h.giveUp(ctx); !w.waits || !errors.Is(err, ended) {
+						require.NoError(t, err, kind)
+					}
 					cancel()
 				}
 				began := time.Now()

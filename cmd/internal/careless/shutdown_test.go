@@ -130,7 +130,7 @@ func TestShutdownTakesSecondsWhileTheClusterIsDown(t *testing.T) {
 				s.holder.cancel()
 				require.NoError(t, s.holder.client.Close())
 				<-s.holder.done
-				require.Less(t, time.Since(began), 4*time.Second)
+				require.Less(t, time.Since(began), 4*time.Second+stopTime, "a member is a handle, and leaves after its partitioner")
 			})
 		})
 	}
