@@ -13,7 +13,7 @@ import (
 type Start struct{ start store.Start }
 
 // Latest begins with what is published after Subscribe, Merge or Match was called,
-// even if the loop starts later.
+// even if the loop starts later. A second loop over the same iterator begins at its own start, and logs a warning.
 func Latest() Start { return Start{store.Start{Kind: store.Latest}} }
 
 // Earliest begins with the oldest message that is kept.
@@ -46,6 +46,9 @@ func (s Start) pinOnce(ctx context.Context, c *client.Client, key string) func()
 	var used atomic.Bool
 	return func() store.Start {
 		if used.Swap(true) {
+			if s.start.Kind == store.Latest {
+				c.Logger().Warn("second loop over a subscription from Latest skips what was published since the first; use After or Durable")
+			}
 			return s.start.Pin(ctx, c, key)
 		}
 		return first

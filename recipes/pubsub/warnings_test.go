@@ -1,6 +1,7 @@
 package pubsub_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -63,5 +64,24 @@ func TestSubscriptionBehindTheTrimmingIsLogged(t *testing.T) {
 			}
 			require.Equal(r, warnings, r.events.of("may miss messages"))
 		}
+	})
+}
+
+func TestSecondLoopFromLatestIsLogged(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		c, warnings := r.cluster.WarningClient()
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		messages := r.open(c).Subscribe(ctx, pubsub.Latest())
+		r.publish("k", "first", "skipped")
+		for _, err := range messages {
+			require.NoError(r, err)
+			break
+		}
+		require.Empty(r, warnings())
+		for _, err := range messages {
+			require.ErrorIs(r, err, context.DeadlineExceeded)
+		}
+		require.Contains(r, warnings(), "use After or Durable")
 	})
 }
