@@ -64,11 +64,12 @@ type Agent struct {
 	// draining ends when Shutdown is called, and stopped when its context ends.
 	draining, stopped context.Context
 	drain, stop       context.CancelFunc
-	lasting           sync.WaitGroup // the requests of that class
+	lasting           sync.WaitGroup // the requests of that class, and the holds that outlast theirs
 
 	mu       sync.Mutex // protects what follows
 	open     [classes]int
 	deadline time.Time // of Shutdown, if it has one
+	holders  holders
 }
 
 // class is a kind of request that has its own limit.
@@ -111,24 +112,10 @@ func New(c *client.Client, conf Config) *Agent {
 	if c != nil { // the document and the guards work without a client
 		a.log = client.Local[loglimit.Table](c).Limit(c.Logger())
 	}
+	a.holders = holders{requests: make(map[*request]struct{}), removed: make(chan struct{})}
 	a.draining, a.drain = context.WithCancel(context.Background())
 	a.stopped, a.stop = context.WithCancel(context.Background())
 	return a
-}
-
-// Shutdown drains the agent, and returns when it holds nothing. It refuses new holds and ends waits and subscriptions. A
-// leader gets the time that it was last promised. Locks, jobs and messages last until their callers are done or ctx ends;
-// then the callers are told, and the work goes back without counting an attempt. Enqueueing and publishing keep working.
-//
-// Call it before [http.Server.Shutdown], which ends all holds at once.
-func (a *Agent) Shutdown(ctx context.Context) {
-	a.mu.Lock()
-	a.deadline, _ = ctx.Deadline()
-	a.drain()
-	a.mu.Unlock()
-	defer context.AfterFunc(ctx, a.stop)()
-	a.lasting.Wait()
-	a.pools.close()
 }
 
 // ServeHTTP serves one request.
@@ -177,7 +164,10 @@ func (a *Agent) serve(r *request) error {
 	case name == "":
 		return errInvalid.errorf("the path %q must end with a name", r.URL.Path)
 	}
-	if err := a.admit(route.class); err != nil {
+	if verb == "lock" {
+		r.lock = name
+	}
+	if err := a.admit(route.class, r.lock); err != nil {
 		return err
 	}
 	defer a.dismiss(route.class)
@@ -206,12 +196,12 @@ func (a *Agent) authorize(r *http.Request) error {
 	return nil
 }
 
-// admit counts a request against the limit of its class. dismiss must follow.
-func (a *Agent) admit(c class) error {
+// admit counts a request against the limit of its class. lock is the lock that it asks for, or "". dismiss must follow.
+func (a *Agent) admit(c class, lock string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case c == lasting && a.draining.Err() != nil:
+	case c == lasting && a.draining.Err() != nil && !a.holders.mayNeed(lock):
 		return errStopping
 	case a.open[c] >= a.conf.MaxRequests:
 		return errBusy.errorf("%d requests of this kind are open, which is the agent's limit", a.open[c])
@@ -235,7 +225,11 @@ func (a *Agent) dismiss(c class) {
 func (a *Agent) waiting(r *request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	stopping := func() { cancel(errStopping) }
-	stops := []func() bool{context.AfterFunc(a.draining, stopping), context.AfterFunc(r.server, stopping)}
+	draining := func() {
+		a.awaitUnneeded(ctx, r.lock)
+		stopping()
+	}
+	stops := []func() bool{context.AfterFunc(a.draining, draining), context.AfterFunc(r.server, stopping)}
 	if wait := r.duration("wait"); wait > 0 {
 		wait = max(wait, waitMin)
 		stops = append(stops, time.AfterFunc(wait-waitTail, func() { cancel(a.endWait(ctx, wait)) }).Stop)

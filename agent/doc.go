@@ -8,22 +8,23 @@
 //	a.Shutdown(ctx) // first, because workers need the listener to complete their jobs
 //	server.Shutdown(ctx)
 //
-// A lock, a leadership, a job and a group's message are holds. A hold lasts as long as its request:
+// A lock, a leadership, a job and a group's message are holds. A caller has a hold as long as its request lasts:
 //
 //	request ──► wait ──► first line ──► a line every second ──► last line
-//	                                        ├── the caller closes the connection: release, with release=explicit when the last promise ends
-//	                                        ├── the caller stops reading: promise no more, then release
 //	                                        ├── a second request names the receipt: store the outcome
-//	                                        └── the hold is lost, or the agent stops: write the cause, then release
+//	                                        ├── the caller closes the connection: release; with release=explicit, wait first
+//	                                        └── the hold is lost, the agent stops, or the caller stops reading:
+//	                                            write the cause, wait, release
 //
 // Jobs and messages come from a pool for each queue or group, which has workers only while it has callers.
 //
 // Invariants:
 //
-//  1. A line promises no more time than the lease under the hold is known to have left. So a caller that the agent cannot
-//     tell about a loss misses a line before the next holder starts.
-//  2. The agent releases a hold only after the caller has closed the connection, finished the work or been sent the cause.
-//     With release=explicit, a closed connection counts only once the last promise has ended.
+//  1. A line promises no more time than the session has left, and the lease lasts a stop time longer. So a caller that the
+//     agent cannot tell about a loss misses a line, and has the stop time before the next holder starts.
+//  2. The agent gives a hold away only when its caller has finished, or the session's stop time after the latest time that it
+//     has promised. A caller finishes with its receipt or, without release=explicit, by closing the connection. Shutdown and
+//     Client.Close wait for that. After a job's timeout, the queue counts the stop time from the timeout.
 //  3. A completion, or the release of a lock or leadership, succeeds only once it is stored. A repeated one gets the same
 //     response, or learns that the agent cannot tell.
 //  4. A job or message whose first line was written and that is not completed or released counts as a failed attempt,

@@ -5,20 +5,23 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/election"
 	"github.com/latchkey-go/latchkey/recipes/fence"
-	"github.com/latchkey-go/latchkey/recipes/lock"
 )
 
 const (
 	// Lines are lineInterval apart, and closer, down to lineIntervalMin, when little time is left.
 	lineInterval    = time.Second
 	lineIntervalMin = 50 * time.Millisecond
-	// promiseMax keeps a promise from outlasting a write that times out, after which the hold is released.
-	promiseMax = writeTimeout
+	// promiseMax limits how long a hold outlasts a caller that has gone, apart from the stop time.
+	promiseMax = 10 * time.Second
+	// timeoutSlack is how far a promise reaches beyond a job's timeout. The clients give up 200 ms before a promise ends,
+	// which must not shorten the timeout. It is part of the stop time for which the queue keeps the job.
+	timeoutSlack = 250 * time.Millisecond
 )
 
 // The events of lines. The last line has any but eventHeld.
@@ -31,7 +34,7 @@ const (
 	eventUncertain = "uncertain"
 )
 
-// errGone is the end of a hold whose caller has closed the connection or let its buffers fill.
+// errGone is the end of a hold whose caller has closed the connection.
 var errGone = errors.New("the worker's connection closed before it completed or failed the work")
 
 // line is one line of a hold's response.
@@ -41,6 +44,7 @@ type line struct {
 	ValidMS  int64       `json:"valid_ms,omitempty"`
 	Until    int64       `json:"until,omitempty"`
 	Stopping string      `json:"stopping,omitempty"` // why the hold will end soon
+	Paused   bool        `json:"paused,omitempty"`   // the next line comes only when the caller has read this one
 	Cause    string      `json:"cause,omitempty"`
 	Token    fence.Token `json:"token,omitempty"`
 	Receipt  string      `json:"receipt,omitempty"`
@@ -60,13 +64,20 @@ func (r *response) writeLine(l line, padding int) error {
 type hold struct {
 	first     line
 	ctx       context.Context      // ends when it is lost
-	remaining func() time.Duration // of its lease
-	finished  <-chan struct{}      // closed when a second request has named its receipt
+	remaining func() time.Duration // of its lease; nil for that of the session
 	// stepDown is set for a leadership, which has no end of its own that a drain could wait for.
 	stepDown <-chan *election.StepDown
+	// mayBlock is set for work whose caller cannot read while its handler blocks its runtime.
+	mayBlock bool
+	// keep gives the hold away with one call of finish, which has the caller's verdict, or else of abandon. The request may
+	// have ended by then.
+	finish  func(context.Context, verdict) error
+	abandon func(ended error)
 
 	// Set by keep:
-	promised  time.Time // by the last line
+	stopTime  time.Duration
+	receipt   *receipt
+	promised  time.Time // the latest time that any line has promised, since the caller may not have read the later ones
 	stopping  error     // why the hold will end soon
 	end       time.Time // when it will, if that is known
 	successor string    // named by a step-down request
@@ -83,7 +94,11 @@ func (h *hold) endBy(t time.Time) {
 // validity returns how long a line may promise (invariant 1), and the error with which the hold would end then.
 func (h *hold) validity(now time.Time) (time.Duration, error) {
 	valid, expired := min(h.remaining(), promiseMax), client.ErrSessionExpired
-	if left := h.reading.last.Add(unreadMax).Sub(now); left < valid {
+	timeout, hasTimeout := h.ctx.Deadline()
+	if left := timeout.Add(min(timeoutSlack, h.stopTime)).Sub(now); hasTimeout && left < valid {
+		valid, expired = left, context.DeadlineExceeded
+	}
+	if left := unreadLimit(h.mayBlock, hasTimeout) - now.Sub(h.reading.last); left < valid {
 		valid, expired = left, errUnread
 	}
 	if left := h.end.Sub(now); !h.end.IsZero() && left < valid {
@@ -92,185 +107,158 @@ func (h *hold) validity(now time.Time) (time.Duration, error) {
 	return valid, expired
 }
 
-// keep writes the lines of a hold, and returns why it has ended: nil if it was finished, or errGone, or else the cause,
-// which the caller has been sent if it had a first line. The hold must be released afterwards (invariant 2).
+// keep writes the lines of a hold until it ends, and is the only place that gives one away (invariant 2). It returns an
+// error only if it has written nothing.
 func (a *Agent) keep(r *request, h *hold) error {
-	err := a.heartbeat(r, h)
-	switch {
-	case errors.Is(err, errGone) && r.streaming && r.explicit():
-		return a.outlast(r, h)
-	case err == nil, errors.Is(err, errGone):
-	case r.streaming:
-		_ = r.writeLine(line{Event: eventLost, Cause: err.Error()}, 0)
-	default:
+	session, leave, err := a.enter(h.ctx)
+	if err != nil {
+		h.abandon(err)
 		return errUnavailable.errorf("%w", err)
 	}
-	return err
-}
+	if h.remaining == nil {
+		h.remaining = session.Remaining
+	}
+	h.stopTime = session.StopTime()
+	h.receipt = a.receipts.open()
+	h.first.Receipt = h.receipt.id
 
-func (a *Agent) heartbeat(r *request, h *hold) error {
-	timer := time.NewTimer(lineInterval)
-	defer timer.Stop()
-	h.reading.last = time.Now()
-	for next, draining := h.first, a.draining.Done(); ; next = (line{}) {
-		valid, err := h.promise(r, next)
-		if err != nil {
-			return err
-		}
-		timer.Reset(min(lineInterval, max(valid/4, lineIntervalMin), valid))
-		select {
-		case <-timer.C:
-		case <-h.ctx.Done():
-		case <-h.finished:
-			return nil
-		case <-r.Context().Done():
-			return errGone
-		case <-r.server.Done():
-			return errStopping
-		case <-a.stopped.Done():
-			return errStopping
-		case request := <-h.stepDown:
-			h.stopping = request
-			h.successor = request.To
-			h.endBy(h.promised)
-		case <-draining:
-			draining = nil
-			h.stopping = cmp.Or(h.stopping, errStopping)
-			h.endBy(a.drainDeadline())
-			if h.stepDown != nil {
-				h.endBy(h.promised)
-			}
-		}
-		h.reading.observe(a.backlog(r.Request))
+	ended := a.heartbeat(r, h)
+	gone := errors.Is(ended, errGone)
+	told := r.streaming && !gone && !h.receipt.isDecided()
+	if told {
+		_ = r.writeLine(line{Event: eventLost, Cause: ended.Error()}, 0)
 	}
-}
-
-// promise writes l as a line that says how long the hold is valid, and returns that. An error ends the hold.
-func (h *hold) promise(r *request, l line) (time.Duration, error) {
-	now := time.Now()
-	valid, expired := h.validity(now)
-	if h.ctx.Err() != nil || valid < time.Millisecond {
-		return 0, cause(h.ctx, expired)
-	}
-	if r.Context().Err() != nil {
-		return 0, errGone
-	}
-	h.promised = now.Add(valid)
-	l.Event = eventHeld
-	l.ValidMS, l.Until = valid.Milliseconds(), h.promised.UnixMilli()
-	if h.stopping != nil {
-		l.Stopping = h.stopping.Error()
-	}
-	padding := 0
-	if h.reading.unknown && r.explicit() { // other callers may have a short buffer for a line, or a terminal
-		padding = paddingBytes
-	}
-	if r.writeLine(l, padding) != nil {
-		return 0, errGone
-	}
-	return valid, nil
-}
-
-// outlast keeps a hold without a connection for the time that it was last promised. Its receipt can still finish it.
-func (a *Agent) outlast(r *request, h *hold) error {
-	timer := time.NewTimer(time.Until(h.promised))
-	defer timer.Stop()
-	select {
-	case <-h.finished:
+	if told || r.streaming && gone && r.explicit() { // the caller may still be working
+		a.lasting.Go(func() {
+			defer leave()
+			h.receipt.awaitVerdict(h.promised.Add(h.stopTime))
+			a.giveAway(h, cmp.Or(h.stopping, ended), told)
+		})
 		return nil
-	case <-timer.C:
-	case <-h.ctx.Done():
-	case <-r.server.Done():
-	case <-a.stopped.Done():
 	}
-	return errGone
-}
 
-func (a *Agent) drainDeadline() time.Time {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.deadline
-}
-
-// keepExclusive keeps a lock or leadership, and then calls release, which continues in the background after an error.
-// Any verdict releases it.
-func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context) error) error {
-	receipt := a.receipts.open()
-	h.first.Receipt = receipt.id
-	h.finished = receipt.decided
-	ended := a.keep(r, h)
-	requested := !receipt.decide(verdict{event: eventReleased})
-	waiting, timeout := context.Background(), a.client.RequestTimeout()
-	if requested { // the caller waits for the outcome
-		waiting, timeout = a.stopped, settleTimeout
-	}
-	ctx, cancel := context.WithTimeout(waiting, timeout)
-	defer cancel()
-	o := settled(receipt.verdict, release(ctx))
-	if !requested {
-		o = outcome{eventLost, ended}
-		a.logAbandoned(r, ended)
-	}
-	return a.conclude(r, receipt, o, ended)
-}
-
-// logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
-func (a *Agent) logAbandoned(r *request, ended error) {
-	if errors.Is(ended, errUnread) || errors.Is(ended, errGone) && r.streaming && r.explicit() {
-		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading")
-	}
-}
-
-// conclude closes the receipt of a hold that keep has left with ended, and returns the result of the request.
-func (a *Agent) conclude(r *request, receipt *receipt, o outcome, ended error) error {
-	a.receipts.close(receipt, o)
+	defer leave()
+	o := a.giveAway(h, ended, told)
 	if !r.streaming {
-		return ended
+		return errUnavailable.errorf("%w", ended)
 	}
-	if ended == nil {
+	if !gone {
 		_ = r.writeLine(o.line(), 0)
 	}
 	return nil
 }
 
-func (a *Agent) lock(r *request) error {
-	ctx, cancel := a.waiting(r)
-	defer cancel()
-	l := lock.New(a.client, r.name)
-	acquire, trying := l.Acquire, ctx
-	if r.immediate() {
-		acquire = l.TryAcquire
-		trying, cancel = context.WithTimeout(ctx, a.client.RequestTimeout())
-		defer cancel()
-	}
-	if _, err := a.client.Session(trying); err != nil { // Acquire would wait for a cluster that is down
-		return cause(ctx, err)
-	}
-	held, err := acquire(trying)
+// enter returns the session of a hold, whose lease Client.Close then keeps until leave is called. If the client has another
+// session by now, the hold's has been lost and ctx ends.
+func (a *Agent) enter(ctx context.Context) (session *client.Session, leave func(), err error) {
+	session, err = a.client.Session(ctx)
 	if err != nil {
-		return cause(ctx, err)
+		return nil, nil, err
 	}
-	return a.keepExclusive(r, &hold{first: line{Token: held.Token()}, ctx: held.Context(), remaining: held.Remaining}, held.Release)
+	leave, err = session.Enter()
+	return session, leave, err
 }
 
-func (a *Agent) campaign(r *request) error {
-	if r.immediate() {
-		return errImmediate
+// giveAway stores the end of a hold, and closes its receipt. The verdict of a caller that was told of a loss does not count,
+// because it may have stopped halfway.
+func (a *Agent) giveAway(h *hold, ended error, told bool) outcome {
+	o := outcome{eventLost, ended}
+	if h.receipt.isDecided() && !told {
+		ctx, cancel := context.WithTimeout(a.stopped, settleTimeout)
+		defer cancel()
+		o = settled(h.receipt.verdict, h.finish(ctx, h.receipt.verdict))
+	} else {
+		h.abandon(ended)
 	}
-	ctx, cancel := a.waiting(r)
-	defer cancel()
-	if _, err := a.client.Session(ctx); err != nil { // Campaign would wait for a cluster that is down
-		return cause(ctx, err)
-	}
-	l, err := election.New[[]byte](a.client, r.name).Campaign(ctx, r.body)
-	if err != nil {
-		return cause(ctx, err)
-	}
-	h := &hold{first: line{Token: l.Term()}, ctx: l.Context(), remaining: l.Remaining, stepDown: l.StepDownRequested()}
-	return a.keepExclusive(r, h, func(ctx context.Context) error {
-		if h.successor != "" {
-			_ = l.HandOver(ctx, h.successor) // Resign has the same result, or resigns without a successor
+	a.receipts.close(h.receipt, o)
+	return o
+}
+
+// heartbeat writes lines until the receipt has a verdict, or else returns why the hold has ended.
+func (a *Agent) heartbeat(r *request, h *hold) error {
+	defer a.addHolder(r)()
+	timer := time.NewTimer(lineInterval)
+	defer timer.Stop()
+	h.reading.last = time.Now()
+	for next, draining := h.first, a.draining.Done(); a.stopped.Err() == nil; next = (line{}) {
+		if a.draining.Err() != nil {
+			draining = nil
+			h.stop(errStopping)
+			h.endBy(a.drainDeadline())
 		}
-		return l.Resign(ctx)
-	})
+		interval, err := h.promise(r, next)
+		if err != nil {
+			return err
+		}
+		timer.Reset(interval)
+		select {
+		case <-timer.C:
+		case <-h.ctx.Done():
+		case <-r.Context().Done():
+		case <-draining:
+		case <-a.stopped.Done():
+		case <-r.server.Done():
+			return errStopping
+		case <-h.receipt.decided:
+			return nil
+		case request := <-h.stepDown:
+			h.successor = request.To
+			h.stop(request)
+		}
+		h.reading.observe(a.backlog(r.Request))
+	}
+	return errStopping
+}
+
+// stop announces the end of a hold. A leader is promised no more time.
+func (h *hold) stop(why error) {
+	h.stopping = cmp.Or(h.stopping, why)
+	if h.stepDown != nil {
+		h.endBy(h.promised)
+	}
+}
+
+// promise writes l as a line that says how long the hold is valid, and returns the time until the next. An error ends the hold.
+func (h *hold) promise(r *request, l line) (time.Duration, error) {
+	if r.Context().Err() != nil {
+		return 0, disconnection(r.control.SetWriteDeadline(time.Now().Add(writeTimeout))) // it fails if this side has closed
+	}
+	now := time.Now()
+	valid, expired := h.validity(now)
+	if h.ctx.Err() != nil || valid < time.Millisecond {
+		return 0, cause(h.ctx, expired)
+	}
+	if h.mayBlock && h.reading.unread > unreadLinesMax {
+		return min(lineIntervalMin, valid), nil
+	}
+	until := now.Add(valid)
+	if until.After(h.promised) {
+		h.promised = until
+	}
+	l.Event = eventHeld
+	l.ValidMS, l.Until = valid.Milliseconds(), until.UnixMilli()
+	l.Paused = h.mayBlock && h.reading.unread == unreadLinesMax
+	if h.stopping != nil {
+		l.Stopping = h.stopping.Error()
+	}
+	padding := 0
+	if h.reading.unknown && r.explicit() && !h.mayBlock { // other callers may have a short buffer for a line, or a terminal
+		padding = paddingBytes
+	}
+	if err := r.writeLine(l, padding); err != nil {
+		return 0, disconnection(err)
+	}
+	h.reading.wrote()
+	return min(lineInterval, max(valid/4, lineIntervalMin), valid), nil
+}
+
+// disconnection returns why a connection has ended, given the result of its last use. Only errGone is the caller's own act.
+func disconnection(err error) error {
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		return errUnread
+	}
+	if errors.Is(err, net.ErrClosed) { // by http.Server.Close
+		return errStopping
+	}
+	return errGone
 }

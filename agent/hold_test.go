@@ -277,14 +277,14 @@ func TestReleasedLockIsFreeAndBrokenOneIsLost(t *testing.T) {
 func TestExplicitHoldOutlastsItsConnection(t *testing.T) {
 	eachHoldWith(t, "release=explicit&", func(t *testing.T, h contest) {
 		h.holder.holdFor(3 * time.Second)
-		promised := time.UnixMilli(h.holder.next().Until)
+		free := time.UnixMilli(h.holder.next().Until).Add(h.agent.stopTime())
 		h.holder.close()
-		h.Elapse(time.Until(promised) - time.Millisecond)
+		h.Elapse(time.Until(free) - time.Millisecond)
 		require.Empty(t, h.waiter)
 		if next := h.succession(); next.ID != "" {
 			require.Equal(t, 2, next.Attempt)
 		}
-		require.Less(t, time.Since(promised), 2*time.Second)
+		require.Less(t, time.Since(free), 2*time.Second)
 		h.agent.refused(errLost, "POST release/"+h.first.Receipt, "")
 	})
 }
@@ -398,7 +398,7 @@ func TestLeaderStepsDownWhenItsPromiseEnds(t *testing.T) {
 		require.NoError(t, e.RequestStepDown(t.Context(), "maintenance"))
 		require.Contains(t, leader.next().Stopping, "maintenance")
 		require.Contains(t, leader.last().Cause, "maintenance")
-		require.InDelta(t, first.Until, time.Now().UnixMilli(), 1)
+		require.InDelta(t, first.Until+s.stopTime().Milliseconds(), time.Now().UnixMilli(), 1)
 		_, err = e.Leader(t.Context())
 		require.ErrorIs(t, err, election.ErrNoLeader)
 	})

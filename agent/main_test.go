@@ -107,6 +107,7 @@ type fields struct {
 	Token, Until      int64
 	Attempt, Priority int
 	Duplicate, Vacant bool
+	Paused            bool
 	Headers           map[string]string
 	ValidMS           int64  `json:"valid_ms"`
 	LastError         string `json:"last_error"`

@@ -21,7 +21,7 @@ type delivery struct {
 type source struct {
 	// workers returns how many calls of pull are of use at once.
 	workers func() int
-	// pull offers deliveries to the pool until ctx ends. It returns nil if it stops because callers have taken none.
+	// pull offers deliveries to the pool until ctx ends. If it returns nil earlier, waiting callers get another worker.
 	pull func(ctx context.Context, p *pool) error
 }
 

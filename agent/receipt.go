@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 )
@@ -47,13 +48,29 @@ type receipt struct {
 	outcome outcome
 }
 
-// decide sets the verdict. It returns false if there is one already.
-func (r *receipt) decide(v verdict) (first bool) {
+// decide sets the verdict, unless there is one already.
+func (r *receipt) decide(v verdict) {
 	r.once.Do(func() {
-		r.verdict, first = v, true
+		r.verdict = v
 		close(r.decided)
 	})
-	return first
+}
+
+func (r *receipt) isDecided() bool {
+	select {
+	case <-r.decided:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitVerdict returns when the receipt is decided, or at the deadline.
+func (r *receipt) awaitVerdict(deadline time.Time) {
+	select {
+	case <-r.decided:
+	case <-time.After(time.Until(deadline)):
+	}
 }
 
 // receipts has the open receipts, and the outcomes of the latest closed ones. The zero value is empty.

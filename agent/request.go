@@ -29,6 +29,7 @@ type request struct {
 	server context.Context // ends when the http.Server shuts down
 
 	name  string
+	lock  string // the name, if the request is for a lock
 	query url.Values
 	body  []byte
 	// sending is set while an authorized caller may be sending its body without looking for a response.
@@ -145,6 +146,12 @@ func (r *request) immediate() bool { return r.query.Has("wait") && r.duration("w
 
 // explicit reports whether the caller has asked that the end of its connection be no release.
 func (r *request) explicit() bool { return r.is("release", "explicit") }
+
+// mayBlock reports whether the caller has asked to keep its work while it does not read. That is a header, because agents
+// up to 0.4.0 refuse an unknown parameter.
+func (r *request) mayBlock() bool {
+	return strings.EqualFold(r.Header.Get("Latchkey-May-Block"), "true")
+}
 
 // errImmediate refuses wait=0 where only waiting can tell what is available.
 var errImmediate = errInvalid.errorf("parameter wait must be positive for this route, such as 1s")

@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -67,17 +69,33 @@ func (v verdict) failure() error {
 	return v.cause
 }
 
+// pullError returns the result of a worker that has failed. One that has offered work sees its error only at the next
+// iteration, when the cause may be gone. It returns nil, so that a new worker tries for the callers that wait by then.
+func pullError(err error, offered bool) error {
+	if offered {
+		return nil
+	}
+	return err
+}
+
 // queueSource is one worker for all callers, so that their claims and completions share transactions. While none waits,
 // it asks for no job, and the queue's other workers take its shards.
 func queueSource(q *queue.Queue[[]byte]) source {
 	return source{workers: func() int { return 1 }, pull: func(ctx context.Context, p *pool) error {
-		for job, err := range q.Jobs(ctx, queue.WithConcurrency(jobsMax)) {
+		offered := false
+		for job, err := range q.Jobs(ctx, queue.WithConcurrency(jobsMax), queue.WithMiddleware(keepAtClose)) {
 			if err != nil {
-				return err
+				return pullError(err, offered)
 			}
-			settle := func(ctx context.Context, v verdict) error { return settleJob(ctx, job, v) }
+			offered = true
+			inUse := job.Context().Value(inUseKey{}).(*sync.WaitGroup)
+			inUse.Add(1)
+			settle := func(ctx context.Context, v verdict) error {
+				inUse.Done()
+				return settleJob(ctx, job, v)
+			}
 			if !p.offer(&delivery{jobItem(job.RawJob), job.Context(), settle}, jobPatience) {
-				_ = job.Finish(ctx, queue.Snooze(0)) // after an error the job is no longer this worker's
+				_ = settle(ctx, verdict{event: eventReleased}) // after an error the job is no longer this worker's
 			}
 			if !p.awaitCaller() {
 				break
@@ -85,6 +103,22 @@ func queueSource(q *queue.Queue[[]byte]) source {
 		}
 		return nil
 	}}
+}
+
+// inUseKey is the key of a *sync.WaitGroup in a job's context, which is 1 until the job is settled.
+type inUseKey struct{}
+
+// keepAtClose makes Client.Close treat a job like a running handler. The queue keeps a delivery that the loop has passed on
+// only for the stop time, which is less than its promise.
+func keepAtClose(next queue.RawHandler) queue.RawHandler {
+	return func(ctx context.Context, job *queue.RawJob) error {
+		inUse := new(sync.WaitGroup)
+		err := next(context.WithValue(ctx, inUseKey{}, inUse), job)
+		if errors.Is(context.Cause(ctx), client.ErrClosed) { // next has waited for the loop's body, and so for Add
+			inUse.Wait()
+		}
+		return err
+	}
 }
 
 func settleJob(ctx context.Context, job *queue.Delivery[[]byte], v verdict) error {
@@ -101,10 +135,12 @@ func settleJob(ctx context.Context, job *queue.Delivery[[]byte], v verdict) erro
 // one message at a time. A member whose message finds no caller leaves the group. A rebalance waits for a held message.
 func groupSource(t *pubsub.Topic[[]byte], group string) source {
 	return source{workers: t.Partitions, pull: func(ctx context.Context, p *pool) error {
+		offered := false
 		for batch, err := range t.Group(group).Batches(ctx, 1, 0, pubsub.WithDrainTimeout(math.MaxInt64)) {
 			if err != nil {
-				return err
+				return pullError(err, offered)
 			}
+			offered = true
 			settled := make(chan bool, 1) // false if it was given back
 			settle := func(ctx context.Context, v verdict) error {
 				defer func() { settled <- v.event != eventReleased || batch.Context().Err() != nil }()

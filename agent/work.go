@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
@@ -59,28 +58,22 @@ func (a *Agent) work(r *request, deliver func(context.Context) error) error {
 // deliver waits for a job or message, holds it, and settles it. It returns an error only if it has written nothing.
 func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) error {
 	p := a.pools.join(key, s)
-	leave := sync.OnceFunc(p.leave)
-	defer leave()
 	d, err := p.take(ctx)
 	if err != nil {
+		p.leave()
 		return err
 	}
-	receipt := a.receipts.open()
-	// This is the session of the delivery, or else that has been lost and d.ctx ends.
-	session, ended := a.client.Session(d.ctx)
-	if ended == nil {
-		first := line{Receipt: receipt.id, item: d.item}
-		ended = a.keep(r, &hold{first: first, ctx: d.ctx, remaining: session.Remaining, finished: receipt.decided})
+	h := &hold{first: line{item: d.item}, ctx: d.ctx, mayBlock: r.mayBlock()}
+	h.finish = func(ctx context.Context, v verdict) error {
+		defer p.leave() // before the caller can ask for more, or the pool would count it twice
+		return d.settle(ctx, v)
 	}
-	requested := !receipt.decide(unfinished(r, key, d.item, ended))
-	settling, cancel := context.WithTimeout(a.stopped, settleTimeout)
-	defer cancel()
-	o := settled(receipt.verdict, d.settle(settling, receipt.verdict))
-	if !requested {
-		o = outcome{eventLost, ended}
+	h.abandon = func(ended error) {
+		ctx, cancel := context.WithTimeout(a.stopped, settleTimeout)
+		defer cancel()
+		_ = h.finish(ctx, unfinished(r, key, d.item, ended)) // after an error the work is delivered again
 	}
-	leave() // before the caller can ask for more, or the pool would count it twice
-	return a.conclude(r, receipt, o, ended)
+	return a.keep(r, h)
 }
 
 // unfinished returns the verdict on work whose hold has ended without one (invariant 4).

@@ -45,8 +45,10 @@ held as long as the request that asked for it stays open. GET /v1/openapi.json d
 Only this machine can connect unless --listen says otherwise. Any other address needs a token, which every caller then
 sends as "Authorization: Bearer TOKEN". The agent speaks plain HTTP, and all callers act as its --user.
 
-After a signal the agent hands out nothing new. It exits when it holds nothing and has had nothing to enqueue or publish
-for two seconds, or after --drain. GET /healthz and /readyz need no token.`,
+After a signal the agent hands out nothing new, except locks that its holders may need to finish. It exits when it holds
+nothing and has had nothing to enqueue or publish for two seconds, or after --drain. A caller that still holds something
+then is told to stop, and the agent waits for it: at most for the time that it has promised, and a fifth of --ttl (up to
+5s) more. GET /healthz and /readyz need no token.`,
 		Example: `  latchkey agent
   curl -d '{"to":"ada@example.org"}' 127.0.0.1:2391/v1/enqueue/mail
   latchkey agent --listen=unix:///run/latchkey/agent.sock

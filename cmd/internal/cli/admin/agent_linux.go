@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unacknowledgedMS is longer than the 10 s that a line of the agent promises at most.
+// unacknowledgedMS covers the 10 s that a line of the agent promises at most, and the longest default stop time.
 const unacknowledgedMS = 15_000
 
 // limitUnacknowledged makes a listener's connections fail when the caller's machine has gone. TCP keep-alive does not

@@ -1,0 +1,72 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-go/latchkey/recipes/election"
+	"github.com/latchkey-go/latchkey/recipes/lock"
+)
+
+func (a *Agent) lock(r *request) error {
+	ctx, cancel := a.waiting(r)
+	defer cancel()
+	l := lock.New(a.client, r.name)
+	acquire, trying := l.Acquire, ctx
+	if r.immediate() {
+		acquire = l.TryAcquire
+		trying, cancel = context.WithTimeout(ctx, a.client.RequestTimeout())
+		defer cancel()
+	}
+	if _, err := a.client.Session(trying); err != nil { // Acquire would wait for a cluster that is down
+		return cause(ctx, err)
+	}
+	held, err := acquire(trying)
+	if err != nil {
+		return cause(ctx, err)
+	}
+	h := &hold{first: line{Token: held.Token()}, ctx: held.Context(), remaining: held.Remaining}
+	return a.keepExclusive(r, h, held.Release)
+}
+
+func (a *Agent) campaign(r *request) error {
+	if r.immediate() {
+		return errImmediate
+	}
+	ctx, cancel := a.waiting(r)
+	defer cancel()
+	if _, err := a.client.Session(ctx); err != nil { // Campaign would wait for a cluster that is down
+		return cause(ctx, err)
+	}
+	l, err := election.New[[]byte](a.client, r.name).Campaign(ctx, r.body)
+	if err != nil {
+		return cause(ctx, err)
+	}
+	h := &hold{first: line{Token: l.Term()}, ctx: l.Context(), remaining: l.Remaining, stepDown: l.StepDownRequested()}
+	return a.keepExclusive(r, h, func(ctx context.Context) error {
+		if h.successor != "" {
+			_ = l.HandOver(ctx, h.successor) // Resign has the same result, or resigns without a successor
+		}
+		return l.Resign(ctx)
+	})
+}
+
+// keepExclusive keeps a lock or leadership, and then calls release, which continues in the background after an error.
+// Any verdict releases it.
+func (a *Agent) keepExclusive(r *request, h *hold, release func(context.Context) error) error {
+	h.finish = func(ctx context.Context, _ verdict) error { return release(ctx) }
+	h.abandon = func(ended error) {
+		a.logAbandoned(r, ended)
+		ctx, cancel := context.WithTimeout(context.Background(), a.client.RequestTimeout())
+		defer cancel()
+		_ = release(ctx)
+	}
+	return a.keep(r, h)
+}
+
+// logAbandoned logs a lock or leadership that the agent has taken from its caller. The recipe sees an ordinary release.
+func (a *Agent) logAbandoned(r *request, ended error) {
+	if errors.Is(ended, errUnread) || errors.Is(ended, errGone) && r.streaming && r.explicit() {
+		a.log.With("name", r.name).Warn("hold ended without a release: its caller has disconnected or stopped reading")
+	}
+}
