@@ -81,6 +81,15 @@ func TestBusyClientReadsItsLinesBeforeItReleases(t *testing.T) {
 	eachLanguage(s, func(p *programs) { p.start(a.URL, "busy").succeed() })
 }
 
+func TestHandlerThatBlocksItsRuntimeCompletesItsJob(t *testing.T) {
+	s := newParallelSite(t, 1)
+	a := s.agent(longTTL)
+	eachLanguage(s, func(p *programs) {
+		p.env = []string{"BLOCK_SECONDS=76"} // the lines pause after 64 s, and the last one promises 10 s
+		p.start(a.URL, "blocking").succeed()
+	})
+}
+
 func TestClientsReportALossWhileTheHandlerHangs(t *testing.T) {
 	s := newParallelSite(t, 1)
 	a := s.agent(longTTL)

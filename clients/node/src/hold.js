@@ -1,5 +1,5 @@
 // What a caller holds or receives.
-import { setImmediate as readInput } from "node:timers/promises";
+import { setImmediate as readInput, setTimeout as sleep } from "node:timers/promises";
 
 import { Discard, Lost, Unavailable, Uncertain, describe, isTransient } from "./errors.js";
 import { GRACE, SILENCE } from "./http.js";
@@ -14,7 +14,7 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
  * @typedef {{id: string, uid: string, time: string, key?: string, group?: string, headers?: Record<string, string>,
  *   data?: string, data_base64?: string}} ItemFields
  * @typedef {ItemFields & {event: string, valid_ms: number, until: number, stopping?: string, cause?: string,
- *   receipt: string, token: number, attempt: number, last_error?: string}} Line
+ *   paused?: boolean, receipt: string, token: number, attempt: number, last_error?: string}} Line
  */
 
 /** Something that is held. It reads its connection in the background, whatever the program keeps a reference to. */
@@ -26,6 +26,8 @@ export class Holding {
   /** This clock minus the agent's, at most. */
   #skew;
   #deadline = 0;
+  /** When the next line is due. */
+  #nextLine = 0;
   /**
    * Why it is no longer held.
    * @type {Lost | undefined}
@@ -37,6 +39,7 @@ export class Holding {
   static async start(transport, response, what) {
     const holding = new Holding(transport, response, JSON.parse(await response.line(SILENCE)), what);
     await readInput(); // if the first line was read late, the next ones say whether it still holds
+    await holding.#catchUp();
     return holding;
   }
 
@@ -53,7 +56,7 @@ export class Holding {
 
   /** Whether it has ended before it was finished. */
   get lost() {
-    if (performance.now() >= this.#deadline) this.#lose("the agent has not confirmed it in time, or the event loop was blocked");
+    if (this.#behind) this.#lose("the agent has not confirmed it in time, or the event loop was blocked");
     return this.#lost;
   }
 
@@ -88,13 +91,9 @@ export class Holding {
    * @param {string} route @param {Record<string, string | undefined>} [params] @param {string} [body]
    */
   async finish(route, params, body) {
-    if (performance.now() >= this.#deadline) {
-      // After a blocked event loop, unread lines may extend the promise. The first turn may end without reading them.
-      await readInput();
-      await readInput();
-    }
+    if (this.#behind) await this.#catchUp();
     try {
-      if (this.lost) {
+      if (this.#lost) {
         await this.#abandon(route);
         throw this.#end;
       }
@@ -105,6 +104,16 @@ export class Holding {
       this.#response.close(); // if the agent has not had the request, the end of the connection replaces it
       throw cause instanceof Unavailable ? new Uncertain(`${route} ${this.what}: ${cause.message}`, { cause }) : cause;
     }
+  }
+
+  /** Whether the last promise that was read has ended. After a blocked event loop, unread lines may extend it. */
+  get #behind() {
+    return !this.#end && performance.now() >= this.#deadline;
+  }
+
+  /** Returns when the hold is promised or lost. #read decides that by the time that the next line is due. */
+  async #catchUp() {
+    while (this.#behind) await sleep(1);
   }
 
   /**
@@ -142,6 +151,7 @@ export class Holding {
     const now = Date.now();
     this.#skew = Math.min(this.#skew, now - (line.until - line.valid_ms));
     this.#deadline = began + line.until + this.#skew - now - MARGIN;
+    this.#nextLine = line.paused ? Math.max(this.#deadline, began + GRACE) : this.#deadline;
     if (line.stopping) this.#stopper.abort(new Lost(`${this.what} will end soon: ${line.stopping}`));
   }
 
@@ -167,7 +177,7 @@ export class Holding {
     try {
       for (;;) {
         /** @type {Line} */
-        const line = JSON.parse(await this.#response.line(this.#deadline - performance.now()));
+        const line = JSON.parse(await this.#response.line(this.#nextLine - performance.now()));
         if (line.event !== "held") {
           this.#reportLoss(line.cause ?? line.event);
           await this.#response.rest();

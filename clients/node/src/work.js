@@ -23,7 +23,11 @@ export async function work(transport, request, what, { concurrency = 1, signal, 
   if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError(`concurrency: ${concurrency} must be a whole number from 1`);
   const stopper = new AbortController();
   const stop = () => stopper.abort();
-  const waiting = { ...request, params: { ...request.params, wait: duration("wait", TAKE_WAIT), release: "explicit" } };
+  const waiting = {
+    ...request,
+    params: { ...request.params, wait: duration("wait", TAKE_WAIT), release: "explicit" },
+    headers: { "latchkey-may-block": "true" }, // a handler may block the event loop
+  };
   /** @type {unknown[]} */
   const errors = [];
 

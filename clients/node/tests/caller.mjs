@@ -93,6 +93,12 @@ const scenarios = {
   // It blocks the event loop beyond the promise that was read.
   busy: () => agent.lock(name, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_000)),
 
+  async blocking() {
+    await agent.enqueue(name, 1);
+    await take(name, 1, () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * process.env.BLOCK_SECONDS));
+    await agent.enqueue(name, 2, { maxLength: 1 }); // the first is completed
+  },
+
   async early() {
     const socket = `${name}-early.sock`;
     const retrying = new AbortController();

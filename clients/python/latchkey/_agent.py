@@ -148,6 +148,7 @@ class Agent:
 
     def _work(self, request: Request, what: str, handler: Handler, concurrency: int, stop: threading.Event | None) -> None:
         request = request._replace(params={**request.params, "wait": duration(TAKE_WAIT), "release": "explicit"})
+        request = request._replace(headers={"Latchkey-May-Block": "true"})  # a handler may keep the GIL
 
         def take(stopped: Callable[[], bool]) -> Delivery | None:
             response = self._transport.open(request, TAKE_WAIT + SILENCE, stopped)

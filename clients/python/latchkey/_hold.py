@@ -19,8 +19,10 @@ from ._errors import Discard, LatchkeyError, Lost, Refused, Unavailable, Uncerta
 from ._http import GRACE, Request, Response, Transport, log, persist
 
 MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
+CATCH_UP_POLL = 0.01  # seconds between two looks at a thread that is reading old lines
 
 _entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
+_holdings: weakref.WeakSet[Holding] = weakref.WeakSet()
 
 
 class Holding:
@@ -44,22 +46,30 @@ class Holding:
         self._process = os.getpid()  # a forked child has no thread that reads, and must not end its parent's hold
         self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
         self._extend(first)
+        _holdings.add(self)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
 
     def check(self) -> None:
         """Raises Lost unless it is still held. Call it before each side effect."""
         if os.getpid() != self._process:
             raise Lost(f"{self._what} is held by process {self._process}, not by its forked child")
-        if time.monotonic() >= self._deadline:
-            self._lose("the agent has not confirmed it in time")
+        self._catch_up()
         if self._end:
             raise Lost(f"{self._what} is no longer held: {self._end}")
+
+    def _catch_up(self) -> None:
+        """Returns when the hold is promised or lost. After a call that kept the GIL, unread lines may extend the promise."""
+        for _ in range(round(GRACE / CATCH_UP_POLL)):  # not by the clock, because another thread may keep the GIL again
+            if time.monotonic() < self._deadline or self.lost.wait(CATCH_UP_POLL):
+                return
+        self._lose("the agent has not confirmed it in time")
 
     def _extend(self, line: dict[str, Any]) -> None:
         """Takes a promise. It counts from when the line was written, which may be long before it is read."""
         began, now = time.monotonic(), time.time()
         self._skew = min(self._skew, now - (line["until"] - line["valid_ms"]) / 1000)
         self._deadline: float = began + line["until"] / 1000 + self._skew - now - MARGIN
+        self._next_line: float = max(self._deadline, began + GRACE) if "paused" in line else self._deadline  # when it is due
         if "stopping" in line:
             self.stopping.set()
 
@@ -78,7 +88,7 @@ class Holding:
 
     def _read(self, response: Response) -> None:
         try:
-            while (line := json.loads(response.line(self._deadline - time.monotonic())))["event"] == "held":
+            while (line := json.loads(response.line(self._next_line - time.monotonic())))["event"] == "held":
                 if self._finished:  # if the agent has not had that request, the end of the connection replaces it
                     response.close()
                     return
@@ -94,27 +104,44 @@ class Holding:
         if os.getpid() != self._process:
             return
         request = Request(route, self._receipt, params or {}, body)
-        if time.monotonic() >= self._deadline:  # after a call that kept the GIL, unread lines may extend the promise
-            self.lost.wait(GRACE)
-        with contextlib.suppress(Lost):
-            self.check()
+        self._catch_up()
         held = self._lose("it was released")
         try:
             if not held:
                 self._abandon(route)
                 self.check()
-            persist(f"{route} {self._what}", lambda: self._transport.open(request, self._timeout).rest(),
-                    deadline=time.monotonic() + GRACE, despite=(Unavailable, Uncertain))
+            self._send(request)
         except Unavailable as error:
             raise Uncertain(f"{route} {self._what}: {error}") from error
         finally:
             self._finished = True
+
+    def _send(self, request: Request) -> None:
+        """Repeats a request for GRACE after its first failure, which may be late: another thread may keep the GIL."""
+        end = time.monotonic() + self._timeout
+
+        def attempt() -> None:
+            self._transport.open(request, max(end - time.monotonic(), GRACE)).rest()
+
+        with contextlib.suppress(Unavailable, Uncertain):
+            return attempt()
+        persist(f"{request.route} {self._what}", attempt, deadline=time.monotonic() + GRACE, despite=(Unavailable, Uncertain))
 
     def _abandon(self, route: str) -> None:
         """Spares the next holder the rest of the promise. A handler that was told of a loss may have stopped halfway."""
         route = "release" if route == "release" or self.stopping.is_set() else "fail"
         with contextlib.suppress(LatchkeyError):
             self._transport.open(Request(route, self._receipt, body=self._end.encode()), GRACE).rest()
+
+
+def _lose_in_child() -> None:
+    for holding in _holdings:
+        threading.Event.__init__(holding.lost)  # a thread of the parent may have held its lock
+        holding.lost.set()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_lose_in_child)
 
 
 class Hold:

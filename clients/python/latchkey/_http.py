@@ -8,7 +8,6 @@ import http.client
 import json
 import logging
 import math
-import os
 import random
 import re
 import socket
@@ -18,6 +17,7 @@ import weakref
 from typing import Callable, Iterator, Mapping, NamedTuple, TypeVar
 
 from ._errors import SECONDS_MAX, Full, LatchkeyError, Unavailable, Uncertain, from_problem
+from ._sockets import connect_tcp, connect_unix
 
 T = TypeVar("T")
 log = logging.getLogger("latchkey")
@@ -73,7 +73,7 @@ class Response:
         with _exchanging(self.close):
             body = self.raw.read()
         if not self.raw.will_close:
-            self._idle.append((os.getpid(), self._connection))
+            self._idle.append(self._connection)
         return body
 
     def close(self) -> None:
@@ -81,7 +81,7 @@ class Response:
         self._connection.close()
 
 
-Idle = collections.deque[tuple[int, http.client.HTTPConnection]]  # with the process that made each, because of fork
+Idle = collections.deque[http.client.HTTPConnection]
 
 
 class Transport:
@@ -124,10 +124,10 @@ class Transport:
     def _reuse(self) -> http.client.HTTPConnection | None:
         while True:
             try:
-                process, connection = self._idle.pop()
+                connection = self._idle.pop()
             except IndexError:
                 return None
-            if process == os.getpid() and _is_open(connection.sock):
+            if _is_open(connection.sock):
                 return connection
             connection.close()
 
@@ -135,10 +135,10 @@ class Transport:
         connection = http.client.HTTPConnection(*self._address, timeout=timeout)
         try:
             if self._path:
-                connection.sock = socket.socket(socket.AF_UNIX)
-                connection.sock.connect(self._path)
+                connection.sock = connect_unix(self._path)
             else:
-                connection.connect()
+                connection.sock = connect_tcp(*self._address, timeout)
+                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # a wait has no other traffic
                 if hasattr(socket, "TCP_KEEPIDLE"):
                     connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 15)
@@ -162,8 +162,8 @@ def _exchanging(close: Callable[[], None]) -> Iterator[None]:
 
 
 def _is_open(sock: socket.socket) -> bool:
-    sock.setblocking(False)
     try:
+        sock.setblocking(False)
         sock.recv(1, socket.MSG_PEEK)
     except OSError as error:
         return isinstance(error, BlockingIOError)
@@ -175,7 +175,9 @@ def _await_response(sock: socket.socket, stopped: Callable[[], bool]) -> None:
     timeout = sock.gettimeout()
     deadline = time.monotonic() + (timeout or math.inf)
     sock.settimeout(POLL)
-    while not stopped() and time.monotonic() < deadline:
+    expired = False
+    while not stopped() and not expired:
+        expired = time.monotonic() >= deadline  # looks once more, because another thread may have kept the GIL
         with contextlib.suppress(socket.timeout):
             sock.recv(1, socket.MSG_PEEK)
             sock.settimeout(timeout)
@@ -185,7 +187,7 @@ def _await_response(sock: socket.socket, stopped: Callable[[], bool]) -> None:
 
 
 def _close_all(idle: Idle) -> None:
-    for _, connection in idle.copy():  # a reading thread may still add one
+    for connection in idle.copy():  # a reading thread may still add one
         connection.close()
 
 

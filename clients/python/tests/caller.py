@@ -7,6 +7,7 @@ import gc
 import itertools
 import logging
 import os
+import pathlib
 import signal
 import socket
 import sys
@@ -103,10 +104,19 @@ def hanging():
     agent.work(name, lambda job: (say("held"), stop.wait()), stop=stop)
 
 
+def open_sockets():
+    return [fd for fd in range(100) if pathlib.Path(f"/dev/fd/{fd}").is_socket()]
+
+
 def forking():
+    inherited = open_sockets()
+
     def fork(held):
         if os.fork() == 0:
             expect.assertRaises(latchkey.Lost, held.check)
+            expect.assertTrue(held.lost.is_set())
+            expect.assertEqual(open_sockets(), inherited)
+            agent.lock(name + "-child").release()
             sys.exit()  # leaves the block or handler
         expect.assertEqual(os.wait()[1], 0)
 
@@ -121,6 +131,16 @@ def forking():
 def busy():
     with agent.lock(name):
         ctypes.PyDLL(None).sleep(10)  # keeps the GIL beyond the promise that was read
+
+
+def blocking():
+    def block(job):
+        ctypes.PyDLL(None).sleep(int(os.environ["BLOCK_SECONDS"]))
+        job.check()
+
+    agent.enqueue(name, 1)
+    take(name, 1, block)
+    agent.enqueue(name, 2, max_length=1)  # the first is completed
 
 
 def blocked():
