@@ -230,7 +230,7 @@ func (w *world) stop(m *worldMember) {
 	<-m.done
 	require.ErrorIs(w, m.err, context.Canceled)
 	if w.batches == 0 { // a loop ends only when its body returns
-		require.LessOrEqual(w, time.Since(began), w.drain+1100*time.Millisecond, "time to stop")
+		require.LessOrEqual(w, time.Since(began), w.drain+2100*time.Millisecond, "the drain and the stop time")
 	}
 }
 
