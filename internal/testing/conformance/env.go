@@ -14,6 +14,10 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 )
 
+// realStopTime replaces the default stop time where time is real. Many cases end with unreleased handles in many clients,
+// each of whose Close waits for it.
+const realStopTime = 100 * time.Millisecond
+
 // Env is the environment of one case. Its fields do not change. Methods that return no
 // error fail the case instead.
 type Env struct {
@@ -39,6 +43,9 @@ func (e *Env) NewClient(cfg client.Config) *client.Client {
 	e.T.Helper()
 	cfg.Endpoints, cfg.Namespace = e.Endpoints, e.Namespace
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if memnet.DialerFor(e.Endpoints) == nil {
+		cfg.SessionStopTime = cmp.Or(cfg.SessionStopTime, realStopTime)
+	}
 	if cfg.Dialer == nil {
 		cfg.Dialer = memnet.DialerFor(e.Endpoints)
 	}
