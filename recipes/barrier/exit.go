@@ -63,7 +63,7 @@ func (m *member) removeAfter(kind exitKind) {
 
 // requestExit is beginExit as a request, which waits for the writes.
 func (m *member) requestExit(ctx context.Context, e exitRequested) (memberState, error) {
-	ctx, cancel := lifecycle.GivingUp(ctx, m.watch.client, m.ctx)
+	ctx, cancel := lifecycle.GivingUp(ctx, m.ctx, m.watch.client)
 	defer cancel()
 	s := m.beginExit(e)
 	return s, m.exit.task.Wait(ctx)

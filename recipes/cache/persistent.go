@@ -142,7 +142,7 @@ func (p *Persistent[T]) Wait(ctx context.Context) error {
 //
 // If a recent write got no response, a key that appears within 30 s is also deleted.
 func (p *Persistent[T]) Close(ctx context.Context) error {
-	ctx, stop := lifecycle.GivingUp(ctx, p.client, p.key.Context())
+	ctx, stop := lifecycle.GivingUp(ctx, p.key.Context(), p.client)
 	defer stop()
 	ctx, cancel := retry.Bounded(ctx, p.client)
 	defer cancel()

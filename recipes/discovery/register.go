@@ -226,7 +226,7 @@ func (r *Registration[M]) Drain(ctx context.Context) error {
 	if lastfailure.Panicking() {
 		r.withdraw()
 	}
-	writing, stop := lifecycle.GivingUp(ctx, r.client, r.Context())
+	writing, stop := lifecycle.GivingUp(ctx, r.Context(), r.client)
 	defer stop()
 	writing, cancel := retry.Bounded(writing, r.client)
 	defer cancel()
@@ -265,7 +265,7 @@ func drained(value []byte) []byte {
 // stores a failure for the console.
 func (r *Registration[M]) Close(ctx context.Context) error {
 	failed := r.Context().Err() == nil && lastfailure.Panicking()
-	ctx, cancel := lifecycle.GivingUp(ctx, r.client, r.Context()) // for storing the failure too
+	ctx, cancel := lifecycle.GivingUp(ctx, r.Context(), r.client) // for storing the failure too
 	defer cancel()
 	if failed {
 		r.withdraw()

@@ -100,7 +100,10 @@ func withReaders(t *testing.T, f func(*testing.T, *withdrawal)) {
 		defer w.provider.Close()
 		w.conn = resolve(t, discoverygrpc.NewBuilder(w.reader))
 		go func() {
-			for s := range discovery.Watch[int](t.Context(), w.reader, "db", discovery.KeepLost(time.Hour)) {
+			for s, err := range discovery.Watch[int](t.Context(), w.reader, "db", discovery.KeepLost(time.Hour)) {
+				if err != nil {
+					return
+				}
 				w.snapshots <- s
 			}
 		}()

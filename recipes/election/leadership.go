@@ -159,7 +159,7 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // ctx may be the handle's own context, or one that has already ended. Resign then waits for RequestTimeout at most. A
 // deferred Resign that ends the leadership during a panic also stores a failure for the console.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
-	ctx, cancel := lifecycle.GivingUp(ctx, l.election.client, l.ctx)
+	ctx, cancel := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
 	defer cancel()
 	return l.resign(ctx)
 }
@@ -184,7 +184,7 @@ func (l *Leadership[T]) resign(ctx context.Context) error {
 // If no other candidate has the ID ([ErrNoCandidate]), or the candidates cannot be read, the leadership continues.
 // Other errors are those of Resign.
 func (l *Leadership[T]) HandOver(ctx context.Context, to string) error {
-	ctx, stop := lifecycle.GivingUp(ctx, l.election.client, l.ctx)
+	ctx, stop := lifecycle.GivingUp(ctx, l.ctx, l.election.client)
 	defer stop()
 	ctx, cancel := retry.Bounded(ctx, l.election.client)
 	defer cancel()

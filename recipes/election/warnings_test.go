@@ -86,7 +86,7 @@ func TestOneFailedHealthCheckOfALeaderIsLogged(t *testing.T) {
 		}, 0))
 		l, err := e.Campaign(t.Context(), "")
 		require.NoError(t, err)
-		<-l.StepDownRequested()
+		require.ErrorIs(t, <-l.StepDownRequested(), election.ErrUnhealthy)
 		require.NoError(t, l.Resign(t.Context()))
 		require.Regexp(t, "^.*health check failed.*disk is slow.*\n$", warnings())
 		_, err = e.Campaign(t.Context(), "")

@@ -200,7 +200,7 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 // Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
 // acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.
 func (h *handle) Release(ctx context.Context) error {
-	ctx, cancel := lifecycle.GivingUp(ctx, h.hold.target.client, h.ctx)
+	ctx, cancel := lifecycle.GivingUp(ctx, h.ctx, h.hold.target.client)
 	defer cancel()
 	return h.release(ctx)
 }

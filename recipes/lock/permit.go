@@ -35,7 +35,7 @@ func (p *Permit) Permits() int64 { return p.hold.permits.Load() }
 //
 // Errors include [ErrPermits], [ErrLost] and ctx's error. After [client.ErrUncertain], call it again.
 func (p *Permit) Shrink(ctx context.Context, n int64) error {
-	ctx, stop := lifecycle.GivingUp(ctx, p.sem.target.client, p.ctx)
+	ctx, stop := lifecycle.GivingUp(ctx, p.ctx, p.sem.target.client)
 	defer stop()
 	ctx, cancel := retry.Bounded(ctx, p.sem.target.client)
 	defer cancel()

@@ -144,7 +144,7 @@ func (w *WriteHeld) Check(ctx context.Context) error { return check(ctx, w.Txn()
 // Errors include [ErrMode] if it is already downgraded or another handle shares it for writing, [ErrLost] and ctx's error.
 // After [client.ErrUncertain], call it again.
 func (w *WriteHeld) Downgrade(ctx context.Context) (*Held, error) {
-	ctx, stop := lifecycle.GivingUp(ctx, w.lock.target.client, w.ctx)
+	ctx, stop := lifecycle.GivingUp(ctx, w.ctx, w.lock.target.client)
 	defer stop()
 	ctx, cancel := retry.Bounded(ctx, w.lock.target.client)
 	defer cancel()

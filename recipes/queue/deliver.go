@@ -104,7 +104,7 @@ func (d *Delivery[T]) end(ctx context.Context, result error) error {
 	d.release()
 	d.giveUp()
 	if !d.closed.Swap(true) {
-		ctx, cancel := lifecycle.GivingUp(ctx, d.client, d.ctx)
+		ctx, cancel := lifecycle.GivingUp(ctx, d.ctx, d.client)
 		defer cancel()
 		d.result <- result
 		err = d.attempt.Wait(ctx)

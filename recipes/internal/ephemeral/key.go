@@ -273,7 +273,7 @@ func (k *Key) Update(ctx context.Context, next func(value []byte) ([]byte, error
 // first, the error is also client.ErrUncertain, and the removal continues in the background. Further calls wait for the
 // same removal. ctx may be the Key's own, or have ended; see [lifecycle.GivingUp].
 func (k *Key) Remove(ctx context.Context) error {
-	ctx, cancel := lifecycle.GivingUp(ctx, k.cfg.Client, k.ctx)
+	ctx, cancel := lifecycle.GivingUp(ctx, k.ctx, k.cfg.Client)
 	defer cancel()
 	err := k.startRemoval().Wait(ctx)
 	if err == nil {

@@ -39,7 +39,7 @@ func Final(ctx context.Context, c *client.Client) (context.Context, context.Canc
 // GivingUp returns the context of a request with which a program gives up a handle, so that any ctx serves. The end of the
 // handle's context does not end it. Neither does an end of ctx before the call, as in a deferred call at shutdown, unless the
 // cluster is known to be unreachable.
-func GivingUp(ctx context.Context, c *client.Client, handle context.Context) (context.Context, context.CancelFunc) {
+func GivingUp(ctx, handle context.Context, c *client.Client) (context.Context, context.CancelFunc) {
 	if ctx.Err() != nil && c.Trouble() == nil {
 		return context.WithTimeout(context.WithoutCancel(ctx), c.RequestTimeout())
 	}
