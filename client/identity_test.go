@@ -307,6 +307,7 @@ func TestOnlyAWholeNewListMovesWithoutAMajority(t *testing.T) {
 		a.route("a", nil)
 		a.route("b", next)
 		a.route("c", next)
+		synctest.Wait() // a write on the broken connection would be uncertain
 		require.NoError(t, c.SetEndpoints("a", "b"))
 		require.ErrorContains(t, put(t.Context(), c), "b: is not in the client's cluster")
 		require.NoError(t, c.SetEndpoints("c", "down"))
