@@ -146,9 +146,10 @@ type core struct {
 	closed   chan struct{} // closed when Close is through
 	cleanups pending       // see Cleanup
 
-	mu      sync.Mutex // protects stopped
-	stopped bool       // Close is waiting for wg
-	wg      sync.WaitGroup
+	mu        sync.Mutex           // protects stopped and unrevoked
+	unrevoked map[LeaseID]*Session // see Session.revokeLater
+	stopped   bool                 // Close is waiting for wg
+	wg        sync.WaitGroup
 }
 
 // New validates cfg and starts connecting in the background. It does not wait for a connection, so an unreachable
@@ -166,7 +167,7 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, now: now, closed: make(chan struct{})}
+	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[LeaseID]*Session)}
 	co.log = co.logLimits().Limit(cfg.Logger)
 	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())

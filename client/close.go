@@ -54,7 +54,7 @@ func (c *Client) close() {
 	c.warnOfOtherNamespaces(sessions)
 	// Sessions end first for this process, so that nothing relies on keys that the revocation is about to delete.
 	for i, s := range sessions {
-		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())})
+		s.end(&SessionError{ID: s.id, Reason: ErrClosed, Renewed: time.Now().Add(-leases[i].SinceRenewal())}, leases[i].StopTime())
 		s.announce()
 	}
 	var stuck []LeaseID
@@ -105,11 +105,7 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) revoke(ctx context.Context) error {
 	co := s.core
 	if !s.awaitHolders(ctx) {
-		co.start(func() {
-			if s.awaitHolders(co.ctx) {
-				co.revokeLater(s.id, 0)
-			}
-		})
+		s.revokeLater(0)
 		return fmt.Errorf("%w: the lease is revoked when its holders have stopped: %w", ErrUncertain, conn.ContextError(ctx))
 	}
 	ctx, cancel := co.bounded(ctx)
@@ -118,20 +114,28 @@ func (s *Session) revoke(ctx context.Context) error {
 	if err == nil || errors.Is(err, ErrLeaseNotFound) {
 		return nil
 	}
-	co.revokeLater(s.id, 0)
+	s.revokeLater(0)
 	return err
 }
 
-// revokeSessions stops renewing all leases, and revokes those that are not in except.
+// revokeSessions stops renewing all leases, and revokes those that are not in except. That includes those of
+// sessions that have ended earlier.
 func (co *core) revokeSessions(except []LeaseID) {
+	var ids []LeaseID
+	for _, id := range co.renewer.Close(ErrClosed) {
+		ids = append(ids, LeaseID(id))
+	}
+	for _, s := range co.unrevokedSessions() {
+		s.awaitHolders(co.ctx)
+		ids = append(ids, s.id)
+	}
 	ctx, cancel := context.WithTimeout(co.ctx, closeTimeout)
 	defer cancel()
-	for _, n := range co.renewer.Close(ErrClosed) {
-		id := LeaseID(n)
+	for _, id := range ids {
 		if slices.Contains(except, id) {
 			continue
 		}
-		if err := co.revoke(ctx, id); err != nil {
+		if err := co.revoke(ctx, id); err != nil && !errors.Is(err, ErrLeaseNotFound) {
 			co.log.Warn("cannot revoke the session's lease; it will expire", "lease", id.String(), "error", err)
 		}
 	}

@@ -101,7 +101,7 @@ func (co *core) grant(ctx context.Context, ttl, stopTime time.Duration) (granted
 	var resp pb.LeaseGrantResponse
 	if err := co.callRepeatable(ctx, methodGrant, req, &resp, ErrLeaseExists); err != nil {
 		if errors.Is(err, ErrUncertain) {
-			co.revokeLater(g.id, 0) // the caller never learns the id
+			co.revokeLater(g.id) // the caller never learns the id
 		}
 		return granted{}, err
 	}
@@ -110,7 +110,7 @@ func (co *core) grant(ctx context.Context, ttl, stopTime time.Duration) (granted
 		// The answer with the TTL was lost, or there was nobody to ask for long. A renewal counts from its own start.
 		renewed, err := co.keepAliveOnce(ctx, g.id)
 		if err != nil && !errors.Is(err, ErrLeaseNotFound) {
-			co.revokeLater(g.id, 0)
+			co.revokeLater(g.id)
 			err = fmt.Errorf("%w: %w", ErrUncertain, err) // the lease exists until then
 		}
 		renewed.StopTime = stopTime
@@ -124,20 +124,23 @@ func (co *core) revoke(ctx context.Context, id LeaseID) error {
 	return co.callRepeatable(ctx, methodRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}, &resp, ErrLeaseNotFound)
 }
 
-// revokeLater revokes, after delay and as soon as the cluster allows, a lease that is no longer used. Each new
-// leader gives every lease its full TTL, so after an outage the keys would otherwise block others for that long.
-func (co *core) revokeLater(id LeaseID, delay time.Duration) {
-	co.start(func() {
-		for n := 0; backoff.Sleep(co.ctx, delay); n++ {
-			if err := co.revoke(co.ctx, id); !IsTransient(err) || errors.Is(err, ErrLeaseNotFound) {
-				return
-			}
-			delay = revokeDelays.Delay(n)
-		}
-	})
+// revokeLater revokes, as soon as the cluster allows, a lease that is no longer used. Each new leader gives every lease
+// its full TTL, so after an outage the keys would otherwise block others for that long.
+func (co *core) revokeLater(id LeaseID) {
+	co.start(func() { co.retryRevoke(id, 0) })
 }
 
-// revokeDelays is the pause between two attempts of revokeLater.
+// retryRevoke waits for delay, and then repeats a revocation until the cluster responds or the client is closed.
+func (co *core) retryRevoke(id LeaseID, delay time.Duration) {
+	for n := 0; backoff.Sleep(co.ctx, delay); n++ {
+		if err := co.revoke(co.ctx, id); !IsTransient(err) || errors.Is(err, ErrLeaseNotFound) {
+			return
+		}
+		delay = revokeDelays.Delay(n)
+	}
+}
+
+// revokeDelays is the pause between two attempts of retryRevoke.
 var revokeDelays = backoff.Policy{Min: 10 * time.Millisecond, Max: time.Second}
 
 // keepAliveOnce renews a lease over a stream of its own.

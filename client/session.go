@@ -70,7 +70,7 @@ type Session struct {
 	holders   pending // handles and functions; see Hold
 	functions pending // see Enter
 	ending    sync.Once
-	endedAt   time.Time // of ctx; set by ending
+	stopBy    time.Time // when the stop time is over; set by ending
 
 	revoked sync.Once   // Close has begun to revoke
 	doubted atomic.Bool // Doubt was called, and Client.Session has not asked the server since
@@ -111,7 +111,7 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 		if !errors.Is(err, renew.ErrLimit) {
 			return nil, &Error{Op: "new session", Kind: ErrClosed}
 		}
-		c.core.revokeLater(g.id, 0)
+		c.core.revokeLater(g.id)
 		return nil, notAdded("new session", ErrLimit, renew.LeasesMax, "sessions")
 	}
 	s.observe()
@@ -132,7 +132,7 @@ func (o sessionOwner) Ended(end renew.End) {
 	case errors.Is(end.Reason, renew.ErrExpired):
 		err.Reason, err.cause = ErrSessionExpired, co.whyExpired(end)
 	}
-	s.end(err)
+	s.end(err, end.StopTime)
 	s.endLease(err)
 	s.announce()
 	if !err.lost() {
@@ -142,9 +142,8 @@ func (o sessionOwner) Ended(end renew.End) {
 		co.log.Warn("session lost", "lease", s.id.String(), "reason", err.Reason, "cause", err.cause, "since_renewal", end.Elapsed+end.Suspended)
 	})
 	if !errors.Is(err.Reason, ErrSessionRevoked) {
-		// Holders have the rest of the TTL to stop in, and after a pause of the process the stop time. Only monotonic time
-		// counts: the wall clock may have been set.
-		co.revokeLater(s.id, max(end.TTL-end.Elapsed, end.StopTime))
+		// A program's own keys have the rest of the TTL. Only monotonic time counts: the wall clock may have been set.
+		s.revokeLater(end.TTL - end.Elapsed)
 	}
 }
 

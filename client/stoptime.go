@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -61,10 +63,10 @@ func (s *Session) Enter() (leave func(), err error) {
 }
 
 // end ends the session's context, which starts the stop time. Only the first call has an effect.
-func (s *Session) end(cause error) {
+func (s *Session) end(cause error, stopTime time.Duration) {
 	s.ending.Do(func() {
 		s.cancel(cause)
-		s.endedAt = time.Now()
+		s.stopBy = time.Now().Add(stopTime)
 	})
 }
 
@@ -74,5 +76,30 @@ func (s *Session) awaitHolders(ctx context.Context) bool {
 	if errors.Is(s.Err(), ErrSessionRevoked) {
 		return true
 	}
-	return s.holders.wait(ctx, s.StopTime()-time.Since(s.endedAt)) || ctx.Err() == nil
+	return s.holders.wait(ctx, time.Until(s.stopBy)) || ctx.Err() == nil
+}
+
+// revokeLater revokes the lease of a session that has ended in the background, after delay and after its holders. If the client
+// is closed first, Close does that.
+func (s *Session) revokeLater(delay time.Duration) {
+	co := s.core
+	due := time.Now().Add(delay)
+	co.mu.Lock()
+	co.unrevoked[s.id] = s
+	co.mu.Unlock()
+	co.start(func() {
+		if s.awaitHolders(co.ctx) {
+			co.retryRevoke(s.id, time.Until(due))
+		}
+		co.mu.Lock()
+		defer co.mu.Unlock()
+		delete(co.unrevoked, s.id)
+	})
+}
+
+// unrevokedSessions returns the sessions that wait in revokeLater.
+func (co *core) unrevokedSessions() []*Session {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	return slices.Collect(maps.Values(co.unrevoked))
 }

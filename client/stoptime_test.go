@@ -109,3 +109,26 @@ func TestStopTimeCountsFromTheLoss(t *testing.T) {
 		require.Equal(t, 1500*time.Millisecond, took(func() { assert.NoError(t, s.Close(ctx)) }))
 	})
 }
+
+func TestCloseRevokesASessionThatEndedEarlier(t *testing.T) {
+	for name, end := range map[string]func(context.Context, *fakeMember, *Session){
+		"expired": func(_ context.Context, m *fakeMember, s *Session) {
+			m.stop()
+			<-s.Context().Done()
+			m.start()
+		},
+		"closed without waiting": func(ctx context.Context, _ *fakeMember, s *Session) {
+			ctx, cancel := context.WithCancel(ctx)
+			cancel()
+			assert.ErrorIs(t, s.Close(ctx), context.Canceled)
+		},
+	} {
+		inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
+			s, release := held(ctx, t, c)
+			end(ctx, fake.members["a"], s)
+			time.AfterFunc(time.Second, release)
+			require.Equal(t, time.Second, closeTime(t, c), name)
+			require.False(t, fake.hasLease(s.ID()), name)
+		})
+	}
+}
