@@ -82,6 +82,7 @@ type hold struct {
 	end       time.Time // when it will, if that is known
 	successor string    // named by a step-down request
 	reading   reading
+	logged    bool // that the caller does not read
 }
 
 // endBy brings the end of a stopping hold forward to t, unless that is zero.
@@ -98,7 +99,7 @@ func (h *hold) validity(now time.Time) (time.Duration, error) {
 	if left := timeout.Add(min(timeoutSlack, h.stopTime)).Sub(now); hasTimeout && left < valid {
 		valid, expired = left, context.DeadlineExceeded
 	}
-	if left := unreadLimit(h.mayBlock, hasTimeout) - now.Sub(h.reading.last); left < valid {
+	if left := unreadLimit(h.mayBlock && h.reading.began, hasTimeout) - now.Sub(h.reading.last); left < valid {
 		valid, expired = left, errUnread
 	}
 	if left := h.end.Sub(now); !h.end.IsZero() && left < valid {
@@ -206,8 +207,19 @@ func (a *Agent) heartbeat(r *request, h *hold) error {
 			h.stop(request)
 		}
 		h.reading.observe(a.backlog(r.Request))
+		a.logBlocked(r, h)
 	}
 	return errStopping
+}
+
+// logBlocked logs once that a caller which may block does not read, because that caller cannot report it.
+func (a *Agent) logBlocked(r *request, h *hold) {
+	if !h.mayBlock || h.logged || time.Since(h.reading.last).Round(lineIntervalMin) < unreadMax {
+		return
+	}
+	h.logged = true
+	a.log.With("name", r.name, "keeps_work", h.reading.began).
+		Warn("a worker is blocked or suspended", "id", h.first.ID, "unread_for", unreadMax)
 }
 
 // stop announces the end of a hold. A leader is promised no more time.
@@ -248,7 +260,7 @@ func (h *hold) promise(r *request, l line) (time.Duration, error) {
 	if err := r.writeLine(l, padding); err != nil {
 		return 0, disconnection(err)
 	}
-	h.reading.wrote()
+	h.reading.wrote(r.sent)
 	return min(lineInterval, max(valid/4, lineIntervalMin), valid), nil
 }
 

@@ -52,6 +52,47 @@ func TestBlockedCallerKeepsItsWork(t *testing.T) {
 	})
 }
 
+func TestWorkThatWasNeverReadGoesBack(t *testing.T) {
+	eachWork(t, func(t *testing.T, c *cluster, s *sidecar, k workKind) {
+		var backlog atomic.Int64
+		s.backlog = func(*http.Request) (int, bool) { return int(backlog.Add(1000)), true }
+		s.do(201, k.add, "")
+		caller := s.do(200, k.take+"release=explicit", "", "Latchkey-May-Block", "true")
+		began := time.Now()
+		require.Equal(t, errUnread.Error(), caller.last().Cause)
+		require.InDelta(t, unreadMax, time.Since(began), float64(time.Second))
+		require.Equal(t, 1, c.sidecar(Config{}).do(200, k.take, "").next().Attempt)
+	})
+}
+
+func TestFirstLineCountsAsRead(t *testing.T) {
+	for name, c := range map[string]struct {
+		sent, backlog int
+		known, want   bool
+	}{
+		"read":                         {300, 0, true, true},
+		"unread":                       {300, 500, true, false},
+		"all but the end of its chunk": {500_000, 768, true, true},
+		"unread with a full buffer":    {500_000, 64 << 10, true, false},
+		"unknown":                      {300, 0, false, true},
+	} {
+		var r reading
+		r.wrote(c.sent)
+		r.observe(c.backlog, c.known)
+		require.Equal(t, c.want, r.began, name)
+	}
+}
+
+func TestBlockedCallerIsLoggedOnce(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		s, log := c.loggingSidecar(Config{})
+		s.do(201, "POST enqueue/q", "")
+		s.block("POST take/q?")
+		c.Elapse(2 * time.Minute)
+		require.Equal(t, 1, log.count("blocked or suspended"))
+	})
+}
+
 func TestBlockedCallerLosesItsLock(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		_, last := c.sidecar(Config{}).block("POST lock/a?")

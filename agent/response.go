@@ -16,6 +16,7 @@ type response struct {
 	w         http.ResponseWriter
 	control   *http.ResponseController
 	streaming bool // the status has been sent
+	sent      int  // the bytes of the stream
 }
 
 func newResponse(w http.ResponseWriter) *response {
@@ -48,6 +49,7 @@ func (r *response) stream(contentType string, part []byte) error {
 	if _, err := r.w.Write(part); err != nil {
 		return err
 	}
+	r.sent += len(part)
 	return r.control.Flush()
 }
 

@@ -71,20 +71,20 @@ func (a *Agent) deliver(ctx context.Context, r *request, key poolKey, s source) 
 	h.abandon = func(ended error) {
 		ctx, cancel := context.WithTimeout(a.stopped, settleTimeout)
 		defer cancel()
-		_ = h.finish(ctx, unfinished(r, key, d.item, ended)) // after an error the work is delivered again
+		_ = h.finish(ctx, unfinished(r, key, h, ended)) // after an error the work is delivered again
 	}
 	return a.keep(r, h)
 }
 
 // unfinished returns the verdict on work whose hold has ended without one (invariant 4).
-func unfinished(r *request, key poolKey, work *item, ended error) verdict {
-	abandoned := errors.Is(ended, errGone) || errors.Is(ended, errUnread)
+func unfinished(r *request, key poolKey, h *hold, ended error) verdict {
+	abandoned := errors.Is(ended, errGone) || errors.Is(ended, errUnread) && h.reading.began
 	if !abandoned || !r.streaming {
 		return verdict{event: eventReleased}
 	}
 	v := verdict{event: eventFailed, cause: ended}
 	// A job moves at once, unless its last attempt ended in the same way. A message always waits for the group's backoff.
-	if key.group == "" && work.LastError != ended.Error() {
+	if key.group == "" && h.first.LastError != ended.Error() {
 		v.delay = new(time.Duration(0))
 	}
 	return v
