@@ -6,6 +6,11 @@ import { GRACE, SILENCE } from "./http.js";
 
 /** The milliseconds by which a holder is told before the agent's promise ends. */
 const MARGIN = 200;
+/** A verdict is sent at most this often while the agent keeps the hold, with a pause of that many milliseconds. */
+const VERDICT_ATTEMPTS = 100;
+const VERDICT_PAUSE = 250;
+const UNCONFIRMED = "the agent has not confirmed it in time, or the event loop was blocked; after a long block, " +
+  'let the loop run before using "check" or "signal", as with "await sleep(1000)", or raise the agent\'s --ttl for promises of up to 10 s';
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.eE+-]*/g;
 
 /**
@@ -34,6 +39,13 @@ export class Holding {
    */
   #end;
   #lost = false;
+  /** Whether the response goes on, so that the agent still takes a verdict. */
+  #open = true;
+  /**
+   * Why the promises will end.
+   * @type {string | undefined}
+   */
+  #stopCause;
 
   /** @param {Transport} transport @param {Response} response @param {string} what */
   static async start(transport, response, what) {
@@ -56,7 +68,7 @@ export class Holding {
 
   /** Whether it has ended before it was finished. */
   get lost() {
-    if (this.#behind) this.#lose("the agent has not confirmed it in time, or the event loop was blocked");
+    if (this.#behind) this.#lose(this.#stopCause ?? UNCONFIRMED);
     return this.#lost;
   }
 
@@ -117,19 +129,22 @@ export class Holding {
   }
 
   /**
-   * Repeats a request for GRACE after its first failure, which may be late: a blocked event loop sends nothing.
+   * Repeats a verdict while the agent keeps the hold, and then for GRACE. It counts attempts: a blocked event loop sends nothing.
    * @param {import("./http.js").Request} request
    */
   async #send(request) {
     const end = performance.now() + this.#transport.timeout;
     const attempt = async () => (await this.#transport.open(request, Math.max(end - performance.now(), GRACE))).rest();
-    try {
-      await attempt();
-    } catch (error) {
-      if (!isTransient(error)) throw error;
-      const options = { deadline: performance.now() + GRACE, despite: isTransient };
-      await this.#transport.persist(`${request.route} ${this.what}`, attempt, options);
+    for (let i = 0; i < VERDICT_ATTEMPTS && this.#open; i++) {
+      try {
+        return await attempt();
+      } catch (error) {
+        if (!isTransient(error)) throw error;
+      }
+      await sleep(VERDICT_PAUSE);
     }
+    const options = { deadline: performance.now() + GRACE, despite: isTransient };
+    return this.#transport.persist(`${request.route} ${this.what}`, attempt, options);
   }
 
   /**
@@ -152,6 +167,7 @@ export class Holding {
     this.#skew = Math.min(this.#skew, now - (line.until - line.valid_ms));
     this.#deadline = began + line.until + this.#skew - now - MARGIN;
     this.#nextLine = line.paused ? Math.max(this.#deadline, began + GRACE) : this.#deadline;
+    this.#stopCause = line.stopping;
     if (line.stopping) this.#stopper.abort(new Lost(`${this.what} will end soon: ${line.stopping}`));
   }
 
@@ -186,8 +202,10 @@ export class Holding {
         this.#extend(line);
       }
     } catch (error) {
-      this.#reportLoss(describe(error));
+      this.#reportLoss(this.#stopCause ?? describe(error));
       this.#response.close();
+    } finally {
+      this.#open = false;
     }
   }
 }

@@ -99,6 +99,10 @@ const scenarios = {
     await agent.enqueue(name, 2, { maxLength: 1 }); // the first is completed
   },
 
+  completing: () => take(name, 1),
+
+  drained: () => assert.rejects(agent.lock(name, ({ signal }) => signal.aborted || once(signal, "abort")), /shutting down/),
+
   async early() {
     const socket = `${name}-early.sock`;
     const retrying = new AbortController();
@@ -122,6 +126,7 @@ const scenarios = {
       readSync(0, Buffer.alloc(1));
       assert(signal.aborted);
       assert.throws(check, Lost);
+      assert.throws(check, /let the loop run/);
       append("fenced", token); // in spite of that
     }), Lost);
   },

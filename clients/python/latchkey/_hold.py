@@ -20,9 +20,10 @@ from ._http import GRACE, Request, Response, Transport, log, persist
 
 MARGIN = 0.2  # seconds by which a holder is told before the agent's promise ends
 CATCH_UP_POLL = 0.01  # seconds between two looks at a thread that is reading old lines
+VERDICT_ATTEMPTS = 100  # while the agent keeps the hold
+VERDICT_PAUSE = 0.25  # seconds between two of them
 
 _entered: dict[Holding, int] = {}  # the thread that has entered each open with block; other threads may leave it
-_holdings: weakref.WeakSet[Holding] = weakref.WeakSet()
 
 
 class Holding:
@@ -43,10 +44,10 @@ class Holding:
         self._mutex = threading.Lock()  # protects _end, and lost with it
         self._end = ""  # why it is no longer held
         self._finished = False
+        self._closed = threading.Event()  # set when the response has ended
         self._process = os.getpid()  # a forked child has no thread that reads, and must not end its parent's hold
         self._skew = 0.0 if transport.local else math.inf  # this clock minus the agent's, at most
         self._extend(first)
-        _holdings.add(self)
         threading.Thread(target=self._read, args=(response,), name="latchkey " + what, daemon=True).start()
 
     def check(self) -> None:
@@ -62,7 +63,7 @@ class Holding:
         for _ in range(round(GRACE / CATCH_UP_POLL)):  # not by the clock, because another thread may keep the GIL again
             if time.monotonic() < self._deadline or self.lost.wait(CATCH_UP_POLL):
                 return
-        self._lose("the agent has not confirmed it in time")
+        self._lose(self._stop_cause or "the agent has not confirmed it in time")
 
     def _extend(self, line: dict[str, Any]) -> None:
         """Takes a promise. It counts from when the line was written, which may be long before it is read."""
@@ -70,7 +71,8 @@ class Holding:
         self._skew = min(self._skew, now - (line["until"] - line["valid_ms"]) / 1000)
         self._deadline: float = began + line["until"] / 1000 + self._skew - now - MARGIN
         self._next_line: float = max(self._deadline, began + GRACE) if "paused" in line else self._deadline  # when it is due
-        if "stopping" in line:
+        self._stop_cause: str = line.get("stopping", "")  # why the promises will end
+        if self._stop_cause:
             self.stopping.set()
 
     def _lose(self, cause: str) -> bool:
@@ -96,8 +98,10 @@ class Holding:
             self._report_loss(line.get("cause", line["event"]))
             response.rest()
         except Exception as error:
-            self._report_loss(str(error))
+            self._report_loss(self._stop_cause or str(error))
             response.close()
+        finally:
+            self._closed.set()
 
     def _finish(self, route: str, params: dict[str, str | None] | None = None, body: bytes = b"") -> None:
         """Ends the hold, and returns once that is stored. It raises Lost if the hold had ended, or Uncertain."""
@@ -117,14 +121,17 @@ class Holding:
             self._finished = True
 
     def _send(self, request: Request) -> None:
-        """Repeats a request for GRACE after its first failure, which may be late: another thread may keep the GIL."""
+        """Repeats a verdict while the agent keeps the hold, and then for GRACE."""
         end = time.monotonic() + self._timeout
 
         def attempt() -> None:
             self._transport.open(request, max(end - time.monotonic(), GRACE)).rest()
 
-        with contextlib.suppress(Unavailable, Uncertain):
-            return attempt()
+        for _ in range(VERDICT_ATTEMPTS):  # not by the clock, because another thread may keep the GIL
+            with contextlib.suppress(Unavailable, Uncertain):
+                return attempt()
+            if self._closed.wait(VERDICT_PAUSE):
+                break
         persist(f"{request.route} {self._what}", attempt, deadline=time.monotonic() + GRACE, despite=(Unavailable, Uncertain))
 
     def _abandon(self, route: str) -> None:
@@ -132,16 +139,6 @@ class Holding:
         route = "release" if route == "release" or self.stopping.is_set() else "fail"
         with contextlib.suppress(LatchkeyError):
             self._transport.open(Request(route, self._receipt, body=self._end.encode()), GRACE).rest()
-
-
-def _lose_in_child() -> None:
-    for holding in _holdings:
-        threading.Event.__init__(holding.lost)  # a thread of the parent may have held its lock
-        holding.lost.set()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_lose_in_child)
 
 
 class Hold:

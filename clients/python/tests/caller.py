@@ -114,7 +114,7 @@ def forking():
     def fork(held):
         if os.fork() == 0:
             expect.assertRaises(latchkey.Lost, held.check)
-            expect.assertTrue(held.lost.is_set())
+            expect.assertFalse(held.lost.is_set())  # a child may work for its parent
             expect.assertEqual(open_sockets(), inherited)
             agent.lock(name + "-child").release()
             sys.exit()  # leaves the block or handler
@@ -141,6 +141,15 @@ def blocking():
     agent.enqueue(name, 1)
     take(name, 1, block)
     agent.enqueue(name, 2, max_length=1)  # the first is completed
+
+
+def completing():
+    take(name, 1)
+
+
+def drained():
+    with expect.assertRaisesRegex(latchkey.Lost, "shutting down"), agent.lock(name) as held:
+        held.lost.wait()
 
 
 def blocked():
