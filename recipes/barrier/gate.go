@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
+	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 )
@@ -46,6 +47,8 @@ func (g *Gate) Name() string { return g.name }
 // without opening it. From then on it opens with this Gate's session or, without one, only by Open. A gate that was
 // closed without a session is left unchanged. It is a request.
 //
+// When the session or the client is closed, the gate stays closed until this client calls Open, at most for the stop time.
+//
 // Errors include ctx's error, with [client.ErrUncertain] if the gate may have been closed, and [ErrLost] if the session
 // has ended.
 func (g *Gate) Hold(ctx context.Context) error {
@@ -79,11 +82,19 @@ func (g *Gate) Hold(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("hold gate %q: %w", g.name, err)
 	}
+	var release func()
+	if g.session != nil {
+		release, err = g.session.Hold()
+		if err != nil {
+			return &LostError{Name: g.name, Reason: err, At: time.Now()}
+		}
+	}
+	g.setHold(release)
 	return nil
 }
 
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
-// with [client.ErrUncertain] if the gate may have been opened. It is a request.
+// with [client.ErrUncertain] if the gate may have been opened. ctx may have ended before the call. It is a request.
 //
 // During a panic, a gate without [WithSession] stays closed as it would after a crash, and Open returns an error.
 func (g *Gate) Open(ctx context.Context) error {
@@ -95,6 +106,9 @@ func (g *Gate) Open(ctx context.Context) error {
 			return fmt.Errorf("open gate %q: %w", g.name, err)
 		}
 	}
+	defer g.setHold(nil)
+	ctx, cancel := lifecycle.GivingUp(ctx, g.holdContext(), g.client)
+	defer cancel()
 	if err := deleteOnce(ctx, g.client, g.name); err != nil {
 		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}

@@ -41,6 +41,7 @@ var handles = []handleWay{
 	{name: "Campaign", covers: []string{"election.Election.Campaign"}, take: campaign},
 	{name: "Double.Enter", covers: []string{"barrier.Double.Enter"}, take: enter, waits: true},
 	{name: "Cyclic.Join", covers: []string{"barrier.Cyclic.Join"}, take: join},
+	{name: "Gate.Hold", take: holdGate},
 	{name: "Queue.Receive", covers: []string{"queue.Queue.Receive", "queue.Queue.Jobs"}, take: receiveOne, rival: handleJobs, feed: feedQueue},
 }
 
@@ -133,6 +134,18 @@ func join(ctx context.Context, p *party) (handle, error) {
 		return handle{}, err
 	}
 	return handle{member.Context(), member.Leave}, nil
+}
+
+func holdGate(ctx context.Context, p *party) (handle, error) {
+	session, err := p.client.Session(ctx)
+	if err != nil {
+		return handle{}, err
+	}
+	gate := barrier.NewGate(p.client, name, barrier.WithSession(session))
+	if err := gate.Wait(ctx); err != nil {
+		return handle{}, err
+	}
+	return handle{session.Context(), barrier.NewGate(p.client, name).Open}, gate.Hold(ctx)
 }
 
 func receiveOne(ctx context.Context, p *party) (handle, error) {
