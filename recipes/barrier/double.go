@@ -97,8 +97,8 @@ func (in *Inside) Txn() *client.GuardedTxn {
 // It is a wait.
 //
 // ctx applies only to the wait; if it ends, Leave returns ctx's error with [client.ErrUncertain], and the member still
-// leaves, in the background. Call Leave again to keep waiting. The end of [Inside.Context] does not end the wait, so ctx
-// may be that context or derive from it.
+// leaves, in the background. Call Leave again to keep waiting. ctx may be [Inside.Context] or derive from it; that context
+// then ends only when Leave returns.
 func (in *Inside) Leave(ctx context.Context) error {
 	sw := in.member.watch
 	span := reporter.Wait(ctx, sw.client, sw.name)

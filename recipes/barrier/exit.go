@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/giveup"
+	"github.com/latchkey-go/latchkey/recipes/internal/holder"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -89,6 +90,9 @@ func (m *member) finish(ctx context.Context) error {
 	if err := m.failIfPanicking(ctx); err != nil {
 		return err
 	}
+	if holder.EndsWith(ctx, m.ctx) {
+		defer m.keepContext()()
+	}
 	ctx, cancel := giveup.Beyond(ctx, m.ctx)
 	defer cancel()
 	s := m.beginExit(exitRequested{kind: finished, reason: ErrLeft})
@@ -102,6 +106,15 @@ func (m *member) finish(ctx context.Context) error {
 		return s.ended
 	}
 	return m.exit.err
+}
+
+// keepContext keeps the context of a member that leaves until end is called. A context that derives from it would
+// otherwise end at once, and could no longer pass on a signal to the wait.
+func (m *member) keepContext() (end func()) {
+	m.watch.mu.Lock()
+	defer m.watch.mu.Unlock()
+	m.keepsContext = true
+	return func() { m.cancel(m.snapshot().ended) }
 }
 
 // writeFinish writes the arrival of a finished member. The wait for the others is no cleanup, which later calls and

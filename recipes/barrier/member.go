@@ -35,6 +35,7 @@ type member struct {
 	actionReturned <-chan struct{} // closed when its latest action has returned; nil before the first
 	reservation    *time.Timer     // runs while the member is reserved; nil if it never was
 	release        func()          // of Session.Hold; set while the program has the handle and the key exists
+	keepsContext   bool            // ErrLeft does not end ctx yet; see keepContext
 }
 
 // newMember returns a member that has no key yet, and waits for the end of a phase.
@@ -107,7 +108,8 @@ func (m *member) apply(e event) memberState {
 // applyLocked applies an event, and passes the result on to the member's context and to the goroutines in await.
 func (m *member) applyLocked(e event) {
 	m.state = apply(m.state, e)
-	if m.state.ended != nil {
+	postponed := m.keepsContext && errors.Is(m.state.ended, ErrLeft)
+	if m.state.ended != nil && !postponed {
 		m.cancel(m.state.ended)
 	}
 	if m.waitOver != nil && !m.state.wait.open() {

@@ -210,3 +210,20 @@ func TestPanicOpensNoLatchOrGate(t *testing.T) {
 		require.NoError(t, duringPanic(t, leased.Open), "a crash would open it too")
 	})
 }
+
+func TestLeaveWithADerivedContextCanBeCanceled(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		double := barrier.NewDouble(fixture.Start(t).Client(), "b", 2)
+		go func() { must(double.Enter(t.Context())) }()
+		in := must(double.Enter(ctx))
+		working, stop := context.WithTimeout(in.Context(), time.Hour)
+		time.AfterFunc(time.Minute, stop)
+		began := time.Now()
+		require.ErrorIs(t, in.Leave(working), context.Canceled)
+		require.Equal(t, time.Minute, time.Since(began))
+		require.ErrorIs(t, context.Cause(in.Context()), barrier.ErrLeft)
+	})
+}
