@@ -70,6 +70,10 @@ func (sw *sharedWatch) read(ctx context.Context, d detail) (view, error) {
 	case d == withRoster:
 		kvs := res.Results[details].Get.KVs
 		v.countEarlierRuns(kvs, sw.gathering()) // it matters only if all members have arrived
+		if v.earlierRuns > 0 && v.rec.Trip.Departed > 0 && v.present < v.need() {
+			log := reporter.For(sw.client, sw.name).Log
+			log.Warn("barrier had shrunk, and needs more parties again because all its members are new", "present", v.present, "needed", v.need())
+		}
 		v.roster = kvs[:min(len(kvs), int(v.need()))]
 	case d == withFinished:
 		v.finishedGone = int64(len(sw.withoutMember(sw.keys.finished, res.Results[details].Get, res.Results[details+1].Get)))
