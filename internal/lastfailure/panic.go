@@ -27,3 +27,12 @@ func Panicking() bool {
 		}
 	}
 }
+
+// DeferredInPanic reports whether its caller is itself a deferred call that a panic has started, as in "defer d.Ack(ctx)".
+// Unlike [Panicking], it is false within a deferred function, which may have recovered and chosen to make the call.
+func DeferredInPanic() bool {
+	var callers [1]uintptr
+	n := runtime.Callers(3, callers[:]) // without Callers, DeferredInPanic and its caller
+	frame, _ := runtime.CallersFrames(callers[:n]).Next()
+	return frame.Function == "runtime.gopanic"
+}

@@ -90,9 +90,8 @@
 //   - A member dies or is cut off: it is lost when its lease expires, one TTL after the last renewal. Each change of
 //     the cluster's leader can add a full TTL.
 //   - A member's work fails: it calls Fail. Under every policy the others get ErrBroken with the reason.
-//   - A member's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail. A deferred
-//     [Latch.CountDown] is refused, and so is [Gate.Open] without a session. That includes a call in the deferred function
-//     that recovers.
+//   - A member's work panics: a deferred Leave, Await, Arrive or ArriveAndDeregister acts as Fail, also in a function that
+//     recovers. [Latch.CountDown], and [Gate.Open] without a session, are refused if they are deferred directly.
 //   - The client or the session is closed: the member's context ends. Close waits for Leave or Fail, at most for
 //     [client.Session.StopTime], and only then is the member lost to the others. Reset and a revocation give no such time:
 //     use the token or a guarded transaction.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/lifecycle"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
@@ -96,15 +97,13 @@ func (g *Gate) Hold(ctx context.Context) error {
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
 // with [client.ErrUncertain] if the gate may have been opened. ctx may have ended before the call. It is a request.
 //
-// During a panic, a gate without [WithSession] stays closed as it would after a crash, and Open returns an error.
+// If Open is deferred directly, a panic leaves a gate without [WithSession] closed, as a crash would, and is logged.
 func (g *Gate) Open(ctx context.Context) error {
 	if g.err != nil {
 		return g.err
 	}
-	if g.session == nil {
-		if err := refuseIfPanicking(g.client, g.name); err != nil {
-			return fmt.Errorf("open gate %q: %w", g.name, err)
-		}
+	if g.session == nil && lastfailure.DeferredInPanic() {
+		return refuseInPanic(g.client, g.name)
 	}
 	defer g.setHold(nil)
 	ctx, cancel := lifecycle.GivingUp(ctx, g.holdContext(), g.client)

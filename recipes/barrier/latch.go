@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/lastfailure"
 	"github.com/latchkey-go/latchkey/recipes/internal/follow"
 	"github.com/latchkey-go/latchkey/recipes/internal/naming"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -116,7 +117,7 @@ var errLatchReplaced = errors.New("the latch was reset or made again meanwhile")
 
 // CountDown counts id unless it was already counted, and returns how many counts remain; zero means that the latch is
 // open. It is idempotent, so call it again after ErrUncertain or a crash. One call never counts both before and after a
-// reset. During a panic it counts nothing and returns an error. It is a request.
+// reset. If it is deferred directly, a panic counts nothing and is logged. It is a request.
 //
 // It returns [ErrName] if id is empty, contains "/" or is longer than 512 bytes, and [client.ErrNotFound] if the latch
 // does not exist.
@@ -127,8 +128,8 @@ func (l *Latch) CountDown(ctx context.Context, id string) (left int, err error) 
 	if err := naming.Check(ErrName, id, naming.Segment, naming.MaxBytes(latchIDBytesMax)); err != nil {
 		return 0, fmt.Errorf("count down latch %q: id: %w", l.name, err)
 	}
-	if err := refuseIfPanicking(l.client, l.name); err != nil {
-		return 0, fmt.Errorf("count down latch %q: %w", l.name, err)
+	if lastfailure.DeferredInPanic() {
+		return 0, refuseInPanic(l.client, l.name)
 	}
 	ctx, cancel := retry.Bounded(ctx, l.client)
 	defer cancel()

@@ -19,12 +19,9 @@ func (m *member) failIfPanicking(ctx context.Context) error {
 	return context.Cause(m.ctx)
 }
 
-// refuseIfPanicking is failIfPanicking for gates and latches, which cannot break. It also logs, because a deferred call
-// usually discards its error.
-func refuseIfPanicking(c *client.Client, name string) error {
-	if !lastfailure.Panicking() {
-		return nil
-	}
+// refuseInPanic returns the error of a deferred call on a gate or latch, which cannot break. It also logs, because such a call
+// discards its error.
+func refuseInPanic(c *client.Client, name string) error {
 	reporter.For(c, name).Log.Warn("Open or CountDown was refused during a panic; the waiters keep waiting")
 	return lastfailure.ErrPanicked
 }

@@ -192,22 +192,28 @@ func TestPanicOpensNoLatchOrGate(t *testing.T) {
 		c, warnings := fixture.Start(t).WarningClient()
 		latch := barrier.NewLatch(c, "latch")
 		must(latch.Init(ctx, 1))
-		require.Error(t, duringPanic(t, func(ctx context.Context) error {
-			_, err := latch.CountDown(ctx, "a")
-			return err
-		}))
+		require.Panics(t, func() {
+			defer latch.CountDown(ctx, "a") //nolint:errcheck // only a direct call is refused
+			panic("half done")
+		})
 		require.Equal(t, 1, must(latch.Left(ctx)))
 		require.Contains(t, warnings(), "during a panic")
 
 		gate := barrier.NewGate(c, "gate")
 		require.NoError(t, gate.Hold(ctx))
-		require.Error(t, duringPanic(t, gate.Open))
+		crash := func(g *barrier.Gate) {
+			defer g.Open(ctx) //nolint:errcheck // only a direct call is refused
+			panic("half done")
+		}
+		require.Panics(t, func() { crash(gate) })
 		require.True(t, must(gate.Closed(ctx)))
 		require.Contains(t, warnings(), "during a panic")
 
 		leased := barrier.NewGate(c, "leased", barrier.WithSession(must(c.Session(ctx))))
 		require.NoError(t, leased.Hold(ctx))
-		require.NoError(t, duringPanic(t, leased.Open), "a crash would open it too")
+		require.Panics(t, func() { crash(leased) })
+		require.False(t, must(leased.Closed(ctx)), "a crash would open it too")
+		require.NoError(t, duringPanic(t, gate.Open), "a deferred function decides for itself")
 	})
 }
 

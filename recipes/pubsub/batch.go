@@ -108,9 +108,9 @@ func (b *Batch[T]) Context() context.Context {
 	return b.ctx
 }
 
-// Done marks the batch as handled. Call it before breaking out of the loop. A deferred call does nothing during a panic.
+// Done marks the batch as handled. Call it before breaking out of the loop. If it is deferred directly, a panic skips it.
 func (b *Batch[T]) Done() {
-	if !lastfailure.Panicking() {
+	if !lastfailure.DeferredInPanic() {
 		b.done = true
 	}
 }

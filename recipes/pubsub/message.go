@@ -130,9 +130,9 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 
 // Done marks the message as handled. Call it before breaking out of a durable subscription; otherwise a message counts
 // as handled when the loop asks for the next one. It does nothing after a Tx that was refused, except by a guard that
-// its function has added. A deferred call does nothing during a panic.
+// its function has added. If it is deferred directly, a panic skips it.
 func (m *Msg[T]) Done() {
-	if m.cursor != nil && !lastfailure.Panicking() {
+	if m.cursor != nil && !lastfailure.DeferredInPanic() {
 		m.cursor.Done()
 	}
 }

@@ -57,17 +57,22 @@ func (d *Delivery[T]) Context() context.Context { return d.ctx }
 // store refuses the transaction, Ack returns that error and the job is retried as in Run: [client.ErrConflict] counts no
 // attempt. On a full store Ack waits. If ctx or the worker's session ends while the completion is being written, the
 // error also matches [client.ErrUncertain]. A transaction that reaches no member within RequestTimeout fails.
-func (d *Delivery[T]) Ack(ctx context.Context) error { return d.Finish(ctx, nil) }
+func (d *Delivery[T]) Ack(ctx context.Context) error {
+	if lastfailure.DeferredInPanic() {
+		return d.Finish(ctx, errAckInPanic)
+	}
+	return d.Finish(ctx, nil)
+}
 
 // Finish ends the delivery with what a [Handler] would return, and returns nil once that is stored. nil is Ack, and an
 // error fails the attempt, unless [Retry], [Discard] or [Snooze] says otherwise. Snooze(0) puts the job back in its
 // place. The errors are those of Ack. It is a wait.
 //
-// ctx may be the delivery's own context, or one that has already ended. A deferred call never completes the job during a
-// panic, even a recovered one: nil then fails the attempt.
+// ctx may be the delivery's own context, or one that has already ended. If Ack, or Finish with nil, is deferred directly,
+// a panic fails the attempt. A deferred function that calls them must check for a panic itself.
 func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
-	if result == nil && lastfailure.Panicking() {
-		return cmp.Or(d.end(ctx, errAckInPanic), fmt.Errorf("finish job %s: %w", d.ID, errAckInPanic))
+	if result == nil && lastfailure.DeferredInPanic() {
+		result = errAckInPanic
 	}
 	result = callback.Checked(result)
 	if v := (attempt.Policy{}).Judge(attempt.Result{Err: result}); v.Kind == attempt.Snoozed && v.Delay == 0 {

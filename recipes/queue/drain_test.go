@@ -179,10 +179,21 @@ func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
 		require.NoError(t, err)
 		defer done()
 		require.Panics(t, func() {
-			defer func() { err = got[0].Ack(t.Context()) }()
+			defer got[0].Ack(t.Context()) //nolint:errcheck // only a direct call is refused
 			panic("half done")
 		})
-		require.ErrorContains(t, err, "during a panic")
+		require.Contains(t, p.get(id).LastError, "during a panic")
 		require.Equal(t, 1, p.get(id).Attempts)
+
+		got, done, err = p.Receive(t.Context(), 1)
+		require.NoError(t, err)
+		defer done()
+		defer func() {
+			require.NotNil(t, recover())
+			require.NoError(t, got[0].Ack(t.Context()))
+			_, err := p.Get(t.Context(), id)
+			require.Error(t, err, "a function that has recovered may complete the job")
+		}()
+		panic("skipped on purpose")
 	})
 }
