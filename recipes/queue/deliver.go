@@ -124,16 +124,6 @@ func (d *Delivery[T]) end(ctx context.Context, result error) error {
 
 func (d *Delivery[T]) release() { d.releaseOnce.Do(func() { close(d.released) }) }
 
-// lend runs the body of a loop over Jobs. A body that leaves the loop, also by a panic, gives its delivery up.
-func (d *Delivery[T]) lend(yield func(*Delivery[T], error) bool) (more bool) {
-	defer func() {
-		if !more {
-			d.giveUp()
-		}
-	}()
-	return yield(d, nil)
-}
-
 // inProgress reports whether the caller may be working on d. Of the deliveries of one Receive, that is taken to be the
 // first unfinished one: the others may only be waiting behind it.
 func (d *Delivery[T]) inProgress() bool {
@@ -148,8 +138,9 @@ func (d *Delivery[T]) inProgress() bool {
 }
 
 // Jobs yields jobs until ctx ends or the loop breaks. A job starts only when the loop asks for the next one, so none
-// waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, unfinished and
-// prefetched jobs return to the queue. An error, if there is one, is yielded last; see Run. It is a wait.
+// waits for a busy loop. Up to WithConcurrency deliveries can be unfinished at once. When the loop ends, prefetched jobs
+// return to the queue, and unfinished ones do at Finish or after the stop time. An error, if there is one, is yielded last;
+// see Run. It is a wait.
 //
 // When ctx ends, a running body keeps its job for the drain timeout, and a failure counts no attempt. The loop waits for
 // deliveries that the body has passed on only if [WithDrainTimeout] is given; otherwise they have the stop time.
@@ -173,7 +164,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, opts ...RunOption) iter.Seq2[*Deliv
 			select {
 			case d := <-p.out:
 				rate.settle(0, 1)
-				more := d.lend(yield)
+				more := yield(d, nil)
 				p.awaitFinish(d)
 				if !more {
 					return

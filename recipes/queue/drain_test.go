@@ -197,3 +197,20 @@ func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
 		panic("skipped on purpose")
 	})
 }
+
+func TestBreakWaitsForADeliveryThatWasPassedOn(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("x")
+		for d, err := range p.Jobs(t.Context()) {
+			require.NoError(t, err)
+			context.AfterFunc(d.Context(), func() {
+				r.Elapse(time.Second)
+				r.add("stopped", 1)
+				_ = d.Finish(d.Context(), d.Context().Err()) // the job runs again
+			})
+			break
+		}
+		require.Equal(t, 1, r.count("stopped"))
+	})
+}
