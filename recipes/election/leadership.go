@@ -156,7 +156,7 @@ func (l *Leadership[T]) Proclaim(ctx context.Context, val T) error {
 // Resign may be called repeatedly or concurrently. All calls wait for the same resignation, and delete only this
 // leadership's keys.
 //
-// ctx may be the handle's own context, or one that has already ended. Resign then waits for RequestTimeout at most. A
+// ctx may be the handle's own context. With one that has already ended, Resign waits for a second at most. A
 // deferred Resign that ends the leadership during a panic also stores a failure for the console.
 func (l *Leadership[T]) Resign(ctx context.Context) error {
 	ctx, cancel := lifecycle.GivingUp(ctx, l.ctx, l.election.client)

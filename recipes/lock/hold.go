@@ -195,7 +195,7 @@ func check(ctx context.Context, txn *client.GuardedTxn, key string) error {
 // first, it returns the context's error with [client.ErrUncertain], and the release continues in the background. The
 // client's next call on the lock waits for it.
 //
-// ctx may be the handle's own context, or one that has already ended. Release then waits for RequestTimeout at most.
+// ctx may be the handle's own context. With one that has already ended, Release waits for a second at most.
 //
 // Release may be called repeatedly or concurrently. All calls wait for the same release, and delete only this
 // acquisition's key. With [WithReentrant], only releasing the last handle releases the lock.

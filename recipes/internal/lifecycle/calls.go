@@ -36,12 +36,15 @@ func Final(ctx context.Context, c *client.Client) (context.Context, context.Canc
 	return context.WithDeadline(ctx, deadline)
 }
 
+// lateTimeout limits a request whose context had already ended. Several in a row must fit into a shutdown.
+const lateTimeout = time.Second
+
 // GivingUp returns the context of a request with which a program gives up a handle, so that any ctx serves. The end of the
-// handle's context does not end it. Neither does an end of ctx before the call, as in a deferred call at shutdown, unless the
+// handle's context does not end it. If ctx has ended before the call, as at a shutdown, it lasts for a second, unless the
 // cluster is known to be unreachable.
 func GivingUp(ctx, handle context.Context, c *client.Client) (context.Context, context.CancelFunc) {
 	if ctx.Err() != nil && c.Trouble() == nil {
-		return context.WithTimeout(context.WithoutCancel(ctx), c.RequestTimeout())
+		return context.WithTimeout(context.WithoutCancel(ctx), min(lateTimeout, c.RequestTimeout()))
 	}
 	return giveup.Beyond(ctx, handle)
 }
