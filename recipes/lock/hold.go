@@ -46,7 +46,7 @@ func newHold(t *target) *hold { return &hold{target: t, requests: make(chan Requ
 // spec says what the claim of this hold is.
 func (h *hold) spec(s *client.Session, keys ...leasedkey.Key) leasedkey.Spec {
 	spec := leasedkey.Spec{
-		Client: h.target.client, Session: s, Scope: h.target.scope, Keys: keys,
+		Client: h.target.client, Session: s, Scope: h.target.scope, Keys: keys, Set: len(h.target.names) > 1,
 		Lost: h.target.lost, Released: ErrReleased, Changed: h.changed,
 	}
 	if h.target.opts.delay > 0 {

@@ -45,3 +45,17 @@ func TestCloseDoesNotWaitForABrokenLock(t *testing.T) {
 		require.Less(t, time.Since(began), time.Second)
 	})
 }
+
+func TestBreakLeavesTheRestOfASetForTheStopTime(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		member := fixture.Start(t)
+		held, err := lock.AcquireAll(t.Context(), member.Client(), []string{"a", "b"})
+		require.NoError(t, err)
+		c := member.Client()
+		began := time.Now()
+		require.NoError(t, lock.Break(t.Context(), c, "a", held.Token()))
+		_, err = lock.New(c, "b").Acquire(t.Context())
+		require.NoError(t, err)
+		require.WithinRange(t, time.Now(), began.Add(2*time.Second), began.Add(3*time.Second))
+	})
+}

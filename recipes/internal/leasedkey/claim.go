@@ -37,6 +37,8 @@ type Spec struct {
 	Scope lifecycle.Scope
 	// Keys are created together. There are at most 64, as a server takes 128 operations in a transaction.
 	Keys []Key
+	// Set says that each of several keys is a lock, which still excludes others when another key is lost.
+	Set bool
 	// Lost returns the recipe's error for a loss.
 	Lost func(Loss) error
 	// Released is the cause of the claim's context after a release.
@@ -257,10 +259,16 @@ func (c *Claim) Ended() error {
 
 // Lose ends the claim as lost because another client has taken it, and removes the keys. It does nothing to a claim that
 // has ended.
-func (c *Claim) Lose(reason error) { c.lose(reason, false) }
+func (c *Claim) Lose(reason error) {
+	if c.spec.Set {
+		c.Abort(reason)
+		return
+	}
+	c.lose(reason, false)
+}
 
-// Abort is Lose for a failure in this process. The keys still exclude others, so they stay until the holder has released
-// them or has had the stop time.
+// Abort is Lose for keys that still exclude others, as after a failure in this process. They stay until the holder has
+// released them or has had the stop time.
 func (c *Claim) Abort(reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

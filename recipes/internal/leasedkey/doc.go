@@ -36,7 +36,7 @@
 //  5. The removal of a claim that no caller waits for is recorded in lifecycle before the caller can learn of its end.
 //  6. A claim is never lost for lack of watches. It polls its keys, and further claims of the session get client.ErrLimit.
 //  7. This process deletes the keys of a granted claim, or revokes their lease, only after Release or the session's stop
-//     time, unless another client has taken one of them.
+//     time, unless another client has taken all that they stand for.
 //
 // # Goroutines
 //

@@ -42,9 +42,9 @@ func (c *Claim) guardKey(i int) {
 	switch {
 	case ended != nil:
 		c.lose(ended, true)
-	case errors.Is(err, ErrDeleted):
-		c.lose(err, len(c.spec.Keys) == 1)
-	case errors.Is(err, ErrDetached):
+	case errors.Is(err, ErrDeleted) && len(c.spec.Keys) == 1:
+		c.lose(err, true)
+	case errors.Is(err, ErrDeleted), errors.Is(err, ErrDetached):
 		c.Lose(err)
 	default:
 		c.Abort(err)
