@@ -17,6 +17,14 @@ func (t *Table) Limit(log *slog.Logger) *slog.Logger {
 	return slog.New(&limited{Handler: log.Handler(), table: t})
 }
 
+// Unlimited undoes [Table.Limit], for changes of a state: limited, their last line might not be the current state.
+func Unlimited(log *slog.Logger) *slog.Logger {
+	if h, ok := log.Handler().(*limited); ok {
+		return slog.New(h.Handler)
+	}
+	return log
+}
+
 // Fail logs a failure as a warning. Its recovery is logged if log comes from [Table.Limit].
 func Fail(log *slog.Logger, f Failure, args ...any) {
 	ctx := context.Background()

@@ -209,3 +209,21 @@ func TestPanicIsNoOrderlyExit(t *testing.T) {
 		})
 	}
 }
+
+func TestEachChangeOfHealthIsLoggedAtOnce(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		member := fixture.Start(t)
+		c, warnings := member.WarningClient()
+		var in checkedInstance
+		in.register(t, c)
+		for range 3 {
+			in.failing.Store(true)
+			member.Elapse(5 * time.Second)
+			require.Contains(t, warnings(), "health check failed")
+			in.failing.Store(false)
+			member.Elapse(5 * time.Second)
+			require.Contains(t, warnings(), "health check passed")
+		}
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/lastfailure"
+	"github.com/latchkey-go/latchkey/internal/loglimit"
 	"github.com/latchkey-go/latchkey/recipes/internal/callback"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
@@ -66,6 +67,7 @@ func New(conf Config) *Checker {
 	if conf.Policy.Check == nil {
 		return nil
 	}
+	conf.Subject.Log = loglimit.Unlimited(conf.Subject.Log) // Policy.Every limits the rate
 	return &Checker{conf: conf}
 }
 
