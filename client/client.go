@@ -146,9 +146,9 @@ type core struct {
 	closed   chan struct{} // closed when Close is through
 	cleanups pending       // see Cleanup
 
-	mu        sync.Mutex           // protects stopped and unrevoked
-	unrevoked map[LeaseID]*Session // see Session.revokeLater
-	stopped   bool                 // Close is waiting for wg
+	mu        sync.Mutex       // protects stopped and unrevoked
+	unrevoked map[*Session]int // counts the calls of Session.beginRevocation
+	stopped   bool             // Close is waiting for wg
 	wg        sync.WaitGroup
 }
 
@@ -167,7 +167,7 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[LeaseID]*Session)}
+	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
 	co.log = co.logLimits().Limit(cfg.Logger)
 	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())

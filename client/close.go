@@ -86,6 +86,7 @@ func (c *Client) close() {
 func (s *Session) Close(ctx context.Context) error {
 	ctx, cancel := giveup.Beyond(ctx, s.ctx)
 	defer cancel()
+	defer s.beginRevocation()()
 	live := s.Err() == nil
 	s.lease.End(ErrSessionClosed) // a live session has more than the stop time left, so it needs no further renewal
 	var err error

@@ -24,7 +24,7 @@ func checkStopTime(stopTime, ttl time.Duration) error {
 	case stopTime < 0:
 		return fmt.Errorf("stop time %v is negative", stopTime)
 	case stopTime > renew.StopTimeMax(ttl):
-		return fmt.Errorf("stop time %v leaves no time to renew the lease: it must be at most two thirds of the TTL, which is %v",
+		return fmt.Errorf("stop time %v leaves no time to renew the lease: it must be at most two thirds of the TTL of %v",
 			stopTime, ttl)
 	}
 	return nil
@@ -84,22 +84,34 @@ func (s *Session) awaitHolders(ctx context.Context) bool {
 func (s *Session) revokeLater(delay time.Duration) {
 	co := s.core
 	due := time.Now().Add(delay)
-	co.mu.Lock()
-	co.unrevoked[s.id] = s
-	co.mu.Unlock()
+	done := s.beginRevocation()
 	co.start(func() {
+		defer done()
 		if s.awaitHolders(co.ctx) {
 			co.retryRevoke(s.id, time.Until(due))
 		}
-		co.mu.Lock()
-		defer co.mu.Unlock()
-		delete(co.unrevoked, s.id)
 	})
 }
 
-// unrevokedSessions returns the sessions that wait in revokeLater.
+// beginRevocation makes Client.Close revoke the session's lease, unless done is called first.
+func (s *Session) beginRevocation() (done func()) {
+	co := s.core
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	co.unrevoked[s]++
+	return func() {
+		co.mu.Lock()
+		defer co.mu.Unlock()
+		co.unrevoked[s]--
+		if co.unrevoked[s] == 0 {
+			delete(co.unrevoked, s)
+		}
+	}
+}
+
+// unrevokedSessions returns the sessions whose revocation has begun.
 func (co *core) unrevokedSessions() []*Session {
 	co.mu.Lock()
 	defer co.mu.Unlock()
-	return slices.Collect(maps.Values(co.unrevoked))
+	return slices.Collect(maps.Keys(co.unrevoked))
 }

@@ -47,7 +47,7 @@ func TestStopTimeThatLeavesNoTimeToRenewIsRefused(t *testing.T) {
 	inBubble(t, 1, nil, func(ctx context.Context, fake *fakeCluster, c *Client) {
 		for stopTime, want := range map[time.Duration]string{
 			-time.Second:    "stop time -1s is negative",
-			7 * time.Second: "stop time 7s leaves no time to renew the lease: it must be at most two thirds of the TTL, which is 10s",
+			7 * time.Second: "stop time 7s leaves no time to renew the lease: it must be at most two thirds of the TTL of 10s",
 			math.MaxInt64:   "two thirds",
 		} {
 			_, err := c.NewSession(ctx, SessionStopTime(stopTime))
@@ -116,6 +116,10 @@ func TestCloseRevokesASessionThatEndedEarlier(t *testing.T) {
 			m.stop()
 			<-s.Context().Done()
 			m.start()
+		},
+		"still closing": func(ctx context.Context, _ *fakeMember, s *Session) {
+			go func() { _ = s.Close(ctx) }() // the client may be closed first
+			<-s.Context().Done()
 		},
 		"closed without waiting": func(ctx context.Context, _ *fakeMember, s *Session) {
 			ctx, cancel := context.WithCancel(ctx)
