@@ -95,7 +95,10 @@ func (g *Gate) Hold(ctx context.Context) error {
 }
 
 // Open opens the gate for current and future waiters. It does nothing if the gate is open. Errors include ctx's error,
-// with [client.ErrUncertain] if the gate may have been opened. ctx may have ended before the call. It is a request.
+// with [client.ErrUncertain] if the gate may have been opened. It is a request.
+//
+// If ctx has already ended, the holder's work may be unfinished. Open then opens only a gate that the session of
+// [WithSession] holds. Without that option, it logs and returns ctx's error.
 //
 // If Open is deferred directly, a panic leaves a gate without [WithSession] closed, as a crash would, and is logged.
 func (g *Gate) Open(ctx context.Context) error {
@@ -106,12 +109,36 @@ func (g *Gate) Open(ctx context.Context) error {
 		return refuseInPanic(g.client, g.name)
 	}
 	defer g.setHold(nil)
-	ctx, cancel := lifecycle.GivingUp(ctx, g.holdContext(), g.client)
-	defer cancel()
-	if err := deleteOnce(ctx, g.client, g.name); err != nil {
+	var err error
+	switch {
+	case ctx.Err() == nil:
+		err = deleteOnce(ctx, g.client, g.name)
+	case g.session != nil:
+		err = g.giveUp(ctx)
+	default:
+		err = retry.Why(ctx)
+		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because the context of Open has ended", "cause", err)
+	}
+	if err != nil {
 		return fmt.Errorf("open gate %q: %w", g.name, err)
 	}
 	return nil
+}
+
+// giveUp opens the gate only if g.session holds it, as the end of that session would.
+func (g *Gate) giveUp(ctx context.Context) error {
+	ctx, cancel := lifecycle.GivingUp(ctx, g.session.Context(), g.client)
+	defer cancel()
+	return g.client.Update(ctx, func(tx *client.Tx) error {
+		kv, err := tx.Get(g.name)
+		if errors.Is(err, client.ErrNotFound) {
+			return nil
+		}
+		if err == nil && kv.Lease == g.session.ID() {
+			tx.Delete(g.name)
+		}
+		return err
+	})
 }
 
 // deleteOnce deletes a key as it is now, and runs more in the same transaction. A request that is repeated or arrives

@@ -1,7 +1,6 @@
 package barrier
 
 import (
-	"context"
 	"sync"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -34,12 +33,4 @@ func (h *gateHolds) replace(name string, release func()) {
 // setHold records the result of Session.Hold for the gate, or with nil that this client's sessions no longer hold it.
 func (g *Gate) setHold(release func()) {
 	client.Local[gateHolds](g.client).replace(g.client.Prefix()+g.name, release)
-}
-
-// holdContext returns the context that ends when the holder of the gate has to stop.
-func (g *Gate) holdContext() context.Context {
-	if g.session == nil {
-		return context.Background()
-	}
-	return g.session.Context()
 }

@@ -233,3 +233,23 @@ func TestLeaveWithADerivedContextCanBeCanceled(t *testing.T) {
 		require.ErrorIs(t, context.Cause(in.Context()), barrier.ErrLeft)
 	})
 }
+
+func TestOpenWithAnEndedContextGivesUpOnlyItsOwnHold(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		c, warnings := fixture.Start(t).WarningClient()
+		former := barrier.NewGate(c, "gate", barrier.WithSession(must(c.NewSession(ctx))))
+		successor := barrier.NewGate(c, "gate", barrier.WithSession(must(c.NewSession(ctx))))
+		require.NoError(t, former.Hold(ctx))
+		require.NoError(t, successor.Hold(ctx))
+		require.NoError(t, former.Open(ended))
+		require.ErrorIs(t, barrier.NewGate(c, "gate").Open(ended), context.Canceled)
+		require.Contains(t, warnings(), "gate is not opened")
+		require.True(t, must(successor.Closed(ctx)))
+		require.NoError(t, successor.Open(ended))
+		require.False(t, must(successor.Closed(ctx)))
+	})
+}

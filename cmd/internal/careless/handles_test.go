@@ -145,7 +145,7 @@ func holdGate(ctx context.Context, p *party) (handle, error) {
 	if err := gate.Wait(ctx); err != nil {
 		return handle{}, err
 	}
-	return handle{session.Context(), barrier.NewGate(p.client, name).Open}, gate.Hold(ctx)
+	return handle{session.Context(), barrier.NewGate(p.client, name, barrier.WithSession(session)).Open}, gate.Hold(ctx)
 }
 
 func receiveOne(ctx context.Context, p *party) (handle, error) {
