@@ -91,7 +91,7 @@ func (m *member) finish(ctx context.Context) error {
 		return err
 	}
 	if holder.EndsWith(ctx, m.ctx) {
-		defer m.keepContext()()
+		m.keepContext()
 	}
 	ctx, cancel := giveup.Beyond(ctx, m.ctx)
 	defer cancel()
@@ -108,13 +108,12 @@ func (m *member) finish(ctx context.Context) error {
 	return m.exit.err
 }
 
-// keepContext keeps the context of a member that leaves until end is called. A context that derives from it would
+// keepContext keeps the context of a member that leaves until its phase is over. A context that derives from it would
 // otherwise end at once, and could no longer pass on a signal to the wait.
-func (m *member) keepContext() (end func()) {
+func (m *member) keepContext() {
 	m.watch.mu.Lock()
 	defer m.watch.mu.Unlock()
 	m.keepsContext = true
-	return func() { m.cancel(m.snapshot().ended) }
 }
 
 // writeFinish writes the arrival of a finished member. The wait for the others is no cleanup, which later calls and
@@ -125,6 +124,7 @@ func (m *member) writeFinish(phase uint64) {
 	conclude := func() {
 		defer close(m.exit.done)
 		m.exit.err = m.awaitOthers(a, err)
+		m.cancel(ErrLeft) // after keepContext
 	}
 	if m.watch.spawn(conclude) != nil {
 		conclude() // the session has ended, so this returns at once
