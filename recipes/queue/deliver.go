@@ -45,6 +45,7 @@ type Delivery[T any] struct {
 	releaseOnce sync.Once
 	giveUp      func() // reports that no goroutine works on the job any more; it may be called repeatedly
 	client      *client.Client
+	log         *slog.Logger
 	previous    atomic.Pointer[Delivery[T]] // of the same Receive
 }
 
@@ -73,6 +74,9 @@ func (d *Delivery[T]) Ack(ctx context.Context) error {
 func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
 	if result == nil && lastfailure.DeferredInPanic() {
 		result = errAckInPanic
+	}
+	if result == nil && lastfailure.Panicking() {
+		d.log.Warn("job is acknowledged during a panic; if its work is not finished, call Finish with an error", "job", d.ID)
 	}
 	result = callback.Checked(result)
 	if v := (attempt.Policy{}).Judge(attempt.Result{Err: result}); v.Kind == attempt.Snoozed && v.Delay == 0 {
@@ -229,7 +233,7 @@ func (p *puller[T]) close() {
 func (p *puller[T]) handle(ctx context.Context, j *RawJob) error {
 	finished := make(chan struct{})
 	d := &Delivery[T]{
-		Job: Job[T]{RawJob: j}, ctx: ctx, client: p.client, result: make(chan error, 1), released: make(chan struct{}),
+		Job: Job[T]{RawJob: j}, ctx: ctx, client: p.client, log: p.log, result: make(chan error, 1), released: make(chan struct{}),
 		giveUp: sync.OnceFunc(func() { close(finished) }),
 	}
 	if d.Value, d.Err = p.codec.Decode(j.Payload); d.Err != nil {
@@ -295,9 +299,9 @@ func (p *puller[T]) awaitFinish(d *Delivery[T]) {
 }
 
 // Receive returns up to n jobs, in the order in which Jobs would yield them. It waits for the first, and only briefly for
-// more. The caller must call the returned function. That call returns unfinished jobs to the queue, and so does the end of
-// ctx, after the stop time. So a ctx that limits the wait needs [WithDrainTimeout], which keeps them valid for that much
-// longer. It is a wait.
+// more. The caller must call the returned function, when all work on the jobs has stopped. That call returns unfinished jobs
+// to the queue at once, and the end of ctx does after the stop time. So a ctx that limits the wait needs [WithDrainTimeout],
+// which keeps them valid for that much longer. It is a wait.
 //
 // Receive prefetches nothing and owns a shard only while it claims. It reads every unowned shard, so Jobs is cheaper in
 // a loop.

@@ -193,6 +193,7 @@ func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
 			require.NoError(t, got[0].Ack(t.Context()))
 			_, err := p.Get(t.Context(), id)
 			require.Error(t, err, "a function that has recovered may complete the job")
+			require.Contains(t, r.logged(), "job is acknowledged during a panic")
 		}()
 		panic("skipped on purpose")
 	})
