@@ -29,7 +29,7 @@
 //     response, or learns that the agent cannot tell.
 //  4. A job or message whose first line was written and that is not completed or released counts as a failed attempt,
 //     unless its hold was lost or the agent stopped. One that reached no caller, or that a connected caller never read,
-//     counts nothing.
+//     counts nothing, unless it times out.
 //  5. A subscription that may have skipped messages says so.
 //
 // The agent stores nothing of its own, and works on etcd too. All callers act as the client's user, in its namespace.
