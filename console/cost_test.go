@@ -43,7 +43,11 @@ func (tr *traffic) intercept(ctx context.Context, method string, req, reply any,
 func fill(t *testing.T, c *client.Client, n int) client.LeaseID {
 	const batch = 50
 	ctx := t.Context()
+	// A lease is read with all its keys, so the random id of this one must keep it off the first page of leases.
 	lease, leaseErr := c.Grant(ctx, time.Hour)
+	for i := 0; i < 64 && leaseErr == nil && lease.ID < math.MaxInt64/2; i++ {
+		lease, leaseErr = c.Grant(ctx, time.Hour)
+	}
 	jobs, jobsErr := queue.Open[int](ctx, c, "jobs", queue.WithShards(1))
 	packed, packedErr := queue.Open[int](ctx, c, "packed", queue.WithShards(1))
 	topic, topicErr := pubsub.Open[int](ctx, c, "events", pubsub.Unlimited(), pubsub.WithPartitions(1))
