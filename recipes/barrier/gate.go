@@ -83,14 +83,12 @@ func (g *Gate) Hold(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("hold gate %q: %w", g.name, err)
 	}
-	var release func()
-	if g.session != nil {
-		release, err = g.session.Hold()
-		if err != nil {
-			return &LostError{Name: g.name, Reason: err, At: time.Now()}
-		}
+	holds, name := g.holds()
+	if g.session == nil {
+		holds.remove(name)
+	} else if err := holds.add(name, g.session); err != nil {
+		return &LostError{Name: g.name, Reason: err, At: time.Now()}
 	}
-	g.setHold(release)
 	return nil
 }
 
@@ -108,13 +106,15 @@ func (g *Gate) Open(ctx context.Context) error {
 	if g.session == nil && lastfailure.DeferredInPanic() {
 		return refuseInPanic(g.client, g.name)
 	}
-	defer g.setHold(nil)
+	holds, name := g.holds()
 	var err error
 	switch {
 	case ctx.Err() == nil:
 		err = deleteOnce(ctx, g.client, g.name)
+		holds.remove(name)
 	case g.session != nil:
 		err = g.giveUp(ctx)
+		holds.removeOwn(name, g.session)
 	default:
 		err = retry.Why(ctx)
 		reporter.For(g.client, g.name).Log.Warn("gate is not opened, because the context of Open has ended", "cause", err)

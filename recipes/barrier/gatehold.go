@@ -1,36 +1,70 @@
 package barrier
 
 import (
+	"context"
 	"sync"
+	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 )
 
 // gateHolds has the gates that a client holds with a session. Each counts as a holder of that session until the client opens
-// it. Any Gate value may do that, so the state belongs to the client and the name.
+// it, or the session's stop time is over. Any Gate value may open it, so the state belongs to the client and the name.
 type gateHolds struct {
-	mu      sync.Mutex        // protects release
-	release map[string]func() // by name, with the namespace
+	mu     sync.Mutex          // protects byName
+	byName map[string]gateHold // with the namespace
 }
 
-// replace ends the earlier hold of a name, and records the new one unless release is nil.
-func (h *gateHolds) replace(name string, release func()) {
+type gateHold struct {
+	session *client.Session
+	release func()      // of Session.Hold
+	stop    func() bool // stops following the session
+}
+
+// add makes session the holder of a name, in place of any other.
+func (h *gateHolds) add(name string, session *client.Session) error {
+	release, err := session.Hold()
+	if err != nil {
+		return err
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if earlier := h.release[name]; earlier != nil {
-		earlier()
+	h.removeLocked(name)
+	stop := context.AfterFunc(session.Context(), func() {
+		time.AfterFunc(session.StopTime(), func() { h.removeOwn(name, session) })
+	})
+	if h.byName == nil {
+		h.byName = make(map[string]gateHold)
 	}
-	if release == nil {
-		delete(h.release, name)
-		return
-	}
-	if h.release == nil {
-		h.release = make(map[string]func())
-	}
-	h.release[name] = release
+	h.byName[name] = gateHold{session: session, release: release, stop: stop}
+	return nil
 }
 
-// setHold records the result of Session.Hold for the gate, or with nil that this client's sessions no longer hold it.
-func (g *Gate) setHold(release func()) {
-	client.Local[gateHolds](g.client).replace(g.client.Prefix()+g.name, release)
+// remove ends the hold of a name, whichever session has it.
+func (h *gateHolds) remove(name string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.removeLocked(name)
+}
+
+// removeOwn ends the hold of a name only if session has it.
+func (h *gateHolds) removeOwn(name string, session *client.Session) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.byName[name].session == session {
+		h.removeLocked(name)
+	}
+}
+
+func (h *gateHolds) removeLocked(name string) {
+	if hold, ok := h.byName[name]; ok {
+		hold.stop()
+		hold.release()
+		delete(h.byName, name)
+	}
+}
+
+// holds returns the client's holds, and the gate's name among them.
+func (g *Gate) holds() (holds *gateHolds, name string) {
+	return client.Local[gateHolds](g.client), g.client.Prefix() + g.name
 }
