@@ -95,7 +95,7 @@ func (w *writer) maintain(ctx context.Context) error {
 			if !w.conflict(w.stored) {
 				return nil
 			}
-			return w.awaitChange(ctx)
+			return w.awaitChange(ctx, w.session.Context())
 		default:
 			done, err = w.put(value)
 		}
@@ -106,7 +106,7 @@ func (w *writer) maintain(ctx context.Context) error {
 			w.commit(want)
 		}
 	}
-	return w.awaitChange(ctx)
+	return w.awaitChange(ctx, w.session.Context())
 }
 
 // open makes sure that there is a live session.
@@ -336,18 +336,18 @@ func (w *writer) warn(err error) {
 	}
 }
 
-// awaitChange waits until the key differs from stored, the session is lost, or ctx
-// ends. It returns an error if the key cannot be read or watched.
-func (w *writer) awaitChange(ctx context.Context) error {
+// awaitChange waits until the key differs from stored, or either context ends. It returns an error if the key cannot be
+// read or watched.
+func (w *writer) awaitChange(ctx, until context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(w.session.Context(), cancel)()
+	defer context.AfterFunc(until, cancel)()
 	if ctx.Err() != nil {
 		return nil
 	}
 	for kv, err := range follow.Key(ctx, w.cfg.Client, w.cfg.Key, nil) {
 		switch {
-		case ctx.Err() != nil || w.session.Err() != nil:
+		case ctx.Err() != nil || until.Err() != nil:
 			return nil
 		case err != nil:
 			return err
@@ -432,13 +432,14 @@ func (w *writer) deleteOurs() error {
 	}
 }
 
-// deleteLateCreation deletes the key again if a late creation brings it back.
+// deleteLateCreation deletes the key again if a late creation brings it back. That can happen for as long as the lease
+// lives, which in Client.Close is longer than the session.
 func (w *writer) deleteLateCreation(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, w.lateUntil)
 	defer cancel()
 	_ = retry.Always(ctx, nil, func() error { // what stays behind expires with the session
 		for ctx.Err() == nil {
-			err := w.awaitChange(ctx)
+			err := w.awaitChange(ctx, w.session.LeaseContext())
 			if w.claim() != nil {
 				return nil // a successor on the same session takes such a key for its own
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/client/clienttest"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/cache"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -111,5 +112,45 @@ func TestNextOwnerOfAnIDWaitsForTheStopTime(t *testing.T) {
 				require.NoError(t, next.giveUp(t.Context()))
 			}
 		}
+	})
+}
+
+// While Client.Close waits for a holder, the session has ended and its lease lives.
+func TestLateCreationIsWatchedWhileCloseWaits(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		var wire clienttest.Wire
+		var creation *clienttest.Call
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			time.Sleep(time.Millisecond) // so that a loop without a pause does not stop the clock
+			if creation == nil && call.Puts() {
+				creation = call
+				return clienttest.RequestLost
+			}
+			return clienttest.Arrives
+		})
+		c, _ := m.ClientWith(wire.Config())
+		require.NoError(t, createKey(t, c, "k").Remove(t.Context()))
+		s, err := c.Session(t.Context())
+		require.NoError(t, err)
+		release, err := s.Hold()
+		require.NoError(t, err)
+		defer release()
+
+		before := wire.Calls()
+		go func() { _ = c.Close() }()
+		m.Elapse(s.StopTime() / 4)
+		require.LessOrEqual(t, wire.Calls()-before, 1, "the key is read once, and then watched")
+
+		other := m.Client()
+		res, err := other.Get(t.Context(), "k")
+		require.NoError(t, err)
+		_, err = creation.Deliver()
+		require.NoError(t, err)
+		awaitPut(t, other, "k", res.Revision)
+		m.Elapse(s.StopTime() / 4)
+		_, err = other.GetOne(t.Context(), "k")
+		require.ErrorIs(t, err, client.ErrNotFound)
+		require.NoError(t, s.LeaseContext().Err())
 	})
 }
