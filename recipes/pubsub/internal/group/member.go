@@ -67,8 +67,12 @@ func (m *member) run(ctx context.Context) (err error) {
 			before := m.seen.Swap(s)
 			joined = slices.ContainsFunc(s.ids, func(id string) bool { return !slices.Contains(before.ids, id) })
 		case c := <-m.ended:
-			if m.forget(c); fatal(c.err) {
+			m.forget(c)
+			if fatal(c.err) {
 				return c.err
+			}
+			if errors.Is(c.err, store.ErrLost) {
+				continue // seen may be out of date: wait for the next member set or tick
 			}
 		case <-tick.C:
 			m.checkLoad()
