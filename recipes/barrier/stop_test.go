@@ -176,6 +176,7 @@ func TestPanicIsReportedAsAFailure(t *testing.T) {
 			}
 			require.ErrorIs(t, duringPanic(t, deferred), barrier.ErrBroken)
 			require.ErrorContains(t, <-met, `member "ann" failed: the program has panicked`)
+			<-bob.ctx.Done() // a phaser's AwaitAdvance can read the record before the member's watch reports it
 			require.ErrorIs(t, bob.leave(t.Context()), barrier.ErrBroken)
 		}
 
