@@ -22,6 +22,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/clienttest"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/internal/testing/conformance"
 	"github.com/latchkey-go/latchkey/internal/testing/memnet"
 	"github.com/latchkey-go/latchkey/recipes/discovery"
@@ -317,6 +318,9 @@ func (c *callers) untilOnly(servers ...*who) {
 		if !want[addr] {
 			row, seen = -1, make(map[string]bool)
 		}
+		if len(seen) < len(want) {
+			backoff.Sleep(c.h.Ctx, time.Millisecond) // so that virtual time passes while the resolver is behind
+		}
 	}
 }
 
@@ -385,6 +389,7 @@ func testGRPCWeights(t *testing.T, h *harness) {
 	require.InDelta(t, calls*9/10, n, 3)
 	require.NoError(t, r.Update(h.Ctx, func(in *instance) error { in.Weight = 1; return nil }))
 	for n != calls/2 { // until the update has arrived; a call fails when the case times out
+		backoff.Sleep(h.Ctx, time.Millisecond)
 		n = share()
 	}
 }
