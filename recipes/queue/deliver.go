@@ -75,7 +75,7 @@ func (d *Delivery[T]) Finish(ctx context.Context, result error) error {
 	if result == nil && lastfailure.DeferredInPanic() {
 		result = errAckInPanic
 	}
-	if result == nil && lastfailure.Panicking() {
+	if result == nil && !d.closed.Load() && lastfailure.Panicking() {
 		d.log.Warn("job is acknowledged during a panic; if its work is not finished, call Finish with an error", "job", d.ID)
 	}
 	result = callback.Checked(result)
