@@ -98,7 +98,8 @@ func (in *Inside) Txn() *client.GuardedTxn {
 //
 // ctx applies only to the wait; if it ends, Leave returns ctx's error with [client.ErrUncertain], and the member still
 // leaves, in the background. Call Leave again to keep waiting. ctx may be [Inside.Context] or derive from it; that context
-// then ends only when the wait is over, so stop all work that uses it before the call.
+// then ends only when the wait is over, so stop all work that uses it before the call. After a first call with any other
+// context it has ended already, so canceling one that derives from it does not end a later call.
 func (in *Inside) Leave(ctx context.Context) error {
 	sw := in.member.watch
 	span := reporter.Wait(ctx, sw.client, sw.name)
