@@ -71,7 +71,7 @@ func TestLostClaimIsRepeatedAfterAPause(t *testing.T) {
 		require.NoError(t, err)
 		_, err = rival.Delete(t.Context(), <-taken)
 		require.NoError(t, err)
-		<-ended
+		require.ErrorIs(t, <-ended, context.Canceled)
 		require.True(t, handled.Load(), "the member takes the partition when it is free")
 	})
 }
