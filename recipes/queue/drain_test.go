@@ -199,6 +199,24 @@ func TestDeferredAckDuringAPanicFailsTheAttempt(t *testing.T) {
 	})
 }
 
+func TestSecondAckDuringAPanicIsNotLogged(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		p.enqueue("x")
+		got, done, err := p.Receive(t.Context(), 1)
+		require.NoError(t, err)
+		defer done()
+		require.NoError(t, got[0].Ack(t.Context()))
+
+		require.Panics(t, func() {
+			defer func() { err = got[0].Ack(t.Context()) }()
+			panic("after the job")
+		})
+		require.ErrorIs(t, err, queue.ErrClosed)
+		require.NotContains(t, r.logged(), "during a panic")
+	})
+}
+
 func TestBreakWaitsForADeliveryThatWasPassedOn(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.open(queue.WithShards(1))
