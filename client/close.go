@@ -68,8 +68,10 @@ func (c *Client) close() {
 		co.log.Warn("a function has not returned one TTL after Close; its lease is left to expire", "lease", s.id.String(), "ttl", ttl)
 		stuck = append(stuck, s.id)
 	}
-	if len(stuck) == 0 { // otherwise the cleanups have had a TTL, and some wait for the function
-		co.cleanups.wait(co.ctx, closeTimeout)
+	// With a stuck function the cleanups have had a TTL, and some wait for that function.
+	if len(stuck) == 0 && !co.cleanups.wait(co.ctx, closeTimeout) {
+		co.log.Warn("Close has timed out on pending writes; finished jobs and messages may run again, and holds may count as crashed",
+			"timeout", closeTimeout)
 	}
 	co.revokeSessions(stuck)
 	co.stop()

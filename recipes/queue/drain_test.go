@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/queue"
 )
 
@@ -232,4 +233,41 @@ func TestBreakWaitsForADeliveryThatWasPassedOn(t *testing.T) {
 		}
 		require.Equal(t, 1, r.count("stopped"))
 	})
+}
+
+func TestCloseWarnsOfAResultThatItCannotStore(t *testing.T) {
+	const warning = "may run again"
+	for name, outage := range map[string]time.Duration{"connected": 0, "cut off": 2 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				p := r.open(queue.WithShards(1))
+				p.enqueue("x")
+				started := make(chan struct{})
+				ended := make(chan error)
+				go func() {
+					ended <- p.Run(t.Context(), func(ctx context.Context, _ *queue.Job[string]) error {
+						close(started)
+						<-ctx.Done()
+						return nil
+					})
+				}()
+				<-started
+				if outage > 0 {
+					p.cut(outage)
+				}
+				require.NoError(t, p.client.Close())
+				require.ErrorIs(t, <-ended, client.ErrClosed)
+
+				r.open().work(r.countsCalls)
+				r.Elapse(time.Minute)
+				if outage > 0 {
+					require.Equal(t, 1, r.count("x"))
+					require.Contains(t, r.logged(), warning)
+				} else {
+					require.Zero(t, r.count("x"))
+					require.NotContains(t, r.logged(), warning)
+				}
+			})
+		})
+	}
 }
