@@ -27,8 +27,8 @@ func (q *core) Resume(ctx context.Context) error {
 // result and Tx are discarded. Jobs that a Producer has packed with it are not affected, except that those running on a
 // worker of a release before 0.3.0 start again. It is a request.
 //
-// Cancel frees the job's [Unique] key at once, so a new job with that key can start while the handler is still stopping.
-// To prevent that, put both jobs in one [Group].
+// Cancel frees the job's [Unique] key at once, unless it has a [Window]. A new job with that key can then start while the
+// handler is still stopping. If both jobs are in one [Group], the new one waits, at most for the stop time.
 //
 // Cancel works on a full store. A full etcd cannot notify a worker that has already claimed the job, so the handler
 // runs to its end, but its Tx does not commit. It also refuses to cancel a packed job; Purge deletes those.
