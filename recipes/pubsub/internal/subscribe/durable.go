@@ -18,6 +18,7 @@ import (
 
 const (
 	// A durable cursor is stored after durableMessages, every durablePause, and at the end of the loop.
+	// durablePause must be shorter than the two seconds that Client.Close waits for cleanups.
 	durableMessages = 64
 	durablePause    = time.Second
 	// takeOversMax limits the tries to take a name whose owner writes its cursor meanwhile.
@@ -35,6 +36,9 @@ type Cursor struct {
 	cur       store.Cursor
 	dirty     int          // messages that were handled or repeated since the cursor was stored
 	uncertain *uncertainTx // nil when the outcome of all transactions is known
+	// allowClose is set while a handled message is not stored, which Client.Close waits for.
+	allowClose func()
+	ended      bool // the loop has ended, and stores nothing more
 }
 
 // uncertainTx is a transaction of the loop's that was given up and may yet commit.
@@ -135,12 +139,32 @@ func (d *Cursor) save(ctx context.Context) error {
 	if err := d.slot.Put(ctx, d.cur.Encode()); err != nil {
 		return err
 	}
-	d.dirty = 0
+	d.markClean()
 	return nil
 }
 
-// flush stores the cursor if at least so many messages were handled since the last time.
+// markClean notes that no write is pending.
+func (d *Cursor) markClean() {
+	d.dirty = 0
+	if d.allowClose != nil {
+		d.allowClose()
+		d.allowClose = nil
+	}
+}
+
+// end follows the loop's last flush, whether or not that has succeeded.
+func (d *Cursor) end() {
+	d.mu <- struct{}{}
+	defer d.unlock()
+	d.ended = true
+	d.markClean()
+}
+
+// flush stores the cursor if at least so many messages were handled since the last time. During Client.Close one is enough.
 func (d *Cursor) flush(ctx context.Context, messages int) error {
+	if d.topic.Client.Closed() {
+		messages = min(messages, 1)
+	}
 	if err := d.lock(ctx); err != nil {
 		return err
 	}
@@ -162,8 +186,12 @@ func (d *Cursor) reached(at sequence.Position) {
 func (d *Cursor) done(o store.Offset) {
 	d.mu <- struct{}{}
 	defer d.unlock()
-	if advance(&d.cur, o) {
-		d.dirty++
+	if d.ended || !advance(&d.cur, o) {
+		return
+	}
+	d.dirty++
+	if d.allowClose == nil {
+		d.allowClose = d.topic.Client.Cleanup()
 	}
 }
 
@@ -233,7 +261,7 @@ func (d *Cursor) commit(ctx context.Context, m *Delivery, fn attempt.TxFunc) err
 		return err
 	}
 	d.cur = next
-	d.dirty = 0
+	d.markClean()
 	m.committed = true
 	return nil
 }

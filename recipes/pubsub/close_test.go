@@ -1,0 +1,103 @@
+package pubsub_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+	"github.com/latchkey-go/latchkey/tests/fixture"
+)
+
+// topicWithNumbers opens the topic "t", and publishes the numbers below n.
+func topicWithNumbers(t *testing.T, c *client.Client, n int) *pubsub.Topic[int] {
+	t.Helper()
+	topic, err := pubsub.Open[int](t.Context(), c, "t", pubsub.MaxAge(time.Hour))
+	require.NoError(t, err)
+	for i := range n {
+		_, err := topic.Publish(t.Context(), i)
+		require.NoError(t, err)
+	}
+	return topic
+}
+
+// countDurable reads the durable name "d" until the first error, and returns the number of messages.
+func countDurable(ctx context.Context, topic *pubsub.Topic[int], each time.Duration) (n int) {
+	for _, err := range topic.Subscribe(ctx, pubsub.Durable("d", pubsub.Earliest())) {
+		if err != nil {
+			break
+		}
+		<-time.After(each)
+		n++
+	}
+	return n
+}
+
+func TestCloseWaitsForADurableCursor(t *testing.T) {
+	const messages = 20
+	const soon = 105 * time.Millisecond
+	for name, c := range map[string]struct {
+		each, closeAfter, waitMax time.Duration
+		cancel                    bool
+		repeatsMax                int
+	}{
+		"stored":            {closeAfter: time.Minute},
+		"idle":              {closeAfter: soon, waitMax: time.Second},
+		"idle and canceled": {closeAfter: soon, cancel: true},
+		"busy":              {closeAfter: soon, each: 10 * time.Millisecond, waitMax: 10 * time.Millisecond, repeatsMax: 1},
+		"busy and canceled": {closeAfter: soon, each: 10 * time.Millisecond, waitMax: 10 * time.Millisecond, cancel: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				m := fixture.Start(t)
+				next := topicWithNumbers(t, m.Client(), messages)
+				closing, warnings := m.WarningClient()
+				first := topicWithNumbers(t, closing, 0)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				handled := make(chan int)
+				go func() { handled <- countDurable(ctx, first, c.each) }()
+
+				m.Elapse(c.closeAfter)
+				if c.cancel {
+					cancel()
+				}
+				began := time.Now()
+				require.NoError(t, closing.Close())
+				waited := time.Since(began)
+				total := <-handled
+
+				resumed, stop := context.WithTimeout(t.Context(), time.Second)
+				defer stop()
+				total += countDurable(resumed, next, 0)
+				require.GreaterOrEqual(t, total, messages)
+				require.LessOrEqual(t, total, messages+c.repeatsMax)
+				require.LessOrEqual(t, waited, c.waitMax)
+				require.Empty(t, warnings())
+			})
+		})
+	}
+}
+
+func TestDoneAfterItsLoopDoesNotDelayClose(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		topicWithNumbers(t, m.Client(), 1)
+		c := m.Client()
+		var kept *pubsub.Msg[int]
+		for msg, err := range topicWithNumbers(t, c, 0).Subscribe(t.Context(), pubsub.Durable("d", pubsub.Earliest())) {
+			require.NoError(t, err)
+			kept = msg
+			break
+		}
+		kept.Done()
+
+		began := time.Now()
+		require.NoError(t, c.Close())
+		require.Zero(t, time.Since(began))
+	})
+}
