@@ -142,9 +142,10 @@ type core struct {
 	ctx    context.Context // done, with ErrClosed, when the client is closed; parent of the background work only
 	cancel context.CancelCauseFunc
 
-	closing  atomic.Bool
-	closed   chan struct{} // closed when Close is through
-	cleanups pending       // see Cleanup
+	closing    atomic.Bool
+	closeBegun chan struct{} // closed by the call that sets closing
+	closed     chan struct{} // closed when Close is through
+	cleanups   pending       // see Cleanup
 
 	mu        sync.Mutex       // protects stopped and unrevoked
 	unrevoked map[*Session]int // counts the calls of Session.beginRevocation
@@ -167,7 +168,7 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
+	co := &core{cfg: cfg, now: now, closeBegun: make(chan struct{}), closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
 	co.log = co.logLimits().Limit(cfg.Logger)
 	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())

@@ -33,6 +33,7 @@ const closeTimeout = time.Second
 // Close returns when all of the client's goroutines have exited. Later calls wait for the first.
 func (c *Client) Close() error {
 	if c.core.closing.CompareAndSwap(false, true) {
+		close(c.core.closeBegun)
 		c.close()
 		close(c.core.closed)
 	}
@@ -203,6 +204,10 @@ func (c *Client) Cleanup() (done func()) {
 	c.core.cleanups.add()
 	return c.core.cleanups.done
 }
+
+// Closing is for recipes, which use it with [Client.Cleanup] to write what they have buffered. The channel is closed when
+// [Client.Close] begins.
+func (c *Client) Closing() <-chan struct{} { return c.core.closeBegun }
 
 // pending counts work that Close waits for. Unlike a sync.WaitGroup, it allows additions during a wait, and a limit on it.
 type pending struct {

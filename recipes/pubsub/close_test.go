@@ -37,19 +37,17 @@ func countDurable(ctx context.Context, topic *pubsub.Topic[int], each time.Durat
 	return n
 }
 
-func TestCloseWaitsForADurableCursor(t *testing.T) {
+func TestCloseStoresADurableCursorAtOnce(t *testing.T) {
 	const messages = 20
-	const soon = 105 * time.Millisecond
 	for name, c := range map[string]struct {
-		each, closeAfter, waitMax time.Duration
-		cancel                    bool
-		repeatsMax                int
+		each       time.Duration
+		cancel     bool
+		repeatsMax int // the message in the loop's body
 	}{
-		"stored":            {closeAfter: time.Minute},
-		"idle":              {closeAfter: soon, waitMax: time.Second},
-		"idle and canceled": {closeAfter: soon, cancel: true},
-		"busy":              {closeAfter: soon, each: 10 * time.Millisecond, waitMax: 10 * time.Millisecond, repeatsMax: 1},
-		"busy and canceled": {closeAfter: soon, each: 10 * time.Millisecond, waitMax: 10 * time.Millisecond, cancel: true},
+		"idle":              {},
+		"idle and canceled": {cancel: true},
+		"busy":              {each: 10 * time.Millisecond, repeatsMax: 1},
+		"busy and canceled": {each: 10 * time.Millisecond, cancel: true, repeatsMax: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -62,7 +60,7 @@ func TestCloseWaitsForADurableCursor(t *testing.T) {
 				handled := make(chan int)
 				go func() { handled <- countDurable(ctx, first, c.each) }()
 
-				m.Elapse(c.closeAfter)
+				m.Elapse(105 * time.Millisecond)
 				if c.cancel {
 					cancel()
 				}
@@ -76,7 +74,7 @@ func TestCloseWaitsForADurableCursor(t *testing.T) {
 				total += countDurable(resumed, next, 0)
 				require.GreaterOrEqual(t, total, messages)
 				require.LessOrEqual(t, total, messages+c.repeatsMax)
-				require.LessOrEqual(t, waited, c.waitMax)
+				require.Zero(t, waited)
 				require.Empty(t, warnings())
 			})
 		})

@@ -28,8 +28,7 @@ func Since(t time.Time) Start { return Start{store.Start{Kind: store.Since, Time
 // Durable resumes where the last subscription with this name ended, in any process: after the last message whose loop
 // body finished. A new name starts at first, or at Latest by default.
 //
-// Client.Close waits until the position is stored, which can take a second. It does not wait for a loop body, so the
-// current message can be delivered again.
+// Client.Close stores the position. It does not wait for a loop body, so the current message can be delivered again.
 //
 // Only the newest subscription can use a name. The previous one gets [ErrTaken].
 func Durable(name string, first ...Start) Start {

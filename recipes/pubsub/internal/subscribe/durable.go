@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	// A durable cursor is stored after durableMessages, every durablePause, and at the end of the loop.
-	// durablePause must be shorter than the two seconds that Client.Close waits for cleanups.
+	// A durable cursor is stored after durableMessages, every durablePause, at Client.Close, and at the end of the loop.
 	durableMessages = 64
 	durablePause    = time.Second
 	// takeOversMax limits the tries to take a name whose owner writes its cursor meanwhile.
@@ -36,9 +35,6 @@ type Cursor struct {
 	cur       store.Cursor
 	dirty     int          // messages that were handled or repeated since the cursor was stored
 	uncertain *uncertainTx // nil when the outcome of all transactions is known
-	// allowClose is set while a handled message is not stored, which Client.Close waits for.
-	allowClose func()
-	ended      bool // the loop has ended, and stores nothing more
 }
 
 // uncertainTx is a transaction of the loop's that was given up and may yet commit.
@@ -139,25 +135,8 @@ func (d *Cursor) save(ctx context.Context) error {
 	if err := d.slot.Put(ctx, d.cur.Encode()); err != nil {
 		return err
 	}
-	d.markClean()
-	return nil
-}
-
-// markClean notes that no write is pending.
-func (d *Cursor) markClean() {
 	d.dirty = 0
-	if d.allowClose != nil {
-		d.allowClose()
-		d.allowClose = nil
-	}
-}
-
-// end follows the loop's last flush, whether or not that has succeeded.
-func (d *Cursor) end() {
-	d.mu <- struct{}{}
-	defer d.unlock()
-	d.ended = true
-	d.markClean()
+	return nil
 }
 
 // flush stores the cursor if at least so many messages were handled since the last time. During Client.Close one is enough.
@@ -175,6 +154,25 @@ func (d *Cursor) flush(ctx context.Context, messages int) error {
 	return d.save(ctx)
 }
 
+// flushAtClose stores the cursor when Client.Close begins, unless stop was called before. Close waits for that write.
+func (d *Cursor) flushAtClose() (stop func()) {
+	c := d.topic.Client
+	stopped := make(chan struct{})
+	allowClose := c.Cleanup()
+	err := c.Go(func(ctx context.Context) {
+		defer allowClose()
+		select {
+		case <-c.Closing():
+			_ = d.flush(ctx, 1) // the loop's last flush reports a position that is not stored
+		case <-stopped:
+		}
+	})
+	if err != nil {
+		allowClose()
+	}
+	return func() { close(stopped) }
+}
+
 // reached notes that all up to a position was handled.
 func (d *Cursor) reached(at sequence.Position) {
 	d.mu <- struct{}{}
@@ -186,12 +184,8 @@ func (d *Cursor) reached(at sequence.Position) {
 func (d *Cursor) done(o store.Offset) {
 	d.mu <- struct{}{}
 	defer d.unlock()
-	if d.ended || !advance(&d.cur, o) {
-		return
-	}
-	d.dirty++
-	if d.allowClose == nil {
-		d.allowClose = d.topic.Client.Cleanup()
+	if advance(&d.cur, o) {
+		d.dirty++
 	}
 }
 
@@ -261,7 +255,7 @@ func (d *Cursor) commit(ctx context.Context, m *Delivery, fn attempt.TxFunc) err
 		return err
 	}
 	d.cur = next
-	d.markClean()
+	d.dirty = 0
 	m.committed = true
 	return nil
 }

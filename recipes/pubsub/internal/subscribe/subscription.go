@@ -131,7 +131,7 @@ func (s *subscription) attempt(t *store.Topic) (err error) {
 
 // runDurable is run, and stores the cursor meanwhile and afterwards.
 func (s *subscription) runDurable(t *store.Topic) (err error) {
-	defer s.durable.end()
+	defer s.durable.flushAtClose()()
 	outer := s.ctx
 	ctx, cancel := context.WithCancelCause(outer)
 	s.ctx = ctx
