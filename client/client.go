@@ -143,9 +143,10 @@ type core struct {
 	cancel context.CancelCauseFunc
 
 	closing    atomic.Bool
-	closeBegun chan struct{} // closed by the call that sets closing
-	closed     chan struct{} // closed when Close is through
-	cleanups   pending       // see Cleanup
+	closingCtx context.Context    // see Closing
+	beginClose context.CancelFunc // ends closingCtx
+	closed     chan struct{}      // closed when Close is through
+	cleanups   pending            // see Cleanup
 
 	mu        sync.Mutex       // protects stopped and unrevoked
 	unrevoked map[*Session]int // counts the calls of Session.beginRevocation
@@ -168,10 +169,11 @@ func newCore(cfg Config, now func() renew.Instant) (*core, error) {
 	if err != nil {
 		return nil, err
 	}
-	co := &core{cfg: cfg, now: now, closeBegun: make(chan struct{}), closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
+	co := &core{cfg: cfg, now: now, closed: make(chan struct{}), unrevoked: make(map[*Session]int)}
 	co.log = co.logLimits().Limit(cfg.Logger)
 	co.detached = loglimit.Detach(cfg.Logger, co.start)
 	co.ctx, co.cancel = context.WithCancelCause(context.Background())
+	co.closingCtx, co.beginClose = context.WithCancel(co.ctx)
 	co.renewer = renew.New(renew.Config{Cluster: renewCluster{co}, Now: now, Context: co.ctx, Go: co.start})
 	co.watches = [2]*watchmux.Mux[Event]{newWatchMux(co, true), newWatchMux(co, false)}
 	co.own.init()

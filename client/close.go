@@ -19,7 +19,7 @@ const closeTimeout = time.Second
 
 // Close shuts down the client and all its views:
 //
-//  1. It lets pending releases finish.
+//  1. It lets pending releases finish, and recipes write what they have buffered.
 //  2. It ends the sessions' contexts with [ErrClosed], and so those of locks, leaderships, functions and handlers.
 //  3. It waits until the functions, handlers and actions that recipes are running have returned and have given up what they
 //     held, and until handles are released. Meanwhile the leases are renewed and requests work, except those that need a
@@ -33,7 +33,7 @@ const closeTimeout = time.Second
 // Close returns when all of the client's goroutines have exited. Later calls wait for the first.
 func (c *Client) Close() error {
 	if c.core.closing.CompareAndSwap(false, true) {
-		close(c.core.closeBegun)
+		c.core.beginClose()
 		c.close()
 		close(c.core.closed)
 	}
@@ -205,9 +205,9 @@ func (c *Client) Cleanup() (done func()) {
 	return c.core.cleanups.done
 }
 
-// Closing is for recipes, which use it with [Client.Cleanup] to write what they have buffered. The channel is closed when
+// Closing is for recipes, which use it with [Client.Cleanup] to write what they have buffered. The context ends when
 // [Client.Close] begins.
-func (c *Client) Closing() <-chan struct{} { return c.core.closeBegun }
+func (c *Client) Closing() context.Context { return c.core.closingCtx }
 
 // pending counts work that Close waits for. Unlike a sync.WaitGroup, it allows additions during a wait, and a limit on it.
 type pending struct {

@@ -81,18 +81,30 @@ func TestCloseStoresADurableCursorAtOnce(t *testing.T) {
 	}
 }
 
-func TestDoneAfterItsLoopDoesNotDelayClose(t *testing.T) {
+func TestCloseCommitsALingeringMessageAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := fixture.Start(t)
-		topicWithNumbers(t, m.Client(), 1)
 		c := m.Client()
-		var kept *pubsub.Msg[int]
-		for msg, err := range topicWithNumbers(t, c, 0).Subscribe(t.Context(), pubsub.Durable("d", pubsub.Earliest())) {
-			require.NoError(t, err)
-			kept = msg
-			break
-		}
-		kept.Done()
+		pending, err := topicWithNumbers(t, c, 0).Publisher(pubsub.WithLinger(5*time.Second)).Publish(t.Context(), 1)
+		require.NoError(t, err)
+
+		began := time.Now()
+		require.NoError(t, c.Close())
+		_, err = pending.Wait(t.Context())
+		require.NoError(t, err)
+		require.Zero(t, time.Since(began))
+	})
+}
+
+func TestRetentionDoesNotDelayClose(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		c := m.Client()
+		topic := topicWithNumbers(t, c, 1)
+		m.Elapse(10 * time.Millisecond) // the first pass ends
+		_, err := topic.Publish(t.Context(), 1)
+		require.NoError(t, err)
+		m.Elapse(300 * time.Millisecond)
 
 		began := time.Now()
 		require.NoError(t, c.Close())

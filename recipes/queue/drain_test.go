@@ -271,3 +271,18 @@ func TestCloseWarnsOfAResultThatItCannotStore(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseCommitsALingeringJob(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.open(queue.WithShards(1))
+		producer, err := p.Producer(queue.WithLinger(5 * time.Second))
+		require.NoError(t, err)
+		pending, err := producer.Send(t.Context(), "x")
+		require.NoError(t, err)
+
+		require.NoError(t, p.client.Close())
+		id, err := pending.Wait(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, queue.Ready, r.open().get(id).State)
+	})
+}

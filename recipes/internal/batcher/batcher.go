@@ -26,13 +26,15 @@ type Limit struct{ Items, Bytes int }
 
 func (l Limit) reaches(limit Limit) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
 
-// Config configures a Batcher. All fields but Linger, LingerAlways and Busy are required.
+// Config configures a Batcher. All fields but Linger, LingerAlways, Closing and Busy are required.
 type Config[T any] struct {
 	// Linger is how long the first item waits for others, unless Enough is reached.
 	Linger time.Duration
 	Enough Limit
 	// LingerAlways makes items that arrive during a commit wait too, so that a steady trickle forms large batches.
 	LingerAlways bool
+	// Closing ends when the client begins to close. From then on no item lingers.
+	Closing context.Context
 	// Pending is the limit at which Add blocks.
 	Pending Limit
 	// Size returns an item's size. It is called by Add, and before the item's commit.
@@ -49,22 +51,26 @@ type Config[T any] struct {
 type Batcher[T any] struct {
 	conf Config[T]
 
-	mu        sync.Mutex // protects what follows
-	waiting   []T
-	pending   Limit         // waiting or being committed
-	committed uint64        // items
-	hurried   uint64        // so many items, counted from the first, linger no longer
-	since     time.Time     // when the waiting items began to linger, with LingerAlways
-	progress  chan struct{} // closed and replaced after each commit, and by Close
-	lingering *time.Timer   // not nil while the first item waits for others
-	done      func()        // from Config.Busy
-	closed    bool
+	mu         sync.Mutex // protects what follows
+	waiting    []T
+	pending    Limit         // waiting or being committed
+	committed  uint64        // items
+	hurried    uint64        // so many items, counted from the first, linger no longer
+	since      time.Time     // when the waiting items began to linger, with LingerAlways
+	progress   chan struct{} // closed and replaced after each commit, and by Close
+	lingering  *time.Timer   // not nil while the first item waits for others
+	done       func()        // from Config.Busy
+	unregister func() bool   // from Config.Closing
+	closed     bool
 }
 
 // New returns an empty batcher.
 func New[T any](conf Config[T]) *Batcher[T] {
 	if conf.Busy == nil {
 		conf.Busy = func() func() { return func() {} }
+	}
+	if conf.Closing == nil {
+		conf.Closing = context.Background()
 	}
 	return &Batcher[T]{conf: conf, progress: make(chan struct{})}
 }
@@ -82,6 +88,7 @@ func (b *Batcher[T]) Add(ctx context.Context, item T) error {
 	}
 	if b.pending.Items == 0 {
 		b.done = b.conf.Busy()
+		b.unregister = context.AfterFunc(b.conf.Closing, b.Hurry)
 		b.lingering = time.AfterFunc(b.conf.Linger, b.run)
 	}
 	if len(b.waiting) == 0 && b.conf.LingerAlways {
@@ -159,11 +166,13 @@ func (b *Batcher[T]) run() {
 		b.pending.Bytes -= bytes
 		b.committed += uint64(n)
 		b.wakeLocked()
-		if b.conf.LingerAlways && len(b.waiting) > 0 && b.committed >= b.hurried && !b.enoughLocked() {
+		urgent := b.committed < b.hurried || b.conf.Closing.Err() != nil
+		if b.conf.LingerAlways && len(b.waiting) > 0 && !urgent && !b.enoughLocked() {
 			b.lingering = time.AfterFunc(b.conf.Linger-time.Since(b.since), b.run)
 			return
 		}
 	}
+	b.unregister()
 	b.done()
 }
 

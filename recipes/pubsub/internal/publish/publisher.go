@@ -62,6 +62,7 @@ func (w *Writer) Publisher(conf PublisherConfig) *Publisher {
 			Cut:     cut,
 			Commit:  func(batch []*Pending) { p.commit(ctx, conf.Timeout, batch) },
 			Busy:    w.client.Cleanup, // so that Client.Close lets the accepted messages be written
+			Closing: w.client.Closing(),
 		}))
 	}
 	return p

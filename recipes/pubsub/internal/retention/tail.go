@@ -7,10 +7,9 @@ import (
 	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
-// tailPollMax and tailTimeout limit how long a tail delays Client.Close.
 const (
 	tailPollMax = 250 * time.Millisecond
-	tailTimeout = 750 * time.Millisecond
+	tailTimeout = 750 * time.Millisecond // limits how long a tail delays Client.Close
 )
 
 // watchTail marks the tail, the messages after this client's last pass, when the client stops publishing or is closed.
@@ -22,7 +21,7 @@ func (tr *Trimmer) watchTail(sc *schedule) {
 	done := c.Cleanup()
 	err := c.Go(func(ctx context.Context) {
 		defer done()
-		tr.awaitTail(ctx, sc)
+		tr.awaitTail(c.Closing(), sc)
 		sc.tail.Store(false)
 		if sc.messages.Load() > 0 {
 			_ = tr.markTail(ctx) // the messages then count as published at the next pass
@@ -33,11 +32,11 @@ func (tr *Trimmer) watchTail(sc *schedule) {
 	}
 }
 
-// awaitTail returns when a pass has taken all messages, no message has started the pass that is due, or Close is called.
+// awaitTail returns when a pass has taken all messages, no message has started the pass that is due, or ctx ends.
 func (tr *Trimmer) awaitTail(ctx context.Context, sc *schedule) {
 	for poll := time.Millisecond; backoff.Sleep(ctx, poll); poll = min(2*poll, tailPollMax) {
 		since := time.Since(sc.began) - time.Duration(sc.last.Load())
-		if sc.messages.Load() == 0 || since >= 2*limits(tr.handle.Retention()).pause() || tr.handle.Client.Closed() {
+		if sc.messages.Load() == 0 || since >= 2*limits(tr.handle.Retention()).pause() {
 			return
 		}
 	}

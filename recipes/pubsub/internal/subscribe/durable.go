@@ -157,20 +157,18 @@ func (d *Cursor) flush(ctx context.Context, messages int) error {
 // flushAtClose stores the cursor when Client.Close begins, unless stop was called before. Close waits for that write.
 func (d *Cursor) flushAtClose() (stop func()) {
 	c := d.topic.Client
-	stopped := make(chan struct{})
 	allowClose := c.Cleanup()
-	err := c.Go(func(ctx context.Context) {
+	unregister := context.AfterFunc(c.Closing(), func() {
 		defer allowClose()
-		select {
-		case <-c.Closing():
-			_ = d.flush(ctx, 1) // the loop's last flush reports a position that is not stored
-		case <-stopped:
-		}
+		ctx, cancel := retry.Bounded(context.Background(), c)
+		defer cancel()
+		_ = d.flush(ctx, 1) // the loop's last flush reports a position that is not stored
 	})
-	if err != nil {
-		allowClose()
+	return func() {
+		if unregister() {
+			allowClose()
+		}
 	}
-	return func() { close(stopped) }
 }
 
 // reached notes that all up to a position was handled.

@@ -73,7 +73,8 @@ func (e *Enqueuer) NewPacker(conf PackerConfig) *Packer {
 	}
 	batches := batcher.Config[accepted]{
 		Size: accepted.size, Cut: p.cut, Commit: p.commit, Pending: batcher.Limit{Items: math.MaxInt, Bytes: math.MaxInt},
-		Busy: e.store.Client.Cleanup, // so that Client.Close lets the accepted jobs be written
+		Busy:    e.store.Client.Cleanup, // so that Client.Close lets the accepted jobs be written
+		Closing: e.store.Client.Closing(),
 	}
 	p.single = batcher.New(batches)
 	batches.Linger, batches.LingerAlways, batches.Enough = conf.Linger, true, batcher.Limit{Items: min(p.pack, conf.Pending), Bytes: packBytesMax}
