@@ -28,7 +28,8 @@ func Since(t time.Time) Start { return Start{store.Start{Kind: store.Since, Time
 // Durable resumes where the last subscription with this name ended, in any process: after the last message whose loop
 // body finished. A new name starts at first, or at Latest by default.
 //
-// Client.Close stores the position. It does not wait for a loop body, so the current message can be delivered again.
+// Client.Close stores the position, and waits up to two seconds for a running [Msg.Tx] to do so. It does not wait for the
+// rest of a loop body, so the current message can be delivered again.
 //
 // Only the newest subscription can use a name. The previous one gets [ErrTaken].
 func Durable(name string, first ...Start) Start {
