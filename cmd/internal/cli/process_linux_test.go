@@ -82,12 +82,17 @@ var outputStates = map[string]func(*testing.T) *os.File{
 	},
 	"stalled": func(t *testing.T) *os.File {
 		_, w := newPipe(t)
-		size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
-		require.NoError(t, err)
-		_, err = w.Write(make([]byte, size))
-		require.NoError(t, err)
+		fillPipe(t, w)
 		return w
 	},
+}
+
+// fillPipe writes as many zeros as an empty pipe holds.
+func fillPipe(t *testing.T, w *os.File) {
+	size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
+	require.NoError(t, err)
+	_, err = w.Write(make([]byte, size))
+	require.NoError(t, err)
 }
 
 func newPipe(t *testing.T) (r, w *os.File) {
@@ -107,6 +112,11 @@ type process struct {
 
 // spawn starts latchkey with out, which it closes, as its standard output and error.
 func (s *shell) spawn(out *os.File, args ...string) *process {
+	return s.spawnWith(out, out, args...)
+}
+
+// spawnWith is spawn with a standard output of its own, which it leaves open.
+func (s *shell) spawnWith(out, errOut *os.File, args ...string) *process {
 	t := s.t
 	events, reports := newPipe(t)
 	obeys, orders := newPipe(t)
@@ -114,13 +124,13 @@ func (s *shell) spawn(out *os.File, args ...string) *process {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], append([]string{asLatchkey}, args...)...)
 	cmd.Env = s.app(nil, nil, nil).Environ
 	cmd.Stdout = out
-	cmd.Stderr = out
+	cmd.Stderr = errOut
 	cmd.ExtraFiles = []*os.File{reports, obeys}
 	require.NoError(t, cmd.Start())
 	overdue := time.AfterFunc(processPatience, func() { _ = cmd.Process.Kill() })
 	t.Cleanup(func() { _, _ = overdue.Stop(), cmd.Wait() })
 	require.NoError(t, reports.Close())
-	require.NoError(t, out.Close())
+	require.NoError(t, errOut.Close())
 	return &process{t: t, cmd: cmd, events: bufio.NewScanner(events), orders: orders}
 }
 

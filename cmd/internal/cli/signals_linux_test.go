@@ -123,14 +123,20 @@ type trial struct {
 	command   *os.Process
 }
 
-func startTrial(t *testing.T, endpoints string, p parent, out *os.File, flags ...string) *trial {
+// startTrial gives latchkey log as both streams, except a relayed standard output: workeroutput_linux_test.go varies that.
+func startTrial(t *testing.T, endpoints string, p parent, log *os.File, flags ...string) *trial {
 	r := &trial{parent: p, sh: &shell{t, endpoints}, namespace: "--namespace=" + rand.Text() + "/"}
 	if p.prepare != "" {
 		r.must(p.prepare)
 	}
 	args := p.args(t, os.Args[0], asCommand, map[bool]string{true: "noisy", false: "quiet"}[p.relayed])
 	at := len(strings.Fields(strings.TrimSuffix(p.name, " --check")))
-	r.process = r.sh.spawn(out, slices.Concat(args[:at], []string{r.namespace}, flags, args[at:])...)
+	out := log
+	if p.relayed {
+		out = outputStates["file"](t)
+		defer out.Close()
+	}
+	r.process = r.sh.spawnWith(out, log, slices.Concat(args[:at], []string{r.namespace}, flags, args[at:])...)
 	r.command = r.started()
 	return r
 }

@@ -26,7 +26,7 @@ type App struct {
 	Signals   *Signals
 	Interrupt <-chan struct{} // closed by a signal
 	notes     *Log            // writes to ErrOut; nil before OpenNotes
-	outputLog *Log            // writes to Out; nil before OutputLog
+	relay     *Relay          // writes to Out; nil before Relay
 	inTaken   bool            // Stdin was called
 
 	Endpoints []string

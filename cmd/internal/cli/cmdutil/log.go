@@ -2,7 +2,6 @@ package cmdutil
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"sync"
 	"time"
@@ -15,16 +14,13 @@ const (
 	logLag = 250 * time.Millisecond
 )
 
-var errStalled = errors.New("it is not being read")
-
-// Log is a writer that never fails and waits for a bounded time, for output that must not decide about any work. What
+// Log is a writer that never fails and waits for a bounded time, so that the standard error holds up no work. What
 // its destination refuses, or has not taken while logBytesMax are waiting, is dropped. It is safe for concurrent use.
 //
 // A goroutine writes while there is something to write. A write cannot be cancelled portably, so if the destination
 // has stalled, that goroutine remains until the process exits.
 type Log struct {
-	to     io.Writer
-	onDrop func(cause error)
+	to io.Writer
 
 	mu       sync.Mutex    // protects what follows
 	queue    [][]byte      // the first is being written
@@ -35,9 +31,9 @@ type Log struct {
 	dropping bool          // bytes were dropped, and the destination has not caught up since
 }
 
-// NewLog returns a Log. onDrop is called when it begins to drop bytes, and must not write to it.
-func NewLog(to io.Writer, onDrop func(cause error)) *Log {
-	return &Log{to: to, onDrop: onDrop, progress: make(chan struct{})}
+// NewLog returns a Log.
+func NewLog(to io.Writer) *Log {
+	return &Log{to: to, progress: make(chan struct{})}
 }
 
 // Write implements io.Writer.
@@ -49,7 +45,7 @@ func (l *Log) Write(p []byte) (int, error) {
 		l.await(time.Now().Add(stalledWrite), hasRoom)
 	}
 	if !hasRoom() {
-		l.drop(errStalled)
+		l.dropping = true
 		return len(p), nil
 	}
 	l.queue = append(l.queue, bytes.Clone(p))
@@ -68,9 +64,7 @@ func (l *Log) Write(p []byte) (int, error) {
 func (l *Log) Flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.await(l.since.Add(stalledWrite), l.empty) {
-		l.drop(errStalled)
-	}
+	l.await(l.since.Add(stalledWrite), l.empty)
 }
 
 // Wait returns when nothing is waiting to be written, or giveUp is closed.
@@ -106,27 +100,15 @@ func (l *Log) await(deadline time.Time, done func() bool) bool {
 	return done()
 }
 
-// drop reports the first of a series of losses. The caller holds mu.
-func (l *Log) drop(cause error) {
-	if !l.dropping {
-		l.dropping = true
-		l.onDrop(cause)
-	}
-}
-
 // writeQueue writes until the queue is empty.
 func (l *Log) writeQueue() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var err error
 	for !l.empty() {
 		next := l.queue[0]
 		l.mu.Unlock()
-		_, err = l.to.Write(next)
+		_, _ = l.to.Write(next) // there is nowhere to report a failure
 		l.mu.Lock()
-		if err != nil {
-			l.drop(err)
-		}
 		l.queue[0] = nil
 		l.queue = l.queue[1:]
 		l.bytes -= len(next)
@@ -135,5 +117,5 @@ func (l *Log) writeQueue() {
 		l.progress = make(chan struct{})
 	}
 	l.behind = false
-	l.dropping = err != nil
+	l.dropping = false
 }

@@ -36,7 +36,7 @@ func TestLogLosesNothingToASlowReader(t *testing.T) {
 		l := NewLog(writerFunc(func(p []byte) (int, error) {
 			time.Sleep(900 * time.Millisecond)
 			return got.Write(p)
-		}), func(cause error) { t.Error(cause) })
+		}))
 		want := writeChunks(t, l)
 		l.Wait(nil)
 		l.Flush()
@@ -47,13 +47,11 @@ func TestLogLosesNothingToASlowReader(t *testing.T) {
 func TestLogWaitsOnlyBrieflyForAStalledReader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
-		var drops []error
-		l := NewLog(w, func(cause error) { drops = append(drops, cause) })
+		l := NewLog(w)
 		begin := time.Now()
 		want := writeChunks(t, l)
 		l.Flush()
 		require.Equal(t, logLag+stalledWrite, time.Since(begin))
-		require.Equal(t, []error{errStalled}, drops)
 
 		got := make([]byte, logBytesMax)
 		_, err := io.ReadFull(r, got)
@@ -62,11 +60,10 @@ func TestLogWaitsOnlyBrieflyForAStalledReader(t *testing.T) {
 		l.Wait(nil)
 		require.NoError(t, r.Close())
 		writeChunks(t, l)
-		require.Equal(t, []error{errStalled, io.ErrClosedPipe}, drops, "each series of losses is reported once")
 	})
 }
 
-func TestExitWaitsForBothStreamsOfCommandsUntilASignal(t *testing.T) {
+func TestExitWaitsForTheStandardErrorOfCommandsUntilASignal(t *testing.T) {
 	for signalAfter, want := range map[time.Duration]time.Duration{time.Hour: 2 * time.Minute, 90 * time.Second: 90 * time.Second} {
 		bubble.Test(t, func(t *testing.T) {
 			pausing := func(d time.Duration) io.Writer {
@@ -77,12 +74,11 @@ func TestExitWaitsForBothStreamsOfCommandsUntilASignal(t *testing.T) {
 			}
 			interrupt := make(chan struct{})
 			defer time.AfterFunc(signalAfter, func() { close(interrupt) }).Stop()
-			a := &App{Out: pausing(time.Minute), ErrOut: pausing(2 * time.Minute), Interrupt: interrupt}
+			a := &App{ErrOut: pausing(2 * time.Minute), Interrupt: interrupt}
 			flush := a.OpenNotes()
 			begin := time.Now()
 			a.Notef("the last error")
-			_, err := io.WriteString(a.OutputLog(), "the last result")
-			require.NoError(t, err)
+			a.Relay()
 			flush()
 			require.Equal(t, want, time.Since(begin))
 			a.notes.Wait(nil)

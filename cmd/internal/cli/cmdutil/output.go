@@ -79,11 +79,16 @@ func (t *Table) write(w *Printer, color bool) {
 
 // WriteOut writes to the standard output. If its reader has stalled, it gives up stalledWrite after a signal.
 func (a *App) WriteOut(b []byte) error {
-	done := make(chan error, 1)
-	go func() {
+	return a.awaitWrite(func() error {
 		_, err := a.Out.Write(b)
-		done <- err
-	}()
+		return err
+	})
+}
+
+// awaitWrite returns the result of write, or an error stalledWrite after a signal.
+func (a *App) awaitWrite(write func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- write() }()
 	select {
 	case err := <-done:
 		return err
@@ -100,27 +105,19 @@ func (a *App) WriteOut(b []byte) error {
 // stalledWrite is how long a write may take before its reader counts as stalled.
 const stalledWrite = time.Second
 
-// OutputLog returns a Log for the output of commands, which writes to the standard output and reports its losses.
-// Their standard error goes to Notes.
-func (a *App) OutputLog() *Log {
-	if a.outputLog == nil {
-		a.outputLog = NewLog(a.Out, func(cause error) { a.Notef("dropping the standard output of commands: %v", cause) })
-	}
-	return a.outputLog
-}
-
 // OpenNotes makes Notes a Log, so that the state of the standard error holds up nothing. Call flush before the exit.
 func (a *App) OpenNotes() (flush func()) {
-	a.notes = NewLog(a.ErrOut, func(error) {}) // there is nowhere to report it
-	return a.flushLogs
+	a.notes = NewLog(a.ErrOut)
+	return a.flushOutput
 }
 
-// flushLogs writes what is left in the logs. If they carry the output of commands, it waits for slow readers until a
-// signal comes, as any filter does.
-func (a *App) flushLogs() {
-	if a.outputLog != nil {
-		a.outputLog.Wait(a.Interrupt)
-		a.outputLog.Flush()
+// flushOutput writes what is left of both streams. If they carry the output of commands, it waits for slow readers until
+// a signal comes, as any filter does.
+func (a *App) flushOutput() {
+	if a.relay != nil {
+		if !a.relay.Wait() {
+			a.Notef("the remaining output of commands is lost: standard output is not being read")
+		}
 		a.notes.Wait(a.Interrupt)
 	}
 	a.notes.Flush()

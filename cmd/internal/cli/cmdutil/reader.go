@@ -25,11 +25,16 @@ func (a *App) outputPipe() (*os.File, bool) {
 // EndWithReader stops the run as SIGPIPE would when the standard output loses its reader, until release is called. It
 // is for commands that stream, which would otherwise notice only at their next write. release may be called again.
 func (a *App) EndWithReader() (release func()) {
+	return a.OnReaderGone(func() { a.Signals.Stop(syscall.SIGPIPE) })
+}
+
+// OnReaderGone calls gone when the standard output loses its reader, until release is called.
+func (a *App) OnReaderGone(gone func()) (release func()) {
 	pipe, ok := a.outputPipe()
 	if !ok {
 		return func() {}
 	}
-	return onReaderGone(pipe, func() { a.Signals.Stop(syscall.SIGPIPE) })
+	return onReaderGone(pipe, gone)
 }
 
 // IsBrokenPipe reports whether err is that of a write to a standard stream that has no reader.

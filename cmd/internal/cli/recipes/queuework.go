@@ -53,8 +53,8 @@ func newQueueWorkCommand(a *app) *cobra.Command {
 		Args: workerArgs(1, "a queue"),
 		RunE: func(c *cobra.Command, args []string) error {
 			r := recipe{noun: "job", errTimeout: queue.ErrTimeout, snooze: queue.Snooze, discard: queue.Discard}
-			return a.work(c.Context(), r, flags.workerFlags, args[1:], func(w *worker) error {
-				return a.workOnQueue(c.Context(), w, args[0], flags)
+			return a.work(c.Context(), r, flags.workerFlags, args[1:], func(ctx context.Context, w *worker) error {
+				return a.workOnQueue(ctx, w, args[0], flags)
 			})
 		},
 	}
@@ -93,7 +93,7 @@ func (f workFlags) runOptions() []queue.RunOption {
 	return opts
 }
 
-// workOnQueue works until a signal comes, or --max is reached.
+// workOnQueue works until ctx ends, or returns errMaxReached.
 func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags workFlags) error {
 	_, missing := queue.Open[[]byte](ctx, w.client, name, queue.MustExist())
 	if missing != nil && !errors.Is(missing, queue.ErrNoQueue) {
@@ -110,7 +110,7 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 		return nil
 	}
 	var started atomic.Int64
-	err = w.serve(ctx, func(joined membership) error {
+	return w.serve(ctx, func(joined membership) error {
 		for { // the job that reached --max may not have been sent, or may have been stopped by an outage
 			err := w.runJobs(joined, q, flags, &started)
 			switch {
@@ -123,10 +123,6 @@ func (a *app) workOnQueue(ctx context.Context, w *worker, name string, flags wor
 			}
 		}
 	})
-	if errors.Is(err, errMaxReached) {
-		return nil
-	}
-	return err
 }
 
 // errMaxReached ends a worker that has started --max jobs, even if it would otherwise join again after a pause.
@@ -157,11 +153,20 @@ func (w *worker) runJobs(joined membership, q *queue.Queue[[]byte], flags workFl
 		defer end(nil)
 		defer context.AfterFunc(drained, func() { end(errDrained) })()
 		err := w.attempt(ctx, handler, joined, jobTask(q.Name(), j))
-		if errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) || stoppedByOutage(err) {
+		if !countsTowardsMax(joined, err) {
 			started.Add(-1)
 		}
 		return err
 	}, flags.runOptions()...)
+}
+
+// countsTowardsMax reports whether an attempt that has ended with err is one of the --max jobs.
+func countsTowardsMax(joined membership, err error) bool {
+	if errors.Is(err, errDrained) {
+		return !errors.Is(context.Cause(joined.ctx), errNoOutput)
+	}
+	notStarted := errors.Is(err, push.ErrUnreachable) || errors.Is(err, push.ErrNotSent) || errors.Is(err, errNoOutput)
+	return !notStarted && !stoppedByOutage(err)
 }
 
 func jobTask(name string, j *queue.Job[[]byte]) task {

@@ -81,7 +81,7 @@ func (a *app) render(ctx context.Context, flags renderFlags, reload []string) (e
 	if conf.Template, err = a.readTemplate(ctx, flags); err != nil {
 		return cmdutil.UsageErrorf("--template %s: %w", flags.template, err)
 	}
-	steps := &renderSteps{app: a.App, out: a.OutputLog()}
+	steps := &renderSteps{app: a.App, out: a.Relay()}
 	defer steps.supervisor.Close()
 	if script := strings.TrimSpace(flags.check); script != "" {
 		conf.Check = func(ctx context.Context, candidate string) error { return steps.check(ctx, script, candidate) }

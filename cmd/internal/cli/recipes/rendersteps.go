@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
@@ -13,7 +14,7 @@ import (
 type renderSteps struct {
 	app        *cmdutil.App
 	supervisor child.Supervisor
-	out        *cmdutil.Log
+	out        *cmdutil.Relay
 }
 
 // check runs the shell command script for a candidate, and stops it when ctx ends.
@@ -22,8 +23,18 @@ func (s *renderSteps) check(ctx context.Context, script, candidate string) error
 	if err != nil {
 		return err
 	}
+	var result error
+	run := func(out *os.File) { result = s.runCheck(ctx, script, candidate, out) }
+	noteLoss := func(err error) { s.app.Notef("output of the check is lost: %v", err) }
+	if _, err := s.out.Run(ctx, run, noteLoss); err != nil {
+		return err
+	}
+	return result
+}
+
+func (s *renderSteps) runCheck(ctx context.Context, script, candidate string, out *os.File) error {
 	g := newTask(s.app, &s.supervisor, []string{"sh", "-c", script, "check", candidate})
-	g.Out = s.out
+	g.Out = out
 	g.ErrOut = s.app.Notes()
 	code, err := g.Run(context.WithoutCancel(ctx), ctx)
 	if err == nil && (code == cmdutil.ExitNotFound || code == cmdutil.ExitNotExecutable) { // as the shell reports it
@@ -34,7 +45,7 @@ func (s *renderSteps) check(ctx context.Context, script, candidate string) error
 
 // reload runs a reload, and stops it when ctx ends, or defaultDrain later if a signal has ended ctx.
 //
-// It has the streams of this process, not a Log, because a daemon that it starts keeps them after this process exits.
+// It has the streams of this process, not a Relay, because a daemon that it starts keeps them after this process exits.
 func (s *renderSteps) reload(ctx context.Context, argv []string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -52,8 +52,8 @@ func newTopicWork(a *app) *cobra.Command {
 				opts = append(opts, pubsub.From(start))
 			}
 			r := recipe{noun: "message", errTimeout: pubsub.ErrTimeout, snooze: pubsub.Snooze, discard: pubsub.Discard, cancelGivesBack: true}
-			return a.work(c.Context(), r, flags, args[2:], func(w *worker) error {
-				return a.workInGroup(c.Context(), w, args[0], args[1], opts)
+			return a.work(c.Context(), r, flags, args[2:], func(ctx context.Context, w *worker) error {
+				return a.workInGroup(ctx, w, args[0], args[1], opts)
 			})
 		},
 	}
@@ -70,7 +70,7 @@ func newTopicWork(a *app) *cobra.Command {
 	return a.AddGlobals(c)
 }
 
-// workInGroup works until a signal comes. It joins even if the handler is down, so that a new group starts now.
+// workInGroup works until ctx ends. It joins even if the handler is down, so that a new group starts now.
 func (a *app) workInGroup(ctx context.Context, w *worker, topic, group string, opts []pubsub.RunOption) error {
 	t, err := openTopic(ctx, w.client, topic)
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,7 +26,9 @@ const workerLong = `Only the command's exit code decides:
   65   it cannot be done: it goes to the dead letters at once (EX_DATAERR)
   75   not now: it is tried again after --snooze, which does not count as a failure (EX_TEMPFAIL)
   else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
-Output that cannot be passed on, because the log is full, closed or stalled, is dropped.
+
+A slow reader of the standard output slows the commands. If that output cannot be written, the worker drains as after a
+signal, and exits with 141 if the reader has gone, or else with 1. Standard error that cannot be written is dropped.
 
 On SIGINT, SIGTERM, SIGHUP and SIGQUIT the worker starts nothing more and waits for the commands that run, for --drain
 at most, or until another such signal comes at least a second later. A command that is stopped then, or that dies of
@@ -103,16 +107,19 @@ type worker struct {
 	tempFail time.Duration // the delay after exitTempFail
 	stopping stopTime      // zero with a URL, which selects the client's default
 	errOut   io.Writer
-	// One of these is nil.
+	// It has either a command and its output, or an endpoint.
 	command  *workerCommand
+	output   *workerOutput
 	endpoint *push.Endpoint
 
 	breaker push.Breaker
 }
 
 // work calls run with a worker for the command, or for the URL if argv is empty. It checks those first, so that a typo
-// fails no job.
-func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []string, run func(*worker) error) (err error) {
+// fails no job. The context of run also ends when the output of commands cannot be written.
+func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []string, run func(context.Context, *worker) error) (err error) {
+	working, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	w := &worker{recipe: r, timeout: flags.timeout, tempFail: flags.snooze, errOut: a.Notes()}
 	if len(argv) == 0 {
 		if flags.url, err = a.TextValue(ctx, flags.url); err != nil {
@@ -129,7 +136,9 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 		if err := child.Check(argv[0]); err != nil {
 			return cannotRun(err)
 		}
-		w.command = &workerCommand{app: a.App, argv: argv, grace: flags.grace, out: a.OutputLog()}
+		w.command = &workerCommand{app: a.App, argv: argv, grace: flags.grace}
+		w.output = &workerOutput{app: a.App, relay: a.Relay(), noun: r.noun, stop: stop}
+		defer a.OnReaderGone(func() { stop(errReaderGone) })()
 		w.stopping = newStopTime(flags.ttl, flags.grace)
 		defer w.command.supervisor.Close()
 	}
@@ -138,14 +147,34 @@ func (a *app) work(ctx context.Context, r recipe, flags workerFlags, argv []stri
 	if err != nil {
 		return err
 	}
-	err = run(w)
+	err = run(working, w)
 	if cerr := w.client.Close(); cerr != nil {
 		a.Notef("%s", cmdutil.MessageOf(cerr))
 	}
-	if i, ok := cmdutil.SignalOf(ctx); ok && (err == nil || errors.Is(err, context.Canceled)) {
-		return cmdutil.ExitCode{Code: i.Code()}
+	if w.output != nil {
+		err = w.output.finish(working, err)
+	}
+	return a.workerExit(ctx, err)
+}
+
+// workerExit returns what a worker that has ended with err exits with. A signal counts before a lost reader, which the
+// same signal may have ended.
+func (a *app) workerExit(ctx context.Context, err error) error {
+	interrupt, signaled := cmdutil.SignalOf(ctx)
+	switch {
+	case signaled && isOrderlyEnd(err):
+		return cmdutil.ExitCode{Code: interrupt.Code()}
+	case errors.Is(err, errReaderGone):
+		return cmdutil.ExitCode{Code: cmdutil.Interrupted{Signal: syscall.SIGPIPE}.Code()}
+	case errors.Is(err, errMaxReached):
+		return nil
 	}
 	return a.Explain(err)
+}
+
+// isOrderlyEnd reports whether err says only that a worker was told to stop.
+func isOrderlyEnd(err error) bool {
+	return err == nil || errors.Is(err, context.Canceled) || errors.Is(err, errMaxReached) || errors.Is(err, errNoOutput)
 }
 
 // membership is one stay of a worker on its queue or in its group.
@@ -155,7 +184,7 @@ type membership struct {
 }
 
 // serve calls join, which works on the queue or in the group until the membership ends. A worker whose handler is down or
-// needs a pause leaves, so that it holds no jobs or partitions, and joins again afterwards.
+// needs a pause, or whose output has stalled, leaves, so that it holds no jobs or partitions, and joins again afterwards.
 func (w *worker) serve(ctx context.Context, join func(membership) error) error {
 	for again := true; again; {
 		joined, leave := context.WithCancelCause(ctx)
@@ -172,6 +201,8 @@ func (w *worker) serve(ctx context.Context, join func(membership) error) error {
 			again = w.awaitPause(ctx, pause)
 		case errors.Is(cause, push.ErrUnreachable):
 			again = w.awaitHandler(ctx, cause)
+		case errors.Is(cause, errOutputStalled):
+			again = w.output.relay.Wait() && ctx.Err() == nil
 		default:
 			return err
 		}
@@ -194,7 +225,7 @@ func (w *worker) attempt(ctx, handler context.Context, joined membership, t task
 	case errors.Is(err, errCannotRun), errors.Is(err, push.ErrUnreachable):
 		joined.leave(err)
 		return snooze(0)
-	case errors.Is(err, push.ErrNotSent), errors.Is(err, push.ErrOutage):
+	case errors.Is(err, push.ErrNotSent), errors.Is(err, push.ErrOutage), errors.Is(err, errNoOutput):
 		return snooze(0)
 	case errors.Is(err, errDrained), errors.Is(err, child.ErrHurried), stoppedByOutage(err):
 		noteRepeat(w.errOut, w.noun, t, err)
@@ -233,8 +264,13 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 	if err != nil {
 		return "", err
 	}
-	lease := sessionLease{session: session, grace: w.stopping.grace}
-	return w.command.run(ctx, &handlerLease{sessionLease: lease, handler: handler}, t)
+	lease := &handlerLease{sessionLease: sessionLease{session: session, grace: w.stopping.grace}, handler: handler}
+	var result error
+	command := func(out *os.File) { stderr, result = w.command.run(ctx, lease, t, out) }
+	if err := w.output.run(ctx, joined, t, command); err != nil {
+		return "", err
+	}
+	return stderr, result
 }
 
 // withTimeout applies the worker's timeout, unless the task has its own. The recipe's option would leave a command only

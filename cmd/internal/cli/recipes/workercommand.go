@@ -33,7 +33,6 @@ type workerCommand struct {
 	argv       []string
 	grace      time.Duration
 	supervisor child.Supervisor
-	out        *cmdutil.Log
 }
 
 // newTask returns a command that has no input, and may finish while this process stops.
@@ -56,10 +55,10 @@ func stoppedByOutage(err error) bool { return errors.Is(err, errStopped) && chil
 // run runs the command, stops it when ctx ends, and returns the end of its standard error. An exit code other than 0 is
 // returned as an ExitCode. For a program that cannot be started with any input, the error is errCannotRun, and for one
 // that has died of the signal that stops the worker, errDrained.
-func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task) (stderr string, err error) {
+func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task, out io.Writer) (stderr string, err error) {
 	var end tail
 	g := newTask(c.app, &c.supervisor, c.argv, t.variables...)
-	g.Out = c.out
+	g.Out = out
 	g.ErrOut = io.MultiWriter(&end, c.app.Notes())
 	g.Grace = c.grace
 	g.Lease = lease

@@ -1,0 +1,66 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+)
+
+var (
+	// errNoOutput is the cause when a worker leaves because it cannot write. It starts no command from then on.
+	errNoOutput      = errors.New("cannot write to standard output")
+	errOutputStalled = fmt.Errorf("%w: it is not being read", errNoOutput)
+	errReaderGone    = fmt.Errorf("%w: its reader has gone", errNoOutput)
+)
+
+// workerOutput passes on the standard output of a worker's commands, and keeps the worker from taking work while that
+// is impossible. It never changes the result of a command.
+type workerOutput struct {
+	app   *cmdutil.App
+	relay *cmdutil.Relay
+	noun  string
+	stop  context.CancelCauseFunc // makes the worker drain and exit
+	lost  atomic.Bool             // a write has failed
+}
+
+// run calls command with its standard output, and waits until that is written or ctx ends. In the second case the
+// worker leaves, because further tasks would only wait for the same reader. After an error, command was not called.
+func (o *workerOutput) run(ctx context.Context, joined membership, t task, command func(out *os.File)) error {
+	if cause := context.Cause(joined.ctx); errors.Is(cause, errNoOutput) {
+		return cause
+	}
+	stalled, err := o.relay.Run(ctx, command, func(err error) { o.fail(t, err) })
+	if stalled {
+		joined.leave(errOutputStalled)
+		o.app.Notef("the output of %s %s is not being read; this worker takes no %ss until it is", o.noun, t.name(), o.noun)
+	}
+	return err
+}
+
+// fail stops the worker after a failed write.
+func (o *workerOutput) fail(t task, err error) {
+	o.lost.Store(true)
+	if cmdutil.IsBrokenPipe(err) {
+		o.stop(errReaderGone)
+	} else {
+		o.stop(fmt.Errorf("%w: %w", errNoOutput, err))
+	}
+	o.app.Notef("output of %s %s is lost: %v; this worker takes no more %ss", o.noun, t.name(), err, o.noun)
+}
+
+// finish waits for the remaining output, and returns the result of a worker that ran under ctx and has ended with err.
+func (o *workerOutput) finish(ctx context.Context, err error) error {
+	o.relay.Wait() // the program reports at its exit what a signal has left unwritten
+	switch cause := context.Cause(ctx); {
+	case errors.Is(err, errMaxReached) && !o.lost.Load(): // even if the reader has gone since
+		return err
+	case !isOrderlyEnd(err), !errors.Is(cause, errNoOutput):
+		return err
+	default:
+		return cause
+	}
+}

@@ -1,0 +1,159 @@
+//go:build integration
+
+package cli
+
+import (
+	"bufio"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+)
+
+// spawnWorker starts a worker with out, which it closes, as its standard output. It also returns the standard error.
+// The command reports its input as an event, and then runs script.
+func (c consumer) spawnWorker(out *os.File, script string, flags ...string) (*process, *bufio.Scanner) {
+	defer out.Close()
+	notes, errOut := newPipe(c.t)
+	command := []string{"--attempts=1", "--", "sh", "-c", `echo "$(cat)" >&3; ` + script}
+	return c.spawnWith(out, errOut, slices.Concat(c.work, flags, command)...), bufio.NewScanner(notes)
+}
+
+// sendInOrder sends values with one key.
+func (c consumer) sendInOrder(values ...string) {
+	for _, value := range values {
+		c.send("key", value)
+	}
+}
+
+// requireNext requires that another worker gets want, and nothing else.
+func (c consumer) requireNext(want string) {
+	c.t.Helper()
+	p, _ := c.spawnWorker(outputStates["file"](c.t), "true")
+	require.Equal(c.t, want, p.nextEvent())
+	p.signal(unix.SIGTERM)
+	require.Equal(c.t, 143, p.exitCode())
+}
+
+func TestWorkerEndsWhenItsOutputIsFull(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.sendInOrder("first", "second")
+		p, notes := c.spawnWorker(outputStates["full"](t), "seq 100000 && echo finished >&3")
+		require.Equal(t, "first", p.nextEvent())
+		require.Equal(t, "finished", p.nextEvent())
+		require.Equal(t, cmdutil.ExitError, p.exitCode())
+		readUntil(t, notes, "is lost: write /dev/stdout: no space left on device")
+		c.requireNext("second")
+	})
+}
+
+func TestWorkerEndsWithItsReader(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.sendInOrder("first", "second")
+		printed, out := newPipe(t)
+		p, _ := c.spawnWorker(out, "seq 500000 && echo finished >&3")
+		require.Equal(t, "first", p.nextEvent())
+		require.NoError(t, printed.Close())
+		require.Equal(t, "finished", p.nextEvent())
+		require.Equal(t, 141, p.exitCode())
+
+		printed, out = newPipe(t)
+		p, _ = c.spawnWorker(out, "true")
+		require.Equal(t, "second", p.nextEvent())
+		require.NoError(t, printed.Close())
+		require.Equal(t, 141, p.exitCode(), "without any write")
+	})
+}
+
+func TestLastJobFailsTheWorkerOnlyIfItIsCutShort(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]int{"true": cmdutil.ExitOK, "seq 500000": 141, "sleep 600": 141} {
+		c := consumers["queue"](newShell(t))
+		c.sendInOrder("last")
+		printed, out := newPipe(t)
+		drain := map[bool]string{true: "--drain=1m", false: "--drain=1s"}[want == cmdutil.ExitOK]
+		p, _ := c.spawnWorker(out, "cat <&4; "+script, "--max=1", drain)
+		require.Equal(t, "last", p.nextEvent())
+		require.NoError(t, printed.Close())
+		p.finishCommand()
+		require.Equal(t, want, p.exitCode(), script)
+	}
+}
+
+func TestWorkerLosesNothingToAReaderThatPauses(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.send("a", "job")
+		c.send("b", "job")
+		printed, out := newPipe(t)
+		p, _ := c.spawnWorker(out, "head -c 3000000 /dev/zero", "--concurrency=2")
+		p.nextEvent()
+		<-time.After(2 * time.Second) // longer than standard error waits for its reader
+		_, err := io.CopyN(io.Discard, printed, 6_000_000)
+		require.NoError(t, err)
+	})
+}
+
+func TestWorkerTakesNothingWhileOutputIsOverdue(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.sendInOrder("first", "second")
+		printed, out := newPipe(t)
+		fillPipe(t, out)
+		timeout := map[string]string{"queue": "--job-timeout=3s", "topic": "--handler-timeout=3s"}[c.work[0]]
+		p, notes := c.spawnWorker(out, "echo result", timeout)
+		require.Equal(t, "first", p.nextEvent())
+		readUntil(t, notes, "is not being read")
+		c.requireNext("second")
+
+		c.sendInOrder("third")
+		line, err := bufio.NewReader(printed).ReadString('\n')
+		require.NoError(t, err)
+		require.Equal(t, "result\n", strings.TrimLeft(line, "\x00"))
+		require.Equal(t, "third", p.nextEvent())
+	})
+}
+
+func TestStalledOutputDoesNotOutlastTheDrain(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.sendInOrder("blocked")
+		p, _ := c.spawnWorker(outputStates["stalled"](t), "seq 500000", "--drain=1ms")
+		require.Equal(t, "blocked", p.nextEvent())
+		p.signal(unix.SIGTERM)
+		require.Equal(t, 143, p.exitCode())
+		c.requireNext("blocked")
+
+		for drain, hurried := range map[string]bool{"--drain=2s": false, "--drain=1h": true} {
+			c.sendInOrder("succeeds", "next")
+			p, notes := c.spawnWorker(outputStates["stalled"](t), "echo result; echo start $$ >&3", drain)
+			require.Equal(t, "succeeds", p.nextEvent())
+			clitest.AwaitExit(t, p.started().Pid)
+			p.signal(unix.SIGTERM)
+			if hurried {
+				<-time.After(pastRepeatWindow)
+				p.signal(unix.SIGTERM)
+			}
+			require.Equal(t, 143, p.exitCode())
+			readUntil(t, notes, "output of commands is lost")
+			c.requireNext("next")
+		}
+	})
+}
+
+func TestFailedOutputFailsNoCheck(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for _, state := range []string{"full", "closed"} {
+		args := parentNamed("render --check").args(t, os.Args[0], asCommand, "noisy")
+		p := sh.spawn(outputStates[state](t), append(args, "--once")...)
+		p.started()
+		p.finishCommand()
+		require.Equal(t, cmdutil.ExitOK, p.exitCode(), state)
+	}
+}
