@@ -32,6 +32,8 @@
 //   - A group, or a [Durable] subscription, handles each message at least once. Writes in [Msg.Tx] commit with the
 //     cursor, exactly once. A message whose commit was refused is delivered again, whatever its handler returns.
 //   - Messages with the same key are handled one at a time and in order, across failures and membership changes.
+//   - Free slots take a partition's messages in the order of their offsets. With a [WithConcurrency] of 1 and no
+//     retries, a partition is handled in exactly that order.
 //   - Members own equal shares of the partitions. A member that is draining, or has no slot left, keeps only the
 //     partitions in which a handler is running. A member that joins interrupts no handler.
 //   - Messages are kept as long as the [Retention] requires. A topic exceeds its limits by at most a tenth plus one
@@ -55,8 +57,8 @@
 //     member drains, and each partition moves when its handlers have returned, or after [WithDrainTimeout].
 //   - A subscriber is slow: it reads from the store. [WithSlow] makes it drop messages or end with [ErrSlow] instead.
 //   - A handler fails, panics or times out: the message is retried after [WithBackoff], and becomes a dead letter after
-//     [WithMaxAttempts], which is logged. Its key waits, and the partition's other keys continue for 256 messages of any
-//     size. With Batches the whole partition waits.
+//     [WithMaxAttempts], which is logged. Its key waits, and the partition's other keys continue within the limits
+//     that [Snooze] states. With Batches the whole partition waits.
 //   - A handler times out in one member: the partition moves to a member in which the message has not, for the next attempt.
 //   - A handler is still running after its stop time, at least 1 s: it is abandoned, logged and counted in [Lag]. It keeps
 //     its slot, and its Tx is refused. The member gives up its partitions for a second, so that another one tries the

@@ -46,6 +46,20 @@ type PartitionLag struct {
 	Owner     string // the member that has it, or empty
 	After     Offset // all messages up to it are handled
 	Messages  int64
+	// Blocked means that the messages of all keys wait, because the partition has been at one of the limits that [Snooze]
+	// describes for a second. A backlog alone does not block it. Members before 0.5.0 do not report it.
+	Blocked bool
+}
+
+// Blocked counts the partitions that are blocked; see [PartitionLag].
+func (l Lag) Blocked() int {
+	n := 0
+	for _, p := range l.Partitions {
+		if p.Blocked {
+			n++
+		}
+	}
+	return n
 }
 
 // Lag counts the messages that the group has not handled. It reads their keys, at most one commit of each partition and,
@@ -123,7 +137,7 @@ func (t *topic) lag(ctx context.Context, c store.Consumer, estimate bool) (lag L
 	return lag, estimated, err
 }
 
-// addGroup adds what only a group has: the members, the owners and a stall.
+// addGroup adds what only a group has: the members, the owners, blocked partitions and a stall.
 func (l *Lag) addGroup(ctx context.Context, t *store.Topic, progress *store.Progress, counts []int64) error {
 	keys := t.Keys.Group(progress.Name)
 	res, err := t.Client.Get(ctx, keys.Members, client.Range(keys.MembershipEnd))
@@ -133,7 +147,10 @@ func (l *Lag) addGroup(ctx context.Context, t *store.Topic, progress *store.Prog
 	members := group.ParseMemberSet(keys, res.KVs)
 	l.Members = membersOf(members)
 	for p := range l.Partitions {
-		l.Partitions[p].Owner = members.Owners[p].Member
+		owner := members.Owners[p].Member
+		cur := progress.Cursor(p)
+		l.Partitions[p].Owner = owner
+		l.Partitions[p].Blocked = cur.Blocked && cur.Owner == owner
 	}
 	l.StalledSince, err = group.StalledSince(ctx, t, progress, counts, members)
 	return err

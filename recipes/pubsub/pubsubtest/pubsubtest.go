@@ -60,6 +60,8 @@ var suite = conformance.Suite[harness]{
 		{Name: "Group/Shares", Run: testGroupShares},
 		{Name: "Group/Retries", Run: testGroupRetries},
 		{Name: "Group/Snooze", Run: testGroupSnooze},
+		{Name: "Group/PassesPostponed", Run: testGroupPassesPostponed},
+		{Name: "Group/OffsetOrder", Run: testGroupOffsetOrder},
 		{Name: "Group/Dead", Run: testGroupDead},
 		{Name: "Group/Crashes", Run: testGroupCrashes},
 		{Name: "Group/ExactlyOnce", Run: testGroupExactlyOnce},

@@ -59,7 +59,7 @@ func (c *consumer) probe(ds []*delivery, enter func() (leave func())) (*Call, er
 	m := c.member
 	crashed := ds[0].crashes > 0
 	fatal := ds[0].crashes+1 >= m.MaxCrashes
-	trial := m.probes.admit(c.reading, crashed, fatal)
+	trial := m.probes.admit(c.reading, crashed, fatal, func() { c.freeSlot(ds[0]) })
 	if trial == nil {
 		return &Call{}, ErrLeft
 	}
@@ -93,16 +93,15 @@ func (c *consumer) probe(ds []*delivery, enter func() (leave func())) (*Call, er
 	return call, err
 }
 
-// call runs the handler in a slot. It returns ErrLeft if the consumer stops before the handler starts. step, if set,
-// runs between taking the slot and starting the handler, and must pass the client's gate.
+// call runs the handler in the first message's slot, which the caller must free. It returns ErrLeft if the consumer stops
+// before the handler starts. step, if set, runs between taking the slot and starting the handler, and must pass the
+// client's gate.
 func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 	m := c.member
 	call := &Call{consumer: c, deliveries: ds}
-	slot := c.admit(call)
-	if slot == nil {
+	if !c.admit(call) {
 		return call, ErrLeft
 	}
-	defer m.releaseSlot(c.id(ds[0]), slot)
 	defer c.exit(call)
 	if step == nil {
 		defer c.enterGate()()
@@ -115,7 +114,7 @@ func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 		timeout = ds[0].timeout
 	}
 	began := time.Now()
-	err := slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: m.session, Handler: call.run})
+	err := ds[0].slot.Call(call.begin(), attempt.Call{ID: ds[0].offset.String(), Timeout: timeout, Session: m.session, Handler: call.run})
 	if errors.Is(err, attempt.ErrAbandoned) {
 		call.abandon()
 		return call, err
@@ -127,26 +126,24 @@ func (c *consumer) call(ds []*delivery, step func() error) (*Call, error) {
 // enterGate waits while a last call of the client runs alone, or until the consumer stops.
 func (c *consumer) enterGate() (leave func()) { return c.member.gate.Enter(c.reading) }
 
-// admit waits until a call has a slot and no handover is in progress. exit must follow, unless it returns nil: the
+// admit waits until a call has a slot and no handover is in progress. exit must follow, unless it returns false: the
 // consumer has stopped.
-func (c *consumer) admit(call *Call) *attempt.Slot {
-	id := c.id(call.deliveries[0])
-	for {
-		slot := c.member.acquire(c.reading, id)
-		if slot == nil {
-			return nil
-		}
+func (c *consumer) admit(call *Call) bool {
+	d := call.deliveries[0]
+	for c.ensureSlot(d) {
+		c.member.load.started.Add(1)
 		resumed := c.enter(call)
 		if resumed == nil {
-			return slot
+			return true
 		}
-		c.member.releaseSlot(id, slot)
+		c.freeSlot(d)
 		select {
 		case <-resumed:
 		case <-c.reading.Done():
-			return nil
+			return false
 		}
 	}
+	return false
 }
 
 // refuse returns the Call of an attempt that fails without the handler, to be reported.

@@ -54,14 +54,18 @@ type consumer struct {
 	dirty chan struct{} // capacity 1: the cursor has changed
 	room  chan struct{} // capacity 1: the window may have room
 
+	startable chan struct{} // capacity 1: a message may be ready to start
+	retryTurn chan struct{} // capacity 1: held while ensureSlot waits for the pool
+
 	turn chan struct{} // capacity 1: held for a write of the cursor; protects slot
 	slot *store.Slot
 
-	serving sync.WaitGroup // the goroutines of the queues
+	serving sync.WaitGroup // startReady, and the goroutines of the queues
 
 	mu        sync.Mutex // protects what follows, and the deliveries and queues
 	window    window
 	queues    map[uint64]*queue   // by the hash of their key
+	ready     []*delivery         // first in their queues, and wait for a slot; by offset
 	running   map[*Call]time.Time // since when
 	handover  handover
 	leaving   []*delivery // wait for another member; see awaitSuccessor
@@ -73,6 +77,7 @@ func newConsumer(ctx context.Context, m *member, partition int, token client.Rev
 	c := &consumer{
 		member: m, partition: partition, token: token, adopted: token != 0, started: time.Now(), batchMax: max(m.BatchMax, 1),
 		check: make(chan struct{}, 1), dirty: make(chan struct{}, 1), room: make(chan struct{}, 1), turn: make(chan struct{}, 1),
+		startable: make(chan struct{}, 1), retryTurn: make(chan struct{}, 1),
 		queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
 	}
 	c.reading, c.stopReading = context.WithCancel(ctx)
@@ -155,6 +160,7 @@ func (c *consumer) consume() error {
 	}
 	cursor := *found
 	cursor.Owner, cursor.Open, cursor.Seq = m.id, true, cursor.Seq+1
+	cursor.Blocked = false
 	cursor.Succeeded = cmp.Or(cursor.Succeeded, time.Now().UnixMilli())
 	if err := slot.Put(c.reading, cursor.Encode()); err != nil {
 		return err
@@ -166,6 +172,7 @@ func (c *consumer) consume() error {
 	drained := make(chan struct{})
 	var storing sync.WaitGroup
 	storing.Go(func() { c.storeCursor(drained) })
+	c.serving.Go(c.startReady)
 	err = c.read(found, opened)
 	c.stopReading()
 	c.drain()
@@ -209,12 +216,8 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
 				d.suspect, suspects = true, suspects-1
 			}
-			for !c.dispatch(d, skip) {
-				select {
-				case <-c.room:
-				case <-c.reading.Done():
-					return nil
-				}
+			if !c.dispatch(d, skip) && !c.awaitRoom(d, skip) {
+				return nil
 			}
 		}
 		c.mu.Lock()

@@ -10,8 +10,10 @@
 //     partition that it should own.
 //  2. The consumer creates the partition's owner key, opens its cursor, and reads the messages after it into the window.
 //  3. The message waits in the queue of its key. With batches the partition has one queue.
-//  4. A [Call] takes a slot of the Run's attempt.Pool and runs the handler. attempt.Policy judges the result. After a
-//     failure the queue waits for the backoff, and after the last attempt the message is buried. A failed batch is halved.
+//  4. The first message of each queue is ready. One goroutine of the consumer takes slots from the Run's attempt.Pool,
+//     and gives each to the ready message with the lowest offset. A [Call] runs the handler, and attempt.Policy judges
+//     the result. After a failure the queue waits for the backoff, and after the last attempt the message is buried. A
+//     failed batch is halved. A message frees its slot before it pauses, and takes the next one itself, as batches do.
 //  5. The window moves the cursor past the handled messages, and the consumer stores it: shortly afterwards, with the
 //     dead letter, or in the handler's transaction.
 //
@@ -22,8 +24,9 @@
 //  2. A queue's next message starts only when the previous one is handled or buried. If the consumer stops before that,
 //     no later message of the key starts.
 //  3. The assignment is a function of the keys that all members watch. Claims and releases that follow it do not change it.
-//  4. The window has at most 256 messages, and holds a limited number of bytes. Values that are handled, or wait for a
-//     failing key, are dropped to make room; the latter are read again in their turn.
+//  4. The window has at most 256 unfinished messages, and the offsets of the handled ones after the first of those: 4,352
+//     together. It holds a limited number of bytes. Values that wait for a failing key are dropped to make room, and
+//     read again in their turn.
 //  5. A message hangs in at most three members, with at most two calls in one. Each member lists its hanging calls in
 //     its key, and does so before it releases their partition. The first passes the partition to another, if there is
 //     one, which keeps it until it has tried the message. The second passes it only to a member in which nothing hangs.

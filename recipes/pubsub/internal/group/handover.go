@@ -69,7 +69,7 @@ func (c *consumer) owesAttempt() bool {
 	}
 	return time.Since(c.started) < rejoinTimeout || slices.ContainsFunc(c.window.deliveries, func(d *delivery) bool {
 		here, elsewhere := c.hanging(d)
-		return !d.handled && here == 0 && (elsewhere == 1 || elsewhere > 1 && m.mayTryAfter(elsewhere))
+		return here == 0 && (elsewhere == 1 || elsewhere > 1 && m.mayTryAfter(elsewhere))
 	})
 }
 
@@ -83,6 +83,7 @@ func (c *consumer) resume() {
 func (c *consumer) resumeLocked() {
 	if c.handover.resumed != nil {
 		close(c.handover.resumed)
+		notify(c.startable)
 	}
 	c.handover = handover{}
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 )
 
@@ -40,7 +39,7 @@ func (c *consumer) awaitSurvival(d *delivery) bool {
 	c.member.log.Warn("message was running in several crashes; it waits, and then runs while other handlers pause",
 		"offset", d.offset, "crashes", d.crashes, "wait", wait.Round(time.Second))
 	for time.Since(c.started) < wait && c.crashes(d)+1 >= c.member.MaxCrashes {
-		if !backoff.Sleep(c.reading, memberTick) {
+		if !c.sleep(d, memberTick) {
 			return false
 		}
 	}
@@ -50,6 +49,7 @@ func (c *consumer) awaitSurvival(d *delivery) bool {
 // lastCall is probe while the client's other handlers wait. They continue after half of the message's timeout at the
 // latest, since its handler may need one of them.
 func (c *consumer) lastCall(d *delivery) (*Call, error) {
+	c.freeSlot(d)
 	calls := client.Local[lastCalls](c.member.topic.Client)
 	calls.once.Do(func() { calls.turn = make(chan struct{}, 1) })
 	select {

@@ -35,12 +35,13 @@ type trial struct {
 }
 
 // admit waits until a marked call may start. It returns nil if ctx ends first. Otherwise end must follow.
-func (p *probation) admit(ctx context.Context, crashed, fatal bool) *trial {
-	t := &trial{probation: p, leave: p.running.enter(ctx, fatal)}
+// It calls beforeWait each time that it has to wait.
+func (p *probation) admit(ctx context.Context, crashed, fatal bool, beforeWait func()) *trial {
+	t := &trial{probation: p, leave: p.running.enter(ctx, fatal, beforeWait)}
 	if t.leave == nil {
 		return nil
 	}
-	t.clear = p.starting.enter(ctx, crashed)
+	t.clear = p.starting.enter(ctx, crashed, beforeWait)
 	if t.clear == nil {
 		t.leave()
 		return nil
@@ -78,13 +79,11 @@ func newProbeGate() probeGate {
 }
 
 // enter waits for the gate. It returns nil if ctx ends first. leave may be called more than once.
-func (g probeGate) enter(ctx context.Context, alone bool) (leave func()) {
-	select {
-	case g.turn <- struct{}{}:
-		defer func() { <-g.turn }()
-	case <-ctx.Done():
+func (g probeGate) enter(ctx context.Context, alone bool, beforeWait func()) (leave func()) {
+	if !takeToken(ctx, g.turn, beforeWait) {
 		return nil
 	}
+	defer func() { <-g.turn }()
 	taken := 0
 	leave = sync.OnceFunc(func() {
 		for range taken {
@@ -92,12 +91,26 @@ func (g probeGate) enter(ctx context.Context, alone bool) (leave func()) {
 		}
 	})
 	for ; taken == 0 || alone && taken < probesMax; taken++ {
-		select {
-		case g.tokens <- struct{}{}:
-		case <-ctx.Done():
+		if !takeToken(ctx, g.tokens, beforeWait) {
 			leave()
 			return nil
 		}
 	}
 	return leave
+}
+
+// takeToken sends to a channel, and calls beforeWait if that is full. It returns false if ctx ends first.
+func takeToken(ctx context.Context, tokens chan<- struct{}, beforeWait func()) bool {
+	select {
+	case tokens <- struct{}{}:
+		return true
+	default:
+	}
+	beforeWait()
+	select {
+	case tokens <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 )
 
@@ -17,14 +16,16 @@ var (
 	keySeed = maphash.MakeSeed()
 )
 
-// queue is messages that are handled in order, by one goroutine. The consumer's mu protects it.
+// queue is messages that are handled in order, one call at a time. The consumer's mu protects it.
 type queue struct {
 	// id is the hash of the messages' key, which may be large. Keys that collide only wait for each other.
 	id      uint64
 	waiting []*delivery
-	failing bool          // the current message has failed
+	failing bool          // the current message has failed or is snoozed
 	grown   chan struct{} // with batches; capacity 1: waiting has grown
 }
+
+func (q *queue) batched() bool { return q.grown != nil }
 
 // dispatch adds a message to the window, and to its queue unless it is skipped. It returns false if there is no room.
 func (c *consumer) dispatch(d *delivery, skip bool) bool {
@@ -45,43 +46,53 @@ func (c *consumer) dispatch(d *delivery, skip bool) bool {
 		c.doneLocked(d)
 		return true
 	}
-	q := c.queues[id]
-	if q == nil {
+	q, scheduled := c.queues[id]
+	if !scheduled {
 		q = &queue{id: id}
 		if c.member.BatchMax > 0 {
 			q.grown = make(chan struct{}, 1)
 		}
 		c.queues[id] = q
-		c.serving.Go(func() { c.serve(q) })
 	}
-	d.queue, q.waiting = q, append(q.waiting, d)
+	d.queue = q
+	q.waiting = append(q.waiting, d)
 	notify(q.grown)
+	if !scheduled {
+		c.schedule(q)
+	}
 	return true
 }
 
-// serve handles the messages of a queue until it is empty. If one is left unhandled, the queue stays without a
-// goroutine, so that no later message overtakes it.
+// serve handles the next message or batch of a queue. If the consumer stops before that, the queue stays and is not
+// scheduled again, so that no later message overtakes it.
 func (c *consumer) serve(q *queue) {
-	for more := true; more; {
-		switch ds := c.next(q); len(ds) {
-		case 0:
-			return
-		case 1:
-			more = c.handle(ds[0])
-		default:
-			more = c.handleBatch(q, ds)
-		}
+	ds := c.next(q)
+	if len(ds) == 0 {
+		return
+	}
+	var more bool
+	if len(ds) == 1 {
+		more = c.handle(ds[0])
+	} else {
+		more = c.handleBatch(q, ds)
+	}
+	// Both in one step, so that the queue's next message is ready when startReady chooses one for the slot.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.freeSlot(ds[0])
+	if more {
+		c.schedule(q)
 	}
 }
 
-// next takes the messages of a queue's next call, and waits for a batch to fill. An empty queue is deleted.
+// next takes the messages of a queue's next call, and waits for a batch to fill. It returns nil if the consumer stops.
 func (c *consumer) next(q *queue) []*delivery {
 	m := c.member
 	var due <-chan time.Time
 	for late := m.BatchWait <= 0; ; {
 		c.mu.Lock()
 		n := min(len(q.waiting), c.batchMax)
-		full := n == 0 || n == c.batchMax || q.waiting[0].requeued // which has waited before
+		full := n == c.batchMax || q.waiting[0].requeued // which has waited before
 		if m.BatchMax > 1 {
 			if i := slices.IndexFunc(q.waiting[:n], c.needsOwnCall); i >= 0 {
 				n, full = max(i, 1), true
@@ -89,9 +100,7 @@ func (c *consumer) next(q *queue) []*delivery {
 		}
 		if full || late {
 			ds := q.waiting[:n:n]
-			if q.waiting, q.failing = q.waiting[n:], false; n == 0 {
-				delete(c.queues, q.id)
-			}
+			q.waiting = q.waiting[n:]
 			c.mu.Unlock()
 			return ds
 		}
@@ -158,7 +167,7 @@ func (c *consumer) handleBatch(q *queue, ds []*delivery) bool {
 		c.resize(len(ds) / 2)
 	}
 	c.requeue(q, ds)
-	return backoff.Sleep(c.reading, v.Delay)
+	return c.sleep(ds[0], v.Delay)
 }
 
 // requeue puts the unhandled ones of some messages at the front of their queue.
@@ -170,6 +179,7 @@ func (c *consumer) requeue(q *queue, ds []*delivery) {
 		d.requeued = true
 	}
 	q.waiting = append(left, q.waiting...)
+	q.failing = len(left) > 0
 }
 
 func (c *consumer) handled(ds ...*delivery) bool {

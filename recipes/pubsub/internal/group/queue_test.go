@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -28,13 +29,16 @@ func TestNoMessageOvertakesOneThatIsLeft(t *testing.T) {
 		pool:   attempt.NewPool(attempt.Config{Size: 2, ErrTimeout: store.ErrTimeout}),
 	}}
 	m.seen.Store(&MemberSet{})
-	consumer := &consumer{
-		member: m, batchMax: 1, reading: t.Context(), handling: t.Context(),
-		window: window{bytesMax: 1 << 20}, queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
-	}
-	for n := 1; n <= 2; n++ {
-		require.True(t, consumer.dispatch(&delivery{offset: offset(n), message: &store.Message{Key: "k"}}, false))
-		consumer.serving.Wait()
-	}
+	synctest.Test(t, func(t *testing.T) {
+		consumer := &consumer{
+			member: m, batchMax: 1, reading: t.Context(), handling: t.Context(), startable: make(chan struct{}, 1),
+			window: window{bytesMax: 1 << 20}, queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
+		}
+		go consumer.startReady()
+		for n := 1; n <= 2; n++ {
+			require.True(t, consumer.dispatch(&delivery{offset: offset(n), message: &store.Message{Key: "k"}}, false))
+			synctest.Wait()
+		}
+	})
 	require.Equal(t, 1, calls)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -35,6 +34,7 @@ func (c *consumer) handle(d *delivery) bool {
 			c.bury(d, v.Err)
 			break
 		}
+		c.freeSlot(d)
 		pause = v.Delay
 	}
 	return c.handled(d)
@@ -54,19 +54,19 @@ func (c *consumer) inheritedPause(d *delivery) time.Duration {
 
 // pause waits before an attempt. While a message fails, the window may drop the values that wait for it.
 func (c *consumer) pause(d *delivery, pause time.Duration) bool {
-	if c.member.BatchMax == 0 && (d.failures > 0 || pause > 0) {
+	if d.attempted || d.failures > 0 || pause > 0 {
 		c.mu.Lock()
 		d.queue.failing = true
 		c.mu.Unlock()
 		notify(c.room)
 	}
-	return c.reading.Err() == nil && (pause <= 0 || backoff.Sleep(c.reading, pause))
+	return c.reading.Err() == nil && (pause <= 0 || c.sleep(d, pause))
 }
 
 // attempt calls the handler for one message, unless that has crashed or hung too often.
 func (c *consumer) attempt(d *delivery) (*Call, error) {
 	m := c.member
-	if c.crashes(d) >= m.MaxCrashes && len(d.crashedIn) > 0 && !backoff.Sleep(c.reading, rejoinTimeout) {
+	if c.crashes(d) >= m.MaxCrashes && len(d.crashedIn) > 0 && !c.sleep(d, rejoinTimeout) {
 		return &Call{}, ErrLeft
 	}
 	if c.crashes(d) >= m.MaxCrashes {
@@ -115,7 +115,7 @@ func (c *consumer) awaitHangs(d *delivery) error {
 			// Calls are also abandoned after a lost session or a drain. The message is at fault only once a timeout has passed.
 			return errHanging
 		}
-		if !backoff.Sleep(c.reading, memberTick) {
+		if !c.sleep(d, memberTick) {
 			return ErrLeft
 		}
 	}

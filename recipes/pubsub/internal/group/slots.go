@@ -26,7 +26,7 @@ const (
 
 // load is what a member knows about the use of its slots.
 type load struct {
-	waiting atomic.Int64  // calls that wait for a slot
+	waiting atomic.Int64  // goroutines that wait for a slot
 	started atomic.Uint64 // calls that have got one
 	slowest atomic.Int64  // duration of the slowest recent call that has returned; zero before the first
 	busy    atomic.Bool
@@ -84,19 +84,11 @@ func (r *runner) logLoad(busy bool) {
 	}
 }
 
-// acquire returns the slot in which an earlier call of the message hangs, or else waits for a free one. It returns nil
-// if ctx ends first.
-func (r *runner) acquire(ctx context.Context, id messageID) *attempt.Slot {
-	slot := r.hangs.takeSlot(id)
-	if slot == nil {
-		r.load.waiting.Add(1)
-		slot = r.pool.Acquire(ctx)
-		r.load.waiting.Add(-1)
-	}
-	if slot != nil {
-		r.load.started.Add(1)
-	}
-	return slot
+// acquire waits for a free slot. It returns nil if ctx ends first.
+func (r *runner) acquire(ctx context.Context) *attempt.Slot {
+	r.load.waiting.Add(1)
+	defer r.load.waiting.Add(-1)
+	return r.pool.Acquire(ctx)
 }
 
 // releaseSlot frees a slot, or keeps it for the message while one of its calls hangs there.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
-	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
@@ -56,7 +55,7 @@ func (c *consumer) awaitSuccessor(d *delivery) bool {
 	c.setLeaving(d, true)
 	limit := time.Now().Add(stallFactor * max(pauseMin, d.timeout, c.member.stallTimeout()))
 	for c.successorFor(d) != "" && time.Now().Before(limit) {
-		if !backoff.Sleep(c.reading, memberTick) {
+		if !c.sleep(d, memberTick) {
 			return false
 		}
 	}
@@ -93,7 +92,7 @@ func (c *consumer) owesRetry() bool {
 		return true
 	}
 	return slices.ContainsFunc(c.window.deliveries, func(d *delivery) bool {
-		return len(d.timedOutIn) > 0 && !d.handled && !d.attempted && !slices.Contains(d.timedOutIn, runHash(c.member.RunID))
+		return len(d.timedOutIn) > 0 && !d.attempted && !slices.Contains(d.timedOutIn, runHash(c.member.RunID))
 	})
 }
 

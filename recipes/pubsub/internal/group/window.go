@@ -6,14 +6,19 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
 
 const (
-	// WindowMessages limits the messages of a partition that were read and are beyond its cursor.
+	// WindowMessages limits the unfinished messages of a partition: those that were read and are not handled.
 	WindowMessages = 256
-	// windowsBytes limits the size of their values. The partitions of a topic share it evenly.
+	// spanMax limits the messages from the oldest unfinished one on, so at least 4,096 handled ones pass it. Each of those
+	// is in every write of the cursor. The limit is on the sum, which finishing a message never raises, so a new owner
+	// reads as far as the last one has.
+	spanMax = 4096 + WindowMessages
+	// windowsBytes limits the size of the values in windows. The partitions of a topic share it evenly.
 	windowsBytes = 16 << 20
 	// cursorErrorsMax is how many of the most common errors of its messages a cursor has.
 	cursorErrorsMax = 4
@@ -23,11 +28,14 @@ const (
 type delivery struct {
 	offset    store.Offset
 	record    sequence.ID
-	published int64             // in Unix milliseconds
-	timeout   time.Duration     // of a call for this message alone
-	next      sequence.Position // after the message's commit; zero unless it is that commit's last message in the partition
+	published int64         // in Unix milliseconds
+	timeout   time.Duration // of a call for this message alone
 
-	message   *store.Message // nil once it was dropped to make room
+	slot *attempt.Slot // or nil; owned by the goroutine that serves the message
+
+	// next is after the last commit that ends with this message or the handled ones directly behind it, or zero.
+	next      sequence.Position
+	message   *store.Message // nil once it is handled, or was dropped to make room
 	queue     *queue
 	handled   bool
 	committed bool // it is handled by a transaction, or buried
@@ -78,19 +86,23 @@ func (h history) addTo(c *store.Cursor, o store.Offset) {
 
 // window is the progress of a consumer. It does no I/O, and is not safe for concurrent use.
 type window struct {
-	found      store.Cursor // as the consumer found it
-	cursor     store.Cursor // up to the first of deliveries; its lists and maps are not used
-	deliveries []*delivery  // in order; the first is not handled
-	reached    store.Offset // of the last message that was added
-	bytes      int          // of the messages that deliveries hold
+	found      store.Cursor   // as the consumer found it
+	cursor     store.Cursor   // up to the first of deliveries; its lists and maps are not used
+	deliveries []*delivery    // the unfinished messages, in order
+	acked      []store.Offset // the handled messages after the first of those, in order
+	reached    store.Offset   // of the last message that was added
+	bytes      int            // of the messages that deliveries hold, and of handled ones that may share their memory
 	bytesMax   int
 	unstored   int // messages that were handled since the last snapshot
 }
 
+// span counts the messages that were read, from the oldest unfinished one on.
+func (w *window) span() int { return len(w.deliveries) + len(w.acked) }
+
 // add appends a message with its stored history. It returns false if there is no room.
 func (w *window) add(d *delivery) bool {
 	size := d.message.MemoryBytes()
-	if len(w.deliveries) >= WindowMessages {
+	if len(w.deliveries) >= WindowMessages || w.span() >= spanMax {
 		return false
 	}
 	if w.bytes+size > w.bytesMax {
@@ -109,34 +121,59 @@ func (w *window) add(d *delivery) bool {
 	return true
 }
 
-// dropValues drops the messages that are handled or wait for a failing key. It drops all of them, because the messages
-// of a record share its memory.
+// dropValues drops the messages that wait for a failing key, and stops counting the handled ones. It drops all of them,
+// because the messages of a record share its memory.
 func (w *window) dropValues() {
+	w.bytes = 0
 	for _, d := range w.deliveries {
-		if d.handled || d.queue != nil && d.queue.failing {
-			w.dropValue(d)
+		if q := d.queue; q != nil && q.failing && !q.batched() {
+			d.message = nil
+		}
+		if d.message != nil {
+			w.bytes += d.message.MemoryBytes()
 		}
 	}
 }
 
-func (w *window) dropValue(d *delivery) {
-	if d.message != nil {
-		w.bytes -= d.message.MemoryBytes()
-		d.message = nil
+// done marks a message as handled, and keeps only its offset. It moves the cursor as far as all messages are handled.
+func (w *window) done(d *delivery) {
+	i, unfinished := slices.BinarySearchFunc(w.deliveries, d.offset, compareOffset)
+	if !unfinished {
+		return
+	}
+	d.handled = true
+	d.message = nil
+	if d.queue != nil {
+		d.queue.failing = false
+	}
+	w.unstored++
+	w.deliveries = slices.Delete(w.deliveries, i, i+1)
+	w.acked = insertOffset(w.acked, d.offset)
+	if i == 0 {
+		w.advance()
+		w.moveTo(d.next)
+	} else if previous := w.deliveries[i-1]; d.next.Revision > previous.next.Revision {
+		previous.next = d.next
+	}
+	if len(w.deliveries) == 0 {
+		w.bytes = 0
 	}
 }
 
-// done marks a message as handled, and moves the cursor as far as all messages are.
-func (w *window) done(d *delivery) {
-	d.handled = true
-	w.unstored++
-	for len(w.deliveries) > 0 && w.deliveries[0].handled {
-		first := w.deliveries[0]
-		w.deliveries[0], w.deliveries = nil, w.deliveries[1:]
-		w.dropValue(first)
-		w.cursor.Advance(first.offset)
-		w.moveTo(first.next)
+// advance moves the cursor past the handled messages that precede all unfinished ones. There must be one.
+func (w *window) advance() {
+	n := len(w.acked)
+	if len(w.deliveries) > 0 {
+		n, _ = slices.BinarySearchFunc(w.acked, w.deliveries[0].offset, store.Offset.Compare)
 	}
+	w.cursor.Advance(w.acked[n-1])
+	w.acked = slices.Delete(w.acked, 0, n)
+}
+
+// insertOffset adds an offset to a sorted list.
+func insertOffset(offsets []store.Offset, o store.Offset) []store.Offset {
+	i, _ := slices.BinarySearchFunc(offsets, o, store.Offset.Compare)
+	return slices.Insert(offsets, i, o)
 }
 
 // moveTo records that all messages up to a position are handled.
@@ -156,10 +193,11 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 	c.Crashes, c.CrashedIn = after(w.found.Crashes, w.reached), after(w.found.CrashedIn, w.reached)
 	c.Repeats, c.Delays = after(w.found.Repeats, w.reached), after(w.found.Delays, w.reached)
 	c.TimedOutIn = after(w.found.TimedOutIn, w.reached)
-	c.Acked, c.Errors = nil, nil
+	c.Acked = slices.Clone(w.acked)
+	c.Errors = nil
 	for _, d := range w.deliveries {
-		if d.handled || slices.Contains(also, d) {
-			c.Acked = append(c.Acked, d.offset)
+		if slices.Contains(also, d) {
+			c.Acked = insertOffset(c.Acked, d.offset)
 			continue
 		}
 		h := d.history
@@ -174,11 +212,7 @@ func (w *window) snapshot(run string, also ...*delivery) store.Cursor {
 			c.Errors[d.lastError]++
 		}
 	}
-	for _, o := range w.found.Acked {
-		if o.Compare(w.reached) > 0 {
-			c.Acked = append(c.Acked, o)
-		}
-	}
+	c.Acked = append(c.Acked, w.found.AckedAfter(w.reached)...)
 	if keepCommonest(c.Errors); c.Errors == nil && len(c.Failures) > 0 {
 		c.Errors = w.found.Errors // the failures are an earlier owner's
 	}

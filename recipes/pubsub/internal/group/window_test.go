@@ -2,6 +2,7 @@ package group
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -18,10 +19,10 @@ func TestWindowTakesAllItsMessagesInLimitedMemory(t *testing.T) {
 	payload := make([]byte, limit/2)
 	for seed := range uint64(20) {
 		rng, w, failing := rand.New(rand.NewPCG(seed, 0)), window{bytesMax: limit}, &queue{failing: true}
-		for n := 1; n <= WindowMessages; n++ {
+		for n := 1; len(w.deliveries) < WindowMessages; n++ {
 			d := &delivery{offset: offset(n), message: &store.Message{Payload: payload[:rng.IntN(len(payload))]}}
 			if !w.add(d) {
-				for _, other := range w.deliveries {
+				for _, other := range slices.Clone(w.deliveries) {
 					if other.queue != failing && !other.handled {
 						require.NotNil(t, other.message, "a message that can run keeps its value")
 						w.done(other)
@@ -41,7 +42,7 @@ func TestWindowTakesAllItsMessagesInLimitedMemory(t *testing.T) {
 			require.Equal(t, held, w.bytes)
 			require.LessOrEqual(t, held, limit)
 		}
-		require.False(t, w.add(&delivery{offset: offset(1000), message: &store.Message{}}))
+		require.False(t, w.add(&delivery{offset: offset(spanMax), message: &store.Message{}}))
 	}
 }
 

@@ -40,6 +40,8 @@ type Cursor struct {
 	// Succeeded is when a message of a group last succeeded, in Unix milliseconds, or else when a release that has this field
 	// first wrote the cursor. Earlier releases drop it.
 	Succeeded int64 `json:"succeeded,omitempty"`
+	// Blocked means that Owner's window is at a limit, and not merely because of a backlog. Releases before 0.5.0 drop it.
+	Blocked bool `json:"blocked,omitempty"`
 	// Open means that a consumer has started and has not stopped cleanly.
 	Open bool `json:"open,omitempty"`
 	// Owner and Seq make each value unique, so that a writer recognizes its own.
@@ -94,6 +96,15 @@ func (c Cursor) Handled(o Offset) bool {
 	return acked || o.Compare(c.After) <= 0
 }
 
+// AckedAfter returns the part of Acked that follows an offset.
+func (c Cursor) AckedAfter(o Offset) []Offset {
+	i, found := slices.BinarySearchFunc(c.Acked, o, Offset.Compare)
+	if found {
+		i++
+	}
+	return c.Acked[i:]
+}
+
 // Failing counts the unhandled messages that have failed, crashed or been repeated. A single crash may only mark a running call.
 func (c Cursor) Failing() int64 {
 	n := len(c.Failures)
@@ -125,11 +136,9 @@ func (c Cursor) MessagesAfter(e sequence.Entry) int64 {
 
 // Unhandled is MessagesAfter without the messages that were handled out of order.
 func (c Cursor) Unhandled(e sequence.Entry) int64 {
-	n := c.MessagesAfter(e)
-	for _, o := range c.Acked {
-		if n > 0 && o.Revision == e.Revision && o.Index >= e.ID.Count && o.Index <= e.ID.Count+NoteOf(e).Last {
-			n--
-		}
-	}
-	return n
+	first := Offset{Revision: e.Revision, Index: e.ID.Count}
+	last := Offset{Revision: e.Revision, Index: e.ID.Count + NoteOf(e).Last}
+	before, _ := slices.BinarySearchFunc(c.Acked, first, Offset.Compare)
+	acked := len(c.Acked) - before - len(c.AckedAfter(last))
+	return max(c.MessagesAfter(e)-int64(acked), 0)
 }

@@ -32,8 +32,11 @@ func (o Offset) Compare(p Offset) int {
 
 func (o Offset) String() string { return fmt.Sprintf("%d.%d", o.Revision, o.Index) }
 
-// MarshalText encodes the offset as its String.
-func (o Offset) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
+// MarshalText encodes the offset as its String. It avoids fmt, because a cursor may have thousands of offsets.
+func (o Offset) MarshalText() ([]byte, error) {
+	text := strconv.AppendInt(make([]byte, 0, 24), int64(o.Revision), 10)
+	return strconv.AppendUint(append(text, '.'), o.Index, 10), nil
+}
 
 // UnmarshalText is the reverse of MarshalText.
 func (o *Offset) UnmarshalText(text []byte) (err error) {

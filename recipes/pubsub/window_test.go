@@ -1,0 +1,165 @@
+package pubsub_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/recipes/pubsub"
+)
+
+// The limits that Snooze states.
+const (
+	unfinishedMax = 256
+	readMax       = 4096 + unfinishedMax
+)
+
+// publishNumbers publishes "0", "1", ... under as many keys, which begin with "0" too.
+func (r *groupRig) publishNumbers(n, keys int) {
+	p := r.topic.Publisher()
+	for i := range n {
+		_, err := p.Publish(r.Context(), strconv.Itoa(i), pubsub.Key(strconv.Itoa(i%keys)))
+		require.NoError(r, err)
+	}
+	require.NoError(r, p.Close(r.Context()))
+}
+
+func TestPartitionAtALimitIsReported(t *testing.T) {
+	const messages = readMax + 100
+	snooze := func(context.Context) error { return pubsub.Snooze(time.Minute) }
+	fail := func(context.Context) error { return errors.New("down") }
+	slow := func(ctx context.Context) error { return work(ctx, time.Minute) }
+	for name, tc := range map[string]struct {
+		first                 func(context.Context) error
+		keys, batches, passed int
+	}{
+		"handled behind a snooze":     {first: snooze, keys: messages, passed: readMax - 1},
+		"handled behind a failure":    {first: fail, keys: messages, passed: readMax - 1},
+		"handled behind a long call":  {first: slow, keys: messages, passed: readMax - 1},
+		"unfinished behind a snooze":  {first: snooze, keys: 2, passed: unfinishedMax - 1},
+		"unfinished behind a failure": {first: fail, keys: 2, passed: unfinishedMax - 1},
+		"snoozed batch":               {first: snooze, keys: 2, batches: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inGroupBubble(t, 1, func(r *groupRig) {
+				r.batches = tc.batches
+				r.publishNumbers(messages, tc.keys)
+				var called atomic.Bool
+				r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+					if m.Value == "0" && !called.Swap(true) {
+						return tc.first(ctx)
+					}
+					return nil
+				}, backoffOf(time.Minute))
+				time.Sleep(30 * time.Second)
+				require.EqualValues(r, messages-tc.passed, r.lag().Messages)
+				require.Equal(r, 1, r.lag().Blocked())
+				require.Equal(r, 1, r.events.of("partition is blocked"))
+
+				time.Sleep(time.Minute)
+				require.Zero(r, r.lag().Messages)
+				require.Zero(r, r.lag().Blocked())
+				require.Equal(r, 1, r.events.of("partition is no longer blocked"))
+			})
+		})
+	}
+}
+
+func TestBacklogDoesNotCountAsBlocked(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publish("postponed", "v")
+		r.publishNumbers(1000, 3)
+		r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+			if m.Key == "postponed" {
+				return pubsub.Snooze(time.Hour)
+			}
+			return work(ctx, 4*time.Second)
+		})
+		time.Sleep(30 * time.Second)
+		require.Zero(r, r.lag().Blocked())
+		require.Zero(r, r.events.of("blocked"))
+	})
+}
+
+func TestNewOwnerOfAFullWindowReachesItsLastMessage(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publishNumbers(readMax+1, readMax+1)
+		first := r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
+			switch m.Value {
+			case "0":
+				return pubsub.Snooze(2 * time.Minute)
+			case strconv.Itoa(readMax - 1):
+				return pubsub.Snooze(30 * time.Second)
+			}
+			return nil
+		})
+		time.Sleep(5 * time.Second)
+		r.kill(first)
+		require.Zero(r, r.lag().Blocked(), "it has no owner")
+		var calls atomic.Int64
+		r.join(func(context.Context, *pubsub.Msg[string]) error {
+			calls.Add(1)
+			return nil
+		})
+		time.Sleep(time.Minute)
+		require.EqualValues(r, 1, calls.Load())
+		require.Equal(r, 1, r.lag().Blocked())
+		time.Sleep(time.Minute)
+		require.EqualValues(r, 3, calls.Load())
+		require.Zero(r, r.lag().Messages)
+	})
+}
+
+// The calls after a crash are marked, and after the second one the first message has a crash of its own.
+func TestOneSlotKeepsTheOffsetOrderAfterCrashes(t *testing.T) {
+	const messages = 300
+	for _, tc := range []struct{ crashes, maxCrashes int }{{1, 1}, {1, 3}, {2, 3}} {
+		t.Run(fmt.Sprint(tc.crashes, " of ", tc.maxCrashes), func(t *testing.T) {
+			inGroupBubble(t, 1, func(r *groupRig) {
+				r.publishNumbers(messages, 7)
+				opts := []pubsub.RunOption{pubsub.WithConcurrency(1), pubsub.WithMaxCrashes(tc.maxCrashes)}
+				for range tc.crashes {
+					p := r.join(func(ctx context.Context, _ *pubsub.Msg[string]) error { return work(ctx, time.Hour) }, opts...)
+					time.Sleep(time.Second)
+					r.kill(p)
+				}
+				handled := make(chan string, messages)
+				r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
+					handled <- m.Value
+					return nil
+				}, opts...)
+				for i := range messages {
+					require.Equal(r, strconv.Itoa(i), <-handled)
+				}
+			})
+		})
+	}
+}
+
+// Partition 0 has a window of messages that are always due. The others have a backlog.
+func TestPartitionsAndRetriesTakeTurnsForASlot(t *testing.T) {
+	inGroupBubble(t, 3, func(r *groupRig) {
+		r.publishNumbers(3000, 3000)
+		var calls, firstCalls counts
+		r.join(func(_ context.Context, m *pubsub.Msg[string]) error {
+			time.Sleep(10 * time.Millisecond)
+			if calls.add(m.Value, 1) == 1 {
+				firstCalls.add(strconv.Itoa(m.Partition), 1)
+			}
+			if m.Partition == 0 {
+				return pubsub.Snooze(time.Millisecond)
+			}
+			return nil
+		}, pubsub.WithConcurrency(1))
+		time.Sleep(8 * time.Second)
+		for p := range 3 {
+			require.InDelta(r, 200, firstCalls.of(strconv.Itoa(p)), 20, "partition %d", p)
+		}
+	})
+}
