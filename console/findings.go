@@ -133,6 +133,9 @@ func (r *report) addGroup(in scope, topic string, g sampler.Group, dead errorSam
 	default:
 		r.addGrowingLag(s, g)
 	}
+	if n := g.Lag.Blocked(); n > 0 {
+		r.add(warning, runbook.Blocked, s, "has %s: all keys wait for messages that are snoozed, failing or slow", plural(n, "blocked partition"))
+	}
 	r.addAbandoned(s, g.Abandoned())
 	r.addTrimmed(s, g)
 	if g.Dead > 0 {

@@ -140,6 +140,23 @@ var incidents = []incident{
 		entry:   runbook.Stalled,
 	},
 	{
+		name: "snoozed messages block a partition",
+		prepare: func(s *site) (cause, cure func()) {
+			publisher := s.program()
+			publisher.publish()
+			s.program().consume(s.whileBroken(func(context.Context) error { return pubsub.Snooze(time.Minute) }))
+			return func() {
+				s.breakDown()
+				publisher.publishBurst(300)
+			}, s.repair
+		},
+		log:      `partition is blocked`,
+		recovery: `partition is no longer blocked`,
+		finding:  `Group billing of orders has 1 blocked partition`,
+		metric:   positive(`latchkey_topic_group_blocked_partitions{group="billing",topic="orders"}`),
+		entry:    runbook.Blocked,
+	},
+	{
 		name: "cron misses its ticks",
 		prepare: func(s *site) (cause, cure func()) {
 			s.program().work(succeed)

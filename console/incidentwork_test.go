@@ -124,6 +124,16 @@ func (p *program) publish() {
 	})
 }
 
+// publishBurst publishes n messages at once, with the key of publish.
+func (p *program) publishBurst(n int) {
+	publisher := p.topic().Publisher()
+	for range n {
+		_, err := publisher.Publish(p.ctx, "order", pubsub.Key("customer"))
+		require.NoError(p.t, err)
+	}
+	require.NoError(p.t, publisher.Close(p.ctx))
+}
+
 func (p *program) consume(f workFunc, opts ...pubsub.RunOption) {
 	group := p.topic().Group("billing")
 	p.run(func(ctx context.Context) error {

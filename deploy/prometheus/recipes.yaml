@@ -17,6 +17,16 @@ groups:
             {{- with $labels.namespace }} in {{ . }}{{ end }} has had work and no success for {{ $value | humanizeDuration }}
           description: "Its handlers fail, snooze or hang, or none runs. The console shows what they hold."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
+      - alert: LatchkeyPartitionBlocked
+        expr: latchkey_topic_group_blocked_partitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            group {{ $labels.group }} of topic {{ $labels.topic }}
+            {{- with $labels.namespace }} in {{ . }}{{ end }} has blocked partitions
+          description: "All keys wait for messages that are snoozed, failing or slow. Use a queue for long delays."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#partition-blocked
       - alert: LatchkeyNoWorker
         expr: |
           (latchkey_queue_jobs{state="ready"} > 0 and ignoring (state) (latchkey_queue_workers + latchkey_queue_paused == 0))

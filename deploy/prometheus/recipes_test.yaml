@@ -287,6 +287,20 @@ tests:
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#work-stalled
   - interval: 1m
     input_series:
+      - {series: 'latchkey_topic_group_blocked_partitions{topic="t",group="a"}', values: 1+0x10}
+      - {series: 'latchkey_topic_group_blocked_partitions{topic="t",group="over"}', values: 1 1 0+0x8}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LatchkeyPartitionBlocked}
+      - eval_time: 5m
+        alertname: LatchkeyPartitionBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: a}
+            exp_annotations:
+              summary: "group a of topic t has blocked partitions"
+              description: "All keys wait for messages that are snoozed, failing or slow. Use a queue for long delays."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#partition-blocked
+  - interval: 1m
+    input_series:
       - {series: 'latchkey_queue_missed_cron_entries{queue="a"}', values: 1+0x10}
       - {series: 'latchkey_queue_missed_cron_entries{queue="punctual"}', values: 0+0x10}
       - {series: 'latchkey_election_leaderless{namespace="shop/",name="a"}', values: 1+0x10}

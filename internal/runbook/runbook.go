@@ -20,6 +20,7 @@ const (
 // The entries on queues and topics.
 const (
 	Stalled      Entry = "work-stalled"
+	Blocked      Entry = "partition-blocked"
 	NoWorker     Entry = "no-worker"
 	Backlog      Entry = "backlog"
 	HandlersFail Entry = "handlers-fail"

@@ -56,6 +56,7 @@ var (
 	groupUnowned    = desc("topic_group_unowned_partitions", "Partitions that no member of the consumer group owns.", "topic", "group")
 	groupFailing    = desc("topic_group_failing_messages", "Messages that have failed and wait for another attempt.", "topic", "group")
 	groupAbandoned  = desc("topic_group_abandoned_handlers", "Handlers that still run after their attempts were given up.", "topic", "group")
+	groupBlocked    = desc("topic_group_blocked_partitions", "Partitions in which all keys wait for snoozed, failing or slow messages.", "topic", "group")
 	groupStalled    = desc("topic_group_stalled_seconds", "How long messages have been pending without a success; 0 below five minutes.", "topic", "group")
 	groupTrimmed    = counter("topic_group_trimmed_messages_total", "Messages that retention deleted before the group had handled them.", "topic", "group")
 
@@ -193,6 +194,7 @@ func (out gauges) topics(topics []sampler.Topic) {
 			out.set(groupUnowned, float64(g.Unowned()), t.Name, g.Name)
 			out.set(groupFailing, float64(g.Lag.Failing), t.Name, g.Name)
 			out.set(groupAbandoned, float64(g.Abandoned()), t.Name, g.Name)
+			out.set(groupBlocked, float64(g.Lag.Blocked()), t.Name, g.Name)
 			out.set(groupStalled, age(g.Lag.StalledSince), t.Name, g.Name)
 			out.set(groupTrimmed, float64(g.Lag.Trimmed), t.Name, g.Name)
 		}

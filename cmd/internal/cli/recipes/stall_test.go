@@ -30,3 +30,10 @@ func TestStallIsShownOnlyWhileThereIsOne(t *testing.T) {
 		require.Contains(t, g, `"stalled":360`)
 	})
 }
+
+func TestOnlyABlockedPartitionIsMarked(t *testing.T) {
+	lag := pubsub.Lag{Partitions: []pubsub.PartitionLag{{Partition: 0}, {Partition: 1, Blocked: true}}}
+	got, err := json.Marshal(groupOf("g", lag).Partitions)
+	require.NoError(t, err)
+	require.JSONEq(t, `[{"partition":0,"after":"0.0","lag":0},{"partition":1,"after":"0.0","lag":0,"blocked":true}]`, string(got))
+}

@@ -165,6 +165,11 @@ func (a *app) noteTrouble(group string, lag pubsub.Lag) {
 	if seconds := stalledSeconds(lag.StalledSince); seconds > 0 {
 		a.Notef("group %q: stalled: no message has succeeded for %v", group, time.Duration(seconds)*time.Second)
 	}
+	for _, p := range lag.Partitions {
+		if p.Blocked {
+			a.Notef("group %q: partition %d is blocked: all keys wait for snoozed, failing or slow messages after %s", group, p.Partition, p.After)
+		}
+	}
 	if lag.Trimmed > 0 {
 		a.Notef("group %q: messages trimmed before they were handled: %d", group, lag.Trimmed)
 	}
@@ -214,6 +219,7 @@ type partitionJSON struct {
 	Owner     string        `json:"owner,omitempty"`
 	After     pubsub.Offset `json:"after"`
 	Lag       int64         `json:"lag"`
+	Blocked   bool          `json:"blocked,omitempty"`
 }
 
 func groupOf(name string, lag pubsub.Lag) groupJSON {
@@ -223,7 +229,7 @@ func groupOf(name string, lag pubsub.Lag) groupJSON {
 		out.Members = append(out.Members, groupMemberJSON(m))
 	}
 	for _, p := range lag.Partitions {
-		out.Partitions = append(out.Partitions, partitionJSON{p.Partition, p.Owner, p.After, p.Messages})
+		out.Partitions = append(out.Partitions, partitionJSON{p.Partition, p.Owner, p.After, p.Messages, p.Blocked})
 	}
 	return out
 }
