@@ -2,10 +2,12 @@ package pubsub_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
@@ -109,5 +111,31 @@ func TestRetentionDoesNotDelayClose(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, c.Close())
 		require.Zero(t, time.Since(began))
+	})
+}
+
+func TestPublishingDoesNotDelayClose(t *testing.T) {
+	const latency = 5 * time.Millisecond
+	slow := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		time.Sleep(latency)
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	bubble.Test(t, func(t *testing.T) {
+		m := fixture.Start(t)
+		c, _ := m.ClientWith(client.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(slow)}})
+		topic := topicWithNumbers(t, c, 1)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			var err error
+			for err == nil {
+				_, err = topic.Publish(t.Context(), 1)
+			}
+		})
+		m.Elapse(10 * latency)
+
+		began := time.Now()
+		require.NoError(t, c.Close())
+		require.Less(t, time.Since(began), 20*latency)
 	})
 }

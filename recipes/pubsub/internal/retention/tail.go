@@ -13,6 +13,7 @@ const (
 )
 
 // watchTail marks the tail, the messages after this client's last pass, when the client stops publishing or is closed.
+// Client.Close waits for one mark at most: later messages count as published at the next pass.
 func (tr *Trimmer) watchTail(sc *schedule) {
 	if tr.handle.Retention().Age <= 0 || sc.tail.Swap(true) {
 		return
@@ -22,7 +23,9 @@ func (tr *Trimmer) watchTail(sc *schedule) {
 	err := c.Go(func(ctx context.Context) {
 		defer done()
 		tr.awaitTail(c.Closing(), sc)
-		sc.tail.Store(false)
+		if !c.Closed() {
+			sc.tail.Store(false)
+		}
 		if sc.messages.Load() > 0 {
 			_ = tr.markTail(ctx) // the messages then count as published at the next pass
 		}
