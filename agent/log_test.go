@@ -70,8 +70,9 @@ func TestIgnoredMaxAgeIsLogged(t *testing.T) {
 		s, log := c.loggingSidecar(Config{})
 		s.do(201, "POST publish/t?max-age=1m", "")
 		s.do(201, "POST publish/t", "")
-		require.Zero(t, log.count("another retention"))
 		s.do(201, "POST publish/t?max-age=24h", "")
+		require.Zero(t, log.count("another retention"), "the age is raised")
+		s.do(201, "POST publish/t?max-age=1h", "")
 		require.Equal(t, 1, log.count("another retention"))
 	})
 }

@@ -80,7 +80,7 @@ export interface EnqueueOptions extends AddOptions {
 }
 
 export interface TopicOptions {
-  /** Creates a missing topic that keeps its messages this long. */
+  /** Creates a missing topic that keeps its messages this long, or raises a lower age that a program has set. */
   maxAge?: number;
 }
 

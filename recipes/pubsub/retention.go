@@ -20,7 +20,10 @@ type Retention struct {
 	// Age is how long messages are kept. A host with a wrong clock can shorten it by a fifth plus 2 s at most.
 	// After Age is changed, such a host can delete the existing messages earlier than that.
 	Age time.Duration `json:"age,omitempty"`
-	// Bytes limits the total size of the topic's records, excluding their keys.
+	// Bytes limits what the messages take of the store's quota: their values, keys and headers, plus about 330 bytes of
+	// overhead for each record. A record is one message, or those that a [Publisher] commits to a partition together.
+	// A limit that a release before 0.5.0 has set omits the overhead, until it is removed and set again.
+	// Dedup ids and dead letters are not counted.
 	Bytes int64 `json:"bytes,omitempty"`
 	// Messages limits the number of messages.
 	Messages int64 `json:"messages,omitempty"`
@@ -59,7 +62,7 @@ func bound(set func(*store.Retention)) Option {
 // MaxAge makes a topic keep messages for d.
 func MaxAge(d time.Duration) Option { return bound(func(r *store.Retention) { r.Age = d }) }
 
-// MaxBytes makes a topic keep n bytes of messages.
+// MaxBytes makes a topic keep n bytes of messages, with their overhead in the store; see [Retention].
 func MaxBytes(n int64) Option { return bound(func(r *store.Retention) { r.Bytes = n }) }
 
 // MaxMessages makes a topic keep n messages.
@@ -75,17 +78,6 @@ func Unlimited() Option {
 		o.bounded = true
 		o.unlimited = true
 	}
-}
-
-// retentionWarning describes limits that are probably a mistake, or is empty.
-func (o *options) retentionWarning() string {
-	switch r := o.settings.Retention; {
-	case r.Age > 0 && r.Age < time.Millisecond:
-		return "topic's options set a MaxAge below a millisecond, so messages expire at once; multiply it by a unit such as time.Second"
-	case o.bounded && !o.unlimited && !r.Interest && r.Age <= 0 && r.Bytes <= 0 && r.Messages <= 0:
-		return "topic's options set no positive limit, so a new topic keeps everything; set one, or use Unlimited"
-	}
-	return ""
 }
 
 // Trimmed is the result of a trimming pass.
@@ -113,7 +105,8 @@ func (t *topic) Trim(ctx context.Context) (Trimmed, error) {
 }
 
 // SetRetention changes the limits of the topic; none at all means unlimited. They
-// take effect with the next pass, or with [Topic.Trim]. It is a request.
+// take effect with the next pass, or with [Topic.Trim]. [Open] does not raise a limit
+// that was changed in this way, until it is set back to what Open has recorded. It is a request.
 //
 // It succeeds on a full Latchkey store. A full etcd cannot store the limits: then
 // the topic is trimmed to them once, and the error is client.ErrNoSpace.
@@ -124,8 +117,8 @@ func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 	}
 	earlier := in.Retention().Age
 	err = in.SetRetention(ctx, store.Retention(r))
-	if err == nil && earlier > 0 && r.Age > earlier {
-		_ = retention.ExtendGuard(ctx, in, earlier) // the limits are stored, and the next pass extends it too
+	if err == nil {
+		extendGuard(ctx, in, earlier)
 	}
 	if errors.Is(err, client.ErrNoSpace) {
 		if _, failed := t.trimmer.Trim(ctx, in, (*store.Retention)(&r)); failed != nil {
@@ -135,4 +128,11 @@ func (t *topic) SetRetention(ctx context.Context, r Retention) error {
 		}
 	}
 	return t.wrap("set retention of", err)
+}
+
+// extendGuard extends the age guard if the maximum age was just raised from an earlier one.
+func extendGuard(ctx context.Context, in *store.Topic, earlier time.Duration) {
+	if earlier > 0 && in.Retention().Age > earlier {
+		_ = retention.ExtendGuard(ctx, in, earlier) // the limits are stored, and the next pass extends it too
+	}
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/client/hooks"
-	"github.com/latchkey-go/latchkey/recipes/internal/shared"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/publish"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/retention"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -105,23 +104,27 @@ func BesideKubernetes() Option { return AllowKubernetes() }
 func Raw() client.Codec[[]byte] { return client.Raw() }
 
 // Open returns the named topic, and creates it if necessary. A new topic needs a retention: [MaxAge], [MaxBytes],
-// [MaxMessages], [Interest] or [Unlimited]. An existing topic keeps the retention that it has, and a difference is logged
-// once; [Topic.SetRetention] changes it. It is a request.
+// [MaxMessages], [Interest] or [Unlimited]. It is a request.
+//
+// Open raises each limit of an existing topic for which it names a higher one, while the stored limit is the one that an
+// Open has recorded. It never lowers, adds or removes a limit, and one that [Topic.SetRetention] has changed stays. A
+// difference that remains is logged once. A limit from before 0.5.0 is recorded by an Open that names the same value.
 //
 // The topic is in the client's namespace. Open is safe to repeat; if ctx ends, the topic may or may not have been
-// created.
+// created, or its limits raised.
 //
 // Errors include [ErrName], [ErrUnbounded], [ErrKubernetes], and [ErrConfig] if the topic exists with another number
 // of partitions.
 func Open[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Topic[T], error) {
 	t, err := openTyped[T](ctx, c, name, opts...)
 	if err == nil {
+		warnOfUncountedOverhead(t.handle)
 		c.Hooks().Announce(hooks.Activity{Kind: hooks.Send, Recipe: hooks.Topic, Name: name})
 	}
 	return t, err
 }
 
-// openTyped is Open without telling the hooks to expect messages.
+// openTyped is Open without telling the hooks to expect messages, or warning of an old byte limit.
 func openTyped[T any](ctx context.Context, c *client.Client, name string, opts ...Option) (*Topic[T], error) {
 	t, o, err := configure[T](opts)
 	if err = cmp.Or(store.CheckName(name), err); err == nil {
@@ -165,17 +168,13 @@ func open(ctx context.Context, c *client.Client, name string, o options) (*topic
 	if err != nil {
 		return nil, err
 	}
-	stored := Retention(h.Retention())
 	if n := h.Last().Partitions; want.Partitions != 0 && want.Partitions != n {
-		return nil, &ConfigError{Topic: name, Partitions: n, Retention: stored}
+		return nil, &ConfigError{Topic: name, Partitions: n, Retention: Retention(h.Retention())}
 	}
-	if given := Retention(want.Retention); o.bounded && given != stored && shared.First(c, fmt.Sprint("retention ", name, given, stored)) {
-		c.Logger().Warn("topic has another retention than the options of Open; keeping it, use SetRetention to change it",
-			"topic", name, "stored", stored.String(), "options", given.String())
+	if err := raiseLimits(ctx, h, want.Retention); err != nil {
+		return nil, err
 	}
-	if warning := o.retentionWarning(); warning != "" && shared.First(c, warning+name) {
-		c.Logger().Warn(warning, "topic", name)
-	}
+	o.warnOfRetention(h)
 	t := &topic{handle: h, trimmer: retention.NewTrimmer(h, missing)}
 	t.source = subscribe.NewSource(subscribe.Config{Topic: h, Window: o.window, Expire: retention.Expire, KeepTrimmed: t.trimmer.Keep})
 	t.writer = publish.NewWriter(publish.Config{
@@ -198,8 +197,8 @@ func create(ctx context.Context, h *store.Handle, o options) error {
 			return err
 		}
 	}
-	o.settings.Partitions = cmp.Or(o.settings.Partitions, defaultPartitions)
-	_, err := h.Create(ctx, o.settings)
+	partitions := cmp.Or(o.settings.Partitions, defaultPartitions)
+	_, err := h.Create(ctx, store.NewSettings(partitions, o.settings.Retention))
 	return err
 }
 

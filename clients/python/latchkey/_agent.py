@@ -66,7 +66,8 @@ class Agent:
     ) -> str:
         """Publishes a message like enqueue, and returns its offset. A group handles the messages of a key in order.
 
-        Here and below, max_age creates a missing topic that keeps its messages that long.
+        Here and below, max_age creates a missing topic that keeps its messages that long,
+        or raises a lower age that a program has set.
         """
         request = Request("publish", topic, {"key": key, "max-age": duration(max_age), "header": _pairs(headers)}, _encode(value))
         return self._add(request, idempotency_key)

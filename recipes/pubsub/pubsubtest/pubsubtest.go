@@ -82,6 +82,8 @@ var suite = conformance.Suite[harness]{
 		{Name: "Group/BatchTx", Run: testGroupBatchTx},
 		{Name: "Group/BatchFails", Run: testGroupBatchFails},
 		{Name: "Retention/Messages", Run: testRetentionMessages},
+		{Name: "Retention/Bytes", Run: testRetentionBytes},
+		{Name: "Retention/Raised", Run: testRetentionRaised},
 		{Name: "Retention/Interest", Run: testRetentionInterest},
 		{Name: "Retention/Partitions", Run: testRetentionPartitions},
 		{Name: "Retention/UnderReaders", Run: testTrimUnderReaders},

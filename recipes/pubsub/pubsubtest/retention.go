@@ -55,6 +55,51 @@ func testRetentionMessages(t *testing.T, h *harness) {
 	require.Equal(t, numbers(n-kept, n), h.read(topic, pubsub.After(pubsub.Offset{Revision: 1}), kept))
 }
 
+// testRetentionBytes: the limit counts what small messages take in the store.
+func testRetentionBytes(t *testing.T, h *harness) {
+	const bound, keyOverhead = 12_000, 256
+	topic := h.bounded(h.Client, "a", pubsub.MaxBytes(bound), pubsub.WithPartitions(1))
+	for range 60 {
+		h.publish(topic, "x")
+	}
+	_, err := topic.Trim(h.Ctx)
+	require.NoError(t, err)
+	res, err := h.Client.Get(h.Ctx, "topic/a:log/00/0", client.Prefix())
+	require.NoError(t, err)
+	size := 0
+	for _, kv := range res.KVs {
+		size += len(h.Client.Prefix()) + len(kv.Key) + len(kv.Value) + keyOverhead
+	}
+	require.InEpsilon(t, bound, size, 0.1)
+}
+
+// testRetentionRaised: Open raises each limit that SetRetention has not changed, and lowers none.
+func testRetentionRaised(t *testing.T, h *harness) {
+	after := func(opts ...pubsub.Option) pubsub.Retention {
+		h.bounded(h.Client, "a", opts...)
+		_, info, err := pubsub.Inspect(h.Ctx, h.Client, "a")
+		require.NoError(t, err)
+		return info.Retention
+	}
+	first := h.bounded(h.Client, "a", pubsub.MaxAge(time.Hour), pubsub.MaxBytes(1<<20), pubsub.MaxMessages(2))
+	want := pubsub.Retention{Age: time.Hour, Bytes: 2 << 20, Messages: 20}
+	require.Equal(t, want, after(pubsub.MaxAge(time.Minute), pubsub.MaxBytes(2<<20), pubsub.MaxMessages(20)))
+	require.Equal(t, want, after(pubsub.MaxMessages(2), pubsub.Interest()))
+	require.Equal(t, want, after(pubsub.Unlimited()))
+	for range 5 {
+		h.publish(first, "x")
+	}
+	_, err := first.Trim(h.Ctx)
+	require.NoError(t, err)
+	require.Equal(t, 5, h.records())
+
+	want = pubsub.Retention{Age: time.Hour, Messages: 2}
+	require.NoError(t, first.SetRetention(h.Ctx, want))
+	require.Equal(t, want, after(pubsub.MaxMessages(2)))
+	want.Age = 2 * time.Hour
+	require.Equal(t, want, after(pubsub.MaxAge(want.Age), pubsub.MaxBytes(3<<20), pubsub.MaxMessages(30)))
+}
+
 // testRetentionInterest: a message goes once all groups and durable names have
 // handled it.
 func testRetentionInterest(t *testing.T, h *harness) {

@@ -34,7 +34,7 @@ func newTopicPub(a *app) *cobra.Command {
 one. With a MESSAGE of -, all of the standard input is one, byte for byte; with any other it is not read.
 
 A missing topic is created if a flag says what it keeps: --max-age, --max-bytes, --max-messages or --unlimited.
-One that exists keeps its limits; topic trim changes them.`,
+A higher value raises the limit of an existing topic, unless topic trim has changed it. Only topic trim lowers one.`,
 		Example: `  latchkey topic pub orders '{"id":7}' --message-key=customer-3
   latchkey topic pub orders '{"id":7}' --max-age=24h        # makes the topic
   latchkey topic pub orders --header=source=import < orders.jsonl

@@ -95,7 +95,7 @@ func (c *commit) offset(rev client.Revision) store.Offset {
 	return store.Offset{Revision: rev, Index: c.id.Count}
 }
 
-// write commits messages, and returns the offset of the first and their stored size.
+// write commits messages, and returns the offset of the first and their size, as the byte limit counts it.
 func (w *Writer) write(ctx context.Context, drafts []*Draft) (at store.Offset, bytes int, err error) {
 	t, err := w.conf.Topic.Current(ctx)
 	for n := 0; err == nil; n++ {
@@ -105,7 +105,8 @@ func (w *Writer) write(ctx context.Context, drafts []*Draft) (at store.Offset, b
 		}
 		c.id = w.mint.Next(seed, len(drafts))
 		if at, err = w.apply(ctx, c); !errors.Is(err, errRefused) || n+1 == idsMax {
-			return at, c.bytes, w.preferDuplicate(ctx, err, drafts[0])
+			bytes = c.bytes + len(c.records)*w.conf.Topic.RecordOverhead()
+			return at, bytes, w.preferDuplicate(ctx, err, drafts[0])
 		}
 		t, err = w.conf.Topic.Current(ctx)
 	}

@@ -90,7 +90,7 @@ func (w *Writer) stage(tx *client.Tx, d *Draft, admit func(ctx context.Context, 
 		}
 		return w.build(ctx, s.topic, d, sequence.ID{Seed: s.seed, Tag: all.tag, Count: all.firstIndex(s) + position})
 	})
-	tx.AfterCommit(func(client.Revision) { w.notify(ctx, 1, d.StoredBytes(), nil) })
+	tx.AfterCommit(func(client.Revision) { w.notify(ctx, 1, d.StoredBytes()+w.conf.Topic.RecordOverhead(), nil) })
 	return nil
 }
 

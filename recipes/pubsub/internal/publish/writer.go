@@ -21,7 +21,7 @@ const MessageBytesMax = 1 << 20
 
 // Trimmer is told of what is published. See retention.Trimmer.
 type Trimmer interface {
-	Published(ctx context.Context, messages, bytes int) (first bool)
+	Published(ctx context.Context, messages, bytes int) (wait bool)
 	Wait(ctx context.Context)
 }
 
@@ -101,7 +101,7 @@ func (w *Writer) Publish(ctx context.Context, d *Draft) (store.Offset, error) {
 	return at, err
 }
 
-// notify is published, and waits for the trimmer's first pass.
+// notify is published, and waits for a pass if the trimmer asks for that.
 func (w *Writer) notify(ctx context.Context, messages, bytes int, err error) {
 	if w.published(ctx, messages, bytes, err) {
 		w.conf.Trimmer.Wait(ctx)
@@ -109,7 +109,7 @@ func (w *Writer) notify(ctx context.Context, messages, bytes int, err error) {
 }
 
 // published tells the trimmer of a commit, or of a full store, in which a pass may make room.
-func (w *Writer) published(ctx context.Context, messages, bytes int, err error) (firstPass bool) {
+func (w *Writer) published(ctx context.Context, messages, bytes int, err error) (wait bool) {
 	if errors.Is(err, client.ErrNoSpace) {
 		return w.conf.Trimmer.Published(ctx, 0, 0)
 	}

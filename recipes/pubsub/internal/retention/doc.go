@@ -3,7 +3,7 @@
 //
 //  1. It adds a segment to the history for the records since the last pass, dated by this host's clock.
 //  2. It cuts the leading segments that exceed a limit, except by age those that the age guard knows to be fresh.
-//  3. It saves the history and raises the floor, unless another pass has done so first.
+//  3. It saves the history and raises the floor, unless another pass has done so first or the limits have changed.
 //  4. It counts the messages of the cut segments that each group and durable subscription has not handled.
 //  5. It deletes their records, and saves that it has. The next pass repeats steps 4 and 5 after a failure.
 //

@@ -39,6 +39,18 @@ func (h history) total() (sum store.Segment) {
 	return sum
 }
 
+// countWith discards the counts that were made with another overhead, if r limits bytes. The pass then counts again.
+func (h history) countWith(r limits, overhead int64) {
+	if r.Bytes <= 0 || h.Overhead == overhead {
+		return
+	}
+	h.Overhead = overhead
+	for i := range h.Segments {
+		h.Segments[i].Messages = 0
+		h.Segments[i].Bytes = 0
+	}
+}
+
 // observe takes the clock reading of a pass and returns the time of its segment.
 //
 // A reading far from Clock means that the topic was idle or that a clock is wrong.

@@ -27,8 +27,8 @@ type passStore interface {
 	// save writes the history and raises the floor to a bound, unless that is empty.
 	// It returns false if another pass has written since s was read.
 	save(ctx context.Context, s *store.State, floor string) (bool, error)
-	// commits yields the commits in (from, until] as segments without times.
-	commits(ctx context.Context, from sequence.Position, until client.Revision, yield func(store.Segment) bool) error
+	// commits yields the commits in (from, until] as segments without times. It adds overhead bytes for each record.
+	commits(ctx context.Context, from sequence.Position, until client.Revision, overhead int64, yield func(store.Segment) bool) error
 	// Since returns the position before the first record in (from, until] that was
 	// published at a time or later, or else the position after until.
 	Since(ctx context.Context, from sequence.Position, until client.Revision, ms int64) (sequence.Position, error)
@@ -105,7 +105,8 @@ func (p *pass) run(ctx context.Context, now int64) (Result, error) {
 	if floor <= p.Floor {
 		floor = ""
 	}
-	if floor != "" || p.hasTail || h.Trimmed != before.Trimmed || !slices.Equal(h.Segments, before.Segments) ||
+	recounted := h.Overhead != before.Overhead && len(h.Segments) > 0
+	if floor != "" || p.hasTail || recounted || h.Trimmed != before.Trimmed || !slices.Equal(h.Segments, before.Segments) ||
 		h.Jump != before.Jump && p.Retention.Age > 0 && len(h.Segments) > 0 {
 		if ok, err := p.topic.save(ctx, &p.State, floor); err != nil || !ok {
 			return out, cmp.Or(err, client.ErrConflict)
@@ -129,6 +130,7 @@ func (p *pass) run(ctx context.Context, now int64) (Result, error) {
 // cut counts what the retention needs counted, and cuts the history.
 func (p *pass) cut(ctx context.Context, z horizon) (err error) {
 	h, r := history{&p.History}, limits(p.Retention)
+	h.countWith(r, p.Overhead)
 	newest := len(h.Segments) - 1
 	for i := newest; i >= 0; i-- {
 		if i == newest || r.sized() && h.Segments[i].Messages == 0 {
@@ -162,7 +164,7 @@ func (p *pass) split(ctx context.Context, i int) (int, error) {
 	h, r := history{&p.History}, limits(p.Retention)
 	whole := h.Segments[i]
 	pieces := history{new(store.History)}
-	err := p.topic.commits(ctx, h.Previous(i).End(), whole.Until, func(c store.Segment) bool {
+	err := p.topic.commits(ctx, h.Previous(i).End(), whole.Until, p.Overhead, func(c store.Segment) bool {
 		if !r.sized() {
 			pieces.Segments = []store.Segment{whole}
 			return false

@@ -84,7 +84,7 @@ func (s *simTopic) save(_ context.Context, p *store.State, floor string) (bool, 
 	return true, nil
 }
 
-func (s *simTopic) commits(_ context.Context, from sequence.Position, until client.Revision, yield func(store.Segment) bool) error {
+func (s *simTopic) commits(_ context.Context, from sequence.Position, until client.Revision, _ int64, yield func(store.Segment) bool) error {
 	for _, c := range s.between(from.Revision, until) {
 		if c.At = 0; s.mutant.commit != nil {
 			s.mutant.commit(&c)

@@ -88,7 +88,7 @@ func (t topicStore) save(ctx context.Context, p *store.State, floor string) (boo
 }
 
 // commits implements passStore, from the notes in the keys.
-func (t topicStore) commits(ctx context.Context, from sequence.Position, until client.Revision, yield func(store.Segment) bool) error {
+func (t topicStore) commits(ctx context.Context, from sequence.Position, until client.Revision, overhead int64, yield func(store.Segment) bool) error {
 	for b, err := range t.ScanKeys(ctx, store.AllPartitions, from) {
 		if err != nil {
 			return err
@@ -99,7 +99,7 @@ func (t topicStore) commits(ctx context.Context, from sequence.Position, until c
 				return nil
 			}
 			note := store.NoteOf(e)
-			c = store.Segment{Until: e.Revision, Floor: b.Position.From, Messages: c.Messages + note.Messages, Bytes: c.Bytes + note.Bytes}
+			c = store.Segment{Until: e.Revision, Floor: b.Position.From, Messages: c.Messages + note.Messages, Bytes: c.Bytes + note.Bytes + overhead}
 			if i+1 < len(b.Entries) && b.Entries[i+1].Revision == e.Revision {
 				continue
 			}

@@ -42,16 +42,18 @@ type schedule struct {
 	last     atomic.Int64 // start of the latest pass, as a time.Duration since began
 	messages atomic.Int64 // published here since the latest pass
 	bytes    atomic.Int64
+	volume   atomic.Int64  // bytes toward the next pass by volume; see volume.go
 	refused  atomic.Bool   // the store was too full for a publisher since the latest pass
-	tail     atomic.Bool   // awaitTail is running
+	tail     atomic.Bool   // awaitTail is running, or has ended for Client.Close
 	running  chan struct{} // capacity 1; held during a pass
 	logged   sync.Map      // by store.Consumer, the store.Loss that Keep has logged
 }
 
 // newSchedule returns a schedule whose first pass is due at once.
-func newSchedule() *schedule {
+func newSchedule(h *store.Handle) *schedule {
 	sc := &schedule{began: time.Now(), running: make(chan struct{}, 1)}
 	sc.startedAgo(trimPause)
+	sc.volume.Store(firstVolume(h.Settings()))
 	return sc
 }
 
@@ -60,7 +62,8 @@ func (sc *schedule) startedAgo(d time.Duration) { sc.last.Store(int64(time.Since
 
 // NewTrimmer returns a trimmer. A topic that was just created needs a pass at once only for its age guard.
 func NewTrimmer(h *store.Handle, created bool) *Trimmer {
-	tr := &Trimmer{handle: h, schedule: shared.NewRef(h.Client, h.Name, shared.Config[schedule]{New: newSchedule})}
+	conf := shared.Config[schedule]{New: func() *schedule { return newSchedule(h) }}
+	tr := &Trimmer{handle: h, schedule: shared.NewRef(h.Client, h.Name, conf)}
 	if !created {
 		return tr
 	}
@@ -143,8 +146,9 @@ func trouble(ctx context.Context, r *store.Reporter, err error) {
 }
 
 // Published counts what was published and starts a pass if one is due. The pass outlives ctx. Published reports whether
-// it is the trimmer's first, for which a process that may be about to exit should Wait. No messages mean a full store.
-func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (first bool) {
+// a process that may be about to exit should Wait: for the trimmer's first pass, and for one by volume. No messages mean
+// a full store.
+func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (wait bool) {
 	sc, release := tr.schedule.Hold()
 	defer release()
 	sc.messages.Add(int64(messages))
@@ -152,8 +156,12 @@ func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (first bo
 	if messages == 0 {
 		sc.refused.Store(true)
 	}
-	apart, ok := tr.begin(sc)
 	tr.watchTail(sc)
+	if tr.beginByVolume(ctx, sc, int64(bytes)) {
+		go tr.background(context.WithoutCancel(ctx), sc, 0)
+		return true
+	}
+	apart, ok := tr.begin(sc)
 	if !ok {
 		return false
 	}

@@ -2,48 +2,14 @@ package store
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 )
-
-// PartitionsMax limits the partitions of a topic, because one transaction may write to all.
-const PartitionsMax = 60
-
-// Settings is a topic's configuration as it is stored.
-type Settings struct {
-	Partitions int       `json:"partitions"`
-	Retention  Retention `json:"retention"`
-}
-
-// Retention converts to pubsub.Retention, which documents it.
-type Retention struct {
-	Age      time.Duration `json:"age,omitempty"`
-	Bytes    int64         `json:"bytes,omitempty"`
-	Messages int64         `json:"messages,omitempty"`
-	Interest bool          `json:"interest,omitempty"`
-}
-
-// Encode returns the value of the settings' key.
-func (s Settings) Encode() []byte { return encode(s) }
-
-// ParseSettings is the reverse of Encode.
-func ParseSettings(value []byte) (s Settings, _ error) {
-	if err := json.Unmarshal(value, &s); err != nil {
-		return s, fmt.Errorf("settings: %w", err)
-	}
-	if s.Partitions < 1 || s.Partitions > PartitionsMax {
-		return s, fmt.Errorf("stored settings have %d partitions; must be 1 to %d", s.Partitions, PartitionsMax)
-	}
-	return s, nil
-}
 
 // Handle follows a topic's name through its incarnations. It is safe for concurrent use.
 type Handle struct {
@@ -58,10 +24,11 @@ type Handle struct {
 
 // observation is the result of reading the settings.
 type observation struct {
-	topic     *Topic
-	retention Retention
-	revision  client.Revision
-	deleted   bool // topic no longer exists
+	topic    *Topic
+	settings Settings
+	modified client.Revision // of the settings
+	revision client.Revision
+	deleted  bool // topic no longer exists
 }
 
 // NewHandle returns a handle without contacting the cluster. Refresh or Create must succeed before any other use.
@@ -72,8 +39,19 @@ func NewHandle(c *client.Client, name string) *Handle {
 // Last returns the incarnation that was seen last.
 func (h *Handle) Last() *Topic { return h.latest.Load().topic }
 
+// Settings returns the settings that were seen last.
+func (h *Handle) Settings() Settings { return h.latest.Load().settings }
+
 // Retention returns the retention that was seen last.
-func (h *Handle) Retention() Retention { return h.latest.Load().retention }
+func (h *Handle) Retention() Retention { return h.Settings().Retention }
+
+// RecordOverhead returns what the byte limit counts for a record besides its value, by the settings that were seen last.
+func (h *Handle) RecordOverhead() int {
+	if !h.Settings().Overhead {
+		return 0
+	}
+	return len(h.Client.Prefix()) + len(h.Keys.Log) + recordKeyBytes + quotaKeyBytes
+}
 
 // Current is Last, without a request, unless the cluster has changed or the topic was found deleted.
 func (h *Handle) Current(ctx context.Context) (*Topic, error) {
@@ -88,7 +66,7 @@ func (h *Handle) Current(ctx context.Context) (*Topic, error) {
 func (h *Handle) Refresh(ctx context.Context) (*Topic, error) {
 	t, err := h.load(ctx, nil)
 	if last := h.latest.Load(); errors.Is(err, ErrNoTopic) && last != nil && !last.deleted {
-		return h.Create(client.WithReserve(ctx), Settings{Partitions: last.topic.Partitions, Retention: last.retention})
+		return h.Create(client.WithReserve(ctx), last.settings)
 	}
 	return t, err
 }
@@ -130,13 +108,13 @@ func (h *Handle) observe(epoch uint64, revision client.Revision, kvs []client.KV
 	case len(kvs) == 0 && !sameEpoch:
 		return nil, ErrNoTopic
 	case len(kvs) == 0:
-		last = &observation{topic: last.topic, retention: last.retention, revision: revision, deleted: true}
+		last = &observation{topic: last.topic, settings: last.settings, revision: revision, deleted: true}
 	default:
-		s, err := ParseSettings(kvs[0].Value)
+		s, err := settingsOf(kvs[0])
 		if err != nil {
 			return nil, err
 		}
-		next := &observation{retention: s.Retention, revision: revision}
+		next := &observation{settings: s, modified: kvs[0].ModRevision, revision: revision}
 		if created := kvs[0].CreateRevision; sameEpoch && last.topic.Created == created {
 			next.topic = last.topic
 		} else {
@@ -163,16 +141,6 @@ func (h *Handle) incarnation(epoch uint64, created client.Revision, partitions i
 
 // Retention returns the retention that was seen last.
 func (t *Topic) Retention() Retention { return t.handle.Retention() }
-
-// SetRetention stores other limits.
-func (t *Topic) SetRetention(ctx context.Context, r Retention) error {
-	put := client.OpPut(t.Keys.Settings, Settings{Partitions: t.Partitions, Retention: r}.Encode())
-	res, err := t.Commit(client.WithReserve(ctx), put, client.OpGet(t.Keys.Settings))
-	if err == nil {
-		_, _ = t.handle.observe(t.Epoch, res.Revision, res.Results[1].Get.KVs) // a later change does not undo the write
-	}
-	return err
-}
 
 // Remove deletes the key of a topic, group or durable name, with other operations. It compares the key's identity, so a
 // request that is resent or late spares one that was created again.

@@ -21,6 +21,8 @@ type History struct {
 	Deleted  string          `json:"deleted"`
 	Swept    client.Revision `json:"swept,omitempty"`
 	Segments []Segment       `json:"segments"`
+	// Overhead is what the segments' Bytes include for each record. A pass of a release before 0.5.0 drops it.
+	Overhead int64 `json:"overhead,omitempty"`
 
 	// Clock is the latest time that is trusted, and Jump a reading that disagrees with it. Rewound is how far Clock was
 	// last set back.
@@ -82,6 +84,7 @@ func (c Counted) Encode() []byte { return encode(c) }
 type State struct {
 	Revision   client.Revision
 	Retention  Retention
+	Overhead   int64 // see Handle.RecordOverhead
 	Floor      string
 	FloorMod   client.Revision
 	History    History
@@ -104,7 +107,10 @@ func (t *Topic) State(ctx context.Context) (State, error) {
 	if _, err := t.handle.observe(t.Epoch, res.Revision, settings); err != nil {
 		return State{}, err
 	}
-	s := State{Revision: res.Revision, Retention: t.handle.Retention(), Floor: string(floor[0].Value), FloorMod: floor[0].ModRevision}
+	s := State{
+		Revision: res.Revision, Retention: t.handle.Retention(), Overhead: int64(t.handle.RecordOverhead()),
+		Floor: string(floor[0].Value), FloorMod: floor[0].ModRevision,
+	}
 	for _, kv := range res.Results[2].Get.KVs {
 		s.HistoryMod, err = kv.ModRevision, json.Unmarshal(kv.Value, &s.History)
 	}

@@ -23,6 +23,13 @@ import (
 // where a text is a uvarint length and as many bytes.
 const recordVersion = 1
 
+const (
+	// recordKeyBytes is the usual length of the partition, id and note in a record's key.
+	recordKeyBytes = 48
+	// quotaKeyBytes is what Latchkey's quota charges for a key, beyond its name and value. etcd needs less.
+	quotaKeyBytes = 256
+)
+
 var errRecord = errors.New("record is corrupt")
 
 // EncodeRecord makes a record of messages. Their Offset.Index is their index in the commit.
