@@ -12,11 +12,13 @@ import (
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
-// Main executes the command line of the process and returns the code to exit with.
+// Main executes the command line of the process and returns the code to exit with. After Ctrl-C it may not return.
 func Main() int {
 	child.Init()
 	a := &cmdutil.App{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr, Environ: os.Environ()}
-	return run(context.Background(), a, os.Args[1:])
+	code := run(context.Background(), a, os.Args[1:])
+	a.Signals.DieIfInterrupted(code)
+	return code
 }
 
 // run executes one command line and returns the code to exit with. It ends

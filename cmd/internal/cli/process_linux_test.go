@@ -126,6 +126,7 @@ func (s *shell) spawnWith(out, errOut *os.File, args ...string) *process {
 	cmd.Stdout = out
 	cmd.Stderr = errOut
 	cmd.ExtraFiles = []*os.File{reports, obeys}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without the terminal on which the tests may run
 	require.NoError(t, cmd.Start())
 	overdue := time.AfterFunc(processPatience, func() { _ = cmd.Process.Kill() })
 	t.Cleanup(func() { _, _ = overdue.Stop(), cmd.Wait() })

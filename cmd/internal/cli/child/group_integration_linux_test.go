@@ -5,8 +5,6 @@ package child
 import (
 	"bufio"
 	"context"
-	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"strconv"
@@ -21,11 +19,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/clitest"
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
-	"github.com/latchkey-go/latchkey/internal/testing/testrun"
 )
-
-// patience bounds the wait for output on a terminal.
-const patience = 30 * time.Second
 
 // idle is shell code that does nothing until it is killed, and runs traps without delay.
 const idle = `while :; do sleep 0.02; done`
@@ -206,48 +200,6 @@ func TestDeadWatchdogIsReplaced(t *testing.T) {
 	require.False(t, runs(program))
 }
 
-// console is an interactive shell on a terminal, in which "run" is a runner.
-type console struct {
-	t      *testing.T
-	master *os.File
-	unread string
-}
-
-func newConsole(t *testing.T) *console {
-	t.Helper()
-	bash := testrun.Program(t, "bash") // for job control
-	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	require.NoError(t, err)
-	c := &console{t: t, master: os.NewFile(uintptr(fd), "ptmx")}
-	require.NoError(t, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
-	require.NoError(t, err)
-	slave, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	require.NoError(t, err)
-	defer slave.Close()
-	self, err := os.Executable()
-	require.NoError(t, err)
-	shell := exec.CommandContext(t.Context(), bash, "--norc", "--noediting", "-i")
-	shell.Env = []string{"PATH=/bin:/usr/bin", "PS1=ready>", "HISTFILE=", "run=" + self, runnerTTL + "=1h"}
-	shell.Stdin, shell.Stdout, shell.Stderr = slave, slave, slave
-	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	require.NoError(t, shell.Start())
-	t.Cleanup(func() { _, _ = c.master.Close(), shell.Wait() })
-	c.expect("ready>")
-	return c
-}
-
-func (c *console) expect(text string) {
-	c.t.Helper()
-	require.NoError(c.t, c.master.SetReadDeadline(time.Now().Add(patience)))
-	for buf := make([]byte, 4096); !strings.Contains(c.unread, text); {
-		n, err := c.master.Read(buf)
-		require.NoError(c.t, err, "waiting for %q after %q", text, c.unread)
-		c.unread += string(buf[:n])
-	}
-	_, c.unread, _ = strings.Cut(c.unread, text)
-}
-
 func TestTerminal(t *testing.T) {
 	t.Parallel()
 	// The quotes keep what is expected out of the terminal's echo of the command line.
@@ -283,12 +235,7 @@ func TestTerminal(t *testing.T) {
 		"reads from the background": {"set -b; " + asks + " &\n", "Stopped", "fg\na\n", "got a"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newConsole(t)
-			for i := 0; i < len(dialogue); i += 2 {
-				_, err := io.WriteString(c.master, dialogue[i])
-				require.NoError(t, err)
-				c.expect(dialogue[i+1])
-			}
+			clitest.NewTerminal(t, runnerTTL+"=1h").Play(dialogue...)
 		})
 	}
 }

@@ -133,7 +133,7 @@ func (g *Command) Run(ctx, held context.Context) (int, error) {
 	case r.lost != nil:
 		return r.stopped(held, r.lost)
 	case ctx.Err() == nil:
-		r.process.shareInterrupt()
+		r.process.shareInterrupt(g.Signals)
 	}
 	return code, err
 }

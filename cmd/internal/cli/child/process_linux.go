@@ -12,6 +12,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 // cldExited is the si_code of a child that has ended without a signal.
@@ -118,13 +120,14 @@ func (p *process) killAt(deadline time.Time) {
 
 // shareInterrupt passes a Ctrl-C that has ended the command on to our own group, which the terminal left out. A script
 // that runs latchkey thus ends as it would with any other program, and latchkey waits for nothing more.
-func (p *process) shareInterrupt() {
+func (p *process) shareInterrupt(own *cmdutil.Signals) {
 	state := p.cmd.ProcessState
 	if !p.hadTerminal || state == nil {
 		return
 	}
 	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signal() == unix.SIGINT {
 		_ = unix.Kill(0, unix.SIGINT) // cannot fail: this process is in the group
+		own.Stopping(unix.SIGINT)     // waits for it, so that this process does not exit first
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
 )
 
 // Init does nothing on this system, which has no watchdog.
@@ -65,4 +67,4 @@ func (*process) finish() bool { return true }
 
 func (*process) killAt(time.Time) {}
 
-func (*process) shareInterrupt() {}
+func (*process) shareInterrupt(*cmdutil.Signals) {}

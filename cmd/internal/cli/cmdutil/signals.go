@@ -15,6 +15,9 @@ import (
 // send SIGHUP right after SIGTERM.
 const repeatWindow = time.Second
 
+// deliveryTimeout bounds the wait for a signal to this process, which another thread may handle.
+const deliveryTimeout = 5 * time.Second
+
 // SignalBuffer is the capacity of a channel for signals. One that finds the channel full is dropped.
 const SignalBuffer = 16
 
@@ -182,13 +185,43 @@ func (s *Signals) deliver(r Received, wants func(*taker) bool) (taken bool) {
 // read at the start, because signal.Notify makes signal.Ignored false.
 var interruptWasIgnored = signal.Ignored(syscall.SIGINT)
 
+// DieIfInterrupted ends the process with SIGINT instead of the exit code, if it has a terminal and has received that
+// signal. A shell that gets Ctrl-C ends its script only if the program that it waits for dies of it.
+//
+// The leader of a process group shares Ctrl-C with no script, so it keeps a code other than 130.
+func (s *Signals) DieIfInterrupted(code int) {
+	if s == nil {
+		return
+	}
+	select {
+	case <-s.arrived[syscall.SIGINT]:
+	default:
+		return
+	}
+	keepsCode := leadsGroup() && code != Interrupted{syscall.SIGINT}.Code()
+	if hasTerminal() && canDieOf(syscall.SIGINT) && !keepsCode {
+		s.kill(syscall.SIGINT)
+	}
+}
+
+// canDieOf reports whether a stop signal that is not caught ends the process, and prints nothing.
+func canDieOf(number syscall.Signal) bool {
+	switch {
+	case os.Getpid() == 1: // the kernel spares the first process of a container
+		return false
+	case number == syscall.SIGINT:
+		return !interruptWasIgnored
+	default:
+		return number != syscall.SIGQUIT // Go would print all goroutines
+	}
+}
+
 // dieOf ends the process with the signal, or else with the code that shells report for it.
 func dieOf(number syscall.Signal) {
-	ignoredAfterReset := number == syscall.SIGINT && interruptWasIgnored
-	if !ignoredAfterReset && number != syscall.SIGQUIT { // for SIGQUIT, Go would print all goroutines
+	if canDieOf(number) {
 		signal.Reset(number)
 		if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(number) == nil {
-			return
+			<-time.After(deliveryTimeout)
 		}
 	}
 	os.Exit(Interrupted{number}.Code())

@@ -6,3 +6,7 @@ import "syscall"
 
 // UserSignals returns the signals whose meaning each program defines. This system has none.
 func UserSignals() []syscall.Signal { return nil }
+
+func hasTerminal() bool { return false }
+
+func leadsGroup() bool { return false }
