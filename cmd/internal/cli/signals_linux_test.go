@@ -67,7 +67,7 @@ var parents = []parent{
 	{conduct: wraps, name: "barrier enter", line: "barrier enter b --count=1 -- CHILD"},
 	{conduct: wraps, name: "counter next", line: "counter next c -- CHILD"},
 	{
-		conduct: conduct{stops: fourStops, passes: unchanged},
+		conduct: conduct{stops: noHangup, passes: unchanged},
 		name:    "service register", line: "service register s h:1 --drain=1ms -- CHILD", failure: "s.unhealthy/last",
 	},
 	{
@@ -236,6 +236,7 @@ var signalTargets = map[string]func(*trial, syscall.Signal){
 var everydayCells = []string{
 	"lock/SIGQUIT/twice/file", "lock/SIGTERM/twice/closed", "rwlock/SIGUSR1/twice/full", "semaphore/SIGINT/both/stalled",
 	"elect/SIGHUP/latchkey/closed", "barrier enter/SIGUSR2/child/file", "counter next/SIGHUP/both/full",
+	"service register/SIGHUP/both/file",
 	"service register/SIGQUIT/twice/stalled", "exec-watch/SIGHUP/latchkey/file", "elect/SIGUSR1/child/file",
 	"queue work/SIGTERM/twice/full", "queue work/SIGTERM/both/closed", "queue work/SIGQUIT/latchkey/stalled",
 	"topic work/SIGTERM/both/file", "topic work/SIGHUP/twice/closed", "topic work/SIGINT/child/full",
@@ -329,6 +330,21 @@ func TestReloadSignalDoesNotEndTheCampaign(t *testing.T) {
 	r.makeMortal()
 	r.must("del e/ --prefix")
 	r.started()
+	r.finishCommand()
+	require.Equal(t, cmdutil.ExitOK, r.exitCode())
+}
+
+func TestReloadSignalsLeaveTheInstanceUp(t *testing.T) {
+	t.Parallel()
+	r := startTrial(t, newShell(t).endpoints, parentNamed("service register"), outputStates["file"](t))
+	for _, s := range []syscall.Signal{unix.SIGHUP, unix.SIGHUP, unix.SIGUSR1, unix.SIGUSR2} {
+		r.signal(s)
+		require.Equal(t, unix.SignalName(s), r.nextEvent())
+		require.Contains(t, r.must("service list s"), ", up")
+	}
+	r.signal(unix.SIGTERM)
+	require.Equal(t, "SIGTERM", r.nextEvent())
+	require.Contains(t, r.must("service list s"), ", draining")
 	r.finishCommand()
 	require.Equal(t, cmdutil.ExitOK, r.exitCode())
 }

@@ -14,9 +14,11 @@ const (
 	// Main is a command that this process stands for. It gets every signal. Only SIGINT and SIGTERM also stop this
 	// process: the command may take SIGHUP for a reload, and SIGQUIT for a dump of its threads.
 	Main Role = iota
-	// Attached is a command that stops with this process. It gets the first stop signal when the context of Run ends.
-	// Until then it gets no other stop signal, unless that is urgent. It gets other signals at once.
+	// Attached is a command that stops with this process. It gets every signal, and each stop signal stops this process.
 	Attached
+	// Drained is a command that stops after a drain. It gets the first stop signal when the context of Run ends, and
+	// until then no other, unless that is urgent. As for Main, SIGHUP is a reload and does not stop this process.
+	Drained
 	// Task is a command that may finish while this process stops. It gets no signal. The first urgent stop signal
 	// stops it with its grace, and the next one kills it.
 	Task
@@ -30,6 +32,8 @@ func (r Role) passed() []syscall.Signal {
 	switch r {
 	case Main:
 		return append(cmdutil.UserSignals(), syscall.SIGHUP, syscall.SIGQUIT)
+	case Drained:
+		return append(cmdutil.UserSignals(), syscall.SIGHUP)
 	case Attached:
 		return cmdutil.UserSignals()
 	default:

@@ -7,10 +7,15 @@ import (
 	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
 
 // pollEvery is how often the lease is read, and the group is searched for processes that outlive the first one.
 const pollEvery = 50 * time.Millisecond
+
+// reorderWindow is by how much a signal can overtake an earlier one. systemd can send SIGHUP right after SIGTERM, and of
+// two pending signals the lower number arrives first.
+const reorderWindow = 100 * time.Millisecond
 
 // run is the state of one Command.Run, and belongs to its goroutine. A zero time means never.
 type run struct {
@@ -24,7 +29,6 @@ type run struct {
 	lost     error     // why the command may run no longer
 
 	forwarded []syscall.Signal // each signal that was passed on, once
-	repeated  syscall.Signal   // a stop signal but SIGHUP that came with the first, before that was passed on
 	hurried   bool             // an urgent stop signal has stopped a Task
 	leftovers bool             // processes that outlived the first one had to be stopped
 }
@@ -71,7 +75,7 @@ func (r *run) supervise(ctx, held context.Context) {
 				interrupted = own.Done()
 			}
 			if signaled { // after the check above, which would take a signal that follows this one for the same request
-				r.forward(r.stopSignal(stop.Signal))
+				r.forward(stop.Signal)
 			}
 		case s := <-r.signals:
 			r.receive(ctx, s)
@@ -87,13 +91,9 @@ func (r *run) supervise(ctx, held context.Context) {
 
 // receive acts on a signal as the command's role says.
 func (r *run) receive(ctx context.Context, s cmdutil.Received) {
-	repeatsStop := !s.Urgent && slices.Contains(cmdutil.StopSignals(), s.Signal)
 	switch {
-	case r.command.Role == Attached && repeatsStop && ctx.Err() == nil:
-		// It is part of the first request, which the command gets when ctx ends.
-		if s.Signal != syscall.SIGHUP {
-			r.repeated = s.Signal
-		}
+	case r.command.Role == Drained && ctx.Err() == nil && isPartOfStop(r.command.Signals.Context(), s):
+		// The command gets the first signal of the request when ctx ends.
 	case r.command.Role != Task:
 		r.forward(s.Signal)
 	case s.Urgent && r.hurried:
@@ -104,13 +104,13 @@ func (r *run) receive(ctx context.Context, s cmdutil.Received) {
 	}
 }
 
-// stopSignal returns the signal that stands for the first request. A SIGHUP that was sent after another stop signal can
-// arrive before it, and would only make some commands reload.
-func (r *run) stopSignal(first syscall.Signal) syscall.Signal {
-	if first == syscall.SIGHUP && r.repeated != 0 {
-		return r.repeated
+// isPartOfStop reports whether s belongs to the request that has ended ctx, or ends it within reorderWindow.
+func isPartOfStop(ctx context.Context, s cmdutil.Received) bool {
+	if s.Urgent || !slices.Contains(cmdutil.StopSignals(), s.Signal) {
+		return false
 	}
-	return first
+	backoff.Sleep(ctx, reorderWindow)
+	return ctx.Err() != nil
 }
 
 func (r *run) forward(s syscall.Signal) {

@@ -31,10 +31,11 @@ The registration comes back by itself after a loss of the connection, of the lea
 cut off, watchers see the instance as lost within one time to live. With --check, the instance is registered only
 while ADDR, which must then be HOST:PORT, accepts connections; standard error says why it does not.
 
-At SIGINT, SIGTERM, SIGHUP, SIGQUIT, and when the instance is drained (latchkey service drain), watchers are told first;
+At SIGINT, SIGTERM, SIGQUIT, and when the instance is drained (latchkey service drain), watchers are told first;
 after the time of --drain the command gets the signal, or SIGTERM. The instance is taken out of the service when it has
-ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. SIGUSR1 and SIGUSR2 are
-passed on at once. Without a command, the id is printed.
+ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. SIGHUP, SIGUSR1 and
+SIGUSR2 are passed on without a drain, so a command that reloads stays up. Without a command, the id is printed, and
+SIGHUP drains too.
 
 The command finds the id in LATCHKEY_SERVICE_ID. Clients of package recipes/discovery and of etcd's naming package find
 the instance.
@@ -204,7 +205,7 @@ func (a *app) runBeside(k *registrar, argv []string, o registerOptions) (int, er
 		return cmdutil.ExitOK, nil
 	}
 	g := child.NewCommand(a.App, argv, "LATCHKEY_SERVICE_ID="+o.id)
-	g.Role = child.Attached
+	g.Role = child.Drained
 	g.Grace = o.grace
 	code, err := g.Run(k.stop, k.held)
 	if errors.Is(err, child.ErrLost) {
