@@ -83,13 +83,19 @@ func (r *Renderer) Text(ctx context.Context) ([]byte, error) {
 	return v.text, v.err
 }
 
-// Once brings the file up to date.
+// Once brings the file up to date, or returns why it has not.
 func (r *Renderer) Once(ctx context.Context) error {
 	if err := r.recall(); err != nil {
 		return err
 	}
-	_, err := r.apply(ctx, r.render(ctx))
-	return err
+	v := r.render(ctx)
+	if _, err := r.apply(ctx, v); err != nil {
+		return err
+	}
+	if r.heldUntil.IsZero() || v.confirms(r.conf.Out) {
+		return nil
+	}
+	return fmt.Errorf("%s is not up to date: it is from before the cluster was replaced or restored; --keep-lost=0 renders it now", r.conf.Out)
 }
 
 // Run keeps the file up to date until ctx ends, or the cluster refuses the user. It reports other errors, and retries.
@@ -163,6 +169,10 @@ func (r *Renderer) apply(ctx context.Context, v *view) (changed bool, err error)
 	f.check = r.conf.Check
 	f.reload = r.conf.Reload
 	r.checkOrigin(ctx, v)
+	if !f.exists && !r.origin.Replaced.IsZero() && v.hasLost { // a new file gets no instances of the earlier cluster
+		clear(r.services)
+		*v = *r.render(ctx)
+	}
 	held := r.hold(v, f)
 	if v.err == nil || held {
 		if err := r.remember(ctx, f); err != nil { // first, so that a crash leaves no instance in the file alone

@@ -305,11 +305,56 @@ func TestNewClusterHoldsTheWholeFile(t *testing.T) {
 		recreate()
 		r.conf.Client = r.Client()
 		for range 2 {
-			require.NoError(t, New(r.conf).Once(t.Context()))
+			require.ErrorContains(t, New(r.conf).Once(t.Context()), "--keep-lost=0")
 			r.after(time.Minute)
 		}
 		require.NoError(t, New(r.conf).Once(t.Context()))
 		r.after(0, "default default")
+	})
+}
+
+func TestOnceSucceedsOnANewClusterOnlyIfTheFileIsCurrent(t *testing.T) {
+	inRig(t, allServices+`{{key "k"}}`, func(t *testing.T, r *rig) {
+		once := func() error { return New(r.conf).Once(t.Context()) }
+		recreate := func() {
+			r.other = fixture.Start(t).Client()
+			r.conf.Client = r.other
+		}
+		r.put("k", "old")
+		r.register("web/1", "a:1")
+		require.NoError(t, once())
+
+		recreate()
+		require.ErrorContains(t, once(), "is not up to date", "the key is missing")
+		r.put("k", "old")
+		require.ErrorContains(t, once(), "is not up to date", "the instance is the earlier cluster's")
+		r.register("web/1", "a:1")
+		require.NoError(t, once())
+		r.put("k", "new")
+		require.ErrorContains(t, once(), "is not up to date")
+		r.after(0, "web: a:1;old")
+
+		recreate()
+		r.put("k", "new")
+		require.NoError(t, os.Remove(r.conf.Out))
+		require.NoError(t, once())
+		r.after(0, "new")
+	})
+}
+
+func TestBrokenObjectKeepsTheFile(t *testing.T) {
+	inRig(t, `a={{(fields (key "k")).a}}`, func(t *testing.T, r *rig) {
+		r.put("k", `{"a":"old"}`)
+		r.run()
+		r.after(time.Second, "a=old")
+		for _, broken := range []string{`{"a":"secret",}`, "\ufeff\r\n {\"a\":", `{"a":1}{"a":2}`, "{\"a\":\"caf\xe9\"}"} {
+			r.put("k", broken)
+			r.after(time.Second)
+			require.ErrorContains(t, New(r.conf).Once(t.Context()), "is not JSON")
+		}
+		require.Zero(t, r.noted("secret"))
+		r.put("k", "\ufeff{\"a\":\"new\"}\r\n")
+		r.after(time.Second, "a=new")
 	})
 }
 

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,10 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/latchkey-go/latchkey/recipes/discovery"
 )
@@ -64,7 +69,7 @@ func splitAddress(addr string) (host string, port int, ok bool) {
 // fields returns the fields of a JSON object: strings as their text, null as nothing, and other values as JSON.
 func fields(object []byte) map[string]Value {
 	var encoded map[string]json.RawMessage
-	_ = json.Unmarshal(object, &encoded) // anything but an object has no fields
+	_ = json.Unmarshal(jsonText(object), &encoded) // anything but an object has no fields
 	values := make(map[string]Value, len(encoded))
 	for name, value := range encoded {
 		var text Value
@@ -74,6 +79,32 @@ func fields(object []byte) map[string]Value {
 		values[Value(name).String()] = text
 	}
 	return values
+}
+
+// checkedFields is fields, but refuses a broken object. Its error omits the value, which may have a password.
+func checkedFields(object []byte) (map[string]Value, error) {
+	text := jsonText(object)
+	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+		return fields(text), nil
+	}
+	if !utf8.Valid(text) {
+		return nil, errors.New("the value begins with { but is not JSON: store it as UTF-8")
+	}
+	var syntax *json.SyntaxError
+	if err := json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &syntax) {
+		line := 1 + bytes.Count(text[:syntax.Offset], []byte("\n"))
+		return nil, fmt.Errorf("the value begins with { but is not JSON: line %d: %w", line, err)
+	}
+	return fields(text), nil
+}
+
+// jsonText drops a value's byte order mark, and converts UTF-16 that has one to UTF-8.
+func jsonText(value []byte) []byte {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), value)
+	if err != nil {
+		return value
+	}
+	return text
 }
 
 // raw returns a Value as it was registered, and anything else as it prints.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"text/template"
@@ -41,7 +42,7 @@ func (d dependency) options() []client.WatchOption {
 
 func (d dependency) concerns(e client.Event) bool {
 	var instance struct{ Addr string }
-	return d.kind != newServices || json.Unmarshal(e.KV.Value, &instance) == nil && instance.Addr != ""
+	return d.kind != newServices || json.Unmarshal(jsonText(e.KV.Value), &instance) == nil && instance.Addr != ""
 }
 
 // view is one execution of the template: its functions, what they have read, and the result.
@@ -58,9 +59,10 @@ type view struct {
 	warnings  map[string]bool
 	due       time.Time // of the next rendering if nothing changes; zero for never
 
-	text   []byte
-	err    error
-	unread bool // err is a failure to read the cluster
+	text    []byte
+	hasLost bool // text has the last instances of a service that has none
+	err     error
+	unread  bool // err is a failure to read the cluster
 }
 
 func execute(ctx context.Context, conf *Config, services map[string]*lastSeen) *view {
@@ -91,6 +93,15 @@ func (v *view) equal(other *view) bool {
 	return bytes.Equal(v.text, other.text) && (v.err == nil) == (other.err == nil)
 }
 
+// confirms reports whether a file has what the template gives for the cluster as it is now.
+func (v *view) confirms(path string) bool {
+	if v.err != nil || v.hasLost {
+		return false
+	}
+	content, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(content, v.text)
+}
+
 func (v *view) renderAgainAt(t time.Time) {
 	if v.due.IsZero() || t.Before(v.due) {
 		v.due = t
@@ -104,7 +115,7 @@ func (v *view) funcs(ctx context.Context) template.FuncMap {
 		"services": func(prefix ...string) ([]Value, error) { return v.serviceNames(ctx, strings.Join(prefix, "")) },
 		"key":      func(key any, fallback ...string) (string, error) { return v.key(ctx, raw(key), fallback) },
 		"leader":   func(name any) (Value, error) { return v.leader(ctx, raw(name)) },
-		"fields":   func(object any) map[string]Value { return fields([]byte(raw(object))) },
+		"fields":   func(object any) (map[string]Value, error) { return checkedFields([]byte(raw(object))) },
 		"quote":    func(text any) (string, error) { return toJSON(raw(text)) },
 		"shquote":  func(text any) (string, error) { return shellQuote(raw(text)) },
 		"json":     toJSON,
@@ -159,6 +170,7 @@ func (v *view) kept(name string) []Instance {
 	}
 	v.warnings[fmt.Sprintf("service %q has no instance that is up; keeping its last ones for %v", name, v.conf.KeepLost)] = true
 	v.renderAgainAt(last.Lost.Add(v.conf.KeepLost))
+	v.hasLost = true
 	return last.Instances
 }
 

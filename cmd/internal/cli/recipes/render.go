@@ -26,7 +26,7 @@ const renderLong = `Write a file from a Go template, at the start and after each
   services [PREFIX]   the names of the services that have such instances
   key KEY [DEFAULT]   a key's value, as it is; without a default, the key must exist
   leader NAME         the value of an election's leader; empty while there is none
-  fields VALUE        the fields of a JSON object
+  fields VALUE        the fields of a JSON object; a value that begins with { must be valid JSON
   quote, json, raw    a value as a JSON string, as JSON, or unchanged
   shquote VALUE       a value as one word for a POSIX shell
 
@@ -72,7 +72,7 @@ func newRenderCommand(a *app) *cobra.Command {
 	f.StringVar(&flags.out, "out", "", "the `FILE` to write; - for standard output")
 	f.StringVar(&flags.check, "check", "", "shell `COMMAND` that must accept the new file, whose path replaces {} or else is appended")
 	f.DurationVar(&flags.keepLost, "keep-lost", 5*time.Minute, "how long a service without instances keeps its last ones, and a new or restored cluster changes nothing")
-	f.BoolVar(&flags.once, "once", false, "render once, and exit")
+	f.BoolVar(&flags.once, "once", false, "render once, and exit; the code is 0 only if the file is up to date")
 	return a.AddGlobals(c)
 }
 
