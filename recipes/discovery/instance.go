@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,9 +60,14 @@ type record struct {
 	Withdrawn bool `json:"withdrawn,omitempty"` // the instance cannot serve, and is about to delete its key
 }
 
+// unmarshalStored decodes the value of an instance's key. One that was stored from a file may have a byte order mark.
+func unmarshalStored(value []byte, into any) error {
+	return json.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), into)
+}
+
 func decodeRecord(value []byte) (record, error) {
 	var r record
-	err := json.Unmarshal(value, &r)
+	err := unmarshalStored(value, &r)
 	if err == nil && r.Addr == "" {
 		err = errors.New("record has no address")
 	}

@@ -33,7 +33,7 @@ func Drain(ctx context.Context, c *client.Client, service, id string) error {
 		}
 		// Whatever else is in the value stays.
 		fields := make(map[string]json.RawMessage)
-		if err := json.Unmarshal(kv.Value, &fields); err != nil {
+		if err := unmarshalStored(kv.Value, &fields); err != nil {
 			return &client.DecodeError{Key: key, Err: err}
 		}
 		if fields["state"], err = json.Marshal(Draining.String()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
@@ -67,5 +68,31 @@ func TestServiceListWithoutAName(t *testing.T) {
 			sh.must("", "put", key, `{"Addr":"a:1"}`)
 		}
 		require.Equal(t, "api/v2\n\"two\\nlines\"\nweb\n", sh.must("", "service", "list"))
+	})
+}
+
+func TestJSONMayHaveAByteOrderMark(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh := newShell(t)
+		const object = `{"Addr":"a:1"}`
+		render := func(text string) string { return sh.must(text, "render", "--template=-", "--out=-", "--once") }
+		for _, saved := range []encoding.Encoding{
+			unicode.UTF8BOM, unicode.UTF16(unicode.LittleEndian, unicode.UseBOM), unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
+		} {
+			value, err := saved.NewEncoder().String(object)
+			require.NoError(t, err)
+			sh.must(value, "put", "k", "-")
+			require.Equal(t, "a:1", render(`{{(fields (key "k")).Addr}}`), saved)
+		}
+
+		sh.must("\ufeff"+object, "put", "web/1", "-")
+		require.Equal(t, "a:1", render(`{{range services}}{{range service .}}{{.Addr}}{{end}}{{end}}`))
+		sh.must("", "service", "drain", "web", "1")
+		require.Contains(t, sh.must("", "service", "list", "web"), "draining")
+
+		meta, err := new(cmdutil.App).TextValue(t.Context(), "\ufeff"+object)
+		require.NoError(t, err)
+		require.Equal(t, object, meta)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 
 	"golang.org/x/text/encoding/unicode"
 )
@@ -94,11 +95,11 @@ func (a *App) Payload(ctx context.Context, arg, noun string) ([]byte, error) {
 }
 
 // TextValue is Value for text such as a number or JSON. It decodes the standard input as ReadLines does, and drops the
-// white space around it.
+// white space around it. An argument loses only its byte order mark, as from "$(cat FILE)".
 func (a *App) TextValue(ctx context.Context, arg string) (string, error) {
 	value, err := a.Value(ctx, arg)
 	if err != nil || arg != StdinArg {
-		return arg, err
+		return strings.TrimPrefix(arg, byteOrderMark), err
 	}
 	var text []byte
 	for line, err := range ReadLines(bytes.NewReader(value), ValueBytesMax) {
