@@ -355,6 +355,9 @@ func TestBrokenObjectKeepsTheFile(t *testing.T) {
 		require.Zero(t, r.noted("secret"))
 		r.put("k", "\ufeff{\"a\":\"new\"}\r\n")
 		r.after(time.Second, "a=new")
+		r.put("k", "// a comment\n{}")
+		r.after(time.Second, "a=")
+		require.Equal(t, 1, r.noted("does not begin with {"))
 	})
 }
 

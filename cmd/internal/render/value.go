@@ -81,10 +81,14 @@ func fields(object []byte) map[string]Value {
 	return values
 }
 
-// checkedFields is fields, but refuses a broken object. Its error omits the value, which may have a password.
-func checkedFields(object []byte) (map[string]Value, error) {
+// checkedFields is fields, but refuses a broken object and warns of other text. It never prints the value, which may
+// have a password.
+func (v *view) checkedFields(object []byte) (map[string]Value, error) {
 	text := jsonText(object)
-	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+	if trimmed := bytes.TrimSpace(text); !bytes.HasPrefix(trimmed, []byte("{")) {
+		if len(trimmed) > 0 {
+			v.warnings["fields got a value that does not begin with {, so all its fields are empty"] = true
+		}
 		return fields(text), nil
 	}
 	if !utf8.Valid(text) {

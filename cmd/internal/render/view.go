@@ -115,7 +115,7 @@ func (v *view) funcs(ctx context.Context) template.FuncMap {
 		"services": func(prefix ...string) ([]Value, error) { return v.serviceNames(ctx, strings.Join(prefix, "")) },
 		"key":      func(key any, fallback ...string) (string, error) { return v.key(ctx, raw(key), fallback) },
 		"leader":   func(name any) (Value, error) { return v.leader(ctx, raw(name)) },
-		"fields":   func(object any) (map[string]Value, error) { return checkedFields([]byte(raw(object))) },
+		"fields":   func(object any) (map[string]Value, error) { return v.checkedFields([]byte(raw(object))) },
 		"quote":    func(text any) (string, error) { return toJSON(raw(text)) },
 		"shquote":  func(text any) (string, error) { return shellQuote(raw(text)) },
 		"json":     toJSON,
