@@ -53,6 +53,7 @@
 //   - The response to Publish is lost: the request is resent and applied once. If the context ends first, the error is
 //     [client.ErrUncertain].
 //   - A message of a [Publisher] fails: that is logged, its [Pending] has the error, and the next Flush or Close reports it.
+//     Flush repeats the error until a later commit succeeds.
 //   - A consumer's context ends: a subscription yields the context's error and stores its durable cursor. A group
 //     member drains, and each partition moves when its handlers have returned, or after [WithDrainTimeout].
 //   - A subscriber is slow: it reads from the store. [WithSlow] makes it drop messages or end with [ErrSlow] instead.

@@ -199,6 +199,27 @@ func TestFlushAndCloseReportALostMessageOnce(t *testing.T) {
 	})
 }
 
+func TestFlushRepeatsAFailureUntilACommitSucceeds(t *testing.T) {
+	t.Parallel()
+	inGroupBubble(t, 1, func(r *groupRig) {
+		from := r.process()
+		p := r.open(from.Client).Publisher(pubsub.DeliverTimeout(time.Second))
+		send := func() error {
+			_, err := p.Publish(r.Context(), "v", pubsub.DedupID("id"))
+			require.NoError(r, err)
+			return p.Flush(r.Context())
+		}
+		for _, outcome := range []string{"stored", "duplicate"} {
+			from.cut(3 * time.Second)
+			require.Error(r, send())
+			r.cluster.Elapse(10 * time.Second)
+			require.ErrorContains(r, p.Flush(r.Context()), "1 of the accepted messages failed")
+			require.NoError(r, send(), outcome)
+		}
+		require.NoError(r, p.Close(r.Context()))
+	})
+}
+
 func TestManyOpensLeaveNoMoreThanOne(t *testing.T) {
 	t.Parallel()
 	inGroupBubble(t, 4, func(r *groupRig) {

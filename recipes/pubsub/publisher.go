@@ -87,9 +87,12 @@ func (p *Publisher[T]) Publish(ctx context.Context, v T, opts ...PublishOption) 
 	return accepted, nil
 }
 
-// Flush waits until all messages submitted before it have committed or failed. It returns an error if a message has
-// failed since the last Flush, other than with [ErrDuplicate]; each Pending has its own outcome. If ctx ends first, the
-// messages may still be published, and the error is ctx's and [client.ErrUncertain]. It is a wait.
+// Flush waits until all messages submitted before it have committed or failed. If ctx ends first, the messages may still
+// be published, and the error is ctx's and [client.ErrUncertain]. It is a wait.
+//
+// It returns an error if a message has failed since the last Flush, other than with [ErrDuplicate], and repeats that error
+// until a later commit succeeds. The result is that of the whole Publisher: where goroutines share one, only a message's
+// [Pending] has its outcome.
 func (p *Publisher[T]) Flush(ctx context.Context) error {
 	return p.topic.wrap("flush", p.inner.Flush(ctx))
 }

@@ -104,9 +104,12 @@ func (d *Pending) ready() bool {
 	}
 }
 
-// Flush sends the waiting jobs, and waits until every job submitted before it is durable or has failed. It returns
-// an error if a job has failed since the last Flush, other than with [ErrDuplicate]; each Pending has its own outcome. If
-// ctx ends first, the jobs may still be enqueued, and the error is [client.ErrUncertain]. It is a wait.
+// Flush sends the waiting jobs, and waits until every job submitted before it is durable or has failed. If ctx ends
+// first, the jobs may still be enqueued, and the error is [client.ErrUncertain]. It is a wait.
+//
+// It returns an error if a job has failed since the last Flush, other than with [ErrDuplicate], and repeats that error
+// until a later commit succeeds. The result is that of the whole Producer: where goroutines share one, only a job's
+// Pending has its outcome.
 func (p *Producer[T]) Flush(ctx context.Context) error {
 	if err := p.packer.Flush(ctx); err != nil {
 		return fmt.Errorf("flush producer for %q: %w", p.q.name, err)
@@ -114,10 +117,12 @@ func (p *Producer[T]) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Close rejects further jobs, and then is Flush. It is a wait.
+// Close rejects further jobs, and then is Flush. A second Close does not repeat an error. It is a wait.
 func (p *Producer[T]) Close(ctx context.Context) error {
-	p.packer.Close()
-	return p.Flush(ctx)
+	if err := p.packer.Close(ctx); err != nil {
+		return fmt.Errorf("flush producer for %q: %w", p.q.name, err)
+	}
+	return nil
 }
 
 // EnqueueSeq enqueues a sequence of items, packed as by a [Producer]. For each item, in order, it yields the ID once

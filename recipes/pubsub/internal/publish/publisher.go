@@ -89,8 +89,7 @@ func (p *Publisher) Add(ctx context.Context, d *Draft, m *Pending) error {
 	return err
 }
 
-// Flush waits until the messages that were accepted before it have an outcome, or ctx ends. It reports those that were
-// lost since the last Flush.
+// Flush waits until the messages that were accepted before it have an outcome, or ctx ends. It reports the losses.
 func (p *Publisher) Flush(ctx context.Context) error {
 	return p.losses.Report("messages", func() error {
 		if err := p.wait(ctx); err != nil {
@@ -117,7 +116,7 @@ func (p *Publisher) Close(ctx context.Context) error {
 	}
 	gaveUp := p.wait(ctx)
 	p.abort(store.ErrClosed)
-	err := p.Flush(context.WithoutCancel(ctx))
+	err := p.losses.Close("messages", func() error { return p.wait(context.WithoutCancel(ctx)) })
 	p.writer.conf.Trimmer.Wait(ctx) // the process may be about to exit
 	if err != nil && gaveUp != nil {
 		return fmt.Errorf("%w: %w", gaveUp, err)
@@ -155,7 +154,9 @@ func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*
 			err = fmt.Errorf("%w: %w", store.ErrClosed, err)
 		}
 	}
-	if err != nil && !errors.Is(err, store.ErrDuplicate) {
+	if err == nil || errors.Is(err, store.ErrDuplicate) {
+		p.losses.Succeeded()
+	} else {
 		p.losses.Add(len(batch), err)
 		log := store.Recipe.For(w.client, w.conf.Topic.Name).Log
 		log.Warn("publisher has given up on messages", "count", len(batch), "error", report.Text(err))

@@ -108,21 +108,25 @@ func (p *Packer) Send(ctx context.Context, job *Job, outcome *Outcome) (err erro
 // Hurry ends the lingering of the accepted jobs.
 func (p *Packer) Hurry() { p.packed.Hurry() }
 
-// Flush waits until the accepted jobs have their outcomes, and reports those that were lost since the last Flush.
+// Flush waits until the accepted jobs have their outcomes, and reports the losses.
 func (p *Packer) Flush(ctx context.Context) error {
-	return p.losses.Report("jobs", func() error {
-		p.Hurry()
-		if cmp.Or(p.single.Flush(ctx), p.packed.Flush(ctx)) != nil {
-			return fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, p.enqueuer.store.Client))
-		}
-		return nil
-	})
+	return p.losses.Report("jobs", func() error { return p.wait(ctx) })
 }
 
-// Close refuses further jobs.
-func (p *Packer) Close() {
+// Close refuses further jobs and flushes.
+func (p *Packer) Close(ctx context.Context) error {
 	p.single.Close()
 	p.packed.Close()
+	return p.losses.Close("jobs", func() error { return p.wait(ctx) })
+}
+
+// wait sends the accepted jobs, and waits until they have their outcomes.
+func (p *Packer) wait(ctx context.Context) error {
+	p.Hurry()
+	if cmp.Or(p.single.Flush(ctx), p.packed.Flush(ctx)) != nil {
+		return fmt.Errorf("%w: %w", client.ErrUncertain, retry.GaveUp(ctx, p.enqueuer.store.Client))
+	}
+	return nil
 }
 
 // cut returns about as many jobs as one transaction can carry. Those that would only begin a chunk wait for more.
@@ -233,7 +237,9 @@ func (p *Packer) complete(items []*item, res result) (again []*item) {
 			}
 			err = p.enqueuer.duplicate(holders)
 		}
-		if err != nil && !errors.Is(err, ErrDuplicate) {
+		if err == nil || errors.Is(err, ErrDuplicate) {
+			p.losses.Succeeded()
+		} else {
 			p.losses.Add(len(it.members), err)
 			p.enqueuer.store.Log.Warn("jobs that a Producer had accepted have failed", "count", len(it.members), "error", report.Text(err))
 		}
