@@ -131,6 +131,9 @@ func (t *Topic[T]) deliver(in *group.Message) (*Msg[T], error) {
 
 // Seek moves the group to a start position, and creates the group if necessary. Members follow shortly. Messages that
 // they are handling at the time may be handled again. Errors include [ErrName] and [ErrNoTopic]. It is a request.
+//
+// A message that was redriven is delivered once: where it was published, or if that is trimmed or before the start
+// position, where it was redriven.
 func (g Group[T]) Seek(ctx context.Context, to Start) error {
 	return g.do("seek ", func() error {
 		t, err := g.topic.handle.Refresh(ctx)

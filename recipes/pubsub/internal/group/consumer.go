@@ -201,6 +201,10 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 		c.resize(c.member.BatchMax / 2)
 	}
 	for b, err := range c.member.topic.Read(c.reading, c.partition, from.Position()) {
+		var placement store.Placement
+		if err == nil {
+			placement, err = c.member.placementFor(c.reading, b.Messages)
+		}
 		if c.reading.Err() != nil {
 			break
 		}
@@ -212,7 +216,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			if i+1 == len(b.Messages) || b.Messages[i+1].Offset.Revision != m.Offset.Revision {
 				d.next.Revision, d.next.From = m.Offset.Revision, b.Position.From
 			}
-			skip := from.Handled(m.Offset) || !m.For(c.member.Name)
+			skip := from.Handled(m.Offset) || !m.For(c.member.Name) || placement.Replays(m.FailedAt(), m.Offset.Revision)
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
 				d.suspect, suspects = true, suspects-1
 			}

@@ -2,9 +2,7 @@ package group
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"time"
 	"unicode/utf8"
@@ -49,8 +47,10 @@ func newLetter(m *store.Message, attempts int, cause error) Letter {
 	}
 	if origin, err := store.ParseOffset(m.Header[store.HeaderOrigin]); err == nil && m.Header[store.HeaderGroup] != "" {
 		l.Offset = origin
+		l.Header = maps.Clone(m.Header)
+		l.Header[store.HeaderPrevious] = m.Offset.String()
 	}
-	texts := &store.Message{Key: m.Key, Header: m.Header}
+	texts := &store.Message{Key: m.Key, Header: l.Header}
 	exact := utf8.ValidString(m.Key)
 	for name, value := range m.Header {
 		exact = exact && utf8.ValidString(name) && utf8.ValidString(value)
@@ -105,36 +105,4 @@ func (c *consumer) bury(d *delivery, cause error) {
 	}
 	c.member.log.Warn("message became a dead letter", "offset", l.Offset, "attempts", l.Attempts, "error", report.Text(cause))
 	c.doneByCommit(d)
-}
-
-// errGone means that a dead letter was redriven or deleted meanwhile.
-var errGone = errors.New("dead letter is gone")
-
-// Redrive deletes a group's dead letter, which is identified by its key and create revision, and passes its message to
-// publish in the same transaction. It does nothing if the letter is gone.
-func Redrive(ctx context.Context, c *client.Client, group string, letter client.KV, publish func(*client.Tx, *store.Message) error) error {
-	err := c.Update(ctx, func(tx *client.Tx) error {
-		kv, err := tx.In(c).Get(letter.Key)
-		if errors.Is(err, client.ErrNotFound) || err == nil && kv.CreateRevision != letter.CreateRevision {
-			return errGone
-		}
-		if err != nil {
-			return err
-		}
-		_, m := ParseLetter(kv.Value)
-		if m.Damaged != nil {
-			return m.Damaged
-		}
-		header := make(map[string]string)
-		maps.Copy(header, m.Header)
-		header[store.HeaderGroup] = group
-		header[store.HeaderOrigin] = m.Offset.String()
-		header[store.HeaderUID] = m.UID.String()
-		tx.In(c).Delete(letter.Key)
-		return publish(tx, &store.Message{Key: m.Key, Header: header, Payload: m.Payload})
-	}, client.ExactlyOnce())
-	if errors.Is(err, errGone) {
-		return nil
-	}
-	return err
 }

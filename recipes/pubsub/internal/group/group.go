@@ -129,7 +129,7 @@ func place(ctx context.Context, t *store.Topic, keys store.GroupKeys, start stor
 	cur := p.Cursor()
 	cur.Owner = uuid.NewString()
 	cur.Succeeded = time.Now().UnixMilli()
-	ops := []client.Op{client.OpPut(keys.Name, []byte("{}"))}
+	ops := []client.Op{client.OpPut(keys.Name, p.Placement().Encode())}
 	for i := range t.Partitions {
 		ops = append(ops, client.OpPut(keys.Cursor(i), cur.Encode()))
 	}

@@ -67,7 +67,7 @@ func ParseCursor(value []byte) (c Cursor, _ error) {
 func (c Cursor) Encode() []byte { return encode(c) }
 
 // encode returns the JSON of a stored value, none of which has a field that can fail to encode.
-func encode[V Cursor | Settings | History | Counted | Loss](v V) []byte {
+func encode[V Cursor | Settings | History | Counted | Loss | Placement](v V) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("pubsub: encode %T: %v", v, err))

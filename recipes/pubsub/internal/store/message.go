@@ -66,6 +66,8 @@ const (
 	HeaderGroup = "latchkey-group"
 	// HeaderOrigin is the offset at which a redriven message was first published.
 	HeaderOrigin = "latchkey-origin"
+	// HeaderPrevious is the offset of the last copy of a message that has failed again after a redrive.
+	HeaderPrevious = "latchkey-previous"
 	// HeaderUID is the UID with which a redriven message was first published.
 	HeaderUID = "latchkey-uid"
 	// HeaderTimeout is the message's handler timeout in milliseconds.
@@ -108,6 +110,7 @@ func (m *Message) PublicHeader() map[string]string {
 	h := maps.Clone(m.Header)
 	delete(h, HeaderGroup)
 	delete(h, HeaderOrigin)
+	delete(h, HeaderPrevious)
 	delete(h, HeaderUID)
 	delete(h, HeaderTimeout)
 	if len(h) == 0 {
@@ -120,6 +123,19 @@ func (m *Message) PublicHeader() map[string]string {
 func (m *Message) For(group string) bool {
 	only, redriven := m.Header[HeaderGroup]
 	return !redriven || only == group
+}
+
+// FailedAt returns the offset at which a redriven message has last failed. It is zero for other messages.
+func (m *Message) FailedAt() (last Offset) {
+	if m.Header[HeaderGroup] == "" {
+		return Offset{}
+	}
+	for _, name := range []string{HeaderOrigin, HeaderPrevious} {
+		if o, err := ParseOffset(m.Header[name]); err == nil && o.Compare(last) > 0 {
+			last = o
+		}
+	}
+	return last
 }
 
 // Timeout returns the message's own handler timeout, or else the one given.

@@ -74,11 +74,22 @@ type Place struct {
 	After    Offset
 	Since    int64 // Unix milliseconds; applies until the first message that is as young
 	Live     bool  // the place is at or near the end of the topic
+
+	trimmed client.Revision // up to which the topic had no messages left
 }
 
 // Cursor returns a cursor that begins at the place.
 func (p Place) Cursor() Cursor {
 	return Cursor{Revision: p.Position.Revision, From: p.Position.From, After: p.After}
+}
+
+// Placement returns the placement of a group that begins at the place.
+func (p Place) Placement() Placement {
+	after := EndOf(max(p.Position.Revision, p.trimmed))
+	if p.After.Compare(after) > 0 {
+		after = p.After
+	}
+	return Placement{After: &after}
 }
 
 // Resolve finds the place that a start means.
@@ -87,6 +98,13 @@ func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 	if err != nil {
 		return Place{}, err
 	}
+	place, err := t.locate(ctx, &state, s)
+	place.trimmed = state.History.Trimmed.Until
+	return place, err
+}
+
+// locate is Resolve for a known state.
+func (t *Topic) locate(ctx context.Context, state *State, s Start) (Place, error) {
 	h := &state.History
 	switch s.Kind {
 	case Earliest:
