@@ -45,8 +45,8 @@
 // Not guaranteed:
 //   - Exactly-once effects outside the store.
 //   - Any order between publishers other than the commit order.
-//   - That a subscription without a durable name is told about messages that were trimmed before it reached them.
-//     Subscribe logs a warning if it finds that while it catches up.
+//   - A count of the trimmed messages for a reader without a stored cursor. Every reader logs a warning when it begins or
+//     resumes at a position that is trimmed.
 //
 // # Failure handling
 //

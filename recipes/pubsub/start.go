@@ -19,7 +19,7 @@ func Latest() Start { return Start{store.Start{Kind: store.Latest}} }
 // Earliest begins with the oldest message that is kept.
 func Earliest() Start { return Start{store.Start{Kind: store.Earliest}} }
 
-// After starts after an offset, or at the oldest retained message if that is newer.
+// After starts after an offset, or at the oldest retained message if that is newer, which is logged.
 func After(o Offset) Start { return Start{store.Start{Kind: store.After, Offset: store.Offset(o)}} }
 
 // Since starts at the first message published at or after t, by the publishers' clocks.

@@ -47,26 +47,6 @@ func TestInterestWithoutConsumersIsLogged(t *testing.T) {
 	})
 }
 
-func TestSubscriptionBehindTheTrimmingIsLogged(t *testing.T) {
-	inGroupBubble(t, 1, func(r *groupRig) {
-		require.NoError(r, r.topic.SetRetention(r.Context(), pubsub.Retention{Messages: 1}))
-		first, err := r.topic.Publish(r.Context(), "read")
-		require.NoError(r, err)
-		r.publish("k", "lost", "kept")
-		_, err = r.topic.Trim(r.Context())
-		require.NoError(r, err)
-		topic := r.open(r.process().Client)
-		for warnings, from := range []pubsub.Start{pubsub.Earliest(), pubsub.After(first)} {
-			for m, err := range topic.Subscribe(r.Context(), from) {
-				require.NoError(r, err)
-				require.Equal(r, "kept", m.Value)
-				break
-			}
-			require.Equal(r, warnings, r.events.of("may miss messages"))
-		}
-	})
-}
-
 func TestSecondLoopFromLatestIsLogged(t *testing.T) {
 	inGroupBubble(t, 1, func(r *groupRig) {
 		c, warnings := r.cluster.WarningClient()

@@ -1,6 +1,7 @@
 package sequence
 
 import (
+	"context"
 	"errors"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -31,6 +32,9 @@ type Log struct {
 	// and returns the lane; that is added to the reader's lanes. An empty one means
 	// that the key is none of the log's entries.
 	Found func(key string) (lane string)
+	// BeforeScan, if it is set, is called when a reader continues after a revision by
+	// reading the stored keys. Only then can it miss entries that have been deleted.
+	BeforeScan func(ctx context.Context, after client.Revision) error
 }
 
 // Create returns the operation that makes the log, with a floor below all ids.

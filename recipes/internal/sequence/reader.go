@@ -176,6 +176,11 @@ func (r *reading) stored() error {
 
 // catchUp reads the log as it was when the floor was read.
 func (r *reading) catchUp(f floor) error {
+	if r.log.BeforeScan != nil && r.at.Revision > 0 {
+		if err := r.log.BeforeScan(r.ctx, r.at.Revision); err != nil {
+			return err
+		}
+	}
 	s := newScan(len(r.log.Lanes), r.at.From, f.now)
 	late := backlog{limitBytes: r.backlogBytes}
 	seen := r.at.Revision

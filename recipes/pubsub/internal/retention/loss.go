@@ -109,12 +109,12 @@ func (t topicStore) addLoss(ctx context.Context, p *store.Progress, n int64, unt
 
 // reportLoss reports n lost messages. Both the trimmer and the consumer see a loss; seenBy keeps their counts apart.
 func (t topicStore) reportLoss(set hooks.Set, seenBy string, p *store.Progress, n int64) {
-	kind, text := "group", "messages were trimmed before they were handled; raise the retention or consume faster"
+	kind, text := "group", store.TrimmedWarning
 	if p.Durable {
 		kind = "durable"
 	}
 	if p.Loss.Unknown {
-		text = "an unknown number of messages, at least the total, may have been trimmed before they were handled"
+		text = store.MaybeTrimmedWarning
 	}
 	log := store.Recipe.For(t.Client, t.Name).Log.With(kind, p.Name, "seen_by", seenBy)
 	drop := hooks.Drop{Recipe: hooks.Topic, Name: t.Name, Group: p.Name, Reason: hooks.Trimmed, Count: n}

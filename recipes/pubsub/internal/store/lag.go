@@ -40,7 +40,11 @@ func (t *Topic) CountMove(ctx context.Context, c Consumer, to Start) (forward, b
 	if err != nil {
 		return 0, 0, err
 	}
-	place, err := t.Resolve(ctx, to)
+	state, err := t.State(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	place, err := t.locate(ctx, &state, to)
 	if err != nil {
 		return 0, 0, err
 	}

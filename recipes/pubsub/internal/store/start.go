@@ -92,18 +92,19 @@ func (p Place) Placement() Placement {
 	return Placement{After: &after}
 }
 
-// Resolve finds the place that a start means.
+// Resolve finds the place that a start means, and logs a start that is trimmed.
 func (t *Topic) Resolve(ctx context.Context, s Start) (Place, error) {
 	state, err := t.State(ctx)
 	if err != nil {
 		return Place{}, err
 	}
+	t.warnIfTrimmed(s, state.History.Trimmed)
 	place, err := t.locate(ctx, &state, s)
 	place.trimmed = state.History.Trimmed.Until
 	return place, err
 }
 
-// locate is Resolve for a known state.
+// locate finds the place that a start means in a state.
 func (t *Topic) locate(ctx context.Context, state *State, s Start) (Place, error) {
 	h := &state.History
 	switch s.Kind {

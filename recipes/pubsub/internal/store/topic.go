@@ -100,7 +100,7 @@ func (t *Topic) Read(ctx context.Context, p int, from sequence.Position) iter.Se
 				return
 			}
 		}
-		for b, err := range t.own(sequence.NewReader(t.Client, t.log(p)).Read(ctx, from)) {
+		for b, err := range t.own(sequence.NewReader(t.Client, t.checked(p)).Read(ctx, from)) {
 			messages := DecodeBatch(b.Entries)
 			if p != AllPartitions {
 				for _, m := range messages {
@@ -166,7 +166,7 @@ func (t *Topic) Scan(ctx context.Context, from Start, each func(*Message) bool) 
 	if err != nil {
 		return err
 	}
-	for b, err := range t.own(sequence.NewReader(t.Client, t.Log).Scan(ctx, at)) {
+	for b, err := range t.own(sequence.NewReader(t.Client, t.checked(AllPartitions)).Scan(ctx, at)) {
 		if err != nil {
 			return err
 		}

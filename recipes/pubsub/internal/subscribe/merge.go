@@ -100,6 +100,14 @@ func (m *Merge) begin(ctx context.Context, topics []*store.Topic, listed client.
 // read continues from where the loop is.
 func (m *Merge) read(ctx context.Context, topics []*store.Topic, listed client.Revision, epoch uint64) error {
 	l := sequence.Log{Under: store.Root + m.Prefix, Now: listed, Found: m.found}
+	l.BeforeScan = func(ctx context.Context, after client.Revision) error {
+		for _, t := range topics {
+			if err := t.CheckTrimmed(ctx, after); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 	m.lanes = nil
 	for _, t := range topics {
 		for p, prefix := range t.Log.Lanes {

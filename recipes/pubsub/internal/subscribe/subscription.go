@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	"github.com/latchkey-go/latchkey/internal/backoff"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
 )
-
-// trimmedPause is the least time between two checks whether trimming has passed a subscription.
-const trimmedPause = time.Second
 
 // Config configures a Source. All fields are required.
 type Config struct {
@@ -84,7 +80,6 @@ type subscription struct {
 	durable *Cursor // nil without a durable name
 	at      store.Place
 	missed  uint64
-	checked time.Time // by warnIfTrimmed
 }
 
 // Run yields messages until yield returns false, which is no error.
@@ -188,7 +183,6 @@ func (s *subscription) run() error {
 
 // catchUp reads from the store until the feed can take over.
 func (s *subscription) catchUp() error {
-	s.warnIfTrimmed()
 	for b, err := range s.feed.topic.Read(s.ctx, store.AllPartitions, s.at.Position) {
 		if err != nil {
 			return err
@@ -199,22 +193,8 @@ func (s *subscription) catchUp() error {
 		if b.Live && s.feed.has(b.Position) {
 			return nil
 		}
-		s.warnIfTrimmed()
 	}
 	return errStopped
-}
-
-// warnIfTrimmed logs that trimming has passed a subscription that is behind. The losses of a durable one are counted instead.
-func (s *subscription) warnIfTrimmed() {
-	if s.durable != nil || s.at.After == (store.Offset{}) || time.Since(s.checked) < trimmedPause {
-		return
-	}
-	s.checked = time.Now()
-	t := s.feed.topic
-	state, err := t.State(s.ctx)
-	if err == nil && state.History.Trimmed.Until > s.at.After.Revision { // the next read reports an error
-		store.Recipe.For(t.Client, t.Name).Log.Warn("topic is trimmed beyond a subscription, which may miss messages; raise the retention or read faster", "after", s.at.After)
-	}
 }
 
 // follow yields what the feed has and gets, and then leaves it.

@@ -1,0 +1,56 @@
+package store
+
+import (
+	"context"
+	"errors"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/forever"
+	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
+)
+
+// The warnings of every kind of reader about the messages that it has lost to trimming.
+const (
+	// TrimmedWarning is for messages that were counted, which needs a stored cursor.
+	TrimmedWarning = "messages were trimmed before they were handled; raise the retention or consume faster"
+	// MaybeTrimmedWarning is for a reader whose position is before the start of the topic.
+	MaybeTrimmedWarning = "messages may have been trimmed before they were handled; raise the retention or consume faster"
+)
+
+// precedes reports whether a start asks for a part of the topic that is trimmed. A zero offset or time asks for what is left.
+func (s Start) precedes(trimmed Segment) bool {
+	if s.Kind == Since {
+		return !s.Time.IsZero() && trimmed.Until > 0 && forever.CapTime(s.Time).UnixMilli() < trimmed.At
+	}
+	return s.Offset.Revision > 0 && s.Offset.Revision < trimmed.Until
+}
+
+// warnIfTrimmed logs that a reader begins or resumes in the trimmed part of the topic.
+func (t *Topic) warnIfTrimmed(from Start, trimmed Segment) {
+	if from.precedes(trimmed) {
+		Recipe.For(t.Client, t.Name).Log.Warn(MaybeTrimmedWarning, "from", from.String(), "trimmed_until", trimmed.Until)
+	}
+}
+
+// CheckTrimmed logs if trimming has passed a reader that has read up to a revision. It is for sequence.Log.BeforeScan.
+func (t *Topic) CheckTrimmed(ctx context.Context, after client.Revision) error {
+	state, err := t.State(ctx)
+	if errors.Is(err, ErrNoTopic) { // the reader finds that out by itself
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	t.warnIfTrimmed(Start{Kind: After, Offset: EndOf(after)}, state.History.Trimmed)
+	return nil
+}
+
+// checked returns the log of a partition for a reader of messages. Only groups read single partitions, and their losses
+// are counted by the process that trims.
+func (t *Topic) checked(p int) sequence.Log {
+	l := t.log(p)
+	if p == AllPartitions {
+		l.BeforeScan = t.CheckTrimmed
+	}
+	return l
+}
