@@ -318,6 +318,24 @@ func TestFlushReportsALostJobOnce(t *testing.T) {
 	})
 }
 
+func TestFlushRepeatsAFailureUntilACommitSucceeds(t *testing.T) {
+	t.Parallel()
+	withRig(t, func(t *testing.T, r *rig) {
+		ctx, p := t.Context(), r.open()
+		producer, err := p.reopen(queue.MustExist()).Producer()
+		require.NoError(t, err)
+		require.NoError(t, queue.Delete(ctx, p.client, "q"))
+		require.NoError(t, errorOf(producer.Send(ctx, "lost")))
+		for range 2 {
+			require.ErrorIs(t, producer.Flush(ctx), queue.ErrNoQueue)
+		}
+		p.enqueue("creates the queue again")
+		require.NoError(t, errorOf(producer.Send(ctx, "stored")))
+		require.NoError(t, producer.Flush(ctx))
+		require.NoError(t, producer.Close(ctx))
+	})
+}
+
 func TestLargeJobsAreListedAndPurgedInSmallPages(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
