@@ -6,6 +6,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +19,8 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/sequence"
 	"github.com/latchkey-go/latchkey/recipes/pubsub"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
+	"github.com/latchkey-go/latchkey/server"
+	"github.com/latchkey-go/latchkey/tests/fixture"
 )
 
 type textMessages = iter.Seq2[*pubsub.Msg[string], error]
@@ -217,6 +220,38 @@ func TestFlushRepeatsAFailureUntilACommitSucceeds(t *testing.T) {
 			require.NoError(r, send(), outcome)
 		}
 		require.NoError(r, p.Close(r.Context()))
+	})
+}
+
+func TestPublisherStoresThePartOfABatchThatFits(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		member := fixture.Start(t, func(c *server.Config) { c.QuotaBytes = 4 << 20 })
+		topic, err := pubsub.Open[string](ctx, member.Client(), "t", pubsub.Unlimited())
+		require.NoError(t, err)
+		p := topic.Publisher()
+		value := strings.Repeat("x", 32<<10)
+		pending := make([]*pubsub.Pending, 160)
+		for i := range pending {
+			pending[i], err = p.Publish(ctx, value)
+			require.NoError(t, err)
+		}
+		require.ErrorIs(t, p.Close(ctx), client.ErrNoSpace)
+		_, err = topic.Publish(ctx, value)
+		require.ErrorIs(t, err, client.ErrNoSpace, "a message has failed although it would have fitted")
+
+		for m, err := range topic.Retained(ctx, pubsub.Earliest()) {
+			require.NoError(t, err)
+			offset, err := pending[0].Wait(ctx)
+			require.NoError(t, err)
+			require.Equal(t, m.Offset, offset)
+			pending = pending[1:]
+		}
+		for _, failed := range pending {
+			_, err := failed.Wait(ctx)
+			require.ErrorIs(t, err, client.ErrNoSpace)
+		}
 	})
 }
 

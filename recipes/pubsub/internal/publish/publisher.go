@@ -136,24 +136,47 @@ func cut(waiting []*Pending) int {
 	return len(waiting)
 }
 
-// commit commits a batch and gives each message its outcome.
+// commit commits a batch and gives each message its outcome. If the store has no room for all of them, it commits the
+// first ones that fit. Otherwise a smaller batch would succeed right after this one has failed.
 func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*Pending) {
-	w := p.writer
-	var at store.Offset
-	err := context.Cause(ctx)
-	if err == nil {
-		drafts := make([]*Draft, len(batch))
-		for i, m := range batch {
-			drafts[i] = m.draft
-		}
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		var bytes int
-		at, bytes, err = w.write(limited, drafts)
-		if w.published(ctx, len(batch), bytes, err); err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("%w: %w", store.ErrClosed, err)
+	deadline := time.Now().Add(timeout)
+	for n := len(batch); len(batch) > 0; n = min(n, len(batch)) {
+		at, err := p.write(ctx, deadline, batch[:n])
+		switch {
+		case err == nil:
+			p.complete(batch[:n], at, nil)
+			batch = batch[n:]
+		case n > 1 && errors.Is(err, client.ErrNoSpace) && !errors.Is(err, client.ErrUncertain):
+			n /= 2
+		default:
+			p.complete(batch, store.Offset{}, err)
+			return
 		}
 	}
+}
+
+// write stores messages in one commit, and returns the offset of the first.
+func (p *Publisher) write(ctx context.Context, deadline time.Time, batch []*Pending) (store.Offset, error) {
+	if err := context.Cause(ctx); err != nil {
+		return store.Offset{}, err
+	}
+	drafts := make([]*Draft, len(batch))
+	for i, m := range batch {
+		drafts[i] = m.draft
+	}
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	at, bytes, err := p.writer.write(limited, drafts)
+	p.writer.published(ctx, len(batch), bytes, err)
+	if err != nil && ctx.Err() != nil {
+		return at, fmt.Errorf("%w: %w", store.ErrClosed, err)
+	}
+	return at, err
+}
+
+// complete gives messages their offsets, which begin with at, or an error.
+func (p *Publisher) complete(batch []*Pending, at store.Offset, err error) {
+	w := p.writer
 	if err == nil || errors.Is(err, store.ErrDuplicate) {
 		p.losses.Succeeded()
 	} else {
@@ -162,7 +185,8 @@ func (p *Publisher) commit(ctx context.Context, timeout time.Duration, batch []*
 		log.Warn("publisher has given up on messages", "count", len(batch), "error", report.Text(err))
 	}
 	for i, m := range batch {
-		if m.Err = err; err == nil {
+		m.Err = err
+		if err == nil {
 			m.Offset = store.Offset{Revision: at.Revision, Index: at.Index + uint64(i)}
 		}
 		end(m.draft.span, m.Offset, err)
