@@ -144,7 +144,7 @@ func (r *txRun) evaluate(ctx context.Context, co *core, compares []*pb.Compare) 
 	method.epoch = &r.epoch
 	var resp pb.TxnResponse
 	err := co.call(ctx, method, req, &resp)
-	return resp.Succeeded, err
+	return resp.Succeeded, explainOps(err, req)
 }
 
 // CheckReads returns [ErrConflict] if a key that the transaction has read has changed since. The transaction then cannot

@@ -35,7 +35,7 @@ type answer struct {
 var answers = []answer{
 	{"etcdserver: key is not provided", refused, ErrEmptyKey},
 	{"etcdserver: key not found", refused, ErrKeyNotFound},
-	{"etcdserver: too many operations in txn request", refused, ErrTooManyOps},
+	{textTooManyOps, refused, ErrTooManyOps},
 	{"etcdserver: duplicate key given in txn request", refused, ErrDuplicateKey},
 	{"etcdserver: request is too large", refused, ErrTooLarge},
 	{"etcdserver: mvcc: required revision has been compacted", refused, ErrCompacted},

@@ -43,15 +43,10 @@ type txRun struct {
 	late     lateWrites
 	ifs      []*pb.Compare
 	guards   []txGuard
+	holds    []*pb.Compare // the conditions of guards that are from AsHold
 	before   []func() error
 	after    []func(Revision)
 	locals   sync.Map // see TxLocal
-}
-
-// txGuard is what Require adds.
-type txGuard struct {
-	lost     error
-	compares []*pb.Compare
 }
 
 // Staged is an operation added by [Tx.Stage]. It holds the result after the commit.
@@ -176,12 +171,6 @@ func appendDistinct(list, more []*pb.Compare) []*pb.Compare {
 		}
 	}
 	return list
-}
-
-// Require adds a guard to the commit. If it does not hold, Update ends with an error that wraps lost and
-// [ErrGuardFailed], and does not run again.
-func (tx *Tx) Require(lost error, guard ...Compare) {
-	tx.run.guards = append(tx.run.guards, txGuard{lost: lost, compares: tx.wire(guard)})
 }
 
 func (tx *Tx) wire(compares []Compare) []*pb.Compare {

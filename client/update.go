@@ -178,10 +178,7 @@ func (r *txRun) sendOnce(ctx context.Context, co *core, m *marker) (*pb.TxnRespo
 	if len(req.Success) == 0 {
 		req.Success = append(req.Success, linearize(req.Compare))
 	}
-	for i := len(r.guards) - 1; i >= 0; i-- {
-		inner := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: req}}
-		req = &pb.TxnRequest{Compare: r.guards[i].compares, Success: []*pb.RequestOp{inner}}
-	}
+	req = r.guarded(req)
 	var resp pb.TxnResponse
 	method := methodTxn
 	if r.writes() == 0 && m == nil {
@@ -189,7 +186,7 @@ func (r *txRun) sendOnce(ctx context.Context, co *core, m *marker) (*pb.TxnRespo
 	}
 	method.epoch = &r.epoch
 	if err := co.call(ctx, method, req, &resp); err != nil {
-		return nil, err
+		return nil, explainOps(err, req)
 	}
 	return &resp, nil
 }
@@ -200,7 +197,7 @@ func (r *txRun) settle(resp *pb.TxnResponse, m *marker) (Revision, error) {
 	rev := revisionOf(resp.Header)
 	for _, g := range r.guards {
 		if !resp.Succeeded {
-			return 0, guardFailed(g.lost)
+			return 0, g.failure(resp)
 		}
 		resp = resp.Responses[0].GetResponseTxn()
 	}

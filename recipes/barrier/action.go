@@ -30,7 +30,7 @@ var errReplaced = errors.New("another member has taken over the action")
 // Guard returns a transaction condition that is true until this run of the action ends or is superseded. Use it on the
 // barrier's cluster, in any namespace.
 func (t *Trip) Guard() client.Compare {
-	return client.ModRevision(t.watch.keys.record).Equal(t.rev).In(t.watch.client)
+	return client.ModRevision(t.watch.keys.record).Equal(t.rev).In(t.watch.client).AsHold()
 }
 
 // Txn starts a transaction that commits only while this is the current run of the action. Otherwise Commit returns

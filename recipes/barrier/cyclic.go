@@ -115,7 +115,9 @@ func (p *Party) await(ctx context.Context) (Arrival, error) {
 
 // Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in any
 // namespace.
-func (p *Party) Guard() client.Compare { return p.member.keyExists().In(p.member.watch.client) }
+func (p *Party) Guard() client.Compare {
+	return p.member.keyExists().In(p.member.watch.client).AsHold()
+}
 
 // Valid reports whether the membership is intact, as far as this process knows. It is a cheap, local call.
 func (p *Party) Valid() bool { return p.ctx.Err() == nil && p.member.watch.session.Remaining() > 0 }

@@ -82,7 +82,9 @@ func (in *Inside) Remaining() time.Duration {
 
 // Guard returns a transaction condition that is true until the member is lost. Use it on the barrier's cluster, in any
 // namespace.
-func (in *Inside) Guard() client.Compare { return in.member.keyExists().In(in.member.watch.client) }
+func (in *Inside) Guard() client.Compare {
+	return in.member.keyExists().In(in.member.watch.client).AsHold()
+}
 
 // Txn starts a transaction that commits only if the member has not been lost, however late it arrives. Otherwise Commit
 // returns [ErrLost].

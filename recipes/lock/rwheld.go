@@ -119,7 +119,7 @@ func newWriteHeld(l *RWLock, h *Held) *WriteHeld {
 
 // Guard returns a condition that is true exactly while the lock is held for writing. See [Held.Guard].
 func (w *WriteHeld) Guard() client.Compare {
-	return client.ModRevision(w.Key()).Equal(w.changed).In(w.lock.target.client)
+	return client.ModRevision(w.Key()).Equal(w.changed).In(w.lock.target.client).AsHold()
 }
 
 // Txn starts a transaction that commits only while the lock is held for writing. See [Held.Txn].

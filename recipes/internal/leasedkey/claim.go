@@ -235,7 +235,7 @@ func (c *Claim) States(ctx, life context.Context) iter.Seq[client.State] {
 func (c *Claim) Guard() []client.Compare {
 	guard := make([]client.Compare, len(c.spec.Keys))
 	for i, k := range c.spec.Keys {
-		guard[i] = client.CreateRevision(k.Name).Equal(c.Token()).In(c.spec.Client)
+		guard[i] = client.CreateRevision(k.Name).Equal(c.Token()).In(c.spec.Client).AsHold()
 	}
 	return guard
 }
