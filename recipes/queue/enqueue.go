@@ -134,8 +134,12 @@ func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, er
 //
 // Errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], [client.ErrNoSpace] and those of
 // reads. After an error nothing is staged. If what the transaction has read is outdated, ErrDuplicate and ErrFull give
-// way to [client.ErrConflict], and the transaction runs again. In a handler's transaction, the commit waits for space, and
-// it enqueues a job that was a duplicate if the job that had its key has ended by then.
+// way to [client.ErrConflict], and the transaction runs again. A unique key that has become free or taken by the commit
+// is a conflict too; one that has another holder is not.
+//
+// In [RawJob.Tx], the job that ends does not count: one successor always fits into its queue, and may have its unique key,
+// unless that has a [Window]. In any handler's transaction, the commit waits for space in the store. A handler that returns
+// ErrFull fails an attempt; return [Snooze] to wait for room without one.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
 	id, err := q.stage(tx, v, opts)
 	if err != nil && !errors.Is(err, ErrDuplicate) {
@@ -149,13 +153,25 @@ func (q *Queue[T]) stage(tx *client.Tx, v T, opts []EnqueueOption) (ID, error) {
 	if err != nil {
 		return "", err
 	}
+	var prepared []*producer.Prepared // a middleware may call next again, and may fail or panic afterwards
+	finish := (*producer.Prepared).Discard
+	defer func() {
+		for _, p := range prepared {
+			finish(p)
+		}
+	}()
 	ids, err := q.intercept(tx.Context(), []*producer.Job{job}, func(ctx context.Context, jobs []*producer.Job) ([]string, error) {
-		id, err := q.enqueuer.Stage(ctx, tx, jobs[0])
-		return []string{id}, err
+		p, err := q.enqueuer.Prepare(ctx, tx, jobs[0])
+		if err != nil {
+			return nil, err
+		}
+		prepared = append(prepared, p)
+		return []string{p.ID()}, nil
 	})
 	if err != nil {
 		return "", fmt.Errorf("enqueue in %q: %w", q.name, err)
 	}
+	finish = (*producer.Prepared).Stage
 	return ID(ids[0]), nil
 }
 

@@ -73,7 +73,8 @@ func WithBackoff(f func(attempt int) time.Duration) Option {
 // WithMaxLength limits the number of jobs in the queue. At the limit Enqueue returns [ErrFull], or waits with
 // [WaitForRoom]; a Producer and Cron always wait, and EnqueueTx and Redrive never. Each client counts separately, so
 // together they can exceed the limit by what they add in a second, and by what running handlers have staged. Jobs that
-// a Producer has packed into one key all count until the last of them has ended. Default: no limit.
+// a Producer has packed into one key all count until the last of them has ended. A job can always replace itself by
+// one other; see [Queue.EnqueueTx]. Default: no limit.
 func WithMaxLength(n int) Option { return func(o *options) { o.maxLength = n } }
 
 // WithDeadMaxAge makes workers delete dead letters that have been dead for longer than d.

@@ -28,8 +28,8 @@ type EnqueueFunc func(ctx context.Context, jobs []*Outgoing) error
 
 // EnqueueMiddleware wraps every way to enqueue, as [Middleware] wraps handlers. It must
 // pass on the jobs that it was given, or refuse them with an error. In Enqueue and
-// EnqueueBatch, next returns when the jobs are durable; in EnqueueTx, when the job is
-// staged; in a Producer and in Cron, when it is accepted.
+// EnqueueBatch, next returns when the jobs are durable; in EnqueueTx, a Producer and Cron,
+// when the job is accepted. EnqueueTx stages it only if the middleware returns nil.
 type EnqueueMiddleware func(next EnqueueFunc) EnqueueFunc
 
 // WithEnqueueMiddleware wraps the enqueues of this Queue object; the first middleware is

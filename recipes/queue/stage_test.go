@@ -77,31 +77,59 @@ func TestHandlerCannotCommitItsTransaction(t *testing.T) {
 	})
 }
 
-func TestHandlerThatMetADuplicateRunsOnceAndLeavesAJob(t *testing.T) {
+func TestHandlerRunsAgainOnlyIfAUniqueKeyBecomesFreeOrTaken(t *testing.T) {
 	t.Parallel()
-	for name, takenAgain := range map[string]bool{"the key changes hands": true, "the key is freed": false} {
+	for name, c := range map[string]struct {
+		until         queue.Until
+		before, after bool // whether the key is taken at the first EnqueueTx, and at the commit
+		runs          int
+	}{
+		"new holder":  {before: true, after: true, runs: 1},
+		"freed":       {before: true, runs: 2},
+		"window ends": {until: queue.Window(5 * time.Second), before: true, runs: 2},
+		"taken":       {after: true, runs: 2},
+	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
-				p := r.open()
-				next := p.next()
-				next.enqueue("holder", queue.Unique("k"))
+				p := r.open(queue.WithMaxAttempts(1))
+				next, key := p.next(), queue.Unique("k", c.until)
+				if c.before {
+					next.enqueue("holder", key)
+				}
 				id := p.enqueue("job", queue.KeepResult(time.Minute))
 				p.work(func(ctx context.Context, j *queue.Job[string]) error {
-					r.add("runs", 1)
-					for range 2 {
-						assert.ErrorIs(t, errorOf(next.EnqueueTx(j.Tx(), "again", queue.Unique("k"))), queue.ErrDuplicate)
+					_, err := next.EnqueueTx(j.Tx(), "staged", key)
+					if r.add("runs", 1) == 1 {
+						assert.NoError(t, errorOf(next.Purge(ctx, queue.Filter{})))
+						r.Elapse(10 * time.Second)
+						if c.after {
+							next.enqueue("next holder", key)
+						}
 					}
-					if _, err := next.Purge(ctx, queue.Filter{}); err != nil || !takenAgain {
-						return err
-					}
-					return errorOf(next.Enqueue(ctx, "next holder", queue.Unique("k")))
+					return j.SetResult(errors.Is(err, queue.ErrDuplicate))
 				})
-				require.NoError(t, errorOf(p.Wait(t.Context(), id)))
-				require.Equal(t, 1, r.count("runs"))
+				refused, err := p.Wait(t.Context(), id)
+				require.NoError(t, err)
+				require.Equal(t, fmt.Sprint(c.after), string(refused.Value))
+				require.Equal(t, c.runs, r.count("runs"))
 				require.Equal(t, 1, next.stats().Ready)
 			})
 		})
 	}
+}
+
+func TestPackedJobsMakeRoomForTheirSuccessors(t *testing.T) {
+	t.Parallel()
+	withRig(t, func(t *testing.T, r *rig) {
+		r.open().pack("a", "b", "c")
+		p := r.open(queue.WithMaxLength(3))
+		p.work(func(_ context.Context, j *queue.Job[string]) error {
+			return errorOf(p.EnqueueTx(j.Tx(), "next", queue.Delay(time.Hour)))
+		})
+		r.Elapse(5 * time.Second)
+		require.Zero(t, p.stats().Failures.Total)
+		require.Equal(t, 3, p.stats().Delayed)
+	})
 }
 
 func TestHandlerThatStagesOnAFullStoreRunsOnce(t *testing.T) {

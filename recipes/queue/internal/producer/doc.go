@@ -2,18 +2,20 @@
 //
 //	Enqueue, EnqueueBatch ---------.                         .--> committer: shares transactions, resends them
 //	Packer: lingers, packs chunks --+--> admit: options,  ---+--> the caller's client.Tx
-//	Stage (EnqueueTx) --------------+    length, space       '--> the caller's schema.Txn
+//	Prepare (EnqueueTx) ------------+    length, space       '--> the caller's schema.Txn
 //	EnqueueWith (cron), Redrive ---'
 //
 // The invariants:
 //
 //  1. An item is written only by a transaction that compares the configuration that it was drafted for, in that epoch.
 //     So it is in a shard that workers read, and a group's jobs are in the group's shard.
-//  2. An item and its unique keys are written together, and only if the keys are free.
+//  2. An item and its unique keys are written together, and only if the keys are free or invariant 8 applies.
 //  3. The records of one process grow, so a group's jobs in one transaction keep their order.
 //  4. A batch compares its writer's key and increments it, so it is applied at most once however often it is sent. An
 //     error other than client.ErrUncertain means that it was not applied and never will be.
 //  5. A job counts against the length limit from its admission on: as a reservation, and then in the store.
 //  6. A client has one committer and one length count for a queue, however often it is opened; see package shared.
 //  7. A Packer writes the jobs that it cannot pack, and those of each chunk, in the order in which it accepted them.
+//  8. A transaction that deletes a job is judged without it: one job in the same queue needs no room, and one may take
+//     its unique key.
 package producer

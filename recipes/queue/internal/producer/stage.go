@@ -20,9 +20,11 @@ type stagedQueues map[string]*staged
 
 // staged is what one run of a transaction has staged in one queue, through any number of Enqueuers.
 type staged struct {
-	queue   *store.Queue
+	queue   *store.Queue      // nil before the first job
 	round   int               // of the commit, in which queue was read
-	holders map[string]string // the jobs that have unique keys: staged ones, and those with a staged successor
+	holders map[string]string // the staged jobs, by their unique keys
+	leaving string            // the job that the commit deletes, if it is in this queue
+	vacancy bool              // no staged job has taken the room of leaving
 }
 
 // stagedRoom is the room of a staged job, in the queue and in the store.
@@ -33,40 +35,79 @@ type stagedRoom struct {
 	admission space.Admission
 }
 
-// Stage adds a job to the caller's transaction. It reads nothing in the transaction, and the job's times and conditions
-// are set at the commit, so the caller may work for any time in between. ctx is for the hooks.
-func (e *Enqueuer) Stage(ctx context.Context, tx *client.Tx, job *Job) (id string, err error) {
+// Prepared is a job that has its room and unique keys in a transaction, and is not staged yet. Either Stage or Discard
+// must follow.
+type Prepared struct {
+	enqueuer *Enqueuer
+	tx       *client.Tx // in the queue's namespace
+	staged   *staged
+	job      *Job
+	draft    *schema.Draft
+	room     *stagedRoom
+}
+
+// Prepare admits a job to the caller's transaction. It reads nothing in the transaction, and the job's times and
+// conditions are set at the commit, so the caller may work for any time in between. ctx is for the hooks.
+func (e *Enqueuer) Prepare(ctx context.Context, tx *client.Tx, job *Job) (*Prepared, error) {
 	span, jobs := e.observe(ctx, job)
-	defer func() { span.Staged(id, err) }()
-	own := tx.In(e.store.Client)
-	job = jobs[0]
-	s, err := e.stagedIn(own)
+	p, err := e.prepare(tx.In(e.store.Client), jobs[0])
 	if err != nil {
-		return "", err
+		span.Staged("", err)
+		return nil, err
 	}
-	if err := e.refuseTaken(own, s, job); err != nil {
-		return "", err
+	span.Staged(p.ID(), nil)
+	return p, nil
+}
+
+func (e *Enqueuer) prepare(tx *client.Tx, job *Job) (*Prepared, error) {
+	s := stagedIn(tx, e.store)
+	if s.queue == nil {
+		q, err := e.store.Ensure(tx.Context())
+		if err != nil {
+			return nil, err
+		}
+		s.queue = q
 	}
-	room, err := e.admitStaged(own, s, job)
+	predecessor, err := e.refuseTaken(tx, s, job)
 	if err != nil {
-		return "", err
+		return nil, err
+	}
+	room, err := e.admitStaged(tx, s, job)
+	if err != nil {
+		return nil, err
 	}
 	d, err := draft(e.store, job, s.queue, rand.IntN(store.ShardsMax))
 	if err != nil {
 		room.release()
-		return "", err
+		return nil, err
 	}
+	d.Predecessor = predecessor
 	for _, key := range job.UniqueKeys() {
 		s.holders[key] = d.Item.Job
 	}
-	tx.AfterCommit(func(client.Revision) { room.release() })
-	own.StageLate(1+len(job.UniqueKeys()), func(ctx context.Context, round int) ([]client.Compare, []client.Op, error) {
-		if err := e.confirmRoom(ctx, s, room); err != nil {
+	return &Prepared{enqueuer: e, tx: tx, staged: s, job: job, draft: d, room: room}, nil
+}
+
+// ID returns the job's ID.
+func (p *Prepared) ID() string { return p.draft.Item.Job }
+
+// Stage adds the job's writes to the transaction.
+func (p *Prepared) Stage() {
+	p.tx.AfterCommit(func(client.Revision) { p.room.release() })
+	p.tx.StageLate(1+len(p.job.UniqueKeys()), func(ctx context.Context, round int) ([]client.Compare, []client.Op, error) {
+		if err := p.enqueuer.confirmRoom(ctx, p.staged, p.room); err != nil {
 			return nil, nil, err
 		}
-		return e.build(ctx, s, job, *d, round)
+		return p.enqueuer.build(ctx, p.staged, p.job, *p.draft, round)
 	})
-	return d.Item.Job, nil
+}
+
+// Discard frees the job's room and unique keys.
+func (p *Prepared) Discard() {
+	p.room.release()
+	for _, key := range p.job.UniqueKeys() {
+		delete(p.staged.holders, key)
+	}
 }
 
 // admitStaged is admit for a job of a transaction.
@@ -75,7 +116,7 @@ func (e *Enqueuer) admitStaged(tx *client.Tx, s *staged, job *Job) (*stagedRoom,
 	if err := e.Check(ctx, job); err != nil {
 		return nil, err
 	}
-	release, err := e.reserve(ctx, 1, false, s) // a wait would make the transaction's reads stale
+	release, err := e.reserveStaged(ctx, s)
 	if errors.Is(err, ErrFull) {
 		return nil, cmp.Or(tx.CheckReads(), err)
 	}
@@ -91,6 +132,15 @@ func (e *Enqueuer) admitStaged(tx *client.Tx, s *staged, job *Job) (*stagedRoom,
 	return room, nil
 }
 
+// reserveStaged reserves room in the queue for a job of a transaction. That of the job that leaves is used first.
+func (e *Enqueuer) reserveStaged(ctx context.Context, s *staged) (release func(), err error) {
+	if !s.vacancy {
+		return e.reserve(ctx, 1, false, s) // a wait would make the transaction's reads stale
+	}
+	s.vacancy = false
+	return func() { s.vacancy = true }, nil
+}
+
 // confirmRoom is called before each commit. It renews a reservation that has lapsed, unless that could run a handler again.
 func (e *Enqueuer) confirmRoom(ctx context.Context, s *staged, room *stagedRoom) error {
 	if room.handler || time.Since(room.reserved) < stagedAge {
@@ -98,7 +148,7 @@ func (e *Enqueuer) confirmRoom(ctx context.Context, s *staged, room *stagedRoom)
 	}
 	room.release()
 	room.release = func() {}
-	release, err := e.reserve(ctx, 1, false, s)
+	release, err := e.reserveStaged(ctx, s)
 	if errors.Is(err, ErrFull) { // the caller must learn of it
 		return fmt.Errorf("%w: %w", client.ErrConflict, err)
 	}
@@ -110,76 +160,38 @@ func (e *Enqueuer) confirmRoom(ctx context.Context, s *staged, room *stagedRoom)
 	return room.admission(ctx)
 }
 
-// stagedIn returns what a transaction has staged in the queue, whose configuration it reads the first time.
-func (e *Enqueuer) stagedIn(tx *client.Tx) (*staged, error) {
-	all, name := client.TxLocal[stagedQueues](tx), e.store.Client.Prefix()
-	if s := (*all)[name]; s != nil {
-		return s, nil
-	}
-	q, err := e.store.Ensure(tx.Context())
-	if err != nil {
-		return nil, err
-	}
+// stagedIn returns what a transaction has staged in a queue.
+func stagedIn(tx *client.Tx, queue *store.Store) *staged {
+	all, name := client.TxLocal[stagedQueues](tx), queue.Client.Prefix()
 	if *all == nil {
 		*all = make(stagedQueues)
 	}
-	s := &staged{queue: q, holders: make(map[string]string)}
-	(*all)[name] = s
-	return s, nil
+	if (*all)[name] == nil {
+		(*all)[name] = &staged{holders: make(map[string]string)}
+	}
+	return (*all)[name]
 }
 
 // refuseTaken returns ErrDuplicate if a unique key of the job is taken, in the store or in the transaction. It returns
 // a conflict instead if the caller's reads are outdated: the write that took the key may have changed them.
-func (e *Enqueuer) refuseTaken(tx *client.Tx, s *staged, job *Job) error {
+// predecessor is the job that leaves, if that has the key.
+func (e *Enqueuer) refuseTaken(tx *client.Tx, s *staged, job *Job) (predecessor string, _ error) {
 	for _, key := range job.UniqueKeys() {
 		if holder := s.holders[key]; holder != "" {
-			return e.duplicate([]string{holder})
+			return "", e.duplicate([]string{holder})
 		}
 		kv, err := s.queue.Windows().Holder(tx.Context(), key)
-		if err != nil {
-			return err
-		}
-		if kv.Key == "" {
-			continue
-		}
-		if err := tx.CheckReads(); err != nil {
-			return err
-		}
-		// The caller may rely on the key's job to see its writes. If that job ends first, another must be enqueued.
 		switch {
-		case kv.Lease != 0:
-		case space.IsDraining(tx.Context()):
-			s.holders[key] = string(kv.Value)
-			e.stageSuccessor(tx, s, job, key)
-		default:
-			tx.If(client.Exists(key))
+		case err != nil:
+			return "", err
+		case s.frees(kv):
+			predecessor = s.leaving
+		case kv.Key != "":
+			tx.If(client.Exists(key)) // the caller may act on the refusal, which stays true under another holder
+			return "", cmp.Or(tx.CheckReads(), e.duplicate([]string{string(kv.Value)}))
 		}
-		return e.duplicate([]string{string(kv.Value)})
 	}
-	return nil
-}
-
-// stageSuccessor has the commit enqueue a job that was refused as a duplicate, if its key is free by then. A handler that
-// was run again instead would enqueue it too, and one that is slower than the key's jobs might never commit.
-func (e *Enqueuer) stageSuccessor(tx *client.Tx, s *staged, job *Job, key string) {
-	taken := []client.Compare{client.Exists(key)}
-	tx.StageLate(1+len(job.UniqueKeys()), func(ctx context.Context, round int) ([]client.Compare, []client.Op, error) {
-		if round == 0 {
-			return taken, nil, nil
-		}
-		if err := e.Check(ctx, job); err != nil {
-			return nil, nil, err
-		}
-		d, err := draft(e.store, job, s.queue, rand.IntN(store.ShardsMax))
-		if err != nil {
-			return nil, nil, err
-		}
-		conditions, ops, err := e.build(ctx, s, job, *d, round)
-		if errors.Is(err, ErrDuplicate) {
-			return taken, nil, nil
-		}
-		return conditions, ops, err
-	})
+	return predecessor, nil
 }
 
 // build returns the conditions and operations of a staged job, for one round of the commit.
@@ -216,7 +228,8 @@ func (e *Enqueuer) redraft(ctx context.Context, q *store.Queue, job *Job, d *sch
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(holders, isTaken) { // the caller must learn of the duplicate
+	takenByOther := func(holder string) bool { return isTaken(holder) && holder != d.Predecessor }
+	if slices.ContainsFunc(holders, takenByOther) { // the caller must learn of the duplicate
 		return fmt.Errorf("%w: %w", client.ErrConflict, e.duplicate(holders))
 	}
 	drafted := d.Shard

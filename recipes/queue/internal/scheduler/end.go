@@ -122,20 +122,12 @@ func (s *Shard) sendAcks() {
 	}})
 }
 
-// appendCompletion leaves out a unique key that the claim has freed: the handler's transaction may put it for another
-// job, and a transaction cannot write a key twice.
+// appendCompletion deletes an item, and its unique key unless the claim has freed that.
 func appendCompletion(ops []schema.Op, it *schema.Item) []schema.Op {
 	if ops = append(ops, schema.Delete(it.Key)); it.Unique != "" && !it.AtStart {
-		ops = append(ops, freeUnique(it))
+		ops = append(ops, schema.FreeUnique(it))
 	}
 	return ops
-}
-
-// freeUnique deletes a job's unique key, unless another job has taken it.
-func freeUnique(it *schema.Item) schema.Op {
-	key := schema.UniqueKey(it.Unique)
-	own := schema.Compare{Key: key, Field: schema.FieldValue, Value: []byte(it.Job)}
-	return schema.Nest(schema.Txn{If: []schema.Compare{own}, Then: []schema.Op{schema.Delete(key)}})
 }
 
 // move ends a job with a transaction that replaces its item (invariants 2 and 7).
@@ -215,7 +207,7 @@ func (s *Shard) endOps(j Job, e End) (ops []schema.Op) {
 		ops = append(ops, schema.Op{Kind: schema.OpPut, Key: schema.ResultKey(it.Job), Value: e.Result, TTL: it.Result})
 	}
 	if it.Unique != "" {
-		ops = append(ops, freeUnique(it))
+		ops = append(ops, schema.FreeUnique(it))
 	}
 	return ops
 }

@@ -134,7 +134,7 @@ func (s *Shard) compose(w *journalWrite, t *schema.Txn, mayPark bool) {
 			t.Then = append(t.Then, schema.Delete(c.from.key))
 		}
 		if c.waiter != nil && c.waiter.AtStart && c.waiter.Unique != "" {
-			t.Then = append(t.Then, freeUnique(c.waiter.Item))
+			t.Then = append(t.Then, schema.FreeUnique(c.waiter.Item))
 		}
 	}
 	postponed := s.composeChanges(w, t)

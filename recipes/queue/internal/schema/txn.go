@@ -12,7 +12,7 @@ const (
 
 // Compare is a condition. The zero relation is equality.
 type Compare struct {
-	Key, End string // all keys up to End, if that is set
+	Key, End string // all keys up to End, if that is set; see also FreeUnique
 	Field    Field
 	Less     bool // instead of equal
 	Rev      int64
@@ -33,7 +33,7 @@ const (
 // Op is one operation.
 type Op struct {
 	Kind     OpKind
-	Key, End string // of Get and Delete: all keys up to End, if that is set
+	Key, End string // of Get and Delete: all keys up to End, if that is set; see also FreeUnique
 	Value    []byte
 	Lease    int64
 	TTL      int64 // of a put, in seconds: the sender is to attach a lease that lasts so long

@@ -10,6 +10,8 @@ type Draft struct {
 	// Window is the hash of a unique key that ends with WindowLease, not with the job; empty for none.
 	Window      string
 	WindowLease int64
+	// Predecessor is a job that has the draft's only unique key, and that the same transaction deletes; empty for none.
+	Predecessor string
 }
 
 func (d *Draft) record() string {
@@ -25,7 +27,7 @@ func (d *Draft) key() string {
 }
 
 // Put returns the writes of the item, and their conditions: that its lane's mark is before it, and that its unique keys
-// are free.
+// are available.
 func (d *Draft) Put() (conditions []Compare, ops []Op) {
 	if d.Due == 0 {
 		conditions = append(conditions, Compare{Key: MarkKey(d.Shard, d.Item.Lane), Field: FieldValue, Less: true, Value: []byte(d.record())})
@@ -34,12 +36,30 @@ func (d *Draft) Put() (conditions []Compare, ops []Op) {
 	hold := func(hash string, lease int64) {
 		if hash != "" {
 			key := UniqueKey(hash)
-			conditions, ops = append(conditions, Missing(key)), append(ops, Op{Kind: OpPut, Key: key, Value: []byte(d.Item.Job), Lease: lease})
+			conditions = append(conditions, d.available(key))
+			ops = append(ops, Op{Kind: OpPut, Key: key, Value: []byte(d.Item.Job), Lease: lease})
 		}
 	}
 	hold(d.Item.Unique, 0)
 	hold(d.Window, d.WindowLease)
 	return conditions, ops
+}
+
+// available is the condition that the draft may take a unique key.
+func (d *Draft) available(key string) Compare {
+	if d.Predecessor == "" {
+		return Missing(key)
+	}
+	return Compare{Key: key, Field: FieldValue, Value: []byte(d.Predecessor)}
+}
+
+// FreeUnique deletes a job's unique key, unless another job has taken it.
+func FreeUnique(it *Item) Op {
+	key := UniqueKey(it.Unique)
+	own := Compare{Key: key, Field: FieldValue, Value: []byte(it.Job)}
+	op := Nest(Txn{If: []Compare{own}, Then: []Op{Delete(key)}})
+	op.Key = key // so that a transaction that puts the key can leave the operation out
+	return op
 }
 
 // Writer numbers the batches of a producer. Its key has the number of the last one, so a batch whose response was lost

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
 	"github.com/latchkey-go/latchkey/recipes/internal/space"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 )
 
@@ -57,6 +58,7 @@ func (a *Attempt) Tx() *client.Tx {
 		a.tx = client.NewMemoryTx()
 	default:
 		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, a.Item.Size()))
+		producer.Replace(a.tx, a.worker.conf.Store, a.Item.Job)
 	}
 	a.lent = a.tx.Lend()
 	return a.lent

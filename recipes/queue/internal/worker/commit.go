@@ -7,6 +7,7 @@ import (
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/producer"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
@@ -29,11 +30,8 @@ func (j *job) commit(a *Attempt) (ended bool, err error) {
 	if err := retry.Do(m.ctx, func() error { return assignLeases(m.ctx, leases, ops, false) }); err != nil {
 		return j.txDone(scheduler.Refused, 0, schema.KV{}, schema.KV{}), err
 	}
-	own := a.tx.In(m.conf.Store.Client)
-	own.Require(ErrClaimLost, store.Compares(guard)...)
-	for _, op := range store.Ops(ops) {
-		own.Stage(op)
-	}
+	a.tx.In(m.conf.Store.Client).Require(ErrClaimLost, store.Compares(guard)...)
+	producer.StageEnd(a.tx, m.conf.Store, ops)
 	rev, resent, err := j.sendTx(a.tx)
 	switch {
 	case err == nil:

@@ -1,0 +1,33 @@
+package producer
+
+import (
+	"context"
+	"slices"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
+)
+
+// Replace records that the commit of a new transaction deletes a job. Jobs that it stages in the same queue may have that
+// job's room and unique key (invariant 8).
+func Replace(tx *client.Tx, queue *store.Store, job string) {
+	s := stagedIn(tx, queue)
+	s.leaving = job
+	s.vacancy = true
+}
+
+// StageEnd stages the operations that end the job of Replace. A transaction cannot write a key twice, so a unique key
+// that a staged job takes is not deleted. That is decided at the commit, since BeforeCommit hooks may stage jobs.
+func StageEnd(tx *client.Tx, queue *store.Store, ops []schema.Op) {
+	s := stagedIn(tx, queue)
+	taken := func(op schema.Op) bool { return s.holders[op.Key] != "" }
+	tx.In(queue.Client).StageLate(len(ops), func(context.Context, int) ([]client.Compare, []client.Op, error) {
+		return nil, store.Ops(slices.DeleteFunc(slices.Clone(ops), taken)), nil
+	})
+}
+
+// frees reports whether the commit frees a stored unique key. One with a lease is a window, which outlives its job.
+func (s *staged) frees(key client.KV) bool {
+	return s.leaving != "" && string(key.Value) == s.leaving && key.Lease == 0
+}
