@@ -126,6 +126,9 @@ func (b *Batch[T]) Fail(err error) {
 // Tx runs fn in an optimistic transaction that also moves the group's cursor past the whole batch, as [Msg.Tx] does for
 // one message. It returns [ErrHandled] if any of them has had its commit. A batch built from [NewMsg] in a test uses
 // the transaction of its first message. It is a request.
+//
+// After an error that is left to the handler, such as that of its own guard, call [Batch.Fail]: otherwise the whole batch
+// counts as handled.
 func (b *Batch[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	switch {
 	case b.call != nil:

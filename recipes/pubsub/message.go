@@ -116,8 +116,8 @@ type committer interface {
 // is a failed attempt, except after conflicts or an outage. An error that fn has made itself is left to the handler,
 // unless PublishTx or EnqueueTx has failed before it, for another reason than a duplicate.
 //
-// A failed guard of [client.Tx.Require] is a refusal too: call [Msg.Done] to skip the message, or in a group return
-// [Discard]. After any other refusal, a Tx whose fn does nothing skips it.
+// A failed guard of [client.Tx.Require] is left to the handler too, unless the transaction requires a lock, leadership or
+// other hold that is lost: that is a refusal. After a refusal, a Tx whose fn does nothing skips the message.
 //
 // Errors include fn's error, [ErrLost] or [ErrTaken] if another consumer has the cursor, and [ErrNoCursor]. Nothing was
 // committed unless the error is [client.ErrUncertain].
@@ -129,8 +129,8 @@ func (m *Msg[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 }
 
 // Done marks the message as handled. Call it before breaking out of a durable subscription; otherwise a message counts
-// as handled when the loop asks for the next one. It does nothing after a Tx that was refused, except by a guard that
-// its function has added. If it is deferred directly, a panic skips it.
+// as handled when the loop asks for the next one. It does nothing after a Tx that was refused. If it is deferred
+// directly, a panic skips it.
 func (m *Msg[T]) Done() {
 	if m.cursor != nil && !lastfailure.DeferredInPanic() {
 		m.cursor.Done()

@@ -108,12 +108,16 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Off
 // two more conditions, of the 128 that a server allows by default.
 //
 // Errors include [ErrDuplicate], [ErrTooLarge], and those of the codec and of reads.
-// A duplicate leaves the transaction usable. The other errors fail it even if the caller ignores them.
+// A duplicate leaves the transaction usable, and an id that has become free or taken by the commit is a conflict.
+// The other errors, and any that a middleware adds after staging, fail it even if the caller ignores them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
+	staged := false
 	_, err := t.send(tx.Context(), v, opts, func(ctx context.Context, d *publish.Draft) (store.Offset, error) {
-		return store.Offset{}, t.writer.Stage(ctx, tx, d)
+		err := t.writer.Stage(ctx, tx, d)
+		staged = staged || err == nil
+		return store.Offset{}, err
 	})
-	if err != nil && !errors.Is(err, ErrDuplicate) {
+	if err != nil && (staged || !errors.Is(err, ErrDuplicate)) {
 		attempt.StagingFailed(tx)
 		tx.BeforeCommit(func() error { return err })
 	}

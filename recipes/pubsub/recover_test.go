@@ -238,7 +238,7 @@ func TestDurableRepeatsAreShownInTheLag(t *testing.T) {
 					return err
 				}
 				_ = m.Tx(ctx, func(tx *client.Tx) error {
-					tx.Require(errors.New("closed"), client.Exists("open"))
+					tx.Require(errors.New("gate is closed"), client.Exists("open").AsHold())
 					return nil
 				})
 			}
@@ -249,8 +249,8 @@ func TestDurableRepeatsAreShownInTheLag(t *testing.T) {
 		require.NoError(r, err)
 		require.EqualValues(r, 1, lag.Failing)
 		require.Len(r, lag.Errors, 1)
-		require.Contains(r, fmt.Sprint(lag.Errors), "Msg.Done")
-		require.Positive(r, r.events.of("Msg.Done"))
+		require.Contains(r, fmt.Sprint(lag.Errors), "gate is closed")
+		require.Positive(r, r.events.of("gate is closed"))
 
 		_, err = r.client.Put(r.Context(), "open", nil)
 		require.NoError(r, err)

@@ -47,8 +47,14 @@ var rows = []row{
 	{"ignores its own error from a transaction", commits, skipsItsCommit},
 	{"ignores that it could not publish", commits | wraps, ignoresFailedStaging(publishTooMuch)},
 	{"ignores that it could not enqueue", commits | wraps, ignoresFailedStaging(enqueueTooMuch)},
-	{"ignores its failed guard", commits | buries, failsItsGuard(false, outcome{calls: maxAttempts, dead: 1})},
-	{"calls Done after its failed guard", commits | wraps, failsItsGuard(true, outcome{calls: 1})},
+	{"ignores its failed guard", commits, ignoresItsGuard},
+	{"returns its failed guard", commits | buries, returnsItsGuard},
+	{"calls Done after its failed guard", commits | wraps, callsDoneAfterItsGuard},
+	{"ignores its failed guard under a lock", commits | wraps, ignoresItsGuardUnderALock},
+	{"ignores a lost lock", commits, ignoresALostHold(lostLock)},
+	{"ignores a lost write lock", commits, ignoresALostHold(lostWriteLock)},
+	{"ignores a lost leadership", commits, ignoresALostHold(lostLeadership)},
+	{"ignores that it stages too much", commits, stagesTooMuch},
 	{"ignores conflicts", commits, ignoresConflicts},
 	{"ignores a full store", commits, ignoresAFullStore},
 	{"returns a typed nil", retries, failsOnce((*nilError)(nil))},
@@ -275,18 +281,24 @@ func ignoresFailedStaging(stage func(*process, *client.Tx) error) func(*rig) {
 	}
 }
 
-func failsItsGuard(done bool, want outcome) func(*rig) {
-	return func(r *rig) {
-		r.expect(want, func(ctx context.Context, d *delivery, _ int) error {
-			_ = d.commit(ctx, func(tx *client.Tx) error {
-				tx.Require(errCareless, client.Exists("missing"))
-				return effect(tx)
-			})
-			if done {
-				d.done()
-			}
-			return nil
-		})
+func stagesTooMuch(r *rig) {
+	r.expect(outcome{calls: 2, commits: 1}, ignoresFirstCommit(func(tx *client.Tx) error {
+		for i := range 200 {
+			tx.Put(fmt.Sprint("rows/", i), nil)
+		}
+		return nil
+	}))
+	require.Regexp(r, `--max-txn-ops.*128.*split`, r.logged())
+}
+
+// ignoresFirstCommit commits fn in its first call, and ignores the error. Later calls commit the effect.
+func ignoresFirstCommit(fn func(*client.Tx) error) careless {
+	return func(ctx context.Context, d *delivery, call int) error {
+		if call > 1 {
+			return d.commit(ctx, effect)
+		}
+		_ = d.commit(ctx, fn)
+		return nil
 	}
 }
 

@@ -83,22 +83,6 @@ func (r *Refusal) begin() (previous error) {
 	return previous
 }
 
-// Skip forgets a refusal that is [Skippable], and reports whether there is none left.
-func (r *Refusal) Skip() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if Skippable(r.err) {
-		r.err = nil
-	}
-	return r.err == nil
-}
-
-// Skippable reports whether a handler may mark its message as handled after a refusal: there is none, or a guard of the
-// handler's own has failed. Consumers report the failure of their guards with other errors.
-func Skippable(refusal error) bool {
-	return refusal == nil || errors.Is(refusal, client.ErrGuardFailed)
-}
-
 // staging is what Track knows about the recipes' calls in one run of a transaction.
 type staging struct{ failed bool }
 
@@ -107,10 +91,12 @@ type staging struct{ failed bool }
 func StagingFailed(tx *client.Tx) { client.TxLocal[staging](tx).failed = true }
 
 // Track passes a handler's function to update, which runs it in a transaction, and records the outcome. An error that
-// the function has made itself is no refusal: the handler may ignore it to skip the message.
+// the function has made itself is no refusal, nor is the failure of its own guard: the handler may ignore them to skip
+// the message.
 func (r *Refusal) Track(fn TxFunc, update func(TxFunc) error) error {
 	earlier := r.begin()
 	var own error
+	succeeded := false // the function has returned nil, so an error is that of the commit
 	err := update(func(tx *client.Tx) error {
 		own = nil
 		ctx := tx.Context()
@@ -118,6 +104,7 @@ func (r *Refusal) Track(fn TxFunc, update func(TxFunc) error) error {
 			return retry.Why(ctx)
 		}
 		err := callback.Checked(fn(tx))
+		succeeded = err == nil
 		if ctx.Err() != nil {
 			return cmp.Or(err, retry.Why(ctx))
 		}
@@ -129,14 +116,25 @@ func (r *Refusal) Track(fn TxFunc, update func(TxFunc) error) error {
 	switch {
 	case err == nil:
 		r.Set(nil)
-	case own != nil, errors.Is(err, ErrHandled):
+	case own != nil, succeeded && ownGuardFailed(err), errors.Is(err, ErrHandled):
 		r.Set(earlier)
-	case Skippable(err):
-		r.Set(fmt.Errorf("transaction did not commit; Msg.Done (or Discard in a group) skips the message: %w", err))
 	default:
 		r.Set(fmt.Errorf("transaction did not commit: %w", err))
 	}
 	return err
+}
+
+// holdError is the client's error for a guard that has failed while a hold was lost. See [client.Compare.AsHold].
+type holdError interface {
+	error
+	HoldLost()
+}
+
+// ownGuardFailed reports whether a guard of the handler has failed, and all its holds were intact. Consumers report the
+// failure of their guards with other errors.
+func ownGuardFailed(err error) bool {
+	_, holdLost := errors.AsType[holdError](err)
+	return errors.Is(err, client.ErrGuardFailed) && !holdLost
 }
 
 // fromStore reports whether err is that of a request, such as a read of a transaction.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,13 +44,16 @@ func (m *Message) checkOrder() error {
 	return nil
 }
 
-// Done marks the message as handled, unless its call was abandoned or its transaction refused. See attempt.Skippable.
+// Done marks the message as handled, unless its call was abandoned or its transaction refused.
 func (m *Message) Done() {
 	call := m.call
-	if call.state.Load() != callAbandoned && attempt.Skippable(call.refusal.Err()) && m.checkOrder() == nil && m.refusal.Skip() {
+	if call.state.Load() != callAbandoned && m.refused() == nil && m.checkOrder() == nil {
 		call.consumer.succeed(call.deliveries[m.index])
 	}
 }
+
+// refused returns the refusal of the message's transaction, or else that of its batch.
+func (m *Message) refused() error { return cmp.Or(m.refusal.Err(), m.call.refusal.Err()) }
 
 // refused returns the first refusal of a transaction that leaves a message of the call without its commit.
 func (call *Call) refused() error {
@@ -57,12 +61,7 @@ func (call *Call) refused() error {
 		if call.consumer.committed(call.deliveries[i]) {
 			continue
 		}
-		if err := call.Messages[i].refusal.Err(); err != nil {
-			return err
-		}
-		err := call.refusal.Err()
-		skipped := attempt.Skippable(err) && call.consumer.handled(call.deliveries[i])
-		if err != nil && !skipped {
+		if err := call.Messages[i].refused(); err != nil {
 			return err
 		}
 	}

@@ -34,9 +34,9 @@ func (m *Delivery) Commit(ctx context.Context, fn attempt.TxFunc) error {
 	})
 }
 
-// Done marks the message as handled, unless its transaction was refused. See attempt.Skippable.
+// Done marks the message as handled, unless its transaction was refused.
 func (m *Delivery) Done() {
-	if m.refusal.Skip() {
+	if m.refusal.Err() == nil {
 		m.cursor.done(m.offset)
 	}
 }
