@@ -90,6 +90,9 @@ func TestClaimedPackedJobIsCanceledByItself(t *testing.T) {
 					case <-ctx.Done():
 					case <-finish:
 					}
+					if holder == "dead" { // a commit would race with the end of the session
+						return ctx.Err()
+					}
 					return nil
 				}
 				c := f.member.Client()
