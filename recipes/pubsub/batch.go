@@ -127,8 +127,8 @@ func (b *Batch[T]) Fail(err error) {
 // one message. It returns [ErrHandled] if any of them has had its commit. A batch built from [NewMsg] in a test uses
 // the transaction of its first message. It is a request.
 //
-// After an error that is left to the handler, such as that of its own guard, call [Batch.Fail]: otherwise the whole batch
-// counts as handled.
+// After an error of fn's own, call [Batch.Fail]: otherwise the whole batch counts as handled. A failed guard may concern
+// only one message, so a larger batch is retried in halves, without the messages for which [Msg.Done] was called.
 func (b *Batch[T]) Tx(ctx context.Context, fn func(tx *client.Tx) error) error {
 	switch {
 	case b.call != nil:

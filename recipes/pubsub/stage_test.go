@@ -1,8 +1,10 @@
 package pubsub_test
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -39,5 +41,36 @@ func TestLenCountsADedupID(t *testing.T) {
 		require.NoError(r, r.topic.PublishTx(tx, "plain"))
 		require.NoError(r, r.topic.PublishTx(tx, "once", pubsub.DedupID("id")))
 		require.Equal(r, 3, tx.Len())
+	})
+}
+
+func TestGuardOfOneMessageSkipsNoOtherOfItsBatch(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		_, err := r.client.Put(r.Context(), "seen/c", nil)
+		require.NoError(r, err)
+		r.publish("k", "a", "b", "c", "d", "e")
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		errSeen := errors.New("seen before")
+		for b, err := range r.group.Batches(ctx, 10, time.Second) {
+			if err != nil {
+				break
+			}
+			err = b.Tx(ctx, func(tx *client.Tx) error {
+				for _, m := range b.Messages {
+					tx.Require(errSeen, client.Missing("seen/"+m.Value))
+					tx.Put("seen/"+m.Value, nil)
+				}
+				return nil
+			})
+			if err != nil {
+				require.ErrorIs(r, err, errSeen)
+			}
+		}
+		seen, err := r.client.Get(r.Context(), "seen/", client.Prefix())
+		require.NoError(r, err)
+		require.Len(r, seen.KVs, 5)
+		require.Zero(r, r.lag().Messages)
+		require.Empty(r, r.letters())
 	})
 }

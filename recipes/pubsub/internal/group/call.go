@@ -38,6 +38,7 @@ type Call struct {
 	state      atomic.Int32
 	phase      atomic.Int32
 	refusal    attempt.Refusal // of a transaction for all its messages
+	guard      attempt.Refusal // the failure of a guard in such a transaction, if there are several
 	starved    atomic.Bool     // its last transaction timed out waiting for those of others
 }
 

@@ -19,6 +19,9 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 	if errors.Is(err, attempt.ErrHandled) { // perhaps only some of them are
 		call.refusal.Set(err)
 	}
+	if len(call.Messages) > 1 && errors.Is(err, client.ErrGuardFailed) {
+		call.guard.Set(err)
+	}
 	return err
 }
 
@@ -55,13 +58,17 @@ func (m *Message) Done() {
 // refused returns the refusal of the message's transaction, or else that of its batch.
 func (m *Message) refused() error { return cmp.Or(m.refusal.Err(), m.call.refusal.Err()) }
 
-// refused returns the first refusal of a transaction that leaves a message of the call without its commit.
+// refused returns the first refusal of a transaction that leaves a message of the call without its commit. A failed
+// guard of a batch may concern only one message, so it counts for all that the handler has not marked as handled.
 func (call *Call) refused() error {
 	for i := range call.Messages {
 		if call.consumer.committed(call.deliveries[i]) {
 			continue
 		}
 		if err := call.Messages[i].refused(); err != nil {
+			return err
+		}
+		if err := call.guard.Err(); err != nil && !call.consumer.handled(call.deliveries[i]) {
 			return err
 		}
 	}

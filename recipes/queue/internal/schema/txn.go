@@ -12,7 +12,7 @@ const (
 
 // Compare is a condition. The zero relation is equality.
 type Compare struct {
-	Key, End string // all keys up to End, if that is set; see also FreeUnique
+	Key, End string // all keys up to End, if that is set
 	Field    Field
 	Less     bool // instead of equal
 	Rev      int64
