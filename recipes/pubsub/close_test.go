@@ -116,12 +116,12 @@ func TestRetentionDoesNotDelayClose(t *testing.T) {
 
 func TestPublishingDoesNotDelayClose(t *testing.T) {
 	const latency = 5 * time.Millisecond
-	slow := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		time.Sleep(latency)
-		return invoke(ctx, method, req, reply, cc, opts...)
-	}
 	bubble.Test(t, func(t *testing.T) {
 		m := fixture.Start(t)
+		slow := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			m.Elapse(latency)
+			return invoke(ctx, method, req, reply, cc, opts...)
+		}
 		c, _ := m.ClientWith(client.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(slow)}})
 		topic := topicWithNumbers(t, c, 1)
 		var wg sync.WaitGroup

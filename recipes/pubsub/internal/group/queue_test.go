@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 	"github.com/latchkey-go/latchkey/recipes/internal/attempt"
 	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/pubsub/internal/store"
@@ -29,7 +30,7 @@ func TestNoMessageOvertakesOneThatIsLeft(t *testing.T) {
 		pool:   attempt.NewPool(attempt.Config{Size: 2, ErrTimeout: store.ErrTimeout}),
 	}}
 	m.seen.Store(&MemberSet{})
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		consumer := &consumer{
 			member: m, batchMax: 1, reading: t.Context(), handling: t.Context(), startable: make(chan struct{}, 1),
 			window: window{bytesMax: 1 << 20}, queues: make(map[uint64]*queue), running: make(map[*Call]time.Time),
