@@ -143,11 +143,11 @@ func (g *Group[T]) letter(kv client.KV) *DeadLetter[T] {
 // Redrive atomically publishes a dead letter again, for this group only, and deletes it. The message comes after those
 // that were published meanwhile. It is not an error if the dead letter is already gone. It is a request.
 //
-// If the last [Group.Seek] has moved the group before the message since it failed, that replay delivers it. Redrive then
-// only deletes the dead letter, and logs that.
+// If the last [Group.Seek] has moved the group before the message since it failed, that replay delivers it. The group
+// then skips the redriven copy, and logs that.
 func (g *Group[T]) Redrive(ctx context.Context, l *DeadLetter[T]) error {
 	return g.do("redrive message "+l.Msg.Offset.String()+" of ", func() error {
-		return group.Redrive(ctx, g.topic.handle, g.name, client.KV{Key: l.key, CreateRevision: l.created}, g.topic.republish)
+		return group.Redrive(ctx, g.topic.handle.Client, g.name, client.KV{Key: l.key, CreateRevision: l.created}, g.topic.republish)
 	})
 }
 

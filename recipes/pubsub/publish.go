@@ -78,10 +78,7 @@ func (t *Topic[T]) send(ctx context.Context, v T, opts []PublishOption, put send
 
 // send sets the reserved headers, checks the size and calls put with a message that shares no memory with the caller.
 func (p publication) send(ctx context.Context, payload []byte, put sendFunc) (store.Offset, error) {
-	delete(p.header, store.HeaderGroup)
-	delete(p.header, store.HeaderOrigin)
-	delete(p.header, store.HeaderPrevious)
-	delete(p.header, store.HeaderUID)
+	store.DeleteRedriveHeaders(p.header)
 	if p.timeout > 0 {
 		WithHeader(store.HeaderTimeout, strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10))(&p)
 	}

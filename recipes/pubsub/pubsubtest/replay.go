@@ -78,8 +78,9 @@ func testReplayOfCopies(t *testing.T, h *harness) {
 // testRedriveAfterAReplay: a dead letter is delivered unless a replay has included its message since it failed.
 func testRedriveAfterAReplay(t *testing.T, h *harness) {
 	r := newReplay(h)
-	r.seek(pubsub.After(r.b))
+	r.seek(pubsub.Earliest())
 	r.redrive()
+	r.seek(pubsub.After(r.b))
 	require.Equal(t, "cb", r.consume("b"))
 
 	r.seek(pubsub.Earliest())
@@ -97,8 +98,8 @@ func testRedriveAfterAReplay(t *testing.T, h *harness) {
 // testReplayOfATrimmedOriginal: the copy is delivered if the original was trimmed, after the Seek or before it.
 func testReplayOfATrimmedOriginal(t *testing.T, h *harness) {
 	r := newReplay(h)
-	r.redrive()
 	r.seek(pubsub.Earliest())
+	r.redrive()
 	require.NoError(t, r.topic.SetRetention(h.Ctx, pubsub.Retention{Messages: 3})) // c, the end of consume, and the copy
 	_, err := r.topic.Trim(h.Ctx)
 	require.NoError(t, err)

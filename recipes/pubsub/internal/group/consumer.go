@@ -216,7 +216,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			if i+1 == len(b.Messages) || b.Messages[i+1].Offset.Revision != m.Offset.Revision {
 				d.next.Revision, d.next.From = m.Offset.Revision, b.Position.From
 			}
-			skip := from.Handled(m.Offset) || !m.For(c.member.Name) || placement.Replays(m.FailedAt(), m.Offset.Revision)
+			skip := from.Handled(m.Offset) || !c.member.gets(m, placement)
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
 				d.suspect, suspects = true, suspects-1
 			}

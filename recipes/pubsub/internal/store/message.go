@@ -68,6 +68,8 @@ const (
 	HeaderOrigin = "latchkey-origin"
 	// HeaderPrevious is the offset of the last copy of a message that has failed again after a redrive.
 	HeaderPrevious = "latchkey-previous"
+	// HeaderBuried is the revision at which the dead letter of a redriven message was written.
+	HeaderBuried = "latchkey-buried"
 	// HeaderUID is the UID with which a redriven message was first published.
 	HeaderUID = "latchkey-uid"
 	// HeaderTimeout is the message's handler timeout in milliseconds.
@@ -108,10 +110,7 @@ func (m *Message) PublicHeader() map[string]string {
 		return m.Header
 	}
 	h := maps.Clone(m.Header)
-	delete(h, HeaderGroup)
-	delete(h, HeaderOrigin)
-	delete(h, HeaderPrevious)
-	delete(h, HeaderUID)
+	DeleteRedriveHeaders(h)
 	delete(h, HeaderTimeout)
 	if len(h) == 0 {
 		return nil
@@ -119,23 +118,17 @@ func (m *Message) PublicHeader() map[string]string {
 	return h
 }
 
+// DeleteRedriveHeaders deletes the reserved headers that only a redrive may set.
+func DeleteRedriveHeaders(header map[string]string) {
+	for _, name := range []string{HeaderGroup, HeaderOrigin, HeaderPrevious, HeaderBuried, HeaderUID} {
+		delete(header, name)
+	}
+}
+
 // For reports whether a group gets the message, or a subscription if group is empty.
 func (m *Message) For(group string) bool {
 	only, redriven := m.Header[HeaderGroup]
 	return !redriven || only == group
-}
-
-// FailedAt returns the offset at which a redriven message has last failed. It is zero for other messages.
-func (m *Message) FailedAt() (last Offset) {
-	if m.Header[HeaderGroup] == "" {
-		return Offset{}
-	}
-	for _, name := range []string{HeaderOrigin, HeaderPrevious} {
-		if o, err := ParseOffset(m.Header[name]); err == nil && o.Compare(last) > 0 {
-			last = o
-		}
-	}
-	return last
 }
 
 // Timeout returns the message's own handler timeout, or else the one given.

@@ -3,12 +3,13 @@ package store
 import (
 	"context"
 	"encoding/json"
+	"strconv"
 
 	"github.com/latchkey-go/latchkey/client"
 )
 
 // Placement says where a group's creation, or its last Seek, has put its cursors. The group is given every message after
-// that place, so the dead letters and redriven copies that those messages had until then are duplicates.
+// that place, so the redriven copies of the dead letters that those messages had until then are duplicates.
 type Placement struct {
 	// After is nil if a release before 0.5.0 has placed the group.
 	After *Offset `json:"after,omitempty"`
@@ -20,41 +21,58 @@ type Placement struct {
 // Encode returns the value of the key GroupKeys.Name.
 func (p Placement) Encode() []byte { return encode(p) }
 
-// ParsePlacement reads the keys GroupKeys.Name and GroupKeys.Loss, which are zero if they are missing. A placement that
-// cannot be read replays nothing.
-func ParsePlacement(name, loss client.KV) Placement {
-	p := Placement{placed: name.ModRevision}
-	if json.Unmarshal(name.Value, &p) != nil {
+// Placement reads the placement of a group. It retries transient errors. One that cannot be parsed replays nothing.
+func (t *Topic) Placement(ctx context.Context, keys GroupKeys) (Placement, error) {
+	var res *client.TxnResult
+	err := t.Persist(ctx, func() (err error) {
+		res, err = t.Commit(ctx, client.OpGet(keys.Name), client.OpGet(keys.Loss))
+		return err
+	})
+	if err != nil {
+		return Placement{}, err
+	}
+	return parsePlacement(res.Results[0].Get.KVs, res.Results[1].Get.KVs), nil
+}
+
+func parsePlacement(name, loss []client.KV) Placement {
+	var p Placement
+	if len(name) == 0 || json.Unmarshal(name[0].Value, &p) != nil {
 		return Placement{}
 	}
 	var l Loss
-	if loss.Key != "" && json.Unmarshal(loss.Value, &l) != nil {
+	if len(loss) > 0 && json.Unmarshal(loss[0].Value, &l) != nil {
 		return Placement{}
 	}
+	p.placed = name[0].ModRevision
 	p.lost = l.Until
 	return p
 }
 
-// Placement reads the placement of a group. It retries transient errors.
-func (t *Topic) Placement(ctx context.Context, keys GroupKeys) (Placement, error) {
-	var found [2]client.KV
-	err := t.Persist(ctx, func() error {
-		res, err := t.Commit(ctx, client.OpGet(keys.Name), client.OpGet(keys.Loss))
-		if err != nil {
-			return err
-		}
-		for i, r := range res.Results {
-			for _, kv := range r.Get.KVs {
-				found[i] = kv
-			}
-		}
-		return nil
-	})
-	return ParsePlacement(found[0], found[1]), err
+// Replays reports whether a message is a duplicate: the redriven copy of one that failed before the placement, at an
+// offset that the group has been given again.
+func (p Placement) Replays(m *Message) bool {
+	if p.After == nil || m.Header[HeaderGroup] == "" {
+		return false
+	}
+	failed := failedAt(m)
+	return buriedBy(m) < p.placed && failed.Compare(*p.After) > 0 && failed.Revision > p.lost
 }
 
-// Replays reports whether a dead letter or redriven copy is a duplicate: it was written before the placement, for a
-// failure at an offset that the group has been given again.
-func (p Placement) Replays(failed Offset, written client.Revision) bool {
-	return p.After != nil && written < p.placed && failed.Compare(*p.After) > 0 && failed.Revision > p.lost
+// failedAt returns the offset at which a redriven message has last failed.
+func failedAt(m *Message) (last Offset) {
+	for _, name := range []string{HeaderOrigin, HeaderPrevious} {
+		if o, err := ParseOffset(m.Header[name]); err == nil && o.Compare(last) > 0 {
+			last = o
+		}
+	}
+	return last
+}
+
+// buriedBy returns the latest revision at which the dead letter of a redriven message can have been written.
+func buriedBy(m *Message) client.Revision {
+	buried, err := strconv.ParseInt(m.Header[HeaderBuried], 10, 64)
+	if err != nil { // a release before 0.5.0 has redriven it
+		return m.Offset.Revision
+	}
+	return client.Revision(buried)
 }
