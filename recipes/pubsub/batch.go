@@ -121,6 +121,9 @@ func (b *Batch[T]) Fail(err error) {
 		err = errors.New("batch failed")
 	}
 	b.err = callback.Checked(err)
+	if b.call != nil {
+		b.call.Fail()
+	}
 }
 
 // Tx runs fn in an optimistic transaction that also moves the group's cursor past the whole batch, as [Msg.Tx] does for

@@ -74,3 +74,31 @@ func TestGuardOfOneMessageSkipsNoOtherOfItsBatch(t *testing.T) {
 		require.Empty(r, r.letters())
 	})
 }
+
+func TestFailedBatchKeepsTheOrderOfAKeyAfterAGuard(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publish("k", "a", "b", "c")
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		guard := client.Exists("absent")
+		committed := ""
+		for b, err := range r.group.Batches(ctx, 10, time.Second) {
+			if err != nil {
+				break
+			}
+			for _, m := range b.Messages {
+				err := m.Tx(ctx, func(tx *client.Tx) error {
+					tx.Require(errors.New("not yet"), guard)
+					return nil
+				})
+				guard = client.Missing("absent")
+				if err != nil {
+					b.Fail(err)
+					continue
+				}
+				committed += m.Value
+			}
+		}
+		require.Equal(r, "abc", committed)
+	})
+}

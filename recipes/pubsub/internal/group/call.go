@@ -39,6 +39,7 @@ type Call struct {
 	phase      atomic.Int32
 	refusal    attempt.Refusal // of a transaction for all its messages
 	guard      attempt.Refusal // the failure of a guard in such a transaction, if there are several
+	failed     atomic.Bool     // see Fail
 	starved    atomic.Bool     // its last transaction timed out waiting for those of others
 }
 
@@ -52,6 +53,7 @@ type Message struct {
 	call    *Call
 	index   int
 	refusal attempt.Refusal
+	guard   attempt.Refusal // the failure of a guard in its transaction
 }
 
 // probe is call for suspects: the cursor counts the call as a crash until it has ended. A message that already has a

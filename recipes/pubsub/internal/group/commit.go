@@ -27,19 +27,35 @@ func (call *Call) Commit(ctx context.Context, fn attempt.TxFunc) error {
 
 // Commit runs fn in a transaction that also stores the message as handled.
 func (m *Message) Commit(ctx context.Context, fn attempt.TxFunc) error {
-	return m.refusal.Track(fn, func(fn attempt.TxFunc) error {
+	err := m.refusal.Track(fn, func(fn attempt.TxFunc) error {
 		if err := m.checkOrder(); err != nil {
 			return err
 		}
 		return m.call.commit(ctx, m.call.deliveries[m.index:m.index+1], fn)
 	})
+	if errors.Is(err, client.ErrGuardFailed) {
+		m.guard.Set(err)
+	}
+	return err
 }
 
-// checkOrder returns an error if the transaction of an earlier message of the batch with the same key was refused.
+// Fail records that a batch will be delivered again, while its handler still runs.
+func (call *Call) Fail() { call.failed.Store(true) }
+
+// blocksKey returns the error of a transaction after which the message will be delivered again, or nil.
+func (m *Message) blocksKey() error {
+	call := m.call
+	if call.failed.Load() && !call.consumer.handled(call.deliveries[m.index]) {
+		return cmp.Or(m.refusal.Err(), m.guard.Err())
+	}
+	return m.refusal.Err()
+}
+
+// checkOrder returns an error if the transaction of an earlier message of the batch with the same key will be repeated.
 func (m *Message) checkOrder() error {
 	for i := range m.index {
 		earlier := &m.call.Messages[i]
-		if err := earlier.refusal.Err(); err != nil && m.Key != "" && earlier.Key == m.Key {
+		if err := earlier.blocksKey(); err != nil && m.Key != "" && earlier.Key == m.Key {
 			// The handler must not take the failure of the earlier message's guard for that of this one's.
 			return fmt.Errorf("message %s has the same key and comes first: %s", earlier.Offset, err.Error())
 		}

@@ -36,8 +36,8 @@
 //     no other marked one does; see [probation]. If it has had a crash, that is its last call: the member must first
 //     stay alive without it, and the client's other handlers pause for it.
 //  7. A member that stays in the group gives up a partition only when none of its calls runs, except abandoned ones.
-//  8. A message has at most one commit, and a call whose commit was refused does not handle it, unless a guard of
-//     the handler has failed and it calls Done.
+//  8. A message has at most one commit, and a call whose commit was refused does not handle it. The failure of
+//     the handler's own guard is no refusal, but a batch is halved until it concerns one message.
 //  9. A message that has timed out in a member, whose call has returned, is next tried by one in which it has not. The
 //     cursor lists the former. The owner releases the partition and claims it for the other member, which keeps it until
 //     it has made an attempt. The assignment may then move it again.
