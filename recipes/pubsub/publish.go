@@ -105,7 +105,7 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOption) (Off
 // two more conditions, of the 128 that a server allows by default.
 //
 // Errors include [ErrDuplicate], [ErrTooLarge], and those of the codec and of reads.
-// A duplicate leaves the transaction usable, and an id that has become free or taken by the commit is a conflict.
+// A duplicate leaves the transaction usable, and an id that has become taken by the commit is a conflict.
 // The other errors, and any that a middleware adds after staging, fail it even if the caller ignores them.
 func (t *Topic[T]) PublishTx(tx *client.Tx, v T, opts ...PublishOption) error {
 	staged := false

@@ -3,6 +3,7 @@ package pubsub_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
 	"time"
 
@@ -100,5 +101,20 @@ func TestFailedBatchKeepsTheOrderOfAKeyAfterAGuard(t *testing.T) {
 			}
 		}
 		require.Equal(r, "abc", committed)
+	})
+}
+
+func TestDuplicatesDoNotCountAsOperations(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		tx := r.client.Begin(r.Context())
+		for i := range 150 {
+			id := pubsub.DedupID(strconv.Itoa(i))
+			_, err := r.topic.Publish(r.Context(), "first", id)
+			require.NoError(r, err)
+			require.ErrorIs(r, r.topic.PublishTx(tx, "again", id), pubsub.ErrDuplicate)
+		}
+		require.NoError(r, r.topic.PublishTx(tx, "new"))
+		_, err := tx.Commit(r.Context())
+		require.NoError(r, err)
 	})
 }

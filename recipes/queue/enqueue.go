@@ -135,11 +135,11 @@ func (q *Queue[T]) EnqueueBatch(ctx context.Context, items ...Item[T]) ([]ID, er
 // Errors include [ErrDuplicate], [ErrFull], [ErrTooLarge], [ErrOption], [client.ErrNoSpace] and those of
 // reads. After an error nothing is staged. If what the transaction has read is outdated, ErrDuplicate and ErrFull give
 // way to [client.ErrConflict], and the transaction runs again. A unique key that has become free or taken by the commit
-// is a conflict too; one that has another holder is not.
+// is a conflict too; another holder or the end of a [Window] is not. So call it after slow work, not before.
 //
 // In [RawJob.Tx], the job that ends does not count: one successor always fits into its queue, and may have its unique key,
 // unless that has a [Window]. In any handler's transaction, the commit waits for space in the store. A handler that returns
-// ErrFull fails an attempt; return [Snooze] to wait for room without one.
+// ErrFull fails an attempt; return [Snooze] to wait for room in another queue without one.
 func (q *Queue[T]) EnqueueTx(tx *client.Tx, v T, opts ...EnqueueOption) (ID, error) {
 	id, err := q.stage(tx, v, opts)
 	if err != nil && !errors.Is(err, ErrDuplicate) {

@@ -82,12 +82,13 @@ func TestHandlerRunsAgainOnlyIfAUniqueKeyBecomesFreeOrTaken(t *testing.T) {
 	for name, c := range map[string]struct {
 		until         queue.Until
 		before, after bool // whether the key is taken at the first EnqueueTx, and at the commit
-		runs          int
+		refused       bool
+		runs, ready   int
 	}{
-		"new holder":  {before: true, after: true, runs: 1},
-		"freed":       {before: true, runs: 2},
-		"window ends": {until: queue.Window(5 * time.Second), before: true, runs: 2},
-		"taken":       {after: true, runs: 2},
+		"new holder":  {before: true, after: true, refused: true, runs: 1, ready: 1},
+		"freed":       {before: true, runs: 2, ready: 1},
+		"window ends": {until: queue.Window(5 * time.Second), before: true, refused: true, runs: 1},
+		"taken":       {after: true, refused: true, runs: 2, ready: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
@@ -110,9 +111,9 @@ func TestHandlerRunsAgainOnlyIfAUniqueKeyBecomesFreeOrTaken(t *testing.T) {
 				})
 				refused, err := p.Wait(t.Context(), id)
 				require.NoError(t, err)
-				require.Equal(t, fmt.Sprint(c.after), string(refused.Value))
+				require.Equal(t, fmt.Sprint(c.refused), string(refused.Value))
 				require.Equal(t, c.runs, r.count("runs"))
-				require.Equal(t, 1, next.stats().Ready)
+				require.Equal(t, c.ready, next.stats().Ready)
 			})
 		})
 	}

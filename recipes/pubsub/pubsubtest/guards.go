@@ -35,18 +35,6 @@ func testDurableGuards(t *testing.T, h *harness) {
 	require.Equal(t, 2, deliveries)
 }
 
-// testDedupFreed: a transaction that has met a duplicate conflicts if the id is free at its commit.
-func testDedupFreed(t *testing.T, h *harness) {
-	topic := h.topic(h.Client, "a")
-	h.publish(topic, "0", pubsub.DedupID("x"))
-	tx := h.Client.Begin(h.Ctx)
-	require.ErrorIs(t, topic.PublishTx(tx, "0", pubsub.DedupID("x")), pubsub.ErrDuplicate)
-	tx.Put("refused", nil)
-	require.NoError(t, pubsub.Delete(h.Ctx, h.Client, "a"))
-	_, err := tx.Commit(h.Ctx)
-	require.ErrorIs(t, err, client.ErrConflict)
-}
-
 // testDuplicateAfterNext: a message is not published if a middleware reports a duplicate after it was staged.
 func testDuplicateAfterNext(t *testing.T, h *harness) {
 	topic := h.topic(h.Client, "a", pubsub.WithPublishMiddleware(func(next pubsub.PublishFunc) pubsub.PublishFunc {

@@ -37,7 +37,6 @@ var suite = conformance.Suite[harness]{
 		{Name: "Publish/Order", Run: testOrder},
 		{Name: "Publish/Messages", Run: testMessages},
 		{Name: "Publish/Transaction", Run: testPublishTx},
-		{Name: "Publish/DedupFreed", Run: testDedupFreed},
 		{Name: "Publish/DuplicateAfterNext", Run: testDuplicateAfterNext},
 		{Name: "Publish/StaleClient", Run: testStaleClient},
 		{Name: "Publish/Dedup", Run: testDedup},

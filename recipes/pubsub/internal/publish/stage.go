@@ -102,7 +102,6 @@ func (w *Writer) refuseTaken(tx *client.Tx, s *stagedTopic, id string) error {
 	}
 	err := w.checkDedup(tx.Context(), s.topic, id)
 	if errors.Is(err, store.ErrDuplicate) {
-		tx.In(w.client).If(client.Exists(dedupKey(s.topic, id))) // the caller may act on the refusal
 		return cmp.Or(tx.CheckReads(), err)
 	}
 	return err

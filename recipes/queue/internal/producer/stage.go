@@ -187,7 +187,9 @@ func (e *Enqueuer) refuseTaken(tx *client.Tx, s *staged, job *Job) (predecessor 
 		case s.frees(kv):
 			predecessor = s.leaving
 		case kv.Key != "":
-			tx.If(client.Exists(key)) // the caller may act on the refusal, which stays true under another holder
+			if kv.Lease == 0 { // a window refuses by the time of the call
+				tx.If(client.Exists(key)) // the caller may act on the refusal, which stays true under another holder
+			}
 			return "", cmp.Or(tx.CheckReads(), e.duplicate([]string{string(kv.Value)}))
 		}
 	}
