@@ -49,7 +49,6 @@ func newLetter(m *store.Message, attempts int, cause error) Letter {
 		l.Offset = origin
 		l.Header = maps.Clone(m.Header)
 		l.Header[store.HeaderPrevious] = m.Offset.String()
-		delete(l.Header, store.HeaderBuried) // a redrive by a release before 0.5.0 would keep it
 	}
 	texts := &store.Message{Key: m.Key, Header: l.Header}
 	exact := utf8.ValidString(m.Key)

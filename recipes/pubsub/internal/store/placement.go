@@ -55,7 +55,7 @@ func (p Placement) Replays(m *Message) bool {
 		return false
 	}
 	failed := failedAt(m)
-	return buriedBy(m) < p.placed && failed.Compare(*p.After) > 0 && failed.Revision > p.lost
+	return buriedBy(m, failed) < p.placed && failed.Compare(*p.After) > 0 && failed.Revision > p.lost
 }
 
 // failedAt returns the offset at which a redriven message has last failed.
@@ -68,10 +68,11 @@ func failedAt(m *Message) (last Offset) {
 	return last
 }
 
-// buriedBy returns the latest revision at which the dead letter of a redriven message can have been written.
-func buriedBy(m *Message) client.Revision {
+// buriedBy returns the latest revision at which the dead letter of a redriven message can have been written. A
+// redrive by a release before 0.5.0 sets no header, and keeps one from before the failure.
+func buriedBy(m *Message, failed Offset) client.Revision {
 	buried, err := strconv.ParseInt(m.Header[HeaderBuried], 10, 64)
-	if err != nil { // a release before 0.5.0 has redriven it
+	if err != nil || client.Revision(buried) < failed.Revision {
 		return m.Offset.Revision
 	}
 	return client.Revision(buried)
