@@ -46,8 +46,9 @@ type PartitionLag struct {
 	Owner     string // the member that has it, or empty
 	After     Offset // all messages up to it are handled
 	Messages  int64
-	// Blocked means that the messages of all keys wait, because the partition has been at one of the limits that [Snooze]
-	// describes for a second. A backlog alone does not block it. Members before 0.5.0 do not report it.
+	// Blocked means that the messages of all keys wait, because postponed messages or unusually long calls keep the
+	// partition at one of the limits that [Snooze] describes. A backlog alone does not block it. It stays set for 15 s
+	// after the cause has ended. Members before 0.5.0 do not report it.
 	Blocked bool
 }
 

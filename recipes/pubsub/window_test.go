@@ -39,12 +39,13 @@ func TestPartitionAtALimitIsReported(t *testing.T) {
 		first                 func(context.Context) error
 		keys, batches, passed int
 	}{
-		"handled behind a snooze":     {first: snooze, keys: messages, passed: readMax - 1},
-		"handled behind a failure":    {first: fail, keys: messages, passed: readMax - 1},
-		"handled behind a long call":  {first: slow, keys: messages, passed: readMax - 1},
-		"unfinished behind a snooze":  {first: snooze, keys: 2, passed: unfinishedMax - 1},
-		"unfinished behind a failure": {first: fail, keys: 2, passed: unfinishedMax - 1},
-		"snoozed batch":               {first: snooze, keys: 2, batches: 10},
+		"handled behind a snooze":       {first: snooze, keys: messages, passed: readMax - 1},
+		"handled behind a failure":      {first: fail, keys: messages, passed: readMax - 1},
+		"handled behind a long call":    {first: slow, keys: messages, passed: readMax - 1},
+		"unfinished behind a snooze":    {first: snooze, keys: 2, passed: unfinishedMax - 1},
+		"unfinished behind a failure":   {first: fail, keys: 2, passed: unfinishedMax - 1},
+		"unfinished behind a long call": {first: slow, keys: 2, passed: unfinishedMax - 1},
+		"snoozed batch":                 {first: snooze, keys: 2, batches: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inGroupBubble(t, 1, func(r *groupRig) {
@@ -85,6 +86,83 @@ func TestBacklogDoesNotCountAsBlocked(t *testing.T) {
 		require.Zero(r, r.lag().Blocked())
 		require.Zero(r, r.events.of("blocked"))
 	})
+}
+
+// Places in the window become free several times a second, and are taken at once.
+func TestOverlappingSnoozesAreReportedOnce(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publishNumbers(1500, 1500)
+		var calls, total counts
+		r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+			if calls.add(m.Key, 1) > 1 {
+				return work(ctx, 200*time.Millisecond)
+			}
+			step := total.add("snoozes", 1) % 200
+			return pubsub.Snooze(10*time.Second + time.Duration(step)*170*time.Millisecond)
+		})
+		for range 20 {
+			time.Sleep(5 * time.Second)
+			require.Equal(r, 1, r.lag().Blocked())
+		}
+		time.Sleep(3 * time.Minute)
+		require.Zero(r, r.lag().Messages)
+		require.Zero(r, r.lag().Blocked())
+		require.Equal(r, 1, r.events.of("partition is blocked"))
+		require.Equal(r, 1, r.events.of("partition is no longer blocked"))
+	})
+}
+
+func TestBlockedEndsWhenOnlyABacklogIsLeft(t *testing.T) {
+	inGroupBubble(t, 1, func(r *groupRig) {
+		r.publishNumbers(1000, 1)
+		var calls atomic.Int64
+		r.join(func(ctx context.Context, _ *pubsub.Msg[string]) error {
+			if n := calls.Add(1); n < 20 && n%4 == 1 { // five times, with three seconds of progress in between
+				return pubsub.Snooze(5 * time.Second)
+			}
+			return work(ctx, time.Second)
+		})
+		for range 12 {
+			time.Sleep(3 * time.Second)
+			require.Equal(r, 1, r.lag().Blocked())
+		}
+		time.Sleep(30 * time.Second)
+		require.Greater(r, r.lag().Messages, int64(unfinishedMax))
+		require.Zero(r, r.lag().Blocked())
+		require.Equal(r, 1, r.events.of("partition is blocked"))
+	})
+}
+
+func TestSteadyProgressDoesNotCountAsBlocked(t *testing.T) {
+	for name, tc := range map[string]struct {
+		keys, slowKeys, snoozedKeys int
+		call                        time.Duration
+	}{
+		"one key":                       {keys: 1, slowKeys: 1, call: 30 * time.Second},
+		"one key that the others pass":  {keys: 20, slowKeys: 1, call: 4 * time.Second},
+		"all slots busy":                {keys: 16, slowKeys: 16, call: 90 * time.Second},
+		"all slots busy beside snoozes": {keys: 5000, slowKeys: 4800, snoozedKeys: 200, call: 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inGroupBubble(t, 1, func(r *groupRig) {
+				r.publishNumbers(5000, tc.keys)
+				r.join(func(ctx context.Context, m *pubsub.Msg[string]) error {
+					key, err := strconv.Atoi(m.Key)
+					switch {
+					case err != nil:
+						return err
+					case key < tc.snoozedKeys:
+						return pubsub.Snooze(time.Hour)
+					case key < tc.snoozedKeys+tc.slowKeys:
+						return work(ctx, tc.call)
+					}
+					return nil
+				}, pubsub.WithConcurrency(16))
+				time.Sleep(2 * time.Minute)
+				require.Zero(r, r.events.of("blocked"))
+			})
+		})
+	}
 }
 
 func TestNewOwnerOfAFullWindowReachesItsLastMessage(t *testing.T) {

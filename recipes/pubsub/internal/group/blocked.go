@@ -1,44 +1,71 @@
 package group
 
-import "time"
+import (
+	"time"
 
-// blockedAfter is how long a window must have had no room before that is reported. A quick retry takes less.
-const blockedAfter = time.Second
+	"github.com/latchkey-go/latchkey/internal/backoff"
+)
 
-// awaitRoom repeats dispatch until the window has room, and reports meanwhile whether the partition is blocked. It
-// returns false if the consumer stops.
-func (c *consumer) awaitRoom(d *delivery, skip bool) bool {
-	tick := time.NewTicker(blockedAfter)
-	defer tick.Stop()
-	for {
-		select {
-		case <-c.room:
-			if c.dispatch(d, skip) {
-				c.setBlocked(false)
-				return true
-			}
-		case <-tick.C:
-			c.setBlocked(c.isBlocked())
-		case <-c.reading.Done():
-			return false
+const (
+	// blockedTick is how often a consumer checks whether its partition is blocked.
+	blockedTick = time.Second
+	// blockedHold is how long the report outlasts its cause, so that a cause that keeps returning is logged once.
+	blockedHold = 15 * time.Second
+	// quickRetryMax is how long a postponed message may take before it is stuck.
+	quickRetryMax = time.Second
+	// longCallMin is the least time after which a running message is stuck.
+	longCallMin = 10 * time.Second
+	// longFirstCall is that time while no call has returned to compare it with.
+	longFirstCall = time.Minute
+)
+
+// reportBlocked keeps Cursor.Blocked current until the consumer stops.
+func (c *consumer) reportBlocked() {
+	var until time.Time
+	for backoff.Sleep(c.reading, blockedTick) {
+		if c.isBlocked() {
+			until = time.Now().Add(blockedHold)
 		}
+		c.setBlocked(time.Now().Before(until))
 	}
 }
 
-// isBlocked reports whether a full window waits for its oldest message alone, or only for postponed ones. Otherwise
-// the partition merely has a backlog.
+// isBlocked reports whether the window is full, no message is ready for a slot, and most unfinished messages are in
+// stuck queues. Any other full window is a backlog.
 func (c *consumer) isBlocked() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.window.span() >= spanMax {
-		return true
+	if !c.window.full || len(c.ready) > 0 {
+		return false
 	}
-	for _, q := range c.queues {
-		if !q.failing {
-			return false
+	stuck := 0
+	for _, d := range c.window.deliveries {
+		if c.isStuck(d.queue) {
+			stuck++
 		}
 	}
-	return len(c.queues) > 0
+	return 2*stuck > len(c.window.deliveries)
+}
+
+// isStuck reports whether a queue's current message is postponed, or runs unusually long while a slot is free. The
+// caller holds mu.
+func (c *consumer) isStuck(q *queue) bool {
+	if q.began.IsZero() {
+		return false
+	}
+	if q.failing {
+		return time.Since(q.began) >= quickRetryMax
+	}
+	return time.Since(q.began) >= c.member.load.longCall() && c.member.pool.Free() > 0
+}
+
+// longCall returns the duration from which a call is unusually long for the member.
+func (l *load) longCall() time.Duration {
+	slowest := time.Duration(l.slowest.Load())
+	if slowest == 0 {
+		return longFirstCall
+	}
+	return max(longCallMin, stallFactor*slowest)
 }
 
 // setBlocked stores and logs a change of Cursor.Blocked.

@@ -60,7 +60,7 @@ type consumer struct {
 	turn chan struct{} // capacity 1: held for a write of the cursor; protects slot
 	slot *store.Slot
 
-	serving sync.WaitGroup // startReady, and the goroutines of the queues
+	serving sync.WaitGroup // startReady, reportBlocked, and the goroutines of the queues
 
 	mu        sync.Mutex // protects what follows, and the deliveries and queues
 	window    window
@@ -173,6 +173,7 @@ func (c *consumer) consume() error {
 	var storing sync.WaitGroup
 	storing.Go(func() { c.storeCursor(drained) })
 	c.serving.Go(c.startReady)
+	c.serving.Go(c.reportBlocked)
 	err = c.read(found, opened)
 	c.stopReading()
 	c.drain()
@@ -220,7 +221,7 @@ func (c *consumer) read(from *store.Cursor, opened client.Revision) error {
 			if !skip && suspects > 0 && m.Offset.Revision <= opened {
 				d.suspect, suspects = true, suspects-1
 			}
-			if !c.dispatch(d, skip) && !c.awaitRoom(d, skip) {
+			if !c.awaitDispatch(d, skip) {
 				return nil
 			}
 		}

@@ -21,11 +21,24 @@ type queue struct {
 	// id is the hash of the messages' key, which may be large. Keys that collide only wait for each other.
 	id      uint64
 	waiting []*delivery
+	began   time.Time     // when the current message was first taken from waiting, or zero
 	failing bool          // the current message has failed or is snoozed
 	grown   chan struct{} // with batches; capacity 1: waiting has grown
 }
 
 func (q *queue) batched() bool { return q.grown != nil }
+
+// awaitDispatch repeats dispatch until the window has room. It returns false if the consumer stops.
+func (c *consumer) awaitDispatch(d *delivery, skip bool) bool {
+	for !c.dispatch(d, skip) {
+		select {
+		case <-c.room:
+		case <-c.reading.Done():
+			return false
+		}
+	}
+	return true
+}
 
 // dispatch adds a message to the window, and to its queue unless it is skipped. It returns false if there is no room.
 func (c *consumer) dispatch(d *delivery, skip bool) bool {
@@ -39,7 +52,8 @@ func (c *consumer) dispatch(d *delivery, skip bool) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.window.add(d) {
+	c.window.full = !c.window.add(d)
+	if c.window.full {
 		return false
 	}
 	if skip {
@@ -101,6 +115,9 @@ func (c *consumer) next(q *queue) []*delivery {
 		if full || late {
 			ds := q.waiting[:n:n]
 			q.waiting = q.waiting[n:]
+			if q.began.IsZero() {
+				q.began = time.Now()
+			}
 			c.mu.Unlock()
 			return ds
 		}
@@ -180,6 +197,9 @@ func (c *consumer) requeue(q *queue, ds []*delivery) {
 	}
 	q.waiting = append(left, q.waiting...)
 	q.failing = len(left) > 0
+	if q.failing && q.began.IsZero() { // a part of the batch was handled
+		q.began = time.Now()
+	}
 }
 
 func (c *consumer) handled(ds ...*delivery) bool {

@@ -93,7 +93,8 @@ type window struct {
 	reached    store.Offset   // of the last message that was added
 	bytes      int            // of the messages that deliveries hold, and of handled ones that may share their memory
 	bytesMax   int
-	unstored   int // messages that were handled since the last snapshot
+	full       bool // the next message waits for room
+	unstored   int  // messages that were handled since the last snapshot
 }
 
 // span counts the messages that were read, from the oldest unfinished one on.
@@ -145,6 +146,7 @@ func (w *window) done(d *delivery) {
 	d.message = nil
 	if d.queue != nil {
 		d.queue.failing = false
+		d.queue.began = time.Time{}
 	}
 	w.unstored++
 	w.deliveries = slices.Delete(w.deliveries, i, i+1)
