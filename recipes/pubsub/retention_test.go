@@ -3,6 +3,7 @@ package pubsub_test
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -215,4 +216,49 @@ func TestShortLivedPublishersStayNearMaxBytes(t *testing.T) {
 		}
 		require.Less(r, r.stored(), int64(12))
 	})
+}
+
+// The history is written again before the pass saves it, as by a pass of another client that has deleted nothing yet.
+func TestOvertakenPublisherTrimsBeforeItReturns(t *testing.T) {
+	const limit = 64 << 10
+	inTopicBubble(t, []pubsub.Option{pubsub.MaxBytes(limit)}, func(r *topicRig) {
+		key := store.KeysOf("t").History
+		var overtake atomic.Bool
+		wire := &clienttest.Wire{}
+		wire.Before(func(_ context.Context, call *clienttest.Call) clienttest.Fate {
+			if overtake.Load() && putsKey(call, key) {
+				overtake.Store(false)
+				r.rewrite(key)
+			}
+			return clienttest.Arrives
+		})
+		c, _ := r.member.ClientWith(wire.Config())
+		topic := r.open(c)
+		large := pubsub.WithHeader("h", strings.Repeat("x", limit))
+		_, err := topic.Publish(r.ctx, 1, large)
+		require.NoError(r, err)
+
+		overtake.Store(true)
+		_, err = topic.Publish(r.ctx, 2, large)
+		require.NoError(r, err)
+		require.False(r, overtake.Load(), "the publisher makes a pass")
+		require.EqualValues(r, 1, r.stored())
+	})
+}
+
+// putsKey reports whether a call is a transaction that puts a key, at any depth.
+func putsKey(call *clienttest.Call, key string) bool {
+	txn, _ := call.Req.(*pb.TxnRequest)
+	return slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool {
+		return string(op.GetRequestPut().GetKey()) == key || putsKey(&clienttest.Call{Req: op.GetRequestTxn()}, key)
+	})
+}
+
+// rewrite gives a key a new revision. Any goroutine may call it.
+func (r *topicRig) rewrite(key string) {
+	kv, err := r.client.GetOne(r.ctx, key)
+	if err == nil {
+		_, err = r.client.Put(r.ctx, key, kv.Value)
+	}
+	assert.NoError(r, err)
 }

@@ -25,7 +25,8 @@ const (
 	agePasses    = 20
 	// trimTimeout limits a pass in the background.
 	trimTimeout = time.Minute
-	// trimAttempts limits how often Trim starts over because another pass, which may cut less, has written first.
+	// trimAttempts limits how often Trim or a pass by volume starts over because another pass, which may cut less, has
+	// written first.
 	trimAttempts = 8
 )
 
@@ -121,19 +122,35 @@ func (tr *Trimmer) background(ctx context.Context, sc *schedule, apart time.Dura
 	defer cancel()
 	t := tr.handle.Last()
 	startRounds(t.Client)
-	messages := sc.messages.Load() // the state has at least these
-	s, err := t.State(limited)
-	// Messages that skip their pass are dated by the previous one, which must have made a segment; see dateTail.
-	undated := s.Retention.Age > 0 && messages > 0 && !history{&s.History}.grew()
-	if err == nil && (undated || topicDue(&s, time.Now().UnixMilli(), apart)) {
-		sc.messages.Add(-messages)
-		sc.bytes.Store(0)
-		_, err = topicStore{t}.trim(limited, s, regularPass)
+	attempt := func() error { return sc.trimIfDue(limited, t, apart) }
+	var err error
+	if apart == byVolume {
+		err = whileOvertaken(limited, attempt)
+	} else {
+		err = attempt()
 	}
 	trouble(ctx, t.Reporter, err)
 	if sc.refused.Swap(false) {
 		makeRoom(limited, t.Client)
 	}
+}
+
+// trimIfDue makes a regular pass, unless another process has made one less than apart ago.
+func (sc *schedule) trimIfDue(ctx context.Context, t *store.Topic, apart time.Duration) error {
+	messages := sc.messages.Load() // the state has at least these
+	s, err := t.State(ctx)
+	if err != nil {
+		return err
+	}
+	// Messages that skip their pass are dated by the previous one, which must have made a segment; see dateTail.
+	undated := s.Retention.Age > 0 && messages > 0 && !history{&s.History}.grew()
+	if !undated && !topicDue(&s, time.Now().UnixMilli(), apart) {
+		return nil
+	}
+	sc.messages.Add(-messages)
+	sc.bytes.Store(0)
+	_, err = topicStore{t}.trim(ctx, s, regularPass)
+	return err
 }
 
 // trouble reports the error of background work, unless it is expected: a consumer may have no permission to write, and
@@ -158,7 +175,7 @@ func (tr *Trimmer) Published(ctx context.Context, messages, bytes int) (wait boo
 	}
 	tr.watchTail(sc)
 	if tr.beginByVolume(ctx, sc, int64(bytes)) {
-		go tr.background(context.WithoutCancel(ctx), sc, 0)
+		go tr.background(context.WithoutCancel(ctx), sc, byVolume)
 		return true
 	}
 	apart, ok := tr.begin(sc)

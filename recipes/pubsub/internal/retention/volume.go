@@ -15,6 +15,10 @@ const (
 	volumeMin   = 64 << 10
 )
 
+// byVolume is the time that a pass by volume must be apart from the previous one. Such a pass also starts over if it is
+// overtaken: it has then deleted nothing, and its publisher would go on writing.
+const byVolume time.Duration = 0
+
 // passVolume returns the bytes between two passes by volume. It is zero without a byte limit, and for a limit from before
 // 0.5.0, whose consumers may rely on the time between passes.
 func passVolume(s store.Settings) int64 {
