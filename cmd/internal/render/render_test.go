@@ -347,7 +347,7 @@ func TestBrokenObjectKeepsTheFile(t *testing.T) {
 		r.put("k", `{"a":"old"}`)
 		r.run()
 		r.after(time.Second, "a=old")
-		for _, broken := range []string{`{"a":"secret",}`, "\ufeff\r\n {\"a\":", `{"a":1}{"a":2}`, "{\"a\":\"caf\xe9\"}"} {
+		for _, broken := range []string{`{"a":"secret",}`, "\ufeff\r\n {\"a\":", `{"a":1}{"a":2}`} {
 			r.put("k", broken)
 			r.after(time.Second)
 			require.ErrorContains(t, New(r.conf).Once(t.Context()), "is not JSON")
@@ -358,6 +358,14 @@ func TestBrokenObjectKeepsTheFile(t *testing.T) {
 		r.put("k", "// a comment\n{}")
 		r.after(time.Second, "a=")
 		require.Equal(t, 1, r.noted("does not begin with {"))
+	})
+}
+
+func TestFieldsReadsAnObjectWithLatin1(t *testing.T) {
+	inRig(t, `a={{(fields (key "k")).a}}`, func(t *testing.T, r *rig) {
+		r.put("k", "{\"a\":\"used\",\"b\":\"caf\xe9\"}")
+		require.NoError(t, New(r.conf).Once(t.Context()))
+		r.after(0, "a=used")
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -90,9 +89,6 @@ func (v *view) checkedFields(object []byte) (map[string]Value, error) {
 			v.warnings["fields got a value that does not begin with {, so all its fields are empty"] = true
 		}
 		return fields(text), nil
-	}
-	if !utf8.Valid(text) {
-		return nil, errors.New("the value begins with { but is not JSON: store it as UTF-8")
 	}
 	var syntax *json.SyntaxError
 	if err := json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &syntax) {
