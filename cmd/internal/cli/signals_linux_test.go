@@ -349,6 +349,17 @@ func TestReloadSignalsLeaveTheInstanceUp(t *testing.T) {
 	require.Equal(t, cmdutil.ExitOK, r.exitCode())
 }
 
+func TestReloadSparesTheHelpersOfAService(t *testing.T) {
+	t.Parallel()
+	// The daemon ends its helper with SIGTERM at a reload, and exits with the helper's code.
+	const daemon = `sh -c 'echo started >&3; exec sleep 60' & wait`
+	const onReload = `trap 'kill $!; wait $!; exit $?' HUP; `
+	p := newShell(t).spawn(outputStates["file"](t), parentNamed("service register").args(t, "sh", "-c", onReload+daemon)...)
+	require.Equal(t, "started", p.nextEvent())
+	p.signal(unix.SIGHUP)
+	require.Equal(t, 143, p.exitCode())
+}
+
 func TestDrainedServiceStillPassesSignalsOn(t *testing.T) {
 	t.Parallel()
 	r := startTrial(t, newShell(t).endpoints, parentNamed("service register"), outputStates["file"](t), "--id=a")

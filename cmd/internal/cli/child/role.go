@@ -2,6 +2,7 @@ package child
 
 import (
 	"errors"
+	"slices"
 	"syscall"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
@@ -39,4 +40,9 @@ func (r Role) passed() []syscall.Signal {
 	default:
 		return nil
 	}
+}
+
+// isForFirst reports whether s goes to the command's first process alone, because it would kill that program's helpers.
+func (r Role) isForFirst(s syscall.Signal) bool {
+	return slices.Contains(cmdutil.UserSignals(), s) || r == Drained && s == syscall.SIGHUP
 }

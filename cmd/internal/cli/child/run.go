@@ -117,7 +117,7 @@ func (r *run) forward(s syscall.Signal) {
 	if !r.got(s) {
 		r.forwarded = append(r.forwarded, s)
 	}
-	if slices.Contains(cmdutil.UserSignals(), s) { // it would kill the helpers of the program that it is meant for
+	if r.command.Role.isForFirst(s) {
 		r.process.forwardToFirst(s)
 		return
 	}

@@ -34,8 +34,8 @@ while ADDR, which must then be HOST:PORT, accepts connections; standard error sa
 At SIGINT, SIGTERM, SIGQUIT, and when the instance is drained (latchkey service drain), watchers are told first;
 after the time of --drain the command gets the signal, or SIGTERM. The instance is taken out of the service when it has
 ended. If another instance takes the id, the command is stopped, with SIGKILL after --grace. SIGHUP, SIGUSR1 and
-SIGUSR2 are passed on without a drain, so a command that reloads stays up. Without a command, the id is printed, and
-SIGHUP drains too.
+SIGUSR2 go to the command's first process alone, without a drain, so a command that reloads stays up. Without a
+command, the id is printed, and SIGHUP drains too.
 
 The command finds the id in LATCHKEY_SERVICE_ID. Clients of package recipes/discovery and of etcd's naming package find
 the instance.
