@@ -185,10 +185,9 @@ func (s *Signals) deliver(r Received, wants func(*taker) bool) (taken bool) {
 // read at the start, because signal.Notify makes signal.Ignored false.
 var interruptWasIgnored = signal.Ignored(syscall.SIGINT)
 
-// DieIfInterrupted ends the process with SIGINT instead of the exit code, if it has a terminal and has received that
-// signal. A shell that gets Ctrl-C ends its script only if the program that it waits for dies of it.
-//
-// The leader of a process group shares Ctrl-C with no script, so it keeps a code other than 130.
+// DieIfInterrupted ends the process with SIGINT instead of an exit code other than 0, if it has received that signal and
+// is in the foreground of a terminal. A shell that gets Ctrl-C ends its script only if the program that it waits for
+// dies of it.
 func (s *Signals) DieIfInterrupted(code int) {
 	if s == nil {
 		return
@@ -198,8 +197,7 @@ func (s *Signals) DieIfInterrupted(code int) {
 	default:
 		return
 	}
-	keepsCode := leadsGroup() && code != Interrupted{syscall.SIGINT}.Code()
-	if hasTerminal() && canDieOf(syscall.SIGINT) && !keepsCode {
+	if code != ExitOK && inForeground() && canDieOf(syscall.SIGINT) {
 		s.kill(syscall.SIGINT)
 	}
 }

@@ -7,6 +7,4 @@ import "syscall"
 // UserSignals returns the signals whose meaning each program defines. This system has none.
 func UserSignals() []syscall.Signal { return nil }
 
-func hasTerminal() bool { return false }
-
-func leadsGroup() bool { return false }
+func inForeground() bool { return false }
