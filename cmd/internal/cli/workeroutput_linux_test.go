@@ -120,6 +120,51 @@ func TestWorkerTakesNothingWhileOutputIsOverdue(t *testing.T) {
 	})
 }
 
+func TestStalledOutputStopsOnlyNewWork(t *testing.T) {
+	t.Parallel()
+	c := consumers["queue"](newShell(t))
+	c.send("quiet", "quiet")
+	printed, out := newPipe(t)
+	fillPipe(t, out)
+	script := `if [ "$LATCHKEY_JOB_GROUP" = quiet ]; then cat <&4; echo alive >&3; sleep 600; else echo result; fi`
+	p, notes := c.spawnWorker(out, script, "--concurrency=2", "--drain=1ms")
+	require.Equal(t, "quiet", p.nextEvent())
+	c.must("", "queue", "push", "mail", "stalls", "--job-timeout=2s")
+	require.Equal(t, "stalls", p.nextEvent())
+	readUntil(t, notes, "is not being read")
+
+	c.must("", "queue", "push", "mail", "waits", "--job-timeout=2s")
+	<-time.After(3 * time.Second) // longer than the drain, and than that timeout, which must not use the only attempt
+	p.finishCommand()
+	require.Equal(t, "alive", p.nextEvent())
+
+	_, err := bufio.NewReader(printed).ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "waits", p.nextEvent())
+}
+
+func TestLeftoverProcessWaitsForTheReader(t *testing.T) {
+	eachConsumer(t, func(t *testing.T, c consumer) {
+		c.sendInOrder("job")
+		printed, out := newPipe(t)
+		require.NoError(t, printed.SetReadDeadline(time.Now().Add(processPatience)))
+		p, notes := c.spawnWorker(out, "head -c 500000 /dev/zero & sleep 600 &", "--grace=2s")
+		p.nextEvent()
+		<-time.After(3 * time.Second) // longer than the grace
+		_, err := io.CopyN(io.Discard, printed, 500_000)
+		require.NoError(t, err)
+		readUntil(t, notes, "stopped the processes that the command left running")
+	})
+}
+
+func TestTimeoutStopsABlockedLeftoverProcess(t *testing.T) {
+	t.Parallel()
+	c := consumers["queue"](newShell(t))
+	c.sendInOrder("job")
+	_, notes := c.spawnWorker(outputStates["stalled"](t), "seq 500000 &", "--grace=2s", "--job-timeout=3s")
+	readUntil(t, notes, "failed in attempt 1")
+}
+
 func TestStalledOutputDoesNotOutlastTheDrain(t *testing.T) {
 	eachConsumer(t, func(t *testing.T, c consumer) {
 		c.sendInOrder("blocked")

@@ -50,6 +50,8 @@ type Command struct {
 	In     io.Reader
 	Out    io.Writer
 	ErrOut io.Writer
+	// OutBlocked reports whether Out is waiting for its reader. It may be nil.
+	OutBlocked func() bool
 	// Notes gets latchkey's own messages about the command. It must not block, and may be nil.
 	Notes io.Writer
 	// Signals are those of this process, and Role says what they mean for the command.
@@ -97,7 +99,8 @@ func IsExpiry(err error) bool {
 // is up to the command what to do about it. A command that dies of a stop signal that was passed on stops this process.
 //
 // Processes that outlive the first one get the grace to end, and are then stopped likewise. If held can never end, as
-// nothing is held, they are left running unless a stop signal was passed on.
+// nothing is held, they are left running unless a stop signal was passed on. Their time to end does not pass while Out
+// is blocked, because one of them, such as tee, may still have output to pass on.
 func (g *Command) Run(ctx, held context.Context) (int, error) {
 	supervisor := g.Supervisor
 	if supervisor == nil {

@@ -51,6 +51,7 @@ func (r *run) supervise(ctx, held context.Context) {
 		interrupted = nil
 	}
 	for {
+		began := time.Now()
 		select {
 		case <-exited:
 			exited = nil
@@ -85,7 +86,15 @@ func (r *run) supervise(ctx, held context.Context) {
 			r.process.kill() // a process that was forked during the search
 			return
 		}
+		r.postponeIfBlocked(time.Since(began))
 		r.enforce()
+	}
+}
+
+// postponeIfBlocked gives the processes that outlive the first one d more to end, if their output waits for its reader.
+func (r *run) postponeIfBlocked(d time.Duration) {
+	if !r.termAt.IsZero() && r.command.OutBlocked != nil && r.command.OutBlocked() {
+		r.termAt = r.termAt.Add(d)
 	}
 }
 

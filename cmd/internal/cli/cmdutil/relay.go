@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,8 +29,19 @@ type Relay struct {
 	app     *App
 	writing sync.Mutex // held during a write
 	copies  sync.WaitGroup
-	gaveUp  bool // belongs to the caller of Wait
+	overdue atomic.Int64 // copies that continue in the background
+	gaveUp  bool         // belongs to the caller of Wait
 }
+
+// RelayPipe is the standard output of one command.
+type RelayPipe struct {
+	File    *os.File // the end that the command writes to
+	source  *os.File
+	blocked atomic.Bool
+}
+
+// Blocked reports whether output of the command is waiting to be written. The pipe is not read meanwhile.
+func (p *RelayPipe) Blocked() bool { return p.blocked.Load() }
 
 // Relay returns the relay to the standard output. The standard error of its commands goes to Notes.
 func (a *App) Relay() *Relay {
@@ -39,32 +51,44 @@ func (a *App) Relay() *Relay {
 	return a.relay
 }
 
-// Run calls command with the file for its standard output, and waits until that output has been written. If a write
+// Run calls command with the pipe for its standard output, and waits until that output has been written. If a write
 // fails, it calls onFailure from another goroutine, and discards the rest. After an error, command was not called.
 //
 // Once ctx has ended or an urgent stop signal has come, Run waits only until a second after the end of command. It
 // then reports that the reader has stalled, and the copy continues in the background.
-func (r *Relay) Run(ctx context.Context, command func(out *os.File), onFailure func(error)) (stalled bool, err error) {
-	pipe, out, err := os.Pipe()
+func (r *Relay) Run(ctx context.Context, command func(out *RelayPipe), onFailure func(error)) (stalled bool, err error) {
+	source, out, err := os.Pipe()
 	if err != nil {
 		return false, fmt.Errorf("create a pipe for the command's output: %w", err)
 	}
+	pipe := &RelayPipe{File: out, source: source}
 	stops := make(chan Received, SignalBuffer)
 	defer r.app.Signals.TakeLaterStops(stops)()
 	copied := make(chan struct{})
 	r.copies.Go(func() {
 		defer close(copied)
-		defer pipe.Close()
+		defer source.Close()
 		if err := r.copy(pipe); err != nil {
 			onFailure(err)
-			_, _ = io.Copy(io.Discard, pipe) // fails only at the deadline
+			_, _ = io.Copy(io.Discard, source) // fails only at the deadline
 		}
 	})
-	command(out)
+	command(pipe)
 	out.Close()
-	limitReads(pipe)
-	return !awaitCopy(ctx, copied, stops), nil
+	limitReads(source)
+	if awaitCopy(ctx, copied, stops) {
+		return false, nil
+	}
+	r.overdue.Add(1)
+	r.copies.Go(func() {
+		<-copied
+		r.overdue.Add(-1)
+	})
+	return true, nil
 }
+
+// Stalled reports whether output that Run has stopped waiting for is still unwritten.
+func (r *Relay) Stalled() bool { return r.overdue.Load() > 0 }
 
 // awaitCopy reports whether copied is closed within the time that Run waits.
 func awaitCopy(ctx context.Context, copied <-chan struct{}, stops <-chan Received) bool {
@@ -94,14 +118,14 @@ func limitReads(pipe *os.File) {
 }
 
 // copy passes on all that a command has written to pipe.
-func (r *Relay) copy(pipe *os.File) (err error) {
+func (r *Relay) copy(pipe *RelayPipe) (err error) {
 	buffer := make([]byte, pipeBytes)
 	for err == nil {
 		err = r.copyOnce(pipe, buffer)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		// The deadline may have passed during a write. The command has ended, so one read takes all that it has left.
-		limitReads(pipe)
+		limitReads(pipe.source)
 		err = r.copyOnce(pipe, make([]byte, pipeBytesMax))
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, os.ErrDeadlineExceeded) {
@@ -110,11 +134,13 @@ func (r *Relay) copy(pipe *os.File) (err error) {
 	return err
 }
 
-func (r *Relay) copyOnce(pipe io.Reader, buffer []byte) error {
-	n, err := pipe.Read(buffer)
+func (r *Relay) copyOnce(pipe *RelayPipe, buffer []byte) error {
+	n, err := pipe.source.Read(buffer)
 	if err != nil {
 		return err
 	}
+	pipe.blocked.Store(true)
+	defer pipe.blocked.Store(false)
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	_, err = r.app.Out.Write(buffer[:n])

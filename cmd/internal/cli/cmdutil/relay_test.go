@@ -5,7 +5,6 @@ package cmdutil
 import (
 	"context"
 	"io"
-	"os"
 	"syscall"
 	"testing"
 
@@ -18,12 +17,12 @@ func TestRelayKeepsWhatAStalledReaderHasNotTaken(t *testing.T) {
 	relay := (&App{Out: to}).Relay()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	stalled, err := relay.Run(ctx, func(out *os.File) {
-		_, err := out.WriteString("ab")
+	stalled, err := relay.Run(ctx, func(out *RelayPipe) {
+		_, err := out.File.WriteString("ab")
 		require.NoError(t, err)
 		_, err = printed.Read(make([]byte, 1)) // the relay is now within a write
 		require.NoError(t, err)
-		_, err = out.WriteString("cd")
+		_, err = out.File.WriteString("cd")
 		require.NoError(t, err)
 	}, func(err error) { t.Error(err) })
 	require.NoError(t, err)
@@ -40,8 +39,8 @@ func TestRelayKeepsWhatAStalledReaderHasNotTaken(t *testing.T) {
 
 func TestRelayDoesNotWaitForADaemon(t *testing.T) {
 	t.Parallel()
-	stalled, err := (&App{Out: io.Discard}).Relay().Run(t.Context(), func(out *os.File) {
-		kept, err := syscall.Dup(int(out.Fd()))
+	stalled, err := (&App{Out: io.Discard}).Relay().Run(t.Context(), func(out *RelayPipe) {
+		kept, err := syscall.Dup(int(out.File.Fd()))
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, syscall.Close(kept)) })
 	}, func(err error) { t.Error(err) })

@@ -3,7 +3,6 @@ package recipes
 import (
 	"context"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/child"
@@ -24,7 +23,7 @@ func (s *renderSteps) check(ctx context.Context, script, candidate string) error
 		return err
 	}
 	var result error
-	run := func(out *os.File) { result = s.runCheck(ctx, script, candidate, out) }
+	run := func(out *cmdutil.RelayPipe) { result = s.runCheck(ctx, script, candidate, out) }
 	noteLoss := func(err error) { s.app.Notef("output of the check is lost: %v", err) }
 	if _, err := s.out.Run(ctx, run, noteLoss); err != nil {
 		return err
@@ -32,9 +31,10 @@ func (s *renderSteps) check(ctx context.Context, script, candidate string) error
 	return result
 }
 
-func (s *renderSteps) runCheck(ctx context.Context, script, candidate string, out *os.File) error {
+func (s *renderSteps) runCheck(ctx context.Context, script, candidate string, out *cmdutil.RelayPipe) error {
 	g := newTask(s.app, &s.supervisor, []string{"sh", "-c", script, "check", candidate})
-	g.Out = out
+	g.Out = out.File
+	g.OutBlocked = out.Blocked
 	g.ErrOut = s.app.Notes()
 	code, err := g.Run(context.WithoutCancel(ctx), ctx)
 	if err == nil && (code == cmdutil.ExitNotFound || code == cmdutil.ExitNotExecutable) { // as the shell reports it

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"syscall"
 	"time"
 
@@ -28,7 +27,9 @@ const workerLong = `Only the command's exit code decides:
   else it has failed, and is tried again later, up to --attempts times; then it goes to the dead letters
 
 A slow reader of the standard output slows the commands. If that output cannot be written, the worker drains as after a
-signal, and exits with 141 if the reader has gone, or else with 1. Standard error that cannot be written is dropped.
+signal, and exits with 141 if the reader has gone, or else with 1. Commands that are running then and exit with 0 are
+acknowledged, and their output is lost: each restart on a full disk loses up to --concurrency outputs.
+Standard error that cannot be written is dropped.
 
 On SIGINT, SIGTERM, SIGHUP and SIGQUIT the worker starts nothing more and waits for the commands that run, for --drain
 at most, or until another such signal comes at least a second later. A command that is stopped then, or that dies of
@@ -266,7 +267,7 @@ func (w *worker) call(ctx, handler context.Context, joined membership, t task) (
 	}
 	lease := &handlerLease{sessionLease: sessionLease{session: session, grace: w.stopping.grace}, handler: handler}
 	var result error
-	command := func(out *os.File) { stderr, result = w.command.run(ctx, lease, t, out) }
+	command := func(out *cmdutil.RelayPipe) { stderr, result = w.command.run(ctx, lease, t, out) }
 	if err := w.output.run(ctx, joined, t, command); err != nil {
 		return "", err
 	}

@@ -55,10 +55,11 @@ func stoppedByOutage(err error) bool { return errors.Is(err, errStopped) && chil
 // run runs the command, stops it when ctx ends, and returns the end of its standard error. An exit code other than 0 is
 // returned as an ExitCode. For a program that cannot be started with any input, the error is errCannotRun, and for one
 // that has died of the signal that stops the worker, errDrained.
-func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task, out io.Writer) (stderr string, err error) {
+func (c *workerCommand) run(ctx context.Context, lease child.Lease, t task, out *cmdutil.RelayPipe) (stderr string, err error) {
 	var end tail
 	g := newTask(c.app, &c.supervisor, c.argv, t.variables...)
-	g.Out = out
+	g.Out = out.File
+	g.OutBlocked = out.Blocked
 	g.ErrOut = io.MultiWriter(&end, c.app.Notes())
 	g.Grace = c.grace
 	g.Lease = lease

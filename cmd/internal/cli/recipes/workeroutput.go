@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/latchkey-go/latchkey/cmd/internal/cli/cmdutil"
+	"github.com/latchkey-go/latchkey/internal/backoff"
 )
+
+// stallPoll is how often a task that waits for the end of a stall checks for it.
+const stallPoll = 50 * time.Millisecond
 
 var (
 	// errNoOutput is the cause when a worker leaves because it cannot write. It starts no command from then on.
@@ -25,20 +30,55 @@ type workerOutput struct {
 	noun  string
 	stop  context.CancelCauseFunc // makes the worker drain and exit
 	lost  atomic.Bool             // a write has failed
+
+	mu      sync.Mutex
+	running int // commands
 }
 
 // run calls command with its standard output, and waits until that is written or ctx ends. In the second case the
-// worker leaves, because further tasks would only wait for the same reader. After an error, command was not called.
-func (o *workerOutput) run(ctx context.Context, joined membership, t task, command func(out *os.File)) error {
+// output has stalled, and no command starts until it is read. After an error, command was not called.
+func (o *workerOutput) run(ctx context.Context, joined membership, t task, command func(out *cmdutil.RelayPipe)) error {
 	if cause := context.Cause(joined.ctx); errors.Is(cause, errNoOutput) {
 		return cause
 	}
+	if !o.begin() {
+		o.awaitReader(ctx, joined)
+		return errOutputStalled // even if the stall is over, because the wait has used a part of the task's timeout
+	}
+	defer o.end(joined)
 	stalled, err := o.relay.Run(ctx, command, func(err error) { o.fail(t, err) })
 	if stalled {
-		joined.leave(errOutputStalled)
-		o.app.Notef("the output of %s %s is not being read; this worker takes no %ss until it is", o.noun, t.name(), o.noun)
+		o.app.Notef("the output of %s %s is not being read; this worker starts no %ss until it is", o.noun, t.name(), o.noun)
 	}
 	return err
+}
+
+// begin counts a command as running, or returns false if the output has stalled.
+func (o *workerOutput) begin() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.relay.Stalled() {
+		return false
+	}
+	o.running++
+	return true
+}
+
+// end undoes begin. A worker whose output has stalled leaves after its last command, so that the drain stops none.
+func (o *workerOutput) end(joined membership) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.running--
+	if o.running == 0 && o.relay.Stalled() {
+		joined.leave(errOutputStalled)
+	}
+}
+
+// awaitReader waits until the stall is over, the worker leaves, or ctx ends.
+func (o *workerOutput) awaitReader(ctx context.Context, joined membership) {
+	for o.relay.Stalled() && joined.ctx.Err() == nil && ctx.Err() == nil {
+		backoff.Sleep(ctx, stallPoll)
+	}
 }
 
 // fail stops the worker after a failed write.
