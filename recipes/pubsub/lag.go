@@ -48,7 +48,7 @@ type PartitionLag struct {
 	Messages  int64
 	// Blocked means that the messages of all keys wait, because postponed messages or unusually long calls keep the
 	// partition at one of the limits that [Snooze] describes. A backlog alone does not block it. It stays set for 15 s
-	// after the cause has ended. Members before 0.5.0 do not report it.
+	// after the cause has ended, unless the partition catches up. Members before 0.5.0 do not report it.
 	Blocked bool
 }
 

@@ -63,7 +63,7 @@ func TestPartitionAtALimitIsReported(t *testing.T) {
 				require.Equal(r, 1, r.lag().Blocked())
 				require.Equal(r, 1, r.events.of("partition is blocked"))
 
-				time.Sleep(time.Minute)
+				time.Sleep(33 * time.Second)
 				require.Zero(r, r.lag().Messages)
 				require.Zero(r, r.lag().Blocked())
 				require.Equal(r, 1, r.events.of("partition is no longer blocked"))

@@ -25,9 +25,18 @@ func (c *consumer) reportBlocked() {
 	for backoff.Sleep(c.reading, blockedTick) {
 		if c.isBlocked() {
 			until = time.Now().Add(blockedHold)
+		} else if c.caughtUp() {
+			until = time.Time{}
 		}
 		c.setBlocked(time.Now().Before(until))
 	}
+}
+
+// caughtUp reports whether all messages that were read are handled.
+func (c *consumer) caughtUp() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.window.deliveries) == 0
 }
 
 // isBlocked reports whether the window is full, no message is ready for a slot, and most unfinished messages are in
