@@ -24,6 +24,7 @@ func TestCtrlCEndsTheCallingScript(t *testing.T) {
 	endpoints := newShell(t).endpoints
 	for name, tc := range map[string]struct{ caller, line, code string }{
 		"wait":                      {script, waits, "130"},
+		"wait in a command":         {script, latchkey + "lock l -- bash -c '" + waits + "; sleep 60'", "130"},
 		"command":                   {script, latchkey + "lock l -- " + sleeps, "130"},
 		"command that catches it":   {script, latchkey + "elect e v -- " + catches, "130"},
 		"command with the terminal": {script, latchkey + "counter next c -- " + prompts, "130"},

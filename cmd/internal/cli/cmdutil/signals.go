@@ -188,6 +188,8 @@ var interruptWasIgnored = signal.Ignored(syscall.SIGINT)
 // DieIfInterrupted ends the process with SIGINT instead of an exit code other than 0, if it has received that signal and
 // is in the foreground of a terminal. A shell that gets Ctrl-C ends its script only if the program that it waits for
 // dies of it.
+//
+// In the background it replaces only 130, which shells report either way: another latchkey may have passed Ctrl-C on.
 func (s *Signals) DieIfInterrupted(code int) {
 	if s == nil {
 		return
@@ -197,7 +199,9 @@ func (s *Signals) DieIfInterrupted(code int) {
 	default:
 		return
 	}
-	if code != ExitOK && inForeground() && canDieOf(syscall.SIGINT) {
+	interrupted := Interrupted{syscall.SIGINT}.Code()
+	dies := code != ExitOK && inForeground() || code == interrupted && hasTerminal()
+	if dies && canDieOf(syscall.SIGINT) {
 		s.kill(syscall.SIGINT)
 	}
 }

@@ -8,3 +8,5 @@ import "syscall"
 func UserSignals() []syscall.Signal { return nil }
 
 func inForeground() bool { return false }
+
+func hasTerminal() bool { return false }

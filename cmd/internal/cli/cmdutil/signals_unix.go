@@ -27,3 +27,13 @@ func inForeground() bool {
 	group, err := unix.Getpgid(0)
 	return err == nil && group == foreground
 }
+
+// hasTerminal reports whether the process has a controlling terminal.
+func hasTerminal() bool {
+	terminal, err := os.OpenFile("/dev/tty", os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	terminal.Close()
+	return true
+}
