@@ -150,6 +150,7 @@ func TestLeftoverProcessWaitsForTheReader(t *testing.T) {
 		require.NoError(t, printed.SetReadDeadline(time.Now().Add(processPatience)))
 		p, notes := c.spawnWorker(out, "head -c 500000 /dev/zero & sleep 600 &", "--grace=2s")
 		p.nextEvent()
+		readUntil(t, notes, "not stopped while its output waits")
 		<-time.After(3 * time.Second) // longer than the grace
 		_, err := io.CopyN(io.Discard, printed, 500_000)
 		require.NoError(t, err)

@@ -31,6 +31,7 @@ type run struct {
 	forwarded []syscall.Signal // each signal that was passed on, once
 	hurried   bool             // an urgent stop signal has stopped a Task
 	leftovers bool             // processes that outlived the first one had to be stopped
+	postponed bool             // termAt was moved for a slow reader
 }
 
 // takeSignals has the signals for the command sent to this run until release is called.
@@ -52,6 +53,7 @@ func (r *run) supervise(ctx, held context.Context) {
 	}
 	for {
 		began := time.Now()
+		lingering := exited == nil // only processes that outlive the first one are left
 		select {
 		case <-exited:
 			exited = nil
@@ -86,15 +88,22 @@ func (r *run) supervise(ctx, held context.Context) {
 			r.process.kill() // a process that was forked during the search
 			return
 		}
-		r.postponeIfBlocked(time.Since(began))
+		if lingering {
+			r.postponeIfBlocked(time.Since(began))
+		}
 		r.enforce()
 	}
 }
 
 // postponeIfBlocked gives the processes that outlive the first one d more to end, if their output waits for its reader.
 func (r *run) postponeIfBlocked(d time.Duration) {
-	if !r.termAt.IsZero() && r.command.OutBlocked != nil && r.command.OutBlocked() {
-		r.termAt = r.termAt.Add(d)
+	if r.termAt.IsZero() || r.command.OutBlocked == nil || !r.command.OutBlocked() {
+		return
+	}
+	r.termAt = r.termAt.Add(d)
+	if !r.postponed {
+		r.postponed = true
+		r.command.note("the command has left processes running; they are not stopped while its output waits for the reader")
 	}
 }
 
