@@ -3,8 +3,11 @@
 #   kubectl apply -f deploy/kubernetes/latchkey.yaml
 #
 # Clients in the cluster connect to latchkey:2379. Put your registry before the image's name, and check the size of the
-# volumes; for TLS mount a secret, set ETCD_CERT_FILE and the others, and write https in the URLs. The number of replicas is
-# the number of members in ETCD_INITIAL_CLUSTER. docs/containers.md says how to replace a member, grow, shrink and restore.
+# volumes. The number of replicas is the number of members in ETCD_INITIAL_CLUSTER. docs/containers.md says how to use TLS,
+# upgrade, replace a member, grow, shrink and restore.
+#
+# Apply a change only while all members are healthy: a rollout restarts a pod even if another is down, and does not consult
+# the PodDisruptionBudget.
 apiVersion: v1
 kind: Service
 metadata:
@@ -82,6 +85,7 @@ spec:
             - {name: ETCD_DATA_DIR, value: /var/lib/latchkey/data}
             - {name: ETCD_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
+            # With TLS this URL stays http, which the probes use.
             - {name: ETCD_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
             - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "http://$(POD_NAME).latchkey-peers.$(POD_NAMESPACE).svc:2379"}
             - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "http://$(POD_NAME).latchkey-peers.$(POD_NAMESPACE).svc:2380"}

@@ -309,6 +309,23 @@ func TestCheckAddress(t *testing.T) {
 	}
 }
 
+// The names that docs/containers.md gives for a pod's certificate.
+func TestCheckAddressOfAPod(t *testing.T) {
+	const service = ".latchkey-peers.default.svc"
+	const qualified = service + ".cluster.local"
+	dns := names{
+		hosts: map[string][]string{"latchkey-0" + service: {"10.0.0.1"}, "latchkey-0" + qualified: {"10.0.0.1"}},
+		addrs: map[string][]string{"10.0.0.1": {"latchkey-0" + qualified + "."}},
+	}
+	check := func(listed ...string) error {
+		cert := &x509.Certificate{DNSNames: listed, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+		return CheckAddress(t.Context(), dns, cert, "10.0.0.1:1")
+	}
+	require.NoError(t, check("latchkey-1"+service, "latchkey-0"+service))
+	require.NoError(t, check("*"+service, "*"+qualified))
+	require.ErrorContains(t, check("*"+service), "the peer connects from 10.0.0.1")
+}
+
 func TestOldNamesOfSuites(t *testing.T) {
 	ids, err := suites([]string{"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"})
 	require.NoError(t, err)
