@@ -20,7 +20,7 @@ PATH=$tools:$PATH protoc --descriptor_set_in="$tools/imports.pb" -I "$tools/src"
 	--go_out=. --go_opt=module=$module \
 	--go-grpc_out=. --go-grpc_opt=module=$module \
 	--grpc-gateway_out=. --grpc-gateway_opt=module=$module,standalone=true,grpc_api_configuration=gateway.yaml \
-	latchkey/v3lockpb/lock.proto latchkey/v3electionpb/election.proto latchkey/v1/pipe.proto
+	latchkey/v3lockpb/lock.proto latchkey/v3electionpb/election.proto latchkey/v1/pipe.proto latchkey/v1/quota.proto
 
 # The service's name on the wire is etcd's.
 sed -i -E 's/"(\/?)latchkey\.(v3lockpb|v3electionpb)\./"\1\2./' */*_grpc.pb.go */*.pb.gw.go

@@ -294,7 +294,9 @@ type Response struct {
 	Code    uint32 `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// unserved says that the request was not executed and will not be. It may be sent elsewhere.
-	Unserved      bool `protobuf:"varint,5,opt,name=unserved,proto3" json:"unserved,omitempty"`
+	Unserved bool `protobuf:"varint,5,opt,name=unserved,proto3" json:"unserved,omitempty"`
+	// status is the whole status, an encoded google.rpc.Status, if it has details.
+	Status        []byte `protobuf:"bytes,6,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -364,6 +366,13 @@ func (x *Response) GetUnserved() bool {
 	return false
 }
 
+func (x *Response) GetStatus() []byte {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
 var File_latchkey_v1_pipe_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_pipe_proto_rawDesc = "" +
@@ -381,13 +390,14 @@ const file_latchkey_v1_pipe_proto_rawDesc = "" +
 	"\tResponses\x123\n" +
 	"\tresponses\x18\x01 \x03(\v2\x15.latchkey.v1.ResponseR\tresponses\x12!\n" +
 	"\frequests_max\x18\x02 \x01(\rR\vrequestsMax\x12\x18\n" +
-	"\aclosing\x18\x03 \x01(\bR\aclosing\"x\n" +
+	"\aclosing\x18\x03 \x01(\bR\aclosing\"\x90\x01\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\rR\x04code\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1a\n" +
-	"\bunserved\x18\x05 \x01(\bR\bunserved*\xcf\x01\n" +
+	"\bunserved\x18\x05 \x01(\bR\bunserved\x12\x16\n" +
+	"\x06status\x18\x06 \x01(\fR\x06status*\xcf\x01\n" +
 	"\x06Method\x12\x16\n" +
 	"\x12METHOD_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fMETHOD_RANGE\x10\x01\x12\x0e\n" +
