@@ -99,7 +99,7 @@ func (s *server) assembleMaintenance() error {
 	checks := s.cfg.Checks
 	s.quota = maintenance.NewQuota(maintenance.QuotaConfig{
 		MemberID: s.identity.MemberID, Bytes: s.cfg.QuotaBytes, Hold: checks.hold,
-		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.cluster.Version,
+		Node: s.node, Store: s.store, Alarms: &s.alarms, ClusterVersion: s.cluster.Version, Logger: s.log,
 	})
 	compactor := maintenance.NewCompactor(maintenance.CompactorConfig{
 		Retention: retention, HistoryBytes: historyLimit(s.cfg), Node: s.node, Store: s.store, Quota: s.quota, Logger: s.log,

@@ -199,6 +199,7 @@ func (s *server) registerServices(g *grpc.Server) {
 	maintenance.Accounts = f.budget.LargestFor
 	pb.RegisterMaintenanceServer(r, maintenance)
 	pb.RegisterAuthServer(r, rpc.NewAuth(s, f.guard, auth.NewHasher(s.cfg.Auth.BcryptCost), s.cfg.Auth.loopback))
+	latchkeyv1.RegisterQuotasServer(r, rpc.NewQuotas(s, f.guard))
 	registerContention(r, s, kv, f.lease, intercept)
 	healthpb.RegisterHealthServer(r, health.NewServer())
 	reflectionv1.RegisterServerReflectionServer(r, reflection.NewServerV1(reflection.ServerOptions{Services: g}))

@@ -77,6 +77,7 @@ func (s *server) collect(e web.Emitter) {
 	}
 	s.collectRaft(e)
 	s.collectStore(e)
+	s.collectQuotas(e)
 	s.collectWatches(e)
 	s.collectPeers(e)
 	s.collectClients(e)

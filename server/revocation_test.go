@@ -142,6 +142,11 @@ var tokenRows = map[string]tokenRow{
 	pb.Auth_RoleGrantPermission_FullMethodName:  {request: &pb.AuthRoleGrantPermissionRequest{}},
 	pb.Auth_RoleRevokePermission_FullMethodName: {request: &pb.AuthRoleRevokePermissionRequest{}},
 
+	latchkeyv1.Quotas_Set_FullMethodName:    {request: &latchkeyv1.SetQuotaRequest{}},
+	latchkeyv1.Quotas_Remove_FullMethodName: {request: &latchkeyv1.RemoveQuotaRequest{}},
+	latchkeyv1.Quotas_List_FullMethodName:   {request: &latchkeyv1.ListQuotasRequest{}},
+	latchkeyv1.Quotas_Usage_FullMethodName:  {request: &latchkeyv1.QuotaUsageRequest{}},
+
 	healthpb.Health_Check_FullMethodName: {request: &healthpb.HealthCheckRequest{}, open: true},
 	healthpb.Health_List_FullMethodName:  {request: &healthpb.HealthListRequest{}, open: true},
 	healthpb.Health_Watch_FullMethodName: {request: &healthpb.HealthCheckRequest{}, open: true},

@@ -9,6 +9,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
@@ -30,6 +31,7 @@ var reading = map[string]bool{
 	pb.Maintenance_Status_FullMethodName: true, pb.Maintenance_Hash_FullMethodName: true, pb.Maintenance_HashKV_FullMethodName: true,
 	pb.Auth_AuthStatus_FullMethodName: true, pb.Auth_UserGet_FullMethodName: true, pb.Auth_UserList_FullMethodName: true,
 	pb.Auth_RoleGet_FullMethodName: true, pb.Auth_RoleList_FullMethodName: true,
+	latchkeyv1.Quotas_List_FullMethodName: true, latchkeyv1.Quotas_Usage_FullMethodName: true,
 	"/v3electionpb.Election/Leader": true, "/v3electionpb.Election/Observe": true,
 	healthpb.Health_Check_FullMethodName: true, healthpb.Health_List_FullMethodName: true, healthpb.Health_Watch_FullMethodName: true,
 }
@@ -102,6 +104,11 @@ func about(m proto.Message) string {
 		add("member", fmt.Sprintf("%x", r.MemberID))
 	case *pb.DowngradeRequest:
 		add("downgrade", strings.ToLower(r.Action.String())+" "+r.Version)
+	case *latchkeyv1.SetQuotaRequest:
+		add("prefix", string(r.Prefix))
+		add("limit", r.Limit)
+	case *latchkeyv1.RemoveQuotaRequest:
+		add("prefix", string(r.Prefix))
 	case *pb.CompactionRequest:
 		add("revision", r.Revision)
 	case interface{ GetID() int64 }: // the requests about a lease

@@ -8,6 +8,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -122,6 +123,11 @@ var rights = map[string]Row{
 	pb.Auth_RoleDelete_FullMethodName:           root,
 	pb.Auth_RoleGrantPermission_FullMethodName:  root,
 	pb.Auth_RoleRevokePermission_FullMethodName: root,
+
+	latchkeyv1.Quotas_Set_FullMethodName:    root,
+	latchkeyv1.Quotas_Remove_FullMethodName: root,
+	latchkeyv1.Quotas_List_FullMethodName:   root,
+	latchkeyv1.Quotas_Usage_FullMethodName:  user,
 
 	healthpb.Health_Check_FullMethodName: open,
 	healthpb.Health_List_FullMethodName:  open,

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/api/v3electionpb"
 	"github.com/latchkey-go/latchkey/api/v3lockpb"
 	"github.com/latchkey-go/latchkey/server/internal/state"
@@ -39,6 +40,7 @@ var harmless = map[protoreflect.FullName][]protoreflect.Name{
 	"latchkey.v3electionpb.CampaignRequest": {"lease", "value"},
 	"latchkey.v3electionpb.ProclaimRequest": {"value"},
 	"latchkey.v3electionpb.LeaderKey":       {"name", "rev", "lease"},
+	"latchkey.v1.QuotaUsageRequest":         {"prefix"}, // the response is filtered
 }
 
 // Every method of every service has a row, and every field of every request, however deep, either changes what the
@@ -46,7 +48,7 @@ var harmless = map[protoreflect.FullName][]protoreflect.Name{
 func TestEveryMethodAndFieldHasRights(t *testing.T) {
 	var services []protoreflect.ServiceDescriptor
 	for _, file := range []protoreflect.FileDescriptor{
-		pb.File_rpc_proto, healthpb.File_grpc_health_v1_health_proto,
+		pb.File_rpc_proto, healthpb.File_grpc_health_v1_health_proto, latchkeyv1.File_latchkey_v1_quota_proto,
 		new(v3lockpb.LockRequest).ProtoReflect().Descriptor().ParentFile(),
 		new(v3electionpb.LeaderRequest).ProtoReflect().Descriptor().ParentFile(),
 	} {
@@ -59,7 +61,8 @@ func TestEveryMethodAndFieldHasRights(t *testing.T) {
 		for i := range s.Methods().Len() {
 			m := s.Methods().Get(i)
 			methods++
-			row, ok := RowOf(fmt.Sprintf("/%s/%s", strings.TrimPrefix(string(s.FullName()), "latchkey."), m.Name()))
+			onWire := strings.Replace(string(s.FullName()), "latchkey.v3", "v3", 1)
+			row, ok := RowOf(fmt.Sprintf("/%s/%s", onWire, m.Name()))
 			require.True(t, ok, m.FullName())
 			if row.Open || isRoot(row, m.Input()) {
 				continue

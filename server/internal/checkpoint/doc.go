@@ -19,6 +19,7 @@
 //	                 finishedCompactRev            a revision: the one that has been swept
 //	lease            id (8 bytes) -> leasepb.Lease; from format 4 on with field 1002, the user who granted it
 //	cluster          clusterVersion                "3.7.0"
+//	                 latchkeyQuotas                prefix (base64), limit and excess of each state.Quota as JSON; from format 5 on
 //	members          id in hex -> etcd's membership.Member as JSON
 //	members_removed  id in hex -> "removed"
 //	authUsers        name -> authpb.User; from format 4 on with field 100, the auth revision from which its logins are valid
@@ -32,7 +33,8 @@
 //
 // The format version is the cluster's version (state.ClusterVersion) at the file's index. Format 1 has all other rows that this
 // comment describes, runs included; format 2 has the same and says that the log may hold commands of cluster version 2. A new
-// kind of row needs a new cluster version, and is written only to files of that format.
+// kind of row needs a new cluster version, and is written only to files of that format. Only an import copies the quotas
+// into a file of format 1, which every release can open: they have no effect, and do not change, below format 5.
 //
 // A busy member writes many successive rows of `key` as one, a run (run.go). etcd does not read those, so [Store.Unpack]
 // takes them apart for each snapshot and when a member is stopped. Saves go on between its transactions, and make no runs meanwhile.
@@ -57,7 +59,7 @@
 //
 // A snapshot is such a file with its SHA-256 behind it, of ours or of etcd 3.6 and 3.7, whose files have no bucket of
 // ours. [OpenSource] reads one whole, and [Source.Import] makes the checkpoint of a new member of it: keys, leases, users,
-// roles and operators' alarms are the source's; members, index and term are new. Where etcd ran on a file that came from us, our
+// roles, quotas and operators' alarms are the source's; members, index and term are new. Where etcd ran on a file that came from us, our
 // bucket is still there, and stale: the applied index in it is not the one in meta, and the rows do not add up.
 //
 // # Failure handling

@@ -117,6 +117,10 @@ func (m *importer) row(bucket, k, row []byte) error {
 		if !bytes.Equal(bucket, alarmBucket) || !isRaisedAlarm(k, row) {
 			w.set(bucket, k, bytes.Clone(row))
 		}
+	case string(clusterBucket):
+		if isQuotas(k) {
+			w.set(bucket, k, bytes.Clone(row))
+		}
 	default: // the import writes the other buckets itself
 		return nil
 	}

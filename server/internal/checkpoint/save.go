@@ -206,6 +206,9 @@ func (w *writer) changes(ch state.Changes) {
 	}
 	w.auth(ch.Auth)
 	w.notices(ch.Notices)
+	if ch.Quotas != nil {
+		w.quotas(*ch.Quotas)
+	}
 	w.format(ch.ClusterVersion)
 	if ch.Timeline != nil {
 		w.own(timelineKey, encodeTimeline(ch.Timeline))

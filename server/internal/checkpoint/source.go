@@ -48,7 +48,7 @@ type About struct {
 	Index, Term         uint64 // of the last entry applied
 	ClusterID, MemberID uint64 // zero in a file of etcd, which does not say
 
-	// Digest stands for the keys, leases, users, roles and alarms: equal contents have equal digests, whoever wrote them.
+	// Digest stands for the keys, leases, users, roles, quotas and alarms: equal contents have equal digests, whoever wrote them.
 	Digest uint64
 	// Hashed says that the file ends in a hash, which is right.
 	Hashed bool
@@ -185,6 +185,10 @@ func (v *survey) row(bucket, k, row []byte) error {
 		v.digest.add(bucket, k, encodeLease(lease))
 	case string(alarmBucket), string(authBucket), string(usersBucket), string(rolesBucket):
 		v.digest.add(bucket, k, row)
+	case string(clusterBucket):
+		if isQuotas(k) {
+			v.digest.add(bucket, k, row)
+		}
 	}
 	return nil
 }

@@ -191,6 +191,7 @@ func load(tx *bolt.Tx, c state.Config, file verified) (*state.Machine, error) {
 		loadRows(tx, removedBucket, decodeRemoved, l.RemovedMember),
 		loadAuth(tx, l),
 		loadNotices(tx, l),
+		loadQuotas(tx, l),
 		eachVersion(tx, state.Revision{}, func(k, row []byte) error {
 			if err := decodeVersion(&v, k, row); err != nil {
 				return err

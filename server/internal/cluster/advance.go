@@ -30,15 +30,34 @@ func (c *Cluster) advance(term uint64, raiseRevision bool) error {
 	return c.advanceRevision(term)
 }
 
-// advanceRevision raises the revision to the clock. A founder that is down does not hold the cluster version back here.
-func (c *Cluster) advanceRevision(term uint64) error {
-	possible := c.highestVersion() >= state.ClusterVersion3
+// foundersSupport reports whether a restored cluster can begin at a version. A founder that is down does not hold that back.
+func (c *Cluster) foundersSupport(version state.ClusterVersion) bool {
 	for _, m := range c.others() {
-		v := state.ClusterVersion(c.cfg.Transport.Version(m.ID))
-		possible = possible && (v == 0 || v >= state.ClusterVersion3)
+		if v := state.ClusterVersion(c.cfg.Transport.Version(m.ID)); v != 0 && v < version {
+			return false
+		}
 	}
+	return c.highestVersion() >= version
+}
+
+// enforceRestoredQuotas raises the cluster version so that the snapshot's quotas hold from the first write.
+func (c *Cluster) enforceRestoredQuotas(term uint64) error {
+	var restored bool
+	c.cfg.Store.With(func(m *state.Machine) { restored = m.HasRestoredQuotas() })
+	if !restored {
+		return nil
+	}
+	if !c.foundersSupport(state.ClusterVersion5) {
+		c.log.Warn("the snapshot's quotas for prefixes are not enforced until the cluster reaches version 5")
+		return nil
+	}
+	return c.proposeInTerm(term, state.Command{Kind: state.KindClusterVersion, Request: state.ClusterVersion5})
+}
+
+// advanceRevision raises the revision to the clock.
+func (c *Cluster) advanceRevision(term uint64) error {
 	revision := c.cfg.Store.Revision()
-	if !possible && c.Version() < state.ClusterVersion3 {
+	if !c.foundersSupport(state.ClusterVersion3) && c.Version() < state.ClusterVersion3 {
 		if datadir.FollowsClock(revision) {
 			return errCannotAdvance
 		}

@@ -61,6 +61,9 @@ func (c *Cluster) identify() error {
 		if err := c.advance(st.Term, r.Advance); err != nil {
 			return err
 		}
+		if err := c.enforceRestoredQuotas(st.Term); err != nil {
+			return err
+		}
 	}
 	return c.proposeInTerm(st.Term, state.Command{Kind: state.KindMember, Request: state.Identify(c.candidate)})
 }

@@ -102,6 +102,7 @@ func (k *Checkpointer) Run() {
 			return
 		}
 		k.cfg.Compactor.propose(time.Now())
+		k.cfg.Quota.logRefusals(time.Now())
 		ticker.Reset(k.cfg.Quota.clearIfRoom(time.Now()))
 	}
 }

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,10 +17,6 @@ const (
 	// keeps the alarm from flapping. It is above the 90 % at which
 	// the recipes' producers stop, so that a backlog alone cannot keep the alarm on.
 	quotaClearPercent = 95
-	// The reserve above the quota, for writes that free space, is this part of the
-	// quota, but no less than reserveFloorBytes.
-	reserveQuotaShare = 10
-	reserveFloorBytes = 4 << 20
 	// historyQuotaShare limits the history to this part of the quota, if that is
 	// less than HistoryBytes, but to no less than historyFloorBytes.
 	historyQuotaShare = 4
@@ -40,6 +37,7 @@ type QuotaConfig struct {
 	Store          *node.Store
 	Alarms         *Alarms
 	ClusterVersion func() state.ClusterVersion
+	Logger         *slog.Logger
 }
 
 // Quota keeps the data within its limit.
@@ -47,6 +45,7 @@ type Quota struct {
 	cfg       QuotaConfig
 	refusals  atomic.Int64
 	fullSince time.Time // when clearIfRoom first saw the alarm; zero while it is off
+	logged    refusalLog
 }
 
 // NewQuota returns a Quota.
@@ -57,8 +56,9 @@ func (q *Quota) Refusals() int64 { return q.refusals.Load() }
 
 // Admit checks a command against the alarms and the quota. If it reports full, the caller proposes Alarm instead. A
 // command that passes may still be refused when it is applied, by an alarm that is ahead of it in the log. A request
-// to use the reserve is removed from the command unless it is granted.
+// to use the store's reserve is removed from the command unless it is granted; Apply decides on those of prefixes.
 func (q *Quota) Admit(c *state.Command) (full bool, err error) {
+	c.PrefixReserve = c.Reserve && q.cfg.ClusterVersion() >= state.ClusterVersion5
 	c.Reserve = c.Reserve && q.grantsReserve(c.User, state.Cost(c))
 	if alarms := q.cfg.Alarms.List(); len(alarms) > 0 {
 		if err := state.Barred(alarms, c); err != nil {
@@ -71,7 +71,9 @@ func (q *Quota) Admit(c *state.Command) (full bool, err error) {
 		return false, nil
 	}
 	q.refusals.Add(1)
-	return true, nil
+	// A write that its own prefix has no room for must not stop the other prefixes.
+	q.cfg.Store.With(func(m *state.Machine) { err = m.QuotaRefusal(c) })
+	return err == nil, err
 }
 
 // alarmRaised reports whether a member ran out of space.
@@ -92,7 +94,7 @@ func (q *Quota) grantsReserve(user string, cost int64) bool {
 	if cost == 0 || q.cfg.ClusterVersion() < state.ClusterVersion2 || !slices.ContainsFunc(q.cfg.Alarms.List(), isNoSpace) {
 		return false
 	}
-	reserve := max(q.cfg.Bytes/reserveQuotaShare, reserveFloorBytes)
+	reserve := state.ReserveBytes(q.cfg.Bytes)
 	live := q.cfg.Store.LiveBytes() + cost
 	if user == "" {
 		return live <= max(q.cfg.Bytes, q.cfg.Alarms.liveAtNoSpace.Load())+reserve

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -28,7 +29,8 @@ type Store struct {
 	waitMu sync.Mutex // protects waits
 	waits  []readWait
 
-	totalsMu   sync.Mutex // protects lastTotals
+	totalsMu   sync.Mutex // protects lastQuotas and lastTotals
+	lastQuotas []state.Quota
 	lastTotals Totals
 }
 
@@ -90,11 +92,19 @@ func (s *Store) Totals() Totals {
 	return s.lastTotals
 }
 
+// Quotas returns the quotas of prefixes. Like Totals, it does not wait for the applier.
+func (s *Store) Quotas() []state.Quota {
+	s.totalsMu.Lock()
+	defer s.totalsMu.Unlock()
+	return slices.Clone(s.lastQuotas)
+}
+
 // publishTotals requires mu.
 func (s *Store) publishTotals() {
 	s.totalsMu.Lock()
 	defer s.totalsMu.Unlock()
 	s.lastTotals = Totals{s.machine.Size(), s.machine.Counts()}
+	s.lastQuotas = append(s.lastQuotas[:0], s.machine.Quotas()...)
 }
 
 // With runs f on the machine, alone.

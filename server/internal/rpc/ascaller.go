@@ -6,8 +6,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
 )
@@ -31,12 +33,12 @@ func (c AsCaller) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*p
 
 // Txn implements contention.KV.
 func (c AsCaller) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return intercepted(ctx, c, c.KV, pb.KV_Txn_FullMethodName, r, c.KV.Txn)
+	return intercepted(withReserve(ctx), c, c.KV, pb.KV_Txn_FullMethodName, r, c.KV.Txn)
 }
 
 // LeaseGrant implements contention.Leases.
 func (c AsCaller) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return intercepted(ctx, c, c.Lease, pb.Lease_LeaseGrant_FullMethodName, r, c.Lease.LeaseGrant)
+	return intercepted(withReserve(ctx), c, c.Lease, pb.Lease_LeaseGrant_FullMethodName, r, c.Lease.LeaseGrant)
 }
 
 // LeaseRevoke implements contention.Leases.
@@ -65,6 +67,12 @@ func (c AsCaller) AdmitWatches(ctx context.Context, n int) (release func(), err 
 		return nil, a.Refuse(admit.Watches, int64(n), rpctypes.ErrGRPCRequestTooManyRequests)
 	}
 	return count.Release, nil
+}
+
+// withReserve asks for the reserve, so that locks and elections work in a full store or prefix.
+func withReserve(ctx context.Context) context.Context {
+	md, _ := metadata.FromIncomingContext(ctx)
+	return metadata.NewIncomingContext(ctx, metadata.Join(md, metadata.Pairs(latchkeyv1.MetadataReserve, "true")))
 }
 
 // intercepted calls method as the gRPC server would.

@@ -83,6 +83,9 @@ func wireError(err error) error {
 	if err == nil {
 		return nil
 	}
+	if refusal, ok := errors.AsType[*state.QuotaError](err); ok {
+		return quotaStatus(refusal.Quota)
+	}
 	for _, w := range wire {
 		if errors.Is(err, w.from) {
 			return w.to

@@ -289,5 +289,8 @@ func (c *pipeCall) encode(r *latchkeyv1.Response, bodies []byte) []byte {
 	}
 	s := statusOf(c.err)
 	r.Code, r.Message = uint32(s.Code()), s.Message()
+	if len(s.Details()) > 0 {
+		r.Status, _ = proto.Marshal(s.Proto()) // without it, the client has the code and the message
+	}
 	return bodies
 }

@@ -112,6 +112,22 @@ func spanOf(key, end []byte) span {
 	}
 }
 
+// prefixSpan returns the keys that have a prefix.
+func prefixSpan(prefix string) span {
+	end := []byte(prefix)
+	for i := len(end) - 1; i >= 0; i-- {
+		if end[i] < 0xff {
+			end[i]++
+			return span{from: prefix, to: string(end[:i+1])}
+		}
+	}
+	return span{from: prefix}
+}
+
+func (s span) overlaps(other span) bool {
+	return (s.to == "" || other.from < s.to) && (other.to == "" || s.from < other.to)
+}
+
 func isOpen(end []byte) bool { return len(end) == 1 && end[0] == 0 }
 
 // beyond reports whether the end a is above the end b, where the empty one is the highest.

@@ -84,6 +84,19 @@ func (a *Auth) checkRange(c Caller, s span, write bool) error {
 	return nil
 }
 
+// MayWriteBelow reports whether a user may write at least one key that has the prefix.
+func (a *Auth) MayWriteBelow(user, prefix string) bool {
+	u := a.User(user)
+	if !a.enabled || hasRole(u, rootName) {
+		return true
+	}
+	keys := prefixSpan(prefix)
+	return slices.ContainsFunc(u.GetRoles(), func(name string) bool {
+		r, ok := a.roles.Get(name)
+		return ok && slices.ContainsFunc(r.write, keys.overlaps)
+	})
+}
+
 // checkLeased lets root pass at any revision, as etcd does. For one lease it checks one key in each permitted range and
 // skips the rest, so its cost does not grow with the lease.
 func (a *Auth) checkLeased(c Caller, n Need, leases Leases) (err error) {

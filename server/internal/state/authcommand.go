@@ -29,6 +29,9 @@ const (
 // forRoot reports whether only root may have a command of the kind, while users are needed. What else needs root, such
 // as a compaction, is refused before it enters the log and not here, as in etcd: members propose it as well.
 func (k Kind) forRoot() bool {
+	if k == KindQuotaSet || k == KindQuotaRemove {
+		return true
+	}
 	return k >= KindAuthEnable && k <= KindRoleRevokePermission && k != KindAuthenticate
 }
 

@@ -21,6 +21,7 @@ type Changes struct {
 	RemovedMembers []uint64
 	Auth           AuthChanges
 	Notices        *Notices // all of them; nil when they did not change
+	Quotas         *[]Quota // likewise
 	// ClusterVersion is the version that the cluster was raised to; 0 when it did not change.
 	ClusterVersion ClusterVersion
 	// Timeline is the whole timeline; nil when it did not change.
@@ -60,6 +61,7 @@ func (m *Machine) TakeChanges() Changes {
 	c := Changes{
 		Index: m.index, Term: m.term, Revision: m.revision, Compact: m.compact,
 		Versions: p.versions, Removed: p.removed, SweptTo: p.sweptTo, Auth: m.auth.take(), ClusterVersion: p.version,
+		Quotas: m.quotas.take(),
 	}
 	if p.notices {
 		c.Notices = new(m.notices)

@@ -27,9 +27,11 @@ const (
 	// ClusterVersion4 adds state about each user: the revision from which its logins are valid. Apply compares a Caller with
 	// that, for every command, instead of with the revision of all users and roles. A lease has the user who granted it.
 	ClusterVersion4 ClusterVersion = 4
+	// ClusterVersion5 adds the quotas of prefixes: KindQuotaSet, KindQuotaRemove and Command.PrefixReserve.
+	ClusterVersion5 ClusterVersion = 5
 
 	// LatestClusterVersion is the highest version that this build supports.
-	LatestClusterVersion = ClusterVersion4
+	LatestClusterVersion = ClusterVersion5
 )
 
 // KindClusterVersion raises the cluster's version. Its Request is a ClusterVersion. The leader proposes it when every
@@ -49,6 +51,10 @@ func (m *Machine) raiseClusterVersion(v ClusterVersion) *pb.MemberUpdateResponse
 	if v > m.ClusterVersion() {
 		m.version, m.pending.version = v, v
 		m.mark(0)
+	}
+	if m.HasRestoredQuotas() {
+		m.enforceRestoredQuotas()
+		m.quotas.restartReserves() // the prefixes had no limits until now
 	}
 	return &pb.MemberUpdateResponse{Header: m.header()}
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 	"github.com/latchkey-go/latchkey/server/internal/pbwire"
 )
 
@@ -34,6 +35,8 @@ const (
 
 	// kindReserve is the first byte of a command that has Reserve set. Its Caller and its own kind follow.
 	kindReserve Kind = 51
+	// kindPrefixReserve is the same for PrefixReserve. It follows kindReserve if both are set.
+	kindPrefixReserve Kind = 52
 )
 
 // Command is one entry of a batch: a request of the kind. Whoever hands it to Machine.Apply gives the request away.
@@ -44,6 +47,8 @@ type Command struct {
 	// Reserve exempts the command from a NOSPACE alarm. The proposing member has checked that the reserve above the quota
 	// has room for it. It needs ClusterVersion2.
 	Reserve bool
+	// PrefixReserve lets the command use the reserves above the quotas of prefixes, which Apply bounds. It needs ClusterVersion5.
+	PrefixReserve bool
 	// Unanswered says that nobody at this member waits for the result, so that a write of keys has no Response.
 	// It is not encoded, and changes nothing about what is written.
 	Unanswered bool
@@ -85,12 +90,15 @@ type Member struct {
 // Encode returns the encoding of c, which nobody may write to: its Caller, if it has one, a byte with the kind, then the
 // request as protobuf. It fails with ErrCommand when the request is not of the kind's type.
 func (c Command) Encode() ([]byte, error) {
-	if c.encoded != nil && c.Caller == (Caller{}) && !c.Reserve {
+	if c.encoded != nil && c.Caller == (Caller{}) && !c.Reserve && !c.PrefixReserve {
 		return c.encoded, nil
 	}
 	var out []byte
 	if c.Reserve {
 		out = append(out, byte(kindReserve))
+	}
+	if c.PrefixReserve {
+		out = append(out, byte(kindPrefixReserve))
 	}
 	out = c.Caller.appendTo(out) //nolint:staticcheck // the name says what is appended
 	if c.encoded != nil {
@@ -142,6 +150,7 @@ func (c Command) Encode() ([]byte, error) {
 // error that wraps ErrCommand.
 func DecodeCommand(b []byte) (Command, error) {
 	b, reserve := bytes.CutPrefix(b, []byte{byte(kindReserve)})
+	b, prefixReserve := bytes.CutPrefix(b, []byte{byte(kindPrefixReserve)})
 	caller, b, err := cutCaller(b)
 	if err != nil || len(b) == 0 {
 		return Command{}, fmt.Errorf("decode command of %q: %w", caller.User, cmp.Or(err, ErrCommand))
@@ -178,10 +187,10 @@ func DecodeCommand(b []byte) (Command, error) {
 	if err != nil {
 		return Command{}, fmt.Errorf("decode command of kind %d: %w: %w", kind, ErrCommand, err)
 	}
-	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve}, nil
+	return Command{Kind: kind, Request: request, Caller: caller, Reserve: reserve, PrefixReserve: prefixReserve}, nil
 }
 
-// requestTypes makes an empty request for each kind that carries one of etcd's messages; it is nil for the others.
+// requestTypes makes an empty request for each kind that carries a message of the API; it is nil for the others.
 var requestTypes = [256]func() proto.Message{
 	KindPut:                  empty[pb.PutRequest],
 	KindDeleteRange:          empty[pb.DeleteRangeRequest],
@@ -205,6 +214,8 @@ var requestTypes = [256]func() proto.Message{
 	KindRoleDelete:           empty[pb.AuthRoleDeleteRequest],
 	KindRoleGrantPermission:  empty[pb.AuthRoleGrantPermissionRequest],
 	KindRoleRevokePermission: empty[pb.AuthRoleRevokePermissionRequest],
+	KindQuotaSet:             empty[latchkeyv1.SetQuotaRequest],
+	KindQuotaRemove:          empty[latchkeyv1.RemoveQuotaRequest],
 }
 
 func empty[T any]() proto.Message { return any(new(T)).(proto.Message) }

@@ -26,6 +26,11 @@
 // more, in slices as small as the caller likes, and tells which versions the Archive may forget. Neither a sweep nor
 // the movement of versions to the Archive changes an answer or the Digest, so members need not agree on their timing.
 //
+// # Quotas
+//
+// A Quota limits the live keys with a prefix. Its limit is stored; its usage is counted when it is set or loaded, and then
+// follows each write. History does not count, since members sweep at different times. quotacheck.go has the rule.
+//
 // # The way to disk
 //
 // Machine.TakeChanges gives what changed since the last call, for the checkpoint; Machine.Archived tells that it is

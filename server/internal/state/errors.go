@@ -11,6 +11,8 @@ var (
 	ErrMemberExists    = errors.New("member exists")
 	ErrTooManyLearners = errors.New("too many learners")
 	ErrDowngrading     = errors.New("cluster has a downgrade job in progress")
+	ErrQuotaNotFound   = errors.New("prefix has no quota")
+	ErrQuotaInvalid    = errors.New("invalid quota")
 	ErrMemory          = errors.New("memory corruption: a value does not match its checksum")
 
 	// ErrCompacted: the revision asked for is below the compact revision.
@@ -35,7 +37,7 @@ var (
 	ErrTxnWork = errors.New("transaction visits too many keys")
 	// ErrAllowance: the response was not built because its Allowance refused it. A write was carried out.
 	ErrAllowance = errors.New("response exceeds its allowance")
-	// ErrNoSpace: a NOSPACE alarm is on, and the command may add data.
+	// ErrNoSpace: a NOSPACE alarm is on, and the command may add data; or see QuotaError.
 	ErrNoSpace = errors.New("database space exceeded")
 	// ErrCorrupt: a CORRUPT alarm is on.
 	ErrCorrupt = errors.New("corrupt cluster")

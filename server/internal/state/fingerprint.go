@@ -89,7 +89,7 @@ func (m *Machine) Fingerprint(index uint64) (Fingerprint, bool) {
 	return Fingerprint{}, false
 }
 
-// fingerprint covers what every member holds at one index: live keys and their leases, leases, members, alarms,
+// fingerprint covers what every member holds at one index: live keys and their leases, leases, members, alarms, quotas,
 // users and roles, and the numbers. Superseded versions are not part of it, as each member removes them in its own time; HashKV compares those.
 func (m *Machine) fingerprint() [sha256.Size]byte {
 	d := digester{h: sha256.New()}
@@ -113,6 +113,7 @@ func (m *Machine) fingerprint() [sha256.Size]byte {
 	}
 	d.text(m.notices.Downgrade)
 	m.auth.state.digest(&d)
+	m.quotas.digest(&d)
 	d.flush()
 	return [sha256.Size]byte(d.h.Sum(nil))
 }

@@ -10,6 +10,7 @@ import (
 func (m *Machine) Check() error {
 	for _, check := range []func() error{
 		m.checkNumbers, m.checkKeys, m.checkLeases, m.checkWindow, m.checkMembers, m.checkAuth, m.checkNotices, m.checkPrints,
+		m.checkQuotas,
 	} {
 		if err := check(); err != nil {
 			return fmt.Errorf("state at index %d, revision %d, compacted %d: %w", m.index, m.revision, m.compact, err)

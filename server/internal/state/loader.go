@@ -99,6 +99,7 @@ func (l *Loader) Finish(index, term uint64, revision, compact int64) (*Machine, 
 		return nil, fmt.Errorf("load users: they are needed, but there is no root: %w", errLoad)
 	}
 	l.finishSince()
+	m.enforceRestoredQuotas()
 	m.index, m.term, m.revision, m.compact, m.subs = index, term, revision, compact, 0
 	m.pending = pending{}
 	m.window.first = max(m.window.first, compact)

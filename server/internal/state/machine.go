@@ -8,6 +8,8 @@ import (
 	"github.com/tidwall/btree"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-go/latchkey/api/latchkey/v1"
 )
 
 const (
@@ -70,7 +72,12 @@ type Size struct {
 }
 
 // Counts is what was applied since the machine was made. It is no part of the state: members differ in it.
-type Counts struct{ Puts, Deletes, Txns, PutBytes int64 }
+type Counts struct {
+	Puts, Deletes, Txns, PutBytes int64
+	// QuotaRefusals counts the commands that a quota has refused, and LastRefusing is the last such quota.
+	QuotaRefusals int64
+	LastRefusing  Quota
+}
 
 // Machine is the replicated state: its content is a function of the commands applied and of nothing else. It has no
 // lock: the caller serialises all calls of its methods, and shares Views and Histories instead.
@@ -80,6 +87,9 @@ type Machine struct {
 	window window
 	leases leaseTable
 	auth   authority
+
+	quotas         quotaTable
+	restoredQuotas []Quota // loaded, and not in force: see enforceRestoredQuotas
 
 	members []Member       // ascending by ID
 	removed []uint64       // ids of former members, ascending; replaced, never written to
@@ -152,6 +162,7 @@ func (m *Machine) ApplyEach(index, term uint64, batch []Command, applied func(Co
 		m.growth.begin(m.notices.Alarms, batch[i].User, m.size.Live)
 		results[i].Response, results[i].Err = m.apply(&batch[i])
 		m.growth.charge(batch[i].User, m.size.Live)
+		m.counts.addRefusal(results[i].Err)
 		m.revision, m.subs = m.now(), 0
 		applied(batch[i], results[i].Err)
 	}
@@ -170,7 +181,7 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	}
 	switch r := c.Request.(type) {
 	case *pb.PutRequest:
-		return m.put(r, c.Unanswered)
+		return m.put(r, c)
 	case *pb.DeleteRangeRequest:
 		if c.Unanswered {
 			m.deleteKeys(r, nil)
@@ -180,9 +191,9 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 	case *pb.TxnRequest:
 		m.counts.Txns++
 		if c.Unanswered {
-			return nil, m.txnWrites(r)
+			return nil, m.txnWrites(r, c.PrefixReserve)
 		}
-		return result(m.txn(r, c.Allowance))
+		return result(m.txn(r, c.Allowance, c.PrefixReserve))
 	case *pb.CompactionRequest:
 		return result(m.compactTo(r.GetRevision()))
 	case *pb.LeaseGrantRequest:
@@ -210,6 +221,10 @@ func (m *Machine) apply(c *Command) (proto.Message, error) {
 		return &pb.HashKVResponse{Header: m.header(), HashRevision: int64(m.index)}, nil
 	case *pb.DowngradeRequest:
 		return result(m.downgrade(r))
+	case *latchkeyv1.SetQuotaRequest:
+		return result(m.setQuota(r))
+	case *latchkeyv1.RemoveQuotaRequest:
+		return result(m.removeQuota(r))
 	default:
 		return m.applyAuth(c)
 	}

@@ -45,18 +45,19 @@ type txn struct {
 	err   error  // the archive's or the allowance's, in the third pass
 
 	allowance Allowance // nil: unlimited
+	reserve   bool      // Command.PrefixReserve
 }
 
 // txn carries out a transaction. When the archive fails or a refuses, the writes are made all the same, since the other
 // members make them; only the answer is missing.
-func (m *Machine) txn(r *pb.TxnRequest, a Allowance) (*pb.TxnResponse, error) {
-	t := txn{read: m.reader(), m: m, allowance: a}
+func (m *Machine) txn(r *pb.TxnRequest, a Allowance, reserve bool) (*pb.TxnResponse, error) {
+	t := txn{read: m.reader(), m: m, allowance: a, reserve: reserve}
 	return t.run(r)
 }
 
 // txnWrites is txn without an answer, and so without the reads: they may visit many keys, or the archive.
-func (m *Machine) txnWrites(r *pb.TxnRequest) error {
-	t := txn{read: m.reader(), m: m}
+func (m *Machine) txnWrites(r *pb.TxnRequest, reserve bool) error {
+	t := txn{read: m.reader(), m: m, reserve: reserve}
 	if err := t.prepare(r); err != nil {
 		return err
 	}
@@ -64,14 +65,17 @@ func (m *Machine) txnWrites(r *pb.TxnRequest) error {
 	return nil
 }
 
-// prepare makes the first two passes.
+// prepare makes the first two passes, and checks the quotas.
 func (t *txn) prepare(r *pb.TxnRequest) error {
 	if err := t.plan(r); err != nil {
 		return err
 	}
 	err := t.check(r)
 	t.next = 0
-	return err
+	if err != nil || t.m == nil {
+		return err
+	}
+	return t.m.admitTxn(r, t.taken, t.reserve)
 }
 
 func (t *txn) run(r *pb.TxnRequest) (*pb.TxnResponse, error) {

@@ -22,11 +22,14 @@ type putResponse struct {
 }
 
 // put checks and carries out a put that is a command of its own.
-func (m *Machine) put(r *pb.PutRequest, unanswered bool) (proto.Message, error) {
+func (m *Machine) put(r *pb.PutRequest, c *Command) (proto.Message, error) {
 	if err := m.checkPut(r); err != nil {
 		return nil, err
 	}
-	if unanswered {
+	if err := m.admitPut(r, c.PrefixReserve); err != nil {
+		return nil, err
+	}
+	if c.Unanswered {
 		m.store(r)
 		return nil, nil
 	}
@@ -161,6 +164,7 @@ func (m *Machine) write(v, prev *Version) {
 	v.sum, m.checksum = v.checksum(m.checksum)
 	m.prints.replace(v, prev)
 	event := Event{Version: v}
+	liveBefore := m.size.Live
 	if prev != nil {
 		// Only the newest version is appended to, so the space behind older is nobody else's.
 		v.older = append(prev.older, prev.past())
@@ -177,6 +181,7 @@ func (m *Machine) write(v, prev *Version) {
 		m.size.Keys++
 		m.size.Live += liveBytes(v)
 	}
+	m.quotas.charge(v.Key, m.size.Live-liveBefore)
 	m.moveLease(v, event.Prev)
 	if event.Prev != nil && event.Prev.Mod == v.Mod {
 		event.Prev = m.before(v)
