@@ -64,8 +64,11 @@ var (
 	// ErrNoLeader means that the member has no leader.
 	ErrNoLeader = errors.New("member has no leader")
 	// ErrNoSpace means that the store is full and accepts only reads and deletes. etcd applies a write that crosses
-	// its quota before it refuses it, so there the error can also match ErrUncertain.
+	// its quota before it refuses it, so there the error can also match ErrUncertain. If only a prefix is full, errors.As
+	// finds a [*QuotaError].
 	ErrNoSpace = errors.New("store is full")
+	// ErrQuotaNotFound means that no quota is set for exactly that prefix.
+	ErrQuotaNotFound = errors.New("quota does not exist")
 	// ErrOverloaded means that every reachable member had too many pending requests until the call timed out.
 	ErrOverloaded = errors.New("server is overloaded")
 	// ErrPermissionDenied means that the user lacks a required permission.
@@ -122,6 +125,9 @@ func (e *Error) Error() string {
 	}
 	if e.Uncertain {
 		b.WriteString(": " + ErrUncertain.Error())
+	}
+	if quota, ok := errors.AsType[*QuotaError](e); ok { // the store is not full, as Kind would say
+		return fmt.Sprintf("%s: %s: %v", b.String(), e.Message, quota)
 	}
 	if e.Kind != nil && !strings.HasSuffix(e.Message, e.Kind.Error()) {
 		b.WriteString(": " + e.Kind.Error())

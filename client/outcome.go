@@ -41,6 +41,7 @@ var answers = []answer{
 	{"etcdserver: mvcc: required revision has been compacted", refused, ErrCompacted},
 	{"etcdserver: mvcc: required revision is a future revision", refused, ErrFutureRevision},
 	{"etcdserver: mvcc: database space exceeded", refused, ErrNoSpace},
+	{"latchkey: prefix has no quota", refused, ErrQuotaNotFound},
 	{"etcdserver: requested lease not found", refused, ErrLeaseNotFound},
 	{"etcdserver: lease already exists", refused, ErrLeaseExists},
 	{"etcdserver: too large lease TTL", refused, ErrLeaseTTLTooLarge},
@@ -81,6 +82,9 @@ func judge(m method, endpoint string, sent bool, err error) *Error {
 	}
 	what, kind := fateOf(e.Code, e.Message)
 	e.Kind = kind
+	if quota := exceededQuota(st); quota != nil {
+		e.join(quota)
+	}
 	if e.Code == codes.DeadlineExceeded {
 		e.Kind = ErrUnavailable
 	}

@@ -34,9 +34,9 @@ func (c *Client) Usage(ctx context.Context) (Usage, error) {
 
 type reserveKey struct{}
 
-// WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store, as long as a small
-// reserve above the quota lasts. It is for work that frees more space than it takes, such as claiming a job in order to
-// delete it. It costs nothing while the store has room, and has no effect on etcd.
+// WithReserve returns a context whose writes and lease grants succeed on a full Latchkey store or prefix, as long as a
+// small reserve above the quota lasts. It is for locks, and for work that frees more space than it takes, such as claiming
+// a job in order to delete it. It costs nothing while the store has room, and has no effect on etcd.
 func WithReserve(ctx context.Context) context.Context {
 	return context.WithValue(ctx, reserveKey{}, true)
 }

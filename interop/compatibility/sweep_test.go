@@ -30,7 +30,7 @@ func TestSweepOnEtcd(t *testing.T) {
 	t.Parallel()
 	var table []sweep.Row
 	for i, row := range rows.All() {
-		if testrun.Size(i%quickRowStep == 0 && !row.Alone, true) {
+		if !row.NotOnEtcd && testrun.Size(i%quickRowStep == 0 && !row.Alone, true) {
 			table = append(table, row)
 		}
 	}

@@ -18,6 +18,8 @@ type Row struct {
 	Covers []string
 	// Alone gives each trial a cluster of its own. It is for operations that change the whole cluster, and slow.
 	Alone bool
+	// NotOnEtcd says that only Latchkey supports the operation.
+	NotOnEtcd bool
 	// OwnsChildren says that the object is documented to reject foreign keys directly below its name, as locks do. The
 	// busy key "name/x" is then "name/x/y".
 	OwnsChildren bool

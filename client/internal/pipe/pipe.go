@@ -321,8 +321,19 @@ func (p *Pipe) complete(r *latchkeyv1.Response) {
 	p.read = max(p.read, call.end)
 	call.body, call.sent = r.Body, !r.Unserved
 	call.declined = r.Unserved && codes.Code(r.Code) == codes.Unimplemented
-	call.err = status.Error(codes.Code(r.Code), r.Message) // nil for OK
+	call.err = errorOf(r)
 	p.woken = append(p.woken, call)
+}
+
+// errorOf returns the error that a unary call would have had; nil for OK.
+func errorOf(r *latchkeyv1.Response) error {
+	if len(r.Status) > 0 {
+		whole := status.New(codes.Code(r.Code), r.Message).Proto()
+		if proto.Unmarshal(r.Status, whole) == nil {
+			return status.ErrorProto(whole)
+		}
+	}
+	return status.Error(codes.Code(r.Code), r.Message)
 }
 
 func (p *Pipe) wake() {

@@ -14,6 +14,7 @@ import (
 
 // setting is one fact about users and roles that two operations turn on and off. The user and the role have the same name.
 type setting struct {
+	notOnEtcd bool
 	on, off   func(ctx context.Context, c *client.Client, name string) error
 	isOn      func(ctx context.Context, c *client.Client, name string) (bool, error)
 	needsBoth bool // the user and the role must exist
@@ -66,7 +67,17 @@ func userRows() []sweep.Row {
 			return len(permissions) > 0, err
 		},
 	}
+	quota := setting{
+		notOnEtcd: true,
+		on:        func(ctx context.Context, c *client.Client, _ string) error { return c.SetQuota(ctx, "limited/", 1<<20) },
+		off:       func(ctx context.Context, c *client.Client, _ string) error { return c.RemoveQuota(ctx, "limited/") },
+		isOn: func(ctx context.Context, c *client.Client, _ string) (bool, error) {
+			quotas, err := c.QuotasOf(ctx, "limited/")
+			return len(quotas) > 0, err
+		},
+	}
 	return []sweep.Row{
+		quota.row("SetQuota", true), quota.row("RemoveQuota", false),
 		user.row("AddUser", true), withoutPassword.row("AddUserWithoutPassword", true), user.row("DeleteUser", false),
 		role.row("AddRole", true), role.row("DeleteRole", false),
 		grant.row("GrantRole", true), grant.row("RevokeRole", false),
@@ -81,7 +92,7 @@ func (s setting) row(method string, on bool) sweep.Row {
 	if !on {
 		do, undo = undo, do
 	}
-	return sweep.Row{Name: "client.Client." + method, Setup: func(t *sweep.Trial) sweep.Op {
+	return sweep.Row{Name: "client.Client." + method, NotOnEtcd: s.notOnEtcd, Setup: func(t *sweep.Trial) sweep.Op {
 		name := t.Client.Prefix() // users and roles have no namespace
 		if s.needsBoth {
 			require.NoError(t, errors.Join(t.Other.AddUser(t.Ctx, name, "secret"), t.Other.AddRole(t.Ctx, name)))
