@@ -22,6 +22,7 @@ func (c *Changes) Merge(later Changes) {
 	if later.Notices != nil {
 		c.Notices = later.Notices
 	}
+	c.Quotas = cmp.Or(later.Quotas, c.Quotas)
 
 	again := make(map[int64]bool, len(later.Leases)+len(later.RevokedLeases))
 	for _, l := range later.Leases {

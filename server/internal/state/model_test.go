@@ -17,6 +17,7 @@ type model struct {
 	compact int64
 	leases  map[int64]int64 // id -> TTL
 	members map[uint64]Member
+	limits  map[string]int64 // by prefix
 	notices []LeaseEvent
 }
 
@@ -28,7 +29,7 @@ type written struct {
 }
 
 func newModel() *model {
-	return &model{rev: 1, compact: -1, leases: map[int64]int64{}, members: map[uint64]Member{}}
+	return &model{rev: 1, compact: -1, leases: map[int64]int64{}, members: map[uint64]Member{}, limits: map[string]int64{}}
 }
 
 func (w written) kv() *mvccpb.KeyValue {

@@ -20,6 +20,7 @@ import (
 type memory struct {
 	versions map[Revision]Version
 	leases   map[int64]int64
+	quotas   []Quota
 	fail     error
 	met      tally
 }
@@ -29,6 +30,9 @@ func newMemory() *memory {
 }
 
 func (a *memory) save(c Changes) {
+	if c.Quotas != nil {
+		a.quotas = *c.Quotas
+	}
 	for _, v := range c.Versions {
 		a.versions[v.Revision()] = plain(v)
 	}
@@ -160,8 +164,12 @@ func (w *world) run(n int) {
 // apply applies a batch and compares all results. The machines get decoded copies, since they own what they are given.
 func (w *world) apply() {
 	batch := make([]Command, w.pick(5, "batch"))
+	command := w.command
+	if w.m.ClusterVersion() >= ClusterVersion5 {
+		command = w.commandWithQuotas
+	}
 	for i := range batch {
-		batch[i] = w.command()
+		batch[i] = command()
 	}
 	w.index++
 	others := make([]Command, len(batch))
@@ -176,7 +184,7 @@ func (w *world) apply() {
 	got, twin := w.m.Apply(w.index, 3, w.copies(batch)), w.twin.Apply(w.index, 3, others)
 	require.Len(w, got, len(batch))
 	for i, c := range batch {
-		want, err := w.model.apply(c)
+		want, err := w.model.applyWithQuotas(c)
 		w.same(want, err, got[i].Response, got[i].Err, c)
 		if others[i].Unanswered && (c.Kind == KindTxn || c.Kind == KindPut || c.Kind == KindDeleteRange) {
 			want = nil
@@ -214,6 +222,7 @@ func (w *world) compare() {
 	require.NoError(w, w.twin.Check())
 	require.Equal(w, w.twin.Digest(), w.m.Digest(), "digests of swept and of unswept")
 	require.Equal(w, [2]int64{w.model.rev, w.model.compact}, [2]int64{w.m.Revision(), w.m.CompactRevision()})
+	w.compareQuotas()
 
 	var size Size
 	leases := map[int64][]string{}
@@ -408,6 +417,7 @@ func (w *world) restart() {
 		v := w.archive.versions[rev]
 		require.NoError(w, l.Version(&v))
 	}
+	require.NoError(w, l.Quotas(w.archive.quotas))
 	w.m = w.finish(l)
 	w.loaded = w.model.compact
 	require.Equal(w, w.twin.Digest(), w.m.Digest())
@@ -431,12 +441,14 @@ func (w *world) transfer() {
 	for _, info := range dump.Leases {
 		require.NoError(w, l.Lease(info))
 	}
+	require.NoError(w, l.Quotas(w.m.Quotas()))
 	fresh := w.finish(l)
 	require.Equal(w, w.m.Digest(), fresh.Digest())
 	require.Equal(w, w.m.Size().Live, fresh.Size().Live)
 }
 
 func (w *world) finish(l *Loader) *Machine {
+	l.ClusterVersion(w.m.ClusterVersion())
 	for _, member := range w.model.members {
 		require.NoError(w, l.Member(member))
 	}
