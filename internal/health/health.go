@@ -134,7 +134,18 @@ type Verdict struct {
 	Members []Diagnosis // in the order of the observations
 	Split   error       // the result of [CheckOneCluster]
 
-	Voters, AbsentVoters int
+	Voters, HealthyVoters, AbsentVoters int
+
+	// Upgrade says what is left of an upgrade, if anything is. It does not affect the grade.
+	Upgrade string
+}
+
+// FailureTolerance returns how many of the healthy voters can fail while the rest are a majority.
+func (v Verdict) FailureTolerance() int {
+	if v.Grade == Unhealthy {
+		return 0
+	}
+	return v.HealthyVoters - (v.Voters/2 + 1)
 }
 
 // QuorumLost reports whether the voters that may be running are no majority.
@@ -145,7 +156,7 @@ func Judge(members []Observation, now time.Time) Verdict {
 	cluster := Cluster{Size: len(members), Now: now}
 	var v Verdict
 	var statuses []client.Status
-	healthy, healthyVoters := 0, 0
+	healthy := 0
 	for _, m := range members {
 		d := cluster.Diagnose(m.Member, m.Response)
 		v.Members = append(v.Members, d)
@@ -160,14 +171,15 @@ func Judge(members []Observation, now time.Time) Verdict {
 		}
 		v.Voters++
 		if d.Condition.Healthy() {
-			healthyVoters++
+			v.HealthyVoters++
 		} else if d.Condition.Absent() {
 			v.AbsentVoters++
 		}
 	}
+	v.Upgrade = unfinishedUpgrade(statuses)
 	v.Split = CheckOneCluster(statuses)
 	switch {
-	case v.Split != nil, 2*healthyVoters <= v.Voters:
+	case v.Split != nil, 2*v.HealthyVoters <= v.Voters:
 		v.Grade = Unhealthy
 	case healthy < len(members):
 		v.Grade = Degraded

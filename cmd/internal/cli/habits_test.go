@@ -40,7 +40,10 @@ func TestHabitsOfEtcdctl(t *testing.T) {
 		require.Contains(t, sh.must("", "--endpoints=a:1", "version"), "latchkey ")
 		require.Contains(t, sh.must("", "-v"), "latchkey ")
 		peer := "http://" + memnet.Addr(t)
-		require.Contains(t, sh.must("", "member", "add", "n2", peer, "--learner"), "n2="+peer)
+		exit, added, note := sh.run("", "member", "add", "n2", peer, "--learner")
+		require.Equal(t, cmdutil.ExitOK, exit, note)
+		require.Contains(t, added, "n2="+peer)
+		require.Contains(t, note, "latchkey member promote ")
 	})
 }
 

@@ -41,7 +41,14 @@ func TestClusterIsHealthyWithALearner(t *testing.T) {
 		c := servertest.One(t)
 		c.Add(true)
 		sh := &shell{t, c.Endpoints()[0]}
-		require.Equal(t, 2, strings.Count(sh.must("", "health", "--cluster", "--timeout=1m"), " is healthy: "))
+		id := cmdutil.HexID(c.Member(1).ID()).String()
+		code, out, errOut := sh.run("", "health", "--cluster", "--timeout=1m")
+		require.Equal(t, cmdutil.ExitOK, code)
+		require.Regexp(t, `^(\S+ is healthy: took = \S+\n){2}$`, out)
+		require.Contains(t, errOut, "member "+id+" (m1) is a learner")
+		require.Contains(t, errOut, "can bear 0 failures (voters: 1)")
+		require.Contains(t, sh.must("", "health", "--cluster", "--output=json"),
+			`"voters":1,"failure_tolerance":0,"learners":[{"id":"`+id+`","name":"m1"}]`)
 	})
 }
 

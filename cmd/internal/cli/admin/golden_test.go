@@ -78,7 +78,7 @@ func TestOutputOfAdministration(t *testing.T) {
 		"user-add":       doneAnswer("user", "alice", "user %s created\n"),
 		"role-get":       permissionsAnswer(roles),
 		"auth-status":    authAnswer(client.AuthStatus{Enabled: true, Revision: 7}),
-		"health":         healthAnswer(checks),
+		"health":         healthAnswer(checks, nil),
 		"cluster-health": clusterHealthAnswer(members, health.Unhealthy),
 		"alarm-list": alarmsAnswer([]client.Alarm{
 			{Member: 7, Type: client.AlarmNoSpace}, {Member: 8, Type: client.AlarmCorrupt},

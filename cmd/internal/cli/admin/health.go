@@ -26,7 +26,8 @@ func newHealthCommand(a *app, alarms bool) *cobra.Command {
 An endpoint that demands a login counts as healthy.
 With --cluster the exit code is 0 only if every member in the member list has started, serves such a read at one of
 its client URLs, responds there with its own id, and has no alarm or expired peer certificate.
-Check that before you stop a member.
+Notes on standard error, or fields of the JSON, say how many voters can fail, and name learners and an unfinished
+upgrade. They do not affect the exit code: read them before you stop a member.
 A learner need not serve the read. If the user may not read a member's status, a note says so.`,
 		Example: "  latchkey health\n  latchkey health --cluster --timeout=2s --output=json",
 		Args:    cmdutil.Exactly(),
@@ -60,7 +61,7 @@ func (a *app) healthOfEndpoints(ctx context.Context, alarms bool) error {
 		}
 		checks = append(checks, check)
 	}
-	if err := a.Print(healthAnswer(checks)); err != nil {
+	if err := a.Print(healthAnswer(checks, nil)); err != nil {
 		return err
 	}
 	if err := a.checkNotSplit(ctx, statusesOf(probes)); err != nil {
@@ -135,7 +136,8 @@ func statusesOf(probes []probe) (statuses []client.Status) {
 	return statuses
 }
 
-func healthAnswer(checks []healthCheck) cmdutil.Answer {
+// healthAnswer has a line for each check. summary is nil unless the whole cluster was checked.
+func healthAnswer(checks []healthCheck, summary *clusterSummary) cmdutil.Answer {
 	type healthJSON struct {
 		Endpoint string  `json:"endpoint"`
 		Healthy  bool    `json:"healthy"`
@@ -160,6 +162,9 @@ func healthAnswer(checks []healthCheck) cmdutil.Answer {
 			}
 		},
 		Table: t,
-		JSON:  map[string]any{"endpoints": object},
+		JSON: struct {
+			Endpoints []healthJSON `json:"endpoints"`
+			*clusterSummary
+		}{object, summary},
 	}
 }

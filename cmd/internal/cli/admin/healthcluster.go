@@ -19,6 +19,7 @@ import (
 type clusterCheck struct {
 	grade     health.Grade
 	split     error
+	summary   clusterSummary
 	unchecked []error // of the healthy members that refused to give their status
 	members   []memberHealth
 	endpoints []healthCheck // of every client URL, and of each member that has none
@@ -56,6 +57,7 @@ func (a *app) checkCluster(ctx context.Context) (clusterCheck, error) {
 	}
 	if out.split != nil {
 		out.grade = health.Unhealthy
+		out.summary.FailureTolerance = 0
 	}
 	return out, nil
 }
@@ -90,6 +92,7 @@ func judgeProbes(members []client.Member, probes [][]probe) clusterCheck {
 	verdict := health.Judge(observations, cluster.Now)
 	out.grade = verdict.Grade
 	out.split = verdict.Split
+	out.summary = summarize(members, verdict)
 	for i, d := range verdict.Members {
 		if d.Condition == health.Refused {
 			out.unchecked = append(out.unchecked, fmt.Errorf("member %s: %w", cmdutil.HexID(members[i].ID), d.Err))
@@ -121,9 +124,10 @@ func (a *app) healthOfMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Print(healthAnswer(c.endpoints)); err != nil {
+	if err := a.Print(healthAnswer(c.endpoints, &c.summary)); err != nil {
 		return err
 	}
+	a.noteSummary(c.summary)
 	if c.split != nil || c.grade == health.Healthy {
 		return c.split
 	}
@@ -148,6 +152,7 @@ for a healthy one.`,
 			if err := a.Print(clusterHealthAnswer(c.members, c.grade)); err != nil {
 				return err
 			}
+			a.noteUnfinished(c.summary)
 			if c.split != nil || c.grade == health.Healthy {
 				return c.split
 			}

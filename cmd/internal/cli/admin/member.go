@@ -76,6 +76,9 @@ when it has caught up. Add and start one member at a time.`,
 					a.Notef("the cluster has no quorum until this member runs; --learner avoids that. " +
 						"If it cannot start, restart a member once with --force-new-cluster")
 				}
+				if learner && a.Output != "json" {
+					a.Notef("a learner has no vote: start it, then run: latchkey member promote %s", cmdutil.HexID(added.ID))
+				}
 				return a.Print(addedAnswer(args[0], added, all))
 			})
 		},
