@@ -170,3 +170,32 @@ func TestMemberReplaceLeavesAMemberThatOnlyItsPeersReach(t *testing.T) {
 		require.Contains(t, sh.must("", "member", "replace", "m2"), "is running and was not replaced")
 	})
 }
+
+// The cluster is left as by a command that is killed between the removal and the addition.
+func TestMemberReplaceResumesAfterTheRemoval(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		c := servertest.Three(t, servertest.WithConfig(func(c *server.Config) { c.Membership.LooseReconfigCheck = true }))
+		sh := &shell{t, c.Endpoints()[0]}
+		c.Stop(2)
+		require.NoError(t, os.RemoveAll(c.Config(2).DataDir))
+		interrupt := func() (learner string) {
+			lines, stop := sh.begin("member", "replace", "m2")
+			for learner == "" {
+				require.True(t, lines.Scan())
+				_, learner, _ = strings.Cut(lines.Text(), "waiting for member ")
+			}
+			require.NotEqual(t, cmdutil.ExitOK, stop())
+			return strings.Fields(learner)[0]
+		}
+		sh.must("", "member", "remove", interrupt())
+		time.Sleep(pollPause) // ids derive from the clock, which stands still in a bubble
+		learner := interrupt()
+		c.Restart(2)
+
+		code, out, errOut := sh.run("", "member", "replace", "m2")
+		require.Equal(t, cmdutil.ExitOK, code, errOut)
+		require.Equal(t, "Member "+learner+" (m2) has joined as a voter\n", out)
+		require.Empty(t, sh.must("", "get", "", "--prefix"))
+	})
+}

@@ -23,9 +23,10 @@ adds a learner at the same peer URLs, waits until that has started and caught up
 start the member with an empty data directory and its settings unchanged, provided that its --initial-cluster lists
 another member that runs. One that founded the cluster alone needs that list first, or it may found a second cluster.
 
-Repeating the command resumes it. A member that runs is left as it is: stop it first to replace it. A name that the
-cluster does not have needs --peer-urls, and is only added and promoted. A member that never got as far as to have a
-name is replaced by its id.`
+Repeating the command resumes it: until it has finished, the key latchkey.replace/NAME holds the peer URLs. A voter that
+runs is left as it is: stop it first to replace it. A learner is promoted, unless it stays down for 20 s. A name that
+the cluster does not have needs --peer-urls, and is only added and promoted. A member that never got as far as to have
+a name is replaced by its id.`
 
 const (
 	// replacePoll is the pause before a replacement looks at the members again.
@@ -52,9 +53,15 @@ func (a *app) memberReplace() *cobra.Command {
 				return cmdutil.UsageErrorf("--peer-urls %q is not of the form http://HOST:PORT or https://HOST:PORT", urls[i])
 			}
 			return a.WithClient(func(cl *client.Client) error {
-				r := &replacement{cluster: cl, responding: a.respondingMembers, notef: a.Notef, name: args[0], urls: urls}
+				r := &replacement{
+					cluster: cl, records: clusterRecords{cl}, responding: a.respondingMembers, notef: a.Notef,
+					name: args[0], urls: urls,
+				}
 				done, err := r.run(c.Context())
 				if err != nil {
+					if c.Context().Err() != nil {
+						a.Notef("the replacement is not finished: run the same command again")
+					}
 					return err
 				}
 				answer := membersAnswer(done.members)
@@ -124,9 +131,10 @@ type memberChanger interface {
 	PromoteMember(ctx context.Context, id uint64) ([]client.Member, error)
 }
 
-// replacement is one run of `member replace`. The member list alone says how far an earlier run has come.
+// replacement is one run of `member replace`. The member list says how far an earlier run has come.
 type replacement struct {
 	cluster    memberChanger
+	records    recordStore
 	responding func(context.Context, []client.Member) []uint64
 	notef      func(format string, args ...any)
 	name       string   // or the id of an unstarted member
@@ -141,9 +149,22 @@ type replaced struct {
 }
 
 func (r *replacement) run(ctx context.Context) (replaced, error) {
+	done, err := r.replace(ctx)
+	if err != nil {
+		return replaced{}, err
+	}
+	r.removeRecords(context.WithoutCancel(ctx))
+	return done, nil
+}
+
+func (r *replacement) replace(ctx context.Context) (replaced, error) {
 	members, err := r.cluster.Members(ctx)
 	if err != nil {
 		return replaced{}, err
+	}
+	resumed := r.resume(ctx, members)
+	if i := slices.IndexFunc(members, r.sharesURL); resumed && i >= 0 && r.id() != 0 { // the new member may have any name
+		return r.promote(ctx, members[i].ID, members)
 	}
 	m, err := r.find(members)
 	if err != nil {
@@ -157,6 +178,13 @@ func (r *replacement) run(ctx context.Context) (replaced, error) {
 		return r.promote(ctx, m.ID, members)
 	}
 	responding := r.responding(ctx, members)
+	if m.Learner && m.Name != "" && r.sharesURL(m) && !slices.Contains(responding, m.ID) {
+		done, err := r.promoteSilent(ctx, m.ID)
+		if !errors.Is(err, errStaysSilent) {
+			return done, err
+		}
+		responding = r.responding(ctx, members)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return replaced{}, context.Cause(ctx)
@@ -171,12 +199,60 @@ func (r *replacement) run(ctx context.Context) (replaced, error) {
 	if err := checkOthers(members, m.ID, responding); err != nil {
 		return replaced{}, err
 	}
-	// Between the removal and the addition only this process knows the peer URLs, so a signal does not separate them.
+	toResume := fmt.Sprintf("to resume, run: latchkey member replace %s --peer-urls=%s", r.name, strings.Join(r.urls, ","))
+	err = r.records.save(ctx, r.name, r.urls)
+	if ctx.Err() != nil {
+		return replaced{}, context.Cause(ctx)
+	}
+	if err != nil { // a store that is full or has an alarm must still get its member back
+		r.notef("continuing without a record of the peer URLs (%s); %s", cmdutil.MessageOf(err), toResume)
+	}
+	// A signal does not separate the removal from the addition: a learner shows that the replacement is not finished.
 	id, err := r.exchange(context.WithoutCancel(ctx), m)
 	if err != nil {
-		return replaced{}, fmt.Errorf("%w; to resume, run: latchkey member replace %s --peer-urls=%s", err, r.name, strings.Join(r.urls, ","))
+		return replaced{}, fmt.Errorf("%w; %s", err, toResume)
 	}
 	return r.promote(ctx, id, members)
+}
+
+// resume reports whether an earlier run has removed the member, and then takes the peer URLs from that run's record.
+// The member list and --peer-urls win over a record, which may be left from a replacement that was finished by hand.
+func (r *replacement) resume(ctx context.Context, members []client.Member) bool {
+	if slices.ContainsFunc(members, func(m client.Member) bool { return m.Name == r.name || m.ID == r.id() }) {
+		return false
+	}
+	records, err := r.records.load(ctx)
+	if err != nil {
+		r.notef("cannot look for an interrupted replacement: %s", cmdutil.MessageOf(err))
+	}
+	urls, found := records[r.name]
+	if len(r.urls) == 0 {
+		r.urls = urls
+	}
+	return found && slices.Equal(r.urls, urls)
+}
+
+// removeRecords deletes the records of a finished replacement, which may have begun under the member's name or an id.
+// Errors are ignored: a record that stays never causes a removal.
+func (r *replacement) removeRecords(ctx context.Context) {
+	records, _ := r.records.load(ctx)
+	for name, urls := range records {
+		if name == r.name || slices.Equal(urls, r.urls) {
+			_ = r.records.remove(ctx, name)
+		}
+	}
+}
+
+var errStaysSilent = errors.New("the learner does not respond")
+
+// promoteSilent tries to promote a learner that does not respond, and returns errStaysSilent after changePatience. It may
+// be the new member of an earlier run, which is restarting or which only the leader reaches: a learner serves no login.
+func (r *replacement) promoteSilent(ctx context.Context, id uint64) (replaced, error) {
+	r.notef("member %s (%s) is a learner and does not respond: it is promoted if it returns within %v, and replaced otherwise",
+		cmdutil.HexID(id), r.name, changePatience)
+	ctx, cancel := context.WithTimeoutCause(ctx, changePatience, errStaysSilent)
+	defer cancel()
+	return r.awaitPromotion(ctx, id)
 }
 
 // id returns the member id that was given in place of a name, or 0. Short names such as "a" are hexadecimal too.
@@ -269,7 +345,10 @@ func (r *replacement) tryExchange(ctx context.Context, old client.Member) (uint6
 	if err != nil {
 		return 0, err
 	}
-	if indexOfMember(members, old.ID) >= 0 {
+	if i := indexOfMember(members, old.ID); i >= 0 {
+		if members[i].Name != old.Name || members[i].Learner != old.Learner { // it has started or was promoted meanwhile, so it runs
+			return old.ID, nil
+		}
 		if members, err = r.cluster.RemoveMember(ctx, old.ID); err != nil {
 			return 0, err
 		}
@@ -286,6 +365,10 @@ func (r *replacement) tryExchange(ctx context.Context, old client.Member) (uint6
 func (r *replacement) promote(ctx context.Context, id uint64, members []client.Member) (replaced, error) {
 	r.notef("waiting for member %s at %s: start it with an empty data directory, and with an --initial-cluster that lists itself and %s",
 		cmdutil.HexID(id), strings.Join(r.urls, ","), r.others(members))
+	return r.awaitPromotion(ctx, id)
+}
+
+func (r *replacement) awaitPromotion(ctx context.Context, id uint64) (replaced, error) {
 	noted := ""
 	for {
 		members, err := r.tryPromote(ctx, id)

@@ -18,6 +18,7 @@ type fakeMembers struct {
 	members    []client.Member
 	responding []uint64
 	changes    []string
+	records    map[string][]string
 	// fault is asked before each change, and again once it is applied.
 	fault func(change string, applied bool) error
 }
@@ -26,6 +27,7 @@ func peerURLs(name string) []string { return []string{"http://" + name + ":2380"
 
 func newFakeMembers() *fakeMembers {
 	f := &fakeMembers{responding: []uint64{1, 2}, fault: func(string, bool) error { return nil }}
+	f.records = make(map[string][]string)
 	for i, name := range []string{"a", "b", "c"} {
 		f.members = append(f.members, client.Member{ID: uint64(i + 1), Name: name, PeerURLs: peerURLs(name)})
 	}
@@ -64,12 +66,39 @@ func (f *fakeMembers) PromoteMember(_ context.Context, id uint64) ([]client.Memb
 	return f.change("promote", func() { f.members[indexOfMember(f.members, id)].Learner = false })
 }
 
+func (f *fakeMembers) load(context.Context) (map[string][]string, error) { return f.records, nil }
+
+func (f *fakeMembers) save(_ context.Context, name string, urls []string) error {
+	if err := f.fault("save", false); err != nil {
+		return err
+	}
+	f.records[name] = urls
+	return nil
+}
+
+func (f *fakeMembers) remove(_ context.Context, name string) error {
+	delete(f.records, name)
+	return nil
+}
+
+// failOnce makes the first attempt at a change fail, before or after it is applied.
+func (f *fakeMembers) failOnce(failing string, after bool, err error) {
+	failed := false
+	f.fault = func(change string, applied bool) error {
+		if failed || change != failing || applied != after {
+			return nil
+		}
+		failed = true
+		return err
+	}
+}
+
 func (f *fakeMembers) replace(t *testing.T, name string, urls []string) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	responding := func(context.Context, []client.Member) []uint64 { return f.responding }
-	_, err := (&replacement{cluster: f, responding: responding, notef: t.Logf, name: name, urls: urls}).run(ctx)
+	_, err := (&replacement{cluster: f, records: f, responding: responding, notef: t.Logf, name: name, urls: urls}).run(ctx)
 	return err
 }
 
@@ -83,21 +112,15 @@ func TestReplacementResumes(t *testing.T) {
 		}{{false, client.ErrUnavailable}, {true, client.ErrUncertain}, {false, client.ErrClosed}, {true, client.ErrClosed}} {
 			t.Run(fmt.Sprint(failing, c), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
-					f, failed := newFakeMembers(), false
-					f.fault = func(change string, applied bool) error {
-						if failed || change != failing || applied != c.applied {
-							return nil
-						}
-						failed = true
-						return c.err
-					}
+					f := newFakeMembers()
+					f.failOnce(failing, c.applied, c.err)
 					err := f.replace(t, "c", nil)
 					require.Equal(t, isTransient(c.err), err == nil, "%v", err)
 					if len(f.members) == 2 {
 						require.ErrorContains(t, err, "member replace c --peer-urls=http://c:2380")
-						require.NoError(t, f.replace(t, "c", peerURLs("c")))
 					}
 					require.NoError(t, f.replace(t, "c", nil))
+					require.Empty(t, f.records)
 					require.Equal(t, []string{"remove", "add", "promote"}, f.changes)
 					require.Equal(t, client.Member{ID: 9, Name: "c", PeerURLs: peerURLs("c")}, f.members[2])
 				})
@@ -148,6 +171,72 @@ func TestUnstartedMemberIsReplacedByItsID(t *testing.T) {
 		require.ErrorIs(t, f.replace(t, "4ee8180b45762038", nil), client.ErrClosed)
 		require.NoError(t, f.replace(t, "4ee8180b45762038", peerURLs("c")))
 		require.Equal(t, []string{"remove", "add", "promote"}, f.changes)
+		require.Equal(t, client.Member{ID: 9, Name: "c", PeerURLs: peerURLs("c")}, f.members[2])
+	})
+}
+
+func TestReplacementByIDResumes(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		for _, failing := range []string{"remove", "add", "promote"} {
+			for _, applied := range []bool{false, true} {
+				f := newFakeMembers()
+				f.members = []client.Member{{ID: 0x4ee8180b45762038, PeerURLs: peerURLs("c"), Learner: true}, f.members[0], f.members[1]}
+				f.records["c"] = peerURLs("c") // of the run that added it
+				f.failOnce(failing, applied, client.ErrClosed)
+				require.ErrorIs(t, f.replace(t, "4ee8180b45762038", nil), client.ErrClosed)
+				require.NoError(t, f.replace(t, "4ee8180b45762038", nil), failing)
+				require.Equal(t, []string{"remove", "add", "promote"}, f.changes)
+				require.Empty(t, f.records)
+			}
+		}
+	})
+}
+
+func TestSilentLearnerIsReplacedOnlyIfItStaysDown(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		for down, want := range map[time.Duration][]string{
+			0:                  {"promote"},
+			changePatience / 2: {"promote"},
+			changePatience * 2: {"remove", "add", "promote"},
+		} {
+			f := newFakeMembers()
+			f.members[2].Learner = true
+			began := time.Now()
+			f.fault = func(change string, _ bool) error {
+				if change == "promote" && time.Since(began) < down {
+					return client.ErrNotSupported
+				}
+				return nil
+			}
+			require.NoError(t, f.replace(t, "c", nil))
+			require.Equal(t, want, f.changes, down)
+		}
+	})
+}
+
+func TestMemberThatStartsBeforeItsRemovalIsKept(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		f := newFakeMembers()
+		f.members = []client.Member{{ID: 0x4ee8180b45762038, PeerURLs: peerURLs("c"), Learner: true}, f.members[0], f.members[1]}
+		f.fault = func(string, bool) error {
+			f.members[0].Name = "c"
+			return nil
+		}
+		require.NoError(t, f.replace(t, "4ee8180b45762038", nil))
+		require.Equal(t, []string{"promote"}, f.changes)
+	})
+}
+
+func TestReplacementIgnoresAFullStoreAndAnOldRecord(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		f := newFakeMembers()
+		f.records["c"] = peerURLs("old")
+		f.failOnce("save", false, client.ErrNoSpace)
+		require.NoError(t, f.replace(t, "c", nil))
 		require.Equal(t, client.Member{ID: 9, Name: "c", PeerURLs: peerURLs("c")}, f.members[2])
 	})
 }
