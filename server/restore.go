@@ -62,6 +62,9 @@ type Restored struct {
 	Detached int
 	// PeerURLs are where the other members connect to this one, separated by commas.
 	PeerURLs string
+	// InitialCluster lists the members of the new cluster, and SnapshotCluster those of the cluster that the snapshot is
+	// from. Both have the form of Config.InitialCluster, sorted by name.
+	InitialCluster, SnapshotCluster string
 	// LiveBytes is what the keys take of Config.QuotaBytes. HistoryBytes is what their older versions take of that and
 	// of Config.HistoryBytes.
 	LiveBytes, HistoryBytes int64
@@ -106,6 +109,7 @@ func Restore(c RestoreConfig) (Restored, error) {
 	return Restored{
 		Name: conf.Name, DataDir: conf.DataDir, ClusterID: out.Identity.ClusterID, MemberID: out.Identity.MemberID,
 		Members: len(out.Members), Snapshot: snapshotInfo(out.Snapshot), PeerURLs: strings.Join(conf.AdvertisePeerURLs, ","),
+		InitialCluster: cluster.Format(out.Members), SnapshotCluster: cluster.Format(out.SnapshotMembers),
 		Revision: out.Revision, CompactRevision: out.Compact, Detached: out.Detached,
 		LiveBytes: out.Size.Live, HistoryBytes: out.Size.History, AheadOfClock: datadir.AheadOfClock(out.Revision, time.Now()),
 	}, nil

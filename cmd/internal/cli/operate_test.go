@@ -70,6 +70,7 @@ func TestMoveAsInTheManual(t *testing.T) {
 			require.Equal(t, cmdutil.ExitOK, code, errOut)
 		}
 		run(commands[0][1])
+		seen := jsonOf(t, source.must("", "del", "k", "--output=json"))["revision"] // as when a lease expires
 		for i, name := range []string{"a", "b", "c"} {
 			run(strings.NewReplacer("--name=a", "--name="+name, "a.latchkey", name+".latchkey").Replace(commands[1][1]))
 			old := target.Config(i)
@@ -83,5 +84,6 @@ func TestMoveAsInTheManual(t *testing.T) {
 		moved := &shell{t, strings.Join(target.Endpoints(), ",")}
 		require.Equal(t, "k\nv\n", moved.must("", "get", "k"))
 		require.Equal(t, 2, strings.Count(moved.must("", "status"), "follower"))
+		require.Greater(t, jsonOf(t, moved.must("", "put", "k", "w", "--output=json"))["revision"], seen, "a watcher would skip this write")
 	})
 }

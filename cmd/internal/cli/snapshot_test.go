@@ -244,3 +244,44 @@ func TestRestoreReadsTheServersSettings(t *testing.T) {
 		require.Contains(t, errOut, "list them in --initial-cluster")
 	})
 }
+
+func TestRestoreWarnsOfSettingsThatChangeTheMembers(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		c := servertest.Three(t)
+		file := filepath.Join(t.TempDir(), "s.db")
+		sh := &shell{t, c.Endpoints()[0]}
+		sh.must("", "put", "k", "v")
+		sh.must("", "snapshot", "save", file)
+		notes := func(members []string, flags ...string) string {
+			env := []string{"ETCD_NAME=m0", "ETCD_DATA_DIR=" + t.TempDir(), "ETCD_INITIAL_CLUSTER=" + strings.Join(members, ",")}
+			code, _, errOut := runApp(t, env, append([]string{"snapshot", "restore", file}, flags...)...)
+			require.Equal(t, cmdutil.ExitOK, code, errOut)
+			return errOut
+		}
+		var m []string
+		for i := range 3 {
+			m = append(m, c.Config(i).Name+"="+c.Config(i).ListenPeerURLs[0])
+		}
+		for _, stale := range [][]string{nil, m[:1], m[:2], {m[0], m[1], "m2=http://127.0.0.1:1"}, {m[0], m[1], m[2], "m3=http://127.0.0.1:1"}} {
+			require.Contains(t, notes(stale), "but the snapshot has "+strings.Join(m, ","), stale)
+		}
+		require.Empty(t, notes([]string{m[2], m[0], m[1]}))
+		require.Empty(t, notes(m, "--initial-cluster="+m[0]), "the flag is the operator's choice")
+		require.Contains(t, notes(m, "--bump-revision=0"), "misses writes")
+	})
+}
+
+func TestDoctorNamesARestoreInsideAMember(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T) {
+		sh, dataDir := stoppedMember(t)
+		backup := t.TempDir()
+		inner := filepath.Join(dataDir, "new")
+		sh.must("", "backup", "--data-dir="+dataDir, "--backup-dir="+backup)
+		sh.must("", "snapshot", "restore", filepath.Join(backup, "snapshot.db"), "--data-dir="+inner)
+		out := sh.must("", "doctor", dataDir)
+		require.Contains(t, out, inner+" is another data directory")
+		require.NotContains(t, out, "Start the member")
+	})
+}

@@ -57,11 +57,12 @@ type About struct {
 // Source is a database file of etcd 3.6 or 3.7, or of ours, that was read whole: a snapshot, or the file of a member
 // that is stopped. It is locked against writers until Close.
 type Source struct {
-	path   string
-	file   *os.File
-	layout layout
-	about  About
-	leases map[int64]bool
+	path    string
+	file    *os.File
+	layout  layout
+	about   About
+	members []state.Member
+	leases  map[int64]bool
 }
 
 // OpenSource reads all of a file, page by page, and refuses one that is damaged (ErrDamaged), none of etcd's or ours
@@ -106,6 +107,9 @@ func (s *Source) read() error {
 // About returns what the file holds.
 func (s *Source) About() About { return s.about }
 
+// Members returns the members of the cluster that wrote the file.
+func (s *Source) Members() []state.Member { return s.members }
+
 // Close lets go of the file.
 func (s *Source) Close() error { return disk.CloseLocked(s.file) }
 
@@ -139,11 +143,12 @@ func checkHash(f *os.File) error {
 // survey reads all rows once.
 type survey struct {
 	*census
-	about  *About
-	digest content             // what a restore keeps
-	keys   map[string]struct{} // that exist
-	leases map[int64]bool
-	newest int64 // revision of the last version
+	about   *About
+	members []state.Member
+	digest  content             // what a restore keeps
+	keys    map[string]struct{} // that exist
+	leases  map[int64]bool
+	newest  int64 // revision of the last version
 }
 
 func (s *Source) survey() error {
@@ -159,6 +164,7 @@ func (s *Source) survey() error {
 			return fmt.Errorf("has no bucket %q: %w", name, ErrForeign)
 		}
 	}
+	s.members = v.members
 	a.Keys, a.Leases, a.Bytes = len(v.keys), len(v.leases), s.layout.size()
 	if err := v.finish(); err != nil || !buckets[string(ownBucket)] {
 		return err
@@ -172,6 +178,9 @@ func (v *survey) row(bucket, k, row []byte) error {
 	switch string(bucket) {
 	case string(membersBucket):
 		v.about.Members++
+		if m, err := decodeMember(k, row); err == nil { // a restore replaces these rows, so a bad one does not prevent it
+			v.members = append(v.members, m)
+		}
 	case string(keyBucket):
 		return expand(k, row, v.key)
 	case string(leaseBucket):

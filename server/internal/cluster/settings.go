@@ -15,7 +15,7 @@ import (
 func Format(members []state.Member) string {
 	var parts []string
 	for _, m := range members {
-		parts = append(parts, formatMember(cmp.Or(m.Name, hex(m.ID)), m.PeerURLs))
+		parts = append(parts, formatMember(cmp.Or(m.Name, hex(m.ID)), slices.Sorted(slices.Values(m.PeerURLs))))
 	}
 	slices.Sort(parts)
 	return strings.Join(parts, ",")

@@ -65,6 +65,9 @@ func (x *examiner) run() {
 	if x.restoredByEtcdutl() || !x.member(entries) {
 		return
 	}
+	for _, dir := range x.l.nested() {
+		x.report(SeverityWarning, "files", "%s is another data directory: %s", dir, nestedAdvice)
+	}
 	x.space()
 	x.permissions()
 	x.examineCheckpoint()

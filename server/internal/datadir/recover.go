@@ -77,6 +77,9 @@ func Open(c Config) (*Dir, *Recovered, error) {
 
 func (d *Dir) open(c Config, rec *Recovered) error {
 	l := d.layout
+	for _, dir := range l.nested() {
+		c.Logger.Warn("the data directory contains another: "+nestedAdvice, "other", dir)
+	}
 	if err := convertEtcdutlRestore(l, c.Founders, c.Logger); err != nil {
 		return err
 	}

@@ -42,8 +42,9 @@ type RestoreConfig struct {
 type Restored struct {
 	Seed
 	checkpoint.Imported
-	Snapshot checkpoint.About
-	Size     state.Size
+	Snapshot        checkpoint.About
+	SnapshotMembers []state.Member
+	Size            state.Size
 }
 
 // Restore creates a member in an empty directory from a snapshot. After an error or a crash there is no member.
@@ -57,6 +58,7 @@ func Restore(c RestoreConfig) (out Restored, err error) {
 		return out, fmt.Errorf("%w: %w", ErrNotSnapshot, err)
 	}
 	out.Snapshot = src.About()
+	out.SnapshotMembers = src.Members()
 	advance := c.Bump >= DefaultBumpRevision
 	if c.Bump, err = restoreBump(out.Snapshot.Revision, c.Bump, time.Now()); err != nil {
 		return out, err
@@ -142,7 +144,8 @@ func claimEmptyDir(l layout) (*dirLock, error) {
 		return nil, errors.Join(fmt.Errorf("read data directory: %w", err), lock.Close())
 	}
 	if others := l.unrelated(entries); len(others) > 0 {
-		return nil, errors.Join(fmt.Errorf("%w: %s is not empty, it has %s; choose another data-dir", ErrForeignDataDir, l.root, others[0]), lock.Close())
+		err := fmt.Errorf("%w: %s is not empty, it has %s; move that out of it, or choose another data-dir", ErrForeignDataDir, l.root, firstNames(others))
+		return nil, errors.Join(err, lock.Close())
 	}
 	return lock, nil
 }

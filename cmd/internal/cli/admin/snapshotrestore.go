@@ -18,13 +18,14 @@ const restoreLong = `Create the data directory of a member of a new cluster from
 machine of the new cluster do it once, from the same snapshot, with the member's --name and the same --initial-cluster;
 then start the members as usual. What the flags do not set is read as "latchkey server" reads it: from the ETCD_ and
 LATCHKEY_ variables, or from the configuration file. With - for FILE the snapshot is read from standard input, and kept
-in the data directory until the restore ends.
+in the data directory until the restore ends. Without --initial-cluster, the command warns if the members differ from
+the snapshot's.
 
 Keys keep their values, versions, revisions and leases, and users and roles stay. The cluster and its members get new
 ids. Revisions jump by --bump-revision and everything below counts as compacted, so that no fencing token and no watcher
 goes backwards, whatever was written after the snapshot. With the default or more, the first start then raises the
 revision to a clock, so that a second restore repeats none either; a bump that would pass the clock is refused.
---bump-revision=0 continues exactly where the snapshot ends.`
+--bump-revision=0 continues exactly where the snapshot ends: use it only if no client has seen a later revision.`
 
 // restoreOptions are the flags of `snapshot restore`.
 type restoreOptions struct {
@@ -74,6 +75,7 @@ func (a *app) restore(ctx context.Context, file string, r restoreOptions) error 
 	if err != nil {
 		return err
 	}
+	membersByFlag := r.InitialCluster != ""
 	if err := r.complete(settings); err != nil {
 		return err
 	}
@@ -90,6 +92,15 @@ func (a *app) restore(ctx context.Context, file string, r restoreOptions) error 
 	stop()
 	if err != nil {
 		return err
+	}
+	if !membersByFlag && r.changesMembers(made) {
+		a.Notef("warning: by this member's settings the new cluster has the members %s, but the snapshot has %s; members that are restored "+
+			"with different lists form separate clusters: unless the change is intended, give each the same initial-cluster and restore again",
+			made.InitialCluster, made.SnapshotCluster)
+	}
+	if r.BumpRevision < 0 && a.Output != "json" {
+		a.Notef("warning: with --bump-revision=0, a watcher that has seen a revision above %d misses writes without an error; "+
+			"restart all clients, or restore without the flag", made.Revision)
 	}
 	if made.Detached > 0 {
 		a.Notef("%d keys named leases that do not exist; they are kept without a lease", made.Detached)
@@ -135,6 +146,15 @@ func (r *restoreOptions) complete(settings server.Config) error {
 	r.limits.QuotaBytes = cmp.Or(r.limits.QuotaBytes, settings.QuotaBytes)
 	r.limits.HistoryBytes = cmp.Or(r.limits.HistoryBytes, settings.HistoryBytes)
 	return nil
+}
+
+// changesMembers reports whether the new cluster has other members than the snapshot. Only a first start needs
+// initial-cluster, so that setting is often out of date. A single member without one may have any name and address.
+func (r *restoreOptions) changesMembers(made server.Restored) bool {
+	if r.InitialCluster == "" && made.Snapshot.Members <= 1 {
+		return false
+	}
+	return made.InitialCluster != made.SnapshotCluster
 }
 
 // lists reports whether a value of --initial-cluster has a member with this name.
