@@ -86,7 +86,7 @@ func (c *Client) Session(ctx context.Context) (*Session, error) {
 }
 
 // NewSession creates a separate session; ctx applies only to its creation. The caller should Close it. Closing the
-// client also closes it. It is a request.
+// client also closes it. On a full store its lease comes from the reserve (see [WithReserve]). It is a request.
 func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Session, error) {
 	conf := sessionConfig{ttl: c.core.cfg.SessionTTL, stopTime: c.core.cfg.SessionStopTime}
 	for _, o := range opts {
@@ -98,7 +98,7 @@ func (c *Client) NewSession(ctx context.Context, opts ...SessionOption) (*Sessio
 	if c.core.renewer.Sealed() {
 		return nil, &Error{Op: "new session", Kind: ErrClosed}
 	}
-	g, err := c.core.grant(ctx, conf.ttl, conf.stopTime)
+	g, err := c.core.grant(WithReserve(ctx), conf.ttl, conf.stopTime)
 	if err != nil {
 		return nil, fmt.Errorf("new session: %w", err)
 	}

@@ -47,7 +47,7 @@ func Store(ctx context.Context, c *client.Client, kind Kind, name string, cause 
 	if reachable := c.Trouble() == nil; !reachable {
 		return nil // the outage is reported, and must not delay the exit
 	}
-	return replace(ctx, c, name+Suffix, Value(kind, cause))
+	return replace(client.WithReserve(ctx), c, name+Suffix, Value(kind, cause))
 }
 
 // Record calls Store and logs its error.

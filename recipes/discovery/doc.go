@@ -62,7 +62,8 @@
 //   - A program restarts with the same id before its old lease has expired: Register fails, or waits with [WithWait].
 //     The default, a random id, avoids this.
 //   - The key is deleted by hand: it is written again. Drain the instance instead.
-//   - The store is full: Register and Update get [client.ErrNoSpace], and existing registrations wait for space.
+//   - The store is full: registrations work from Latchkey's reserve (see [client.WithReserve]). On etcd, or once that is
+//     used up, Register and Update get [client.ErrNoSpace], and existing registrations wait for space.
 //   - Permission is denied: Watch ends. Registrations, providers and resolvers log the error and retry.
 //   - A value does not decode: its key is listed in the snapshot's Invalid and reported to OnTrouble.
 //

@@ -20,7 +20,7 @@ func Drain(ctx context.Context, c *client.Client, service, id string) error {
 		return err
 	}
 	key := prefix(service) + id
-	return c.Update(ctx, func(tx *client.Tx) error {
+	return c.Update(client.WithReserve(ctx), func(tx *client.Tx) error {
 		kv, err := tx.Get(key)
 		if errors.Is(err, client.ErrNotFound) {
 			return fmt.Errorf("drain %s: %w", key, ErrNoInstance)

@@ -110,7 +110,7 @@ func Register[M any](ctx context.Context, c *client.Client, in Instance[M], opts
 		return nil, fmt.Errorf("register %s: %w", r.Key(), err)
 	}
 	r.key, err = ephemeral.Create(ctx, ephemeral.Config{
-		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict, Exclusive: true,
+		Client: c, Session: o.session, Key: r.Key(), Conflict: o.conflict, Exclusive: true, Reserve: true,
 		Owns: r.owns, Taken: r.taken, Removed: ErrClosed, Changed: r.changed, Last: drained, MarkHidden: setWithdrawn,
 		Recipe: reporter, Name: in.Service,
 	}, value)

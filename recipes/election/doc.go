@@ -69,7 +69,9 @@
 //   - The caller's context ends: Campaign returns at once. A request in flight is undone in the background.
 //     Run waits for its function.
 //   - History is compacted: candidates, leaders and observers read again and continue.
-//   - The store is full: the leader continues and can resign. A new Campaign gets [client.ErrNoSpace], and Run retries.
+//   - The store is full: elections work from Latchkey's reserve (see [client.WithReserve]); the leader's own writes are
+//     refused. On etcd, or once the reserve is used up, the leader continues and can resign, a new Campaign gets
+//     [client.ErrNoSpace], and Run retries.
 //   - The cluster is re-created or restored: the leadership is lost, Run campaigns again, and Observe yields the new
 //     state. Terms can repeat unless the restore raised the revision.
 //   - The password or a permission is revoked: Run and Observe return the error once the cluster rejects the client.

@@ -73,6 +73,6 @@ func (e *Election[T]) replaceOne(ctx context.Context, c *leasedkey.Claim, record
 		next := succession{To: c.Session().ID().String(), Term: fence.Token(c.Token()), Preemptible: true}
 		ops = append(ops, client.OpPut(e.keys.next(), encode(next), client.WithLease(c.Session().ID())))
 	}
-	_, err = c.Txn().If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(ctx)
+	_, err = c.Txn().If(client.CreateRevision(key).Equal(term)).Then(ops...).Commit(client.WithReserve(ctx))
 	return err
 }

@@ -74,7 +74,7 @@ func (e *Election[T]) request(ctx context.Context, req request) error {
 	defer e.withdraw(ctx, s, key)
 	var res *client.TxnResult
 	err = retry.Do(ctx, func() error { // nobody else has a key of that name
-		res, err = e.client.Txn().If(leads).Then(put).Commit(ctx)
+		res, err = e.client.Txn().If(leads).Then(put).Commit(client.WithReserve(ctx))
 		return err
 	})
 	if err != nil || !res.Succeeded {

@@ -118,6 +118,7 @@ func (t *target) foreignMark(ctx context.Context, found []client.OpResult) (*cli
 // leaveMark puts the marks; the locks are ours already. From then on they are
 // renewed until the hold has ended.
 func (h *hold) leaveMark(ctx context.Context) error {
+	ctx = client.WithReserve(ctx)
 	session := h.claim.Session()
 	// The mark must outlive the key by the delay, although its last renewal may
 	// be older than that of the session by the time between two, and one more

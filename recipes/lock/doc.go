@@ -77,8 +77,9 @@
 //     after a create without a response, a key that appears late is removed.
 //   - The caller's context ends: Acquire returns at once and leaves no key. A request in flight is undone in the
 //     background.
-//   - The store is full: holders, Release and Break are unaffected, and waiters keep their positions. New calls get
-//     [client.ErrNoSpace], and hold nothing, even if etcd has applied the write that it refused.
+//   - The store is full: all kinds of locks work from Latchkey's reserve (see [client.WithReserve]); a holder's own writes
+//     are refused. On etcd, or once the reserve is used up, new calls get [client.ErrNoSpace] and hold nothing, even if
+//     etcd has applied the write that it refused. Holders, Release and Break are unaffected, and waiters keep their positions.
 //   - The cluster is re-created or restored: holders and waiters get ErrLost, and Watch reads again. The new cluster
 //     can grant the lock before a holder has noticed, unless it starts at least a TTL after the old one has stopped.
 //   - The password changes: the context ends with [client.ErrUnauthenticated] when the client next logs in. The lock
@@ -126,7 +127,7 @@
 //   - If Downgrade returns [client.ErrUncertain], the write lock has ended. Call it again, or Release.
 //   - If Upgrade gives up, the lock is kept, and readers are readmitted in the background.
 //   - If history is compacted during an upgrade, a reader may queue again behind the upgrade.
-//   - On a full store, Upgrade and Downgrade return [client.ErrNoSpace], and the lock is kept.
+//   - On a full store without a reserve, Upgrade and Downgrade return [client.ErrNoSpace], and the lock is kept.
 //
 // # Semaphores
 //
@@ -145,7 +146,8 @@
 //   - If the limit's key is deleted, the programs' own limit applies. If it holds other data, calls get
 //     ErrLimitConflict until SetLimit is called.
 //   - If [Permit.Shrink] returns [client.ErrUncertain], use only the remaining permits. Call it again, or Release.
-//   - On a full store, Release works, waiters wait for space, and Shrink and new calls get [client.ErrNoSpace].
+//   - On a full store without a reserve, Release works, waiters wait for space, and Shrink and new calls get
+//     [client.ErrNoSpace].
 //
 // # Names and keys
 //

@@ -264,7 +264,7 @@ func (o *onceCall) early(now time.Time) time.Duration {
 // record writes the run of the holder h, unless another was recorded after the revision seen. It returns the lease that
 // it has granted, also with an error.
 func (o *onceCall) record(ctx context.Context, h *hold) (client.LeaseID, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(client.WithReserve(ctx))
 	defer cancel(nil)
 	defer context.AfterFunc(h.claim.Context(), func() { cancel(context.Cause(h.claim.Context())) })()
 	c, now := o.target.client, time.Now()

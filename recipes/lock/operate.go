@@ -178,7 +178,7 @@ func putOnce(
 			If(exists, client.ModRevision(key).Equal(old.ModRevision)).
 			Then(client.OpPut(key, value, lease)).
 			Else(client.OpTxn([]client.Compare{exists}, []client.Op{client.OpGet(key)}, nil)).
-			Commit(ctx)
+			Commit(client.WithReserve(ctx))
 		if err != nil || res.Succeeded {
 			return err
 		}

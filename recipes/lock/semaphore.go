@@ -171,7 +171,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int64) error {
 		err = fmt.Errorf("%w: must be 0 to %d", ErrPermits, int64(limitMax))
 	}
 	if err == nil {
-		err = s.target.client.Update(ctx, func(tx *client.Tx) error {
+		err = s.target.client.Update(client.WithReserve(ctx), func(tx *client.Tx) error {
 			tx.Put(s.limitKey(), limitRecord{Limit: n, Set: true}.encode())
 			return nil
 		}, client.ExactlyOnce())

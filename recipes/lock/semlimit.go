@@ -139,7 +139,7 @@ func (q *semQueue) storeLimit(ctx context.Context, limit int64, seen client.Revi
 		_, err := q.sem.target.client.Txn().
 			If(client.ModRevision(key).Equal(seen)).
 			Then(client.OpPut(key, limitRecord{Limit: limit}.encode())).
-			Commit(ctx)
+			Commit(client.WithReserve(ctx))
 		return err
 	})
 	return cmp.Or(err, leasedkey.ErrStale)

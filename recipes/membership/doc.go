@@ -42,8 +42,10 @@
 //   - A member dies or is cut off: its items move when its lease expires, one TTL after the last renewal. Each change
 //     of the cluster's leader can add a full TTL. If it is still alive, its functions' contexts end before that, and it
 //     joins again.
-//   - There is a long outage, the store is full, or the cluster is re-created or restored: [Partitioner.Run] continues,
-//     and acquires its items when it can.
+//   - There is a long outage, or the cluster is re-created or restored: [Partitioner.Run] continues, and acquires its
+//     items when it can.
+//   - The store is full: members and partitioners work from Latchkey's reserve (see [client.WithReserve]). On etcd, or once
+//     that is used up, Join and Update get [client.ErrNoSpace], and Run waits for space.
 //   - Run is stopped: the member withdraws at once, and each item moves when its function has returned.
 //   - A function ignores its context: it keeps its item while it runs and the session lives, and is logged after one TTL.
 //   - The client is closed: the functions' contexts end, and the items move when the functions have returned and the

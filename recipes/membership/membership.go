@@ -131,7 +131,7 @@ func Join[M any](ctx context.Context, c *client.Client, group, id string, meta M
 	}
 	m.key, err = ephemeral.Create(ctx, ephemeral.Config{
 		Client: c, Session: o.session, Key: m.Key(), Conflict: o.conflict, Owns: m.owns, Taken: m.taken, Removed: ErrLeft,
-		Exclusive: true, Recipe: reporter, Name: group,
+		Exclusive: true, Reserve: true, Recipe: reporter, Name: group,
 	}, editRecord(nil, func(r *record) { r.Meta, r.Even, r.By = encoded, o.even, m.by }))
 	if errors.Is(err, ErrDuplicateID) && o.conflict == ephemeral.Fail {
 		return nil, fmt.Errorf("join: %w; after a crash, WithWait waits until the old membership expires", err)

@@ -50,6 +50,8 @@ type Config struct {
 	// Exclusive is for a key that its owner relies on until the Key's context ends. If a session ends that context, the key
 	// stays until Remove, at most for the stop time. Last needs it to take effect at Client.Close.
 	Exclusive bool
+	// Reserve lets the key be written on a full store. It is for a registration, not for a program's own data.
+	Reserve bool
 	// Taken returns the recipe's error for another owner's key.
 	Taken func(client.KV) error
 	// Removed is the recipe's error after Remove.

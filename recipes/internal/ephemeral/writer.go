@@ -224,11 +224,15 @@ func (w *writer) delete() (done bool, err error) {
 // was not. Only the end of the session cancels the request: the outcome is needed
 // even if the desired state changes meanwhile.
 func (w *writer) write(op client.Op) (client.Revision, error) {
+	ctx := w.session.LeaseContext()
+	if w.cfg.Reserve {
+		ctx = client.WithReserve(ctx)
+	}
 	res, err := w.cfg.Client.Txn().InEpoch(w.epoch).
 		If(client.ModRevision(w.cfg.Key).Equal(w.stored.ModRevision)).
 		Then(op).
 		Else(client.OpGet(w.cfg.Key)).
-		Commit(w.session.LeaseContext())
+		Commit(ctx)
 	switch {
 	case err != nil:
 		w.unsure = w.unsure || errors.Is(err, client.ErrUncertain)

@@ -39,6 +39,7 @@ func (m *marker) fail(cause error) {
 		Session:  m.conf.Session,
 		Key:      m.conf.Subject.Name + ".unhealthy/" + uuid.NewString(),
 		Conflict: ephemeral.WaitAlways,
+		Reserve:  true,
 		Taken:    func(client.KV) error { return errTaken },
 		Removed:  errCleared,
 	}, lastfailure.Value(m.conf.Kind, cause))

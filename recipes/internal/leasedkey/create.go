@@ -59,7 +59,7 @@ func (c *Claim) Create(ctx context.Context, e Entry) (view View, created bool, e
 	var res *client.TxnResult
 	err = c.attempt(ctx, func() error {
 		var err error
-		res, err = txn.Commit(c.spec.Session.Context())
+		res, err = txn.Commit(client.WithReserve(c.spec.Session.Context()))
 		return err
 	})
 	if err != nil {
@@ -83,7 +83,7 @@ func (c *Claim) CreateAlone(ctx context.Context, prefix string) (created bool, e
 		If(client.Missing(prefix, client.Prefix())).
 		Then(client.OpPut(k.Name, k.Value, client.WithLease(c.spec.Session.ID())))
 	err = c.attempt(ctx, func() error {
-		res, err := txn.Commit(c.spec.Session.Context())
+		res, err := txn.Commit(client.WithReserve(c.spec.Session.Context()))
 		created = err == nil && res.Succeeded
 		if created {
 			c.begin(res.Revision)

@@ -37,6 +37,8 @@
 //  6. A claim is never lost for lack of watches. It polls its keys, and further claims of the session get client.ErrLimit.
 //  7. This process deletes the keys of a granted claim, or revokes their lease, only after Release or the session's stop
 //     time, unless another client has taken all that they stand for.
+//  8. Writes of a claim's keys may use the reserve of a full store. The claim's context and [Claim.Txn], which reach the
+//     holder's code, do not carry it.
 //
 // # Goroutines
 //

@@ -74,7 +74,7 @@ func (c *Claim) deleteByLease(ctx context.Context) error {
 		txn.Then(c.spec.OnRelease(c)...)
 	}
 	return retry.Do(ctx, func() error {
-		_, err := txn.Commit(ctx)
+		_, err := txn.Commit(client.WithReserve(ctx))
 		return err
 	})
 }
@@ -118,7 +118,7 @@ func (c *Claim) deleteOnce(ctx context.Context, clean bool) (bool, error) {
 	if clean && c.spec.OnRelease != nil {
 		txn.Then(c.spec.OnRelease(c)...)
 	}
-	res, err := txn.Commit(ctx)
+	res, err := txn.Commit(client.WithReserve(ctx))
 	if err != nil {
 		return false, err
 	}

@@ -44,7 +44,7 @@ func (c *Claim) rewrite(ctx context.Context, i int, value []byte, only []client.
 				If(only...).
 				Then(client.OpPut(key, value, client.KeepLease())).
 				Else(client.OpGet(key)).
-				Commit(ctx)
+				Commit(client.WithReserve(ctx))
 			if !sent && errors.Is(err, client.ErrNoSpace) && errors.Is(err, client.ErrUncertain) {
 				return c.resolveRefusal(ctx, i, value, seen, err)
 			}

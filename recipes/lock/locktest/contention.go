@@ -97,7 +97,7 @@ func testTryBesideRefusedSet(t *testing.T, h *harness) {
 func testCreateRefusedButApplied(t *testing.T, h *harness) {
 	c := h.NewClient(conformance.Intercept(func(_ context.Context, req, reply any, send func() error) error {
 		err := send()
-		if res, ok := reply.(*pb.TxnResponse); ok && res.Succeeded && (&clienttest.Call{Req: req}).Puts() {
+		if _, ok := reply.(*pb.TxnResponse); ok && (&clienttest.Call{Req: req}).Puts() { // also a repeat that asks for the reserve
 			return rpctypes.ErrGRPCNoSpace
 		}
 		return err
