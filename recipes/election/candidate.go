@@ -64,7 +64,8 @@ func (s succession) protects(from string) bool {
 }
 
 // Keys of an election. Those of its candidates are etcd's; all others stand
-// beside them, as whatever is below "<name>/" counts as a candidate.
+// beside them, as whatever is below "<name>/" counts as a candidate. No read or watch
+// spans two kinds of keys: other names, such as "<name>.queue", sort between them.
 type keys string
 
 func (k keys) candidates() string { return string(k) + "/" }
@@ -80,18 +81,6 @@ func (k keys) next() string { return string(k) + ".next" }
 // requests are those to the leader of one term.
 func (k keys) requests(term fence.Token) string {
 	return string(k) + ".req/" + strconv.FormatUint(uint64(term), 10) + "/"
-}
-
-// beside spans the records and the requests of all terms, for one watch. Unrelated keys, such as "<name>.queue", can be
-// in the range, so it is never read.
-func (k keys) beside() (from string, to client.RangeOption) {
-	return k.records(), client.Range(string(k) + ".req0")
-}
-
-// all spans everything that says who leads, for one watch. It can have unrelated keys too.
-// ('.' comes right before '/', and that right before '0'.)
-func (k keys) all() (from string, to client.RangeOption) {
-	return k.next(), client.Range(string(k) + "0")
 }
 
 // candidateID returns the last part of a candidate's key; ok is false for any

@@ -82,7 +82,8 @@ func (l *Leadership[T]) begin(line *line) {
 	l.ctx = l.values(l.claim.Context())
 	l.election.last.set(l.ctx, l.Valid)
 	context.AfterFunc(l.asked, func() { l.claim.Go(l.warnIfUnread) })
-	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line) })
+	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line, line.keys.requests(l.Term()), line.requests) })
+	l.claim.Go(func(ctx context.Context) { l.listen(ctx, line, line.keys.records(), line.records) })
 	if l.election.health != nil {
 		l.claim.Go(func(ctx context.Context) { l.election.watchHealth(ctx, l.stepDown) })
 	}

@@ -3,7 +3,6 @@ package election
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/latchkey-go/latchkey/client"
 	"github.com/latchkey-go/latchkey/recipes/fence"
@@ -28,7 +27,8 @@ type line struct {
 	// Set when it is our turn, and we take it.
 	revision client.Revision // at which we were found to lead
 	named    succession      // what named us, if anything did
-	known    []client.KV     // the records, and the requests to us, at that revision
+	records  []client.KV     // at that revision
+	requests []client.KV     // to us, at that revision
 }
 
 // Reads reads the newest candidates before us, the successor, a few records, and the requests to us. Their size does
@@ -77,9 +77,10 @@ func (l *line) take(ctx context.Context, v leasedkey.View) error {
 			return err
 		}
 	}
-	l.revision, l.known = v.Revision, all.KVs
+	l.revision = v.Revision
+	l.records = all.KVs
 	if len(v.Results) > 3 {
-		l.known = slices.Concat(v.Results[3].Get.KVs, all.KVs)
+		l.requests = v.Results[3].Get.KVs
 	}
 	if next.To == l.own && next.Term == fence.Token(v.Token) {
 		l.named = next

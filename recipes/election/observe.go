@@ -2,7 +2,9 @@ package election
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"strings"
@@ -70,15 +72,8 @@ func (e *Election[T]) Candidates(ctx context.Context) ([]Candidate, error) {
 func (e *Election[T]) Observe(ctx context.Context) iter.Seq2[Leader[T], error] {
 	return func(yield func(Leader[T], error) bool) {
 		o := &observer[T]{election: e, yield: yield}
-		from, to := e.keys.all()
-		for u, err := range follow.Changes(ctx, e.client, follow.Config{Key: from, Range: to, Read: e.read}) {
-			if err != nil {
-				yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
-				return
-			}
-			if !o.update(u) {
-				return
-			}
+		if err := retry.Loop(ctx, nil, func() error { return o.run(ctx) }); err != nil {
+			yield(Leader[T]{}, fmt.Errorf("observe election %q: %w", e.name, err))
 		}
 	}
 }
@@ -96,28 +91,59 @@ type observer[T any] struct {
 	changed client.Revision
 }
 
-// update applies one revision after the other: what comes in one batch need not
-// have happened at once. It returns false when the loop wants no more.
-func (o *observer[T]) update(u follow.Update) bool {
+// run reads the election and follows its candidates. It returns nil when the loop wants no more.
+//
+// The records and the named successor need no watch, because they change only together with a candidate's key.
+func (o *observer[T]) run(ctx context.Context) error {
+	e := o.election
+	conf := follow.Config{Key: e.keys.candidates(), Range: client.Prefix(), Read: e.read}
+	for batch, err := range follow.Changes(ctx, e.client, conf) {
+		if err != nil {
+			return err
+		}
+		for u := range batch.ByRevision() {
+			if err := o.update(ctx, u); err != nil {
+				return err
+			}
+			if !o.report() {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// update applies a read, or the events of one revision.
+func (o *observer[T]) update(ctx context.Context, u follow.Update) error {
 	if o.roll == nil || u.Epoch != o.epoch { // another cluster's revisions mean nothing
 		o.roll, o.epoch, o.begun = &roll{keys: o.election.keys}, u.Epoch, false
 	}
 	if u.Reset {
 		o.roll.load(u.Revision, u.KVs)
-		return o.report()
+		return nil
 	}
-	for events := u.Events; len(events) > 0; {
-		rev, n := events[0].KV.ModRevision, 0
-		for n < len(events) && events[n].KV.ModRevision == rev {
-			n++
-		}
-		o.roll.apply(rev, events[:n])
-		events = events[n:]
-		if !o.report() {
-			return false
+	o.roll.apply(u.Revision, u.Events)
+	if o.roll.needsRanking() {
+		if err := retry.Do(ctx, func() error { return o.readRanking(ctx) }); err != nil {
+			return err
 		}
 	}
-	return true
+	o.roll.decide()
+	return nil
+}
+
+// readRanking gives the roll the records and the named successor at its revision.
+func (o *observer[T]) readRanking(ctx context.Context) error {
+	e := o.election
+	res, err := e.readAt(ctx, o.roll.revision, e.keys.records())
+	switch {
+	case e.client.Epoch() != o.epoch, errors.Is(err, client.ErrFutureRevision):
+		return client.ErrClusterChanged
+	case err != nil:
+		return err
+	}
+	o.roll.setRanking(res.KVs)
+	return nil
 }
 
 // report yields the leader if it differs from what was yielded last. It returns
@@ -165,16 +191,20 @@ func (e *Election[T]) read(ctx context.Context) (*client.GetResult, error) {
 	if e.err != nil {
 		return nil, e.err
 	}
-	prefixes := []string{e.keys.candidates(), e.keys.records()}
+	return e.readAt(ctx, 0, e.keys.candidates(), e.keys.records())
+}
+
+// readAt returns the election's keys below the prefixes, and the one that names the successor. Revision zero is the present.
+func (e *Election[T]) readAt(ctx context.Context, rev client.Revision, prefixes ...string) (*client.GetResult, error) {
 	txn := e.client.Txn()
 	for _, prefix := range prefixes {
-		txn.Then(client.OpGet(prefix, client.Prefix(), client.Limit(pageKeys)))
+		txn.Then(client.OpGet(prefix, client.Prefix(), client.Limit(pageKeys), client.AtRevision(rev)))
 	}
-	res, err := txn.Then(client.OpGet(e.keys.next())).Commit(ctx)
+	res, err := txn.Then(client.OpGet(e.keys.next(), client.AtRevision(rev))).Commit(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := &client.GetResult{Revision: res.Revision}
+	all := &client.GetResult{Revision: cmp.Or(rev, res.Revision)}
 	for i, r := range res.Results {
 		for page := r.Get; ; {
 			for _, kv := range page.KVs {
@@ -186,7 +216,7 @@ func (e *Election[T]) read(ctx context.Context) (*client.GetResult, error) {
 				break
 			}
 			from, to := page.KVs[len(page.KVs)-1].Key+"\x00", client.Range(strings.TrimSuffix(prefixes[i], "/")+"0")
-			if page, err = e.client.Get(ctx, from, to, client.Limit(pageKeys), client.AtRevision(res.Revision)); err != nil {
+			if page, err = e.client.Get(ctx, from, to, client.Limit(pageKeys), client.AtRevision(all.Revision)); err != nil {
 				return nil, err
 			}
 		}

@@ -45,7 +45,7 @@ func (r *roll) load(rev client.Revision, kvs []client.KV) {
 	}
 }
 
-// apply takes the events of one revision.
+// apply takes the events of one revision. Call decide afterwards.
 func (r *roll) apply(rev client.Revision, events []client.Event) {
 	r.revision = rev
 	for _, ev := range events {
@@ -55,6 +55,22 @@ func (r *roll) apply(rev client.Revision, events []client.Event) {
 			r.set(ev.KV)
 		}
 	}
+}
+
+// needsRanking reports whether the result of decide depends on the records and the named successor.
+func (r *roll) needsRanking() bool { return !r.leads() && len(r.candidates) > 0 }
+
+// setRanking replaces the records and the named successor.
+func (r *roll) setRanking(kvs []client.KV) {
+	clear(r.records)
+	r.next = succession{}
+	for _, kv := range kvs {
+		r.set(kv)
+	}
+}
+
+// decide determines who leads.
+func (r *roll) decide() {
 	if r.leads() {
 		return
 	}

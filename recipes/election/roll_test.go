@@ -128,6 +128,7 @@ func TestRoll(t *testing.T) {
 			for i, step := range steps {
 				s.rev++
 				r.apply(s.rev, step.do(s))
+				r.decide()
 				require.Equal(t, step.wanted, r.leader, "after step %d", i)
 				require.Equal(t, s.rev, r.revision)
 				require.Equal(t, s.live["e/"+r.leader].CreateRevision, r.term)
@@ -181,15 +182,4 @@ func TestKeys(t *testing.T) {
 		require.Equal(t, wanted, k.concerns(key), key)
 	}
 	require.Equal(t, "svc/leader.req/17/", k.requests(17))
-	from, _ := k.all()
-	for _, key := range []string{k.candidate("1"), k.record("1"), k.next(), k.requests(1)} {
-		require.GreaterOrEqual(t, key, from)
-		require.Less(t, key, "svc/leader0")
-	}
-	from, _ = k.beside()
-	for _, key := range []string{k.record("1"), k.requests(1) + "x"} {
-		require.GreaterOrEqual(t, key, from)
-		require.Less(t, key, "svc/leader.req0")
-	}
-	require.Greater(t, k.candidates(), "svc/leader.req0")
 }

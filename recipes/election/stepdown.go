@@ -108,24 +108,12 @@ func (e *Election[T]) awaitEnd(ctx context.Context, leader Candidate) error {
 	return nil
 }
 
-// listen hears what is asked of the leader for as long as it leads. A leader that
+// listen passes the keys below a prefix to hear, for as long as the leader leads. A leader that
 // may not watch is not asked, and leads all the same.
-func (l *Leadership[T]) listen(ctx context.Context, line *line) {
-	c, keys := l.election.client, l.election.keys
-	from, to := keys.beside()
-	conf := follow.Config{
-		Key: from, Range: to, Watch: []client.WatchOption{client.WithoutDeletes()},
-		Read: func(ctx context.Context) (*client.GetResult, error) {
-			res, err := c.Txn().
-				Then(client.OpGet(keys.requests(l.Term()), client.Prefix()), client.OpGet(keys.records(), client.Prefix())).
-				Commit(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return &client.GetResult{Revision: res.Revision, KVs: append(res.Results[0].Get.KVs, res.Results[1].Get.KVs...)}, nil
-		},
-	}
-	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: line.known}) {
+func (l *Leadership[T]) listen(ctx context.Context, line *line, prefix string, known []client.KV) {
+	c := l.election.client
+	conf := follow.Config{Key: prefix, Range: client.Prefix(), Watch: []client.WatchOption{client.WithoutDeletes()}}
+	for u, err := range follow.Held(ctx, c, conf, &client.GetResult{Revision: line.revision, KVs: known}) {
 		if err != nil && ctx.Err() == nil {
 			reporter.For(c, l.Name()).Trouble("cannot watch for step-down requests", err)
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -174,15 +173,13 @@ func (q *semQueue) say(ctx context.Context, waits bool, only ...client.Compare) 
 }
 
 // change is the wait for a change of the limit, or of a key below the name for
-// which ends returns true. "<name>.limit" is right before "<name>/".
+// which ends returns true. One range for both would include other names, such as "<name>.us".
 func (q *semQueue) change(ends func(client.Event) bool) *waitqueue.Wait {
-	limit, prefix := q.sem.limitKey(), q.sem.prefix()
 	return &waitqueue.Wait{
-		Key:     limit,
-		Options: []client.WatchOption{client.Range(q.sem.Name() + "0")},
-		Ends: func(ev client.Event) bool {
-			return ev.KV.Key == limit || strings.HasPrefix(ev.KV.Key, prefix) && ends(ev)
-		},
+		Key:     q.sem.prefix(),
+		Options: []client.WatchOption{client.Prefix()},
+		Ends:    ends,
+		OrKey:   q.sem.limitKey(),
 	}
 }
 

@@ -3,6 +3,7 @@ package waitqueue
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/latchkey-go/latchkey/client"
@@ -16,6 +17,8 @@ type Wait struct {
 	Options []client.WatchOption
 	// Ends reports whether an event ends the wait. If it is nil, every event does.
 	Ends func(client.Event) bool
+	// OrKey, if set, is another key, of which every event ends the wait.
+	OrKey string
 	// First says that the claim has one key, in the same queue as Key, and only needs that key to be the oldest. A
 	// Latchkey server names the oldest key in the event, which saves a read.
 	First bool
@@ -122,6 +125,26 @@ func Watch(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision
 
 // watchUntil is Watch. It also returns the revision of the event, and the token of the successor that it names, or zero.
 func watchUntil(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
+	if w.OrKey == "" {
+		return watchKey(ctx, c, w, rev)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var first sync.Once
+	watch := func(w *Wait) {
+		at, next, failure := watchKey(ctx, c, w, rev)
+		first.Do(func() { seen, successor, err = at, next, failure })
+		cancel()
+	}
+	var other sync.WaitGroup
+	other.Go(func() { watch(&Wait{Key: w.OrKey}) })
+	watch(w)
+	other.Wait()
+	return seen, successor, err
+}
+
+// watchKey is watchUntil without OrKey.
+func watchKey(ctx context.Context, c *leasedkey.Claim, w *Wait, rev client.Revision) (seen, successor client.Revision, err error) {
 	watching := ctx
 	if w.Timeout > 0 {
 		var cancel context.CancelFunc

@@ -143,14 +143,14 @@ func testSemaphoreHerd(t *testing.T, h *harness) {
 		pendings[i] = h.want(lock.NewSemaphore(c, "job", 2), 1, i+1)
 		keys = append(keys, h.AwaitKeys("job/", i+3)[i+2].Key)
 	}
-	h.watches(looks[0], keys[0], h.holders())
+	h.watches(looks[0], keys[0], h.holders(), "job.limit")
 	for i := 1; i < waiters; i++ {
 		h.watches(looks[i], keys[i], keys[i-1])
 	}
 	before := []int{wires[2].Calls(), wires[3].Calls()}
 	gone(h, held[0])
 	p := pendings[0].MustSucceed()
-	h.watches(looks[1], keys[1], h.holders()) // now it is the first
+	h.watches(looks[1], keys[1], h.holders(), "job.limit") // now it is the first
 	require.Equal(t, before, []int{wires[2].Calls(), wires[3].Calls()}, "nobody else was woken")
 	h.watches(looks[2], keys[2], keys[1])
 	h.watches(looks[3], keys[3], keys[2])
@@ -168,7 +168,7 @@ func testSemaphoreCompacted(t *testing.T, h *harness) {
 	look := newLookout()
 	c := h.NewClient(look.config(client.Config{Dialer: l.Dial}))
 	w := h.want(lock.NewSemaphore(c, "job", 1), 1, 1)
-	h.watches(look, h.AwaitKeys("job/", 2)[1].Key, h.holders())
+	h.watches(look, h.AwaitKeys("job/", 2)[1].Key, h.holders(), "job.limit")
 	restore := l.Down()
 	gone(h, p)
 	h.Compact()
@@ -256,7 +256,7 @@ func testLimitUnseen(t *testing.T, h *harness) {
 	cfg.Dialer = l.Dial
 	look := newLookout()
 	w := h.want(lock.NewSemaphore(h.NewClient(look.config(cfg)), "job", 5), 3, 1)
-	h.watches(look, h.AwaitKeys("job/", 2)[1].Key, h.holders())
+	h.watches(look, h.AwaitKeys("job/", 2)[1].Key, h.holders(), "job.limit")
 	restore := l.Down()
 	require.NoError(t, first.Shrink(h.Ctx, 1))
 	behind := h.permits(h.sem(5), 1)

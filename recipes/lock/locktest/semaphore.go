@@ -162,8 +162,8 @@ func testSemaphoreOrder(t *testing.T, h *harness) {
 	gone(h, last.MustSucceed(), one)
 }
 
-// holders is the range that the first in the queue watches.
-func (h *harness) holders() string { return "job.limit to " + h.Namespace + "job0" }
+// holders is the range that the first in the queue watches, beside the limit.
+func (h *harness) holders() string { return "job/ to " + h.Namespace + "job0" }
 
 // permitsOut fails if other than n permits are out.
 func (h *harness) permitsOut(n int64) {
@@ -209,7 +209,7 @@ func testBarging(t *testing.T, h *harness) {
 	look := newLookout()
 	barging := lock.NewSemaphore(h.NewClient(look.config(client.Config{})), "job", 3, lock.WithBarging())
 	large := conformance.Start(h.Env, func() (*lock.Permit, error) { return barging.Acquire(h.Ctx, 2) })
-	h.watches(look, h.holders())
+	h.watches(look, h.holders(), "job.limit")
 	h.AwaitKeys("job/", 1)
 	b := h.permits(h.sem(3), 1)
 	gone(h, a)
