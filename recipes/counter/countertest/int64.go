@@ -67,7 +67,7 @@ func testOverflow(t *testing.T, h *harness) {
 	h.add(n, 1)
 	_, err := n.Add(h.Ctx, 1)
 	require.ErrorIs(t, err, counter.ErrOverflow)
-	require.Equal(t, fmt.Sprint(math.MaxInt64), h.Value("n"))
+	require.Equal(t, fmt.Sprint(int64(math.MaxInt64)), h.Value("n"))
 	_, err = n.CompareAndSwap(h.Ctx, math.MaxInt64, math.MinInt64)
 	require.NoError(t, err)
 	_, err = n.Add(h.Ctx, -1)

@@ -219,7 +219,7 @@ func testSequenceErrors(t *testing.T, h *harness) {
 	s = counter.NewSequence(h.Client, "last", 1)
 	n, err := s.Next(h.Ctx)
 	require.NoError(t, err)
-	require.EqualValues(t, math.MaxInt64, n)
+	require.EqualValues(t, int64(math.MaxInt64), n)
 	_, err = s.Next(h.Ctx)
 	require.ErrorIs(t, err, counter.ErrOverflow, "a block that ends with the largest number does not wrap around")
 	ctx, cancel := context.WithCancel(h.Ctx)
