@@ -179,6 +179,7 @@ func (s *server) collectPeers(e web.Emitter) {
 	p := s.peers.Stats()
 	me := hex(s.identity.MemberID)
 	for _, m := range s.cluster.Members() {
+		e.Gauge("latchkey_member_is_learner", "Whether each member of the cluster, started or not, has no vote.", flag(m.Learner), "member", hex(m.ID))
 		if m.ID == s.identity.MemberID {
 			continue
 		}

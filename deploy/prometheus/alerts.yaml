@@ -3,6 +3,9 @@
 #
 # Conditions that have the same remedy are one alert. Each gets its own value of the label "symptom", because "or" keeps
 # only the first of two series with the same labels. "for" is that of the most urgent one; the others look further back.
+#
+# Each target is scraped at its own moment, so the latest samples of two members are not of the same time. The rules allow for
+# scrape intervals of up to a minute; tests/alerts checks that.
 groups:
   - name: latchkey
     rules:
@@ -11,7 +14,8 @@ groups:
           label_replace(up{job="latchkey"} == 0, "symptom", "no_response", "", "")
           or label_replace(etcd_network_active_peers{job="latchkey"} == 0, "symptom", "peer_away", "", "")
           or label_replace(
-            sum by (job) (up{job="latchkey"}) <= floor(count by (job) (up{job="latchkey"}) / 2) + 1
+            sum by (job) (up{job="latchkey"} unless on (job, instance) etcd_server_is_learner == 1)
+            <= floor(count by (job) (up{job="latchkey"} unless on (job, instance) etcd_server_is_learner == 1) / 2) + 1
             and count by (job) (up{job="latchkey"}) > 1,
             "symptom", "majority_at_risk", "", "")
         for: 1m
@@ -32,6 +36,28 @@ groups:
           summary: "{{ $labels.instance }} knows of no leader"
           description: "It serves no writes and no linearizable reads. Either a majority is down, or the network keeps it from them."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#no-leader
+      - alert: LatchkeyMembersNotScraped
+        expr: absent(up{job="latchkey"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the job {{ $labels.job }} has no targets"
+          description: "No other alert on members can fire. Check the discovery of targets, and the name of the job."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#not-seen
+      # Every member reports every learner, also one that has never started. The view of a member without a leader may be out
+      # of date. Members before 0.5.0 report only themselves.
+      - alert: LatchkeyLearnerNotPromoted
+        expr: |
+          max by (job, member) (latchkey_member_is_learner{job="latchkey"} unless on (job, instance) etcd_server_has_leader == 0) == 1
+          or (etcd_server_is_learner{job="latchkey"} == 1 unless on (job) latchkey_member_is_learner)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "member {{ or $labels.member $labels.instance }} has been a learner for over 10 minutes"
+          description: "It has no vote, so it does not help the cluster to bear a failure. Run member replace again, member promote, or member remove."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#learner-not-promoted
+      # entries_behind never exceeds the real lag. Its minimum includes the step right after the member's scrape, where the
+      # offset leaves only commit indexes from before that scrape. Its second condition compares two values of one scrape.
       - alert: LatchkeyMemberSlow
         expr: |
           label_replace(increase(etcd_server_leader_changes_seen_total{job="latchkey"}[20m]) > 4, "symptom", "leader_changes", "", "")
@@ -44,8 +70,11 @@ groups:
           or label_replace(rate(etcd_server_proposals_failed_total{job="latchkey"}[5m]) > 0.1, "symptom", "failed_writes_per_second", "", "")
           or label_replace(etcd_server_proposals_pending{job="latchkey"} > 10000, "symptom", "waiting_writes", "", "")
           or label_replace(
-            max by (job) (etcd_server_proposals_committed_total{job="latchkey"})
-            - on (job) group_right etcd_server_proposals_applied_total{job="latchkey"} > 10000,
+            min_over_time((
+              max by (job) (etcd_server_proposals_committed_total{job="latchkey"} offset 10s)
+              - on (job) group_right etcd_server_proposals_applied_total{job="latchkey"}
+            )[90s:5s]) > 10000
+            or etcd_server_proposals_committed_total{job="latchkey"} - etcd_server_proposals_applied_total{job="latchkey"} > 10000,
             "symptom", "entries_behind", "", "")
         for: 5m
         labels: {severity: warning}
@@ -73,6 +102,18 @@ groups:
             {{- else }}uses {{ $value | humanizePercentage }} of its quota{{ end }}
           description: "Large queues and topics are refused at 90%, and all puts at 100%. Delete data, add workers, or raise --quota-backend-bytes."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#store-full
+      - alert: LatchkeyPrefixNearQuota
+        expr: |
+          max by (job, prefix) (
+            latchkey_prefix_quota_used_bytes{job="latchkey"} / latchkey_prefix_quota_limit_bytes{job="latchkey"}
+            unless on (job, instance) etcd_server_has_leader == 0
+          ) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the prefix {{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
+          description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
+          runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full
       - alert: LatchkeyAlarm
         expr: latchkey_alarms{job="latchkey"} > 0
         labels: {severity: critical}

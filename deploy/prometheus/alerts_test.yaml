@@ -250,3 +250,43 @@ tests:
               summary: "a uses 90% of its file descriptors"
               description: "Each connection takes one. Raise the limit (LimitNOFILE), or look for clients that do not close."
               runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#file-descriptors
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="other",instance="a"}', values: 1+0x10}
+      - {series: 'latchkey_member_is_learner{job="latchkey",instance="a",member="a1"}', values: 0+0x10}
+      - {series: 'latchkey_member_is_learner{job="latchkey",instance="a",member="d4"}', values: 1+0x10}
+      - {series: 'latchkey_member_is_learner{job="latchkey",instance="b",member="d4"}', values: 1+0x10}
+      - {series: 'latchkey_prefix_quota_used_bytes{job="latchkey",instance="a",prefix="shop/"}', values: 800+0x10}
+      - {series: 'latchkey_prefix_quota_limit_bytes{job="latchkey",instance="a",prefix="shop/"}', values: 1000+0x10}
+      - {series: 'latchkey_prefix_quota_used_bytes{job="latchkey",instance="b",prefix="shop/"}', values: 800+0x10}
+      - {series: 'latchkey_prefix_quota_limit_bytes{job="latchkey",instance="b",prefix="shop/"}', values: 1000+0x10}
+      - {series: 'latchkey_prefix_quota_used_bytes{job="latchkey",instance="a",prefix="mail/"}', values: 799+0x10}
+      - {series: 'latchkey_prefix_quota_limit_bytes{job="latchkey",instance="a",prefix="mail/"}', values: 1000+0x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LatchkeyMembersNotScraped}
+      - eval_time: 5m
+        alertname: LatchkeyMembersNotScraped
+        exp_alerts:
+          - exp_labels: {severity: critical, job: latchkey}
+            exp_annotations:
+              summary: "the job latchkey has no targets"
+              description: "No other alert on members can fire. Check the discovery of targets, and the name of the job."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#not-seen
+      - {eval_time: 9m, alertname: LatchkeyLearnerNotPromoted}
+      - eval_time: 10m
+        alertname: LatchkeyLearnerNotPromoted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: latchkey, member: d4}
+            exp_annotations:
+              summary: "member d4 has been a learner for over 10 minutes"
+              description: "It has no vote, so it does not help the cluster to bear a failure. Run member replace again, member promote, or member remove."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#learner-not-promoted
+      - {eval_time: 4m, alertname: LatchkeyPrefixNearQuota}
+      - eval_time: 5m
+        alertname: LatchkeyPrefixNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, job: latchkey, prefix: shop/}
+            exp_annotations:
+              summary: "the prefix shop/ uses 80% of its quota"
+              description: "Its queues and topics are refused at 90%, and its puts at 100%. Delete data, add workers, or raise the limit with latchkey quota set."
+              runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#prefix-full

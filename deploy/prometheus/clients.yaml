@@ -50,10 +50,11 @@ groups:
           description: "They ignore their contexts and occupy slots. The log names their jobs. A restart frees the slots."
           runbook_url: https://github.com/latchkey-go/latchkey/blob/main/docs/runbook.md#handlers-hang
       - alert: LatchkeyWorkDropped
-        # A series begins with its first drop, which increase() does not see.
+        # A series begins with its first drop, which increase() does not see. The gap of a failed scrape is no beginning.
         expr: >
           sum by (recipe, name, group, reason) (
-            (latchkey_client_dropped_total unless latchkey_client_dropped_total offset 10m) or increase(latchkey_client_dropped_total[10m])
+            (latchkey_client_dropped_total unless last_over_time(latchkey_client_dropped_total[5m] offset 10m))
+            or increase(latchkey_client_dropped_total[10m])
           ) > 0
         labels: {severity: warning}
         annotations:

@@ -9,8 +9,10 @@ type Entry string
 const (
 	MemberDown      Entry = "member-down"
 	NoLeader        Entry = "no-leader"
+	Learner         Entry = "learner-not-promoted"
 	SlowMember      Entry = "slow-member"
 	StoreFull       Entry = "store-full"
+	PrefixFull      Entry = "prefix-full"
 	Corruption      Entry = "corruption"
 	FileDescriptors Entry = "file-descriptors"
 	BackupLate      Entry = "backup-late"

@@ -235,6 +235,7 @@ func scrapeNewCluster(t *testing.T) map[string][]string {
 	backups := t.TempDir()
 	ctx, cluster := t.Context(), servertest.Three(t, func(c *server.Config) { c.Backups.Dir, c.PeerTLS.Auto = backups, true })
 	c := cluster.Client()
+	require.NoError(t, c.SetQuota(ctx, "shop/", 64<<20))
 	shop := c.Namespace("shop/")
 	_, queueErr := queue.Open[int](ctx, shop, "jobs")
 	topic, topicErr := pubsub.Open[int](ctx, shop, "events", pubsub.Unlimited())
