@@ -87,7 +87,7 @@ func (s *server) serveClientPorts() error {
 		Bytes: limits.ResponseBytes, MessageBytes: s.cfg.MaxRequestBytes + messageOverhead, Stopped: s.stopped, Logger: s.log,
 		Applied:     func() uint64 { return s.store.Applied() }, // the store exists once calls are served
 		LeaseCounts: func() *state.LeaseCounts { return s.store.LeaseCounts() },
-		Watches:     limits.Watches, Leases: limits.Leases,
+		Watches:     limits.Watches, Leases: limits.Leases, Connections: s.security.gate.Capacity(),
 		Intercepted: len(ext.UnaryInterceptors)+len(ext.StreamInterceptors)+len(ext.ServerOptions) > 0,
 	})
 	site, monitoring, err := s.newSite()

@@ -22,6 +22,9 @@ const (
 	defaultKeepAliveMinTime     = time.Second
 	// reservedFiles is how many file descriptors are kept for the WAL, the checkpoint, peers and listeners.
 	reservedFiles = 256
+	// Of a low limit of open files, the gate's overflow gets one in overflowDivisor. reservedFiles includes overflowMin.
+	overflowDivisor = 32
+	overflowMin     = 32
 	// monitorsMax limits the connections of the metrics listeners.
 	monitorsMax = 128
 )
@@ -29,7 +32,6 @@ const (
 // withDefaults fills in the zero fields.
 func (l Limits) withDefaults() Limits {
 	l.Connections = cmp.Or(l.Connections, listener.DefaultConnections)
-	l.ConnectionsPerHost = cmp.Or(l.ConnectionsPerHost, listener.DefaultPerHost)
 	l.StreamsPerConnection = cmp.Or(l.StreamsPerConnection, defaultStreamsPerConnection)
 	l.WatchesPerStream = cmp.Or(l.WatchesPerStream, defaultWatchesPerStream)
 	l.Watches = cmp.Or(l.Watches, rpc.DefaultWatches)
@@ -70,8 +72,13 @@ func (l Limits) validate() error {
 func (s *server) newGate() *listener.Gate {
 	l := s.cfg.Limits
 	connections, origin := l.Connections, "--max-connections"
-	if files, limited := disk.OpenFilesLimit(); limited && files < uint64(connections)+reservedFiles {
-		connections, origin = max(int(files)-reservedFiles, 1), "--max-connections, lowered to fit ulimit -n"
+	overflow := listener.DefaultOverflow
+	files, limited := disk.OpenFilesLimit()
+	if limited {
+		connections, overflow = fitFiles(l.Connections, int(min(files, math.MaxInt32)))
+	}
+	if connections < l.Connections {
+		origin = "--max-connections, lowered to fit ulimit -n"
 		level := slog.LevelWarn
 		if l.Connections == listener.DefaultConnections { // the user did not set the limit
 			level = slog.LevelDebug
@@ -81,5 +88,14 @@ func (s *server) newGate() *listener.Gate {
 	}
 	return listener.New(listener.Bounds{
 		Connections: connections, Origin: origin, PerHost: l.ConnectionsPerHost, HandshakeTimeout: l.HandshakeTimeout,
+		Overflow: overflow,
+		HasUsers: func() bool { return s.api.budget.HasUsers() }, // the budget exists once connections are accepted
 	}, s.log)
+}
+
+// fitFiles divides a limit of open files between up to wanted connections and the gate's overflow.
+func fitFiles(wanted, files int) (connections, overflow int) {
+	available := max(files-reservedFiles, 1) + overflowMin
+	overflow = min(max(available-wanted, files/overflowDivisor, overflowMin), listener.DefaultOverflow)
+	return min(wanted, available-overflow), overflow
 }

@@ -68,7 +68,8 @@ type Auth struct {
 type Limits struct {
 	// Connections limits the clients' connections of the member, and
 	// ConnectionsPerHost those from one address that is not loopback.
-	// Defaults 20,000 and 2,000.
+	// Defaults 20,000 and no separate limit. With authentication, a user gets four
+	// fifths of what the others leave of Connections, and root is never refused.
 	Connections, ConnectionsPerHost int
 	// StreamsPerConnection limits a connection's concurrent calls. Default: no
 	// limit, as in etcd. A pipe carries at most 1,024 at once.

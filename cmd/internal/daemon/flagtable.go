@@ -86,7 +86,7 @@ var operationFlags = []flagGroup{
 			into(parseDuration, func(c *server.Config) *time.Duration { return &c.WatchProgressInterval })},
 		{"max-connections", "N", "20000", "most connections of clients",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Connections })},
-		{"max-connections-per-host", "N", "2000", "most connections from one address that is not loopback",
+		{"max-connections-per-host", "N", "max-connections", "most connections from one address that is not loopback",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.ConnectionsPerHost })},
 		{"max-watches", "N", "1000000", "most watchers of the member, shared among users",
 			into(parsePositive, func(c *server.Config) *int { return &c.Limits.Watches })},

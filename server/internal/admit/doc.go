@@ -4,8 +4,8 @@
 // # The rule
 //
 // An account may hold four fifths of what the other accounts leave. So a lone user gets most of a capacity, and a newcomer
-// finds room. The rule is the same for memory, work, watches and leases. While there are no users there is one account, which
-// may hold everything.
+// finds room. The rule is the same for memory, work, watches, leases and connections. While there are no users there is one
+// account, which may hold everything.
 //
 // Memory is one capacity. An account's share of it is divided among [Calls], [Streams] and [Events] in the ratio of their
 // caps, so that what a user keeps open or leaves unread does not stop that user's calls. A small share may go to calls

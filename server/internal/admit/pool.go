@@ -14,18 +14,19 @@ type Kind int
 
 // The kinds. The first three are memory, in bytes.
 const (
-	Calls   Kind = iota // requests and responses
-	Streams             // open streams, their watchers, and calls that wait
-	Events              // messages of streams that are not written yet
-	Work                // writes until they are applied, and long reads
-	Watches             // their number
-	Leases              // grants that are not applied yet: see Hold.GrowBeside
+	Calls       Kind = iota // requests and responses
+	Streams                 // open streams, their watchers, and calls that wait
+	Events                  // messages of streams that are not written yet
+	Work                    // writes until they are applied, and long reads
+	Watches                 // their number
+	Leases                  // grants that are not applied yet: see Hold.GrowBeside
+	Connections             // their number
 	kinds
 )
 
 // String returns the kind's name in the log.
 func (k Kind) String() string {
-	return [...]string{"call memory", "stream memory", "event memory", "work", "watches", "leases"}[k]
+	return [...]string{"call memory", "stream memory", "event memory", "work", "watches", "leases", "connections"}[k]
 }
 
 // Amounts has a number for each Kind.

@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-go/latchkey/internal/testing/bubble"
 )
 
-var testCaps = Amounts{Calls: 50_000, Streams: 30_000, Events: 20_000, Work: 10_000, Watches: 1000, Leases: 1000}
+var testCaps = Amounts{Calls: 50_000, Streams: 30_000, Events: 20_000, Work: 10_000, Watches: 1000, Leases: 1000, Connections: 1000}
 
 // fill takes all that the account can get of a kind.
 func fill(a *Account, k Kind) *Hold {

@@ -14,4 +14,17 @@
 //
 // A client that connects and sends nothing delays no other client. It loses its connection after [IdleTimeout], or after
 // the handshake timeout if another client needs the slot. A client beyond a limit gets an error that names the limit.
+//
+// # Users
+//
+// A connection is charged to the first user on it whose share has room: see [Slot]. Until then it keeps its place only
+// while no user needs it. A user is known only from a request, so with authentication a full member still serves new
+// connections for a short time, in the overflow. One that is charged there swaps places with the oldest uncharged one.
+//
+// Invariants:
+//
+//  1. Charged connections are within the limits, and the pool's cap is [Gate.Capacity]. So if a share has room, a place is
+//     free or uncharged.
+//  2. The Gate never closes a charged connection to make room.
+//  3. Clients that keep reconnecting cannot push another out of the overflow before overflowGrace has passed.
 package listener

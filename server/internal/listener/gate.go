@@ -8,21 +8,27 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/latchkey-go/latchkey/server/internal/admit"
 )
 
 // Bounds are the limits of a Gate. Zero fields have the defaults.
 type Bounds struct {
 	Connections      int           // in all; DefaultConnections
 	Origin           string        // what sets Connections, for the error of a refused client
-	PerHost          int           // from one address that is not loopback; DefaultPerHost
+	PerHost          int           // from one address that is not loopback; Connections is the only limit
 	HandshakeTimeout time.Duration // for a TLS handshake, and for the first request if the slot is needed; DefaultHandshakeTimeout
+	Overflow         int           // beyond the limits, while they wait to name their user; DefaultOverflow
+	// HasUsers reports whether authentication is enabled. It must not block. Nil means never.
+	HasUsers func() bool
 }
 
 // Defaults of Bounds.
 const (
 	DefaultConnections      = 20_000
-	DefaultPerHost          = 2_000
+	DefaultOverflow         = 1024
 	DefaultHandshakeTimeout = 10 * time.Second
 )
 
@@ -56,6 +62,9 @@ type Gate struct {
 	stats      Stats
 	hosts      map[netip.Addr]int
 	unused     list.List // of *slot: those without a request so far, oldest first
+	uncharged  list.List // of *slot: those within the limits that no user pays for, oldest first
+	overflow   list.List // of *slot: those beyond the limits that may still name a user, oldest first
+	reserved   list.List // of *slot: root's beyond the limits
 	refusing   int       // slots with a refusal
 	handshakes []*conn   // in progress, oldest first
 	reported   time.Time
@@ -66,10 +75,13 @@ type Gate struct {
 // New makes a gate; a nil log discards.
 func New(b Bounds, log *slog.Logger) *Gate {
 	b.Connections = cmp.Or(b.Connections, DefaultConnections)
-	b.PerHost = cmp.Or(b.PerHost, DefaultPerHost)
+	b.Overflow = cmp.Or(b.Overflow, DefaultOverflow)
 	b.HandshakeTimeout = cmp.Or(b.HandshakeTimeout, DefaultHandshakeTimeout)
 	return &Gate{bounds: b, log: cmp.Or(log, slog.New(slog.DiscardHandler)), hosts: make(map[netip.Addr]int)}
 }
+
+// Capacity returns Bounds.Connections.
+func (g *Gate) Capacity() int { return g.bounds.Connections }
 
 // Stats returns the counters.
 func (g *Gate) Stats() Stats {
@@ -87,37 +99,82 @@ type slot struct {
 	host netip.Addr
 	// refusal names the limit that the connection is beyond. It is kept only to tell its client, until expiry closes it.
 	refusal string
-	expiry  *time.Timer
+	settled atomic.Bool // see Slot
 
 	// Protected by gate.mu.
-	accepted time.Time
+	counted  bool          // it is within the limits
+	charge   admit.Hold    // in its user's account
+	queue    *list.List    // gate.uncharged, gate.overflow, gate.reserved or nil
+	queued   *list.Element // in queue
+	expiry   *time.Timer   // closes a connection that is refused or in the overflow
+	accepted time.Time     // or moved to the overflow
 	unused   *list.Element // in gate.unused; nil after the first request
 	reverify *time.Timer   // of the client's certificate; nil without one
 	released bool
 }
 
-// admit gives c a slot. It returns nil, and closes c, if there is not even one in which to refuse it.
+// admit gives c a slot. It returns nil, and closes c, if there is not even one in which to refuse it. It waits while the
+// member and its overflow are both full, so further clients queue in the listener's backlog.
 func (g *Gate) admit(c net.Conn) *slot {
-	s := &slot{gate: g, conn: c, host: hostOf(c), accepted: time.Now()}
+	s := &slot{gate: g, conn: c, host: hostOf(c)}
+	hasUsers := g.bounds.HasUsers != nil && g.bounds.HasUsers()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch {
-	case s.host.IsValid() && g.hosts[s.host] >= g.bounds.PerHost && !g.evict(s.host):
-		g.stats.RefusedHost++
-		g.report("refused a client connection: too many are open from its host", s.host, g.bounds.PerHost)
-		s.refusal = fmt.Sprintf("%s: the member accepts %d from %s (--max-connections-per-host)", tooMany, g.bounds.PerHost, s.host)
-	case g.stats.Connections >= g.bounds.Connections && !g.evict(netip.Addr{}):
-		g.stats.Refused++
-		g.report("refused a client connection: too many are open", s.host, g.bounds.Connections)
-		s.refusal = fmt.Sprintf("%s: the member accepts %d (%s)", tooMany, g.bounds.Connections, g.bounds.Origin)
-	default:
-		g.stats.Connections++
-		if s.host.IsValid() {
-			g.hosts[s.host]++
+	for {
+		s.accepted = time.Now()
+		hostFull := g.hostFull(s.host) && !g.evict(s.host)
+		if !hostFull && (g.stats.Connections < g.bounds.Connections || g.evict(netip.Addr{})) {
+			s.count()
+			s.moveTo(&g.uncharged)
+			s.unused = g.unused.PushBack(s)
+			return s
 		}
-		s.unused = g.unused.PushBack(s)
-		return s
+		if !hasUsers {
+			return g.refuse(s)
+		}
+		wait := g.vacateOverflow()
+		if wait == 0 {
+			s.enterOverflow()
+			return s
+		}
+		if hostFull { // other hosts must not wait for this one
+			return g.refuse(s)
+		}
+		g.mu.Unlock()
+		time.Sleep(wait)
+		g.mu.Lock()
 	}
+}
+
+// hostFull reports whether host is at Bounds.PerHost. mu is held.
+func (g *Gate) hostFull(host netip.Addr) bool {
+	return g.bounds.PerHost > 0 && g.hosts[host] >= g.bounds.PerHost
+}
+
+// limitText names the limit of host if that is reached, or else the member's. mu is held.
+func (g *Gate) limitText(host netip.Addr) string {
+	if g.hostFull(host) {
+		return fmt.Sprintf("%s: the member accepts %d from %s (--max-connections-per-host)", tooMany, g.bounds.PerHost, host)
+	}
+	return fmt.Sprintf("%s: the member accepts %d (%s)", tooMany, g.bounds.Connections, g.bounds.Origin)
+}
+
+// noteRefusal counts and logs that a connection from host got no place within the limits. mu is held.
+func (g *Gate) noteRefusal(host netip.Addr) {
+	if g.hostFull(host) {
+		g.stats.RefusedHost++
+		g.report("refused a client connection: too many are open from its host", host, g.bounds.PerHost)
+		return
+	}
+	g.stats.Refused++
+	g.report("refused a client connection: too many are open", host, g.bounds.Connections)
+}
+
+// refuse is admit for a connection that will not be served, whoever its user is. mu is held.
+func (g *Gate) refuse(s *slot) *slot {
+	c := s.conn
+	g.noteRefusal(s.host)
+	s.refusal = g.limitText(s.host)
 	if g.refusing >= refusingMax {
 		_ = c.Close()
 		return nil
@@ -183,12 +240,33 @@ func (s *slot) releaseLocked() {
 		g.refusing--
 		return
 	}
+	s.moveTo(nil)
+	s.charge.Release()
+	if s.counted {
+		s.uncount()
+	}
+}
+
+// count gives the connection a place within the limits. gate.mu is held.
+func (s *slot) count() {
+	s.counted = true
+	s.gate.stats.Connections++
+	if s.host.IsValid() {
+		s.gate.hosts[s.host]++
+	}
+}
+
+// uncount undoes count. gate.mu is held.
+func (s *slot) uncount() {
+	g := s.gate
 	s.useLocked()
+	s.counted = false
 	g.stats.Connections--
 	if !s.host.IsValid() {
 		return
 	}
-	if g.hosts[s.host]--; g.hosts[s.host] == 0 {
+	g.hosts[s.host]--
+	if g.hosts[s.host] == 0 {
 		delete(g.hosts, s.host)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// A connection beyond a limit is kept for one request, whose error names the limit: gRPC clients show no text that a
+// A refused connection is kept for one request, whose error names the limit: gRPC clients show no text that a
 // server sends outside a call.
 const (
 	// tooMany begins the text of a refusal. Package client knows it.
@@ -21,15 +21,21 @@ const (
 	refusalTimeout = 3 * time.Second
 )
 
+// RefusalCode returns the code with which a call of a gRPC method is refused at a connection limit.
+func RefusalCode(method string) codes.Code {
+	if method == "/etcdserverpb.Watch/Watch" {
+		return codes.Unavailable // etcd's client gives up its watches on other codes
+	}
+	return codes.ResourceExhausted // after Unavailable it would repeat a read until its deadline, and report only that
+}
+
 // refuse responds to a request with text, and ends its connection.
 func refuse(w http.ResponseWriter, r *http.Request, isCall bool, text string) {
 	w.Header().Set("Connection", "close")
 	switch {
 	case !isCall:
 		http.Error(w, text, http.StatusServiceUnavailable)
-	case r.URL.Path == "/etcdserverpb.Watch/Watch": // etcd's client gives up its watches on other codes
-		failCall(w, codes.Unavailable, text)
-	default: // after Unavailable it would repeat a read until its deadline, and report only that
-		failCall(w, codes.ResourceExhausted, text)
+	default:
+		failCall(w, RefusalCode(r.URL.Path), text)
 	}
 }

@@ -115,7 +115,9 @@ func (r *relay) dial(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := pipe()
 	stop := context.AfterFunc(r.client.ctx, func() { _ = ours.Close() })
 	s := r.client.server
-	s.toGRPC.pass(grpcConn{s.newConn(relayedConn{theirs, r.client}, func(*servedConn) { stop() })})
+	relayed := s.newConn(relayedConn{theirs, r.client}, func(*servedConn) { stop() })
+	relayed.slot = r.client.slot
+	s.toGRPC.pass(grpcConn{relayed})
 	return ours, nil
 }
 

@@ -28,8 +28,8 @@ type servedConn struct {
 	ctx    context.Context // done when it is closed
 	// What gRPC has written and read.
 	sent, received atomic.Uint64
-	// refusal is the response to every request of a connection that is beyond a limit; otherwise it is empty.
-	refusal string
+	// slot is set before the first request. It is nil for a connection within the process.
+	slot *slot
 	// notice is the top of stream if the connection may carry relayed calls; otherwise it is nil.
 	notice atomic.Pointer[noticeStream]
 }

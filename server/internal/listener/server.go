@@ -161,8 +161,8 @@ func (s *Server) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	c, _ := r.Context().Value(connKey{}).(httpConn) // the server gets no other
 	call := r.ProtoMajor == 2 && isGRPC(r.Header.Get("Content-Type"))
 	switch {
-	case c.refusal != "":
-		refuse(w, r, call, c.refusal)
+	case c.slot.refusal != "":
+		refuse(w, r, call, c.slot.refusal)
 	case call && s.cfg.GRPC != nil:
 		s.warnOfProxy(r)
 		c.relay.ServeHTTP(w, r)
@@ -248,7 +248,8 @@ func (s *Server) start(raw net.Conn, route func(*servedConn)) {
 // route waits for a connection's first request, and passes the connection to its server.
 func (s *Server) route(c *servedConn, taken *slot) {
 	held := s.held
-	if c.refusal = taken.refusal; c.refusal != "" {
+	c.slot = taken
+	if taken.refusal != "" {
 		var cancel context.CancelFunc
 		held, cancel = context.WithTimeout(c.ctx, refusalDelay)
 		defer cancel()
@@ -258,7 +259,7 @@ func (s *Server) route(c *servedConn, taken *slot) {
 	switch {
 	case err != nil:
 		_ = c.Close()
-	case c.refusal == "" && s.cfg.GRPC != nil && (onlyGRPC || s.cfg.HTTP == nil):
+	case taken.refusal == "" && s.cfg.GRPC != nil && (onlyGRPC || s.cfg.HTTP == nil):
 		s.passGRPC(c)
 	default:
 		if s.cfg.GRPC != nil && bytes.HasPrefix(c.unread, []byte(http2.ClientPreface)) {

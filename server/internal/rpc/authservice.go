@@ -68,6 +68,7 @@ func (s *Auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 			}
 			return nil, wireError(err)
 		}
+		chargeLogin(ctx, r.Name)
 		resp, err := s.token(ctx, auth.Identity{User: r.Name, Revision: revision})
 		if !errors.Is(err, state.ErrAuthOldRevision) {
 			return resp, wireError(err)

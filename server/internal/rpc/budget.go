@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-go/latchkey/server/internal/admit"
 	"github.com/latchkey-go/latchkey/server/internal/auth"
+	"github.com/latchkey-go/latchkey/server/internal/listener"
 	"github.com/latchkey-go/latchkey/server/internal/state"
 )
 
@@ -97,8 +98,8 @@ func (a *account) clamp(k admit.Kind, cost int64) int64 { return min(cost, a.hol
 type BudgetConfig struct {
 	// Bytes is the memory for one user's calls. There is as much again for streams, and half as much for events.
 	Bytes int64
-	// Watches and Leases are the caps of their numbers; zero means the default.
-	Watches, Leases int
+	// Watches, Leases and Connections are the caps of their numbers; zero means the default.
+	Watches, Leases, Connections int
 	// MessageBytes is the size of the largest message that the gRPC server receives.
 	MessageBytes int
 	// Intercepted says that an extension may add a caller's credentials after its call is admitted. No caller is then
@@ -144,12 +145,13 @@ func NewBudget(cfg BudgetConfig) *Budget {
 	streams := max(calls, streamsBytesMin)
 	b := &Budget{cfg: cfg, queuing: make(chan struct{}, 1)}
 	b.caps = admit.Amounts{
-		admit.Calls:   calls + calls/4, // of which one user gets four fifths
-		admit.Streams: streams,
-		admit.Events:  streams / 2,
-		admit.Work:    workCapacity,
-		admit.Watches: int64(cmp.Or(cfg.Watches, DefaultWatches)),
-		admit.Leases:  int64(cmp.Or(cfg.Leases, DefaultLeases)),
+		admit.Calls:       calls + calls/4, // of which one user gets four fifths
+		admit.Streams:     streams,
+		admit.Events:      streams / 2,
+		admit.Work:        workCapacity,
+		admit.Watches:     int64(cmp.Or(cfg.Watches, DefaultWatches)),
+		admit.Leases:      int64(cmp.Or(cfg.Leases, DefaultLeases)),
+		admit.Connections: int64(cmp.Or(cfg.Connections, listener.DefaultConnections)),
 	}
 	b.pool = admit.New(admit.Config{Caps: b.caps, CallsMin: callsMessagesMin * message, Logger: cfg.Logger})
 	b.everyone = b.newAccount(admit.AccountConfig{Name: everyoneName, Sole: true})
@@ -194,7 +196,10 @@ func (b *Budget) linkOf(ctx context.Context) *link {
 	key := conn.Context()
 	l, ok := b.links.Load(key)
 	if !ok {
-		if l, ok = b.links.LoadOrStore(key, newLink(conn)); !ok {
+		created := newLink(conn)
+		created.slot = listener.SlotOf(ctx)
+		l, ok = b.links.LoadOrStore(key, created)
+		if !ok {
 			context.AfterFunc(key, func() {
 				b.links.Delete(key)
 				l.(*link).close()

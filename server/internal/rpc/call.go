@@ -120,6 +120,7 @@ func (c *call) current() *account {
 	if a.guest {
 		if now, _ := c.budget.accountOf(c.link, c.identify); !now.guest {
 			c.account.Store(now)
+			_ = c.claimSlot(now) // the call is admitted already
 			return now
 		}
 	}

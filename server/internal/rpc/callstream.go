@@ -83,6 +83,9 @@ func (b *Budget) serveStream(ss grpc.ServerStream, info *grpc.StreamServerInfo, 
 		s.kind = admit.Events
 		s.held = s.account.Load().Hold(s.kind)
 	}
+	if err := s.chargeConnection(s.account.Load(), info.FullMethod); err != nil {
+		return err
+	}
 	if info.IsClientStream {
 		s.patience = streamPatience
 	}

@@ -24,6 +24,7 @@
 //	                                     └─ of a write, until the checkpoint has it (unsaved.go)
 //	stream       Streams: itself, its watchers and its last request; Events: its unwritten messages
 //	lock waiter  Streams, once it waits
+//	connection   Connections, from its first login or call of a user (connections.go)
 //
 // The codec measures a request before it decodes it (decodedsize.go). call.go, callstream.go, pipecall.go and gateway.go
 // charge the four ways in, and sweep.go takes memory back from clients that stall. Invariants:

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"github.com/latchkey-go/latchkey/server/internal/listener"
 )
 
 // connection is a client's connection; package listener makes it the local address of a call's peer.
@@ -16,8 +18,9 @@ type connection interface {
 
 // link is what a Budget knows of one connection.
 type link struct {
-	conn       connection // nil for calls within the process
-	extraBytes int64      // what a stream takes on this connection beyond gRPC's own memory
+	conn       connection    // nil for calls within the process
+	slot       listener.Slot // nil if no limit applies to conn
+	extraBytes int64         // what a stream takes on this connection beyond gRPC's own memory
 
 	// A pipe's requests have tokens of their own. The pipe itself is paid for by the first user on its connection.
 	firstUser atomic.Pointer[account]

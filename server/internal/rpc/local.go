@@ -71,7 +71,11 @@ func (l *Local) Invoke(ctx context.Context, path string, args, reply any, _ ...g
 	var response proto.Message
 	start, c := m.begin(), new(call).begin(ctx, m.cfg.Budget, jsonWeight)
 	defer func() { context.AfterFunc(ctx, c.held.Release) }() // when the response has been written
-	if err = c.admitFromBody(int64(len(request))); err == nil {
+	err = c.chargeConnection(c.account.Load(), path)
+	if err == nil {
+		err = c.admitFromBody(int64(len(request)))
+	}
+	if err == nil {
 		response, err = m.callUnary(c, request)
 	}
 	if m.end(start, err); err != nil {

@@ -91,6 +91,9 @@ func (c *pipeCall) finish(response proto.Message, err error) {
 func (c *pipeCall) admit() error {
 	p, b := c.pipe, c.pipe.budget
 	c.account, c.who = b.accountOf(p.call.link, c.identifyAnew)
+	if err := p.call.chargeConnection(c.account, c.method.path); err != nil {
+		return err
+	}
 	var structs int64
 	if c.request.Method == latchkeyv1.Method_METHOD_TXN {
 		structs = txnShape().structBytes(c.request.Body)

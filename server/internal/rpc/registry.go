@@ -56,6 +56,7 @@ func (r *Registry) Open() { r.cfg.Budget.opened.Store(r) }
 type method struct {
 	cfg           *RegistryConfig
 	service, name string
+	path          string // fullName of a unary method
 	kind          string // as in MethodStats.Type
 	impl          any
 	unary         grpc.MethodHandler // nil for a stream
@@ -75,6 +76,7 @@ func (r *Registry) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	served.Methods, served.Streams = slices.Clone(desc.Methods), slices.Clone(desc.Streams)
 	for i, d := range desc.Methods {
 		m := &method{cfg: &r.cfg, service: desc.ServiceName, name: d.MethodName, kind: "unary", impl: impl, unary: d.Handler}
+		m.path = m.fullName()
 		r.methods[m.fullName()], served.Methods[i].Handler = m, m.serveUnary
 	}
 	for i, d := range desc.Streams {
@@ -110,6 +112,10 @@ func (m *method) serveUnary(_ any, ctx context.Context, decode func(any) error, 
 		intercept = Chain(outer, intercept)
 	}
 	start, c := m.begin(), new(call).begin(ctx, m.cfg.Budget, grpcWeight)
+	if err := c.chargeConnection(c.account.Load(), m.path); err != nil {
+		m.end(start, err)
+		return nil, err
+	}
 	response, err := m.unary(m.impl, c, func(into any) error { return c.receiveOne(into, c, decode) }, intercept)
 	m.end(start, err)
 	return c.respond(response, err)
