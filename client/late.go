@@ -68,8 +68,8 @@ func (l *lateWrites) build(ctx context.Context) error {
 	return nil
 }
 
-// send executes the commit, and repeats it while its late writes are what refuses it.
-func (r *txRun) send(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
+// buildAndSend executes the commit, and repeats it while its late writes are what refuses it.
+func (r *txRun) buildAndSend(ctx context.Context, co *core, m *marker) (*pb.TxnResponse, error) {
 	if !r.unsure { // otherwise the same request is sent again
 		if err := r.buildLate(ctx); err != nil {
 			return nil, err
