@@ -64,6 +64,7 @@ func TestExplain(t *testing.T) {
 		{fmt.Errorf("get: %w", client.ErrUnauthenticated), ExitError, "get: not authenticated: log in with --user NAME[:PASSWORD]"},
 		{fmt.Errorf("put: %w", client.ErrUncertain), exitUncertain, "put: outcome is uncertain: check whether it took effect before you repeat it"},
 		{client.ErrNoSpace, ExitError, "store is full: delete data (del, queue purge, topic trim) or raise --quota-backend-bytes; see also latchkey alarm list"},
+		{&client.QuotaError{}, ExitError, new(client.QuotaError).Error() + " (del, queue purge, topic trim; quota set)"},
 		{UsageErrorf("wrong"), ExitUsage, "wrong"},
 		{ExitCode{Code: 7}, 7, ""},
 		{fmt.Errorf("two\nlines"), ExitError, "two; lines"},
