@@ -34,6 +34,7 @@ type Client interface {
 	Txn() *client.Txn
 	Hooks() hooks.Set
 	Usage(ctx context.Context) (client.Usage, error)
+	QuotasOf(ctx context.Context, prefix string) ([]client.Quota, error)
 }
 
 // Trimmer deletes the oldest dead letters while they exceed a limit.

@@ -32,10 +32,20 @@ func (t *Trimmer) watchSize(ctx context.Context) {
 			sampled += len(kv.Key) + len(kv.Value) + keyBytes
 		}
 		size := res.Count * int64(sampled/len(res.KVs))
-		usage, _ := t.Client.Usage(ctx) // zero after an error
-		if quota := cmp.Or(usage.Quota, assumedQuota); size > quota/10 {
-			t.Log.Warn("dead letters take over a tenth of the store's quota; redrive or purge them, or set WithDeadMaxAge or WithDeadMaxCount",
+		if quota := t.quota(ctx); size > quota/10 {
+			t.Log.Warn("dead letters take over a tenth of the quota; redrive or purge them, or set WithDeadMaxAge or WithDeadMaxCount",
 				"letters", res.Count, "estimated_bytes", size, "quota", quota)
 		}
 	}
+}
+
+// quota returns the smallest quota that the letters count for: the store's, or that of a prefix.
+func (t *Trimmer) quota(ctx context.Context) int64 {
+	usage, _ := t.Client.Usage(ctx) // zero after an error
+	quota := cmp.Or(usage.Quota, assumedQuota)
+	prefixes, _ := t.Client.QuotasOf(ctx, t.Prefix) // none after an error
+	for _, q := range prefixes {
+		quota = min(quota, q.Limit)
+	}
+	return quota
 }

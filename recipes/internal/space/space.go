@@ -2,7 +2,7 @@
 // sessions and consumers from writing.
 //
 // All producers may fill 90 % of the quota. Beyond that only a queue or topic that holds little takes more, so that one
-// application's backlog does not stop the others; see holding.go.
+// application's backlog does not stop the others; see holding.go. The quotas of prefixes apply too; see quotas.go.
 //
 // A producer calls [Guard.Admit] before each write of new data. Consumers do not; they use [client.WithReserve], which
 // lets them drain a Latchkey store that has become full all the same.
@@ -49,13 +49,28 @@ type drainingKey struct{}
 
 // Draining returns the context for a transaction that ends a job or a message. What it produces may fill 94 % of the
 // quota: otherwise a backlog at the limit could never move on to the next queue of a pipeline.
-func Draining(ctx context.Context) context.Context { return Replacing(ctx, 0) }
+func Draining(ctx context.Context) context.Context { return Replacing(ctx, 0, "") }
 
-// Replacing is [Draining] for a transaction that deletes size bytes. As many are admitted however full the store is.
-func Replacing(ctx context.Context, size int) context.Context {
-	credit := new(atomic.Int64)
-	credit.Store(int64(size))
-	return context.WithValue(ctx, drainingKey{}, credit)
+// Replacing is [Draining] for a transaction that ends a job of size bytes. As many are admitted however full the store is,
+// and however full a prefix of key is. key is the absolute key that the transaction deletes, or empty if other jobs share it.
+func Replacing(ctx context.Context, size int, key string) context.Context {
+	r := &replaced{key: key}
+	r.credit.Store(int64(size))
+	return context.WithValue(ctx, drainingKey{}, r)
+}
+
+// replaced is what a draining transaction ends.
+type replaced struct {
+	key    string
+	credit atomic.Int64 // its size, less the writes that the transaction has asked to admit
+}
+
+// Unspent returns the size given to [Replacing], less what the transaction produces. It can be negative.
+func Unspent(ctx context.Context) int {
+	if r, ok := ctx.Value(drainingKey{}).(*replaced); ok {
+		return int(r.credit.Load())
+	}
+	return 0
 }
 
 // IsDraining reports whether ctx is that of a transaction that ends a job or a message.
@@ -64,7 +79,8 @@ func IsDraining(ctx context.Context) bool { return ctx.Value(drainingKey{}) != n
 // Guard admits the writes of one queue or topic while the store has room. It starts no goroutine and is safe for concurrent use.
 type Guard struct {
 	*meter
-	contents contents // the zero value gets no room beyond the common limit
+	contents contents    // the zero value gets no room beyond the common limit
+	quotas   *quotaMeter // nil if it has no prefix
 }
 
 // meter follows the store's usage for all guards of a client.
@@ -90,12 +106,17 @@ type clientMeter struct {
 	meter *meter
 }
 
-// Of returns the guard of the queue or topic whose data is below the prefixes, in c's namespace. The guards of a client
-// share their measurements.
+// Of returns the guard of the queue or topic whose data is below the prefixes, in c's namespace. The first has its backlog.
+// The guards of a client share their measurements of the store.
 func Of(c *client.Client, prefixes ...string) *Guard {
 	own := client.Local[clientMeter](c)
 	own.once.Do(func() { own.meter = NewGuard(c, c.Logger()).meter })
-	return &Guard{meter: own.meter, contents: contents{name: c.Prefix() + prefixes[0], page: pagesOf(c), prefixes: prefixes}}
+	backlog := contents{page: pagesOf(c), prefixes: prefixes[:1]}
+	return &Guard{
+		meter:    own.meter,
+		contents: contents{name: c.Prefix() + prefixes[0], page: pagesOf(c), prefixes: prefixes},
+		quotas:   newQuotaMeter(backlog, func(ctx context.Context) ([]client.Quota, error) { return quotasOver(ctx, c, prefixes[0]) }),
+	}
 }
 
 // NewGuard returns a guard that knows only the common limit. It warns once if it cannot learn the quota.
@@ -107,15 +128,50 @@ func NewGuard(s Store, log *slog.Logger) *Guard {
 // the queue or topic does not hold little.
 // A refusal always rests on a new measurement; close to the limit, Admit waits until that includes the latest writes.
 // It returns nil if the usage cannot be measured or ctx ends: the write that follows reports the real problem.
+// The same holds for the quota of a prefix, without the exception for those that hold little.
 func (g *Guard) Admit(ctx context.Context, size int) error {
-	credit, draining := ctx.Value(drainingKey{}).(*atomic.Int64)
+	return g.admitWrite(ctx, newWrite(ctx, size))
+}
+
+// write is a write that asks for room, once or before each attempt to commit it.
+type write struct {
+	size        int64
+	draining    bool
+	replacedKey string // absolute; its deletion frees at least size bytes
+	fitsStore   bool   // the store's quota has admitted it
+	handedOff   bool   // it was admitted under handOffBytes
+}
+
+func newWrite(ctx context.Context, size int) *write {
+	r, draining := ctx.Value(drainingKey{}).(*replaced)
+	w := &write{size: int64(size), draining: draining}
 	if !draining {
-		return g.admit(ctx, int64(size), limitPercent)
+		return w
 	}
-	if credit.Add(-int64(size)) >= 0 {
-		return nil
+	w.fitsStore = r.credit.Add(-w.size) >= 0
+	if w.fitsStore {
+		w.replacedKey = r.key
 	}
-	return g.admit(ctx, int64(size), drainingPercent)
+	return w
+}
+
+// percent returns the share of a quota that w may fill.
+func (w *write) percent() int64 {
+	if w.draining {
+		return drainingPercent
+	}
+	return limitPercent
+}
+
+// admitWrite asks the store's quota until that has admitted w, and those of prefixes each time: a commit that one of them
+// has refused is repeated with its reserve.
+func (g *Guard) admitWrite(ctx context.Context, w *write) error {
+	if err := g.quotas.admit(ctx, w); err != nil || w.fitsStore {
+		return err
+	}
+	err := g.admit(ctx, w.size, w.percent())
+	w.fitsStore = err == nil
+	return err
 }
 
 // Admission is called before each commit of a staged write, and returns an error while that has no room.
@@ -127,16 +183,11 @@ func Admitted(context.Context) error { return nil }
 // AdmitStaged is Admit for a write that is staged in the transaction of ctx. If that ends a job or a message, a refusal
 // is left to the commit, which is repeated without the handler.
 func (g *Guard) AdmitStaged(ctx context.Context, size int) (Admission, error) {
-	refusal := g.Admit(ctx, size)
-	if refusal == nil || !IsDraining(ctx) {
-		return Admitted, refusal
+	w := newWrite(ctx, size)
+	if !w.draining {
+		return Admitted, g.admitWrite(ctx, w)
 	}
-	return func(ctx context.Context) error {
-		if refusal != nil {
-			refusal = g.admit(ctx, int64(size), drainingPercent)
-		}
-		return refusal
-	}, nil
+	return func(ctx context.Context) error { return g.admitWrite(ctx, w) }, nil
 }
 
 // admit admits n bytes if they fit into a share of the quota.

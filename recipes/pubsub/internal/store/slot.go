@@ -108,13 +108,16 @@ func (s *Slot) PutIf(ctx context.Context, conditions []client.Compare, value []b
 func (s *Slot) Update(ctx context.Context, value, fence []byte, fn func(tx *client.Tx) error) error {
 	for {
 		var at client.Revision
-		err := s.topic.Client.Update(space.Draining(client.WithReserve(ctx)), func(tx *client.Tx) error {
+		err := s.topic.Client.Update(space.Draining(ctx), func(tx *client.Tx) error {
 			if s.topic.Client.Epoch() != s.topic.Epoch {
 				return client.ErrClusterChanged
 			}
 			in := tx.In(s.topic.Client)
 			in.Require(ErrMoved, s.compares()...)
-			in.Put(s.key, value)
+			in.StageLate(1, func(context.Context, int) ([]client.Compare, []client.Op, error) {
+				return nil, []client.Op{client.OpPut(s.key, value)}, nil // Drains would count a Put as the handler's
+			})
+			in.Drains(0)
 			tx.AfterCommit(func(rev client.Revision) { at = rev })
 			return fn(tx)
 		}, client.TimeoutPerRequest())

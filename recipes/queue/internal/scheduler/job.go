@@ -51,6 +51,9 @@ func (j Job) BelongsElsewhere() bool {
 	return others
 }
 
+// Packed reports whether the job is part of a chunk.
+func (j Job) Packed() bool { return j.claim.item.Chunk > 0 }
+
 // JournalKey returns the key of the journal that lists the claim.
 func (j Job) JournalKey() string { return j.claim.shard.journal.key }
 

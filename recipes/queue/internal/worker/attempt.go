@@ -29,6 +29,7 @@ type Attempt struct {
 
 	worker  *Worker
 	handler Handler
+	packed  bool // the job shares its key
 	began   time.Time
 	ctx     context.Context // of the current call
 	tx      *client.Tx
@@ -57,11 +58,27 @@ func (a *Attempt) Tx() *client.Tx {
 	case a.worker == nil:
 		a.tx = client.NewMemoryTx()
 	default:
-		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, a.Item.Size()))
+		a.tx = a.worker.conf.Client.Begin(space.Replacing(a.ctx, a.Item.Size(), a.ownKey()))
 		producer.Replace(a.tx, a.worker.conf.Store, a.Item.Job)
 	}
 	a.lent = a.tx.Lend()
 	return a.lent
+}
+
+// ownKey returns the absolute key that the job's end deletes, or "" if other jobs share it.
+func (a *Attempt) ownKey() string {
+	if a.packed {
+		return ""
+	}
+	return a.worker.conf.Store.Client.Prefix() + a.Item.Key
+}
+
+// resultBytes returns the size of the handler's result, if that is kept.
+func (a *Attempt) resultBytes() int {
+	if a.Item.Result == 0 {
+		return 0
+	}
+	return len(a.Result)
 }
 
 // metConflict reports whether the error of a handler that has returned is a conflict of its transaction, found before

@@ -118,7 +118,7 @@ func (m *member) close(claim scheduler.Job, err error) {
 func (j *job) newAttempt(due int64) *Attempt {
 	m := j.member
 	m.attempts++
-	a := &Attempt{Item: j.item, Number: m.attempts, worker: m.Worker, began: time.Now()}
+	a := &Attempt{Item: j.item, Number: m.attempts, worker: m.Worker, packed: j.claim.Packed(), began: time.Now()}
 	j.began, j.reported = a.began, false
 	if m.conf.Pull {
 		a.ended = make(chan struct{})
@@ -225,6 +225,9 @@ func (j *job) report(span report.Span, end *scheduler.End, err error) {
 func (j *job) callAndCommit(ctx context.Context, a *Attempt) (r attempt.Result, committed bool) {
 	for conflicts := 0; ; conflicts++ {
 		r = attempt.Result{Err: j.call(ctx, a)}
+		if r.Err == nil && a.resultBytes() > len(j.item.Payload) && j.member.space.HasQuota(ctx, a.resultBytes()) {
+			a.Tx() // the result then waits for room like the handler's other writes, and is not taken from the reserve
+		}
 		switch {
 		case r.Err == nil && a.tx != nil:
 			committed, r.Refused = j.commit(a)

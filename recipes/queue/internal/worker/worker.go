@@ -15,7 +15,9 @@ import (
 	"github.com/latchkey-go/latchkey/recipes/internal/isolation"
 	"github.com/latchkey-go/latchkey/recipes/internal/report"
 	"github.com/latchkey-go/latchkey/recipes/internal/retry"
+	"github.com/latchkey-go/latchkey/recipes/internal/space"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/scheduler"
+	"github.com/latchkey-go/latchkey/recipes/queue/internal/schema"
 	"github.com/latchkey-go/latchkey/recipes/queue/internal/store"
 )
 
@@ -67,6 +69,7 @@ type Worker struct {
 	slots   *attempt.Pool
 	repeats *attempt.Repeats
 	gate    *isolation.Gate
+	space   *space.Guard
 	host    string
 	// hung has the slots of ended jobs whose handlers have not returned, by job. It belongs to the current loop.
 	hung map[string]*attempt.Slot
@@ -107,6 +110,7 @@ func New(conf Config) *Worker {
 	w := &Worker{conf: conf, hung: make(map[string]*attempt.Slot), wake: newSignal(), abandonedChanged: newSignal()}
 	w.host, _ = os.Hostname() // only for display
 	w.gate = isolation.Of(conf.Client)
+	w.space = space.Of(conf.Store.Client, schema.DataPrefixes...)
 	w.repeats = &attempt.Repeats{Consumer: conf.Store.Subject()}
 	w.slots = attempt.NewPool(attempt.Config{
 		Size: conf.Concurrency, ErrTimeout: ErrTimeout, Log: conf.Store.Log,
@@ -180,7 +184,12 @@ func (w *Worker) storeFull(n int, err error) {
 	if n > 1 {
 		details = []any{"attempt", n}
 	}
-	w.conf.Store.Subject().Blocked("store is full; the worker waits for space", err, details...)
+	message := "store is full; the worker waits for space"
+	if full, ok := errors.AsType[*client.QuotaError](err); ok {
+		message = "prefix is full; the worker waits for space"
+		details = append(details, "prefix", full.Prefix, "used", full.Used, "limit", full.Limit)
+	}
+	w.conf.Store.Subject().Blocked(message, err, details...)
 }
 
 // freeSlots returns how many jobs can start.

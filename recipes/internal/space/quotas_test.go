@@ -1,0 +1,63 @@
+package space
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/latchkey-go/latchkey/client"
+	"github.com/latchkey-go/latchkey/internal/testing/bubble"
+)
+
+// fakeQuotas are the quotas over a fakeHolder.
+type fakeQuotas struct {
+	rows  []client.Quota
+	asked int
+}
+
+func (q *fakeQuotas) holder() *fakeHolder {
+	h := newHolder(&fakeStore{usage: client.Usage{Quota: quota}})
+	h.quotas = newQuotaMeter(h.contents, func(context.Context) ([]client.Quota, error) {
+		q.asked++
+		return q.rows, nil
+	})
+	return h
+}
+
+func TestProducersWithoutAQuotaRarelyAsk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var quotas fakeQuotas
+		h := quotas.holder()
+		for range 1000 {
+			require.NoError(t, h.Admit(t.Context(), 500))
+			<-time.After(noQuotaAge / 1000)
+		}
+		require.Equal(t, 1, quotas.asked)
+		quotas.rows = []client.Quota{{Prefix: "a/", Used: 901, Limit: 1000}}
+		require.ErrorContains(t, h.Admit(t.Context(), 1), `prefix "a/" uses 901 bytes of its quota of 1000`)
+	})
+}
+
+func TestDrainingAtAFullPrefix(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		quotas := fakeQuotas{rows: []client.Quota{{Prefix: "a/", Used: 900, Limit: 1000}}}
+		ctx, h := t.Context(), quotas.holder().hold(1, handOffBytes)
+		require.NoError(t, h.Admit(Draining(ctx), 40))
+		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
+		require.NoError(t, h.Admit(Replacing(ctx, 500, "a/job"), 500))
+		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, "a/job"), 501), client.ErrNoSpace)
+		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, "b/job"), 500), client.ErrNoSpace, "it frees another prefix")
+		require.ErrorIs(t, h.Admit(Replacing(ctx, 500, ""), 500), client.ErrNoSpace, "a packed job frees no key")
+
+		h.kvs = nil
+		<-time.After(maxAge)
+		require.ErrorIs(t, h.Admit(ctx, 1), client.ErrNoSpace)
+		admission, err := h.AdmitStaged(Draining(ctx), handOffBytes)
+		require.NoError(t, err)
+		require.NoError(t, admission(ctx))
+		require.NoError(t, admission(ctx), "a repeated commit keeps its room")
+		require.ErrorIs(t, h.Admit(Draining(ctx), 41), client.ErrNoSpace)
+	})
+}
