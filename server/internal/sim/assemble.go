@@ -95,7 +95,11 @@ func (n *member) apply(m *state.Machine, e *replica.Entry, commands []state.Comm
 		n.s.violate("log", "member %d applies entry %d after %d", n.id, e.Index, n.index())
 	}
 	n.s.observer.applying(n, *e, commands)
-	results := node.Apply(m, e, commands)
+	apply := node.Apply
+	if n.s.QuotaChanges > 0 {
+		apply = n.s.oracle.quotas.apply
+	}
+	results := apply(m, e, commands)
 	n.s.observer.applied(n, *e)
 	if e.ConfChange != nil {
 		n.reconfigured = true

@@ -67,6 +67,12 @@ func (s *sim) startClients() {
 		s.after(s.around(ms(300)), l.begin)
 	}
 	s.after(s.around(s.Burst), s.burst)
+	if s.QuotaChanges > 0 {
+		s.after(s.around(s.QuotaChanges), s.changeQuota)
+		for range teamWriters {
+			s.after(s.around(s.Think), s.writeTeamKeys)
+		}
+	}
 	if s.Compactions > 0 {
 		s.after(s.around(s.Compactions), s.compact)
 	}

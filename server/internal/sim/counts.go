@@ -14,9 +14,17 @@ type Counts struct {
 	Compactions, Renewals, Expiries          int
 	Locks, LocksLost, GuardedWrites, Watched int
 	WatchesMoved, WatchesCompacted           int
+	QuotaCounts
 	CheckCounts
 	FaultCounts
 	MistakeCounts
+}
+
+// QuotaCounts say how much the quotas of prefixes were used.
+type QuotaCounts struct {
+	QuotasSet, QuotasRemoved     int
+	QuotaRefusals, ReserveWrites int
+	QuotaRestarts, QuotaInstalls int // from a checkpoint that has quotas
 }
 
 // CheckCounts say how much the oracles have compared.
@@ -67,7 +75,7 @@ type countField struct {
 }
 
 func (c *Counts) fields() []countField {
-	return []countField{
+	return append([]countField{
 		{"runs", &c.Runs},
 		{"events", &c.Events},
 		{"entries", &c.Entries},
@@ -132,5 +140,16 @@ func (c *Counts) fields() []countField {
 		{"histories checked", &c.Histories},
 		{"history operations", &c.HistoryOps},
 		{"histories undecided", &c.Undecided},
+	}, c.quotaFields()...)
+}
+
+func (c *QuotaCounts) quotaFields() []countField {
+	return []countField{
+		{"quotas set", &c.QuotasSet},
+		{"quotas removed", &c.QuotasRemoved},
+		{"writes refused by a quota", &c.QuotaRefusals},
+		{"writes into a reserve", &c.ReserveWrites},
+		{"restarts with quotas", &c.QuotaRestarts},
+		{"installs with quotas", &c.QuotaInstalls},
 	}
 }

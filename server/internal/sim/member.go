@@ -119,6 +119,9 @@ func (n *member) start() {
 		s.violate("state", "member %d cannot load its checkpoint: %v", n.id, err)
 	}
 	s.note("start", n.id, n.store.index, uint64(len(rec.Entries)), rec.HardState.GetTerm())
+	if len(n.store.quotas) > 0 {
+		s.counts.QuotaRestarts++
+	}
 	s.observer.loaded(n)
 	n.assemble(rec)
 	n.saveLater()

@@ -64,6 +64,7 @@ const (
 	NeverFounds               // row 6: founders wait
 	SeedKept                  // a founder's seed is final
 	MemberDiscarded           // a directory with votes or entries falls back to Empty
+	ForgetQuotaChange         // the checkpoint records the first quotas, and no later change
 	mutants
 )
 
@@ -85,7 +86,7 @@ func (m Mutant) String() string {
 		"CarriedOut", "RenewWaitsForApply", "TransferSkipped", "TransferNotRetried", "StallNotHandedOver", "LoopWaitsForDisk",
 		"ReaderWaitsForDisk", "IdentityIgnored", "TimelineIgnored", "LoadingIgnored", "ForceUnchecked", "RemovalForgotten",
 		"JoinIgnored", "HasRunIgnored", "NotAddedIgnored", "DataIgnored", "UntrustedIgnored", "MissingIgnored", "NeverFounds", "SeedKept",
-		"MemberDiscarded",
+		"MemberDiscarded", "ForgetQuotaChange",
 	}[m]
 }
 
@@ -196,6 +197,10 @@ func (m Mutant) save(n *member, ch *state.Changes) {
 		ch.Versions = kept
 	case ForgetRemoved:
 		ch.RemovedMembers = nil
+	case ForgetQuotaChange:
+		if len(n.store.quotas) > 0 {
+			ch.Quotas = nil
+		}
 	case CheckpointAhead:
 		ch.Index, ch.Term = n.mach.Applied()
 	}

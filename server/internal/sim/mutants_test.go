@@ -68,6 +68,10 @@ var hunts = map[Mutant]hunt{
 	Amnesia:       {first: 1, seeds: 20, oracles: lost, tune: func(o *Options) { o.Crashes, o.Corruption = ms(200), 0 }},
 	ForgetRemoved: {first: 1, seeds: 20, oracles: []string{"state"}, tune: func(o *Options) { o.Reconfigs, o.Crashes = ms(200), ms(300) }},
 	CarriedOut:    {first: 1, seeds: 20, oracles: []string{"members", "panic"}, tune: func(o *Options) { o.Reconfigs = ms(100) }},
+	ForgetQuotaChange: {first: 1, seeds: 20, oracles: []string{"quota"}, tune: func(o *Options) {
+		o.QuotaChanges = ms(100)
+		o.Crashes = ms(500)
+	}},
 
 	RenewWaitsForApply: {first: 1, seeds: 20, oracles: []string{"renewal"}, tune: only(Trial{Failure: StalledApply})},
 	TransferSkipped:    {first: 1, seeds: 40, oracles: []string{"election"}, tune: only(Trial{Failure: Stop})},
@@ -157,6 +161,7 @@ func TestMutants(t *testing.T) {
 func (h hunt) run(t *testing.T, m Mutant, seed uint64) *Violation {
 	o := Draw(seed)
 	o.Mutant, o.Trials = m, nil
+	o.QuotaChanges = 0
 	if h.tune != nil {
 		h.tune(&o)
 	}

@@ -39,6 +39,7 @@ type Load struct {
 	Burst         time.Duration // mean time between bursts of writes
 	BurstMax      int
 	Compactions   time.Duration // mean time between; 0: none
+	QuotaChanges  time.Duration // likewise; 0 also turns off the writes that quotas limit
 	TTL           int64         // of the lockers' leases, in seconds
 	LockerPauses  float64       // how likely a locker is to do nothing for about as long
 }
@@ -163,6 +164,9 @@ func Draw(seed uint64) Options {
 	for range 2 {
 		o.Trials = append(o.Trials, Trial{Failure(rng.IntN(int(failures))), rng.IntN(4) == 0, rng.IntN(2) == 0})
 	}
+	if seed%2 == 0 {
+		o.QuotaChanges = ms(40 + rng.IntN(260))
+	}
 	return o
 }
 
@@ -174,6 +178,7 @@ func DrawMistakes(seed uint64) Options {
 	o.Crashes, o.Partitions = ms(1500), ms(1500)
 	o.Mistakes = Mistakes{Growth: ms(700), Copies: ms(1000), Recreation: ms(1500), Loading: ms(5 + rng.IntN(300)), WaitForAll: rng.IntN(2) == 0}
 	o.OtherCA = 0.2
+	o.QuotaChanges = 0
 	if seed%5 == 0 {
 		o.Active, o.Crashes, o.Partitions, o.Outage, o.Loading = 2*time.Second, ms(150), ms(150), ms(100), ms(5)
 		return o

@@ -24,6 +24,7 @@ type oracle struct {
 	s       *sim
 	entries []entry // entries[i] is at index bootIndex+1+i
 	digests map[uint64][32]byte
+	quotas  *quotaOracle
 
 	members  []state.Member // after the last entry
 	revision int64
@@ -63,7 +64,7 @@ type acquisition struct {
 
 func newOracle(s *sim) *oracle {
 	return &oracle{
-		s: s, revision: 1, digests: make(map[uint64][32]byte),
+		s: s, revision: 1, digests: make(map[uint64][32]byte), quotas: newQuotaOracle(s),
 		keys: make(map[string][]*state.Version), values: make(map[string]int), refused: make(map[string]bool),
 		leaders: make(map[uint64]uint64), expiries: make(map[expiry]time.Duration),
 		renewals: make(map[int64]time.Duration), ttls: make(map[int64]int64),
@@ -136,6 +137,7 @@ func (t *oracle) applied(n *member, e replica.Entry) {
 	if got := n.mach.Revision(); got != known.revision {
 		t.s.violate("state", "member %d is at revision %d after entry %d; others at %d", n.id, got, e.Index, known.revision)
 	}
+	t.quotas.compare(n)
 	if e.Index%digestEvery == 0 {
 		t.compareDigest(n)
 	}
@@ -174,7 +176,10 @@ func (t *oracle) written(v *state.Version) {
 	}
 }
 
-func (t *oracle) loaded(n *member) { t.compareDigest(n) }
+func (t *oracle) loaded(n *member) {
+	t.quotas.compare(n)
+	t.compareDigest(n)
+}
 
 // compareDigest compares a node's whole state with the others' at the same index, and checks it by itself.
 func (t *oracle) compareDigest(n *member) {

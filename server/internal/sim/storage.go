@@ -39,7 +39,8 @@ type checkpoint struct {
 	conf              *raftpb.ConfState
 	version           state.ClusterVersion
 	timeline          state.Timeline
-	history           *link // for the oracles
+	quotas            []state.Quota // without Used
+	history           *link         // for the oracles
 }
 
 // save returns the checkpoint after the changes, as one transaction would leave it.
@@ -50,7 +51,13 @@ func (c *checkpoint) save(ch state.Changes) *checkpoint {
 			return slices.Contains(ch.RemovedMembers, m.ID)
 		}),
 		removed: append(slices.Clone(c.removed), ch.RemovedMembers...),
-		version: c.version, timeline: c.timeline,
+		version: max(c.version, ch.ClusterVersion), timeline: c.timeline, quotas: c.quotas,
+	}
+	if ch.Quotas != nil {
+		next.quotas = slices.Clone(*ch.Quotas)
+		for i := range next.quotas {
+			next.quotas[i].Used = 0
+		}
 	}
 	if ch.Timeline != nil {
 		next.timeline = ch.Timeline
@@ -101,6 +108,9 @@ func (c *checkpoint) load(cfg state.Config) (*state.Machine, error) {
 	l := state.NewLoader(cfg)
 	l.ClusterVersion(c.version)
 	l.Timeline(c.timeline)
+	if err := l.Quotas(c.quotas); err != nil {
+		return nil, fmt.Errorf("quotas: %w", err)
+	}
 	for _, m := range c.members {
 		if err := l.Member(m); err != nil {
 			return nil, fmt.Errorf("member: %w", err)
@@ -305,6 +315,9 @@ func (n *member) install(snapshot *raftpb.Snapshot) error {
 				n.s.violate("state", "member %d cannot load an installed checkpoint: %v", n.id, err)
 			}
 			n.s.counts.Snapshots++
+			if len(n.store.quotas) > 0 {
+				n.s.counts.QuotaInstalls++
+			}
 			n.s.observer.loaded(n)
 			n.driver.Adopt(n.mach)
 			n.reconfigured = true
