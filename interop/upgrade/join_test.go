@@ -42,7 +42,7 @@ func killAtFirstWrite(t *testing.T, m *harness.Member) {
 	require.NoError(t, m.Kill())
 }
 
-// eventually repeats a change of members, which is refused until the members have been connected for long enough.
+// eventually repeats a call that is refused at first, as a change of members is until they have been connected for long enough.
 func eventually(t *testing.T, change func(context.Context) error) {
 	t.Helper()
 	ctx := interoptest.Context(t)

@@ -37,14 +37,19 @@ func eachRelease(t *testing.T, test func(t *testing.T, r release.Release, releas
 	require.NoError(t, err)
 	for _, r := range releases() {
 		t.Run(r.Version, func(t *testing.T) {
-			released, err := harness.BuildRelease(t.Context(), r.Commit)
-			if errors.Is(err, harness.ErrNoHistory) {
-				testrun.Missing(t, err)
-			}
-			require.NoError(t, err)
-			test(t, r, program(released), program(current))
+			test(t, r, buildRelease(t, r), program(current))
 		})
 	}
+}
+
+func buildRelease(t *testing.T, r release.Release) program {
+	t.Helper()
+	released, err := harness.BuildRelease(t.Context(), r.Commit)
+	if errors.Is(err, harness.ErrNoHistory) {
+		testrun.Missing(t, err)
+	}
+	require.NoError(t, err)
+	return program(released)
 }
 
 // run runs a command, against the cluster if there is one, and returns its standard output.
@@ -75,6 +80,29 @@ func (p program) replace(t *testing.T, m *harness.Member) {
 	require.NoError(t, m.Kill())
 	m.SetBinary(string(p))
 	require.NoError(t, m.Start(interoptest.Context(t)))
+}
+
+// wipe kills the members and deletes their directories. It returns the --initial-cluster for a restore.
+func wipe(t *testing.T, c *harness.Cluster) string {
+	t.Helper()
+	var initial []string
+	for _, m := range c.Members {
+		require.NoError(t, errors.Join(m.Kill(), os.RemoveAll(m.DataDir)))
+		initial = append(initial, m.Name+"="+m.PeerURL)
+	}
+	return strings.Join(initial, ",")
+}
+
+// startAll starts the members together, since none is ready without the others.
+func startAll(t *testing.T, c *harness.Cluster) {
+	t.Helper()
+	errs := make([]error, len(c.Members))
+	var wg sync.WaitGroup
+	for i, m := range c.Members {
+		wg.Go(func() { errs[i] = m.Start(interoptest.Context(t)) })
+	}
+	wg.Wait()
+	require.NoError(t, errors.Join(errs...))
 }
 
 // writeBacklog leaves a queue and a topic that are partly consumed.
@@ -343,26 +371,16 @@ func TestStartFromEtcdutlRestore(t *testing.T) {
 	interoptest.Run(t, harness.ToolEtcdctl, "--endpoints="+etcd.cluster.Members[0].ClientURL, "snapshot", "save", snapshot)
 
 	c := interoptest.Start(t, string(harness.Latchkey), 3)
-	var initial []string
-	for _, m := range c.Members {
-		require.NoError(t, errors.Join(m.Kill(), os.RemoveAll(m.DataDir)))
-		initial = append(initial, m.Name+"="+m.PeerURL)
-	}
+	initial := wipe(t, c)
 	for _, m := range c.Members {
 		interoptest.Run(t, harness.ToolEtcdutl, "snapshot", "restore", snapshot, "--name="+m.Name, "--data-dir="+m.DataDir,
-			"--initial-cluster="+strings.Join(initial, ","), "--initial-advertise-peer-urls="+m.PeerURL)
+			"--initial-cluster="+initial, "--initial-advertise-peer-urls="+m.PeerURL)
 		require.Contains(t, interoptest.Run(t, harness.ToolLatchkey, "doctor", m.DataDir), "the first start converts")
 	}
 	interrupted := c.Members[1].DataDir // as a crash during the conversion leaves it
 	require.NoError(t, os.Rename(filepath.Join(interrupted, "member"), filepath.Join(interrupted, "member.etcdutl")))
 	for range 2 {
-		errs := make([]error, len(c.Members))
-		var wg sync.WaitGroup
-		for i, m := range c.Members {
-			wg.Go(func() { errs[i] = m.Start(interoptest.Context(t)) })
-		}
-		wg.Wait()
-		require.NoError(t, errors.Join(errs...))
+		startAll(t, c)
 		got := survey(t, connect(t, c))
 		requireMoved(t, want, got)
 		requireHistory(t, want, got)
