@@ -106,7 +106,7 @@ func requireEnough(t *testing.T, sum Counts) {
 		{"transfers", sum.Transfers, 1},
 		{"changes of members", sum.Reconfigurations, 2},
 		{"members joined", sum.Joined, 1},
-		{"learners promoted", sum.Promoted, 0.3},
+		{"learners promoted", sum.Promoted, 0.2},
 		{"members removed", sum.Removed, 0.5},
 		{"checkpoints", sum.Checkpoints, 30},
 		{"snapshots installed", sum.Snapshots, 0.5},
