@@ -82,9 +82,12 @@ func reportedEntry(s client.Status) runbook.Entry {
 
 func (m memberRow) subject() subject { return subject{"Member " + m.Title(), m.Link()} }
 
-// addMember reports on the lag, backups and certificates of a member.
+// addMember reports on the vote, lag, backups and certificates of a member.
 func (r *report) addMember(m memberRow) {
 	s := m.subject()
+	if m.Learner && m.Diagnosis.Condition != health.NotStarted {
+		r.add(warning, runbook.Learner, s, "is a learner and has no vote: promote it before you stop another member")
+	}
 	if m.Lag > memberLag {
 		r.add(warning, runbook.SlowMember, s, "is %s log entries behind", count(int64(m.Lag)))
 	}

@@ -22,6 +22,7 @@ func TestOverviewIsHealthyOnlyIfTheVerdictIs(t *testing.T) {
 			"does not respond at m3":    func(m *sampler.Member) { m.Status.MemberID = 2 },
 			"cannot be asked":           func(m *sampler.Member) { m.Err = sampler.ErrNotAsked },
 			"does not tell you":         func(m *sampler.Member) { m.Err = client.ErrPermissionDenied },
+			"is a learner":              func(m *sampler.Member) { m.Learner = true },
 			"has no leader":             func(m *sampler.Member) { m.Status.Leader = 0 },
 			"reports an alarm [NOSPACE": func(m *sampler.Member) { m.Status.Errors = []string{"NOSPACE"} },
 			"claim to be the leader":    func(m *sampler.Member) { m.Status.Leader = 3 },
@@ -42,7 +43,7 @@ func TestOverviewIsHealthyOnlyIfTheVerdictIs(t *testing.T) {
 			fault(&cluster.Members[2])
 			o := newOverview(newClusterPage(cluster, nil))
 			o.examined(areaRecipes)
-			require.Equal(t, finding == "" || finding == "does not tell you", o.Health.Grade == health.Healthy, finding)
+			require.Equal(t, finding == "" || finding == "does not tell you" || finding == "is a learner", o.Health.Grade == health.Healthy, finding)
 			require.Equal(t, finding == "", o.rank(false).Healthy, finding)
 			require.Contains(t, fmt.Sprint(findingLines(o.findings)), finding)
 			require.LessOrEqual(t, len(o.findings), 1, "one fault is one finding: %s", finding)
