@@ -250,7 +250,7 @@ func TestUsersChange(t *testing.T) {
 	})
 }
 
-// A watch is refused, and ended, by an answer that says why.
+// A watch is refused by an answer that says why. A lost permission interrupts its stream.
 func TestUsersAndWatches(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -277,17 +277,19 @@ func TestUsersAndWatches(t *testing.T) {
 		r = create(w, "z")
 		require.True(t, r.Canceled)
 		require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
-		a, c := create(w, "a"), create(w, "c")
-		require.False(t, a.Canceled)
+		require.False(t, create(w, "a").Canceled)
+		require.False(t, create(w, "c").Canceled)
 
 		s.revoke(s.root, "c", "d")
 		_, err = s.members[0].Put(s.root, put("c", "secret"))
 		require.NoError(t, err)
-		r, err = w.Recv()
+		_, err = w.Recv()
+		requireInterrupted(t, err, rpctypes.ErrPermissionDenied.Error())
+
+		w, err = m.Watch(s.user)
 		require.NoError(t, err)
-		require.True(t, r.Canceled, "%v", r)
-		require.Equal(t, c.WatchId, r.WatchId)
-		require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), r.CancelReason)
+		a := create(w, "a")
+		require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), create(w, "c").CancelReason)
 
 		_, err = s.members[0].Put(s.root, put("a", "seen"))
 		require.NoError(t, err)

@@ -4,15 +4,14 @@ package server_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-go/latchkey/server"
 	"github.com/latchkey-go/latchkey/server/servertest"
@@ -30,7 +29,7 @@ func TestPasswordFlood(t *testing.T) {
 			for ctx.Err() == nil {
 				_, err := s.auths[0].Authenticate(ctx, &pb.AuthenticateRequest{Name: fmt.Sprint("nobody", i), Password: "x"})
 				asked.Add(1)
-				if errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+				if strings.Contains(fmt.Sprint(err), "too many logins wait") {
 					refused.Add(1)
 				}
 			}

@@ -57,7 +57,7 @@ func TestContentionRights(t *testing.T) {
 		_, err = elections.Proclaim(s.root, &v3electionpb.ProclaimRequest{Leader: led.Leader, Value: []byte("secret")})
 		require.NoError(t, err)
 		_, err = observed.Recv()
-		denied(err)
+		requireInterrupted(t, err, "etcdserver: permission denied")
 		s.grant(s.root, authpb.Permission_READ, "a", "b")
 		_, err = elections.Leader(s.user, &v3electionpb.LeaderRequest{Name: []byte("a-leader")})
 		require.NoError(t, err)

@@ -25,6 +25,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
@@ -328,6 +329,9 @@ func (r *tokenRig) run() {
 	for _, method := range slices.Sorted(maps.Keys(resume)) {
 		if err := resume[method](); r.event.revokes {
 			assert.ErrorContains(r, err, r.refusal, "open call of %s", method)
+			if describe(r.T, method).IsStreamingServer() && tokenRows[method].request != listServices { // whose next request is refused
+				requireInterrupted(r.T, err, r.refusal)
+			}
 		} else {
 			assert.NoError(r, err, "open call of %s", method)
 		}
@@ -557,6 +561,28 @@ func TestClientOutlastsARevocation(t *testing.T) {
 			r.must(session.Err())
 		})
 	}
+}
+
+// requireInterrupted checks that a stream has ended so that clients open it again.
+func requireInterrupted(t *testing.T, err error, reason string) {
+	t.Helper()
+	require.Equal(t, codes.Unavailable, status.Code(err), err)
+	require.ErrorContains(t, err, "open it again: "+reason)
+}
+
+// A member without a quorum cannot tell whether it has missed a grant, so it must not deny a watch.
+func TestWatchIsNotDeniedWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		s := secure(t, servertest.Three(t, servertest.WithConfig(cheap)))
+		s.cluster.Kill(1)
+		s.cluster.Kill(2)
+		w, err := s.members[0].Watch(s.user)
+		require.NoError(t, err)
+		require.NoError(t, w.Send(watchK))
+		_, err = w.Recv()
+		requireInterrupted(t, err, "")
+	})
 }
 
 // The member's own client has no password, so none revokes it.

@@ -86,9 +86,8 @@ type difference struct {
 	history   []string
 	tally
 
-	compacting  bool // the last compaction may be under way
-	needsUsers  bool
-	authChanged bool // users or roles, since all watchers were compared
+	compacting bool // the last compaction may be under way
+	needsUsers bool
 }
 
 // tally is what a run has met.
@@ -251,7 +250,9 @@ func (d *difference) learn(t *testing.T, user string, req proto.Message, got [2]
 		}
 	}
 	d.followTokens(t, req)
-	d.authChanged = d.authChanged || changesRights(req)
+	if changesRights(req) {
+		d.followRights(t)
+	}
 	if h, ok := a.message.(headed); ok {
 		d.gen.revision = max(d.gen.revision, h.GetHeader().GetRevision())
 	}

@@ -52,7 +52,6 @@ func (d *difference) flush(t *testing.T) {
 		}
 		d.watchers[id].heard = false
 	}
-	d.authChanged = false
 	for _, user := range slices.Sorted(maps.Keys(d.streams)) {
 		p := d.streams[user]
 		p.behind = false
@@ -149,14 +148,8 @@ func (d *difference) compareEvents(t *testing.T, revision int64, unwanted pb.Wat
 		if slices.Contains(w.Filters, unwanted) || w.StartRevision > revision {
 			continue
 		}
-		why, err := w.pair.sides[1].reached(ctx, id, revision)
-		require.NoError(t, err, "subject: watcher %v", w)
-		if why != nil {
-			d.cancel(t, id)
-			continue
-		}
-		_, err = w.pair.sides[0].reached(ctx, id, revision)
-		require.NoError(t, err, "reference: watcher %v", w)
+		require.NoError(t, w.pair.sides[1].reached(ctx, id, revision), "subject: watcher %v", w)
+		require.NoError(t, w.pair.sides[0].reached(ctx, id, revision), "reference: watcher %v", w)
 		w.heard = true
 		a, b := w.pair.sides[0].takeEvents(id), w.pair.sides[1].takeEvents(id)
 		requireSameEvents(t, w.WatchCreateRequest, a, b)

@@ -46,7 +46,6 @@ type watchStream struct {
 	mu       sync.Mutex
 	control  []*pb.WatchResponse         // mu protects; created, and canceled on request
 	progress []*pb.WatchResponse         // mu protects; for the whole stream
-	ended    map[int64]*pb.WatchResponse // mu protects; cancelled by the server, which says why
 	layout   map[int64][]int             // mu protects; events in each response since the last take, negative where fragments follow
 	gone     map[int64]bool              // mu protects; said to be cancelled
 	events   map[int64][]*mvccpb.Event   // mu protects; since the last take
@@ -62,7 +61,6 @@ func openWatchStream(t *testing.T, ctx context.Context, client pb.WatchClient) *
 	w := &watchStream{
 		stream:   stream,
 		stop:     stop,
-		ended:    make(map[int64]*pb.WatchResponse),
 		layout:   make(map[int64][]int),
 		gone:     make(map[int64]bool),
 		wake:     make(chan struct{}, 1),
@@ -108,9 +106,6 @@ func (w *watchStream) take(resp *pb.WatchResponse) {
 		delete(w.lastSeen, id)
 		delete(w.gone, id)
 		w.control = append(w.control, resp)
-	case resp.Canceled && resp.CancelReason != "":
-		w.ended[id] = resp
-		w.gone[id] = true
 	case resp.Canceled:
 		w.control = append(w.control, resp)
 		w.gone[id] = true
@@ -199,15 +194,14 @@ func (w *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) (pro
 	return resp, err
 }
 
-// cancel is answered by what the server said before it heard of it, if it had
-// ended the watcher itself.
+// cancel is answered by the next control response.
 func (w *watchStream) cancel(ctx context.Context, r *pb.WatchCancelRequest) (proto.Message, error) {
 	if err := w.send(r); err != nil {
 		return nil, err
 	}
 	var resp *pb.WatchResponse
 	err := w.await(ctx, "the watcher's cancellation", func() bool {
-		if resp = w.ended[r.WatchId]; resp == nil && len(w.control) > 0 {
+		if len(w.control) > 0 {
 			resp, w.control = w.control[0], w.control[1:]
 		}
 		return resp != nil
@@ -231,14 +225,9 @@ func (w *watchStream) askProgress(ctx context.Context) (proto.Message, error) {
 	return resp, err
 }
 
-// reached waits until the watcher has seen the revision; why is set if the
-// server ended it before.
-func (w *watchStream) reached(ctx context.Context, id, revision int64) (why *pb.WatchResponse, err error) {
-	err = w.await(ctx, fmt.Sprintf("revision %d on watcher %d", revision, id), func() bool {
-		why = w.ended[id]
-		return why != nil || w.lastSeen[id] >= revision
-	})
-	return why, err
+// reached waits until the watcher has seen the revision.
+func (w *watchStream) reached(ctx context.Context, id, revision int64) error {
+	return w.await(ctx, fmt.Sprintf("revision %d on watcher %d", revision, id), func() bool { return w.lastSeen[id] >= revision })
 }
 
 // takeLayout tells how many events each response had, and forgets it.
@@ -256,7 +245,6 @@ func (w *watchStream) takeEvents(id int64) []*mvccpb.Event {
 	defer w.mu.Unlock()
 	out := w.events[id]
 	delete(w.events, id)
-	delete(w.ended, id)
 	return out
 }
 

@@ -9,13 +9,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 )
 
 // reopenPercent is how often a user who has a new token opens a new stream of
 // watchers with it; else the one of the old token goes on.
 const reopenPercent = 40
+
+// interruptedFor begins the error of a stream that the subject ends, and etcd does not.
+const interruptedFor = "code = Unavailable desc = latchkey: stream interrupted, open it again: etcdserver: "
 
 // stream gives the user's streams.
 func (d *difference) stream(t *testing.T, user string) *watchPair {
@@ -71,7 +73,7 @@ func (d *difference) followTokens(t *testing.T, req proto.Message) {
 			continue
 		}
 		if p.known {
-			require.ErrorIs(t, p.sides[1].awaitEnd(t), rpctypes.ErrGRPCInvalidAuthToken, "the stream of %q", user)
+			require.Regexp(t, interruptedFor+"invalid auth token$", p.sides[1].awaitEnd(t), "the stream of %q", user)
 			d.masks[tokenRevoked]++
 		}
 		d.closeStream(t, p)
@@ -103,9 +105,6 @@ func (d *difference) stepWatch(t *testing.T, user string, req proto.Message) ans
 	case *pb.WatchCreateRequest:
 		if w := d.watchers[r.WatchId]; w != nil {
 			user = w.pair.user // the id is taken on his stream alone
-			if d.authChanged { // and on the subject perhaps not any more
-				d.flush(t)
-			}
 		}
 		return d.create(t, user, r)
 	case *pb.WatchCancelRequest:
@@ -143,7 +142,7 @@ func (d *difference) create(t *testing.T, user string, r *pb.WatchCreateRequest)
 	return a
 }
 
-// cancel cancels a watcher. The subject may have ended it itself.
+// cancel cancels a watcher.
 func (d *difference) cancel(t *testing.T, id int64) answer {
 	t.Helper()
 	req := &pb.WatchCancelRequest{WatchId: id}
@@ -154,9 +153,7 @@ func (d *difference) cancel(t *testing.T, id int64) answer {
 		got[i] = newAnswer(s.cancel(ctx, req))
 		require.NotNil(t, got[i].message, "%v", got[i])
 	}
-	if resp := got[1].message.(*pb.WatchResponse); resp.CancelReason != "" {
-		d.requireRightsTaken(t, id, resp)
-	} else if diff := d.masks.same(req, got[0], got[1]); diff != "" {
+	if diff := d.masks.same(req, got[0], got[1]); diff != "" {
 		require.Fail(t, "the servers differ", "%s", diff)
 	}
 	d.succeeded["*etcdserverpb.WatchCancelRequest"]++
@@ -181,21 +178,21 @@ func (d *difference) cancelUnknown(t *testing.T, p *watchPair, r *pb.WatchCancel
 	d.masks[overrunCancel]++
 }
 
-// requireRightsTaken finds out that the subject ended a watcher rightly: the
-// reference refuses a new one of that range with the reason that the subject
-// gave, or rights have changed meanwhile once more.
-func (d *difference) requireRightsTaken(t *testing.T, id int64, said *pb.WatchResponse) {
+// followRights closes the streams that the subject has ended after a change of users or roles.
+func (d *difference) followRights(t *testing.T) {
 	t.Helper()
-	w := d.watchers[id]
-	require.Contains(t, []string{
-		"rpc error: code = PermissionDenied desc = etcdserver: permission denied",
-		"rpc error: code = InvalidArgument desc = etcdserver: user name is empty",
-		"rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",
-		"etcdserver: permission denied", "etcdserver: user name is empty", "etcdserver: invalid auth token",
-	}, said.CancelReason)
-	require.True(t, d.authChanged, "watcher %v of %q: ended without a change of rights: %v", w, w.pair.user, said)
-	d.masks[rightsTaken]++
-	d.ended++
+	ctx, stop := context.WithTimeout(t.Context(), requestTimeout)
+	defer stop()
+	for _, user := range slices.Sorted(maps.Keys(d.streams)) {
+		p := d.streams[user]
+		if _, err := p.sides[1].create(ctx, &pb.WatchCreateRequest{StartRevision: -1}); err == nil { // an open stream refuses it
+			continue
+		}
+		require.Regexp(t, interruptedFor+"(permission denied|user name is empty)$", p.sides[1].awaitEnd(t), "the stream of %q", user)
+		d.masks[rightsTaken]++
+		d.ended++
+		d.closeStream(t, p)
+	}
 }
 
 // forget compares what a watcher had seen that was cancelled or whose stream
@@ -231,9 +228,6 @@ func (d *difference) compareProgress(t *testing.T, p *watchPair) {
 		for _, s := range p.sides { // An answer would show up at the end of the round.
 			require.NoError(t, s.send(req))
 		}
-		return
-	}
-	if d.authChanged { // its watchers may have ended on the subject
 		return
 	}
 	if len(p.overrun) > 0 {

@@ -227,6 +227,7 @@ func (g *Guard) Stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo
 	case row.Open, info.FullMethod == pb.Watch_Watch_FullMethodName:
 		return handler(srv, s) // a watch is refused by an answer on the stream, see Watch
 	default:
-		return handler(srv, newGuardedStream(s, g, row))
+		guarded := newGuardedStream(s, g, row)
+		return guarded.finalStatus(handler(srv, guarded))
 	}
 }

@@ -72,7 +72,7 @@ var wire = []struct{ from, to error }{
 	{state.ErrInvalidAuthMgmt, rpctypes.ErrGRPCInvalidAuthMgmt},
 	{state.ErrAuthOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{errInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
-	{auth.ErrBusy, rpctypes.ErrGRPCRequestTooManyRequests},
+	{auth.ErrBusy, overloaded(codes.Unavailable, auth.ErrBusy.Error())}, // etcd's client logs in to resume a watch
 	{auth.ErrThrottled, overloaded(codes.ResourceExhausted, auth.ErrThrottled.Error())},
 	{context.Canceled, rpctypes.ErrGRPCCanceled},
 	{context.DeadlineExceeded, rpctypes.ErrGRPCDeadlineExceeded},

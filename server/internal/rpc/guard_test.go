@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -122,7 +121,7 @@ func (h *heard) SendMsg(m any) error {
 }
 
 // An event that came after its watcher was forbidden is not sent, though the stream had looked at the rights before: it
-// may wait for its client between the two. Nor does the watcher go on without the event if it is allowed again.
+// may wait for its client between the two. Nor is progress reported, from which the client would resume without the event.
 func TestWatchForbiddenMeanwhile(t *testing.T) {
 	b := &behind{Machine: state.New(state.Config{}), changed: make(chan struct{})}
 	grant := state.Command{Kind: state.KindUserGrantRole, Request: &pb.AuthUserGrantRoleRequest{User: "alice", Role: "reader"}}
@@ -158,21 +157,15 @@ func TestWatchForbiddenMeanwhile(t *testing.T) {
 	defer s.close()
 	s.rights = watchRights{guard: guard, stream: s.stream}
 	s.sink = watchSink{rpc: to, backend: m, rights: &s.rights}
-	s.rights.judge(t.Context())
-	id, _, err := s.stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
+	require.NoError(t, s.rights.judge(t.Context()))
+	_, _, err = s.stream.Create(watch.Request{Range: watch.Range{Start: "a"}})
 	require.NoError(t, err)
 
 	change(revoke)
 	m.put("a", "secret")
 	<-s.stream.Ready()
+	s.stream.RequestProgress()
 	_, err = s.stream.Step(&s.sink) // as if step had looked before the change
-	require.NoError(t, err)
+	require.ErrorIs(t, err, interrupted(state.ErrPermissionDenied))
 	require.Empty(t, to.responses)
-	change(grant)
-	_, err = s.step(t.Context())
-	require.NoError(t, err)
-	require.Len(t, to.responses, 1)
-	require.True(t, to.responses[0].Canceled)
-	require.Equal(t, id, to.responses[0].WatchId)
-	require.Equal(t, rpctypes.ErrGRPCPermissionDenied.Error(), to.responses[0].CancelReason)
 }

@@ -19,6 +19,9 @@ type guardedStream struct {
 	guard *Guard
 	row   auth.Row
 	ctx   *callerContext
+
+	served  atomic.Bool // a message was sent
+	refused atomic.Bool // a request was refused, as etcd does too
 }
 
 // callerContext is the context of a stream, whose caller may become known later: when this member has caught up with the
@@ -77,6 +80,7 @@ func (s *guardedStream) RecvMsg(m any) error {
 	}
 	id, err := s.guard.admit(s.ctx, s.row, request)
 	if err != nil {
+		s.refused.Store(true)
 		return wireError(err)
 	}
 	s.ctx.admit(id)
@@ -90,5 +94,15 @@ func (s *guardedStream) SendMsg(m any) error {
 			return wireError(err)
 		}
 	}
+	s.served.Store(true)
 	return s.ServerStream.SendMsg(m)
+}
+
+// finalStatus returns the status of the stream for its handler's error.
+func (s *guardedStream) finalStatus(err error) error {
+	reason := unwrapStatus(err)
+	if s.served.Load() && !s.refused.Load() && (deniesAccess(reason) || lacksRoom(reason)) {
+		return interrupted(reason)
+	}
+	return err
 }

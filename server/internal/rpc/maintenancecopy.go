@@ -32,7 +32,7 @@ const (
 	snapshotSlotWait     = 2 * snapshotYieldTimeout
 )
 
-var errSlowReader = status.Errorf(codes.Aborted,
+var errSlowReader = status.Errorf(codes.Unavailable,
 	"latchkey: snapshot cut off: the reader took less than %d MiB in %s, or in %s while another snapshot waited",
 	snapshotStepBytes>>20, snapshotStallTimeout, snapshotYieldTimeout)
 

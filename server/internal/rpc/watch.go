@@ -24,7 +24,15 @@ const (
 	DefaultWatchProgressInterval = 10 * time.Minute
 	// minWatchProgressInterval is the least such interval, as in etcd.
 	minWatchProgressInterval = 100 * time.Millisecond
+	// emptyStreamDelay is how long a stream stays open that has no watcher and cannot get one. It must end, because JSON
+	// clients such as Patroni 3 ignore a cancellation. It must not end at once, because they watch again without a pause.
+	emptyStreamDelay = time.Second
+	// denialSpacing is the least time between two denials on a stream without watchers. If etcd's Go client gets the denial of
+	// its last watch before it has closed the previous one, it deadlocks, and so does each later Watch and Close.
+	denialSpacing = 20 * time.Millisecond
 )
+
+var errNoWatcher = errors.New("no watcher is left")
 
 // WatchBackend is the member as the watch service sees it.
 type WatchBackend interface {
@@ -47,7 +55,7 @@ type WatchConfig struct {
 	// for each stream, so that clients that came together do not hear together. Zero means
 	// DefaultWatchProgressInterval; it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Guard decides whether the caller may watch a range, and ends watchers that a change of users and roles forbids; nil
+	// Guard decides whether the caller may watch a range, and ends streams that a change of users and roles forbids; nil
 	// permits everything.
 	Guard *Guard
 	// Decided, unless nil, is told whether a watch was let pass, or the error that refused it.
@@ -115,13 +123,17 @@ type watchStream struct {
 	call     *stream    // nil if nothing is counted
 	watchers admit.Hold // the memory of the watchers
 	count    admit.Hold // their number
+	denied   time.Time  // when a watcher was last denied
 }
 
 // run serves the stream until it ends, and returns why.
 func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], leaderless <-chan struct{}) error {
 	always, stopping, requests := make(chan struct{}), s.backend.Stopping(), in.requests
 	close(always)
-	s.rights.judge(ctx)
+	if err := s.rights.judge(ctx); err != nil {
+		return err
+	}
+	var empty <-chan time.Time // nil while the stream has a watcher or can get one
 	for more := false; ; {
 		var again <-chan struct{}
 		if more {
@@ -136,11 +148,13 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 				err = endOf(ctx, in.err)
 			}
 		case <-s.stream.Ready():
-			more, err = s.step(ctx)
+			more, err = s.step()
 		case <-again:
-			more, err = s.step(ctx)
+			more, err = s.step()
 		case <-s.rights.changed:
-			err = s.revise(ctx)
+			err = s.rights.judge(ctx)
+		case <-empty:
+			err = interrupted(errNoWatcher)
 		case <-s.ticks():
 			s.stream.Tick()
 		case <-ctx.Done():
@@ -152,6 +166,9 @@ func (s *watchStream) run(ctx context.Context, in *inbox[*pb.WatchRequest], lead
 		}
 		if err != nil {
 			return err
+		}
+		if empty == nil && requests == nil && s.stream.Len() == 0 {
+			empty = time.After(emptyStreamDelay)
 		}
 		if s.watchers.Amount() > s.stream.Bytes() {
 			s.watchers.Resize(s.stream.Bytes())
@@ -187,24 +204,17 @@ func (s *watchStream) close() {
 	}
 }
 
-// step sends events. An error that is not the transport's is the archive's: the member is about to stop for it, and
+// step sends events. An error that is not the sink's is the archive's: the member is about to stop for it, and
 // clients should go on elsewhere.
-func (s *watchStream) step(ctx context.Context) (more bool, err error) {
+func (s *watchStream) step() (more bool, err error) {
 	if err := s.call.beginStep(s.stream.ReadsArchive()); err != nil {
 		return false, err
 	}
 	defer s.call.endStep()
-	select {
-	case <-s.rights.changed: // before any event that came after
-		if err := s.revise(ctx); err != nil {
-			return false, err
-		}
-	default:
+	if err := s.rights.judgeIfChanged(s.sink.rpc); err != nil {
+		return false, err
 	}
 	more, err = s.stream.Step(&s.sink)
-	if err == nil && (s.rights.forbidden != nil || s.rights.revoked != nil) { // meanwhile
-		err = s.revise(ctx)
-	}
 	if err == nil || s.sink.err != nil {
 		return more, err
 	}
@@ -214,6 +224,10 @@ func (s *watchStream) step(ctx context.Context) (more bool, err error) {
 
 // handle carries out one request. What is no request is ignored, as etcd does.
 func (s *watchStream) handle(ctx context.Context, request *pb.WatchRequest) error {
+	// A watcher that is refused for a revoked token is lost, while an interrupted one is requested again.
+	if err := s.rights.judgeIfChanged(s.sink.rpc); err != nil {
+		return err
+	}
 	switch r := request.GetRequestUnion().(type) {
 	case *pb.WatchRequest_CreateRequest:
 		if r.CreateRequest != nil {
@@ -249,7 +263,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		s.config.Decided(ctx, r, err)
 	}
 	if err != nil {
-		return s.refuse(s.refusal(err))
+		return s.deny(err)
 	}
 	request := watch.Request{
 		ID:       r.GetWatchId(),
@@ -309,18 +323,19 @@ func (s *watchStream) refuse(reason string) error {
 	})
 }
 
-// refusal is the text for an error of the Guard. Clients compare it.
-func (s *watchStream) refusal(err error) string {
-	for _, known := range [...]error{
-		rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty,
-		rpctypes.ErrGRPCPermissionDenied,
-	} {
-		if errors.Is(err, known) {
-			return known.Error()
-		}
+// deny answers a creation that the Guard has not permitted. Clients compare the text.
+func (s *watchStream) deny(reason error) error {
+	if !deniesAccess(reason) { // the member could not catch up with the cluster, so it cannot tell
+		return interrupted(reason)
 	}
-	s.config.Logger.Error("cannot check the permissions of a watch; denied", "err", err)
-	return rpctypes.ErrGRPCPermissionDenied.Error()
+	if err := s.rights.judgeIfChanged(s.sink.rpc); err != nil { // it may have caught up with a revocation
+		return err
+	}
+	if s.stream.Len() == 0 {
+		time.Sleep(denialSpacing - time.Since(s.denied))
+	}
+	s.denied = time.Now()
+	return s.refuse(reason.Error())
 }
 
 // createRefusal is etcd's text for an error of Stream.Create.

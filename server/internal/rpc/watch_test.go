@@ -83,15 +83,15 @@ func TestWatchRanges(t *testing.T) {
 
 // Clients compare the reason for which a watch is denied.
 func TestWatchDenialTexts(t *testing.T) {
-	s := &watchStream{config: &NewWatch(nil, WatchConfig{}).config}
+	require.False(t, deniesAccess(wireError(errors.New("disk on fire"))))
 	for err, want := range map[error]string{
-		state.ErrPermissionDenied:  "PermissionDenied desc = etcdserver: permission denied",
-		errors.New("disk on fire"): "PermissionDenied desc = etcdserver: permission denied",
-		errInvalidToken:            "Unauthenticated desc = etcdserver: invalid auth token",
-		state.ErrAuthOldRevision:   "InvalidArgument desc = etcdserver: revision of auth store is old",
-		state.ErrUserEmpty:         "InvalidArgument desc = etcdserver: user name is empty",
+		state.ErrPermissionDenied: "PermissionDenied desc = etcdserver: permission denied",
+		errInvalidToken:           "Unauthenticated desc = etcdserver: invalid auth token",
+		state.ErrAuthOldRevision:  "InvalidArgument desc = etcdserver: revision of auth store is old",
+		state.ErrUserEmpty:        "InvalidArgument desc = etcdserver: user name is empty",
 	} {
-		require.Equal(t, "rpc error: code = "+want, s.refusal(wireError(err)))
+		require.True(t, deniesAccess(wireError(err)))
+		require.EqualError(t, wireError(err), "rpc error: code = "+want)
 	}
 }
 

@@ -2,7 +2,7 @@ package rpc
 
 import (
 	"context"
-	"slices"
+	"log/slog"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -18,9 +18,6 @@ type watchRights struct {
 	stream  *watch.Stream   // whose watchers they are
 	changed <-chan struct{} // closed when users or roles have changed since the rights were looked at
 	id      auth.Identity   // the zero value while it is unknown
-	// forbidden holds the watchers that are to be ended, and why: they are sent nothing more, whatever changes next.
-	forbidden map[int64]error
-	revoked   error // not nil once the owner's token is: nothing more is sent, and the stream is to be ended
 }
 
 // creating returns the context in which the stream creates a watcher. A simple token expires only for lack of use, so it
@@ -56,68 +53,41 @@ func (r *watchRights) still(a *state.Auth, rng watch.Range) error {
 	return a.Check(callerOf(r.id, a), need, r.guard.backend)
 }
 
-// judge looks which watchers users and roles forbid as they are now.
-func (r *watchRights) judge(ctx context.Context) {
+// judge returns an error if the stream's token is revoked, or if users and roles as they are now forbid one of its watchers.
+func (r *watchRights) judge(ctx context.Context) error {
 	if r.guard == nil {
-		return
+		return nil
 	}
 	r.changed = r.guard.backend.AuthChanged() // before looking, so that no change goes unseen
 	a := r.guard.backend.Auth()
 	if !a.Enabled() {
-		return
+		return nil
 	}
 	if r.id.User == "" { // the stream is new, or older than the need of users
 		if id, err := r.guard.identifyMetadata(ctx, a); err == nil {
 			r.id = id
 		}
 	}
-	if err := r.guard.checkRevoked(r.id, a); err != nil {
-		r.revoked = err
-		return
-	}
-	r.stream.Watchers(func(id int64, rng watch.Range) {
-		if err := r.still(a, rng); err != nil {
-			if r.forbidden == nil {
-				r.forbidden = make(map[int64]error)
-			}
-			r.forbidden[id] = err
+	err := r.guard.checkRevoked(r.id, a)
+	r.stream.Watchers(func(_ int64, rng watch.Range) {
+		if err == nil {
+			err = r.still(a, rng)
 		}
 	})
-}
-
-// allowed returns those of the watchers that may be sent events which were read just now. The change that forbids it to
-// the others may have come while the stream waited for its client, and the events after it.
-func (r *watchRights) allowed(rpc grpc.ServerStream, ids []int64) []int64 {
-	select {
-	case <-r.changed:
-		r.judge(rpc.Context())
-	default:
-	}
-	if r.revoked != nil {
+	if err == nil {
 		return nil
 	}
-	if r.forbidden == nil {
-		return ids
-	}
-	return slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { return r.forbidden[id] != nil })
+	logDenial(ctx, slog.LevelInfo, denial{"interrupted a watch stream: its login or permissions have changed", r.id.User},
+		slog.String("err", err.Error()))
+	return interrupted(err)
 }
 
-// revise ends the watchers that users and roles forbid, or the stream if its token is revoked.
-func (s *watchStream) revise(ctx context.Context) error {
-	s.rights.judge(ctx)
-	if s.rights.revoked != nil {
-		return wireError(s.rights.revoked)
+// judgeIfChanged is judge, if users or roles have changed since the last one.
+func (r *watchRights) judgeIfChanged(rpc grpc.ServerStream) error {
+	select {
+	case <-r.changed:
+		return r.judge(rpc.Context())
+	default:
+		return nil
 	}
-	ended := s.rights.forbidden
-	s.rights.forbidden = nil
-	for id, err := range ended {
-		s.stream.Cancel(id)
-		err := s.sink.control(s.backend.Hub().Revision(), &pb.WatchResponse{
-			WatchId: id, Canceled: true, CancelReason: s.refusal(wireError(err)),
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

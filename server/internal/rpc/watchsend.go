@@ -45,7 +45,7 @@ type watchSink struct {
 	shared        bool // the client takes one response for several watches
 	firstInLine   func(prefix string) int64
 	rights        *watchRights
-	err           error // of the transport
+	err           error // of the transport, or of the rights
 }
 
 // watchMessage is a response in its wire format.
@@ -77,7 +77,12 @@ func (s *watchSink) Compacted(id, compactRevision int64) error {
 
 // Events implements watch.Sink.
 func (s *watchSink) Events(b *watch.Batch) error {
-	ids := s.rights.allowed(s.rpc, b.IDs)
+	// Permissions may have changed while the stream waited for its client, and these events may be from after that.
+	s.err = s.rights.judgeIfChanged(s.rpc)
+	if s.err != nil {
+		return s.err
+	}
+	ids := b.IDs
 	header, err := proto.Marshal(&pb.WatchResponse{Header: s.header(b.Revision)})
 	if err != nil {
 		return err
