@@ -138,9 +138,14 @@ func TestComposeProcedures(t *testing.T) {
 	m.run(ctx, m.take("Take a snapshot out"))
 	saved := len(h.keys)
 	h.check(ctx, "after the snapshot", 4)
-	m.run(ctx, m.take("Restore"))
-	h.keys = h.keys[:saved]
-	h.check(ctx, "restored", 3)
+	restore := m.take("Restore")
+	for range 2 {
+		m.run(ctx, restore)
+		h.keys = h.keys[:saved]
+		h.check(ctx, "restored", 3)
+	}
+	spare := e.run(ctx, append(e.compose, "run", "--rm", "-T", "d", "doctor", "/var/lib/latchkey")...)
+	require.Contains(t, spare, "holds no member")
 
 	_, err = dial(t, e.endpoints["a"]).Get(ctx, "restored") // so the survivor has the last write
 	require.NoError(t, err)
